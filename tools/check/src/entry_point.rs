@@ -3,6 +3,7 @@
 
 use std::path::{self, Path};
 
+use uo2cb_protocol::CheckResult;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::as_operand;
 
@@ -44,7 +45,7 @@ pub fn run_check(
 
     // Replace the results of an earlier check now, so that they cannot be mistaken for the results of this
     // check if it ends early.
-    let started = reporter.start_junit();
+    let started = reporter.start_junit::<CheckResult>();
     let cleared = match (&lock, &target) {
         (Err(error), _) => Err(CommandError::new(&error.message)),
         (Ok(_), Target::Stack(config)) => campaign::clear_results(&common, config),
@@ -58,7 +59,7 @@ pub fn run_check(
     };
     let ready = started.and(usage).and(cleared);
 
-    let mut summary = Summary::default();
+    let mut summary: Summary = Summary::default();
     if let Err(error) = ready {
         return reporter.conclude(summary, Some(error));
     }

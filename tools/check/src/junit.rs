@@ -3,70 +3,113 @@
 use std::time::Duration;
 
 use uo2cb_protocol::CheckViolation;
+use uo2cb_protocol::verdict::{Evidence, Outcome, Verdict};
 use uo2cb_protocol::violation_names::{pacemaker_violation, stack_violation};
 use uo2cb_sys::escape::escape_xml;
 
 use crate::artifact_paths::TIMELINE_FILE;
 
+/// The names that a check has in the report.
+#[derive(Clone, Copy)]
+pub(crate) struct Suite {
+    pub(crate) name: &'static str,
+    pub(crate) class: &'static str,
+}
+
+/// One run of a check.
 #[derive(Clone)]
 pub(crate) struct TestCase {
     pub(crate) name: String,
     pub(crate) duration: Duration,
-    /// The violations, the worst first.
-    pub(crate) violations: Vec<CheckViolation>,
-    /// Set if the run found no violation but is inconclusive. Holds the reason.
-    pub(crate) inconclusive_reason: Option<String>,
+    pub(crate) verdict: Verdict,
+    /// For a failure, the name of the worst violation's rule.
+    pub(crate) failure_type: String,
+    /// For a failure, the text that follows the worst violation.
+    pub(crate) details: String,
 }
 
-fn format_failure(worst: &CheckViolation, others: &[CheckViolation]) -> String {
-    let message = |violation: &CheckViolation| {
-        let rule = &violation.rule;
-        // Only the Pacemaker check sets `fault`.
-        let name = if violation.fault.is_some() { pacemaker_violation(rule) } else { stack_violation(rule) };
-        escape_xml(&format!("{name}: {}", violation.text))
-    };
-    let causes = |violation: &CheckViolation| -> String {
-        violation.why.iter().flatten().map(|cause| format!("cause: {}\n", escape_xml(cause))).collect()
-    };
-
-    let others: String =
-        others.iter().map(|other| format!("{}\n{}", message(other), causes(other))).collect();
-    let rule = &worst.rule;
-    let dir = escape_xml(&worst.folder);
-    format!(
-        "<failure type=\"{rule}\" message=\"{}\">{}{others}timeline: {dir}/{TIMELINE_FILE}</failure>",
-        message(worst),
-        causes(worst)
-    )
-}
-
-/// Formats a JUnit report. `error` is the reason why the check stopped early.
-pub(crate) fn format_junit(tests: &[TestCase], duration: Duration, error: Option<&str>) -> String {
-    let test = |test: &TestCase| {
-        let result = match (test.violations.split_first(), &test.inconclusive_reason) {
-            (Some((worst, others)), _) => format_failure(worst, others),
-            (None, Some(reason)) => {
-                format!("<error type=\"inconclusive\" message=\"{}\"/>", escape_xml(reason))
+impl TestCase {
+    /// A run on a lab. Adds `violations`, the worst first, to the other evidence.
+    pub(crate) fn of_lab_run(
+        name: String,
+        duration: Duration,
+        mut evidence: Evidence,
+        violations: &[CheckViolation],
+    ) -> Self {
+        let mut details = String::new();
+        for (index, violation) in violations.iter().enumerate() {
+            let rule = &violation.rule;
+            // Only the Pacemaker check sets `fault`.
+            let name =
+                if violation.fault.is_some() { pacemaker_violation(rule) } else { stack_violation(rule) };
+            let message = format!("{name}: {}", violation.text);
+            if index > 0 {
+                details += &format!("{message}\n");
             }
-            (None, None) => String::new(),
+            for cause in violation.why.iter().flatten() {
+                details += &format!("cause: {cause}\n");
+            }
+            evidence.violation(message);
+        }
+
+        let mut failure_type = String::new();
+        if let Some(worst) = violations.first() {
+            failure_type.clone_from(&worst.rule);
+            details += &format!("timeline: {}/{TIMELINE_FILE}", worst.folder);
+        }
+        let verdict = evidence.verdict("the cluster never formed, so no rule was checked");
+        Self { name, duration, verdict, failure_type, details }
+    }
+
+    fn format(&self, class: &str) -> String {
+        let reasons = self.verdict.reasons();
+        let result = match self.verdict.result() {
+            Outcome::Pass => String::new(),
+            Outcome::Fail => {
+                let [kind, message, details] =
+                    [&self.failure_type, reasons[0], &self.details].map(escape_xml);
+                format!("<failure type=\"{kind}\" message=\"{message}\">{details}</failure>")
+            }
+            Outcome::Inconclusive => {
+                format!("<error type=\"inconclusive\" message=\"{}\"/>", escape_xml(&reasons.join("; ")))
+            }
         };
-        let name = escape_xml(&test.name);
-        let duration = test.duration.as_secs_f64();
-        format!("<testcase classname=\"stack\" name=\"{name}\" time=\"{duration:.1}\">{result}</testcase>\n")
-    };
+        let name = escape_xml(&self.name);
+        let duration = self.duration.as_secs_f64();
+        format!(
+            "<testcase classname=\"{class}\" name=\"{name}\" time=\"{duration:.1}\">{result}</testcase>\n"
+        )
+    }
+}
 
-    let count = tests.len() + usize::from(error.is_some());
-    let time = duration.as_secs_f64();
-    let failures = tests.iter().filter(|test| !test.violations.is_empty()).count();
-    let errors =
-        tests.iter().filter(|test| test.inconclusive_reason.is_some()).count() + usize::from(error.is_some());
-    let error = error.map_or_else(String::new, |error| {
+/// Counts the runs with this result.
+pub(crate) fn count(tests: &[TestCase], result: Outcome) -> usize {
+    tests.iter().filter(|test| test.verdict.result() == result).count()
+}
+
+/// Formats a JUnit report. `error` is a reason that keeps the check as a whole from passing.
+pub(crate) fn format_junit(
+    suite: Suite,
+    tests: &[TestCase],
+    duration: Duration,
+    error: Option<&str>,
+) -> String {
+    let Suite { name, class } = suite;
+    let mut cases: String = tests.iter().map(|test| test.format(class)).collect();
+    if let Some(error) = error {
         let error = escape_xml(error);
-        format!("<testcase classname=\"stack\" name=\"check\"><error message=\"{error}\"/></testcase>\n")
-    });
+        cases += &format!(
+            "<testcase classname=\"{class}\" name=\"check\"><error message=\"{error}\"/></testcase>\n"
+        );
+    }
 
+    let total = tests.len() + usize::from(error.is_some());
+    let failures = count(tests, Outcome::Fail);
+    let errors = count(tests, Outcome::Inconclusive) + usize::from(error.is_some());
+    let time = duration.as_secs_f64();
     format!(
-        "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuite name=\"uo2cb lab check\" tests=\"{count}\" failures=\"{failures}\" errors=\"{errors}\" time=\"{time:.1}\">\n{}{error}</testsuite>\n",
-        tests.iter().map(test).collect::<String>()
+        "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n\
+         <testsuite name=\"{name}\" tests=\"{total}\" failures=\"{failures}\" errors=\"{errors}\" time=\"{time:.1}\">\n\
+         {cases}</testsuite>\n"
     )
 }

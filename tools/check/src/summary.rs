@@ -1,35 +1,94 @@
-//! The overall result of a stack check or a Pacemaker check: console text, JSON, JUnit and exit status.
+//! The overall result of a check. The console text, JSON, JUnit and the exit status all come from one verdict.
 
 use std::fs;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use serde::Serialize;
 use uo2cb_process::{check_stdout, json_line, print_text, set_progress_line};
 use uo2cb_protocol::CheckResult;
+use uo2cb_protocol::verdict::{Evidence, Outcome, Verdict};
 use uo2cb_sys::atomic_file::{Destination, check_output, write_atomically};
 use uo2cb_sys::error::CommandError;
 
-use crate::junit::{TestCase, format_junit};
+use crate::junit::{self, Suite, TestCase, format_junit};
 
-const INCONCLUSIVE_STATUS: u8 = 3;
 /// The error that the JUnit file contains until all runs have finished. It remains in the file if the check
 /// is killed.
 const UNFINISHED: &str = "the check was terminated before it finished";
 
+const NO_RUNS: &str = "no run was performed";
+
+/// What a check prints for `--json`.
+pub(crate) trait JsonResult: Serialize + Default {
+    const SUITE: Suite;
+
+    fn duration(&self) -> Duration;
+
+    /// `error` is the reason why the check is incomplete or inconclusive.
+    fn conclude(&mut self, verdict: Verdict, error: Option<String>);
+}
+
+impl JsonResult for CheckResult {
+    const SUITE: Suite = Suite { name: "uo2cb lab check", class: "stack" };
+
+    fn duration(&self) -> Duration {
+        Duration::from_millis(self.ms)
+    }
+
+    fn conclude(&mut self, verdict: Verdict, error: Option<String>) {
+        self.verdict = verdict;
+        self.error = error;
+    }
+}
+
 #[derive(Default)]
-pub(crate) struct Summary {
-    pub(crate) json: CheckResult,
+pub(crate) struct Summary<J = CheckResult> {
+    pub(crate) json: J,
     pub(crate) tests: Vec<TestCase>,
+    /// The evidence that belongs to no single run.
+    pub(crate) evidence: Evidence,
     /// Console lines that precede the verdict.
     pub(crate) notes: String,
     /// The totals for the verdict line, for example `20 runs (215 faults, 3 min 2 s)`.
     pub(crate) totals: String,
 }
 
-impl Summary {
+impl<J: JsonResult> Summary<J> {
     pub(crate) fn junit(&self, error: Option<&str>) -> String {
-        format_junit(&self.tests, Duration::from_millis(self.json.ms), error)
+        format_junit(J::SUITE, &self.tests, self.json.duration(), error)
+    }
+
+    /// `error` is the reason why the check stopped early.
+    fn verdict(&self, error: Option<&CommandError>) -> Verdict {
+        let mut evidence = self.evidence.clone();
+        if let Some(error) = error {
+            evidence.observation_gap(&error.message);
+        }
+        for test in &self.tests {
+            evidence.include(&test.verdict);
+        }
+        evidence.verdict(NO_RUNS)
+    }
+
+    /// Why the check is incomplete, apart from its inconclusive runs.
+    fn own_gap(&self, error: Option<&CommandError>) -> Option<String> {
+        if let Some(error) = error {
+            return Some(error.message.clone());
+        }
+        let mut evidence = self.evidence.clone();
+        if !self.tests.is_empty() {
+            evidence.observe("runs");
+        }
+        evidence.verdict(NO_RUNS).missing().first().map(|missing| missing.text.clone())
+    }
+
+    /// Counts the inconclusive runs, and explains the first one.
+    fn gap_in_runs(&self) -> Option<String> {
+        let first = self.tests.iter().find(|test| test.verdict.result() == Outcome::Inconclusive)?;
+        let count = junit::count(&self.tests, Outcome::Inconclusive);
+        Some(format!("no verdict in {count} of {}: {}", self.totals, first.verdict.reasons().join("; ")))
     }
 }
 
@@ -66,25 +125,33 @@ impl Reporter {
 
     /// Overwrites the JUnit report of an earlier check. This also verifies that the file is writable before
     /// any run starts.
-    pub(crate) fn start_junit(&self) -> Result<(), CommandError> {
+    pub(crate) fn start_junit<J: JsonResult>(&self) -> Result<(), CommandError> {
         match &self.junit {
             Some(path) if is_stream(path) => {
                 check_output(path).map_err(|error| CommandError::at(path, error))
             }
-            _ => self.update_junit(&Summary::default(), false),
+            _ => self.update_junit(&Summary::<J>::default(), false),
         }
     }
 
     /// Rewrites the JUnit file with the results so far, unless it is a stream. `complete` is true if all runs
     /// have finished.
-    pub(crate) fn update_junit(&self, summary: &Summary, complete: bool) -> Result<(), CommandError> {
+    pub(crate) fn update_junit(
+        &self,
+        summary: &Summary<impl JsonResult>,
+        complete: bool,
+    ) -> Result<(), CommandError> {
         if self.junit.as_deref().is_some_and(is_stream) {
             return Ok(());
         }
         self.write_junit(summary, (!complete).then_some(UNFINISHED))
     }
 
-    fn write_junit(&self, summary: &Summary, error: Option<&str>) -> Result<(), CommandError> {
+    fn write_junit(
+        &self,
+        summary: &Summary<impl JsonResult>,
+        error: Option<&str>,
+    ) -> Result<(), CommandError> {
         let Some(path) = &self.junit else { return Ok(()) };
         let text = summary.junit(error);
         let written =
@@ -98,18 +165,21 @@ impl Reporter {
     /// error makes the verdict INCONCLUSIVE. A failure to write the report counts as an error too.
     pub(crate) fn conclude(
         &self,
-        mut summary: Summary,
+        mut summary: Summary<impl JsonResult>,
         mut error: Option<CommandError>,
     ) -> Result<(), CommandError> {
         set_progress_line("");
         if !summary.tests.is_empty() {
             self.print(&summary.notes);
+            for subject in summary.verdict(None).untested() {
+                self.print(&format!("not tested: {subject}\n"));
+            }
         }
 
         if error.is_none() {
             error = check_stdout().err();
         }
-        if let Err(write_error) = self.write_junit(&summary, error.as_ref().map(|error| &*error.message)) {
+        if let Err(write_error) = self.write_junit(&summary, summary.own_gap(error.as_ref()).as_deref()) {
             match &mut error {
                 Some(earlier) if earlier.message == write_error.message => {}
                 Some(earlier) => earlier.message += &format!("; {}", write_error.message),
@@ -120,41 +190,39 @@ impl Reporter {
             return Err(usage);
         }
 
-        let violations = summary.tests.iter().filter(|test| !test.violations.is_empty()).count();
-        let totals = &summary.totals;
-        let reasons: Vec<_> =
-            summary.tests.iter().filter_map(|test| test.inconclusive_reason.as_ref()).collect();
-        let inconclusive =
-            reasons.first().map(|why| format!("no verdict in {} of {totals}: {why}", reasons.len()));
-        summary.json.error = error.as_ref().map(|error| error.message.clone()).or(inconclusive.clone());
+        let verdict = summary.verdict(error.as_ref());
+        let gap = summary.own_gap(error.as_ref()).or_else(|| summary.gap_in_runs());
+        summary.json.conclude(verdict.clone(), gap.clone());
 
+        let totals = &summary.totals;
         if self.json {
             print_text(&json_line(&summary.json));
-        } else if violations == 0 && !summary.tests.is_empty() && inconclusive.is_none() {
-            let verdict = if error.is_none() { "PASS " } else { "stopped early:" };
-            self.print(&format!("{verdict} no violations in {totals}\n"));
+        } else if verdict.result() == Outcome::Pass {
+            self.print(&format!(
+                "PASS  no violations in {totals}; checked: {}\n",
+                verdict.checked().join("; ")
+            ));
+        } else if summary.verdict(None).result() == Outcome::Pass {
+            self.print(&format!("stopped early: no violations in {totals}\n"));
         }
-        if let Err(write_error) = check_stdout() {
-            if error.is_none() {
-                error = Some(self.update_junit(&summary, false).err().unwrap_or(write_error));
-            }
+        if let (Err(write_error), None) = (check_stdout(), &error) {
+            error = Some(self.update_junit(&summary, false).err().unwrap_or(write_error));
         }
 
-        if error.is_none() && violations == 0 {
-            error = inconclusive.map(CommandError::new);
-        }
-        match error {
-            None if violations == 0 => Ok(()),
-            Some(error) if violations == 0 => Err(CommandError::with_status(
-                INCONCLUSIVE_STATUS,
-                format!("INCONCLUSIVE: {}", error.message),
-            )),
-            error => {
+        let result = summary.verdict(error.as_ref()).result();
+        let why = match result {
+            Outcome::Pass => return Ok(()),
+            Outcome::Inconclusive => error.map(|error| error.message).or(gap).unwrap_or_default(),
+            Outcome::Fail => {
                 if let Some(error) = error {
                     CommandError::new(format!("stopped early: {}", error.message)).report();
                 }
-                Err(CommandError::new(format!("FAIL: violations in {violations} of {totals}")))
+                match junit::count(&summary.tests, Outcome::Fail) {
+                    0 => verdict.reasons().join("; "),
+                    failed => format!("violations in {failed} of {totals}"),
+                }
             }
-        }
+        };
+        Err(CommandError::with_status(result.exit_status(), format!("{result}: {why}")))
     }
 }

@@ -7,6 +7,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::verdict::Verdict;
 use crate::{Cause, Edge, ErrorCode, FaultKind, LabNodeState, PeerPhase, RegionPhase, Time};
 
 /// Defines a struct for each table of JSON keys. A table has a name, an optional type parameter and its keys.
@@ -613,6 +614,7 @@ tables! {
         /// In the Pacemaker check, the parts of the configuration that were not tested as configured. In the stack
         /// check, the faults that this host could not inject.
         untested: Option<Vec<String>> | missing,
+        verdict: Verdict,
         waited: usize,
     }
 

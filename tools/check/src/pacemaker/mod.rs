@@ -19,6 +19,7 @@ use std::fs;
 use parking_lot::Mutex;
 use uo2cb_pacemaker::{CIB_PATH, COROSYNC_CONF_PATH, ClusterFiles, ClusterModel, Fix, Scenario, Tools};
 use uo2cb_process::plural;
+use uo2cb_protocol::verdict::Evidence;
 use uo2cb_protocol::{CheckResult, Hint, make};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
@@ -263,8 +264,11 @@ impl PacemakerCheck<'_> {
         let results: Vec<_> = results.finished.values().collect();
         let warnings = model.warnings();
         let untested = model.untested();
-        let mut notes: String = warnings.iter().map(|text| format!("warning: {text}\n")).collect();
-        notes.extend(untested.iter().map(|text| format!("not tested: {text}\n")));
+        let notes: String = warnings.iter().map(|text| format!("warning: {text}\n")).collect();
+        let mut evidence = Evidence::default();
+        for subject in &untested {
+            evidence.not_tested(subject);
+        }
 
         let mut violations: Vec<_> = results
             .iter()
@@ -288,6 +292,12 @@ impl PacemakerCheck<'_> {
         });
 
         let totals = format!("{} ({}){see}", plural(results.len(), "scenario"), format_elapsed(start));
-        Summary { json, tests: results.iter().map(|one| one.test_case(model)).collect(), notes, totals }
+        Summary {
+            json,
+            tests: results.iter().map(|one| one.test_case(model)).collect(),
+            evidence,
+            notes,
+            totals,
+        }
     }
 }

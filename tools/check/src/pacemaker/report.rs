@@ -1,6 +1,7 @@
 //! Formats the result of a run for the console, as JSON and for JUnit.
 
 use uo2cb_pacemaker::{ClusterModel, Scenario, Verdict, Violation, join_with_and};
+use uo2cb_protocol::verdict::{Evidence, Outcome};
 use uo2cb_protocol::violation_names::pacemaker_violation;
 use uo2cb_protocol::{CheckViolation, CheckedScenario, make};
 
@@ -49,17 +50,18 @@ impl ScenarioResult {
             format!("FAIL  {}\n{summary}{INDENT}cause: {cause}\n", format_violation(violation))
         };
 
-        let result = match verdict.downtime.as_secs() {
-            _ if !verdict.violations.is_empty() => {
+        let decided = self.test_case(model).verdict;
+        let result = match (decided.result(), verdict.downtime.as_secs()) {
+            (Outcome::Fail, _) => {
                 verdict.violations.iter().zip(&self.causes).enumerate().map(failure).collect()
             }
-            _ if !verdict.passed() => {
+            (Outcome::Inconclusive, _) => {
                 let line = |reason| format!("{INDENT}reason: {reason}\n");
-                let reasons: String = verdict.inconclusive_reasons.iter().map(line).collect();
+                let reasons: String = decided.reasons().into_iter().map(line).collect();
                 format!("INCONCLUSIVE  {summary}\n{reasons}")
             }
-            0 => format!("PASS  {summary}\n"),
-            seconds => format!("PASS  {summary}; downtime {seconds} s\n"),
+            (Outcome::Pass, 0) => format!("PASS  {summary}\n"),
+            (Outcome::Pass, seconds) => format!("PASS  {summary}; downtime {seconds} s\n"),
         };
         result + &self.race_warning().map(|chance| format!("{INDENT}warning: {chance}\n")).unwrap_or_default()
     }
@@ -90,36 +92,37 @@ impl ScenarioResult {
         outcome.verdict.violations.iter().zip(&self.causes).enumerate().map(record).collect()
     }
 
-    /// The reasons why the run is inconclusive. A run with a violation has none.
-    fn inconclusive_reasons(&self) -> &[String] {
-        let verdict = &self.outcome.verdict;
-        if verdict.violations.is_empty() { &verdict.inconclusive_reasons } else { &[] }
-    }
-
     pub(super) fn record(&self, model: &ClusterModel) -> CheckedScenario {
-        let verdict = &self.outcome.verdict;
-        let result = match self.inconclusive_reasons() {
-            [] if verdict.passed() => "pass",
-            [] => "fail",
-            _ => "inconclusive",
-        };
+        let verdict = self.test_case(model).verdict;
+        let reasons = if verdict.result() == Outcome::Inconclusive { verdict.reasons() } else { Vec::new() };
         make!(CheckedScenario {
             fault: self.scenario.name().to_owned(),
             node: model.nodes()[self.outcome.target].clone(),
-            reasons: self.inconclusive_reasons().to_vec(),
-            result: result.to_owned(),
-            text: verdict.event_summary.clone(),
+            reasons: reasons.into_iter().map(str::to_owned).collect(),
+            result: verdict.result().to_string().to_lowercase(),
+            text: self.outcome.verdict.event_summary.clone(),
         })
     }
 
     pub(super) fn test_case(&self, model: &ClusterModel) -> TestCase {
-        let reasons = self.inconclusive_reasons();
-        TestCase {
-            name: self.title(model),
-            duration: self.outcome.duration,
-            violations: self.violation_records(model),
-            inconclusive_reason: if reasons.is_empty() { None } else { Some(reasons.join("; ")) },
+        let found = &self.outcome.verdict;
+        let mut evidence = Evidence::default();
+        for reason in &found.inconclusive_reasons {
+            evidence.observation_gap(reason);
         }
+        // The reasons usually explain why the fault is missing.
+        if found.inconclusive_reasons.is_empty() {
+            evidence.request(found.injection.is_some(), || "the fault was not injected".into());
+        }
+        if found.injection.is_some() {
+            evidence.observe("Pacemaker's fencing and failover decisions");
+        }
+        TestCase::of_lab_run(
+            self.title(model),
+            self.outcome.duration,
+            evidence,
+            &self.violation_records(model),
+        )
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use uo2cb_lab::rpc::{Fence, ScheduledFault};
 use uo2cb_process::plural;
+use uo2cb_protocol::verdict::Evidence;
 use uo2cb_protocol::violation_names::stack_violation;
 use uo2cb_protocol::{CheckResult, CheckViolation, Hint, Reproducer, StackRule, Violation, make};
 use uo2cb_sys::escape::escape_path;
@@ -35,8 +36,9 @@ pub(super) struct Report {
     leaves: usize,
     /// The regions that had a member.
     regions: BTreeSet<String>,
-    /// The runs, each with only its first violation.
     runs: Vec<TestCase>,
+    /// The first violation of each failed run.
+    violations: Vec<CheckViolation>,
     hints: Vec<Hint>,
     /// Whether the cluster formed in at least one run.
     pub(super) started: bool,
@@ -59,6 +61,7 @@ impl Report {
             leaves: 0,
             regions: BTreeSet::new(),
             runs: Vec::new(),
+            violations: Vec::new(),
             hints: Vec::new(),
             started: false,
             lacks_network_faults: false,
@@ -119,21 +122,24 @@ impl Report {
         }
 
         let name = format!("seed {}", run.seed);
-        let violations = failure.iter().map(|(_, record)| record.clone()).collect();
-        self.runs.push(TestCase { name, duration: outcome.duration, violations, inconclusive_reason: None });
+        let violations: Vec<_> = failure.iter().map(|(_, record)| record.clone()).collect();
+        let mut evidence = Evidence::default();
+        if outcome.started {
+            evidence.observe("the safety and liveness rules of membership");
+        }
+        self.runs.push(TestCase::of_lab_run(name, outcome.duration, evidence, &violations));
+        self.violations.extend(violations);
         failure
     }
 
     pub(super) fn set_reproducer(&mut self, seed: u64, record: Reproducer) {
-        let mut violations = self.runs.iter_mut().flat_map(|run| &mut run.violations);
-        if let Some(violation) = violations.find(|violation| violation.seed == seed) {
+        if let Some(violation) = self.violations.iter_mut().find(|violation| violation.seed == seed) {
             violation.enough = Some(record);
         }
     }
 
     pub(super) fn progress(&self, total: u64) -> String {
-        let failed = self.runs.iter().filter(|run| !run.violations.is_empty()).count();
-        format!("{} of {total} runs done, {failed} failed", self.runs.len())
+        format!("{} of {total} runs done, {} failed", self.runs.len(), self.violations.len())
     }
 
     fn totals(&self) -> String {
@@ -188,7 +194,7 @@ impl Report {
     fn json(&self) -> CheckResult {
         let [links, unlinks, fences, delayed_calls] = self.activity;
         make!(CheckResult {
-            broken: self.runs.iter().flat_map(|run| run.violations.clone()).collect(),
+            broken: self.violations.clone(),
             faults: self.faults,
             fences,
             hints: self.hints.clone(),
@@ -207,12 +213,12 @@ impl Report {
     }
 
     pub(super) fn summary(&self) -> Summary {
-        let mut notes =
-            self.warning().unwrap_or_default() + &self.region_summary() + &self.activity_summary();
+        let notes = self.warning().unwrap_or_default() + &self.region_summary() + &self.activity_summary();
+        let mut evidence = Evidence::default();
         if self.lacks_network_faults {
-            notes += &format!("not tested: {NETWORK_UNTESTED}\n");
+            evidence.not_tested(NETWORK_UNTESTED);
         }
-        Summary { json: self.json(), tests: self.runs.clone(), notes, totals: self.totals() }
+        Summary { json: self.json(), tests: self.runs.clone(), evidence, notes, totals: self.totals() }
     }
 }
 
@@ -308,7 +314,8 @@ mod tests {
     fn junit_report_lists_passes_failures_and_errors() {
         let mut report = Report::new();
         let run = |seed| Run { seed, faults: Vec::new(), dir: "a&b".into(), trial: false, keep: true };
-        let passed = RunOutcome { duration: Duration::from_millis(21_340), ..RunOutcome::default() };
+        let passed =
+            RunOutcome { duration: Duration::from_millis(21_340), started: true, ..RunOutcome::default() };
         assert_eq!(report.add(&run(1), &passed, TIMELINE_FILE), None);
         let violations = vec![make!(Violation {
             nodes: vec!["n2".to_owned()],
