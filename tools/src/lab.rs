@@ -28,7 +28,7 @@ use std::{error, fmt, io};
 
 use tempfile::TempDir;
 use uo2cb_protocol::error_record::{self, ErrorRecord};
-use uo2cb_protocol::violation_names::stack_violation;
+use uo2cb_protocol::verdict::Outcome;
 #[doc(hidden)]
 pub use uo2cb_protocol::violation_names::violation_name;
 use uo2cb_sys::escape::{escape_path, strip_errno};
@@ -264,21 +264,25 @@ impl Lab {
     ///
     /// # Errors
     /// - [`ErrorKind::Violation`]: a rule was violated. The message names the rule, the region and the nodes.
-    /// - [`ErrorKind::Inconclusive`]: no violation was seen, but the lab was starved of CPU for some period.
+    /// - [`ErrorKind::Inconclusive`]: no violation was seen, but the lab was starved of CPU for some period, a call
+    ///   fault was never injected, or no symlink was created.
     /// - [`ErrorKind::CommandFailed`]: the lab has stopped.
     pub fn check_rules(&self) -> Result<(), Error> {
-        let protocol::Lab { blind, broken, .. } = self.status()?;
-        let kind = if broken.is_empty() { ErrorKind::Inconclusive } else { ErrorKind::Violation };
-        let broken = broken
-            .iter()
-            .map(|one| format!("FAIL  {}: {} (at {})", stack_violation(&one.rule), one.text, one.time));
-        let blind = blind.iter().map(|one| {
-            let to = one.to.map_or_else(|| "now".into(), |to| to.to_string());
-            let (from, nodes) = (one.from, one.nodes.join(", "));
-            format!("INCONCLUSIVE  rules not checked from {from} to {to}: the lab could not observe {nodes}")
-        });
-        let problems: Vec<_> = broken.chain(blind).collect();
-        if problems.is_empty() { Ok(()) } else { Err(Error::new(kind, problems.join("\n"))) }
+        let Some(verdict) = self.status()?.verdict else {
+            let program = escape_path(&self.program);
+            return Err(Error::new(
+                ErrorKind::Inconclusive,
+                format!("{program} is too old to report a verdict"),
+            ));
+        };
+        let kind = match verdict.result() {
+            Outcome::Pass => return Ok(()),
+            Outcome::Fail => ErrorKind::Violation,
+            Outcome::Inconclusive => ErrorKind::Inconclusive,
+        };
+        let lines: Vec<_> =
+            verdict.reasons().iter().map(|reason| format!("{}  {reason}", verdict.result())).collect();
+        Err(Error::new(kind, lines.join("\n")))
     }
 
     fn lab_command(&self) -> Command {
@@ -324,7 +328,7 @@ pub enum ErrorKind {
     Timeout,
     /// The cluster stack has violated a rule. [`Lab::status`] lists the violations.
     Violation,
-    /// No violation was seen, but the lab could not observe the nodes for some period.
+    /// No violation was seen, but evidence for a pass is missing.
     Inconclusive,
     /// The `uo2cb lab` command failed for another reason, such as an unknown node or a lab that has stopped.
     CommandFailed,

@@ -25,7 +25,11 @@ struct Printed(BTreeMap<&'static str, Keys>);
 impl Printed {
     fn add_lines(&mut self, title: &'static str, lines: impl AsRef<str>) {
         for line in lines.as_ref().lines() {
-            let value = serde_json::from_str(line).map_err(|error| format!("{line}: {error}")).unwrap();
+            let mut value: Value =
+                serde_json::from_str(line).map_err(|error| format!("{line}: {error}")).unwrap();
+            if let Some(verdict) = value.get_mut("verdict") {
+                collect_keys(self.0.entry("Verdicts").or_default(), "", &verdict.take());
+            }
             collect_keys(self.0.entry(title).or_default(), "", &value);
         }
     }

@@ -17,6 +17,7 @@ use uo2cb_sys::escape::escape_path;
 
 use crate::rpc::{LabAnswer, LabRequest, LabSnapshot, to_json, unknown_node_message};
 use crate::state_dir::LabDir;
+use crate::verdict::verdict;
 
 /// How long a node may take to start or stop. The individual steps have their own, shorter timeouts.
 const NODE_ACTION_TIMEOUT: Duration = Duration::from_secs(90);
@@ -90,7 +91,13 @@ fn connect_with(lab_dir: &LabDir, request: &LabRequest) -> Result<Client, Comman
 /// Queries the supervisor for the status of the lab and its nodes.
 pub fn query_status(lab_dir: &LabDir) -> Result<Lab, CommandError> {
     match send_request(lab_dir, LabRequest::Status)? {
-        LabAnswer::Lab(lab) => Ok(lab),
+        LabAnswer::Lab(mut lab) => {
+            // An older supervisor reports only violations and gaps.
+            if lab.verdict.is_none() {
+                lab.verdict = Some(verdict(&lab, true, Vec::new()));
+            }
+            Ok(lab)
+        }
         _ => Err(CommandError::new("unexpected reply from the lab supervisor to a status request")),
     }
 }

@@ -32,6 +32,7 @@ mod supervisor;
 pub mod teardown;
 mod tmpfs_overmount;
 mod user_disk;
+mod verdict;
 pub mod volume;
 
 pub use config::{LabConfig, NetworkMode};

@@ -109,6 +109,12 @@ pub enum LabRequest {
         /// The PID of the node's process, which identifies its incarnation.
         process: u32,
     },
+    /// Makes the supervisor read a node's call faults. Send this after each change. A status request updates the
+    /// counters of the rules that it has read.
+    QueryCallFaults {
+        /// The node's number.
+        node: u8,
+    },
     /// Records a violation that the supervisor cannot detect itself.
     #[serde(rename = "broken")]
     RecordViolation {

@@ -505,6 +505,8 @@ tables! {
         pid: u32,
         private: bool,
         regions: Vec<LabRegion>,
+        /// Missing only in the output of older versions.
+        verdict: Option<Verdict> | missing,
     }
 
     /// An observation gap: a period in which the lab could not observe the cluster stack on some nodes, and
@@ -785,6 +787,7 @@ impl Lab {
             pid: self.pid,
             private: self.private,
             regions: self.regions,
+            verdict: self.verdict,
         }
     }
 }

@@ -34,7 +34,7 @@ pub(crate) struct CallFaultCommand {
 
 impl CallFaultCommand {
     pub(crate) fn run(self) -> Result<(), CommandError> {
-        self.change.apply(vec![(None, self.selector.connect()?)])
+        self.change.apply(vec![(None, self.selector.connect()?)], || {})
     }
 }
 
@@ -68,8 +68,13 @@ pub(crate) fn help(summary: &str) -> String {
 }
 
 impl RuleChange {
-    /// Changes the rules of each node. A node has a name if it belongs to a lab.
-    pub(crate) fn apply(&self, mut nodes: Vec<(Option<String>, Client)>) -> Result<(), CommandError> {
+    /// Changes the rules of each node. A node has a name if it belongs to a lab. `on_change` is called once all
+    /// nodes have their new rules.
+    pub(crate) fn apply(
+        &self,
+        mut nodes: Vec<(Option<String>, Client)>,
+        on_change: impl FnOnce(),
+    ) -> Result<(), CommandError> {
         let mut added = Vec::new();
         for rule in &self.rules {
             if let RuleArg::Add(fault) = rule {
@@ -91,6 +96,8 @@ impl RuleChange {
             }
             listed.push(make!(CallFaults { call_faults: states, node: node.clone() }));
         }
+
+        on_change();
 
         if self.wait {
             wait_for_injection(&mut nodes, &mut listed, &added)?;

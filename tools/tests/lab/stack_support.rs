@@ -69,3 +69,30 @@ fn a_killed_node_runs_no_further_instruction() {
         labs.ok("lab start 1");
     }
 }
+
+#[test]
+fn a_lab_passes_only_with_evidence() {
+    let Some(labs) = Labs::of(User::Current) else { return };
+    let link = "ln -s $PWD/node/$UO2CB_NODE heartbeat/R/ || true";
+    // Each of these makes the node lose its rules, or unable to report them.
+    for end in ["status", "call-fault 1 none", "kill 1", "stop 1", "pause 1"] {
+        for (rule, status) in [("symlink:R/*=delay:1ms", 0), ("symlink:misspelled/*=EIO", 3)] {
+            labs.ok("lab up --mode user --nodes 1");
+            labs.expect_error("lab status --check", 3, "no node has created a symlink");
+
+            labs.ok(&format!("lab call-fault 1 {rule}"));
+            labs.sh(1, link);
+            labs.ok(&format!("lab {end}"));
+            let (out, err) = labs.expect_exit("lab status --check", status);
+            if status == 0 {
+                assert_contains_all(&out, &["PASS  no violations; checked: "]);
+            } else {
+                assert_contains_all(&err, &["INCONCLUSIVE: n1: the call fault", rule, "never injected"]);
+            }
+
+            let verdict = labs.status("lab").verdict.unwrap();
+            assert_eq!(i32::from(verdict.result().exit_status()), status, "{end}: {verdict:?}");
+            labs.ok("lab down");
+        }
+    }
+}

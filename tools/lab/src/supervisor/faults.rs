@@ -111,6 +111,7 @@ impl Supervisor {
     /// Simulates a power loss on a node. `by` is the node whose process requested the kill, if any.
     pub(super) fn kill(&mut self, incarnation: Incarnation, by: Option<u8>) {
         let num = incarnation.0;
+        self.refresh_call_faults(num);
         // Unplug the node first. Its peers must not receive the packets that the kernel sends when it closes
         // the killed process's sockets.
         if let Some(switch) = self.network.switch() {

@@ -4,6 +4,7 @@
 //! single event loop, which blocks on nothing else.
 
 mod active_faults;
+mod call_faults;
 mod fast_clock;
 mod fault_schedule;
 mod faults;
@@ -110,6 +111,7 @@ pub struct Supervisor {
     /// The crashes of guest kernels, which `lab status` reports. Unused if there is an observer, which keeps
     /// its own list.
     crashes: Vec<Violation>,
+    unused_call_faults: call_faults::UnusedCallFaults,
     schedule: FaultSchedule,
     subscribers: Vec<Subscriber>,
     /// Whether the lab's processes run in a user namespace. If so, the nodes' mounts are visible only inside

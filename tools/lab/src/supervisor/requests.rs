@@ -17,6 +17,7 @@ use super::node::{self, Node};
 use super::observer::Observer;
 use super::{Subscriber, Supervisor, find_node};
 use crate::rpc::{LabAnswer, LabRequest, NodeAction, NodeEntry, ScheduledFault, to_json};
+use crate::verdict::verdict;
 
 impl Supervisor {
     /// Sends a new snapshot to each subscriber whose last one is out of date. A subscriber is dropped if the
@@ -60,7 +61,16 @@ impl Supervisor {
                     Err(why) => Err(why),
                 }
             }
-            LabRequest::Status => Ok(LabAnswer::Lab(self.describe())),
+            LabRequest::Status => {
+                for num in 1..=self.nodes.len() as u8 {
+                    self.refresh_call_faults(num);
+                }
+                Ok(LabAnswer::Lab(self.describe()))
+            }
+            LabRequest::QueryCallFaults { node } => {
+                self.query_call_faults(node);
+                Ok(LabAnswer::Done("queried".into()))
+            }
             LabRequest::Down => {
                 self.begin_shutdown("shutdown was requested");
                 if let Ok(client) = client.try_clone() {
@@ -140,6 +150,9 @@ impl Supervisor {
     ) -> Result<(), String> {
         let shutting_down = self.shutdown_started.is_some();
         let by = self.fencing_node(action, client);
+        if matches!(action, NodeAction::Stop | NodeAction::Pause) {
+            self.refresh_call_faults(num);
+        }
         let node = find_node(&mut self.nodes, num)?;
 
         match action {
@@ -264,6 +277,7 @@ impl Supervisor {
         lab.private = self.in_user_namespace;
         let describe = |node: &Node| node.describe(&self.lab_dir, self.network.address(node.num));
         lab.nodes = self.nodes.iter().map(describe).collect();
+        lab.verdict = Some(verdict(&lab, snapshot.links > 0, self.unused_call_faults.descriptions()));
         lab
     }
 }

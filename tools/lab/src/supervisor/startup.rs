@@ -191,6 +191,7 @@ impl Supervisor {
             journal,
             observer,
             crashes: Vec::new(),
+            unused_call_faults: Default::default(),
             schedule: FaultSchedule::default(),
             subscribers: Vec::new(),
             in_user_namespace,

@@ -5,7 +5,8 @@ use std::path::Path;
 use clap::Args;
 use uo2cb::control::Client;
 use uo2cb_lab::LabDir;
-use uo2cb_lab::client::query_status;
+use uo2cb_lab::client::{query_status, send_request};
+use uo2cb_lab::rpc::LabRequest;
 use uo2cb_sys::error::CommandError;
 
 use super::node_args::{NodeList, parse_nodes};
@@ -13,7 +14,8 @@ use crate::cli::call_fault::RuleChange;
 
 /// Make calls on the trees of nodes fail, wait or hang
 ///
-/// Works like `uo2cb call-fault`. A node loses its rules when it goes down.
+/// Works like `uo2cb call-fault`. A node loses its rules when it goes down. If a rule is never injected,
+/// `uo2cb lab status --check` is inconclusive.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
@@ -32,10 +34,18 @@ pub(crate) struct CallFault {
 impl CallFault {
     pub(super) fn run(&self, dir: &Path) -> Result<(), CommandError> {
         let lab_dir = LabDir::open(dir)?;
+        let lab = query_status(&lab_dir)?;
         let mut nodes = Vec::new();
-        for (name, pid) in self.nodes.running(&query_status(&lab_dir)?)? {
+        for (name, pid) in self.nodes.running(&lab)? {
             nodes.push((Some(name), Client::connect(&lab_dir.control_socket(pid))?));
         }
-        self.change.apply(nodes)
+
+        let numbers = self.nodes.resolve(&lab)?;
+        self.change.apply(nodes, || {
+            for node in numbers.iter().copied() {
+                // An older supervisor does not know this request.
+                let _ = send_request(&lab_dir, LabRequest::QueryCallFaults { node });
+            }
+        })
     }
 }

@@ -6,14 +6,13 @@ use std::path::Path;
 
 use clap::Args;
 use uo2cb::protocol::{
-    Lab, LabNodeState, LinkDelay, LinkLoss, ObservationGap, Peer, PeerPhase, Region, Status as NodeStatus,
-    Violation,
+    Lab, LabNodeState, LinkDelay, LinkLoss, Peer, PeerPhase, Region, Status as NodeStatus,
 };
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::query_status;
 use uo2cb_lab::node_status::{NodeReport, format_node_ranges, query_all};
 use uo2cb_process::{json_line, print_text};
-use uo2cb_protocol::violation_names::stack_violation;
+use uo2cb_protocol::verdict::{MissingKind, Outcome, Verdict};
 use uo2cb_sys::error::CommandError;
 
 use crate::cli::status_text::or_dash;
@@ -25,8 +24,8 @@ use crate::cli::status_text::or_dash;
 /// violations.
 ///
 /// With --mode user, the lab checks the symlinks of your cluster stack against the rules in `uo2cb help
-/// writing-a-stack`. A violation is shown as FAIL. A period that the lab could not observe is shown as
-/// INCONCLUSIVE.
+/// writing-a-stack`. A violation is shown as FAIL. A period that the lab could not observe, or a call fault
+/// that was never injected, is shown as INCONCLUSIVE.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
@@ -38,7 +37,7 @@ pub(crate) struct Status {
     /// Print one line of JSON that includes the full status of each node
     #[arg(long)]
     json: bool,
-    /// Exit with 1 if a rule was violated, and with 3 if the lab could not observe all nodes at all times
+    /// Exit with 1 if a rule was violated, and with 3 if the evidence for a pass is missing
     #[arg(long)]
     check: bool,
 }
@@ -47,7 +46,7 @@ impl Status {
     pub(super) fn run(&self, dir: &Path) -> Result<(), CommandError> {
         let lab_dir = LabDir::open(dir)?;
         let lab = query_status(&lab_dir)?;
-        let verdict = if self.check { verdict(&lab) } else { Ok(()) };
+        let verdict = lab.verdict.clone().unwrap_or_default();
 
         print_text(&if self.json {
             // Use the untyped status, to preserve fields that only a newer node reports.
@@ -56,20 +55,25 @@ impl Status {
         } else {
             format_table(&query_all(lab, lab_dir, |client| client.state().ok()))
         });
-        verdict
+
+        if !self.check {
+            return Ok(());
+        }
+        if verdict.result() == Outcome::Pass && !self.json {
+            print_text(&format!("PASS  no violations; checked: {}\n", verdict.checked().join("; ")));
+        }
+        conclude(&verdict)
     }
 }
 
-fn verdict(lab: &Lab) -> Result<(), CommandError> {
-    let inconclusive = |why| Err(CommandError::with_status(3, format!("INCONCLUSIVE: {why}")));
-    if let Some(Violation { rule, text, .. }) = lab.broken.first() {
-        Err(CommandError::new(format!("FAIL: {}: {text}", stack_violation(rule))))
-    } else if !lab.blind.is_empty() {
-        inconclusive("the lab could not observe all nodes at all times")
-    } else if lab.heartbeat_mode != "user" {
-        inconclusive("only a lab with --mode user checks the rules")
-    } else {
-        Ok(())
+/// Turns a verdict into the command's exit status.
+fn conclude(verdict: &Verdict) -> Result<(), CommandError> {
+    match verdict.result() {
+        Outcome::Pass => Ok(()),
+        result => {
+            let reason = verdict.reasons().first().copied().unwrap_or_default();
+            Err(CommandError::with_status(result.exit_status(), format!("{result}: {reason}")))
+        }
     }
 }
 
@@ -112,18 +116,15 @@ fn format_table(lab: &Lab<NodeReport<NodeStatus>>) -> String {
     for (label, links) in links.iter().filter(|(_, links)| !links.is_empty()) {
         let _ = writeln!(out, "{label:<10} {}", links.join(", "));
     }
-    for Violation { rule, text, time, .. } in lab.broken.iter().take(MAX_SHOWN_VIOLATIONS) {
-        let _ = writeln!(out, "FAIL  {}: {text} (at {time})", stack_violation(rule));
+    let verdict = lab.verdict.clone().unwrap_or_default();
+    for violation in verdict.violations().iter().take(MAX_SHOWN_VIOLATIONS) {
+        let _ = writeln!(out, "FAIL  {violation}");
     }
-    if let more @ 1.. = lab.broken.len().saturating_sub(MAX_SHOWN_VIOLATIONS) {
+    if let more @ 1.. = verdict.violations().len().saturating_sub(MAX_SHOWN_VIOLATIONS) {
         let _ = writeln!(out, "      ... and {more} more (see --json)");
     }
-    for ObservationGap { from, nodes, to, .. } in &lab.blind {
-        let (nodes, to) = (nodes.join(", "), to.map_or_else(String::new, |to| format!(" to {to}")));
-        let _ = writeln!(
-            out,
-            "INCONCLUSIVE  rules not checked from {from}{to}: the lab could not observe {nodes}"
-        );
+    for missing in verdict.missing().iter().filter(|missing| missing.kind != MissingKind::NothingChecked) {
+        let _ = writeln!(out, "INCONCLUSIVE  {}", missing.text);
     }
     if let Some(error) = &lab.log_error {
         let _ = writeln!(out, "warning    the lab's logs are incomplete: {error}");

@@ -1,0 +1,32 @@
+//! The verdict of a lab, which `lab status --check` and the Rust and Python interfaces only read.
+
+use uo2cb_protocol::verdict::{Evidence, Verdict};
+use uo2cb_protocol::violation_names::stack_violation;
+use uo2cb_protocol::{Lab, ObservationGap, Violation};
+
+/// `has_seen_symlinks` tells whether the rules had anything to check. `unused_faults` describes the requested faults
+/// that have not taken effect.
+pub(crate) fn verdict(lab: &Lab, has_seen_symlinks: bool, unused_faults: Vec<String>) -> Verdict {
+    let mut evidence = Evidence::default();
+    for Violation { rule, text, time, .. } in &lab.broken {
+        evidence.violation(format!("{}: {text} (at {time})", stack_violation(rule)));
+    }
+    for ObservationGap { from, nodes, to, .. } in &lab.blind {
+        let to = to.map_or_else(|| "now".into(), |to| to.to_string());
+        let nodes = nodes.join(", ");
+        evidence.observation_gap(format!(
+            "rules not checked from {from} to {to}: the lab could not observe {nodes}"
+        ));
+    }
+    for fault in unused_faults {
+        evidence.request(false, || fault);
+    }
+
+    if lab.heartbeat_mode != "user" {
+        return evidence.verdict("only a lab with --mode user checks the rules");
+    }
+    if has_seen_symlinks {
+        evidence.observe("the safety rules of membership");
+    }
+    evidence.verdict("no node has created a symlink, so no rule was checked; start the stack first")
+}
