@@ -79,10 +79,10 @@ fn has_mapped(thread: u32, subtype: &str, ino: INodeNo) -> bool {
         return false;
     }
 
-    let Ok(mounts) = Mounts::read() else { return false };
-    mounts
-        .iter()
-        .any(|mount| devices.contains(&mount.device) && mount.kind.strip_prefix("fuse.") == Some(subtype))
+    // The mount may be in only one of the two namespaces.
+    let tables = [Mounts::read(), Mounts::of_process(thread)];
+    let mut mounts = tables.iter().flatten().flat_map(Mounts::iter);
+    mounts.any(|mount| devices.contains(&mount.device) && mount.kind.strip_prefix("fuse.") == Some(subtype))
 }
 
 /// Parses the device and the inode number in a line of /proc/PID/maps.

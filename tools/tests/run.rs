@@ -120,7 +120,7 @@ hostname => n1
 const PROCPS: &str = r#"
 sysctl -n fs.ocfs2.nm.hb_ctl_path; echo /x >/proc/sys/fs/ocfs2/nm/hb_ctl_path; sysctl -n fs.ocfs2.nm.hb_ctl_path => /sbin/ocfs2_hb_ctl /x
 sysctl -n fs.file-max | grep -c [0-9]; sysctl -a 2>/dev/null | grep -c ^fs.inotify.max_user_watches => 1 1
-ps -e -o comm= | grep -v -E '^(ps|grep|sort|sh)$' | sort => uo2cb uo2cb
+ps -e -o comm= | grep -v -E '^(ps|grep|sort|sh)$' | sort => file-server uo2cb uo2cb
 "#;
 
 /// Splits `SCRIPT => OUTPUT` rows.
