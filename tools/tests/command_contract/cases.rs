@@ -27,7 +27,12 @@ pub(super) const ALL: [(&str, Case); 26] = [
     ("unread file", |on| shell(on, r#"seq 3 >in; { "$@" true; cat; } <in"#)),
     ("partly read input", |on| shell(on, r#"seq 3 | { "$@" sh -c 'read a; echo got $a'; cat; }"#)),
     ("input that never ends", |on| shell(on, r#"rm -f fifo; mkfifo fifo; "$@" echo done 0<>fifo"#)),
-    ("separate output", |on| shell(on, r#""$@" sh -c 'echo a >/dev/stderr; echo b; echo c >/dev/stderr'"#)),
+    ("separate output", |on| {
+        shell(
+            on,
+            r#"{ "$@" sh -c 'echo a >/dev/stderr; echo b; echo c >/dev/stderr' 2>&1 >&3 | cat >&2; } 3>&1"#,
+        )
+    }),
     ("merged output", |on| {
         shell(on, r#""$@" sh -c 'for i in $(seq 200); do echo $i; echo $i >&2; done' 2>&1"#)
     }),

@@ -147,10 +147,10 @@ for_each_restriction!(each_refusal_names_the_missing_facility);
 #[ignore = "host tier: needs root"]
 fn the_mounts_of_a_killed_command_are_removed_by_the_next() {
     let Some(job) = Job::new(Restriction::NoUserNamespaces) else { return };
-    // The tracer is paused first, so that it cannot clean up after the daemon.
+    // The tracer is paused first, so that it cannot clean up after the daemon. Its parent would clean up too.
     let script = r#"export TMPDIR=$PWD; mkfifo pids
         uo2cb run -- sh -c 'echo $PPID $(basename $UO2CB_RUNTIME_DIR/*.sock .sock) >pids; exec sleep 1000' &
-        read -r tracer daemon <pids; kill -STOP $tracer; kill -KILL $daemon $tracer; wait $! || :
+        read -r tracer daemon <pids; kill -STOP $tracer; kill -KILL $! $daemon $tracer || :; wait $! || :
         grep -c " $PWD/" /proc/self/mounts
         uo2cb run -- true; find . -name 'uo2cb-fallback-*'"#;
     assert_eq!(ok(&mut job.shell(script)), "3\n");
