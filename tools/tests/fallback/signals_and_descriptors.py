@@ -152,7 +152,8 @@ def signals_during_a_call():
             show(f"{name}, {number.name}", status_of, pid)
 
     pid = blocked_mkdir("hung", lambda: signal.signal(signal.SIGUSR1, lambda *_: None))
-    show("another call meanwhile", read, PORT)
+    # With FUSE, a lookup in the locked directory would wait, unless its result happens to be cached.
+    show("another call meanwhile", read, DELAY)
     os.kill(pid, signal.SIGUSR1)
     show("handled signal", status_of, pid)
     show("no call took effect", sorted, os.listdir(NODES))
