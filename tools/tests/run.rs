@@ -681,7 +681,7 @@ fn the_file_server_cannot_reach_its_own_file_systems(user: User) {
         return;
     }
     let script = "server=$(grep -slzx 'file-serve[r]' /proc/[0-9]*/cmdline | cut -d/ -f3); \
-                  grep -c -e ' fuse' -e ' /sys' /proc/$server/mountinfo; \
+                  grep -c ' - fuse[.]' /proc/$server/mountinfo; \
                   ls -l /proc/1/fd /proc/1/task/*/fd | grep -c /dev/fuse; kill -KILL $server; sleep 1000";
     let (_env, mut command) = user.command(&["--", "sh", "-c", script]);
     let (out, err) = expect_exit(&mut command, 125);

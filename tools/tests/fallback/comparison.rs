@@ -71,7 +71,7 @@ fn a_scan_finds_the_disk() {
     }
     let script = "uuid=0123456789ABCDEF0123456789ABCDEF
         mkfs.ocfs2 -q -x -F -N 2 -L scanned -U $uuid --cluster-stack=o2cb --cluster-name=c /dev/sdx >&2
-        mounted.ocfs2 -d | grep -o '/dev/sdx.*scanned'; grep -o '40960 sdx' /proc/partitions
+        mounted.ocfs2 -d | grep -o '/dev/sdx.*scanned' | tr -s ' '; grep -o '40960 sdx' /proc/partitions
         cat /sys/block/sdx/size /sys/class/block/sdx/removable
         ocfs2_hb_ctl -S -u $uuid test; ocfs2_hb_ctl -K -u $uuid test; ls /sys/kernel/config/cluster/c/heartbeat";
     let options = format!("--fast-clock --nodes n1=127.0.0.1:{} --local n1 --device disk=sdx", reserve());
