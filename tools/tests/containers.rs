@@ -33,7 +33,7 @@ fn the_fallbacks_run_directory_is_not_limited_like_dev_shm() {
 #[ignore = "host tier: needs root and runc"]
 fn commands_leave_no_zombies_under_a_pid_1_that_does_not_reap() {
     let mut zombies = Vec::new();
-    for options in [ALLOW_FALLBACK, remedies::documented_options()] {
+    for options in [ALLOW_FALLBACK, &remedies::documented_options()] {
         let Some(container) = Container::start(Engine::Docker, options) else { return };
         ok(&mut container.shell("uo2cb lab up --nodes 2 --mode user"));
 

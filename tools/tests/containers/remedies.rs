@@ -13,13 +13,17 @@ const NEEDS_EVERYTHING: &str = "export UO2CB_FALLBACK=never
     uo2cb lab run 1 --shared-namespaces -- true; uo2cb lab partition 2; uo2cb lab down";
 const MOUNT: &str = "mkdir -p tree; uo2cb mount tree; mkdir tree/cluster/c; uo2cb umount tree";
 
-/// The options in the row of the manual's table that begins with `purpose`.
-fn options_for(purpose: &str) -> &'static str {
-    let row = INSTALL.lines().find_map(|line| line.strip_prefix(&format!("| {purpose} | `"))).unwrap();
-    row.split('`').next().unwrap()
+/// The options that the manual lists under the comment `purpose`.
+fn options_for(purpose: &str) -> String {
+    let lines = INSTALL.lines().skip_while(|line| *line != format!("# {purpose}")).skip(1);
+    let lines = lines.take_while(|line| line.trim_start().starts_with("--"));
+    let options = lines.map(|line| line.trim_matches([' ', '\\'])).collect::<Vec<_>>().join(" ");
+
+    assert!(!options.is_empty(), "{purpose}");
+    options
 }
 
-pub(super) fn documented_options() -> &'static str {
+pub(super) fn documented_options() -> String {
     options_for("Everything, as root")
 }
 
@@ -31,7 +35,7 @@ fn options_in(message: &str) -> &str {
 
 #[test]
 fn the_containerfile_recommends_the_documented_options() {
-    assert_contains_all(&collapse_whitespace(&CONTAINERFILE.replace('#', "")), &[documented_options()]);
+    assert_contains_all(&collapse_whitespace(&CONTAINERFILE.replace('#', "")), &[&documented_options()]);
 }
 
 #[test]
@@ -39,10 +43,10 @@ fn the_containerfile_recommends_the_documented_options() {
 fn the_documented_options_work() {
     for engine in [Engine::Docker, Engine::Podman] {
         for (options, script) in [
-            (documented_options().to_owned(), NEEDS_EVERYTHING),
-            (documented_options().to_owned(), MOUNT),
+            (documented_options(), NEEDS_EVERYTHING),
+            (documented_options(), MOUNT),
             (format!("--user 2000 {}", options_for("All but `uo2cb mount`, as any user")), NEEDS_EVERYTHING),
-            (options_for("Only `uo2cb mount`").to_owned(), MOUNT),
+            (options_for("Only `uo2cb mount`"), MOUNT),
             (format!("--user 2000 {}", options_for("Only `uo2cb mount`")), MOUNT),
         ] {
             let Some(container) = Container::start(engine, &options) else { return };
@@ -96,7 +100,8 @@ fn the_remedy_for_network_faults_works() {
 #[test]
 #[ignore = "host tier: needs root and runc"]
 fn the_remedy_for_disabled_user_namespaces_works() {
-    let Some(container) = Container::start(Engine::Docker, options_for("All but `uo2cb mount`, as any user"))
+    let Some(container) =
+        Container::start(Engine::Docker, &options_for("All but `uo2cb mount`, as any user"))
     else {
         return;
     };
