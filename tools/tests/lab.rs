@@ -115,20 +115,14 @@ fn links_control_membership(user: User) {
 }
 for_each_user!(links_control_membership);
 
-/// Finds the watcher process of the `lab run` command whose arguments are `args`. The watcher kills the
-/// command when the node stops. The watcher is a session leader.
-fn find_watcher(labs: &Labs, args: &str) -> i32 {
-    let is_watcher = |pid: &i32| {
-        let cwd = fs::read_link(format!("/proc/{pid}/cwd")).unwrap_or_default();
-        processes::cmdline(*pid).contains(args)
-            && cwd == labs.dir.path()
-            && processes::session(*pid) == Some(*pid)
-    };
-    // The command may start before the watcher has called setsid(2).
+/// Finds the process that kills `command` of `lab run --no-sandbox` when its node exits.
+fn find_watcher(command: u32) -> i32 {
+    let is_watcher =
+        |pid: &i32| processes::cmdline(*pid).trim_end().ends_with(&format!("watch-node {command}"));
     until_some("the process that watches the command", || processes::all().find(is_watcher))
 }
 
-/// A command must die with its node even if the command's watcher has been killed.
+/// A command must die with its node even if the process that watches the node for it cannot act.
 #[test]
 fn commands_are_killed_with_their_node() {
     let Some(labs) = Labs::of(User::Current) else { return };
@@ -136,11 +130,29 @@ fn commands_are_killed_with_their_node() {
     for args in ["lab run 1 -- cat", "lab run 1 --no-sandbox -- /bin/cat"] {
         let mut command = labs.command(args);
         let mut running = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let mut input = running.stdin.take().unwrap();
         let mut output = BufReader::new(running.stdout.take().unwrap());
-        writeln!(running.stdin.as_mut().unwrap(), "here").unwrap();
+        writeln!(input, "here").unwrap();
         output.read_line(&mut String::new()).unwrap();
-        kill(find_watcher(&labs, args), libc::SIGKILL);
+
+        // With a sandbox, `lab run` itself watches the node.
+        let pid = running.id().try_into().unwrap();
+        if args.contains("--no-sandbox") {
+            kill(find_watcher(running.id()), libc::SIGKILL);
+        } else {
+            kill(pid, libc::SIGSTOP);
+        }
         labs.ok("lab kill 1");
+        until("the command is dead", || {
+            let is_cat =
+                |other: &i32| processes::cmdline(*other).trim_end().trim_start_matches("/bin/") == "cat";
+            let is_here = |other: &i32| {
+                fs::read_link(format!("/proc/{other}/cwd")).is_ok_and(|cwd| cwd == labs.dir.path())
+            };
+            !processes::all().any(|other| is_cat(&other) && is_here(&other))
+        });
+
+        kill(pid, libc::SIGCONT);
         assert!(!running.wait().unwrap().success(), "{args}");
         labs.ok("lab start 1");
     }
