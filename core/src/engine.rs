@@ -2,10 +2,11 @@
 //! policy.
 //!
 //! The submodule `effects` defines the order in which the state machines are notified. The submodule
-//! `requests` handles calls and their replies.
+//! `requests` handles calls and their replies. The submodule `reset` returns the engine to its initial state.
 
 mod effects;
 mod requests;
+mod reset;
 #[cfg(test)]
 mod tests;
 

@@ -27,6 +27,8 @@ use crate::error::Refusal;
 use crate::ids::ItemId;
 use crate::time::Now;
 
+const DIR_MODE: u16 = 0o755;
+
 static ROOT: Kind = Kind { name: "root", makes: false, links: false, attributes: &[] };
 
 /// A change to the tree, reported so that the driver can invalidate its caches.
@@ -67,6 +69,7 @@ pub struct Tree {
     items: Items,
     next: u64,
     owner: Owner,
+    root_mode: u16,
     /// st_size of attributes.
     attribute_size: u64,
     /// Whether to follow the rules of sysfs where they differ from configfs.
@@ -84,6 +87,7 @@ impl Tree {
             items: Items::default(),
             next: ItemId::ROOT.0 + 1,
             owner,
+            root_mode: DIR_MODE,
             attribute_size,
             sysfs: false,
             mainline: false,
@@ -91,7 +95,7 @@ impl Tree {
             changes: Vec::new(),
         };
         let (meta, body) =
-            (Meta::new(0o755, owner, now.unix.into()), Dir::new(&ROOT, &[], true, now.unix.into()));
+            (Meta::new(DIR_MODE, owner, now.unix.into()), Dir::new(&ROOT, &[], true, now.unix.into()));
         let root = Entry { name: None, parent: None, meta, body: Body::Dir(body) };
         tree.items.insert(ItemId::ROOT, root);
         tree
@@ -114,6 +118,7 @@ impl Tree {
     /// Sets the mode of the root directory, which is 0755 by default.
     #[must_use]
     pub(crate) fn with_root_mode(mut self, mode: u16) -> Self {
+        self.root_mode = mode;
         if let Some(root) = self.items.entries.get_mut(&ItemId::ROOT) {
             root.meta.mode = mode;
         }
@@ -147,6 +152,30 @@ impl Tree {
     /// Removes a directory that [`add`](Self::add) added, with everything below it.
     pub fn take_away(&mut self, item: ItemId, now: Now) {
         self.remove_entry(item, now);
+    }
+
+    /// Removes everything that callers have created, without asking the subsystem. Restores the modes and owners of
+    /// the built-in entries.
+    pub(crate) fn reset(&mut self, now: Now) {
+        let mut remaining = Vec::from([ItemId::ROOT]);
+        while let Some(id) = remaining.pop() {
+            let children: Vec<_> = self.items.children(id).collect();
+            for child in children {
+                if self.items.dir(child).is_ok_and(|dir| dir.default) {
+                    remaining.push(child);
+                } else {
+                    self.remove_entry(child, now);
+                }
+            }
+
+            let Ok(Entry { meta, body: Body::Dir(dir), .. }) = self.items.entry_mut(id) else { continue };
+            let mode = if id == ItemId::ROOT { self.root_mode } else { DIR_MODE };
+            *meta = Meta::new(mode, self.owner, now.unix.into());
+            self.changes.push(Change::Touched(Object::Dir(id)));
+            for attribute in core::mem::take(&mut dir.attribute_meta).into_keys() {
+                self.changes.push(Change::Touched(Object::Attribute(id, attribute)));
+            }
+        }
     }
 
     /// Pins an item (`configfs_depend_item`). rmdir fails with EBUSY until every pin has been removed with
@@ -217,7 +246,7 @@ impl Tree {
     ) -> ItemId {
         let attributes = if self.mainline { made.kind.attributes_in_kernel() } else { made.kind.attributes };
         let dir = Dir::new(made.kind, attributes, default, now.unix.into());
-        let id = self.insert(parent, name, 0o755, Body::Dir(dir), now);
+        let id = self.insert(parent, name, DIR_MODE, Body::Dir(dir), now);
         for (name, group) in &made.groups {
             if let Ok(name) = Name::new(name.as_bytes()) {
                 self.insert_dir(id, name, group, true, now);

@@ -20,6 +20,8 @@ use crate::state_machines::StateMachines;
 use crate::time::Now;
 use crate::tree::{Change, Op, Order, Outcome, Owner, Tree};
 
+const INITIAL_CLUSTER_STACK: [u8; 4] = *b"o2cb";
+
 #[derive(Debug)]
 pub(crate) struct Views {
     pub(crate) config: Tree,
@@ -46,7 +48,7 @@ impl Views {
             config: configfs::tree(owner, mainline, now),
             sysfs: sysfs::tree(owner, mainline, now),
             debugfs: Debugfs::new(owner, now),
-            cluster_stack: *b"o2cb",
+            cluster_stack: INITIAL_CLUSTER_STACK,
         };
         views.config.set_order(order);
         // Discard the changes from building the trees. Nothing is cached yet, so nothing needs invalidation.
@@ -60,6 +62,18 @@ impl Views {
         self.config.add(ItemId::ROOT, name, &configfs::other(), now)?;
         self.config.take_changes();
         Ok(())
+    }
+
+    /// Returns the trees to their initial state, without calling the state machines.
+    pub(crate) fn reset(&mut self, now: Now) {
+        let Self { config, sysfs, debugfs, cluster_stack } = self;
+        while let Some(&region) = debugfs.regions.values().next() {
+            debugfs.remove_region(region, now);
+        }
+        for tree in [config, sysfs, &mut debugfs.tree] {
+            tree.reset(now);
+        }
+        *cluster_stack = INITIAL_CLUSTER_STACK;
     }
 
     pub(crate) fn tree(&self, view: View) -> &Tree {

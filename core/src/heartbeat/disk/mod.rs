@@ -105,6 +105,26 @@ impl Disk {
         }
     }
 
+    /// Fails the writes to `dev` of the regions that heartbeat but are not steady yet. These regions then stop like
+    /// steady ones, with a final block.
+    pub(crate) fn fail_starts(&mut self, cx: Context<'_>) {
+        let mut cx = DiskContext::new(&mut self.shared, cx);
+        for region in self.regions.values_mut() {
+            if let RegionState::Running(run) = &mut region.state {
+                if let Some(request) = run.waiter.take() {
+                    cx.complete_store(request, Err(Refusal::StartStopped));
+                }
+            }
+        }
+    }
+
+    /// Stops waiting for final blocks, and closes their devices.
+    pub(crate) fn close_stopping_regions(&mut self, effects: &mut Effects) {
+        for id in core::mem::take(&mut self.stopping).into_keys() {
+            effects.act(Action::Disk(id, DiskRequest::Close));
+        }
+    }
+
     /// The region's number in global mode, or 0 in local mode and for regions of other methods.
     pub(crate) fn region_num(&self, region: ItemId) -> u32 {
         self.regions.get(&region).map_or(0, |region| region.num)

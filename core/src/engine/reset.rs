@@ -1,0 +1,57 @@
+//! Returns an engine to its initial state.
+//!
+//! A reset is a shutdown, followed by the replacement of all state with that of a new engine. Only the trees are
+//! kept and emptied, because mounts still refer to their items and an item ID must never be reused.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::mem;
+
+use super::{Config, Engine, Lifecycle};
+use crate::call_context::Call;
+use crate::driver_interface::Action;
+use crate::error::Refusal;
+use crate::heartbeat::{Context, Disk, Method};
+use crate::state_machines::StateMachines;
+use crate::time::Now;
+
+impl Engine {
+    /// Like [`Input::Shutdown`](crate::Input::Shutdown), but regions that are still starting also write a final
+    /// block. Call [`finish_reset`](Self::finish_reset) after [`Action::Stopped`].
+    pub fn begin_reset(&mut self, now: Now) {
+        self.run_due_timers(now);
+        if self.lifecycle == Lifecycle::Running {
+            let StateMachines { heartbeat, nodes, .. } = &mut self.machines;
+            if let Some((disk, layer)) = heartbeat.get_mut::<Disk>() {
+                let effects = &mut self.effects;
+                disk.fail_starts(Context { call: Call::internal(now), layer, nodes, effects });
+            }
+            self.shut_down(now);
+        }
+        self.finish(now);
+    }
+
+    /// Makes this engine equal to `Engine::new(config, methods, now)`. Devices whose final block has not been
+    /// written yet are closed. A node that has fenced itself stays fenced.
+    pub fn finish_reset(&mut self, config: &Config, methods: Vec<Box<dyn Method>>, now: Now) {
+        if self.lifecycle == Lifecycle::Fenced {
+            return;
+        }
+
+        if let Some((disk, _)) = self.machines.heartbeat.get_mut::<Disk>() {
+            disk.close_stopping_regions(&mut self.effects);
+        }
+        self.effects.act(Action::StopListening);
+        self.run_effects(now, None);
+        self.flush_replies();
+        for (request, _) in mem::take(&mut self.pending.removals).into_values() {
+            self.actions.push_back(Action::Reply { request, result: Err(Refusal::ShuttingDown) });
+        }
+
+        let old = mem::replace(self, Self::new(config, methods, now));
+        self.actions = old.actions;
+        self.views = old.views;
+        self.views.reset(now);
+        self.report_changes(None);
+    }
+}
