@@ -116,6 +116,8 @@ impl KnownInodes {
 enum Notification {
     Entry(u64, Vec<u8>),
     Inode(u64),
+    /// Called when all earlier notifications have been sent.
+    Barrier(Box<dyn FnOnce() + Send>),
 }
 
 pub(crate) struct Invalidator {
@@ -166,6 +168,10 @@ impl Invalidator {
         }
     }
 
+    pub(crate) fn barrier(&self, done: Box<dyn FnOnce() + Send>) {
+        self.defer(Notification::Barrier(done));
+    }
+
     fn invalidate_inode(&self, ino: u64) {
         // This fails if the kernel has forgotten the inode or the mount is gone. In both cases nothing is
         // cached.
@@ -186,6 +192,10 @@ fn send_notifications(notifier: &Notifier, queue: &Receiver<Notification>) {
                 notifier.inval_entry(INodeNo(parent), OsStr::from_bytes(&name))
             }
             Notification::Inode(ino) => notifier.inval_inode(INodeNo(ino), -1, 0),
+            Notification::Barrier(done) => {
+                done();
+                Ok(())
+            }
         };
     }
 }

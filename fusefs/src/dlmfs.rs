@@ -48,6 +48,11 @@ pub trait Registry: Send {
     /// # Errors
     /// If this fails, mkdir(2) fails with `EIO`.
     fn register(&mut self, domain: &OsStr) -> io::Result<Registration>;
+
+    /// Whether the stack is being reset. unlink(2) then also removes locks that are held.
+    fn is_resetting(&self) -> bool {
+        false
+    }
 }
 
 /// A value that lives as long as its domain. It is dropped before rmdir(2) returns.
@@ -183,10 +188,10 @@ impl Inodes {
 
     /// Implements both unlink and rmdir. The VFS has already checked that the file type fits the call.
     fn remove(&mut self, dir: INodeNo, name: &OsStr) -> Result<(), Errno> {
-        let inode = self.find(dir, name)?;
-        if inode.holders > 0 {
+        if self.find(dir, name)?.holders > 0 && !self.registry.is_resetting() {
             return Err(Errno::EBUSY);
         }
+        let inode = self.find(dir, name)?;
         if !inode.by_name.is_empty() {
             return Err(Errno::ENOTEMPTY);
         }

@@ -86,6 +86,11 @@ impl Mounted {
         }
     }
 
+    /// Calls `done` on another thread, once the kernel's caches reflect all [changes](Self::changed) so far.
+    pub fn after_invalidation(&self, done: impl FnOnce() + Send + 'static) {
+        self.invalidator.barrier(Box::new(done));
+    }
+
     /// Lazily unmounts exactly this mount, even if it has been moved. It disappears from its path
     /// immediately, and is released when the last process stops using it. Does nothing if the mount is
     /// already gone.

@@ -60,6 +60,12 @@ pub struct SysctlOverlay {
     pub hidden_if: Vec<(PathBuf, PathBuf)>,
 }
 
+/// The directory next to [`SysctlOverlay::kept`] that has the former values of the settings that were written
+/// through to the kernel.
+pub fn originals_dir(kept: &Path) -> PathBuf {
+    kept.with_extension("original")
+}
+
 /// The kernel's name for a partition, such as `sdb1`. If the disk's name ends in a digit, a `p` precedes the
 /// partition number, as in `loop0p1`.
 pub fn partition_name(disk: &str, number: u32) -> String {
@@ -356,6 +362,7 @@ impl OverlayFilesystem {
 
     fn write_file(&self, ino: INodeNo, open: &OpenFile, offset: u64, data: &[u8]) -> Result<usize, Errno> {
         if let OpenFile::Passthrough(file) = open {
+            self.record_original(&self.path(ino)?)?;
             return file.write_at(data, offset).map_err(Errno::from);
         }
         if data.len() > MAX_VALUE_LEN {
@@ -386,11 +393,17 @@ impl OverlayFilesystem {
             self.overlay.texts.lock().insert(path, text);
             return Ok(());
         };
-        let file = kept.join(path);
-        if let Some(parent) = file.parent() {
-            fs::create_dir_all(parent)?;
+        write_with_parents(&kept.join(path), &text)
+    }
+
+    /// Saves the kernel's value in the [`originals_dir`] before the first write changes it.
+    fn record_original(&self, path: &Path) -> Result<(), Errno> {
+        let Some(kept) = &self.overlay.kept else { return Ok(()) };
+        let file = originals_dir(kept).join(path);
+        match self.read_kernel_file(path) {
+            Some(text) if !file.exists() => write_with_parents(&file, &text),
+            _ => Ok(()),
         }
-        Ok(fs::write(file, text)?)
     }
 
     /// Returns `None` if the file has no readable value.
@@ -436,6 +449,13 @@ impl OverlayFilesystem {
         }
         Ok((1..).zip(all).map(|(number, (name, kind))| (number, kind, name)).collect())
     }
+}
+
+fn write_with_parents(file: &Path, text: &[u8]) -> Result<(), Errno> {
+    if let Some(parent) = file.parent() {
+        fs::create_dir_all(parent)?;
+    }
+    Ok(fs::write(file, text)?)
 }
 
 fn kind(kind: rustix::fs::FileType) -> Option<FileType> {
