@@ -73,6 +73,7 @@ pub enum Request<'a> {
         clear: bool,
     },
     Stop,
+    Reset,
 }
 
 tables! {

@@ -24,6 +24,8 @@ pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a node may take to exit after acknowledging a stop request. The node waits up to a few seconds
 /// for its disks, and a few more for its clients.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
+/// Exceeds the sum of the node's own timeouts for a reset, which include the start of its initial regions.
+const RESET_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// A connection to a node.
 #[derive(Debug)]
@@ -308,6 +310,20 @@ impl Client {
     fn query(&mut self, request: &Request<'_>, reply_key: &str) -> Result<Value, Failure> {
         self.request(request)?;
         Ok(self.receive()?.get_mut(reply_key).map(Value::take).unwrap_or_default())
+    }
+
+    /// Returns the node to the state in which it was started, and waits until its initial regions are steady.
+    pub fn reset(&mut self) -> Result<(), Failure> {
+        // Detect an unresponsive node with the usual timeout, because the reset itself may take long.
+        self.node()?;
+        self.request(&Request::Reset)?;
+        match self.receive_or_time_out(Some(RESET_TIMEOUT)) {
+            Err(Failure::Refused(..)) if self.last_error_code == Some(ErrorCode::UnknownRequest) => {
+                let why = "the daemon is too old for `reset`; restart it with this version of uo2cb";
+                Err(Failure::Refused(why.to_owned(), None))
+            }
+            other => other.map(drop),
+        }
     }
 
     /// Stops the node and waits until its trees are unmounted.

@@ -27,6 +27,7 @@ pub(crate) mod monitor;
 pub(crate) mod net;
 pub(crate) mod node;
 mod prefault;
+mod reset_request;
 mod shadow;
 pub(crate) mod shutdown_handle;
 pub(crate) mod status;

@@ -3,6 +3,7 @@
 
 mod apply_cluster;
 mod builder;
+mod reset;
 
 use std::fs::File;
 use std::os::fd::{AsFd, AsRawFd};
@@ -31,6 +32,7 @@ use super::in_process_consumers::{self, Subscription};
 use super::in_process_tree::{Entry, Tree, wait_for_reply};
 use super::kernel_mirror::{self, KernelMirror};
 use super::monitor::{Monitor, SubscriptionOptions};
+use super::reset_request::ResetPolicy;
 use super::shadow::{self, ShadowQueue};
 use super::shutdown_handle::ShutdownHandle;
 use super::threads::{self, ThreadKind};
@@ -59,6 +61,8 @@ pub struct Node {
     mirror: Option<KernelMirror>,
     shadow: Option<ShadowQueue>,
     info: NodeInfo,
+    reset_policy: ResetPolicy,
+    resets: Option<reset::Resets>,
 }
 
 impl fmt::Debug for Node {
@@ -134,7 +138,14 @@ impl Node {
 
         if let Some((socket, ack_timeout)) = control {
             let info = self.info.clone();
-            let server = Server::start(&socket, &self.monitor, info, self.stop.clone(), ack_timeout);
+            let server = Server::start(
+                &socket,
+                &self.monitor,
+                info,
+                self.stop.clone(),
+                self.reset_policy.clone(),
+                ack_timeout,
+            );
             self.server = Some(server.map_err(Error::Control)?);
         }
 

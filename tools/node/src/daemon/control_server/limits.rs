@@ -10,6 +10,7 @@ use rustix::event::PollFlags;
 
 use super::protocol_conversion;
 use super::session::{Backend, MAX_PERSISTENT_CLIENTS, Session};
+use crate::daemon::reset_request::ResetPolicy;
 
 const RESERVED_CONNECTIONS: usize = 8;
 
@@ -68,6 +69,26 @@ impl Sessions {
             if let Some(session) = self.sessions.get_mut(&number) {
                 session.process_input(node, has_room);
             }
+        }
+    }
+
+    /// Passes the sessions' new `reset` requests to the node.
+    pub(super) fn submit_resets(&mut self, node: &Backend) {
+        let replies: Vec<_> = self.sessions.values_mut().filter_map(Session::take_reset_request).collect();
+        for reply in replies {
+            if matches!(node.resets, ResetPolicy::Accept(_)) {
+                // A stack with a keepalive has promised its peers to keep this node's symlinks correct.
+                if self.sessions.values().any(Session::has_keepalive) {
+                    let why = "cannot reset a node that a bridge or another cluster stack controls; stop that first";
+                    reply(Err(why.to_owned()));
+                    continue;
+                }
+                // Otherwise a client would later remove a new symlink that has the name of one that it had tied.
+                for session in self.sessions.values_mut() {
+                    session.forget_links();
+                }
+            }
+            node.resets.submit(reply);
         }
     }
 

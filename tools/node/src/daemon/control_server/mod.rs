@@ -27,6 +27,7 @@ use self::limits::Sessions;
 use self::session::{Backend, Session};
 use super::failpoint;
 use super::monitor::Monitor;
+use super::reset_request::ResetPolicy;
 use super::shutdown_handle::ShutdownHandle;
 use super::threads::{self, ThreadKind};
 use crate::control::NodeInfo;
@@ -66,13 +67,14 @@ impl Server {
         monitor: &Arc<Monitor>,
         info: NodeInfo,
         stop: ShutdownHandle,
+        resets: ResetPolicy,
         ack_timeout: Duration,
     ) -> io::Result<Self> {
         let state = Arc::new(State { waker: Waker::new()?, phase: Mutex::new(Phase::Open) });
         let listener = bind(path, || info.write(path))?;
         listener.set_nonblocking(true)?;
         let mut server = Self { path: path.to_owned(), state: Arc::clone(&state), thread: None };
-        let node = Backend { monitor: Arc::clone(monitor), info, stop, ack_timeout };
+        let node = Backend { monitor: Arc::clone(monitor), info, stop, resets, ack_timeout };
         let work = move || serve(listener, &node, &state);
         server.thread = Some(threads::spawn("control", ThreadKind::Monitor, work)?);
         Ok(server)
@@ -114,6 +116,7 @@ fn serve(listener: UnixListener, node: &Backend, state: &State) {
         }
 
         sessions.resume(node);
+        sessions.submit_resets(node);
         if phase == Phase::Draining {
             if drain_deadline.is_none() {
                 drain_deadline = Some(Instant::now() + DRAIN_TIMEOUT);

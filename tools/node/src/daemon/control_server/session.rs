@@ -4,7 +4,7 @@ use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
 use rustix::event::PollFlags;
@@ -24,6 +24,7 @@ use super::starvation_check::StarvationCheck;
 use crate::CallFault;
 use crate::control::{MAX_LINE_BYTES, NodeInfo, peer_pid};
 use crate::daemon::monitor::{CloseReason, Consumer, Monitor, SubscriptionOptions};
+use crate::daemon::reset_request::{ResetPolicy, ResetReply};
 use crate::daemon::shutdown_handle::ShutdownHandle;
 use crate::daemon::{failpoint, status};
 
@@ -32,6 +33,7 @@ pub(super) struct Backend {
     pub(super) monitor: Arc<Monitor>,
     pub(super) info: NodeInfo,
     pub(super) stop: ShutdownHandle,
+    pub(super) resets: ResetPolicy,
     pub(super) ack_timeout: Duration,
 }
 
@@ -71,6 +73,10 @@ pub(super) struct Session {
     overdue_since: Option<Instant>,
     /// No more requests are read, and the session closes once all lines have been sent.
     finished: bool,
+    /// Whether a `reset` request has been read but not yet passed to the node.
+    wants_reset: bool,
+    /// Whether a `reset` request is unanswered.
+    awaits_reset: Arc<AtomicBool>,
 }
 
 impl AsFd for Session {
@@ -90,6 +96,8 @@ impl Session {
             last_input: Instant::now(),
             overdue_since: None,
             finished: false,
+            wants_reset: false,
+            awaits_reset: Arc::default(),
         }
     }
 
@@ -104,6 +112,29 @@ impl Session {
 
     fn is_pending(&self) -> bool {
         self.subscription.as_ref().is_some_and(|subscription| subscription.is(PENDING))
+            || self.awaits_reset.load(Ordering::Acquire)
+    }
+
+    pub(super) fn has_keepalive(&self) -> bool {
+        self.links.keepalive_timeout().is_some()
+    }
+
+    /// If the client has asked for a reset, returns the function that answers it.
+    pub(super) fn take_reset_request(&mut self) -> Option<ResetReply> {
+        if !std::mem::take(&mut self.wants_reset) {
+            return None;
+        }
+
+        let out = Arc::clone(&self.out);
+        let waker = self.waker.clone();
+        let awaits_reset = Arc::clone(&self.awaits_reset);
+        Some(Box::new(move |result| {
+            out.send(
+                &result.map_or_else(|why| protocol_conversion::error(&why), |()| json!({"reset": true})),
+            );
+            awaits_reset.store(false, Ordering::Release);
+            waker.wake();
+        }))
     }
 
     pub(super) fn last_input(&self) -> Instant {
@@ -114,7 +145,7 @@ impl Session {
         self.out.send(line);
     }
 
-    /// The events to poll the socket for, or `None` while a `watch` or `hold` request is being registered.
+    /// The events to poll the socket for, or `None` while a `watch`, `hold` or `reset` request is in progress.
     pub(super) fn poll_events(&self) -> Option<PollFlags> {
         if self.is_pending() {
             return None;
@@ -229,6 +260,14 @@ impl Session {
             }
             Request::Faults { faults } => Some(change_faults(&faults, node)),
             Request::CallFaults { add, clear } => Some(change_call_faults(&add, clear, node)),
+            Request::Reset if self.subscribed() => Some(protocol_conversion::error(
+                "a connection that has a watch or hold cannot request a reset",
+            )),
+            Request::Reset => {
+                self.wants_reset = true;
+                self.awaits_reset.store(true, Ordering::Release);
+                None
+            }
             Request::Stop => {
                 if let Some(blocker) = node.monitor.kernel_mirror().and_then(|mirror| mirror.stop_blocker()) {
                     return Some(protocol_conversion::error(&blocker));
@@ -339,7 +378,7 @@ impl Session {
         self.finish(node);
     }
 
-    /// Forgets the session's ephemeral symlinks without removing them. Used when the node stops, because its
+    /// Forgets the session's ephemeral symlinks without removing them. Used when the node stops or is reset, because its
     /// whole tree then disappears.
     pub(super) fn forget_links(&mut self) {
         self.links = EphemeralLinks::default();
@@ -455,10 +494,11 @@ impl Consumer for ClientConsumer {
                 "expelled",
             ),
             CloseReason::Stopping => ("the node is stopping".to_owned(), "stopping"),
+            CloseReason::Reset => ("the node was reset".to_owned(), "reset"),
         };
         let line = make!(Line { ended: Some(ended), what: Some(what.to_owned()) });
         self.out.send(&protocol_conversion::value(line));
-        if why == CloseReason::Evicted {
+        if why != CloseReason::Stopping {
             self.out.stop_reading();
         }
     }
@@ -480,7 +520,13 @@ mod tests {
         let monitor = Monitor::new(&Config::default(), heartbeat::methods(), MonitorConfig::default(), log);
         let info = NodeInfo { trees: Vec::new(), since: protocol::Time::default() };
         let stop = ShutdownHandle::default();
-        let node = Backend { monitor: monitor.unwrap(), info, stop, ack_timeout: Duration::MAX };
+        let node = Backend {
+            monitor: monitor.unwrap(),
+            info,
+            stop,
+            resets: ResetPolicy::default(),
+            ack_timeout: Duration::MAX,
+        };
         for end in ["", "\n"] {
             let (server, mut client) = UnixStream::pair().unwrap();
             server.set_nonblocking(true).unwrap();

@@ -51,6 +51,10 @@ impl DiskFaults {
         faulty
     }
 
+    pub(super) fn set_for_new_disks(&self, script: Option<Script>) {
+        self.state.lock().script = script;
+    }
+
     pub(super) fn for_each(&self, action: impl Fn(&Faulty)) {
         let state = self.state.lock();
         for disk in state.disks.iter().filter_map(Weak::upgrade) {

@@ -264,6 +264,16 @@ impl Disks {
         changed
     }
 
+    /// Removes the injected faults from the disks that are open, which releases their hung requests.
+    pub(crate) fn release_faults(&self) {
+        self.disk_faults.for_each(|disk| disk.change(Script::default()));
+    }
+
+    /// Gives the disks that are opened from now on the faults that the node was started with.
+    pub(crate) fn restore_faults(&self) {
+        self.disk_faults.set_for_new_disks(self.config.faults.clone());
+    }
+
     /// After the fast clock has jumped, ends the injected delays whose time is now up.
     pub(crate) fn clock_jumped(&self) {
         self.disk_faults.for_each(Faulty::clock_jumped);

@@ -232,6 +232,16 @@ impl Log {
         self.recent_errors.all()
     }
 
+    pub(crate) fn clear_recent_errors(&self) {
+        self.recent_errors.clear();
+    }
+
+    /// Logs the end of a reset, after all pending summaries. `number` keeps two such lines from being collapsed.
+    pub(crate) fn reset(&self, number: u64, what: &str) {
+        let line = format!("reset {number} {what}");
+        self.line(Level::Info, Limit::Last, &line, || daemon_event_details("reset", what));
+    }
+
     #[track_caller]
     pub(crate) fn info(&self, line: &str) {
         self.line(Level::Info, Limit::by_call_site(), line, Details::default);

@@ -17,7 +17,7 @@ pub(super) enum Limit {
     Kind(u64),
     /// The line is always written.
     Exempt,
-    /// The line is always written, and may be the node's last. Pending summaries are written before it.
+    /// The line is always written, and may be the last before an exit or a reset. Pending summaries are written before it.
     Last,
 }
 

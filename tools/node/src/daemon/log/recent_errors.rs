@@ -51,6 +51,10 @@ impl RecentErrors {
         last.push_back((call, refused));
     }
 
+    pub(super) fn clear(&self) {
+        *self.0.lock() = History::default();
+    }
+
     /// The most recent failed calls, oldest first, and the total number of failed calls.
     pub(super) fn all(&self) -> (Vec<Refusal>, u64) {
         let history = self.0.lock();

@@ -135,7 +135,12 @@ impl LockedState {
                     consumer.on_engine_record(topic, &note);
                 }
             }
-            Action::Stopped => self.stop(monitor),
+            Action::Stopped => match &self.resetting {
+                Some(stopped) => {
+                    let _ = stopped.try_send(());
+                }
+                None => self.stop(monitor),
+            },
         }
         None
     }

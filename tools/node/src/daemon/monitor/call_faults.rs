@@ -1,7 +1,7 @@
 //! Applies [`CallFault`] rules to the calls that arrive through a mount.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::bounded;
@@ -27,6 +27,8 @@ pub(crate) struct CallFaults {
     /// Whether `rules` is not empty. Calls on a node without rules read only this flag.
     is_active: AtomicBool,
     rules: Mutex<Vec<Rule>>,
+    /// The removal flags of removed rules. A flag lives as long as a call that its rule has blocked.
+    removed: Mutex<Vec<Weak<AtomicBool>>>,
 }
 
 #[derive(Debug)]
@@ -65,12 +67,21 @@ impl CallFaults {
         let mut rules = self.rules.lock();
         self.is_active.store(false, Ordering::Relaxed);
 
+        let mut removed = self.removed.lock();
+        removed.retain(|flag| flag.strong_count() > 0);
+        removed.extend(rules.iter().map(|rule| Arc::downgrade(&rule.is_removed)));
+
         let mut states = Vec::new();
         for rule in rules.drain(..) {
             rule.is_removed.store(true, Ordering::Relaxed);
             states.push(rule.state);
         }
         states
+    }
+
+    /// Whether a call that a removed rule has blocked is still unanswered.
+    pub(super) fn is_releasing_calls(&self) -> bool {
+        self.removed.lock().iter().any(|flag| flag.strong_count() > 0)
     }
 
     pub(crate) fn states(&self) -> Vec<CallFaultState> {

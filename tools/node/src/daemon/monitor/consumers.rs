@@ -46,6 +46,7 @@ pub(crate) enum CloseReason {
     /// The consumer did not acknowledge an event in time.
     Evicted,
     Stopping,
+    Reset,
 }
 
 /// A node that is up when a consumer registers.

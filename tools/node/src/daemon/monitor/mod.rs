@@ -12,6 +12,7 @@ mod call_faults;
 mod call_tracing;
 mod consumers;
 mod kernel_mirror;
+mod reset;
 mod shutdown;
 
 use std::collections::BTreeMap;
@@ -21,6 +22,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use std::{fmt, io};
 
+use crossbeam_channel::Sender;
 use parking_lot::Mutex;
 use uo2cb_core::heartbeat::Method;
 use uo2cb_core::heartbeat::disk::DiskResult;
@@ -113,6 +115,8 @@ struct LockedState {
     shadow: Option<ShadowQueue>,
     /// Keeps the local node's identity up to date for the fence actions that need it.
     identity: Option<IdentityUpdater>,
+    /// During a reset, receives a message when the engine has stopped.
+    resetting: Option<Sender<()>>,
 }
 
 impl fmt::Debug for Monitor {
@@ -166,6 +170,7 @@ impl Monitor {
             views: Vec::new(),
             shadow: None,
             identity: None,
+            resetting: None,
         };
 
         Ok(Arc::new_cyclic(|me: &Weak<Self>| Self {

@@ -13,11 +13,13 @@ use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::{FastClock, unix_now};
 
 use super::Node;
+use super::reset::Resets;
 use crate::control::{self, NodeInfo};
 use crate::daemon::fence::{self, FenceAction};
 use crate::daemon::fence_exit::{self, fatal_signals};
 use crate::daemon::log::{Log, LogCallback, LogFormat, LogTarget};
 use crate::daemon::monitor::{Monitor, MonitorConfig};
+use crate::daemon::reset_request::ResetPolicy;
 use crate::daemon::shutdown_handle::ShutdownHandle;
 use crate::daemon::threads;
 use crate::error::Error;
@@ -47,6 +49,8 @@ pub struct Builder {
     dir_identities: Vec<String>,
     subsystem_dirs: Vec<String>,
     kernel: bool,
+    allows_reset: bool,
+    is_in_lab: bool,
 }
 
 impl Builder {
@@ -309,6 +313,38 @@ impl Builder {
         self
     }
 
+    /// Accept `reset` requests, unless another option makes a reset harmful. The program must then call
+    /// [`Node::serve_resets`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn allow_reset(mut self) -> Self {
+        self.allows_reset = true;
+        self
+    }
+
+    /// Declare that a lab supervises this node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn in_lab(mut self, is_in_lab: bool) -> Self {
+        self.is_in_lab = is_in_lab;
+        self
+    }
+
+    fn reset_refusal(&self) -> Option<ResetPolicy> {
+        let why = if self.is_in_lab {
+            "belongs to a lab; restart it with `uo2cb lab stop` and `uo2cb lab start`"
+        } else if self.kernel {
+            "drives the kernel (--kernel); unmount its volumes and restart it"
+        } else if self.fence != FenceAction::Exit {
+            "has a fence action (--fence); restart it instead"
+        } else if !self.allows_reset || !self.methods.is_empty() {
+            return Some(ResetPolicy::default());
+        } else {
+            return None;
+        };
+        Some(ResetPolicy::Refuse(why))
+    }
+
     /// A handle for requesting a shutdown, which also works while the node is starting.
     pub fn shutdown_handle(&self) -> ShutdownHandle {
         self.stop.clone()
@@ -330,6 +366,7 @@ impl Builder {
     /// Starts the node. Its mounts are usable when this returns. On failure, nothing is left behind.
     pub fn start(self) -> Result<Node, Error> {
         self.check()?;
+        let reset_refusal = self.reset_refusal();
         fence_exit::prepare(threads::spawn_urgent).map_err(Error::System)?;
         if threads::is_dedicated() {
             fatal_signals::install_handlers(threads::spawn_urgent).map_err(Error::System)?;
@@ -384,6 +421,16 @@ impl Builder {
             monitor.add_subsystem_dir(name).map_err(failed)?;
         }
 
+        let (reset_policy, resets) = match reset_refusal {
+            Some(refusal) => (refusal, None),
+            None => {
+                let (sender, requests) = crossbeam_channel::unbounded();
+                let heartbeat_mode = self.mode.clone();
+                let call_faults = self.call_faults.clone();
+                (ResetPolicy::Accept(sender), Some(Resets { requests, config, heartbeat_mode, call_faults }))
+            }
+        };
+
         let since = unix_now(monitor.fast_clock()).into();
         let mut node = Node {
             monitor,
@@ -395,6 +442,8 @@ impl Builder {
             mirror: None,
             shadow: None,
             info: NodeInfo { trees: Vec::new(), since },
+            reset_policy,
+            resets,
         };
         for fault in self.call_faults {
             node.add_call_fault(fault)?;

@@ -35,6 +35,8 @@ enum Event {
     Changed(View, Change),
     /// The engine has answered a request from the connection with this number.
     Answered(u64, PendingCall, Result<Answer, Refusal>),
+    /// The sender is dropped when all earlier events have been handled.
+    Barrier(Sender<()>),
     Stop,
 }
 
@@ -60,6 +62,11 @@ impl ShadowQueue {
 
     pub(crate) fn changed(&self, view: View, change: &Change) {
         self.send(Event::Changed(view, change.clone()));
+    }
+
+    /// Drops `sender` once the shadow has all changes so far.
+    pub(crate) fn barrier(&self, sender: Sender<()>) {
+        self.send(Event::Barrier(sender));
     }
 
     /// Makes the thread send the remaining replies and exit.
@@ -117,6 +124,7 @@ impl Server {
                         let reply = call.reply(answer, &mut self.files);
                         self.send(connection, &reply);
                     }
+                    Event::Barrier(sender) => drop(sender),
                     Event::Stop => return,
                 }
             }

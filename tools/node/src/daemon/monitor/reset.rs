@@ -1,0 +1,85 @@
+//! The monitor's part of a reset: stops the engine, replaces its state, and waits for the mounts to follow.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{RecvTimeoutError, bounded};
+use uo2cb_core::Config;
+use uo2cb_core::heartbeat::{mainline_methods, methods};
+
+use super::{CloseReason, Monitor};
+
+/// The limit for each step that waits for a disk, a thread or the kernel.
+const STEP_TIMEOUT: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// A step of a reset has timed out. The other steps were still carried out.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ResetTimeout {
+    #[error("a disk did not accept the final heartbeat within {STEP_TIMEOUT:?}; check the device")]
+    FinalHeartbeat,
+    #[error("calls on the tree were still blocked after {STEP_TIMEOUT:?}; stop the processes that use it")]
+    BlockedCalls,
+}
+
+impl Monitor {
+    /// Leaves the monitor without a cluster, consumers, pending calls and call faults.
+    pub(crate) fn reset(&self, config: &Config) -> Result<(), ResetTimeout> {
+        let (sender, stopped) = bounded(1);
+        self.enter(|state, now| {
+            state.resetting = Some(sender);
+            state.engine.begin_reset(now);
+        });
+
+        // The engine now rejects all calls, so a released call cannot change the new tree.
+        self.call_faults.clear();
+        self.disks.release_faults();
+        let written = stopped.recv_timeout(STEP_TIMEOUT).map_err(|_| ResetTimeout::FinalHeartbeat);
+        let released = self.wait_for_released_calls();
+
+        self.enter(|state, now| {
+            state.resetting = None;
+            for (id, consumer) in std::mem::take(&mut state.consumers) {
+                self.track(|activity| activity.consumer_done(id));
+                consumer.close(CloseReason::Reset);
+            }
+            self.disks.restore_faults();
+            self.log.clear_recent_errors();
+            let methods = if config.mainline { mainline_methods() } else { methods() };
+            state.engine.finish_reset(config, methods, now);
+        });
+        written.and(released)
+    }
+
+    fn wait_for_released_calls(&self) -> Result<(), ResetTimeout> {
+        let deadline = Instant::now() + STEP_TIMEOUT;
+        while self.call_faults.is_releasing_calls() {
+            if Instant::now() >= deadline {
+                return Err(ResetTimeout::BlockedCalls);
+            }
+            thread::sleep(POLL_INTERVAL);
+        }
+        Ok(())
+    }
+
+    /// Waits until the kernel's caches and the shadow reflect all changes to the trees so far.
+    pub(crate) fn wait_for_mounts(&self) -> Result<(), ResetTimeout> {
+        // The channel disconnects when the last mount has dropped its sender.
+        let (sender, pending) = bounded::<()>(0);
+        self.enter(|state, _| {
+            for (_, mounted) in &state.views {
+                let sender = sender.clone();
+                mounted.after_invalidation(move || drop(sender));
+            }
+            if let Some(shadow) = &state.shadow {
+                shadow.barrier(sender.clone());
+            }
+        });
+        drop(sender);
+
+        match pending.recv_timeout(STEP_TIMEOUT) {
+            Err(RecvTimeoutError::Timeout) => Err(ResetTimeout::BlockedCalls),
+            Ok(()) | Err(RecvTimeoutError::Disconnected) => Ok(()),
+        }
+    }
+}
