@@ -20,7 +20,7 @@ use uo2cb_node::control::{Client, Failure, Found, sockets_in};
 use uo2cb_process::json_line;
 use uo2cb_protocol::Request;
 
-use crate::paths::RUNTIME_DIR;
+use crate::paths::{RESET_MARKER, RUNTIME_DIR};
 
 /// How long rmdir(2) waits for a node that does not confirm the release.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -65,6 +65,10 @@ impl RegionPins {
 impl Registry for RegionPins {
     fn register(&mut self, domain: &OsStr) -> io::Result<Registration> {
         Ok(Box::new(self.hold(domain).map_err(|failure| io::Error::other(failure.to_string()))?))
+    }
+
+    fn is_resetting(&self) -> bool {
+        Path::new(RESET_MARKER).exists()
     }
 }
 

@@ -21,6 +21,7 @@ use uo2cb_sys::process_tree;
 use super::disk_images::{self, Disk};
 use super::isolation::capabilities;
 use super::parent_link::{ExitReason, Message, ParentLink};
+use super::reset::InitialState;
 use super::{
     Net, Sandbox, TreeSource, daemon_process, host_identity, kernel_modules, module_files, namespaces,
     partition_devices, paths, rootfs, syslog, user_command,
@@ -191,6 +192,10 @@ fn create(sandbox: &mut Sandbox, net: Option<&File>) -> Result<Resources, Comman
         if let Err(error) = with_standard_umask(|| set_up_modules(*modules_unloaded)) {
             stop(daemon, Some(&syslog));
             return Err(sandbox_error("cannot set up the emulated modules", error));
+        }
+        if let Err(error) = InitialState::save_sandbox(sandbox, *modules_unloaded) {
+            stop(daemon, Some(&syslog));
+            return Err(sandbox_error("cannot record the initial state", error));
         }
         (Some(daemon), None)
     } else {

@@ -178,9 +178,13 @@ impl Module {
 /// Whether the sandbox's node has a cluster, or `None` if the node does not respond. This uses the control
 /// socket. A call on the tree would have no timeout, and would be subject to tracing and injected faults.
 fn has_cluster() -> Option<bool> {
+    Some(sandbox_node()?.client().state().ok()?.cluster.is_some())
+}
+
+/// The node that the sandbox has started, whether or not configfs is mounted.
+pub(super) fn sandbox_node() -> Option<Found> {
     let mut nodes = sockets_in(Path::new(RUNTIME_DIR)).into_iter().filter_map(Found::at);
-    let node = nodes.find(|node| node.is_at(Path::new(CONFIG)))?;
-    Some(node.client().state().ok()?.cluster.is_some())
+    nodes.find(|node| node.is_at(Path::new(CONFIG)))
 }
 
 fn is_mounted(backup: &Path) -> bool {
@@ -190,8 +194,20 @@ fn is_mounted(backup: &Path) -> bool {
 /// Unmounts configfs and removes all modules, before the command starts.
 pub(super) fn unload_all() -> io::Result<()> {
     unmount(CONFIG, UnmountFlags::DETACH)?;
-    for module in MODULES {
+    remove_all()
+}
+
+/// Removes the loaded modules, even if they are in use. configfs must not be mounted.
+pub(super) fn remove_all() -> io::Result<()> {
+    for module in MODULES.iter().filter(|module| module.is_loaded()) {
         module.apply(false)?;
+    }
+    Ok(())
+}
+
+pub(super) fn load_all() -> io::Result<()> {
+    for module in MODULES.iter().rev().filter(|module| !module.is_loaded()) {
+        module.apply(true)?;
     }
     Ok(())
 }

@@ -64,6 +64,7 @@ mod proc_and_sys;
 mod proc_files;
 mod replacement_programs;
 mod replacement_support;
+pub mod reset;
 mod rootfs;
 mod services;
 pub mod statfs;

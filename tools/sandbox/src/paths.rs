@@ -17,6 +17,10 @@ pub(super) const KERNEL_SYSFS: &str = "/run/world/kernel";
 /// The mount point of the directory in which a lab node stores its /etc settings, so that they outlive the
 /// sandbox. Other sandboxes do not have this mount.
 pub(super) const PERSISTENT_ETC: &str = "/run/world/kept";
+/// The directory of the values written to /sys and /proc/sys, unless the node belongs to a lab.
+pub(super) const WRITTEN_SETTINGS: &str = "/run/world/written";
+/// A file that exists while `uo2cb reset` restores the sandbox's files.
+pub(super) const RESET_MARKER: &str = "/run/world/resetting";
 /// The directory of control sockets.
 pub(super) const RUNTIME_DIR: &str = "/run/uo2cb";
 /// The list of modules in the format of /proc/modules. It exists even if the kernel has no /proc/modules.

@@ -20,7 +20,7 @@ use super::file_server::FileSystem;
 use super::isolation::locked_mounts;
 use super::isolation::shared_paths::CLONE_TREE;
 use super::mount_helpers::{attach, bind_entries, ignore_missing, mount_tmpfs, with_path};
-use super::paths::{CONFIG, DEBUGFS, KERNEL_SYSFS, PERSISTENT_ETC, SYSFS, in_root};
+use super::paths::{CONFIG, DEBUGFS, KERNEL_SYSFS, PERSISTENT_ETC, SYSFS, WRITTEN_SETTINGS, in_root};
 use super::{Net, Sandbox, kernel_modules};
 
 /// The sysctls that belong to the sandbox's own IPC, UTS and PID namespaces. Writes to them go to the kernel.
@@ -62,7 +62,8 @@ pub(super) fn sysfs_overlay(
         mount_bind_recursive(host_sys, &kernel)?;
     }
 
-    let mut overlay = SysctlOverlay { kept: boot_state_dir(sandbox, "sys"), ..SysctlOverlay::default() };
+    let mut overlay =
+        SysctlOverlay { kept: Some(written_settings_dir(sandbox, "sys")), ..SysctlOverlay::default() };
     for (disk, number) in disks.iter().zip(0..) {
         disk.add_to_sysfs(number, &mut overlay);
     }
@@ -144,6 +145,10 @@ pub(super) fn boot_state_dir(sandbox: &Sandbox, tree: &str) -> Option<PathBuf> {
     sandbox.persistent_etc.is_some().then_some(dir)
 }
 
+fn written_settings_dir(sandbox: &Sandbox, tree: &str) -> PathBuf {
+    boot_state_dir(sandbox, tree).unwrap_or_else(|| Path::new(WRITTEN_SETTINGS).join(tree))
+}
+
 fn remount_read_only(path: &Path) -> io::Result<()> {
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     mount_remount(path, MountFlags::BIND | MountFlags::RDONLY | flags, c"").map_err(with_path(path))
@@ -186,7 +191,7 @@ pub(super) fn sysctl_overlay(sandbox: &Sandbox, sysctls: OwnedFd) -> FileSystem<
         own.push("net".into());
     }
     let mut overlay =
-        SysctlOverlay { own, kept: boot_state_dir(sandbox, "proc"), ..SysctlOverlay::default() };
+        SysctlOverlay { own, kept: Some(written_settings_dir(sandbox, "proc")), ..SysctlOverlay::default() };
     let texts = [
         ("fs/ocfs2/nm/hb_ctl_path", "/sbin/ocfs2_hb_ctl\n".to_owned()),
         ("kernel/random/boot_id", format!("{}\n", sandbox.boot.boot_id())),

@@ -233,6 +233,16 @@ impl ClusterSetup {
         args
     }
 
+    /// Makes the setup independent of the working directory, which a daemon leaves after its start.
+    pub(crate) fn with_absolute_paths(mut self) -> Self {
+        for device in self.regions.iter_mut().filter_map(|region| region.device.as_mut()) {
+            if let Ok(absolute) = std::path::absolute(&*device) {
+                *device = absolute;
+            }
+        }
+        self
+    }
+
     /// A progress message, if the setup must wait for regions to become steady.
     pub(crate) fn progress_message(&self) -> Option<String> {
         let names =

@@ -20,6 +20,7 @@ mod mount;
 mod node_clock;
 mod node_subscription;
 mod region;
+mod reset;
 mod run;
 mod start_region;
 mod status;
@@ -59,7 +60,7 @@ struct Cli {
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Getting started", &["demo", "examples", "completions"]),
     ("Test clusters", &["lab", "timeline", "vm"]),
-    ("Single node", &["mount", "umount", "run", "status", "top", "watch", "hold", "wait"]),
+    ("Single node", &["mount", "umount", "run", "reset", "status", "top", "watch", "hold", "wait"]),
     ("Error paths of tools", &["call-fault", "fail-each"]),
     ("Disk heartbeat", &["format", "region", "dump"]),
     ("Integration", &["bridge", "metrics"]),
@@ -107,6 +108,7 @@ commands have others; see `uo2cb help environment-and-exit-status`.";
 enum Command {
     Mount(Box<mount::Mount>),
     Umount(umount::Umount),
+    Reset(reset::Reset),
     Status(status::Status),
     Metrics(metrics::Metrics),
     Top(top::Top),
@@ -138,6 +140,7 @@ impl Command {
         match self {
             Self::Mount(command) => command.run(),
             Self::Umount(command) => command.run(),
+            Self::Reset(command) => command.run(),
             Self::Status(command) => command.run(),
             Self::Metrics(command) => command.run(),
             Self::Top(command) => command.run(),

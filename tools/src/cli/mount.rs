@@ -99,7 +99,7 @@ pub(crate) struct Mount {
     /// Internal: report readiness on standard output, then detach from the terminal
     #[arg(long, hide = true, value_name = "SEEN")]
     report: Option<String>,
-    /// Internal: also report the first failed log write on the original standard output
+    /// Internal: a lab supervises this node. Also report the first failed log write on the original standard output
     #[arg(long, hide = true, requires = "report")]
     report_log_errors: bool,
     /// Internal: create empty directories next to `cluster` for other configfs subsystems
@@ -222,11 +222,14 @@ impl Mount {
                 }
                 // Duplicate standard error now, because it is redirected once the daemon is ready.
                 let stderr = self.attached.then(|| open_log(Path::new(STDERR))).transpose()?;
-                let daemonize::Ready { node, text, log } = self.start(self.validate()?.as_ref())?;
-                Ok(daemonize::Ready { node: (node, stderr), text, log })
+                let setup = self.validate()?;
+                let daemonize::Ready { node, text, log } = self.start(setup.as_ref())?;
+                let setup = setup.map(ClusterSetup::with_absolute_paths);
+                Ok(daemonize::Ready { node: (node, setup, stderr), text, log })
             };
             return daemonize::run_daemon(start, |ready| {
-                self.finish(ready.node.0, ready.node.1);
+                let (node, setup, stderr) = ready.node;
+                self.finish(node, setup.as_ref(), stderr);
                 Ok(())
             });
         }
@@ -247,13 +250,20 @@ impl Mount {
         }
         let started = self.start(setup.as_ref())?;
         notify_ready();
-        self.finish(started.node, None);
+        self.finish(started.node, setup.as_ref(), None);
         Ok(())
     }
 
     /// Runs the node until it is asked to stop, and then writes the remaining log lines. If lines were lost,
     /// prints a warning to `caller_stderr`, or to this process's standard error if `caller_stderr` is `None`.
-    fn finish(&self, node: Node, caller_stderr: Option<File>) {
+    fn finish(&self, node: Node, setup: Option<&ClusterSetup>, caller_stderr: Option<File>) {
+        node.serve_resets(|| {
+            let Some(setup) = setup else { return Ok(()) };
+            let shutdown = node.shutdown_handle();
+            let applied = setup.apply(&node, Waiter::new(node.clock()), || shutdown.is_requested());
+            applied.map_err(|error| error.message)
+        });
+
         let stall = match (self.node_options.trace, self.attached) {
             // Like any command in a pipeline, `uo2cb run --trace` waits until its output has been read.
             (true, true) => Duration::MAX,
@@ -445,6 +455,8 @@ impl Mount {
             .other_subsystems(self.others.clone())
             .private(self.private_network, self.attached)
             .log_directories(self.log_directories)
+            .allow_reset()
+            .in_lab(self.report_log_errors)
             .kernel(self.kernel);
         builder = if self.shadow { builder.shadow(&self.dir) } else { builder.mount(&self.dir) };
         for fault in &self.node_options.call_fault {

@@ -31,6 +31,7 @@ use crate::init;
 use crate::parent_link::{ExitReason, Message, ParentLink};
 use crate::parent_process::Parent;
 use crate::paths::{CLUSTER_CONF, CONFIG, RUNTIME_DIR, RUNTIME_DIR_ENV, in_root};
+use crate::reset::InitialState;
 use crate::{Net, Sandbox, TreeSource, command_line, daemon_process, disk_images, not_started, syslog};
 
 /// How long the command's killed descendants may take to exit.
@@ -219,7 +220,11 @@ fn run_command(
         TreeSource::Mounted { .. } | TreeSource::Joined => None,
     };
     let mut session = Session { parent, daemon, is_shared, syslog: None };
-    let result = session.start(config, command).and_then(|(mut tracer, child)| {
+    let saved = match daemon {
+        Some(_) => InitialState::save_fallback(root, &config.semaphores, &node.runtime).map_err(failed),
+        None => Ok(()),
+    };
+    let result = saved.and_then(|()| session.start(config, command)).and_then(|(mut tracer, child)| {
         // Start this thread only now, because the tracer had to fork first.
         session.syslog = Some(syslog::Forwarder::new(syslog_socket, log, sandbox.log.json).map_err(failed)?);
         if let Some(daemon) = shared_node {

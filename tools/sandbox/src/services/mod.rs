@@ -29,6 +29,11 @@ pub(super) use sysv::{invoke_rc_d, service};
 /// Keeps init scripts from redirecting themselves to `systemctl`.
 pub(super) const NO_REDIRECT_ENV: (&str, &str) = ("SYSTEMCTL_SKIP_REDIRECT", "1");
 
+/// The directories that define units, and record which are enabled or masked.
+pub(super) fn configuration_dirs() -> impl Iterator<Item = &'static str> {
+    [unit::LOCAL_UNITS, unit::RUNTIME_UNITS].into_iter().chain(unit_enablement::RUNLEVEL_DIRECTORIES)
+}
+
 /// Makes PID 1 appear as systemd, and restores which units are enabled or masked. Call this after /etc has
 /// been made private.
 pub(super) fn set_up(trees: &TreeSource) -> io::Result<()> {

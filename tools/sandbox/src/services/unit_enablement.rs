@@ -10,7 +10,7 @@ use super::o2cb_state::SERVICES;
 use super::unit::{LOCAL_UNITS, Unit, file_names};
 use crate::paths::PERSISTENT_ETC;
 
-const RUNLEVEL_DIRECTORIES: [&str; 4] = ["/etc/rc2.d", "/etc/rc3.d", "/etc/rc4.d", "/etc/rc5.d"];
+pub(super) const RUNLEVEL_DIRECTORIES: [&str; 4] = ["/etc/rc2.d", "/etc/rc3.d", "/etc/rc4.d", "/etc/rc5.d"];
 /// Pairs of an `[Install]` key and a directory suffix. For example, enabling a unit with `WantedBy=X` creates
 /// a symlink in `X.wants`.
 const LINK_KINDS: [(&str, &str); 2] = [("WantedBy", ".wants"), ("RequiredBy", ".requires")];

@@ -35,6 +35,7 @@ pub(super) const PARTS: [(&str, &[Page]); 4] = [
         pages! {
             "running-a-node" "node" "NODE",
             "testing-a-tool",
+            "testing-a-library",
             "writing-a-stack" "stacks" "STACKS",
             "checking-a-stack" "check" "CHECK",
             "labs" "LAB",

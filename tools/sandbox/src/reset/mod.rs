@@ -1,0 +1,179 @@
+//! The sandbox's part of `uo2cb reset`.
+//!
+//! Before the command starts, the sandbox records its [`InitialState`] in a file next to the daemon's control
+//! socket. `uo2cb reset` runs inside the sandbox, and changes whatever differs from that record.
+
+mod files;
+mod mounts;
+mod semaphores;
+
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use rustix::system::{sethostname, uname};
+use serde::{Deserialize, Serialize};
+use uo2cb_fusefs::sysctl_overlay::originals_dir;
+use uo2cb_node::control::{Found, sockets_in};
+use uo2cb_sys::error::CommandError;
+
+use self::files::SavedFiles;
+use self::mounts::SavedMounts;
+use crate::isolation::shared_paths;
+use crate::mount_helpers::{ignore_missing, with_path};
+use crate::paths::{
+    CONFIG, DLM, RESET_MARKER, RUNTIME_DIR, WRITTEN_SETTINGS, backup_mount, dir_entries, in_root,
+};
+use crate::replacement_support::STATE;
+use crate::{Sandbox, kernel_modules, services};
+
+/// The places where distributions keep o2cb's configuration.
+const O2CB_FILES: [&str; 4] = ["/etc/ocfs2", "/etc/default/o2cb", "/etc/sysconfig/o2cb", "/etc/conf.d/o2cb"];
+
+/// The state of a sandbox or of the fallback before its command started.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct InitialState {
+    files: SavedFiles,
+    kind: SandboxKind,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+enum SandboxKind {
+    Namespaces {
+        /// The result of [`namespace_ids`].
+        ids: Vec<PathBuf>,
+        hostname: OsString,
+        mounts: SavedMounts,
+    },
+    Fallback {
+        /// The directory in which the tracer records the keys of the node's semaphores.
+        semaphores: OsString,
+    },
+}
+
+/// Returns the sandbox's node if `mount` is its configfs mount point. This also works while configfs is unmounted.
+pub fn own_node(mount: &Path) -> Option<Found> {
+    if mount == Path::new(CONFIG) && Path::new(STATE).is_dir() {
+        kernel_modules::sandbox_node()
+    } else {
+        None
+    }
+}
+
+fn record_path(socket: &Path) -> PathBuf {
+    socket.with_extension("initial")
+}
+
+/// Identifies the namespaces of this process that a reset changes.
+fn namespace_ids() -> io::Result<Vec<PathBuf>> {
+    ["mnt", "ipc", "uts"].iter().map(|name| fs::read_link(Path::new("/proc/self/ns").join(name))).collect()
+}
+
+fn hostname() -> OsString {
+    OsStr::from_bytes(uname().nodename().to_bytes()).into()
+}
+
+impl InitialState {
+    /// Records the state of the sandbox that this process is in.
+    pub(crate) fn save_sandbox(sandbox: &Sandbox, modules_unloaded: bool) -> io::Result<()> {
+        let paths =
+            O2CB_FILES.into_iter().chain(services::configuration_dirs()).chain([STATE, WRITTEN_SETTINGS]);
+        let paths = paths.map(PathBuf::from).chain([backup_mount(DLM)]);
+
+        let mut shared = sandbox.shared_paths.clone();
+        shared.push(sandbox.log.path.clone());
+        let files = SavedFiles::save(paths, &shared_paths::paths(&shared))?;
+
+        let mounts = SavedMounts::save(modules_unloaded)?;
+        let kind = SandboxKind::Namespaces { ids: namespace_ids()?, hostname: hostname(), mounts };
+        Self { files, kind }.write(Path::new(RUNTIME_DIR))
+    }
+
+    /// Records the state of the fallback whose private files are below `root`.
+    pub(crate) fn save_fallback(root: &Path, semaphores: &Path, runtime_dir: &Path) -> io::Result<()> {
+        let paths = O2CB_FILES.into_iter().chain(["/proc/sys"]).map(|path| in_root(root, path));
+        let files = SavedFiles::save(paths, &[])?;
+        Self { files, kind: SandboxKind::Fallback { semaphores: semaphores.into() } }.write(runtime_dir)
+    }
+
+    fn write(&self, runtime_dir: &Path) -> io::Result<()> {
+        // The command has not started yet, so this is the only socket. If the daemon has already exited, the caller reports that.
+        let Some(socket) = sockets_in(runtime_dir).pop() else { return Ok(()) };
+        let path = record_path(&socket);
+        fs::write(&path, serde_json::to_vec(self)?).map_err(with_path(&path))
+    }
+
+    /// Returns `None` if `uo2cb run` has not started the node.
+    ///
+    /// # Errors
+    /// Fails if this process is outside the node's sandbox, where the recorded paths lead to other files.
+    pub fn of(node: &Found) -> Result<Option<Self>, CommandError> {
+        let path = record_path(&node.socket);
+        let record = match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            other => other.map_err(|error| CommandError::at(&path, error))?,
+        };
+        let state: Self = serde_json::from_slice(&record).map_err(|error| CommandError::at(&path, error))?;
+
+        if let SandboxKind::Namespaces { ids, .. } = &state.kind {
+            if namespace_ids().ok().as_ref() != Some(ids) {
+                return Err(CommandError::new(
+                    "cannot reset a sandbox from other namespaces; run `uo2cb reset` directly under `uo2cb run`",
+                ));
+            }
+        }
+        Ok(Some(state))
+    }
+
+    /// Restores the recorded state. Call this after the daemon has been reset.
+    ///
+    /// # Errors
+    /// Names the first thing that could not be restored. Another call continues from there.
+    pub fn restore(&self) -> Result<(), CommandError> {
+        self.try_restore().map_err(|error| CommandError::new(format!("the reset is incomplete: {error}")))
+    }
+
+    fn try_restore(&self) -> io::Result<()> {
+        match &self.kind {
+            SandboxKind::Fallback { semaphores } => {
+                self.files.restore()?;
+                semaphores::remove_recorded(Path::new(semaphores))
+            }
+            SandboxKind::Namespaces { hostname: initial_hostname, mounts, .. } => {
+                mounts.restore()?;
+                restore_sysctls(
+                    &originals_dir(&Path::new(WRITTEN_SETTINGS).join("proc")),
+                    Path::new("/proc/sys"),
+                )?;
+                if hostname() != *initial_hostname {
+                    sethostname(initial_hostname.as_bytes())?;
+                }
+
+                fs::write(RESET_MARKER, "")?;
+                let restored = self.files.restore();
+                ignore_missing(fs::remove_file(RESET_MARKER))?;
+                restored?;
+                semaphores::remove_all()
+            }
+        }
+    }
+}
+
+/// Writes back the sysctls of the sandbox's own namespaces, which the kernel stores itself.
+fn restore_sysctls(originals: &Path, sysctls: &Path) -> io::Result<()> {
+    for entry in dir_entries(originals) {
+        let sysctl = sysctls.join(entry.file_name());
+        if entry.file_type()?.is_dir() {
+            restore_sysctls(&entry.path(), &sysctl)?;
+            continue;
+        }
+
+        // A sysctl disappears with its network interface.
+        let original = fs::read(entry.path())?;
+        if fs::read(&sysctl).is_ok_and(|current| current != original) {
+            fs::write(&sysctl, original).map_err(with_path(&sysctl))?;
+        }
+    }
+    Ok(())
+}
