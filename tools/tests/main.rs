@@ -36,6 +36,7 @@ mod output_files;
 mod package;
 mod read_calls;
 mod region_start;
+mod reset;
 mod run;
 mod self_fencing;
 mod signals;

@@ -455,3 +455,23 @@ impl Builder {
         Ok(node)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_that_reach_the_host_prevent_a_reset() {
+        let builder = || Builder::default().allow_reset();
+        assert!(builder().reset_refusal().is_none());
+        for (builder, option) in [
+            (builder().kernel(true), "--kernel"),
+            (builder().fence(FenceAction::Machine), "--fence"),
+            (builder().fence(FenceAction::Watchdog("watchdog".into())), "--fence"),
+        ] {
+            assert!(
+                matches!(builder.reset_refusal(), Some(ResetPolicy::Refuse(why)) if why.contains(option))
+            );
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! A property test: after random operations and a reset, a node cannot be told from a new one.
+
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
+use std::path::Path;
+
+use serde_json::Value;
+use uo2cb_test_support::port::reserve;
+use uo2cb_test_support::rng::Rng;
+
+use crate::common::TestEnv;
+
+const SEEDS: u64 = 8;
+const OPERATIONS: usize = 150;
+const TREES: [&str; 3] = ["config", "sys", "debug"];
+
+/// Applies random operations to the trees, and returns each one with its result.
+fn operate(env: &TestEnv, seed: u64, port: u16) -> Vec<String> {
+    let mut rng = Rng::new(seed);
+    let mut results = Vec::new();
+    for _ in 0..OPERATIONS {
+        let cluster = "config/cluster/c";
+        let number = 1 + rng.below(2);
+        let node = format!("{cluster}/node/n{number}");
+        let region = format!("{cluster}/heartbeat/{}", rng.pick(&["R", "S"]));
+        let link = format!("{region}/n{number}");
+        let settings = [
+            ("config/cluster/heartbeat_mode".to_owned(), rng.pick(&["user", "disk"])),
+            ("sys/fs/ocfs2/cluster_stack".to_owned(), rng.pick(&["pcmk", "o2cb", "x"])),
+            ("sys/fs/o2cb/logmask/HEARTBEAT".to_owned(), rng.pick(&["allow", "deny"])),
+            (format!("{cluster}/idle_timeout_ms"), rng.pick(&["9000", "1"])),
+            (format!("{cluster}/fence_method"), "panic"),
+            (format!("{cluster}/heartbeat/dead_threshold"), "7"),
+            (format!("{cluster}/heartbeat/mode"), rng.pick(&["global", "local"])),
+            (format!("{region}/blocks"), "8"),
+            (format!("{node}/local"), if number == 1 { rng.pick(&["1", "0"]) } else { "0" }),
+        ];
+        let (setting, value) = &settings[rng.below(settings.len() as u64) as usize];
+        let inode = rng.pick(&[
+            "config",
+            "config/cluster",
+            "sys/fs",
+            "debug",
+            "debug/o2hb/livenodes",
+            setting,
+            &node,
+        ]);
+
+        let (operation, result) = match rng.below(12) {
+            0 => (format!("mkdir {cluster}"), fs::create_dir(env.path(cluster))),
+            1 | 2 => (format!("add {node}"), add_node(&env.path(&node), number, port)),
+            3 => (format!("mkdir {region}"), fs::create_dir(env.path(&region))),
+            // With only the local node up, no connection attempts make the status depend on the time.
+            4 if number == 1 => (format!("symlink {link}"), symlink(env.path(&node), env.path(&link))),
+            4 => (format!("unlink {region}/n1"), fs::remove_file(env.path(&region).join("n1"))),
+            5 => {
+                let dir = rng.pick(&[cluster, &node, &region]);
+                (format!("rmdir {dir}"), fs::remove_dir(env.path(dir)))
+            }
+            6 => {
+                let mode = Permissions::from_mode(0o700 | rng.below(0o100) as u32);
+                (format!("chmod {inode}"), fs::set_permissions(env.path(inode), mode))
+            }
+            7 => (format!("chgrp {inode}"), chown(env.path(inode), None, Some(7))),
+            _ => (format!("write {value} {setting}"), fs::write(env.path(setting), value)),
+        };
+        results.push(format!("{operation}: {:?}", result.map_err(|error| error.raw_os_error())));
+    }
+    results
+}
+
+fn add_node(dir: &Path, number: u64, port: u16) -> io::Result<()> {
+    fs::create_dir(dir)?;
+    fs::write(dir.join("ipv4_port"), port.to_string())?;
+    fs::write(dir.join("ipv4_address"), format!("127.0.0.{number}"))?;
+    fs::write(dir.join("num"), number.to_string())
+}
+
+fn walk(path: &Path, lines: &mut Vec<String>) {
+    let found = fs::symlink_metadata(path).unwrap();
+    let content = if found.is_file() { fs::read_to_string(path).ok() } else { None };
+    let inode = (found.mode(), found.uid(), found.gid(), found.nlink());
+    lines.push(format!("{path:?} {inode:?} {content:?} {:?}", fs::read_link(path).ok()));
+    if found.is_dir() {
+        for entry in fs::read_dir(path).unwrap() {
+            walk(&entry.unwrap().path(), lines);
+        }
+    }
+}
+
+fn remove_times(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            fields.retain(|key, _| !["time", "since", "for_ms"].contains(&key.as_str()));
+            fields.values_mut().for_each(remove_times);
+        }
+        Value::Array(items) => items.iter_mut().for_each(remove_times),
+        _ => {}
+    }
+}
+
+/// The trees and the status.
+fn observe(env: &TestEnv) -> Vec<String> {
+    let mut status = env.client().status().unwrap();
+    remove_times(&mut status);
+    let mut lines: Vec<_> =
+        serde_json::to_string_pretty(&status).unwrap().lines().map(str::to_owned).collect();
+    for tree in TREES {
+        walk(&env.path(tree), &mut lines);
+    }
+    lines
+}
+
+#[test]
+fn a_node_that_was_reset_equals_a_new_one() {
+    for seed in 0..SEEDS {
+        let Some(env) = TestEnv::mountable() else { return };
+        let port = reserve();
+        let options = match seed % 4 {
+            0 => String::new(),
+            1 => "--heartbeat-mode user --call-fault mkdir:node/*=ENOMEM@2".to_owned(),
+            2 => format!("--heartbeat-mode user --nodes n1=127.0.0.1:{port} --local n1 --region R"),
+            _ => "--mainline --kernel-version 7.3".to_owned(),
+        };
+        env.create_dirs(&TREES[1..]);
+        env.ok(&format!("mount config --sysfs sys --debugfs debug {options}"));
+        let run = || [observe(&env), operate(&env, seed, port), observe(&env)];
+
+        let new = run();
+        assert_ne!(new[0], new[2]);
+        for round in 1..=2 {
+            operate(&env, seed + round * SEEDS, port);
+            // Fill the kernel's caches.
+            observe(&env);
+            env.client().reset().unwrap();
+
+            let again = run();
+            for (expected, actual) in new.iter().flatten().zip(again.iter().flatten()) {
+                assert_eq!(expected, actual, "seed {seed}, round {round}");
+            }
+            assert_eq!(new, again);
+        }
+    }
+}
