@@ -16,6 +16,7 @@ mod cancel;
 mod config;
 mod entry_point;
 mod error_extraction;
+pub mod fail_each;
 mod journal_writer;
 mod junit;
 mod lab_command;

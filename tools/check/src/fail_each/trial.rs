@@ -11,26 +11,26 @@ use std::{fs, io};
 
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process_group, pidfd_open};
 use serde::{Deserialize, Serialize};
-use uo2cb::CallFault;
-use uo2cb::control::{choose, escape_path};
-use uo2cb::core::escape_bytes;
+use uo2cb_core::escape_bytes;
+use uo2cb_node::CallFault;
+use uo2cb_node::control::{choose, escape_path};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::{exec_error, process_tree, which};
 
 const TREE: &str = "/sys/kernel/config";
 
 /// The entries of the tree, by path.
-pub(super) type Snapshot = BTreeMap<String, Entry>;
+pub type Snapshot = BTreeMap<String, Entry>;
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub(super) enum Entry {
+pub enum Entry {
     /// A directory or symlink.
     Item,
     Attribute(String),
 }
 
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
-pub(super) enum Exit {
+pub enum Exit {
     Status(i32),
     Signal(i32),
     Timeout,
@@ -38,20 +38,20 @@ pub(super) enum Exit {
 
 /// The result of one run.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Trial {
-    pub(super) exit: Exit,
+pub struct Trial {
+    pub exit: Exit,
     /// The number of calls that the command made.
-    pub(super) calls: u64,
+    pub calls: u64,
     /// The call that was made to fail, such as `mkdir cluster/c`.
-    pub(super) failed_call: Option<String>,
-    pub(super) before: Snapshot,
-    pub(super) after: Snapshot,
+    pub failed_call: Option<String>,
+    pub before: Snapshot,
+    pub after: Snapshot,
     /// The last line that the command printed.
-    pub(super) last_output: String,
+    pub last_output: String,
 }
 
 impl Trial {
-    pub(super) fn perform(
+    pub fn perform(
         setup: Option<&OsStr>,
         command: &[OsString],
         rule: &CallFault,
@@ -84,7 +84,7 @@ impl Trial {
     }
 
     /// For the run without a fault, returns why other runs cannot be compared with it.
-    pub(super) fn why_unusable(&self, max_calls: u64) -> Option<String> {
+    pub fn why_unusable(&self, max_calls: u64) -> Option<String> {
         if self.exit != Exit::Status(0) {
             let output =
                 if self.last_output.is_empty() { String::new() } else { format!(": {}", self.last_output) };
@@ -103,7 +103,7 @@ impl Trial {
 }
 
 impl Exit {
-    pub(super) fn describe(self) -> String {
+    pub fn describe(self) -> String {
         match self {
             Self::Status(status) => format!("exited with {status}"),
             Self::Signal(signal) => format!("was killed by signal {signal}"),

@@ -7,13 +7,13 @@ const MAX_LISTED: usize = 3;
 const CRASH_STATUSES: [i32; 5] = [132, 134, 135, 136, 139];
 
 #[derive(PartialEq, Debug)]
-pub(super) enum Verdict {
+pub enum Verdict {
     Correct,
     Bug(String),
 }
 
 /// Compares a trial in which a call failed with the `normal` one.
-pub(super) fn judge(normal: &Trial, trial: &Trial) -> Verdict {
+pub fn judge(normal: &Trial, trial: &Trial) -> Verdict {
     let (what, details) = match trial.exit {
         Exit::Timeout => return Verdict::Bug("the command hung".into()),
         Exit::Status(0) => {

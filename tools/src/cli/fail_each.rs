@@ -3,9 +3,6 @@
 //! For each trial, the command starts itself with `--trial`. That process is a `uo2cb run`, and starts itself in
 //! the sandbox with `--in-sandbox`.
 
-mod trial;
-mod verdict;
-
 use std::ffi::OsString;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -15,11 +12,11 @@ use uo2cb::CallFault;
 use uo2cb_process::{json_line, plural, print_text};
 use uo2cb_sys::error::CommandError;
 
-use self::trial::Trial;
-use self::verdict::Verdict;
 use super::common_args;
 use super::run::Run;
 use super::vm::VmOptions;
+use uo2cb_check::fail_each::trial::Trial;
+use uo2cb_check::fail_each::verdict::{self, Verdict};
 
 const INCONCLUSIVE_STATUS: u8 = 3;
 /// Each call needs a sandbox of its own, so a command that polls the tree would take too long.
