@@ -110,3 +110,25 @@ fn the_library_injects_faults_into_its_mount() {
     node.clear_call_faults();
     mkdir().unwrap();
 }
+
+#[test]
+fn one_command_adds_all_of_its_long_rules_or_none() {
+    let Some(env) = TestEnv::mountable() else { return };
+    env.mount();
+    let rules = |count| (0..count).map(|number| format!("read:{number:0200}=EIO ")).collect::<String>();
+    let rule_count =
+        || serde_json::from_str::<CallFaults>(&env.ok("call-fault --json")).unwrap().call_faults.len();
+
+    assert_contains_all(&env.expect_exit(&format!("call-fault {}", rules(65)), 1).1, &["at most 64"]);
+    assert_eq!(rule_count(), 0);
+    env.ok(&format!("call-fault {}", rules(64)));
+    assert_eq!(rule_count(), 64);
+}
+
+#[test]
+fn an_open_range_fails_all_later_calls() {
+    let Some(env) = TestEnv::mountable() else { return };
+    env.ok("mount config --call-fault write:heartbeat_mode=EIO@2..");
+    let is_ok = [(); 3].map(|()| fs::write(env.at("cluster/heartbeat_mode"), "user").is_ok());
+    assert_eq!(is_ok, [true, false, false]);
+}

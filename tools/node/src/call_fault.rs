@@ -1,6 +1,7 @@
 //! Rules that make calls on the trees fail, wait or hang, and their text form.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -11,6 +12,23 @@ const CALLS: [&str; 6] = ["mkdir", "rmdir", "symlink", "unlink", "write", "read"
 /// A request to the control socket must have room for a rule.
 const MAX_RULE_BYTES: usize = 1024;
 const MAX_ERRNO: i32 = 133;
+/// The number of rules that a node accepts.
+pub(crate) const MAX_RULES: usize = 64;
+/// Second names that errno.h has for an error.
+const ERRNO_ALIASES: [(&str, &str); 3] =
+    [("ENOTSUP", "EOPNOTSUPP"), ("EWOULDBLOCK", "EAGAIN"), ("EDEADLOCK", "EDEADLK")];
+/// The kernel's directories, each with its path from the root of a tree.
+const KERNEL_DIRS: [(&str, &str); 5] = [
+    ("/sys/kernel/config", ""),
+    ("/sys/kernel/debug", ""),
+    ("/sys/fs/o2cb", "/fs/o2cb"),
+    ("/sys/fs/ocfs2", "/fs/ocfs2"),
+    ("/sys/o2cb", "/fs/o2cb"),
+];
+
+pub(crate) fn too_many_rules() -> String {
+    format!("a node can have at most {MAX_RULES} call faults; remove them with `none`")
+}
 
 /// A rule that injects a fault into calls on a node's mounted trees. Parse one from the syntax in
 /// [`CallFault::HELP`]:
@@ -26,8 +44,8 @@ pub struct CallFault {
     calls: Vec<&'static str>,
     pattern: String,
     pub(crate) effect: Effect,
-    /// The number of the only matching call that is affected, counted from 1.
-    pub(crate) only: Option<u64>,
+    /// The numbers of the matching calls that are affected, counted from 1.
+    pub(crate) numbers: RangeInclusive<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -78,13 +96,14 @@ pub enum CallFaultError {
 impl CallFault {
     /// A description of the syntax, for help texts.
     pub const HELP: &str = "\
-A rule is CALLS:PATH=EFFECT, or CALLS:PATH=EFFECT@N for only the Nth
-matching call. Example: mkdir:node/*=ENOMEM@2
+A rule is CALLS:PATH=EFFECT. Add @N for only the Nth matching call, or
+@N.. for the Nth and all later ones. Example: mkdir:node/*=ENOMEM@2
 
 CALLS  mkdir, rmdir, symlink, unlink, write, read; several with
        commas, or * for all
 PATH   The last components of the path, with * and ? as in a shell.
-       A leading / stands for the root of the tree.
+       A leading / stands for the root of the tree, unless the path
+       starts with /sys.
 EFFECT is one of:
   ENOMEM, EIO, ...   Fail with this errno and change nothing
   delay:TIME         Wait, then make the call
@@ -93,7 +112,8 @@ EFFECT is one of:
                      removed. After a signal, `hang` fails with EINTR";
 
     /// Whether the rule selects this call. `path` is relative to the root of the tree.
-    pub(crate) fn matches(&self, call: &str, path: &[u8]) -> bool {
+    #[doc(hidden)]
+    pub fn matches(&self, call: &str, path: &[u8]) -> bool {
         if !self.calls.contains(&call) {
             return false;
         }
@@ -119,19 +139,28 @@ fn matches_name(pattern: &[u8], name: &[u8]) -> bool {
                 in_pattern += 1;
                 latest_star = Some((in_pattern, in_name));
             }
-            Some(byte) if *byte == b'?' || *byte == name[in_name] => {
+            Some(b'?') => {
+                in_pattern += 1;
+                in_name += first_char_len(&name[in_name..]);
+            }
+            Some(byte) if *byte == name[in_name] => {
                 in_pattern += 1;
                 in_name += 1;
             }
             _ => {
                 let Some((after_star, taken_until)) = &mut latest_star else { return false };
-                *taken_until += 1;
+                *taken_until += first_char_len(&name[*taken_until..]);
                 in_pattern = *after_star;
                 in_name = *taken_until;
             }
         }
     }
     pattern[in_pattern..].iter().all(|byte| *byte == b'*')
+}
+
+/// A byte that is not UTF-8 counts as one character.
+fn first_char_len(name: &[u8]) -> usize {
+    name.utf8_chunks().next().and_then(|chunk| chunk.valid().chars().next()).map_or(1, char::len_utf8)
 }
 
 impl FromStr for CallFault {
@@ -145,12 +174,9 @@ impl FromStr for CallFault {
         let (calls, rest) = text.split_once(':').ok_or(CallFaultError::Syntax)?;
         let (pattern, effect) = rest.rsplit_once('=').ok_or(CallFaultError::Syntax)?;
 
-        let (effect, only) = match effect.split_once('@') {
-            None => (effect, None),
-            Some((effect, number)) => match number.parse() {
-                Ok(number @ 1..) => (effect, Some(number)),
-                _ => return Err(CallFaultError::Number(number.into())),
-            },
+        let (effect, numbers) = match effect.split_once('@') {
+            None => (effect, 1..=u64::MAX),
+            Some((effect, numbers)) => (effect, parse_numbers(numbers)?),
         };
 
         Ok(Self {
@@ -158,8 +184,17 @@ impl FromStr for CallFault {
             calls: parse_calls(calls)?,
             pattern: parse_pattern(pattern)?,
             effect: parse_effect(effect)?,
-            only,
+            numbers,
         })
+    }
+}
+
+fn parse_numbers(text: &str) -> Result<RangeInclusive<u64>, CallFaultError> {
+    let open_range = text.strip_suffix("..");
+    match open_range.unwrap_or(text).parse() {
+        Ok(first @ 1..) if open_range.is_some() => Ok(first..=u64::MAX),
+        Ok(only @ 1..) => Ok(only..=only),
+        _ => Err(CallFaultError::Number(text.into())),
     }
 }
 
@@ -176,9 +211,14 @@ fn parse_calls(text: &str) -> Result<Vec<&'static str>, CallFaultError> {
 }
 
 fn parse_pattern(text: &str) -> Result<String, CallFaultError> {
-    let pattern = text.strip_prefix("/sys/kernel/config").unwrap_or(text).trim_end_matches('/');
+    let in_tree = KERNEL_DIRS.iter().find_map(|(dir, in_tree)| {
+        let rest = text.strip_prefix(dir).filter(|rest| rest.starts_with('/'))?;
+        Some(format!("{in_tree}{rest}"))
+    });
+    let pattern = in_tree.as_deref().unwrap_or(text).trim_end_matches('/');
+    let is_outside = pattern.starts_with("/sys/") || pattern.starts_with("/proc/");
     let names = pattern.strip_prefix('/').unwrap_or(pattern);
-    if names.split('/').any(|name| matches!(name, "" | "." | "..")) {
+    if is_outside || names.split('/').any(|name| matches!(name, "" | "." | "..")) {
         return Err(CallFaultError::Path(text.into()));
     }
     Ok(pattern.into())
@@ -197,7 +237,9 @@ fn parse_effect(text: &str) -> Result<Effect, CallFaultError> {
         _ => {}
     }
 
-    let is_named = |errno: &Errno| errno.name().is_some_and(|name| name.eq_ignore_ascii_case(text));
+    let alias = ERRNO_ALIASES.iter().find(|(alias, _)| alias.eq_ignore_ascii_case(text));
+    let wanted = alias.map_or(text, |(_, name)| name);
+    let is_named = |errno: &Errno| errno.name().is_some_and(|name| name.eq_ignore_ascii_case(wanted));
     let errno = (1..=MAX_ERRNO).map(Errno).find(is_named);
     errno.map(Effect::Fail).ok_or_else(|| CallFaultError::Effect(text.into()))
 }
@@ -230,18 +272,35 @@ mod tests {
     }
 
     #[test]
+    fn kernel_paths_and_multibyte_characters_match() {
+        for (pattern, path, is_match) in [
+            ("/sys/fs/ocfs2/cluster_stack", "fs/ocfs2/cluster_stack", true),
+            ("/sys/o2cb/logmask/*", "fs/o2cb/logmask/TCP", true),
+            ("/sys/kernel/debug/o2hb/livenodes", "o2hb/livenodes", true),
+            ("n?", "nä", true),
+            ("n??", "nä", false),
+            ("*??", "€", false),
+        ] {
+            let rule: CallFault = format!("read:{pattern}=EIO").parse().unwrap();
+            assert_eq!(rule.matches("read", path.as_bytes()), is_match, "{pattern}");
+        }
+    }
+
+    #[test]
     fn effects_and_call_numbers_are_parsed() {
         let second = Wait::For(Duration::from_secs(1));
-        for (text, effect, only) in [
-            ("write:dev=EIO", Effect::Fail(Errno::EIO), None),
-            ("store:a=b=enomem@2", Effect::Fail(Errno::ENOMEM), Some(2)),
-            ("*:*=delay:1s@1", Effect::Before(second), Some(1)),
-            ("unlink:R/*=delay-after:1000ms", Effect::After(second), None),
-            ("read:num=hang", Effect::Before(Wait::Hang), None),
-            ("symlink:n1=hang-after", Effect::After(Wait::Hang), None),
+        for (text, effect, numbers) in [
+            ("write:dev=EIO", Effect::Fail(Errno::EIO), 1..=u64::MAX),
+            ("store:a=b=enomem@2", Effect::Fail(Errno::ENOMEM), 2..=2),
+            ("*:*=delay:1s@1", Effect::Before(second), 1..=1),
+            ("unlink:R/*=delay-after:1000ms", Effect::After(second), 1..=u64::MAX),
+            ("read:num=hang", Effect::Before(Wait::Hang), 1..=u64::MAX),
+            ("symlink:n1=hang-after", Effect::After(Wait::Hang), 1..=u64::MAX),
+            ("read:*=EWOULDBLOCK@3..", Effect::Fail(Errno::EAGAIN), 3..=u64::MAX),
+            ("read:*=ENOTSUP@1", Effect::Fail(Errno(libc::ENOTSUP)), 1..=1),
         ] {
             let rule: CallFault = text.parse().unwrap();
-            assert_eq!((rule.effect, rule.only, rule.to_string()), (effect, only, text.into()));
+            assert_eq!((rule.effect, rule.numbers.clone(), rule.to_string()), (effect, numbers, text.into()));
         }
     }
 
@@ -256,6 +315,8 @@ mod tests {
             ("mkdir:./node=EIO", CallFaultError::Path("./node".into())),
             ("mkdir:*=EWHAT", CallFaultError::Effect("EWHAT".into())),
             ("mkdir:*=delay:5", CallFaultError::Time("5".into())),
+            ("mkdir:*=EIO@1..2", CallFaultError::Number("1..2".into())),
+            ("read:/sys/module/x=EIO", CallFaultError::Path("/sys/module/x".into())),
             ("mkdir:*=EIO@0", CallFaultError::Number("0".into())),
             (&format!("mkdir:{}=EIO", "x".repeat(2000)), CallFaultError::TooLong),
         ] {

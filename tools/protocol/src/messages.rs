@@ -74,6 +74,7 @@ pub enum Request<'a> {
     },
     Stop,
     Reset,
+    Snapshot,
 }
 
 tables! {
@@ -696,6 +697,59 @@ tables! {
         injected: u64,
         matched: u64,
         rule: String,
+    }
+
+    /// The response to the request `snapshot`.
+    TreeSnapshot {
+        calls: Vec<RecordedCall>,
+        entries: Vec<TreeEntry>,
+        omitted_calls: u64,
+    }
+
+    /// A call on a tree that a call fault can select.
+    RecordedCall {
+        call: String,
+        /// The rule that affected the call.
+        injected: Option<String>,
+        path: String,
+    }
+
+    /// A directory, symlink or attribute. Only an attribute has a text.
+    TreeEntry {
+        path: String,
+        text: Option<String>,
+    }
+
+    /// The result of `uo2cb fail-each`.
+    FailEachResult {
+        calls: usize,
+        error: Option<String>,
+        ms: u64,
+        runs: Vec<FailEachRun>,
+        verdict: Verdict,
+    }
+
+    /// A run of `uo2cb fail-each` with a fault.
+    FailEachRun {
+        call: String,
+        findings: Vec<FailEachFinding>,
+        injected: u64,
+        lasting: bool,
+        number: usize,
+        repeat: String,
+        rule: String,
+        signal: Option<i32>,
+        status: Option<i32>,
+        stderr: String,
+        stdout: String,
+        verdict: Verdict,
+    }
+
+    /// A violated rule of `uo2cb fail-each`.
+    FailEachFinding {
+        ignored: bool,
+        rule: String,
+        text: String,
     }
 
     /// The status of a bridge to a cluster engine.

@@ -148,6 +148,7 @@ fn format_rules(rules: &CallFaults) -> String {
         return format!("{prefix}no call faults\n");
     }
     let line = |CallFaultState { rule, matched, injected, .. }: &CallFaultState| {
+        let rule = rule.replace('\n', "\\n");
         format!("{prefix}{rule}: {matched} matched, {injected} injected\n")
     };
     rules.call_faults.iter().map(line).collect()

@@ -1,5 +1,6 @@
 //! The client side of the control socket. Operations time out by default, in case the node is unresponsive.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::os::unix::net::UnixStream;
@@ -9,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use serde::de::DeserializeOwned;
 use serde_json::{Value, from_value};
-use uo2cb_protocol::{About, CallFaultState, ErrorCode, Line, Refused, Request, Status, utc};
+use uo2cb_protocol::{About, CallFaultState, ErrorCode, Line, Refused, Request, Status, TreeSnapshot, utc};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_sys::hang_detection::{self, WaitTarget};
@@ -17,8 +18,9 @@ use uo2cb_sys::procfs::state_and_parent;
 use uo2cb_sys::unix_socket::connect_with_timeout;
 
 use super::socket_file::{error_with_path, peer_pid, pid_from_socket_name};
-use super::{Fenced, error_code};
+use super::{Fenced, MAX_LINE_BYTES, error_code};
 use crate::CallFault;
+use crate::call_fault::{MAX_RULES, too_many_rules};
 
 pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a node may take to exit after acknowledging a stop request. The node waits up to a few seconds
@@ -296,7 +298,25 @@ impl Client {
 
     /// Adds rules that make calls on the node's trees fail, wait or hang. Returns all of its rules.
     pub fn add_call_faults(&mut self, faults: &[CallFault]) -> Result<Vec<CallFaultState>, Failure> {
-        let add = faults.iter().map(CallFault::to_string).collect();
+        let rules: Vec<_> = faults.iter().map(CallFault::to_string).collect();
+        // Half of a line is ample room for the rest of the request.
+        if Value::from(rules.as_slice()).to_string().len() <= MAX_LINE_BYTES / 2 {
+            return self.add_rules(rules);
+        }
+
+        // Send one request for each rule. Check the limit first, so that the node gets all rules or none.
+        let mut states = self.add_rules(Vec::new())?;
+        let all: BTreeSet<_> = states.iter().map(|state| &state.rule).chain(&rules).collect();
+        if all.len() > MAX_RULES {
+            return Err(Failure::Refused(too_many_rules(), None));
+        }
+        for rule in rules {
+            states = self.add_rules(vec![rule])?;
+        }
+        Ok(states)
+    }
+
+    fn add_rules(&mut self, add: Vec<String>) -> Result<Vec<CallFaultState>, Failure> {
         let states = self.query(&Request::CallFaults { add, clear: false }, "call_faults")?;
         Ok(from_value(states).unwrap_or_default())
     }
@@ -305,6 +325,12 @@ impl Client {
     pub fn clear_call_faults(&mut self) -> Result<Vec<CallFaultState>, Failure> {
         let states = self.query(&Request::CallFaults { add: Vec::new(), clear: true }, "call_faults")?;
         Ok(from_value(states).unwrap_or_default())
+    }
+
+    /// Returns the contents of the node's configfs and sysfs trees, and the calls that its call faults have seen.
+    pub fn snapshot(&mut self) -> Result<TreeSnapshot, Failure> {
+        let snapshot = self.query(&Request::Snapshot, "snapshot")?;
+        Ok(from_value(snapshot).unwrap_or_default())
     }
 
     fn query(&mut self, request: &Request<'_>, reply_key: &str) -> Result<Value, Failure> {

@@ -7,6 +7,7 @@ mod limits;
 mod outgoing;
 pub(crate) mod protocol_conversion;
 mod session;
+mod snapshot;
 mod starvation_check;
 
 use std::fs;

@@ -268,6 +268,7 @@ impl Session {
                 self.awaits_reset.store(true, Ordering::Release);
                 None
             }
+            Request::Snapshot => Some(json!({"snapshot": super::snapshot::take(&node.monitor)})),
             Request::Stop => {
                 if let Some(blocker) = node.monitor.kernel_mirror().and_then(|mirror| mirror.stop_blocker()) {
                     return Some(protocol_conversion::error(&blocker));

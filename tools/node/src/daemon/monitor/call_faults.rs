@@ -9,15 +9,16 @@ use parking_lot::Mutex;
 use uo2cb_core::tree::{NoTarget, Object, Op};
 use uo2cb_core::{Caller, Errno, ItemId, Refusal, View, escape_bytes};
 use uo2cb_fusefs::{Respond, Responder};
-use uo2cb_protocol::{CallFaultState, Details, LogFields, make};
+use uo2cb_protocol::{CallFaultState, Details, LogFields, RecordedCall, make};
 use uo2cb_sys::fast_clock::unix_now;
 
 use super::Monitor;
-use crate::call_fault::{CallFault, Effect, Wait};
+use crate::call_fault::{CallFault, Effect, MAX_RULES, Wait, too_many_rules};
 use crate::daemon::caller_signals::{InterruptOn, is_interrupted};
 use crate::daemon::threads::{self, ThreadKind};
 
-const MAX_RULES: usize = 64;
+/// The number of calls that a node remembers while it has rules.
+const MAX_HISTORY: usize = 10_000;
 /// How often a blocked call looks for a signal and for the removal of its rule.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -29,6 +30,15 @@ pub(crate) struct CallFaults {
     rules: Mutex<Vec<Rule>>,
     /// The removal flags of removed rules. A flag lives as long as a call that its rule has blocked.
     removed: Mutex<Vec<Weak<AtomicBool>>>,
+    /// The calls since the first of the present rules was added. Locked after `rules`.
+    history: Mutex<History>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct History {
+    pub(crate) calls: Vec<RecordedCall>,
+    /// The number of later calls, for which there was no room.
+    pub(crate) omitted: u64,
 }
 
 #[derive(Debug)]
@@ -48,7 +58,7 @@ impl CallFaults {
         let mut rules = self.rules.lock();
         let new = faults.iter().filter(|fault| rules.iter().all(|rule| rule.fault != **fault));
         if rules.len() + new.count() > MAX_RULES {
-            return Err(format!("a node can have at most {MAX_RULES} call faults; remove them with `none`"));
+            return Err(too_many_rules());
         }
 
         for fault in faults {
@@ -66,6 +76,7 @@ impl CallFaults {
     pub(crate) fn clear(&self) -> Vec<CallFaultState> {
         let mut rules = self.rules.lock();
         self.is_active.store(false, Ordering::Relaxed);
+        *self.history.lock() = History::default();
 
         let mut removed = self.removed.lock();
         removed.retain(|flag| flag.strong_count() > 0);
@@ -82,6 +93,23 @@ impl CallFaults {
     /// Whether a call that a removed rule has blocked is still unanswered.
     pub(super) fn is_releasing_calls(&self) -> bool {
         self.removed.lock().iter().any(|flag| flag.strong_count() > 0)
+    }
+
+    pub(crate) fn history(&self) -> History {
+        self.history.lock().clone()
+    }
+
+    fn record(&self, call: &str, path: &[u8], injected: Option<&CallFault>) {
+        let mut history = self.history.lock();
+        if history.calls.len() == MAX_HISTORY {
+            history.omitted += 1;
+            return;
+        }
+        history.calls.push(make!(RecordedCall {
+            call: call.to_owned(),
+            injected: injected.map(CallFault::to_string),
+            path: String::from_utf8_lossy(path).into_owned(),
+        }));
     }
 
     pub(crate) fn states(&self) -> Vec<CallFaultState> {
@@ -225,13 +253,18 @@ impl Monitor {
             self.with_lock(|state| op.described(state.engine.tree(view).items()))?;
         let mut rules = self.call_faults.rules.lock();
 
+        if rules.is_empty() {
+            return None;
+        }
+
         let mut selected = None;
         for rule in rules.iter_mut().filter(|rule| rule.fault.matches(call, &path)) {
             rule.state.matched += 1;
-            if selected.is_none() && rule.fault.only.is_none_or(|only| only == rule.state.matched) {
+            if selected.is_none() && rule.fault.numbers.contains(&rule.state.matched) {
                 selected = Some(rule);
             }
         }
+        self.call_faults.record(call, &path, selected.as_ref().map(|rule| &rule.fault));
         let rule = selected?;
 
         let path = escape_bytes(&path);
