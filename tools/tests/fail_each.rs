@@ -1,7 +1,14 @@
 //! `uo2cb fail-each`.
 
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt;
+use std::process::Command;
+
+use uo2cb::protocol::FailEachResult;
 use uo2cb_test_support::create_executable;
 
+use crate::common::json_keys::{Keys, collect_keys, documented_keys};
 use crate::common::labs::Labs;
 use crate::common::{TestEnv, User, assert_contains_all, expect_exit};
 
@@ -36,45 +43,191 @@ fn vm_options_are_refused_and_not_offered() {
     assert_contains_all(&env.expect_exit("fail-each --vm -- true", 2).1, &["cannot be used with --vm"]);
 }
 
-#[test]
-fn a_tool_that_cleans_up_passes() {
-    let Some(labs) = labs_with_tool(TOOL) else { return };
-    assert_contains_all(
-        &labs.ok("fail-each -- ./tool"),
-        &["PASS  correct error handling at 5 calls (ENOMEM, "],
-    );
-    assert_contains_all(&labs.ok("fail-each --calls write:num --errno EIO -- ./tool"), &["at 1 call (EIO, "]);
+/// Runs `script` under `fail-each`, in the directory of the clusters. `setup` runs there too.
+fn check(labs: &Labs, options: &str, setup: &str, script: &str) -> FailEachResult {
+    let in_tree = |script| format!("cd /sys/kernel/config/cluster; {script}");
+    let mut command = labs.command(&format!("fail-each --json {options} --setup-command"));
+    let output = command.args([&in_tree(setup), "--", "sh", "-c", &in_tree(script)]).output().unwrap();
+    let result: FailEachResult =
+        serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
+    assert_eq!(output.status.code(), Some(verdict_status(&result)), "{result:#?}");
+    result
+}
+
+fn verdict_status(result: &FailEachResult) -> i32 {
+    result.verdict.result().exit_status().into()
+}
+
+#[track_caller]
+fn assert_findings(result: &FailEachResult, rules: &[&str]) {
+    let findings = result.runs.iter().flat_map(|run| &run.findings);
+    let found: BTreeSet<_> = findings.map(|finding| finding.rule.as_str()).collect();
+    assert_eq!(found, rules.iter().copied().collect(), "{result:#?}");
+    assert_eq!(verdict_status(result), i32::from(!rules.is_empty()), "{result:#?}");
+}
+
+/// Defines a test in which the first script violates only `rule`, and the second script passes.
+macro_rules! broken_and_correct {
+    ($($test:ident: $rule:literal, $options:literal, $setup:literal, $broken:literal, $correct:literal;)+) => {$(
+        #[test]
+        fn $test() {
+            let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+            assert_findings(&check(&labs, $options, $setup, $broken), &[$rule]);
+            assert_findings(&check(&labs, $options, $setup, $correct), &[]);
+        }
+    )+};
+}
+
+broken_and_correct! {
+    a_shell_error_is_a_crash: "crash", "", ":",
+        "mkdir c || { undo; exit 1; }",
+        "mkdir c || { echo 'c: not found' >&2; exit 1; }";
+    an_ignored_write_to_sysfs_is_found: "wrong-state", "", ":",
+        "echo pcmk >/sys/fs/ocfs2/cluster_stack; true",
+        "echo pcmk >/sys/fs/ocfs2/cluster_stack";
+    a_lasting_fault_exhausts_the_retries: "wrong-state", "", "mkdir c",
+        "r=c/heartbeat/$$; mkdir $r || mkdir $r; echo created $r",
+        "r=c/heartbeat/$$; mkdir $r || { echo retrying; mkdir $r; } && echo created $r";
+    a_wrong_answer_is_found: "wrong-output", "", ":",
+        "echo pid $$ mode $(cat heartbeat_mode)",
+        "mode=$(cat heartbeat_mode || cat heartbeat_mode) && echo pid $$ mode $mode";
+    an_answer_in_place_of_an_error_is_found: "wrong-output", "", ":",
+        "cat heartbeat_mode 2>/dev/null || { echo offline; exit 3; }",
+        "cat heartbeat_mode 2>/dev/null || { echo cannot read the mode; exit 3; }";
+    a_rollback_must_keep_what_existed: "destruction", "--calls mkdir:*", "mkdir c c/node/old",
+        "rmdir c/node/old; mkdir c/node/old",
+        "rmdir c/node/old; mkdir c/node/old || { mkdir c/node/old; exit 1; }";
+    the_failed_cleanup_call_is_no_leftover: "leftovers", "--calls rmdir:a", "mkdir c",
+        "mkdir c/node/a c/node/b; rmdir c/node/a && rmdir c/node/b",
+        "mkdir c/node/a c/node/b; rmdir c/node/a c/node/b";
+    a_lock_file_is_a_leftover: "leftovers", "", ":",
+        "touch /var/lock/tool; mkdir c && rm /var/lock/tool",
+        "flock /var/lock/tool mkdir c";
+    a_process_is_a_leftover: "leftovers", "", ":",
+        "sleep 1000 & mkdir c && kill $!",
+        "sleep 1000 & trap \"kill $!\" EXIT; mkdir c";
+    a_changed_attribute_must_be_restored: "partial-change", "--calls mkdir:*", "mkdir c",
+        "echo panic >c/fence_method; mkdir c/node/n",
+        "echo panic >c/fence_method; mkdir c/node/n || { echo reset >c/fence_method; exit 1; }";
+    cluster_conf_must_be_restored: "partial-change", "--nodes n1=127.0.0.1 --local n1", ":",
+        "echo '# n' >>/etc/ocfs2/cluster.conf; mkdir c/node/n",
+        "mkdir c/node/n && echo '# n' >>/etc/ocfs2/cluster.conf";
 }
 
 #[test]
-fn each_kind_of_bug_is_found() {
+fn the_check_command_decides_too() {
+    let script = "#!/bin/sh\ncase $UO2CB_EXIT_STATUS/$UO2CB_FAILED_CALL in 0/ | '2/mkdir cluster/c') ;; *) exit 1; esac\n";
+    let Some(labs) = labs_with_tool(script) else { return };
+    assert_findings(&check(&labs, "--check-command ./tool", ":", "mkdir c || exit 1"), &["check-command"]);
+    assert_findings(&check(&labs, "--check-command ./tool", ":", "mkdir c || exit 2"), &[]);
+}
+
+#[test]
+fn a_tool_that_cleans_up_passes() {
+    let Some(labs) = labs_with_tool(TOOL) else { return };
+    let checked = "checked: crash; hang; wrong-state; wrong-output; destruction; leftovers; partial-change\n";
+    assert_contains_all(
+        &labs.ok("fail-each --jobs 2 -- ./tool"),
+        &["PASS  no violations in 5 runs (5 calls, ENOMEM, ", checked],
+    );
+    assert_contains_all(&labs.ok("fail-each --calls write:num --errno EIO -- ./tool"), &["(1 call, EIO, "]);
+}
+
+#[test]
+fn each_bug_is_reported_in_text_and_junit() {
     let tool = TOOL
         .replace("mkdir c || exit 1", "mkdir c || kill -SEGV $$")
         .replace("mkdir c/node/n1 || undo", "mkdir c/node/n1 || exit 1")
         .replace("/num || undo", "/num || true");
     let Some(labs) = labs_with_tool(&tool) else { return };
 
-    let (report, verdict) = labs.expect_exit("fail-each -- ./tool", 1);
+    let (report, verdict) = labs.expect_exit("fail-each --junit report.xml -- ./tool", 1);
     assert_contains_all(
         &report,
         &[
-            "FAIL  call 1, mkdir cluster/c: the command crashed (it was killed by signal 11)\n",
-            "call 2, mkdir cluster/c/node/n1: the command exited with 1 and left items behind: cluster/c\n",
-            "exited with 0, but the tree differs: cluster/c/node/n1/num is \"0\" instead of \"1\"\n",
-            "repeat with: --call-fault '*:*=ENOMEM@5'\n",
+            "FAIL  call 1, mkdir cluster/c: crash: the command was killed by signal 11\n",
+            "mkdir cluster/c/node/n1: leftovers: the command exited with 1 and left items behind: cluster/c\n",
+            "exited with 0, but the state differs: cluster/c/node/n1/num is \"0\" instead of \"1\"\n",
+            " fail-each --only write:/cluster/c/node/n1/num=ENOMEM@1 -- ./tool\n",
         ],
     );
-    assert_contains_all(&verdict, &["FAIL: wrong error handling at 3 of 5 calls"]);
+    assert_contains_all(&verdict, &["FAIL: violations in 3 of 5 runs"]);
+    let junit = fs::read_to_string(labs.path("report.xml")).unwrap();
+    assert_contains_all(&junit, &["tests=\"5\" failures=\"3\" errors=\"0\"", "<failure type=\"leftovers\""]);
+}
+
+#[test]
+fn an_ignored_rule_is_reported_but_passes() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let script = "mkdir c; mkdir c/node/n || { yes | head -c 9000000; exit 4; }";
+    let result = check(&labs, "--ignore-rule leftovers --calls mkdir:n", ":", script);
+
+    let run = &result.runs[0];
+    assert_eq!((verdict_status(&result), run.status, run.findings[0].ignored), (0, Some(4), true));
+    assert!(!result.verdict.checked().contains(&"leftovers".into()));
+    assert!(run.stdout.len() < 3000 && run.stderr.contains("mkdir"), "{run:?}");
+
+    let mut keys = Keys::new();
+    collect_keys(&mut keys, "", &serde_json::to_value(&result).unwrap());
+    let without_verdicts = keys.iter().map(|key| key.split_inclusive("verdict").next().unwrap().to_owned());
+    assert_eq!(without_verdicts.collect::<Keys>(), documented_keys("fail-each --json"));
+}
+
+#[test]
+fn the_printed_command_repeats_the_run() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let result =
+        check(&labs, "", "mkdir c \"c/node/it's\"; rmdir c/node/*", "mkdir \"c/node/it's\"\necho $?");
+    assert_findings(&result, &["wrong-output", "wrong-state"]);
+
+    let mut shell = Command::new("sh");
+    shell.envs(labs.command("run").get_envs().filter_map(|(name, value)| Some((name, value?))));
+    let (report, _) = expect_exit(shell.args(["-c", &result.runs[0].repeat]), 1);
+    assert_contains_all(&report, &["cluster/c/node/it's is missing", "stdout: 1\n", r"it'\''s=ENOMEM@2'"]);
+}
+
+#[test]
+fn each_run_has_its_own_copy_of_a_sparse_disk() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let image = labs.path("disk");
+    File::create(&image).unwrap().set_len(100 << 30).unwrap();
+    let label = |path: &str| format!("echo label | dd of={path} conv=notrunc status=none");
+    let is_empty = "cmp -n 5 /dev/sdx /dev/zero";
+
+    let broken = format!("{is_empty} && {} && mkdir c", label("/dev/sdx"));
+    assert_findings(&check(&labs, "--device disk=sdx", ":", &broken), &["partial-change"]);
+    let correct = format!("{is_empty} && mkdir c && {}", label(image.to_str().unwrap()));
+    assert_findings(&check(&labs, "--device disk=sdx", ":", &correct), &[]);
+    assert_eq!(image.metadata().unwrap().blocks(), 0);
+}
+
+#[test]
+fn modules_unloaded_and_trace_work() {
+    let tool = "#!/bin/sh\nmodprobe ocfs2_nodemanager; mount -t configfs none /sys/kernel/config\n\
+                mkdir /sys/kernel/config/cluster/c\n";
+    let Some(labs) = labs_with_tool(tool) else { return };
+    let (_, trace) = labs.expect_exit("fail-each --modules-unloaded --trace -- ./tool", 0);
+    assert_contains_all(&trace, &["run with no fault\n", "mkdir cluster/c: injected fault"]);
+}
+
+#[test]
+fn errors_with_a_meaning_are_judged_accordingly() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    assert_findings(&check(&labs, "--errno ESTALE", ":", "mkdir c; true"), &["wrong-state"]);
+    assert_findings(&check(&labs, "--errno EINTR", ":", "until mkdir c; do :; done"), &[]);
+
+    let believed = check(&labs, "--errno EEXIST", ":", "mkdir c; true");
+    assert_findings(&believed, &[]);
+    assert!(!believed.verdict.checked().contains(&"wrong-state".into()));
 }
 
 #[test]
 #[ignore = "host tier: slow"]
-fn a_hang_is_found() {
-    let Some(labs) = labs_with_tool("#!/bin/sh\nmkdir /sys/kernel/config/cluster/c || sleep 1000\n") else {
-        return;
-    };
+fn an_endless_retry_is_a_hang() {
+    let tool = "#!/bin/sh\nuntil mkdir /sys/kernel/config/cluster/c; do sleep 1; done\n";
+    let Some(labs) = labs_with_tool(tool) else { return };
     let (report, _) = labs.expect_exit("fail-each --timeout 20s -- ./tool", 1);
-    assert_contains_all(&report, &["FAIL  call 1, mkdir cluster/c: the command hung\n"]);
+    assert_contains_all(&report, &["FAIL  call 1, mkdir cluster/c (lasting): hang: the command hung"]);
 }
 
 #[test]
@@ -89,12 +242,18 @@ fn an_untested_command_does_not_pass() {
         ("-- false", 3, "even without a fault, the command exited with 1"),
         ("-- ./missing", 3, "./missing: No such file"),
         ("--setup-command false -- true", 3, "the setup command exited with 1"),
-        ("-- ./tool", 3, "no result for 1 of 1 call"),
+        ("--check-command false -- true", 3, "the check command exited with 1"),
+        ("-- ./tool", 3, "the command did not make this call again"),
+        (
+            "--call-fault rmdir:x=EIO -- mkdir /sys/kernel/config/cluster/c",
+            3,
+            "rmdir:x=EIO was never injected",
+        ),
         ("--errno hang -- true", 2, "expected a name such as EIO"),
         ("--calls open:* -- true", 2, "unknown call `open`"),
         ("true", 2, "put the command after `--`"),
     ] {
-        labs.expect_error(&format!("fail-each {arguments}"), status, why);
+        assert_contains_all(&labs.expect_exit(&format!("fail-each {arguments}"), status).1, &[why]);
     }
 }
 
@@ -108,6 +267,6 @@ fn o2cb_register_cluster_is_tested() {
     let (report, _) = expect_exit(&mut command, 1);
     assert_contains_all(
         &report,
-        &["mkdir cluster/c/node/n1: the command exited with ", "left items behind: cluster/c\n"],
+        &["mkdir cluster/c/node/n1: leftovers: the command exited with ", "left items behind: cluster/c\n"],
     );
 }

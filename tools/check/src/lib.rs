@@ -8,6 +8,8 @@
 //! - [`StackConfig`] selects the stack check, which is in the directory `stack`.
 //! - [`PacemakerConfig`] selects the Pacemaker check, which is in the directory `pacemaker`.
 //!
+//! [`fail_each`] implements `uo2cb fail-each`, which tests a single command in sandboxes instead of labs.
+//!
 //! The other modules are shared. They manage the output directory, run labs in parallel, and report the verdict.
 
 mod admission;

@@ -44,7 +44,7 @@ impl Device {
     }
 
     /// The disk's paths in the sandbox.
-    pub(super) fn visible_paths(&self) -> impl Iterator<Item = PathBuf> {
+    pub fn visible_paths(&self) -> impl Iterator<Item = PathBuf> {
         [Path::new("/dev").join(&self.name)].into_iter().chain(self.link.clone())
     }
 

@@ -46,7 +46,7 @@ pub(crate) struct ClusterArgs {
     /// A warning is printed for anything that ocfs2-tools would reject. A global heartbeat region listed in
     /// the file is created only if you give its device with --region UUID=DEVICE.
     #[arg(long, value_name = "FILE", group = "members", value_hint = ValueHint::FilePath)]
-    cluster_conf: Option<PathBuf>,
+    pub(crate) cluster_conf: Option<PathBuf>,
     /// Name of the cluster [default: c, or the only cluster in the cluster.conf]
     #[arg(long, value_name = "NAME", requires = "members")]
     cluster: Option<String>,
@@ -62,7 +62,7 @@ pub(crate) struct ClusterArgs {
     /// Create a region. With DEVICE (a block device or file), also start the region and wait until it is
     /// steady. May be repeated
     #[arg(long = "region", value_name = "NAME[=DEVICE]", value_parser = NewRegion::parser(), requires = "members", value_hint = ValueHint::AnyPath)]
-    regions: Vec<NewRegion>,
+    pub(crate) regions: Vec<NewRegion>,
     /// Internal: skip the check for other users of the devices, which the caller has already done
     #[arg(long, hide = true, requires = "members")]
     own_disks: bool,

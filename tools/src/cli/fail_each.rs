@@ -1,34 +1,27 @@
-//! `uo2cb fail-each`: runs a command once for each of its calls on the tree, with that call failing.
-//!
-//! For each trial, the command starts itself with `--trial`. That process is a `uo2cb run`, and starts itself in
-//! the sandbox with `--in-sandbox`.
+//! The arguments of `uo2cb fail-each`. The check itself is in [`uo2cb_check::fail_each`].
 
 use std::ffi::OsString;
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+use std::time::Duration;
 
-use clap::Args;
-use uo2cb::CallFault;
-use uo2cb_process::{json_line, plural, print_text};
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::{Args, ValueHint};
+use uo2cb_check::Cancel;
+use uo2cb_check::fail_each::{self, Commands, Config, Rule, RunDir};
+use uo2cb_process::signals;
 use uo2cb_sys::error::CommandError;
 
 use super::common_args;
 use super::run::Run;
 use super::vm::VmOptions;
-use uo2cb_check::fail_each::trial::Trial;
-use uo2cb_check::fail_each::verdict::{self, Verdict};
-
-const INCONCLUSIVE_STATUS: u8 = 3;
-/// Each call needs a sandbox of its own, so a command that polls the tree would take too long.
-const MAX_CALLS: u64 = 2_000;
-/// The call number of the first trial, in which no call fails.
-const NO_CALL: u64 = u64::MAX;
 
 /// Test a tool's error paths by failing each of its calls on the tree in turn
 ///
-/// Runs COMMAND once to count its calls, and then once for each call with that call failing. Each run has a new
-/// sandbox, with the options of `uo2cb run`. The report lists the runs in which COMMAND exited with 0 but left a
-/// different tree, failed and left items behind, crashed or hung. See `uo2cb help testing-a-tool`.
+/// Runs COMMAND twice without a fault. Then fails each of its calls once, and again lastingly if COMMAND repeats
+/// the call. Each run has a new sandbox with the options of `uo2cb run`, and its own copy of the disks. The report
+/// lists the runs in which COMMAND crashed, hung, succeeded with another state or output, or failed without undoing
+/// its changes. See `uo2cb help error-paths`.
 ///
 /// The exit status is 0 for PASS, 1 for FAIL, 2 for a usage error, and 3 for INCONCLUSIVE.
 #[derive(Args)]
@@ -53,120 +46,102 @@ pub(crate) struct FailEach {
     /// Shell command that runs in each sandbox before COMMAND, without faults
     #[arg(long, value_name = "SCRIPT")]
     setup_command: Option<OsString>,
+    /// Shell command that runs in each sandbox after COMMAND, without faults, and must succeed
+    ///
+    /// $UO2CB_EXIT_STATUS is the exit status of COMMAND, and $UO2CB_FAILED_CALL is the failed call.
+    #[arg(long, value_name = "SCRIPT")]
+    check_command: Option<OsString>,
+    /// Rules to ignore. For example, ignore `leftovers` if COMMAND is designed to be run again after an error
+    #[arg(long, value_name = "RULES", value_delimiter = ',', value_parser = rule_parser())]
+    ignore_rule: Vec<Rule>,
     /// Time after which COMMAND counts as hung
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = common_args::time)]
     timeout: Duration,
-    /// Internal: perform the trial in which this call fails
+    /// Number of parallel runs. Safe only if the commands change no shared file, such as one in /tmp
+    #[arg(long, value_name = "N", default_value = "1")]
+    jobs: NonZeroUsize,
+    /// Perform only the run with this rule from an earlier report, and show its output
+    #[arg(long, value_name = "RULE")]
+    only: Option<String>,
+    /// Print the result, with each run's status and output, as one line of JSON
+    #[arg(long)]
+    json: bool,
+    /// Write the result of each run to FILE as JUnit XML
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    junit: Option<PathBuf>,
+    /// Internal: start the sandbox for the run in this directory
     #[arg(long, hide = true)]
-    trial: Option<u64>,
-    /// Internal: this process is inside the sandbox of the trial
-    #[arg(long, hide = true, requires = "trial")]
-    in_sandbox: bool,
+    trial: Option<PathBuf>,
+    /// Internal: perform the run in this directory
+    #[arg(long, hide = true)]
+    in_sandbox: Option<PathBuf>,
     #[command(flatten)]
     run: Run,
 }
 
+fn rule_parser() -> impl TypedValueParser<Value = Rule> {
+    PossibleValuesParser::new(Rule::ALL.map(Rule::name))
+        .try_map(|name| Rule::ALL.into_iter().find(|rule| rule.name() == name).ok_or("unknown rule"))
+}
+
 impl FailEach {
     pub(crate) fn run(self) -> Result<(), CommandError> {
-        let rule = self.rule(self.trial.unwrap_or(NO_CALL))?;
-        let command = self.run.sandbox_command("fail-each")?;
-
-        match self.trial {
-            None => self.run_trials(),
-            Some(_) if self.in_sandbox => {
-                let trial = Trial::perform(self.setup_command.as_deref(), command, &rule, self.timeout)?;
-                print_text(&json_line(&trial));
-                Ok(())
-            }
-            Some(call) => {
-                let mut arguments: Vec<OsString> = vec![
-                    "fail-each".into(),
-                    "--in-sandbox".into(),
-                    format!("--trial={call}").into(),
-                    format!("--errno={}", self.errno).into(),
-                    format!("--calls={}", self.calls).into(),
-                    format!("--timeout={}ms", self.timeout.as_millis()).into(),
-                ];
-                if let Some(script) = &self.setup_command {
-                    arguments.push(OsString::from_iter(["--setup-command=".as_ref(), script.as_os_str()]));
-                }
-                self.run.run_through_own_program(arguments)
-            }
+        if let Some(dir) = self.in_sandbox {
+            return fail_each::perform_trial(&RunDir::new(dir));
         }
-    }
-
-    fn rule(&self, call: u64) -> Result<CallFault, CommandError> {
-        if !self.errno.to_ascii_uppercase().starts_with('E') {
-            return Err(CommandError::usage(format!("--errno {}: expected a name such as EIO", self.errno)));
+        if let Some(dir) = self.trial {
+            return self.run.run_trial(&RunDir::new(dir));
         }
-        let rule = format!("{}={}@{call}", self.calls, self.errno);
-        rule.parse().map_err(|error| CommandError::usage(format!("--calls or --errno: {error}")))
-    }
 
-    fn run_trials(&self) -> Result<(), CommandError> {
-        let started = Instant::now();
-        let inconclusive =
-            |why: String| CommandError::with_status(INCONCLUSIVE_STATUS, format!("INCONCLUSIVE: {why}"));
+        let command = self.run.sandbox_command("fail-each")?.to_vec();
+        let mut sandbox = self.run.fail_each_sandbox();
+        if let Some(fallback) = self.run.fallback() {
+            fallback.announce();
+            sandbox.is_independent = false;
+        }
 
-        let normal = start_trial(NO_CALL).map_err(|error| match error.code {
-            2 => error,
-            _ => inconclusive(error.message),
+        let cancel = Cancel::default();
+        let on_signal = cancel.clone();
+        signals::on_termination(move || {
+            // A second signal means that the user does not want to wait for the cleanup.
+            if on_signal.request() {
+                std::process::exit(128 + libc::SIGINT);
+            }
         })?;
-        if let Some(why) = normal.why_unusable(MAX_CALLS) {
-            return Err(inconclusive(why));
-        }
 
-        let mut failures = 0;
-        let mut untested = Vec::new();
-        for call in 1..=normal.calls {
-            let trial = match start_trial(call) {
-                Ok(trial) => trial,
-                Err(error) => {
-                    untested.push(format!("call {call}: {}", error.message));
-                    continue;
-                }
-            };
-            let Some(failed_call) = &trial.failed_call else {
-                untested.push(format!("call {call}: this time, the command made only {}", trial.calls));
-                continue;
-            };
-            if let Verdict::Bug(text) = verdict::judge(&normal, &trial) {
-                failures += 1;
-                print_text(&format!("FAIL  call {call}, {failed_call}: {text}\n"));
-                print_text(&format!("      repeat with: --call-fault '{}'\n", self.rule(call)?));
-            }
-        }
-
-        let calls = plural(normal.calls as usize, "call");
-        let totals = format!("{calls} ({}, {:.1} s)", self.errno, started.elapsed().as_secs_f64());
-        if failures > 0 {
-            return Err(CommandError::new(format!("FAIL: wrong error handling at {failures} of {totals}")));
-        }
-        if let Some(first) = untested.first() {
-            return Err(inconclusive(format!("no result for {} of {totals}; {first}", untested.len())));
-        }
-        print_text(&format!("PASS  correct error handling at {totals}\n"));
-        Ok(())
+        let commands =
+            Commands { setup: self.setup_command, command, check: self.check_command, timeout: self.timeout };
+        let config = Config {
+            program: std::env::args_os().next().unwrap_or_default(),
+            arguments: arguments_of_each_run(),
+            commands,
+            sandbox,
+            errno: self.errno,
+            calls: self.calls,
+            only: self.only,
+            ignored_rules: self.ignore_rule,
+            jobs: self.jobs.get(),
+            json: self.json,
+            junit: self.junit,
+        };
+        fail_each::run(&config, &cancel)
     }
 }
 
-/// Runs this command line again, as the trial in which `call` fails.
-fn start_trial(call: u64) -> Result<Trial, CommandError> {
-    let failed = |error| CommandError::new(format!("cannot start uo2cb: {error}"));
-    let mut command = Command::new(std::env::current_exe().map_err(failed)?);
-    command.args(["fail-each", &format!("--trial={call}")]).args(std::env::args_os().skip(2));
-    let output = command.stdin(Stdio::null()).output().map_err(failed)?;
-
-    let errors = String::from_utf8_lossy(&output.stderr);
-    let last_line = errors.lines().last().unwrap_or_default();
-    match serde_json::from_slice::<Trial>(&output.stdout) {
-        Ok(trial) => Ok(Trial { last_output: last_line.into(), ..trial }),
-        Err(_) => {
-            let status = if output.status.code() == Some(2) { 2 } else { 1 };
-            Err(CommandError::with_status(
-                status,
-                format!("the sandbox failed ({}): {last_line}", output.status),
-            ))
+/// The arguments after `fail-each`, without the options that select runs and reports.
+fn arguments_of_each_run() -> Vec<OsString> {
+    let mut kept = Vec::new();
+    let mut arguments = std::env::args_os().skip(2);
+    while let Some(argument) = arguments.next() {
+        match &*argument.to_string_lossy() {
+            "--" => {
+                kept.push(argument.clone());
+                kept.extend(&mut arguments);
+            }
+            "--junit" | "--only" => drop(arguments.next()),
+            text if text == "--json" || text.starts_with("--junit=") || text.starts_with("--only=") => {}
+            _ => kept.push(argument.clone()),
         }
     }
+    kept
 }

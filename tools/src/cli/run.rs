@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueHint};
 use uo2cb::FastClock;
+use uo2cb_check::fail_each::{Disk, RunDir, SandboxConfig};
 use uo2cb_node::device::clock_claim::claim_image;
 use uo2cb_sandbox::fallback::Selection;
 use uo2cb_sandbox::{BootIdentity, CLUSTER_CONF, Device, Log, Net, Sandbox, TreeSource};
@@ -170,11 +171,49 @@ impl Run {
         Ok(&self.command)
     }
 
-    /// Runs `uo2cb ARGUMENTS -- COMMAND` in the sandbox, instead of the command itself.
-    pub(super) fn run_through_own_program(mut self, arguments: Vec<OsString>) -> Result<(), CommandError> {
+    /// The options that `fail-each` must know to give each run the same start.
+    pub(super) fn fail_each_sandbox(&self) -> SandboxConfig {
+        let mut disks = Vec::new();
+        for device in &self.device {
+            disks.push(Disk { image: device.path.clone().into(), device: device.visible_paths().next() });
+        }
+        for image in self.setup.regions.iter().filter_map(|region| region.device.clone()) {
+            disks.push(Disk { image: image.into(), device: None });
+        }
+
+        let has_clock_file = matches!(self.node_options.fast_clock, Some(Some(_)));
+        let has_log = self.log.is_some() || self.node_options.trace;
+        SandboxConfig {
+            disks,
+            cluster_conf: self.setup.cluster_conf.clone(),
+            call_faults: self.node_options.call_fault.clone(),
+            traces: self.node_options.trace,
+            is_independent: self.net == Net::Private && !has_clock_file && !has_log,
+        }
+    }
+
+    /// Returns the fallback that would replace the sandbox. Errors are left to the start of the sandbox.
+    pub(super) fn fallback(&self) -> Option<Selection> {
+        let name = self.hostname.as_deref().or(self.setup.local.as_deref());
+        Selection::for_run(uo2cb_sandbox::Needs::of_run(&self.net, name)).ok().flatten()
+    }
+
+    /// Starts the sandbox for one run of `fail-each`, with the copies in `dir` in place of the user's files.
+    pub(super) fn run_trial(mut self, dir: &RunDir) -> Result<(), CommandError> {
+        let devices = self.device.iter_mut().map(|device| &mut device.path);
+        let regions = self.setup.regions.iter_mut().filter_map(|region| region.device.as_mut());
+        for (index, image) in devices.chain(regions).enumerate() {
+            *image = dir.disk(index);
+        }
+        if dir.cluster_conf().exists() {
+            self.setup.cluster_conf = Some(dir.cluster_conf());
+        }
+        // The run adds these rules itself, after the setup command.
+        self.node_options.call_fault.clear();
+
         let program = std::env::current_exe().map_err(|error| CommandError::new(error.to_string()))?;
-        self.shared.share.push(program.clone());
-        self.command.splice(..0, [program.into()].into_iter().chain(arguments).chain(["--".into()]));
+        self.shared.share.extend([program.clone(), dir.path().into()]);
+        self.command = vec![program.into(), "fail-each".into(), "--in-sandbox".into(), dir.path().into()];
         self.run()
     }
 

@@ -1,6 +1,209 @@
-//! The runs and the rules of `uo2cb fail-each`.
+//! `uo2cb fail-each`: a controlled experiment on the error paths of one command.
+//!
+//! *Control runs* have no fault. They show which calls the command makes, what it leaves, and what varies by itself
+//! (`baseline`). Each further run fails one call (`fault`), and `rules` compares it with the control runs.
+//!
+//! A run takes three processes. This one prepares a directory (`launcher`) and starts itself with `--trial`. That
+//! process is a `uo2cb run`, and starts itself in the sandbox with `--in-sandbox` (`trial`).
 
-#![allow(missing_docs)]
+mod baseline;
+mod config;
+mod crash_reports;
+mod disks;
+mod execution;
+mod expected_text;
+mod fault;
+mod launcher;
+mod report;
+mod rules;
+mod state;
+mod trial;
 
-pub mod trial;
-pub mod verdict;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use uo2cb_process::plural;
+use uo2cb_protocol::FailEachResult;
+use uo2cb_sys::error::CommandError;
+
+use self::baseline::Baseline;
+pub use self::config::{Commands, Config, Disk, SandboxConfig};
+use self::execution::Exit;
+use self::fault::{Fault, Persistence, Target};
+use self::launcher::Launcher;
+use self::report::Run;
+pub use self::rules::Rule;
+use self::trial::Trial;
+pub use self::trial::{RunDir, perform_trial};
+use crate::cancel::Cancel;
+use crate::parallel::run_parallel;
+use crate::summary::{Reporter, Summary};
+
+/// Each call needs a sandbox of its own, so a command that polls the tree would take too long.
+const MAX_CALLS: usize = 2_000;
+/// Ends the message about a command that behaves differently from run to run.
+const SHARED_FILES_HINT: &str =
+    "if it keeps state in the working directory or /tmp, reset that with --setup-command";
+
+/// Runs the check and prints its results. The error has exit status 1 for FAIL and 3 for INCONCLUSIVE.
+pub fn run(config: &Config, cancel: &Cancel) -> Result<(), CommandError> {
+    let started = Instant::now();
+    let reporter = Reporter { json: config.json, junit: config.junit.clone() };
+    let mut summary = Summary::default();
+    let result = reporter
+        .start_junit::<FailEachResult>()
+        .and_then(|()| run_all(config, cancel, &reporter, &mut summary));
+
+    summary.json.ms = started.elapsed().as_millis() as u64;
+    summary.totals = format!(
+        "{} ({}, {}, {:.1} s)",
+        plural(summary.tests.len(), "run"),
+        plural(summary.json.calls, "call"),
+        config.errno,
+        started.elapsed().as_secs_f64()
+    );
+    reporter.conclude(summary, result.err())
+}
+
+fn run_all(
+    config: &Config,
+    cancel: &Cancel,
+    reporter: &Reporter,
+    summary: &mut Summary<FailEachResult>,
+) -> Result<(), CommandError> {
+    let selection = fault::selection(&config.calls, &config.errno)?;
+    let launcher = Launcher::new(config, cancel)?;
+    let controls = vec![control_run(&launcher)?, control_run(&launcher)?];
+    let baseline = Baseline::new(&controls);
+
+    let mut targets = Target::list(&controls, &baseline, &selection, &config.errno)?;
+    if targets.is_empty() {
+        return Err(CommandError::new("the command made no matching call on the tree"));
+    }
+    if let Some(only) = &config.only {
+        targets.retain(|target| target.fault_with_rule(only).is_some());
+        if targets.is_empty() {
+            return Err(CommandError::new(format!("--only {only}: the command makes no such call")));
+        }
+    }
+    if targets.len() > MAX_CALLS {
+        return Err(CommandError::new(format!(
+            "the command made {} calls, and the limit is {MAX_CALLS}; select some with --calls",
+            targets.len()
+        )));
+    }
+    summary.json.calls = targets.len();
+    report::add_limits(summary, config, &baseline);
+
+    let mut unused_faults: Vec<_> = config.sandbox.call_faults.iter().map(ToString::to_string).collect();
+    let mut mark_used = |trial: &Trial| {
+        unused_faults.retain(|rule| trial.calls.iter().all(|call| call.injected.as_ref() != Some(rule)));
+    };
+    mark_used(&controls[0]);
+
+    let experiment = Experiment { config, launcher, controls: Mutex::new(controls) };
+    let jobs = if config.sandbox.is_independent { config.jobs } else { 1 };
+    let add_runs = |runs: Vec<Run>| {
+        for run in runs {
+            if let Ok(trial) = &run.trial {
+                mark_used(trial);
+            }
+            run.report(config, reporter, summary);
+        }
+        Ok(())
+    };
+    run_parallel(jobs, None, targets.iter(), |target| experiment.test(target), add_runs)?;
+
+    for rule in unused_faults.iter().filter(|_| config.only.is_none()) {
+        summary
+            .evidence
+            .request(false, || format!("the call fault {rule} was never injected; correct or remove it"));
+    }
+    experiment.launcher.check_images()
+}
+
+fn control_run(launcher: &Launcher<'_>) -> Result<Trial, CommandError> {
+    let trial = launcher.run(None)?;
+    let why = if trial.command.exit != Exit::Status(0) {
+        format!("the command {}", trial.command.summary())
+    } else if let Some(check) = trial.failed_check() {
+        format!("the check command {}", check.summary())
+    } else if trial.omitted_calls > 0 {
+        format!("the command makes more than {} calls on the tree", trial.calls.len())
+    } else {
+        return Ok(trial);
+    };
+
+    Err(CommandError::new(if launcher.started_runs() == 1 {
+        format!("even without a fault, {why}")
+    } else {
+        format!("in a later run without a fault, {why}; {SHARED_FILES_HINT}")
+    }))
+}
+
+struct Experiment<'a> {
+    config: &'a Config,
+    launcher: Launcher<'a>,
+    /// The first two control runs, and the latest one.
+    controls: Mutex<Vec<Trial>>,
+}
+
+impl Experiment<'_> {
+    fn test(&self, target: &Target) -> Result<Vec<Run>, CommandError> {
+        if let Some(fault) = self.config.only.as_ref().and_then(|only| target.fault_with_rule(only)) {
+            return Ok(vec![self.inject(fault)?]);
+        }
+
+        let mut runs = Vec::new();
+        if target.can_fail_once() {
+            let once = self.inject(target.fault(Persistence::Once))?;
+            let is_repeated = once.trial.as_ref().is_ok_and(|trial| target.needs_lasting_fault(trial));
+            runs.push(once);
+            if !is_repeated {
+                return Ok(runs);
+            }
+        }
+        runs.push(self.inject(target.fault(Persistence::Lasting))?);
+        Ok(runs)
+    }
+
+    fn inject(&self, fault: Fault) -> Result<Run, CommandError> {
+        let started = Instant::now();
+        let trial = self.launcher.run(Some(&fault.rule()));
+        self.launcher.cancel.check()?;
+        let mut run = Run {
+            fault,
+            trial: trial.map_err(|error| error.message),
+            findings: None,
+            duration: Duration::ZERO,
+        };
+        self.judge(&mut run);
+
+        // The first control runs can agree by chance, as on the time of day. So confirm a difference with a new one.
+        let mut rules = run.findings.iter().flatten().map(|finding| finding.rule);
+        let has_disks = !self.config.sandbox.disks.is_empty();
+        if rules.any(|rule| {
+            !self.config.ignored_rules.contains(&rule)
+                && (has_disks || matches!(rule, Rule::WrongState | Rule::WrongOutput))
+        }) {
+            // A run that has damaged a shared file can make the control run fail. Its findings still stand.
+            if let Ok(control) = control_run(&self.launcher) {
+                let mut controls = self.controls.lock();
+                controls.truncate(2);
+                controls.push(control);
+            }
+            self.launcher.cancel.check()?;
+            self.judge(&mut run);
+        }
+        run.duration = started.elapsed();
+        Ok(run)
+    }
+
+    fn judge(&self, run: &mut Run) {
+        let Ok(trial) = &run.trial else { return };
+        let baseline = Baseline::new(&self.controls.lock());
+        if run.fault.was_reached(trial, &baseline) {
+            run.findings = Some(rules::judge(&baseline, &run.fault, trial));
+        }
+    }
+}

@@ -1,167 +1,192 @@
 //! One run of the command under test, inside its sandbox.
 
-use std::collections::BTreeMap;
-use std::ffi::{OsStr, OsString};
-use std::os::fd::AsFd;
-use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::path::Path;
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
-use std::{fs, io};
+use std::{env, fs, thread};
 
-use rustix::process::{Pid, PidfdFlags, Signal, kill_process_group, pidfd_open};
+use rustix::process::{getpid, set_child_subreaper};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use uo2cb_core::escape_bytes;
 use uo2cb_node::CallFault;
-use uo2cb_node::control::{choose, escape_path};
+use uo2cb_node::control::{Client, running};
+use uo2cb_protocol::RecordedCall;
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::{exec_error, process_tree, which};
 
-const TREE: &str = "/sys/kernel/config";
+use super::config::{Commands, Disk};
+use super::disks;
+use super::execution::{Execution, Exit, execute};
+use super::state::{self, State};
 
-/// The entries of the tree, by path.
-pub type Snapshot = BTreeMap<String, Entry>;
+/// A node records its calls only while it has a rule. This one never takes effect.
+const RECORDING_RULE: &str = "*:*=EIO@18446744073709551615";
+/// The `$TMPDIR` of the commands, unless the user has set one.
+const PRIVATE_TMPDIR: &str = "/run/tmp";
+/// The number of process IDs by which consecutive runs differ. It exceeds the random difference between sandboxes.
+const PID_STEP: usize = 16;
+const PID_STEPS: usize = 7;
 
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub enum Entry {
-    /// A directory or symlink.
-    Item,
-    Attribute(String),
+/// The directory through which the check and one run communicate.
+pub struct RunDir(PathBuf);
+
+impl RunDir {
+    /// Wraps the path of the directory.
+    pub fn new(path: PathBuf) -> Self {
+        Self(path)
+    }
+
+    /// The directory itself.
+    pub fn path(&self) -> &Path {
+        &self.0
+    }
+
+    /// The run's copy of a disk.
+    pub fn disk(&self, index: usize) -> PathBuf {
+        self.0.join(format!("disk{index}"))
+    }
+
+    /// The copy of a cluster.conf that the user has given as a pipe.
+    pub fn cluster_conf(&self) -> PathBuf {
+        self.0.join("cluster.conf")
+    }
+
+    pub(super) fn write(&self, name: &str, value: &impl Serialize) -> Result<(), CommandError> {
+        let path = self.0.join(name);
+        let json = serde_json::to_vec(value).map_err(|error| CommandError::at(&path, error))?;
+        fs::write(&path, json).map_err(|error| CommandError::at(&path, error))
+    }
+
+    pub(super) fn read<T: DeserializeOwned>(&self, name: &str) -> Result<T, CommandError> {
+        let path = self.0.join(name);
+        let json = fs::read(&path).map_err(|error| CommandError::at(&path, error))?;
+        serde_json::from_slice(&json).map_err(|error| CommandError::at(&path, error))
+    }
 }
 
-#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
-pub enum Exit {
-    Status(i32),
-    Signal(i32),
-    Timeout,
+/// The input of a run.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Plan {
+    pub(super) number: usize,
+    pub(super) commands: Commands,
+    pub(super) disks: Vec<Disk>,
+    pub(super) fault: Option<String>,
+    pub(super) user_faults: Vec<String>,
 }
 
-/// The result of one run.
-#[derive(Clone, Serialize, Deserialize)]
-pub struct Trial {
-    pub exit: Exit,
-    /// The number of calls that the command made.
-    pub calls: u64,
-    /// The call that was made to fail, such as `mkdir cluster/c`.
-    pub failed_call: Option<String>,
-    pub before: Snapshot,
-    pub after: Snapshot,
-    /// The last line that the command printed.
-    pub last_output: String,
+impl Plan {
+    pub(super) const FILE: &str = "plan.json";
+}
+
+/// The result of a run.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Trial {
+    pub(super) command: Execution,
+    pub(super) check: Option<Execution>,
+    pub(super) setup_calls: Vec<RecordedCall>,
+    pub(super) calls: Vec<RecordedCall>,
+    /// The number of calls after those in `calls`.
+    pub(super) omitted_calls: u64,
+    /// How often the fault took effect.
+    pub(super) injected: u64,
+    pub(super) before: State,
+    pub(super) after: State,
 }
 
 impl Trial {
-    pub fn perform(
-        setup: Option<&OsStr>,
-        command: &[OsString],
-        rule: &CallFault,
-        timeout: Duration,
-    ) -> Result<Self, CommandError> {
-        if let Some(script) = setup {
-            let exit = execute(&["sh".into(), "-ec".into(), script.into()], timeout)?;
-            if exit != Exit::Status(0) {
-                return Err(CommandError::new(format!("the setup command {}", exit.describe())));
-            }
-        }
-        let before = snapshot()?;
+    pub(super) const FILE: &str = "result.json";
 
-        let node = || choose(Some(Path::new(TREE))).map(|found| found.client());
-        node()?.add_call_faults(std::slice::from_ref(rule))?;
-        let exit = execute(command, timeout);
-        let states = node()?.clear_call_faults()?;
-        let exit = exit?;
-        let state = states.into_iter().find(|state| state.rule == rule.to_string()).unwrap_or_default();
-
-        let after = snapshot()?;
-        Ok(Self {
-            exit,
-            calls: state.matched,
-            failed_call: state.first_call,
-            before,
-            after,
-            last_output: String::new(),
-        })
-    }
-
-    /// For the run without a fault, returns why other runs cannot be compared with it.
-    pub fn why_unusable(&self, max_calls: u64) -> Option<String> {
-        if self.exit != Exit::Status(0) {
-            let output =
-                if self.last_output.is_empty() { String::new() } else { format!(": {}", self.last_output) };
-            Some(format!("even without a fault, the command {}{output}", self.exit.describe()))
-        } else if self.calls == 0 {
-            Some("the command made no matching call on the tree".into())
-        } else if self.calls > max_calls {
-            Some(format!(
-                "the command made {} calls, and the limit is {max_calls}; select some with --calls",
-                self.calls
-            ))
-        } else {
-            None
-        }
+    pub(super) fn failed_check(&self) -> Option<&Execution> {
+        self.check.as_ref().filter(|check| check.exit != Exit::Status(0))
     }
 }
 
-impl Exit {
-    pub fn describe(self) -> String {
-        match self {
-            Self::Status(status) => format!("exited with {status}"),
-            Self::Signal(signal) => format!("was killed by signal {signal}"),
-            Self::Timeout => "hung".into(),
-        }
-    }
+/// Performs the run that `dir` describes, and stores its result there.
+pub fn perform_trial(dir: &RunDir) -> Result<(), CommandError> {
+    let result = perform(dir, &dir.read(Plan::FILE)?);
+    dir.write(Trial::FILE, &result.map_err(|error| error.message))
 }
 
-/// Runs a command with all of its output on standard error, because standard output carries the result.
-fn execute(command: &[OsString], timeout: Duration) -> Result<Exit, CommandError> {
-    let program = &command[0];
-    exec_error::check(program, &which::path()).map_err(|error| CommandError::new(error.why))?;
-    let failed = |error: io::Error| CommandError::at(Path::new(program), error);
+fn perform(dir: &RunDir, plan: &Plan) -> Result<Trial, CommandError> {
+    let Commands { setup, command, check, timeout } = &plan.commands;
+    prepare_sandbox(dir, plan)?;
+    // Remember the socket, because the commands may start other nodes.
+    let socket = running().pop().ok_or_else(|| CommandError::new("the sandbox has no node"))?.socket;
+    let node = || {
+        let client = Client::connect(&socket)?;
+        client.disable_timeout()?;
+        Ok::<_, CommandError>(client)
+    };
 
-    let output = io::stderr().as_fd().try_clone_to_owned().map_err(failed)?;
-    let mut child =
-        Command::new(program).args(&command[1..]).stdout(output).process_group(0).spawn().map_err(failed)?;
-    let pid = Pid::from_child(&child);
-    let process = pidfd_open(pid, PidfdFlags::empty()).map_err(|errno| failed(errno.into()))?;
-
-    if !process_tree::has_exited(&process, timeout) {
-        let _ = kill_process_group(pid, Signal::KILL);
-        return Ok(Exit::Timeout);
+    if let Some(script) = setup {
+        node()?.add_call_faults(&[parse(RECORDING_RULE)?])?;
+        let setup = execute(&mut shell(script), *timeout)?;
+        if setup.exit != Exit::Status(0) {
+            return Err(CommandError::new(format!("the setup command {}", setup.summary())));
+        }
     }
-    let status = child.wait().map_err(failed)?;
-    Ok(status.signal().map_or(Exit::Status(status.code().unwrap_or_default()), Exit::Signal))
+    let start = node()?.snapshot()?;
+    let before = state::observe(start.entries, dir, &plan.disks)?;
+
+    // The oldest rule applies, so the check's rule comes first. Rules that the setup command has added follow.
+    let rule = plan.fault.as_deref().unwrap_or(RECORDING_RULE);
+    let mut faults = vec![parse(rule)?];
+    for old in node()?.clear_call_faults()?.iter().filter(|old| old.rule != RECORDING_RULE) {
+        faults.push(parse(&old.rule)?);
+    }
+    for user_fault in &plan.user_faults {
+        faults.push(parse(user_fault)?);
+    }
+    node()?.add_call_faults(&faults)?;
+
+    let command = execute(program(&command[0]).args(&command[1..]), *timeout)?;
+    let end = node()?.snapshot()?;
+    let fault = node()?.clear_call_faults()?.into_iter().find(|state| state.rule == rule).unwrap_or_default();
+    let after = state::observe(end.entries, dir, &plan.disks)?;
+
+    let run_check = |script| {
+        let mut check = shell(script);
+        check.env("UO2CB_EXIT_STATUS", command.exit.shell_status().to_string());
+        execute(check.env("UO2CB_FAILED_CALL", fault.first_call.unwrap_or_default()), *timeout)
+    };
+    Ok(Trial {
+        check: check.as_deref().map(run_check).transpose()?,
+        command,
+        setup_calls: start.calls,
+        calls: end.calls,
+        omitted_calls: end.omitted_calls,
+        injected: fault.injected,
+        before,
+        after,
+    })
 }
 
-fn snapshot() -> Result<Snapshot, CommandError> {
-    let mut entries = Snapshot::new();
-    match add_entries(&Path::new(TREE).join("cluster"), &mut entries) {
-        // The directory is missing while the modules are unloaded.
-        Err(error) if error.kind() == io::ErrorKind::NotFound && entries.is_empty() => Ok(entries),
-        Err(error) => Err(CommandError::at(Path::new(TREE), error)),
-        Ok(()) => Ok(entries),
-    }
-}
+fn prepare_sandbox(dir: &RunDir, plan: &Plan) -> Result<(), CommandError> {
+    set_child_subreaper(Some(getpid()))
+        .map_err(|error| CommandError::new(format!("cannot become a subreaper: {error}")))?;
+    fs::create_dir_all(PRIVATE_TMPDIR).map_err(|error| CommandError::at(Path::new(PRIVATE_TMPDIR), error))?;
+    disks::cover_images(dir, &plan.disks)?;
 
-fn add_entries(dir: &Path, entries: &mut Snapshot) -> io::Result<()> {
-    for entry in fs::read_dir(dir)? {
-        let entry = entry?;
-        let path = entry.path();
-        let file_type = entry.file_type()?;
-        let name = escape_path(path.strip_prefix(TREE).unwrap_or(&path));
-
-        if file_type.is_file() {
-            let text = escape_bytes(fs::read(&path).unwrap_or_default().trim_ascii_end());
-            // A thread's PID and a loop device's name differ from run to run.
-            let varies = entry.file_name() == "pid" || entry.file_name() == "dev";
-            entries
-                .insert(name, Entry::Attribute(if varies && !text.is_empty() { "set".into() } else { text }));
-            continue;
-        }
-
-        entries.insert(name, Entry::Item);
-        if file_type.is_dir() {
-            add_entries(&path, entries)?;
-        }
+    // Each sandbox counts its process IDs from 1. Use some up, so that the control runs reveal that they vary.
+    for _ in 0..plan.number % PID_STEPS * PID_STEP {
+        let _ = thread::Builder::new().spawn(|| ()).map(thread::JoinHandle::join);
     }
     Ok(())
+}
+
+fn parse(rule: &str) -> Result<CallFault, CommandError> {
+    rule.parse().map_err(|error| CommandError::new(format!("{rule}: {error}")))
+}
+
+fn program(name: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(name);
+    if env::var_os("TMPDIR").is_none() {
+        command.env("TMPDIR", PRIVATE_TMPDIR);
+    }
+    command
+}
+
+fn shell(script: &OsStr) -> Command {
+    let mut command = program("sh");
+    command.arg("-ec").arg(script);
+    command
 }

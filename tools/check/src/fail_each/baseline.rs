@@ -1,0 +1,148 @@
+//! What the control runs have in common.
+//!
+//! A name that differs between them, such as a UUID, is replaced with `*`. The result is a *generic path*, which
+//! means the same in every run. Entries that share one are compared as a group.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::crash_reports;
+use super::expected_text::ExpectedText;
+use super::state::{Kind, State};
+use super::trial::Trial;
+
+/// The entries of one state that have the same generic path.
+#[derive(PartialEq)]
+pub(super) struct Group {
+    pub(super) kind: Kind,
+    pub(super) count: usize,
+    /// The entries' texts, each on its own lines.
+    pub(super) text: String,
+}
+
+/// What a successful run leaves at a generic path.
+pub(super) struct Expected {
+    pub(super) kind: Kind,
+    /// The number of entries, or `None` if it varies.
+    pub(super) count: Option<usize>,
+    pub(super) text: ExpectedText,
+    /// Whether the command changes nothing here.
+    pub(super) is_untouched: bool,
+}
+
+pub(super) struct Baseline {
+    /// The generic paths of the directories that have varying names, each with the names that do not vary.
+    fixed_names: BTreeMap<String, BTreeSet<String>>,
+    /// Also has the entries that a successful run removes, with a count of 0.
+    pub(super) expected: BTreeMap<String, Expected>,
+    pub(super) stdout: ExpectedText,
+    pub(super) stderr: ExpectedText,
+    pub(super) is_stdout_truncated: bool,
+    /// The signs of a crash that appear even without a fault.
+    pub(super) crash_signs: BTreeSet<&'static str>,
+}
+
+impl Baseline {
+    pub(super) fn new(controls: &[Trial]) -> Self {
+        let commands: Vec<_> = controls.iter().map(|control| &control.command).collect();
+        let mut baseline = Self {
+            fixed_names: BTreeMap::new(),
+            expected: BTreeMap::new(),
+            stdout: ExpectedText::learn(&commands.iter().map(|run| &run.stdout).collect::<Vec<_>>()),
+            stderr: ExpectedText::learn(&commands.iter().map(|run| &run.stderr).collect::<Vec<_>>()),
+            is_stdout_truncated: commands.iter().any(|run| run.is_truncated),
+            crash_signs: commands
+                .iter()
+                .flat_map(|run| crash_reports::find(run))
+                .map(|(sign, _)| sign)
+                .collect(),
+        };
+        baseline.learn_names(controls);
+        baseline.learn_states(controls);
+        baseline
+    }
+
+    /// Works from the root down, because a directory's generic path depends on the levels above it.
+    fn learn_names(&mut self, controls: &[Trial]) {
+        for depth in 1.. {
+            let mut names = BTreeMap::<String, Vec<BTreeSet<&str>>>::new();
+            let mut is_deepest = true;
+            for (index, control) in controls.iter().enumerate() {
+                let entries = control.before.iter().chain(&control.after);
+                let paths = entries.filter(|(_, entry)| entry.kind.has_path()).map(|(path, _)| path);
+                for path in paths.chain(control.calls.iter().map(|call| &call.path)) {
+                    let slashes = path.matches('/').count();
+                    is_deepest &= slashes <= depth;
+                    if let Some((dir, name)) = path.rsplit_once('/').filter(|_| slashes == depth) {
+                        let empty = || vec![BTreeSet::new(); controls.len()];
+                        names.entry(self.generic(dir)).or_insert_with(empty)[index].insert(name);
+                    }
+                }
+            }
+
+            for (dir, names) in names {
+                let is_fixed = |name: &&str| names.iter().all(|of_control| of_control.contains(name));
+                // A name that merely comes and goes has no counterpart in the other runs.
+                let has_varying = |of_control: &&BTreeSet<&str>| !of_control.iter().all(is_fixed);
+                if names.iter().filter(has_varying).count() > 1 {
+                    self.fixed_names
+                        .insert(dir, names[0].iter().copied().filter(is_fixed).map(str::to_owned).collect());
+                }
+            }
+            if is_deepest {
+                return;
+            }
+        }
+    }
+
+    fn learn_states(&mut self, controls: &[Trial]) {
+        let before: Vec<_> = controls.iter().map(|control| self.groups(&control.before)).collect();
+        let after: Vec<_> = controls.iter().map(|control| self.groups(&control.after)).collect();
+
+        for (path, group) in after.iter().chain(&before).flatten() {
+            if self.expected.contains_key(path) {
+                continue;
+            }
+            let groups: Vec<_> = after.iter().map(|state| state.get(path)).collect();
+            let counts: Vec<_> = groups.iter().map(|group| group.map_or(0, |group| group.count)).collect();
+            let texts: Vec<_> = groups.iter().map(|group| group.map_or("", |group| &group.text)).collect();
+            let expected = Expected {
+                kind: group.kind,
+                count: counts.iter().all(|count| *count == counts[0]).then_some(counts[0]),
+                text: ExpectedText::learn(&texts),
+                is_untouched: before.iter().zip(&groups).all(|(before, after)| before.get(path) == *after),
+            };
+            self.expected.insert(path.clone(), expected);
+        }
+    }
+
+    pub(super) fn generic(&self, path: &str) -> String {
+        let mut names = path.split('/');
+        let mut generic = names.next().unwrap_or_default().to_owned();
+        for name in names {
+            let varies = self.fixed_names.get(&generic).is_some_and(|fixed| !fixed.contains(name));
+            generic.push('/');
+            generic.push_str(if varies { "*" } else { name });
+        }
+        generic
+    }
+
+    pub(super) fn groups(&self, state: &State) -> BTreeMap<String, Group> {
+        let mut groups = BTreeMap::new();
+        for (path, entry) in state {
+            let empty = Group { kind: entry.kind, count: 0, text: String::new() };
+            let group = groups.entry(self.generic(path)).or_insert(empty);
+            if group.count > 0 && !entry.text.is_empty() && !group.text.is_empty() {
+                group.text.push('\n');
+            }
+            group.count += 1;
+            group.text += &entry.text;
+        }
+        groups
+    }
+
+    /// Whether anything differs between the control runs.
+    pub(super) fn varies(&self) -> bool {
+        let varies = |expected: &Expected| expected.count.is_none() || expected.text.varies();
+        !self.fixed_names.is_empty() || self.stdout.varies() || self.expected.values().any(varies)
+    }
+}

@@ -1,0 +1,167 @@
+//! Starts each run in a new sandbox, with its own copies of the disks.
+
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, SystemTime};
+use std::{env, thread};
+
+use rustix::fs::{FlockOperation, flock};
+use rustix::process::{Pid, Signal, geteuid, kill_process};
+use tempfile::TempDir;
+use uo2cb_sys::error::CommandError;
+
+use super::config::Config;
+use super::disks;
+use super::execution::Capture;
+use super::trial::{Plan, RunDir, Trial};
+use crate::cancel::Cancel;
+
+const DIR_PREFIX: &str = "uo2cb-fail-each-";
+/// A younger directory may belong to a check that has not locked it yet.
+const MIN_STALE_AGE: Duration = Duration::from_secs(60);
+/// More than `uo2cb run` accepts.
+const MAX_CONF_BYTES: u64 = 1 << 20;
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+pub(super) struct Launcher<'a> {
+    config: &'a Config,
+    pub(super) cancel: &'a Cancel,
+    /// Holds the runs' directories, and the copy of each disk from which all runs start.
+    dir: TempDir,
+    _lock: File,
+    piped_conf: Option<Vec<u8>>,
+    image_times: Vec<Option<SystemTime>>,
+    started_runs: AtomicUsize,
+}
+
+impl<'a> Launcher<'a> {
+    pub(super) fn new(config: &'a Config, cancel: &'a Cancel) -> Result<Self, CommandError> {
+        // /tmp is often in memory, and disks can be large.
+        let has_default = env::var_os("TMPDIR").is_none() && tempfile::tempfile_in("/var/tmp").is_ok();
+        let parent = if has_default { PathBuf::from("/var/tmp") } else { env::temp_dir() };
+        let (dir, lock) = create_locked_dir(&parent).map_err(|error| CommandError::at(&parent, error))?;
+
+        let image_times = config.sandbox.disks.iter().map(|disk| modified(disk.image.as_ref())).collect();
+        disks::copy_images(&config.sandbox.disks, &RunDir::new(dir.path().into()), cancel)?;
+
+        let mut piped_conf = None;
+        // Each run has another standard input, so a path below /dev must be read now even if it is a file.
+        let is_piped = |path: &&PathBuf| !path.is_file() || path.starts_with("/dev");
+        if let Some(path) = config.sandbox.cluster_conf.as_ref().filter(is_piped) {
+            let conf = piped_conf.insert(Vec::new());
+            let read = File::open(path).and_then(|file| file.take(MAX_CONF_BYTES).read_to_end(conf));
+            read.map_err(|error| CommandError::at(path, error))?;
+        }
+        Ok(Self { config, cancel, dir, _lock: lock, piped_conf, image_times, started_runs: 0.into() })
+    }
+
+    pub(super) fn started_runs(&self) -> usize {
+        self.started_runs.load(Ordering::Relaxed)
+    }
+
+    /// Performs a run with the call fault `rule`, or a control run.
+    pub(super) fn run(&self, rule: Option<&str>) -> Result<Trial, CommandError> {
+        self.cancel.check()?;
+        let sandbox = &self.config.sandbox;
+        let temp_dir =
+            tempfile::tempdir_in(&self.dir).map_err(|error| CommandError::at(self.dir.path(), error))?;
+        let dir = RunDir::new(temp_dir.path().into());
+
+        disks::copy_for_run(sandbox.disks.len(), &RunDir::new(self.dir.path().into()), &dir, self.cancel)?;
+        if let Some(conf) = &self.piped_conf {
+            fs::write(dir.cluster_conf(), conf).map_err(|error| CommandError::at(dir.path(), error))?;
+        }
+        let plan = Plan {
+            number: self.started_runs.fetch_add(1, Ordering::Relaxed),
+            commands: self.config.commands.clone(),
+            disks: sandbox.disks.clone(),
+            fault: rule.map(str::to_owned),
+            user_faults: sandbox.call_faults.iter().map(ToString::to_string).collect(),
+        };
+        dir.write(Plan::FILE, &plan)?;
+
+        let failed = |error| CommandError::new(format!("cannot run uo2cb: {error}"));
+        let mut command = Command::new(env::current_exe().map_err(failed)?);
+        command.args(["fail-each", "--trial"]).arg(dir.path()).args(&self.config.arguments);
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
+        let mut child = command.spawn().map_err(failed)?;
+        let errors = Capture::start(child.stderr.take()).map_err(failed)?;
+
+        let status = loop {
+            if let Some(status) = child.try_wait().map_err(failed)? {
+                break status;
+            }
+            if self.cancel.check().is_err() {
+                let _ = kill_process(Pid::from_child(&child), Signal::TERM);
+            }
+            thread::sleep(POLL_INTERVAL);
+        };
+        self.cancel.check()?;
+        while !errors.reader.is_finished() {
+            self.cancel.check()?;
+            thread::sleep(POLL_INTERVAL);
+        }
+
+        let errors = errors.text();
+        if sandbox.traces && !errors.is_empty() {
+            let heading = format!("uo2cb: run with {}\n", rule.unwrap_or("no fault"));
+            let _ = io::Write::write_all(&mut io::stderr(), (heading + &errors).as_bytes());
+        }
+        match dir.read::<Result<Trial, String>>(Trial::FILE) {
+            Ok(result) => result.map_err(CommandError::new),
+            Err(_) => {
+                let why = errors.lines().last().unwrap_or_default().trim_start_matches("uo2cb: ");
+                Err(match status.code() {
+                    Some(2) => CommandError::usage(why),
+                    _ => CommandError::new(format!("the sandbox failed ({status}): {why}")),
+                })
+            }
+        }
+    }
+
+    /// Fails if a command has changed one of the user's images. Only the fallback cannot prevent that.
+    pub(super) fn check_images(&self) -> Result<(), CommandError> {
+        for (disk, time) in self.config.sandbox.disks.iter().zip(&self.image_times) {
+            let image = Path::new(&disk.image);
+            if modified(image) != *time {
+                let why = "the image changed during the check; the command must use the disk's name in /dev";
+                return Err(CommandError::at(image, why));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn modified(path: &Path) -> Option<SystemTime> {
+    path.metadata().ok()?.modified().ok()
+}
+
+/// Also removes the directories of checks that were killed.
+fn create_locked_dir(parent: &Path) -> io::Result<(TempDir, File)> {
+    let lock = |path: &Path| {
+        let dir = File::open(path)?;
+        flock(&dir, FlockOperation::NonBlockingLockExclusive)?;
+        io::Result::Ok(dir)
+    };
+
+    for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
+        if !entry.file_name().to_string_lossy().starts_with(DIR_PREFIX) {
+            continue;
+        }
+        let is_own = entry.metadata().is_ok_and(|found| found.is_dir() && found.uid() == geteuid().as_raw());
+        let age = modified(&entry.path()).and_then(|time| time.elapsed().ok());
+        if is_own && age > Some(MIN_STALE_AGE) && lock(&entry.path()).is_ok() {
+            let _ = fs::remove_dir_all(entry.path());
+        }
+    }
+
+    let mut builder = tempfile::Builder::new();
+    builder.prefix(DIR_PREFIX).permissions(fs::Permissions::from_mode(0o700));
+    let dir = builder.tempdir_in(parent.canonicalize()?)?;
+    let lock = lock(dir.path())?;
+    Ok((dir, lock))
+}

@@ -1,0 +1,376 @@
+//! Decides whether a command has handled a failed call correctly.
+//!
+//! A command that exits with 0 must have done what the control runs did. A command that fails must have undone what
+//! it created and changed, but need not bring back what a successful run removes.
+
+use std::collections::BTreeSet;
+
+use super::baseline::Baseline;
+use super::crash_reports;
+use super::execution::{Execution, Exit, shorten};
+use super::expected_text::{Difference, ExpectedText};
+use super::fault::{Fault, Persistence};
+use super::state::{Entry, Kind};
+use super::trial::Trial;
+
+const MAX_LISTED: usize = 3;
+/// The statuses with which a shell reports a program that it cannot run, SIGILL, SIGTRAP, SIGABRT, SIGBUS, SIGFPE and
+/// SIGSEGV.
+const CRASH_STATUSES: [i32; 8] = [126, 127, 132, 133, 134, 135, 136, 139];
+/// A line with one of these reports a problem. It is not a result of the command.
+const DIAGNOSTIC_WORDS: [&str; 13] = [
+    "error",
+    "errno",
+    "warn",
+    "fail",
+    "cannot",
+    "can't",
+    "could not",
+    "couldn't",
+    "unable",
+    "retr",
+    "again",
+    "attempt",
+    "unknown",
+];
+/// A line with one of these reports a duration, which a retry may change.
+const TIMING_WORDS: [&str; 2] = ["took ", "elapsed"];
+
+/// A kind of finding.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Rule {
+    /// A signal, or the report of a sanitizer, a runtime or a shell.
+    Crash,
+    /// No exit within the timeout.
+    Hang,
+    /// Success with another state than in the control runs.
+    WrongState,
+    /// Another answer on standard output than in the control runs.
+    WrongOutput,
+    /// Failure after removing or changing something that a successful run keeps.
+    Destruction,
+    /// Failure with new items, files or processes.
+    Leftovers,
+    /// Failure with a changed value that a successful run changes too.
+    PartialChange,
+    /// The user's check command failed.
+    CheckCommand,
+}
+
+impl Rule {
+    /// All rules.
+    pub const ALL: [Self; 8] = [
+        Self::Crash,
+        Self::Hang,
+        Self::WrongState,
+        Self::WrongOutput,
+        Self::Destruction,
+        Self::Leftovers,
+        Self::PartialChange,
+        Self::CheckCommand,
+    ];
+
+    /// The name in reports and in `--ignore-rule`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Crash => "crash",
+            Self::Hang => "hang",
+            Self::WrongState => "wrong-state",
+            Self::WrongOutput => "wrong-output",
+            Self::Destruction => "destruction",
+            Self::Leftovers => "leftovers",
+            Self::PartialChange => "partial-change",
+            Self::CheckCommand => "check-command",
+        }
+    }
+}
+
+pub(super) struct Finding {
+    pub(super) rule: Rule,
+    pub(super) text: String,
+}
+
+pub(super) fn judge(baseline: &Baseline, fault: &Fault, trial: &Trial) -> Vec<Finding> {
+    let command = &trial.command;
+    if command.exit == Exit::Timeout {
+        let text = match trial.injected {
+            1 => "the command hung".into(),
+            count => format!("the command hung, and made the failing call {count} times"),
+        };
+        return vec![Finding { rule: Rule::Hang, text }];
+    }
+
+    let mut findings = Vec::new();
+    let mut add = |rule, what: &str, details: Vec<String>| {
+        if !details.is_empty() {
+            let text = format!("the command {}{what}: {}", command.exit.describe(), list(&details));
+            findings.push(Finding { rule, text });
+        }
+    };
+    if command.exit == Exit::Status(0) {
+        if !fault.target.misleads() {
+            add(Rule::WrongState, ", but the state differs", state_differences(baseline, trial));
+            add(Rule::WrongOutput, ", but its output differs", output_differences(baseline, command));
+        }
+    } else {
+        let damage = Damage::assess(baseline, fault, trial);
+        add(Rule::Destruction, " and damaged what a successful run keeps", damage.destroyed);
+        add(Rule::Leftovers, " and left items behind", damage.left);
+        add(Rule::PartialChange, " and did not undo its changes", damage.changed);
+        if fault.target.call == "read" && !fault.target.misleads() {
+            add(
+                Rule::WrongOutput,
+                " and gave an answer instead of an error",
+                answer_without_error(baseline, command),
+            );
+        }
+    }
+
+    if let Some(text) = crash(baseline, command) {
+        findings.insert(0, Finding { rule: Rule::Crash, text });
+    }
+    if let Some(check) = trial.failed_check() {
+        findings.push(Finding {
+            rule: Rule::CheckCommand,
+            text: format!("the check command {}", check.summary()),
+        });
+    }
+    findings
+}
+
+fn list(details: &[String]) -> String {
+    let listed = details[..details.len().min(MAX_LISTED)].join(", ");
+    match details.len().saturating_sub(MAX_LISTED) {
+        0 => listed,
+        more => format!("{listed} and {more} more"),
+    }
+}
+
+fn crash(baseline: &Baseline, command: &Execution) -> Option<String> {
+    let exit = command.exit.describe();
+    let report =
+        crash_reports::find(command).into_iter().find(|(sign, _)| !baseline.crash_signs.contains(sign));
+    match (report, command.exit) {
+        (Some((_, line)), _) => Some(format!("the command {exit} and printed {}", quote(line.trim()))),
+        (None, Exit::Status(status)) if !CRASH_STATUSES.contains(&status) => None,
+        (None, _) => Some(format!("the command {exit}")),
+    }
+}
+
+fn quote(text: &str) -> String {
+    format!("\"{}\"", shorten(text).replace('\n', "\\n"))
+}
+
+fn mentions(line: &str, words: &[&str]) -> bool {
+    let line = line.to_lowercase();
+    words.iter().any(|word| line.contains(word))
+}
+
+fn describe_lines(difference: &Difference) -> Vec<String> {
+    let Difference { missing, extra } = difference;
+    let replaced =
+        extra.iter().zip(missing).map(|(new, old)| format!("{} instead of {}", quote(new), quote(old)));
+    let lacking = missing.iter().skip(extra.len()).map(|line| format!("no line {}", quote(line)));
+    let added = extra.iter().skip(missing.len()).map(|line| format!("an extra line {}", quote(line)));
+    replaced.chain(lacking).chain(added).collect()
+}
+
+fn describe_value(path: &str, kind: Kind, difference: &Difference) -> String {
+    let Difference { missing, extra } = difference;
+    match kind {
+        Kind::Disk => format!("{path} has other data"),
+        Kind::Attribute => {
+            format!("{path} is {} instead of {}", quote(&extra.join("\n")), quote(&missing.join("\n")))
+        }
+        _ => format!(
+            "{path} has {}",
+            describe_lines(difference).first().map_or("another order", String::as_str)
+        ),
+    }
+}
+
+fn output_differences(baseline: &Baseline, command: &Execution) -> Vec<String> {
+    if baseline.is_stdout_truncated {
+        return Vec::new();
+    }
+    let mut difference = baseline.stdout.compare(&command.stdout);
+    difference.missing.retain(|line| !mentions(line, &TIMING_WORDS));
+    difference.extra.retain(|line| !mentions(line, &TIMING_WORDS));
+    if difference.missing.is_empty() {
+        difference.extra.retain(|line| !line.is_empty() && !mentions(line, &DIAGNOSTIC_WORDS));
+    }
+    describe_lines(&difference)
+}
+
+/// Finds a status command that takes a failed read for an answer such as "offline", with that answer's exit status.
+fn answer_without_error(baseline: &Baseline, command: &Execution) -> Vec<String> {
+    let difference = baseline.stdout.compare(&command.stdout);
+    let reports_error = !baseline.stderr.compare(&command.stderr).extra.is_empty()
+        || difference.extra.iter().any(|line| mentions(line, &DIAGNOSTIC_WORDS));
+    if reports_error
+        || difference.extra.is_empty()
+        || difference.missing.is_empty()
+        || baseline.is_stdout_truncated
+    {
+        return Vec::new();
+    }
+    describe_lines(&difference)
+}
+
+fn parent(path: &str) -> &str {
+    path.rsplit_once('/').map_or("", |(parent, _)| parent)
+}
+
+/// Whether `path` is `dir` or lies below it.
+fn is_within(path: &str, dir: &str) -> bool {
+    path.strip_prefix(dir).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+fn state_differences(baseline: &Baseline, trial: &Trial) -> Vec<String> {
+    let actual = baseline.groups(&trial.after);
+    let count_of = |path: &str| actual.get(path).map_or(0, |group| group.count);
+    let wanted_count = |path: &str| baseline.expected.get(path).map_or(Some(0), |expected| expected.count);
+
+    let mut found = Vec::new();
+    for path in actual.keys().chain(baseline.expected.keys()).collect::<BTreeSet<_>>() {
+        let Some(wanted) = wanted_count(path) else { continue };
+        // A missing or extra directory stands for its contents.
+        if wanted_count(parent(path)) != Some(count_of(parent(path))) {
+            continue;
+        }
+
+        let (group, expected) = (actual.get(path), baseline.expected.get(path));
+        let kind = group.map(|group| group.kind).or(expected.map(|expected| expected.kind));
+        if count_of(path) != wanted {
+            found.push(match kind {
+                Some(Kind::Disk) => describe_value(path, Kind::Disk, &Difference::default()),
+                _ if count_of(path) < wanted => format!("{path} is missing"),
+                _ => format!("{path} is extra"),
+            });
+        } else if let Some((group, expected)) = group.zip(expected) {
+            let difference = expected.text.compare(&group.text);
+            if !difference.is_empty() {
+                found.push(describe_value(path, group.kind, &difference));
+            }
+        }
+    }
+    found
+}
+
+/// What a failed command has changed, compared with the start of the same run.
+#[derive(Default)]
+struct Damage {
+    destroyed: Vec<String>,
+    left: Vec<String>,
+    changed: Vec<String>,
+}
+
+impl Damage {
+    fn assess(baseline: &Baseline, fault: &Fault, trial: &Trial) -> Self {
+        let excuses = Excuses::new(fault, trial);
+        let counts_before = baseline.groups(&trial.before);
+        let mut damage = Self::default();
+        // The topmost new or removed directories, which stand for their contents.
+        let mut reported: Vec<&str> = Vec::new();
+
+        for path in trial.before.keys().chain(trial.after.keys()).collect::<BTreeSet<_>>() {
+            let (before, after) = (trial.before.get(path), trial.after.get(path));
+            let Some(&Entry { kind, .. }) = before.or(after).filter(|_| before != after) else { continue };
+            let generic = baseline.generic(path);
+            let expected = baseline.expected.get(&generic);
+            let Some(count) = expected.map_or(Some(0), |expected| expected.count) else { continue };
+            let is_untouched = expected.is_none_or(|expected| expected.is_untouched);
+            let varies = expected.is_some_and(|expected| expected.text.varies());
+            let survives = count >= counts_before.get(&generic).map_or(0, |group| group.count);
+            let is_as_after_success = match (after, expected) {
+                (Some(after), Some(expected)) => {
+                    count > 0 && (count > 1 || expected.text.compare(&after.text).is_empty())
+                }
+                (after, _) => after.is_none() && count == 0,
+            };
+
+            if excuses.covers(path)
+                || (excuses.cleanup_failed && is_as_after_success)
+                || reported.iter().any(|dir| is_within(path, dir))
+            {
+                continue;
+            }
+            match (kind, before, after) {
+                // Such data, as a heartbeat block or a PID file, has no value to which it could be restored.
+                (Kind::Disk, ..) | (Kind::File, Some(_), Some(_)) if varies && !is_untouched => {}
+                (Kind::File, Some(_), Some(_)) if is_as_after_success => {}
+                (_, Some(_), Some(_)) if kind != Kind::Disk && !survives => {}
+                (Kind::Disk, ..) | (_, Some(_), Some(_)) => {
+                    let [old, new] = [before, after].map(|entry| entry.map_or("", |entry| &entry.text));
+                    let text = describe_value(path, kind, &ExpectedText::learn(&[old]).compare(new));
+                    if is_untouched { &mut damage.destroyed } else { &mut damage.changed }.push(text);
+                }
+                // An attribute comes and goes with its directory.
+                (Kind::Attribute, ..) => {}
+                // A successful run leaves this file too, as with a file for flock(2).
+                (Kind::File, None, _) if count > 0 => {}
+                (_, None, _) => {
+                    damage.left.push(path.clone());
+                    reported.push(path);
+                }
+                (_, _, None) if survives => {
+                    damage.destroyed.push(format!("{path} is gone"));
+                    reported.push(path);
+                }
+                (_, _, None) => {}
+            }
+        }
+        damage
+    }
+}
+
+/// What the fault itself has kept the command from undoing.
+#[derive(Default)]
+struct Excuses<'a> {
+    /// Items that could not be removed. Their directories must stay too.
+    unremovable: Vec<&'a str>,
+    /// Entries that could not be restored, with their contents.
+    unrestorable: Vec<&'a str>,
+    /// The command could not remove an item of its own, so it may have completed its job otherwise.
+    cleanup_failed: bool,
+    /// The names of the nodes to which an unremovable symlink points.
+    linked_nodes: Vec<&'a str>,
+}
+
+impl<'a> Excuses<'a> {
+    fn new(fault: &Fault, trial: &'a Trial) -> Self {
+        let mut excuses = Self::default();
+        let is_rollback_failed = fault.persistence == Persistence::Lasting && trial.injected > 1;
+        for path in fault.failed_paths(trial).into_iter().collect::<BTreeSet<_>>() {
+            match &*fault.target.call {
+                call @ ("rmdir" | "unlink") => {
+                    excuses.unremovable.push(path);
+                    excuses.cleanup_failed |= !trial.before.contains_key(path);
+                    if call == "unlink" {
+                        excuses.linked_nodes.extend(path.rsplit('/').next());
+                    }
+                }
+                "write" => {
+                    // A buffered file repeats a failed write when it is closed, so the value may have been stored.
+                    excuses.unrestorable.push(path);
+                    let dir = parent(path);
+                    let is_recreated =
+                        trial.calls.iter().any(|call| call.call == "rmdir" && call.path == dir);
+                    if is_rollback_failed && is_recreated && trial.before.contains_key(dir) {
+                        excuses.unrestorable.push(dir);
+                    }
+                }
+                "mkdir" | "symlink" if is_rollback_failed => excuses.unrestorable.push(path),
+                _ => {}
+            }
+        }
+        excuses
+    }
+
+    fn covers(&self, path: &str) -> bool {
+        let is_linked = path.rsplit_once("/node/").is_some_and(|(_, name)| self.linked_nodes.contains(&name));
+        is_linked
+            || self.unremovable.iter().any(|item| is_within(item, path))
+            || self.unrestorable.iter().any(|entry| is_within(path, entry))
+    }
+}
