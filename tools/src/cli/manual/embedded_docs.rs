@@ -36,6 +36,7 @@ pub(super) const PARTS: [(&str, &[Page]); 4] = [
             "running-a-node" "node" "NODE",
             "testing-a-tool",
             "testing-a-library",
+            "error-paths",
             "writing-a-stack" "stacks" "STACKS",
             "checking-a-stack" "check" "CHECK",
             "labs" "LAB",
