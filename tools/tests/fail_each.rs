@@ -109,6 +109,9 @@ broken_and_correct! {
     a_changed_attribute_must_be_restored: "partial-change", "--calls mkdir:*", "mkdir c",
         "echo panic >c/fence_method; mkdir c/node/n",
         "echo panic >c/fence_method; mkdir c/node/n || { echo reset >c/fence_method; exit 1; }";
+    a_rollback_must_write_the_old_value: "partial-change", "", "mkdir c; echo 40 >c/heartbeat/dead_threshold",
+        "cd c/heartbeat; echo 50 >dead_threshold || { echo 31 >dead_threshold; exit 1; }",
+        "cd c/heartbeat; echo 50 >dead_threshold || { echo 50 >dead_threshold; exit 1; }";
     cluster_conf_must_be_restored: "partial-change", "--nodes n1=127.0.0.1 --local n1", ":",
         "echo '# n' >>/etc/ocfs2/cluster.conf; mkdir c/node/n",
         "mkdir c/node/n && echo '# n' >>/etc/ocfs2/cluster.conf";
@@ -208,6 +211,15 @@ fn modules_unloaded_and_trace_work() {
     let Some(labs) = labs_with_tool(tool) else { return };
     let (_, trace) = labs.expect_exit("fail-each --modules-unloaded --trace -- ./tool", 0);
     assert_contains_all(&trace, &["run with no fault\n", "mkdir cluster/c: injected fault"]);
+}
+
+#[test]
+#[cfg(target_arch = "x86_64")]
+fn the_fallback_finds_the_same() {
+    let tool = "#!/bin/sh\ntouch /run/busy; mkdir /sys/kernel/config/cluster/c && rm /run/busy\n";
+    let Some(labs) = labs_with_tool(tool) else { return };
+    let (report, _) = expect_exit(labs.command("fail-each -- ./tool").env("UO2CB_FALLBACK", "force"), 1);
+    assert_contains_all(&report, &["left items behind: /run/busy\n"]);
 }
 
 #[test]

@@ -712,6 +712,8 @@ tables! {
         /// The rule that affected the call.
         injected: Option<String>,
         path: String,
+        /// The start of the written data, or the target of the symlink.
+        value: Option<String>,
     }
 
     /// A directory, symlink or attribute. Only an attribute has a text.

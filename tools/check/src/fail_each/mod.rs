@@ -19,7 +19,8 @@ mod rules;
 mod state;
 mod trial;
 
-use std::time::{Duration, Instant};
+use std::thread;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use uo2cb_process::plural;
@@ -73,7 +74,11 @@ fn run_all(
 ) -> Result<(), CommandError> {
     let selection = fault::selection(&config.calls, &config.errno)?;
     let launcher = Launcher::new(config, cancel)?;
-    let controls = vec![control_run(&launcher)?, control_run(&launcher)?];
+    let first = control_run(&launcher)?;
+    // Start in another second, so that names and values with the time of day differ.
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+    thread::sleep(Duration::from_secs(now.as_secs() + 1) - now);
+    let controls = vec![first, control_run(&launcher)?];
     let baseline = Baseline::new(&controls);
 
     let mut targets = Target::list(&controls, &baseline, &selection, &config.errno)?;
@@ -179,7 +184,7 @@ impl Experiment<'_> {
         };
         self.judge(&mut run);
 
-        // The first control runs can agree by chance, as on the time of day. So confirm a difference with a new one.
+        // The first control runs can agree by chance, as on the minute. So confirm a difference with a new one.
         let mut rules = run.findings.iter().flatten().map(|finding| finding.rule);
         let has_disks = !self.config.sandbox.disks.is_empty();
         if rules.any(|rule| {

@@ -40,6 +40,9 @@ pub(super) fn add_limits(summary: &mut Summary<FailEachResult>, config: &Config,
     for rule in &config.ignored_rules {
         summary.evidence.not_tested(format!("{} (--ignore-rule)", rule.name()));
     }
+    if std::env::var_os("TMPDIR").is_some() {
+        summary.evidence.not_tested("temporary files, because TMPDIR is set");
+    }
     if baseline.varies() {
         summary.evidence.not_tested("names and values that differ between runs without a fault");
     }

@@ -331,7 +331,7 @@ struct Excuses<'a> {
     unremovable: Vec<&'a str>,
     /// Entries that could not be restored, with their contents.
     unrestorable: Vec<&'a str>,
-    /// The command could not remove an item of its own, so it may have completed its job otherwise.
+    /// The command could not undo a temporary change, so it may have completed its job otherwise.
     cleanup_failed: bool,
     /// The names of the nodes to which an unremovable symlink points.
     linked_nodes: Vec<&'a str>,
@@ -351,8 +351,7 @@ impl<'a> Excuses<'a> {
                     }
                 }
                 "write" => {
-                    // A buffered file repeats a failed write when it is closed, so the value may have been stored.
-                    excuses.unrestorable.push(path);
+                    excuses.add_write(path, trial);
                     let dir = parent(path);
                     let is_recreated =
                         trial.calls.iter().any(|call| call.call == "rmdir" && call.path == dir);
@@ -365,6 +364,21 @@ impl<'a> Excuses<'a> {
             }
         }
         excuses
+    }
+
+    fn add_write(&mut self, path: &'a str, trial: &Trial) {
+        let writes: Vec<_> =
+            trial.calls.iter().filter(|call| call.call == "write" && call.path == path).collect();
+        let Some(failed) = writes.iter().rposition(|write| write.injected.is_some()) else { return };
+        let value = &writes[failed].value;
+
+        // A buffered file repeats a failed write when it is closed. Only another value is the command's own doing.
+        if writes[failed..].iter().all(|write| write.value == *value) {
+            self.unrestorable.push(path);
+        }
+        let old_value = trial.before.get(path).map(|entry| entry.text.as_str());
+        self.cleanup_failed |=
+            writes[0].injected.is_none() && value.as_deref().map(str::trim_end) == old_value;
     }
 
     fn covers(&self, path: &str) -> bool {

@@ -129,7 +129,9 @@ fn add_files(path: &Path, kind: Kind, device: u64, state: &mut State) {
         contents = escape_path(&target).into();
     }
     let text = String::from_utf8_lossy(&contents).into_owned();
-    let own_kind = if metadata.is_dir() { Kind::File } else { kind };
+    // Directories, lock files and backups hold no configuration.
+    let is_auxiliary = [".lock", ".bak", ".old", "~"].iter().any(|end| path.to_string_lossy().ends_with(end));
+    let own_kind = if metadata.is_dir() || is_auxiliary { Kind::File } else { kind };
     state.insert(path.to_string_lossy().into_owned(), Entry { kind: own_kind, text });
 
     if metadata.is_dir() {

@@ -19,6 +19,8 @@ use crate::daemon::threads::{self, ThreadKind};
 
 /// The number of calls that a node remembers while it has rules.
 const MAX_HISTORY: usize = 10_000;
+/// How much of each written value it remembers.
+const MAX_VALUE_BYTES: usize = 64;
 /// How often a blocked call looks for a signal and for the removal of its rule.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -99,7 +101,7 @@ impl CallFaults {
         self.history.lock().clone()
     }
 
-    fn record(&self, call: &str, path: &[u8], injected: Option<&CallFault>) {
+    fn record(&self, call: &str, path: &[u8], value: Option<&[u8]>, injected: Option<&CallFault>) {
         let mut history = self.history.lock();
         if history.calls.len() == MAX_HISTORY {
             history.omitted += 1;
@@ -109,6 +111,10 @@ impl CallFaults {
             call: call.to_owned(),
             injected: injected.map(CallFault::to_string),
             path: String::from_utf8_lossy(path).into_owned(),
+            value:
+                value
+                    .map(|value| String::from_utf8_lossy(&value[..value.len().min(MAX_VALUE_BYTES)])
+                        .into_owned()),
         }));
     }
 
@@ -264,7 +270,7 @@ impl Monitor {
                 selected = Some(rule);
             }
         }
-        self.call_faults.record(call, &path, selected.as_ref().map(|rule| &rule.fault));
+        self.call_faults.record(call, &path, value.as_deref(), selected.as_ref().map(|rule| &rule.fault));
         let rule = selected?;
 
         let path = escape_bytes(&path);
