@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueHint};
 use uo2cb::FastClock;
-use uo2cb_check::fail_each::{Disk, RunDir, SandboxConfig};
+use uo2cb_check::fail_each::{Disk, RunDir, SandboxConfig, region_disk};
 use uo2cb_node::device::clock_claim::claim_image;
 use uo2cb_sandbox::fallback::Selection;
 use uo2cb_sandbox::{BootIdentity, CLUSTER_CONF, Device, Log, Net, Sandbox, TreeSource};
@@ -200,10 +200,15 @@ impl Run {
 
     /// Starts the sandbox for one run of `fail-each`, with the copies in `dir` in place of the user's files.
     pub(super) fn run_trial(mut self, dir: &RunDir) -> Result<(), CommandError> {
-        let devices = self.device.iter_mut().map(|device| &mut device.path);
+        for (index, device) in self.device.iter_mut().enumerate() {
+            device.path = dir.disk(index);
+        }
+        let mut loop_devices = Vec::new();
         let regions = self.setup.regions.iter_mut().filter_map(|region| region.device.as_mut());
-        for (index, image) in devices.chain(regions).enumerate() {
-            *image = dir.disk(index);
+        for (index, image) in (self.device.len()..).zip(regions) {
+            let (copy, loop_device) = region_disk(image, dir.disk(index));
+            *image = copy;
+            loop_devices.push(loop_device);
         }
         if dir.cluster_conf().exists() {
             self.setup.cluster_conf = Some(dir.cluster_conf());

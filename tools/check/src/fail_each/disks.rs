@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Seek};
 use std::os::unix::fs::{FileExt, FileTypeExt, symlink};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustix::fs::{SeekFrom, ioctl_ficlone, seek};
 use rustix::io::Errno;
 use rustix::mount::mount_bind;
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::loop_device;
 
 use super::config::Disk;
 use super::trial::RunDir;
@@ -106,6 +107,21 @@ fn for_each_data_block(
         }
     }
     Ok(())
+}
+
+/// Returns the heartbeat device that replaces `image`. If that is a block device and this user may create loop devices,
+/// the copy is a block device too, until the returned file is closed.
+pub fn region_disk(image: &Path, copy: PathBuf) -> (PathBuf, Option<File>) {
+    let attach = || {
+        image.metadata().ok().filter(|metadata| metadata.file_type().is_block_device())?;
+        let file = File::options().read(true).write(true).open(&copy).ok()?;
+        let options = loop_device::Options { block_size: 0, scan_partitions: false };
+        loop_device::attach(&loop_device::open_control().ok()?, &file, options).ok()
+    };
+    match attach() {
+        Some((path, device)) => (path, Some(device)),
+        None => (copy, None),
+    }
 }
 
 /// Mounts each copy on the user's image, for commands that open the image by its own path.

@@ -29,6 +29,7 @@ use uo2cb_sys::error::CommandError;
 
 use self::baseline::Baseline;
 pub use self::config::{Commands, Config, Disk, SandboxConfig};
+pub use self::disks::region_disk;
 use self::execution::Exit;
 use self::fault::{Fault, Persistence, Target};
 use self::launcher::Launcher;
