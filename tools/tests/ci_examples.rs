@@ -41,6 +41,10 @@ fn lab_rust_example_passes() -> Result<(), Box<dyn Error>> {
     example::a_node_dies_and_returns()
 }
 
+fn plugin_as_one_file() -> String {
+    expect_exit(Command::new(program()).args(["examples", "ci/conftest.py"]), 0).0
+}
+
 pub(crate) fn copy_examples(env: &TestEnv) -> PathBuf {
     let job_dir = env.path("ci");
     fs::create_dir(&job_dir).unwrap();
@@ -50,6 +54,8 @@ pub(crate) fn copy_examples(env: &TestEnv) -> PathBuf {
             fs::copy(&path, job_dir.join(path.file_name().unwrap())).unwrap();
         }
     }
+    fs::write(job_dir.join("conftest.py"), plugin_as_one_file()).unwrap();
+
     // Raise the stack's timeout, because on a busy host it would mistake a slow node for a dead one.
     let stack = fs::read_to_string(STACK).unwrap();
     let tolerant = stack.replace("SILENT = 1.5", "SILENT = 10");
@@ -221,7 +227,7 @@ fn conftest_ignores_pytest_items_without_fixtures() {
     for (name, text) in [("plugin.py", plugin), ("x.own", ""), ("doc.py", "\"\"\"\n>>> 1 + 1\n2\n\"\"\"\n")] {
         fs::write(dir.path().join(name), text).unwrap();
     }
-    fs::copy(Path::new(EXAMPLES).join("conftest.py"), dir.path().join("conftest.py")).unwrap();
+    fs::write(dir.path().join("conftest.py"), plugin_as_one_file()).unwrap();
     let mut pytest = Command::new(PYTHON);
     pytest.args(&PYTEST[1..]).args(["-p", "plugin", "--doctest-modules"]).current_dir(dir.path());
     let stdout = stdout_of(pytest.env("PYTHONDONTWRITEBYTECODE", "1"));

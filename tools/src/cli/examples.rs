@@ -6,6 +6,8 @@ use clap::builder::PossibleValuesParser;
 use uo2cb_process::print_text;
 use uo2cb_sys::error::CommandError;
 
+use super::pytest_plugin;
+
 /// Print an example file, or list the examples
 ///
 /// The examples include cluster stacks, CI jobs, an Ansible role, systemd units and the Pacemaker resource agent.
@@ -85,6 +87,8 @@ impl Examples {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         match self.name {
             None => FILES.iter().all(|file| print_text(&format!("{:<30} {}\n", file.name(), file.about))),
+            // The file in the source tree only loads the Python package.
+            Some(name) if name == "ci/conftest.py" => print_text(&pytest_plugin::as_one_file()),
             Some(name) => print_text(text(&name)),
         };
         Ok(())

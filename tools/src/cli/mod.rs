@@ -19,6 +19,7 @@ mod missing_units;
 mod mount;
 mod node_clock;
 mod node_subscription;
+mod pytest_plugin;
 mod region;
 mod reset;
 mod run;

@@ -1,0 +1,142 @@
+"""A command on a node, and its output."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import select
+import shlex
+import signal
+import threading
+import time
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from ._agent import _Channel
+from ._errors import (
+    NodeExitedError,
+    WaitTimeoutError,
+)
+from ._waiting import DEFAULT_TIMEOUT, POLL_INTERVAL
+
+if TYPE_CHECKING:
+    from ._node import Node
+
+
+# How long a command's other processes may keep its output open after it has exited, before `Process.wait` returns.
+OUTPUT_GRACE_PERIOD = 5.0
+
+
+class _Output:
+    """A pipe for a command's output, which a thread copies to a file.
+
+    The command must not get the file itself, because writing to /dev/stderr would truncate it.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._file = path.open("wb", buffering=0)
+        self._lock = threading.Lock()
+        self._reader, writer = os.pipe()
+        self.writer = open(writer, "wb")
+        os.set_blocking(self._reader, False)
+        threading.Thread(target=self._copy_until_closed, daemon=True).start()
+
+    def _copy_until_closed(self) -> None:
+        poll = select.poll()
+        poll.register(self._reader, select.POLLIN)
+        while self._copy():
+            poll.poll()
+        os.close(self._reader)
+
+    def _copy(self) -> bool:
+        """Copy what the pipe holds. Return False once all writers have closed it."""
+        with self._lock, contextlib.suppress(BlockingIOError):
+            if not self._file.closed and not self._file.write(os.read(self._reader, 1 << 20)):
+                self._file.close()
+        return not self._file.closed
+
+    def is_closed(self) -> bool:
+        return not self._copy()
+
+    def text(self) -> str:
+        self._copy()
+        return self._path.read_text(encoding="utf-8", errors="replace")
+
+
+class Process:
+    """A command that `Node.start` has started. It is killed when the node stops."""
+
+    def __init__(self, node: Node, args: list[str], input: str, cwd: str, env: Mapping[str, str]) -> None:
+        __tracebackhide__ = True
+        self.args = args
+        self.returncode: int | None = None
+        self._node = node
+        self._number = next(node._process_numbers)
+        stdin_path = node.folder / f"{self._number}.stdin"
+        stdin_path.write_text(input, encoding="utf-8")
+
+        node._mark_log(f"[{self._number}] $ {shlex.join(args)}")
+        self._stdout, self._stderr = (_Output(node.folder / f"{self._number}.{name}") for name in ("stdout", "stderr"))
+        with stdin_path.open("rb") as stdin, self._stdout.writer as stdout, self._stderr.writer as stderr:
+            self._channel = _Channel(node, ["spawn", args, cwd, dict(env)], [stdin, stdout, stderr])
+        try:
+            self.pid: int = self._channel.receive()
+        except BaseException:
+            self._channel.close()
+            raise
+
+    @property
+    def stdout(self) -> str:
+        """The standard output so far."""
+        return self._stdout.text()
+
+    @property
+    def stderr(self) -> str:
+        """The standard error so far."""
+        return self._stderr.text()
+
+    def poll(self) -> int | None:
+        """Return the exit status, or None if the command still runs. Death by signal N is reported as -N."""
+        with contextlib.suppress(WaitTimeoutError):
+            self.wait(0)
+        return self.returncode
+
+    def wait(self, timeout: float = DEFAULT_TIMEOUT) -> int:
+        """Wait for the command to exit, and return its status. After a timeout, the command keeps running."""
+        __tracebackhide__ = True
+        deadline = time.monotonic() + timeout
+        if self.returncode is None:
+            if self._node._requests.fileno() < 0:
+                raise self._node._exit_error()
+            if not self._channel.has_reply(timeout):
+                raise WaitTimeoutError(f"{shlex.join(self.args)}: still running after {timeout:g} s")
+            self.returncode = int(self._channel.receive())
+            self._channel.close()
+            self._wait_for_output(min(deadline, time.monotonic() + OUTPUT_GRACE_PERIOD))
+            self._node._mark_log(self._describe(f"exit status {self.returncode}"))
+        return self.returncode
+
+    def _wait_for_output(self, deadline: float) -> None:
+        """Wait for a process such as the `tee` of `exec > >(tee log)`, but not for a daemon, which leaves the group."""
+        with contextlib.suppress(ProcessLookupError, NodeExitedError):
+            while time.monotonic() < deadline and not (self._stdout.is_closed() and self._stderr.is_closed()):
+                self._node._request("signal_group", self.pid, 0)
+                time.sleep(POLL_INTERVAL)
+
+    def send_signal(self, number: int) -> None:
+        """Send a signal to the command's process group, as a terminal would."""
+        if self.poll() is None:
+            with contextlib.suppress(ProcessLookupError):
+                self._node._request("signal_group", self.pid, number)
+
+    def terminate(self) -> None:
+        self.send_signal(signal.SIGTERM)
+
+    def kill(self) -> None:
+        self.send_signal(signal.SIGKILL)
+
+    def _describe(self, state: str) -> str:
+        lines = [f"| {line}" for line in self.stdout.splitlines() + self.stderr.splitlines()]
+        return "\n".join(f"[{self._number}] {line}" for line in [*lines, state])
