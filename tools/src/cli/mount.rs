@@ -21,7 +21,7 @@ use uo2cb_process::sd_notify::notify_ready;
 use uo2cb_process::signals::{self, SignalRequest};
 use uo2cb_process::{daemonize, parent_death};
 use uo2cb_sys::atomic_file::Destination;
-use uo2cb_sys::error::CommandError;
+use uo2cb_sys::error::{CommandError, ErrorKind};
 use uo2cb_sys::fast_clock::{FastClock, Waiter};
 use uo2cb_sys::hang_detection::run_with_timeout;
 
@@ -239,6 +239,9 @@ impl Mount {
             // are reported without delay.
             let dirs = [Some(&self.dir), self.sysfs.as_ref(), self.debugfs.as_ref()].into_iter().flatten();
             let identities = dirs.map(|dir| mountpoint::identity(dir)).collect::<Result<Vec<_>, _>>()?;
+            // A host that cannot mount at all is no fault of the options, so the pytest plugin skips the test.
+            mountpoint::may_mount(false)
+                .map_err(|error| CommandError { kind: ErrorKind::Unsupported, ..error.into() })?;
             mountpoint::may_mount(self.allow_other)?;
             let owner = self.owner.find()?;
             let input = setup.as_ref().map_or_else(|| Ok(Stdio::null()), ClusterSetup::to_stdin);

@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use rustix::process::geteuid;
 use serde::{Deserialize, Serialize};
 use uo2cb_node::{Error, mountpoint};
-use uo2cb_sys::error::{CommandError, warn};
+use uo2cb_sys::error::{CommandError, ErrorKind, warn};
 
 use super::PrivateDir;
 use crate::probe::{self, Needs};
@@ -109,7 +109,7 @@ impl Selection {
             "{}{forced}; network faults also work in a lab with --vm, which needs QEMU",
             problem.description
         ));
-        Ok(Some((problem, error)))
+        Ok(Some((problem, CommandError { kind: ErrorKind::Unsupported, ..error })))
     }
 
     /// Prints the line by which the fallback announces itself.
