@@ -1,6 +1,6 @@
 """Test cluster tools and cluster stacks against uo2cb. See `uo2cb help testing-a-tool`.
 
-pytest loads the fixtures `node`, `start_node` and `lab` by itself. Import the types and errors from here.
+pytest loads the fixtures, such as `uo2cb_node` and `uo2cb_lab`, by itself. Import the types and errors from here.
 """
 
 from .plugin import (
@@ -11,9 +11,12 @@ from .plugin import (
     Event,
     InconclusiveError,
     Lab,
+    LabNode,
+    MountedNode,
     Node,
     NodeExitedError,
     Process,
+    SurroundingNode,
     TreePath,
     UnsupportedError,
     UnusedFaultError,
@@ -32,9 +35,12 @@ __all__ = [
     "Event",
     "InconclusiveError",
     "Lab",
+    "LabNode",
+    "MountedNode",
     "Node",
     "NodeExitedError",
     "Process",
+    "SurroundingNode",
     "TreePath",
     "UnsupportedError",
     "UnusedFaultError",

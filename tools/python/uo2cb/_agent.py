@@ -8,17 +8,21 @@ import inspect
 import json
 import select
 import socket
-from collections.abc import Callable, Sequence
-from typing import IO, TYPE_CHECKING, Any
+import subprocess
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import IO, Any
 
 from ._errors import (
     Error,
+    NodeExitedError,
     WaitTimeoutError,
 )
-from ._waiting import DEFAULT_TIMEOUT
-
-if TYPE_CHECKING:
-    from ._node import Node
+from ._program import (
+    _command_error,
+)
+from ._waiting import DEFAULT_TIMEOUT, wait_until
 
 
 def _agent() -> None:
@@ -29,26 +33,62 @@ def _agent() -> None:
     command, and acts for the test. Only its source text enters the sandbox, because importing pytest would be slow.
 
     Each request arrives as a new socket on standard input. That socket carries lines of JSON.
+
+    With the argument "local", the agent runs beside the test instead. Each request then has the command's whole
+    environment. No sandbox ends with the agent, so the agent kills the processes that its commands have left.
     """
     import contextlib
     import json
     import os
     import socket
     import subprocess
+    import sys
     import threading
 
-    runtime_dir = os.environ["UO2CB_RUNTIME_DIR"]
+    is_local = sys.argv[1:] == ["local"]
 
-    def read_text(path: str) -> str:
-        with open(path, encoding="utf-8", errors="surrogateescape") as file:
-            return file.read()
+    def kill_children() -> None:
+        for pid in filter(str.isdigit, os.listdir("/proc")):
+            with contextlib.suppress(OSError), open(f"/proc/{pid}/stat", "rb") as stat:
+                if int(stat.read().rpartition(b")")[2].split()[1]) == os.getpid():
+                    os.kill(int(pid), 9)
 
-    def write_text(path: str, text: str) -> None:
+    def fork_below_reaper() -> None:
+        """Return in a child. The parent adopts all orphans, and kills them once that child has exited."""
+        import ctypes
+
+        set_child_subreaper = 36
+        ctypes.CDLL(None).prctl(set_child_subreaper, *map(ctypes.c_ulong, (1, 0, 0, 0)))
+        child = os.fork()
+        if child == 0:
+            return
+
+        while os.wait()[0] != child:
+            pass
+        with contextlib.suppress(ChildProcessError):
+            while True:
+                kill_children()
+                os.wait()
+        os._exit(0)
+
+    # Latin-1 carries arbitrary bytes through JSON.
+    def read(path: str) -> str:
+        with open(path, "rb") as file:
+            return file.read().decode("latin-1")
+
+    def write(path: str, data: str) -> None:
         # An attribute takes its value in a single write(2).
         with open(path, "wb", buffering=0) as file:
-            file.write(text.encode(errors="surrogateescape"))
+            file.write(data.encode("latin-1"))
+
+    def call_pathlib(path: str, method: str, *args: object) -> object:
+        import pathlib
+
+        result = getattr(pathlib.Path(path), method)(*args)
+        return [str(one) for one in sorted(result)] if method in ("glob", "rglob") else result
 
     def control(request: object) -> Any:
+        runtime_dir = os.environ["UO2CB_RUNTIME_DIR"]
         name = min(name for name in os.listdir(runtime_dir) if name.endswith(".sock"))
         with socket.socket(socket.AF_UNIX) as daemon, daemon.makefile("rb") as lines:
             daemon.connect(f"{runtime_dir}/{name}")
@@ -59,15 +99,17 @@ def _agent() -> None:
         "control": control,
         "exists": os.path.exists,
         "is_dir": os.path.isdir,
+        "is_file": os.path.isfile,
+        "is_symlink": os.path.islink,
         "listdir": os.listdir,
-        "mkdir": os.mkdir,
-        "read_text": read_text,
+        "pathlib": call_pathlib,
+        "pid": os.getpid,
+        "read": read,
         "readlink": os.readlink,
         "rmdir": os.rmdir,
         "signal_group": os.killpg,
         "symlink": os.symlink,
-        "unlink": os.unlink,
-        "write_text": write_text,
+        "write": write,
     }
 
     def send(to: socket.socket, message: object) -> None:
@@ -77,7 +119,7 @@ def _agent() -> None:
 
     def spawn(channel: socket.socket, streams: list[int], argv: list[str], cwd: str, env: dict[str, str]) -> int:
         stdin, stdout, stderr = streams
-        env = {**os.environ, **env}
+        env = env if is_local else {**os.environ, **env}
         process = subprocess.Popen(
             argv, stdin=stdin, stdout=stdout, stderr=stderr, cwd=cwd, env=env, start_new_session=True
         )
@@ -102,6 +144,9 @@ def _agent() -> None:
                 for stream in streams:
                     os.close(stream)
 
+    if is_local:
+        fork_below_reaper()
+
     requests = socket.socket(fileno=0)
     while True:
         _, fds, _, _ = socket.recv_fds(requests, 1, 4)
@@ -116,26 +161,72 @@ def _agent_source() -> str:
     return f"from __future__ import annotations\n{inspect.getsource(_agent)}\n_agent()"
 
 
+def _agent_command() -> list[str]:
+    return [sys.executable, "-I", "-S", "-c", _agent_source()]
+
+
+class _Agent:
+    """The test's connection to an agent. `command` runs the agent, and `name` describes that command in errors."""
+
+    def __init__(self, name: str, command: Sequence[str | Path], env: Mapping[str, str], stderr: Path) -> None:
+        self._name = name
+        self.stderr = stderr
+        # If this process is killed, the socket closes and the agent exits. The new session keeps Ctrl-C from ending
+        # it before the test's cleanup has run.
+        self.requests, theirs = socket.socketpair()
+        with theirs, stderr.open("wb") as output:
+            self.process = subprocess.Popen(
+                command, stdin=theirs.fileno(), stdout=output, stderr=output, env=env, start_new_session=True
+            )
+
+    def request(self, *request: object) -> Any:
+        __tracebackhide__ = True
+        with contextlib.closing(_Channel(self, request)) as channel:
+            return channel.receive()
+
+    def is_closed(self) -> bool:
+        return self.requests.fileno() < 0
+
+    def close(self) -> None:
+        # Closing alone would not be enough if a forked child of the test has a copy of the socket.
+        with contextlib.suppress(OSError):
+            self.requests.shutdown(socket.SHUT_RDWR)
+        self.requests.close()
+
+        try:
+            wait_until(lambda: self.process.poll() is not None, what="the sandbox to stop")
+        finally:
+            self.process.kill()
+            self.process.wait()
+
+    def exit_error(self) -> NodeExitedError:
+        self.close()
+        status = self.process.returncode
+        if status == 0:
+            return NodeExitedError("the node has been stopped", status)
+        return NodeExitedError(str(_command_error(self._name, status, self.stderr.read_text())), status)
+
+
 class _Channel:
     """One request to the agent, and its replies."""
 
-    def __init__(self, node: Node, request: Sequence[object], streams: Sequence[IO[bytes]] = ()) -> None:
+    def __init__(self, agent: _Agent, request: Sequence[object], streams: Sequence[IO[bytes]] = ()) -> None:
         line = json.dumps(request).encode() + b"\n"
-        self._node = node
+        self._agent = agent
         self._name = request[0]
         self._received = b""
         self._socket, theirs = socket.socketpair()
         # If the agent is gone, `receive` reports why.
         with theirs, contextlib.suppress(ConnectionError):
-            if node._requests.fileno() >= 0:
-                socket.send_fds(node._requests, [b"\n"], [theirs.fileno(), *(file.fileno() for file in streams)])
+            if not agent.is_closed():
+                socket.send_fds(agent.requests, [b"\n"], [theirs.fileno(), *(file.fileno() for file in streams)])
                 theirs.close()
                 self._socket.sendall(line)
 
-    def has_reply(self, timeout: float) -> bool:
+    def has_reply(self, timeout: float | None) -> bool:
         poll = select.poll()
         poll.register(self._socket, select.POLLIN)
-        return b"\n" in self._received or bool(poll.poll(max(timeout, 0) * 1000))
+        return b"\n" in self._received or bool(poll.poll(None if timeout is None else max(timeout, 0) * 1000))
 
     def receive(self) -> Any:
         __tracebackhide__ = True
@@ -146,7 +237,7 @@ class _Channel:
             with contextlib.suppress(ConnectionError):
                 data = self._socket.recv(65536)
             if not data:
-                raise self._node._exit_error()
+                raise self._agent.exit_error()
             self._received += data
 
         line, _, self._received = self._received.partition(b"\n")

@@ -20,7 +20,7 @@ class UsageError(CommandError):
 
 
 class UnsupportedError(CommandError):
-    """An option needs the sandbox, but this host has only the ptrace fallback. The fixtures skip the test."""
+    """This host lacks FUSE or namespaces, and the ptrace fallback cannot replace them. The fixtures skip the test."""
 
 
 class NodeExitedError(CommandError):
@@ -36,7 +36,7 @@ class ViolationError(Error):
 
 
 class InconclusiveError(Error):
-    """The lab was starved of CPU, so it may have missed a violation."""
+    """The lab lacks the evidence for a pass, for example because it was starved of CPU."""
 
 
 class UnusedFaultError(Error):

@@ -2,18 +2,36 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import shlex
 import subprocess
+import threading
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from ._agent import _Agent, _agent_command
 from ._errors import (
+    Error,
     InconclusiveError,
+    NodeExitedError,
+    UnusedFaultError,
+    UsageError,
     ViolationError,
 )
-from ._program import ERROR_RECORD_ENV, _command_error, _duration, find_program
+from ._host import Command, _Host
+from ._node import CONFIG_PATH
+from ._program import (
+    ERROR_RECORD_ENV,
+    Words,
+    _duration,
+    _run_program,
+    _split,
+    find_program,
+)
+from ._tree import TreePath
 
 # The rules that a lab checks, by their values in JSON.
 NAMES = {
@@ -24,27 +42,90 @@ NAMES = {
 }
 
 
+class LabNode(_Host):
+    """A node of a lab, for running commands and using its `tree`. It stays valid when the node restarts."""
+
+    def __init__(self, lab: Lab, number: int) -> None:
+        super().__init__(lab.folder.with_name(f"{lab.folder.name}-commands") / f"n{number}")
+        self.tree = TreePath(self, CONFIG_PATH)
+        self._lab = lab
+        self._number = number
+        self._agent: _Agent | None = None
+        self._agent_lock = threading.Lock()
+        self._history: list[str] = []
+
+    def _connect(self) -> _Agent:
+        __tracebackhide__ = True
+        with self._agent_lock:
+            # The agent dies with the node.
+            if self._agent is not None:
+                with contextlib.suppress(NodeExitedError):
+                    self._agent.request("pid")
+                    return self._agent
+
+            command = self._lab.command(self._number, *_agent_command())
+            env = {**os.environ, **ERROR_RECORD_ENV}
+            self._agent = _Agent(f"lab run {self._number}", command, env, self.folder / "run.stderr")
+            self._agent.request("pid")
+            return self._agent
+
+    def _mark_log(self, text: str) -> None:
+        self._history.append(text)
+
+    def _describe_commands(self) -> str:
+        running = self._poll_processes()
+        return "".join(f"n{self._number} {line}\n" for text in self._history + running for line in text.splitlines())
+
+    def _close(self) -> None:
+        self._close_processes()
+        if self._agent is not None:
+            self._agent.close()
+
+
 class Lab:
     """A lab in a new directory, controlled through `uo2cb lab` (see `uo2cb help labs`)."""
 
-    def __init__(self, options: str, folder: Path) -> None:
+    def __init__(self, options: Words, folder: Path) -> None:
+        __tracebackhide__ = True
         self.folder = folder
-        self.call(f"up --die-with-parent {options}")
+        self._nodes: dict[int, LabNode] = {}
+        self._nodes_lock = threading.Lock()
+        self.call(["up", "--die-with-parent", *_split(options)])
         status = self.status()
         self.region: str = status["regions"][0]["name"]
         self.nodes = " ".join(node["name"] for node in status["nodes"])
+        self._has_vms = status["net"] == "machines"
 
-    def call(self, words: str) -> str:
+    def call(self, words: Words) -> str:
         """Run `uo2cb lab` with these arguments, such as "kill 3" or "wait agreed R". Return its output."""
         __tracebackhide__ = True
-        command: list[str | Path] = [find_program(), "lab", "--dir", self.folder, *shlex.split(words)]
-        env = {**os.environ, **ERROR_RECORD_ENV}
-        done = subprocess.run(
-            command, stdin=subprocess.DEVNULL, capture_output=True, encoding="utf-8", errors="replace", env=env
-        )
-        if done.returncode != 0:
-            raise _command_error(f"lab {words}", done.returncode, done.stderr)
-        return done.stdout
+        args = _split(words)
+        return _run_program(f"lab {shlex.join(args)}", ["lab", "--dir", self.folder, *args], {})
+
+    def node(self, node: int | str) -> LabNode:
+        """Return a node, such as 3 or "n3"."""
+        __tracebackhide__ = True
+        number = str(node).removeprefix("n")
+        if f"n{number}" not in self.nodes.split():
+            raise UsageError(f"the lab has no node {node}; its nodes are: {self.nodes}", 2)
+        if self._has_vms:
+            raise UsageError("`node`, `run` and `tree` do not work with --vm; use `command`", 2)
+
+        with self._nodes_lock:
+            if int(number) not in self._nodes:
+                self._nodes[int(number)] = LabNode(self, int(number))
+            return self._nodes[int(number)]
+
+    def run(self, node: int | str, *command: Command, **options: Any) -> subprocess.CompletedProcess[Any]:
+        """Run a command on a node, with the arguments of `Node.run`."""
+        __tracebackhide__ = True
+        done: subprocess.CompletedProcess[Any] = self.node(node).run(*command, **options)
+        return done
+
+    def tree(self, node: int | str) -> TreePath:
+        """Return a node's /sys/kernel/config."""
+        __tracebackhide__ = True
+        return self.node(node).tree
 
     def kill(self, node: int) -> None:
         """Crash a node, as a power failure would."""
@@ -118,7 +199,10 @@ class Lab:
 
     def broken(self) -> list[str]:
         """Describe each violation, and each period that went unchecked because the lab was starved of CPU."""
-        status = self.status()
+        return self._describe_problems(self.status())
+
+    @staticmethod
+    def _describe_problems(status: Mapping[str, Any]) -> list[str]:
         failures = [
             f"FAIL  {NAMES.get(one['rule'], one['rule'])}: {one['text']} (at {one['time']})" for one in status["broken"]
         ]
@@ -130,17 +214,36 @@ class Lab:
         return failures + gaps
 
     def check(self) -> None:
-        """Raise an error if a rule was violated or went unchecked. The fixture calls this after the test."""
-        problems = self.broken()
-        if problems and problems[0].startswith("FAIL"):
-            raise ViolationError("\n".join(problems))
-        if problems:
-            raise InconclusiveError("\n".join(problems))
+        """Raise an error unless the lab's verdict is a pass."""
+        __tracebackhide__ = True
+        self._check(tolerated=())
+
+    def _check(self, tolerated: Sequence[str]) -> None:
+        """Like `check`, but accept these kinds of missing evidence."""
+        __tracebackhide__ = True
+        status = self.status()
+        if "verdict" not in status:
+            raise Error(f"{find_program()} is too old for this plugin: `lab status --json` has no verdict; update it")
+
+        verdict = status["verdict"]
+        if verdict["result"] == "fail":
+            raise ViolationError("\n".join(self._describe_problems(status) or verdict["violations"]))
+
+        missing = [one for one in verdict["missing"] if one["kind"] not in tolerated]
+        if verdict["result"] == "pass" or (verdict["missing"] and not missing):
+            return
+        message = "\n".join(f"INCONCLUSIVE  {one['text']}" for one in missing) or "INCONCLUSIVE"
+        if any(one["kind"] == "not-exercised" for one in missing):
+            raise UnusedFaultError(message)
+        raise InconclusiveError(message)
 
     def log(self) -> str:
-        """Return the faults, the violations and the logs of all nodes, merged by time."""
-        return self.call("logs")
+        """Return the faults, the violations and the logs of all nodes, merged by time, and the commands of `run`."""
+        return self.call("logs") + "".join(node._describe_commands() for node in self._nodes.values())
 
     def close(self) -> None:
         """Stop the lab, and keep its logs."""
-        self.call("down --keep")
+        with contextlib.ExitStack() as cleanup:
+            for node in self._nodes.values():
+                cleanup.callback(node._close)
+            self.call("down --keep")

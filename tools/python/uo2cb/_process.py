@@ -18,10 +18,11 @@ from ._errors import (
     NodeExitedError,
     WaitTimeoutError,
 )
-from ._waiting import DEFAULT_TIMEOUT, POLL_INTERVAL
+from ._tree import _translate_newlines
+from ._waiting import DEFAULT_TIMEOUT, POLL_INTERVAL, _deadline
 
 if TYPE_CHECKING:
-    from ._node import Node
+    from ._host import _Host
 
 
 # How long a command's other processes may keep its output open after it has exited, before `Process.wait` returns.
@@ -60,27 +61,31 @@ class _Output:
     def is_closed(self) -> bool:
         return not self._copy()
 
-    def text(self) -> str:
+    def data(self) -> bytes:
         self._copy()
-        return self._path.read_text(encoding="utf-8", errors="replace")
+        return self._path.read_bytes()
+
+    def text(self) -> str:
+        return _translate_newlines(self.data().decode(errors="replace"))
 
 
 class Process:
     """A command that `Node.start` has started. It is killed when the node stops."""
 
-    def __init__(self, node: Node, args: list[str], input: str, cwd: str, env: Mapping[str, str]) -> None:
+    def __init__(self, node: _Host, args: list[str], input: str | bytes, cwd: str, env: Mapping[str, str]) -> None:
         __tracebackhide__ = True
         self.args = args
         self.returncode: int | None = None
         self._node = node
+        self._agent = node._connect()
         self._number = next(node._process_numbers)
         stdin_path = node.folder / f"{self._number}.stdin"
-        stdin_path.write_text(input, encoding="utf-8")
+        stdin_path.write_bytes(input.encode(errors="surrogateescape") if isinstance(input, str) else input)
 
         node._mark_log(f"[{self._number}] $ {shlex.join(args)}")
         self._stdout, self._stderr = (_Output(node.folder / f"{self._number}.{name}") for name in ("stdout", "stderr"))
         with stdin_path.open("rb") as stdin, self._stdout.writer as stdout, self._stderr.writer as stderr:
-            self._channel = _Channel(node, ["spawn", args, cwd, dict(env)], [stdin, stdout, stderr])
+            self._channel = _Channel(self._agent, ["spawn", args, cwd, dict(env)], [stdin, stdout, stderr])
         try:
             self.pid: int = self._channel.receive()
         except BaseException:
@@ -97,19 +102,27 @@ class Process:
         """The standard error so far."""
         return self._stderr.text()
 
+    @property
+    def stdout_bytes(self) -> bytes:
+        return self._stdout.data()
+
+    @property
+    def stderr_bytes(self) -> bytes:
+        return self._stderr.data()
+
     def poll(self) -> int | None:
         """Return the exit status, or None if the command still runs. Death by signal N is reported as -N."""
         with contextlib.suppress(WaitTimeoutError):
             self.wait(0)
         return self.returncode
 
-    def wait(self, timeout: float = DEFAULT_TIMEOUT) -> int:
+    def wait(self, timeout: float | None = DEFAULT_TIMEOUT) -> int:
         """Wait for the command to exit, and return its status. After a timeout, the command keeps running."""
         __tracebackhide__ = True
-        deadline = time.monotonic() + timeout
+        deadline = _deadline(timeout)
         if self.returncode is None:
-            if self._node._requests.fileno() < 0:
-                raise self._node._exit_error()
+            if self._agent.is_closed():
+                raise self._agent.exit_error()
             if not self._channel.has_reply(timeout):
                 raise WaitTimeoutError(f"{shlex.join(self.args)}: still running after {timeout:g} s")
             self.returncode = int(self._channel.receive())
@@ -122,14 +135,14 @@ class Process:
         """Wait for a process such as the `tee` of `exec > >(tee log)`, but not for a daemon, which leaves the group."""
         with contextlib.suppress(ProcessLookupError, NodeExitedError):
             while time.monotonic() < deadline and not (self._stdout.is_closed() and self._stderr.is_closed()):
-                self._node._request("signal_group", self.pid, 0)
+                self._agent.request("signal_group", self.pid, 0)
                 time.sleep(POLL_INTERVAL)
 
     def send_signal(self, number: int) -> None:
         """Send a signal to the command's process group, as a terminal would."""
         if self.poll() is None:
             with contextlib.suppress(ProcessLookupError):
-                self._node._request("signal_group", self.pid, number)
+                self._agent.request("signal_group", self.pid, number)
 
     def terminate(self) -> None:
         self.send_signal(signal.SIGTERM)

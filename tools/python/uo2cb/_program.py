@@ -7,8 +7,12 @@ import functools
 import importlib.metadata
 import json
 import os
+import shlex
 import shutil
+import subprocess
+from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import Union
 
 from ._errors import (
     CommandError,
@@ -24,6 +28,10 @@ ERROR_RECORD_ENV = {"UO2CB_ERROR_RECORD": "1"}
 NODE_COMMAND_ENV = {**ERROR_RECORD_ENV, "UO2CB_MOUNT": ""}
 
 
+# Arguments of uo2cb: a list, or a string that is split as in a shell.
+Words = Union[str, Sequence[Union[str, Path]]]
+
+
 @functools.cache
 def find_program() -> Path:
     """Return the uo2cb program of the wheel, even if its virtual environment is not active, or else the one in PATH."""
@@ -37,6 +45,10 @@ def find_program() -> Path:
     if found is None:
         raise Error("uo2cb is not in PATH; install it, or add its directory to PATH")
     return Path(os.path.abspath(found))
+
+
+def _split(words: Words) -> list[str]:
+    return shlex.split(words) if isinstance(words, str) else [str(word) for word in words]
 
 
 def _duration(seconds: float) -> str:
@@ -61,3 +73,19 @@ def _command_error(command: str, status: int, stderr: str) -> Error:
     if status == 2:
         return UsageError(message, status)
     return CommandError(message, status)
+
+
+def _run_program(name: str, args: Sequence[str | Path], env: Mapping[str, str]) -> str:
+    """Run uo2cb with these additional variables, and return its output. `name` describes the command in an error."""
+    __tracebackhide__ = True
+    done = subprocess.run(
+        [find_program(), *args],
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        encoding="utf-8",
+        errors="replace",
+        env={**os.environ, **ERROR_RECORD_ENV, **env},
+    )
+    if done.returncode != 0:
+        raise _command_error(name, done.returncode, done.stderr)
+    return done.stdout

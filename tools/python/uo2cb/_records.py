@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import NamedTuple
 
 
@@ -29,3 +30,17 @@ class CallFault(NamedTuple):
     rule: str
     matched: int
     injected: int
+
+
+def _unescape(text: str) -> str:
+    """Undo the escaping of names and values in uo2cb's JSON. Invalid UTF-8 becomes surrogates, as in `os.fsdecode`."""
+
+    def decode(match: re.Match[str]) -> str:
+        byte, character, letter = match.groups()
+        if byte:
+            return bytes.fromhex(byte).decode(errors="surrogateescape")
+        if character:
+            return chr(int(character, 16))
+        return {"n": "\n", "r": "\r", "t": "\t", "\\": "\\"}[letter]
+
+    return re.sub(r"\\(?:x([0-9a-f]{2})|u\{([0-9a-f]+)\}|([nrt\\]))", decode, text)

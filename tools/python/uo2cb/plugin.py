@@ -1,9 +1,10 @@
-"""The pytest fixtures of uo2cb. See `uo2cb help testing-a-tool`.
+"""The pytest fixtures of uo2cb. See `uo2cb help testing-a-tool` and `uo2cb help testing-a-library`.
 
-`node` is an empty node in a sandbox, for testing a tool. `lab` is a cluster of three nodes, for testing a cluster
-stack. A marker of the same name passes options to `uo2cb run` or `uo2cb lab up`:
+`uo2cb_node` is an empty node, for testing a tool or a library. `uo2cb_lab` is a cluster of three nodes, for testing a
+cluster stack. Both also exist without the prefix. A marker of the same name passes options to `uo2cb run` or
+`uo2cb lab up`:
 
-    @pytest.mark.lab("--nodes 5 --mode user --net namespaces")
+    @pytest.mark.uo2cb_lab("--nodes 5 --mode user --net namespaces")
 
 If you have installed the uo2cb wheel, pytest loads this plugin by itself. Otherwise, put uo2cb in PATH, and save the
 output of `uo2cb examples ci/conftest.py` as conftest.py next to your tests. That is the whole plugin in one file.
@@ -11,10 +12,7 @@ output of `uo2cb examples ci/conftest.py` as conftest.py next to your tests. Tha
 
 from __future__ import annotations
 
-import contextlib
-import shlex
-from collections.abc import Callable, Generator, Iterator
-from pathlib import Path
+from collections.abc import Generator
 from typing import Any
 
 import pytest
@@ -30,11 +28,34 @@ from ._errors import (
     ViolationError,
     WaitTimeoutError,
 )
-from ._lab import NAMES, Lab
+from ._fixtures import (
+    _CONTROLLER_HAS_NODE,
+    _SHARED,
+    _STARTED,
+    _check,
+    lab,
+    node,
+    start_node,
+    uo2cb_lab,
+    uo2cb_module_lab,
+    uo2cb_module_node,
+    uo2cb_mount,
+    uo2cb_node,
+    uo2cb_start_node,
+    uo2cb_tree,
+)
+from ._lab import NAMES, Lab, LabNode
+from ._local import MountedNode
 from ._node import Node
+from ._options import _is_marker_for
 from ._process import OUTPUT_GRACE_PERIOD, Process
-from ._program import ERROR_RECORD_ENV, NODE_COMMAND_ENV, find_program
+from ._program import (
+    ERROR_RECORD_ENV,
+    NODE_COMMAND_ENV,
+    find_program,
+)
 from ._records import Call, CallFault, Event
+from ._surrounding import SurroundingNode, _surrounding_runtime_dir
 from ._tree import TreePath
 from ._waiting import DEFAULT_TIMEOUT, POLL_INTERVAL, wait_until
 
@@ -48,7 +69,9 @@ __all__ = [
     "Event",
     "InconclusiveError",
     "Lab",
+    "LabNode",
     "MAX_REPORTED_LINES",
+    "MountedNode",
     "NAMES",
     "NODE_COMMAND_ENV",
     "Node",
@@ -56,6 +79,7 @@ __all__ = [
     "OUTPUT_GRACE_PERIOD",
     "POLL_INTERVAL",
     "Process",
+    "SurroundingNode",
     "TreePath",
     "UnsupportedError",
     "UnusedFaultError",
@@ -66,9 +90,17 @@ __all__ = [
     "lab",
     "node",
     "pytest_configure",
+    "pytest_configure_node",
     "pytest_runtest_call",
     "pytest_runtest_makereport",
     "start_node",
+    "uo2cb_lab",
+    "uo2cb_module_lab",
+    "uo2cb_module_node",
+    "uo2cb_mount",
+    "uo2cb_node",
+    "uo2cb_start_node",
+    "uo2cb_tree",
     "wait_until",
 ]
 
@@ -76,68 +108,44 @@ __all__ = [
 MAX_REPORTED_LINES = 200
 
 
-# The nodes and labs of a test. The key belongs to this module, so a conftest.py with another version of these fixtures
-# never sees them, and the hooks below never see that file's labs.
-_STARTED = pytest.StashKey["list[Node | Lab]"]()
-
-
-def _marker_options(request: pytest.FixtureRequest, name: str, default: str) -> str:
-    marker = request.node.get_closest_marker(name)
-    if marker is None:
-        return default
-    if marker.kwargs or len(marker.args) != 1 or not isinstance(marker.args[0], str):
-        raise UsageError(f'the marker takes one string of options, as in @pytest.mark.{name}("--trace")', 2)
-    return marker.args[0]
-
-
-@pytest.fixture
-def start_node(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Callable[[str], Node]]:
-    """A function that starts a node with options of `uo2cb run`. Use it for options that the test has to compute."""
-    folders: list[Path] = []
-    with contextlib.ExitStack() as cleanup:
-
-        def start(options: str = "") -> Node:
-            __tracebackhide__ = True
-            folders.append(tmp_path / f"node{len(folders) + 1}")
-            try:
-                node = Node(f"{options} --share {shlex.quote(str(tmp_path))}", folders[-1])
-            except UnsupportedError as error:
-                pytest.skip(str(error))
-            cleanup.callback(node.close)
-            request.node.stash.setdefault(_STARTED, []).append(node)
-            return node
-
-        yield start
-
-
-@pytest.fixture
-def node(request: pytest.FixtureRequest, start_node: Callable[[str], Node]) -> Node:
-    """An empty node in a sandbox. The test fails if one of its call faults was never injected."""
-    return start_node(_marker_options(request, "node", ""))
-
-
-@pytest.fixture
-def lab(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Lab]:
-    """Three nodes with user heartbeat. The test fails if the stack violates a rule of `uo2cb help writing-a-stack`."""
-    options = _marker_options(request, "lab", "--nodes 3 --mode user")
-    with contextlib.closing(Lab(options, tmp_path / "lab")) as lab:
-        request.node.stash.setdefault(_STARTED, []).append(lab)
-        yield lab
-
-
 def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "lab(options): options for `uo2cb lab up`")
-    config.addinivalue_line("markers", "node(options): options for `uo2cb run`")
+    for prefix in "", "uo2cb_":
+        config.addinivalue_line("markers", f"{prefix}lab(options): options for `uo2cb lab up`")
+        config.addinivalue_line("markers", f"{prefix}node(options): options for `uo2cb run`")
+    config.addinivalue_line("markers", "uo2cb_mount(options): options for `uo2cb mount`")
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_configure_node(node: Any) -> None:
+    """xdist calls this in the controller for each worker."""
+    node.workerinput[_CONTROLLER_HAS_NODE] = _surrounding_runtime_dir() is not None
 
 
 @pytest.hookimpl(trylast=True)
 def pytest_runtest_call(item: pytest.Item) -> None:
     """Check the nodes and labs of a test that has passed so far. In a fixture, a failure would count as an error."""
+    _check_markers_were_applied(item)
     for started in item.stash.get(_STARTED, []):
-        try:
-            started.check()
-        except Error as error:
-            raise pytest.fail.Exception(str(error), pytrace=False) from None
+        _check(started)
+
+
+def _check_markers_were_applied(item: pytest.Item) -> None:
+    """Fail a test whose marker has no effect, because the test's node is of another kind or belongs to the module."""
+    fixtures = set(getattr(item, "fixturenames", ()))
+    if not fixtures & {"uo2cb_module_node", "uo2cb_module_lab", "uo2cb_mount", "uo2cb_tree"}:
+        return
+
+    readers = {"node": {"node", "start_node"}, "lab": {"lab"}, "mount": {"mount", "tree"}}
+    short_names = {name.removeprefix("uo2cb_") for name in fixtures}
+    unread = [kind for kind in readers if kind not in item.stash.get(_SHARED, {}) and not readers[kind] & short_names]
+    for holder, marker in item.iter_markers_with_node():
+        is_narrow = holder is item or isinstance(holder, pytest.Class)
+        if is_narrow and any(_is_marker_for(marker, kind) for kind in unread):
+            pytest.fail(
+                f"the marker {marker.name} applies to none of this test's fixtures; a module's fixture reads only "
+                "`pytestmark`, and uo2cb_mount and uo2cb_tree read only the marker uo2cb_mount",
+                pytrace=False,
+            )
 
 
 @pytest.hookimpl(hookwrapper=True)
@@ -146,11 +154,13 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
     outcome = yield
     report: pytest.TestReport = outcome.get_result()
     if report.failed:
-        for started in item.stash.get(_STARTED, []):
-            report.sections.append((f"uo2cb log of {started.folder.name}", _log_section(started)))
+        for holder in item.listchain():
+            for started in holder.stash.get(_STARTED, []):
+                report.sections.append((f"uo2cb log of {started.folder.name}", _log_section(started)))
     if report.when == "teardown":
         # Another plugin may run the test again.
         item.stash[_STARTED] = []
+        item.stash[_SHARED] = {}
 
 
 def _log_section(started: Node | Lab) -> str:

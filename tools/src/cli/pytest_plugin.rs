@@ -17,11 +17,17 @@ const MODULES: &[&str] = modules! {
     "_records",
     "_waiting",
     "_program",
-    "_lab",
+    "_options",
     "_agent",
     "_tree",
     "_process",
+    "_host",
+    "_log",
     "_node",
+    "_local",
+    "_surrounding",
+    "_lab",
+    "_fixtures",
     "plugin",
 };
 

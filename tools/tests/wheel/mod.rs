@@ -1,4 +1,4 @@
-//! Builds the wheel, installs it, and runs the examples and `test_plugin.py` with it.
+//! Builds the wheel, installs it, and runs the examples and the Python tests of this directory with it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,6 +9,7 @@ use crate::common::labs::can_unshare;
 use crate::common::{PYTHON, TestEnv, User, assert_contains_all, has_file, ok};
 
 const TOOLS: &str = env!("CARGO_MANIFEST_DIR");
+const PLUGIN_TESTS: &str = "test_plugin.py test_options.py test_habits.py test_labs.py test_in_process.py";
 /// A virtual environment, which each run of the test creates anew.
 const VENV: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/wheel-venv");
 
@@ -74,7 +75,7 @@ fn installed_wheel_runs_the_examples_and_the_plugin_tests() {
 
     let dir = copy_examples(&env);
     fs::remove_file(dir.join("conftest.py")).unwrap();
-    for name in ["test_plugin.py", "conftest_40476f5.py"] {
+    for name in PLUGIN_TESTS.split(' ').chain(["conftest_40476f5.py", "conftest_b2185e85.py"]) {
         fs::copy(Path::new(TOOLS).join("tests/wheel").join(name), dir.join(name)).unwrap();
     }
     let pytest = |args: &str| ok(venv_command(&env, "pytest").args(args.split(' ')).current_dir(&dir));
@@ -82,5 +83,5 @@ fn installed_wheel_runs_the_examples_and_the_plugin_tests() {
     let examples = pytest("--numprocesses 2 -W error test_tool.py test_fencing.py");
     assert_contains_all(&examples, &["2 workers", "= 7 passed in "]);
     assert_contains_all(&pytest("test_lab.py"), &["= 1 passed in "]);
-    assert_contains_all(&pytest("-p pytester -W error test_plugin.py"), &[" passed in "]);
+    assert_contains_all(&pytest(&format!("-p pytester -W error {PLUGIN_TESTS}")), &[" passed in "]);
 }

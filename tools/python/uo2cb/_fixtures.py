@@ -1,0 +1,197 @@
+"""The fixtures."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable
+from pathlib import Path
+from typing import TypeVar, Union, cast
+
+import pytest
+
+from ._errors import (
+    Error,
+    UnsupportedError,
+    UsageError,
+)
+from ._lab import Lab
+from ._local import MountedNode
+from ._node import Node
+from ._options import _checked_options, _merge_options, _requested_options
+from ._program import (
+    Words,
+)
+from ._surrounding import SurroundingNode, _surrounding_runtime_dir
+
+_DEFAULT_LAB_OPTIONS = ["--nodes", "3", "--mode", "user"]
+_T = TypeVar("_T", bound=Union[Node, Lab])
+
+# The nodes and labs of a test or a module. The key belongs to this plugin, so a conftest.py with another version of
+# these fixtures never sees them, and the hooks never see that file's labs.
+_STARTED = pytest.StashKey["list[Node | Lab]"]()
+# A test's node or lab with its options, so that both names of a fixture give the same object.
+_SHARED: pytest.StashKey[dict[str, tuple[list[str] | None, Node | Lab]]] = pytest.StashKey()
+# The key in an xdist worker's input that tells whether the controller runs in `uo2cb run`.
+_CONTROLLER_HAS_NODE = "uo2cb_controller_has_node"
+
+
+def _check(started: Node | Lab) -> None:
+    """Fail the test or the module's teardown if a node or lab does not pass."""
+    try:
+        if isinstance(started, Lab):
+            # A test may use a lab without a stack, and rely on its own assertions.
+            started._check(tolerated=["nothing-checked"])
+        else:
+            started.check()
+    except Error as error:
+        raise pytest.fail.Exception(str(error), pytrace=False) from None
+
+
+def _manage(request: pytest.FixtureRequest, start: Callable[[], _T]) -> _T:
+    """Start a node or lab that lasts as long as the fixture."""
+    __tracebackhide__ = True
+    try:
+        started = start()
+    except UnsupportedError as error:
+        pytest.skip(str(error))
+
+    request.node.stash.setdefault(_STARTED, []).append(started)
+    request.addfinalizer(started.close)
+    if request.scope != "function":
+        request.addfinalizer(lambda: _check(started))
+    return started
+
+
+def _new_node(request: pytest.FixtureRequest, directory: Path, options: list[str]) -> Node:
+    __tracebackhide__ = True
+    folder = next(path for number in itertools.count(1) if not (path := directory / f"node{number}").exists())
+    if _surrounding_runtime_dir() is None:
+        return _manage(request, lambda: Node([*options, "--share", directory], folder))
+
+    worker = getattr(request.config, "workerinput", {})
+    if worker.get(_CONTROLLER_HAS_NODE) and worker["workercount"] > 1:
+        raise UsageError(
+            "the xdist workers would share the only node of this `uo2cb run`; omit -n, or give each worker a node "
+            "with `pytest -d --tx '4*popen//python=uo2cb run -- python3'`",
+            2,
+        )
+    return _manage(request, lambda: SurroundingNode(options, folder))
+
+
+def _new_lab(request: pytest.FixtureRequest, directory: Path, options: list[str] | None) -> Lab:
+    __tracebackhide__ = True
+    return _manage(request, lambda: Lab(_DEFAULT_LAB_OPTIONS if options is None else options, directory / "lab"))
+
+
+def _shared(request: pytest.FixtureRequest, kind: str, start: Callable[[list[str] | None], _T]) -> _T:
+    """Return the test's node or lab, which the fixture's other name may already have started."""
+    __tracebackhide__ = True
+    options = _requested_options(request, kind)
+    shared = request.node.stash.setdefault(_SHARED, {})
+    if kind not in shared:
+        shared[kind] = (options, start(options))
+    elif shared[kind][0] != options and hasattr(request, "param"):
+        raise UsageError(f"{request.fixturename} has a parameter, but the {kind} already runs under another name", 2)
+    return cast(_T, shared[kind][1])
+
+
+def _test_node(request: pytest.FixtureRequest, directory: Path) -> Node:
+    __tracebackhide__ = True
+    return _shared(request, "node", lambda options: _new_node(request, directory, options or []))
+
+
+def _test_lab(request: pytest.FixtureRequest, directory: Path) -> Lab:
+    __tracebackhide__ = True
+    return _shared(request, "lab", lambda options: _new_lab(request, directory, options))
+
+
+def _test_mount(request: pytest.FixtureRequest, directory: Path) -> MountedNode:
+    __tracebackhide__ = True
+    folder = directory / "mount"
+    return _shared(request, "mount", lambda options: _manage(request, lambda: MountedNode(options or [], folder)))
+
+
+def _node_starter(request: pytest.FixtureRequest, directory: Path) -> Callable[..., Node]:
+    def start(options: Words = "") -> Node:
+        __tracebackhide__ = True
+        # If the test also has the fixture `node`, the markers describe that node.
+        if "node" in request.node.stash.get(_SHARED, {}):
+            common = _checked_options(getattr(request, "param", ""), "start_node")
+        else:
+            common = _requested_options(request, "node") or []
+        return _new_node(request, directory, _merge_options(common, _checked_options(options, "start_node")))
+
+    return start
+
+
+@pytest.fixture
+def uo2cb_node(request: pytest.FixtureRequest, tmp_path: Path) -> Node:
+    """An empty node. The test fails if one of its call faults was never injected.
+
+    The node has its own sandbox. Under `uo2cb run -- pytest`, it is instead the surrounding node, after a reset.
+    """
+    __tracebackhide__ = True
+    return _test_node(request, tmp_path)
+
+
+@pytest.fixture
+def uo2cb_start_node(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[..., Node]:
+    """A function that starts a node with options of `uo2cb run`. Use it for options that the test has to compute."""
+    __tracebackhide__ = True
+    return _node_starter(request, tmp_path)
+
+
+@pytest.fixture
+def uo2cb_lab(request: pytest.FixtureRequest, tmp_path: Path) -> Lab:
+    """Three nodes with user heartbeat. The test fails if the stack violates a rule of `uo2cb help writing-a-stack`."""
+    __tracebackhide__ = True
+    return _test_lab(request, tmp_path)
+
+
+@pytest.fixture
+def uo2cb_mount(request: pytest.FixtureRequest, tmp_path: Path) -> MountedNode:
+    """An empty node whose tree is mounted in `tmp_path`. Skips the test on a host without FUSE."""
+    __tracebackhide__ = True
+    return _test_mount(request, tmp_path)
+
+
+@pytest.fixture
+def uo2cb_tree(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
+    """The tree of `uo2cb_mount`, for code that takes a root directory in place of /sys/kernel/config."""
+    __tracebackhide__ = True
+    return _test_mount(request, tmp_path).tree
+
+
+@pytest.fixture(scope="module")
+def uo2cb_module_node(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Node:
+    """A node for all tests of a module. Its call faults are checked after the last one."""
+    __tracebackhide__ = True
+    return _new_node(request, tmp_path_factory.mktemp("uo2cb"), _requested_options(request, "node") or [])
+
+
+@pytest.fixture(scope="module")
+def uo2cb_module_lab(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Lab:
+    """A lab for all tests of a module. Its verdict is checked after the last one."""
+    __tracebackhide__ = True
+    return _new_lab(request, tmp_path_factory.mktemp("uo2cb"), _requested_options(request, "lab"))
+
+
+@pytest.fixture
+def node(request: pytest.FixtureRequest, tmp_path: Path) -> Node:
+    """The same as `uo2cb_node`."""
+    __tracebackhide__ = True
+    return _test_node(request, tmp_path)
+
+
+@pytest.fixture
+def start_node(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[..., Node]:
+    """The same as `uo2cb_start_node`."""
+    __tracebackhide__ = True
+    return _node_starter(request, tmp_path)
+
+
+@pytest.fixture
+def lab(request: pytest.FixtureRequest, tmp_path: Path) -> Lab:
+    """The same as `uo2cb_lab`."""
+    __tracebackhide__ = True
+    return _test_lab(request, tmp_path)

@@ -1,0 +1,175 @@
+"""Tests the nodes whose tree a test opens itself: the surrounding node of `uo2cb run`, and a mounted one."""
+
+import errno
+import os
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import uo2cb
+
+CLUSTER = "--heartbeat-mode user --nodes n1=10.0.0.1,n2=10.0.0.2 --local n1 --region R"
+# A mounted node listens on the host. No other process derives the same address from its PID.
+OWN_ADDRESS = "127.{}.{}.{}".format(*(os.getpid() | 1 << 23).to_bytes(3, "big"))
+JSON_LOG = "--log node.log --log-format json"
+
+LIBRARY_TESTS = """
+import os, pathlib, threading, pytest, uo2cb
+
+CLUSTER = pathlib.Path("/sys/kernel/config/cluster/c")
+
+@pytest.mark.parametrize("name", ["a", "b"])
+def test_each_test_starts_anew(node, name):
+    assert node.tree / "cluster/c" == CLUSTER
+    assert sorted(os.listdir(CLUSTER / "node")) == ["n1", "n2"]
+    (CLUSTER / "node" / name).mkdir()
+    (CLUSTER / "heartbeat/R/n2").symlink_to(CLUSTER / "node/n2")
+    node.wait("up n2")
+    assert node.events() == [("up", "n2", "R")]
+    assert [call.path for call in node.trace("mkdir")] == [f"cluster/c/node/{name}"]
+
+@pytest.mark.node("--call-fault mkdir:x=EIO")
+def test_faults_and_holds(node):
+    with pytest.raises(OSError, match="Input/output"):
+        (CLUSTER / "node/x").mkdir()
+    with node.hold("R"), pytest.raises(OSError, match="busy"):
+        (CLUSTER / "heartbeat/R").rmdir()
+
+    node.add_call_fault("mkdir:y=hang")
+    thread = threading.Thread(target=(CLUSTER / "node/y").mkdir)
+    thread.start()
+    node.wait_injected()
+    node.clear_call_faults()
+    thread.join()
+
+def test_commands_leave_a_daemon(node, monkeypatch):
+    monkeypatch.setenv("WORD", "set")
+    assert node.run("sh", "-c", "echo $WORD").stdout == "set\\n"
+    node.run("sh", "-c", "setsid sleep 1000 >/dev/null 2>&1 & echo $! >daemon.pid", check=True)
+
+def test_daemon_is_gone(node):
+    assert not os.path.exists("/proc/" + pathlib.Path("daemon.pid").read_text().strip())
+
+def test_fails(node):
+    (CLUSTER / "node/reported").mkdir()
+    node.run("echo", "some output")
+    node.add_call_fault("rmdir:unused=EIO")
+"""
+
+
+def run_inside(pytester, options, *args):
+    return pytester.run(uo2cb.find_program(), *shlex.split(options), "--", sys.executable, "-m", "pytest", *args)
+
+
+@pytest.mark.parametrize("fallback", ["never", "force"])
+def test_library_uses_the_surrounding_node(pytester, monkeypatch, fallback):
+    monkeypatch.setenv("UO2CB_FALLBACK", fallback)
+    pytester.makepyfile(LIBRARY_TESTS)
+    result = run_inside(pytester, f"run {CLUSTER} --trace {JSON_LOG}", "-W", "error")
+    result.assert_outcomes(passed=5, failed=1)
+    result.stdout.fnmatch_lines(
+        ["*rmdir:unused=EIO was never injected*", "* mkdir cluster/c/node/reported, *", "* $ echo *", "* | some output"]
+    )
+    result.stdout.no_fnmatch_line("*mkdir cluster/c/node/y*")
+
+
+def test_events_need_no_trace(pytester):
+    pytester.makepyfile(
+        """
+        import pytest, uo2cb
+
+        @pytest.mark.parametrize("name", ["n1", "n2"])
+        def test_events(node, name):
+            (node.tree / "cluster/c/heartbeat/R" / name).symlink_to(node.tree / "cluster/c/node" / name)
+            assert node.events() == [("up", name, "R")]
+            with pytest.raises(uo2cb.UsageError, match="--trace"):
+                node.trace()
+        """
+    )
+    run_inside(pytester, f"run {CLUSTER} {JSON_LOG}").assert_outcomes(passed=2)
+
+
+def test_what_the_surrounding_node_cannot_do_is_an_error(pytester):
+    pytester.makepyfile(
+        """
+        import pytest, uo2cb
+
+        def test_no_json_log(node, start_node):
+            with pytest.raises(uo2cb.UsageError, match="--log-format json"):
+                node.events()
+            with pytest.raises(uo2cb.UsageError, match="another fixture"):
+                start_node()
+
+        @pytest.mark.parametrize("node", ["--mainline", "--trace"], indirect=True)
+        def test_options(node): pass
+
+        def test_report_has_the_text_log(node):
+            (node.tree / "cluster/c").mkdir()
+            (node.tree / "cluster/second").mkdir()
+
+        def test_two_scopes(uo2cb_module_node, node): pass
+        """
+    )
+    result = run_inside(pytester, "run")
+    result.assert_outcomes(passed=1, failed=1, errors=3)
+    result.stdout.fnmatch_lines(
+        ["*`--mainline` cannot be applied*", "*--trace cannot be*", "*another fixture*", "*WARN*mkdir cluster/second*"]
+    )
+
+
+def test_xdist_workers_never_share_a_node(pytester):
+    pytester.makepyfile(
+        """
+        import pytest
+
+        @pytest.mark.parametrize("name", "abcd")
+        def test_cluster(node, name):
+            (node.tree / "cluster" / name).mkdir()
+        """
+    )
+    result = run_inside(pytester, "run", "-n", "2")
+    result.assert_outcomes(errors=4)
+    result.stdout.fnmatch_lines(["*workers would share*"])
+
+    workers = f"2*popen//python={uo2cb.find_program()} run -- {sys.executable}"
+    pytester.runpytest_subprocess("-d", "--tx", workers).assert_outcomes(passed=4)
+
+
+@pytest.mark.lab("--nodes 1 --mode user")
+def test_a_lab_node_is_not_reset(pytester, lab):
+    pytester.makepyfile("def test_node(node): pass")
+    result = run_inside(pytester, f"lab --dir {lab.folder} run 1")
+    result.assert_outcomes(errors=1)
+    result.stdout.fnmatch_lines(["*a lab's node cannot be reset*"])
+
+
+@pytest.mark.uo2cb_mount(CLUSTER.replace("10.0.0.1", OWN_ADDRESS))
+def test_mounted_tree_is_a_real_path(uo2cb_tree, uo2cb_mount):
+    assert isinstance(uo2cb_tree, Path) and uo2cb_tree == uo2cb_mount.tree
+    cluster = uo2cb_tree / "cluster/c"
+    uo2cb_mount.add_call_fault("mkdir:node/*=ENOMEM@1")
+    with pytest.raises(OSError) as raised:
+        os.mkdir(cluster / "node/n3")
+    assert raised.value.errno == errno.ENOMEM
+    assert uo2cb_mount.trace("mkdir")[-1].injected == "mkdir:node/*=ENOMEM@1"
+
+    uo2cb_mount.run("ln", "-s", cluster / "node/n2", cluster / "heartbeat/R", check=True)
+    uo2cb_mount.wait("up n2")
+    with uo2cb_mount.hold("R"):
+        assert uo2cb_mount.status()["regions"][0]["holds"] == 1
+
+    uo2cb_mount.close()
+    assert os.listdir(uo2cb_tree) == []
+    assert uo2cb_mount.events()[0] == ("up", "n2", "R")
+    with pytest.raises(uo2cb.NodeExitedError):
+        uo2cb_mount.status()
+
+
+def test_mounted_tree_skips_without_fuse(pytester):
+    pytester.makepyfile("def test_tree(uo2cb_tree): pass")
+    # The root of a new user namespace that has dropped its capabilities cannot mount.
+    no_mounts = ["unshare", "--map-root-user", "setpriv", "--bounding-set=-all", "--no-new-privs"]
+    done = subprocess.run([*no_mounts, sys.executable, "-m", "pytest", "-rs"], capture_output=True, text=True)
+    assert "1 skipped" in done.stdout and "mount: uo2cb: " in done.stdout, done

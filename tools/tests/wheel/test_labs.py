@@ -1,0 +1,74 @@
+"""Tests the commands on a lab's nodes, and the lab's verdict."""
+
+import pytest
+import uo2cb
+
+ONE_NODE = "--nodes 1 --mode user"
+
+
+@pytest.mark.parametrize("uo2cb_lab", ["--nodes 2 --mode user"], indirect=True)
+def test_run_and_tree_survive_a_restart(uo2cb_lab):
+    lab = uo2cb_lab
+    assert lab.nodes == "n1 n2"
+    assert lab.run("n1", ["sh", "-c", "cat; uname -n"], input="host ").stdout == "host n1\n"
+    local = lab.tree(2) / "cluster/c/node/n2/local"
+    assert local.read_text() == "1\n"
+
+    process = lab.node(2).start("sleep", "1000")
+    lab.kill(2)
+    with pytest.raises(uo2cb.NodeExitedError, match="n2"):
+        local.read_text()
+    lab.start(2)
+    assert local.read_text() == "1\n"
+    with pytest.raises(uo2cb.NodeExitedError):
+        process.wait()
+
+    with pytest.raises(uo2cb.UsageError, match="no node 3"):
+        lab.run(3, "true")
+    assert "n1 [1] | host n1\n" in lab.log()
+
+
+@pytest.mark.lab(ONE_NODE)
+def test_check_reads_the_verdict(lab, monkeypatch):
+    with pytest.raises(uo2cb.InconclusiveError):
+        lab.check()
+    assert lab.broken() == []
+
+    cluster = lab.tree(1) / "cluster/c"
+    (cluster / "heartbeat/R/n1").symlink_to(cluster / "node/n1")
+    lab.check()
+
+    lab.add_call_fault(1, "mkdir:x=EIO")
+    with pytest.raises(uo2cb.UnusedFaultError, match="never injected"):
+        lab.check()
+    with pytest.raises(OSError):
+        (cluster / "node/x").mkdir()
+    lab.check()
+
+    old_status = {key: value for key, value in lab.status().items() if key != "verdict"}
+    with monkeypatch.context() as patch, pytest.raises(uo2cb.Error, match="too old"):
+        patch.setattr(lab, "status", lambda: old_status)
+        lab.check()
+
+
+def test_unused_fault_fails_and_the_fallback_skips(pytester, monkeypatch):
+    monkeypatch.setenv("UO2CB_FALLBACK", "force")
+    pytester.makepyfile(
+        f"""
+        import pytest
+
+        pytestmark = pytest.mark.lab("{ONE_NODE}")
+
+        def test_run(lab):
+            assert lab.run(1, "ls", lab.tree(1) / "cluster/c/node").stdout == "n1\\n"
+
+        def test_unused(lab):
+            lab.add_call_fault(1, "mkdir:misspelled=EIO")
+
+        @pytest.mark.lab("--net namespaces")
+        def test_network(lab): pass
+        """
+    )
+    result = pytester.runpytest_subprocess("-rs")
+    result.assert_outcomes(passed=1, failed=1, skipped=1)
+    result.stdout.fnmatch_lines(["*mkdir:misspelled=EIO*never injected*", "SKIPPED*no network namespaces*"])
