@@ -35,7 +35,7 @@ _RESET_RECORD = re.compile(rb'^(\{"about":"reset"|\S+ INFO +reset \d+ done).*\n'
 @functools.cache
 def _surrounding_runtime_dir() -> Path | None:
     """Return the runtime directory of the node in whose sandbox or ptrace fallback this process runs."""
-    if os.path.islink("/run/world/mount-namespace"):
+    if os.path.isdir("/run/world/trees"):
         return Path("/run/uo2cb")
 
     # The variables alone could also name a node that serves this host.

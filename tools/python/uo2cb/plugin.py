@@ -149,7 +149,7 @@ def _check_markers_were_applied(item: pytest.Item) -> None:
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
+def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Generator[None, Any, None]:
     """Add the merged logs to the report of a failed test."""
     outcome = yield
     report: pytest.TestReport = outcome.get_result()
@@ -157,6 +157,9 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
         for holder in item.listchain():
             for started in holder.stash.get(_STARTED, []):
                 report.sections.append((f"uo2cb log of {started.folder.name}", _log_section(started)))
+        # pytest 7 has no summary of a failure without a traceback, so --tb=line would print only "None".
+        if item.stash.get(_STARTED, []) and call.excinfo and getattr(report.longrepr, "reprcrash", True) is None:
+            vars(report.longrepr)["reprcrash"] = call.excinfo._getreprcrash()
     if report.when == "teardown":
         # Another plugin may run the test again.
         item.stash[_STARTED] = []
