@@ -96,7 +96,7 @@ pub fn query_status(lab_dir: &LabDir) -> Result<Lab, CommandError> {
             if lab.verdict.is_none() {
                 lab.verdict = Some(verdict(&lab, true, Vec::new()));
             }
-            Ok(lab)
+            Ok(*lab)
         }
         _ => Err(CommandError::new("unexpected reply from the lab supervisor to a status request")),
     }

@@ -295,7 +295,7 @@ impl NodeAction {
 #[serde(rename_all = "lowercase")]
 pub enum LabAnswer {
     /// The state of the lab and its nodes.
-    Lab(Lab),
+    Lab(Box<Lab>),
     /// A description of the completed action or of the node's new state.
     Done(String),
     /// The action is complete, but the user should see these warnings.

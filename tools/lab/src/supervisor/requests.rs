@@ -65,7 +65,7 @@ impl Supervisor {
                 for num in 1..=self.nodes.len() as u8 {
                     self.refresh_call_faults(num);
                 }
-                Ok(LabAnswer::Lab(self.describe()))
+                Ok(LabAnswer::Lab(self.describe().into()))
             }
             LabRequest::QueryCallFaults { node } => {
                 self.query_call_faults(node);
