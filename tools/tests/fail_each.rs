@@ -282,3 +282,21 @@ fn o2cb_register_cluster_is_tested() {
         &["mkdir cluster/c/node/n1: leftovers: the command exited with ", "left items behind: cluster/c\n"],
     );
 }
+
+#[test]
+fn a_rollback_that_needs_an_ignored_read_is_found() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let script = |on_error| {
+        format!(
+            "old=$(cat c/fence_method) || {on_error}; echo panic >c/fence_method || exit 1
+            mkdir c/node/n || {{ echo $old >c/fence_method; exit 1; }}"
+        )
+    };
+    assert_findings(&check(&labs, "", "mkdir c", &script("exit 1")), &[]);
+
+    let result = check(&labs, "", "mkdir c", &script(":"));
+    assert_findings(&result, &["partial-change"]);
+    let failed = result.runs.iter().find(|run| !run.findings.is_empty()).unwrap();
+    let (output, _) = expect_exit(labs.external("sh").args(["-c", &failed.repeat]), 1);
+    assert_contains_all(&output, &["(after the failed read in call 1): partial-change"]);
+}

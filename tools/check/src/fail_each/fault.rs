@@ -81,12 +81,16 @@ impl Target {
     }
 
     pub(super) fn fault(&self, persistence: Persistence) -> Fault {
-        Fault { target: self.clone(), persistence }
+        Fault { target: self.clone(), persistence, ignored_read: None }
     }
 
-    pub(super) fn fault_with_rule(&self, rule: &str) -> Option<Fault> {
+    fn fault_with_rule(&self, rule: &str) -> Option<Fault> {
         let once = self.can_fail_once().then(|| self.fault(Persistence::Once));
         once.into_iter().chain([self.fault(Persistence::Lasting)]).find(|fault| fault.rule() == rule)
+    }
+
+    fn count_in(&self, trial: &Trial) -> usize {
+        trial.calls.iter().filter(|call| matches(&self.all, call)).count()
     }
 
     /// After ESTALE, the kernel repeats a call by itself, so the command would not see a single fault.
@@ -98,8 +102,7 @@ impl Target {
     pub(super) fn needs_lasting_fault(&self, once: &Trial) -> bool {
         // These errors ask the caller to try again, so an endless retry is correct.
         let asks_for_retry = matches!(&*self.errno, "EINTR" | "EAGAIN" | "EWOULDBLOCK");
-        let count = once.calls.iter().filter(|call| matches(&self.all, call)).count();
-        let is_repeated = count > self.occurrence || once.omitted_calls > 0;
+        let is_repeated = self.count_in(once) > self.occurrence || once.omitted_calls > 0;
         is_repeated && !asks_for_retry && once.command.exit != Exit::Timeout
     }
 
@@ -123,9 +126,52 @@ pub(super) enum Persistence {
 pub(super) struct Fault {
     pub(super) target: Target,
     pub(super) persistence: Persistence,
+    /// An earlier read that fails too, and that the command is known to ignore.
+    pub(super) ignored_read: Option<Box<Fault>>,
 }
 
+/// Separates the rules of a run in `--only`.
+const AND: &str = " + ";
+
 impl Fault {
+    /// Finds the run that [`rules`](Self::rules) describes.
+    pub(super) fn find(targets: &[Target], rules: &str) -> Option<Self> {
+        let find = |rule| targets.iter().find_map(|target| target.fault_with_rule(rule));
+        if let Some(fault) = find(rules) {
+            return Some(fault);
+        }
+        let (read, rule) = rules.split_once(AND)?;
+        Some(Self { ignored_read: Some(find(read)?.into()), ..find(rule)? })
+    }
+
+    /// If the command has ignored this failed read in `trial`, returns a fault that also fails its last change. The
+    /// rollback may need the value.
+    pub(super) fn with_last_change(&self, targets: &[Target], trial: &Trial) -> Option<Self> {
+        let read = &self.target;
+        if read.call != "read" || read.misleads() || trial.command.exit != Exit::Status(0) {
+            return None;
+        }
+
+        let is_later_change = |target: &&Target| {
+            target.number > read.number
+                && target.call != "read"
+                && target.count_in(trial) >= target.occurrence
+        };
+        let change = targets.iter().rfind(is_later_change)?;
+        let persistence = if change.can_fail_once() { Persistence::Once } else { Persistence::Lasting };
+        Some(Self { ignored_read: Some(read.fault(self.persistence).into()), ..change.fault(persistence) })
+    }
+
+    /// The run's faults, the earliest first.
+    pub(super) fn parts(&self) -> impl Iterator<Item = &Self> {
+        self.ignored_read.as_deref().into_iter().chain([self])
+    }
+
+    /// The value of `--only` for this run.
+    pub(super) fn rules(&self) -> String {
+        self.parts().map(Self::rule).collect::<Vec<_>>().join(AND)
+    }
+
     pub(super) fn rule(&self) -> String {
         self.rule_after(&[])
     }

@@ -17,6 +17,7 @@ use uo2cb_sys::error::CommandError;
 use super::config::Config;
 use super::disks;
 use super::execution::Capture;
+use super::fault::Fault;
 use super::trial::{Plan, RunDir, Trial};
 use crate::cancel::Cancel;
 
@@ -63,8 +64,8 @@ impl<'a> Launcher<'a> {
         self.started_runs.load(Ordering::Relaxed)
     }
 
-    /// Performs a run with the call fault `rule`, or a control run.
-    pub(super) fn run(&self, rule: Option<&str>) -> Result<Trial, CommandError> {
+    /// Performs a run with `fault`, or a control run.
+    pub(super) fn run(&self, fault: Option<&Fault>) -> Result<Trial, CommandError> {
         self.cancel.check()?;
         let sandbox = &self.config.sandbox;
         let temp_dir =
@@ -75,12 +76,16 @@ impl<'a> Launcher<'a> {
         if let Some(conf) = &self.piped_conf {
             fs::write(dir.cluster_conf(), conf).map_err(|error| CommandError::at(dir.path(), error))?;
         }
+        let ignored_read = fault.and_then(|fault| fault.ignored_read.as_deref()).map(Fault::rule);
         let plan = Plan {
             number: self.started_runs.fetch_add(1, Ordering::Relaxed),
             commands: self.config.commands.clone(),
             disks: sandbox.disks.clone(),
-            fault: rule.map(str::to_owned),
-            user_faults: sandbox.call_faults.iter().map(ToString::to_string).collect(),
+            fault: fault.map(Fault::rule),
+            other_faults: ignored_read
+                .into_iter()
+                .chain(sandbox.call_faults.iter().map(ToString::to_string))
+                .collect(),
         };
         dir.write(Plan::FILE, &plan)?;
 
@@ -108,7 +113,7 @@ impl<'a> Launcher<'a> {
 
         let errors = errors.text();
         if sandbox.traces && !errors.is_empty() {
-            let heading = format!("uo2cb: run with {}\n", rule.unwrap_or("no fault"));
+            let heading = format!("uo2cb: run with {}\n", fault.map_or("no fault".into(), Fault::rules));
             let _ = io::Write::write_all(&mut io::stderr(), (heading + &errors).as_bytes());
         }
         match dir.read::<Result<Trial, String>>(Trial::FILE) {

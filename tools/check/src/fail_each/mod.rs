@@ -86,11 +86,13 @@ fn run_all(
     if targets.is_empty() {
         return Err(CommandError::new("the command made no matching call on the tree"));
     }
-    if let Some(only) = &config.only {
-        targets.retain(|target| target.fault_with_rule(only).is_some());
-        if targets.is_empty() {
-            return Err(CommandError::new(format!("--only {only}: the command makes no such call")));
-        }
+    let mut only = None;
+    if let Some(rules) = &config.only {
+        let fault = Fault::find(&targets, rules);
+        let fault = fault
+            .ok_or_else(|| CommandError::new(format!("--only {rules}: the command makes no such call")))?;
+        targets = vec![fault.target.clone()];
+        only = Some(fault);
     }
     if targets.len() > MAX_CALLS {
         return Err(CommandError::new(format!(
@@ -109,7 +111,7 @@ fn run_all(
 
     let experiment = Experiment { config, launcher, controls: Mutex::new(controls) };
     let jobs = if config.sandbox.is_independent { config.jobs } else { 1 };
-    let add_runs = |runs: Vec<Run>| {
+    let mut add_runs = |runs: Vec<Run>| {
         for run in runs {
             if let Ok(trial) = &run.trial {
                 mark_used(trial);
@@ -118,7 +120,12 @@ fn run_all(
         }
         Ok(())
     };
-    run_parallel(jobs, None, targets.iter(), |target| experiment.test(target), add_runs)?;
+    match only {
+        Some(fault) => add_runs(vec![experiment.inject(fault)?])?,
+        None => {
+            run_parallel(jobs, None, targets.iter(), |target| experiment.test(target, &targets), add_runs)?
+        }
+    }
 
     for rule in unused_faults.iter().filter(|_| config.only.is_none()) {
         summary
@@ -155,27 +162,29 @@ struct Experiment<'a> {
 }
 
 impl Experiment<'_> {
-    fn test(&self, target: &Target) -> Result<Vec<Run>, CommandError> {
-        if let Some(fault) = self.config.only.as_ref().and_then(|only| target.fault_with_rule(only)) {
-            return Ok(vec![self.inject(fault)?]);
-        }
-
+    fn test(&self, target: &Target, all: &[Target]) -> Result<Vec<Run>, CommandError> {
         let mut runs = Vec::new();
         if target.can_fail_once() {
-            let once = self.inject(target.fault(Persistence::Once))?;
-            let is_repeated = once.trial.as_ref().is_ok_and(|trial| target.needs_lasting_fault(trial));
-            runs.push(once);
-            if !is_repeated {
-                return Ok(runs);
-            }
+            runs.push(self.inject(target.fault(Persistence::Once))?);
         }
-        runs.push(self.inject(target.fault(Persistence::Lasting))?);
+        let is_repeated =
+            |once: &Run| once.trial.as_ref().is_ok_and(|trial| target.needs_lasting_fault(trial));
+        if runs.iter().all(is_repeated) {
+            runs.push(self.inject(target.fault(Persistence::Lasting))?);
+        }
+
+        let harmless = runs.last().filter(|run| run.findings.as_ref().is_some_and(Vec::is_empty));
+        if let Some(fault) =
+            harmless.and_then(|run| run.fault.with_last_change(all, run.trial.as_ref().ok()?))
+        {
+            runs.push(self.inject(fault)?);
+        }
         Ok(runs)
     }
 
     fn inject(&self, fault: Fault) -> Result<Run, CommandError> {
         let started = Instant::now();
-        let trial = self.launcher.run(Some(&fault.rule()));
+        let trial = self.launcher.run(Some(&fault));
         self.launcher.cancel.check()?;
         let mut run = Run {
             fault,

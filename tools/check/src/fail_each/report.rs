@@ -67,8 +67,11 @@ impl Run {
         let mut details = self.output_lines(config);
         details.push(format!("repeat with: {repeat}"));
         if let Ok(trial) = &self.trial {
-            let rule = self.fault.rule_after(&trial.setup_calls).replace('\'', r"'\''");
-            details.push(format!("under `uo2cb run`, repeat with: --call-fault '{rule}'"));
+            let rules = self.fault.parts().map(|fault| fault.rule_after(&trial.setup_calls));
+            let rules = rules.chain(config.sandbox.call_faults.iter().map(ToString::to_string));
+            let options: String =
+                rules.map(|rule| format!(" --call-fault '{}'", rule.replace('\'', r"'\''"))).collect();
+            details.push(format!("under `uo2cb run`, repeat with:{options}"));
         }
 
         let result = verdict.result();
@@ -105,7 +108,9 @@ impl Run {
 
     fn name(&self) -> String {
         let lasting = if self.fault.persistence == Persistence::Lasting { " (lasting)" } else { "" };
-        format!("call {}, {}{lasting}", self.fault.target.number, self.call())
+        let read = self.fault.ignored_read.as_ref();
+        let after = read.map(|read| format!(" (after the failed read in call {})", read.target.number));
+        format!("call {}, {}{lasting}{}", self.fault.target.number, self.call(), after.unwrap_or_default())
     }
 
     fn verdict(&self, config: &Config) -> Verdict {
@@ -146,7 +151,7 @@ impl Run {
 
     fn repeat_command(&self, config: &Config) -> String {
         let start: [OsString; 4] =
-            [config.program.clone(), "fail-each".into(), "--only".into(), self.fault.rule().into()];
+            [config.program.clone(), "fail-each".into(), "--only".into(), self.fault.rules().into()];
         shell_quote(start.iter().chain(&config.arguments))
     }
 
@@ -170,7 +175,7 @@ impl Run {
             lasting: self.fault.persistence == Persistence::Lasting,
             number: self.fault.target.number,
             repeat,
-            rule: self.fault.rule(),
+            rule: self.fault.rules(),
             verdict: verdict.clone(),
         });
         for Finding { rule, text } in self.findings.iter().flatten() {

@@ -70,7 +70,7 @@ pub(super) struct Plan {
     pub(super) commands: Commands,
     pub(super) disks: Vec<Disk>,
     pub(super) fault: Option<String>,
-    pub(super) user_faults: Vec<String>,
+    pub(super) other_faults: Vec<String>,
 }
 
 impl Plan {
@@ -133,8 +133,8 @@ fn perform(dir: &RunDir, plan: &Plan) -> Result<Trial, CommandError> {
     for old in node()?.clear_call_faults()?.iter().filter(|old| old.rule != RECORDING_RULE) {
         faults.push(parse(&old.rule)?);
     }
-    for user_fault in &plan.user_faults {
-        faults.push(parse(user_fault)?);
+    for other_fault in &plan.other_faults {
+        faults.push(parse(other_fault)?);
     }
     node()?.add_call_faults(&faults)?;
 
