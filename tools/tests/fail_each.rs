@@ -300,3 +300,15 @@ fn a_rollback_that_needs_an_ignored_read_is_found() {
     let (output, _) = expect_exit(labs.external("sh").args(["-c", &failed.repeat]), 1);
     assert_contains_all(&output, &["(after the failed read in call 1): partial-change"]);
 }
+
+#[test]
+fn a_rollback_that_writes_the_new_value_is_found() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let script = |restored| {
+        format!(
+            "echo panic >c/fence_method || {{ cat heartbeat_mode >&2; echo {restored} >c/fence_method; exit 1; }}"
+        )
+    };
+    assert_findings(&check(&labs, "", "mkdir c", &script("panic")), &["partial-change"]);
+    assert_findings(&check(&labs, "", "mkdir c", &script("reset")), &[]);
+}

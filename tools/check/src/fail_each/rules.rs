@@ -372,8 +372,11 @@ impl<'a> Excuses<'a> {
         let Some(failed) = writes.iter().rposition(|write| write.injected.is_some()) else { return };
         let value = &writes[failed].value;
 
-        // A buffered file repeats a failed write when it is closed. Only another value is the command's own doing.
-        if writes[failed..].iter().all(|write| write.value == *value) {
+        // A buffered file repeats a failed write when it is closed. Another value, or a write after other calls, is
+        // the command's own doing.
+        let from_failure = trial.calls.iter().skip_while(|call| !std::ptr::eq(*call, writes[failed]));
+        let repetitions = from_failure.take_while(|call| call.path == path && call.value == *value);
+        if repetitions.count() >= writes.len() - failed {
             self.unrestorable.push(path);
         }
         let old_value = trial.before.get(path).map(|entry| entry.text.as_str());
