@@ -172,8 +172,11 @@ fn an_ignored_rule_is_reported_but_passes() {
 
     let mut keys = Keys::new();
     collect_keys(&mut keys, "", &serde_json::to_value(&result).unwrap());
-    let without_verdicts = keys.iter().map(|key| key.split_inclusive("verdict").next().unwrap().to_owned());
-    assert_eq!(without_verdicts.collect::<Keys>(), documented_keys("fail-each --json"));
+    assert_eq!(keys, documented_keys("fail-each --json"));
+
+    let mut keys = Keys::new();
+    collect_keys(&mut keys, "", &serde_json::to_value(&result.verdict).unwrap());
+    assert!(keys.is_subset(&documented_keys("Verdicts")), "{keys:?}");
 }
 
 #[test]

@@ -25,7 +25,8 @@ pub fn documented_keys(title: &str) -> Keys {
 /// Adds the paths of all scalar values in `value`, such as `nodes[].name`, to `keys`.
 pub fn collect_keys(keys: &mut Keys, prefix: &str, value: &Value) {
     match value {
-        Value::Object(members) => {
+        // A verdict has a table of its own.
+        Value::Object(members) if !prefix.ends_with("verdict") => {
             for (name, value) in members {
                 let trees = ["mounts", "devices", "hidden"].contains(&prefix);
                 let name = if trees { "TREE" } else { name };
