@@ -36,5 +36,5 @@ pub use config::CommonConfig;
 pub use entry_point::{Target, run_check};
 pub use pacemaker::config::PacemakerConfig;
 pub use stack::config::StackConfig;
-pub use stack::generator::FaultType;
+pub use stack::fault_type::FaultType;
 pub use uo2cb_pacemaker::Scenario;

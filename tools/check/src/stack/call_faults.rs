@@ -8,7 +8,7 @@ use uo2cb_node::CallFault;
 use uo2cb_protocol::{Fault, FaultKind, LinkSet, TreeCall, make};
 use uo2cb_sys::random::Random;
 
-use super::generator::PERMANENT;
+use super::schedule::PERMANENT;
 
 /// The steps of the protocol: the call, whether its symlink is the node's own, and whether the fault follows the
 /// call. The order determines the fault numbers.

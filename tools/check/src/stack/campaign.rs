@@ -14,7 +14,8 @@ use uo2cb_sys::escape::escape_path;
 
 use super::config::StackConfig;
 use super::context::StackContext;
-use super::generator::{FaultType, plan};
+use super::fault_type::FaultType;
+use super::generator::plan;
 use super::outcome::{Run, RunOutcome};
 use super::parallel::execute_runs;
 use super::report::{Report, headline, pass_line, startup_failure};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use uo2cb_protocol::StackRule;
 
-use super::generator::FaultType;
+use super::fault_type::FaultType;
 use crate::owned_files::Layout;
 
 /// The region of which all nodes must be members.

@@ -6,7 +6,7 @@ use uo2cb_lab::rpc::Goal;
 
 use super::config::StackConfig;
 use super::crash_loop_detector::CrashLoops;
-use super::generator::FaultType;
+use super::fault_type::FaultType;
 use crate::cancel::Cancel;
 use crate::config::CommonConfig;
 

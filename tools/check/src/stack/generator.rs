@@ -4,21 +4,19 @@
 use std::time::Duration;
 
 use uo2cb_lab::rpc::ScheduledFault;
-use uo2cb_protocol::{Fault, FaultKind, LinkSet, make};
+use uo2cb_protocol::{Fault, FaultKind, make};
 use uo2cb_sys::random::Random;
 
 use super::config::StackConfig;
+use super::fault_type::FaultType;
+use super::schedule::shift_to_start;
 use super::{call_faults, mount_generator, variants};
 
-/// The duration of a fault or mount that does not end.
-pub(super) const PERMANENT: Duration = Duration::from_secs(u32::MAX as u64);
 const GROUP_PARTITION_NUMBER: usize = 61;
 /// The minimum length of the period in which faults are injected.
 const MIN_SCHEDULE_LENGTH: Duration = Duration::from_secs(12);
 /// The length of the fault injection period, as a multiple of the failure detection time.
 const SCHEDULE_LENGTH_FACTOR: u32 = 5;
-/// The start time of the first fault in a reduced schedule.
-const FIRST_FAULT_DELAY: Duration = Duration::from_millis(300);
 /// The durations of short faults, which heal before the stack can detect them.
 const SHORT_DURATIONS_MS: [u64; 2] = [50, 500];
 /// The durations of long faults, in percent of the failure detection time.
@@ -26,148 +24,6 @@ const DURATION_PERCENTS: [u32; 4] = [65, 120, 180, 250];
 /// The severity levels of a network impairment, as pairs of latency in milliseconds and packet loss in parts
 /// per million.
 const SEVERITIES: [(u64, u32); 4] = [(100, 50_000), (300, 200_000), (800, 400_000), (2_000, 700_000)];
-
-/// The fault types that a user can select.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum FaultType {
-    /// Crash a node and boot it again later.
-    Kill,
-    /// Shut a node down cleanly and boot it again later.
-    Stop,
-    /// Pause a node, then resume it.
-    Pause,
-    /// Isolate a node from the network.
-    Cut,
-    /// Drop all packets that a node sends.
-    CutOut,
-    /// Drop all packets sent to a node.
-    CutIn,
-    /// Drop all packets between two nodes.
-    CutPair,
-    /// Delay all packets to and from a node.
-    Delay,
-    /// Delay packets to and from a node by random amounts, which reorders them.
-    Jitter,
-    /// Drop some of the packets to and from a node.
-    Loss,
-    /// Kill the stack on a node and restart it.
-    KillStack,
-    /// Pause the stack on a node, then resume it.
-    HangStack,
-    /// Make a node's file system slow to acknowledge up/down events.
-    Slow,
-    /// Step a node's clock by minutes, then restore it (VMs only).
-    Clock,
-    /// Split the nodes into two groups. Needs at least four nodes.
-    CutGroups,
-    /// Delay one kind of call on the tree, on all nodes.
-    SlowCall,
-    /// Crash a node at one of its calls on the tree.
-    CrashAtCall,
-}
-
-impl FaultType {
-    /// All fault types. Changing their order changes the schedule that a seed generates.
-    pub(super) const ALL: [Self; 17] = [
-        Self::Kill,
-        Self::Stop,
-        Self::Pause,
-        Self::Cut,
-        Self::CutOut,
-        Self::CutIn,
-        Self::CutPair,
-        Self::Delay,
-        Self::Jitter,
-        Self::Loss,
-        Self::KillStack,
-        Self::HangStack,
-        Self::Slow,
-        Self::Clock,
-        Self::CutGroups,
-        Self::SlowCall,
-        Self::CrashAtCall,
-    ];
-
-    /// The name on the command line.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Kill => "kill",
-            Self::Stop => "stop",
-            Self::Pause => "pause",
-            Self::Cut => "partition",
-            Self::CutOut => "partition-out",
-            Self::CutIn => "partition-in",
-            Self::CutPair => "partition-pair",
-            Self::Delay => "delay",
-            Self::Jitter => "jitter",
-            Self::Loss => "loss",
-            Self::KillStack => "kill-stack",
-            Self::HangStack => "hang-stack",
-            Self::Slow => "slow",
-            Self::Clock => "clock",
-            Self::CutGroups => "partition-groups",
-            Self::SlowCall => "slow-call",
-            Self::CrashAtCall => "crash-at-call",
-        }
-    }
-
-    /// Returns the fault type with this [`name`](Self::name).
-    pub fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| kind.name() == name)
-    }
-
-    /// Returns the fault types that VM nodes support if `vm` is true, or else those that process nodes
-    /// support.
-    pub fn all(vm: bool) -> Vec<Self> {
-        let is_supported = |kind: &Self| match kind {
-            Self::Clock => vm,
-            Self::Stop | Self::Slow | Self::SlowCall | Self::CrashAtCall => !vm,
-            _ => true,
-        };
-        Self::ALL.into_iter().filter(is_supported).collect()
-    }
-
-    pub(super) fn is_network_fault(self) -> bool {
-        use FaultType::{Cut, CutGroups, CutIn, CutOut, CutPair, Delay, Jitter, Loss};
-        matches!(self, Cut | CutOut | CutIn | CutPair | CutGroups | Delay | Jitter | Loss)
-    }
-
-    /// Whether [`schedule`] draws faults of this type. [`plan`] adds the others afterwards, so that a seed keeps
-    /// the faults and fault numbers that it had before those types existed.
-    fn is_basic(self) -> bool {
-        !matches!(self, Self::CutGroups | Self::SlowCall | Self::CrashAtCall)
-    }
-
-    /// Builds a fault of this type on `node`. `other` is the peer for a fault between two nodes. `delay_ms`
-    /// and `loss_ppm` come from [`SEVERITIES`].
-    fn to_fault(self, node: u8, other: u8, (delay_ms, loss_ppm): (u64, u32)) -> Fault {
-        let all = make!(LinkSet { node: Some(node) });
-        let (kind, cables) = match self {
-            Self::Kill => (FaultKind::Kill, all),
-            Self::Stop => (FaultKind::Stop, all),
-            Self::Pause => (FaultKind::Pause, all),
-            Self::KillStack => (FaultKind::KillStack, all),
-            Self::HangStack => (FaultKind::HangStack, all),
-            Self::Slow => (FaultKind::Slow, all),
-            Self::SlowCall => (FaultKind::SlowCall, all),
-            Self::CrashAtCall => (FaultKind::CrashAtCall, all),
-            Self::Cut | Self::CutGroups => (FaultKind::Cut, all),
-            Self::CutOut => (FaultKind::Cut, make!(LinkSet { node: Some(node), one_way: true })),
-            Self::CutIn => (FaultKind::Cut, make!(LinkSet { other: Some(node), one_way: true })),
-            Self::CutPair => (FaultKind::Cut, make!(LinkSet { node: Some(node), other: Some(other) })),
-            Self::Delay => return make!(Fault { kind: FaultKind::Delay, cables: all, ms: Some(delay_ms) }),
-            Self::Jitter => {
-                return make!(Fault { kind: FaultKind::Delay, cables: all, jitter_ms: Some(delay_ms) });
-            }
-            Self::Loss => return make!(Fault { kind: FaultKind::Lose, cables: all, ppm: Some(loss_ppm) }),
-            Self::Clock => {
-                let seconds = if node < other { delay_ms as i64 } else { -(delay_ms as i64) };
-                return make!(Fault { kind: FaultKind::Clock, cables: all, seconds: Some(seconds) });
-            }
-        };
-        make!(Fault { kind, cables })
-    }
-}
 
 /// Chooses the fault types for a run, arranged in groups. Each fault is later drawn from a random group, and
 /// all groups are equally likely. A run uses only some types, because rare bugs surface when few other faults
@@ -309,20 +165,11 @@ pub(super) fn schedule(
     }
 }
 
-/// Removes the idle time before the first fault. A `slow-call` fault stays at the start.
-pub(super) fn shift_to_start(mut faults: Vec<ScheduledFault>) -> Vec<ScheduledFault> {
-    let is_timed = |fault: &ScheduledFault| fault.fault.kind != FaultKind::SlowCall;
-    let first = faults.iter().filter(|fault| is_timed(fault)).map(|fault| fault.at).min().unwrap_or_default();
-    for fault in faults.iter_mut().filter(|fault| is_timed(fault)) {
-        fault.at = fault.at - first + FIRST_FAULT_DELAY;
-    }
-    faults
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use uo2cb_lab::rpc::selected_links;
+    use uo2cb_protocol::LinkSet;
 
     const DETECTION_TIME: Duration = Duration::from_secs(2);
 

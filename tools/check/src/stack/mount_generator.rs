@@ -9,7 +9,7 @@ use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_protocol::{Fault, FaultKind, LinkSet, make};
 use uo2cb_sys::random::Random;
 
-use super::generator::PERMANENT;
+use super::schedule::PERMANENT;
 
 const FIRST_MOUNT_NUMBER: usize = 101;
 /// The number of moments at which nodes mount or unmount, apart from those that accompany a fault.

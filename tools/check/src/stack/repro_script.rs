@@ -13,9 +13,9 @@ use uo2cb_sys::escape::shell_quote;
 
 use super::call_faults::rules;
 use super::config::{REGION, StackConfig};
-use super::generator::PERMANENT;
 use super::outcome::Run;
 use super::runner::RESTART_DELAY;
+use super::schedule::PERMANENT;
 
 /// The last phase of a full run, which kills one node permanently.
 pub(super) struct FinalKill {
@@ -219,7 +219,8 @@ fn link_commands(action: &str, links: &BTreeSet<(u8, u8)>, nodes: u8) -> String 
 
 #[cfg(test)]
 mod tests {
-    use super::super::generator::{FaultType, plan};
+    use super::super::fault_type::FaultType;
+    use super::super::generator::plan;
     use super::*;
 
     #[test]

@@ -12,10 +12,11 @@ use uo2cb_sys::error::CommandError;
 
 use super::call_faults::{RACY_STEPS, all_delays};
 use super::context::StackContext;
-use super::generator::{FaultType, shift_to_start};
+use super::fault_type::FaultType;
 use super::outcome::{Run, RunOutcome};
 use super::parallel::execute_runs;
 use super::report::startup_failure;
+use super::schedule::shift_to_start;
 use super::shrink_report::{MinimizedRun, save_sample};
 use super::variants::{on_one_node, staggered};
 use crate::owned_files::clear;

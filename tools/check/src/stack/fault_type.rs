@@ -1,0 +1,145 @@
+//! The types of fault that the stack check injects.
+
+use uo2cb_protocol::{Fault, FaultKind, LinkSet, make};
+
+/// The fault types that a user can select.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum FaultType {
+    /// Crash a node and boot it again later.
+    Kill,
+    /// Shut a node down cleanly and boot it again later.
+    Stop,
+    /// Pause a node, then resume it.
+    Pause,
+    /// Isolate a node from the network.
+    Cut,
+    /// Drop all packets that a node sends.
+    CutOut,
+    /// Drop all packets sent to a node.
+    CutIn,
+    /// Drop all packets between two nodes.
+    CutPair,
+    /// Delay all packets to and from a node.
+    Delay,
+    /// Delay packets to and from a node by random amounts, which reorders them.
+    Jitter,
+    /// Drop some of the packets to and from a node.
+    Loss,
+    /// Kill the stack on a node and restart it.
+    KillStack,
+    /// Pause the stack on a node, then resume it.
+    HangStack,
+    /// Make a node's file system slow to acknowledge up/down events.
+    Slow,
+    /// Step a node's clock by minutes, then restore it (VMs only).
+    Clock,
+    /// Split the nodes into two groups. Needs at least four nodes.
+    CutGroups,
+    /// Delay one kind of call on the tree, on all nodes.
+    SlowCall,
+    /// Crash a node at one of its calls on the tree.
+    CrashAtCall,
+}
+
+impl FaultType {
+    /// All fault types. Changing their order changes the schedule that a seed generates.
+    pub(super) const ALL: [Self; 17] = [
+        Self::Kill,
+        Self::Stop,
+        Self::Pause,
+        Self::Cut,
+        Self::CutOut,
+        Self::CutIn,
+        Self::CutPair,
+        Self::Delay,
+        Self::Jitter,
+        Self::Loss,
+        Self::KillStack,
+        Self::HangStack,
+        Self::Slow,
+        Self::Clock,
+        Self::CutGroups,
+        Self::SlowCall,
+        Self::CrashAtCall,
+    ];
+
+    /// The name on the command line.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Kill => "kill",
+            Self::Stop => "stop",
+            Self::Pause => "pause",
+            Self::Cut => "partition",
+            Self::CutOut => "partition-out",
+            Self::CutIn => "partition-in",
+            Self::CutPair => "partition-pair",
+            Self::Delay => "delay",
+            Self::Jitter => "jitter",
+            Self::Loss => "loss",
+            Self::KillStack => "kill-stack",
+            Self::HangStack => "hang-stack",
+            Self::Slow => "slow",
+            Self::Clock => "clock",
+            Self::CutGroups => "partition-groups",
+            Self::SlowCall => "slow-call",
+            Self::CrashAtCall => "crash-at-call",
+        }
+    }
+
+    /// Returns the fault type with this [`name`](Self::name).
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|kind| kind.name() == name)
+    }
+
+    /// Returns the fault types that VM nodes support if `vm` is true, or else those that process nodes
+    /// support.
+    pub fn all(vm: bool) -> Vec<Self> {
+        let is_supported = |kind: &Self| match kind {
+            Self::Clock => vm,
+            Self::Stop | Self::Slow | Self::SlowCall | Self::CrashAtCall => !vm,
+            _ => true,
+        };
+        Self::ALL.into_iter().filter(is_supported).collect()
+    }
+
+    pub(super) fn is_network_fault(self) -> bool {
+        use FaultType::{Cut, CutGroups, CutIn, CutOut, CutPair, Delay, Jitter, Loss};
+        matches!(self, Cut | CutOut | CutIn | CutPair | CutGroups | Delay | Jitter | Loss)
+    }
+
+    /// Whether the generator draws faults of this type first. It adds the others afterwards, so that a seed keeps
+    /// the faults and fault numbers that it had before those types existed.
+    pub(super) fn is_basic(self) -> bool {
+        !matches!(self, Self::CutGroups | Self::SlowCall | Self::CrashAtCall)
+    }
+
+    /// Builds a fault of this type on `node`. `other` is the peer for a fault between two nodes. `delay_ms`
+    /// and `loss_ppm` are its severity.
+    pub(super) fn to_fault(self, node: u8, other: u8, (delay_ms, loss_ppm): (u64, u32)) -> Fault {
+        let all = make!(LinkSet { node: Some(node) });
+        let (kind, cables) = match self {
+            Self::Kill => (FaultKind::Kill, all),
+            Self::Stop => (FaultKind::Stop, all),
+            Self::Pause => (FaultKind::Pause, all),
+            Self::KillStack => (FaultKind::KillStack, all),
+            Self::HangStack => (FaultKind::HangStack, all),
+            Self::Slow => (FaultKind::Slow, all),
+            Self::SlowCall => (FaultKind::SlowCall, all),
+            Self::CrashAtCall => (FaultKind::CrashAtCall, all),
+            Self::Cut | Self::CutGroups => (FaultKind::Cut, all),
+            Self::CutOut => (FaultKind::Cut, make!(LinkSet { node: Some(node), one_way: true })),
+            Self::CutIn => (FaultKind::Cut, make!(LinkSet { other: Some(node), one_way: true })),
+            Self::CutPair => (FaultKind::Cut, make!(LinkSet { node: Some(node), other: Some(other) })),
+            Self::Delay => return make!(Fault { kind: FaultKind::Delay, cables: all, ms: Some(delay_ms) }),
+            Self::Jitter => {
+                return make!(Fault { kind: FaultKind::Delay, cables: all, jitter_ms: Some(delay_ms) });
+            }
+            Self::Loss => return make!(Fault { kind: FaultKind::Lose, cables: all, ppm: Some(loss_ppm) }),
+            Self::Clock => {
+                let seconds = if node < other { delay_ms as i64 } else { -(delay_ms as i64) };
+                return make!(Fault { kind: FaultKind::Clock, cables: all, seconds: Some(seconds) });
+            }
+        };
+        make!(Fault { kind, cables })
+    }
+}

@@ -1,0 +1,21 @@
+//! The schedule of a run: its faults and mounts, each with a start time and a duration.
+
+use std::time::Duration;
+
+use uo2cb_lab::rpc::ScheduledFault;
+use uo2cb_protocol::FaultKind;
+
+/// The duration of a fault or mount that does not end.
+pub(super) const PERMANENT: Duration = Duration::from_secs(u32::MAX as u64);
+/// The start time of the first fault in a reduced schedule.
+const FIRST_FAULT_DELAY: Duration = Duration::from_millis(300);
+
+/// Removes the idle time before the first fault. A `slow-call` fault stays at the start.
+pub(super) fn shift_to_start(mut faults: Vec<ScheduledFault>) -> Vec<ScheduledFault> {
+    let is_timed = |fault: &ScheduledFault| fault.fault.kind != FaultKind::SlowCall;
+    let first = faults.iter().filter(|fault| is_timed(fault)).map(|fault| fault.at).min().unwrap_or_default();
+    for fault in faults.iter_mut().filter(|fault| is_timed(fault)) {
+        fault.at = fault.at - first + FIRST_FAULT_DELAY;
+    }
+    faults
+}
