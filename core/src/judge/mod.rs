@@ -335,7 +335,25 @@ impl Checker {
         if let Some((_, running)) = self.incarnations.0.get_mut(&node) {
             *running = false;
         }
-        self.regions.values_mut().for_each(|region| region.forget(node));
+        for region in self.regions.values_mut() {
+            region.forget(node);
+            region.unmount(node);
+        }
+    }
+
+    /// Records that a running node has mounted a file system in `region`. Until it unmounts or terminates, the node
+    /// counts as a member for [`Violation::Alive`], even if it removes its own link.
+    pub fn mount(&mut self, node: NodeNum, region: Name) {
+        if self.incarnations.is_running(node) {
+            self.regions.entry(region).or_default().mount(node);
+        }
+    }
+
+    /// Reverts [`mount`](Self::mount).
+    pub fn unmount(&mut self, node: NodeNum, region: &Name) {
+        if let Some(region) = self.regions.get_mut(region) {
+            region.unmount(node);
+        }
     }
 
     /// Requires that `aim` is reached in `region` within `limit` from now. This replaces any pending goal.

@@ -4,7 +4,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::{Incarnations, LivenessGoal, RequiredMembers, UnmetCondition, Violation};
-use crate::ids::NodeNum;
+use crate::ids::{NodeNum, NodeSet};
 
 #[derive(Debug, Default)]
 pub(super) struct Region {
@@ -15,11 +15,26 @@ pub(super) struct Region {
     first_joined: BTreeMap<NodeNum, u32>,
     /// Whether a node has ever removed its own link.
     has_been_left: bool,
+    /// The nodes that have a file system mounted in this region.
+    mounted: NodeSet,
 }
 
 impl Region {
     pub(super) fn is_member(&self, node: NodeNum) -> bool {
         self.links.contains_key(&(node, node))
+    }
+
+    /// Whether the node may write to the volume. A mounted file system does so even without the node's own link.
+    fn is_writer(&self, node: NodeNum) -> bool {
+        self.is_member(node) || self.mounted.contains(node)
+    }
+
+    pub(super) fn mount(&mut self, node: NodeNum) {
+        self.mounted.insert(node);
+    }
+
+    pub(super) fn unmount(&mut self, node: NodeNum) {
+        self.mounted.remove(node);
     }
 
     pub(super) fn members(&self) -> impl Iterator<Item = NodeNum> {
@@ -61,7 +76,7 @@ impl Region {
         let made = self.links.remove(&(on, of));
         self.has_been_left |= on == of;
         let evicts_live_member =
-            made == Some(incarnations.of(of)) && on != of && self.is_member(on) && self.is_member(of);
+            made == Some(incarnations.of(of)) && on != of && self.is_writer(on) && self.is_writer(of);
         if evicts_live_member { Vec::from([Violation::Alive { by: on, of }]) } else { Vec::new() }
     }
 

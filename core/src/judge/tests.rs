@@ -306,3 +306,21 @@ fn goals_cover_every_region() {
     let (_, unmet) = missed(checker_with_second_region(), Rest, Some(&[1, 2, 3]), Vec::new()).unwrap();
     assert!(unmet.contains(&UnmetCondition::Out(node(3))), "{unmet:?}");
 }
+
+#[test]
+fn a_mounted_node_is_a_writer_without_its_own_link() {
+    let evictions = |mounted: u8, then: &dyn Fn(&mut Checker), removal: Link| {
+        let mut checker = checker_with_second_region();
+        checker.mount(node(mounted), name("R"));
+        checker.handle(at_ms(0), Event::Unlinked(link(2, 2)));
+        then(&mut checker);
+        checker.handle(at_ms(0), Event::Unlinked(removal));
+        core::iter::from_fn(|| checker.poll_verdict()).map(|verdict| verdict.breach).collect::<Vec<_>>()
+    };
+
+    assert_eq!(evictions(2, &|_| {}, link(1, 2)), [Violation::Alive { by: node(1), of: node(2) }]);
+    assert_eq!(evictions(2, &|_| {}, link(2, 1)), [Violation::Alive { by: node(2), of: node(1) }]);
+    assert_eq!(evictions(3, &|_| {}, link(1, 2)), []);
+    assert_eq!(evictions(2, &|checker| checker.unmount(node(2), &name("R")), link(1, 2)), []);
+    assert_eq!(evictions(2, &|checker| checker.handle(at_ms(0), Event::Ended(node(2))), link(1, 2)), []);
+}

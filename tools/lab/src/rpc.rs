@@ -101,6 +101,17 @@ pub enum LabRequest {
         /// The heartbeat region.
         region: String,
     },
+    /// Reports that a file system was mounted or unmounted on a node.
+    Mount {
+        /// The node's number.
+        node: u8,
+        /// The PID of the node's process, which identifies its incarnation.
+        process: u32,
+        /// The heartbeat region of the file system.
+        region: String,
+        /// Whether the file system is now mounted.
+        mounted: bool,
+    },
     /// Reports that the stack on a node has exited by itself.
     #[serde(rename = "stackended")]
     StackExited {

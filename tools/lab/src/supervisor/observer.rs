@@ -23,7 +23,7 @@ use rustix::process::{PidfdFlags, pidfd_open};
 use serde_json::json;
 use uo2cb_core as core;
 use uo2cb_core::judge::{Checker, Event, Link, RequiredMembers, Verdict};
-use uo2cb_core::{Name, NodeNum};
+use uo2cb_core::{Name, NodeNum, NodeSet};
 use uo2cb_node::control::{Client, Failure};
 use uo2cb_process::spawn;
 use uo2cb_protocol as protocol;
@@ -157,7 +157,7 @@ impl Observer {
         state.checker.handle_timeout(now);
         while let Some(verdict) = state.checker.poll_verdict() {
             if !state.closed && state.unobserved.is_empty() {
-                let violation = self.to_violation(&verdict);
+                let violation = self.to_violation(&verdict, state.checker.members(&verdict.region));
                 (self.notify)(Some(violation.clone()));
                 push_bounded(&mut state.snapshot.violations, violation);
             }
@@ -170,14 +170,14 @@ impl Observer {
         (self.notify)(None);
     }
 
-    fn to_violation(&self, verdict: &Verdict) -> Violation {
+    fn to_violation(&self, verdict: &Verdict, members: NodeSet) -> Violation {
         let Verdict { at, region, breach } = verdict;
         make!(Violation {
             by: breach.by().map(|node| format!("n{node}")),
             nodes: breach.nodes().iter().map(|node| format!("n{node}")).collect(),
             region: region.to_string(),
             rule: rule_key(breach),
-            text: describe_violation(verdict),
+            text: describe_violation(verdict, members),
             time: self.time(*at),
         })
     }
@@ -246,6 +246,16 @@ impl Observer {
             is_member: state.checker.members(&region).contains(node),
             left: state.leave_times.get(&(region, node)).copied(),
         })
+    }
+
+    /// Records a mount or an unmount on a node, unless the node has rebooted since `process` was its PID.
+    pub(super) fn record_mount(&self, (node, process): (u8, u32), region: &str, is_mounted: bool) {
+        let (Some(num), Some(region)) = (NodeNum::new(node.into()), parse_region(region)) else { return };
+        self.with_state(|state, _| match state.running.get(&node) {
+            Some((pid, _)) if *pid == process && is_mounted => state.checker.mount(num, region),
+            Some((pid, _)) if *pid == process => state.checker.unmount(num, &region),
+            _ => {}
+        });
     }
 
     /// Records that `node` is being killed. If the node `by` requested the kill, also records a fence.

@@ -114,6 +114,10 @@ impl Supervisor {
             LabRequest::Membership { node, region } => self
                 .require_observer()
                 .map(|observer| LabAnswer::Membership(observer.membership(node, &region))),
+            LabRequest::Mount { node, process, region, mounted } => self.require_observer().map(|observer| {
+                observer.record_mount((node, process), &region, mounted);
+                LabAnswer::Done("recorded".into())
+            }),
             LabRequest::StackExited { node, process } => match self.require_observer() {
                 Ok(observer) => {
                     observer.stack_exited(node, process);

@@ -1,5 +1,6 @@
 //! Formats the checker's verdicts as human-readable text.
 
+use uo2cb_core::NodeSet;
 use uo2cb_core::judge::{LivenessGoal, UnmetCondition, Verdict, Violation};
 use uo2cb_protocol::StackRule;
 
@@ -22,10 +23,20 @@ fn is_about_former_members(violation: &Violation) -> bool {
     unmet.iter().all(|condition| matches!(condition, UnmetCondition::Left(..)))
 }
 
-/// Describes a violation as a lowercase clause without a final period.
-pub(super) fn describe_violation(verdict: &Verdict) -> String {
+/// Describes a violation as a lowercase clause without a final period. `members` are those of its region.
+pub(super) fn describe_violation(verdict: &Verdict, members: NodeSet) -> String {
     let region = &verdict.region;
     match &verdict.breach {
+        Violation::Alive { by, of } if !members.contains(*of) => {
+            format!(
+                "n{by} removed n{of} from region {region}, which n{of} had left with its file system mounted"
+            )
+        }
+        Violation::Alive { by, of } if !members.contains(*by) => {
+            format!(
+                "n{by} left region {region} with its file system mounted, and then removed live member n{of}"
+            )
+        }
         Violation::Alive { by, of } => {
             format!("n{by} removed n{of} from region {region} while n{of} was still a live member")
         }
