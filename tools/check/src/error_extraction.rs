@@ -6,6 +6,9 @@ use std::path::Path;
 const ERROR_KEYWORDS: [&str; 10] =
     ["error", "panic", "exception", "fatal", "fail", "cannot", "denied", "not found", "no such", "refused"];
 
+/// A longer message is cut.
+const MAX_CHARS: usize = 300;
+
 /// Returns the last error message in this file, or its last line if it contains no error.
 pub(crate) fn last_error_in(path: &Path) -> String {
     find_last_error(&String::from_utf8_lossy(&fs::read(path).unwrap_or_default()))
@@ -14,7 +17,7 @@ pub(crate) fn last_error_in(path: &Path) -> String {
 /// Finds the last error message in `text`. Many programs print a backtrace or a hint after the error. Such
 /// lines are skipped because they are indented or contain no error keyword.
 fn find_last_error(text: &str) -> String {
-    let lines: Vec<_> = text.lines().filter(|line| !line.trim().is_empty()).collect();
+    let lines: Vec<_> = text.split(['\n', '\r']).filter(|line| !line.trim().is_empty()).collect();
     let is_unindented = |line: &&str| !line.starts_with(char::is_whitespace);
     let is_error = |line: &&str| {
         let line = line.to_lowercase();
@@ -31,7 +34,11 @@ fn find_last_error(text: &str) -> String {
     // The first line of a Rust panic has only the location. The message is on the next line.
     let continuation =
         if lines[index].ends_with(':') { lines.get(index + 1).copied().unwrap_or_default() } else { "" };
-    format!("{} {}", lines[index].trim(), continuation.trim()).trim_end().into()
+    let message = format!("{} {}", lines[index].trim(), continuation.trim());
+    match message.trim_end().char_indices().nth(MAX_CHARS) {
+        Some((end, _)) => format!("{}...", &message[..end]),
+        None => message.trim_end().into(),
+    }
 }
 
 #[cfg(test)]
@@ -43,6 +50,8 @@ mod tests {
         for (text, found) in [
             ("", ""),
             ("started\nwaiting for n2\n", "waiting for n2"),
+            ("1 %\r2 %\r\n", "2 %"),
+            (&"\u{e9}".repeat(100_000), &("\u{e9}".repeat(MAX_CHARS) + "...")),
             ("no such cluster\nends\n", "no such cluster"),
             (
                 "retry after an error\nTraceback (most recent call last):\n  File \"x\", line 1, in <module>\n    raise Late(1)\nstack.Late: n2\n",

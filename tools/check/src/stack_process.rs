@@ -14,6 +14,7 @@ use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open};
 use uo2cb_lab::env_vars::exe_dir;
 use uo2cb_lab::output_log::LoggedOutput;
+use uo2cb_lab::tail_file::TailFile;
 use uo2cb_lab::{LabDir, client};
 use uo2cb_process::spawn;
 use uo2cb_sys::error::CommandError;
@@ -97,11 +98,12 @@ impl StackLauncher {
 
     /// Returns a descriptor that appends to the node's output file.
     fn open_output(&self, node: u8, dir: &Path) -> io::Result<OwnedFd> {
-        let mut file = File::options().append(true).open(output_path(dir, node))?;
+        let path = output_path(dir, node);
         if self.seed.is_none() {
-            return Ok(file.into());
+            return Ok(File::options().append(true).open(path)?.into());
         }
 
+        let mut file = TailFile::open(&path)?;
         let (reader, writer) = pipe_with(PipeFlags::CLOEXEC)?;
         let failed = |error: CommandError| io::Error::other(error.message);
         let lab_dir = LabDir::open(&self.lab).map_err(failed)?;

@@ -29,6 +29,7 @@ pub mod rpc;
 mod shared_input;
 mod state_dir;
 mod supervisor;
+pub mod tail_file;
 pub mod teardown;
 mod tmpfs_overmount;
 mod user_disk;

@@ -11,7 +11,7 @@ use uo2cb_protocol::violation_names::stack_violation;
 use uo2cb_protocol::{FaultKind, LogLine, Time};
 use uo2cb_sys::error::CommandError;
 
-use crate::output_log::OUTPUT;
+use crate::output_log::{OUTPUT, OVERFLOW};
 
 struct Entry {
     time: Time,
@@ -38,9 +38,13 @@ pub fn merge(dir: &Path) -> Result<String, CommandError> {
     });
     read.map_err(|error| CommandError::at(&journal, error))?;
 
-    for node in 1..u8::MAX {
-        let path = dir.join(format!("n{node}.log"));
-        let mut time = Time::default();
+    let mut time = Time::default();
+    for (node, extension) in (1..u8::MAX).flat_map(|node| [(node, "log"), (node, OVERFLOW)]) {
+        let path = dir.join(format!("n{node}.{extension}"));
+        // A line without a timestamp follows the node's previous line.
+        if extension != OVERFLOW {
+            time = Time::default();
+        }
         let read = for_each_line(&path, |line| {
             let text = parse_node_line(line, &mut time);
             entries.push(Entry { time, source: format!("n{node}"), text });

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, Read, Write};
+use std::path::PathBuf;
 
 use uo2cb_process::json_line;
 use uo2cb_protocol::{Details, LogLine, Time, make};
@@ -9,19 +10,24 @@ use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::{FastClock, unix_now};
 
 use crate::LabDir;
+use crate::tail_file::TailFile;
 
 /// The value of `about` in the log lines that hold a command's output.
 pub(crate) const OUTPUT: &str = "output";
 /// A longer line is logged in pieces.
 const MAX_LINE_BYTES: usize = 2000;
-/// Output is no longer logged once the node's log has this size.
+/// Once the node's log has this size, the output goes to the file with the extension [`OVERFLOW`]. The log itself
+/// cannot drop its old lines, because a timeline needs the daemon's.
 const MAX_LOG_BYTES: u64 = 8 << 20;
+pub(crate) const OVERFLOW: &str = "overflow";
 
 /// A reader of a command's output that logs each line that passes through it.
 pub struct LoggedOutput<R> {
     output: R,
-    /// `None` once the log is full.
-    log: Option<File>,
+    log: File,
+    overflow_path: PathBuf,
+    /// Set once the log is full.
+    overflow: Option<TailFile>,
     is_json: bool,
     clock: Option<FastClock>,
     line: Vec<u8>,
@@ -37,19 +43,21 @@ impl<R: Read> LoggedOutput<R> {
         let mut first_byte = [b'{'];
         let _ = log.read(&mut first_byte);
         let clock = FastClock::open_existing(&lab_dir.clock_file()).ok();
-        Ok(Self { output, log: Some(log), is_json: first_byte == [b'{'], clock, line: Vec::new() })
+        let overflow_path = lab_dir.node_path(node, OVERFLOW);
+        Ok(Self {
+            output,
+            log,
+            overflow_path,
+            overflow: None,
+            is_json: first_byte == [b'{'],
+            clock,
+            line: Vec::new(),
+        })
     }
 
     fn log_line(&mut self) {
         let line = std::mem::take(&mut self.line);
-        let Some(log) = &mut self.log else { return };
-        let is_full = log.metadata().is_ok_and(|file| file.len() > MAX_LOG_BYTES);
-        let message = if is_full {
-            "further output is not logged, because the log is too large".into()
-        } else {
-            String::from_utf8_lossy(&line).trim_end().replace(char::is_control, " ")
-        };
-
+        let message = String::from_utf8_lossy(&line).trim_end().replace(char::is_control, " ");
         let time = Time::from(unix_now(self.clock.as_ref()));
         let text = if self.is_json {
             let details = make!(Details { about: Some(OUTPUT.into()) });
@@ -57,22 +65,22 @@ impl<R: Read> LoggedOutput<R> {
         } else {
             format!("{time} INFO  | {message}\n")
         };
-        // The node's own writes to the log fail as well, and the lab reports that.
-        let _ = log.write_all(text.as_bytes());
 
-        if is_full {
-            self.log = None;
+        if self.overflow.is_none() && self.log.metadata().is_ok_and(|file| file.len() > MAX_LOG_BYTES) {
+            let Ok(overflow) = TailFile::open(&self.overflow_path) else { return };
+            self.overflow = Some(overflow);
         }
+        // If this fails, the node's own writes to the log fail as well, and the lab reports that.
+        let _ = match &mut self.overflow {
+            Some(overflow) => overflow.write_all(text.as_bytes()),
+            None => self.log.write_all(text.as_bytes()),
+        };
     }
 }
 
 impl<R: Read> Read for LoggedOutput<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.output.read(buffer)?;
-        if self.log.is_none() {
-            return Ok(count);
-        }
-
         for byte in &buffer[..count] {
             self.line.push(*byte);
             if *byte == b'\n' || self.line.len() == MAX_LINE_BYTES {

@@ -275,7 +275,7 @@ enum EntryKind {
 /// The entries that a lab with this many nodes may create, except for its disks.
 pub(crate) fn entry_names(nodes: u8, vm: bool) -> impl Iterator<Item = String> {
     let extra: &[&str] = if vm { &[".console", ".state"] } else { &[".sys", ".debug", ".etc"] };
-    let suffixes = ["", ".log", ".data"].iter().chain(extra);
+    let suffixes = ["", ".log", ".overflow", ".data"].iter().chain(extra);
     let node_entries =
         suffixes.flat_map(move |suffix| (1..=nodes).map(move |node| format!("n{node}{suffix}")));
     let lab_entries = ["run", "keeper", "cluster.conf", "lab.log", "faults.log"];
@@ -306,7 +306,7 @@ fn entry_kind(name: &str) -> Option<EntryKind> {
         _ if temporary(".etc-") => Some(EntryKind::Dir),
         _ => match name.split_once('.')? {
             (name, "sys" | "debug") if node(name) => Some(EntryKind::MountPoint),
-            (name, "log" | "console") if node(name) => Some(EntryKind::Artifact),
+            (name, "log" | "overflow" | "console") if node(name) => Some(EntryKind::Artifact),
             (name, "etc" | "state") if node(name) => Some(EntryKind::Dir),
             (name, "data") if node(name) => Some(EntryKind::Data),
             (name, "disk") if region(name) => Some(EntryKind::Artifact),

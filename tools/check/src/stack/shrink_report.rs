@@ -45,7 +45,7 @@ pub(super) fn save_sample(
         fs::copy(&file, &copy).map_err(|error| CommandError::at(&copy, error))?;
     }
 
-    write_merged_log(&minimal, &minimal)?;
+    write_merged_log(&trial.dir.join(LAB_SUBDIR), &minimal)?;
 
     let at = seconds_since(outcome.start_time, violation.time.unix());
     let headline = headline(&violation.rule, &violation.text);

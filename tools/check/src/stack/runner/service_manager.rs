@@ -1,6 +1,5 @@
 //! Acts as the service manager of each node: starts and restarts its stack, and its consumer or workload.
 
-use std::fs::{self, File};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -14,9 +13,6 @@ use crate::artifact_paths::output_path;
 use crate::stack::config::REGION;
 use crate::stack::simulated_mount::Consumer;
 use crate::stack_process::{StackExit, StackProcess};
-
-/// A stack's output file is truncated when it exceeds this size.
-const MAX_OUTPUT_BYTES: u64 = 16 << 20;
 
 impl Runner<'_> {
     /// Creates one sandbox per node, which all commands on that node share. Any failure is fatal. A fence
@@ -39,12 +35,6 @@ impl Runner<'_> {
         self.ensure_consumers()?;
 
         for num in 1..=self.check.config.nodes {
-            let path = output_path(&self.run.dir, num);
-            if fs::metadata(&path).is_ok_and(|file| file.len() > MAX_OUTPUT_BYTES) {
-                // Truncate the file. The stack writes with `O_APPEND`, so its output continues at the start.
-                File::create(&path).map_err(|error| CommandError::at(&path, error))?;
-            }
-
             let is_paused = self.has_active_fault(num, &FaultKind::Pause);
             let Some(node) = self.nodes.get_mut(&num) else { continue };
             match node.stack.as_mut().and_then(StackProcess::poll_exit) {
@@ -106,7 +96,8 @@ impl Runner<'_> {
             }
 
             let started = self.launcher.spawn(num, incarnation, &self.run.dir);
-            node.stack = Some(started.map_err(|error| CommandError::at(&path, error))?);
+            node.stack =
+                Some(started.map_err(|error| CommandError::at(&output_path(&self.run.dir, num), error))?);
         }
         Ok(())
     }
