@@ -91,6 +91,7 @@ fn describe_fault(line: &FaultLine) -> Option<String> {
     match (fault.kind, is_healed) {
         // The requests to join and leave are in the node's log.
         (FaultKind::Mount, _) | (FaultKind::KillStack | FaultKind::CrashAtCall, true) => None,
+        (FaultKind::UnfinishedJoin | FaultKind::UnfinishedLeave, _) => Some(text),
         (_, true) => Some(format!("healed: {text}")),
         (_, false) if fault.by.is_some() => Some(format!("fence: {text}")),
         (_, false) => Some(format!("fault: {text}")),

@@ -268,8 +268,8 @@ pub struct InjectedFault {
 /// Whether the supervisor only keeps the times of this scheduled fault. Its subscriber injects the fault, and
 /// records it in the journal if it has an effect.
 pub fn is_delegated(fault: &Fault) -> bool {
-    use FaultKind::{CrashAtCall, HangStack, KillStack, Mount, Slow, SlowCall};
-    matches!(fault.kind, KillStack | HangStack | Slow | SlowCall | CrashAtCall | Mount)
+    use FaultKind::{CrashAtCall, HangStack, KillStack, Mount, Slow, SlowCall, TermStack};
+    matches!(fault.kind, KillStack | TermStack | HangStack | Slow | SlowCall | CrashAtCall | Mount)
 }
 
 /// An action that changes a node's state.
@@ -311,6 +311,8 @@ pub enum LabAnswer {
     Done(String),
     /// The action is complete, but the user should see these warnings.
     Warnings(Vec<String>),
+    /// A fault of the fence device has made a kill report failure. The node may or may not be down.
+    FenceFailed(String),
     /// The answer to [`LabRequest::Membership`].
     Membership(Membership),
     /// The answer to [`LabRequest::Enter`].

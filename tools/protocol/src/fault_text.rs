@@ -57,6 +57,11 @@ impl Fault {
         matches!(self.kind, FaultKind::Cut | FaultKind::Delay | FaultKind::Lose)
     }
 
+    /// Returns whether the fault affects the fence device.
+    pub fn is_of_fence_device(&self) -> bool {
+        matches!(self.kind, FaultKind::FenceFails | FaultKind::FenceSlow | FaultKind::FenceMisreports)
+    }
+
     /// Returns whether the fault explicitly names this node. A partition into groups concerns all nodes.
     pub fn concerns(&self, node: u8) -> bool {
         [self.cables.node, self.cables.other].contains(&Some(node)) || self.group.is_some()
@@ -82,15 +87,22 @@ impl Fault {
     #[doc(hidden)]
     pub fn describe(&self, name: &dyn Fn(u8) -> String) -> String {
         let node = endpoint(self.cables.node, name);
+        let region = self.region.as_deref().unwrap_or_default();
         let text = match &self.kind {
             FaultKind::Kill => format!("{node} killed"),
             FaultKind::Stop => format!("{node} shut down"),
             FaultKind::Pause => format!("{node} paused"),
             FaultKind::KillStack => format!("stack on {node} killed"),
+            FaultKind::TermStack => format!("stack on {node} sent SIGTERM"),
+            FaultKind::FenceFails => "fence device fails".into(),
+            FaultKind::FenceSlow => format!("fence device takes {} ms", self.ms.unwrap_or_default()),
+            FaultKind::FenceMisreports => "fence device works but reports failure".into(),
+            FaultKind::UnfinishedJoin => format!("`join {region}` on {node} unfinished"),
+            FaultKind::UnfinishedLeave => format!("`leave {region}` on {node} unfinished"),
             FaultKind::HangStack => format!("stack on {node} hung"),
             FaultKind::Slow => format!("file system on {node} slow"),
             FaultKind::Clock => format!("clock on {node} skewed by {} s", self.seconds.unwrap_or_default()),
-            FaultKind::Mount => format!("{node} mounts {}", self.region.as_deref().unwrap_or_default()),
+            FaultKind::Mount => format!("{node} mounts {region}"),
             FaultKind::SlowCall => {
                 let subject = if self.cables.node.is_some() {
                     format!("{node} waits")

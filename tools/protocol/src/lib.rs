@@ -24,7 +24,9 @@ pub mod violation_names;
 pub use messages::*;
 #[doc(hidden)]
 pub use string_enums::StackRule;
-pub use string_enums::{Cause, Edge, ErrorCode, FaultKind, LabNodeState, PeerPhase, RegionPhase, Word};
+pub use string_enums::{
+    Cause, Edge, ErrorCode, FaultKind, LabNodeState, MountProbe, PeerPhase, RegionPhase, Word,
+};
 pub use time::{ParseTimeError, Time, utc};
 
 /// The protocol version. It changes only if the meaning of a key or an enum value changes.

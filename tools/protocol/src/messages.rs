@@ -8,7 +8,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::verdict::Verdict;
-use crate::{Cause, Edge, ErrorCode, FaultKind, LabNodeState, PeerPhase, RegionPhase, Time};
+use crate::{Cause, Edge, ErrorCode, FaultKind, LabNodeState, MountProbe, PeerPhase, RegionPhase, Time};
 
 /// Defines a struct for each table of JSON keys. A table has a name, an optional type parameter and its keys.
 /// A key that is marked as `missing` is omitted from the JSON when its value is `None`.
@@ -546,7 +546,9 @@ tables! {
         kind: FaultKind,
         ms: Option<u64> | missing,
         ppm: Option<u32> | missing,
-        /// For `mount`, the region.
+        /// For `mount`, the extra request before the unmount.
+        probe: Option<MountProbe> | missing,
+        /// For `mount` and for an unfinished request, the region.
         region: Option<String> | missing,
         seconds: Option<i64> | missing,
     }
@@ -607,7 +609,9 @@ tables! {
         ms: u64,
         /// With `--regions`, the number of joins and leaves that the stack completed.
         joins: Option<usize> | missing,
+        join_latency: Option<Latency> | missing,
         leaves: Option<usize> | missing,
+        leave_latency: Option<Latency> | missing,
         notice_ms: Option<u64>,
         /// In the stack check, the regions that had a member.
         regions: Option<BTreeSet<String>> | missing,
@@ -620,6 +624,12 @@ tables! {
         untested: Option<Vec<String>> | missing,
         verdict: Verdict,
         waited: usize,
+    }
+
+    /// How long the stack took to complete requests, including any repetitions.
+    Latency {
+        max_ms: u64,
+        median_ms: u64,
     }
 
     /// The result of one run of the Pacemaker check.

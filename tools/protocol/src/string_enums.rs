@@ -125,6 +125,18 @@ string_enums! {
         Slow = "slow",
         SlowCall = "slow-call",
         Stop = "stop",
+        TermStack = "term-stack",
+        FenceFails = "fence-fails",
+        FenceSlow = "fence-slow",
+        FenceMisreports = "fence-misreports",
+        UnfinishedJoin = "unfinished-join",
+        UnfinishedLeave = "unfinished-leave",
+    }
+
+    /// An extra request that the stack check makes while a region is in use, before it unmounts the region.
+    MountProbe {
+        BusyLeave = "busy-leave",
+        RepeatedJoin = "repeated-join",
     }
 
     /// The run state of a lab node.
@@ -150,6 +162,7 @@ string_enums! {
         Kernel = "kernel",
         Leave = "leave-failure",
         Left = "left-not-removed",
+        NeedlessFence = "needless-fence",
         Rest = "rest",
         Start = "start",
         Survivors = "survivors",

@@ -27,6 +27,7 @@ pub const STACK: &[RuleNames] = &[
     rule("join-failure", "join-failure", "join failed"),
     rule("leave-failure", "leave-failure", "leave failed"),
     rule("busy-leave", "busy-leave", "region left while in use"),
+    rule("needless-fence", "needless-fence", "node fenced without a fault"),
     rule("ended", "stack-exit", "stack exited"),
     rule("kernel", "kernel-crash", "kernel crash"),
     rule("data", "data-loss", "data loss"),

@@ -64,8 +64,16 @@ impl FaultSchedule {
             let number = scheduled.number;
             let skipped =
                 number > 0 && needs_running_node(&scheduled.fault) && is_down(&scheduled.fault, down);
-            let time = unix_now(None).into();
-            self.injected.push(InjectedFault { number, time, healed: skipped, skipped, effective: false });
+            if number > 0 {
+                let time = unix_now(None).into();
+                self.injected.push(InjectedFault {
+                    number,
+                    time,
+                    healed: skipped,
+                    skipped,
+                    effective: false,
+                });
+            }
             if skipped {
                 continue;
             }
@@ -90,7 +98,8 @@ impl FaultSchedule {
     /// Marks the active faults whose nodes are running. A network fault has no effect until then.
     fn mark_effective(&mut self, down: &BTreeSet<u8>) {
         for (_, scheduled) in &self.active {
-            if !is_delegated(&scheduled.fault) && !is_down(&scheduled.fault, down) {
+            let fault = &scheduled.fault;
+            if !is_delegated(fault) && !fault.is_of_fence_device() && !is_down(fault, down) {
                 for injected in
                     self.injected.iter_mut().filter(|injected| injected.number == scheduled.number)
                 {
@@ -98,6 +107,15 @@ impl FaultSchedule {
                 }
             }
         }
+    }
+
+    /// Returns the fault of the fence device that a fence request meets now, and marks it as effective.
+    pub(super) fn use_fence_device(&mut self) -> Option<Fault> {
+        let (_, scheduled) =
+            self.active.iter().find(|(_, scheduled)| scheduled.fault.is_of_fence_device())?;
+        let injected = self.injected.iter_mut().find(|injected| injected.number == scheduled.number)?;
+        injected.effective = true;
+        Some(scheduled.fault.clone())
     }
 
     /// Returns the time until the next injection, heal or reboot, or zero if one is overdue. Ignores heals
@@ -126,6 +144,7 @@ impl FaultSchedule {
         self.active().filter(move |scheduled| scheduled.number > 0 && is_effective(scheduled.number))
     }
 
+    /// The faults of a check's schedule that have started.
     pub(super) fn injected(&self) -> &[InjectedFault] {
         &self.injected
     }
@@ -137,8 +156,8 @@ impl FaultSchedule {
 
 /// Whether the fault does nothing, now or later, if its node is down when it starts.
 fn needs_running_node(fault: &Fault) -> bool {
-    use FaultKind::{Clock, HangStack, Kill, KillStack, Pause, Stop};
-    matches!(fault.kind, Kill | Stop | Pause | KillStack | HangStack | Clock)
+    use FaultKind::{Clock, HangStack, Kill, KillStack, Pause, Stop, TermStack};
+    matches!(fault.kind, Kill | Stop | Pause | KillStack | TermStack | HangStack | Clock)
 }
 
 /// Whether a node that the fault names is down.

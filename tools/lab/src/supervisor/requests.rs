@@ -56,8 +56,9 @@ impl Supervisor {
     pub(super) fn handle_request(&mut self, request: LabRequest, client: UnixStream) {
         let answer = match request {
             LabRequest::Node { request, node, after_ms } => {
-                match self.start_action(request, node, after_ms, &client) {
-                    Ok(()) => return self.pending_actions.push((request, node, client)),
+                match self.request_action(request, node, after_ms, &client) {
+                    Ok(None) => return self.pending_actions.push((request, node, client)),
+                    Ok(Some(answer)) => Ok(answer),
                     Err(why) => Err(why),
                 }
             }
@@ -144,16 +145,44 @@ impl Supervisor {
             .ok_or_else(|| "checking a cluster stack requires a lab with --mode user".into())
     }
 
+    /// Applies the faults of the fence device to a request. Returns the answer if the client must not wait for the
+    /// action.
+    fn request_action(
+        &mut self,
+        action: NodeAction,
+        num: u8,
+        mut after_ms: Option<u64>,
+        client: &UnixStream,
+    ) -> Result<Option<LabAnswer>, String> {
+        // A node resets itself without the device.
+        let by = self.fencing_node(action, client);
+        let needs_device = by.is_some_and(|by| by != num) && !find_node(&mut self.nodes, num)?.is_down();
+        let fault = if needs_device { self.schedule.use_fence_device() } else { None }.unwrap_or_default();
+
+        if fault.kind == FaultKind::FenceSlow {
+            after_ms = Some(after_ms.unwrap_or_default().saturating_add(fault.ms.unwrap_or_default()));
+        }
+        if fault.kind != FaultKind::FenceFails {
+            self.start_action(action, num, after_ms, by, client)?;
+        }
+
+        let reports_failure = matches!(fault.kind, FaultKind::FenceFails | FaultKind::FenceMisreports);
+        let why = format!(
+            "cannot fence n{num}: the fence device reports an error (a fault of the check); try again"
+        );
+        Ok(reports_failure.then_some(LabAnswer::FenceFailed(why)))
+    }
+
     /// Starts `action` on the node `num`. `reply_to_finished_actions` replies once the action has finished.
     fn start_action(
         &mut self,
         action: NodeAction,
         num: u8,
         after_ms: Option<u64>,
+        by: Option<u8>,
         client: &UnixStream,
     ) -> Result<(), String> {
         let shutting_down = self.shutdown_started.is_some();
-        let by = self.fencing_node(action, client);
         if matches!(action, NodeAction::Stop | NodeAction::Pause) {
             self.refresh_call_faults(num);
         }

@@ -126,6 +126,9 @@ impl Nodes {
         let send_action = move |node: u8| {
             uo2cb::fault_point(&format!("request-n{node}"));
             let response = send_request(&lab_dir, LabRequest::Node { request, node, after_ms });
+            if let Ok(LabAnswer::FenceFailed(why)) = response {
+                return Some(why);
+            }
             for warning in response.iter().flat_map(LabAnswer::warnings) {
                 warn(warning);
             }
