@@ -35,9 +35,15 @@ impl Fault {
         self.details.as_ref().is_some_and(|fault| fault.concerns(node))
     }
 
-    /// The region, if this is not a fault but a mount of the stack check's workload.
+    /// The region, if this is not a fault but a mount or a request of the stack check's workload.
     pub fn mounted_region(&self) -> Option<&str> {
         self.details.as_ref()?.region.as_deref()
+    }
+
+    /// Whether this is a join or leave of the stack check that had not finished at the end of the run.
+    pub(super) fn is_unfinished_request(&self) -> bool {
+        let kind = self.details.as_ref().map(|fault| &fault.kind);
+        matches!(kind, Some(FaultKind::UnfinishedJoin | FaultKind::UnfinishedLeave))
     }
 
     pub(super) fn is_instantaneous(&self) -> bool {

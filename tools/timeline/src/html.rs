@@ -136,6 +136,7 @@ fn event_text(event: &Event, subject: Subject) -> String {
             match (is_fence(text, details.as_deref()), subject) {
                 (true, Subject::Resources) => text.clone(),
                 (true, Subject::Nodes) => format!("fencing: {text}"),
+                (false, _) if details.as_ref().is_some_and(|fault| fault.region.is_some()) => text.clone(),
                 (false, _) => format!("fault injected: {text}"),
             }
         }

@@ -5,8 +5,10 @@ use std::io::{self, BufReader, Read, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use uo2cb_core::escape_control_chars;
+use uo2cb_protocol::journal::TimeZero;
 use uo2cb_sys::atomic_file::{Destination, check_output, write_atomically};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
@@ -16,6 +18,7 @@ use crate::html::{self, Link, Page};
 use crate::node_history::History;
 use crate::svg::{self, Axis};
 use crate::terminology::Subject;
+use crate::violations::Violation;
 use crate::{clock_skew, log_reader, violations};
 
 /// A timeline that is to be rendered from logs.
@@ -137,12 +140,15 @@ impl Timeline {
         let begin = |log: &History| Some(log.range?.0.max(log.truncated_before.unwrap_or_default()));
         let first = logs.iter().filter_map(begin).min().unwrap_or_default();
         let last = logs.iter().filter_map(|log| Some(log.range?.1)).max().unwrap_or_default();
+        let violations = violations::violations(logs);
         let axis = match logs.iter().find_map(|log| log.time_zero) {
+            Some(zero @ (_, TimeZero::Run)) => Axis::of_check(first, last, zero)
+                .compress_idle_time(changes_until_violation(logs, faults, &violations)),
             Some(zero) => Axis::of_check(first, last, zero),
             None => Axis::new(first, last),
         };
         let node_logs: Vec<_> = logs.iter().filter(|log| log.is_node_log).collect();
-        let (title, violations) = (html::title(logs, axis), violations::violations(logs));
+        let title = html::title(logs, axis);
         let svg = svg::render(&node_logs, faults, &violations, axis, &title);
         if self.output.extension().is_some_and(|extension| extension == "svg") {
             return svg;
@@ -154,6 +160,15 @@ impl Timeline {
         let (link, violations) = (self.link, &violations);
         Page { title: &title, link, notices: &notices, svg: &svg, logs, faults, violations, axis }.html()
     }
+}
+
+/// The time of the first violation, and the earlier times at which a bar of the chart begins or ends.
+fn changes_until_violation(logs: &[History], faults: &[Fault], violations: &[Violation]) -> Vec<Duration> {
+    let Some(end) = violations.iter().map(|violation| violation.at).min() else { return Vec::new() };
+    let spans =
+        logs.iter().flat_map(|log| log.rows.values().flatten()).map(|span| [Some(span.from), span.to]);
+    let bars = spans.chain(faults.iter().map(|fault| [Some(fault.from), fault.to]));
+    bars.flatten().flatten().filter(|at| *at < end).chain([end]).collect()
 }
 
 /// Whether `path` is a page or chart that `uo2cb timeline` wrote. Only such a file may be deleted as stale

@@ -76,8 +76,11 @@ fn shapes(logs: &[&History], faults: &[Fault], violations: &[Violation], axis: A
         y = draw_log(log, index, &markers, axis, y + 4.0, &mut shapes);
     }
     let grid = axis.ticks().into_iter().map(|tick| Shape::bar(tick.x, top, 1.0, y - top, "grid"));
-    let mut shapes: Vec<_> =
-        grid.chain(shapes).chain(violation_markers::guide_line(violations, axis, top, y)).collect();
+    let mut shapes: Vec<_> = grid
+        .chain(axis.idle_band(top, y))
+        .chain(shapes)
+        .chain(violation_markers::guide_line(violations, axis, top, y))
+        .collect();
     shapes.sort_by_key(Shape::layer);
     y = draw_legend(y + 14.0, subject(logs.iter().copied()), &mut shapes);
     (shapes, y)

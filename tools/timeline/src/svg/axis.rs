@@ -16,6 +16,13 @@ const SECS_PER_DAY: u64 = 86_400;
 const STEPS: [u64; 17] =
     [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 21_600, 43_200, SECS_PER_DAY];
 
+/// An idle period is compressed if it is this long, and takes more than a third of the axis.
+const MIN_IDLE_TIME: Duration = Duration::from_secs(8);
+/// The time that is drawn at full scale before and after an idle period.
+const IDLE_MARGIN: Duration = Duration::from_secs(1);
+/// The width of a compressed period.
+const IDLE_WIDTH: f64 = 90.0;
+
 /// The period that the chart covers. All instants are durations since 1970.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Axis {
@@ -24,6 +31,8 @@ pub(crate) struct Axis {
     /// The instant from which a check counts seconds, and the event at that instant. If `None`, times are
     /// shown in UTC.
     pub(crate) zero: Option<(Duration, TimeZero)>,
+    /// The start and end of the period that is compressed.
+    idle: Option<(Duration, Duration)>,
 }
 
 #[derive(Debug)]
@@ -37,18 +46,52 @@ impl Axis {
     /// An axis in UTC, which starts on a whole second.
     pub(crate) fn new(first: Duration, last: Duration) -> Self {
         let from = Duration::from_secs(first.as_secs());
-        Self { from, to: last.max(from + Duration::from_secs(1)), zero: None }
+        Self { from, to: last.max(from + Duration::from_secs(1)), zero: None, idle: None }
     }
 
     /// An axis that counts seconds from `zero`, like the console output of a check.
     pub(crate) fn of_check(first: Duration, last: Duration, zero: (Duration, TimeZero)) -> Self {
-        Self { from: first, to: last.max(first + Duration::from_secs(1)), zero: Some(zero) }
+        Self { from: first, to: last.max(first + Duration::from_secs(1)), zero: Some(zero), idle: None }
+    }
+
+    /// Compresses the longest period before or between `changes`, such as the wait for a deadline.
+    pub(crate) fn compress_idle_time(self, mut changes: Vec<Duration>) -> Self {
+        changes.retain(|at| (self.from..=self.to).contains(at));
+        changes.push(self.from);
+        changes.sort();
+
+        let gaps = changes.windows(2).map(|pair| (pair[0], pair[1]));
+        let longest = gaps.max_by_key(|(from, to)| *to - *from);
+        let idle = longest.filter(|(from, to)| *to - *from >= MIN_IDLE_TIME.max((self.to - self.from) / 3));
+        Self { idle: idle.map(|(from, to)| (from + IDLE_MARGIN, to - IDLE_MARGIN)), ..self }
+    }
+
+    /// The time that is drawn at full scale.
+    fn uncompressed_time(&self) -> Duration {
+        self.to - self.from - self.idle.map_or(Duration::ZERO, |(from, to)| to - from)
     }
 
     /// The position of an instant. Instants outside the axis are placed at its edge.
     pub(super) fn x(&self, at: Duration) -> f64 {
-        let part = at.saturating_sub(self.from).as_secs_f64() / (self.to - self.from).as_secs_f64();
-        LEFT + part.min(1.0) * (RIGHT - LEFT)
+        let at = at.clamp(self.from, self.to);
+        let Some((from, to)) = self.idle else {
+            return LEFT + (at - self.from).div_duration_f64(self.to - self.from) * (RIGHT - LEFT);
+        };
+
+        let idle_time = at.clamp(from, to) - from;
+        let part = (at - self.from - idle_time).div_duration_f64(self.uncompressed_time());
+        LEFT + part * (RIGHT - LEFT - IDLE_WIDTH) + idle_time.div_duration_f64(to - from) * IDLE_WIDTH
+    }
+
+    /// Shades and labels the compressed period between the y coordinates `top` and `bottom`.
+    pub(super) fn idle_band(&self, top: f64, bottom: f64) -> Vec<Shape> {
+        let Some((from, to)) = self.idle else { return Vec::new() };
+        let label = format!("{} s idle", (to - from).as_secs());
+        let x = self.x(from);
+        vec![
+            Shape::bar(x, top, IDLE_WIDTH, bottom - top, "idle"),
+            Shape::text(x + (IDLE_WIDTH - width(&label)) / 2.0, top - 4.0, "since", label),
+        ]
     }
 
     pub(crate) fn crosses_midnight(&self) -> bool {
@@ -97,7 +140,7 @@ impl Axis {
 
     /// The smallest distance between ticks, in seconds, that yields at most `limit` ticks.
     fn step(&self, limit: u64) -> u64 {
-        let seconds = (self.to - self.from).as_secs();
+        let seconds = self.uncompressed_time().as_secs();
         let step = STEPS.into_iter().find(|step| seconds / step < limit);
         step.unwrap_or_else(|| (seconds / limit / SECS_PER_DAY + 1) * SECS_PER_DAY)
     }
@@ -112,7 +155,11 @@ impl Axis {
             x: self.x(Duration::from_millis((ms(zero) + offset) as u64)),
             labels: vec![format!("{} s", offset / 1000)],
         };
-        (first..=last).map(|number| tick(number * step)).collect()
+        let overlaps_idle_band = |tick: &Tick| {
+            let right = tick.x + width(&tick.labels[0]);
+            self.idle.is_some_and(|(from, to)| right > self.x(from) && tick.x < self.x(to))
+        };
+        (first..=last).map(|number| tick(number * step)).filter(|tick| !overlaps_idle_band(tick)).collect()
     }
 
     fn utc_ticks(&self) -> Vec<Tick> {
@@ -181,6 +228,20 @@ mod tests {
             }
         }
         assert!((Axis::new(FIRST, FIRST).x(FIRST + Duration::from_secs(99)) - RIGHT).abs() < 0.01);
+    }
+
+    #[test]
+    fn only_a_long_idle_period_is_compressed() {
+        let at = |seconds| FIRST + Duration::from_secs(seconds);
+        let axis = Axis::of_check(FIRST, at(80), (FIRST, TimeZero::Run));
+        assert!(axis.compress_idle_time([20, 40, 60].map(at).into()).idle_band(0.0, 1.0).is_empty());
+
+        let axis = axis.compress_idle_time([3, 14, 79].map(at).into());
+        assert!((axis.x(at(78)) - axis.x(at(15)) - IDLE_WIDTH).abs() < 0.01);
+        assert!((axis.x(at(80)) - RIGHT).abs() < 0.01 && axis.x(at(14)) > LEFT + (RIGHT - LEFT) * 0.7);
+        assert!((0..80).map(|second| axis.x(at(second))).is_sorted_by(|left, right| left < right));
+        let labels: Vec<_> = axis.ticks().iter().map(|tick| tick.labels.concat()).collect();
+        assert_eq!(labels, [0, 2, 4, 6, 8, 10, 12, 14, 78, 80].map(|second| format!("{second} s")));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Draws one labeled bar for each fault and each fence, in lanes above the nodes.
+//! Draws one labeled bar for each fault, fence and mount, in lanes above the nodes.
 
 use super::{Axis, LEFT, MIN_BAR_WIDTH, RIGHT, Shape, ellipsize, interval_packing, width};
 use crate::fault_intervals::Fault;
@@ -60,7 +60,8 @@ impl<'a> Bar<'a> {
     fn draw(self, axis: Axis, top: f64, shapes: &mut Vec<Shape>) {
         let Self { fault, left, right, label } = self;
         let title = format!("{}\n{}", fault.text, axis.period(fault.from, fault.to));
-        let (middle, class) = (top + BAR_HEIGHT / 2.0, if fault.is_fence() { "fence" } else { "fault" });
+        let middle = top + BAR_HEIGHT / 2.0;
+        let (class, arrow_class) = classes(fault);
         let symbol = |x, class, path| Shape::Symbol { x, y: middle, class, path, title: title.clone() };
         if fault.is_instantaneous() {
             shapes.push(symbol(left + BOLT_RADIUS, "instant", BOLT));
@@ -69,7 +70,7 @@ impl<'a> Bar<'a> {
             shapes.push(Shape::Bar { x: left, y: top, width, height: BAR_HEIGHT, class, title });
         }
         if fault.to.is_none() {
-            shapes.push(symbol(right, if fault.is_fence() { "unhealed fence" } else { "unhealed" }, ARROW));
+            shapes.push(symbol(right, arrow_class, ARROW));
         }
         if let Some((x, text)) = label {
             shapes.push(Shape::Text { x, y: middle + 4.0, class: "name-of-fault", text, title });
@@ -77,14 +78,36 @@ impl<'a> Bar<'a> {
     }
 }
 
-/// Draws a section for the injected faults, and then one for the fences. Returns the y coordinate of the next
-/// free line.
+/// The CSS classes of a bar and of its arrowhead.
+fn classes(fault: &Fault) -> (&'static str, &'static str) {
+    if fault.is_fence() {
+        ("fence", "unhealed fence")
+    } else if fault.is_unfinished_request() {
+        ("unfinished", "unhealed unfinished")
+    } else if fault.mounted_region().is_some() {
+        ("mount", "unhealed mount")
+    } else {
+        ("fault", "unhealed")
+    }
+}
+
+/// Draws a section each for the injected faults, the fences, the unfinished requests and the mounts. Returns the y
+/// coordinate of the next free line.
 pub(super) fn draw(faults: &[Fault], axis: Axis, top: f64, shapes: &mut Vec<Shape>) -> f64 {
     // The axis may omit the beginning of a long log. Skip the faults that ended before the axis begins.
     let visible = faults.iter().filter(|fault| fault.to.is_none_or(|to| to >= axis.from));
-    let (fences, injected): (Vec<_>, Vec<_>) = visible.partition(|fault| fault.is_fence());
-    let top = section("injected faults", &injected, axis, top, shapes);
-    section("fencing", &fences, axis, top, shapes)
+
+    let mut top = top;
+    for (heading, class) in [
+        ("injected faults", "fault"),
+        ("fencing", "fence"),
+        ("unfinished requests", "unfinished"),
+        ("mounts", "mount"),
+    ] {
+        let faults: Vec<_> = visible.clone().filter(|fault| classes(fault).0 == class).collect();
+        top = section(heading, &faults, axis, top, shapes);
+    }
+    top
 }
 
 fn section(heading: &str, faults: &[&Fault], axis: Axis, top: f64, shapes: &mut Vec<Shape>) -> f64 {
@@ -111,7 +134,7 @@ fn section(heading: &str, faults: &[&Fault], axis: Axis, top: f64, shapes: &mut 
 }
 
 /// The legend entries for the shapes of this module, each drawn at the origin.
-pub(super) fn legend() -> [(Shape, &'static str); 4] {
+pub(super) fn legend() -> [(Shape, &'static str); 6] {
     let bar = |class| Shape::bar(0.0, 2.0, 18.0, 12.0, class);
     let symbol = |x, class, path| Shape::Symbol { x, y: 8.0, class, path, title: String::new() };
     [
@@ -119,5 +142,7 @@ pub(super) fn legend() -> [(Shape, &'static str); 4] {
         (symbol(9.0, "instant", BOLT), "instantaneous fault"),
         (symbol(5.0, "unhealed", ARROW), "fault still active at the end"),
         (bar("fence"), "node is off after being fenced"),
+        (bar("mount"), "mount, from the join until the leave"),
+        (bar("unfinished"), "request that did not finish"),
     ]
 }
