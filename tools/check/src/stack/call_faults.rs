@@ -8,6 +8,7 @@ use uo2cb_node::CallFault;
 use uo2cb_protocol::{Fault, FaultKind, LinkSet, TreeCall, make};
 use uo2cb_sys::random::Random;
 
+use super::fault_numbers::{FIRST_CRASH, FIRST_DELAY};
 use super::schedule::PERMANENT;
 
 /// The steps of the protocol: the call, whether its symlink is the node's own, and whether the fault follows the
@@ -29,8 +30,6 @@ pub(super) const RACY_STEPS: usize = 4;
 /// The step that each seed delays, as an index into [`STEPS`]. The [`RACY_STEPS`] come twice. A run delays
 /// only one step, because delays on both sides of a race would cancel out.
 const DELAYED_STEPS: [usize; 14] = [8, 0, 1, 2, 3, 4, 5, 6, 7, 0, 1, 2, 3, 9];
-const FIRST_CRASH_NUMBER: usize = 71;
-const FIRST_DELAY_NUMBER: usize = 81;
 
 fn tree_call(step: usize) -> Option<TreeCall> {
     let (name, own, after) = STEPS[step];
@@ -40,13 +39,13 @@ fn tree_call(step: usize) -> Option<TreeCall> {
 /// Returns a `slow-call` fault for each step. They last for the whole run.
 pub(super) fn all_delays(detection_time: Duration) -> Vec<ScheduledFault> {
     let ms = Some((detection_time.as_millis() as u64 / 4).min(2_000));
-    let delay = |step| ScheduledFault {
-        number: FIRST_DELAY_NUMBER + step,
+    let delay = |(step, number)| ScheduledFault {
+        number,
         fault: make!(Fault { kind: FaultKind::SlowCall, call: tree_call(step), ms }),
         at: Duration::ZERO,
         duration: PERMANENT,
     };
-    (0..STEPS.len()).map(delay).collect()
+    (0..STEPS.len()).zip(FIRST_DELAY..).map(delay).collect()
 }
 
 /// Returns the `slow-call` fault of a seed.
@@ -56,17 +55,17 @@ pub(super) fn delay(seed: u64, detection_time: Duration) -> ScheduledFault {
 
 /// Returns two `crash-at-call` faults. Each hits the first matching call after its start.
 pub(super) fn crashes(random: &mut Random, nodes: u8, length: Duration) -> Vec<ScheduledFault> {
-    let crash = |index: u32| {
+    let crash = |(index, number): (u32, usize)| {
         let cables = make!(LinkSet { node: Some(1 + random.below(nodes.into()) as u8) });
         let call = tree_call(random.below(8) as usize);
         ScheduledFault {
-            number: FIRST_CRASH_NUMBER + index as usize,
+            number,
             fault: make!(Fault { kind: FaultKind::CrashAtCall, cables, call }),
             at: length * (40 * index + random.below(30) as u32) / 100,
             duration: PERMANENT,
         }
     };
-    (0..2).map(crash).collect()
+    (0..2).zip(FIRST_CRASH..).map(crash).collect()
 }
 
 /// Returns the rules that implement `fault` on `node`. For a crash, they block the caller until the node is

@@ -10,9 +10,8 @@ use uo2cb_sys::random::Random;
 use super::config::StackConfig;
 use super::fault_type::FaultType;
 use super::schedule::shift_to_start;
-use super::{call_faults, mount_generator, variants};
+use super::{call_faults, fault_numbers, mount_generator, variants};
 
-const GROUP_PARTITION_NUMBER: usize = 61;
 /// The minimum length of the period in which faults are injected.
 const MIN_SCHEDULE_LENGTH: Duration = Duration::from_secs(12);
 /// The length of the fault injection period, as a multiple of the failure detection time.
@@ -69,7 +68,7 @@ pub(super) fn plan(seed: u64, config: &StackConfig, detection_time: Duration) ->
     let has_workload = config.regions > 0;
     if has_workload {
         let stride = [usize::MAX, 3, 2, 3, 1][(seed % 5) as usize];
-        faults.retain(|fault| fault.number % stride == 0);
+        faults = faults.into_iter().skip(stride - 1).step_by(stride).collect();
         faults.extend(mount_generator::mounts(&mut random(1), config.nodes, config.regions, length, &faults));
     }
 
@@ -113,7 +112,7 @@ fn group_partition(
         group.remove(random.below(group.len() as u64) as usize);
     }
     ScheduledFault {
-        number: GROUP_PARTITION_NUMBER,
+        number: fault_numbers::GROUP_PARTITION,
         fault: make!(Fault { kind: FaultKind::Cut, group: Some(group) }),
         at: length * random.below(70) as u32 / 100,
         duration: detection_time * *random.pick(&DURATION_PERCENTS[1..]) / 100,
@@ -160,7 +159,8 @@ pub(super) fn schedule(
 
         if faults.iter().filter(|planned| planned.at + planned.duration > at).count() < max_concurrent {
             let fault = kind.to_fault(node, other as u8, severity);
-            faults.push(ScheduledFault { number: faults.len() + 1, fault, at, duration });
+            let number = fault_numbers::FIRST_BASIC_FAULT + faults.len();
+            faults.push(ScheduledFault { number, fault, at, duration });
         }
     }
 }

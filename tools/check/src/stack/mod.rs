@@ -11,6 +11,7 @@ pub(crate) mod campaign;
 pub(crate) mod config;
 mod context;
 mod crash_loop_detector;
+mod fault_numbers;
 pub(crate) mod fault_type;
 mod generator;
 mod mount_generator;

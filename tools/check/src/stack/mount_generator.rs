@@ -6,12 +6,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use uo2cb_lab::rpc::ScheduledFault;
-use uo2cb_protocol::{Fault, FaultKind, LinkSet, make};
+use uo2cb_protocol::{Fault, FaultKind, LinkSet, MountProbe, make};
 use uo2cb_sys::random::Random;
 
+use super::fault_numbers::FIRST_MOUNT;
 use super::schedule::PERMANENT;
 
-const FIRST_MOUNT_NUMBER: usize = 101;
+/// Successive mounts get these extra requests.
+const PROBES: [Option<MountProbe>; 4] =
+    [Some(MountProbe::BusyLeave), None, Some(MountProbe::BusyLeave), Some(MountProbe::RepeatedJoin)];
 /// The number of moments at which nodes mount or unmount, apart from those that accompany a fault.
 const EPISODES: u32 = 14;
 /// The minimum time between two requests to one node for one region.
@@ -89,8 +92,9 @@ pub(super) fn mounts(
     }
 
     mounts.sort_by_key(|mount| mount.at);
-    for (index, mount) in mounts.iter_mut().enumerate() {
-        mount.number = FIRST_MOUNT_NUMBER + index;
+    for (mount, (number, probe)) in mounts.iter_mut().zip((FIRST_MOUNT..).zip(PROBES.into_iter().cycle())) {
+        mount.number = number;
+        mount.fault.probe = probe;
     }
     mounts
 }
@@ -107,7 +111,8 @@ mod tests {
             for (index, earlier) in all.iter().enumerate() {
                 for later in &all[index + 1..] {
                     assert!(
-                        earlier.fault != later.fault || earlier.at + earlier.duration < later.at,
+                        earlier.fault.to_string() != later.fault.to_string()
+                            || earlier.at + earlier.duration < later.at,
                         "seed {seed}"
                     );
                     coincide |= earlier.at == later.at;

@@ -6,8 +6,7 @@ use std::time::Duration;
 use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_protocol::FaultKind;
 
-/// A variant's number is the original number, plus this value times the node number.
-const NUMBERS_PER_NODE: usize = 10_000;
+use super::fault_numbers;
 
 /// Returns the variants of all entries of `faults`.
 pub(super) fn all(faults: &[ScheduledFault], nodes: u8, detection_time: Duration) -> Vec<ScheduledFault> {
@@ -25,7 +24,7 @@ pub(super) fn all(faults: &[ScheduledFault], nodes: u8, detection_time: Duration
 /// Limits a `slow-call` fault to `node`, which then loses every race against a peer that makes the same call.
 pub(super) fn on_one_node(delay: &ScheduledFault, node: u8) -> ScheduledFault {
     let mut variant = delay.clone();
-    variant.number += NUMBERS_PER_NODE * usize::from(node);
+    variant.number = fault_numbers::of_variant(delay.number, node);
     variant.fault.cables.node = Some(node);
     variant
 }
@@ -35,7 +34,7 @@ pub(super) fn on_one_node(delay: &ScheduledFault, node: u8) -> ScheduledFault {
 pub(super) fn staggered(planned: &ScheduledFault, detection_time: Duration) -> ScheduledFault {
     let mut variant = planned.clone();
     if let (FaultKind::Mount, Some(node)) = (&planned.fault.kind, planned.fault.cables.node) {
-        variant.number += NUMBERS_PER_NODE * usize::from(node);
+        variant.number = fault_numbers::of_variant(planned.number, node);
         variant.at += detection_time / 8 * u32::from(node - 1);
     }
     variant

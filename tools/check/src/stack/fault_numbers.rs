@@ -1,0 +1,16 @@
+//! The numbers by which `--only-faults` selects the steps of a generated schedule. Users have recorded them, so they
+//! never change. A number only identifies a step, and says nothing about what the step does.
+
+pub(super) const FIRST_BASIC_FAULT: usize = 1;
+pub(super) const GROUP_PARTITION: usize = 61;
+pub(super) const CAUSE_OF_FENCE: usize = 62;
+pub(super) const FENCE_DEVICE: usize = 63;
+pub(super) const TERM_STACK: usize = 64;
+pub(super) const FIRST_CRASH: usize = 71;
+pub(super) const FIRST_DELAY: usize = 81;
+pub(super) const FIRST_MOUNT: usize = 101;
+
+/// The number of the [variant](super::variants) of a step for one node.
+pub(super) fn of_variant(original: usize, node: u8) -> usize {
+    original + 10_000 * usize::from(node)
+}
