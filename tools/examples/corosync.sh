@@ -1,6 +1,6 @@
 #!/bin/sh
 # A cluster stack for one lab node: Corosync, the uo2cb bridge, and a loop that fences missing nodes and joins the
-# region. It does not need root. Usage:
+# region. It resets its own node if the bridge gives up a region that is in use. It does not need root. Usage:
 #
 #     uo2cb lab check -- tools/examples/corosync.sh [OPTION...]
 #     uo2cb lab run N -- tools/examples/corosync.sh [OPTION...]
@@ -73,6 +73,18 @@ missing() {
     echo "$ring" | grep -q '(local)'
 }
 
+# A file system keeps writing after its node has lost its own symlink, so reset such a node.
+reset_if_mounted() {
+    for dir in /sys/kernel/config/cluster/c/heartbeat/*/; do
+        if [ ! -d "$dir" ] || [ -h "$dir$UO2CB_NODE" ]; then continue; fi
+        case $(LC_ALL=C rmdir "$dir" 2>&1) in
+        *busy*) uo2cb lab kill "$UO2CB_NODE" ;;
+        *) mkdir -p "$dir" ;;
+        esac
+    done
+}
+
+reset_if_mounted
 # Survive SIGTERM and exit after the daemons do, so that the node shuts down cleanly.
 trap : TERM
 corosync -f &
@@ -87,6 +99,7 @@ done
 off=
 while sleep 0.3 && kill -0 "$bridge" 2>/dev/null; do
     status=$(uo2cb bridge status --json) || continue
+    case $status in *'"given up"'*) reset_if_mounted ;; esac
     case $status in *'"quorate":true'*) ;; *) continue ;; esac
     case $status in
     *'"fence":"confirm"'*)
@@ -106,4 +119,7 @@ while sleep 0.3 && kill -0 "$bridge" 2>/dev/null; do
     uo2cb bridge join "$region" --timeout 1s || true
 done
 kill "$corosync" || true
-wait "$bridge"
+status=0
+wait "$bridge" || status=$?
+reset_if_mounted
+exit "$status"
