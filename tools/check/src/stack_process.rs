@@ -211,6 +211,10 @@ impl StackProcess {
         }
         // Stop the processes first, so that they cannot fork children that would survive the kill.
         let killed = process_tree::stop(|| self.descendants()).kill();
+        // A `lab run` that is still starting would go on to start the stack.
+        if killed.is_empty() {
+            let _ = self.child.kill();
+        }
         self.killed.get_or_insert_default().extend(killed);
         self.stopped.clear();
     }
