@@ -3,7 +3,9 @@
 mod aborted_checks;
 mod buggy_stacks;
 mod detection_rate;
+mod fencing;
 mod groups;
+mod replay;
 mod timelines;
 
 use std::fs;
@@ -33,6 +35,11 @@ pub(crate) const NO_FENCING: &str = r#"
 -    return subprocess.run(["uo2cb", "lab", "kill", node]).returncode == 0
 +    return True
 "#;
+
+/// Removes the lines that a check prints only if it takes long.
+fn without_progress(errors: &str) -> String {
+    errors.split_inclusive('\n').filter(|line| !line.starts_with("progress: ")).collect()
+}
 
 fn in_parallel<T: Sync>(jobs: usize, items: &[T], work: impl Fn(&T) + Sync) {
     let next = AtomicUsize::new(0);
@@ -68,10 +75,11 @@ fn labs_with_shell_stack(script: &str) -> Option<Labs> {
 fn assert_example_passes(user: User, options: &str) {
     let Some(labs) = labs_with_example(user, "") else { return };
     let output = labs.ok(&format!("lab check --runs 2 --jobs 2 --timeout 120s {options} -- ./stack.py"));
+    let (untested, lines): (Vec<_>, Vec<_>) =
+        output.lines().partition(|line| line.starts_with("not tested: "));
+    assert!(untested.iter().any(|line| line.contains("Identify nodes by name")), "{output}");
     // On a busy host, a starved node may be fenced, which adds a warning before these lines.
-    let [.., activity, detection_time, verdict] = output.lines().collect::<Vec<_>>()[..] else {
-        panic!("{output}")
-    };
+    let [.., activity, detection_time, verdict] = lines[..] else { panic!("{output}") };
     assert!(verdict.starts_with("PASS  no violations in 2 runs ("), "{output}");
     assert!(activity.starts_with("stack activity: ") && !activity.contains(": 0 symlinks"), "{output}");
     assert!(detection_time.starts_with("failure detection time: "), "{output}");
@@ -85,6 +93,8 @@ fn replay_script_ends_with_the_permanent_kill() {
     // This stack links its peer and then itself, and never removes a symlink.
     let stack = r#"c=/sys/kernel/config/cluster/c
 for n in $UO2CB_NODES; do [ $n = $UO2CB_NODE ] || ln -s $c/node/$n $c/heartbeat/R/$n; done
+touch "$UO2CB_DATA/ready"
+until [ -e "$UO2CB_LAB/n1.data/ready" ] && [ -e "$UO2CB_LAB/n2.data/ready" ]; do sleep 0.1; done
 ln -s $c/node/$UO2CB_NODE $c/heartbeat/R/$UO2CB_NODE
 sleep 999"#;
     let Some(labs) = labs_with_shell_stack(stack) else { return };
@@ -93,10 +103,12 @@ sleep 999"#;
         1,
     );
 
-    let killed = ["n1 is down", "n2 is down"]
-        .map(|line| labs.read("check/1/lab/lab.log").contains(&format!("{line}: killed")));
-    let replayed = ["lab kill n1", "lab kill n2"].map(|kill| labs.read("check/1/faults.sh").contains(kill));
-    assert!(killed.contains(&true) && replayed == killed, "{killed:?}, {replayed:?}");
+    let killed = ["n1", "n2"]
+        .map(|node| labs.read("check/1/lab/lab.log").contains(&format!("{node} is down: killed")));
+    let (replay, _) = expect_exit(&mut labs.external("check/1/faults.sh"), 1);
+    let replayed = ["n1", "n2"].map(|node| replay.contains(&format!("the removal of dead node {node}")));
+    assert!(killed.contains(&true) && replayed == killed, "{killed:?}, {replay}");
+    assert!(labs.path("by-hand.html").exists() && labs.path("by-hand").symlink_metadata().is_err());
 }
 
 /// Seed 5 schedules faults on a node that an earlier fault has powered off.
@@ -150,24 +162,6 @@ fn example_stack_passes_on_two_nodes() {
 #[ignore = "host tier: needs python3"]
 fn example_stack_passes_without_root() {
     assert_example_passes(User::Nobody, "");
-}
-
-/// The lab keeps a region in use on each node, but must release it while the node is not a member. Otherwise
-/// a stack could not leave the region and join it again.
-#[test]
-#[ignore = "host tier: needs python3"]
-fn region_is_released_while_its_node_is_not_a_member() {
-    let patch = r#"
-         link(ME, state["life"])
-+        def is_used():
-+            return b"busy" in subprocess.run(["rmdir", os.path.dirname(path(ME))], capture_output=True).stderr
-+        while "left" not in state and not is_used(): pass
-+        if "left" not in state: unlink(ME)
-+        state["left"] = True
-+        while not os.path.islink(path(ME)) and is_used(): pass
-"#;
-    let Some(labs) = labs_with_example(User::Current, patch) else { return };
-    labs.ok("lab check --seed 1 --only-faults none --timeout 10s --no-minimize -- ./stack.py");
 }
 
 #[test]
@@ -370,7 +364,7 @@ fn stack_that_does_not_start_is_inconclusive() {
     ] {
         let (_, printed) = labs.expect_exit(&format!("lab check --seed 1 --timeout 1s -- {command}"), 3);
         assert!(printed.trim_end().ends_with(why), "{printed}");
-        assert!(printed.starts_with("uo2cb: INCONCLUSIVE: "), "{printed}");
+        assert!(without_progress(&printed).starts_with("uo2cb: INCONCLUSIVE: "), "{printed}");
     }
 }
 

@@ -23,7 +23,11 @@ pub(crate) struct AdmissionControl {
 
 impl AdmissionControl {
     pub(crate) fn new() -> Self {
-        let min_labs = thread::available_parallelism().map_or(1, usize::from);
+        Self::with_minimum(1)
+    }
+
+    pub(crate) fn with_minimum(labs_per_cpu: usize) -> Self {
+        let min_labs = labs_per_cpu * thread::available_parallelism().map_or(1, usize::from);
         Self { min_labs, running: AtomicUsize::new(0), admission_lock: Mutex::new(()) }
     }
 

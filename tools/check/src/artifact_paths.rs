@@ -22,6 +22,8 @@ pub(crate) const LAB_SUBDIR: &str = "lab";
 
 pub(crate) const REPRO_SCRIPT_FILE: &str = "faults.sh";
 
+pub(crate) const SCHEDULE_FILE: &str = "schedule.txt";
+
 pub(crate) const VIOLATION_FILE: &str = "broken.json";
 
 /// The file that receives the stdout and stderr of the stack on a node.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
 use uo2cb_sys::error::CommandError;
 
@@ -9,16 +10,32 @@ use uo2cb_sys::error::CommandError;
 ///
 /// A cancelled check still stops its labs and reports the runs that have finished.
 #[derive(Clone, Default)]
-pub struct Cancel(Arc<AtomicBool>);
+pub struct Cancel {
+    requested: Arc<AtomicBool>,
+    deadline: Option<Instant>,
+    parent: Option<Box<Self>>,
+}
 
 impl Cancel {
     /// Asks the check to stop. Returns true if it had already been asked.
     pub fn request(&self) -> bool {
-        self.0.swap(true, Ordering::Relaxed)
+        self.requested.swap(true, Ordering::Relaxed)
+    }
+
+    /// Returns a token for a part of the check. It is cancelled together with this one, by its own request, or at
+    /// `deadline`.
+    pub(crate) fn child(&self, deadline: Option<Instant>) -> Self {
+        Self { requested: Arc::default(), deadline, parent: Some(Box::new(self.clone())) }
+    }
+
+    pub(crate) fn is_cancelled(&self) -> bool {
+        self.requested.load(Ordering::Relaxed)
+            || self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
+            || self.parent.as_ref().is_some_and(|parent| parent.is_cancelled())
     }
 
     pub(crate) fn check(&self) -> Result<(), CommandError> {
-        if self.0.load(Ordering::Relaxed) {
+        if self.is_cancelled() {
             return Err(CommandError::new("interrupted by a signal"));
         }
         Ok(())

@@ -35,6 +35,7 @@ pub use cancel::Cancel;
 pub use config::CommonConfig;
 pub use entry_point::{Target, run_check};
 pub use pacemaker::config::PacemakerConfig;
-pub use stack::config::StackConfig;
+pub use stack::config::{MAX_NODES, MAX_REGIONS, StackConfig};
 pub use stack::fault_type::FaultType;
+pub use stack::schedule::Schedule;
 pub use uo2cb_pacemaker::Scenario;

@@ -20,8 +20,8 @@ use uo2cb_sys::atomic_file::write_atomically;
 use uo2cb_sys::error::CommandError;
 
 use crate::artifact_paths::{
-    FULL_TIMELINE_FILE, LAB_SUBDIR, MERGED_LOG_FILE, MINIMAL_DIR, REPRO_SCRIPT_FILE, TIMELINE_FILE,
-    VIOLATION_FILE, failure_path, log_paths, output_path, volume_path, write_log_path,
+    FULL_TIMELINE_FILE, LAB_SUBDIR, MERGED_LOG_FILE, MINIMAL_DIR, REPRO_SCRIPT_FILE, SCHEDULE_FILE,
+    TIMELINE_FILE, VIOLATION_FILE, failure_path, log_paths, output_path, volume_path, write_log_path,
 };
 use crate::lab_command::run_lab_command;
 
@@ -69,11 +69,13 @@ impl Layout {
         let inner: Vec<_> = match self {
             Self::Stack { vm: true, .. } => {
                 paths.extend((1..=nodes).map(|node| write_log_path(dir, node)));
-                paths.extend([volume_path(dir), dir.join(VIOLATION_FILE), dir.join(MERGED_LOG_FILE)]);
+                paths.push(volume_path(dir));
+                paths.extend([SCHEDULE_FILE, VIOLATION_FILE, MERGED_LOG_FILE].map(|name| dir.join(name)));
                 Vec::new()
             }
             Self::Stack { vm: false, .. } => {
-                let names = [FULL_TIMELINE_FILE, REPRO_SCRIPT_FILE, VIOLATION_FILE, MERGED_LOG_FILE];
+                let names =
+                    [FULL_TIMELINE_FILE, REPRO_SCRIPT_FILE, SCHEDULE_FILE, VIOLATION_FILE, MERGED_LOG_FILE];
                 paths.extend(names.map(|name| dir.join(name)));
                 let outputs = (1..=nodes).map(|node| output_path(&subdirectory, node));
                 outputs
@@ -185,6 +187,7 @@ fn fixed_content(name: &str) -> Option<&'static str> {
     match name {
         TIMELINE_FILE | FULL_TIMELINE_FILE => Some("<title>uo2cb: "),
         REPRO_SCRIPT_FILE => Some("UO2CB_LAB=by-hand"),
+        SCHEDULE_FILE => Some(crate::stack::schedule_file::MAGIC),
         VIOLATION_FILE => Some("\"rule\":"),
         "node.sh" | "resource.sh" | "fence.sh" => Some("LAB_RUN"),
         "uo2cb" => Some("\x7fELF"),

@@ -90,7 +90,8 @@ fn describe_fault(line: &FaultLine) -> Option<String> {
     let text = if fault.is_of_network() { fault.title() } else { text.clone() };
     match (fault.kind, is_healed) {
         // The requests to join and leave are in the node's log.
-        (FaultKind::Mount, _) | (FaultKind::KillStack | FaultKind::CrashAtCall, true) => None,
+        (FaultKind::Mount, _)
+        | (FaultKind::KillStack | FaultKind::TermStack | FaultKind::CrashAtCall, true) => None,
         (FaultKind::UnfinishedJoin | FaultKind::UnfinishedLeave, _) => Some(text),
         (_, true) => Some(format!("healed: {text}")),
         (_, false) if fault.by.is_some() => Some(format!("fence: {text}")),

@@ -8,7 +8,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use uo2cb::protocol::CheckResult;
 use uo2cb_test_support::poll::until;
 
-use super::labs_with_shell_stack;
+use super::{labs_with_shell_stack, without_progress};
 use crate::common::{KillOnDrop, assert_contains_all, expect_exit, is_root};
 
 /// A stack for two nodes that passes a run without faults. It detects the death of its peer through a file lock.
@@ -29,6 +29,7 @@ fn a_crash_loop_is_reported_long_before_the_deadline() {
     let Some(labs) = labs_with_shell_stack("echo cannot read x.conf; exit 7") else { return };
     let args = "lab check --nodes 2 --timeout 60m --output=-out --json --junit=-x -- ./stack.sh";
     let (output, errors) = labs.expect_exit(args, 3);
+    let errors = without_progress(&errors);
     assert_eq!(errors.lines().count(), 1, "{errors}");
     let checked: CheckResult = serde_json::from_str(&output).unwrap();
     for report in [errors, checked.error.unwrap(), labs.read("-x")] {

@@ -22,7 +22,7 @@ const EARLY_LEAVE: &str = r#"
          for node in [ME, *OTHERS]:
 "#;
 
-fn labs_with_groups(patch: &str) -> Option<Labs> {
+pub(super) fn labs_with_groups(patch: &str) -> Option<Labs> {
     let labs = labs_with_example(User::Current, "")?;
     create_executable::script(&labs.path("groups.py"), &apply_patch(EXAMPLE.into(), patch));
     Some(labs)
@@ -47,6 +47,7 @@ fn group_example_stack_passes() {
     let result: CheckResult =
         labs.json("lab check --json --regions 2 --runs 3 --jobs 2 --timeout 120s -- ./groups.py");
     assert_eq!(Vec::from_iter(result.regions.unwrap()), ["R", "V1", "V2"]);
+    assert!(result.leave_latency.is_some_and(|latency| latency.median_ms <= latency.max_ms));
     assert!(
         result.joins > result.leaves && result.leaves > Some(0),
         "{:?} {:?}",
@@ -74,7 +75,7 @@ fn a_race_is_minimized_and_recurs() {
     );
     assert_contains_all(
         &labs.read("check/15/faults.sh"),
-        &["mount_for n", "uo2cb lab call-fault $1 'unlink:"],
+        &[&labs.read("check/15/schedule.txt"), "s mount n", "\n0s slow-call "],
     );
 
     let rerun = report.split_once("re-run: same command with ").unwrap().1.lines().next().unwrap();

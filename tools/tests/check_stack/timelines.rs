@@ -1,6 +1,6 @@
 //! The timelines of a failed check agree with its console output.
 
-use super::{NO_FENCING, labs_with_example};
+use super::{NO_FENCING, labs_with_example, without_progress};
 use crate::common::{User, assert_contains_all, text};
 
 /// Reads the timeline file that is named in `block`, a part of the console output. Asserts that both show the
@@ -27,11 +27,14 @@ fn the_timeline_shows_the_minimal_reproducer_and_links_to_the_full_run() {
     let output = labs.run(
         "lab check --seed 2 --detection-time 3s --faults partition --max-concurrent-faults 1 -- ./stack.py",
     );
-    let (printed, errors) = (text(&output.stdout), text(&output.stderr));
+    let (printed, errors) = (text(&output.stdout), without_progress(&text(&output.stderr)));
     assert!(errors.starts_with("uo2cb: FAIL: violations in 1 of 1 run "), "{printed}{errors}");
     assert!(printed.starts_with("FAIL  live node evicted [live-eviction]: "), "{printed}");
     let (full, minimal) =
-        printed.split_once("\nminimal reproducer for seed 2: ").unwrap_or_else(|| panic!("{printed}"));
+        printed.split_once(" reproducer for seed 2: ").unwrap_or_else(|| panic!("{printed}"));
+    // On a busy host, the search may not finish in time. The first fault alone may also be enough.
+    let (full, kind) = full.rsplit_once('\n').unwrap();
+    assert!(["minimal", "reduced"].contains(&kind) || minimal.starts_with("1 of 1 fault"), "{printed}");
     // On an overloaded host, this stack can evict a node without any fault.
     assert!(minimal.contains("fault: partition n") || minimal.starts_with("no scheduled fault"), "{printed}");
     let time = |block: &str, after: &str| {
@@ -45,7 +48,7 @@ fn the_timeline_shows_the_minimal_reproducer_and_links_to_the_full_run() {
 
     assert!(minimal.contains("timeline: check/2/timeline.html\n"), "{printed}");
     let page = assert_same_clock(minimal, &time(minimal, "violation at "), |path| labs.read(path));
-    assert_contains_all(&page, &["seed 2, minimal reproducer", "<a href=\"timeline-full.html\">"]);
+    assert_contains_all(&page, &["seed 2, reproducer", "<a href=\"timeline-full.html\">"]);
     let numbers = minimal.split_once("--only-faults ").unwrap().1.split(' ').next().unwrap();
     assert!(page.matches("fault injected: ").count() <= numbers.split(',').count(), "{printed}");
     assert!(labs.path("check/2/minimal/n1.out").exists() && labs.path("check/2/lab/n1.log").exists());

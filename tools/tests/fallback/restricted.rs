@@ -118,7 +118,8 @@ fn the_check_tells_a_stack_that_never_fences(job: &Job) {
     let result: CheckResult = serde_json::from_str(&expect_exit(&mut job.shell(&failing), 1).0).unwrap();
     assert!(result.broken[0].rule == "alive" && result.untested.is_some(), "{result:?}");
     let replay = job.env.path(&result.broken[0].folder).join("faults.sh");
-    assert_contains_all(&fs::read_to_string(replay).unwrap(), &["--net loopback"]);
+    let (replayed, _) = expect_exit(&mut job.shell(replay.to_str().unwrap()), 1);
+    assert_contains_all(&replayed, &["[live-eviction]", "\nnot tested: network faults"]);
 }
 for_each_restriction!(the_check_tells_a_stack_that_never_fences);
 

@@ -6,24 +6,27 @@ use std::thread;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use uo2cb_lab::rpc::Goal;
-use uo2cb_process::{json_line, set_progress_line};
+use uo2cb_lab::rpc::ScheduledFault;
+use uo2cb_process::json_line;
 use uo2cb_protocol::{CheckViolation, Reproducer, StackRule, Violation};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 
 use super::config::StackConfig;
 use super::context::StackContext;
+use super::coverage::Requested;
 use super::fault_type::FaultType;
-use super::generator::plan;
-use super::outcome::{Run, RunOutcome};
+use super::generator;
+use super::outcome::{RequestKind, Run, RunOutcome};
 use super::parallel::execute_runs;
 use super::report::{Report, headline, pass_line, startup_failure};
-use super::repro_script::{FinalKill, script};
-use super::shrink::shrink;
-use super::shrink_report::{rerun_line, write_timelines};
+use super::repro_script::script;
+use super::schedule::Schedule;
+use super::shrink::{Failure, shrink};
+use super::shrink_report::{MinimizedRun, replay_line, rerun_line, write_timelines};
+use crate::admission::AdmissionControl;
 use crate::artifact_paths::{
-    FULL_TIMELINE_FILE, REPRO_SCRIPT_FILE, TIMELINE_FILE, VIOLATION_FILE, clear_minimal,
+    FULL_TIMELINE_FILE, REPRO_SCRIPT_FILE, SCHEDULE_FILE, TIMELINE_FILE, VIOLATION_FILE, clear_minimal,
 };
 use crate::cancel::Cancel;
 use crate::config::CommonConfig;
@@ -47,7 +50,11 @@ pub(crate) fn clear_results(common: &CommonConfig, config: &StackConfig) -> Resu
         let name = entry.file_name().to_string_lossy().into_owned();
         let (seed, suffix) =
             name.split_once('-').map_or((&*name, None), |(seed, suffix)| (seed, Some(suffix)));
-        if number(seed).is_none_or(|seed| seed.wrapping_sub(first) >= seeds) {
+        let is_planned = match config.replay {
+            Some(_) => seed == config.run_name(first),
+            None => number(seed).is_some_and(|seed| seed.wrapping_sub(first) < seeds),
+        };
+        if !is_planned {
             continue;
         }
 
@@ -95,19 +102,37 @@ impl Campaign<'_> {
         let proceed = !needs_measurement || self.measure_detection_time(first, report)?;
         report.detection_time = self.check.config.detection_time;
 
+        let config = &self.check.config;
+        let steps = match (&config.replay, &config.only) {
+            (Some(schedule), _) => Some(schedule.steps.clone()),
+            (None, Some(numbers)) => {
+                Some(generator::select(first, config, self.check.detection_time(), numbers)?)
+            }
+            (None, None) => None,
+        };
+        let mut types = config.faults.clone();
+        types.retain(|kind| *kind != FaultType::CutGroups || config.nodes >= 4);
+        report.requested = Requested {
+            steps,
+            types,
+            has_chosen_types: self.check.has_chosen_faults,
+            has_workload: config.regions > 0,
+        };
+
         self.run_seeds(first, if proceed { count } else { 0 }, report)
     }
 
     /// Measures the stack's failure detection time in a run without generated faults. Returns false if that
     /// run already violates a rule.
     fn measure_detection_time(&mut self, first_seed: u64, report: &mut Report) -> Result<bool, CommandError> {
-        set_progress_line("measuring the stack's failure detection time");
-        let dir = self.check.common.output.join(first_seed.to_string());
-        let run = Run { seed: first_seed, faults: Vec::new(), dir, trial: false, keep: true };
+        self.check.progress.set_summary("measuring the stack's failure detection time");
+        let run = self.plan_run(first_seed, 0, Some(&[]));
         let mut detection_time = None;
         let mut violated = false;
         execute_runs(
             &self.check,
+            self.check.cancel,
+            &AdmissionControl::new(),
             [run].into_iter(),
             || {},
             |run, outcome| {
@@ -130,17 +155,22 @@ impl Campaign<'_> {
     /// Performs the runs, and minimizes the first failure beside them. No further run starts until that is done.
     fn run_seeds(&self, first_seed: u64, count: u64, report: &mut Report) -> Result<(), CommandError> {
         let minimizing = Mutex::new(());
-        let minimize = |run: Run, violation: Violation| {
+        let minimize = |failure: Failure| {
             let _turn = minimizing.lock();
-            self.minimize(&run, &violation).map(|reproducer| (run.seed, reproducer))
+            self.minimize(&failure).map(|reproducer| (failure.run.seed, reproducer))
         };
+        let cancel = self.check.cancel.child(None);
+        let steps = report.requested.steps.clone();
 
         thread::scope(|scope| {
             let mut minimizer = None;
             let mut start_minimizer = |report: &Report| {
-                let Some((run, violation)) = report.first_failure.clone() else { return Ok(()) };
+                let Some(failure) = report.first_failure.clone() else { return Ok(()) };
+                if self.check.config.fail_fast {
+                    cancel.request();
+                }
                 if minimizer.is_none() && self.check.config.minimizes() {
-                    let started = thread::Builder::new().spawn_scoped(scope, || minimize(run, violation));
+                    let started = thread::Builder::new().spawn_scoped(scope, || minimize(failure));
                     minimizer = Some(
                         started
                             .map_err(|error| CommandError::new(format!("cannot start a thread: {error}")))?,
@@ -151,14 +181,26 @@ impl Campaign<'_> {
             // The run that measures the detection time may have failed already.
             start_minimizer(report)?;
 
-            set_progress_line(&report.progress(count));
-            let runs = (0..count).map(|run| self.plan_run(first_seed, run));
+            let show_progress = |report: &Report| {
+                if !minimizing.is_locked() {
+                    self.check.progress.set_summary(&report.progress(count));
+                }
+            };
+            show_progress(report);
+            let runs = (0..count).map(|run| self.plan_run(first_seed, run, steps.as_deref()));
             let wait_for_minimizer = || drop(minimizing.lock());
-            let mut result = execute_runs(&self.check, runs, wait_for_minimizer, |run, outcome| {
-                self.record_outcome(&run, &outcome, report)?;
-                set_progress_line(&report.progress(count));
-                start_minimizer(report)
-            });
+            let mut result = execute_runs(
+                &self.check,
+                &cancel,
+                &AdmissionControl::new(),
+                runs,
+                wait_for_minimizer,
+                |run, outcome| {
+                    self.record_outcome(&run, &outcome, report)?;
+                    show_progress(report);
+                    start_minimizer(report)
+                },
+            );
 
             if let Some(minimizer) = minimizer {
                 // Save the results now, because the user or a CI timeout may interrupt the minimization.
@@ -168,21 +210,45 @@ impl Campaign<'_> {
                     report.set_reproducer(seed, reproducer);
                 }
             }
-            set_progress_line("");
+            self.check.progress.set_summary("");
             result
         })
     }
 
-    /// The violation still counts if the minimization fails, so this only reports an error.
-    fn minimize(&self, run: &Run, violation: &Violation) -> Option<Reproducer> {
-        match self.shrink(run, violation) {
-            Ok(reproducer) => reproducer,
-            Err(error) => {
-                clear_minimal(&run.dir, self.check.config.nodes);
-                CommandError::new(format!("minimization stopped: {}", error.message)).report();
-                None
-            }
+    /// Searches for a minimal set of faults, and reports it. The violation still counts if that fails, so this only
+    /// reports an error.
+    fn minimize(&self, failure: &Failure) -> Option<Reproducer> {
+        let run = &failure.run;
+        let (reproducer, error) = shrink(&self.check, failure);
+        self.check.progress.set_summary("");
+        let saved = reproducer.as_ref().map(|reproducer| self.save_reproducer(run, reproducer)).transpose();
+
+        let reproducer = reproducer.filter(|_| saved.is_ok());
+        let error = error.or(saved.err());
+        if let Some(error) = &error {
+            CommandError::new(format!("minimization stopped: {}", error.message)).report();
         }
+        if let Some(reproducer) = reproducer {
+            self.reporter.print(&reproducer.text(&self.check, run));
+            return Some(reproducer.record);
+        }
+
+        clear_minimal(&run.dir, self.check.config.nodes);
+        let why = if error.is_some() {
+            "the minimization stopped before the violation recurred"
+        } else {
+            "the violation did not recur within the time limit; it depends on timing, or the host was overloaded"
+        };
+        let replay = replay_line(&self.check, run);
+        let rerun = rerun_line(run.seed, None, self.check.config.detection_time);
+        self.reporter.print(&format!("no reproducer for seed {}: {why}\n{replay}{rerun}", run.seed));
+        None
+    }
+
+    fn save_reproducer(&self, run: &Run, reproducer: &MinimizedRun) -> Result<(), CommandError> {
+        let title = headline(&reproducer.record.rule, &reproducer.title(run));
+        self.write_schedule(run, &reproducer.faults, &title)?;
+        write_timelines(&self.check, run)
     }
 
     /// Prints and saves a violation immediately, without waiting for the other runs.
@@ -202,21 +268,17 @@ impl Campaign<'_> {
             return self.reporter.update_junit(&report.summary(), false);
         };
 
-        let saved = self.save_violation(run, outcome, &violation, page);
-        self.reporter.print(&text);
+        let saved = self.save_violation(run, &violation, page);
+        let can_replay = !will_minimize && self.check.config.replay.is_none();
+        self.reporter
+            .print(&(text + &if can_replay { replay_line(&self.check, run) } else { String::new() }));
         let updated = self.reporter.update_junit(&report.summary(), false);
         saved.and(updated)
     }
 
-    /// Saves a violation in the run's directory. For process nodes, also writes a script that reproduces the
-    /// violation. `page` is the file name of the run's timeline.
-    fn save_violation(
-        &self,
-        run: &Run,
-        outcome: &RunOutcome,
-        violation: &CheckViolation,
-        page: &str,
-    ) -> Result<(), CommandError> {
+    /// Saves a violation in the run's directory. Unless the run is a replay, also saves its schedule.
+    /// `page` is the file name of the run's timeline.
+    fn save_violation(&self, run: &Run, violation: &CheckViolation, page: &str) -> Result<(), CommandError> {
         if page == FULL_TIMELINE_FILE {
             let copy = run.dir.join(FULL_TIMELINE_FILE);
             fs::copy(run.dir.join(TIMELINE_FILE), &copy).map_err(|error| CommandError::at(&copy, error))?;
@@ -225,11 +287,11 @@ impl Campaign<'_> {
         let path = run.dir.join(VIOLATION_FILE);
         fs::write(&path, json_line(violation)).map_err(|error| CommandError::at(&path, error))?;
 
-        if self.check.config.vm {
+        if self.check.config.replay.is_some() {
             return Ok(());
         }
         let title = format!("seed {}: {}", run.seed, headline(&violation.rule, &violation.text));
-        self.write_script(&Run { trial: !outcome.killed_permanently, ..run.clone() }, &title)
+        self.write_schedule(run, &run.faults, &title)
     }
 
     /// Falls back to loopback if nodes cannot have their own network namespaces. Network faults cannot be
@@ -245,6 +307,12 @@ impl Campaign<'_> {
         if !self.check.config.faults.iter().any(|kind| kind.is_network_fault()) {
             return Ok(());
         }
+        if self.check.config.replay.is_some() {
+            return Err(CommandError::new(format!(
+                "cannot inject the schedule's network faults: {}",
+                error.message
+            )));
+        }
         let supported = FaultType::all(false).into_iter().filter(|kind| !kind.is_network_fault());
         let supported: Vec<_> = supported.map(FaultType::name).collect();
         let why = error.message;
@@ -254,14 +322,31 @@ impl Campaign<'_> {
         )))
     }
 
-    /// `index` is zero-based.
-    fn plan_run(&self, first_seed: u64, index: u64) -> Run {
+    /// `index` is zero-based. `steps` replace the generated ones.
+    fn plan_run(&self, first_seed: u64, index: u64, steps: Option<&[ScheduledFault]>) -> Run {
         let config = &self.check.config;
         let repetition = if config.repeats() { index } else { 0 };
         let seed = first_seed.wrapping_add(index - repetition);
-        let faults = plan(seed, config, self.check.detection_time());
-        let dir = if repetition > 0 { format!("{seed}-{}", repetition + 1) } else { seed.to_string() };
-        Run { seed, faults, dir: self.check.common.output.join(dir), trial: false, keep: true }
+        let faults = match steps {
+            Some(steps) => steps.to_vec(),
+            None => generator::plan(seed, config, self.check.detection_time()),
+        };
+        let final_kill = match &config.replay {
+            Some(schedule) => schedule.final_kill,
+            None => generator::final_kill(seed, config.nodes),
+        };
+
+        let name = config.run_name(seed);
+        let dir = if repetition > 0 { format!("{name}-{}", repetition + 1) } else { name };
+        Run {
+            seed,
+            faults,
+            final_kill,
+            dir: self.check.common.output.join(dir),
+            is_exact: steps.is_some(),
+            keep: true,
+            ..Run::default()
+        }
     }
 
     /// Stops the check with an error if the stack has never started, or its mount helper has always failed.
@@ -270,7 +355,9 @@ impl Campaign<'_> {
         let is_start = |first: &&Violation| match first.stack_rule() {
             StackRule::Start => !report.started,
             StackRule::Join | StackRule::Leave => {
-                report.joins + outcome.joins == 0 && outcome.failed_joins > 0
+                let joins =
+                    report.exercised.count(RequestKind::Join) + outcome.completed(RequestKind::Join).count();
+                joins == 0 && outcome.requests.iter().any(|request| request.failure.is_some())
             }
             _ => false,
         };
@@ -279,39 +366,25 @@ impl Campaign<'_> {
         Err(CommandError::new(format!("{why}; see {}", escape_path(&run.dir))))
     }
 
-    /// Writes the script that replays `run`. Unless `run` is a trial, the script ends with the permanent kill.
-    fn write_script(&self, run: &Run, title: &str) -> Result<(), CommandError> {
+    /// Saves `steps` as the schedule of `run`. For process nodes, also writes the script that replays it.
+    fn write_schedule(&self, run: &Run, steps: &[ScheduledFault], title: &str) -> Result<(), CommandError> {
+        let schedule = Schedule {
+            nodes: self.check.config.nodes,
+            regions: self.check.config.regions,
+            seed: run.seed,
+            detection_time: self.check.detection_time(),
+            final_kill: run.final_kill,
+            steps: steps.to_vec(),
+        };
+        let path = run.dir.join(SCHEDULE_FILE);
+        fs::write(&path, schedule.to_string()).map_err(|error| CommandError::at(&path, error))?;
+        if self.check.config.vm {
+            return Ok(());
+        }
+
         let path = run.dir.join(REPRO_SCRIPT_FILE);
-        let config = &self.check.config;
-        let node = run.final_kill_target(config.nodes);
-        let final_kill = if run.trial {
-            None
-        } else {
-            Some(FinalKill { node, timeout: self.check.timeout_for(Goal::Dead(node)) })
-        };
-        let text = script(title, config, self.check.network(), self.check.boot_time(), run, final_kill);
-
         let failed = |error: std::io::Error| CommandError::at(&path, error);
-        fs::write(&path, text.map_err(failed)?).map_err(failed)?;
+        fs::write(&path, script(&self.check, title, &schedule).map_err(failed)?).map_err(failed)?;
         fs::set_permissions(&path, Permissions::from_mode(0o755)).map_err(failed)
-    }
-
-    /// Searches for a minimal set of faults that causes `violation`, and reports it. `run` contains the faults
-    /// that preceded the violation.
-    fn shrink(&self, run: &Run, violation: &Violation) -> Result<Option<Reproducer>, CommandError> {
-        let Some(reproducer) = shrink(&self.check, run, violation)? else {
-            let seed = run.seed;
-            let rerun = rerun_line(run.seed, None, self.check.config.detection_time);
-            self.reporter.print(&format!(
-                "no minimal reproducer for seed {seed}: the violation did not recur; it depends on timing, or the host \
-                 was overloaded\n{rerun}"
-            ));
-            return Ok(None);
-        };
-        let title = headline(&reproducer.record.rule, &reproducer.title(run));
-        self.write_script(&Run { faults: reproducer.faults.clone(), ..run.clone() }, &title)?;
-        write_timelines(&self.check, run)?;
-        self.reporter.print(&reproducer.text(run, self.check.config.detection_time));
-        Ok(Some(reproducer.record))
     }
 }

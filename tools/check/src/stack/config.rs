@@ -6,11 +6,18 @@ use std::time::Duration;
 use uo2cb_protocol::StackRule;
 
 use super::fault_type::FaultType;
+use super::schedule::Schedule;
 use crate::owned_files::Layout;
 
 /// The region of which all nodes must be members.
 pub(super) const REGION: &str = "R";
 const DEFAULT_RUNS: u64 = 20;
+/// The highest number of nodes.
+pub const MAX_NODES: u8 = 16;
+/// The highest number of regions in the workload.
+pub const MAX_REGIONS: u8 = 8;
+/// The name of a replay's directory. It is not the seed, because the schedule file may be in the seed's directory.
+pub(super) const REPLAY_DIR: &str = "replay";
 
 /// Settings of the stack check, which runs a user's cluster stack under generated faults.
 #[derive(Default)]
@@ -33,13 +40,17 @@ pub struct StackConfig {
     pub faults: Vec<FaultType>,
     /// The numbers of the faults to inject, from the schedule of `seed`.
     pub only: Option<Vec<usize>>,
+    /// The schedule of all runs, instead of generated ones. Set it with [`with_replay`](Self::with_replay).
+    pub replay: Option<Schedule>,
+    /// Whether the first violation ends the other runs.
+    pub fail_fast: bool,
     /// The failure detection time of the stack. If unset, a first run measures it.
     pub detection_time: Option<Duration>,
     /// The maximum number of simultaneous faults.
     pub max_concurrent_faults: Option<u64>,
     /// The rules to ignore.
     pub ignored_rules: Vec<StackRule>,
-    /// Whether to minimize the first failed run. Has no effect with `vm`, `repeat` or `only`.
+    /// Whether to minimize the first failed run. Has no effect with `vm`, `repeat`, `only` or `replay`.
     pub minimize: bool,
     /// Whether the nodes are VMs that write to a shared ocfs2 volume.
     pub vm: bool,
@@ -48,6 +59,25 @@ pub struct StackConfig {
 }
 
 impl StackConfig {
+    /// Makes every run replay `schedule`.
+    #[must_use]
+    pub fn with_replay(self, schedule: Schedule) -> Self {
+        Self {
+            nodes: schedule.nodes,
+            regions: schedule.regions,
+            seed: Some(schedule.seed),
+            detection_time: Some(schedule.detection_time),
+            faults: schedule.steps.iter().filter_map(|step| FaultType::of(&step.fault)).collect(),
+            replay: Some(schedule),
+            ..self
+        }
+    }
+
+    /// The name of the directory of a seed's first run. Repetitions and trials append `-N`.
+    pub(super) fn run_name(&self, seed: u64) -> String {
+        if self.replay.is_some() { REPLAY_DIR.into() } else { seed.to_string() }
+    }
+
     /// The first seed and the number of runs.
     pub(super) fn seeds(&self) -> (u64, u64) {
         (self.seed.unwrap_or(1), self.runs.unwrap_or(if self.seed.is_some() { 1 } else { DEFAULT_RUNS }))
@@ -58,7 +88,7 @@ impl StackConfig {
     }
 
     pub(super) fn repeats(&self) -> bool {
-        self.repeat || self.only.is_some()
+        self.repeat || self.only.is_some() || self.replay.is_some()
     }
 
     /// The command line to which `join REGION` or `leave REGION` is appended.

@@ -7,6 +7,7 @@ use uo2cb_lab::rpc::Goal;
 use super::config::StackConfig;
 use super::crash_loop_detector::CrashLoops;
 use super::fault_type::FaultType;
+use super::progress::Progress;
 use crate::cancel::Cancel;
 use crate::config::CommonConfig;
 
@@ -28,9 +29,12 @@ const VM_CRASH_LOOP_LIMIT: Duration = Duration::from_secs(30);
 /// The settings of a stack check, together with what the check has learned about the host and the stack.
 pub(super) struct StackContext<'a> {
     pub(super) common: &'a CommonConfig,
-    /// The user's settings with the missing values filled in. `faults` is never empty, and `detection_time`
-    /// is set once it has been measured.
+    /// The user's settings with the missing values filled in. `faults` is empty only in a replay, and
+    /// `detection_time` is set once it has been measured.
     pub(super) config: StackConfig,
+    /// Whether the user has chosen the types of fault.
+    pub(super) has_chosen_faults: bool,
+    pub(super) progress: Progress,
     pub(super) cancel: &'a Cancel,
     /// The nodes share the host's network because network namespaces are unavailable.
     pub(super) loopback: bool,
@@ -38,10 +42,11 @@ pub(super) struct StackContext<'a> {
 
 impl<'a> StackContext<'a> {
     pub(super) fn new(common: &'a CommonConfig, mut config: StackConfig, cancel: &'a Cancel) -> Self {
-        if config.faults.is_empty() {
+        let has_chosen_faults = !config.faults.is_empty();
+        if !has_chosen_faults && config.replay.is_none() {
             config.faults = FaultType::all(config.vm);
         }
-        Self { common, config, cancel, loopback: false }
+        Self { common, config, has_chosen_faults, progress: Progress::new(), cancel, loopback: false }
     }
 
     /// The value of `lab up --net`.

@@ -1,9 +1,9 @@
 //! The types of fault that the stack check injects.
 
-use uo2cb_protocol::{Fault, FaultKind, LinkSet, make};
+use uo2cb_protocol::{Fault, FaultKind, LinkSet, Word, make};
 
 /// The fault types that a user can select.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum FaultType {
     /// Crash a node and boot it again later.
     Kill,
@@ -39,11 +39,19 @@ pub enum FaultType {
     SlowCall,
     /// Crash a node at one of its calls on the tree.
     CrashAtCall,
+    /// Send SIGTERM to the stack on a node without unmounting, and restart the stack.
+    TermStack,
+    /// Make the fence device fail.
+    FenceFails,
+    /// Make the fence device slow.
+    FenceSlow,
+    /// Make the fence device report failure although it has worked.
+    FenceMisreports,
 }
 
 impl FaultType {
     /// All fault types. Changing their order changes the schedule that a seed generates.
-    pub(super) const ALL: [Self; 17] = [
+    pub(super) const ALL: [Self; 21] = [
         Self::Kill,
         Self::Stop,
         Self::Pause,
@@ -61,7 +69,12 @@ impl FaultType {
         Self::CutGroups,
         Self::SlowCall,
         Self::CrashAtCall,
+        Self::TermStack,
+        Self::FenceFails,
+        Self::FenceSlow,
+        Self::FenceMisreports,
     ];
+    pub(super) const OF_FENCE_DEVICE: [Self; 3] = [Self::FenceFails, Self::FenceSlow, Self::FenceMisreports];
 
     /// The name on the command line.
     pub fn name(self) -> &'static str {
@@ -83,6 +96,10 @@ impl FaultType {
             Self::CutGroups => "partition-groups",
             Self::SlowCall => "slow-call",
             Self::CrashAtCall => "crash-at-call",
+            Self::TermStack => "term-stack",
+            Self::FenceFails => "fence-fails",
+            Self::FenceSlow => "fence-slow",
+            Self::FenceMisreports => "fence-misreports",
         }
     }
 
@@ -91,12 +108,28 @@ impl FaultType {
         Self::ALL.into_iter().find(|kind| kind.name() == name)
     }
 
+    /// Returns the type of a step, or `None` for a mount.
+    pub(super) fn of(fault: &Fault) -> Option<Self> {
+        let LinkSet { node, other, one_way, .. } = fault.cables;
+        match fault.kind {
+            FaultKind::Cut if fault.group.is_some() => Some(Self::CutGroups),
+            FaultKind::Cut if one_way && node.is_some() => Some(Self::CutOut),
+            FaultKind::Cut if one_way => Some(Self::CutIn),
+            FaultKind::Cut if other.is_some() => Some(Self::CutPair),
+            FaultKind::Cut => Some(Self::Cut),
+            FaultKind::Delay if fault.jitter_ms.is_some() => Some(Self::Jitter),
+            FaultKind::Lose => Some(Self::Loss),
+            // The other kinds have the names of their types.
+            _ => Self::from_name(fault.kind.word()),
+        }
+    }
+
     /// Returns the fault types that VM nodes support if `vm` is true, or else those that process nodes
     /// support.
     pub fn all(vm: bool) -> Vec<Self> {
         let is_supported = |kind: &Self| match kind {
             Self::Clock => vm,
-            Self::Stop | Self::Slow | Self::SlowCall | Self::CrashAtCall => !vm,
+            Self::Stop | Self::Slow | Self::SlowCall | Self::CrashAtCall | Self::TermStack => !vm,
             _ => true,
         };
         Self::ALL.into_iter().filter(is_supported).collect()
@@ -110,7 +143,8 @@ impl FaultType {
     /// Whether the generator draws faults of this type first. It adds the others afterwards, so that a seed keeps
     /// the faults and fault numbers that it had before those types existed.
     pub(super) fn is_basic(self) -> bool {
-        !matches!(self, Self::CutGroups | Self::SlowCall | Self::CrashAtCall)
+        !matches!(self, Self::CutGroups | Self::SlowCall | Self::CrashAtCall | Self::TermStack)
+            && !Self::OF_FENCE_DEVICE.contains(&self)
     }
 
     /// Builds a fault of this type on `node`. `other` is the peer for a fault between two nodes. `delay_ms`
@@ -123,6 +157,10 @@ impl FaultType {
             Self::Pause => (FaultKind::Pause, all),
             Self::KillStack => (FaultKind::KillStack, all),
             Self::HangStack => (FaultKind::HangStack, all),
+            Self::TermStack => (FaultKind::TermStack, all),
+            Self::FenceFails => (FaultKind::FenceFails, LinkSet::default()),
+            Self::FenceMisreports => (FaultKind::FenceMisreports, LinkSet::default()),
+            Self::FenceSlow => return make!(Fault { kind: FaultKind::FenceSlow, ms: Some(delay_ms) }),
             Self::Slow => (FaultKind::Slow, all),
             Self::SlowCall => (FaultKind::SlowCall, all),
             Self::CrashAtCall => (FaultKind::CrashAtCall, all),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_protocol::{Fault, FaultKind, make};
+use uo2cb_sys::error::CommandError;
 use uo2cb_sys::random::Random;
 
 use super::config::StackConfig;
@@ -16,6 +17,9 @@ use super::{call_faults, fault_numbers, mount_generator, variants};
 const MIN_SCHEDULE_LENGTH: Duration = Duration::from_secs(12);
 /// The length of the fault injection period, as a multiple of the failure detection time.
 const SCHEDULE_LENGTH_FACTOR: u32 = 5;
+/// A slow fence device takes the failure detection time, within these bounds.
+const MIN_FENCE_DELAY: Duration = Duration::from_secs(2);
+const MAX_FENCE_DELAY: Duration = Duration::from_secs(30);
 /// The durations of short faults, which heal before the stack can detect them.
 const SHORT_DURATIONS_MS: [u64; 2] = [50, 500];
 /// The durations of long faults, in percent of the failure detection time.
@@ -56,6 +60,42 @@ fn schedule_length(detection_time: Duration) -> Duration {
     MIN_SCHEDULE_LENGTH.max(detection_time * SCHEDULE_LENGTH_FACTOR)
 }
 
+/// Returns the node that the last phase of a run kills permanently.
+pub(super) fn final_kill(seed: u64, nodes: u8) -> u8 {
+    1 + Random(seed).below(nodes.into()) as u8
+}
+
+/// Returns the steps of a seed that have these numbers. Fails if a number selects nothing.
+pub(super) fn select(
+    seed: u64,
+    config: &StackConfig,
+    detection_time: Duration,
+    numbers: &[usize],
+) -> Result<Vec<ScheduledFault>, CommandError> {
+    let mut faults = plan(seed, config, detection_time);
+    let mut known: Vec<_> = faults.iter().map(|fault| fault.number).collect();
+    known.sort_unstable();
+
+    if !config.vm {
+        // The minimizer may have chosen any of the delays.
+        faults.retain(|planned| planned.fault.kind != FaultKind::SlowCall);
+        faults.splice(..0, call_faults::all_delays(detection_time));
+    }
+    faults.extend(variants::all(&faults, config.nodes, detection_time));
+    faults.retain(|fault| numbers.contains(&fault.number));
+
+    if let Some(unknown) = numbers.iter().find(|number| faults.iter().all(|fault| fault.number != **number)) {
+        let known: Vec<_> = known.iter().map(usize::to_string).collect();
+        return Err(CommandError::usage(format!(
+            "--only-faults: seed {seed} has no fault {unknown}, but {}; pass the same --regions, --nodes, --faults and \
+             --max-concurrent-faults as in the check that printed the number",
+            if known.is_empty() { "none".into() } else { known.join(",") }
+        )));
+    }
+    faults.sort_by_key(|fault| fault.at);
+    Ok(shift_to_start(faults))
+}
+
 /// Returns the faults and mounts of a run, ordered by start time.
 pub(super) fn plan(seed: u64, config: &StackConfig, detection_time: Duration) -> Vec<ScheduledFault> {
     let max_concurrent = config.max_concurrent_faults.unwrap_or(u64::MAX) as usize;
@@ -86,19 +126,54 @@ pub(super) fn plan(seed: u64, config: &StackConfig, detection_time: Duration) ->
     ) {
         faults.extend(call_faults::crashes(&mut random(3), config.nodes, length));
     }
-    if config.only.is_some() && !config.vm {
-        // The minimizer may have chosen any of the delays.
-        faults.extend(call_faults::all_delays(detection_time));
-    } else if is_selected(FaultType::SlowCall, true) {
+    if is_selected(FaultType::SlowCall, true) {
         faults.push(call_faults::delay(seed, detection_time));
     }
 
+    let is_calm = has_workload && seed % 5 == 0;
+    if is_selected(FaultType::TermStack, seed % 2 == 1 && !is_calm) {
+        faults.push(term_stack(&mut random(4), config.nodes, length));
+    }
+    let mut devices = FaultType::OF_FENCE_DEVICE.to_vec();
+    devices.retain(|kind| is_selected(*kind, seed % 2 == 0 && !is_calm));
+    if !devices.is_empty() {
+        let device = devices[(seed / 2 % devices.len() as u64) as usize];
+        faults.extend(fence_episode(&mut random(5), device, config, length, detection_time));
+    }
+
     faults.sort_by_key(|fault| fault.at);
-    let Some(numbers) = &config.only else { return faults };
-    faults.extend(variants::all(&faults, config.nodes, detection_time));
-    faults.retain(|fault| numbers.contains(&fault.number));
-    faults.sort_by_key(|fault| fault.at);
-    shift_to_start(faults)
+    faults
+}
+
+fn term_stack(random: &mut Random, nodes: u8, length: Duration) -> ScheduledFault {
+    let node = 1 + random.below(nodes.into()) as u8;
+    ScheduledFault {
+        number: fault_numbers::TERM_STACK,
+        fault: FaultType::TermStack.to_fault(node, node, (0, 0)),
+        at: length * (3 + random.below(25) as u32) / 100,
+        duration: Duration::ZERO,
+    }
+}
+
+/// Returns a fault of the fence device, and a fault that makes the stack use the device on a node that is alive.
+/// They come early, before other faults have cost the cluster its quorum.
+fn fence_episode(
+    random: &mut Random,
+    device: FaultType,
+    config: &StackConfig,
+    length: Duration,
+    detection_time: Duration,
+) -> [ScheduledFault; 2] {
+    let node = 1 + random.below(config.nodes.into()) as u8;
+    let at = length * (2 + random.below(6) as u32) / 100;
+    let is_partition = random.below(2) == 0 && config.faults.contains(&FaultType::Cut);
+    let cause = if is_partition { FaultType::Cut } else { FaultType::Pause };
+    let delay_ms = detection_time.clamp(MIN_FENCE_DELAY, MAX_FENCE_DELAY).as_millis() as u64;
+
+    [(fault_numbers::CAUSE_OF_FENCE, cause), (fault_numbers::FENCE_DEVICE, device)].map(|(number, kind)| {
+        let fault = kind.to_fault(node, node, (delay_ms, 0));
+        ScheduledFault { number, fault, at, duration: detection_time * 2 + MIN_FENCE_DELAY }
+    })
 }
 
 fn group_partition(
@@ -185,6 +260,39 @@ mod tests {
             let LinkSet { node, other, .. } = planned.fault.cables;
             assert!([node, other].into_iter().flatten().all(|node| (1..=3).contains(&node)), "{planned:?}");
             assert_ne!(node, other);
+        }
+    }
+
+    #[test]
+    fn the_default_seeds_test_the_fence_device_and_sigterm() {
+        for regions in [0, 3] {
+            let config =
+                StackConfig { nodes: 4, regions, faults: FaultType::all(false), ..StackConfig::default() };
+            let steps = (1..=20).flat_map(|seed| plan(seed, &config, DETECTION_TIME));
+            let types: Vec<_> = steps.filter_map(|step| FaultType::of(&step.fault)).collect();
+            for kind in FaultType::OF_FENCE_DEVICE.into_iter().chain([FaultType::TermStack]) {
+                assert!(
+                    types.iter().filter(|other| **other == kind).count() >= 2,
+                    "{kind:?}, {regions} regions"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_number_selects_its_step_or_is_an_error() {
+        let config = StackConfig { nodes: 3, faults: FaultType::all(false), ..StackConfig::default() };
+        let select = |numbers: &[usize]| select(7, &config, DETECTION_TIME, numbers);
+
+        let texts: Vec<_> = select(&[5, 20_082]).unwrap().iter().map(|step| step.fault.to_string()).collect();
+        assert_eq!(texts, ["n2 waits 500 ms before symlink of a peer", "stack on n1 hung"]);
+        for unknown in [55, 101, 40_082] {
+            assert!(
+                select(&[5, unknown])
+                    .unwrap_err()
+                    .message
+                    .contains(&format!("has no fault {unknown}, but 1,2,"))
+            );
         }
     }
 

@@ -1,15 +1,16 @@
 //! The stack check: injects generated faults into a user's cluster stack, and reports the rules that it violates.
 //!
 //! [`campaign`] has the phases of the check, and [`generator`] generates the faults of each run from a seed,
-//! with the help of [`call_faults`] and [`mount_generator`].
+//! with the help of [`call_faults`] and [`mount_generator`]. A replay reads them from a [`schedule_file`] instead.
 //! In a run, the lab supervisor injects most faults and checks the rules, while [`runner`] starts the stack
 //! on each node and follows the supervisor's observations. [`shrink`] reduces a failed run to the faults that
-//! are needed to reproduce it.
+//! are needed to reproduce it. [`coverage`] finds what the runs have not tested.
 
 mod call_faults;
 pub(crate) mod campaign;
 pub(crate) mod config;
 mod context;
+mod coverage;
 mod crash_loop_detector;
 mod fault_numbers;
 pub(crate) mod fault_type;
@@ -18,11 +19,14 @@ mod mount_generator;
 mod mount_helper;
 mod outcome;
 mod parallel;
+mod progress;
 mod report;
 mod repro_script;
 mod runner;
-mod schedule;
+pub(crate) mod schedule;
+pub(crate) mod schedule_file;
 mod shrink;
+mod shrink_candidates;
 mod shrink_report;
 mod simulated_mount;
 mod variants;

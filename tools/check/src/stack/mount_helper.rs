@@ -10,16 +10,23 @@ use std::process::{ChildStdin, ChildStdout};
 
 use crate::stack_process::{StackLauncher, StackProcess};
 
-/// Reads requests such as `join V1`, and answers each with the region and the helper's exit status.
+/// Reads requests such as `join V1`, and answers each twice: with the region when the helper starts, and with the
+/// region and the exit status when it exits.
 const DISPATCHER: &str = r#"while read -r action region; do
     {
         echo "check: $action $region: started" >&2
+        echo "$region started"
         "$@" "$action" "$region" </dev/null >&2
         status=$?
         echo "check: $action $region: exit status $status" >&2
         echo "$region $status"
     } &
 done"#;
+
+pub(super) enum Reply {
+    Started,
+    Exited(i32),
+}
 
 /// Dropping this kills the shell and the helpers that are running.
 pub(super) struct MountHelper {
@@ -50,8 +57,8 @@ impl MountHelper {
         let _ = self.requests.write_all(format!("{action} {region}\n").as_bytes());
     }
 
-    /// Returns the region and exit status of each finished request, or `None` if the shell has exited.
-    pub(super) fn replies(&mut self) -> Option<Vec<(String, i32)>> {
+    /// Returns the new replies, each with its region, or `None` if the shell has exited.
+    pub(super) fn replies(&mut self) -> Option<Vec<(String, Reply)>> {
         let mut buffer = [0; 512];
         match self.replies.read(&mut buffer) {
             Ok(count @ 1..) => self.partial_reply += &String::from_utf8_lossy(&buffer[..count]),
@@ -63,7 +70,9 @@ impl MountHelper {
         let lines: String = self.partial_reply.drain(..end).collect();
         let parse = |line: &str| {
             let (region, status) = line.split_once(' ')?;
-            Some((region.to_owned(), status.parse().ok()?))
+            let reply =
+                if status == "started" { Reply::Started } else { Reply::Exited(status.parse().ok()?) };
+            Some((region.to_owned(), reply))
         };
         Some(lines.lines().filter_map(parse).collect())
     }

@@ -7,31 +7,77 @@ use std::time::Duration;
 use uo2cb_lab::rpc::{Fence, ScheduledFault};
 use uo2cb_protocol::{FaultKind, Violation};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::random::Random;
 use uo2cb_timeline::RecordedFault;
 
 use super::crash_loop_detector::Exits;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Run {
     pub(super) seed: u64,
     pub(super) faults: Vec<ScheduledFault>,
+    /// The node that the last phase of a full run kills permanently.
+    pub(super) final_kill: u8,
     pub(super) dir: PathBuf,
-    /// Whether this is a trial run. A trial stops soon after its last fault, so it finds only the violations
-    /// that occur up to that point.
-    pub(super) trial: bool,
+    /// A trial of the minimizer omits the phases that the failed run did not need.
+    pub(super) last_phase: LastPhase,
+    /// Whether every mount and its requests must take place, even late. A random schedule may skip some.
+    pub(super) is_exact: bool,
+    /// If set, a deadline after the faults also expires once the cluster has been idle for this long.
+    pub(super) idle_limit: Option<Duration>,
     /// Whether a failed run keeps its directory and gets a timeline. If this is false, a failed run leaves
     /// only its logs, and the caller must [`clear`](crate::owned_files::clear) them.
     pub(super) keep: bool,
 }
 
-impl Run {
-    /// The node that the last phase of a full run kills permanently, in a lab of `nodes` nodes.
-    pub(super) fn final_kill_target(&self, nodes: u8) -> u8 {
-        1 + Random(self.seed).below(nodes.into()) as u8
+#[derive(Clone, Copy, PartialEq, Debug, Default)]
+pub(super) enum LastPhase {
+    /// The run ends soon after its last fault, without waiting for any deadline.
+    Faults,
+    Recovery,
+    #[default]
+    FinalKill,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum RequestKind {
+    Join,
+    Leave,
+    /// A leave while the region is still in use, which the stack must refuse.
+    BusyLeave,
+    /// A join of a region that is already joined, which must succeed and do no harm.
+    RepeatedJoin,
+}
+
+impl RequestKind {
+    /// The mount helper's first argument.
+    pub(super) fn action(self) -> &'static str {
+        if self.is_join() { "join" } else { "leave" }
+    }
+
+    pub(super) fn is_join(self) -> bool {
+        matches!(self, Self::Join | Self::RepeatedJoin)
     }
 }
 
+/// A request to the mount helper, including its repetitions until the node goes down.
+#[derive(Clone)]
+pub(super) struct MountRequest {
+    pub(super) kind: RequestKind,
+    /// The number of the step that mounts the region.
+    pub(super) step: usize,
+    /// The first attempt, as Unix time.
+    pub(super) started: Duration,
+    /// Whether this is a leave without a join since the node booted.
+    pub(super) is_trivial: bool,
+    /// Whether the helper has been started for it.
+    pub(super) is_delivered: bool,
+    /// The exit status of the latest attempt that failed.
+    pub(super) failure: Option<i32>,
+    /// The time until the right answer, or `None` if there was none.
+    pub(super) latency: Option<Duration>,
+}
+
+/// The history of a run: the faults and requests that took effect, and what the stack did.
 #[derive(Default)]
 pub(super) struct RunOutcome {
     /// The start of the run, as Unix time.
@@ -60,16 +106,29 @@ pub(super) struct RunOutcome {
     pub(super) unlinks: usize,
     pub(super) fences: usize,
     pub(super) delayed_calls: usize,
-    /// The number of joins that the stack completed on request. `leaves` counts the leaves.
-    pub(super) joins: usize,
-    pub(super) leaves: usize,
-    /// The number of joins for which the mount helper reported a failure.
-    pub(super) failed_joins: usize,
+    pub(super) requests: Vec<MountRequest>,
+    /// Whether the survivors of the final kill were checked.
+    pub(super) has_checked_survivors: bool,
+    /// Whether a node was fenced although the only faults were delayed calls, and the host was not starved.
+    pub(super) has_suspicious_fence: bool,
+    /// When the schedule began, as Unix time.
+    pub(super) schedule_start: Duration,
+    /// The start of the first request that missed its deadline, as Unix time.
+    pub(super) hung_since: Option<Duration>,
+    /// The longest time for which the stack was idle before it made progress towards a goal.
+    pub(super) longest_idle_time: Duration,
     /// The regions that had a member.
     pub(super) regions: BTreeSet<String>,
 }
 
 impl RunOutcome {
+    /// The requests of this kind that got the right answer.
+    pub(super) fn completed(&self, kind: RequestKind) -> impl Iterator<Item = &MountRequest> {
+        self.requests
+            .iter()
+            .filter(move |request| request.kind == kind && request.latency.is_some() && !request.is_trivial)
+    }
+
     /// The faults that had an effect, without the mounts.
     pub(super) fn real_faults(&self) -> impl Iterator<Item = &ScheduledFault> {
         self.faults

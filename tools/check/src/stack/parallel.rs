@@ -1,19 +1,25 @@
 //! Executes the runs of a stack check in parallel.
 
+use uo2cb_protocol::FaultKind;
 use uo2cb_sys::error::CommandError;
 
 use super::context::StackContext;
 use super::outcome::{Run, RunOutcome};
 use super::runner::execute_run;
 use crate::admission::AdmissionControl;
+use crate::cancel::Cancel;
+use crate::owned_files::clear;
 use crate::parallel::run_parallel;
 
 /// The default number of parallel runs per CPU. It is high because a run spends most of its time waiting.
 const LABS_PER_CPU: usize = 10;
 
-/// `wait_for_turn` is called before each run.
+/// `wait_for_turn` is called before each run. `cancel` is the check's token or a child of it. If only the child is
+/// cancelled, the unfinished runs are dropped without an error.
 pub(super) fn execute_runs(
     check: &StackContext<'_>,
+    cancel: &Cancel,
+    admission: &AdmissionControl,
     runs: impl Iterator<Item = Run> + Send,
     wait_for_turn: impl Fn() + Sync,
     mut on_result: impl FnMut(Run, RunOutcome) -> Result<(), CommandError>,
@@ -23,24 +29,45 @@ pub(super) fn execute_runs(
     } else {
         check.common.jobs_or_per_cpu(LABS_PER_CPU)
     };
+    let is_dropped = || cancel.is_cancelled() && !check.cancel.is_cancelled();
 
-    let work = |run| {
+    let work = |run: Run| {
         wait_for_turn();
-
-        // Retry once, because an overloaded host may have caused the check to miss events.
-        let outcome = match execute_run(check, &run) {
-            Ok(outcome) => outcome,
-            Err(_) => execute_run(check, &run)?,
-        };
-        Ok((run, outcome))
+        let dir = run.dir.clone();
+        match execute_with_retries(check, run, cancel) {
+            Err(_) if is_dropped() => clear(&dir).map(|()| None),
+            result => result.map(Some),
+        }
     };
 
-    run_parallel(jobs, Some(&AdmissionControl::new()), runs, work, |(run, mut outcome)| {
-        let error = outcome.error.take();
+    let runs = runs.take_while(|_| !is_dropped());
+    run_parallel(jobs, Some(admission), runs, work, |finished| {
+        let Some((run, mut outcome)) = finished else { return Ok(()) };
+        let error = outcome.error.take().filter(|_| !is_dropped());
         let collected = on_result(run, outcome);
         match error {
             Some(error) => Err(error),
             None => collected,
         }
     })
+}
+
+fn execute_with_retries(
+    check: &StackContext<'_>,
+    run: Run,
+    cancel: &Cancel,
+) -> Result<(Run, RunOutcome), CommandError> {
+    // Retry once, because an overloaded host may have caused the check to miss events.
+    let outcome = execute_run(check, &run, cancel).or_else(|_| execute_run(check, &run, cancel))?;
+
+    // A delayed call may or may not explain a fence. A run without faults decides that.
+    if outcome.has_suspicious_fence && outcome.violations.is_empty() && run.keep && !check.config.repeats() {
+        let mut control = run.clone();
+        control.faults.retain(|step| step.fault.kind == FaultKind::Mount);
+        let control_outcome = execute_run(check, &control, cancel)?;
+        if !control_outcome.violations.is_empty() {
+            return Ok((control, control_outcome));
+        }
+    }
+    Ok((run, outcome))
 }

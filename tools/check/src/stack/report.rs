@@ -7,11 +7,13 @@ use uo2cb_lab::rpc::{Fence, ScheduledFault};
 use uo2cb_process::plural;
 use uo2cb_protocol::verdict::Evidence;
 use uo2cb_protocol::violation_names::stack_violation;
-use uo2cb_protocol::{CheckResult, CheckViolation, Hint, Reproducer, StackRule, Violation, make};
+use uo2cb_protocol::{CheckResult, CheckViolation, Hint, Latency, Reproducer, StackRule, Violation, make};
 use uo2cb_sys::escape::escape_path;
 use uo2cb_timeline::{RecordedFault, seconds_since};
 
-use super::outcome::{Run, RunOutcome};
+use super::coverage::{Exercised, Requested};
+use super::outcome::{RequestKind, Run, RunOutcome};
+use super::shrink::Failure;
 use crate::artifact_paths::{MERGED_LOG_FILE, output_path};
 use crate::error_extraction::last_error_in;
 use crate::junit::TestCase;
@@ -31,9 +33,10 @@ pub(super) struct Report {
     /// Counters of stack activity: symlinks created, symlinks removed, nodes fenced, and calls delayed by a
     /// slow file system.
     activity: [usize; 4],
-    /// The number of joins and leaves that the stack completed on request.
-    pub(super) joins: usize,
-    leaves: usize,
+    pub(super) requested: Requested,
+    pub(super) exercised: Exercised,
+    /// The highest [`RunOutcome::longest_idle_time`] so far.
+    longest_idle_time: Duration,
     /// The regions that had a member.
     regions: BTreeSet<String>,
     runs: Vec<TestCase>,
@@ -44,9 +47,7 @@ pub(super) struct Report {
     pub(super) started: bool,
     /// Whether this host could not inject network faults.
     pub(super) lacks_network_faults: bool,
-    /// The first failed run and its first violation. The run contains only the faults that
-    /// preceded the violation.
-    pub(super) first_failure: Option<(Run, Violation)>,
+    pub(super) first_failure: Option<Failure>,
 }
 
 impl Report {
@@ -57,8 +58,9 @@ impl Report {
             detection_time: None,
             long_faults: 0,
             activity: [0; 4],
-            joins: 0,
-            leaves: 0,
+            requested: Requested::default(),
+            exercised: Exercised::default(),
+            longest_idle_time: Duration::ZERO,
             regions: BTreeSet::new(),
             runs: Vec::new(),
             violations: Vec::new(),
@@ -79,11 +81,13 @@ impl Report {
     ) -> Option<(String, CheckViolation)> {
         self.started |= outcome.started;
         self.faults += outcome.real_faults().count();
-        self.joins += outcome.joins;
-        self.leaves += outcome.leaves;
+        self.exercised.add(outcome);
+        self.longest_idle_time = self.longest_idle_time.max(outcome.longest_idle_time);
         self.regions.extend(outcome.regions.iter().cloned());
         let is_longer = |planned: &&ScheduledFault| {
-            planned.fault.call.is_none() && self.detection_time.is_some_and(|time| planned.duration > time)
+            planned.fault.call.is_none()
+                && !planned.fault.is_of_fence_device()
+                && self.detection_time.is_some_and(|time| planned.duration > time)
         };
         self.long_faults += outcome.real_faults().filter(is_longer).count();
         let activity = [outcome.links, outcome.unlinks, outcome.fences, outcome.delayed_calls];
@@ -99,12 +103,7 @@ impl Report {
         if let Some(violation) = outcome.violations.first() {
             let offset = violation.time.unix().saturating_sub(outcome.start_time);
             if self.first_failure.is_none() {
-                let faults = outcome.faults.iter().filter(|(begin, _)| *begin <= offset);
-                let faults = faults.map(|(_, fault)| fault.clone()).collect();
-                // The last phase of a full run kills one node permanently, and trial runs omit that phase. So
-                // if this run reached the phase, reproduce its violation with full runs.
-                let rerun = Run { faults, trial: !outcome.killed_permanently, ..run.clone() };
-                self.first_failure = Some((rerun, violation.clone()));
+                self.first_failure = Some(Failure::new(run, outcome, violation, self.longest_idle_time));
             }
 
             let Violation { nodes, region, rule, text, .. } = violation.clone();
@@ -126,6 +125,9 @@ impl Report {
         let mut evidence = Evidence::default();
         if outcome.started {
             evidence.observe("the safety and liveness rules of membership");
+        }
+        if outcome.completed(RequestKind::Leave).next().is_some() {
+            evidence.observe("joins and leaves");
         }
         self.runs.push(TestCase::of_lab_run(name, outcome.duration, evidence, &violations));
         self.violations.extend(violations);
@@ -150,14 +152,19 @@ impl Report {
     fn region_summary(&self) -> String {
         let names: Vec<_> = self.regions.iter().map(String::as_str).collect();
         let names = if names.is_empty() { "none".into() } else { names.join(", ") };
-        match self.joins {
-            0 => format!("regions checked: {names}\n"),
-            joins => format!(
-                "regions checked: {names} ({}, {})\n",
-                plural(joins, "join"),
-                plural(self.leaves, "leave")
-            ),
+        let [joins, leaves] = [RequestKind::Join, RequestKind::Leave].map(|kind| self.exercised.count(kind));
+        if joins == 0 {
+            return format!("regions checked: {names}\n");
         }
+
+        let mut text =
+            format!("regions checked: {names} ({}, {})\n", plural(joins, "join"), plural(leaves, "leave"));
+        for kind in [RequestKind::Join, RequestKind::Leave] {
+            if let Some(Latency { median_ms, max_ms, .. }) = self.exercised.latency(kind) {
+                text += &format!("{} latency: median {median_ms} ms, maximum {max_ms} ms\n", kind.action());
+            }
+        }
+        text
     }
 
     /// Summarizes the stack's activity, so that the user can see if a stack passed only because it did
@@ -202,8 +209,10 @@ impl Report {
             longer: self.long_faults,
             ms: self.start_time.elapsed().as_millis() as u64,
             notice_ms: self.detection_time.map(|time| time.as_millis() as u64),
-            joins: Some(self.joins).filter(|joins| *joins > 0),
-            leaves: Some(self.leaves).filter(|leaves| *leaves > 0),
+            joins: Some(self.exercised.count(RequestKind::Join)).filter(|joins| *joins > 0),
+            join_latency: self.exercised.latency(RequestKind::Join),
+            leaves: Some(self.exercised.count(RequestKind::Leave)).filter(|leaves| *leaves > 0),
+            leave_latency: self.exercised.latency(RequestKind::Leave),
             regions: Some(self.regions.clone()),
             runs: self.runs.len(),
             unlinks,
@@ -217,6 +226,11 @@ impl Report {
         let mut evidence = Evidence::default();
         if self.lacks_network_faults {
             evidence.not_tested(NETWORK_UNTESTED);
+        }
+        // A violation ends its run early, and is a result by itself.
+        if self.violations.is_empty() && !self.runs.is_empty() {
+            self.exercised.require(&self.requested, &mut evidence);
+            self.exercised.list_untested(&self.requested, &mut evidence);
         }
         Summary { json: self.json(), tests: self.runs.clone(), evidence, notes, totals: self.totals() }
     }
@@ -313,7 +327,7 @@ mod tests {
     #[test]
     fn junit_report_lists_passes_failures_and_errors() {
         let mut report = Report::new();
-        let run = |seed| Run { seed, faults: Vec::new(), dir: "a&b".into(), trial: false, keep: true };
+        let run = |seed| Run { seed, dir: "a&b".into(), ..Run::default() };
         let passed =
             RunOutcome { duration: Duration::from_millis(21_340), started: true, ..RunOutcome::default() };
         assert_eq!(report.add(&run(1), &passed, TIMELINE_FILE), None);

@@ -10,6 +10,19 @@ pub(super) const PERMANENT: Duration = Duration::from_secs(u32::MAX as u64);
 /// The start time of the first fault in a reduced schedule.
 const FIRST_FAULT_DELAY: Duration = Duration::from_millis(300);
 
+/// Everything that determines a run, apart from the stack.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct Schedule {
+    pub(super) nodes: u8,
+    pub(super) regions: u8,
+    /// The value of `UO2CB_SEED`.
+    pub(super) seed: u64,
+    pub(super) detection_time: Duration,
+    /// The node that the last phase kills permanently.
+    pub(super) final_kill: u8,
+    pub(super) steps: Vec<ScheduledFault>,
+}
+
 /// Removes the idle time before the first fault. A `slow-call` fault stays at the start.
 pub(super) fn shift_to_start(mut faults: Vec<ScheduledFault>) -> Vec<ScheduledFault> {
     let is_timed = |fault: &ScheduledFault| fault.fault.kind != FaultKind::SlowCall;

@@ -13,9 +13,10 @@ use uo2cb_timeline::{Link, Subject, Timeline, seconds_since};
 use super::context::StackContext;
 use super::outcome::{Run, RunOutcome};
 use super::report::{fault_lines, headline};
+use super::repro_script::replay_command;
 use crate::artifact_paths::{
-    FULL_TIMELINE_FILE, LAB_SUBDIR, MERGED_LOG_FILE, MINIMAL_DIR, TIMELINE_FILE, log_paths, output_path,
-    write_merged_log,
+    FULL_TIMELINE_FILE, LAB_SUBDIR, MERGED_LOG_FILE, MINIMAL_DIR, SCHEDULE_FILE, TIMELINE_FILE, log_paths,
+    output_path, write_merged_log,
 };
 use crate::text_format::INDENT;
 
@@ -26,6 +27,10 @@ pub(super) struct MinimizedRun {
     pub(super) record: Reproducer,
     /// The console lines of one failed run that injected `faults`. The timeline shows the same run.
     pub(super) sample: String,
+    /// Whether all smaller sets were tried.
+    pub(super) is_minimal: bool,
+    /// Whether this is a hang that has recurred only with the short deadline.
+    pub(super) needs_full_deadline: bool,
 }
 
 /// Copies the logs of `trial` into the directory of `original`, replacing the logs of any earlier sample.
@@ -68,10 +73,21 @@ impl MinimizedRun {
         if let all @ 1.. = count(&original.faults, true) {
             faults += &format!(", {} of {}", count(&self.faults, true), plural(all, "mount"));
         }
-        format!("minimal reproducer for seed {}: {faults}, failed in {breaks} of {of} runs", original.seed)
+        let kind = match self.faults.len() {
+            0 => "minimal",
+            steps if steps >= original.faults.len() => "unreduced",
+            _ if self.is_minimal => "minimal",
+            _ => "reduced",
+        };
+        let doubt = if self.needs_full_deadline { " with a short deadline" } else { "" };
+        format!(
+            "{kind} reproducer for seed {}: {faults}, failed in {breaks} of {of} runs{doubt}",
+            original.seed
+        )
     }
 
-    pub(super) fn text(&self, original: &Run, detection_time: Option<Duration>) -> String {
+    pub(super) fn text(&self, check: &StackContext<'_>, original: &Run) -> String {
+        let detection_time = check.config.detection_time;
         let numbers: Vec<_> = self.record.faults.iter().map(usize::to_string).collect();
         let rerun = if numbers.is_empty() {
             rerun_line(original.seed, Some("none"), None)
@@ -81,8 +97,13 @@ impl MinimizedRun {
         let title = self.title(original);
         let page = escape_path(&original.dir.join(TIMELINE_FILE));
         let log = escape_path(&original.dir.join(MINIMAL_DIR).join(MERGED_LOG_FILE));
-        format!("{title}\n{}{INDENT}log: {log}\n{INDENT}timeline: {page}\n{rerun}", self.sample)
+        let replay = replay_line(check, original);
+        format!("{title}\n{}{INDENT}log: {log}\n{INDENT}timeline: {page}\n{replay}{rerun}", self.sample)
     }
+}
+
+pub(super) fn replay_line(check: &StackContext<'_>, run: &Run) -> String {
+    format!("{INDENT}replay: {}\n", replay_command(check, &run.dir.join(SCHEDULE_FILE), &[]))
 }
 
 pub(super) fn rerun_line(seed: u64, only: Option<&str>, detection_time: Option<Duration>) -> String {
@@ -101,8 +122,8 @@ pub(super) fn write_timelines(check: &StackContext<'_>, original: &Run) -> Resul
         let timeline = Timeline::new(logs, original.dir.join(page), Some(name), Subject::Nodes);
         timeline.with_link(link).write().map(drop)
     };
-    let to_minimal = Link { file: TIMELINE_FILE, text: "Show the minimal reproducer" };
+    let to_minimal = Link { file: TIMELINE_FILE, text: "Show the reproducer" };
     let to_full = Link { file: FULL_TIMELINE_FILE, text: "Show the full run" };
     write(LAB_SUBDIR, FULL_TIMELINE_FILE, "full run", to_minimal)?;
-    write(MINIMAL_DIR, TIMELINE_FILE, "minimal reproducer", to_full)
+    write(MINIMAL_DIR, TIMELINE_FILE, "reproducer", to_full)
 }

@@ -1,17 +1,21 @@
-//! A consumer that simulates a mounted file system. It keeps the region in use for as long as the region
-//! contains the local node's own symlink.
+//! A consumer that simulates a mounted file system. Like a real one, it keeps the region in use until it is
+//! unmounted or its node goes down, even if the stack removes the node's own symlink.
 
 use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::{self, Builder, JoinHandle};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde_json::json;
+use uo2cb_lab::LabDir;
+use uo2cb_lab::client::send_request;
+use uo2cb_lab::rpc::LabRequest;
 use uo2cb_node::control::{Client, Failure};
 use uo2cb_protocol::{Edge, Line, Request};
+use uo2cb_sys::fast_clock::unix_now;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -23,43 +27,125 @@ pub(super) struct Slowness {
     pub(super) delayed_calls: AtomicUsize,
 }
 
+#[derive(Clone, Copy, PartialEq, Default)]
+enum Stage {
+    #[default]
+    Mounting,
+    Mounted,
+    Unmounted,
+}
+
 #[derive(Default)]
-struct Flags {
-    is_holding: AtomicBool,
-    is_pinned: AtomicBool,
-    has_lost_membership: AtomicBool,
+struct State {
+    stage: Stage,
+    /// When the node's own symlink was removed, as Unix time.
+    lost_membership: Option<Duration>,
+    has_rejoined: bool,
+}
+
+struct Volume {
+    lab_dir: LabDir,
+    node: u8,
+    /// The PID of the node's process.
+    process: u32,
+    region: String,
+    connection: UnixStream,
+    state: Mutex<State>,
+}
+
+impl Volume {
+    /// Tells the supervisor, whose checker treats a mounted node as a writer. If that fails, the run ends anyway.
+    fn report(&self, stage: Stage) {
+        let Self { node, process, .. } = *self;
+        let request = LabRequest::Mount {
+            node,
+            process,
+            region: self.region.clone(),
+            mounted: stage == Stage::Mounted,
+        };
+        let _ = send_request(&self.lab_dir, request);
+    }
+
+    fn mount(&self) {
+        let mut state = self.state.lock();
+        if state.stage == Stage::Mounting {
+            self.report(Stage::Mounted);
+            state.stage = Stage::Mounted;
+        }
+    }
+
+    /// The checker learns of the unmount before the stack can.
+    fn unmount(&self) {
+        let mut state = self.state.lock();
+        if state.stage == Stage::Mounted {
+            self.report(Stage::Unmounted);
+        }
+        state.stage = Stage::Unmounted;
+        // This fails if the node has already exited.
+        let _ = self.connection.shutdown(Shutdown::Both);
+    }
+
+    /// Acknowledges events until the connection ends. Returns at once if the node is not a member.
+    fn serve(&self, mut client: Client, slowness: &Slowness) -> Result<(), Failure> {
+        let Line { holding, .. } = client.receive_line()?;
+        if !holding.is_some_and(|holding| holding.up.iter().any(|up| up.node.num == self.node)) {
+            return Ok(());
+        }
+        self.mount();
+
+        client.disable_timeout()?;
+        loop {
+            let Some(event) = client.receive_line()?.event else { continue };
+            if event.node.num == self.node {
+                let mut state = self.state.lock();
+                state.has_rejoined |= event.edge == Edge::Up && state.stage == Stage::Mounted;
+                state.lost_membership.get_or_insert_with(|| unix_now(None));
+            }
+
+            if slowness.is_slow.load(Ordering::Relaxed) {
+                slowness.delayed_calls.fetch_add(1, Ordering::Relaxed);
+            }
+            while slowness.is_slow.load(Ordering::Relaxed) && self.state.lock().stage == Stage::Mounted {
+                thread::sleep(POLL_INTERVAL);
+            }
+            client.send(&json!({"delivered": event.number}))?;
+        }
+    }
 }
 
 /// Dropping a consumer releases the region.
 pub(super) struct Consumer {
     thread: JoinHandle<()>,
-    stream: UnixStream,
-    flags: Arc<Flags>,
+    volume: Arc<Volume>,
 }
 
 impl Consumer {
-    /// Starts a consumer on the node whose control socket is `socket`.
+    /// Starts a consumer on `node`, whose process has the PID `process`.
     pub(super) fn start(
-        node: u8,
-        socket: &Path,
+        lab_dir: &LabDir,
+        (node, process): (u8, u32),
         region: &str,
         slowness: Arc<Slowness>,
     ) -> Result<Self, Failure> {
-        let mut client = Client::connect(socket)?;
-        let stream = client.sender()?;
+        let mut client = Client::connect(&lab_dir.control_socket(process))?;
+        let connection = client.sender()?;
         client.request(&Request::Hold { region: region.into(), priority: 0 })?;
 
-        let flags = Arc::new(Flags::default());
-        let shared_flags = Arc::clone(&flags);
-        let connection = client.sender()?;
-        let hold = move || {
-            let _ = hold(node, client, &shared_flags, &slowness);
-            // Shut the socket down explicitly. The duplicate in `stream` would otherwise keep the connection
-            // open, and the region would stay in use.
-            shared_flags.is_holding.store(false, Ordering::SeqCst);
-            let _ = connection.shutdown(Shutdown::Both);
+        let lab_dir = lab_dir.clone();
+        let volume = Arc::new(Volume {
+            lab_dir,
+            node,
+            process,
+            region: region.into(),
+            connection,
+            state: Mutex::default(),
+        });
+        let served = Arc::clone(&volume);
+        let serve = move || {
+            let _ = served.serve(client, &slowness);
+            served.unmount();
         };
-        Ok(Self { thread: Builder::new().name("consumer".into()).spawn(hold)?, stream, flags })
+        Ok(Self { thread: Builder::new().name("consumer".into()).spawn(serve)?, volume })
     }
 
     pub(super) fn has_exited(&self) -> bool {
@@ -68,58 +154,27 @@ impl Consumer {
 
     /// Whether the node has confirmed that the region is in use, and it still is.
     pub(super) fn is_holding(&self) -> bool {
-        self.flags.is_holding.load(Ordering::SeqCst)
+        self.volume.state.lock().stage == Stage::Mounted
     }
 
-    /// A pinned consumer keeps the region in use even if the node's own symlink is removed.
-    pub(super) fn set_pinned(&self, is_pinned: bool) {
-        self.flags.is_pinned.store(is_pinned, Ordering::SeqCst);
-        if !is_pinned && self.has_lost_membership() {
-            self.release();
-        }
+    /// When the stack removed the node's own symlink under the mount, as Unix time.
+    pub(super) fn lost_membership(&self) -> Option<Duration> {
+        self.volume.state.lock().lost_membership
     }
 
-    pub(super) fn has_lost_membership(&self) -> bool {
-        self.flags.has_lost_membership.load(Ordering::SeqCst)
+    /// Returns the region, once, if the stack has created the node's own symlink again under the mount.
+    pub(super) fn take_rejoin(&self) -> Option<String> {
+        std::mem::take(&mut self.volume.state.lock().has_rejoined).then(|| self.volume.region.clone())
     }
 
-    /// Releases the region, as if the file system had been unmounted.
+    /// Unmounts the file system.
     pub(super) fn release(&self) {
-        // The shutdown fails if the node has already exited.
-        let _ = self.stream.shutdown(Shutdown::Both);
+        self.volume.unmount();
     }
 }
 
 impl Drop for Consumer {
     fn drop(&mut self) {
         self.release();
-    }
-}
-
-/// Acknowledges events until the stack declares this node down.
-fn hold(node: u8, mut client: Client, flags: &Flags, slowness: &Slowness) -> Result<(), Failure> {
-    let Line { holding, .. } = client.receive_line()?;
-    if !holding.is_some_and(|holding| holding.up.iter().any(|up| up.node.num == node)) {
-        return Ok(());
-    }
-    flags.is_holding.store(true, Ordering::SeqCst);
-
-    client.disable_timeout()?;
-    loop {
-        let Some(event) = client.receive_line()?.event else { continue };
-        let is_own_removal = event.node.num == node && event.edge == Edge::Down;
-        flags.has_lost_membership.fetch_or(is_own_removal, Ordering::SeqCst);
-
-        if slowness.is_slow.load(Ordering::Relaxed) {
-            slowness.delayed_calls.fetch_add(1, Ordering::Relaxed);
-        }
-        while slowness.is_slow.load(Ordering::Relaxed) {
-            thread::sleep(POLL_INTERVAL);
-        }
-
-        client.send(&json!({"delivered": event.number}))?;
-        if is_own_removal && !flags.is_pinned.load(Ordering::SeqCst) {
-            return Ok(());
-        }
     }
 }

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum, ValueHint};
-use uo2cb_check::{FaultType, PacemakerConfig, Scenario, StackConfig, Target};
+use uo2cb_check::{
+    FaultType, MAX_NODES, MAX_REGIONS, PacemakerConfig, Scenario, Schedule, StackConfig, Target,
+};
 use uo2cb_protocol::violation_names::STACK;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::shell_quote;
@@ -15,7 +17,9 @@ use super::check_args::CheckArgs;
 use crate::cli::common_args;
 use crate::cli::vm::VmOptions;
 
-const STACK_ONLY_OPTIONS: [&str; 10] = [
+const STACK_ONLY_OPTIONS: [&str; 12] = [
+    "replay",
+    "fail_fast",
     "command",
     "regions",
     "repeat",
@@ -27,6 +31,10 @@ const STACK_ONLY_OPTIONS: [&str; 10] = [
     "max_concurrent_faults",
     "ignore_rule",
 ];
+
+/// The options whose values a schedule file determines.
+const GENERATOR_OPTIONS: [&str; 6] =
+    ["nodes", "runs", "faults", "only_faults", "max_concurrent_faults", "detection_time"];
 
 /// Test a cluster stack by injecting faults
 ///
@@ -53,7 +61,9 @@ Examples:
   # Mount and unmount three volumes; this runs `./my-stack join V1` and so on
   uo2cb lab check --regions 3 -- ./my-stack
   # Repeat the run of seed 17 ten times
-  uo2cb lab check --seed 17 --repeat 10 -- ./my-stack"
+  uo2cb lab check --seed 17 --repeat 10 -- ./my-stack
+  # Replay a failure
+  uo2cb lab check --replay check/17/schedule.txt -- ./my-stack"
 )]
 #[command(mut_args(|arg| match arg.get_id().as_str() {
     "timeout" => arg.help(
@@ -68,22 +78,25 @@ Examples:
 }))]
 pub(crate) struct Check {
     /// Number of nodes
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(2..=16))]
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(2..=i64::from(MAX_NODES)))]
     nodes: u8,
     /// Number of runs, each with the next seed [default: 20, or 1 with --seed]
     #[arg(long, value_name = "M", value_parser = clap::value_parser!(u64).range(1..))]
     runs: Option<u64>,
     /// Seed of the first run. The same seed and the same --detection-time produce the same faults
-    #[arg(long, value_name = "S")]
+    #[arg(long, value_name = "S", group = "one_schedule")]
     seed: Option<u64>,
-    /// Repeat the run of --seed this many times, with the same faults
-    #[arg(long, value_name = "M", requires = "seed", conflicts_with = "runs", value_parser = clap::value_parser!(u64).range(1..))]
+    /// Replay the faults and mounts in FILE, such as the schedule.txt of a failed run
+    #[arg(long, value_name = "FILE", groups = ["one_schedule", "workload"], conflicts_with_all = GENERATOR_OPTIONS, value_hint = ValueHint::FilePath)]
+    replay: Option<PathBuf>,
+    /// Repeat the run of --seed or --replay this many times, with the same faults
+    #[arg(long, value_name = "M", requires = "one_schedule", conflicts_with = "runs", value_parser = clap::value_parser!(u64).range(1..))]
     repeat: Option<u64>,
     /// Ask the nodes to join and leave N further regions (V1, V2, ...), concurrently and during faults
-    #[arg(long, value_name = "N", conflicts_with = "vm", value_parser = clap::value_parser!(u8).range(1..=8), help_heading = "Workload")]
+    #[arg(long, value_name = "N", group = "workload", conflicts_with = "vm", value_parser = clap::value_parser!(u8).range(1..=i64::from(MAX_REGIONS)), help_heading = "Workload")]
     regions: Option<u8>,
     /// Shell command that is run on a node with the arguments `join REGION` or `leave REGION` [default: COMMAND]
-    #[arg(long, value_name = "HELPER", requires = "regions", help_heading = "Workload")]
+    #[arg(long, value_name = "HELPER", requires = "workload", help_heading = "Workload")]
     mount_helper: Option<OsString>,
     /// Rules to ignore. For example, ignore `survivors-stopped` if the stack is designed to stop when a node dies
     #[arg(long, alias = "without", value_name = "RULES", value_delimiter = ',', value_parser = rule_parser())]
@@ -91,6 +104,9 @@ pub(crate) struct Check {
     /// Do not minimize the first failed run
     #[arg(long, alias = "no-shrink")]
     no_minimize: bool,
+    /// End the other runs at the first violation
+    #[arg(long)]
+    fail_fast: bool,
     /// Fault types to inject; each run uses a subset [default: all]
     #[arg(long, value_name = "FAULTS", value_enum, value_delimiter = ',', help_heading = "Faults")]
     faults: Vec<FaultArg>,
@@ -169,6 +185,8 @@ enum FaultArg {
     Loss,
     /// Kill the stack on a node and restart it
     KillStack,
+    /// Send SIGTERM to the stack on a node whose file systems are mounted, and restart it
+    TermStack,
     /// Pause the stack on a node, then resume it
     HangStack,
     /// Make a node's file system slow to acknowledge up/down events
@@ -177,6 +195,12 @@ enum FaultArg {
     SlowCall,
     /// Crash a node just before or after one of its calls on the tree
     CrashAtCall,
+    /// Make the fence device fail
+    FenceFails,
+    /// Make the fence device take seconds
+    FenceSlow,
+    /// Make the fence device report failure although it has worked
+    FenceMisreports,
     /// Step a node's clock by minutes, then restore it (--vm only)
     Clock,
     // The remaining values are scenarios of `lab check --pacemaker`.
@@ -224,10 +248,10 @@ fn parse_fault_numbers(text: &str) -> Result<FaultNumbers, String> {
 impl Check {
     pub(super) fn run(self) -> Result<(), CommandError> {
         self.reject_stray_arguments()?;
-        let usage_error = self.validate_faults().err();
+        let mut usage_error = self.validate_faults().err();
 
         let faults = self.faults.into_iter();
-        let target = match self.pacemaker {
+        let mut target = match self.pacemaker {
             Some(cib) => Target::Pacemaker(PacemakerConfig {
                 cib,
                 corosync: self.corosync,
@@ -246,6 +270,8 @@ impl Check {
                 seed: self.seed,
                 faults: faults.filter_map(FaultArg::fault_type).collect(),
                 only: self.only_faults,
+                replay: None,
+                fail_fast: self.fail_fast,
                 detection_time: self.detection_time,
                 max_concurrent_faults: self.max_concurrent_faults,
                 ignored_rules: self.ignore_rule.iter().map(|key| key.as_str().into()).collect(),
@@ -254,6 +280,19 @@ impl Check {
                 vm_options: self.vm_options.to_args(),
             }),
         };
+
+        if let (Some(path), Target::Stack(config)) = (&self.replay, &mut target) {
+            // After an error, the empty schedule keeps the check from removing the results of any seed.
+            let schedule = Schedule::read(path, &FaultType::all(self.vm)).unwrap_or_else(|error| {
+                usage_error = Some(error);
+                Schedule::default()
+            });
+            *config = std::mem::take(config).with_replay(schedule);
+            if config.vm && config.regions > 0 {
+                usage_error =
+                    Some(CommandError::usage("a schedule with regions cannot be replayed with --vm"));
+            }
+        }
         self.common.run(target, usage_error)
     }
 

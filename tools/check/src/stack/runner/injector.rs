@@ -15,7 +15,7 @@ use uo2cb_sys::fast_clock::unix_now;
 use super::Runner;
 use crate::journal_writer::{record_fault, record_heal};
 
-/// How long a stack may take to exit when its node is shut down.
+/// How long a stack may take to exit after SIGTERM.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl<'a> Runner<'a> {
@@ -35,20 +35,25 @@ impl<'a> Runner<'a> {
         self.outcome.faults.iter().any(|(_, planned)| planned.number == number)
     }
 
-    /// Counts a fault that has taken effect at `time`. Adds it to the journal unless the supervisor does that.
-    pub(super) fn record_effect(&mut self, number: usize, time: Duration) -> Result<(), CommandError> {
-        let Some(planned) = self.run.faults.iter().find(|planned| planned.number == number) else {
-            return Ok(());
-        };
+    /// Counts a fault or mount that has taken effect at `time`.
+    pub(super) fn count_effect(&mut self, number: usize, time: Duration) -> Option<&'a ScheduledFault> {
+        let planned = self.run.faults.iter().find(|planned| planned.number == number)?;
         if !self.has_had_effect(number) {
             self.outcome.faults.push((time.saturating_sub(self.outcome.start_time), planned.clone()));
         }
+        Some(planned)
+    }
+
+    /// Like [`count_effect`](Self::count_effect), but also adds the fault to the journal unless the supervisor does.
+    pub(super) fn record_effect(&mut self, number: usize, time: Duration) -> Result<(), CommandError> {
+        let Some(planned) = self.count_effect(number, time) else { return Ok(()) };
         if !is_delegated(&planned.fault) || !self.journaled.insert(number) {
             return Ok(());
         }
 
         record_fault(&self.lab_dir, planned, time)?;
-        if matches!(planned.fault.kind, FaultKind::KillStack | FaultKind::CrashAtCall) {
+        if matches!(planned.fault.kind, FaultKind::KillStack | FaultKind::TermStack | FaultKind::CrashAtCall)
+        {
             self.journaled.remove(&number);
             record_heal(&self.lab_dir, planned, time)?;
         }
@@ -96,6 +101,11 @@ impl<'a> Runner<'a> {
             }
             (FaultKind::KillStack, Some(stack)) => {
                 stack.kill();
+                self.record_effect(planned.number, now)?;
+            }
+            (FaultKind::TermStack, Some(stack)) => {
+                stack.terminate();
+                node.term_deadline = Some(Instant::now() + SHUTDOWN_TIMEOUT);
                 self.record_effect(planned.number, now)?;
             }
             (FaultKind::HangStack, Some(stack)) => {

@@ -5,6 +5,8 @@
 //! injects the faults that target a stack, a consumer or a clock.
 
 mod aimed_faults;
+mod deadlines;
+mod fences;
 mod injector;
 mod mounts;
 mod service_manager;
@@ -22,7 +24,7 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{Subscription, query_status, send_request};
-use uo2cb_lab::rpc::{Fence, Goal, InjectedFault, LabRequest, LabSnapshot, ScheduledFault};
+use uo2cb_lab::rpc::{Goal, InjectedFault, LabRequest, LabSnapshot, ScheduledFault};
 use uo2cb_lab::volume::{self, VolumeSpec};
 use uo2cb_protocol::{Fault, FaultKind, LinkSet, StackRule, Time, Violation, make};
 use uo2cb_sys::error::CommandError;
@@ -31,14 +33,17 @@ use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_timeline::recorded_faults;
 
 use self::aimed_faults::AimedFaults;
+use self::deadlines::Phase;
+use self::fences::{FenceWatch, unprovoked_fences};
 use self::mounts::NodeMounts;
 use super::context::StackContext;
 use super::crash_loop_detector::CrashLoops;
-use super::outcome::{Run, RunOutcome};
+use super::outcome::{LastPhase, Run, RunOutcome};
 use super::schedule::PERMANENT;
 use super::simulated_mount::{Consumer, Slowness};
 use super::workload::Workload;
 use crate::artifact_paths::{LAB_SUBDIR, check_writable, output_path, volume_path, write_merged_log};
+use crate::cancel::Cancel;
 use crate::journal_writer::record_run_start;
 use crate::lab_command::{check_logs, run_lab_command, stop_with_timeline};
 use crate::owned_files::{claim, clear};
@@ -46,7 +51,7 @@ use crate::stack_process::{StackLauncher, StackProcess};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const DISARM_POLL_INTERVAL: Duration = Duration::from_millis(10);
-pub(super) const RESTART_DELAY: Duration = Duration::from_millis(500);
+const RESTART_DELAY: Duration = Duration::from_millis(500);
 /// How long a run continues after a violation, so that the logs show its consequences.
 const POST_VIOLATION_TIME: Duration = Duration::from_secs(1);
 /// Replaces `POST_VIOLATION_TIME` for VM nodes, whose file systems need more time to react.
@@ -72,6 +77,8 @@ struct Node {
     /// The deadline of a clean shutdown that is in progress. When it passes, the node is stopped even if its
     /// stack is still running.
     shutdown_deadline: Option<Instant>,
+    /// When a stack that has got SIGTERM while its node stays up is killed.
+    term_deadline: Option<Instant>,
     /// The incarnation for which the check has sent a stop request to the supervisor.
     stopped_incarnation: Option<u32>,
     consumer: Option<Consumer>,
@@ -85,9 +92,13 @@ struct Node {
 }
 
 /// Executes one run in a new lab. An error means that the run is inconclusive.
-pub(super) fn execute_run(check: &StackContext<'_>, run: &Run) -> Result<RunOutcome, CommandError> {
+pub(super) fn execute_run(
+    check: &StackContext<'_>,
+    run: &Run,
+    cancel: &Cancel,
+) -> Result<RunOutcome, CommandError> {
     let dir = &run.dir;
-    check.cancel.check()?;
+    cancel.check()?;
     claim(dir, check.config.layout())?;
 
     let lab = dir.join(LAB_SUBDIR);
@@ -105,7 +116,7 @@ pub(super) fn execute_run(check: &StackContext<'_>, run: &Run) -> Result<RunOutc
 
     // Keep `_stacks` until the lab is down. Dropping it earlier would kill the stacks, and the checker would
     // report their exits.
-    let (mut outcome, _stacks) = match Runner::new(check, &lab, run) {
+    let (mut outcome, _stacks) = match Runner::new(check, &lab, run, cancel) {
         Ok(mut runner) => {
             runner.outcome.error = runner.run_and_verify().err();
             runner.finish()
@@ -113,6 +124,7 @@ pub(super) fn execute_run(check: &StackContext<'_>, run: &Run) -> Result<RunOutc
         Err(error) => (RunOutcome { error: Some(error), ..RunOutcome::default() }, BTreeMap::new()),
     };
 
+    check.progress.end_run(dir);
     let cleaned = clean_up(check, run, &mut outcome);
     match outcome.error.take().or(cleaned.err()) {
         Some(error) if outcome.violations.is_empty() => Err(error),
@@ -135,30 +147,14 @@ fn clean_up(check: &StackContext<'_>, run: &Run, outcome: &mut RunOutcome) -> Re
     Ok(())
 }
 
-/// Returns the fences that targeted a healthy node, each with its time since the start of the run. A node is
-/// healthy if no fault or other fence affected it within `grace_period` before the fence.
-fn unprovoked_fences(
-    outcome: &RunOutcome,
-    fences: &[Fence],
-    grace_period: Duration,
-) -> Vec<(Duration, Fence)> {
-    let offset_of = |fence: &Fence| fence.time.unix().saturating_sub(outcome.start_time);
-    let is_unprovoked = |fence: &&Fence| {
-        let time = offset_of(fence);
-        let is_cause = |fault: &Fault| fault.kind != FaultKind::Mount && fault.concerns(fence.node);
-        let faults = outcome.faults.iter().filter(|(_, planned)| is_cause(&planned.fault));
-        let earlier_fences =
-            fences.iter().filter(|other| other.node == fence.node && other.time < fence.time);
-        let faults = faults.map(|(begin, planned)| (*begin, *begin + planned.duration));
-        let mut causes = faults.chain(earlier_fences.map(|other| (offset_of(other), offset_of(other))));
-        !causes.any(|(begin, end)| begin <= time && end + grace_period > time)
-    };
-    fences.iter().filter(is_unprovoked).map(|fence| (offset_of(fence), fence.clone())).collect()
-}
-
 struct Runner<'a> {
     check: &'a StackContext<'a>,
     run: &'a Run,
+    cancel: &'a Cancel,
+    phase: Phase,
+    /// Whether the faults have healed, and the run waits for the stack to recover or to answer.
+    is_awaiting_stack: bool,
+    fence_watch: FenceWatch,
     lab_dir: LabDir,
     launcher: StackLauncher,
     start_time: Instant,
@@ -175,16 +171,22 @@ struct Runner<'a> {
     journaled: BTreeSet<usize>,
     /// The violations that the check itself has found.
     own_violations: Vec<Violation>,
-    /// The liveness goal that the check is waiting for, with its crash loop detector. Set only while the
-    /// check waits for all nodes to join.
-    crash_loops: Option<(Goal, CrashLoops)>,
+    /// The liveness goal that the check is waiting for, until the check ends that wait early.
+    goal: Option<Goal>,
+    /// Set only while the check waits for all nodes to join.
+    crash_loops: Option<CrashLoops>,
     /// Why a `clock` fault could not be injected.
     clock_error: Arc<OnceLock<String>>,
     outcome: RunOutcome,
 }
 
 impl<'a> Runner<'a> {
-    fn new(check: &'a StackContext<'a>, lab_path: &Path, run: &'a Run) -> Result<Self, CommandError> {
+    fn new(
+        check: &'a StackContext<'a>,
+        lab_path: &Path,
+        run: &'a Run,
+        cancel: &'a Cancel,
+    ) -> Result<Self, CommandError> {
         let lab_dir = LabDir::open(lab_path)?;
         let dir = &run.dir;
         let lab = query_status(&lab_dir)?;
@@ -211,6 +213,11 @@ impl<'a> Runner<'a> {
         Ok(Self {
             check,
             run,
+            cancel,
+            phase: Phase::new("", Duration::MAX),
+            is_awaiting_stack: false,
+            fence_watch: FenceWatch::default(),
+            goal: None,
             launcher,
             start_time: Instant::now(),
             subscription_socket: subscription.stream()?,
@@ -233,6 +240,7 @@ impl<'a> Runner<'a> {
         if let Err(Some(error)) = self.run() {
             return Err(error);
         }
+        self.record_unfinished_requests()?;
 
         let verified = self.verify_volume();
         // An earlier violation still counts even if the volume cannot be read.
@@ -247,21 +255,28 @@ impl<'a> Runner<'a> {
 
     /// Returns `Err(None)` if a violation ended the run early.
     fn run(&mut self) -> Result<(), Option<CommandError>> {
-        let Run { faults, trial, .. } = self.run;
+        let Run { faults, last_phase, .. } = self.run;
         self.create_sandboxes()?;
         self.await_goal(Goal::Start)?;
         self.outcome.started = true;
 
+        let end = |step: &ScheduledFault| {
+            if step.duration == PERMANENT { step.at } else { step.at + step.duration }
+        };
+        self.start_phase("the faults to end", faults.iter().map(end).max().unwrap_or_default());
+        self.outcome.schedule_start = unix_now(None);
         send_request(&self.lab_dir, LabRequest::Schedule { faults: faults.clone() })?;
         self.run_until(Self::has_played_schedule)?;
 
-        if *trial {
+        if *last_phase == LastPhase::Faults {
+            self.start_phase("the last requests", TRIAL_MOUNT_TIME + TRIAL_TAIL_TIME);
             let deadline = self.start_time.elapsed() + TRIAL_MOUNT_TIME;
             self.run_until(|runner| !runner.has_pending_mounts() || runner.start_time.elapsed() >= deadline)?;
             let deadline = self.start_time.elapsed() + TRIAL_TAIL_TIME;
             return self.run_until(|runner| runner.start_time.elapsed() >= deadline);
         }
 
+        self.is_awaiting_stack = true;
         // The aimed faults stay in place for the last joins and leaves, and for the rejoin after the last fault.
         self.await_mounts(self.check.timeout_for(Goal::Recovery))?;
         self.await_goal(Goal::Recovery)?;
@@ -270,17 +285,19 @@ impl<'a> Runner<'a> {
             self.await_goal(Goal::Recovery)?;
         }
 
-        let target = self.run.final_kill_target(self.check.config.nodes);
+        if *last_phase == LastPhase::Recovery {
+            return Ok(());
+        }
+
+        let target = self.run.final_kill;
         let fault = make!(Fault { kind: FaultKind::Kill, cables: make!(LinkSet { node: Some(target) }) });
         let kill = ScheduledFault { number: 0, fault, at: Duration::ZERO, duration: PERMANENT };
+        let killed_at = unix_now(None);
         send_request(&self.lab_dir, LabRequest::Schedule { faults: vec![kill] })?;
         self.outcome.killed_permanently = true;
         self.await_goal(Goal::Dead(target))?;
 
-        let killed_at = self.snapshot.injected.last().map(|fault| fault.time.unix());
-        let detected_at = self.snapshot.reached.map(Time::unix);
-        self.outcome.detection_time =
-            detected_at.zip(killed_at).map(|(detected_at, killed_at)| detected_at.saturating_sub(killed_at));
+        self.outcome.detection_time = self.snapshot.reached.map(|time| time.unix().saturating_sub(killed_at));
 
         if self.check.config.ignored_rules.contains(&StackRule::Survivors) {
             return Ok(());
@@ -288,19 +305,23 @@ impl<'a> Runner<'a> {
 
         self.dead_node = Some(target);
         self.await_mounts(self.check.timeout_for(Goal::Survivors(target)))?;
-        self.await_goal(Goal::Survivors(target))
+        self.await_goal(Goal::Survivors(target))?;
+        self.outcome.has_checked_survivors = true;
+        Ok(())
     }
 
     /// Whether all faults have started, and those that end have ended.
     fn has_played_schedule(&self) -> bool {
-        let active = self.active_faults();
-        self.snapshot.injected.len() == self.run.faults.len()
-            && active.iter().all(|one| one.duration == PERMANENT)
+        let has_started =
+            |step: &ScheduledFault| self.snapshot.injected.iter().any(|one| one.number == step.number);
+        self.run.faults.iter().all(has_started)
+            && self.active_faults().iter().all(|one| one.duration == PERMANENT)
     }
 
     /// Returns whether a node crashed at a call in the meantime.
     fn disarm_aimed_faults(&mut self) -> Result<bool, Option<CommandError>> {
         let earlier_faults = self.outcome.faults.len();
+        self.start_phase("the removal of the faults at calls", self.check.detection_time());
         self.aimed.disarm();
         self.run_until(|runner| !runner.aimed.is_disarming())?;
 
@@ -339,6 +360,14 @@ impl<'a> Runner<'a> {
         let timeout = self.check.timeout_for(goal);
         let region = self.launcher.region.clone();
         let ms = timeout.as_millis() as u64;
+        let name = match goal {
+            Goal::Start => "the cluster to form".into(),
+            Goal::Recovery => "the cluster to recover".into(),
+            Goal::Dead(node) => format!("the removal of dead node n{node}"),
+            Goal::Survivors(_) => "the survivors to continue".into(),
+        };
+        self.start_phase(&name, timeout);
+
         let earlier_goals = self.snapshot.goals;
         send_request(&self.lab_dir, LabRequest::Expect { goal, region, ms, mounted: self.mounted_nodes() })?;
         // The same goal may have been decided before.
@@ -350,11 +379,14 @@ impl<'a> Runner<'a> {
             Goal::Dead(_) | Goal::Survivors(_) => None,
         };
         let is_enforced = rule.is_some_and(|rule| !self.check.config.ignored_rules.contains(&rule));
-        self.crash_loops = if is_enforced { Some((goal, self.check.crash_loops())) } else { None };
+        self.crash_loops = is_enforced.then(|| self.check.crash_loops());
+        self.goal = Some(goal);
         self.run_until(|runner| runner.snapshot.decided == Some(goal))?;
         self.crash_loops = None;
+        self.goal = None;
 
         // If there is a workload, each member must write at least one more file before the run continues.
+        self.start_phase("writes to the volume", timeout);
         let written = self.synced_counts();
         let deadline = self.start_time.elapsed() + timeout;
         let stalled_writer =
@@ -406,12 +438,14 @@ impl<'a> Runner<'a> {
             if self.check.config.vm { VM_POST_VIOLATION_TIME } else { POST_VIOLATION_TIME };
         let mut deadline = None;
         loop {
-            self.check.cancel.check()?;
+            self.check_phase()?;
             self.supervise_aimed_faults()?;
             self.supervise_stacks()?;
             self.supervise_mounts()?;
             self.record_slow_faults()?;
-            self.cut_crash_loop_short()?;
+            self.check_rejoins()?;
+            self.check_first_fence()?;
+            self.end_hopeless_wait()?;
 
             let now = Instant::now();
             if !self.outcome.violations.is_empty() {
@@ -432,31 +466,21 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// If a node is in a crash loop, tells the supervisor that the time for joining is up, so that the run
-    /// fails immediately.
-    fn cut_crash_loop_short(&mut self) -> Result<(), CommandError> {
-        let Some((goal, loops)) = &mut self.crash_loops else { return Ok(()) };
-        if !loops.detect(&self.snapshot) {
-            return Ok(());
-        }
+    /// Tells the supervisor that the time for the goal is up, if a node is in a crash loop or a trial is stuck.
+    fn end_hopeless_wait(&mut self) -> Result<(), CommandError> {
+        let is_looping = self.crash_loops.as_mut().is_some_and(|loops| loops.detect(&self.snapshot));
+        let is_hopeless = is_looping || self.has_exceeded_idle_limit();
+        let Some(goal) = self.goal.take_if(|_| is_hopeless) else { return Ok(()) };
 
-        let goal = *goal;
-        let request = LabRequest::Expect {
-            goal,
-            region: self.launcher.region.clone(),
-            ms: 0,
-            mounted: self.mounted_nodes(),
-        };
-        self.crash_loops = None;
-        send_request(&self.lab_dir, request)?;
-        Ok(())
+        let region = self.launcher.region.clone();
+        send_request(&self.lab_dir, LabRequest::Expect { goal, region, ms: 0, mounted: self.mounted_nodes() })
+            .map(drop)
     }
 
     fn wait(&mut self, deadline: Option<Instant>) -> Result<(), CommandError> {
-        let timers = self
-            .nodes
-            .values()
-            .flat_map(|node| [node.start_at, node.shutdown_deadline, node.mounts.next_retry()]);
+        let timers = self.nodes.values().flat_map(|node| {
+            [node.start_at, node.shutdown_deadline, node.term_deadline, node.mounts.next_retry()]
+        });
         let disarmed = self.aimed.is_disarming().then(|| Instant::now() + DISARM_POLL_INTERVAL);
         let due = timers.chain([deadline, disarmed]).flatten().min();
         let timeout =
@@ -479,7 +503,7 @@ impl<'a> Runner<'a> {
             }
             // Check for cancellation before applying the snapshot. Ctrl-C also reaches the stacks, so the
             // snapshot may contain violations that the signal caused.
-            self.check.cancel.check()?;
+            self.cancel.check()?;
             if let Some(snapshot) = newest {
                 self.apply_snapshot(snapshot)?;
             }
@@ -489,6 +513,15 @@ impl<'a> Runner<'a> {
 
     /// Records a new snapshot, and injects or heals the faults that the supervisor delegates to the check.
     fn apply_snapshot(&mut self, snapshot: LabSnapshot) -> Result<(), CommandError> {
+        let old = &self.snapshot;
+        let has_lost_a_node = old.running.iter().any(|(node, pid)| snapshot.running.get(node) != Some(pid));
+        if has_lost_a_node && snapshot.fences.is_empty() {
+            self.fence_watch.end();
+        }
+        if (&old.running, old.links, old.unlinks) != (&snapshot.running, snapshot.links, snapshot.unlinks) {
+            self.record_progress();
+        }
+
         let previous = std::mem::replace(&mut self.snapshot, snapshot);
         let is_enforced =
             |violation: &&Violation| !self.check.config.ignored_rules.contains(&violation.stack_rule());

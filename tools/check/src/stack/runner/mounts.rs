@@ -7,22 +7,31 @@ use std::time::{Duration, Instant};
 use uo2cb_lab::client::send_request;
 use uo2cb_lab::rpc::{LabAnswer, LabRequest, Membership, ScheduledFault};
 use uo2cb_node::control::Client;
-use uo2cb_protocol::{FaultKind, StackRule, Time, Violation, make};
+use uo2cb_protocol::{Fault, FaultKind, LinkSet, StackRule, Violation, make};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_sys::psi::cpu_stall_time;
 
 use super::Runner;
+use super::deadlines::MAX_EXTENSION;
+use crate::journal_writer::record_fault;
 use crate::stack::config::REGION;
+use crate::stack::coverage::probe_request;
 use crate::stack::mount_generator::region_name;
-use crate::stack::mount_helper::MountHelper;
+use crate::stack::mount_helper::{MountHelper, Reply};
+use crate::stack::outcome::{MountRequest, RequestKind};
+use crate::stack::schedule::PERMANENT;
 use crate::stack::simulated_mount::Consumer;
 
-/// The entry number of the mounts after the final crash, which are not in the schedule.
+/// The step number of the mounts after the final crash, which are not in the schedule.
 const UNSCHEDULED_MOUNT: usize = 0;
 const RETRY_DELAY: Duration = Duration::from_millis(300);
+const HOLD_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// A node that fences itself during this many attempts to leave will never leave.
+const MAX_SELF_FENCES: usize = 3;
 
-/// The workload on one node, from one boot to the next.
+/// The workload on one node.
 #[derive(Default)]
 pub(super) struct NodeMounts {
     /// The PID of the node's process.
@@ -31,54 +40,58 @@ pub(super) struct NodeMounts {
     regions: BTreeMap<String, Mount>,
 }
 
+/// A step that the node has been asked to join for, and has not left yet. A stack may remember its regions, so this
+/// outlasts a reboot.
+struct Step {
+    number: usize,
+    /// The extra request that is still to be made before the leave.
+    probe: Option<RequestKind>,
+    /// Whether the node must mount the region even if the step's time is over.
+    needs_mount: bool,
+    /// How often the node has fenced itself while it was asked to leave.
+    self_fences: usize,
+}
+
 #[derive(Default)]
 struct Mount {
-    /// The number of the schedule's entry for which the node has been asked to join. `None` after a leave.
-    entry: Option<usize>,
+    step: Option<Step>,
     /// Keeps the region in use after a successful join.
     consumer: Option<Consumer>,
-    /// The open request, with its start time.
-    request: Option<(Request, Time)>,
-    /// Whether the extra request before the leave has been made.
-    has_probed: bool,
+    /// Whether a join has succeeded since the node booted.
+    has_joined: bool,
+    /// The unfinished request, as an index into the run's history.
+    request: Option<usize>,
+    /// The start of the attempt that awaits its answer, as Unix time.
+    attempt: Option<Duration>,
     retry_at: Option<Instant>,
-    /// The exit status of the latest request, if it failed.
-    failure: Option<i32>,
-}
-
-#[derive(Clone, Copy, PartialEq)]
-enum Request {
-    Join,
-    Leave,
-    /// A leave while the region is still in use, which the stack must refuse.
-    BusyLeave,
-    /// A join of a region that is already joined, which must do no harm.
-    RepeatedJoin,
-}
-
-impl Request {
-    fn action(self) -> &'static str {
-        if self.is_join() { "join" } else { "leave" }
-    }
-
-    fn is_join(self) -> bool {
-        matches!(self, Self::Join | Self::RepeatedJoin)
-    }
 }
 
 impl Mount {
-    /// The request that is needed next. `wanted` is the number of the active entry for this node and region.
-    fn next_request(&self, wanted: Option<usize>) -> Option<Request> {
-        let is_in_use = self.consumer.as_ref().is_some_and(|consumer| !consumer.has_exited());
-        let is_holding = self.consumer.as_ref().is_some_and(Consumer::is_holding);
-        match self.entry {
-            None => wanted.map(|_| Request::Join),
-            // The stack may give up a region, for example without quorum.
-            Some(entry) if wanted == Some(entry) => (!is_in_use).then_some(Request::Join),
-            Some(entry) if is_holding && entry % 2 == 1 && !self.has_probed => Some(Request::BusyLeave),
-            Some(entry) if is_holding && entry % 4 == 0 && !self.has_probed => Some(Request::RepeatedJoin),
-            Some(_) => Some(Request::Leave),
+    /// The request that is needed next. `wanted` is the number of the active step for this node and region.
+    fn next_request(&self, wanted: Option<usize>) -> Option<RequestKind> {
+        let Some(step) = &self.step else { return wanted.map(|_| RequestKind::Join) };
+        let consumer = self.consumer.as_ref().filter(|consumer| !consumer.has_exited());
+        if wanted == Some(step.number) {
+            return consumer.is_none().then_some(RequestKind::Join);
         }
+
+        Some(match (step.probe, consumer) {
+            // The stack must not rejoin under the mount.
+            (Some(RequestKind::RepeatedJoin), Some(consumer)) if consumer.lost_membership().is_some() => {
+                RequestKind::Leave
+            }
+            (Some(probe), Some(_)) => probe,
+            (_, None) if step.needs_mount => RequestKind::Join,
+            _ => RequestKind::Leave,
+        })
+    }
+
+    fn is_due(&self) -> bool {
+        self.attempt.is_none() && self.retry_at.is_none_or(|at| at <= Instant::now())
+    }
+
+    fn retry_after(&mut self, delay: Duration) {
+        self.retry_at = Some(Instant::now() + delay);
     }
 }
 
@@ -87,9 +100,7 @@ impl NodeMounts {
     pub(super) fn abort_requests(&mut self) {
         self.helper = None;
         for mount in self.regions.values_mut() {
-            if let (Some((Request::BusyLeave, _)), Some(consumer)) = (mount.request.take(), &mount.consumer) {
-                consumer.set_pinned(false);
-            }
+            mount.attempt = None;
         }
     }
 
@@ -102,12 +113,21 @@ impl NodeMounts {
     }
 }
 
+/// A join or leave that is not done yet.
+struct Pending {
+    node: u8,
+    region: String,
+    kind: RequestKind,
+    /// `None` if the helper has not been started for it.
+    delivered: Option<MountRequest>,
+}
+
 impl Runner<'_> {
     fn workload_regions(&self) -> impl Iterator<Item = String> + use<> {
         (1..=self.check.config.regions).map(region_name)
     }
 
-    /// The number of the active entry that mounts `region` on `node`.
+    /// The number of the active step that mounts `region` on `node`.
     fn wanted_mount(&self, node: u8, region: &str) -> Option<usize> {
         let mut active = self.active_faults().into_iter();
         let found = active
@@ -119,6 +139,20 @@ impl Runner<'_> {
             None if is_reversed => Some(UNSCHEDULED_MOUNT),
             _ => None,
         }
+    }
+
+    /// Like [`wanted_mount`](Self::wanted_mount), but an exact run first makes up for the steps whose time has passed
+    /// while the node was busy or down.
+    fn next_mount(&self, node: u8, region: &str, mount: &Mount) -> Option<usize> {
+        let is_missed = |step: &&ScheduledFault| {
+            step.fault.cables.node == Some(node)
+                && step.fault.region.as_deref() == Some(region)
+                && self.snapshot.injected.iter().any(|one| one.number == step.number && one.healed)
+                && !self.has_had_effect(step.number)
+        };
+        let missed =
+            self.run.faults.iter().find(is_missed).filter(|_| self.run.is_exact && mount.step.is_none());
+        missed.map(|step| step.number).or_else(|| self.wanted_mount(node, region))
     }
 
     /// The nodes that must be members of each region of the workload.
@@ -154,35 +188,32 @@ impl Runner<'_> {
         let incarnation = self.snapshot.running.get(&num).copied().filter(|pid| !is_stopping(pid));
         let has_current_stack = has_stack && node.stack_incarnation == incarnation;
 
+        let is_region_in_use = node.consumer.as_ref().is_some_and(Consumer::is_holding);
+
         if mounts.incarnation != incarnation {
-            for entry in mounts.regions.values().filter_map(|mount| mount.entry) {
-                self.record_end(entry)?;
-            }
-            *mounts = NodeMounts { incarnation, ..NodeMounts::default() };
+            self.reset_mounts(num, mounts)?;
+            mounts.incarnation = incarnation;
         }
         let Some(pid) = incarnation else { return Ok(()) };
 
         match mounts.helper.as_mut().map(MountHelper::replies) {
             Some(Some(replies)) => {
-                for (region, status) in replies {
+                for (region, reply) in replies {
                     if let Some(mount) = mounts.regions.get_mut(&region) {
-                        self.handle_reply(num, pid, &region, mount, status)?;
+                        self.handle_reply((num, pid), &region, mount, reply)?;
                     }
                 }
             }
             Some(None) => {
                 mounts.abort_requests();
-                mounts.regions.entry(REGION.into()).or_default().retry_at =
-                    Some(Instant::now() + RETRY_DELAY);
+                mounts.regions.entry(REGION.into()).or_default().retry_after(RETRY_DELAY);
             }
             None => {}
         }
 
-        let is_due =
-            |mount: &Mount| mount.request.is_none() && mount.retry_at.is_none_or(|at| at <= Instant::now());
         if mounts.helper.is_none() {
             let is_paused = self.has_active_fault(num, &FaultKind::Pause);
-            if !has_current_stack || is_paused || !mounts.regions.get(REGION).is_none_or(is_due) {
+            if !has_current_stack || is_paused || !mounts.regions.get(REGION).is_none_or(Mount::is_due) {
                 return Ok(());
             }
             let helper =
@@ -193,118 +224,192 @@ impl Runner<'_> {
 
         for region in self.workload_regions().chain([REGION.into()]) {
             let mount = mounts.regions.entry(region.clone()).or_default();
-            if !is_due(mount) {
+            if !mount.is_due() {
                 continue;
             }
             let request = if region == REGION {
-                (!self.snapshot.members.contains(&num)).then_some(Request::Join)
+                (!self.snapshot.members.contains(&num) && !is_region_in_use).then_some(RequestKind::Join)
             } else {
-                self.prepare_request(num, &region, mount)?
+                self.prepare_request(num, &region, mount)
             };
             if let Some(request) = request {
-                mount.request = Some((request, unix_now(None).into()));
+                mount.attempt = Some(unix_now(None));
                 helper.request(request.action(), &region);
             }
         }
         Ok(())
     }
 
-    /// Returns the request that is needed next, and updates `mount` for it.
-    fn prepare_request(
-        &mut self,
-        num: u8,
-        region: &str,
-        mount: &mut Mount,
-    ) -> Result<Option<Request>, CommandError> {
-        let wanted = self.wanted_mount(num, region);
-        let request = mount.next_request(wanted);
-        match (request, wanted) {
-            (Some(Request::Join), Some(entry)) => {
-                mount.entry = Some(entry);
-                mount.consumer = None;
-                self.record_effect(entry, unix_now(None))?;
+    /// Forgets all but the steps of a node that has gone down.
+    fn reset_mounts(&mut self, num: u8, mounts: &mut NodeMounts) -> Result<(), CommandError> {
+        mounts.helper = None;
+        for (region, mount) in &mut mounts.regions {
+            let last_fence = self.snapshot.fences.iter().rfind(|fence| fence.node == num);
+            let is_ended_by_self_fence = |request: &&MountRequest| {
+                last_fence.is_some_and(|fence| fence.by == num && fence.time >= request.started.into())
+            };
+            let request = mount.request.map(|index| &self.outcome.requests[index]);
+            let kind = request.filter(is_ended_by_self_fence).map(|request| request.kind);
+
+            *mount = Mount { step: mount.step.take(), ..Mount::default() };
+            let Some(step) = &mut mount.step else { continue };
+            self.record_end(step.number)?;
+
+            let Some(kind) = kind.filter(|kind| !kind.is_join()) else { continue };
+            step.self_fences += 1;
+            if step.self_fences == MAX_SELF_FENCES {
+                let rule =
+                    if kind == RequestKind::BusyLeave { StackRule::BusyLeave } else { StackRule::Leave };
+                let text =
+                    format!("n{num} fenced itself in each of {MAX_SELF_FENCES} attempts to `leave {region}`");
+                self.report_violation(rule, num, region, text)?;
             }
-            (Some(Request::BusyLeave), _) => {
-                mount.has_probed = true;
-                if let Some(consumer) = &mount.consumer {
-                    consumer.set_pinned(true);
-                }
-            }
-            (Some(Request::RepeatedJoin), _) => mount.has_probed = true,
-            (Some(Request::Leave), _) => mount.consumer = None,
-            _ => {}
         }
-        Ok(request)
+        Ok(())
+    }
+
+    /// Returns the request that can be made now, and updates `mount` and the history for it.
+    fn prepare_request(&mut self, num: u8, region: &str, mount: &mut Mount) -> Option<RequestKind> {
+        let wanted = self.next_mount(num, region, mount);
+        let kind = mount.next_request(wanted)?;
+        let now = unix_now(None);
+
+        if mount.step.is_none() {
+            let number = wanted?;
+            let probe =
+                self.count_effect(number, now).and_then(|step| step.fault.probe.as_ref().map(probe_request));
+            mount.step = Some(Step { number, probe, needs_mount: self.run.is_exact, self_fences: 0 });
+        }
+
+        let is_probe = matches!(kind, RequestKind::BusyLeave | RequestKind::RepeatedJoin);
+        if !is_probe {
+            mount.consumer = None;
+        } else if !mount.consumer.as_ref().is_some_and(Consumer::is_holding) {
+            mount.retry_after(HOLD_POLL_INTERVAL);
+            return None;
+        }
+        let step = mount.step.as_mut()?;
+        // A reboot must not let the stack evade the answer.
+        step.needs_mount |= is_probe;
+        if kind == RequestKind::Leave {
+            step.probe = None;
+            step.needs_mount = false;
+        }
+
+        let requests = &mut self.outcome.requests;
+        if mount.request.is_none_or(|index| requests[index].kind != kind) {
+            mount.request = Some(requests.len());
+            let step = step.number;
+            let is_trivial = kind == RequestKind::Leave && !mount.has_joined;
+            requests.push(MountRequest {
+                kind,
+                step,
+                started: now,
+                is_trivial,
+                is_delivered: false,
+                failure: None,
+                latency: None,
+            });
+        }
+        Some(kind)
     }
 
     fn handle_reply(
         &mut self,
-        num: u8,
-        pid: u32,
+        (num, pid): (u8, u32),
         region: &str,
         mount: &mut Mount,
-        status: i32,
+        reply: Reply,
     ) -> Result<(), CommandError> {
-        let Some((request, started)) = mount.request.take() else { return Ok(()) };
-        match request {
-            Request::BusyLeave => return self.check_busy_leave(num, region, mount, status),
-            Request::RepeatedJoin => return Ok(()),
-            Request::Join | Request::Leave => {}
+        let status = match (reply, mount.request) {
+            (Reply::Started, Some(index)) => {
+                self.outcome.requests[index].is_delivered = true;
+                return Ok(());
+            }
+            (Reply::Started, None) => return Ok(()),
+            (Reply::Exited(status), _) => status,
+        };
+        let Some(attempt) = mount.attempt.take() else { return Ok(()) };
+        // The stack may join R by itself, so the answers for R do not matter.
+        let Some(index) = mount.request else {
+            mount.retry_after(RETRY_DELAY);
+            return Ok(());
+        };
+        let MountRequest { kind, step, started, .. } = self.outcome.requests[index];
+
+        if kind == RequestKind::BusyLeave {
+            // The region was in use throughout only if it still is.
+            let Some(consumer) = mount.consumer.as_ref().filter(|consumer| consumer.is_holding()) else {
+                return Ok(());
+            };
+            self.check_busy_leave(num, region, consumer.lost_membership() >= Some(attempt), status)?;
+        } else if status != 0 {
+            self.outcome.requests[index].failure = Some(status);
+            mount.retry_after(RETRY_DELAY);
+            return Ok(());
+        } else if kind != RequestKind::RepeatedJoin {
+            self.check_success((num, pid), region, kind, attempt)?;
         }
 
-        // The stack may join R by itself, so the answers for R do not matter.
-        mount.failure = Some(status).filter(|status| *status != 0);
-        if status != 0 || region == REGION {
-            self.outcome.failed_joins += usize::from(status != 0 && request == Request::Join);
-            mount.retry_at = Some(Instant::now() + RETRY_DELAY);
+        self.outcome.requests[index].latency = Some(unix_now(None).saturating_sub(started));
+        self.record_progress();
+        mount.request = None;
+        match (kind, &mut mount.step) {
+            (RequestKind::Join, Some(state)) => {
+                state.needs_mount &= state.probe.is_some();
+                mount.has_joined = true;
+                mount.consumer = self.start_consumer(num, pid, region);
+                // Limit the rate of joins if the node is no member after all.
+                mount.retry_after(HOLD_POLL_INTERVAL);
+                self.record_effect(step, started)
+            }
+            (RequestKind::Leave, _) | (_, None) => {
+                *mount = Mount::default();
+                self.record_end(step)
+            }
+            (_, Some(state)) => {
+                state.probe = None;
+                state.needs_mount = false;
+                Ok(())
+            }
+        }
+    }
+
+    /// Reports a join or leave whose success the tree contradicts. `attempt` is when the helper was asked.
+    fn check_success(
+        &mut self,
+        (num, pid): (u8, u32),
+        region: &str,
+        kind: RequestKind,
+        attempt: Duration,
+    ) -> Result<(), CommandError> {
+        let membership = self.membership(num, region)?;
+        let is_join = kind.is_join();
+        let has_joined_and_left = is_join && membership.left.is_some_and(|left| left >= attempt.into());
+        // The observer may lag behind the node, so confirm a wrong state there.
+        if membership.is_member == is_join
+            || has_joined_and_left
+            || self.is_member(pid, num, region) != Some(!is_join)
+        {
             return Ok(());
         }
 
-        let membership = self.membership(num, region)?;
-        let is_join = request == Request::Join;
-        let has_joined_and_left = is_join && membership.left.is_some_and(|left| left >= started);
-        // The observer may lag behind the node, so confirm a wrong state there.
-        if membership.is_member != is_join
-            && !has_joined_and_left
-            && self.is_member(pid, num, region) == Some(!is_join)
-        {
-            let (rule, state) =
-                if is_join { (StackRule::Join, "is not") } else { (StackRule::Leave, "is still") };
-            let text =
-                format!("`{} {region}` succeeded on n{num}, but the node {state} a member", request.action());
-            return self.report_violation(rule, num, region, text);
-        }
-
-        if is_join {
-            self.outcome.joins += 1;
-            mount.consumer = self.start_consumer(num, pid, region);
-            if !membership.is_member {
-                mount.retry_at = Some(Instant::now() + RETRY_DELAY);
-            }
-        } else if let Some(entry) = mount.entry {
-            self.outcome.leaves += 1;
-            *mount = Mount::default();
-            self.record_end(entry)?;
-        }
-        Ok(())
+        let (rule, state) =
+            if is_join { (StackRule::Join, "is not") } else { (StackRule::Leave, "is still") };
+        let text = format!("`{} {region}` succeeded on n{num}, but the node {state} a member", kind.action());
+        self.report_violation(rule, num, region, text)
     }
 
     fn check_busy_leave(
         &mut self,
         num: u8,
         region: &str,
-        mount: &Mount,
+        has_lost_membership: bool,
         status: i32,
     ) -> Result<(), CommandError> {
-        // The region was in use throughout only if it still is.
-        let Some(consumer) = mount.consumer.as_ref().filter(|consumer| consumer.is_holding()) else {
-            return Ok(());
-        };
-        consumer.set_pinned(false);
-
         let text = if status == 0 {
             format!("`leave {region}` succeeded on n{num} while the region was in use")
-        } else if consumer.has_lost_membership() && !self.may_have_lost_quorum() {
+        } else if has_lost_membership && !self.may_have_lost_quorum() {
             format!(
                 "`leave {region}` failed on n{num}, but removed the node's symlink while the region was in use"
             )
@@ -312,6 +417,23 @@ impl Runner<'_> {
             return Ok(());
         };
         self.report_violation(StackRule::BusyLeave, num, region, text)
+    }
+
+    /// Reports the nodes that have left a region under a mount, and have then joined it again without being fenced.
+    pub(super) fn check_rejoins(&mut self) -> Result<(), CommandError> {
+        let mut rejoins = Vec::new();
+        for (num, node) in &self.nodes {
+            let consumers = node.consumer.iter().chain(node.mounts.consumers());
+            rejoins.extend(consumers.filter_map(Consumer::take_rejoin).map(|region| (*num, region)));
+        }
+
+        for (num, region) in rejoins {
+            let text = format!(
+                "n{num} left region {region} with its file system mounted, and rejoined without a fence"
+            );
+            self.report_violation(StackRule::BusyLeave, num, &region, text)?;
+        }
+        Ok(())
     }
 
     /// Whether a recent fault or fence gives a stack a reason to give up its regions.
@@ -340,20 +462,37 @@ impl Runner<'_> {
         Some(found.is_some_and(|region| region.up.iter().any(|up| up.num == num)))
     }
 
-    /// Returns the joins and leaves that are not done yet: the node, the region and the request.
-    fn pending_mounts(&self) -> Vec<(u8, String, Request)> {
+    fn pending_mounts(&self) -> Vec<Pending> {
         let unmounted = Mount::default();
         let mut pending = Vec::new();
-        for (num, node) in self.nodes.iter().filter(|(num, _)| self.dead_node != Some(**num)) {
+        for (&node, state) in self.nodes.iter().filter(|(num, _)| self.dead_node != Some(**num)) {
             for region in self.workload_regions() {
-                let mount = node.mounts.regions.get(&region).unwrap_or(&unmounted);
-                let open = mount.request.map(|(request, _)| request);
-                if let Some(request) = open.or_else(|| mount.next_request(self.wanted_mount(*num, &region))) {
-                    pending.push((*num, region, request));
-                }
+                let mount = state.mounts.regions.get(&region).unwrap_or(&unmounted);
+                let request = mount.request.map(|index| &self.outcome.requests[index]);
+                let kind = request.map(|request| request.kind);
+                let Some(kind) = kind.or_else(|| mount.next_request(self.next_mount(node, &region, mount)))
+                else {
+                    continue;
+                };
+                let delivered = request.filter(|request| request.is_delivered).cloned();
+                pending.push(Pending { node, region, kind, delivered });
             }
         }
         pending
+    }
+
+    /// Adds the requests that have not been answered to the journal, so that they do not look like mounts.
+    pub(super) fn record_unfinished_requests(&self) -> Result<(), CommandError> {
+        for Pending { node, region, kind, delivered } in self.pending_mounts() {
+            let Some(request) = delivered else { continue };
+            let kind = if kind.is_join() { FaultKind::UnfinishedJoin } else { FaultKind::UnfinishedLeave };
+            let fault =
+                make!(Fault { kind, cables: make!(LinkSet { node: Some(node) }), region: Some(region) });
+            let step =
+                ScheduledFault { number: request.step, fault, at: Duration::ZERO, duration: PERMANENT };
+            record_fault(&self.lab_dir, &step, request.started)?;
+        }
+        Ok(())
     }
 
     pub(super) fn has_pending_mounts(&self) -> bool {
@@ -362,27 +501,56 @@ impl Runner<'_> {
 
     /// Runs until all joins and leaves have finished. Time spent waiting for a CPU extends `timeout`.
     pub(super) fn await_mounts(&mut self, timeout: Duration) -> Result<(), Option<CommandError>> {
+        self.start_phase("joins and leaves", timeout);
         let started = Instant::now();
         let earlier_stalls = cpu_stall_time();
         let is_late = || {
             let elapsed = started.elapsed();
-            elapsed - cpu_stall_time().saturating_sub(earlier_stalls).min(elapsed * 9 / 10) >= timeout
+            let stalled = cpu_stall_time().saturating_sub(earlier_stalls);
+            elapsed.saturating_sub(stalled).max(elapsed / MAX_EXTENSION) >= timeout
         };
-        self.run_until(|runner| !runner.has_pending_mounts() || is_late())?;
+        let is_stuck = |runner: &Self| {
+            runner.has_exceeded_idle_limit()
+                && runner.pending_mounts().iter().any(|one| one.delivered.is_some())
+        };
+        self.run_until(|runner| !runner.has_pending_mounts() || is_late() || is_stuck(runner))?;
 
-        for (num, region, request) in self.pending_mounts() {
-            let failure = self.nodes[&num].mounts.regions.get(&region).and_then(|mount| mount.failure);
-            let why = failure.map(|status| format!(" (last exit status: {status})")).unwrap_or_default();
-            let text = format!("timed out waiting for `{} {region}` on n{num}{why}", request.action());
-            let rule = if request.is_join() { StackRule::Join } else { StackRule::Leave };
-            if self.outcome.violations.is_empty() {
-                self.report_violation(rule, num, &region, text)?;
+        let mut pending = self.pending_mounts();
+        pending.sort_by_key(|pending| {
+            pending.delivered.as_ref().map_or(Duration::MAX, |request| request.started)
+        });
+        for Pending { node, region, kind, delivered } in pending {
+            let what = format!("`{} {region}` on n{node}", kind.action());
+            if !self.outcome.violations.is_empty() {
+                break;
             }
+            let Some(request) = delivered else {
+                // A stack that keeps exiting or fencing causes this itself, and then misses the next goal.
+                if self.outcome.exits.contains_key(&node)
+                    || self.snapshot.fences.iter().any(|fence| fence.node == node)
+                {
+                    continue;
+                }
+                let why = format!("the check could not start {what}; the host may be overloaded");
+                return Err(Some(CommandError::new(format!("{why}; see {}", escape_path(&self.run.dir)))));
+            };
+
+            let repeated = if kind == RequestKind::RepeatedJoin { ", which is already a member" } else { "" };
+            let why =
+                request.failure.map(|status| format!(" (last exit status: {status})")).unwrap_or_default();
+            let rule = if kind.is_join() { StackRule::Join } else { StackRule::Leave };
+            self.outcome.hung_since = Some(request.started);
+            self.report_violation(
+                rule,
+                node,
+                &region,
+                format!("timed out waiting for {what}{repeated}{why}"),
+            )?;
         }
         self.run_until(|_| true)
     }
 
-    fn report_violation(
+    pub(super) fn report_violation(
         &mut self,
         rule: StackRule,
         num: u8,

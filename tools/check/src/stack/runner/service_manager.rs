@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use uo2cb_lab::client::{send_request, send_without_reply};
-use uo2cb_lab::rpc::{LabRequest, NodeAction};
+use uo2cb_lab::rpc::{Goal, LabRequest, NodeAction};
 use uo2cb_protocol::FaultKind;
 use uo2cb_sys::error::CommandError;
 
@@ -18,8 +18,9 @@ impl Runner<'_> {
     /// Creates one sandbox per node, which all commands on that node share. Any failure is fatal. A fence
     /// cannot be its cause, because no stack is running yet.
     pub(super) fn create_sandboxes(&mut self) -> Result<(), CommandError> {
+        self.start_phase("the nodes to boot", self.check.timeout_for(Goal::Start));
         while self.snapshot.running.len() < self.nodes.len() {
-            self.check.cancel.check()?;
+            self.check_phase()?;
             self.wait(None)?;
         }
         for (num, node) in &mut self.nodes {
@@ -37,6 +38,16 @@ impl Runner<'_> {
         for num in 1..=self.check.config.nodes {
             let is_paused = self.has_active_fault(num, &FaultKind::Pause);
             let Some(node) = self.nodes.get_mut(&num) else { continue };
+            let incarnation = self.snapshot.running.get(&num).copied();
+            if let Some(stack) = &mut node.stack {
+                // If the node rebooted while `lab run` was starting, that command could start the stack in the new
+                // boot, unknown to the check.
+                let is_outdated = incarnation.is_some_and(|pid| pid != stack.node_pid) && stack.is_running();
+                if is_outdated || node.term_deadline.take_if(|at| now >= *at).is_some() {
+                    stack.kill();
+                }
+            }
+
             match node.stack.as_mut().and_then(StackProcess::poll_exit) {
                 None => {}
                 Some(StackExit::ExecFailed(reason)) if !self.outcome.started => {
@@ -44,6 +55,7 @@ impl Runner<'_> {
                 }
                 Some(exit) => {
                     node.exit = node.stack.as_mut().and_then(StackProcess::own_exit_status);
+                    node.term_deadline = None;
                     // A helper could wait forever for an answer from the old stack.
                     node.mounts.abort_requests();
                     let process = node.stack.take().map_or(0, |stack| stack.node_pid);
@@ -53,7 +65,6 @@ impl Runner<'_> {
                 }
             }
 
-            let incarnation = self.snapshot.running.get(&num).copied();
             if node.shutdown_deadline.is_some_and(|at| node.stack.is_none() || now >= at) {
                 node.shutdown_deadline = None;
                 node.stopped_incarnation = incarnation;
@@ -89,7 +100,7 @@ impl Runner<'_> {
             if !is_new {
                 if let Some(status) = exit {
                     self.outcome.exits.entry(num).or_default().add(status);
-                    if let Some((_, loops)) = &mut self.crash_loops {
+                    if let Some(loops) = &mut self.crash_loops {
                         loops.record_exit(num, now);
                     }
                 }
@@ -122,9 +133,9 @@ impl Runner<'_> {
         Ok(())
     }
 
-    /// Returns `None` if the node has just gone down.
+    /// Returns `None` if the node has just gone down, or if its stack is exiting and may be leaving unused regions.
     pub(super) fn start_consumer(&self, num: u8, incarnation: u32, region: &str) -> Option<Consumer> {
-        let slowness = Arc::clone(&self.nodes.get(&num)?.slowness);
-        Consumer::start(num, &self.lab_dir.control_socket(incarnation), region, slowness).ok()
+        let node = self.nodes.get(&num).filter(|node| node.term_deadline.is_none())?;
+        Consumer::start(&self.lab_dir, (num, incarnation), region, Arc::clone(&node.slowness)).ok()
     }
 }

@@ -1,0 +1,418 @@
+//! The text form of a [`Schedule`], which users edit and replay. docs/checking-a-stack.md describes it.
+
+use std::fmt;
+use std::fs::File;
+use std::io::Read;
+use std::ops::RangeInclusive;
+use std::path::Path;
+use std::str::{FromStr, SplitWhitespace};
+use std::time::Duration;
+
+use uo2cb_core::escape_control_chars;
+use uo2cb_lab::rpc::ScheduledFault;
+use uo2cb_protocol::{Fault, FaultKind, LinkSet, MountProbe, TreeCall, make};
+use uo2cb_sys::error::CommandError;
+use uo2cb_sys::escape::{escape_path, strip_errno};
+
+use super::config::{MAX_NODES, MAX_REGIONS};
+use super::fault_type::FaultType;
+use super::mount_generator::region_name;
+use super::schedule::{PERMANENT, Schedule};
+
+pub(crate) const MAGIC: &str = "uo2cb-schedule";
+const VERSION: u32 = 1;
+const SETTINGS: [&str; 5] = ["nodes", "regions", "seed", "detection-time", "final-kill"];
+const MAX_FILE_BYTES: u64 = 1 << 20;
+const MAX_STEPS: usize = 1000;
+const MAX_TIME: Duration = Duration::from_secs(24 * 3600);
+const MAX_DELAY: Duration = Duration::from_secs(60);
+const MAX_QUOTED_CHARS: usize = 40;
+const PPM_PER_PERCENT: f64 = 10_000.0;
+/// Each call's name in the file, its system call, and whether its symlink is the node's own.
+const CALLS: [(&str, &str, Option<bool>); 6] = [
+    ("mkdir", "mkdir", None),
+    ("rmdir", "rmdir", None),
+    ("symlink-own", "symlink", Some(true)),
+    ("symlink-peer", "symlink", Some(false)),
+    ("unlink-own", "unlink", Some(true)),
+    ("unlink-peer", "unlink", Some(false)),
+];
+
+/// The duration of a step that cannot have one of its own.
+fn fixed_duration(kind: &FaultKind) -> Option<Duration> {
+    match kind {
+        FaultKind::KillStack | FaultKind::TermStack => Some(Duration::ZERO),
+        FaultKind::SlowCall | FaultKind::CrashAtCall => Some(PERMANENT),
+        _ => None,
+    }
+}
+
+fn seconds(time: Duration) -> String {
+    format!("{}s", time.as_millis() as f64 / 1000.0)
+}
+
+/// Formats a step as a line of the file.
+pub(super) fn format_step(ScheduledFault { fault, at, duration, .. }: &ScheduledFault) -> String {
+    let mut words = vec![seconds(*at), FaultType::of(fault).map_or("mount", FaultType::name).into()];
+    let name = |node: &u8| format!("n{node}");
+
+    words.extend([fault.cables.node, fault.cables.other].iter().flatten().map(name));
+    words.extend(fault.group.iter().map(|group| group.iter().map(name).collect::<Vec<_>>().join(",")));
+    if let Some(call) = &fault.call {
+        if fault.cables.node.is_none() {
+            words.push("all".into());
+        }
+        words.push(if call.after { "after" } else { "before" }.into());
+        let known = CALLS.iter().find(|(_, name, own)| *name == call.name && *own == call.own);
+        words.extend(known.map(|(word, ..)| word.to_string()));
+    }
+    words.extend(fault.ms.or(fault.jitter_ms).map(|ms| seconds(Duration::from_millis(ms))));
+    words.extend(fault.ppm.map(|ppm| format!("{}%", f64::from(ppm) / PPM_PER_PERCENT)));
+    words.extend(fault.seconds.map(|seconds| seconds.to_string()));
+    words.extend(fault.region.clone());
+    words.extend(fault.probe.as_ref().map(MountProbe::to_string));
+
+    if fixed_duration(&fault.kind).is_none() && *duration != PERMANENT {
+        words.extend(["for".into(), seconds(*duration)]);
+    }
+    words.join(" ")
+}
+
+impl fmt::Display for Schedule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { nodes, regions, seed, detection_time, final_kill, steps } = self;
+        writeln!(f, "{MAGIC} {VERSION}")?;
+        writeln!(f, "# `uo2cb help checking-a-stack` describes this file, under \"Replaying a schedule\".")?;
+        writeln!(f, "nodes {nodes}\nregions {regions}\nseed {seed}")?;
+        writeln!(f, "detection-time {}\nfinal-kill n{final_kill}\n", seconds(*detection_time))?;
+        steps.iter().try_for_each(|step| writeln!(f, "{}", format_step(step)))
+    }
+}
+
+/// The unread words of a line. Each method consumes one value, or says what it expected.
+struct Words<'a>(std::iter::Peekable<SplitWhitespace<'a>>);
+
+impl<'a> Words<'a> {
+    fn parse<T>(&mut self, expected: &str, parse: impl FnOnce(&'a str) -> Option<T>) -> Result<T, String> {
+        let Some(word) = self.0.next() else {
+            return Err(format!("expected {expected} at the end of the line"));
+        };
+        parse(word).ok_or_else(|| {
+            let word: String = word.chars().take(MAX_QUOTED_CHARS).collect();
+            format!("expected {expected}, found `{}`", escape_control_chars(&word))
+        })
+    }
+
+    fn number<T: FromStr + PartialOrd + fmt::Display>(
+        &mut self,
+        range: RangeInclusive<T>,
+    ) -> Result<T, String> {
+        let expected = format!("a number from {} to {}", range.start(), range.end());
+        self.parse(&expected, |word| word.parse().ok().filter(|number| range.contains(number)))
+    }
+
+    fn time(&mut self, max: Duration) -> Result<Duration, String> {
+        let expected = format!("a time such as 1.5s or 300ms, of at most {}", seconds(max));
+        self.parse(&expected, |word| uo2cb_blockio::duration(word).ok().filter(|time| *time <= max))
+    }
+
+    fn delay_ms(&mut self) -> Result<u64, String> {
+        Ok(self.time(MAX_DELAY)?.as_millis() as u64)
+    }
+
+    fn node(&mut self, nodes: u8) -> Result<u8, String> {
+        self.parse(&format!("a node from n1 to n{nodes}"), |word| parse_node(word, nodes))
+    }
+
+    fn call(&mut self) -> Result<TreeCall, String> {
+        let after = self.parse("`before` or `after`", |word| {
+            ["before", "after"].contains(&word).then_some(word == "after")
+        })?;
+        let expected = format!("one of {}", CALLS.map(|(word, ..)| word).join(", "));
+        let (_, name, own) = self.parse(&expected, |word| CALLS.into_iter().find(|call| call.0 == word))?;
+        Ok(make!(TreeCall { after, name: name.to_owned(), own }))
+    }
+
+    fn skip(&mut self, word: &str) -> bool {
+        self.0.next_if_eq(&word).is_some()
+    }
+
+    fn end(&mut self) -> Result<(), String> {
+        if self.0.peek().is_none() { Ok(()) } else { self.parse("the end of the line", |_| None) }
+    }
+}
+
+fn parse_node(word: &str, nodes: u8) -> Option<u8> {
+    word.strip_prefix('n')?.parse().ok().filter(|node| (1..=nodes).contains(node))
+}
+
+impl Schedule {
+    /// Reads a schedule file. `supported` are the types of fault that the check can inject. A bad file is a usage
+    /// error.
+    pub fn read(path: &Path, supported: &[FaultType]) -> Result<Self, CommandError> {
+        let invalid = |why: String| CommandError::usage(format!("{}: {why}", escape_path(path)));
+        let mut bytes = Vec::new();
+        let read = File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes));
+        read.map_err(|error| invalid(strip_errno(&error)))?;
+
+        if bytes.len() as u64 > MAX_FILE_BYTES {
+            return Err(invalid(format!("a schedule can have at most {MAX_FILE_BYTES} bytes")));
+        }
+        if bytes.contains(&0) {
+            return Err(invalid("the file is binary or in UTF-16; save it as UTF-8".into()));
+        }
+        Self::parse(&String::from_utf8_lossy(&bytes), supported).map_err(invalid)
+    }
+
+    fn parse(text: &str, supported: &[FaultType]) -> Result<Self, String> {
+        let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+        let lines = text.split(['\n', '\r']).map(|line| line.split('#').next().unwrap_or_default()).zip(1..);
+        let mut schedule = Self::default();
+        let mut seen = Vec::new();
+
+        for (line, number) in lines.filter(|(line, _)| !line.trim().is_empty()) {
+            let mut words = Words(line.split_whitespace().peekable());
+            let parsed = schedule.parse_line(&mut words, &mut seen, supported).and_then(|()| words.end());
+            parsed.map_err(|why| format!("line {number}: {why}"))?;
+        }
+
+        require_settings(&seen)?;
+        if schedule.final_kill > schedule.nodes {
+            return Err(format!("final-kill must be a node from n1 to n{}", schedule.nodes));
+        }
+        schedule.steps.sort_by_key(|step| step.at);
+        Ok(schedule)
+    }
+
+    /// `seen` has the first word of each earlier line that is not a step.
+    fn parse_line(
+        &mut self,
+        words: &mut Words<'_>,
+        seen: &mut Vec<&'static str>,
+        supported: &[FaultType],
+    ) -> Result<(), String> {
+        if seen.is_empty() {
+            words.parse(&format!("`{MAGIC}`, with which a schedule begins"), |word| {
+                (word == MAGIC).then_some(())
+            })?;
+            let expected = format!("version {VERSION} (another version needs a newer uo2cb)");
+            words.parse(&expected, |word| (word.parse() == Ok(VERSION)).then_some(()))?;
+            seen.push(MAGIC);
+            return Ok(());
+        }
+        if words.0.peek().is_some_and(|word| !word.starts_with(char::is_alphabetic)) {
+            require_settings(seen)?;
+            return self.parse_step(words, supported);
+        }
+
+        let expected = format!("the start time of a step, or one of {}", SETTINGS.join(", "));
+        let setting = words.parse(&expected, |word| SETTINGS.into_iter().find(|setting| *setting == word))?;
+        if seen.contains(&setting) {
+            return Err(format!("{setting} is set twice"));
+        }
+        seen.push(setting);
+        match setting {
+            "nodes" => self.nodes = words.number(2..=MAX_NODES)?,
+            "regions" => self.regions = words.number(0..=MAX_REGIONS)?,
+            "seed" => self.seed = words.number(0..=u64::MAX)?,
+            "detection-time" => self.detection_time = words.time(MAX_TIME)?,
+            _ => self.final_kill = words.node(MAX_NODES)?,
+        }
+        Ok(())
+    }
+
+    fn parse_step(&mut self, words: &mut Words<'_>, supported: &[FaultType]) -> Result<(), String> {
+        if self.steps.len() == MAX_STEPS {
+            return Err(format!("a schedule can have at most {MAX_STEPS} steps"));
+        }
+        let at = words.time(MAX_TIME)?;
+
+        let fault = if words.skip("mount") {
+            self.parse_mount(words)?
+        } else {
+            let names: Vec<_> = supported.iter().map(|kind| kind.name()).collect();
+            let expected = format!("one of mount, {}", names.join(", "));
+            let kind = words.parse(&expected, |word| {
+                FaultType::from_name(word).filter(|kind| supported.contains(kind))
+            })?;
+            self.parse_fault(kind, words)?
+        };
+
+        let duration = match fixed_duration(&fault.kind) {
+            Some(duration) => duration,
+            None if fault.kind == FaultKind::Mount && words.0.peek().is_none() => PERMANENT,
+            None => {
+                words.parse("`for` and a duration", |word| (word == "for").then_some(()))?;
+                Some(words.time(MAX_TIME)?)
+                    .filter(|time| !time.is_zero())
+                    .ok_or("the duration must not be 0")?
+            }
+        };
+
+        let overlaps = |other: &&ScheduledFault| {
+            let is_same = fault.region.is_some()
+                && (&other.fault.region, &other.fault.cables) == (&fault.region, &fault.cables);
+            is_same && other.at < at + duration && at < other.at + other.duration
+        };
+        if let Some(other) = self.steps.iter().find(overlaps) {
+            return Err(format!("this mount overlaps `{}`", format_step(other)));
+        }
+        self.steps.push(ScheduledFault { number: self.steps.len() + 1, fault, at, duration });
+        Ok(())
+    }
+
+    fn parse_mount(&self, words: &mut Words<'_>) -> Result<Fault, String> {
+        let cables = make!(LinkSet { node: Some(words.node(self.nodes)?) });
+        let expected = format!("one of the regions V1, V2, ... (the schedule has {})", self.regions);
+        let region =
+            words.parse(&expected, |word| (1..=self.regions).map(region_name).find(|name| name == word))?;
+        let probe = [MountProbe::BusyLeave, MountProbe::RepeatedJoin]
+            .into_iter()
+            .find(|probe| words.skip(&probe.to_string()));
+        Ok(make!(Fault { kind: FaultKind::Mount, cables, region: Some(region), probe }))
+    }
+
+    fn parse_fault(&self, kind: FaultType, words: &mut Words<'_>) -> Result<Fault, String> {
+        let nodes = self.nodes;
+        let needs_node = match kind {
+            FaultType::SlowCall => !words.skip("all"),
+            _ => kind != FaultType::CutGroups && !FaultType::OF_FENCE_DEVICE.contains(&kind),
+        };
+        let node = if needs_node { words.node(nodes)? } else { 0 };
+        let mut fault = kind.to_fault(node, 0, (0, 0));
+        if !needs_node {
+            fault.cables = LinkSet::default();
+        }
+
+        match kind {
+            FaultType::CutPair => {
+                let expected = format!("another node from n1 to n{nodes}");
+                fault.cables.other = Some(
+                    words.parse(&expected, |word| parse_node(word, nodes).filter(|other| *other != node))?,
+                );
+            }
+            FaultType::CutGroups => {
+                let parse = |word: &str| {
+                    word.split(',').map(|name| parse_node(name, nodes)).collect::<Option<Vec<_>>>()
+                };
+                let omits_a_node = |group: &Vec<u8>| (1..=nodes).any(|node| !group.contains(&node));
+                fault.group =
+                    Some(words.parse("some of the nodes, such as n1,n2", |word| {
+                        parse(word).filter(omits_a_node)
+                    })?);
+            }
+            FaultType::Delay | FaultType::FenceSlow => fault.ms = Some(words.delay_ms()?),
+            FaultType::Jitter => fault.jitter_ms = Some(words.delay_ms()?),
+            FaultType::Loss => {
+                let parse = |word: &str| {
+                    word.strip_suffix('%')?.parse().ok().filter(|rate| *rate > 0.0 && *rate <= 100.0)
+                };
+                let percent: f64 = words.parse("a loss rate such as 5%", parse)?;
+                fault.ppm = Some((percent * PPM_PER_PERCENT).round() as u32);
+            }
+            FaultType::Clock => fault.seconds = Some(words.number(-86_400..=86_400)?),
+            FaultType::CrashAtCall => fault.call = Some(words.call()?),
+            FaultType::SlowCall => {
+                fault.call = Some(words.call()?);
+                fault.ms = Some(words.delay_ms()?);
+            }
+            _ => {}
+        }
+        Ok(fault)
+    }
+}
+
+fn require_settings(seen: &[&str]) -> Result<(), String> {
+    match [MAGIC].iter().chain(&SETTINGS).find(|setting| !seen.contains(setting)) {
+        Some(missing) => Err(format!("a line `{missing} ...` must precede the steps")),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::config::StackConfig;
+    use super::super::{generator, variants};
+    use super::*;
+
+    const HEADER: &str = "uo2cb-schedule 1\nnodes 3\nregions 1\nseed 7\ndetection-time 2s\nfinal-kill n2\n";
+
+    fn parse(text: &str) -> Result<Schedule, String> {
+        Schedule::parse(text, &FaultType::ALL)
+    }
+
+    #[test]
+    fn generated_schedules_survive_the_file() {
+        let detection_time = Duration::from_millis(1_700);
+        let config =
+            StackConfig { nodes: 5, regions: 3, faults: FaultType::ALL.into(), ..StackConfig::default() };
+        let mut types = std::collections::BTreeSet::new();
+
+        for seed in 0..200 {
+            let mut steps = generator::plan(seed, &config, detection_time);
+            let delays: Vec<_> = steps.iter().filter(|step| step.fault.call.is_some()).cloned().collect();
+            steps.splice(..0, variants::all(&delays, 5, detection_time));
+            let schedule = Schedule { nodes: 5, regions: 3, seed, detection_time, final_kill: 4, steps };
+
+            let read = parse(&schedule.to_string()).unwrap();
+            let essence =
+                |step: &ScheduledFault| (step.fault.clone(), step.at.as_millis(), step.duration.as_millis());
+            assert!(read.steps.iter().map(essence).eq(schedule.steps.iter().map(essence)), "{schedule}");
+            types.extend(read.steps.iter().filter_map(|step| FaultType::of(&step.fault)));
+            assert_eq!(Schedule { steps: Vec::new(), ..read }, Schedule { steps: Vec::new(), ..schedule });
+        }
+        assert_eq!(types.len(), FaultType::ALL.len());
+    }
+
+    #[test]
+    fn files_as_editors_save_them_are_read() {
+        let clean = format!("{HEADER}0.3s mount n1 V1 busy-leave for 2s\n1s pause n3 for 500ms\n");
+        for text in [
+            format!("\u{feff}{}", clean.replace('\n', "\r\n")),
+            clean.replace('\n', "\r"),
+            clean.replace(' ', " \t\u{a0}").trim_end().to_owned(),
+            format!("# bug 17\n\n{}", clean.replace('\n', " # why\n")),
+        ] {
+            assert_eq!(parse(&text).unwrap(), parse(&clean).unwrap(), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn errors_name_the_line_and_the_cause() {
+        for (text, message) in [
+            ("", "a line `uo2cb-schedule ...` must precede"),
+            ("#!/bin/sh\nexport A=1", "line 2: expected `uo2cb-schedule`"),
+            (
+                "uo2cb-schedule 2",
+                "line 1: expected version 1 (another version needs a newer uo2cb), found `2`",
+            ),
+            ("uo2cb-schedule 1\nnodes 1", "line 2: expected a number from 2 to 16"),
+            ("uo2cb-schedule 1\nnodes 3\n1s kill n1 for 1s", "line 3: a line `regions ...` must precede"),
+            (&HEADER.replace("n2", "n4"), "final-kill must be a node from n1 to n3"),
+        ] {
+            assert!(parse(text).unwrap_err().starts_with(message), "{text}: {:?}", parse(text));
+        }
+
+        for (step, message) in [
+            ("nodes 4", "nodes is set twice"),
+            ("kill n1 for 1s", "expected the start time of a step"),
+            ("-1s kill n1 for 1s", "expected a time"),
+            ("99h kill n1 for 1s", "of at most 86400s"),
+            ("1s kil n1 for 1s", "expected one of mount, kill, "),
+            ("1s kill n4 for 1s", "expected a node from n1 to n3, found `n4`"),
+            ("1s kill n1", "expected `for` and a duration at the end of the line"),
+            ("1s kill n1 for 0s", "the duration must not be 0"),
+            ("1s kill-stack n1 for 1s", "expected the end of the line, found `for`"),
+            ("1s partition-pair n1 n1 for 1s", "expected another node"),
+            ("1s partition-groups n1,n2,n3 for 1s", "expected some of the nodes"),
+            ("1s loss n1 NaN% for 1s", "expected a loss rate"),
+            ("0s slow-call all before open 1s", "expected one of mkdir, "),
+            ("1s mount n1 V2", "expected one of the regions"),
+            ("1s mount n1 V1\n2s mount n1 V1 for 1s", "line 8: this mount overlaps `1s mount n1 V1`"),
+            (&"1s kill-stack n1\n".repeat(MAX_STEPS + 1), "at most 1000 steps"),
+        ] {
+            let error = parse(&format!("{HEADER}{step}")).unwrap_err();
+            assert!(error.starts_with("line ") && error.contains(message), "{error}");
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! Chooses the schedules that the minimizer tries.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use uo2cb_lab::rpc::ScheduledFault;
+use uo2cb_protocol::FaultKind;
+
+use super::call_faults::{RACY_STEPS, all_delays};
+use super::schedule::shift_to_start;
+use super::variants::{on_one_node, staggered};
+
+/// On how many nodes a delay is tried separately.
+const MAX_DELAYED_NODES: usize = 3;
+const FEW_FAULTS: usize = 2;
+const FEW_MOUNTS: usize = 3;
+
+type Steps = Vec<ScheduledFault>;
+
+/// What the failed run says about the steps that are likely to be needed.
+#[derive(Clone)]
+pub(super) struct Clues {
+    /// The region of the violation.
+    region: String,
+    /// For each step that began before the trouble, by number: how long before the trouble it last began or ended.
+    ages: BTreeMap<usize, Duration>,
+}
+
+impl Clues {
+    /// `onset` is the time of the violation or the start of the hung request, on the clock of the schedule.
+    pub(super) fn new(steps: &[ScheduledFault], region: &str, onset: Duration) -> Self {
+        let age = |step: &ScheduledFault| {
+            let age = onset.checked_sub(step.at + step.duration).or(onset.checked_sub(step.at))?;
+            Some((step.number, age))
+        };
+        Self { region: region.into(), ages: steps.iter().filter_map(age).collect() }
+    }
+
+    /// The steps that began before the trouble, the most recent one first.
+    fn by_age(&self, steps: &[ScheduledFault]) -> Steps {
+        let mut early = select(steps, |step| self.ages.contains_key(&step.number));
+        early.sort_by_key(|step| self.ages.get(&step.number).copied());
+        early
+    }
+}
+
+fn select(steps: &[ScheduledFault], is_wanted: impl Fn(&ScheduledFault) -> bool) -> Steps {
+    steps.iter().filter(|step| is_wanted(step)).cloned().collect()
+}
+
+pub(super) fn is_mount(planned: &ScheduledFault) -> bool {
+    planned.fault.kind == FaultKind::Mount
+}
+
+fn is_delay(planned: &ScheduledFault) -> bool {
+    planned.fault.kind == FaultKind::SlowCall
+}
+
+/// Returns the sets to try instead of `all`, the most promising first. `failed` are other sets that have failed.
+///
+/// The `slow-call` fault is dropped only at the end, because it makes the other trials more reliable.
+pub(super) fn candidate_sets(all: &[ScheduledFault], clues: &Clues, failed: &[Steps]) -> Vec<Steps> {
+    let delays = select(all, is_delay);
+    let mounts = select(all, is_mount);
+    let faults = select(all, |step| !is_delay(step) && !is_mount(step));
+    let early_mounts = clues.by_age(&mounts);
+    let local_mounts = select(&early_mounts, |step| step.fault.region.as_ref() == Some(&clues.region));
+    let latest = |steps: &[ScheduledFault], count: usize| steps[..count.min(steps.len())].to_vec();
+
+    let mut fault_sets = subsets(&faults);
+    // A fault of the fence device matters only together with the reason for the fence.
+    for device in faults.iter().filter(|step| step.fault.is_of_fence_device()) {
+        let causes = faults.iter().filter(|step| *step != device && step.at <= device.at + device.duration);
+        fault_sets.extend(causes.map(|cause| vec![device.clone(), cause.clone()]));
+    }
+
+    let with_delays =
+        |faults: &[ScheduledFault], mounts: &[ScheduledFault]| [&delays[..], faults, mounts].concat();
+    let likely_faults = if faults.len() <= FEW_FAULTS { faults.clone() } else { Vec::new() };
+
+    // A busy host runs few trials at once, so begin with the large cuts that are likely to keep the cause.
+    let mut likely = vec![
+        // If each of several steps can be omitted, all of them probably can.
+        select(all, |step| failed.iter().all(|set| set.iter().any(|other| other.number == step.number))),
+        with_delays(&likely_faults, &latest(&local_mounts, 3)),
+        with_delays(&likely_faults, &latest(&early_mounts, 4)),
+        with_delays(&latest(&clues.by_age(&faults), 2), &local_mounts),
+        with_delays(&[], &early_mounts),
+        with_delays(&faults, &local_mounts),
+    ];
+
+    let mut others: Vec<_> =
+        fault_sets.iter().map(|fewer_faults| with_delays(fewer_faults, &local_mounts)).collect();
+    others.extend([
+        with_delays(&faults, &[]),
+        with_delays(&faults, &early_mounts),
+        with_delays(&[], &mounts),
+    ]);
+    for count in [2, 3, 4] {
+        others.extend(
+            [&local_mounts, &early_mounts].map(|mounts| with_delays(&likely_faults, &latest(mounts, count))),
+        );
+    }
+    // Reduce the mounts further once few faults are left.
+    if faults.len() <= FEW_FAULTS {
+        others.extend(
+            mount_subsets(&mounts, &early_mounts)
+                .iter()
+                .map(|fewer_mounts| with_delays(&faults, fewer_mounts)),
+        );
+        if mounts.is_empty() {
+            others.push(faults);
+        }
+    } else if local_mounts.len() < early_mounts.len() {
+        // The other regions may be needed as well as some fault.
+        others.extend(faults.chunks(faults.len().div_ceil(3)).map(|part| with_delays(part, &early_mounts)));
+    }
+
+    others.sort_by_key(Vec::len);
+    likely.append(&mut others);
+    let mut distinct = Vec::new();
+    for set in likely.into_iter().filter(|set| set.len() < all.len()) {
+        let set = shift_to_start(select(all, |step| set.contains(step)));
+        if !distinct.contains(&set) {
+            distinct.push(set);
+        }
+    }
+    distinct
+}
+
+/// `by_age` are the mounts that began before the trouble, the most recent one first.
+fn mount_subsets(mounts: &[ScheduledFault], by_age: &[ScheduledFault]) -> Vec<Steps> {
+    let mut sets: Vec<_> = mounts.iter().map(|omitted| select(mounts, |step| step != omitted)).collect();
+    if mounts.len() <= FEW_MOUNTS {
+        sets.extend(mounts.iter().map(|mount| vec![mount.clone()]));
+        return sets;
+    }
+
+    sets.extend(by_age.first().map(|mount| vec![mount.clone()]));
+    sets.extend([1, 2].map(|thirds| by_age[..by_age.len() * thirds / 3].to_vec()));
+    sets.extend(
+        mounts.chunks(mounts.len().div_ceil(4)).map(|omitted| select(mounts, |step| !omitted.contains(step))),
+    );
+    for mount in mounts {
+        let is_same_node = |step: &ScheduledFault| step.fault.cables == mount.fault.cables;
+        sets.push(select(mounts, is_same_node));
+        sets.push(select(mounts, |step| !is_same_node(step)));
+        sets.push(select(mounts, |step| step.fault.region != mount.fault.region));
+    }
+    sets
+}
+
+/// Returns the subsets of `faults` to try. Small subsets come first, because most violations need at most one
+/// fault. Later faults are preferred because they are the likelier cause.
+fn subsets(faults: &[ScheduledFault]) -> Vec<Vec<ScheduledFault>> {
+    let count = faults.len();
+    let singles = faults.iter().rev().map(|fault| vec![fault.clone()]);
+    let last = [2, 3, 5].into_iter().filter(|last| *last < count).map(|last| faults[count - last..].to_vec());
+    let all_but_one =
+        (0..count).filter(|_| count > 2).map(|index| [&faults[..index], &faults[index + 1..]].concat());
+    let sets = [Vec::new()].into_iter().chain(singles).chain(last).chain(all_but_one);
+    let mut sets: Vec<_> = sets.filter(|set| set.len() < count).collect();
+    sets.sort_by_key(Vec::len);
+    sets.dedup();
+    sets
+}
+
+/// Returns `faults` with other `slow-call` faults. The sets that leave the least to chance come first: they delay
+/// only one node, and have no simultaneous mounts.
+pub(super) fn delayed_sets(faults: &[ScheduledFault], detection_time: Duration) -> Vec<Vec<ScheduledFault>> {
+    let delays = all_delays(detection_time);
+    let undelayed: Vec<_> = faults.iter().filter(|planned| !is_delay(planned)).cloned().collect();
+    let in_order =
+        shift_to_start(undelayed.iter().map(|planned| staggered(planned, detection_time)).collect());
+    let nodes: BTreeSet<_> = undelayed.iter().filter_map(|planned| planned.fault.cables.node).collect();
+
+    let mut sets = Vec::new();
+    for (step, delay) in delays.iter().enumerate() {
+        if step < RACY_STEPS || faults.contains(delay) {
+            for &node in nodes.iter().take(MAX_DELAYED_NODES) {
+                sets.push([&[on_one_node(delay, node)], &in_order[..]].concat());
+            }
+        }
+    }
+    for delay in delays.into_iter().filter(|delay| !faults.contains(delay)) {
+        sets.push([&[delay], &undelayed[..]].concat());
+    }
+    sets
+}
+
+#[cfg(test)]
+mod tests {
+    use uo2cb_sys::random::Random;
+
+    use super::super::config::StackConfig;
+    use super::super::fault_type::FaultType;
+    use super::super::generator::{plan, schedule};
+    use super::*;
+
+    #[test]
+    fn candidate_subsets_are_ordered_smallest_first() {
+        let faults = schedule(1, 3, &FaultType::ALL, usize::MAX, Duration::from_secs(2));
+        let parts = |count: usize| -> Vec<Vec<usize>> {
+            let numbers = |set: Vec<ScheduledFault>| set.iter().map(|fault| fault.number).collect();
+            subsets(&faults[..count]).into_iter().map(numbers).collect()
+        };
+        assert_eq!(parts(0).len(), 0);
+        assert_eq!(parts(2), [vec![], vec![2], vec![1]]);
+        assert_eq!(parts(3), [vec![], vec![3], vec![2], vec![1], vec![2, 3], vec![1, 3], vec![1, 2]]);
+        assert_eq!(parts(6)[7..9], [vec![5, 6], vec![4, 5, 6]]);
+        assert_eq!(parts(6).len(), 1 + 6 + 2 + 6);
+    }
+
+    /// Any two mounts and a fault may be the cause. The hang is noticed only after the whole schedule.
+    #[test]
+    fn a_small_cause_is_isolated_in_a_few_rounds() {
+        let config =
+            StackConfig { nodes: 3, regions: 3, faults: FaultType::all(false), ..StackConfig::default() };
+        for seed in 1..=100 {
+            let mut steps = plan(seed, &config, Duration::from_secs(2));
+            let mut random = Random(seed);
+            let mounts = select(&steps, is_mount);
+            let hung = random.pick(&mounts).clone();
+            let earlier = select(&steps, |step| step.at <= hung.at);
+            let cause =
+                [hung.number, random.pick(&select(&earlier, is_mount)).number, random.pick(&earlier).number];
+            let clues = Clues::new(&steps, hung.fault.region.as_ref().unwrap(), hung.at);
+
+            let mut failed = Vec::new();
+            for _ in 0..8 {
+                let fails =
+                    |set: &Steps| cause.iter().all(|number| set.iter().any(|step| step.number == *number));
+                failed = candidate_sets(&steps, &clues, &failed).into_iter().filter(fails).collect();
+                steps = failed.iter().min_by_key(|set| set.len()).cloned().unwrap_or(steps);
+            }
+            assert!(steps.len() <= 5, "seed {seed}: {} steps are left", steps.len());
+        }
+    }
+}

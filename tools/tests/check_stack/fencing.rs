@@ -1,0 +1,98 @@
+//! The stack check with a faulty fence device, and with nodes that leave a region under a mount.
+
+use uo2cb::protocol::CheckResult;
+use uo2cb_test_support::create_executable;
+
+use super::replay::replay;
+use super::{in_parallel, labs_with_example};
+use crate::common::{User, assert_contains_all};
+
+const FENCE: &str = r#"-    return subprocess.run(["uo2cb", "lab", "kill", node]).returncode == 0"#;
+/// n2 stays paused for long enough that its peers fence it even on a busy host.
+const PAUSE: &str = "0s pause n2 for 10s";
+
+#[test]
+#[ignore = "host tier: needs python3"]
+fn each_fault_of_the_fence_device_tells_a_broken_stack_from_a_correct_one() {
+    let cases = [
+        ("fence-fails", "return bool(subprocess.run(KILL))", "[live-eviction]"),
+        ("fence-slow 5s", "return bool(subprocess.Popen(KILL)) and not time.sleep(1)", "[live-eviction]"),
+        ("fence-misreports", "return subprocess.run(KILL, check=True).returncode == 0", "[stack-exit]"),
+    ];
+    in_parallel(3, &cases, |(fault, bug, rule)| {
+        let steps = format!("0s {fault} for 10s\n{PAUSE}");
+        let patch = format!("{FENCE}\n+    {}", bug.replace("KILL", r#"["uo2cb", "lab", "kill", node]"#));
+        let Some(broken) = labs_with_example(User::Current, &patch) else { return };
+        assert_contains_all(&replay(&broken, &steps, "-- ./stack.py", 1), &[rule, "fault: fence device "]);
+
+        let Some(correct) = labs_with_example(User::Current, "") else { return };
+        replay(&correct, &steps, "-- ./stack.py", 0);
+    });
+}
+
+#[test]
+#[ignore = "host tier: needs python3"]
+fn a_stack_may_use_a_delayed_kill() {
+    let patch = format!(
+        "{FENCE}\n+    return subprocess.run([\"uo2cb\", \"lab\", \"kill\", node, \"--after\", \"300ms\"]).returncode == 0"
+    );
+    let Some(labs) = labs_with_example(User::Current, &patch) else { return };
+    replay(&labs, PAUSE, "-- ./stack.py", 0);
+}
+
+#[test]
+#[ignore = "host tier: needs python3"]
+fn a_node_that_leaves_under_a_mount_must_be_fenced() {
+    let cases = [
+        (
+            "[unlink(node) for node in [ME, *OTHERS]]",
+            1,
+            "with its file system mounted, and then removed live member",
+        ),
+        (
+            "unlink(ME)",
+            1,
+            "[busy-leave]: n2 left region R with its file system mounted, and rejoined without a fence",
+        ),
+        ("unlink(ME); fence(ME)", 0, "PASS  no violations"),
+    ];
+    in_parallel(3, &cases, |(on_sigterm, status, expected)| {
+        let patch = format!(
+            "+import signal\n+def on_sigterm(*_):\n+    {on_sigterm}; os._exit(0)\n+signal.signal(signal.SIGTERM, on_sigterm)\n \
+             known = linked()\n threading.Thread(target=beat, daemon=True).start()\n\n\
+             -SILENT = 1.5  # seconds of silence after which a peer is fenced\n+SILENT = 5"
+        );
+        let Some(labs) = labs_with_example(User::Current, &patch) else { return };
+        let report = replay(&labs, "2s term-stack n2", "-- ./stack.py", *status);
+        assert_contains_all(&report, &[expected]);
+    });
+}
+
+/// The rule does not apply on a starved host, where the fence must cause a warning instead.
+#[test]
+#[ignore = "host tier: needs python3"]
+fn a_fence_without_a_fault_is_reported() {
+    let patch = r#"
+         link(ME, state["life"])
++        if ME == "n1" and os.path.exists("/sys/kernel/config/cluster/c/heartbeat/V1") and not os.path.exists("done"):
++            open("done", "w").close()
++            fence("n2")
+"#;
+    let Some(labs) = labs_with_example(User::Current, patch) else { return };
+    // The helper never answers, so the run lasts until the deadline.
+    create_executable::script(
+        &labs.path("helper"),
+        "#!/bin/sh\n[ $2 = R ] || { mkdir /sys/kernel/config/cluster/c/heartbeat/$2; sleep 999; }",
+    );
+    let report =
+        replay(&labs, "1s mount n1 V1", "--json --timeout 10s --mount-helper ./helper -- ./stack.py", 1);
+
+    let result: CheckResult = serde_json::from_str(report.lines().next().unwrap()).unwrap();
+    let is_warning = result.hints.iter().any(|hint| hint.text == "n1 fenced healthy node n2");
+    match result.broken[0].rule.as_str() {
+        "needless-fence" => {
+            assert_eq!(result.broken[0].text, "n1 fenced n2, although no fault had been injected")
+        }
+        rule => assert!(rule == "join-failure" && is_warning, "{result:?}"),
+    }
+}
