@@ -1,6 +1,6 @@
 //! Returns an engine to its initial state.
 //!
-//! A reset is a shutdown, followed by the replacement of all state with that of a new engine. Only the trees are
+//! A reset is a shutdown, followed by a return to the state of a new engine. Only the trees are
 //! kept and emptied, because mounts still refer to their items and an item ID must never be reused.
 
 use alloc::boxed::Box;

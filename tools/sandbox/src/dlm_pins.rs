@@ -75,7 +75,7 @@ impl Registry for RegionPins {
 /// A hold on a region. Dropping it waits until the node has released the region.
 struct Hold {
     socket: UnixStream,
-    /// Disconnects when the hold has ended.
+    /// Disconnects when the hold is released.
     ended: Mutex<Receiver<()>>,
 }
 
