@@ -122,6 +122,24 @@ fn a_stack_may_remember_its_regions() {
     assert_contains_all(&replay(&labs, steps, "-- ./groups.py --timeout 4", 0), &["join latency: median "]);
 }
 
+/// The node crashes during the extra request. It must not join again, which would replace the stale symlink.
+#[test]
+#[ignore = "host tier: needs python3"]
+fn a_crash_during_a_busy_leave_exposes_a_stale_symlink() {
+    let patch = r#"
+             link(region, node, peer["tickets"][region])
+-        else:
++        elif peer["dead"] or state["links"].get(region, {}).get(node, 0) >= peer["version"][0]:
+"#;
+    let Some(labs) = labs_with_groups(patch) else { return };
+    let helper = "#!/bin/sh\n[ $1 = join ] || ! mkdir leaving || sleep 999\nexec ./groups.py \"$@\"\n";
+    create_executable::script(&labs.path("helper"), helper);
+
+    let steps = "0s mount n1 V1 busy-leave for 5s\n0s mount n2 V1\n15s kill n1 for 0.1s";
+    let report = replay(&labs, steps, "--timeout 10s --mount-helper ./helper -- ./groups.py --timeout 30", 1);
+    assert_contains_all(&report, &["[left-not-removed]", "n2 still has a symlink to n1 in region V1"]);
+}
+
 /// The stack never answers a leave while it is in two regions.
 #[test]
 #[ignore = "host tier: takes a minute"]

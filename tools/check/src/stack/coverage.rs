@@ -68,9 +68,9 @@ pub(super) struct Exercised {
     types: BTreeSet<FaultType>,
     /// The numbers of the faults.
     faults: BTreeSet<usize>,
-    /// The requests that got the right answer, each with the number of its step.
+    /// The requests that got the right answer or met a crash, each with the number of its step.
     answered: BTreeSet<(RequestKind, usize)>,
-    /// The latency of each such request, unless it was trivial.
+    /// The latency of each answered request, unless it was trivial.
     latencies: Vec<(RequestKind, Duration)>,
     has_checked_survivors: bool,
 }
@@ -82,9 +82,10 @@ impl Exercised {
             self.faults.insert(step.number);
         }
         for request in &outcome.requests {
-            let Some(latency) = request.latency else { continue };
-            self.answered.insert((request.kind, request.step));
-            if !request.is_trivial {
+            if request.latency.is_some() || request.is_interrupted {
+                self.answered.insert((request.kind, request.step));
+            }
+            if let Some(latency) = request.latency.filter(|_| !request.is_trivial) {
                 self.latencies.push((request.kind, latency));
             }
         }

@@ -71,6 +71,8 @@ pub(super) struct MountRequest {
     pub(super) is_trivial: bool,
     /// Whether the helper has been started for it.
     pub(super) is_delivered: bool,
+    /// Whether this is an extra request that a crash has ended, and that is not repeated.
+    pub(super) is_interrupted: bool,
     /// The exit status of the latest attempt that failed.
     pub(super) failure: Option<i32>,
     /// The time until the right answer, or `None` if there was none.

@@ -251,9 +251,23 @@ impl Runner<'_> {
             let request = mount.request.map(|index| &self.outcome.requests[index]);
             let kind = request.filter(is_ended_by_self_fence).map(|request| request.kind);
 
+            let index = mount.request;
             *mount = Mount { step: mount.step.take(), ..Mount::default() };
             let Some(step) = &mut mount.step else { continue };
             self.record_end(step.number)?;
+
+            // Another join would hide a stale symlink. So it is only for a stack that has evaded the extra request.
+            let request = index.map(|index| &mut self.outcome.requests[index]);
+            if kind.is_none() && request.as_ref().is_none_or(|request| request.failure.is_none()) {
+                step.needs_mount &= self.run.is_exact;
+                if let Some(probe) =
+                    request.filter(|request| Some(request.kind) == step.probe && request.is_delivered)
+                {
+                    probe.is_interrupted = true;
+                    step.probe = None;
+                    step.needs_mount = false;
+                }
+            }
 
             let Some(kind) = kind.filter(|kind| !kind.is_join()) else { continue };
             step.self_fences += 1;
@@ -307,6 +321,7 @@ impl Runner<'_> {
                 started: now,
                 is_trivial,
                 is_delivered: false,
+                is_interrupted: false,
                 failure: None,
                 latency: None,
             });
