@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
+use rustix::process::Signal;
+use uo2cb_process::signals;
 use uo2cb_sys::error::CommandError;
 
 /// A token that stops a check from another thread. Clones share their state.
@@ -17,6 +19,19 @@ pub struct Cancel {
 }
 
 impl Cancel {
+    /// Returns a token that a termination signal cancels.
+    pub fn on_termination() -> Result<Self, CommandError> {
+        let cancel = Self::default();
+        let on_signal = cancel.clone();
+        signals::on_termination(move || {
+            // A second signal means that the user does not want to wait for the cleanup.
+            if on_signal.request() {
+                std::process::exit(128 + Signal::INT.as_raw());
+            }
+        })?;
+        Ok(cancel)
+    }
+
     /// Asks the check to stop. Returns true if it had already been asked.
     pub fn request(&self) -> bool {
         self.requested.swap(true, Ordering::Relaxed)

@@ -9,7 +9,6 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueHint};
 use uo2cb_check::Cancel;
 use uo2cb_check::fail_each::{self, Commands, Config, Rule, RunDir};
-use uo2cb_process::signals;
 use uo2cb_sys::error::CommandError;
 
 use super::common_args;
@@ -100,14 +99,7 @@ impl FailEach {
             sandbox.is_independent = false;
         }
 
-        let cancel = Cancel::default();
-        let on_signal = cancel.clone();
-        signals::on_termination(move || {
-            // A second signal means that the user does not want to wait for the cleanup.
-            if on_signal.request() {
-                std::process::exit(128 + libc::SIGINT);
-            }
-        })?;
+        let cancel = Cancel::on_termination()?;
 
         let commands =
             Commands { setup: self.setup_command, command, check: self.check_command, timeout: self.timeout };

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use clap::{Args, ValueHint};
 use uo2cb_check::{Cancel, CommonConfig, Target, run_check};
-use uo2cb_process::signals;
 use uo2cb_sandbox::fallback::Selection;
 use uo2cb_sys::error::CommandError;
 
@@ -56,14 +55,7 @@ impl CheckArgs {
             }
         }
 
-        let cancel = Cancel::default();
-        let on_signal = cancel.clone();
-        signals::on_termination(move || {
-            // A second signal means that the user does not want to wait for the cleanup.
-            if on_signal.request() {
-                std::process::exit(128 + libc::SIGINT);
-            }
-        })?;
+        let cancel = Cancel::on_termination()?;
 
         let Self { output, json, junit, keep, jobs, timeout, reboot_delay, .. } = self;
         let common = CommonConfig { output, json, junit, keep, jobs, timeout, reboot_delay };
