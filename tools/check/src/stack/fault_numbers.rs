@@ -6,6 +6,7 @@ pub(super) const GROUP_PARTITION: usize = 61;
 pub(super) const CAUSE_OF_FENCE: usize = 62;
 pub(super) const FENCE_DEVICE: usize = 63;
 pub(super) const TERM_STACK: usize = 64;
+pub(super) const LOSS_DURING_LAST_CHANGE: usize = 65;
 pub(super) const FIRST_CRASH: usize = 71;
 pub(super) const FIRST_DELAY: usize = 81;
 pub(super) const FIRST_MOUNT: usize = 101;

@@ -10,7 +10,7 @@ use uo2cb_sys::random::Random;
 
 use super::config::StackConfig;
 use super::fault_type::FaultType;
-use super::schedule::shift_to_start;
+use super::schedule::{PERMANENT, shift_to_start};
 use super::{call_faults, fault_numbers, mount_generator, variants};
 
 /// The minimum length of the period in which faults are injected.
@@ -27,6 +27,8 @@ const DURATION_PERCENTS: [u32; 4] = [65, 120, 180, 250];
 /// The severity levels of a network impairment, as pairs of latency in milliseconds and packet loss in parts
 /// per million.
 const SEVERITIES: [(u64, u32); 4] = [(100, 50_000), (300, 200_000), (800, 400_000), (2_000, 700_000)];
+/// The packet loss during the last change of a run. Most requests still complete, and few nodes are suspected.
+const LAST_CHANGE_LOSS_PPM: u32 = 400_000;
 
 /// Chooses the fault types for a run, arranged in groups. Each fault is later drawn from a random group, and
 /// all groups are equally likely. A run uses only some types, because rare bugs surface when few other faults
@@ -140,9 +142,33 @@ pub(super) fn plan(seed: u64, config: &StackConfig, detection_time: Duration) ->
         let device = devices[(seed / 2 % devices.len() as u64) as usize];
         faults.extend(fence_episode(&mut random(5), device, config, length, detection_time));
     }
+    if is_selected(FaultType::Loss, !is_calm) {
+        faults.extend(loss_during_last_change(&faults, detection_time));
+    }
 
     faults.sort_by_key(|fault| fault.at);
     faults
+}
+
+/// Returns packet loss on the node that is the last to join, leave or reboot. A stack that sends a message only once
+/// usually recovers from its loss at the next change of membership, so only the last change exposes that bug.
+fn loss_during_last_change(steps: &[ScheduledFault], detection_time: Duration) -> Option<ScheduledFault> {
+    let last_change = |step: &ScheduledFault| {
+        let at = match step.fault.kind {
+            FaultKind::Mount if step.duration == PERMANENT => step.at,
+            FaultKind::Mount | FaultKind::Kill | FaultKind::Stop => step.at + step.duration,
+            _ => return None,
+        };
+        Some((at, step.fault.cables.node?))
+    };
+    let (at, node) = steps.iter().filter_map(last_change).max()?;
+
+    Some(ScheduledFault {
+        number: fault_numbers::LOSS_DURING_LAST_CHANGE,
+        fault: FaultType::Loss.to_fault(node, node, (0, LAST_CHANGE_LOSS_PPM)),
+        at,
+        duration: detection_time,
+    })
 }
 
 fn term_stack(random: &mut Random, nodes: u8, length: Duration) -> ScheduledFault {
@@ -276,6 +302,28 @@ mod tests {
                     "{kind:?}, {regions} regions"
                 );
             }
+        }
+    }
+
+    #[test]
+    fn no_change_of_membership_follows_the_last_packet_loss() {
+        let config =
+            StackConfig { nodes: 3, regions: 2, faults: FaultType::all(false), ..StackConfig::default() };
+        for seed in (1..=20).filter(|seed| seed % 5 != 0) {
+            let steps = plan(seed, &config, DETECTION_TIME);
+            let loss =
+                steps.iter().find(|step| step.number == fault_numbers::LOSS_DURING_LAST_CHANGE).unwrap();
+
+            let mut changes = Vec::new();
+            for step in &steps {
+                if matches!(step.fault.kind, FaultKind::Mount | FaultKind::Kill | FaultKind::Stop) {
+                    changes.push((step.at, step.fault.cables.node));
+                    if step.duration != PERMANENT {
+                        changes.push((step.at + step.duration, step.fault.cables.node));
+                    }
+                }
+            }
+            assert_eq!(changes.into_iter().max(), Some((loss.at, loss.fault.cables.node)), "seed {seed}");
         }
     }
 
