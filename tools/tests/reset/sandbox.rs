@@ -129,6 +129,15 @@ fn files_outside_the_sandbox_are_never_removed() {
         let text = format!("mkdir -p {point}; mount --bind data {point}; uo2cb reset");
         expect_error(&mut script(&env, "", &text), 1, "its mount has changed");
     }
+    env.write("data/o2cb", "kept");
+    for change in ["rm -rf /etc/sysconfig; ln -s $PWD/data /etc/sysconfig", "mount --bind data /etc/default"]
+    {
+        expect_error(
+            &mut script(&env, "", &format!("{change}; uo2cb reset")),
+            1,
+            "has replaced its directory",
+        );
+    }
     expect_error(&mut script(&env, "", "unshare --ipc uo2cb reset"), 1, "from other namespaces");
-    assert_eq!(env.read("data/file"), "kept");
+    assert_eq!([env.read("data/file"), env.read("data/o2cb")], ["kept", "kept"]);
 }

@@ -1,4 +1,4 @@
-//! Records small directory trees, and restores them. Symlinks are never followed.
+//! Records small directory trees, and restores them. A restore never follows a new symlink or enters a new mount.
 
 use std::ffi::OsString;
 use std::fs::{self, Metadata, Permissions};
@@ -14,7 +14,14 @@ use crate::mount_helpers::with_path;
 const MODE_BITS: u32 = 0o7777;
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct SavedFiles(Vec<(OsString, Entry)>);
+pub(super) struct SavedFiles(Vec<(OsString, Location, Entry)>);
+
+/// Where the directory of a path really is, or would be created.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct Location {
+    resolved: OsString,
+    mount: Option<u64>,
+}
 
 #[derive(Debug, Serialize, Deserialize)]
 enum Entry {
@@ -40,16 +47,32 @@ impl SavedFiles {
         let mut saved = Vec::new();
         for path in paths {
             let entry = Entry::read(&path, shared).map_err(with_path(&path))?;
-            saved.push((path.into(), entry));
+            saved.push((path.clone().into(), Location::of_parent(&path), entry));
         }
         Ok(Self(saved))
     }
 
     pub(super) fn restore(&self) -> io::Result<()> {
-        for (path, entry) in &self.0 {
-            entry.restore(Path::new(path))?;
+        for (path, location, entry) in &self.0 {
+            let path = Path::new(path);
+            if !matches!(entry, Entry::Ignored) && Location::of_parent(path) != *location {
+                let why = "a new symlink or mount has replaced its directory since the start; undo that";
+                return Err(with_path(path)(io::Error::other(why)));
+            }
+            entry.restore(path)?;
         }
         Ok(())
+    }
+}
+
+impl Location {
+    fn of_parent(path: &Path) -> Self {
+        for ancestor in path.ancestors().skip(1) {
+            if let (Ok(existing), Ok(rest)) = (ancestor.canonicalize(), path.strip_prefix(ancestor)) {
+                return Self { resolved: existing.join(rest).into(), mount: mount_id(&existing) };
+            }
+        }
+        Self { resolved: path.into(), mount: None }
     }
 }
 
