@@ -8,6 +8,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use uo2cb_protocol::TreeEntry;
+use uo2cb_sandbox::reset::O2CB_FILES;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::procfs;
@@ -17,17 +18,8 @@ use super::disks;
 use super::execution::running_descendants;
 use super::trial::RunDir;
 
-/// The private files and directories that are observed.
-const OBSERVED: [(&str, Kind); 8] = [
-    ("/etc/ocfs2", Kind::Configuration),
-    ("/etc/default/o2cb", Kind::Configuration),
-    ("/etc/sysconfig/o2cb", Kind::Configuration),
-    ("/proc/sys/fs/ocfs2/nm/hb_ctl_path", Kind::File),
-    ("/dlm", Kind::File),
-    ("/dev/shm", Kind::File),
-    ("/run", Kind::File),
-    ("/run/lock", Kind::File),
-];
+/// The private files and directories that are observed, apart from o2cb's configuration.
+const OTHER_FILES: [&str; 5] = ["/proc/sys/fs/ocfs2/nm/hb_ctl_path", "/dlm", "/dev/shm", "/run", "/run/lock"];
 /// The directories of uo2cb and the host, and the caches of libblkid and libmount.
 const SKIPPED: [&str; 7] =
     ["/run/uo2cb", "/run/world", "/run/user", "/run/secrets", "/run/systemd", "/run/blkid", "/run/mount"];
@@ -80,7 +72,8 @@ pub(super) fn observe(tree: Vec<TreeEntry>, dir: &RunDir, disks: &[Disk]) -> Res
         state.insert(path, entry);
     }
 
-    for (path, kind) in OBSERVED {
+    let configuration = O2CB_FILES.map(|path| (path, Kind::Configuration));
+    for (path, kind) in configuration.into_iter().chain(OTHER_FILES.map(|path| (path, Kind::File))) {
         if let Ok(metadata) = fs::metadata(path) {
             add_files(Path::new(path), kind, metadata.dev(), &mut state);
         }

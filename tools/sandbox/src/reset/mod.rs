@@ -29,7 +29,8 @@ use crate::replacement_support::STATE;
 use crate::{Sandbox, kernel_modules, services};
 
 /// The places where distributions keep o2cb's configuration.
-const O2CB_FILES: [&str; 4] = ["/etc/ocfs2", "/etc/default/o2cb", "/etc/sysconfig/o2cb", "/etc/conf.d/o2cb"];
+pub const O2CB_FILES: [&str; 4] =
+    ["/etc/ocfs2", "/etc/default/o2cb", "/etc/sysconfig/o2cb", "/etc/conf.d/o2cb"];
 
 /// The state of a sandbox or of the fallback before its command started.
 #[derive(Debug, Serialize, Deserialize)]
