@@ -126,6 +126,22 @@ fn the_check_command_decides_too() {
 }
 
 #[test]
+fn a_report_in_the_control_runs_hides_no_other_report() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let traceback = "Traceback (most recent call last):";
+    for script in [
+        format!("echo '{traceback}' >&2; mkdir c || ! echo '{traceback}' >&2"),
+        "mkdir c && echo UndefinedBehaviorSanitizer: x >&2 || ! echo AddressSanitizer: y >&2".into(),
+    ] {
+        assert_findings(&check(&labs, "", ":", &script), &["crash"]);
+    }
+
+    let result = check(&labs, "", ":", &format!("echo '{traceback}' >&2; mkdir c"));
+    assert_findings(&result, &[]);
+    assert_contains_all(&result.verdict.untested().join("\n"), &["also appears without a fault"]);
+}
+
+#[test]
 fn a_tool_that_cleans_up_passes() {
     let Some(labs) = labs_with_tool(TOOL) else { return };
     let checked = "checked: crash; hang; wrong-state; wrong-output; destruction; leftovers; partial-change\n";

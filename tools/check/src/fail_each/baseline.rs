@@ -37,8 +37,8 @@ pub(super) struct Baseline {
     pub(super) stdout: ExpectedText,
     pub(super) stderr: ExpectedText,
     pub(super) is_stdout_truncated: bool,
-    /// The signs of a crash that appear even without a fault.
-    pub(super) crash_signs: BTreeSet<&'static str>,
+    /// The signs of a crash that appear even without a fault, and how often.
+    pub(super) crash_signs: BTreeMap<&'static str, usize>,
 }
 
 impl Baseline {
@@ -50,12 +50,12 @@ impl Baseline {
             stdout: ExpectedText::learn(&commands.iter().map(|run| &run.stdout).collect::<Vec<_>>()),
             stderr: ExpectedText::learn(&commands.iter().map(|run| &run.stderr).collect::<Vec<_>>()),
             is_stdout_truncated: commands.iter().any(|run| run.is_truncated),
-            crash_signs: commands
-                .iter()
-                .flat_map(|run| crash_reports::find(run))
-                .map(|(sign, _)| sign)
-                .collect(),
+            crash_signs: BTreeMap::new(),
         };
+        for (sign, lines) in commands.iter().flat_map(|run| crash_reports::find(run)) {
+            let count = baseline.crash_signs.entry(sign).or_default();
+            *count = lines.len().max(*count);
+        }
         baseline.learn_names(controls);
         baseline.learn_states(controls);
         baseline

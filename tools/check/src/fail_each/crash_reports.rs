@@ -4,7 +4,11 @@
 use super::execution::Execution;
 
 /// Signs that can be anywhere in a line.
-const ANYWHERE: [&str; 22] = [
+const ANYWHERE: [&str; 26] = [
+    "AddressSanitizer:",
+    "LeakSanitizer:",
+    "MemorySanitizer:",
+    "ThreadSanitizer:",
     "Sanitizer:",
     ": runtime error: ",
     "Traceback (most recent call last)",
@@ -66,20 +70,22 @@ const SCRIPT: [&str; 24] = [
     "(Errno::",
 ];
 
-/// Returns each sign of a crash in the output, with its line.
-pub(super) fn find(execution: &Execution) -> Vec<(&'static str, &str)> {
+/// Returns each sign of a crash in the output, with the lines that have it.
+pub(super) fn find(execution: &Execution) -> Vec<(&'static str, Vec<&str>)> {
+    let outputs = [&execution.stderr, &execution.stdout];
     let mut found = Vec::new();
-    for output in [&execution.stderr, &execution.stdout] {
-        let mut search = |signs: &[&'static str], is_report: fn(&str) -> bool| {
-            for sign in signs.iter().filter(|sign| output.contains(**sign)) {
-                let line = output.lines().find(|line| line.contains(sign) && is_report(line));
-                found.extend(line.map(|line| (*sign, line)));
+    let mut search = |signs: &[&'static str], is_report: fn(&str) -> bool| {
+        for sign in signs.iter().filter(|sign| outputs.iter().any(|output| output.contains(**sign))) {
+            let lines = outputs.iter().flat_map(|output| output.lines());
+            let reports: Vec<_> = lines.filter(|line| line.contains(sign) && is_report(line)).collect();
+            if !reports.is_empty() {
+                found.push((*sign, reports));
             }
-        };
-        search(&ANYWHERE, |_| true);
-        search(&VALGRIND, |line| line.starts_with("=="));
-        search(&SCRIPT, names_script_line);
-    }
+        }
+    };
+    search(&ANYWHERE, |_| true);
+    search(&VALGRIND, |line| line.starts_with("=="));
+    search(&SCRIPT, names_script_line);
     found
 }
 

@@ -43,6 +43,11 @@ pub(super) fn add_limits(summary: &mut Summary<FailEachResult>, config: &Config,
     if std::env::var_os("TMPDIR").is_some() {
         summary.evidence.not_tested("temporary files, because TMPDIR is set");
     }
+    for sign in baseline.crash_signs.keys() {
+        summary
+            .evidence
+            .not_tested(format!("a report with \"{}\", which also appears without a fault", sign.trim()));
+    }
     if baseline.varies() {
         summary.evidence.not_tested("names and values that differ between runs without a fault");
     }

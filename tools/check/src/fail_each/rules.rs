@@ -148,10 +148,11 @@ fn list(details: &[String]) -> String {
 
 fn crash(baseline: &Baseline, command: &Execution) -> Option<String> {
     let exit = command.exit.describe();
-    let report =
-        crash_reports::find(command).into_iter().find(|(sign, _)| !baseline.crash_signs.contains(sign));
+    let report = crash_reports::find(command)
+        .into_iter()
+        .find_map(|(sign, lines)| lines.get(baseline.crash_signs.get(sign).copied().unwrap_or(0)).copied());
     match (report, command.exit) {
-        (Some((_, line)), _) => Some(format!("the command {exit} and printed {}", quote(line.trim()))),
+        (Some(line), _) => Some(format!("the command {exit} and printed {}", quote(line.trim()))),
         (None, Exit::Status(status)) if !CRASH_STATUSES.contains(&status) => None,
         (None, _) => Some(format!("the command {exit}")),
     }
