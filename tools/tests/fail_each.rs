@@ -262,6 +262,18 @@ fn an_endless_retry_is_a_hang() {
 }
 
 #[test]
+#[ignore = "host tier: slow"]
+fn an_ignored_hang_hides_no_other_rule() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    create_executable::script(&labs.path("verify"), "#!/bin/sh\n[ $UO2CB_EXIT_STATUS = 0 ]\n");
+    let options = "--timeout 20s --ignore-rule hang --check-command ./verify";
+    let result = check(&labs, options, ":", "mkdir c || exec sleep 1000");
+
+    assert_findings(&result, &["check-command", "hang"]);
+    assert!(!result.runs[0].verdict.checked().contains(&"leftovers".into()), "{result:#?}");
+}
+
+#[test]
 fn an_untested_command_does_not_pass() {
     let Some(labs) =
         labs_with_tool("#!/bin/sh\n[ -e ran ] || { touch ran; mkdir /sys/kernel/config/cluster/c; }\n")

@@ -135,6 +135,10 @@ impl Run {
             let mut rules = Rule::ALL.to_vec();
             rules.retain(|rule| !config.ignored_rules.contains(rule));
             rules.retain(|rule| *rule != Rule::CheckCommand || config.commands.check.is_some());
+            if findings.iter().any(|finding| finding.rule == Rule::Hang) {
+                rules.retain(|rule| matches!(rule, Rule::Crash | Rule::Hang | Rule::CheckCommand));
+                evidence.not_tested("the state and the output after a hang");
+            }
             if self.fault.target.misleads() {
                 rules.retain(|rule| !matches!(rule, Rule::WrongState | Rule::WrongOutput));
                 let call = &self.fault.target.call;

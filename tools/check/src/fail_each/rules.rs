@@ -92,14 +92,33 @@ pub(super) struct Finding {
 
 pub(super) fn judge(baseline: &Baseline, fault: &Fault, trial: &Trial) -> Vec<Finding> {
     let command = &trial.command;
+    let mut findings = Vec::new();
+    if let Some(text) = crash(baseline, command) {
+        findings.push(Finding { rule: Rule::Crash, text });
+    }
+
     if command.exit == Exit::Timeout {
         let text = match trial.injected {
             1 => "the command hung".into(),
             count => format!("the command hung, and made the failing call {count} times"),
         };
-        return vec![Finding { rule: Rule::Hang, text }];
+        findings.push(Finding { rule: Rule::Hang, text });
+    } else {
+        findings.extend(judge_result(baseline, fault, trial));
     }
 
+    if let Some(check) = trial.failed_check() {
+        findings.push(Finding {
+            rule: Rule::CheckCommand,
+            text: format!("the check command {}", check.summary()),
+        });
+    }
+    findings
+}
+
+/// Applies the rules about the state and the output of a command that has exited.
+fn judge_result(baseline: &Baseline, fault: &Fault, trial: &Trial) -> Vec<Finding> {
+    let command = &trial.command;
     let mut findings = Vec::new();
     let mut add = |rule, what: &str, details: Vec<String>| {
         if !details.is_empty() {
@@ -125,16 +144,6 @@ pub(super) fn judge(baseline: &Baseline, fault: &Fault, trial: &Trial) -> Vec<Fi
             );
         }
     }
-
-    if let Some(text) = crash(baseline, command) {
-        findings.insert(0, Finding { rule: Rule::Crash, text });
-    }
-    if let Some(check) = trial.failed_check() {
-        findings.push(Finding {
-            rule: Rule::CheckCommand,
-            text: format!("the check command {}", check.summary()),
-        });
-    }
     findings
 }
 
@@ -154,6 +163,7 @@ fn crash(baseline: &Baseline, command: &Execution) -> Option<String> {
     match (report, command.exit) {
         (Some(line), _) => Some(format!("the command {exit} and printed {}", quote(line.trim()))),
         (None, Exit::Status(status)) if !CRASH_STATUSES.contains(&status) => None,
+        (None, Exit::Timeout) => None,
         (None, _) => Some(format!("the command {exit}")),
     }
 }
