@@ -242,6 +242,19 @@ fn the_fallback_finds_the_same() {
 }
 
 #[test]
+#[cfg(target_arch = "x86_64")]
+fn the_fallback_stops_after_a_write_to_the_original_image() {
+    let Some(labs) = labs_with_tool("#!/bin/sh\necho x >>disk; mkdir /sys/kernel/config/cluster/c\n") else {
+        return;
+    };
+    File::create(labs.path("disk")).unwrap().set_len(1 << 20).unwrap();
+    let mut command = labs.command("fail-each --device disk=sdx -- ./tool");
+
+    assert_contains_all(&expect_exit(command.env("UO2CB_FALLBACK", "force"), 3).1, &["the image changed"]);
+    assert_eq!(labs.path("disk").metadata().unwrap().len(), (1 << 20) + 2);
+}
+
+#[test]
 fn errors_with_a_meaning_are_judged_accordingly() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
     assert_findings(&check(&labs, "--errno ESTALE", ":", "mkdir c; true"), &["wrong-state"]);

@@ -67,6 +67,7 @@ impl<'a> Launcher<'a> {
     /// Performs a run with `fault`, or a control run.
     pub(super) fn run(&self, fault: Option<&Fault>) -> Result<Trial, CommandError> {
         self.cancel.check()?;
+        self.check_images()?;
         let sandbox = &self.config.sandbox;
         let temp_dir =
             tempfile::tempdir_in(&self.dir).map_err(|error| CommandError::at(self.dir.path(), error))?;
@@ -111,6 +112,7 @@ impl<'a> Launcher<'a> {
             thread::sleep(POLL_INTERVAL);
         }
 
+        self.check_images()?;
         let errors = errors.text();
         if sandbox.traces && !errors.is_empty() {
             let heading = format!("uo2cb: run with {}\n", fault.map_or("no fault".into(), Fault::rules));
@@ -129,7 +131,7 @@ impl<'a> Launcher<'a> {
     }
 
     /// Fails if a command has changed one of the user's images. Only the fallback cannot prevent that.
-    pub(super) fn check_images(&self) -> Result<(), CommandError> {
+    fn check_images(&self) -> Result<(), CommandError> {
         for (disk, time) in self.config.sandbox.disks.iter().zip(&self.image_times) {
             let image = Path::new(&disk.image);
             if modified(image) != *time {

@@ -132,7 +132,7 @@ fn run_all(
             .evidence
             .request(false, || format!("the call fault {rule} was never injected; correct or remove it"));
     }
-    experiment.launcher.check_images()
+    Ok(())
 }
 
 fn control_run(launcher: &Launcher<'_>) -> Result<Trial, CommandError> {
