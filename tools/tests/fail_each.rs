@@ -255,6 +255,14 @@ fn the_fallback_stops_after_a_write_to_the_original_image() {
 }
 
 #[test]
+fn an_unused_fault_of_the_setup_command_does_not_pass() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let add = |rule| format!("{} call-fault {rule}", env!("CARGO_BIN_EXE_uo2cb").replace(' ', "\\ "));
+    assert_eq!(verdict_status(&check(&labs, "", &add("rmdir:typo=EIO"), "mkdir c")), 3);
+    assert_findings(&check(&labs, "", &add("mkdir:c=delay:1ms"), "mkdir c"), &[]);
+}
+
+#[test]
 fn errors_with_a_meaning_are_judged_accordingly() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
     assert_findings(&check(&labs, "--errno ESTALE", ":", "mkdir c; true"), &["wrong-state"]);

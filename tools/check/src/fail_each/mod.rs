@@ -104,6 +104,7 @@ fn run_all(
     report::add_limits(summary, config, &baseline);
 
     let mut unused_faults: Vec<_> = config.sandbox.call_faults.iter().map(ToString::to_string).collect();
+    unused_faults.extend(controls[0].setup_faults.iter().cloned());
     let mut mark_used = |trial: &Trial| {
         unused_faults.retain(|rule| trial.calls.iter().all(|call| call.injected.as_ref() != Some(rule)));
     };

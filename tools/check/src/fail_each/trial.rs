@@ -83,6 +83,8 @@ pub(super) struct Trial {
     pub(super) command: Execution,
     pub(super) check: Option<Execution>,
     pub(super) setup_calls: Vec<RecordedCall>,
+    /// The rules that the setup command has added and not used.
+    pub(super) setup_faults: Vec<String>,
     pub(super) calls: Vec<RecordedCall>,
     /// The number of calls after those in `calls`.
     pub(super) omitted_calls: u64,
@@ -130,8 +132,12 @@ fn perform(dir: &RunDir, plan: &Plan) -> Result<Trial, CommandError> {
     // The oldest rule applies, so the check's rule comes first. Rules that the setup command has added follow.
     let rule = plan.fault.as_deref().unwrap_or(RECORDING_RULE);
     let mut faults = vec![parse(rule)?];
-    for old in node()?.clear_call_faults()?.iter().filter(|old| old.rule != RECORDING_RULE) {
+    let mut setup_faults = Vec::new();
+    for old in node()?.clear_call_faults()?.into_iter().filter(|old| old.rule != RECORDING_RULE) {
         faults.push(parse(&old.rule)?);
+        if old.injected == 0 {
+            setup_faults.push(old.rule);
+        }
     }
     for other_fault in &plan.other_faults {
         faults.push(parse(other_fault)?);
@@ -152,6 +158,7 @@ fn perform(dir: &RunDir, plan: &Plan) -> Result<Trial, CommandError> {
         check: check.as_deref().map(run_check).transpose()?,
         command,
         setup_calls: start.calls,
+        setup_faults,
         calls: end.calls,
         omitted_calls: end.omitted_calls,
         injected: fault.injected,
