@@ -198,14 +198,16 @@ fn an_ignored_rule_is_reported_but_passes() {
 #[test]
 fn the_printed_command_repeats_the_run() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let options = "--call-fault mkdir:node/*=delay:1ms";
     let result =
-        check(&labs, "", "mkdir c \"c/node/it's\"; rmdir c/node/*", "mkdir \"c/node/it's\"\necho $?");
+        check(&labs, options, "mkdir c \"c/node/it's\"; rmdir c/node/*", "mkdir \"c/node/it's\"\necho $?");
     assert_findings(&result, &["wrong-output", "wrong-state"]);
 
     let mut shell = Command::new("sh");
     shell.envs(labs.command("run").get_envs().filter_map(|(name, value)| Some((name, value?))));
     let (report, _) = expect_exit(shell.args(["-c", &result.runs[0].repeat]), 1);
     assert_contains_all(&report, &["cluster/c/node/it's is missing", "stdout: 1\n", r"it'\''s=ENOMEM@2'"]);
+    assert_contains_all(&report, &["--call-fault 'mkdir:node/*=delay:1ms@2..'"]);
 }
 
 #[test]

@@ -111,6 +111,19 @@ EFFECT is one of:
   hang, hang-after   The same, until a signal arrives or the rule is
                      removed. After a signal, `hang` fails with EINTR";
 
+    /// The text of a rule that leaves `count` more matching calls alone before it takes effect.
+    #[doc(hidden)]
+    pub fn postponed(&self, count: u64) -> String {
+        if count == 0 {
+            return self.text.clone();
+        }
+        let (selection, effect) = self.text.rsplit_once('=').unwrap_or_default();
+        let effect = effect.split('@').next().unwrap_or_default();
+        let first = self.numbers.start().saturating_add(count);
+        let is_lasting = self.numbers.start() != self.numbers.end();
+        format!("{selection}={effect}@{first}{}", if is_lasting { ".." } else { "" })
+    }
+
     /// Whether the rule selects this call. `path` is relative to the root of the tree.
     #[doc(hidden)]
     pub fn matches(&self, call: &str, path: &[u8]) -> bool {
@@ -268,6 +281,15 @@ mod tests {
         }
         for pattern in ["n1", "12", "node", "c/*", "n?", "/node/*", "*/cluster/c/node/n12", "n*1"] {
             assert!(!matches(pattern), "{pattern}");
+        }
+    }
+
+    #[test]
+    fn a_postponed_rule_keeps_its_range() {
+        for (rule, postponed) in [("", "@3.."), ("@2", "@4"), ("@2..", "@4..")] {
+            let rule: CallFault = format!("mkdir:a@b=EIO{rule}").parse().unwrap();
+            assert_eq!(rule.postponed(2), format!("mkdir:a@b=EIO{postponed}"));
+            assert_eq!(rule.postponed(0), rule.to_string());
         }
     }
 

@@ -27,6 +27,11 @@ fn matches(rule: &CallFault, call: &RecordedCall) -> bool {
     rule.matches(&call.call, call.path.as_bytes())
 }
 
+/// The text of `rule` for a node that counts `earlier` calls before those of the command.
+pub(super) fn rule_after(rule: &CallFault, earlier: &[RecordedCall]) -> String {
+    rule.postponed(earlier.iter().filter(|call| matches(rule, call)).count() as u64)
+}
+
 /// A call that the command makes without a fault.
 #[derive(Clone)]
 pub(super) struct Target {

@@ -11,7 +11,7 @@ use super::SHARED_FILES_HINT;
 use super::baseline::Baseline;
 use super::config::Config;
 use super::execution::{Exit, shorten};
-use super::fault::{Fault, Persistence};
+use super::fault::{Fault, Persistence, rule_after};
 use super::rules::{Finding, Rule};
 use super::trial::Trial;
 use crate::junit::{Suite, TestCase};
@@ -73,7 +73,8 @@ impl Run {
         details.push(format!("repeat with: {repeat}"));
         if let Ok(trial) = &self.trial {
             let rules = self.fault.parts().map(|fault| fault.rule_after(&trial.setup_calls));
-            let rules = rules.chain(config.sandbox.call_faults.iter().map(ToString::to_string));
+            let rules = rules
+                .chain(config.sandbox.call_faults.iter().map(|rule| rule_after(rule, &trial.setup_calls)));
             let options: String =
                 rules.map(|rule| format!(" --call-fault '{}'", rule.replace('\'', r"'\''"))).collect();
             details.push(format!("under `uo2cb run`, repeat with:{options}"));
