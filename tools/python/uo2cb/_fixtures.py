@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import shlex
 from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar, Union, cast
@@ -31,6 +32,8 @@ _T = TypeVar("_T", bound=Union[Node, Lab])
 _STARTED = pytest.StashKey["list[Node | Lab]"]()
 # A test's node or lab with its options, so that both names of a fixture give the same object.
 _SHARED: pytest.StashKey[dict[str, tuple[list[str] | None, Node | Lab]]] = pytest.StashKey()
+# Unset if the project has an unrelated fixture with the name `start_node`.
+_USES_START_NODE = pytest.StashKey[bool]()
 # The key in an xdist worker's input that tells whether the controller runs in `uo2cb run`.
 _CONTROLLER_HAS_NODE = "uo2cb_controller_has_node"
 
@@ -115,7 +118,8 @@ def _node_starter(request: pytest.FixtureRequest, directory: Path) -> Callable[.
     def start(options: Words = "") -> Node:
         __tracebackhide__ = True
         # If the test also has the fixture `node`, the markers describe that node.
-        if "node" in request.node.stash.get(_SHARED, {}):
+        node_names = {"uo2cb_node", str(request.fixturename).replace("start_", "")}
+        if node_names & set(request.fixturenames) or "node" in request.node.stash.get(_SHARED, {}):
             common = _checked_options(getattr(request, "param", ""), "start_node")
         else:
             common = _requested_options(request, "node") or []
@@ -177,16 +181,19 @@ def uo2cb_module_lab(request: pytest.FixtureRequest, tmp_path_factory: pytest.Te
 
 
 @pytest.fixture
-def node(request: pytest.FixtureRequest, tmp_path: Path) -> Node:
-    """The same as `uo2cb_node`."""
+def node(request: pytest.FixtureRequest, tmp_path: Path, start_node: Callable[[str], Node]) -> Node:
+    """The same as `uo2cb_node`, but a project can change its options by wrapping the fixture `start_node`."""
     __tracebackhide__ = True
-    return _test_node(request, tmp_path)
+    if not request.node.stash.get(_USES_START_NODE, False):
+        return _test_node(request, tmp_path)
+    return _shared(request, "node", lambda options: start_node(shlex.join(options or [])))
 
 
 @pytest.fixture
 def start_node(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[..., Node]:
     """The same as `uo2cb_start_node`."""
     __tracebackhide__ = True
+    request.node.stash[_USES_START_NODE] = True
     return _node_starter(request, tmp_path)
 
 

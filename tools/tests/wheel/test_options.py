@@ -90,6 +90,39 @@ def test_a_project_keeps_its_own_names(pytester):
     pytester.runpytest_subprocess().assert_outcomes(passed=2)
 
 
+def test_node_uses_a_wrapped_start_node(pytester):
+    pytester.makepyfile(
+        """
+        import pytest
+
+        @pytest.fixture
+        def start_node(start_node): return lambda options="": start_node(f"{options} --hostname wrapped")
+
+        def test_wrapped(node): assert node.run("hostname").stdout == "wrapped\\n"
+        """
+    )
+    pytester.runpytest_subprocess().assert_outcomes(passed=1)
+
+
+def test_markers_do_not_depend_on_the_order_of_fixtures(pytester):
+    pytester.makepyfile(
+        """
+        import pytest
+
+        pytestmark = pytest.mark.node("--hostname main")
+
+        @pytest.fixture
+        def peer(start_node): return start_node()
+
+        def check(*nodes): assert [node.run("hostname").stdout == "main\\n" for node in nodes] == [True, False]
+
+        def test_peer_first(peer, node): check(node, peer)
+        def test_node_first(node, peer): check(node, peer)
+        """
+    )
+    pytester.runpytest_subprocess().assert_outcomes(passed=2)
+
+
 def test_module_scope(pytester):
     pytester.makepyfile(
         """
