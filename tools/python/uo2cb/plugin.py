@@ -132,7 +132,8 @@ def pytest_runtest_call(item: pytest.Item) -> None:
 def _check_markers_were_applied(item: pytest.Item) -> None:
     """Fail a test whose marker has no effect, because the test's node is of another kind or belongs to the module."""
     fixtures = set(getattr(item, "fixturenames", ()))
-    if not fixtures & {"uo2cb_module_node", "uo2cb_module_lab", "uo2cb_mount", "uo2cb_tree"}:
+    has_prefixed_fixture = bool(fixtures & {"uo2cb_module_node", "uo2cb_module_lab", "uo2cb_mount", "uo2cb_tree"})
+    if not has_prefixed_fixture and _STARTED not in item.stash:
         return
 
     readers = {"node": {"node", "start_node"}, "lab": {"lab"}, "mount": {"mount", "tree"}}
@@ -140,7 +141,8 @@ def _check_markers_were_applied(item: pytest.Item) -> None:
     unread = [kind for kind in readers if kind not in item.stash.get(_SHARED, {}) and not readers[kind] & short_names]
     for holder, marker in item.iter_markers_with_node():
         is_narrow = holder is item or isinstance(holder, pytest.Class)
-        if is_narrow and any(_is_marker_for(marker, kind) for kind in unread):
+        is_strict = has_prefixed_fixture or (holder is item and marker.name.startswith("uo2cb_"))
+        if is_narrow and is_strict and any(_is_marker_for(marker, kind) for kind in unread):
             pytest.fail(
                 f"the marker {marker.name} applies to none of this test's fixtures; a module's fixture reads only "
                 "`pytestmark`, and uo2cb_mount and uo2cb_tree read only the marker uo2cb_mount",

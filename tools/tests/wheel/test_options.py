@@ -55,10 +55,13 @@ def test_invalid_requests_are_errors(pytester):
 
         @pytest.mark.node("--mainline")
         def test_wrong_marker(uo2cb_tree): pass
+
+        @pytest.mark.uo2cb_mount("--mainline")
+        def test_wrong_fixture(node): pass
         """
     )
     result = pytester.runpytest_subprocess()
-    result.assert_outcomes(errors=3, failed=1)
+    result.assert_outcomes(errors=3, failed=2)
     result.stdout.fnmatch_lines(
         ["*the marker takes one string*", "*fixture lab takes*, not 2", "*already runs under*", "*applies to none*"]
     )
