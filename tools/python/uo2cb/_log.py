@@ -96,6 +96,12 @@ class _Log:
             calls.append(Call(name, _unescape(record["path"]), value, record.get("errno"), record.get("injected")))
         return calls
 
+    def has_injected(self, rule: str) -> bool:
+        return any(
+            record.get("injected") == rule or f"injected fault {rule} " in record.get("message", "")
+            for record in self._read()
+        )
+
     def merged(self) -> list[str]:
         """Return the lines without lookups, and with the text of each mark."""
         lines = []

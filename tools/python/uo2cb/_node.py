@@ -48,7 +48,14 @@ class Node(_Host):
         __tracebackhide__ = True
         super().__init__(folder)
         self._removed_faults: list[CallFault] = []
-        self._start_node(_split(options))
+        # The rules at the last query, and those that have disappeared since without `clear_call_faults`.
+        self._known_faults: list[CallFault] = []
+        self._lost_faults: list[CallFault] = []
+
+        words = _split(options)
+        self._start_node(words)
+        if any(word.startswith("--call-fault") for word in words):
+            self._refresh_call_faults()
 
     def _start_node(self, options: list[str]) -> None:
         __tracebackhide__ = True
@@ -82,6 +89,8 @@ class Node(_Host):
     def call(self, words: Words, timeout: float | None = DEFAULT_TIMEOUT) -> str:
         """Run uo2cb in the sandbox with these arguments, such as "region start R /dev/sdx". Return its output."""
         __tracebackhide__ = True
+        if self._known_faults:
+            self._refresh_call_faults()
         done = self.run(find_program(), _split(words), env=NODE_COMMAND_ENV, timeout=timeout)
         if done.returncode != 0:
             raise _command_error(shlex.join(_split(words)), done.returncode, done.stderr)
@@ -136,10 +145,10 @@ class Node(_Host):
 
     def check(self) -> None:
         """Raise an error if a rule has affected no call. The fixture calls this after the test."""
-        faults = list(self._removed_faults)
-        # A node that has exited can no longer report its rules.
-        with contextlib.suppress(NodeExitedError):
-            faults += self.call_faults()
+        self._refresh_call_faults()
+        # The node can no longer report the counters of a lost rule.
+        unconfirmed = [one for one in self._lost_faults if not one.injected and not self._log.has_injected(one.rule)]
+        faults = self._removed_faults + unconfirmed + self._known_faults
 
         unused = [
             f"the call fault {fault.rule} was never injected (matching calls: {fault.matched})"
@@ -195,4 +204,16 @@ class Node(_Host):
         response = self._control(request="callfaults", add=add, clear=clear)
         if "error" in response:
             raise UsageError(f"call-fault {shlex.join(add)}: {response['error']['message']}", 2)
-        return [CallFault(one["rule"], one["matched"], one["injected"]) for one in response["call_faults"]]
+
+        faults = [CallFault(one["rule"], one["matched"], one["injected"]) for one in response["call_faults"]]
+        rules = {fault.rule for fault in faults}
+        self._lost_faults += [fault for fault in self._known_faults if fault.rule not in rules]
+        self._known_faults = [] if clear else faults
+        return faults
+
+    def _refresh_call_faults(self) -> None:
+        try:
+            self.call_faults()
+        except NodeExitedError:
+            self._lost_faults += self._known_faults
+            self._known_faults = []

@@ -1,6 +1,7 @@
 """Tests how the fixtures get their options, and their names and scopes."""
 
 import pytest
+import uo2cb
 from uo2cb._options import _merge_options
 
 
@@ -124,6 +125,21 @@ def test_markers_do_not_depend_on_the_order_of_fixtures(pytester):
         """
     )
     pytester.runpytest_subprocess().assert_outcomes(passed=2)
+
+
+@pytest.mark.parametrize("end", ["call-fault none", "reset", "close"])
+def test_a_rule_that_disappears_must_have_been_injected(request, tmp_path, end):
+    node = uo2cb.Node("--call-fault mkdir:typo=EIO", tmp_path / "node")
+    request.addfinalizer(node.close)
+    node.add_call_fault("mkdir:c=EIO")
+    assert node.run("mkdir", "/sys/kernel/config/cluster/c").returncode == 1
+    if end == "close":
+        node.close()
+    else:
+        node.call(end)
+
+    with pytest.raises(uo2cb.UnusedFaultError, match=r"^the call fault mkdir:typo=EIO was never injected \(.*\)$"):
+        node.check()
 
 
 def test_module_scope(pytester):
