@@ -82,10 +82,12 @@ pub fn run_all(commands: Vec<(u8, Command)>, output: &OutputOptions) -> Result<i
 
     let input = input.start().map_err(failed)?;
     let witness = Arc::new(Mutex::new(Some(witness)));
-    receive_signals(queue, Arc::clone(&witness), sender)?;
+    let queue = Arc::new(queue);
+    receive_signals(Arc::clone(&queue), Arc::clone(&witness), sender)?;
     let last_signal = wait_for_all(&mut all, &events, caller_mask, last_signal);
     // The thread never exits, so reap the witness here.
     witness.lock().take();
+    let last_signal = unhandled_signal(&events, &queue).or(last_signal);
     let input_result = input.finish();
 
     let mut first_failure = None;
@@ -120,20 +122,38 @@ pub fn run_all(commands: Vec<(u8, Command)>, output: &OutputOptions) -> Result<i
 
 /// Starts a thread that turns signals into events, until the witness is taken away.
 fn receive_signals(
-    queue: SignalQueue,
+    queue: Arc<SignalQueue>,
     witness: Arc<Mutex<Option<GroupWitness>>>,
     events: Sender<Event>,
 ) -> Result<(), CommandError> {
     spawn("signals", move || {
         loop {
-            let event = match (queue.wait(), &*witness.lock()) {
-                (_, None) => break,
-                (libc::SIGCHLD, _) => Event::ChildExited,
-                (signal, Some(witness)) => Event::Signal(signal, witness.scope_of(signal)),
+            queue.wait_until_pending();
+            // While the lock is free, each signal is either in the queue or among the events.
+            let Some(witness) = &*witness.lock() else { break };
+            let event = match queue.take() {
+                None => continue,
+                Some(libc::SIGCHLD) => Event::ChildExited,
+                Some(signal) => Event::Signal(signal, witness.scope_of(signal)),
             };
             let _ = events.send(event);
         }
     })
+}
+
+/// Returns the last terminating signal that is still waiting. A signal to the group can end all commands before this
+/// process has handled its own copy.
+fn unhandled_signal(events: &Receiver<Event>, queue: &SignalQueue) -> Option<i32> {
+    let mut signals = Vec::new();
+    for event in events.try_iter() {
+        if let Event::Signal(signal, _) = event {
+            signals.push(signal);
+        }
+    }
+    signals.extend(std::iter::from_fn(|| queue.take()));
+    signals
+        .into_iter()
+        .rfind(|signal| *signal != libc::SIGCHLD && queue.caller_mask().is_fatal_at_start(*signal))
 }
 
 /// Forwards the signals that have arrived while the last of `started` was being started. Returns one that must keep

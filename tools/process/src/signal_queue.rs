@@ -62,9 +62,13 @@ impl SignalQueue {
             if let Some(signal) = self.take() {
                 return signal;
             }
-            // After an error, such as EINTR, the loop polls again.
-            let _ = poll(&mut [PollFd::new(self, PollFlags::IN)], None);
+            self.wait_until_pending();
         }
+    }
+
+    /// Waits for a signal without removing it. May return early, for example after EINTR.
+    pub fn wait_until_pending(&self) {
+        let _ = poll(&mut [PollFd::new(self, PollFlags::IN)], None);
     }
 
     /// The mask from before [`open`](Self::open).
