@@ -6,11 +6,12 @@ use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use parking_lot::Mutex;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::fstat;
 use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
@@ -29,7 +30,8 @@ use crate::shared_input::SharedInput;
 /// The exit status if `lab run` itself fails, as with env(1).
 const WRAPPER_FAILED: i32 = 125;
 /// After a signal, how long the output may stay open once all commands have exited. A background process can
-/// keep it open forever.
+/// keep it open forever. Output that only waits for a slow reader is still delivered if the commands have survived the
+/// signal.
 const OUTPUT_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// What happens to the output of the commands.
@@ -53,7 +55,21 @@ struct Running {
     child: Child,
     status: Option<ExitStatus>,
     open_streams: usize,
+    /// The read ends of the output pipes, which belong to the threads that copy from them.
+    pipes: Vec<Weak<File>>,
     write_error: Option<io::Error>,
+}
+
+impl Running {
+    /// Whether the command has exited normally, and no process can add to its output.
+    fn is_complete(&self) -> bool {
+        let has_no_writer = |pipe: Arc<File>| {
+            let mut fds = [PollFd::new(&pipe, PollFlags::empty())];
+            poll(&mut fds, Some(&Timespec::default())).is_ok() && fds[0].revents().contains(PollFlags::HUP)
+        };
+        self.status.is_some_and(|status| status.signal().is_none())
+            && self.pipes.iter().filter_map(Weak::upgrade).all(has_no_writer)
+    }
 }
 
 /// Runs the commands until all have exited, and returns the first nonzero exit status, or 0. If that command died of
@@ -190,9 +206,12 @@ fn start(
     unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) };
     caller_mask.restore_on_exec(&mut command);
 
-    let copy_to = |destination: Box<dyn Write + Send>| {
+    let mut pipes = Vec::new();
+    let mut copy_to = |destination: Box<dyn Write + Send>| {
         let (reader, writer) = pipe_with(PipeFlags::CLOEXEC).map_err(|errno| failed(errno.into()))?;
-        start_copying(node, options, reader.into(), destination, events.clone())?;
+        let reader = Arc::new(File::from(reader));
+        pipes.push(Arc::downgrade(&reader));
+        start_copying(node, options, reader, destination, events.clone())?;
         Ok::<_, CommandError>(writer)
     };
     // With `2>&1`, a single pipe keeps the order of the two streams.
@@ -202,7 +221,7 @@ fn start(
         if is_merged { output.try_clone().map_err(failed)? } else { copy_to(Box::new(io::stderr()))? };
 
     let child = command.stdout(Stdio::from(output)).stderr(Stdio::from(errors)).spawn().map_err(failed)?;
-    Ok(Running { node, child, status: None, open_streams: if is_merged { 1 } else { 2 }, write_error: None })
+    Ok(Running { node, child, status: None, open_streams: pipes.len(), pipes, write_error: None })
 }
 
 fn is_same_file(one: impl AsFd, other: impl AsFd) -> bool {
@@ -212,7 +231,7 @@ fn is_same_file(one: impl AsFd, other: impl AsFd) -> bool {
 fn start_copying(
     node: u8,
     options: &OutputOptions,
-    from: File,
+    from: Arc<File>,
     to: Box<dyn Write + Send>,
     events: Sender<Event>,
 ) -> Result<(), CommandError> {
@@ -249,6 +268,7 @@ fn wait_for_all(
     mut last_signal: Option<i32>,
 ) -> Option<i32> {
     let mut deadline = None;
+    let mut is_signaled_after_exit = false;
     loop {
         for running in all.iter_mut().filter(|running| running.status.is_none()) {
             running.status =
@@ -268,11 +288,13 @@ fn wait_for_all(
             None => events.recv().ok(),
         };
         match event {
-            None => return last_signal,
+            None if is_signaled_after_exit || !all.iter().all(Running::is_complete) => return last_signal,
+            None => deadline = None,
             Some(Event::ChildExited) => {}
             Some(Event::Signal(number, scope)) => {
                 if caller_mask.is_fatal_at_start(number) {
                     last_signal = Some(number);
+                    is_signaled_after_exit = all.iter().all(|running| running.status.is_some());
                 }
                 if scope == Scope::Process {
                     forward(all, number);

@@ -150,3 +150,15 @@ fn a_killed_node_leaves_no_orphans() {
         assert_eq!(cases::orphans_of(&launcher, kill_own_node), "signal 9, 0 orphans");
     }
 }
+
+/// The reader starts only after the time for which `lab run` waits for background processes.
+#[test]
+fn a_handled_signal_does_not_cut_the_output() {
+    let Some(labs) = lab() else { return };
+    let script = r#"mkfifo fifo; { until [ -e done ]; do sleep 0.1; done; sleep 4; grep -c x; } <fifo &
+        "$@" sh -c 'finish() { yes x | head -n 50000; touch done; exit 0; }
+            trap finish USR1; touch ready; while sleep 0.1; do :; done' >fifo &
+        until [ -e ready ]; do sleep 0.1; done; kill -USR1 $!; wait"#;
+    let mut command = Launcher::new(&labs, "lab run 1 --log").command(&["sh", "-c", script, "sh"], &[]);
+    assert_eq!(ok(&mut command), "50000\n");
+}
