@@ -150,8 +150,7 @@ impl InputCopy {
             Ok(0) => self.has_ended = true,
             Ok(count) => self.bytes.extend(&chunk[..count]),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            // nohup(1) passes a descriptor that is open only for writing.
-            Err(error) if Errno::from_io_error(&error) == Some(Errno::BADF) => self.has_ended = true,
+            Err(error) if self.end() == 0 && means_no_input(&error) => self.has_ended = true,
             Err(error) => return Err(error),
         }
         Ok(())
@@ -180,4 +179,13 @@ impl InputCopy {
         self.bytes.drain(..oldest - self.start);
         self.start = oldest;
     }
+}
+
+/// nohup(1) passes a descriptor that is open only for writing, and a service may inherit a socket without a peer. That
+/// must not fail a command that reads nothing.
+fn means_no_input(error: &io::Error) -> bool {
+    matches!(
+        Errno::from_io_error(error),
+        Some(Errno::BADF | Errno::CONNRESET | Errno::NOTCONN | Errno::INVAL)
+    )
 }

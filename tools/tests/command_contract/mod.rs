@@ -4,6 +4,10 @@
 mod cases;
 mod launcher;
 
+use std::io::Write;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+
 use uo2cb_test_support::restriction::Restriction;
 
 use self::launcher::Launcher;
@@ -161,4 +165,13 @@ fn a_handled_signal_does_not_cut_the_output() {
         until [ -e ready ]; do sleep 0.1; done; kill -USR1 $!; wait"#;
     let mut command = Launcher::new(&labs, "lab run 1 --log").command(&["sh", "-c", script, "sh"], &[]);
     assert_eq!(ok(&mut command), "50000\n");
+}
+
+#[test]
+fn a_reset_socket_is_an_empty_input() {
+    let Some(labs) = lab() else { return };
+    let (mut input, peer) = UnixStream::pair().unwrap();
+    input.write_all(b"unread").unwrap();
+    drop(peer);
+    assert_eq!(ok(labs.command("lab run all -- cat").stdin(OwnedFd::from(input))), "");
 }
