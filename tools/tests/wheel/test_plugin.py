@@ -222,3 +222,15 @@ def test_threads_get_their_own_input_and_output(node):
     with ThreadPoolExecutor(4) as pool:
         assert list(pool.map(lambda word: node.run("cat", input=word).stdout, words)) == words
     assert all(f"| {word}\n" in node.log() for word in words[::10])
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGUSR1])
+def test_a_signal_reaches_the_command_once(node, number):
+    script = f"trap 'echo got' {number:d}; trap 'exit 7' USR2; echo ready; while :; do sleep 0.1; done"
+    command = node.start("sh", "-c", script)
+    uo2cb.wait_until(lambda: "ready" in command.stdout)
+    command.send_signal(number)
+    uo2cb.wait_until(lambda: "got" in command.stdout)
+    command.send_signal(signal.SIGUSR2)
+    command.wait()
+    assert (command.returncode, command.stdout) == (7, "ready\ngot\n")
