@@ -15,7 +15,7 @@ use super::spawn;
 /// How long a client may take to send its request or to read the reply.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The size limit of a request. It must leave room for the largest one, the fault schedule of a lab run.
-const MAX_REQUEST_BYTES: u64 = 1 << 16;
+const MAX_REQUEST_BYTES: u64 = 1 << 20;
 
 /// Starts a thread that accepts connections and passes each request to `handler`, together with the stream
 /// for its reply.

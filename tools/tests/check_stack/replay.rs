@@ -140,6 +140,23 @@ fn a_crash_during_a_busy_leave_exposes_a_stale_symlink() {
     assert_contains_all(&report, &["[left-not-removed]", "n2 still has a symlink to n1 in region V1"]);
 }
 
+#[test]
+#[ignore = "host tier: needs python3"]
+fn a_replay_of_a_single_failing_join_fails() {
+    let Some(labs) = labs_with_example(User::Current, "") else { return };
+    let report = replay(&labs, "0s mount n1 V1", "--timeout 10s --mount-helper false -- ./stack.py", 1);
+    assert_contains_all(&report, &["[join-failure]"]);
+}
+
+#[test]
+#[ignore = "host tier: needs python3"]
+fn the_longest_schedule_can_be_replayed() {
+    let Some(labs) = labs_with_example(User::Current, "") else { return };
+    let steps = "0s fence-misreports for 1s\n".repeat(999) + "0s delay n1 1ms for 1s";
+    let errors = replay(&labs, &steps, "-- ./stack.py", 3);
+    assert_contains_all(&errors, &["the step `0s fence-misreports for 1s` never took full effect"]);
+}
+
 /// The stack never answers a leave while it is in two regions.
 #[test]
 #[ignore = "host tier: takes a minute"]

@@ -354,7 +354,8 @@ impl Campaign<'_> {
     fn check_start(&self, report: &Report, run: &Run, outcome: &RunOutcome) -> Result<(), CommandError> {
         let is_start = |first: &&Violation| match first.stack_rule() {
             StackRule::Start => !report.started,
-            StackRule::Join | StackRule::Leave => {
+            // A reproducer may consist of the one request that fails.
+            StackRule::Join | StackRule::Leave if report.requested.steps.is_none() => {
                 let joins =
                     report.exercised.count(RequestKind::Join) + outcome.completed(RequestKind::Join).count();
                 joins == 0 && outcome.requests.iter().any(|request| request.failure.is_some())
