@@ -111,6 +111,8 @@ impl Exercised {
         let mut needed = vec![RequestKind::Join];
         if step.duration != PERMANENT {
             needed.push(RequestKind::Leave);
+        }
+        if step.duration != PERMANENT || self.has_checked_survivors {
             needed.extend(step.fault.probe.as_ref().map(probe_request));
         }
         needed.iter().all(|kind| self.answered.contains(&(*kind, step.number)))
@@ -145,6 +147,9 @@ impl Exercised {
     /// Records the types of fault and the guidelines about which the result says nothing.
     pub(super) fn list_untested(&self, requested: &Requested, evidence: &mut Evidence) {
         if requested.steps.is_some() {
+            if requested.has_workload && self.count(RequestKind::Leave) == 0 {
+                evidence.not_tested("leaves, because the schedule has none");
+            }
             return evidence.not_tested("the guidelines in general, because only one schedule was run");
         }
 
@@ -237,5 +242,17 @@ mod tests {
             exercised.answered.insert((kind, 1));
         }
         assert_eq!(verdict(&exercised, &requested).result(), Outcome::Pass);
+    }
+
+    #[test]
+    fn a_permanent_mount_needs_its_extra_request() {
+        let fault =
+            make!(uo2cb_protocol::Fault { kind: FaultKind::Mount, probe: Some(MountProbe::BusyLeave) });
+        let step = ScheduledFault { number: 1, fault, at: Duration::ZERO, duration: PERMANENT };
+        let requested = Requested { steps: Some(vec![step]), ..Requested::default() };
+
+        let mut exercised = Exercised { has_checked_survivors: true, ..Exercised::default() };
+        exercised.answered.insert((RequestKind::Join, 1));
+        assert_eq!(verdict(&exercised, &requested).result(), Outcome::Inconclusive);
     }
 }

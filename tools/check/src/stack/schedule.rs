@@ -23,6 +23,11 @@ pub struct Schedule {
     pub(super) steps: Vec<ScheduledFault>,
 }
 
+/// The node that, after the final crash, leaves the regions that it has mounted and joins the others.
+pub(super) fn last_requester(final_kill: u8, nodes: u8) -> u8 {
+    1 + final_kill % nodes
+}
+
 /// Removes the idle time before the first fault. A `slow-call` fault stays at the start.
 pub(super) fn shift_to_start(mut faults: Vec<ScheduledFault>) -> Vec<ScheduledFault> {
     let is_timed = |fault: &ScheduledFault| fault.fault.kind != FaultKind::SlowCall;

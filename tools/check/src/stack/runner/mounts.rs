@@ -21,7 +21,7 @@ use crate::stack::coverage::probe_request;
 use crate::stack::mount_generator::region_name;
 use crate::stack::mount_helper::{MountHelper, Reply};
 use crate::stack::outcome::{MountRequest, RequestKind};
-use crate::stack::schedule::PERMANENT;
+use crate::stack::schedule::{PERMANENT, last_requester};
 use crate::stack::simulated_mount::Consumer;
 
 /// The step number of the mounts after the final crash, which are not in the schedule.
@@ -132,8 +132,8 @@ impl Runner<'_> {
         let mut active = self.active_faults().into_iter();
         let found = active
             .find(|one| one.fault.cables.node == Some(node) && one.fault.region.as_deref() == Some(region));
-        // After the final crash, the next node leaves the regions that it has mounted, and joins the others.
-        let is_reversed = self.dead_node.is_some_and(|dead| node == 1 + dead % self.check.config.nodes);
+        let is_reversed =
+            self.dead_node.is_some_and(|dead| node == last_requester(dead, self.check.config.nodes));
         match found {
             Some(planned) if !is_reversed => Some(planned.number),
             None if is_reversed => Some(UNSCHEDULED_MOUNT),
