@@ -268,7 +268,8 @@ impl Campaign<'_> {
             return self.reporter.update_junit(&report.summary(), false);
         };
 
-        let saved = self.save_violation(run, &violation, page);
+        let steps = outcome.violations.first().map(|first| outcome.steps_before(first)).unwrap_or_default();
+        let saved = self.save_violation(run, &violation, &steps, page);
         let can_replay = !will_minimize && self.check.config.replay.is_none();
         self.reporter
             .print(&(text + &if can_replay { replay_line(&self.check, run) } else { String::new() }));
@@ -276,9 +277,15 @@ impl Campaign<'_> {
         saved.and(updated)
     }
 
-    /// Saves a violation in the run's directory. Unless the run is a replay, also saves its schedule.
+    /// Saves a violation in the run's directory. Unless the run is a replay, also saves the `steps` that led to it.
     /// `page` is the file name of the run's timeline.
-    fn save_violation(&self, run: &Run, violation: &CheckViolation, page: &str) -> Result<(), CommandError> {
+    fn save_violation(
+        &self,
+        run: &Run,
+        violation: &CheckViolation,
+        steps: &[ScheduledFault],
+        page: &str,
+    ) -> Result<(), CommandError> {
         if page == FULL_TIMELINE_FILE {
             let copy = run.dir.join(FULL_TIMELINE_FILE);
             fs::copy(run.dir.join(TIMELINE_FILE), &copy).map_err(|error| CommandError::at(&copy, error))?;
@@ -291,7 +298,7 @@ impl Campaign<'_> {
             return Ok(());
         }
         let title = format!("seed {}: {}", run.seed, headline(&violation.rule, &violation.text));
-        self.write_schedule(run, &run.faults, &title)
+        self.write_schedule(run, steps, &title)
     }
 
     /// Falls back to loopback if nodes cannot have their own network namespaces. Network faults cannot be

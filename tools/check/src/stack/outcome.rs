@@ -124,6 +124,15 @@ pub(super) struct RunOutcome {
 }
 
 impl RunOutcome {
+    /// The steps that took effect before `violation`, in the order of the schedule.
+    pub(super) fn steps_before(&self, violation: &Violation) -> Vec<ScheduledFault> {
+        let offset = violation.time.unix().saturating_sub(self.start_time);
+        let earlier = self.faults.iter().filter(|(begin, _)| *begin <= offset);
+        let mut steps: Vec<_> = earlier.map(|(_, step)| step.clone()).collect();
+        steps.sort_by_key(|step| step.at);
+        steps
+    }
+
     /// The requests of this kind that got the right answer.
     pub(super) fn completed(&self, kind: RequestKind) -> impl Iterator<Item = &MountRequest> {
         self.requests

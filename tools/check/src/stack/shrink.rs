@@ -55,11 +55,7 @@ impl Failure {
         violation: &Violation,
         longest_idle_time: Duration,
     ) -> Self {
-        let offset = violation.time.unix().saturating_sub(outcome.start_time);
-        let earlier = outcome.faults.iter().filter(|(begin, _)| *begin <= offset);
-        let mut faults: Vec<_> = earlier.map(|(_, fault)| fault.clone()).collect();
-        faults.sort_by_key(|step| step.at);
-
+        let faults = outcome.steps_before(violation);
         let rule = violation.stack_rule();
         let is_hang = outcome.hung_since.is_some()
             || matches!(rule, StackRule::Rest | StackRule::Dead | StackRule::Survivors | StackRule::Left);
