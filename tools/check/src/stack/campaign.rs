@@ -126,7 +126,7 @@ impl Campaign<'_> {
     /// run already violates a rule.
     fn measure_detection_time(&mut self, first_seed: u64, report: &mut Report) -> Result<bool, CommandError> {
         self.check.progress.set_summary("measuring the stack's failure detection time");
-        let run = self.plan_run(first_seed, 0, Some(&[]));
+        let run = Run { idle_time: Duration::ZERO, ..self.plan_run(first_seed, 0, Some(&[])) };
         let mut detection_time = None;
         let mut violated = false;
         execute_runs(
@@ -351,6 +351,7 @@ impl Campaign<'_> {
             final_kill,
             dir: self.check.common.output.join(dir),
             is_exact: steps.is_some(),
+            idle_time: generator::schedule_length(self.check.detection_time()),
             keep: true,
             ..Run::default()
         }

@@ -58,7 +58,7 @@ fn choose_fault_mix(seed: u64, kinds: &[FaultType], random: &mut Random) -> Vec<
     if groups.is_empty() { vec![kinds.to_vec()] } else { groups }
 }
 
-fn schedule_length(detection_time: Duration) -> Duration {
+pub(super) fn schedule_length(detection_time: Duration) -> Duration {
     MIN_SCHEDULE_LENGTH.max(detection_time * SCHEDULE_LENGTH_FACTOR)
 }
 

@@ -24,6 +24,8 @@ pub(super) struct Run {
     pub(super) is_exact: bool,
     /// If set, a deadline after the faults also expires once the cluster has been idle for this long.
     pub(super) idle_limit: Option<Duration>,
+    /// How long the cluster is watched if there is no step.
+    pub(super) idle_time: Duration,
     /// Whether a failed run keeps its directory and gets a timeline. If this is false, a failed run leaves
     /// only its logs, and the caller must [`clear`](crate::owned_files::clear) them.
     pub(super) keep: bool,

@@ -60,7 +60,7 @@ fn execute_with_retries(
     // Retry once, because an overloaded host may have caused the check to miss events.
     let outcome = execute_run(check, &run, cancel).or_else(|_| execute_run(check, &run, cancel))?;
 
-    // A delayed call may or may not explain a fence. A run without faults decides that.
+    // A delayed call or a fault on another node may or may not explain a fence. A run without faults decides that.
     if outcome.has_suspicious_fence && outcome.violations.is_empty() && run.keep && !check.config.repeats() {
         let mut control = run.clone();
         control.faults.retain(|step| step.fault.kind == FaultKind::Mount);

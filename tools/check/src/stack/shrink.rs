@@ -70,8 +70,9 @@ impl Failure {
         } else {
             LastPhase::Faults
         };
+        let idle_time = if rule == StackRule::NeedlessFence { run.idle_time } else { Duration::ZERO };
         Self {
-            run: Run { faults, last_phase, is_exact: true, ..run.clone() },
+            run: Run { faults, last_phase, is_exact: true, idle_time, ..run.clone() },
             rule,
             is_hang,
             longest_idle_time,

@@ -72,11 +72,11 @@ impl Runner<'_> {
         }
         self.fence_watch.sample();
 
-        let Some(Fence { by, node, time }) = self.snapshot.fences.first().cloned() else { return Ok(()) };
+        let Some(fence) = self.snapshot.fences.first().cloned() else { return Ok(()) };
         self.fence_watch.end();
-        let period = self.check.detection_time() * 2 + unix_now(None).saturating_sub(time.unix());
+        let period = self.check.detection_time() * 2 + unix_now(None).saturating_sub(fence.time.unix());
         if !self.outcome.started
-            || time.unix() < self.outcome.schedule_start
+            || fence.time.unix() < self.outcome.schedule_start
             || self.fence_watch.was_starved_within(period)
         {
             return Ok(());
@@ -84,17 +84,40 @@ impl Runner<'_> {
 
         let has_begun = |number| self.snapshot.injected.iter().any(|fault| fault.number == number);
         let steps = self.run.faults.iter().filter(|step| has_begun(step.number));
-        let faults: Vec<_> =
-            steps.map(|step| &step.fault.kind).filter(|kind| **kind != FaultKind::Mount).collect();
-        if !faults.is_empty() {
-            self.outcome.has_suspicious_fence = faults.iter().all(|kind| **kind == FaultKind::SlowCall);
-            return Ok(());
+        match excuse(&fence, steps.map(|step| &step.fault)) {
+            Excuse::Fault => Ok(()),
+            Excuse::Doubtful => {
+                self.outcome.has_suspicious_fence = true;
+                Ok(())
+            }
+            Excuse::None => {
+                let Fence { by, node, .. } = fence;
+                let target = if by == node { "itself".into() } else { format!("n{node}") };
+                let text = format!("n{by} fenced {target}, although no fault had been injected");
+                self.report_violation(StackRule::NeedlessFence, by, REGION, text)
+            }
         }
-
-        let target = if by == node { "itself".into() } else { format!("n{node}") };
-        let text = format!("n{by} fenced {target}, although no fault had been injected");
-        self.report_violation(StackRule::NeedlessFence, by, REGION, text)
     }
+}
+
+#[derive(PartialEq, Debug)]
+enum Excuse {
+    None,
+    /// The faults only delay calls, or concern other nodes.
+    Doubtful,
+    Fault,
+}
+
+/// Whether the steps that have begun explain a fence.
+fn excuse<'a>(fence: &Fence, steps: impl Iterator<Item = &'a Fault>) -> Excuse {
+    let mut excuse = Excuse::None;
+    for fault in steps.filter(|fault| fault.kind != FaultKind::Mount) {
+        if fault.kind != FaultKind::SlowCall && (fault.concerns(fence.node) || fault.concerns(fence.by)) {
+            return Excuse::Fault;
+        }
+        excuse = Excuse::Doubtful;
+    }
+    excuse
 }
 
 /// Returns the fences that targeted a healthy node, each with its time since the start of the run. A node is
@@ -120,7 +143,24 @@ pub(super) fn unprovoked_fences(
 
 #[cfg(test)]
 mod tests {
+    use uo2cb_protocol::{LinkSet, make};
+
     use super::*;
+
+    #[test]
+    fn only_a_fault_on_one_of_its_nodes_excuses_a_fence() {
+        let fence = Fence { by: 1, node: 2, time: Duration::ZERO.into() };
+        let on = |kind, node| make!(Fault { kind, cables: make!(LinkSet { node: Some(node) }) });
+        for (steps, expected) in [
+            (vec![], Excuse::None),
+            (vec![on(FaultKind::Mount, 2)], Excuse::None),
+            (vec![on(FaultKind::SlowCall, 2), on(FaultKind::Pause, 3)], Excuse::Doubtful),
+            (vec![on(FaultKind::Pause, 3), on(FaultKind::Pause, 2)], Excuse::Fault),
+            (vec![on(FaultKind::Pause, 1)], Excuse::Fault),
+        ] {
+            assert_eq!(excuse(&fence, steps.iter()), expected, "{steps:?}");
+        }
+    }
 
     #[test]
     fn only_a_long_run_queue_or_a_pause_is_starvation() {

@@ -147,6 +147,18 @@ fn clean_up(check: &StackContext<'_>, run: &Run, outcome: &mut RunOutcome) -> Re
     Ok(())
 }
 
+/// When a step stops to hinder the stack, or starts if it has no end.
+fn end_of(step: &ScheduledFault) -> Duration {
+    match step.fault.kind {
+        _ if step.duration == PERMANENT => step.at,
+        // A fence that starts at the last moment still takes the whole delay.
+        FaultKind::FenceSlow => {
+            step.at + step.duration + Duration::from_millis(step.fault.ms.unwrap_or_default())
+        }
+        _ => step.at + step.duration,
+    }
+}
+
 struct Runner<'a> {
     check: &'a StackContext<'a>,
     run: &'a Run,
@@ -260,13 +272,12 @@ impl<'a> Runner<'a> {
         self.await_goal(Goal::Start)?;
         self.outcome.started = true;
 
-        let end = |step: &ScheduledFault| {
-            if step.duration == PERMANENT { step.at } else { step.at + step.duration }
-        };
-        self.start_phase("the faults to end", faults.iter().map(end).max().unwrap_or_default());
+        let length = faults.iter().map(end_of).max().unwrap_or(self.run.idle_time);
+        let end = self.start_time.elapsed() + length;
+        self.start_phase("the faults to end", length);
         self.outcome.schedule_start = unix_now(None);
         send_request(&self.lab_dir, LabRequest::Schedule { faults: faults.clone() })?;
-        self.run_until(Self::has_played_schedule)?;
+        self.run_until(|runner| runner.has_played_schedule() && runner.start_time.elapsed() >= end)?;
 
         if *last_phase == LastPhase::Faults {
             self.start_phase("the last requests", TRIAL_MOUNT_TIME + TRIAL_TAIL_TIME);
