@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/python3 -S
 """A group manager for the ocfs2 user heartbeat: each node joins and leaves regions on request.
 
     groups.py [--timeout SECONDS]   runs the stack; a peer that is silent for SECONDS is fenced
@@ -12,27 +12,29 @@ a new ticket for it. A peer acknowledges the ticket at once if it does not use t
 linked the node. The node links itself when all live peers have acknowledged. To leave, it removes its own symlink
 first, and only then withdraws the ticket."""
 
-import os
-import socket
+import _socket
 import sys
 
 SOCKET = "/run/groups.sock"
 
-# A request needs none of the imports below, and starts much sooner without them.
+# Most of a check's CPU time goes into starting this program for each request. So a request skips the imports below,
+# and the site packages: remove -S from the first line if you need them.
 # ruff: noqa: E402
 if sys.argv[-2:-1] in (["join"], ["leave"]):
-    with socket.socket(socket.AF_UNIX) as stack:
-        if stack.connect_ex(SOCKET) != 0:
-            sys.exit("the stack is not running")
-        stack.sendall(" ".join(sys.argv[-2:]).encode())
-        answer = stack.recv(200).decode() or "the stack has exited"
+    stack = _socket.socket(_socket.AF_UNIX)
+    if stack.connect_ex(SOCKET) != 0:
+        sys.exit("the stack is not running")
+    stack.sendall(" ".join(sys.argv[-2:]).encode())
+    answer = stack.recv(200).decode() or "the stack has exited"
     sys.exit(0 if answer == "ok" else answer)
 
 import argparse
 import contextlib
 import errno
 import json
+import os
 import select
+import socket
 import subprocess
 import threading
 import time
