@@ -157,6 +157,26 @@ fn the_longest_schedule_can_be_replayed() {
     assert_contains_all(&errors, &["the step `0s fence-misreports for 1s` never took full effect"]);
 }
 
+/// A join waits for all nodes that were alive when it began.
+#[test]
+#[ignore = "host tier: needs python3"]
+fn a_join_must_not_wait_for_a_node_that_has_just_died() {
+    let patch = r#"
+             state["tickets"].setdefault(region, time.time_ns())
++            awaited[region] = [node for node, peer in state["peers"].items() if not peer["dead"]]
+
+-    return bool(peer and (peer["dead"] or peer["acks"].get(ME, {}).get(region) == state["tickets"][region]))
++    is_excused = peer and peer["dead"] and node not in awaited.get(region, [])
++    return bool(peer and (is_excused or peer["acks"].get(ME, {}).get(region) == state["tickets"][region]))
+
++awaited: dict[str, list[str]] = {}
+ joining: list[tuple[str, socket.socket]] = []
+"#;
+    let Some(labs) = labs_with_groups(patch) else { return };
+    let report = replay(&labs, "0s mount n2 V1", "--timeout 20s -- ./groups.py --timeout 10", 1);
+    assert_contains_all(&report, &["[join-failure]", "`join V1` on n1"]);
+}
+
 /// The stack never answers a leave while it is in two regions.
 #[test]
 #[ignore = "host tier: takes a minute"]

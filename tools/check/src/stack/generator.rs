@@ -10,7 +10,7 @@ use uo2cb_sys::random::Random;
 
 use super::config::StackConfig;
 use super::fault_type::FaultType;
-use super::schedule::{PERMANENT, last_requester, shift_to_start};
+use super::schedule::{PERMANENT, last_requesters, shift_to_start};
 use super::{call_faults, fault_numbers, mount_generator, variants};
 
 /// The minimum length of the period in which faults are injected.
@@ -113,10 +113,11 @@ pub(super) fn plan(seed: u64, config: &StackConfig, detection_time: Duration) ->
         faults = faults.into_iter().skip(stride - 1).step_by(stride).collect();
         faults.extend(mount_generator::mounts(&mut random(1), config.nodes, config.regions, length, &faults));
 
-        // The extra request precedes the unmount, and only one node unmounts after the schedule.
-        let unmounts_last = Some(last_requester(final_kill(seed, config.nodes), config.nodes));
+        // The extra request precedes the unmount, and only some survivors unmount after the schedule.
+        let dead = final_kill(seed, config.nodes);
+        let unmounts_last = |node| node != dead && last_requesters(dead, config.nodes).contains(&node);
         for step in &mut faults {
-            if step.duration == PERMANENT && step.fault.cables.node != unmounts_last {
+            if step.duration == PERMANENT && !step.fault.cables.node.is_some_and(unmounts_last) {
                 step.fault.probe = None;
             }
         }

@@ -23,9 +23,10 @@ pub struct Schedule {
     pub(super) steps: Vec<ScheduledFault>,
 }
 
-/// The node that, after the final crash, leaves the regions that it has mounted and joins the others.
-pub(super) fn last_requester(final_kill: u8, nodes: u8) -> u8 {
-    1 + final_kill % nodes
+/// The two nodes that end a run by leaving the regions that they have mounted, and joining the others. The first does
+/// so at the final crash, and the second once the dead node has been removed. With two nodes, the first is the dead one.
+pub(super) fn last_requesters(final_kill: u8, nodes: u8) -> [u8; 2] {
+    [1 + (final_kill + 1) % nodes, 1 + final_kill % nodes]
 }
 
 /// Removes the idle time before the first fault. A `slow-call` fault stays at the start.

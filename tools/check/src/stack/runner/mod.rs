@@ -39,7 +39,7 @@ use self::mounts::NodeMounts;
 use super::context::StackContext;
 use super::crash_loop_detector::CrashLoops;
 use super::outcome::{LastPhase, Run, RunOutcome};
-use super::schedule::PERMANENT;
+use super::schedule::{PERMANENT, last_requesters};
 use super::simulated_mount::{Consumer, Slowness};
 use super::workload::Workload;
 use crate::artifact_paths::{LAB_SUBDIR, check_writable, output_path, volume_path, write_merged_log};
@@ -179,6 +179,8 @@ struct Runner<'a> {
     aimed: AimedFaults,
     /// The node that the last phase of the run has killed permanently.
     dead_node: Option<u8>,
+    /// The nodes that must now be members of exactly the regions that the schedule has not mounted on them.
+    reversed_nodes: Vec<u8>,
     /// The numbers of the faults whose start the check has written to the journal, but not their end.
     journaled: BTreeSet<usize>,
     /// The violations that the check itself has found.
@@ -239,6 +241,7 @@ impl<'a> Runner<'a> {
             workload: if check.config.vm { Some(Workload::new(dir)) } else { None },
             aimed: AimedFaults::new(),
             dead_node: None,
+            reversed_nodes: Vec::new(),
             journaled: BTreeSet::new(),
             own_violations: Vec::new(),
             crash_loops: None,
@@ -306,15 +309,23 @@ impl<'a> Runner<'a> {
         let killed_at = unix_now(None);
         send_request(&self.lab_dir, LabRequest::Schedule { faults: vec![kill] })?;
         self.outcome.killed_permanently = true;
+        self.dead_node = Some(target);
+
+        // A request that starts now must stop waiting for the dead node. After other crashes, the reboot would end it.
+        let [early_requester, late_requester] = last_requesters(target, self.check.config.nodes);
+        let must_survive = !self.check.config.ignored_rules.contains(&StackRule::Survivors);
+        if must_survive && early_requester != target {
+            self.reversed_nodes.push(early_requester);
+        }
         self.await_goal(Goal::Dead(target))?;
 
         self.outcome.detection_time = self.snapshot.reached.map(|time| time.unix().saturating_sub(killed_at));
 
-        if self.check.config.ignored_rules.contains(&StackRule::Survivors) {
+        if !must_survive {
             return Ok(());
         }
 
-        self.dead_node = Some(target);
+        self.reversed_nodes.push(late_requester);
         self.await_mounts(self.check.timeout_for(Goal::Survivors(target)))?;
         self.await_goal(Goal::Survivors(target))?;
         self.outcome.has_checked_survivors = true;

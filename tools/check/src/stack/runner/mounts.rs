@@ -21,10 +21,10 @@ use crate::stack::coverage::probe_request;
 use crate::stack::mount_generator::region_name;
 use crate::stack::mount_helper::{MountHelper, Reply};
 use crate::stack::outcome::{MountRequest, RequestKind};
-use crate::stack::schedule::{PERMANENT, last_requester};
+use crate::stack::schedule::PERMANENT;
 use crate::stack::simulated_mount::Consumer;
 
-/// The step number of the mounts after the final crash, which are not in the schedule.
+/// The step number of the mounts at and after the final crash, which are not in the schedule.
 const UNSCHEDULED_MOUNT: usize = 0;
 const RETRY_DELAY: Duration = Duration::from_millis(300);
 const HOLD_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -132,8 +132,7 @@ impl Runner<'_> {
         let mut active = self.active_faults().into_iter();
         let found = active
             .find(|one| one.fault.cables.node == Some(node) && one.fault.region.as_deref() == Some(region));
-        let is_reversed =
-            self.dead_node.is_some_and(|dead| node == last_requester(dead, self.check.config.nodes));
+        let is_reversed = self.reversed_nodes.contains(&node);
         match found {
             Some(planned) if !is_reversed => Some(planned.number),
             None if is_reversed => Some(UNSCHEDULED_MOUNT),
