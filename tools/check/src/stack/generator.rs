@@ -145,11 +145,18 @@ pub(super) fn plan(seed: u64, config: &StackConfig, detection_time: Duration) ->
     if is_selected(FaultType::TermStack, seed % 2 == 1 && !is_calm) {
         faults.push(term_stack(&mut random(4), config.nodes, length));
     }
+    // The fence is for the node of the final crash, which shows whether the stack still fences it after a failure.
+    let episode = |device, start| {
+        fence_episode(&mut random(5), device, final_kill(seed, config.nodes), start, config, detection_time)
+    };
     let mut devices = FaultType::OF_FENCE_DEVICE.to_vec();
     devices.retain(|kind| is_selected(*kind, seed % 2 == 0 && !is_calm));
     if !devices.is_empty() {
-        let device = devices[(seed / 2 % devices.len() as u64) as usize];
-        faults.extend(fence_episode(&mut random(5), device, config, length, detection_time));
+        // An early episode precedes the faults that cost the cluster its quorum.
+        faults.extend(episode(devices[(seed / 2 % devices.len() as u64) as usize], length / 20));
+    } else if is_selected(FaultType::FenceFails, seed % 3 == 0 && !is_calm) {
+        // After a late one, no restart clears what the failure has left in the stack.
+        faults.extend(episode(FaultType::FenceFails, length));
     }
     if is_selected(FaultType::Loss, !is_calm) {
         faults.extend(loss_during_last_change(&faults, detection_time));
@@ -190,17 +197,15 @@ fn term_stack(random: &mut Random, nodes: u8, length: Duration) -> ScheduledFaul
     }
 }
 
-/// Returns a fault of the fence device, and a fault that makes the stack use the device on a node that is alive.
-/// They come early, before other faults have cost the cluster its quorum.
+/// Returns a fault of the fence device, and a fault that makes the stack use the device on `node` while it is alive.
 fn fence_episode(
     random: &mut Random,
     device: FaultType,
+    node: u8,
+    at: Duration,
     config: &StackConfig,
-    length: Duration,
     detection_time: Duration,
 ) -> [ScheduledFault; 2] {
-    let node = 1 + random.below(config.nodes.into()) as u8;
-    let at = length * (2 + random.below(6) as u32) / 100;
     let is_partition = random.below(2) == 0 && config.faults.contains(&FaultType::Cut);
     let cause = if is_partition { FaultType::Cut } else { FaultType::Pause };
     let delay_ms = detection_time.clamp(MIN_FENCE_DELAY, MAX_FENCE_DELAY).as_millis() as u64;
@@ -311,6 +316,23 @@ mod tests {
                     "{kind:?}, {regions} regions"
                 );
             }
+        }
+    }
+
+    #[test]
+    fn some_default_seeds_end_with_a_failed_fence_of_the_last_victim() {
+        for regions in [0, 3] {
+            let config =
+                StackConfig { nodes: 3, regions, faults: FaultType::all(false), ..StackConfig::default() };
+            let ends_so = |seed: &u64| {
+                let steps = plan(*seed, &config, DETECTION_TIME);
+                let late: Vec<_> = steps.iter().filter(|step| step.at >= MIN_SCHEDULE_LENGTH).collect();
+                let is_cause = |step: &&ScheduledFault| {
+                    step.number == fault_numbers::CAUSE_OF_FENCE && step.fault.concerns(final_kill(*seed, 3))
+                };
+                late.iter().any(is_cause) && late.iter().any(|step| step.fault.kind == FaultKind::FenceFails)
+            };
+            assert!((1..=20).filter(ends_so).count() >= 2, "{regions} regions");
         }
     }
 
