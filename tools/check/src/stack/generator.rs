@@ -158,12 +158,56 @@ pub(super) fn plan(seed: u64, config: &StackConfig, detection_time: Duration) ->
         // After a late one, no restart clears what the failure has left in the stack.
         faults.extend(episode(FaultType::FenceFails, length));
     }
+    if [FaultType::HangStack, FaultType::KillStack]
+        .iter()
+        .all(|kind| is_selected(*kind, seed % 2 == 0 && !is_calm))
+    {
+        faults.extend(
+            interrupted_join(&faults, final_kill(seed, config.nodes), detection_time).into_iter().flatten(),
+        );
+    }
     if is_selected(FaultType::Loss, !is_calm) {
         faults.extend(loss_during_last_change(&faults, detection_time));
     }
 
     faults.sort_by_key(|fault| fault.at);
     faults
+}
+
+/// Returns faults that hold up a join by pausing the stack of the member `peer`, and meanwhile kill the joining stack.
+/// A join otherwise takes too little time for that. They hit the last join that `peer` must acknowledge, by when it
+/// may have been fenced and have returned.
+fn interrupted_join(
+    steps: &[ScheduledFault],
+    peer: u8,
+    detection_time: Duration,
+) -> Option<[ScheduledFault; 2]> {
+    let mounts = || steps.iter().filter(|step| step.fault.kind == FaultKind::Mount);
+    let margin = detection_time / 4;
+    let meets_peer = |join: &&ScheduledFault| {
+        join.fault.cables.node != Some(peer)
+            && mounts().any(|other| {
+                (other.fault.cables.node, &other.fault.region) == (Some(peer), &join.fault.region)
+                    && other.at + margin < join.at
+                    && join.at + margin < other.at + other.duration
+            })
+    };
+    let join = mounts().filter(meets_peer).max_by_key(|join| join.at)?;
+    let node = join.fault.cables.node?;
+
+    let pause = ScheduledFault {
+        number: fault_numbers::PAUSE_DURING_JOIN,
+        fault: FaultType::HangStack.to_fault(peer, peer, (0, 0)),
+        at: join.at - margin / 8,
+        duration: margin * 2,
+    };
+    let kill = ScheduledFault {
+        number: fault_numbers::KILL_DURING_JOIN,
+        fault: FaultType::KillStack.to_fault(node, node, (0, 0)),
+        at: join.at + margin,
+        duration: Duration::ZERO,
+    };
+    Some([pause, kill])
 }
 
 /// Returns packet loss on the node that is the last to join, leave or reboot. A stack that sends a message only once
@@ -334,6 +378,27 @@ mod tests {
             };
             assert!((1..=20).filter(ends_so).count() >= 2, "{regions} regions");
         }
+    }
+
+    #[test]
+    fn several_default_seeds_kill_a_stack_during_its_join() {
+        let config =
+            StackConfig { nodes: 3, regions: 1, faults: FaultType::all(false), ..StackConfig::default() };
+        let mut count = 0;
+        for steps in (1..=20).map(|seed| plan(seed, &config, DETECTION_TIME)) {
+            let find = |number| steps.iter().find(|step| step.number == number);
+            let Some(pause) = find(fault_numbers::PAUSE_DURING_JOIN) else { continue };
+            let kill = find(fault_numbers::KILL_DURING_JOIN).unwrap();
+
+            let is_interrupted = |step: &ScheduledFault| {
+                step.fault.kind == FaultKind::Mount
+                    && step.fault.cables == kill.fault.cables
+                    && (pause.at..kill.at).contains(&step.at)
+            };
+            assert!(steps.iter().any(is_interrupted) && kill.at < pause.at + pause.duration, "{steps:?}");
+            count += 1;
+        }
+        assert!(count >= 4, "{count}");
     }
 
     #[test]
