@@ -103,7 +103,13 @@ impl Report {
         if let Some(violation) = outcome.violations.first() {
             let offset = violation.time.unix().saturating_sub(outcome.start_time);
             if self.first_failure.is_none() {
-                self.first_failure = Some(Failure::new(run, outcome, violation, self.longest_idle_time));
+                self.first_failure = Some(Failure::new(
+                    run,
+                    outcome,
+                    violation,
+                    self.longest_idle_time,
+                    self.detection_time.unwrap_or_default(),
+                ));
             }
 
             let Violation { nodes, region, rule, text, .. } = violation.clone();

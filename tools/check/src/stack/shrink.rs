@@ -14,7 +14,7 @@ use super::outcome::{LastPhase, Run, RunOutcome};
 use super::parallel::execute_runs;
 use super::report::startup_failure;
 use super::schedule::shift_to_start;
-use super::shrink_candidates::{Clues, candidate_sets, delayed_sets, is_mount};
+use super::shrink_candidates::{Clues, candidate_sets, delayed_sets, is_mount, race_sets};
 use super::shrink_report::{MinimizedRun, save_sample};
 use crate::admission::AdmissionControl;
 use crate::cancel::Cancel;
@@ -33,6 +33,8 @@ const MIN_SHRINK_TIME: Duration = Duration::from_secs(120);
 const REDUCTION_PERCENT: u32 = 70;
 /// Trials are small and have a time limit, so this many run even on a busy host.
 const MIN_TRIALS_PER_CPU: usize = 4;
+/// This many of the most promising subsets precede the sets with other delays.
+const FIRST_SUBSETS: usize = 6;
 const IDLE_MARGIN: Duration = Duration::from_secs(1);
 
 /// A failed run, as the input of the minimizer.
@@ -54,6 +56,7 @@ impl Failure {
         outcome: &RunOutcome,
         violation: &Violation,
         longest_idle_time: Duration,
+        detection_time: Duration,
     ) -> Self {
         let faults = outcome.steps_before(violation);
         let rule = violation.stack_rule();
@@ -61,7 +64,7 @@ impl Failure {
             || matches!(rule, StackRule::Rest | StackRule::Dead | StackRule::Survivors | StackRule::Left);
         let onset =
             outcome.hung_since.unwrap_or(violation.time.unix()).saturating_sub(outcome.schedule_start);
-        let clues = Clues::new(&faults, &violation.region, onset);
+        let clues = Clues::new(&faults, &violation.region, onset, detection_time);
 
         let last_phase = if outcome.killed_permanently {
             LastPhase::FinalKill
@@ -174,6 +177,11 @@ impl<'a> Minimizer<'a> {
 
         while !cancel.is_cancelled() {
             let mut sets = candidate_sets(&self.best.faults, &self.failure.clues, &failed);
+            if tried.is_empty() && self.check.config.faults.contains(&FaultType::SlowCall) {
+                let races = race_sets(&self.best.faults, &self.failure.clues, self.check.detection_time());
+                let first = sets.len().min(FIRST_SUBSETS);
+                sets.splice(first..first, races);
+            }
             // Mounts are tried only once. There are many of them, and a few too many do little harm.
             let attempts = if self.best.faults.iter().any(is_mount) { 1 } else { ATTEMPTS_PER_SET };
             sets.retain(|set| tried.iter().filter(|other| *other == set).count() < attempts);

@@ -24,16 +24,28 @@ pub(super) struct Clues {
     region: String,
     /// For each step that began before the trouble, by number: how long before the trouble it last began or ended.
     ages: BTreeMap<usize, Duration>,
+    /// The numbers of the steps that began shortly before or after the trouble.
+    near: BTreeSet<usize>,
 }
 
 impl Clues {
     /// `onset` is the time of the violation or the start of the hung request, on the clock of the schedule.
-    pub(super) fn new(steps: &[ScheduledFault], region: &str, onset: Duration) -> Self {
+    pub(super) fn new(
+        steps: &[ScheduledFault],
+        region: &str,
+        onset: Duration,
+        detection_time: Duration,
+    ) -> Self {
         let age = |step: &ScheduledFault| {
             let age = onset.checked_sub(step.at + step.duration).or(onset.checked_sub(step.at))?;
             Some((step.number, age))
         };
-        Self { region: region.into(), ages: steps.iter().filter_map(age).collect() }
+        let near = steps.iter().filter(|step| step.at.abs_diff(onset) <= detection_time / 2);
+        Self {
+            region: region.into(),
+            ages: steps.iter().filter_map(age).collect(),
+            near: near.map(|step| step.number).collect(),
+        }
     }
 
     /// The steps that began before the trouble, the most recent one first.
@@ -79,12 +91,16 @@ pub(super) fn candidate_sets(all: &[ScheduledFault], clues: &Clues, failed: &[St
     let likely_faults = if faults.len() <= FEW_FAULTS { faults.clone() } else { Vec::new() };
 
     // A busy host runs few trials at once, so begin with the large cuts that are likely to keep the cause.
+    let near_faults = select(&faults, |step| clues.near.contains(&step.number));
     let mut likely = vec![
         // If each of several steps can be omitted, all of them probably can.
         select(all, |step| failed.iter().all(|set| set.iter().any(|other| other.number == step.number))),
         with_delays(&likely_faults, &latest(&local_mounts, 3)),
         with_delays(&likely_faults, &latest(&early_mounts, 4)),
         with_delays(&latest(&clues.by_age(&faults), 2), &local_mounts),
+        // A fault can interrupt a request, so it need not precede the trouble.
+        with_delays(&near_faults, &latest(&local_mounts, 1)),
+        with_delays(&near_faults, &latest(&local_mounts, 3)),
         with_delays(&[], &early_mounts),
         with_delays(&faults, &local_mounts),
     ];
@@ -165,6 +181,20 @@ fn subsets(faults: &[ScheduledFault]) -> Vec<Vec<ScheduledFault>> {
     sets
 }
 
+/// Returns the last mounts before the trouble with each delay that widens a common race. If the failed run has won such
+/// a race by chance, no subset of its steps is likely to fail again.
+pub(super) fn race_sets(all: &[ScheduledFault], clues: &Clues, detection_time: Duration) -> Vec<Steps> {
+    let mut latest = clues.by_age(&select(all, |step| step.fault.region.as_ref() == Some(&clues.region)));
+    latest.truncate(FEW_MOUNTS);
+    if latest.is_empty() || latest.len() + 1 >= all.len() {
+        return Vec::new();
+    }
+
+    let mounts = shift_to_start(select(all, |step| latest.contains(step)));
+    let delays = all_delays(detection_time).into_iter().take(RACY_STEPS);
+    delays.map(|delay| [&[delay], &mounts[..]].concat()).collect()
+}
+
 /// Returns `faults` with other `slow-call` faults. The sets that leave the least to chance come first: they delay
 /// only one node, and have no simultaneous mounts.
 pub(super) fn delayed_sets(faults: &[ScheduledFault], detection_time: Duration) -> Vec<Vec<ScheduledFault>> {
@@ -211,6 +241,25 @@ mod tests {
         assert_eq!(parts(6).len(), 1 + 6 + 2 + 6);
     }
 
+    #[test]
+    fn the_last_mounts_are_tried_with_each_racy_delay() {
+        let detection_time = Duration::from_secs(2);
+        let config =
+            StackConfig { nodes: 3, regions: 1, faults: FaultType::all(false), ..StackConfig::default() };
+        let steps = plan(1, &config, detection_time);
+        let hung = select(&steps, is_mount).pop().unwrap();
+
+        let sets = race_sets(&steps, &Clues::new(&steps, "V1", hung.at, detection_time), detection_time);
+        let delays: BTreeSet<_> = sets.iter().map(|set| select(set, is_delay)[0].number).collect();
+        assert_eq!(delays.len(), RACY_STEPS);
+        for set in sets {
+            assert!(
+                set.len() == 1 + FEW_MOUNTS && set.iter().any(|step| step.number == hung.number),
+                "{set:?}"
+            );
+        }
+    }
+
     /// Any two mounts and a fault may be the cause. The hang is noticed only after the whole schedule.
     #[test]
     fn a_small_cause_is_isolated_in_a_few_rounds() {
@@ -224,7 +273,8 @@ mod tests {
             let earlier = select(&steps, |step| step.at <= hung.at);
             let cause =
                 [hung.number, random.pick(&select(&earlier, is_mount)).number, random.pick(&earlier).number];
-            let clues = Clues::new(&steps, hung.fault.region.as_ref().unwrap(), hung.at);
+            let clues =
+                Clues::new(&steps, hung.fault.region.as_ref().unwrap(), hung.at, Duration::from_secs(2));
 
             let mut failed = Vec::new();
             for _ in 0..8 {
