@@ -33,7 +33,7 @@ const MIN_SHRINK_TIME: Duration = Duration::from_secs(120);
 const REDUCTION_PERCENT: u32 = 70;
 /// Trials are small and have a time limit, so this many run even on a busy host.
 const MIN_TRIALS_PER_CPU: usize = 4;
-/// This many of the most promising subsets precede the sets with other delays.
+/// This many of the most promising subsets precede the sets that are no subsets.
 const FIRST_SUBSETS: usize = 6;
 const IDLE_MARGIN: Duration = Duration::from_secs(1);
 
@@ -62,9 +62,7 @@ impl Failure {
         let rule = violation.stack_rule();
         let is_hang = outcome.hung_since.is_some()
             || matches!(rule, StackRule::Rest | StackRule::Dead | StackRule::Survivors | StackRule::Left);
-        let onset =
-            outcome.hung_since.unwrap_or(violation.time.unix()).saturating_sub(outcome.schedule_start);
-        let clues = Clues::new(&faults, &violation.region, onset, detection_time);
+        let clues = clues_from(outcome, violation, detection_time);
 
         let last_phase = if outcome.killed_permanently {
             LastPhase::FinalKill
@@ -82,6 +80,11 @@ impl Failure {
             clues,
         }
     }
+}
+
+fn clues_from(outcome: &RunOutcome, violation: &Violation, detection_time: Duration) -> Clues {
+    let onset = outcome.hung_since.unwrap_or(violation.time.unix()).saturating_sub(outcome.schedule_start);
+    Clues::new(&outcome.steps_before(violation), &violation.region, onset, detection_time)
 }
 
 /// Re-runs a failed run with fewer and fewer steps. Returns the best result so far, even after an error or a signal.
@@ -174,13 +177,19 @@ impl<'a> Minimizer<'a> {
         let mut tried = Vec::<Vec<ScheduledFault>>::new();
         let mut failed = Vec::new();
         let mut replaced = None;
+        let mut clues = self.failure.clues.clone();
+        let detection_time = self.check.detection_time();
 
         while !cancel.is_cancelled() {
-            let mut sets = candidate_sets(&self.best.faults, &self.failure.clues, &failed);
-            if tried.is_empty() && self.check.config.faults.contains(&FaultType::SlowCall) {
-                let races = race_sets(&self.best.faults, &self.failure.clues, self.check.detection_time());
+            let mut sets = candidate_sets(&self.best.faults, &clues, &failed);
+            if tried.is_empty() && !sets.is_empty() {
+                // The whole schedule may fail earlier than before, or in another region, which gives better clues.
+                let mut extra = vec![self.best.faults.clone()];
+                if self.check.config.faults.contains(&FaultType::SlowCall) {
+                    extra.extend(race_sets(&self.best.faults, &clues, detection_time));
+                }
                 let first = sets.len().min(FIRST_SUBSETS);
-                sets.splice(first..first, races);
+                sets.splice(first..first, extra);
             }
             // Mounts are tried only once. There are many of them, and a few too many do little harm.
             let attempts = if self.best.faults.iter().any(is_mount) { 1 } else { ATTEMPTS_PER_SET };
@@ -198,16 +207,15 @@ impl<'a> Minimizer<'a> {
             self.short_trials(cancel).run(sets, |trial, outcome, violation| {
                 tried.push(trial.faults.clone());
                 let Some(violation) = violation else { return Ok(()) };
-                found.store(true, Ordering::Relaxed);
 
                 // A step without an effect is not needed, and would keep a replay from passing after the fix.
-                let mut steps = trial.faults.clone();
-                steps.retain(|step| {
-                    outcome.faults.iter().any(|(_, effective)| effective.number == step.number)
-                });
-                let steps = shift_to_start(steps);
-                failed.push(steps.clone());
+                let steps = shift_to_start(outcome.steps_before(violation));
+                if steps.len() < before.faults.len() {
+                    found.store(true, Ordering::Relaxed);
+                    failed.push(steps.clone());
+                }
                 if steps.len() < self.best.faults.len() {
+                    clues = clues_from(outcome, violation, detection_time);
                     self.sample =
                         Some(save_sample(self.check, &self.failure.run, trial, outcome, violation)?);
                     self.best = Candidate::new(steps, violation.stack_rule());

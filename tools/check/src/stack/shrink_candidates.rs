@@ -127,9 +127,23 @@ pub(super) fn candidate_sets(all: &[ScheduledFault], clues: &Clues, failed: &[St
         if mounts.is_empty() {
             others.push(faults);
         }
-    } else if local_mounts.len() < early_mounts.len() {
-        // The other regions may be needed as well as some fault.
-        others.extend(faults.chunks(faults.len().div_ceil(3)).map(|part| with_delays(part, &early_mounts)));
+    } else {
+        // An earlier fault may have left the state on which the last faults and requests act.
+        for earlier in faults.iter().filter(|step| !near_faults.contains(step)) {
+            others.push(with_delays(
+                &[&near_faults[..], &[earlier.clone()]].concat(),
+                &latest(&local_mounts, 4),
+            ));
+        }
+        others.extend([2, 4].map(|count| with_delays(&faults, &latest(&local_mounts, count))));
+
+        // The other regions may be needed as well as some faults.
+        if local_mounts.len() < early_mounts.len() {
+            for part in faults.chunks(faults.len().div_ceil(3)) {
+                others.push(with_delays(part, &early_mounts));
+                others.push(with_delays(&select(&faults, |step| !part.contains(step)), &early_mounts));
+            }
+        }
     }
 
     others.sort_by_key(Vec::len);
