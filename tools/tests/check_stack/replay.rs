@@ -173,8 +173,8 @@ fn a_join_must_not_wait_for_a_node_that_has_just_died() {
  joining: list[tuple[str, socket.socket]] = []
 "#;
     let Some(labs) = labs_with_groups(patch) else { return };
-    let report = replay(&labs, "0s mount n2 V1", "--timeout 20s -- ./groups.py --timeout 10", 1);
-    assert_contains_all(&report, &["[join-failure]", "`join V1` on n1"]);
+    let report = replay(&labs, "0s mount n1 V1", "--timeout 20s -- ./groups.py --timeout 10", 1);
+    assert_contains_all(&report, &["[join-failure]", "`join V1` on n2"]);
 }
 
 /// The stack never answers a leave while it is in two regions.

@@ -314,7 +314,9 @@ impl<'a> Runner<'a> {
         // A request that starts now must stop waiting for the dead node. After other crashes, the reboot would end it.
         let [early_requester, late_requester] = last_requesters(target, self.check.config.nodes);
         let must_survive = !self.check.config.ignored_rules.contains(&StackRule::Survivors);
-        if must_survive && early_requester != target {
+        if must_survive && early_requester != target && self.check.config.regions > 0 {
+            self.start_phase("the final crash", self.check.detection_time());
+            self.run_until(|runner| !runner.snapshot.running.contains_key(&target))?;
             self.reversed_nodes.push(early_requester);
         }
         self.await_goal(Goal::Dead(target))?;
