@@ -116,8 +116,9 @@ sleep 999"#;
 #[ignore = "host tier: needs python3"]
 fn faults_on_a_node_that_is_off_are_not_counted() {
     let Some(labs) = labs_with_example(User::Current, "") else { return };
-    let result: CheckResult =
-        labs.json("lab check --json --seed 5 --detection-time 2s --timeout 120s --keep -- ./stack.py");
+    // The limit omits the packet loss that is aimed at a reboot, and may begin while the node is still exiting.
+    let options = "--seed 5 --max-concurrent-faults 99 --detection-time 2s --timeout 120s --keep";
+    let result: CheckResult = labs.json(&format!("lab check --json {options} -- ./stack.py"));
 
     let mut off = Vec::new();
     let mut recorded = 0;
@@ -208,12 +209,13 @@ fn buggy_stacks_are_detected() {
     in_parallel(PARALLEL_LABS, &stacks, |buggy| {
         let Some(labs) = labs_with_example(User::Current, buggy.patch) else { return };
         let faults = match buggy.faults {
-            "death" => "--only-faults none".to_owned(),
+            "death" => String::new(),
             kinds => format!("--faults {kinds} --max-concurrent-faults {}", kinds.split(',').count()),
         };
         // `--detection-time` sets the failure detection time, which saves the run that measures it. Omit the option
-        // if the patch changes the stack's timeout.
-        let notice = if buggy.patch.contains("+SILENT") { "" } else { "--detection-time 2s" };
+        // if the patch changes the stack's timeout, or if the crash in that run is enough.
+        let notice =
+            if buggy.patch.contains("+SILENT") || faults.is_empty() { "" } else { "--detection-time 2s" };
         let options = format!("--no-minimize --timeout 10s --junit tests.xml {notice} {faults}");
         // On a busy host, a fault may come too early or too late to trigger the bug, so try several seeds.
         let found = FailedRun::first(&labs, &options, 1..10);

@@ -151,7 +151,7 @@ const CATALOG: &str = r##"
 +for node in [*OTHERS, ME]:
 +    unlink(node)
 
-## starts a new incarnation when its process restarts | alive | kill-stack
+## starts a new incarnation when its process restarts | alive, busy-leave | kill-stack
 -        state = json.load(file)
 +        state = {**json.load(file), "life": time.time_ns()}
 

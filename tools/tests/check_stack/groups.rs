@@ -126,7 +126,7 @@ fn a_dead_node_must_be_removed_from_a_second_region() {
         "#!/bin/sh\nUO2CB_REGION=A /usr/bin/python3 a.py & exec ./stack.py\n",
     );
 
-    let (report, _) = labs.expect_exit("lab check --seed 1 --only-faults none --timeout 10s -- ./both", 1);
+    let (report, _) = labs.expect_exit("lab check --seed 1 --no-minimize --timeout 10s -- ./both", 1);
     assert_contains_all(&report, &["[dead-not-removed]", " in region A", "regions checked: A, R\n"]);
 }
 
