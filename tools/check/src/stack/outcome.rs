@@ -129,7 +129,11 @@ impl RunOutcome {
     /// The steps that took effect before `violation`, in the order of the schedule.
     pub(super) fn steps_before(&self, violation: &Violation) -> Vec<ScheduledFault> {
         let offset = violation.time.unix().saturating_sub(self.start_time);
-        let earlier = self.faults.iter().filter(|(begin, _)| *begin <= offset);
+        // The check learns of a delayed call a little late, possibly after the violation that the delay has exposed.
+        let earlier = self
+            .faults
+            .iter()
+            .filter(|(begin, step)| *begin <= offset || step.fault.kind == FaultKind::SlowCall);
         let mut steps: Vec<_> = earlier.map(|(_, step)| step.clone()).collect();
         steps.sort_by_key(|step| step.at);
         steps

@@ -130,10 +130,9 @@ pub(super) fn candidate_sets(all: &[ScheduledFault], clues: &Clues, failed: &[St
     } else {
         // An earlier fault may have left the state on which the last faults and requests act.
         for earlier in faults.iter().filter(|step| !near_faults.contains(step)) {
-            others.push(with_delays(
-                &[&near_faults[..], &[earlier.clone()]].concat(),
-                &latest(&local_mounts, 4),
-            ));
+            let mut fewer_faults = near_faults.clone();
+            fewer_faults.push(earlier.clone());
+            others.push(with_delays(&fewer_faults, &latest(&local_mounts, 4)));
         }
         others.extend([2, 4].map(|count| with_delays(&faults, &latest(&local_mounts, count))));
 
