@@ -9,6 +9,7 @@ use uo2cb_sys::error::CommandError;
 use uo2cb_sys::random::Random;
 
 use super::config::StackConfig;
+use super::episodes::{fence_episode, interrupted_join, loss_during_last_change};
 use super::fault_type::FaultType;
 use super::schedule::{PERMANENT, last_requesters, shift_to_start};
 use super::{call_faults, fault_numbers, mount_generator, variants};
@@ -17,9 +18,6 @@ use super::{call_faults, fault_numbers, mount_generator, variants};
 const MIN_SCHEDULE_LENGTH: Duration = Duration::from_secs(12);
 /// The length of the fault injection period, as a multiple of the failure detection time.
 const SCHEDULE_LENGTH_FACTOR: u32 = 5;
-/// A slow fence device takes the failure detection time, within these bounds.
-const MIN_FENCE_DELAY: Duration = Duration::from_secs(2);
-const MAX_FENCE_DELAY: Duration = Duration::from_secs(30);
 /// The durations of short faults, which heal before the stack can detect them.
 const SHORT_DURATIONS_MS: [u64; 2] = [50, 500];
 /// The durations of long faults, in percent of the failure detection time.
@@ -27,8 +25,6 @@ const DURATION_PERCENTS: [u32; 4] = [65, 120, 180, 250];
 /// The severity levels of a network impairment, as pairs of latency in milliseconds and packet loss in parts
 /// per million.
 const SEVERITIES: [(u64, u32); 4] = [(100, 50_000), (300, 200_000), (800, 400_000), (2_000, 700_000)];
-/// The packet loss during the last change of a run. Most requests still complete, and few nodes are suspected.
-const LAST_CHANGE_LOSS_PPM: u32 = 400_000;
 
 /// Chooses the fault types for a run, arranged in groups. Each fault is later drawn from a random group, and
 /// all groups are equally likely. A run uses only some types, because rare bugs surface when few other faults
@@ -174,63 +170,6 @@ pub(super) fn plan(seed: u64, config: &StackConfig, detection_time: Duration) ->
     faults
 }
 
-/// Returns faults that hold up a join by pausing the stack of the member `peer`, and meanwhile kill the joining stack.
-/// A join otherwise takes too little time for that. They hit the last join that `peer` must acknowledge, by when it
-/// may have been fenced and have returned.
-fn interrupted_join(
-    steps: &[ScheduledFault],
-    peer: u8,
-    detection_time: Duration,
-) -> Option<[ScheduledFault; 2]> {
-    let mounts = || steps.iter().filter(|step| step.fault.kind == FaultKind::Mount);
-    let margin = detection_time / 4;
-    let meets_peer = |join: &&ScheduledFault| {
-        join.fault.cables.node != Some(peer)
-            && mounts().any(|other| {
-                (other.fault.cables.node, &other.fault.region) == (Some(peer), &join.fault.region)
-                    && other.at + margin < join.at
-                    && join.at + margin < other.at + other.duration
-            })
-    };
-    let join = mounts().filter(meets_peer).max_by_key(|join| join.at)?;
-    let node = join.fault.cables.node?;
-
-    let pause = ScheduledFault {
-        number: fault_numbers::PAUSE_DURING_JOIN,
-        fault: FaultType::HangStack.to_fault(peer, peer, (0, 0)),
-        at: join.at - margin / 8,
-        duration: margin * 2,
-    };
-    let kill = ScheduledFault {
-        number: fault_numbers::KILL_DURING_JOIN,
-        fault: FaultType::KillStack.to_fault(node, node, (0, 0)),
-        at: join.at + margin,
-        duration: Duration::ZERO,
-    };
-    Some([pause, kill])
-}
-
-/// Returns packet loss on the node that is the last to join, leave or reboot. A stack that sends a message only once
-/// usually recovers from its loss at the next change of membership, so only the last change exposes that bug.
-fn loss_during_last_change(steps: &[ScheduledFault], detection_time: Duration) -> Option<ScheduledFault> {
-    let last_change = |step: &ScheduledFault| {
-        let at = match step.fault.kind {
-            FaultKind::Mount if step.duration == PERMANENT => step.at,
-            FaultKind::Mount | FaultKind::Kill | FaultKind::Stop => step.at + step.duration,
-            _ => return None,
-        };
-        Some((at, step.fault.cables.node?))
-    };
-    let (at, node) = steps.iter().filter_map(last_change).max()?;
-
-    Some(ScheduledFault {
-        number: fault_numbers::LOSS_DURING_LAST_CHANGE,
-        fault: FaultType::Loss.to_fault(node, node, (0, LAST_CHANGE_LOSS_PPM)),
-        at,
-        duration: detection_time,
-    })
-}
-
 fn term_stack(random: &mut Random, nodes: u8, length: Duration) -> ScheduledFault {
     let node = 1 + random.below(nodes.into()) as u8;
     ScheduledFault {
@@ -239,25 +178,6 @@ fn term_stack(random: &mut Random, nodes: u8, length: Duration) -> ScheduledFaul
         at: length * (3 + random.below(25) as u32) / 100,
         duration: Duration::ZERO,
     }
-}
-
-/// Returns a fault of the fence device, and a fault that makes the stack use the device on `node` while it is alive.
-fn fence_episode(
-    random: &mut Random,
-    device: FaultType,
-    node: u8,
-    at: Duration,
-    config: &StackConfig,
-    detection_time: Duration,
-) -> [ScheduledFault; 2] {
-    let is_partition = random.below(2) == 0 && config.faults.contains(&FaultType::Cut);
-    let cause = if is_partition { FaultType::Cut } else { FaultType::Pause };
-    let delay_ms = detection_time.clamp(MIN_FENCE_DELAY, MAX_FENCE_DELAY).as_millis() as u64;
-
-    [(fault_numbers::CAUSE_OF_FENCE, cause), (fault_numbers::FENCE_DEVICE, device)].map(|(number, kind)| {
-        let fault = kind.to_fault(node, node, (delay_ms, 0));
-        ScheduledFault { number, fault, at, duration: detection_time * 2 + MIN_FENCE_DELAY }
-    })
 }
 
 fn group_partition(

@@ -12,6 +12,7 @@ pub(crate) mod config;
 mod context;
 mod coverage;
 mod crash_loop_detector;
+mod episodes;
 mod fault_numbers;
 pub(crate) mod fault_type;
 mod generator;
