@@ -150,8 +150,9 @@ pub(super) fn plan(seed: u64, config: &StackConfig, detection_time: Duration) ->
     if !devices.is_empty() {
         // An early episode precedes the faults that cost the cluster its quorum.
         faults.extend(episode(devices[(seed / 2 % devices.len() as u64) as usize], length / 20));
-    } else if is_selected(FaultType::FenceFails, seed % 3 == 0 && !is_calm) {
-        // After a late one, no restart clears what the failure has left in the stack.
+    } else if is_selected(FaultType::FenceFails, seed % 3 == 0) {
+        // After a late one, no restart clears what the failure has left in the stack. In a calm run, no earlier fault
+        // can keep the node down either.
         faults.extend(episode(FaultType::FenceFails, length));
     }
     if [FaultType::HangStack, FaultType::KillStack]
