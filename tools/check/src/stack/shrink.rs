@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use uo2cb_lab::rpc::{Goal, ScheduledFault};
-use uo2cb_protocol::{Reproducer, StackRule, Violation, make};
+use uo2cb_protocol::{FaultKind, Reproducer, StackRule, Violation, make};
 use uo2cb_sys::error::CommandError;
 
 use super::context::StackContext;
@@ -274,10 +274,12 @@ impl<'a> Minimizer<'a> {
         let sets = delayed_sets(&self.best.faults, self.check.detection_time());
 
         let mut failed = Vec::new();
-        self.short_trials(cancel).run(sets.iter().cloned(), |trial, _, violation| {
-            failed.extend(
-                violation.map(|violation| Candidate::new(trial.faults.clone(), violation.stack_rule())),
-            );
+        self.short_trials(cancel).run(sets.iter().cloned(), |trial, outcome, violation| {
+            // A delay of a call that the stack never makes would keep a replay from passing after the fix.
+            let has_delayed = outcome.faults.iter().any(|(_, step)| step.fault.kind == FaultKind::SlowCall);
+            if let Some(violation) = violation.filter(|_| has_delayed) {
+                failed.push(Candidate::new(trial.faults.clone(), violation.stack_rule()));
+            }
             Ok(())
         })?;
         failed.sort_by_key(|candidate| sets.iter().position(|set| *set == candidate.faults));
