@@ -143,7 +143,9 @@ fn a_link_is_followed_without_inotify() {
     symlink("config", env.path("link")).unwrap();
     let script = r#"echo 0 >/proc/sys/user/max_inotify_instances && "$0" mount link && "$0" umount link"#;
     let mut command = env.external("unshare");
-    command.args(["--user", "--map-root-user", "--mount", "sh", "-ec", script]).arg(crate::common::program());
+    command
+        .args(["--user", "--map-root-user", "--mount", "sh", "-ec", script])
+        .arg(env.program_for_user_namespace());
     let output = command.output().unwrap();
     let stderr = text(&output.stderr);
     if stderr.contains("unshare: ") {

@@ -264,7 +264,7 @@ fn a_fence_unmounts_when_the_mount_table_hangs() {
         grep -F " $1 " /proc/self/mountinfo || echo unmounted"#;
     let mut command = env.external("unshare");
     command.args(["--user", "--map-root-user", "--mount", "sh", "-ec", script]);
-    assert_eq!(ok(command.arg(env.program()).arg(&env.mount)), "status 86\nunmounted\n");
+    assert_eq!(ok(command.arg(env.program_for_user_namespace()).arg(&env.mount)), "status 86\nunmounted\n");
 }
 
 /// A failure of the FUSE server must not be mistaken for an external unmount.

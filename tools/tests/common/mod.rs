@@ -253,6 +253,19 @@ impl TestEnv {
         if self.user_prefix.is_empty() { program() } else { self.path("uo2cb") }
     }
 
+    /// Like [`program`](Self::program), for a test that enters a user namespace itself. There, root cannot access the
+    /// checkout of another user, as under `sudo cargo test`, so it gets a copy.
+    pub fn program_for_user_namespace(&self) -> PathBuf {
+        if !rustix::process::geteuid().is_root() {
+            return self.program();
+        }
+        let copy = self.path("uo2cb");
+        if !copy.exists() {
+            uo2cb_test_support::create_executable::copy(&program(), &copy);
+        }
+        copy
+    }
+
     /// [`program`](Self::program) as one word of a shell command.
     pub fn quoted_program(&self) -> String {
         shell_quote([self.program()])

@@ -40,7 +40,7 @@ fn run(env: &TestEnv, options: &str, kvm: &str, tcg: &str) -> (i32, String) {
         r#"{WITH_KVM} && LD_LIBRARY_PATH=$PWD/lib PATH=$PWD:$PATH exec "$0" run --vm --kernel-image bzImage {options} -- true"#
     );
     let mut command = env.external("unshare");
-    command.args(["--map-root-user", "--mount", "sh", "-c", &line]).arg(env.program());
+    command.args(["--map-root-user", "--mount", "sh", "-c", &line]).arg(env.program_for_user_namespace());
     let output = command.env("kvm", kvm).env("tcg", tcg).output().unwrap();
     (output.status.code().unwrap(), super::without_boot_notices(&text(&output.stderr)))
 }

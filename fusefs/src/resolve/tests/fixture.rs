@@ -142,8 +142,18 @@ pub(super) fn rerun_unshared(options: &[&str]) -> bool {
         skip(&format!("the resolver in other namespaces: {}", String::from_utf8_lossy(&probe.stderr).trim()));
         return false;
     }
+
+    // In a user namespace, root cannot access the checkout of another user, as under `sudo cargo test`.
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut program = std::env::current_exe().expect("this program");
+    if rustix::process::geteuid().is_root() && options.contains(&"-U") {
+        let copy = dir.path().join("test");
+        uo2cb_test_support::create_executable::copy(&program, &copy);
+        program = copy;
+    }
+
     let output = unshare()
-        .arg(std::env::current_exe().expect("this program"))
+        .arg(program)
         .args(["--exact", test, "--include-ignored", "--nocapture"])
         .env(INNER, test)
         .output()
