@@ -27,9 +27,13 @@ fn matches(rule: &CallFault, call: &RecordedCall) -> bool {
     rule.matches(&call.call, call.path.as_bytes())
 }
 
-/// The text of `rule` for a node that counts `earlier` calls before those of the command.
+fn count_matches(rule: &CallFault, calls: &[RecordedCall]) -> usize {
+    calls.iter().filter(|call| matches(rule, call)).count()
+}
+
+/// The text of `rule` for a node that counts the `earlier` calls before the command starts.
 pub(super) fn rule_after(rule: &CallFault, earlier: &[RecordedCall]) -> String {
-    rule.postponed(earlier.iter().filter(|call| matches(rule, call)).count() as u64)
+    rule.postponed(count_matches(rule, earlier) as u64)
 }
 
 /// A call that the command makes without a fault.
@@ -67,7 +71,7 @@ impl Target {
                 let all = format!("{}:/{pattern}={errno}", call.call);
                 let all: CallFault =
                     all.parse().map_err(|error| CommandError::new(format!("{all}: {error}")))?;
-                let occurrence = control.calls[..=index].iter().filter(|call| matches(&all, call)).count();
+                let occurrence = count_matches(&all, &control.calls[..=index]);
 
                 if known.insert((all.to_string(), occurrence)) {
                     let number = targets.len() + 1;
@@ -95,7 +99,7 @@ impl Target {
     }
 
     fn count_in(&self, trial: &Trial) -> usize {
-        trial.calls.iter().filter(|call| matches(&self.all, call)).count()
+        count_matches(&self.all, &trial.calls)
     }
 
     /// After ESTALE, the kernel repeats a call by itself, so the command would not see a single fault.
@@ -184,7 +188,7 @@ impl Fault {
     /// The rule for a node that counts `earlier` calls before those of the command.
     pub(super) fn rule_after(&self, earlier: &[RecordedCall]) -> String {
         let Target { all, occurrence, .. } = &self.target;
-        let number = occurrence + earlier.iter().filter(|call| matches(all, call)).count();
+        let number = occurrence + count_matches(all, earlier);
         format!("{all}@{number}{}", if self.persistence == Persistence::Lasting { ".." } else { "" })
     }
 
