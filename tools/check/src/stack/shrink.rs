@@ -33,7 +33,7 @@ const MIN_SHRINK_TIME: Duration = Duration::from_secs(120);
 const REDUCTION_PERCENT: u32 = 70;
 /// Trials are small and have a time limit, so this many run even on a busy host.
 const MIN_TRIALS_PER_CPU: usize = 4;
-/// This many of the most promising subsets precede the sets that are no subsets.
+/// In the first round, this many subsets are tried before the whole schedule and the sets with other delays.
 const FIRST_SUBSETS: usize = 6;
 const IDLE_MARGIN: Duration = Duration::from_secs(1);
 

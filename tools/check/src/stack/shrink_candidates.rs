@@ -90,7 +90,7 @@ pub(super) fn candidate_sets(all: &[ScheduledFault], clues: &Clues, failed: &[St
         |faults: &[ScheduledFault], mounts: &[ScheduledFault]| [&delays[..], faults, mounts].concat();
     let likely_faults = if faults.len() <= FEW_FAULTS { faults.clone() } else { Vec::new() };
 
-    // A busy host runs few trials at once, so begin with the large cuts that are likely to keep the cause.
+    // A busy host runs few trials in parallel, so begin with the large cuts that are likely to keep the cause.
     let near_faults = select(&faults, |step| clues.near.contains(&step.number));
     let mut likely = vec![
         // If each of several steps can be omitted, all of them probably can.

@@ -85,7 +85,7 @@ impl Volume {
         let _ = self.connection.shutdown(Shutdown::Both);
     }
 
-    /// Acknowledges events until the connection ends. Returns at once if the node is not a member.
+    /// Acknowledges events until the connection ends. Returns immediately if the node is not a member.
     fn serve(&self, mut client: Client, slowness: &Slowness) -> Result<(), Failure> {
         let Line { holding, .. } = client.receive_line()?;
         if !holding.is_some_and(|holding| holding.up.iter().any(|up| up.node.num == self.node)) {

@@ -147,7 +147,7 @@ fn clean_up(check: &StackContext<'_>, run: &Run, outcome: &mut RunOutcome) -> Re
     Ok(())
 }
 
-/// When a step stops to hinder the stack, or starts if it has no end.
+/// The time at which a step no longer affects the stack. For a permanent step, this is its start.
 fn end_of(step: &ScheduledFault) -> Duration {
     match step.fault.kind {
         _ if step.duration == PERMANENT => step.at,
