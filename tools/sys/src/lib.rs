@@ -2,10 +2,12 @@
 //!
 //! Among the uo2cb crates that make system calls, this one is the lowest layer. It is an implementation
 //! detail, so programs should use the `uo2cb` crate instead. The main types here are:
+//! - [`dir_tree::TempDir`], a temporary directory whose removal cannot reach other files.
 //! - [`mountinfo::Mounts`], a parsed mount table.
 //! - [`hang_detection::AdaptiveTimeout`], a timeout that distinguishes a hung peer from CPU starvation.
 
 pub mod atomic_file;
+pub mod dir_tree;
 pub mod error;
 pub mod escape;
 pub mod escaped_names;

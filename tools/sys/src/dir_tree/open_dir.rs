@@ -1,0 +1,159 @@
+//! A directory descriptor, and the steps from it that follow no symlink and cross no mount.
+
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File, Metadata, Permissions};
+use std::io;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
+
+use rustix::fs::{AtFlags, CWD, Dir, Mode, OFlags, openat, unlinkat};
+use rustix::io::Errno;
+use serde::{Deserialize, Serialize};
+
+use crate::escape::escape_path;
+use crate::{mountinfo, statx};
+
+/// Identifies a file. The birth time tells apart files that had the same numbers one after the other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Identity {
+    pub(super) device: u64,
+    pub(super) inode: u64,
+    /// The time since the epoch, if the file system records it.
+    pub(super) birth: Option<Duration>,
+}
+
+impl Identity {
+    pub(super) fn of(found: &Metadata) -> Self {
+        let birth = found.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        Self { device: found.dev(), inode: found.ino(), birth }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct OpenDir {
+    /// An `O_PATH` descriptor.
+    pub(super) fd: File,
+    /// The path for messages.
+    pub(super) path: PathBuf,
+    pub(super) identity: Identity,
+    /// The kernel does not reuse this ID while `fd` is open.
+    mount: mountinfo::Id,
+    /// The birth time of the temporary directory that contains this one.
+    earliest_birth: Option<Duration>,
+}
+
+impl OpenDir {
+    /// Opens `path` as any program would, through symlinks and mounts.
+    pub(super) fn open(path: &Path) -> io::Result<Self> {
+        let fd = statx::open(CWD, path, OFlags::DIRECTORY).map_err(|errno| error_at(path, errno))?;
+        Self::new(fd, path.into())
+    }
+
+    /// Opens the directory that contains `path`, and returns it with the last component of `path`.
+    pub(super) fn parent_of(path: &Path) -> io::Result<(Self, &OsStr)> {
+        let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
+            return Err(error_at(path, Errno::INVAL));
+        };
+        let parent = if parent == Path::new("") { Path::new(".") } else { parent };
+        Ok((Self::open(parent)?, name))
+    }
+
+    fn new(fd: OwnedFd, path: PathBuf) -> io::Result<Self> {
+        let fd = File::from(fd);
+        let mount = mountinfo::Id::of(&fd).map_err(|error| error_at(&path, error))?;
+        let found = fd.metadata().map_err(|error| error_at(&path, error))?;
+        Ok(Self { fd, path, identity: Identity::of(&found), mount, earliest_birth: None })
+    }
+
+    /// Declares that uo2cb has created this directory. An older directory below it must have been moved there,
+    /// so [`enter`](Self::enter) refuses it.
+    pub(super) fn created_by_uo2cb(self) -> Self {
+        Self { earliest_birth: self.identity.birth, ..self }
+    }
+
+    /// Opens the subdirectory `name`. Fails if it is a symlink or a mount point.
+    pub(super) fn enter(&self, name: &OsStr) -> io::Result<Self> {
+        let dir = Self::new(self.open_on_same_mount(name, OFlags::DIRECTORY)?, self.path.join(name))?;
+        if dir.identity.birth.is_some() && dir.identity.birth < self.earliest_birth {
+            let why = "this directory was moved here from elsewhere; move it back or remove it";
+            return Err(error_at(&dir.path, io::Error::other(why)));
+        }
+        Ok(Self { earliest_birth: self.earliest_birth, ..dir })
+    }
+
+    /// Opens the parent directory, which must still be `expected`.
+    pub(super) fn leave(&self, expected: Identity) -> io::Result<Self> {
+        let fd = self.open_on_same_mount("..".as_ref(), OFlags::DIRECTORY)?;
+        let parent = Self::new(fd, self.path.parent().unwrap_or(&self.path).into())?;
+        // On overlayfs, a copy-up changes the birth time.
+        if (parent.identity.device, parent.identity.inode) != (expected.device, expected.inode) {
+            return Err(error_at(&self.path, io::Error::other("it was moved during its removal")));
+        }
+        Ok(Self { earliest_birth: self.earliest_birth, ..parent })
+    }
+
+    /// Opens `name` with `O_PATH`. A comparison of devices would miss a bind mount of the same file system.
+    pub(super) fn open_on_same_mount(&self, name: &OsStr, flags: OFlags) -> io::Result<OwnedFd> {
+        let fd = statx::open(&self.fd, name, flags | OFlags::NOFOLLOW).map_err(self.error_at(name))?;
+        let mount = mountinfo::Id::of(&fd).map_err(self.error_at(name))?;
+        if mount.shown() != self.mount.shown() {
+            return Err(self.error_at(name)(Errno::BUSY));
+        }
+        Ok(fd)
+    }
+
+    /// Opens `name` for I/O. A new file is accessible only to its owner.
+    pub(super) fn open_file(&self, name: &OsStr, flags: OFlags) -> io::Result<File> {
+        let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
+        let fd = openat(&self.fd, name, flags, Mode::RUSR | Mode::WUSR).map_err(self.error_at(name))?;
+        Ok(fd.into())
+    }
+
+    pub(super) fn names(&self) -> io::Result<Vec<OsString>> {
+        let mut names = Vec::new();
+        for entry in Dir::new(self.open_file(".".as_ref(), OFlags::DIRECTORY)?)? {
+            let entry = entry.map_err(|errno| error_at(&self.path, errno))?;
+            let name = OsStr::from_bytes(entry.file_name().to_bytes());
+            if name != "." && name != ".." {
+                names.push(name.into());
+            }
+        }
+        Ok(names)
+    }
+
+    /// Removes one name. The kernel refuses that for a mount point. A missing name is not an error.
+    pub(super) fn unlink(&self, name: &OsStr, flags: AtFlags) -> io::Result<()> {
+        match unlinkat(&self.fd, name, flags) {
+            Err(Errno::NOENT) => Ok(()),
+            other => other.map_err(self.error_at(name)),
+        }
+    }
+
+    /// Gives the owner full access, which a command may have taken away. If this fails, the next step reports it.
+    pub(super) fn make_writable(&self) {
+        if self.fd.metadata().is_ok_and(|found| found.mode() & 0o700 != 0o700) {
+            let _ = fs::set_permissions(fd_path(&self.fd), Permissions::from_mode(0o700));
+        }
+    }
+
+    pub(super) fn error_at<E: Into<io::Error>>(&self, name: &OsStr) -> impl FnOnce(E) -> io::Error {
+        move |error| error_at(&self.path.join(name), error)
+    }
+}
+
+/// A path to the file behind `fd`, for the system calls that refuse an `O_PATH` descriptor.
+pub(super) fn fd_path(fd: &File) -> PathBuf {
+    format!("/proc/self/fd/{}", fd.as_raw_fd()).into()
+}
+
+pub(super) fn error_at(path: &Path, error: impl Into<io::Error>) -> io::Error {
+    let error = error.into();
+    let message = match error.kind() {
+        io::ErrorKind::ResourceBusy => format!("{} is a mount point; unmount it first", escape_path(path)),
+        _ => format!("{}: {error}", escape_path(path)),
+    };
+    io::Error::new(error.kind(), message)
+}
