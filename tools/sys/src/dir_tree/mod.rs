@@ -3,7 +3,7 @@
 //! Every step works relative to a descriptor, follows no symlink and crosses no mount. Whatever cannot be removed
 //! in that way is left in place and reported.
 
-mod open_dir;
+mod path_fd;
 mod removal;
 mod temp_dir;
 #[cfg(test)]
@@ -12,7 +12,7 @@ mod tests;
 use std::io;
 use std::path::Path;
 
-use self::open_dir::OpenDir;
+use self::path_fd::PathFd;
 pub use self::temp_dir::TempDir;
 
 /// Removes `path` with everything below it. If `path` is a symlink, only the link is removed. A missing path is not
@@ -23,7 +23,7 @@ pub use self::temp_dir::TempDir;
 /// # Errors
 /// Names the first entry that is left, such as a mount point. The other entries are still removed.
 pub fn remove(path: &Path) -> io::Result<()> {
-    match OpenDir::parent_of(path) {
+    match PathFd::parent_of(path) {
         Ok((parent, name)) => removal::remove_entries(&parent, vec![name.into()]),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),

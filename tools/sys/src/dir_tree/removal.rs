@@ -5,7 +5,7 @@ use std::io;
 
 use rustix::fs::AtFlags;
 
-use super::open_dir::{Identity, OpenDir};
+use super::path_fd::{Identity, PathFd};
 
 /// A directory that the walk has left for one of its subdirectories.
 struct Ancestor {
@@ -15,7 +15,7 @@ struct Ancestor {
 }
 
 /// Removes `names` from `top`, with everything below them. Continues after an error, and returns the first one.
-pub(super) fn remove_entries(top: &OpenDir, names: Vec<OsString>) -> io::Result<()> {
+pub(super) fn remove_entries(top: &PathFd, names: Vec<OsString>) -> io::Result<()> {
     let mut ancestors = Vec::new();
     // `None` stands for `top`.
     let mut current = None;
@@ -48,7 +48,7 @@ pub(super) fn remove_entries(top: &OpenDir, names: Vec<OsString>) -> io::Result<
 }
 
 /// Removes `name` unless it is a directory. Returns a directory together with its entries.
-fn unlink_or_enter(dir: &OpenDir, name: &OsStr) -> io::Result<Option<(OpenDir, Vec<OsString>)>> {
+fn unlink_or_enter(dir: &PathFd, name: &OsStr) -> io::Result<Option<(PathFd, Vec<OsString>)>> {
     match dir.unlink(name, AtFlags::empty()) {
         Err(error) if error.kind() == io::ErrorKind::IsADirectory => {}
         other => return other.map(|()| None),

@@ -9,7 +9,7 @@ use std::path::Path;
 use rustix::fs::{AtFlags, FlockOperation, OFlags, flock};
 use rustix::process::geteuid;
 
-use super::open_dir::{Identity, OpenDir, error_at};
+use super::path_fd::{Identity, PathFd, error_at};
 use super::removal::remove_entries;
 use crate::error::warn;
 
@@ -21,8 +21,8 @@ const MAX_MARKER_BYTES: u64 = 1024;
 /// something is left. A directory that has been renamed is not removed.
 #[derive(Debug)]
 pub struct TempDir {
-    parent: OpenDir,
-    dir: OpenDir,
+    parent: PathFd,
+    dir: PathFd,
     /// The flock(2) on a directory that has a marker file.
     lock: Option<File>,
     remove_on_drop: bool,
@@ -36,7 +36,7 @@ impl TempDir {
         #[allow(clippy::disallowed_methods, reason = "`keep` disables the removal by path")]
         let path = builder.tempdir_in(parent)?.keep();
 
-        let (parent, name) = OpenDir::parent_of(&path)?;
+        let (parent, name) = PathFd::parent_of(&path)?;
         let dir = parent.enter(name)?.created_by_uo2cb();
         Ok(Self { parent, dir, lock: None, remove_on_drop: true })
     }
@@ -56,13 +56,13 @@ impl TempDir {
     /// Takes over this user's directories in `parent` that [`create_marked`](Self::create_marked) has made with
     /// `prefix`, and whose processes are gone. Dropping them removes them.
     pub fn abandoned(parent: &Path, prefix: &str) -> impl Iterator<Item = Self> {
-        let names = OpenDir::open(parent).and_then(|parent| parent.names()).unwrap_or_default();
+        let names = PathFd::open(parent).and_then(|parent| parent.names()).unwrap_or_default();
         let candidates = names.into_iter().filter(|name| name.as_bytes().starts_with(prefix.as_bytes()));
         candidates.filter_map(|name| Self::take_over(&parent.join(name)))
     }
 
     fn take_over(path: &Path) -> Option<Self> {
-        let (parent, name) = OpenDir::parent_of(path).ok()?;
+        let (parent, name) = PathFd::parent_of(path).ok()?;
         let dir = parent.enter(name).ok()?.created_by_uo2cb();
         if dir.fd.metadata().ok()?.uid() != geteuid().as_raw() {
             return None;
@@ -125,14 +125,14 @@ impl Drop for TempDir {
     }
 }
 
-fn lock(dir: &OpenDir) -> io::Result<File> {
+fn lock(dir: &PathFd) -> io::Result<File> {
     let file = dir.open_file(".".as_ref(), OFlags::DIRECTORY)?;
     flock(&file, FlockOperation::NonBlockingLockExclusive)?;
     Ok(file)
 }
 
 /// Describes `dir`, so that the marker is void in a copy, in another directory, and after a rename.
-fn marker_text(dir: &OpenDir) -> String {
+fn marker_text(dir: &PathFd) -> String {
     let name = dir.path.file_name().unwrap_or_default().to_string_lossy();
     let Identity { device, inode, birth } = dir.identity;
     format!("{name} {device} {inode} {}\n", birth.unwrap_or_default().as_nanos())

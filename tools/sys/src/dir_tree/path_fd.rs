@@ -33,7 +33,7 @@ impl Identity {
 }
 
 #[derive(Debug)]
-pub(super) struct OpenDir {
+pub(super) struct PathFd {
     /// An `O_PATH` descriptor.
     pub(super) fd: File,
     /// The path for messages.
@@ -45,7 +45,7 @@ pub(super) struct OpenDir {
     earliest_birth: Option<Duration>,
 }
 
-impl OpenDir {
+impl PathFd {
     /// Opens `path` as any program would, through symlinks and mounts.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         let fd = statx::open(CWD, path, OFlags::DIRECTORY).map_err(|errno| error_at(path, errno))?;
