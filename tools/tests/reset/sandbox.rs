@@ -125,9 +125,9 @@ fn files_outside_the_sandbox_are_never_removed() {
     env.write("data/file", "kept");
 
     ok(&mut script(&env, "", "ln -s $PWD/data /etc/ocfs2/link; uo2cb reset; test ! -e /etc/ocfs2/link"));
-    for point in ["/etc/ocfs2", "/etc/ocfs2/dir"] {
+    for (point, why) in [("/etc/ocfs2", "its mount has changed"), ("/etc/ocfs2/dir", "is a mount point")] {
         let text = format!("mkdir -p {point}; mount --bind data {point}; uo2cb reset");
-        expect_error(&mut script(&env, "", &text), 1, "its mount has changed");
+        expect_error(&mut script(&env, "", &text), 1, why);
     }
     env.write("data/o2cb", "kept");
     for change in ["rm -rf /etc/sysconfig; ln -s $PWD/data /etc/sysconfig", "mount --bind data /etc/default"]

@@ -19,6 +19,7 @@ use std::path::PathBuf;
 use uo2cb_sys::error::CommandError;
 
 pub use private_dir::PrivateDir;
+pub(crate) use private_dir::files_dir;
 pub use selection::{FALLBACK_VAR, Fallback, Selection, try_mount};
 
 /// The subdirectory of a node's [`PrivateDir`] that holds its shadow.

@@ -53,7 +53,7 @@ fn can_hold_files(dir: &Path) -> bool {
 }
 
 /// The directory for /run and the other private files of the node whose [`PrivateDir`] is `node_dir`.
-pub(super) fn files_dir(node_dir: &Path) -> PathBuf {
+pub(crate) fn files_dir(node_dir: &Path) -> PathBuf {
     fs::read_link(node_dir.join(FILES_LINK)).unwrap_or_else(|_| node_dir.to_owned())
 }
 

@@ -221,7 +221,7 @@ fn run_command(
     };
     let mut session = Session { parent, daemon, is_shared, syslog: None };
     let saved = match daemon {
-        Some(_) => InitialState::save_fallback(root, &config.semaphores, &node.runtime).map_err(failed),
+        Some(_) => InitialState::save_fallback(root, &config, &node.runtime).map_err(failed),
         None => Ok(()),
     };
     let result = saved.and_then(|()| session.start(config, command)).and_then(|(mut tracer, child)| {

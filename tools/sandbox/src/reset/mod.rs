@@ -3,7 +3,6 @@
 //! Before the command starts, the sandbox records its [`InitialState`] in a file next to the daemon's control
 //! socket. `uo2cb reset` runs inside the sandbox, and changes whatever differs from that record.
 
-mod files;
 mod mounts;
 mod semaphores;
 
@@ -16,10 +15,11 @@ use rustix::system::{sethostname, uname};
 use serde::{Deserialize, Serialize};
 use uo2cb_fusefs::sysctl_overlay::originals_dir;
 use uo2cb_node::control::{Found, sockets_in};
+use uo2cb_sys::dir_tree::SavedFiles;
 use uo2cb_sys::error::CommandError;
 
-use self::files::SavedFiles;
 use self::mounts::SavedMounts;
+use crate::fallback::files_dir;
 use crate::isolation::shared_paths;
 use crate::mount_helpers::{ignore_missing, with_path};
 use crate::paths::{
@@ -66,6 +66,11 @@ fn record_path(socket: &Path) -> PathBuf {
     socket.with_extension("initial")
 }
 
+/// The directory with the private files of the node that records its semaphores in `semaphores`.
+fn fallback_files_dir(semaphores: &Path) -> PathBuf {
+    files_dir(semaphores.parent().unwrap_or(semaphores))
+}
+
 /// Identifies the namespaces of this process that a reset changes.
 fn namespace_ids() -> io::Result<Vec<PathBuf>> {
     ["mnt", "ipc", "uts"].iter().map(|name| fs::read_link(Path::new("/proc/self/ns").join(name))).collect()
@@ -84,7 +89,7 @@ impl InitialState {
 
         let mut shared = sandbox.shared_paths.clone();
         shared.push(sandbox.log.path.clone());
-        let files = SavedFiles::save(paths, &shared_paths::paths(&shared))?;
+        let files = SavedFiles::save(Path::new("/"), paths, &shared_paths::paths(&shared))?;
 
         let mounts = SavedMounts::save(modules_unloaded)?;
         let kind = SandboxKind::Namespaces { ids: namespace_ids()?, hostname: hostname(), mounts };
@@ -92,9 +97,18 @@ impl InitialState {
     }
 
     /// Records the state of the fallback whose private files are below `root`.
-    pub(crate) fn save_fallback(root: &Path, semaphores: &Path, runtime_dir: &Path) -> io::Result<()> {
+    pub(crate) fn save_fallback(
+        root: &Path,
+        tracer: &uo2cb_tracer::Config,
+        runtime_dir: &Path,
+    ) -> io::Result<()> {
+        // The tracer leads these names to the host's files, even relative to a descriptor of a private directory.
+        let kept = tracer.redirections.iter().filter(|(visible, real)| visible == real);
+        let shared: Vec<_> = kept.map(|(visible, _)| in_root(root, visible)).collect();
+
+        let semaphores = &tracer.semaphores;
         let paths = O2CB_FILES.into_iter().chain(["/proc/sys"]).map(|path| in_root(root, path));
-        let files = SavedFiles::save(paths, &[])?;
+        let files = SavedFiles::save(&fallback_files_dir(semaphores), paths, &shared)?;
         Self { files, kind: SandboxKind::Fallback { semaphores: semaphores.into() } }.write(runtime_dir)
     }
 
@@ -138,7 +152,7 @@ impl InitialState {
     fn try_restore(&self) -> io::Result<()> {
         match &self.kind {
             SandboxKind::Fallback { semaphores } => {
-                self.files.restore()?;
+                self.files.restore(&fallback_files_dir(Path::new(semaphores)))?;
                 semaphores::remove_recorded(Path::new(semaphores))
             }
             SandboxKind::Namespaces { hostname: initial_hostname, mounts, .. } => {
@@ -152,7 +166,7 @@ impl InitialState {
                 }
 
                 fs::write(RESET_MARKER, "")?;
-                let restored = self.files.restore();
+                let restored = self.files.restore(Path::new("/"));
                 ignore_missing(fs::remove_file(RESET_MARKER))?;
                 restored?;
                 semaphores::remove_all()

@@ -1,10 +1,11 @@
-//! Removes directory trees. No other code in uo2cb may do that.
+//! Removes and restores directory trees. No other code in uo2cb may do that.
 //!
 //! Every step works relative to a descriptor, follows no symlink and crosses no mount. Whatever cannot be removed
 //! in that way is left in place and reported.
 
 mod path_fd;
 mod removal;
+mod saved_files;
 mod temp_dir;
 #[cfg(test)]
 mod tests;
@@ -13,6 +14,7 @@ use std::io;
 use std::path::Path;
 
 use self::path_fd::PathFd;
+pub use self::saved_files::SavedFiles;
 pub use self::temp_dir::TempDir;
 
 /// Removes `path` with everything below it. If `path` is a symlink, only the link is removed. A missing path is not

@@ -1,4 +1,4 @@
-//! A directory descriptor, and the steps from it that follow no symlink and cross no mount.
+//! An `O_PATH` descriptor, and the steps from it that follow no symlink and cross no mount.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, Metadata, Permissions};
@@ -34,13 +34,14 @@ impl Identity {
 
 #[derive(Debug)]
 pub(super) struct PathFd {
-    /// An `O_PATH` descriptor.
     pub(super) fd: File,
     /// The path for messages.
     pub(super) path: PathBuf,
     pub(super) identity: Identity,
     /// The kernel does not reuse this ID while `fd` is open.
-    mount: mountinfo::Id,
+    pub(super) mount: mountinfo::Id,
+    /// The first file on this mount that the walk has opened.
+    pub(super) mount_root: Identity,
     /// The birth time of the temporary directory that contains this one.
     earliest_birth: Option<Duration>,
 }
@@ -65,41 +66,63 @@ impl PathFd {
         let fd = File::from(fd);
         let mount = mountinfo::Id::of(&fd).map_err(|error| error_at(&path, error))?;
         let found = fd.metadata().map_err(|error| error_at(&path, error))?;
-        Ok(Self { fd, path, identity: Identity::of(&found), mount, earliest_birth: None })
+        let identity = Identity::of(&found);
+        Ok(Self { fd, path, identity, mount, mount_root: identity, earliest_birth: None })
     }
 
     /// Declares that uo2cb has created this directory. An older directory below it must have been moved there,
-    /// so [`enter`](Self::enter) refuses it.
+    /// so it is refused.
     pub(super) fn created_by_uo2cb(self) -> Self {
         Self { earliest_birth: self.identity.birth, ..self }
     }
 
     /// Opens the subdirectory `name`. Fails if it is a symlink or a mount point.
     pub(super) fn enter(&self, name: &OsStr) -> io::Result<Self> {
-        let dir = Self::new(self.open_on_same_mount(name, OFlags::DIRECTORY)?, self.path.join(name))?;
-        if dir.identity.birth.is_some() && dir.identity.birth < self.earliest_birth {
-            let why = "this directory was moved here from elsewhere; move it back or remove it";
-            return Err(error_at(&dir.path, io::Error::other(why)));
+        self.child(self.open_subdirectory(name)?, name)
+    }
+
+    /// Opens `name`, whatever its type. It may be a mount point, so the caller must check `mount_root`.
+    pub(super) fn lookup(&self, name: &OsStr) -> io::Result<Option<Self>> {
+        match statx::open(&self.fd, name, OFlags::NOFOLLOW) {
+            Ok(fd) => self.child(fd, name).map(Some),
+            Err(Errno::NOENT) => Ok(None),
+            Err(errno) => Err(self.error_at(name)(errno)),
         }
-        Ok(Self { earliest_birth: self.earliest_birth, ..dir })
+    }
+
+    /// Wraps a descriptor of the entry `name`.
+    pub(super) fn child(&self, fd: OwnedFd, name: &OsStr) -> io::Result<Self> {
+        let child = Self::new(fd, self.path.join(name))?;
+        if child.mount != self.mount {
+            return Ok(child);
+        }
+
+        let is_older = child.identity.birth.is_some() && child.identity.birth < self.earliest_birth;
+        if is_older && child.metadata()?.is_dir() {
+            return Err(
+                child.error("this directory was moved here from elsewhere; move it back or remove it")
+            );
+        }
+        Ok(Self { mount_root: self.mount_root, earliest_birth: self.earliest_birth, ..child })
     }
 
     /// Opens the parent directory, which must still be `expected`.
     pub(super) fn leave(&self, expected: Identity) -> io::Result<Self> {
-        let fd = self.open_on_same_mount("..".as_ref(), OFlags::DIRECTORY)?;
+        let fd = self.open_subdirectory("..".as_ref())?;
         let parent = Self::new(fd, self.path.parent().unwrap_or(&self.path).into())?;
         // On overlayfs, a copy-up changes the birth time.
         if (parent.identity.device, parent.identity.inode) != (expected.device, expected.inode) {
-            return Err(error_at(&self.path, io::Error::other("it was moved during its removal")));
+            return Err(self.error("it was moved during its removal"));
         }
-        Ok(Self { earliest_birth: self.earliest_birth, ..parent })
+        Ok(Self { mount_root: self.mount_root, earliest_birth: self.earliest_birth, ..parent })
     }
 
-    /// Opens `name` with `O_PATH`. A comparison of devices would miss a bind mount of the same file system.
-    pub(super) fn open_on_same_mount(&self, name: &OsStr, flags: OFlags) -> io::Result<OwnedFd> {
-        let fd = statx::open(&self.fd, name, flags | OFlags::NOFOLLOW).map_err(self.error_at(name))?;
+    /// Compares mounts, because a bind mount can have the same device. Sends no request to another mount.
+    fn open_subdirectory(&self, name: &OsStr) -> io::Result<OwnedFd> {
+        let fd =
+            statx::open(&self.fd, name, OFlags::DIRECTORY | OFlags::NOFOLLOW).map_err(self.error_at(name))?;
         let mount = mountinfo::Id::of(&fd).map_err(self.error_at(name))?;
-        if mount.shown() != self.mount.shown() {
+        if mount != self.mount {
             return Err(self.error_at(name)(Errno::BUSY));
         }
         Ok(fd)
@@ -110,6 +133,10 @@ impl PathFd {
         let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
         let fd = openat(&self.fd, name, flags, Mode::RUSR | Mode::WUSR).map_err(self.error_at(name))?;
         Ok(fd.into())
+    }
+
+    pub(super) fn metadata(&self) -> io::Result<Metadata> {
+        self.fd.metadata().map_err(|error| error_at(&self.path, error))
     }
 
     pub(super) fn names(&self) -> io::Result<Vec<OsString>> {
@@ -135,18 +162,22 @@ impl PathFd {
     /// Gives the owner full access, which a command may have taken away. If this fails, the next step reports it.
     pub(super) fn make_writable(&self) {
         if self.fd.metadata().is_ok_and(|found| found.mode() & 0o700 != 0o700) {
-            let _ = fs::set_permissions(fd_path(&self.fd), Permissions::from_mode(0o700));
+            let _ = fs::set_permissions(self.proc_path(), Permissions::from_mode(0o700));
         }
+    }
+
+    /// A path to this file, for the system calls that refuse an `O_PATH` descriptor.
+    pub(super) fn proc_path(&self) -> PathBuf {
+        format!("/proc/self/fd/{}", self.fd.as_raw_fd()).into()
+    }
+
+    pub(super) fn error(&self, why: &str) -> io::Error {
+        error_at(&self.path, io::Error::other(why))
     }
 
     pub(super) fn error_at<E: Into<io::Error>>(&self, name: &OsStr) -> impl FnOnce(E) -> io::Error {
         move |error| error_at(&self.path.join(name), error)
     }
-}
-
-/// A path to the file behind `fd`, for the system calls that refuse an `O_PATH` descriptor.
-pub(super) fn fd_path(fd: &File) -> PathBuf {
-    format!("/proc/self/fd/{}", fd.as_raw_fd()).into()
 }
 
 pub(super) fn error_at(path: &Path, error: impl Into<io::Error>) -> io::Error {

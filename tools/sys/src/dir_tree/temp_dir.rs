@@ -9,7 +9,7 @@ use std::path::Path;
 use rustix::fs::{AtFlags, FlockOperation, OFlags, flock};
 use rustix::process::geteuid;
 
-use super::path_fd::{Identity, PathFd, error_at};
+use super::path_fd::{Identity, PathFd};
 use super::removal::remove_entries;
 use crate::error::warn;
 
@@ -99,7 +99,7 @@ impl TempDir {
         match self.parent.enter(name) {
             Ok(found) if found.identity == self.dir.identity => {}
             Ok(_) => {
-                return Err(error_at(self.path(), io::Error::other("another directory has replaced it")));
+                return Err(self.dir.error("another directory has replaced it"));
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             Err(error) => return Err(error),

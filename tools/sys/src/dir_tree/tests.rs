@@ -44,9 +44,9 @@ fn depth_is_not_limited_by_descriptors_or_path_length() {
     let parent = tempfile::tempdir().unwrap();
     let mut tree = TempDir::create(parent.path(), "").unwrap();
     let mut fd = statx::open(rustix::fs::CWD, tree.path(), OFlags::empty()).unwrap();
-    for _ in 0..2500 {
-        mkdirat(&fd, "d", Mode::RWXU).unwrap();
-        fd = statx::open(&fd, "d", OFlags::empty()).unwrap();
+    for _ in 0..1100 {
+        mkdirat(&fd, "deep", Mode::RWXU).unwrap();
+        fd = statx::open(&fd, "deep", OFlags::empty()).unwrap();
     }
     drop(fd);
 
