@@ -26,11 +26,11 @@ use std::process::Command;
 use std::time::Duration;
 use std::{error, fmt, io};
 
-use tempfile::TempDir;
 use uo2cb_protocol::error_record::{self, ErrorRecord};
 use uo2cb_protocol::verdict::Outcome;
 #[doc(hidden)]
 pub use uo2cb_protocol::violation_names::violation_name;
+use uo2cb_sys::dir_tree::TempDir;
 use uo2cb_sys::escape::{escape_path, strip_errno};
 
 use crate::{CallFault, Faults, protocol};
@@ -64,7 +64,8 @@ impl Builder {
     /// # Errors
     /// The program cannot be run, or it reports an error.
     pub fn up(self, options: &str) -> Result<Lab, Error> {
-        let temporary = if self.dir.is_none() { Some(TempDir::with_prefix("lab-")?) } else { None };
+        let temporary =
+            if self.dir.is_none() { Some(TempDir::create(&std::env::temp_dir(), "lab-")?) } else { None };
         let dir = self.dir.or_else(|| Some(temporary.as_ref()?.path().join("lab"))).unwrap_or_default();
         let dir = path::absolute(dir)?;
         let mut lab = Lab { program: self.program, dir, temporary, started: false, timeout: None };

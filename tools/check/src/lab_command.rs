@@ -5,6 +5,7 @@ use std::path::Path;
 
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{self, query_status};
+use uo2cb_sys::dir_tree::TempDir;
 use uo2cb_sys::error::CommandError;
 
 use crate::artifact_paths::{LAB_SUBDIR, TIMELINE_FILE};
@@ -54,7 +55,7 @@ pub(crate) fn stop_with_timeline(dir: &Path, title: &str, options: &[&str]) -> R
 
 /// Fails if this host cannot start a lab with the network mode `net`.
 pub(crate) fn probe_lab(dir: &Path, net: &str) -> Result<(), CommandError> {
-    let temp_dir = tempfile::tempdir_in(dir).map_err(|error| CommandError::at(dir, error))?;
+    let temp_dir = TempDir::create(dir, ".tmp").map_err(|error| CommandError::at(dir, error))?;
     let lab = temp_dir.path().join("lab");
     run_lab_command(&lab, &["up", "--nodes", "1", "--mode", "user", "--die-with-parent", "--net", net])?;
     run_lab_command(&lab, &["down"])

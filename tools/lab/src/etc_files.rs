@@ -6,6 +6,7 @@ use std::{fs, io};
 
 use uo2cb_node::setup::{Conf, Settings};
 use uo2cb_sandbox::{HOSTNAME, HOSTS, MACHINE_ID, etc_hosts, machine_id, o2cb_defaults};
+use uo2cb_sys::dir_tree::TempDir;
 
 use crate::rpc::NodeEntry;
 use crate::state_dir::LabDir;
@@ -18,7 +19,7 @@ pub fn ensure_dir(lab_dir: &LabDir, node: u8, node_entry: &NodeEntry) -> io::Res
     let etc = lab_dir.node_path(node, "etc");
     if !etc.exists() {
         // Fill a temporary directory and rename it, because another command may be doing the same.
-        let new = tempfile::Builder::new().prefix(".etc-").tempdir_in(lab_dir.runtime_dir())?;
+        let new = TempDir::create(&lab_dir.runtime_dir(), ".etc-")?;
         for subdir in ["ocfs2", "default"] {
             fs::create_dir(new.path().join(subdir))?;
         }

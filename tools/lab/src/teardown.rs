@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use uo2cb_node::control::{Client, Failure, supervisors};
 use uo2cb_node::mountpoint;
 use uo2cb_sandbox::fallback::PrivateDir;
+use uo2cb_sys::dir_tree;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
-use uo2cb_sys::mountinfo::Mounts;
 
 use crate::rpc::{LabRequest, to_json};
 use crate::state_dir::{DESCRIPTION_FILE, FileNames, LabDir, is_temp_description};
@@ -209,9 +209,7 @@ pub(crate) fn remove_files(
                 kept.insert(name.into());
                 Ok(())
             }
-            Some(EntryKind::Dir | EntryKind::Data) => {
-                check_no_mounts(&path).and_then(|()| fs::remove_dir_all(&path))
-            }
+            Some(EntryKind::Dir | EntryKind::Data) => dir_tree::remove(&path),
             Some(EntryKind::SocketDir) => {
                 // The name matches a temporary socket directory, but the directory may still be the user's.
                 // So remove only the socket, and then the directory if it is empty.
@@ -234,16 +232,6 @@ pub(crate) fn remove_files(
         lab_dir.restore_mode();
     }
     Ok(())
-}
-
-/// Fails if a file system is mounted on or below `dir`. A recursive removal would delete the files in it.
-fn check_no_mounts(dir: &Path) -> io::Result<()> {
-    match Mounts::read()?.iter().find(|mount| mount.point.starts_with(dir)) {
-        Some(mount) => {
-            Err(io::Error::other(format!("{} is a mount point; unmount it first", escape_path(&mount.point))))
-        }
-        None => Ok(()),
-    }
 }
 
 /// Whether removing the lab in `dir` would also remove `path`, which need not exist yet.

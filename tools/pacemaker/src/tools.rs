@@ -1,11 +1,10 @@
 //! Runs Pacemaker's command-line tools on a copy of a CIB. No tool contacts a cluster.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use tempfile::TempDir;
+use uo2cb_sys::dir_tree::TempDir;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::which;
 
@@ -72,7 +71,7 @@ impl Tools {
 
     pub(crate) fn workspace(&self, cib: &str) -> Result<Workspace<'_>, CommandError> {
         let parent = if self.root.is_some() { self.path("/var/tmp") } else { std::env::temp_dir() };
-        let dir = tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir_in(&parent);
+        let dir = TempDir::create(&parent, ".tmp");
         let workspace =
             Workspace { tools: self, dir: dir.map_err(|error| CommandError::at(&parent, error))? };
         workspace.write(CIB_FILE, cib).map(|()| workspace)

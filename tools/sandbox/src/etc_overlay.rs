@@ -7,6 +7,7 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use rustix::mount::mount_bind;
+use uo2cb_sys::dir_tree::TempDir;
 
 use super::mount_helpers::{copy_tree, make_private, with_path};
 use super::paths::{INTERNAL_DIR, PERSISTENT_ETC};
@@ -56,7 +57,7 @@ fn bind_o2cb_settings(store: &Path, persistent: bool) -> io::Result<()> {
         if !stored.is_dir() {
             // Copy under a temporary name, and rename the copy when it is complete. Another sandbox may be
             // starting at the same time and using the same `store` directory.
-            let new = tempfile::Builder::new().prefix(".etc-").tempdir_in(store)?;
+            let new = TempDir::create(store, ".etc-")?;
             copy_tree(&target, new.path(), true)?;
             if persistent && new.path().join("o2cb").exists() {
                 // A lab node stores its settings in default/o2cb, as on Debian. This host also has a file

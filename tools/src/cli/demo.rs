@@ -7,12 +7,13 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-use std::{env, fs, thread};
+use std::{env, thread};
 
 use clap::{Args, ValueHint};
 use rustix::process::{Pid, Signal, kill_process_group};
 use uo2cb_process::{parent_death, print_text, signals};
 use uo2cb_sandbox::fallback::FALLBACK_VAR;
+use uo2cb_sys::dir_tree::TempDir;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::shell_quote;
 use uo2cb_sys::which;
@@ -84,14 +85,15 @@ impl Demo {
         signals::on_termination(move || flag.store(true, Ordering::SeqCst))?;
         let failed = |error: io::Error| CommandError::new(format!("demo: {error}"));
         // Do not remove the directory on drop, because the lab in it must be stopped first.
-        let dir = tempfile::Builder::new().prefix("uo2cb-demo-").tempdir().map_err(|error| {
+        let mut dir = TempDir::create(&env::temp_dir(), "uo2cb-demo-").map_err(|error| {
             let why =
                 format!("cannot create a directory: {}; set TMPDIR to a writable directory", error.kind());
             CommandError::at(&env::temp_dir(), why)
         })?;
-        let dir = dir.keep();
-        let result = run_script(&dir, &commands, &interrupted);
-        clean_up(&dir).map_err(|error| CommandError::at(&dir, format!("cannot remove: {error}")))?;
+        dir.keep();
+        let result = run_script(dir.path(), &commands, &interrupted);
+        clean_up(&mut dir)
+            .map_err(|error| CommandError::at(dir.path(), format!("cannot remove: {error}")))?;
         match result.map_err(failed)?.code() {
             Some(0) => {
                 print_text(
@@ -134,12 +136,12 @@ fn run_script(dir: &Path, commands: &str, interrupted: &AtomicBool) -> io::Resul
 
 /// Stops the lab if it still exists, and removes the directory. Retries, because a lab that is still starting
 /// may not stop immediately.
-fn clean_up(dir: &Path) -> io::Result<()> {
-    let (lab, deadline) = (dir.join("lab"), Instant::now() + CLEANUP_TIMEOUT);
+fn clean_up(dir: &mut TempDir) -> io::Result<()> {
+    let (lab, deadline) = (dir.path().join("lab"), Instant::now() + CLEANUP_TIMEOUT);
     loop {
         let down = || Command::new(env::current_exe()?).args(["lab", "down", "--dir"]).arg(&lab).output();
         let removed = match !lab.exists() || down()?.status.success() {
-            true => fs::remove_dir_all(dir),
+            true => dir.remove(),
             false => Err(io::Error::other("`uo2cb lab down` failed to stop the lab in this directory")),
         };
         if removed.is_ok() || Instant::now() > deadline {

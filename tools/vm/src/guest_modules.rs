@@ -10,6 +10,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use uo2cb_sys::dir_tree::{self, TempDir};
 use uo2cb_sys::which;
 
 use super::{Initramfs, Kernel};
@@ -99,9 +100,9 @@ impl Kernel {
 
 /// Generates the module index below a temporary directory. Returns that `TempDir` and the directory of the
 /// index. Returns `None` if depmod is missing or fails.
-fn run_depmod(kernel: &Kernel) -> io::Result<Option<(tempfile::TempDir, PathBuf)>> {
+fn run_depmod(kernel: &Kernel) -> io::Result<Option<(TempDir, PathBuf)>> {
     let Some(tree) = &kernel.tree else { return Ok(None) };
-    let work = tempfile::tempdir()?;
+    let work = TempDir::create(&std::env::temp_dir(), ".tmp")?;
     let dir = work.path().join(modules_dir(&kernel.release).strip_prefix("/").unwrap_or(Path::new("")));
     for (relative, path) in index_paths(kernel) {
         let link = dir.join(relative);
@@ -142,7 +143,7 @@ pub(super) fn install(index_dir: &File) -> io::Result<()> {
             if !is_same_dir(&destination, &target) {
                 // The host may have modules of another build with the same release. Remove them from the
                 // guest's view.
-                let _ = fs::remove_dir_all(&destination).or_else(|_| fs::remove_file(&destination));
+                dir_tree::remove(&destination)?;
                 symlink(target, destination)?;
             }
         }

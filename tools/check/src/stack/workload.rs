@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Child;
 
 use uo2cb_lab::volume::{self, MOUNT_POINT};
+use uo2cb_sys::dir_tree::TempDir;
 use uo2cb_sys::error::CommandError;
 
 use crate::artifact_paths::{output_path, volume_path, write_log_path};
@@ -73,7 +74,7 @@ impl Workload {
         if let Some(damage) = volume::recover(&disk)? {
             return Ok(Some(format!("the volume is corrupted: {damage}")));
         }
-        let copy = tempfile::tempdir_in(&self.dir).map_err(|error| CommandError::at(&self.dir, error))?;
+        let copy = TempDir::create(&self.dir, ".tmp").map_err(|error| CommandError::at(&self.dir, error))?;
         volume::copy(&disk, "files", copy.path())?;
         let written = self.writers.keys().map(|node| Ok((*node, self.read_synced_count(*node)?)));
         let written: Vec<_> = written.collect::<Result<_, CommandError>>()?;

@@ -8,6 +8,7 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use uo2cb_sys::dir_tree::TempDir;
 use uo2cb_sys::escape::{escape_path, strip_errno};
 use uo2cb_sys::unix_socket::{connect_with_timeout, with_short_path};
 
@@ -40,7 +41,7 @@ pub(super) fn error_with_path(path: &Path, error: &io::Error) -> io::Error {
 fn bind_at(path: &Path, write_record: impl FnOnce() -> io::Result<()>) -> io::Result<UnixListener> {
     let parent = path.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
     // The temporary directory is removed on return.
-    let temp_dir = tempfile::Builder::new().prefix(".uo2cb-").tempdir_in(parent)?;
+    let temp_dir = TempDir::create(parent, ".uo2cb-")?;
     let temp_path = temp_dir.path().join("socket");
     let socket = with_short_path(&temp_path, |path| UnixListener::bind(path))?;
     fs::set_permissions(&temp_path, fs::Permissions::from_mode(0o600))?;

@@ -59,9 +59,10 @@ fn boot() -> io::Result<(Port, Shares, Vec<PathBuf>)> {
     for module in &modules {
         let loaded = init_module(&fs::read(module)?, c"");
         loaded.map_err(|errno| io::Error::other(format!("{}: {errno}", module.display())))?;
+        // Free the memory that the initramfs files occupy.
+        fs::remove_file(module)?;
     }
-    // Free the memory that the initramfs files occupy.
-    fs::remove_dir_all(MODULES_DIR)?;
+    fs::remove_dir(MODULES_DIR)?;
     fs::remove_file("/init")?;
     let index_dir = guest_modules::open_index_dir();
     mount_fs("devtmpfs", "/dev", "devtmpfs", MountFlags::empty(), "")?;
