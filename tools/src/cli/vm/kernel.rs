@@ -12,7 +12,8 @@ use uo2cb::control::escape_path;
 use uo2cb::vm::Kernel;
 use uo2cb_process::Progress;
 use uo2cb_process::print_text;
-use uo2cb_sys::error::CommandError;
+use uo2cb_sys::dir_tree::{self, TempDir};
+use uo2cb_sys::error::{CommandError, warn};
 use uo2cb_vm::apt::{Apt, Package};
 
 /// The modules that a lab VM needs to run a node with `mount --kernel`.
@@ -23,6 +24,9 @@ const METAPACKAGES: [&str; 2] = ["linux-image-amd64", "linux-image-generic"];
 const PACKAGE_PREFIXES: [&str; 4] = ["linux-image-", "linux-binary-", "linux-modules-", "linux-base-"];
 /// The directory in the cache that holds the kernels, each in a subdirectory named after its package.
 const KERNELS_DIR: &str = "kernels";
+const STAGING_PREFIX: &str = "new-";
+/// Marks a downloaded kernel, and contains the name of its directory. The user may add other kernels to the cache.
+const DOWNLOAD_MARKER: &str = ".uo2cb-download";
 /// The environment variable that provides the default for `--kernel-image`, and its name up to uo2cb 0.4.0.
 const KERNEL_IMAGE_VARS: [&str; 2] = ["UO2CB_KERNEL_IMAGE", "UO2CB_KERNEL_FROM"];
 
@@ -122,24 +126,31 @@ fn update_cache() -> Result<(Kernel, PathBuf), CommandError> {
     // A concurrent run waits for the lock, and then finds the kernel in the cache.
     let lock = File::open(&cache).map_err(failed)?;
     flock(&lock, FlockOperation::LockExclusive).map_err(|errno| failed(errno.into()))?;
-    // An earlier run that was killed may have left this directory behind.
-    let staging = cache.join("new");
-    let _ = fs::remove_dir_all(&staging);
-    fs::create_dir(&staging).map_err(failed)?;
-    let fetched = fetch(&kernels_dir, &staging);
-    let _ = fs::remove_dir_all(&staging);
-    let dir = fetched?;
+
+    TempDir::abandoned(&cache, STAGING_PREFIX).for_each(drop);
+    let staging = TempDir::create_marked(&cache, STAGING_PREFIX).map_err(failed)?;
+    let dir = fetch(&kernels_dir, staging.path())?;
+
     let kernel = Kernel::for_machines(std::slice::from_ref(&dir), &MODULES);
     let kernel = kernel.map_err(|error| CommandError::new(error.to_string()))?;
     for old in cached_kernels(&cache).into_iter().filter(|old| *old != dir) {
-        // Ignore errors. A leftover kernel does no harm apart from using disk space.
-        let _ = fs::remove_dir_all(old);
+        if let Err(error) = remove_download(&old) {
+            warn(&format!("cannot remove an older kernel: {error}"));
+        }
     }
     Ok((kernel, dir))
 }
 
+fn remove_download(dir: &Path) -> io::Result<()> {
+    let marker = fs::read_to_string(dir.join(DOWNLOAD_MARKER));
+    if marker.is_ok_and(|name| dir.file_name() == Some(name.as_ref())) && !dir.is_symlink() {
+        return dir_tree::remove(dir);
+    }
+    Err(io::Error::other(format!("{} is not marked as a download; remove it yourself", escape_path(dir))))
+}
+
 /// Extracts the newest kernel into a subdirectory of `kernels_dir`, and returns that subdirectory. `staging`
-/// must be an empty directory on the same file system.
+/// must be a new directory on the same file system.
 fn fetch(kernels_dir: &Path, staging: &Path) -> Result<PathBuf, CommandError> {
     let fetch_with = |apt: &Apt| {
         let resolve = |name| apt.resolve_with_dependencies(name);
@@ -163,6 +174,9 @@ fn fetch(kernels_dir: &Path, staging: &Path) -> Result<PathBuf, CommandError> {
                     .list_modules()
                     .map_err(|error| CommandError::at(&root, format!("cannot index the modules: {error}")))?;
             }
+            let marker = root.join(DOWNLOAD_MARKER);
+            fs::write(&marker, format!("{name}_{version}"))
+                .map_err(|error| CommandError::at(&marker, error))?;
             fs::rename(root, &dir).map_err(|error| CommandError::at(&dir, error))?;
         }
         Ok(dir)
