@@ -1,33 +1,38 @@
 //! The directories in which the fallback keeps a node's shadow, mount points and private files.
 //!
-//! No namespace makes these disappear when their owner is killed. The owner therefore holds a flock(2) on its
-//! directory, and the next command removes each directory that is not locked.
+//! No namespace makes these disappear when their owner is killed. Each is therefore a marked
+//! [`TempDir`], which the next command removes if it is not locked.
 
-use std::fs::{self, DirBuilder, File, Permissions};
+use std::fs::{self, DirBuilder, File};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, symlink};
+use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, OpenOptionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FlockOperation, StatVfsMountFlags, flock, statvfs};
 use rustix::process::geteuid;
 use uo2cb_node::mountpoint;
+use uo2cb_sys::dir_tree::{self, MARKER_FILE, TempDir};
+use uo2cb_sys::error::warn;
 use uo2cb_sys::escape::escape_path;
-use uo2cb_sys::shadow_socket::Tree;
+use uo2cb_sys::shadow_socket::{SOCKET, Tree};
 use uo2cb_tracer::semaphores;
+
+use super::SHADOW_DIR;
+use crate::paths::dir_entries;
 
 /// The subdirectory that records a node's semaphores.
 pub(super) const SEMAPHORE_DIR: &str = "semaphores";
 
 /// The symlink from a node's directory to a second one for the private files, if the first cannot hold them.
 const FILES_LINK: &str = "files";
+const RANDOM_NAME_LEN: usize = 6;
 /// The size of a container's /dev/shm.
 const SMALL_FILE_SYSTEM_BYTES: u64 = 64 << 20;
 
 /// A locked directory that only this user can enter. Dropping it removes the directory.
 #[derive(Debug)]
 pub struct PrivateDir {
-    path: PathBuf,
-    _lock: File,
+    dir: TempDir,
     /// The target of [`FILES_LINK`].
     files: Option<Box<Self>>,
 }
@@ -94,10 +99,10 @@ impl PrivateDir {
         let [shm, .., temp] = bases();
         let mut dir = Self::create_in(&shm).or_else(|_| Self::create_in(&temp))?;
 
-        if !can_hold_files(&dir.path) {
+        if !can_hold_files(dir.path()) {
             let mut suitable = bases().into_iter().filter(|base| can_hold_files(base));
             if let Some(files) = suitable.find_map(|base| Self::create_in(&base).ok()) {
-                symlink(&files.path, dir.path.join(FILES_LINK))?;
+                symlink(files.path(), dir.path().join(FILES_LINK))?;
                 dir.files = Some(Box::new(files));
             }
         }
@@ -108,7 +113,7 @@ impl PrivateDir {
     /// policy for fusermount3 allows no mounts.
     pub(super) fn with_mount_points() -> io::Result<(Self, [PathBuf; 3])> {
         let dir = Self::create_in(&std::env::temp_dir())?;
-        let points = Tree::ALL.map(|tree| dir.path.join(tree.name()));
+        let points = Tree::ALL.map(|tree| dir.path().join(tree.name()));
         for point in &points {
             fs::create_dir(point)?;
         }
@@ -119,10 +124,7 @@ impl PrivateDir {
         let parent = &parent_in(base);
         let create = || {
             let _parent_lock = create_and_lock_parent(parent)?;
-            let path = tempfile::Builder::new().prefix("").tempdir_in(parent)?.keep();
-            let lock = File::open(&path)?;
-            flock(&lock, FlockOperation::NonBlockingLockExclusive)?;
-            Ok(Self { path, _lock: lock, files: None })
+            Ok(Self { dir: TempDir::create_marked(parent, "")?, files: None })
         };
         create().map_err(|error: io::Error| io::Error::other(format!("{}: {error}", escape_path(parent))))
     }
@@ -130,14 +132,13 @@ impl PrivateDir {
     /// Removes the directories whose owners have been killed.
     pub fn remove_abandoned() {
         for parent in bases().map(|base| parent_in(&base)) {
-            let mut abandoned = Vec::new();
             let Ok(parent_lock) = lock_parent(&parent) else { continue };
-            for entry in crate::paths::dir_entries(&parent) {
-                let Ok(lock) = File::open(entry.path()) else { continue };
-                if flock(&lock, FlockOperation::NonBlockingLockExclusive).is_ok() {
-                    abandoned.push(Self { path: entry.path(), _lock: lock, files: None });
-                }
+            let abandoned: Vec<_> =
+                TempDir::abandoned(&parent, "").map(|dir| Self { dir, files: None }).collect();
+            for entry in dir_entries(&parent) {
+                let _ = remove_unmarked(&entry.path());
             }
+            let _ = fs::remove_dir(&parent);
 
             // Let other commands start during the removal.
             drop(parent_lock);
@@ -147,42 +148,53 @@ impl PrivateDir {
 
     /// The directory's canonical path.
     pub fn path(&self) -> &Path {
-        &self.path
+        self.dir.path()
     }
 }
 
 impl Drop for PrivateDir {
-    /// Errors are ignored, because the next command tries again.
     fn drop(&mut self) {
-        for point in Tree::ALL.map(|tree| self.path.join(tree.name())) {
-            if mountpoint::ours(&point) {
-                let _ = mountpoint::detach(&point);
-            }
-            // A recursive removal must not enter a tree that is still mounted.
-            if fs::remove_dir(&point).is_err_and(|error| error.kind() != io::ErrorKind::NotFound) {
-                return;
-            }
+        release(self.path());
+        match self.dir.remove() {
+            // A killed process is still writing there. The next command tries again.
+            Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {}
+            Err(error) => warn(&format!("cannot remove the fallback's files: {error}")),
+            Ok(()) => {}
         }
 
-        semaphores::remove_all(&self.path.join(SEMAPHORE_DIR));
-        remove_recursively(&self.path);
-
         // This fails while other commands use the parent.
-        if let Some(parent) = self.path.parent() {
+        if let Some(parent) = self.path().parent() {
             let _ = lock_parent(parent).and_then(|_lock| fs::remove_dir(parent));
         }
     }
 }
 
-/// Also removes the directories that the command has made read-only.
-pub(super) fn remove_recursively(dir: &Path) {
-    if fs::remove_dir_all(dir).is_ok() {
-        return;
+/// Removes the trees' mounts and the semaphores that belong to a private directory.
+fn release(dir: &Path) {
+    for point in Tree::ALL.map(|tree| dir.join(tree.name())) {
+        if mountpoint::ours(&point) {
+            let _ = mountpoint::detach(&point);
+        }
+        let _ = fs::remove_dir(point);
     }
-    let mut remaining = vec![dir.to_owned()];
-    while let Some(dir) = remaining.pop() {
-        let _ = fs::set_permissions(&dir, Permissions::from_mode(0o700));
-        remaining.extend(crate::paths::subdirectories(&dir));
+    semaphores::remove_all(&dir.join(SEMAPHORE_DIR));
+}
+
+/// Removes an abandoned directory that has no marker, because uo2cb 0.6.0 or earlier created it, or because its
+/// owner was killed at once. It must be empty, or hold a shadow or a command's emulated /proc.
+fn remove_unmarked(dir: &Path) -> io::Result<()> {
+    let lock = File::options().read(true).custom_flags(libc::O_DIRECTORY | libc::O_NOFOLLOW).open(dir)?;
+    if dir.file_name().is_none_or(|name| name.len() != RANDOM_NAME_LEN) || dir.join(MARKER_FILE).exists() {
+        return Ok(());
     }
-    let _ = fs::remove_dir_all(dir);
+    flock(&lock, FlockOperation::NonBlockingLockExclusive)?;
+
+    let socket = dir.join(SHADOW_DIR).join(SOCKET).symlink_metadata();
+    let has_shadow = socket.is_ok_and(|found| found.file_type().is_socket());
+    let has_command = dir_entries(dir).any(|entry| entry.path().join("proc/sys/fs/ocfs2/nm").is_dir());
+    let has_tree = Tree::ALL.iter().any(|tree| mountpoint::ours(&dir.join(tree.name())));
+    if has_shadow || has_command || has_tree {
+        release(dir);
+    }
+    if has_shadow || has_command { dir_tree::remove(dir) } else { fs::remove_dir(dir) }
 }

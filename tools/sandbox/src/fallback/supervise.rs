@@ -19,12 +19,13 @@ use rustix::process::{
 use uo2cb_node::{CRASH_STATUS, mountpoint};
 use uo2cb_process::log_file::open_log;
 use uo2cb_process::{daemonize, parent_death, spawn};
+use uo2cb_sys::dir_tree::TempDir;
 use uo2cb_sys::error::{CommandError, ErrorKind};
 use uo2cb_sys::{exec_error, which};
 use uo2cb_tracer::{Config, Tracer, Trees};
 
 use super::file_view::FileView;
-use super::private_dir::{SEMAPHORE_DIR, files_dir, remove_recursively};
+use super::private_dir::{SEMAPHORE_DIR, files_dir};
 use super::{Fallback, LabNode, PrivateDir, SHADOW_DIR};
 use crate::config::sandbox_error;
 use crate::init;
@@ -189,11 +190,8 @@ fn supervise(
         }
     }
 
-    let root =
-        tempfile::Builder::new().prefix("command-").tempdir_in(files_dir(&node.dir)).map_err(failed)?.keep();
-    let result = run_command(&sandbox, &node, &root, shared_node, parent, argv);
-    remove_recursively(&root);
-    result
+    let root = TempDir::create(&files_dir(&node.dir), "command-").map_err(failed)?;
+    run_command(&sandbox, &node, root.path(), shared_node, parent, argv)
 }
 
 fn run_command(

@@ -13,7 +13,8 @@ use super::path_fd::{Identity, PathFd};
 use super::removal::remove_entries;
 use crate::error::warn;
 
-const MARKER_FILE: &str = ".uo2cb-temporary";
+/// The file that [`TempDir::create_marked`] puts into a directory.
+pub const MARKER_FILE: &str = ".uo2cb-temporary";
 /// More than any marker has.
 const MAX_MARKER_BYTES: u64 = 1024;
 
