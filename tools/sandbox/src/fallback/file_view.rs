@@ -1,6 +1,7 @@
 //! The files that a traced command sees in place of the host's.
 
-use std::os::unix::fs::symlink;
+use std::fs::DirBuilder;
+use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
@@ -71,8 +72,12 @@ impl<'a> FileView<'a> {
                 .map(Path::to_owned),
         );
         kept.extend(sandbox.devices.iter().map(|device| device.path.clone()));
+
+        let mut kept: Vec<_> = kept.iter().flat_map(fs::canonicalize).collect();
+        // Put each directory before the paths below it.
+        kept.sort();
         for path in kept {
-            view.keep_visible(&path);
+            view.keep_visible(path);
         }
         Ok(view.redirections)
     }
@@ -89,12 +94,22 @@ impl<'a> FileView<'a> {
         Ok(real)
     }
 
-    /// Exempts a host file from the redirection of a directory above it.
-    fn keep_visible(&mut self, path: &Path) {
-        let Ok(path) = fs::canonicalize(path) else { return };
-        if self.redirections.iter().any(|(visible, _)| path.starts_with(visible) && path != *visible) {
-            self.redirect(path.clone(), path);
+    /// Exempts a host file from the redirection of a directory above it. `path` is canonical.
+    fn keep_visible(&mut self, path: PathBuf) {
+        let above = self.redirections.iter().filter(|(visible, _)| path.starts_with(visible));
+        let Some((visible, real)) = above.max_by_key(|(visible, _)| visible.as_os_str().len()) else {
+            return;
+        };
+        if *visible == path || visible == real {
+            return;
         }
+
+        // realpath(3) examines each directory on the way. Only the daemon may create one in a tree.
+        let between = path.parent().and_then(|parent| parent.strip_prefix(visible).ok());
+        if let Some(between) = between.filter(|_| !path.starts_with("/sys")) {
+            let _ = DirBuilder::new().recursive(true).mode(0o700).create(real.join(between));
+        }
+        self.redirect(path.clone(), path);
     }
 
     fn add_run(&mut self, sandbox: &Sandbox, run: &Path) -> io::Result<()> {
