@@ -45,6 +45,7 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
         named.push(sandbox.log.path.clone());
     }
     let mut shared = shared_paths::paths(&named);
+    shared_paths::warn_if_cwd_is_private(&shared);
     // Do not share a host disk if the sandbox needs its path for a `--device` disk or partition. The host
     // disk would hide the sandbox's device.
     shared.retain(|path| {

@@ -11,10 +11,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
-use rustix::fs::{CWD, FileType, StatVfs, StatVfsMountFlags, fstat, fstatvfs, statvfs};
+use rustix::fs::{Access, CWD, FileType, StatVfs, StatVfsMountFlags, access, fstat, fstatvfs, statvfs};
 use rustix::mount::{MoveMountFlags, OpenTreeFlags, UnmountFlags, move_mount, open_tree, unmount};
 use rustix::thread::UnshareFlags;
-use uo2cb_sys::error::CommandError;
+use uo2cb_sys::error::{CommandError, warn};
 use uo2cb_sys::escape::escape_path;
 
 use super::run_in_child;
@@ -73,10 +73,25 @@ pub(crate) fn paths(named: &[PathBuf]) -> Vec<PathBuf> {
     let data = variables.chain(links).chain([VAR_TMP.into()]).filter(|path| path.is_absolute());
     let data = data.filter_map(|path| fs::canonicalize(path).ok()).chain(env::current_dir());
     let mut paths: Vec<_> = data.filter(|path| can_be_data(path)).chain(named.iter().cloned()).collect();
-    paths.retain(|path| is_system(path) || path.starts_with("/run") || path.starts_with("/dev"));
+    paths.retain(|path| is_private(path));
     paths.sort();
     paths.dedup_by(|inner, outer| inner.starts_with(outer));
     paths
+}
+
+fn is_private(path: &Path) -> bool {
+    is_system(path) || path.starts_with("/run") || path.starts_with("/dev")
+}
+
+/// Warns if files that could be written to the working directory would not reach the host. `shared` is the result
+/// of [`paths`].
+pub(crate) fn warn_if_cwd_is_private(shared: &[PathBuf]) {
+    let Ok(cwd) = env::current_dir() else { return };
+    let is_shared = shared.iter().any(|path| cwd.starts_with(path));
+    if is_private(&cwd) && !is_shared && access(&cwd, Access::WRITE_OK).is_ok() {
+        let cwd = escape_path(&cwd);
+        warn(&format!("changes to the system directory {cwd} are discarded; to keep them, use --share"));
+    }
 }
 
 /// Whether the canonical `path` can hold the user's data, as opposed to the system's programs and settings.
@@ -112,6 +127,7 @@ impl HostMounts {
     /// Copies the mounts for a command that joins a running sandbox. Must be called on the host.
     pub fn open_for_join(named: &[PathBuf]) -> io::Result<Self> {
         let mut paths = paths(named);
+        warn_if_cwd_is_private(&paths);
         // Every sandbox already shares /var/tmp.
         paths.retain(|path| path != Path::new(VAR_TMP));
 
