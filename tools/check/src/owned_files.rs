@@ -1,10 +1,10 @@
 //! Tracks which files in a run's directory a check created, so that no other file is removed or overwritten.
 //!
 //! A run starts with [`claim`], which verifies that the run will overwrite no file, and then stores a
-//! manifest. When the check exits, [`seal`] adds a checksum for each file. [`clear`] removes a file only if
-//! it still has that checksum.
+//! manifest. Before the user is told of the files, [`seal`] adds a checksum for each one. [`clear`] removes a
+//! file, and [`rewrite`] replaces it, only if it still has that checksum.
 //!
-//! A killed check leaves no checksums, and uo2cb 0.3.0 and earlier leave no manifest. In such directories,
+//! A killed run leaves no checksums, and uo2cb 0.3.0 and earlier leave no manifest. In such directories,
 //! files are recognized by their name. Some files must also contain a known text, such as the start of a
 //! timeline's title.
 
@@ -128,8 +128,11 @@ struct Manifest {
     name: String,
     created: bool,
     layout: Layout,
-    /// The length and CRC-32 of each file. `None` until the check exits.
+    /// The length and CRC-32 of each file. `None` until the run has finished.
     checksums: Option<BTreeMap<String, (u64, u32)>>,
+    /// The files and subdirectories that [`rewrite`] is changing, so that their checksums do not apply.
+    #[serde(default)]
+    rewriting: Vec<String>,
 }
 
 impl Manifest {
@@ -163,7 +166,7 @@ impl Manifest {
         } else {
             return None;
         };
-        Some(Self { name: name_of(dir), created: true, layout, checksums: None })
+        Some(Self { name: name_of(dir), created: true, layout, checksums: None, rewriting: Vec::new() })
     }
 
     /// The files in `dir` that the check created and that are unchanged, with their checksums.
@@ -172,9 +175,11 @@ impl Manifest {
             let (length, start) = read_regular(&dir.join(&name))?;
             let checksum = (length, crc32fast::hash(&start));
             let is_own = match &self.checksums {
-                Some(checksums) => checksums.get(&name) == Some(&checksum),
+                Some(checksums) if !is_among(&name, &self.rewriting) => {
+                    checksums.get(&name) == Some(&checksum)
+                }
                 // Accept empty files too, because a full disk leaves the check's files empty.
-                None => length == 0 || fixed_content(&name).is_none_or(|text| contains(&start, text)),
+                _ => length == 0 || fixed_content(&name).is_none_or(|text| contains(&start, text)),
             };
             is_own.then_some((name, checksum))
         };
@@ -259,7 +264,7 @@ pub(crate) fn claim(dir: &Path, layout: Layout) -> Result<(), CommandError> {
     vacate(dir, layout)?;
     let created = !dir.exists();
     fs::create_dir_all(dir).map_err(|error| CommandError::at(dir, error))?;
-    Manifest { name: name_of(dir), created, layout, checksums: None }.write(dir)
+    Manifest { name: name_of(dir), created, layout, checksums: None, rewriting: Vec::new() }.write(dir)
 }
 
 /// Adds the checksums of a finished run's files to the manifest. Does nothing if `dir` has no manifest, or if
@@ -269,6 +274,39 @@ pub(crate) fn seal(dir: &Path) {
     // Ignore a write error, which does not affect the results. `clear` can handle a manifest without
     // checksums.
     let _ = Manifest { checksums: Some(manifest.owned_files(dir)), ..manifest }.write(dir);
+}
+
+/// Calls `write`, which may change the files and subdirectories `names` in the sealed directory `dir`. Fails instead
+/// if the user has changed one of them.
+pub(crate) fn rewrite(
+    dir: &Path,
+    names: &[&str],
+    write: impl FnOnce() -> Result<(), CommandError>,
+) -> Result<(), CommandError> {
+    let Some(mut manifest) = Manifest::read(dir) else {
+        return Err(CommandError::at(dir, "moved or removed during the check"));
+    };
+    let owned = manifest.owned_files(dir);
+    for name in manifest.layout.entries(dir) {
+        if is_among(&name, names) && !owned.contains_key(&name) {
+            return Err(CommandError::at(
+                &dir.join(name),
+                "modified during the check, so it is not replaced",
+            ));
+        }
+    }
+
+    manifest.rewriting = names.iter().map(ToString::to_string).collect();
+    manifest.write(dir)?;
+    let written = write();
+
+    manifest.checksums = Some(manifest.owned_files(dir));
+    manifest.rewriting.clear();
+    written.and(manifest.write(dir))
+}
+
+fn is_among(name: &str, entries: &[impl AsRef<Path>]) -> bool {
+    entries.iter().any(|entry| Path::new(name).starts_with(entry))
 }
 
 fn lab_in(dir: &Path) -> Option<LabDir> {
@@ -347,6 +385,26 @@ mod tests {
         write(&dir, "n1.out n1.failure faults.sh", "output");
         clear(&dir).unwrap();
         assert_eq!(list(&dir), ["faults.sh", "minimal/a/notes", "n3.out", "volume"]);
+    }
+
+    #[test]
+    fn a_rewrite_neither_replaces_nor_adopts_an_edited_file() {
+        let output = tempfile::tempdir().unwrap();
+        let dir = output.path().join("1");
+        claim(&dir, STACK).unwrap();
+        write(&dir, "n1.out n2.out timeline.html", TIMELINE);
+        seal(&dir);
+        write(&dir, "n1.out", "mine");
+
+        let refused = rewrite(&dir, &["n1.out"], || unreachable!()).unwrap_err();
+        assert!(refused.message.contains("n1.out: modified during the check"));
+        let minimize = || {
+            write(&dir, "n2.out minimal/n1.log", "shorter");
+            Ok(())
+        };
+        rewrite(&dir, &["n2.out", "minimal"], minimize).unwrap();
+        clear(&dir).unwrap();
+        assert_eq!(list(&dir), ["n1.out"]);
     }
 
     #[test]

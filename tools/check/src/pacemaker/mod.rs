@@ -169,6 +169,7 @@ impl PacemakerCheck<'_> {
         let scenario = run.scenario;
         let target = run.target;
         let outcome = ScenarioRun { common, root, cancel, progress, model, scenario, target, name }.run();
+        owned_files::seal(&common.output.join(name));
         progress.finish_run();
         outcome
     }

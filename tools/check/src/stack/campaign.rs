@@ -26,7 +26,8 @@ use super::shrink::{Failure, shrink};
 use super::shrink_report::{MinimizedRun, replay_line, rerun_line, write_timelines};
 use crate::admission::AdmissionControl;
 use crate::artifact_paths::{
-    FULL_TIMELINE_FILE, REPRO_SCRIPT_FILE, SCHEDULE_FILE, TIMELINE_FILE, VIOLATION_FILE, clear_minimal,
+    FULL_TIMELINE_FILE, MINIMAL_DIR, REPRO_SCRIPT_FILE, SCHEDULE_FILE, TIMELINE_FILE, VIOLATION_FILE,
+    clear_minimal,
 };
 use crate::cancel::Cancel;
 use crate::config::CommonConfig;
@@ -233,7 +234,11 @@ impl Campaign<'_> {
             return Some(reproducer.record);
         }
 
-        clear_minimal(&run.dir, self.check.config.nodes);
+        // After an error, the files stay.
+        let _ = owned_files::rewrite(&run.dir, &[MINIMAL_DIR], || {
+            clear_minimal(&run.dir, self.check.config.nodes);
+            Ok(())
+        });
         let why = if error.is_some() {
             "the minimization stopped before the violation recurred"
         } else {
@@ -247,8 +252,11 @@ impl Campaign<'_> {
 
     fn save_reproducer(&self, run: &Run, reproducer: &MinimizedRun) -> Result<(), CommandError> {
         let title = headline(&reproducer.record.rule, &reproducer.title(run));
-        self.write_schedule(run, &reproducer.faults, &title)?;
-        write_timelines(&self.check, run)
+        let files = [SCHEDULE_FILE, REPRO_SCRIPT_FILE, TIMELINE_FILE, FULL_TIMELINE_FILE];
+        owned_files::rewrite(&run.dir, &files, || {
+            self.write_schedule(run, &reproducer.faults, &title)?;
+            write_timelines(&self.check, run)
+        })
     }
 
     /// Prints and saves a violation immediately, without waiting for the other runs.
@@ -264,12 +272,14 @@ impl Campaign<'_> {
         let will_minimize = self.check.config.minimizes() && report.first_failure.is_none();
         let page = if will_minimize { FULL_TIMELINE_FILE } else { TIMELINE_FILE };
         let Some((text, violation)) = report.add(run, outcome, page) else {
+            owned_files::seal(&run.dir);
             self.reporter.print_if_noninteractive(&pass_line(run, outcome));
             return self.reporter.update_junit(&report.summary(), false);
         };
 
         let steps = outcome.violations.first().map(|first| outcome.steps_before(first)).unwrap_or_default();
         let saved = self.save_violation(run, &violation, &steps, page);
+        owned_files::seal(&run.dir);
         let can_replay = !will_minimize && self.check.config.replay.is_none();
         self.reporter
             .print(&(text + &if can_replay { replay_line(&self.check, run) } else { String::new() }));

@@ -18,6 +18,7 @@ use crate::artifact_paths::{
     FULL_TIMELINE_FILE, LAB_SUBDIR, MERGED_LOG_FILE, MINIMAL_DIR, SCHEDULE_FILE, TIMELINE_FILE, log_paths,
     output_path, write_merged_log,
 };
+use crate::owned_files;
 use crate::text_format::INDENT;
 
 /// The smallest set of faults that still caused a violation.
@@ -43,14 +44,15 @@ pub(super) fn save_sample(
     violation: &Violation,
 ) -> Result<String, CommandError> {
     let minimal = original.dir.join(MINIMAL_DIR);
-    fs::create_dir_all(&minimal).map_err(|error| CommandError::at(&minimal, error))?;
-    let outputs = (1..=check.config.nodes).map(|node| output_path(&trial.dir, node));
-    for file in log_paths(&trial.dir.join(LAB_SUBDIR), check.config.nodes).into_iter().chain(outputs) {
-        let copy = minimal.join(file.file_name().unwrap_or_default());
-        fs::copy(&file, &copy).map_err(|error| CommandError::at(&copy, error))?;
-    }
-
-    write_merged_log(&trial.dir.join(LAB_SUBDIR), &minimal)?;
+    owned_files::rewrite(&original.dir, &[MINIMAL_DIR], || {
+        fs::create_dir_all(&minimal).map_err(|error| CommandError::at(&minimal, error))?;
+        let outputs = (1..=check.config.nodes).map(|node| output_path(&trial.dir, node));
+        for file in log_paths(&trial.dir.join(LAB_SUBDIR), check.config.nodes).into_iter().chain(outputs) {
+            let copy = minimal.join(file.file_name().unwrap_or_default());
+            fs::copy(&file, &copy).map_err(|error| CommandError::at(&copy, error))?;
+        }
+        write_merged_log(&trial.dir.join(LAB_SUBDIR), &minimal)
+    })?;
 
     let at = seconds_since(outcome.start_time, violation.time.unix());
     let headline = headline(&violation.rule, &violation.text);
