@@ -42,6 +42,8 @@ pub(super) fn script(check: &StackContext<'_>, title: &str, schedule: &Schedule)
     let title = title.replace(char::is_control, " ");
     let path = shell_quote([exe_dir()?]);
     let command = replay_command(check, Path::new("/dev/stdin"), &["--keep", "--output", "by-hand.check"]);
+    let lab = format!("by-hand.check/{REPLAY_DIR}/{LAB_SUBDIR}");
+    let timeline = format!("by-hand.check/{REPLAY_DIR}/{TIMELINE_FILE}");
 
     Ok(format!(
         r#"#!/bin/sh
@@ -49,12 +51,16 @@ pub(super) fn script(check: &StackContext<'_>, title: &str, schedule: &Schedule)
 # Replays the run in a new lab, and exits like the check. Run this script from the directory in which you ran the check.
 # To watch the lab from another terminal, run: uo2cb lab --dir by-hand top
 export UO2CB_LAB=by-hand PATH="$PATH":{path}
-[ -h by-hand ] || ln -sT by-hand.check/{REPLAY_DIR}/{LAB_SUBDIR} by-hand
+[ -h by-hand ] || ln -sT {lab} by-hand
 {command} <<'END'
 {schedule}END
 status=$?
-[ ! -h by-hand ] || rm by-hand
-[ ! -e by-hand.check/{REPLAY_DIR}/{TIMELINE_FILE} ] || cp by-hand.check/{REPLAY_DIR}/{TIMELINE_FILE} by-hand.html
+[ "$(readlink by-hand)" != {lab} ] || rm by-hand
+if [ -e by-hand.html ] && ! grep -qs '<title>uo2cb: ' by-hand.html; then
+    echo "by-hand.html is not a timeline, so it is not replaced" >&2
+elif [ -e {timeline} ]; then
+    cp {timeline} by-hand.html
+fi
 exit $status
 "#
     ))

@@ -4,7 +4,7 @@ use std::env;
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use uo2cb_sys::escape::escape_path;
@@ -114,12 +114,12 @@ fn is_starting(log: &Path) -> bool {
     pid.is_some_and(|pid| Path::new("/proc").join(pid).exists())
 }
 
-/// Whether a file is empty or starts like a node's log. The name alone is not enough, because a user's file
+/// Whether a file is empty or has `text` near its start. The name alone is not enough, because a user's file
 /// such as `2026-12.log` matches the pattern `PID-N.log`.
-fn is_node_log(log: &Path) -> bool {
+fn is_empty_or_has(path: &Path, text: &str) -> bool {
     let mut head = Vec::new();
-    let read = File::open(log).and_then(|file| file.take(256).read_to_end(&mut head));
-    read.is_ok() && (head.is_empty() || String::from_utf8_lossy(&head).contains("uo2cb"))
+    let mut read = || File::open(path)?.take(256).read_to_end(&mut head);
+    path.is_file() && read().is_ok() && (head.is_empty() || String::from_utf8_lossy(&head).contains(text))
 }
 
 /// Removes the files of exited nodes, except for the most recent logs.
@@ -130,7 +130,7 @@ fn remove_stale_files(dir: &Path) {
             && fs::symlink_metadata(log).is_ok_and(|found| found.is_file() && found.uid() == euid)
             && fs::symlink_metadata(log.with_extension("sock")).is_err()
             && !is_starting(log)
-            && is_node_log(log)
+            && is_empty_or_has(log, "uo2cb")
     };
     let mut logs: Vec<_> = files_with_extension(dir, "log").into_iter().filter(is_stale).collect();
     logs.sort_by_key(|log| fs::symlink_metadata(log).and_then(|log| log.modified()).ok());
@@ -149,7 +149,9 @@ fn remove_stale_files(dir: &Path) {
     for extension in ["bridge", "regions", "regions-new"] {
         for path in files_with_extension(dir, extension) {
             let node = fs::symlink_metadata(path.with_extension("sock"));
-            if is_generated_name(&path, extension) && node.is_err() {
+            let is_socket = fs::symlink_metadata(&path).is_ok_and(|found| found.file_type().is_socket());
+            let is_ours = is_socket || is_empty_or_has(&path, r#"{"regions":"#);
+            if is_generated_name(&path, extension) && node.is_err() && is_ours {
                 let _ = fs::remove_file(path);
             }
         }
@@ -208,6 +210,7 @@ mod tests {
         fs::write(at("1.sock.mounts"), "").unwrap();
         fs::write(at("precious.mounts"), "").unwrap();
         fs::write(at("1.regions"), "").unwrap();
+        fs::write(at("2026.regions"), "north, south").unwrap();
         remove_stale_files(dir.path());
         assert!(starting.exists());
         fs::remove_file(starting).unwrap();
@@ -216,7 +219,7 @@ mod tests {
         assert_eq!(logs.iter().filter(|log| !is_generated_name(log, "log")).count(), 12);
         assert_eq!(logs.len(), 12 + MAX_OLD_LOGS);
         assert!(at("precious.mounts").exists() && !at("1.sock.mounts").exists());
-        assert!(!at("1.regions").exists());
+        assert!(!at("1.regions").exists() && at("2026.regions").exists());
         // A new node must not write to a log that is kept.
         let kept = logs.iter().find(|log| is_generated_name(log, "log")).unwrap();
         let pid = kept.file_stem().unwrap().to_str().unwrap().parse().unwrap();
