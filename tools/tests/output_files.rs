@@ -98,3 +98,22 @@ fn a_rewritten_file_keeps_its_owner() {
         assert!(env.read("file").contains(output));
     }
 }
+
+#[test]
+fn an_output_that_names_an_input_of_the_command_is_refused() {
+    let env = TestEnv::new();
+    env.write("input", "kept");
+    symlink("input", env.path("symlink")).unwrap();
+    fs::hard_link(env.path("input"), env.path("link")).unwrap();
+
+    for command in [
+        "mount config --nodes n1=127.0.0.1 --local n1 --region R=input --log symlink",
+        "mount config --cluster-conf input --log link",
+        "lab check --junit link --replay input -- true",
+        "lab check --junit input -- sh input",
+        "lab check-pacemaker --junit symlink --corosync input",
+    ] {
+        env.fails(command, 2, "would write to the input input");
+        assert_eq!(env.read("input"), "kept", "{command}");
+    }
+}

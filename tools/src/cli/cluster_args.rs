@@ -81,6 +81,11 @@ pub(crate) struct ClusterSetup {
 }
 
 impl ClusterArgs {
+    /// The cluster.conf and the regions' disks.
+    pub(crate) fn input_files(&self) -> impl Iterator<Item = &PathBuf> {
+        self.regions.iter().filter_map(|region| region.device.as_ref()).chain(&self.cluster_conf)
+    }
+
     /// Validates the options, and prints warnings to standard error. Returns `None` if the options define no
     /// cluster.
     ///

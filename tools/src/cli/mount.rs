@@ -20,7 +20,7 @@ use uo2cb_process::log_file::{STDERR, open_log};
 use uo2cb_process::sd_notify::notify_ready;
 use uo2cb_process::signals::{self, SignalRequest};
 use uo2cb_process::{daemonize, parent_death};
-use uo2cb_sys::atomic_file::Destination;
+use uo2cb_sys::atomic_file::{Destination, check_not_input};
 use uo2cb_sys::error::{CommandError, ErrorKind};
 use uo2cb_sys::fast_clock::{FastClock, Waiter};
 use uo2cb_sys::hang_detection::run_with_timeout;
@@ -302,6 +302,7 @@ impl Mount {
         if !self.foreground && self.report.is_none() {
             check_log(self.log.as_deref(), 0..=RawFd::MAX)?;
         }
+        check_not_input("--log", self.log.as_deref(), self.setup.input_files())?;
         self.setup.resolve(self.report.is_some())
     }
 

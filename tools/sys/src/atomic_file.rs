@@ -14,6 +14,9 @@ use rustix::fs::{
 use rustix::io::Errno;
 use tempfile::NamedTempFile;
 
+use crate::error::CommandError;
+use crate::escape::escape_path;
+
 /// The kernel's limit on the symlinks in one path.
 const MAX_SYMLINKS: usize = 40;
 const ACL_XATTR: &str = "system.posix_acl_access";
@@ -95,6 +98,31 @@ pub fn check_output(path: &Path) -> io::Result<()> {
             Err(error) => Err(error),
         },
     }
+}
+
+/// Fails if `output`, the value of `option`, is one of the files or disks that the same command reads.
+pub fn check_not_input(
+    option: &str,
+    output: Option<&Path>,
+    inputs: impl IntoIterator<Item = impl AsRef<Path>>,
+) -> Result<(), CommandError> {
+    let Some(Ok(output)) = output.map(fs::metadata) else { return Ok(()) };
+    let is_output = |input: Metadata| {
+        if input.file_type().is_block_device() {
+            return output.file_type().is_block_device() && input.rdev() == output.rdev();
+        }
+        input.is_file() && (input.dev(), input.ino()) == (output.dev(), output.ino())
+    };
+
+    for input in inputs {
+        if fs::metadata(&input).is_ok_and(is_output) {
+            let input = escape_path(input.as_ref());
+            return Err(CommandError::usage(format!(
+                "{option} would write to the input {input}; name another file"
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn create(path: &Path, text: &str, mode: Option<u32>) -> io::Result<()> {

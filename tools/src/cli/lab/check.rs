@@ -248,6 +248,10 @@ fn parse_fault_numbers(text: &str) -> Result<FaultNumbers, String> {
 impl Check {
     pub(super) fn run(self) -> Result<(), CommandError> {
         self.reject_stray_arguments()?;
+        let cib = self.pacemaker.as_ref().and_then(Option::as_deref);
+        let files = [cib, self.corosync.as_deref(), self.replay.as_deref()];
+        let words = self.command.iter().chain(&self.mount_helper).map(|word| Some(word.as_ref()));
+        self.common.protect_inputs(files.into_iter().chain(words))?;
         let mut usage_error = self.validate_faults().err();
 
         let faults = self.faults.into_iter();

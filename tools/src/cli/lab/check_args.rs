@@ -1,11 +1,12 @@
 //! The options that `uo2cb lab check` and `uo2cb lab check-pacemaker` share, and the start of a check.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, ValueHint};
 use uo2cb_check::{Cancel, CommonConfig, Target, run_check};
 use uo2cb_sandbox::fallback::Selection;
+use uo2cb_sys::atomic_file::check_not_input;
 use uo2cb_sys::error::CommandError;
 
 use crate::cli::common_args;
@@ -40,6 +41,14 @@ pub(super) struct CheckArgs {
 }
 
 impl CheckArgs {
+    /// Fails if the JUnit report would replace one of `inputs`.
+    pub(super) fn protect_inputs<'a>(
+        &self,
+        inputs: impl IntoIterator<Item = Option<&'a Path>>,
+    ) -> Result<(), CommandError> {
+        check_not_input("--junit", self.junit.as_deref(), inputs.into_iter().flatten())
+    }
+
     /// Runs a check. `usage_error` is a problem with the options of that check; see [`run_check`].
     pub(super) fn run(self, target: Target, usage_error: Option<CommandError>) -> Result<(), CommandError> {
         if self.fast_clock {

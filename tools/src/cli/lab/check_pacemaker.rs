@@ -87,6 +87,7 @@ impl From<ScenarioArg> for Scenario {
 
 impl CheckPacemaker {
     pub(super) fn run(self) -> Result<(), CommandError> {
+        self.common.protect_inputs([self.cib.as_deref(), self.corosync.as_deref()])?;
         let config = PacemakerConfig {
             cib: self.cib,
             corosync: self.corosync,
