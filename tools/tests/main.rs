@@ -46,6 +46,7 @@ mod timeline;
 mod top;
 mod tree_reference;
 mod unresponsive;
+mod user_files;
 mod vm;
 mod wait;
 mod wheel;

@@ -1,4 +1,4 @@
-//! The cases with mounts are in tools/tests/user_files.rs.
+//! The cases with mounts are in tools/tests/user_files.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
