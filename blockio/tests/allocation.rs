@@ -1,5 +1,5 @@
 //! Checks that a heartbeat cycle allocates no memory, either in the queue's thread or in a worker thread.
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
 mod common;
 

@@ -1,5 +1,5 @@
 //! Tests of devices and I/O queues.
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
 mod common;
 mod devices;

@@ -8,6 +8,7 @@
 //!
 //! The crate also contains the smaller FUSE file systems that the sandbox uses: an overlay for kernel
 //! settings, generated files and a single-node dlmfs.
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod cache_invalidation;
 #[doc(hidden)]

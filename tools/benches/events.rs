@@ -1,7 +1,7 @@
 //! Measures the latency from linking a node into a heartbeat region, or unlinking it, until a client of the
 //! control socket receives the event. Run it with `cargo bench -p uo2cb --bench events`. It has no pass
 //! criterion.
-#![allow(clippy::unwrap_used, missing_docs)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, missing_docs)]
 
 use std::fs;
 use std::os::unix::fs::symlink;

@@ -1,5 +1,5 @@
 //! Checks that a heartbeat cycle allocates no memory, in the heartbeat, timer and disk threads.
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::fs::File;

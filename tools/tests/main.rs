@@ -1,6 +1,6 @@
 //! Tests of the `uo2cb` command and library. They are modules of one executable, so that it is linked only
 //! once and the mostly idle tests run in parallel.
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
 mod call_faults;
 mod check_pacemaker;

@@ -14,7 +14,7 @@
 //! `iomap_dio_complete_work`; the `workqueue_queue_work` tracepoint shows it once per heartbeat.) Under
 //! stress-ng, the 99th percentile of lateness was 191 ms for nodes with real-time priority. It was 4.4 ms for
 //! a loop of pread(2) and pwrite(2) that ran at the same time with the same priority.
-#![allow(clippy::unwrap_used, missing_docs)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, missing_docs)]
 
 mod baselines;
 mod node;

@@ -8,7 +8,7 @@
 //!
 //! The compared variants alternate within one run. The targets are printed with the results, and missing them
 //! is not a failure.
-#![allow(clippy::unwrap_used, missing_docs)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, missing_docs)]
 
 mod idle_cpu;
 mod latency;

@@ -11,6 +11,7 @@
 //! [`fail_each`] implements `uo2cb fail-each`, which tests a single command in sandboxes instead of labs.
 //!
 //! The other modules are shared. They manage the output directory, run labs in parallel, and report the verdict.
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod admission;
 mod artifact_paths;

@@ -9,6 +9,7 @@
 //! - Other processes send the requests in [`rpc`] to the supervisor through [`client`], and stop the lab through [`teardown`].
 //! - `lab run` uses [`node_namespaces`] and [`parallel_commands`]. `lab status` and `lab wait` use [`node_status`] and
 //!   [`conditions`].
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod boot_config;
 pub mod client;

@@ -5,6 +5,7 @@
 //!
 //! A [`Builder`] starts a [`Node`]. [`control`] is the client side of a node's control socket, [`mountpoint`] prepares
 //! and cleans up mount points, and [`setup`] creates a cluster in a node's tree.
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod call_fault;
 pub mod control;

@@ -9,6 +9,7 @@
 //! 3. While a [`Scenario`] runs, all events are appended to one [`History`].
 //! 4. A [`Replay`] of the history yields the [`Verdict`].
 //! 5. [`ClusterModel::diagnose`] finds the setting that explains a [`Violation`], and may suggest a [`Fix`].
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod cib_query;
 mod corosync_conf;

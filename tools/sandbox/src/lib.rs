@@ -33,6 +33,7 @@
 //! have to wait for the daemon, which may be paused.
 //!
 //! On a host without namespaces or FUSE, [`Sandbox::run_traced`] uses the ptrace [`fallback`] instead.
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod boot_id;
 mod config;

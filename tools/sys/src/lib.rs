@@ -5,6 +5,7 @@
 //! - [`dir_tree::TempDir`], a temporary directory whose removal cannot reach other files.
 //! - [`mountinfo::Mounts`], a parsed mount table.
 //! - [`hang_detection::AdaptiveTimeout`], a timeout that distinguishes a hung peer from CPU starvation.
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod atomic_file;
 pub mod dir_tree;

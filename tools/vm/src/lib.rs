@@ -22,6 +22,7 @@
 //!   ([`Snapshot`]), so that several clones share one boot.
 //! - [`Machine`] is a running VM. Its init process assembles the root file system and starts the guest agent.
 //! - [`Agent`] is the host-side client of the guest agent, and runs each [`Task`].
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod agent_client;
 #[doc(hidden)]
