@@ -136,7 +136,7 @@ impl Scene {
         let real = if is_redirected { format!("$private{dir}") } else { dir.into() };
 
         let set = match self.next_kind(6) {
-            4 if self.mode == Mode::Sandbox => {
+            4 | 5 if self.mode == Mode::Sandbox => {
                 format!(r#"mkdir -p "{dir}"; free_mount_id "{dir}"; mount --bind project "{dir}""#)
             }
             4 | 5 if is_redirected => {
