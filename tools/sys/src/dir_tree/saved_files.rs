@@ -21,7 +21,7 @@ const DIRECTORY_REPLACED: &str =
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SavedFiles(Vec<(OsString, Location, Entry)>);
 
-/// Where the directory of a path really is, or would be created.
+/// A path without symlinks in its directory, and the mount on which that directory is or would be created.
 #[derive(Debug, Serialize, Deserialize)]
 struct Location {
     resolved: OsString,
@@ -70,7 +70,7 @@ impl SavedFiles {
                 other => other?,
             };
 
-            let entry = if is_shared(&resolved.join(name), shared) {
+            let entry = if is_shared(&resolved, shared) {
                 Entry::Ignored
             } else if missing.is_empty() {
                 Entry::read(&dir, name, shared)?
@@ -110,23 +110,21 @@ impl SavedFiles {
     }
 }
 
-/// The directory of `path` without symlinks. It need not exist.
+/// Resolves the symlinks in the directory of `path`, which need not exist.
 fn resolve_parent(path: &Path) -> PathBuf {
-    let parent = path.parent().unwrap_or(path);
-    for ancestor in parent.ancestors() {
-        if let (Ok(mut resolved), Ok(rest)) = (ancestor.canonicalize(), parent.strip_prefix(ancestor)) {
-            resolved.extend(rest);
-            return resolved;
+    for ancestor in path.ancestors().skip(1) {
+        if let (Ok(existing), Ok(rest)) = (ancestor.canonicalize(), path.strip_prefix(ancestor)) {
+            return existing.join(rest);
         }
     }
-    parent.into()
+    path.into()
 }
 
-/// Walks from `top` towards `path`, as far as there are directories. Returns the last file on the way, and the
-/// names that remain.
+/// Walks from `top` towards the directory of `path`, as far as there are directories. Returns the last file on the
+/// way, and the names that remain.
 fn descend(top: &Path, path: &Path) -> io::Result<(PathFd, Vec<OsString>)> {
     let relative = path.strip_prefix(top).map_err(|error| error_at(path, io::Error::other(error)))?;
-    let mut names = relative.iter().peekable();
+    let mut names = relative.parent().unwrap_or(relative).iter().peekable();
     let mut current = PathFd::open(top)?.created_by_uo2cb();
 
     while let Some(name) = names.peek() {
