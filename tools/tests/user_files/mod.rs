@@ -4,13 +4,13 @@
 //! mounts or moves the project into the places that the command cleans up, and runs the command.
 //! `UO2CB_TEST_SEEDS=N` performs the rounds for N seeds.
 
-mod scene;
+mod fixture;
 
 use std::fs;
 use std::io::Write;
 use std::process::Stdio;
 
-use self::scene::{Mode, Scene};
+use self::fixture::{Fixture, Mode};
 use crate::common::labs::Labs;
 use crate::common::{KillOnDrop, User, kill, stdout_lines, wait_for_exit};
 
@@ -20,82 +20,82 @@ const IS_PRIVATE: &str =
     "grep -qx O2CB_BOOTCLUSTER=c /etc/default/o2cb; grep -q 192.0.2.1 /etc/ocfs2/cluster.conf";
 
 /// Calls `round` for each of `seeds` seeds, in the sandbox and in the fallback.
-fn for_each_scene(seeds: u64, round: impl Fn(&mut Scene)) {
+fn for_each_fixture(seeds: u64, round: impl Fn(&mut Fixture)) {
     let from_env = std::env::var("UO2CB_TEST_SEEDS").ok().map(|seeds| seeds.parse().unwrap());
     for mode in Mode::available() {
         for seed in 0..from_env.unwrap_or(seeds) {
-            round(&mut Scene::new(mode, seed));
+            round(&mut Fixture::new(mode, seed));
         }
     }
 }
 
 #[test]
 fn reset_and_the_end_of_a_run() {
-    for_each_scene(3, |scene| {
-        scene.plant_dirs(&["tmp/uo2cb-fallback-$UID/backup", "tmp/uo2cb-fallback-$UID/notes"]);
-        scene.plant_files(&["run/2026.log", "run/2026.regions", "run/2026.clock"]);
+    for_each_fixture(3, |fixture| {
+        fixture.plant_dirs(&["tmp/uo2cb-fallback-$UID/backup", "tmp/uo2cb-fallback-$UID/notes"]);
+        fixture.plant_files(&["run/2026.log", "run/2026.regions", "run/2026.clock"]);
 
         let mut script = String::new();
         for dir in ["/etc/ocfs2", "/etc/default", "/etc/ocfs2/new", "/etc/ocfs2/new/deeper", "/run/new"] {
-            let trap = scene.trap(dir, &["o2cb", "cluster.conf"]);
+            let trap = fixture.trap(dir, &["o2cb", "cluster.conf"]);
             // A refusal is allowed, but no other failure.
             let steps = format!("{IS_PRIVATE}\n{}\n\"$UO\" reset || test $? = 1\n{}", trap.set, trap.undo);
-            script += &scene.run_with_steps(&format!("run {CLUSTER}"), &steps);
+            script += &fixture.run_with_steps(&format!("run {CLUSTER}"), &steps);
         }
-        scene.verify(&script);
+        fixture.verify(&script);
     });
 }
 
 #[test]
 fn fail_each() {
-    for_each_scene(1, |scene| {
-        scene.plant_dirs(&["tmp/uo2cb-fail-each-reports", "tmp/uo2cb-fail-each-a1B2c3"]);
+    for_each_fixture(1, |fixture| {
+        fixture.plant_dirs(&["tmp/uo2cb-fail-each-reports", "tmp/uo2cb-fail-each-a1B2c3"]);
 
         // The user's directories are older than a minute.
-        let trap = scene.trap("$own/new", &["notes"]);
+        let trap = fixture.trap("$own/new", &["notes"]);
         let steps = format!(
             r#"own=$(find "$TMPDIR" -maxdepth 1 -name 'uo2cb-fail-each-*' -mmin -1); test -d "$own"
             test -e "$own/new" || {{ {}; }}
             cat /sys/fs/o2cb/interface_revision"#,
             trap.set
         );
-        let script = scene.run_with_steps("fail-each --jobs 1", &steps);
-        scene.verify(&script);
+        let script = fixture.run_with_steps("fail-each --jobs 1", &steps);
+        fixture.verify(&script);
     });
 }
 
 #[test]
 fn lab_up_and_down() {
-    for_each_scene(2, |scene| {
-        scene.plant_dirs(&["tmp/lab-a1B2c3"]);
+    for_each_fixture(2, |fixture| {
+        fixture.plant_dirs(&["tmp/lab-a1B2c3"]);
         let up = "\"$UO\" lab up --mode user --nodes 1 --die-with-parent";
         let mut script = format!("{up}\n\"$UO\" lab run 1 -- true\n\"$UO\" lab down --keep\n");
-        scene.verify(&script);
+        fixture.verify(&script);
 
-        scene.plant_dirs(&["lab/n2.data", "lab/.etc-a1B2c3", "lab/.uo2cb-a1B2c3"]);
-        scene.plant_files(&["lab/n2.log", "lab/R.disk"]);
+        fixture.plant_dirs(&["lab/n2.data", "lab/.etc-a1B2c3", "lab/.uo2cb-a1B2c3"]);
+        fixture.plant_files(&["lab/n2.log", "lab/R.disk"]);
         script = format!("{up}\n");
         for dir in ["lab/n1.data/new", "lab/n1.etc", "lab/run/new"] {
-            script += &format!("{}\n", scene.link_or_mount(dir, &["hosts"]));
+            script += &format!("{}\n", fixture.link_or_mount(dir, &["hosts"]));
         }
         // Both commands remove the lab's files, and may refuse that.
         script +=
             &format!("\"$UO\" lab down || test $? = 1\n{up} || test $? = 1\n\"$UO\" lab down || test $? = 1");
-        scene.verify(&script);
+        fixture.verify(&script);
     });
 }
 
 #[test]
 fn lab_check() {
-    for_each_scene(1, |scene| {
-        scene.plant_dirs(&["check/3-2", "check/3-copy", "check/3/notes"]);
-        scene.plant_files(&["check/3-2/n1.out", "check/3-2/timeline.html", "check/3/n9.out"]);
+    for_each_fixture(1, |fixture| {
+        fixture.plant_dirs(&["check/3-2", "check/3-copy", "check/3/notes"]);
+        fixture.plant_files(&["check/3-2/n1.out", "check/3-2/timeline.html", "check/3/n9.out"]);
 
-        // The stack does not start, so the check ends at once and keeps its files for the second one to remove.
+        // The stack does not start, so the check ends early and keeps its files for the second one to remove.
         let check = "\"$UO\" lab check --seed 3 --runs 1 --nodes 2 --faults kill --detection-time 1s -- false \
                      || test $? = 3";
-        let trap = scene.link_or_mount("check/3/lab/n1.data/new", &["notes"]);
-        scene.verify(&format!("{check}\ntest -e check/3/n1.out\n{trap}\n{check}"));
+        let trap = fixture.link_or_mount("check/3/lab/n1.data/new", &["notes"]);
+        fixture.verify(&format!("{check}\ntest -e check/3/n1.out\n{trap}\n{check}"));
     });
 }
 

@@ -1,4 +1,4 @@
-//! The user's files of one round, and the shell commands that put them in harm's way.
+//! The user's files of one round, and the shell commands that make uo2cb's paths lead to them.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, Permissions};
@@ -16,7 +16,7 @@ use crate::common::{TestEnv, User, can_mount, text};
 const NAMES: [&str; 8] =
     ["n1.log", "lab.json", ".uo2cb-temporary", ".uo2cb-check", "run", "-rf", "a b", "x\ny"];
 
-/// Uses up the free mount IDs below that of the mount on $1 and unmounts it, so that the next mount reuses its ID.
+/// Uses up the free mount IDs that are lower than the ID of $1 and unmounts $1, so that the next mount reuses it.
 const FREE_MOUNT_ID: &str = r#"
 free_mount_id() {
     id_of() { awk -v point="$1" '$5 == point { id = $1 } END { print id + 0 }' /proc/self/mountinfo; }
@@ -59,7 +59,7 @@ pub(super) struct Trap {
 /// The mode and the content or target of each file.
 type Snapshot = BTreeMap<PathBuf, (u32, Vec<u8>)>;
 
-pub(super) struct Scene {
+pub(super) struct Fixture {
     env: TestEnv,
     mode: Mode,
     seed: u64,
@@ -69,14 +69,14 @@ pub(super) struct Scene {
     trap_count: u64,
 }
 
-impl Scene {
+impl Fixture {
     pub(super) fn new(mode: Mode, seed: u64) -> Self {
         let env = TestEnv::new();
-        let mut scene = Self { env, mode, seed, rng: Rng::new(seed), planted: Vec::new(), trap_count: 0 };
-        create_private_dirs(&scene.path("tmp"));
-        scene.plant_dirs(&["project"]);
-        scene.plant_files(&["project/o2cb", "project/cluster.conf", "project/hosts", "project/notes"]);
-        scene
+        let mut fixture = Self { env, mode, seed, rng: Rng::new(seed), planted: Vec::new(), trap_count: 0 };
+        create_private_dirs(&fixture.path("tmp"));
+        fixture.plant_dirs(&["project"]);
+        fixture.plant_files(&["project/o2cb", "project/cluster.conf", "project/hosts", "project/notes"]);
+        fixture
     }
 
     fn path(&self, name: &str) -> PathBuf {
