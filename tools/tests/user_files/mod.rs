@@ -12,7 +12,7 @@ use std::process::Stdio;
 
 use self::fixture::{Fixture, Mode};
 use crate::common::labs::Labs;
-use crate::common::{KillOnDrop, User, kill, stdout_lines, wait_for_exit};
+use crate::common::{KillOnDrop, TestEnv, User, expect_exit, kill, ok, stdout_lines, wait_for_exit};
 
 const CLUSTER: &str = "--heartbeat-mode user --nodes n1=192.0.2.1 --local n1";
 /// Keeps the traps away from the host's /etc if a run fails to provide its own.
@@ -122,4 +122,33 @@ fn a_file_that_is_edited_while_a_check_runs_is_kept() {
 
     check(1).output().unwrap();
     assert!(labs.read("check/3/schedule.txt").contains("# mine"));
+}
+
+#[test]
+fn output_in_a_private_working_directory_causes_a_warning() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    for (dir, is_private) in [("/dev/shm/app", false), ("/run/dev", true)] {
+        let script = format!(
+            "mount -t tmpfs none /dev/shm; mount -t tmpfs none /run; mkdir {dir}; cd {dir}; \"$0\" run -- true"
+        );
+        let mut command = labs.external("unshare");
+        command
+            .args(["--map-root-user", "--mount", "sh", "-ec", &script])
+            .arg(labs.program_for_user_namespace());
+        let (_, errors) = expect_exit(&mut command, 0);
+        assert_eq!(errors.contains(&format!("{dir} are discarded")), is_private, "{dir}: {errors}");
+    }
+}
+
+#[test]
+#[cfg(target_arch = "x86_64")]
+fn the_fallback_resolves_the_paths_that_it_keeps_visible() {
+    let env = TestEnv::new();
+    let memory = tempfile::tempdir_in("/dev/shm").unwrap();
+    let dir = memory.path().join("build/debug");
+    fs::create_dir_all(&dir).unwrap();
+
+    let mut command = env.command("run -- sh -ec");
+    command.arg(r#"realpath -e "$PWD" "$UO2CB_RUNTIME_DIR""#);
+    ok(command.current_dir(dir).env("UO2CB_FALLBACK", "force"));
 }
