@@ -173,6 +173,29 @@ fn each_fault_has_its_own_labeled_bar() {
 }
 
 #[test]
+fn a_violation_is_marked_by_name_after_renumbering() {
+    let dir = logs(&[time_zero(), violation("alive", Some("n2"), &["n2", "n3"], 15_000)]);
+    let link = |own: u8, peer: &str, peer_num: u8, edge: &str, at: u64| {
+        let line = json!({"level": "INFO", "about": "node", "node": "n2", "node_num": own, "region": "R",
+            "peer": peer, "peer_num": peer_num, "edge": edge, "time": time(at)});
+        format!("{line}\n")
+    };
+    let log = [
+        link(2, "n3", 3, "up", 1_000),
+        link(2, "n3", 3, "down", 2_000),
+        link(12, "n1", 3, "up", 3_000),
+        link(12, "n3", 13, "up", 3_000),
+        link(12, "n3", 13, "down", 15_000),
+    ];
+    fs::write(dir.path().join("n2.log"), log.concat()).unwrap();
+
+    let page = ok(&mut timeline(dir.path(), &[&LAB[..], &["-o", "-"]].concat()));
+    assert_eq!(marked_rows(&page), ["seen by n2 (12): n3 (13) in R"]);
+    let rows = texts(&page, "row").join("; ");
+    assert_contains_all(&rows, &["n1 (3) in R; n3 (3) in R; n3 (13) in R"]);
+}
+
+#[test]
 fn a_violation_is_marked_on_its_row() {
     for (rule, by, nodes, row, name) in [
         (

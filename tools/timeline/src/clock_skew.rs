@@ -17,12 +17,15 @@ pub(super) fn warnings(logs: &[History]) -> Vec<String> {
     let mut found = Vec::new();
     for (index, one) in logs.iter().enumerate() {
         for other in &logs[index + 1..] {
-            let (Some(own), Some(theirs)) = (one.local_node, other.local_node) else { continue };
-            if one.cluster != other.cluster || own == theirs {
+            let (Some(own), Some(theirs)) = (one.writer(), other.writer()) else { continue };
+            if one.cluster != other.cluster || own.is_same_node(&theirs) {
                 continue;
             }
             let is_same_connection = |a: &Handshake, b: &Handshake| {
-                a.peer == theirs && b.peer == own && a.outbound != b.outbound && a.port == b.port
+                a.peer.is_same_node(&theirs)
+                    && b.peer.is_same_node(&own)
+                    && a.outbound != b.outbound
+                    && a.port == b.port
             };
             let pairs = one.handshakes.iter().flat_map(|a| {
                 other.handshakes.iter().filter(|b| is_same_connection(a, b)).map(|b| (a.at, b.at))
@@ -48,12 +51,17 @@ pub(super) fn warnings(logs: &[History]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::log_entry::NodeId;
 
     fn log(own: u8, handshakes: &[(u64, u8, bool, u16)]) -> History {
         let mut history = History::new("log");
         history.local_node = Some(own);
-        let handshake =
-            |&(ms, peer, outbound, port)| Handshake { at: Duration::from_millis(ms), peer, outbound, port };
+        let handshake = |&(ms, num, outbound, port)| Handshake {
+            at: Duration::from_millis(ms),
+            peer: NodeId { num, name: None },
+            outbound,
+            port,
+        };
         history.handshakes = handshakes.iter().map(handshake).collect();
         history
     }

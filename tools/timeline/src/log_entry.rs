@@ -29,10 +29,21 @@ pub(super) struct Origin {
     pub(super) lab: Option<String>,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+/// A node as one log knows it. Its number may differ between logs, and between the boots in one log.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct NodeId {
     pub(super) num: u8,
     pub(super) name: Option<String>,
+}
+
+impl NodeId {
+    /// Compares the names. The numbers decide only if a name is unknown.
+    pub(super) fn is_same_node(&self, other: &Self) -> bool {
+        match (&self.name, &other.name) {
+            (Some(name), Some(other)) => name == other,
+            _ => self.num == other.num,
+        }
+    }
 }
 
 /// The meaning of a log entry for the timeline.

@@ -32,9 +32,10 @@ pub(super) struct History {
     pub(super) source: String,
     pub(super) subject: Subject,
     pub(super) cluster: Option<String>,
-    /// The number of the node that wrote the log, once known.
+    /// The latest number of the node that wrote the log, once known.
     pub(super) local_node: Option<u8>,
-    pub(super) names: BTreeMap<u8, String>,
+    /// The latest name that each number has had.
+    names: BTreeMap<u8, String>,
     pub(super) rows: BTreeMap<RowKey, VecDeque<Span>>,
     pub(super) events: VecDeque<Event>,
     /// Fault, heal and violation entries. They are stored separately so that they never evict other events,
@@ -66,9 +67,9 @@ pub(super) struct History {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum RowKey {
     Daemon,
-    /// A node, by region and node number. The region is set only with the user heartbeat, where a node has
-    /// one row per region.
-    Node(Option<String>, u8),
+    /// A node. The region is set only with the user heartbeat, where a node has one row per region. A node whose
+    /// number changes gets new rows.
+    Node(Option<String>, NodeId),
     /// The local node's heartbeat writes in a region.
     Heartbeat(String),
     /// The volume of a region in this node's kernel.
@@ -118,7 +119,7 @@ pub(super) struct Event {
 #[derive(Debug)]
 pub(super) struct Handshake {
     pub(super) at: Duration,
-    pub(super) peer: u8,
+    pub(super) peer: NodeId,
     /// Whether the local node initiated the connection.
     pub(super) outbound: bool,
     /// The port that identifies the connection in the logs of both ends.
@@ -196,8 +197,8 @@ impl History {
     }
 
     /// The display name of a node, such as `alpha (0)`, or `node 0` if its name is unknown.
-    pub(super) fn name(&self, num: u8) -> String {
-        match self.names.get(&num) {
+    pub(super) fn name(&self, NodeId { num, name }: &NodeId) -> String {
+        match name {
             // The lab's node number may differ from Corosync's nodeid, so it is omitted.
             Some(name) if self.subject == Subject::Resources => name.clone(),
             Some(name) => format!("{name} ({num})"),
@@ -205,14 +206,23 @@ impl History {
         }
     }
 
+    /// The node that wrote the log.
+    pub(super) fn writer(&self) -> Option<NodeId> {
+        self.local_node.map(|num| self.node_with(num))
+    }
+
+    fn node_with(&self, num: u8) -> NodeId {
+        NodeId { num, name: self.names.get(&num).cloned() }
+    }
+
     pub(super) fn is_written_by(&self, node: &str) -> bool {
-        self.local_node.and_then(|own| self.names.get(&own)).is_some_and(|name| name == node)
+        self.writer().is_some_and(|writer| writer.name.as_deref() == Some(node))
     }
 
     pub(super) fn title(&self) -> String {
-        match self.local_node {
-            Some(own) if self.has_sibling_logs => format!("{}, {}", self.name(own), self.source),
-            Some(own) => self.name(own),
+        match self.writer() {
+            Some(own) if self.has_sibling_logs => format!("{}, {}", self.name(&own), self.source),
+            Some(own) => self.name(&own),
             None => match self.lab.as_deref() {
                 Some("lab") => "lab".into(),
                 Some(lab) => format!("lab {lab}"),
@@ -248,13 +258,26 @@ impl History {
         }
     }
 
-    fn register_node(&mut self, node: &NodeId) -> RowKey {
+    /// Remembers the node's name. Returns the node with its name, which an entry may lack.
+    fn register_node(&mut self, node: &NodeId) -> NodeId {
         if let Some(name) = &node.name {
-            if self.names.get(&node.num) != Some(name) {
-                self.names.insert(node.num, name.clone());
+            let earlier_name = self.names.insert(node.num, name.clone());
+            if earlier_name.is_none() {
+                self.name_rows(node);
             }
         }
-        RowKey::Node(None, node.num)
+        self.node_with(node.num)
+    }
+
+    /// Gives `node` the rows that were recorded for its number before any name was known.
+    fn name_rows(&mut self, node: &NodeId) {
+        for (mut key, spans) in std::mem::take(&mut self.rows) {
+            match &mut key {
+                RowKey::Node(_, unnamed) if unnamed.num == node.num => unnamed.clone_from(node),
+                _ => {}
+            }
+            self.rows.insert(key, spans);
+        }
     }
 
     fn update_spans(&mut self, at: Duration, text: &str, kind: &EntryKind) {
@@ -265,13 +288,12 @@ impl History {
             EntryKind::Watching(up) => {
                 self.open_span(RowKey::Daemon, RowState::Running, at, text);
                 for (region, node) in up {
-                    self.register_node(node);
-                    self.open_span(RowKey::Node(region.clone(), node.num), RowState::Up, at, "already up");
+                    let row = RowKey::Node(region.clone(), self.register_node(node));
+                    self.open_span(row, RowState::Up, at, "already up");
                 }
             }
             EntryKind::Node { node, region, up, cause } => {
-                self.register_node(node);
-                let row = RowKey::Node(region.clone(), node.num);
+                let row = RowKey::Node(region.clone(), self.register_node(node));
                 if *up {
                     self.open_span(row, RowState::Up, at, text);
                 } else {
@@ -282,17 +304,17 @@ impl History {
                 }
             }
             EntryKind::Connected { node, by_this_node: outbound, port } => {
-                let row = self.register_node(node);
-                self.open_span(row, RowState::Connected, at, text);
+                let peer = self.register_node(node);
+                self.open_span(RowKey::Node(None, peer.clone()), RowState::Connected, at, text);
                 if let Some(port) = *port {
-                    self.handshakes.push_back(Handshake { at, peer: node.num, outbound: *outbound, port });
+                    self.handshakes.push_back(Handshake { at, peer, outbound: *outbound, port });
                     if self.handshakes.len() > MAX_HANDSHAKES {
                         self.handshakes.pop_front();
                     }
                 }
             }
             EntryKind::Disconnected(node) => {
-                let row = self.register_node(node);
+                let row = RowKey::Node(None, self.register_node(node));
                 // Assume that the last silence continued until the connection was lost, and extend its span.
                 // Do so only if the extension is shorter than the span itself.
                 if let Some(Span { from, to: Some(to), .. }) = self.last_span(&row, RowState::Silent) {
@@ -303,11 +325,11 @@ impl History {
                 self.close_span(row, RowState::Connected, at, text);
             }
             EntryKind::Silent(node, silent) => {
-                let row = self.register_node(node);
+                let row = RowKey::Node(None, self.register_node(node));
                 self.add_past_span(row, RowState::Silent, at, *silent, text);
             }
             EntryKind::Held(node, held) => {
-                let row = self.register_node(node);
+                let row = RowKey::Node(None, self.register_node(node));
                 if *held {
                     self.open_span(row, RowState::Held, at, text);
                 } else {
@@ -324,11 +346,11 @@ impl History {
                 self.close_span(RowKey::Volume(region.clone()), RowState::Mounted, at, text);
             }
             EntryKind::Recovery { region, node, took } => {
-                self.register_node(node);
+                let node = self.register_node(node);
                 let row = RowKey::Volume(region.clone());
                 let Some(took) = took else { return self.open_span(row, RowState::Recovering, at, text) };
                 self.close_span(row.clone(), RowState::Recovering, at, text);
-                let cause = format!("{} recovered in {}", self.name(node.num), format_duration(*took));
+                let cause = format!("{} recovered in {}", self.name(&node), format_duration(*took));
                 if let Some(span) = self.last_span(&row, RowState::Recovering) {
                     span.cause = cause;
                 }
@@ -541,7 +563,11 @@ mod tests {
     }
 
     fn node(num: u8) -> RowKey {
-        RowKey::Node(None, num)
+        RowKey::Node(None, NodeId { num, name: None })
+    }
+
+    fn named(num: u8, name: &str) -> NodeId {
+        NodeId { num, name: Some(name.into()) }
     }
 
     #[test]
@@ -565,10 +591,11 @@ mod tests {
         let history = history_of(&lines);
         assert_eq!((history.title(), history.cluster.as_deref()), ("beta (1)".into(), Some("demo")));
         assert_eq!(spans(&history, RowKey::Daemon, RowState::Running), [secs(1, 29)]);
-        assert_eq!(spans(&history, node(0), RowState::Up), [secs(2, 29)]);
-        assert_eq!(spans(&history, node(0), RowState::Connected), [secs(3, 29)]);
-        assert_eq!(spans(&history, node(0), RowState::Silent), [secs(7, 13)]);
-        assert_eq!(spans(&history, node(0), RowState::Held), [secs(13, 29)]);
+        let alpha = |state| spans(&history, RowKey::Node(None, named(0, "alpha")), state);
+        assert_eq!(alpha(RowState::Up), [secs(2, 29)]);
+        assert_eq!(alpha(RowState::Connected), [secs(3, 29)]);
+        assert_eq!(alpha(RowState::Silent), [secs(7, 13)]);
+        assert_eq!(alpha(RowState::Held), [secs(13, 29)]);
         let fences: Vec<_> =
             history.events.iter().filter(|event| matches!(event.kind, EntryKind::Fenced(_))).collect();
         assert_eq!(fences.len(), 1, "{fences:?}");
@@ -590,12 +617,32 @@ mod tests {
         let end = r#"{"ended":"the node stops","time":"T:20Z"}"#;
         let lines = [start, &event("05", "up", 2), &event("06", "down", 1), &event("07", "down", 3), end];
         let history = history_of(&lines);
-        let row = |num| spans(&history, RowKey::Node(Some("R".into()), num), RowState::Up);
+        let row = |num| {
+            spans(&history, RowKey::Node(Some("R".into()), named(num, &format!("n{num}"))), RowState::Up)
+        };
         assert_eq!((row(1), row(2)), (vec![secs(1, 6)], vec![secs(5, 20)]));
         // The down event for n3 implies that n3 was up, although the first line of `uo2cb watch` does not
         // list it.
         assert_eq!(row(3), [secs(1, 7)]);
         assert_eq!(history.title(), "n1 (1)");
+    }
+
+    #[test]
+    fn a_reused_number_does_not_relabel_earlier_spans() {
+        let event = |time: &str, edge: &str, name: &str| {
+            format!(
+                r#"{{"time":"T:{time}Z","level":"INFO","about":"node","edge":"{edge}","peer_num":2{name}}}"#
+            )
+        };
+        let history = history_of(&[
+            &event("01", "up", ""),
+            &event("02", "down", r#","peer":"n2""#),
+            &event("03", "up", r#","peer":"n3""#),
+            &event("04", "down", ""),
+        ]);
+        let row = |name| spans(&history, RowKey::Node(None, named(2, name)), RowState::Up);
+        assert_eq!((row("n2"), row("n3")), (vec![secs(1, 2)], vec![secs(3, 4)]));
+        assert_eq!(spans(&history, node(2), RowState::Up), []);
     }
 
     #[test]
@@ -605,7 +652,7 @@ mod tests {
         ]);
         assert_eq!(spans(&history, node(7), RowState::Up), [(1, None)]);
         assert_eq!(spans(&history, RowKey::Daemon, RowState::Running), [(1, None)]);
-        assert_eq!((history.title(), history.name(7)), ("log".into(), "node 7".into()));
+        assert_eq!((history.title(), history.name(&history.node_with(7))), ("log".into(), "node 7".into()));
     }
 
     #[test]

@@ -109,13 +109,15 @@ fn draw_log(
         // row, below the bar for its symlink.
         let connection = match key {
             RowKey::Daemon => continue,
-            RowKey::Node(None, num)
+            RowKey::Node(None, node)
                 if only_region.is_some()
-                    && log.rows.contains_key(&RowKey::Node(only_region.cloned(), *num)) =>
+                    && log.rows.contains_key(&RowKey::Node(only_region.cloned(), node.clone())) =>
             {
                 continue;
             }
-            RowKey::Node(Some(_), num) if only_region.is_some() => log.rows.get(&RowKey::Node(None, *num)),
+            RowKey::Node(Some(_), node) if only_region.is_some() => {
+                log.rows.get(&RowKey::Node(None, node.clone()))
+            }
             _ => None,
         };
         let (text, title) = (row_name(log, key, LEFT - INDENT - FONT_SIZE), row_name(log, key, f64::MAX));
@@ -138,10 +140,12 @@ fn row_name(log: &History, key: &RowKey, max_width: f64) -> String {
     };
     let name = match key {
         RowKey::Daemon => log.title(),
-        RowKey::Node(None, num) if log.local_node == Some(*num) => format!("{}, this node", log.name(*num)),
-        RowKey::Node(None, num) => log.name(*num),
+        RowKey::Node(None, node) if log.writer().is_some_and(|writer| writer.is_same_node(node)) => {
+            format!("{}, this node", log.name(node))
+        }
+        RowKey::Node(None, node) => log.name(node),
         RowKey::Node(Some(resource), _) if log.subject == Subject::Resources => resource.clone(),
-        RowKey::Node(Some(region), num) => in_region(&log.name(*num), region),
+        RowKey::Node(Some(region), node) => in_region(&log.name(node), region),
         RowKey::Heartbeat(region) => in_region("own heartbeat", region),
         RowKey::Volume(region) => in_region("volume", region),
     };

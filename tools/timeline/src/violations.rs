@@ -61,33 +61,42 @@ impl Violation {
 
     /// Finds the row of `log` that shows the wrong or missing symlink.
     fn symlink_row(&self, log: &History, logs: &[&History]) -> Option<RowKey> {
-        let own = log.local_node?;
-        let named = log.names.iter().filter(|(num, name)| **num != own && self.report.nodes.contains(name));
-        let mut peers = named.map(|(num, _)| *num);
-        let row = |node: u8| {
-            let is_match = |key: &&RowKey| match key {
-                RowKey::Node(Some(region), num) => {
-                    *num == node && (self.report.region.is_empty() || *region == self.report.region)
-                }
-                _ => false,
-            };
-            log.rows.keys().find(is_match).cloned()
-        };
-        let is_linked = |node: u8| row(node).is_some_and(|row| log.is_in_state(&row, RowState::Up, self.at));
-        let is_running = |node: u8| {
+        let own = log.writer()?.name?;
+        let mut peers = self.report.nodes.iter().filter(|node| **node != own);
+        let row = |node: &String| self.row_of(node, log);
+        let is_linked =
+            |node: &String| row(node).is_some_and(|row| log.is_in_state(&row, RowState::Up, self.at));
+        let is_running = |node: &String| {
             logs.iter().any(|log| {
-                log.local_node == Some(node) && log.is_in_state(&RowKey::Daemon, RowState::Running, self.at)
+                log.is_written_by(node) && log.is_in_state(&RowKey::Daemon, RowState::Running, self.at)
             })
         };
         row(match self.report.stack_rule() {
             StackRule::Alive | StackRule::FormerLife => peers.next()?,
-            StackRule::Unknown => own,
-            StackRule::Dead => peers.find(|peer| !is_running(*peer))?,
+            StackRule::Unknown => &own,
+            StackRule::Dead => peers.find(|peer| !is_running(peer))?,
             StackRule::Start | StackRule::Rest | StackRule::Survivors => {
-                [own].into_iter().chain(peers).find(|node| is_running(*node) && !is_linked(*node))?
+                [&own].into_iter().chain(peers).find(|node| is_running(node) && !is_linked(node))?
             }
             _ => return None,
         })
+    }
+
+    /// The row of the symlink to the node `name`. A renumbered node has several, of which this is the last one in
+    /// use before the violation.
+    fn row_of(&self, name: &str, log: &History) -> Option<RowKey> {
+        let is_match = |key: &RowKey| match key {
+            RowKey::Node(Some(region), node) => {
+                node.name.as_deref() == Some(name)
+                    && (self.report.region.is_empty() || *region == self.report.region)
+            }
+            _ => false,
+        };
+        let rows = log.rows.iter().filter(|(key, _)| is_match(key));
+        let (key, _) = rows.max_by_key(|(_, spans)| {
+            spans.iter().map(|span| span.from).filter(|from| *from <= self.at).max()
+        })?;
+        Some(key.clone())
     }
 
     /// The row of the affected resource on `log`'s node. The Pacemaker check stores the resource's name in
