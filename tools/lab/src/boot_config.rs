@@ -78,6 +78,14 @@ impl BootConfig {
             cluster.settings.dead_threshold = None;
         }
         check(&cluster, layout, node).map_err(|why| format!("/etc/{CLUSTER_CONF}: {why}"))?;
+
+        if cluster.settings.global == Some(true) && cluster.regions.is_empty() {
+            let regions = Vec::from_iter(layout.region_names()).join(", ");
+            warnings.push(format!(
+                "no region was started, because /etc/{CLUSTER_CONF} has heartbeat_mode = global but no heartbeat: \
+                 stanza; add one for each region to start ({regions})"
+            ));
+        }
         Ok(Self { cluster: Some(cluster), is_edited: true, warnings, error: None })
     }
 }

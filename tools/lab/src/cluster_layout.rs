@@ -88,10 +88,10 @@ impl LabConfig {
         let members = (1..=self.nodes).map(member).collect();
         let name = cluster.map_or(CLUSTER, |(name, _)| name).to_owned();
         let local = volume.is_some_and(|volume| volume.users != Users::Nobody) && !global;
-        let names = regions.iter().map(|(name, _)| name.clone());
-        let global_regions = if global { names.collect() } else { Vec::new() };
 
         let settings = Settings { global: settings.global.or(global.then_some(true)), ..settings };
+        let names = regions.iter().map(|(name, _)| name.clone());
+        let global_regions = if settings.global == Some(true) { names.collect() } else { Vec::new() };
         let mut layout = LabLayout {
             cluster: Cluster { name, members, settings: Settings::default(), regions: global_regions },
             mode: self.heartbeat_mode,
@@ -190,8 +190,8 @@ impl LabLayout {
             return options;
         }
 
-        // With global heartbeat, a cluster.conf that lists regions selects among those of the lab.
-        let starts_all = cluster.settings.global != Some(true) || cluster.regions.is_empty();
+        // With global heartbeat, only the regions in cluster.conf start, as on a host.
+        let starts_all = cluster.settings.global != Some(true);
         let vm = self.net == NetworkMode::Vms;
         for (index, (name, disk)) in self.regions.iter().enumerate() {
             if !starts_all && !cluster.regions.contains(name) {

@@ -46,6 +46,7 @@ fn edits_are_applied(labs: &Labs) {
     let edit = r#"printf '\357\273\277export O2CB_ENABLED="true"\r\n# later\r\nO2CB_BOOTCLUSTER=web # new\r\n' >$defaults
         printf "O2CB_HEARTBEAT_THRESHOLD='61'" >>$defaults
         sed -i 's/= c$/= web/; s/= local/= global/; s/= n1/= other/; s/number = 1/number = 9/' $conf
+        printf 'heartbeat:\n\tcluster = web\n\tregion = R\n' >>$conf
         mv $conf $conf.new; ln -s $conf.new $conf"#;
     labs.ok("lab stop 1");
     sh(labs, edit);
@@ -73,6 +74,24 @@ fn edits_are_applied_in_the_fallback() {
     let labs = Labs { env: TestEnv::new() };
     expect_exit(labs.command("lab up --nodes 2 --fast-clock").env("UO2CB_FALLBACK", "force"), 0);
     edits_are_applied(&labs);
+}
+
+#[test]
+fn global_heartbeat_starts_only_the_listed_regions() {
+    let Some(labs) = Labs::of(User::Current) else { return };
+    labs.ok("lab up --nodes 2 --disks 2 --fast-clock --set mode=global");
+    labs.ok("lab stop 1");
+    let regions = || sh(&labs, "cd /sys/kernel/config/cluster/c/heartbeat; echo */");
+    assert_eq!(regions(), "R/ R2/\n");
+
+    let remove_first_stanza = "line=$(grep -n -m1 ^heartbeat: $conf); sed -i ${line%%:*},+3d $conf";
+    sh(&labs, remove_first_stanza);
+    assert_eq!(restart(&labs, 0), "");
+    assert_eq!(regions(), "R2/\n");
+
+    sh(&labs, remove_first_stanza);
+    assert_contains_all(&restart(&labs, 0), &["warning: n2: no region was started", "(R, R2)"]);
+    assert_eq!(regions(), "*/\n");
 }
 
 #[test]
