@@ -5,6 +5,7 @@ mod buggy_stacks;
 mod detection_rate;
 mod fencing;
 mod groups;
+mod renumbered;
 mod replay;
 mod timelines;
 

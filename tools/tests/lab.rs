@@ -7,6 +7,7 @@ mod exit_status;
 mod file_safety;
 mod impairment;
 mod network_interfaces;
+mod node_identity;
 mod node_lists;
 mod node_processes;
 mod observation_gap;

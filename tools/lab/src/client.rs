@@ -94,7 +94,7 @@ pub fn query_status(lab_dir: &LabDir) -> Result<Lab, CommandError> {
         LabAnswer::Lab(mut lab) => {
             // An older supervisor reports only violations and gaps.
             if lab.verdict.is_none() {
-                lab.verdict = Some(verdict(&lab, true, Vec::new()));
+                lab.verdict = Some(verdict(&lab, true, None, Vec::new()));
             }
             Ok(*lab)
         }

@@ -1,5 +1,7 @@
 //! Evaluates the conditions of `lab wait` that concern the whole lab and not a single node.
 
+use std::collections::BTreeSet;
+
 use uo2cb_protocol::{Lab, LabNode, LabNodeState, Status};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escaped_names;
@@ -53,7 +55,7 @@ pub fn check_agreement(
 
         let found = escaped_names::find_by_name(&status.regions, |one| &one.name, region);
         let up: Vec<_> = found.iter().flat_map(|region| &region.up).map(|node| node.name.clone()).collect();
-        if up != all {
+        if BTreeSet::from_iter(&up) != BTreeSet::from_iter(&all) {
             let up = if up.is_empty() { "no node".into() } else { format_node_ranges(up) };
             let all = format_node_ranges(all);
             return Err(format!("{name} sees {up} as up in region {region}; the running nodes are: {all}"));
@@ -88,6 +90,7 @@ mod tests {
     fn agreement_requires_exactly_the_running_nodes() {
         for (nodes, result) in [
             ("12 12", Ok("n1 n2 are up in region R")),
+            ("21 12", Ok("n1 n2 are up in region R")),
             ("12 12 killed", Ok("n1 n2 are up in region R")),
             ("12 -", Err("n2 sees no node as up in region R; the running nodes are: n1 n2")),
             ("12 killed", Err("n1 sees n1 n2 as up in region R; the running nodes are: n1")),

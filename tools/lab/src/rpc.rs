@@ -191,6 +191,9 @@ pub struct LabSnapshot {
     /// The periods in which the checker could not observe the nodes.
     #[serde(rename = "blind")]
     pub observation_gaps: Vec<ObservationGap>,
+    /// Says which node could not be checked, because it has linked itself under a name that the lab does not know.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub misnamed_node: Option<String>,
     /// The violations, oldest first.
     #[serde(rename = "broken")]
     pub violations: Vec<Violation>,

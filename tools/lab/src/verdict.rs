@@ -4,9 +4,14 @@ use uo2cb_protocol::verdict::{Evidence, Verdict};
 use uo2cb_protocol::violation_names::stack_violation;
 use uo2cb_protocol::{Lab, ObservationGap, Violation};
 
-/// `has_seen_symlinks` tells whether the rules had anything to check. `unused_faults` describes the requested faults
-/// that have not taken effect.
-pub(crate) fn verdict(lab: &Lab, has_seen_symlinks: bool, unused_faults: Vec<String>) -> Verdict {
+/// `has_seen_symlinks` tells whether the rules had anything to check. `misnamed_node` describes a node that they could
+/// not check, and `unused_faults` the requested faults that have not taken effect.
+pub(crate) fn verdict(
+    lab: &Lab,
+    has_seen_symlinks: bool,
+    misnamed_node: Option<String>,
+    unused_faults: Vec<String>,
+) -> Verdict {
     let mut evidence = Evidence::default();
     for Violation { rule, text, time, .. } in &lab.broken {
         evidence.violation(format!("{}: {text} (at {time})", stack_violation(rule)));
@@ -18,6 +23,9 @@ pub(crate) fn verdict(lab: &Lab, has_seen_symlinks: bool, unused_faults: Vec<Str
             "rules not checked from {from} to {to}: the lab could not observe {nodes}"
         ));
     }
+    if let Some(why) = misnamed_node {
+        evidence.observation_gap(why);
+    }
     for fault in unused_faults {
         evidence.request(false, || fault);
     }
@@ -28,5 +36,6 @@ pub(crate) fn verdict(lab: &Lab, has_seen_symlinks: bool, unused_faults: Vec<Str
     if has_seen_symlinks {
         evidence.observe("the safety rules of membership");
     }
-    evidence.verdict("no node has created a symlink, so no rule was checked; start the stack first")
+    evidence
+        .verdict("no node has created a symlink to a lab node, so no rule was checked; start the stack first")
 }

@@ -87,8 +87,9 @@ impl Volume {
 
     /// Acknowledges events until the connection ends. Returns immediately if the node is not a member.
     fn serve(&self, mut client: Client, slowness: &Slowness) -> Result<(), Failure> {
+        let name = format!("n{}", self.node);
         let Line { holding, .. } = client.receive_line()?;
-        if !holding.is_some_and(|holding| holding.up.iter().any(|up| up.node.num == self.node)) {
+        if !holding.is_some_and(|holding| holding.up.iter().any(|up| up.node.name == name)) {
             return Ok(());
         }
         self.mount();
@@ -96,7 +97,7 @@ impl Volume {
         client.disable_timeout()?;
         loop {
             let Some(event) = client.receive_line()?.event else { continue };
-            if event.node.num == self.node {
+            if event.node.name == name {
                 let mut state = self.state.lock();
                 state.has_rejoined |= event.edge == Edge::Up && state.stage == Stage::Mounted;
                 state.lost_membership.get_or_insert_with(|| unix_now(None));

@@ -10,6 +10,9 @@
 //! A node disconnects the observer if the observer acknowledges events too slowly, for example because this
 //! process was paused. No violations are then reported until the observer has reconnected and knows the
 //! node's symlinks again.
+//!
+//! Each tree may number the nodes differently, so a symlink's target is identified by its name. All node numbers in
+//! this module and in the checker are the lab's: 3 stands for n3.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -25,9 +28,9 @@ use uo2cb_core as core;
 use uo2cb_core::judge::{Checker, Event, Link, RequiredMembers, Verdict};
 use uo2cb_core::{Name, NodeNum, NodeSet};
 use uo2cb_node::control::{Client, Failure};
+use uo2cb_node::setup::Member;
 use uo2cb_process::spawn;
-use uo2cb_protocol as protocol;
-use uo2cb_protocol::{Edge, ObservationGap, Request, Time, Violation, make};
+use uo2cb_protocol::{Edge, NodeRef, ObservationGap, Request, Time, Up, Violation, make};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_sys::process_tree::{self, has_exited};
@@ -50,6 +53,8 @@ pub(super) const MAX_RECORDS: usize = 100;
 const MAX_LISTED_REGIONS: usize = 32;
 
 pub(super) struct Observer {
+    /// The lab's number for each node name.
+    numbers: BTreeMap<String, u8>,
     started: Instant,
     /// The wall-clock time of `started`, since the Unix epoch.
     started_unix: Duration,
@@ -115,14 +120,15 @@ impl State {
     }
 }
 
-/// All symlinks on one node, as pairs of region name and target node.
-type Links = Vec<(Name, NodeNum)>;
-
 impl Observer {
-    pub(super) fn new(notify: impl Fn(Option<Violation>) + Send + Sync + 'static) -> Arc<Self> {
+    pub(super) fn new(
+        nodes: &[Member],
+        notify: impl Fn(Option<Violation>) + Send + Sync + 'static,
+    ) -> Arc<Self> {
+        let numbers = nodes.iter().map(|node| (node.name.clone(), node.num)).collect();
         let started_unix = unix_now(None);
         let started = Instant::now();
-        Arc::new(Self { started, started_unix, state: Mutex::default(), notify: Box::new(notify) })
+        Arc::new(Self { numbers, started, started_unix, state: Mutex::default(), notify: Box::new(notify) })
     }
 
     fn time(&self, at: core::Instant) -> Time {
@@ -333,12 +339,18 @@ impl Observer {
         spawn("observer", move || {
             loop {
                 let since = match watching {
-                    Ok((client, links)) => {
+                    Ok((client, up)) => {
+                        let mut links = Vec::new();
+                        for Up { region, node: target, .. } in up {
+                            let of = observer.identify(&target, num, &socket);
+                            links.extend(region.as_deref().and_then(parse_region).zip(of));
+                        }
+
                         observer.update(|state, now| {
                             state.checker.handle(now, Event::Found(num, links));
                             state.mark_observed(node, observer.time(now));
                         });
-                        observer.forward_events(num, client)
+                        observer.forward_events(num, &socket, client)
                     }
                     Err(_) => None,
                 };
@@ -364,7 +376,7 @@ impl Observer {
 
     /// Passes a node's symlink events to the checker until the watch ends. If the node disconnected the
     /// observer for being too slow, returns the time from which events may have been missed.
-    fn forward_events(&self, on: NodeNum, mut client: Client) -> Option<Time> {
+    fn forward_events(&self, on: NodeNum, socket: &Path, mut client: Client) -> Option<Time> {
         loop {
             let mut lines = vec![client.receive_line().ok()?];
             // Read all queued lines first. One of them may say that the node has disconnected the observer.
@@ -378,7 +390,8 @@ impl Observer {
             }
 
             for event in lines.into_iter().filter_map(|line| line.event) {
-                if let Some((region, of)) = parse_link(event.region.as_deref(), &event.node) {
+                let region = event.region.as_deref().and_then(parse_region);
+                if let Some((region, of)) = region.zip(self.identify(&event.node, on, socket)) {
                     uo2cb_node::fault_point("observer");
                     let link = Link { on, of, region };
                     self.update(|state, now| {
@@ -398,6 +411,26 @@ impl Observer {
             }
         }
     }
+
+    /// Returns the lab node that a symlink on the node `on` points to. `socket` is the control socket of `on`.
+    ///
+    /// A node that the lab does not have never runs, so no rule applies to it. But if `on` has given such a name to
+    /// itself, the checker misses a member, and the lab must not pass.
+    fn identify(&self, target: &NodeRef, on: NodeNum, socket: &Path) -> Option<NodeNum> {
+        let name = &target.name;
+        if let Some(num) = self.numbers.get(name) {
+            return NodeNum::new((*num).into());
+        }
+
+        if local_name(socket).as_ref() == Some(name) {
+            let why = format!(
+                "rules not checked on n{on}: its local node is called {name}, but a lab identifies nodes by name; \
+                 call it n{on}"
+            );
+            self.update(|state, _| state.snapshot.misnamed_node = Some(why));
+        }
+        None
+    }
 }
 
 fn push_bounded<T>(records: &mut Vec<T>, record: T) {
@@ -407,16 +440,20 @@ fn push_bounded<T>(records: &mut Vec<T>, record: T) {
 }
 
 /// Subscribes to a node's events. Returns the connection and the node's current symlinks.
-fn watch(socket: &Path) -> Result<(Client, Links), Failure> {
+fn watch(socket: &Path) -> Result<(Client, Vec<Up>), Failure> {
     let mut client = Client::connect(socket)?;
     client.request(&Request::Watch)?;
     let up = client.receive_line()?.watching.unwrap_or_default().up;
     client.disable_timeout()?;
-    Ok((client, up.iter().filter_map(|up| parse_link(up.region.as_deref(), &up.node)).collect()))
+    Ok((client, up))
 }
 
-fn parse_link(region: Option<&str>, node: &protocol::NodeRef) -> Option<(Name, NodeNum)> {
-    region.and_then(parse_region).zip(NodeNum::new(node.num.into()))
+/// Returns the name of the local node in a tree, or `None` if there is none or the daemon has exited.
+fn local_name(socket: &Path) -> Option<String> {
+    let mut client = Client::connect(socket).ok()?;
+    client.disable_timeout().ok()?;
+    let nodes = client.state().ok()?.cluster?.nodes;
+    nodes.into_iter().find(|node| node.local).map(|node| node.name)
 }
 
 fn parse_region(name: &str) -> Option<Name> {
@@ -430,7 +467,7 @@ mod tests {
 
     #[test]
     fn a_node_that_cannot_be_observed_is_an_observation_gap() {
-        let observer = Observer::new(|_| {});
+        let observer = Observer::new(&[], |_| {});
         // No pidfd can be opened for PID 0.
         observer.observe(2, 0, Path::new("/none"));
         let gaps = observer.snapshot("R").observation_gaps;
@@ -439,7 +476,7 @@ mod tests {
 
     #[test]
     fn stack_exit_on_a_killed_node_is_not_a_violation() {
-        let observer = Observer::new(|_| {});
+        let observer = Observer::new(&[], |_| {});
         let mut nodes = [1, 2].map(|node| {
             let process = Command::new("sleep").arg("60").spawn().unwrap();
             let num = NodeNum::new(node.into()).unwrap();

@@ -310,7 +310,8 @@ impl Supervisor {
         lab.private = self.in_user_namespace;
         let describe = |node: &Node| node.describe(&self.lab_dir, self.network.address(node.num));
         lab.nodes = self.nodes.iter().map(describe).collect();
-        lab.verdict = Some(verdict(&lab, snapshot.links > 0, self.unused_call_faults.descriptions()));
+        let unused_faults = self.unused_call_faults.descriptions();
+        lab.verdict = Some(verdict(&lab, snapshot.links > 0, snapshot.misnamed_node, unused_faults));
         lab
     }
 }

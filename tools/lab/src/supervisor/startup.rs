@@ -167,7 +167,11 @@ impl Supervisor {
         let notify = move |violation: Option<Violation>| {
             let _ = observer_sender.send(violation.map_or(Event::Observed, Event::Violation));
         };
-        let observer = if layout.uses_user_heartbeat() { Some(Observer::new(notify)) } else { None };
+        let observer = if layout.uses_user_heartbeat() {
+            Some(Observer::new(&layout.cluster.members, notify))
+        } else {
+            None
+        };
         if !config.check_links {
             if let Some(observer) = &observer {
                 observer.close();

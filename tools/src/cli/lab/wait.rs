@@ -39,7 +39,8 @@ const VM_DEFAULT_TIMEOUT: Duration = Duration::from_secs(180);
 ///
 /// Works like `uo2cb wait`, but for the whole lab. Nodes that go down during the wait are ignored, unless
 /// --on names them. An unknown node name is an error. So is an unknown region name, unless a program may
-/// create that region later: if it is a UUID, or in a lab with --mode user.
+/// create that region later: if it is a UUID, or in a lab with --mode user. The node 3 is n3, whatever number
+/// it has in cluster.conf.
 #[derive(Args)]
 // --mount is hidden, because this command waits on all nodes or on those given with --on.
 #[command(
@@ -170,7 +171,13 @@ fn wait_on_each(
     if nodes.is_empty() {
         return Err(CommandError::new("there is no running node on which to check the condition"));
     }
-    let (waiting, sockets) = (wait.clone(), lab_dir.clone());
+
+    let mut waiting = wait.clone();
+    if let Some(nodes) = waiting.condition.nodes_mut() {
+        *nodes = replace_numbers(nodes, lab);
+    }
+
+    let sockets = lab_dir.clone();
     let progress = Arc::new(Mutex::new(Progress::on_terminal()));
     // Create all waiters before any of them waits. Otherwise a fast clock could skip time before every node
     // is being watched.
@@ -202,6 +209,7 @@ fn wait_on_each(
     let mut kind = ErrorKind::Timeout;
     for (node, mut waited, result) in results {
         if wait.options.json {
+            waited.condition = wait.condition.to_string();
             waited.node = Some(node.name.clone());
             print_text(&json_line(&waited));
         }
@@ -275,6 +283,16 @@ fn find_running_nodes(lab: &Lab, nums: &[u8]) -> Result<Vec<LabNode>, CommandErr
 
 fn matches_lab_node(node: &LabNode, wanted: &str) -> bool {
     matches_node(&node.name, Some(node.num), wanted)
+}
+
+/// Replaces the lab's node numbers in a node argument with names, because a tree may number the nodes differently.
+fn replace_numbers(nodes: &str, lab: &Lab) -> String {
+    let mut names = Vec::new();
+    for word in nodes.split(',') {
+        let node = lab.nodes.iter().find(|node| matches_lab_node(node, word.trim_matches(' ')));
+        names.push(node.map_or(word, |node| node.name.as_str()));
+    }
+    names.join(",")
 }
 
 /// Rejects node and region names that the lab does not know, because a wait for them would never finish.

@@ -179,6 +179,17 @@ impl Condition {
         }
     }
 
+    /// The node argument, if the condition has one.
+    pub(crate) fn nodes_mut(&mut self) -> Option<&mut String> {
+        match self {
+            Self::Up(NodeInRegion { node, .. })
+            | Self::Down(NodeInRegion { node, .. })
+            | Self::Connected { node } => Some(node),
+            Self::Event { node, .. } => node.as_mut(),
+            Self::Steady { .. } | Self::Quorum { .. } => None,
+        }
+    }
+
     pub(super) fn matches_event(&self, event: &Event) -> bool {
         let Self::Event { what, node, region } = self else { return false };
         let is_subject = |wanted: &str| matches_node(&event.node.name, Some(event.node.num), wanted);

@@ -480,6 +480,8 @@ impl<'a> Runner<'a> {
                 let nodes = gap.nodes.join(", ");
                 let why = format!("the check missed events on {nodes}; the host may be overloaded");
                 return Err(Some(CommandError::new(why)));
+            } else if let Some(why) = &self.snapshot.misnamed_node {
+                return Err(Some(CommandError::new(why)));
             } else if let Some(reason) = self.clock_error.get() {
                 return Err(Some(CommandError::new(reason)));
             } else if done(self) {

@@ -473,7 +473,8 @@ impl Runner<'_> {
     fn is_member(&self, pid: u32, num: u8, region: &str) -> Option<bool> {
         let status = Client::connect(&self.lab_dir.control_socket(pid)).ok()?.state().ok()?;
         let found = status.regions.iter().find(|one| one.name == region);
-        Some(found.is_some_and(|region| region.up.iter().any(|up| up.num == num)))
+        let name = format!("n{num}");
+        Some(found.is_some_and(|region| region.up.iter().any(|up| up.name == name)))
     }
 
     fn pending_mounts(&self) -> Vec<Pending> {

@@ -1,0 +1,53 @@
+//! The stack check with stacks that register the nodes under their own numbers.
+
+use uo2cb_test_support::create_executable;
+
+use super::groups::labs_with_groups;
+use super::{NO_FENCING, labs_with_example};
+use crate::common::labs::Labs;
+use crate::common::{User, assert_contains_all};
+
+/// `renumber FIRST COMMAND...` numbers the nodes from FIRST, once per boot, and then runs the stack.
+const RENUMBER: &str = r#"#!/bin/sh -e
+number=$1; shift
+nodes=/sys/kernel/config/cluster/c/node
+if [ ! -e /run/renumbered ]; then
+    echo 0 >$nodes/$UO2CB_NODE/local
+    rmdir $nodes/*
+    for node in $UO2CB_NODES; do
+        mkdir $nodes/$node
+        echo 7777 >$nodes/$node/ipv4_port
+        echo 10.9.0.${node#n} >$nodes/$node/ipv4_address
+        echo $number >$nodes/$node/num
+        number=$((number + 1))
+    done
+    echo 1 >$nodes/$UO2CB_NODE/local
+    touch /run/renumbered
+fi
+exec "$@"
+"#;
+
+const HEADER: &str = "uo2cb-schedule 1\nnodes 3\nseed 1\ndetection-time 2s\nfinal-kill n2\n";
+
+/// Returns the report of a check that must exit with `status`.
+fn replay(labs: &Labs, steps: &str, command: &str, status: i32) -> String {
+    create_executable::script(&labs.path("renumber"), RENUMBER);
+    labs.write("schedule", format!("{HEADER}{steps}"));
+    labs.expect_exit(&format!("lab check --replay schedule --timeout 120s {command}"), status).0
+}
+
+#[test]
+#[ignore = "host tier: needs python3"]
+fn a_correct_stack_passes() {
+    let Some(labs) = labs_with_groups("") else { return };
+    let steps = "regions 1\n0s mount n1 V1 busy-leave for 2s\n0s mount n3 V1 for 1s\n";
+    replay(&labs, steps, "--mount-helper ./groups.py -- ./renumber 0 ./groups.py", 0);
+}
+
+#[test]
+#[ignore = "host tier: needs python3"]
+fn a_live_eviction_names_the_evicted_node() {
+    let Some(labs) = labs_with_example(User::Current, NO_FENCING) else { return };
+    let report = replay(&labs, "regions 0\n0s pause n3 for 10s\n", "-- ./renumber 11 ./stack.py", 1);
+    assert_contains_all(&report, &["[live-eviction]", "removed n3 from region R"]);
+}
