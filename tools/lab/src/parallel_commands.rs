@@ -14,10 +14,9 @@ use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::fstat;
 use rustix::pipe::{PipeFlags, pipe_with};
-use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group, set_parent_process_death_signal};
 use rustix::stdio::{stderr, stdout};
-use uo2cb_process::group_witness::{GroupWitness, Scope};
-use uo2cb_process::signal_queue::{CallerMask, SignalQueue};
+use uo2cb_process::signal_queue::{CallerMask, Received, SignalQueue};
 use uo2cb_process::signals::{self, reraise_signal};
 use uo2cb_process::spawn;
 use uo2cb_sys::error::CommandError;
@@ -43,9 +42,8 @@ pub struct OutputOptions {
 }
 
 enum Event {
-    ChildExited,
-    /// This process has received a signal.
-    Signal(i32, Scope),
+    /// This process has received a signal, which may be SIGCHLD.
+    Signal(Received),
     /// One output stream of the command on this node has ended.
     OutputEnded(u8, io::Result<()>),
 }
@@ -78,9 +76,12 @@ impl Running {
 /// Must be called before other threads exist, because each thread has its own signal mask.
 pub fn run_all(commands: Vec<(u8, Command)>, output: &OutputOptions) -> Result<i32, CommandError> {
     let failed = |error| CommandError::new(format!("cannot prepare the commands: {error}"));
-    let queue = SignalQueue::open(&[libc::SIGCHLD]).map_err(failed)?;
+    // On a terminal, the children stay in this process group for job control. Otherwise each gets a group of its own,
+    // so that a signal to this group reaches it only once.
+    let has_terminal = signals::controlling_terminal().is_some();
+    let also = if has_terminal { &[libc::SIGCHLD][..] } else { &[libc::SIGCHLD, libc::SIGCONT] };
+    let queue = SignalQueue::open(also).map_err(failed)?;
     let caller_mask = queue.caller_mask();
-    let witness = GroupWitness::start(&queue).map_err(failed)?;
     let mut input = SharedInput::new(commands.len());
     let (sender, events) = unbounded();
 
@@ -89,20 +90,22 @@ pub fn run_all(commands: Vec<(u8, Command)>, output: &OutputOptions) -> Result<i
     let mut last_signal = None;
     for (node, mut command) in commands {
         command.stdin(input.next_stream().map_err(failed)?);
+        if !has_terminal {
+            command.process_group(0);
+        }
         all.push(start(node, command, output, caller_mask, &sender)?);
-        last_signal = forward_early_signals(&queue, &witness, &all);
+        last_signal = forward_early_signals(&queue, &all);
         if last_signal.is_some() {
             break;
         }
     }
 
     let input = input.start().map_err(failed)?;
-    let witness = Arc::new(Mutex::new(Some(witness)));
+    let sender = Arc::new(Mutex::new(Some(sender)));
     let queue = Arc::new(queue);
-    receive_signals(Arc::clone(&queue), Arc::clone(&witness), sender)?;
+    receive_signals(Arc::clone(&queue), Arc::clone(&sender))?;
     let last_signal = wait_for_all(&mut all, &events, caller_mask, last_signal);
-    // The thread never exits, so reap the witness here.
-    witness.lock().take();
+    sender.lock().take();
     let last_signal = unhandled_signal(&events, &queue).or(last_signal);
     let input_result = input.finish();
 
@@ -136,23 +139,19 @@ pub fn run_all(commands: Vec<(u8, Command)>, output: &OutputOptions) -> Result<i
     }
 }
 
-/// Starts a thread that turns signals into events, until the witness is taken away.
+/// Starts a thread that turns signals into events, until the sender is taken away.
 fn receive_signals(
     queue: Arc<SignalQueue>,
-    witness: Arc<Mutex<Option<GroupWitness>>>,
-    events: Sender<Event>,
+    sender: Arc<Mutex<Option<Sender<Event>>>>,
 ) -> Result<(), CommandError> {
     spawn("signals", move || {
         loop {
             queue.wait_until_pending();
             // While the lock is free, each signal is either in the queue or among the events.
-            let Some(witness) = &*witness.lock() else { break };
-            let event = match queue.take() {
-                None => continue,
-                Some(libc::SIGCHLD) => Event::ChildExited,
-                Some(signal) => Event::Signal(signal, witness.scope_of(signal)),
-            };
-            let _ = events.send(event);
+            let Some(events) = &*sender.lock() else { break };
+            if let Some(signal) = queue.take() {
+                let _ = events.send(Event::Signal(signal));
+            }
         }
     })
 }
@@ -162,32 +161,28 @@ fn receive_signals(
 fn unhandled_signal(events: &Receiver<Event>, queue: &SignalQueue) -> Option<i32> {
     let mut signals = Vec::new();
     for event in events.try_iter() {
-        if let Event::Signal(signal, _) = event {
+        if let Event::Signal(signal) = event {
             signals.push(signal);
         }
     }
     signals.extend(std::iter::from_fn(|| queue.take()));
     signals
         .into_iter()
-        .rfind(|signal| *signal != libc::SIGCHLD && queue.caller_mask().is_fatal_at_start(*signal))
+        .map(|signal| signal.number)
+        .rfind(|signal| queue.caller_mask().is_fatal_at_start(*signal))
 }
 
 /// Forwards the signals that have arrived while the last of `started` was being started. Returns one that must keep
 /// further commands from starting.
-fn forward_early_signals(queue: &SignalQueue, witness: &GroupWitness, started: &[Running]) -> Option<i32> {
+fn forward_early_signals(queue: &SignalQueue, started: &[Running]) -> Option<i32> {
+    let (earlier, last) = started.split_at(started.len() - 1);
     let mut fatal = None;
     while let Some(signal) = queue.take() {
-        if signal == libc::SIGCHLD {
-            continue;
-        }
-        match witness.scope_of(signal) {
-            Scope::Process => forward(started, signal),
-            // The last child may have joined the group too late. It has not had the time to install a handler, so a
-            // second signal does no harm.
-            Scope::Group => forward(&started[started.len() - 1..], signal),
-        }
-        if queue.caller_mask().is_fatal_at_start(signal) {
-            fatal = Some(signal);
+        forward(earlier, signal);
+        // The last child may have joined the group too late for a signal from the terminal.
+        forward(last, Received { is_from_terminal: false, ..signal });
+        if queue.caller_mask().is_fatal_at_start(signal.number) {
+            fatal = Some(signal.number);
         }
     }
     fatal
@@ -290,15 +285,12 @@ fn wait_for_all(
         match event {
             None if is_signaled_after_exit || !all.iter().all(Running::is_complete) => return last_signal,
             None => deadline = None,
-            Some(Event::ChildExited) => {}
-            Some(Event::Signal(number, scope)) => {
-                if caller_mask.is_fatal_at_start(number) {
-                    last_signal = Some(number);
+            Some(Event::Signal(signal)) => {
+                if caller_mask.is_fatal_at_start(signal.number) {
+                    last_signal = Some(signal.number);
                     is_signaled_after_exit = all.iter().all(|running| running.status.is_some());
                 }
-                if scope == Scope::Process {
-                    forward(all, number);
-                }
+                forward(all, signal);
             }
             Some(Event::OutputEnded(node, result)) => {
                 let is_source = |running: &&mut Running| running.node == node && running.open_streams > 0;
@@ -311,10 +303,16 @@ fn wait_for_all(
     }
 }
 
-fn forward(all: &[Running], number: libc::c_int) {
-    let Some(signal) = signals::from_number(number) else { return };
+fn forward(all: &[Running], received: Received) {
+    let Some(signal) = signals::from_number(received.number).filter(|signal| *signal != Signal::CHILD) else {
+        return;
+    };
     // A child without a status has not been reaped, so its PID cannot have been reused.
     for running in all.iter().filter(|running| running.status.is_none()) {
-        let _ = kill_process(Pid::from_child(&running.child), signal);
+        let pid = Pid::from_child(&running.child);
+        // The first call fails if the child is still in this process's group.
+        if kill_process_group(pid, signal).is_err() && !received.is_from_terminal {
+            let _ = kill_process(pid, signal);
+        }
     }
 }

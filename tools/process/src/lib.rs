@@ -5,7 +5,6 @@
 
 mod ancestor;
 pub mod daemonize;
-pub mod group_witness;
 pub mod json_server;
 pub mod log_file;
 mod output;

@@ -7,6 +7,7 @@ use std::process::Command;
 
 use nix::sys::signal::{SigSet, SigmaskHow, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
+use nix::unistd::{getpid, getsid};
 use rustix::event::{PollFd, PollFlags, poll};
 
 use super::signals;
@@ -34,6 +35,16 @@ pub struct SignalQueue {
     caller_mask: CallerMask,
 }
 
+/// A signal that has been taken from the queue.
+#[derive(Clone, Copy)]
+pub struct Received {
+    /// The signal's number.
+    pub number: i32,
+    /// Whether a terminal has sent the signal, which then went to the whole process group. For a signal from kill(2),
+    /// the kernel does not tell whether it went to the group.
+    pub is_from_terminal: bool,
+}
+
 /// The signal mask that this process has inherited.
 #[derive(Clone, Copy)]
 pub struct CallerMask(SigSet);
@@ -52,15 +63,23 @@ impl SignalQueue {
     }
 
     /// Removes a pending signal from the queue.
-    pub fn take(&self) -> Option<i32> {
-        self.fd.read_signal().ok()??.ssi_signo.try_into().ok()
+    pub fn take(&self) -> Option<Received> {
+        let info = self.fd.read_signal().ok()??;
+        let number = info.ssi_signo.try_into().ok()?;
+        let is_terminal_signal = match number {
+            libc::SIGINT | libc::SIGQUIT | libc::SIGWINCH => true,
+            // At a hangup, only the session leader gets this signal. The group gets it when the leader exits.
+            libc::SIGHUP => getsid(None) != Ok(getpid()),
+            _ => false,
+        };
+        Some(Received { number, is_from_terminal: is_terminal_signal && info.ssi_code == libc::SI_KERNEL })
     }
 
     /// Like [`take`](Self::take), but waits for a signal.
     pub fn wait(&self) -> i32 {
         loop {
             if let Some(signal) = self.take() {
-                return signal;
+                return signal.number;
             }
             self.wait_until_pending();
         }
@@ -93,6 +112,7 @@ impl CallerMask {
     /// Whether `signal` would terminate a command that has not installed a handler yet.
     pub fn is_fatal_at_start(self, signal: i32) -> bool {
         let is_blocked = Signal::try_from(signal).is_ok_and(|signal| self.0.contains(signal));
-        !(is_blocked || signals::is_ignored(signal) || matches!(signal, libc::SIGWINCH | libc::SIGURG))
+        let is_harmless = matches!(signal, libc::SIGCHLD | libc::SIGCONT | libc::SIGURG | libc::SIGWINCH);
+        !(is_blocked || is_harmless || signals::is_ignored(signal))
     }
 }

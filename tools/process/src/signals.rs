@@ -1,10 +1,11 @@
 //! Resets inherited signal dispositions, and handles the signals that would terminate the process.
 
-use std::fs::File;
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use rustix::fs::{Mode, OFlags};
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 use signal_hook::iterator::Signals;
 use uo2cb_sys::error::CommandError;
@@ -51,7 +52,7 @@ pub fn from_number(number: i32) -> Option<rustix::process::Signal> {
 
 /// Signals within this window count as one, because a signal may be sent both to the process and to its
 /// process group.
-pub const COALESCE_WINDOW: Duration = Duration::from_millis(100);
+const COALESCE_WINDOW: Duration = Duration::from_millis(100);
 
 /// The signals other than SIGINT that request termination. They come from the user, a system shutdown, or
 /// inherited timers and resource limits.
@@ -152,8 +153,20 @@ fn ignore_reserved() {
     }
 }
 
+/// Opens the controlling terminal, if this process has one.
+pub fn controlling_terminal() -> Option<OwnedFd> {
+    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    if let Ok(terminal) = rustix::fs::open("/dev/tty", flags, Mode::empty()) {
+        return Some(terminal);
+    }
+
+    // A chroot may lack /dev/tty.
+    let streams = [rustix::stdio::stdin(), rustix::stdio::stdout(), rustix::stdio::stderr()];
+    streams.into_iter().find(|stream| nix::unistd::tcgetpgrp(stream).is_ok())?.try_clone_to_owned().ok()
+}
+
 fn has_terminal() -> bool {
-    File::open("/dev/tty").is_ok()
+    controlling_terminal().is_some()
 }
 
 /// How long to wait after a SIGHUP for the terminal to disappear. The terminal may remain open briefly after

@@ -40,8 +40,11 @@ pub(super) fn supervise(
     parent: &ParentLink,
     argv: &[OsString],
 ) -> Result<(), CommandError> {
-    parent.die_with_parent()?;
     let joined = matches!(sandbox.trees, TreeSource::Joined);
+    // In a joined sandbox, this process must survive the parent in order to kill the command's process group.
+    if !joined {
+        parent.die_with_parent()?;
+    }
 
     // The loop devices stay attached as long as `disks` is alive.
     let Resources { disks, file_server, daemon, syslog, proxies: _proxies } =
@@ -110,7 +113,7 @@ pub(super) fn supervise(
         );
     }
 
-    // Report the command's exit to the parent process now. From then on, a signal to the parent kills the
+    // Report the command's exit to the parent process now. From then on, a repeated signal to the parent kills the
     // whole sandbox, so the user need not wait for the daemon's shutdown.
     parent.send(&Message::Ended(reason));
 

@@ -11,11 +11,10 @@
 //! caller, as a shell
 //! └ parent   this process; stays outside the namespaces, in the caller's process group; forwards signals,
 //!   │        restores the terminal, and exits with the command's status
-//!   ├ signal witness   tells the parent which signals went to the whole group
 //!   └ init   PID 1 of a new PID namespace; creates the other namespaces; serves statfs(2) and /dev/log
 //!     ├ file server   serves /sys, /proc/sys, /dlm and the lists in /proc, which it cannot see itself
 //!     ├ daemon   `uo2cb mount`, in its own session; absent if the sandbox uses a running daemon
-//!     └ command  in the parent's process group, so that terminal signals reach it directly
+//!     └ command  in the parent's process group if that is a terminal's foreground group, or else in init's
 //! ```
 //!
 //! Startup has four steps:
@@ -48,6 +47,7 @@ mod file_server;
 mod host_identity;
 mod init;
 pub mod isolation;
+mod job_control;
 mod kernel_modules;
 mod launch;
 mod modprobe_replacement;

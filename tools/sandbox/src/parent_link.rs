@@ -1,30 +1,37 @@
 //! The connection of a supervisor, which is the sandbox's init or the tracer, to the
 //! [parent process](super::parent_process).
 //!
-//! The supervisor inherits the parent's blocked signals, so a signal to the caller's process group does not affect it.
+//! The supervisor inherits the parent's blocked signals, so it passes on only the signals that the parent reports.
 
 use std::io::{self, Read, Write};
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
+use std::time::Duration;
 
+use nix::sys::signal::{SIGTSTP, SIGTTIN, SIGTTOU, SigSet};
 use nix::unistd::{getpgid, getpgrp};
 use rustix::process::{
-    Pid, PidfdFlags, Signal, WaitStatus, kill_process_group, pidfd_open, pidfd_send_signal,
-    set_parent_process_death_signal, setsid,
+    Pid, PidfdFlags, Signal, WaitStatus, kill_current_process_group, kill_process_group, pidfd_open,
+    pidfd_send_signal, set_parent_process_death_signal, setpgid, setsid,
 };
 use serde::{Deserialize, Serialize};
 use uo2cb_process::daemonize::is_peer_closed;
-use uo2cb_process::group_witness::Scope;
-use uo2cb_process::signal_queue::CallerMask;
+use uo2cb_process::signal_queue::{CallerMask, Received};
 use uo2cb_process::{json_line, signals, spawn};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::process_tree::has_exited;
 
 use crate::config::sandbox_error;
 
 /// A message from the supervisor to the parent process, sent as one line of JSON.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Message {
+    /// The command's process exists.
+    Started,
+    /// The command's own process group has received this stop signal.
+    Stopped(i32),
     Ended(ExitReason),
     /// The supervisor stays for the command's background processes, so the parent must not wait for it.
     Detached,
@@ -47,20 +54,45 @@ impl ExitReason {
     }
 }
 
+/// The process group in which the command starts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum CommandGroup {
+    /// The caller's group, which is in the foreground of a terminal. Signals are forwarded to the command alone,
+    /// unless the terminal has sent them.
+    Callers,
+    /// A new group, to which all signals are forwarded. The supervisor leads it, because a leader could not call
+    /// setsid(2).
+    Own,
+}
+
 /// How the parent process reports a signal that it has received.
-pub(super) fn encode_signal(signal: i32, scope: Scope) -> [u8; 2] {
-    [signal as u8, (scope == Scope::Group).into()]
+pub(super) fn encode_signal(signal: Received) -> [u8; 2] {
+    [signal.number as u8, signal.is_from_terminal.into()]
+}
+
+/// The signals with which a terminal stops a process group.
+fn stop_signals() -> SigSet {
+    SigSet::from_iter([SIGTSTP, SIGTTIN, SIGTTOU])
 }
 
 pub(super) struct ParentLink {
     socket: UnixStream,
-    gate: UnixStream,
     caller_mask: CallerMask,
+    group: CommandGroup,
 }
 
 impl ParentLink {
-    pub(super) fn new(socket: UnixStream, gate: UnixStream, caller_mask: CallerMask) -> Self {
-        Self { socket, gate, caller_mask }
+    pub(super) fn new(socket: UnixStream, caller_mask: CallerMask, group: CommandGroup) -> Self {
+        Self { socket, caller_mask, group }
+    }
+
+    /// Moves this process to the command's process group. Must be called before other threads exist.
+    pub(super) fn enter_group(&self) -> Result<(), CommandError> {
+        if self.group == CommandGroup::Own {
+            stop_signals().thread_block().map_err(|errno| sandbox_error("cannot block signals", errno))?;
+            setpgid(None, None).map_err(|errno| sandbox_error("cannot create a process group", errno))?;
+        }
+        Ok(())
     }
 
     /// Makes the kernel kill this process when the parent process exits.
@@ -73,44 +105,47 @@ impl ParentLink {
         Ok(())
     }
 
-    /// Makes the process of `command` wait for the parent's permission, and then restore the caller's signal mask.
-    ///
-    /// The parent thus knows for each signal whether the process already existed in the group. If it did not, the
-    /// parent terminates the sandbox instead of giving permission.
-    pub(super) fn wait_at_gate(&self, command: &mut Command) -> Result<(), CommandError> {
-        let mut gate = self.gate.try_clone().map_err(link_error)?;
+    /// Makes the process of `command` send [`Message::Started`], and then restore the caller's signal mask.
+    pub(super) fn announce_start(&self, command: &mut Command) -> Result<(), CommandError> {
+        let mut socket = self.socket.try_clone().map_err(link_error)?;
+        let message = json_line(&Message::Started);
         // SAFETY: between fork and exec, the closure only makes system calls.
-        unsafe { command.pre_exec(move || gate.write_all(&[0]).and_then(|()| gate.read_exact(&mut [0]))) };
+        unsafe { command.pre_exec(move || socket.write_all(message.as_bytes())) };
         self.caller_mask.restore_on_exec(command);
         Ok(())
     }
 
-    /// Leaves the caller's session, and starts a thread that passes the parent's signals on to `child`. The thread
-    /// kills `child` when the parent exits.
+    /// Starts a thread that passes the parent's signals on to `child`. The parent's exit counts as SIGKILL.
     pub(super) fn forward_signals(&self, child: Pid) -> Result<(), CommandError> {
-        let callers_group = getpgrp();
-        // A new process group would not be enough. The command would then link the caller's group to another group of
-        // the session. If the caller's group has no other such link, as under setsid(1), the command's exit would
-        // orphan it, and the kernel would send SIGHUP if a member is stopped.
-        let _ = setsid();
+        let pidfd = pidfd_open(child, PidfdFlags::empty())
+            .map_err(|errno| sandbox_error("cannot open a pidfd for the command", errno))?;
+        let recipient = Recipient { pid: child, pidfd, group: self.group, first_group: getpgrp() };
+        match self.group {
+            CommandGroup::Own => self.report_stop_signals()?,
+            // Leave the caller's group, so that Ctrl-Z does not stop this process. With only a new group, the
+            // command's exit could orphan the caller's group, which gets SIGHUP if a member is stopped.
+            CommandGroup::Callers => drop(setsid()),
+        }
 
         let mut socket = self.socket.try_clone().map_err(link_error)?;
-        let command = pidfd_open(child, PidfdFlags::empty())
-            .map_err(|errno| sandbox_error("cannot open a pidfd for the command", errno))?;
         spawn("signals", move || {
             let mut report = [0; 2];
             while socket.read_exact(&mut report).is_ok() {
-                let [number, is_for_group] = report;
-                let Some(signal) = signals::from_number(number.into()) else { continue };
-                if is_for_group == 0 {
-                    let _ = pidfd_send_signal(&command, signal);
-                } else if getpgid(Some(nix::unistd::Pid::from_raw(child.as_raw_pid()))) != Ok(callers_group) {
-                    // The command has started a group of its own, as timeout(1) does. Run directly as a job, it
-                    // would have led the signaled group already.
-                    let _ = kill_process_group(child, signal);
+                let [number, is_from_terminal] = report;
+                if let Some(signal) = signals::from_number(number.into()) {
+                    recipient.send(signal, is_from_terminal != 0);
                 }
             }
-            let _ = pidfd_send_signal(&command, Signal::KILL);
+            recipient.kill();
+        })
+    }
+
+    fn report_stop_signals(&self) -> Result<(), CommandError> {
+        let mut socket = self.socket.try_clone().map_err(link_error)?;
+        spawn("stop-signals", move || {
+            while let Ok(signal) = stop_signals().wait() {
+                let _ = socket.write_all(json_line(&Message::Stopped(signal as i32)).as_bytes());
+            }
         })
     }
 
@@ -124,6 +159,50 @@ impl ParentLink {
             self.send(&Message::Ended(ExitReason::Failed(fail.code, fail.message)));
         }
         std::process::exit(0)
+    }
+}
+
+/// The running command. All calls may fail, because it can exit at any time.
+struct Recipient {
+    pid: Pid,
+    pidfd: OwnedFd,
+    group: CommandGroup,
+    /// The ID of `group`. It is 0 if the group belongs to another PID namespace.
+    first_group: nix::unistd::Pid,
+}
+
+impl Recipient {
+    fn send(&self, signal: Signal, is_from_terminal: bool) {
+        // The background processes of a command that has exited may stay.
+        if has_exited(&self.pidfd, Duration::ZERO) {
+            return;
+        }
+        if self.group == CommandGroup::Own {
+            let _ = kill_current_process_group(signal);
+        }
+
+        // Look only now, so that a command that is just leaving its first group cannot miss the signal.
+        let pid = nix::unistd::Pid::from_raw(self.pid.as_raw_pid());
+        let group = getpgid(Some(pid));
+        let has_received =
+            group == Ok(self.first_group) && (self.group == CommandGroup::Own || is_from_terminal);
+        if group == Ok(pid) {
+            // The command has started a group of its own, as timeout(1) does.
+            let _ = kill_process_group(self.pid, signal);
+        } else if !has_received {
+            let _ = pidfd_send_signal(&self.pidfd, signal);
+        }
+    }
+
+    fn kill(&self) {
+        if !has_exited(&self.pidfd, Duration::ZERO) {
+            // The supervisor may die with its own group, so that group comes last.
+            let _ = kill_process_group(self.pid, Signal::KILL);
+            let _ = pidfd_send_signal(&self.pidfd, Signal::KILL);
+            if self.group == CommandGroup::Own {
+                let _ = kill_current_process_group(Signal::KILL);
+            }
+        }
     }
 }
 

@@ -3,23 +3,23 @@
 //! tracer of the fallback. [`parent_link`](super::parent_link) is the supervisor's side.
 
 use std::io::{self, Read, Write};
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::{SigSet, killpg};
-use nix::unistd::{getpgrp, getsid, tcgetpgrp, tcsetpgrp};
+use nix::sys::signal::SIGTSTP;
+use nix::unistd::{getpid, getsid};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::retry_on_intr;
 use rustix::process::{Pid, PidfdFlags, Signal, WaitOptions, getppid, kill_process, pidfd_open, waitpid};
 use uo2cb_process::daemonize::is_peer_closed;
-use uo2cb_process::group_witness::{GroupWitness, Scope};
-use uo2cb_process::signal_queue::SignalQueue;
-use uo2cb_process::signals::{COALESCE_WINDOW, is_ignored, reraise_signal};
+use uo2cb_process::signal_queue::{Received, SignalQueue};
+use uo2cb_process::signals::{is_ignored, reraise_signal};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::process_tree;
 
-use super::parent_link::{ExitReason, Message, ParentLink, encode_signal};
+use super::job_control;
+use super::parent_link::{CommandGroup, ExitReason, Message, ParentLink, encode_signal};
 use crate::config::sandbox_error;
 
 /// How long the command may take to exit after its caller has exited. The command gets SIGTERM at the start
@@ -28,33 +28,31 @@ const EXIT_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 pub(super) struct Parent {
     signals: SignalQueue,
-    witness: GroupWitness,
+    group: CommandGroup,
     /// A pidfd of the process that started uo2cb. When that process exits, the sandbox terminates.
     caller: Option<OwnedFd>,
     /// A pidfd of the lab node's daemon. When the daemon exits, the command is killed.
     lab_node: Option<OwnedFd>,
-    /// The terminal, if this process group was in its foreground at startup.
-    terminal: Option<BorrowedFd<'static>>,
 }
 
 impl Parent {
     /// From now on, signals stay pending until [`supervise`](Self::supervise) handles them. This process must have
     /// only one thread.
     pub(super) fn new(lab_node: Option<OwnedFd>) -> Result<Self, CommandError> {
-        let signals = SignalQueue::open(&[]).map_err(start_error)?;
-        let witness = GroupWitness::start(&signals).map_err(start_error)?;
+        // A background job must not share its group. In a PID namespace, the IDs of that group and of the terminal's
+        // foreground group would both read as 0, so a shell would take the terminal.
+        let (group, job_signals) = if job_control::is_in_foreground() {
+            (CommandGroup::Callers, &[][..])
+        } else {
+            (CommandGroup::Own, &[libc::SIGTSTP, libc::SIGCONT][..])
+        };
+        let signals = SignalQueue::open(job_signals).map_err(start_error)?;
 
         // Under nohup(1) or setsid(1), the command must outlive the caller, so do not watch the caller.
-        let is_leader = getsid(None) == Ok(nix::unistd::getpid());
+        let is_leader = getsid(None) == Ok(getpid());
         let caller = getppid().filter(|_| !is_leader && !is_ignored(libc::SIGHUP));
         let caller = caller.and_then(|caller| pidfd_open(caller, PidfdFlags::empty()).ok());
-
-        // The group is 0 if it belongs to another PID namespace.
-        let group = getpgrp();
-        let streams = [rustix::stdio::stdin(), rustix::stdio::stdout(), rustix::stdio::stderr()];
-        let terminal =
-            streams.into_iter().find(|stream| group.as_raw() > 0 && tcgetpgrp(stream) == Ok(group));
-        Ok(Self { signals, witness, caller, lab_node, terminal })
+        Ok(Self { signals, group, caller, lab_node })
     }
 
     /// Calls `supervisor` in a child process, and represents its command until that child has exited or detached.
@@ -63,32 +61,31 @@ impl Parent {
         supervisor: impl FnOnce(&ParentLink) -> Result<(), CommandError>,
     ) -> Result<End, CommandError> {
         let (socket, their_socket) = UnixStream::pair().map_err(start_error)?;
-        let (gate, their_gate) = UnixStream::pair().map_err(start_error)?;
         socket.set_nonblocking(true).map_err(start_error)?;
 
         let Some(pid) = process_tree::fork().map_err(start_error)? else {
-            drop((socket, gate));
-            let link = ParentLink::new(their_socket, their_gate, self.signals.caller_mask());
-            link.report_and_exit(supervisor(&link))
+            drop(socket);
+            let link = ParentLink::new(their_socket, self.signals.caller_mask(), self.group);
+            link.report_and_exit(link.enter_group().and_then(|()| supervisor(&link)))
         };
-        drop((their_socket, their_gate, supervisor));
+        drop((their_socket, supervisor));
 
         let pidfd = pidfd_open(pid, PidfdFlags::empty()).map_err(|errno| start_error(errno.into()))?;
         let supervisor = Supervisor { pid, pidfd, socket, received: Vec::new(), has_detached: false };
-        let terminal = self.terminal;
         let mut session = Session {
+            has_had_terminal: self.group == CommandGroup::Callers,
             parent: self,
             supervisor,
-            gate: Some(gate),
             has_started: false,
+            stop_signal: None,
             exit_reason: None,
-            exited_at: None,
+            is_signaled_after_exit: false,
             deadline: None,
         };
         let end = session.run();
 
-        if let Some(terminal) = terminal {
-            take_back(terminal);
+        if session.has_had_terminal {
+            job_control::take_terminal_back(session.supervisor.group());
         }
         Ok(end)
     }
@@ -130,14 +127,22 @@ struct Supervisor {
     has_detached: bool,
 }
 
+impl Supervisor {
+    /// The ID of [`CommandGroup::Own`].
+    fn group(&self) -> nix::unistd::Pid {
+        nix::unistd::Pid::from_raw(self.pid.as_raw_pid())
+    }
+}
+
 struct Session {
     parent: Parent,
     supervisor: Supervisor,
-    /// The socket on which the command's process asks whether it may execute the command. `None` after that.
-    gate: Option<UnixStream>,
     has_started: bool,
+    has_had_terminal: bool,
+    /// A stop signal that the command's group has received, and that has yet to be handled.
+    stop_signal: Option<nix::sys::signal::Signal>,
     exit_reason: Option<ExitReason>,
-    exited_at: Option<Instant>,
+    is_signaled_after_exit: bool,
     /// When the grace period after the caller's exit ends.
     deadline: Option<Instant>,
 }
@@ -147,11 +152,13 @@ impl Session {
     fn run(&mut self) -> End {
         let mut is_killed = false;
         let was_killed = loop {
-            let [has_exited, _, _, is_at_gate, has_caller_exited, has_node_exited, has_witness_died] =
-                self.wait(is_killed);
+            let [has_exited, _, _, has_caller_exited, has_node_exited] = self.wait(is_killed);
+            let had_started = self.has_started;
             self.read_messages();
-            // Handle the signals before the gate opens. Later ones find the command's process in the group.
-            while let Some(signal) = self.parent.signals.take() {
+            while let Some(mut signal) = self.parent.signals.take() {
+                // A signal that arrives together with the news of the start may be older than the command's process.
+                signal.is_from_terminal &= had_started;
+                self.read_messages();
                 is_killed |= self.handle_signal(signal);
             }
             if self.supervisor.has_detached {
@@ -162,8 +169,14 @@ impl Session {
                 break matches!(result, Ok(Some((_, status))) if status.signaled());
             }
 
+            if let Some(signal) = self.stop_signal.take() {
+                if job_control::handle_stop(self.supervisor.group(), signal) {
+                    self.has_had_terminal = true;
+                    self.send(libc::SIGCONT);
+                }
+            }
             if has_caller_exited {
-                self.forward(libc::SIGTERM, Scope::Process);
+                self.send(libc::SIGTERM);
                 self.parent.caller = None;
                 self.deadline = Some(Instant::now() + EXIT_GRACE_PERIOD);
             }
@@ -172,11 +185,9 @@ impl Session {
                 is_killed = true;
             }
 
-            is_killed |= has_node_exited || has_witness_died;
+            is_killed |= has_node_exited;
             if is_killed {
                 let _ = kill_process(self.supervisor.pid, Signal::KILL);
-            } else if is_at_gate {
-                self.open_gate();
             }
         };
 
@@ -188,16 +199,14 @@ impl Session {
     }
 
     /// Waits for the next events. Once the supervisor has been killed, only its exit and signals matter.
-    fn wait(&self, is_killed: bool) -> [bool; 7] {
+    fn wait(&self, is_killed: bool) -> [bool; 5] {
         let mut sources = [
             Some(self.supervisor.pidfd.as_fd()),
             Some(self.parent.signals.as_fd()),
             // A dying init closes its socket long before it has exited.
             Some(self.supervisor.socket.as_fd()).filter(|socket| !is_peer_closed(socket)),
-            self.gate.as_ref().map(AsFd::as_fd),
             self.parent.caller.as_ref().map(AsFd::as_fd),
             self.parent.lab_node.as_ref().map(AsFd::as_fd),
-            Some(self.parent.witness.as_fd()),
         ];
         if is_killed {
             sources[2..].fill(None);
@@ -220,66 +229,54 @@ impl Session {
 
         while let Some(end) = received.iter().position(|byte| *byte == b'\n') {
             let line: Vec<_> = received.drain(..=end).collect();
-            // A later exit reason replaces an earlier one. For example, init may report the command's exit
-            // status, and then find that the node has self-fenced.
-            self.exit_reason = Some(match serde_json::from_slice(&line) {
-                Ok(Message::Ended(reason)) => reason,
-                Ok(Message::Detached) => {
-                    *has_detached = true;
-                    continue;
-                }
-                Err(_) => terminated("its init process sent an unknown message"),
-            });
-            self.exited_at.get_or_insert_with(Instant::now);
+            match serde_json::from_slice(&line) {
+                Ok(Message::Started) => self.has_started = true,
+                Ok(Message::Stopped(signal)) => self.stop_signal = signal.try_into().ok(),
+                // A later exit reason replaces an earlier one. For example, init may report the command's exit
+                // status, and then find that the node has self-fenced.
+                Ok(Message::Ended(reason)) => self.exit_reason = Some(reason),
+                Ok(Message::Detached) => *has_detached = true,
+                Err(_) => self.exit_reason = Some(terminated("its init process sent an unknown message")),
+            }
         }
     }
 
     /// Returns whether the signal terminates the sandbox.
-    fn handle_signal(&mut self, signal: i32) -> bool {
-        let scope = self.parent.witness.scope_of(signal);
-        let is_fatal = self.parent.signals.caller_mask().is_fatal_at_start(signal);
-
-        match self.exited_at {
-            _ if is_fatal && !self.has_started => {
-                // The signal may also have hit a process that was starting, which the supervisor reports as a
-                // failure. Discard that report.
-                self.exit_reason = Some(ExitReason::Killed(signal));
-                let _ = self.supervisor.socket.shutdown(std::net::Shutdown::Read);
-                let _ = io::copy(&mut self.supervisor.socket, &mut io::sink());
-                true
-            }
-            // A signal that arrives just after the command's exit is probably the one that terminated it. A later
-            // one means that the user does not want to wait for the daemon's shutdown.
-            Some(exited_at) => is_fatal && exited_at.elapsed() >= COALESCE_WINDOW,
-            None => {
-                self.forward(signal, if self.has_started { scope } else { Scope::Process });
-                false
-            }
+    fn handle_signal(&mut self, signal: Received) -> bool {
+        if signal.number == libc::SIGTSTP {
+            self.forward(signal);
+            job_control::stop(getpid(), SIGTSTP);
+            // No SIGCONT will arrive if the kernel has refused to stop this process.
+            self.send(libc::SIGCONT);
+            return false;
         }
+
+        let is_fatal = self.parent.signals.caller_mask().is_fatal_at_start(signal.number);
+        if is_fatal && !self.has_started {
+            // The signal may also have hit a process that was starting, which the supervisor reports as a
+            // failure. Discard that report.
+            self.exit_reason = Some(ExitReason::Killed(signal.number));
+            self.supervisor.received.clear();
+            let _ = self.supervisor.socket.shutdown(std::net::Shutdown::Read);
+            let _ = io::copy(&mut self.supervisor.socket, &mut io::sink());
+            return true;
+        }
+        if is_fatal && self.exit_reason.is_some() {
+            // The first signal may be a copy of the one that has terminated the command. A second one means that the
+            // user does not want to wait for the daemon's shutdown.
+            return std::mem::replace(&mut self.is_signaled_after_exit, true);
+        }
+
+        self.forward(signal);
+        false
     }
 
-    fn open_gate(&mut self) {
-        if let Some(mut gate) = self.gate.take() {
-            self.has_started = gate.read_exact(&mut [0]).and_then(|()| gate.write_all(&[0])).is_ok();
-        }
+    fn send(&mut self, number: i32) {
+        self.forward(Received { number, is_from_terminal: false });
     }
 
-    fn forward(&mut self, signal: i32, scope: Scope) {
+    fn forward(&mut self, signal: Received) {
         // This fails if the supervisor has exited, or is paused with hundreds of signals waiting.
-        let _ = self.supervisor.socket.write_all(&encode_signal(signal, scope));
-    }
-}
-
-/// Makes this process's group the terminal's foreground group, if the present one no longer exists. If a shell has
-/// moved this process to the background, the terminal must stay with the shell.
-fn take_back(terminal: BorrowedFd<'_>) {
-    let is_abandoned = match tcgetpgrp(terminal) {
-        Ok(group) if group.as_raw() > 0 => killpg(group, None) == Err(nix::Error::ESRCH),
-        _ => true,
-    };
-    if is_abandoned {
-        // tcsetpgrp(3) would otherwise stop this process, which is in the background.
-        let _ = SigSet::from(nix::sys::signal::SIGTTOU).thread_block();
-        let _ = tcsetpgrp(terminal, getpgrp());
+        let _ = self.supervisor.socket.write_all(&encode_signal(signal));
     }
 }

@@ -103,7 +103,7 @@ pub(super) fn start(
     die_with_parent(&mut command);
     let receiver = statfs::on_spawn(&mut command, &syscall_filter::rules()).map_err(intercept_error)?;
     // This comes last, so that no signal can kill the child before it has sent its seccomp listener.
-    parent.wait_at_gate(&mut command)?;
+    parent.announce_start(&mut command)?;
     let child = command.spawn().map_err(|error| match receiver.install_error() {
         Some(errno) => CommandError::new(format!("run: {}", statfs::explain_error(errno))),
         None => not_started(exec_error::not_started(&program, &which::path(), &error)),

@@ -6,7 +6,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::Instant;
 
-use rustix::process::{getpid, set_child_subreaper};
+use rustix::process::{getpid, set_child_subreaper, setsid};
 use uo2cb_test_support::rng::Rng;
 
 use super::launcher::Launcher;
@@ -52,9 +52,7 @@ pub(super) const ALL: [(&str, Case); 26] = [
     ("signal to the process", |on| count_signals(on, &[], Target::Process, libc::SIGTERM, "")),
     ("signal to the group", |on| count_signals(on, &[], Target::Group, libc::SIGINT, "")),
     ("signal that children must get", |on| count_signals(on, &[], Target::Group, libc::SIGTERM, "child")),
-    ("signal that children must not get", |on| {
-        count_signals(on, &[], Target::Process, libc::SIGTERM, "child")
-    }),
+    ("new session", |on| shell(on, r#""$@" perl -MPOSIX -e 'print setsid > 0 ? "ok\n" : "$!\n"'"#)),
     ("signal to a group leader", |on| count_signals(on, &[], Target::Group, libc::SIGTERM, "leave-group")),
     ("signal that the caller ignores", |on| count_signals(on, &["nohup"], Target::Process, libc::SIGHUP, "")),
     ("SIGABRT", |on| count_signals(on, &[], Target::Process, libc::SIGABRT, "")),
@@ -92,10 +90,12 @@ impl Target {
     }
 }
 
-/// The command leads a process group, like a job of an interactive shell.
+/// The command leads a session without a terminal, like a CI job.
 fn signal_counter(launcher: &Launcher<'_>, outer: &[&str], signal: i32, mode: &str) -> Command {
     let mut command = launcher.command(outer, &[PERL, "-e", SIGNAL_COUNTER, &signal.to_string(), mode]);
-    command.process_group(0).stdout(Stdio::piped()).stderr(Stdio::null());
+    command.stdout(Stdio::piped()).stderr(Stdio::null());
+    // SAFETY: between fork and exec, the closure only makes one system call.
+    unsafe { command.pre_exec(|| Ok(setsid().map(drop)?)) };
     command
 }
 

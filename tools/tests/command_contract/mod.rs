@@ -126,13 +126,8 @@ fn lab_run_in_a_guest() {
     let labs = Labs { env: TestEnv::new() };
     labs.ok(&format!("lab up --vm --mode user --nodes 2 --kernel-image {}", kernel.display()));
 
-    let exceptions = [
-        "partly read input",
-        "merged output",
-        "more descriptors",
-        "signal that children must not get",
-        "real-time signal",
-    ];
+    let exceptions =
+        ["partly read input", "merged output", "more descriptors", "new session", "real-time signal"];
     compare(&Launcher::new(&labs, "lab run 1"), &exceptions);
     compare(
         &Launcher::new(&labs, "lab run all"),

@@ -13,8 +13,8 @@ use crate::common::{User, for_each_user, until};
 const KILLS: usize = 6;
 /// The longest delay before a kill, which is well above a sandbox's normal startup time.
 const MAX_DELAY_MS: u64 = 500;
-/// The processes of a sandbox: parent, signal witness, init, file server, daemon and command.
-const SANDBOX_PROCESSES: usize = 6;
+/// The processes of a sandbox: parent, init, file server, daemon and command.
+const SANDBOX_PROCESSES: usize = 5;
 /// An unusual mode that identifies this test's semaphore.
 const SEMAPHORE_MODE: &str = "421";
 
@@ -33,7 +33,7 @@ fn sandbox_cleans_up_after_any_kill(user: User) {
         let mut started = MarkedProcesses::new(&env);
         let mut run = started.spawn(&mut command);
         thread::sleep(Duration::from_millis(rng.below(MAX_DELAY_MS)));
-        if round % SANDBOX_PROCESSES > 2 {
+        if round % SANDBOX_PROCESSES > 1 {
             // This round kills a process that init starts, so wait until all exist.
             until("all sandbox processes have started", || started.all().len() >= SANDBOX_PROCESSES);
         }

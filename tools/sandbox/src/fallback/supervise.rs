@@ -292,7 +292,7 @@ struct Session<'a> {
 
 impl Session<'_> {
     fn start(&self, config: Config, mut command: Command) -> Result<(Tracer, Pid), CommandError> {
-        self.parent.wait_at_gate(&mut command)?;
+        self.parent.announce_start(&mut command)?;
         let (tracer, child) = Tracer::spawn(config, || exec(command)).map_err(tracer_error)?;
         self.parent.forward_signals(child)?;
         Ok((tracer, child))
