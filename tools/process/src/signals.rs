@@ -83,15 +83,19 @@ pub enum SignalRequest {
 /// Calls `handler` on each termination signal, even if the parent had blocked the signal. After this call, no
 /// catchable signal terminates the process by its default action.
 pub fn on_termination(mut handler: impl FnMut() + Send + 'static) -> Result<(), CommandError> {
-    on_signal(move |request| {
+    on_signal(&[], move |request| {
         if request == SignalRequest::Terminate {
             handler();
         }
     })
 }
 
-/// Like [`on_termination`], but also reports SIGHUP as a request to reopen the logs.
-pub fn on_signal(mut handler: impl FnMut(SignalRequest) + Send + 'static) -> Result<(), CommandError> {
+/// Like [`on_termination`], but also reports SIGHUP as a request to reopen the logs. The signals in `discarded` do not
+/// request termination.
+pub fn on_signal(
+    discarded: &'static [libc::c_int],
+    mut handler: impl FnMut(SignalRequest) + Send + 'static,
+) -> Result<(), CommandError> {
     // Terminate on a hangup only if this process has a terminal and does not ignore SIGHUP. A process that
     // lacks a terminal or ignores SIGHUP, as under nohup(1), is meant to outlive its session.
     let mut on_terminal = !is_ignored(libc::SIGHUP) && has_terminal();
@@ -110,7 +114,12 @@ pub fn on_signal(mut handler: impl FnMut(SignalRequest) + Send + 'static) -> Res
         }
     }));
     let interrupted = Arc::clone(&dispatch);
-    ctrlc::set_handler(move || interrupted.lock()(SignalRequest::Terminate))
+    let on_interrupt = move || {
+        if !discarded.contains(&libc::SIGINT) {
+            interrupted.lock()(SignalRequest::Terminate);
+        }
+    };
+    ctrlc::set_handler(on_interrupt)
         .map_err(|error| CommandError::new(format!("cannot install a signal handler: {error}")))?;
     spawn("termination", move || {
         for signal in signals.forever() {
@@ -121,7 +130,7 @@ pub fn on_signal(mut handler: impl FnMut(SignalRequest) + Send + 'static) -> Res
                 terminates = on_terminal && is_terminal_gone();
                 on_terminal &= !terminates;
             }
-            if terminates {
+            if terminates && !discarded.contains(&signal) {
                 dispatch.lock()(SignalRequest::Terminate);
             }
         }

@@ -251,7 +251,8 @@ pub(super) fn detach_from_caller() {
 /// first. Returns its wait status, or `None` if it did not exit in time.
 pub(super) fn stop(daemon: Pid, syslog: Option<&syslog::Forwarder>) -> Option<WaitStatus> {
     let pidfd = pidfd_open(daemon, PidfdFlags::empty()).ok()?;
-    let _ = kill_process(daemon, Signal::TERM);
+    // This daemon discards SIGTERM, which may have been sent to all processes.
+    let _ = kill_process(daemon, Signal::POWER);
     let _ = kill_process(daemon, Signal::CONT);
 
     let mut waited = Duration::ZERO;

@@ -349,7 +349,7 @@ impl Mount {
         let clock = self.open_clock(&socket)?;
         let builder = clock.iter().fold(self.builder(&socket).log(target, format), Builder::clock);
         signals::ignore_stop_signals();
-        handle_signals(builder.shutdown_handle(), path.clone())?;
+        handle_signals(builder.shutdown_handle(), path.clone(), self.attached)?;
         // Test the control socket, because a daemon that has run out of descriptors or threads cannot serve
         // it.
         let check_responsive = || Ok(control::Client::connect(&socket)?.status().map(drop)?);
@@ -547,9 +547,16 @@ const DETACH_TIMEOUT: Duration = Duration::from_secs(5);
 /// The first stop signal starts a clean shutdown. A second one detaches the node's trees and exits
 /// immediately. Without the detach, the stale mount points could be neither entered nor removed. The process
 /// does not exit early if that would leave OCFS2 volumes mounted in the kernel without their node.
-fn handle_signals(shutdown: ShutdownHandle, log: Option<PathBuf>) -> Result<(), CommandError> {
+fn handle_signals(
+    shutdown: ShutdownHandle,
+    log: Option<PathBuf>,
+    is_attached: bool,
+) -> Result<(), CommandError> {
+    // A service manager signals all processes at once, but the command of `uo2cb run` needs its node while it cleans
+    // up. The sandbox stops the node afterwards, with SIGPWR.
+    let discarded: &[_] = if is_attached { &[libc::SIGINT, libc::SIGQUIT, libc::SIGTERM] } else { &[] };
     let mut signaled = false;
-    signals::on_signal(move |request| {
+    signals::on_signal(discarded, move |request| {
         if request == SignalRequest::Reopen {
             log.iter().for_each(|log| shutdown.reopen_log(log));
             return;
