@@ -1,9 +1,8 @@
 //! Enters the namespaces of a node, so that `lab run` can start a command on it.
 //!
 //! With `lab run --shared-namespaces`, the commands on a node all enter one sandbox, so they also share a PID namespace
-//! and /run. The first such command creates the sandbox by starting a holder process (`lab hold`) with an
-//! ordinary `lab run`. The holder only keeps the sandbox alive, and exits with the node. Later commands learn
-//! the holder's PID by connecting to its socket.
+//! and /run. The first such command creates the sandbox with `lab run --hold`. That sandbox has no command, and
+//! exits with the node. Its init is the holder: later commands learn its PID by connecting to its socket.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader};
@@ -92,13 +91,12 @@ pub fn join(lab_dir: &LabDir, node: u8, daemon: u32) -> io::Result<()> {
     Ok(move_into_thread_name_spaces(pidfd_open(holder, PidfdFlags::empty())?.as_fd(), differing)?)
 }
 
-/// Starts the shared sandbox and the holder process that keeps it alive. Returns when the holder listens on
-/// its socket.
+/// Starts the shared sandbox. Returns when the holder listens on its socket.
 fn start_holder(lab_dir: &LabDir, node: u8, name: &str) -> io::Result<()> {
     let mut command = command(lab_dir.path())?;
-    command.args(["run", &node.to_string(), "--", "/proc/self/exe", "lab", "hold", name]).current_dir("/");
+    command.args(["run", &node.to_string(), "--hold", name]).current_dir("/");
     close_inherited(&mut command).stdout(Stdio::piped()).stderr(Stdio::piped());
-    // Make the holder a session leader, so that it outlives the process that started it.
+    // Make `lab run` a session leader, so that it outlives the process that started it.
     // SAFETY: between fork and exec, the closure only makes one system call.
     unsafe { command.pre_exec(|| Ok(setsid().map(drop)?)) };
 

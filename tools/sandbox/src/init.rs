@@ -12,9 +12,10 @@ use rustix::fs::Mode;
 use rustix::process::{
     Pid, PidfdFlags, Signal, WaitOptions, WaitStatus, kill_process, pidfd_open, umask, wait, waitpid,
 };
+use uo2cb_node::control::listen;
 use uo2cb_node::{CRASH_STATUS, HeartbeatProxies, mountpoint};
 use uo2cb_process::log_file::open_log;
-use uo2cb_process::{set_title, spawn};
+use uo2cb_process::{print_text, set_title, spawn};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::process_tree;
 
@@ -55,9 +56,6 @@ pub(super) fn supervise(
     // network.
     let protect_network = sandbox.net == Net::Host && !matches!(sandbox.trees, TreeSource::Start { .. });
 
-    let synchronize = || {
-        host_identity::synchronize().map_err(|error| sandbox_error("cannot update the node's /etc", error))
-    };
     synchronize()?;
 
     let environment = std::mem::take(&mut sandbox.environment);
@@ -86,21 +84,7 @@ pub(super) fn supervise(
     }
     parent.forward_signals(child)?;
 
-    let status = loop {
-        match wait(WaitOptions::empty()) {
-            Ok(Some((pid, status))) if pid == child => break status,
-            Ok(Some((pid, status))) if Some(pid) == daemon => {
-                return Err(daemon_process::exit_error(pid, status, Path::new(paths::RUNTIME_DIR)));
-            }
-            Ok(Some((pid, _))) if Some(pid) == file_server => {
-                return Err(sandbox_error("the sandbox was terminated", "its file server was killed"));
-            }
-            // An orphan was reaped, or the call was interrupted.
-            Ok(_) | Err(rustix::io::Errno::INTR) => {}
-            Err(errno) => return Err(sandbox_error("cannot wait for the command", errno)),
-        }
-    };
-
+    let status = wait_for_command(Some(child), daemon, file_server)?;
     let reason = match synchronize().map_err(CommandError::for_wrapper) {
         Ok(()) => ExitReason::of(status),
         Err(fail) => ExitReason::Failed(fail.code, fail.message),
@@ -130,6 +114,55 @@ pub(super) fn supervise(
         syslog.finish();
     }
     Ok(())
+}
+
+/// Keeps a sandbox without a command alive. See [`Sandbox::hold_on_lab_node`].
+pub(super) fn hold(
+    mut sandbox: Sandbox,
+    net: Option<File>,
+    parent: &ParentLink,
+    socket_name: &Path,
+) -> Result<(), CommandError> {
+    parent.die_with_parent()?;
+    let resources = create(&mut sandbox, net.as_ref())?;
+    synchronize()?;
+    spawn("etc-sync", host_identity::synchronize_periodically)?;
+
+    let path = Path::new(paths::RUNTIME_DIR).join(socket_name);
+    let socket = listen(&path).map_err(|error| CommandError::at(&path, error))?;
+    // Clients connect only to learn this process's PID.
+    spawn("holder", move || socket.incoming().for_each(drop))?;
+
+    // From now on, the parent forwards signals instead of terminating the sandbox. They have no recipient.
+    parent.send(&Message::Started);
+    print_text("ready\n");
+    wait_for_command(None, resources.daemon, resources.file_server).map(drop)
+}
+
+fn synchronize() -> Result<(), CommandError> {
+    host_identity::synchronize().map_err(|error| sandbox_error("cannot update the node's /etc", error))
+}
+
+/// Reaps children until the command exits. Fails if the daemon or the file server exits first.
+fn wait_for_command(
+    command: Option<Pid>,
+    daemon: Option<Pid>,
+    file_server: Option<Pid>,
+) -> Result<WaitStatus, CommandError> {
+    loop {
+        match wait(WaitOptions::empty()) {
+            Ok(Some((pid, status))) if Some(pid) == command => return Ok(status),
+            Ok(Some((pid, status))) if Some(pid) == daemon => {
+                return Err(daemon_process::exit_error(pid, status, Path::new(paths::RUNTIME_DIR)));
+            }
+            Ok(Some((pid, _))) if Some(pid) == file_server => {
+                return Err(sandbox_error("the sandbox was terminated", "its file server was killed"));
+            }
+            // An orphan was reaped, or the call was interrupted.
+            Ok(_) | Err(rustix::io::Errno::INTR) => {}
+            Err(errno) => return Err(sandbox_error("cannot wait for the command", errno)),
+        }
+    }
 }
 
 /// Calls `serve` in a process that the init of a joined sandbox adopts. That process handles the intercepted system

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::io::Write;
 use std::os::fd::OwnedFd;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use uo2cb_sys::error::CommandError;
 
@@ -32,9 +32,17 @@ impl Sandbox {
         self.launch(Some(daemon), command)
     }
 
+    /// Creates the sandbox without a command, for other commands to join until the process behind the pidfd `daemon`
+    /// exits. Prints a line once the sandbox's init listens on the socket `socket_name` in the runtime directory.
+    pub fn hold_on_lab_node(self, daemon: OwnedFd, socket_name: &Path) -> Result<(), CommandError> {
+        let parent = Parent::new(Some(daemon))?;
+        let net = namespaces::prepare(&self)?;
+        parent.supervise(|link| init::hold(self, net, link, socket_name))?.reason.reproduce()
+    }
+
     fn launch(self, lab_node: Option<OwnedFd>, command: &[OsString]) -> Result<(), CommandError> {
         disk_images::check(&self.devices)?;
-        let hides_conf = |path: &PathBuf| std::path::Path::new(CLUSTER_CONF).starts_with(path);
+        let hides_conf = |path: &PathBuf| Path::new(CLUSTER_CONF).starts_with(path);
         if matches!(self.trees, TreeSource::Start { cluster_conf: Some(_), .. })
             && self.shared_paths.iter().any(hides_conf)
         {

@@ -91,6 +91,9 @@ pub(crate) struct Run {
     /// If the command cannot be started, write the reason to FILE (the exit status alone is ambiguous)
     #[arg(long, hide = true, value_name = "FILE")]
     failure: Option<PathBuf>,
+    /// Run no command, but keep the sandbox for --shared-namespaces, and listen on this socket in the runtime directory
+    #[arg(long, hide = true, value_name = "NAME", conflicts_with_all = ["command", "no_sandbox", "shared_namespaces"])]
+    hold: Option<PathBuf>,
     /// Stray arguments before `--`, accepted only to suggest the correct command line
     #[arg(hide = true, allow_hyphen_values = true)]
     misplaced: Vec<OsString>,
@@ -184,11 +187,13 @@ impl Run {
             let _ = cwd_fd.map(rustix::process::fchdir);
         }
         if self.no_sandbox {
-            self.exec_without_sandbox(&lab_dir, environment)
-        } else {
-            let is_joined = self.shared_namespaces;
-            self.sandbox(&lab_dir, &entry, environment, shared, shm, is_joined)?
-                .run_on_lab_node(pidfd, &self.command)
+            return self.exec_without_sandbox(&lab_dir, environment);
+        }
+
+        let sandbox = self.sandbox(&lab_dir, &entry, environment, shared, shm, self.shared_namespaces)?;
+        match &self.hold {
+            Some(socket_name) => sandbox.hold_on_lab_node(pidfd, socket_name),
+            None => sandbox.run_on_lab_node(pidfd, &self.command),
         }
     }
 
