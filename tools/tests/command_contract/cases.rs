@@ -6,20 +6,21 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::Instant;
 
-use rustix::process::{getpid, set_child_subreaper, setsid};
+use rustix::process::{Pid, getpid, set_child_subreaper, setsid};
+use uo2cb_sys::{process_tree, procfs};
 use uo2cb_test_support::rng::Rng;
 
 use super::launcher::Launcher;
-use crate::common::{kill, ok, text, wait_for_exit};
+use crate::common::{kill, ok, processes, text, until, wait_for_exit};
 
 pub(super) const PERL: &str = "/usr/bin/perl";
-const SIGNAL_COUNTER: &str = include_str!("signal_counter.pl");
+pub(super) const SIGNAL_COUNTER: &str = include_str!("signal_counter.pl");
 /// The number of signals at random moments. `UO2CB_TEST_SIGNALS` overrides it.
 const RANDOM_SIGNALS: usize = 6;
 
 type Case = fn(&Launcher<'_>) -> String;
 
-pub(super) const ALL: [(&str, Case); 26] = [
+pub(super) const ALL: [(&str, Case); 30] = [
     ("script on standard input", |on| shell(on, r#"echo 'echo ran; exit 7' | "$@" sh"#)),
     ("large input", |on| shell(on, r#"seq 100000 | "$@" cksum"#)),
     ("input from a file", |on| shell(on, r#"seq 3 >in; { read first; "$@" cat; echo rest; cat; } <in"#)),
@@ -57,6 +58,12 @@ pub(super) const ALL: [(&str, Case); 26] = [
     ("signal that the caller ignores", |on| count_signals(on, &["nohup"], Target::Process, libc::SIGHUP, "")),
     ("SIGABRT", |on| count_signals(on, &[], Target::Process, libc::SIGABRT, "")),
     ("real-time signal", |on| count_signals(on, &[], Target::Process, libc::SIGRTMIN() + 1, "")),
+    ("SIGTERM to the children first", |on| terminate(on, children_then_root)),
+    ("SIGTERM to all processes", |on| terminate(on, whole_tree)),
+    ("SIGTERM to all processes, last to first", |on| {
+        terminate(on, |root| whole_tree(root).into_iter().rev().collect())
+    }),
+    ("SIGKILL to the group", kill_group),
     ("signals at random moments", signals_at_random_moments),
     ("orphans", |on| orphans_of(on, "exit 3")),
 ];
@@ -91,12 +98,61 @@ impl Target {
 }
 
 /// The command leads a session without a terminal, like a CI job.
-fn signal_counter(launcher: &Launcher<'_>, outer: &[&str], signal: i32, mode: &str) -> Command {
-    let mut command = launcher.command(outer, &[PERL, "-e", SIGNAL_COUNTER, &signal.to_string(), mode]);
+fn job(launcher: &Launcher<'_>, outer: &[&str], inner: &[&str]) -> Command {
+    let mut command = launcher.command(outer, inner);
     command.stdout(Stdio::piped()).stderr(Stdio::null());
     // SAFETY: between fork and exec, the closure only makes one system call.
     unsafe { command.pre_exec(|| Ok(setsid().map(drop)?)) };
     command
+}
+
+/// Returns once the command has printed a line on each node.
+fn start_job(launcher: &Launcher<'_>, inner: &[&str]) -> Child {
+    let mut child = job(launcher, &[], inner).spawn().unwrap();
+    let lines = BufReader::new(child.stdout.as_mut().unwrap()).lines();
+    assert_eq!(lines.take(launcher.nodes).count(), launcher.nodes);
+    child
+}
+
+fn children_then_root(root: Pid) -> Vec<Pid> {
+    let children = procfs::children(root).unwrap().into_iter().filter_map(process_tree::to_pid);
+    children.chain([root]).collect()
+}
+
+pub(super) fn whole_tree(root: Pid) -> Vec<Pid> {
+    let mut all = vec![root];
+    all.extend(process_tree::descendants(vec![root]));
+    all[1..].sort_by_key(|pid| pid.as_raw_pid());
+    all
+}
+
+/// Sends SIGTERM to some processes of a job. The command's cleanup is slow, needs the tree, and exits with 7.
+pub(super) fn terminate(launcher: &Launcher<'_>, select: fn(Pid) -> Vec<Pid>) -> String {
+    let script = r#"tree=${UO2CB_MOUNT:+$UO2CB_MOUNT/cluster}
+        clean_up() { trap '' TERM; sleep 0.2; ls "$tree/" >/dev/null && exit 7; }
+        trap clean_up TERM; steps=$(seq 600); echo ready; for i in $steps; do sleep 0.1; done"#;
+    let mut child = start_job(launcher, &["sh", "-c", script]);
+    for pid in select(Pid::from_child(&child)) {
+        // The process may have exited.
+        let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
+    }
+    describe(wait_for_exit(&mut child))
+}
+
+fn kill_group(launcher: &Launcher<'_>) -> String {
+    let mark = launcher.env.path("killed").display().to_string();
+    let mut child =
+        start_job(launcher, &[PERL, "-e", r#"fork or syswrite STDOUT, "ready\n"; sleep 1000"#, &mark]);
+    Target::Group.send(&child, libc::SIGKILL);
+    let status = wait_for_exit(&mut child);
+    until("the command's child has exited", || {
+        !processes::all().any(|pid| processes::cmdline(pid).contains(&mark))
+    });
+    describe(status)
+}
+
+fn signal_counter(launcher: &Launcher<'_>, outer: &[&str], signal: i32, mode: &str) -> Command {
+    job(launcher, outer, &[PERL, "-e", SIGNAL_COUNTER, &signal.to_string(), mode])
 }
 
 fn count_signals(launcher: &Launcher<'_>, outer: &[&str], target: Target, signal: i32, mode: &str) -> String {

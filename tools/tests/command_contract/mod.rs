@@ -1,18 +1,20 @@
-//! A command on a node must behave as if it ran directly (docs/commands-on-a-node.md). Each test runs all [`cases`]
-//! through one [`Launcher`], and compares the results with those of a direct run.
+//! Tests the promises of docs/commands-on-a-node.md. Each test runs all [`cases`] through one [`Launcher`], and
+//! compares the results with those of a direct run.
 
 mod cases;
 mod launcher;
+mod terminal;
 
 use std::io::Write;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 
+use rustix::process::Pid;
 use uo2cb_test_support::restriction::Restriction;
 
 use self::launcher::Launcher;
 use crate::common::labs::{Labs, can_unshare};
-use crate::common::{TestEnv, User, has_file, kernel, nobody_can_mount, ok};
+use crate::common::{TestEnv, User, has_file, kernel, nobody_can_mount, ok, until};
 
 /// Fails unless exactly the cases in `exceptions` differ. The manual must explain each of them.
 fn compare(launcher: &Launcher<'_>, exceptions: &[&str]) {
@@ -148,6 +150,22 @@ fn a_killed_node_leaves_no_orphans() {
         let launcher = Launcher::new(&traced, "lab run 1 --shared-namespaces");
         assert_eq!(cases::orphans_of(&launcher, kill_own_node), "signal 9, 0 orphans");
     }
+}
+
+/// The first command is an ancestor of the sandbox that the node's commands share.
+#[test]
+fn the_shared_sandbox_has_few_processes_and_survives_sigterm() {
+    let Some(labs) = lab() else { return };
+    let launcher = Launcher::new(&labs, "lab run 1 --shared-namespaces --log");
+    let count_and_select = |root| {
+        let all = cases::whole_tree(root);
+        let program = std::fs::read_link(format!("/proc/{root}/exe")).unwrap();
+        let is_uo2cb =
+            |pid: &&Pid| std::fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|exe| exe == program);
+        until("at most 7 processes support the command", || all.iter().filter(is_uo2cb).count() <= 7);
+        all
+    };
+    assert_eq!(cases::terminate(&launcher, count_and_select), "status 7");
 }
 
 /// The reader starts only after the time for which `lab run` waits for background processes.

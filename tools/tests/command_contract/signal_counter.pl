@@ -1,6 +1,6 @@
-# Usage: perl signal_counter.pl SIGNAL [child | leave-group | linger]
+# Usage: perl signal_counter.pl SIGNAL ['MODE...']
 #
-# Prints "ready", then "got" for each SIGNAL, and exits at SIGUSR2.
+# Prints "ready", then "got" for each SIGNAL, and exits at SIGUSR2. The modes are:
 #   child        a child process also prints "child got" for each SIGNAL
 #   leave-group  moves to a process group of its own first
 #   linger       exits shortly after the first SIGNAL, with 40 plus the number of signals
@@ -16,11 +16,11 @@ sigaction($signal, POSIX::SigAction->new(sub { $count++; syswrite STDOUT, "${nam
 sigaction(SIGUSR2, POSIX::SigAction->new(sub { $done = 1 }));
 alarm 60;
 
-setpgid(0, 0) if $mode eq 'leave-group';
-my $child = $mode eq 'child' ? fork : -1;
+setpgid(0, 0) if $mode =~ /leave-group/;
+my $child = $mode =~ /child/ ? fork : -1;
 if ($child) { syswrite STDOUT, "ready\n" } else { $name = 'child '; alarm 60 }
 
-sigsuspend(POSIX::SigSet->new) until $done || $mode eq 'linger' && $count;
+sigsuspend(POSIX::SigSet->new) until $done || $mode =~ /linger/ && $count;
 
 # Give a duplicate time to arrive.
 sigprocmask(SIG_SETMASK, POSIX::SigSet->new);
