@@ -9,7 +9,6 @@ mod down;
 mod logs;
 mod node_args;
 mod run;
-mod run_join;
 mod sleep;
 mod status;
 mod up;
@@ -197,8 +196,6 @@ Examples:
     CheckPacemaker(Box<check_pacemaker::CheckPacemaker>),
     Down(down::Down),
     #[command(hide = true)]
-    Hold(run_join::Holder),
-    #[command(hide = true)]
     WatchNode(watch_node::WatchNode),
 }
 
@@ -234,7 +231,6 @@ impl Lab {
             Command::Check(check) => check.run(),
             Command::CheckPacemaker(check) => check.run(),
             Command::Down(down) => down.run(dir),
-            Command::Hold(hold) => hold.run(),
             Command::WatchNode(watch) => watch.run(),
         }
     }
