@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, symlink};
 use std::process::Command;
 
 use uo2cb::protocol::FailEachResult;
@@ -223,6 +223,35 @@ fn each_run_has_its_own_copy_of_a_sparse_disk() {
     let correct = format!("{is_empty} && mkdir c && {}", label(image.to_str().unwrap()));
     assert_findings(&check(&labs, "--device disk=sdx", ":", &correct), &[]);
     assert_eq!(image.metadata().unwrap().blocks(), 0);
+}
+
+#[test]
+fn a_region_can_be_on_a_device() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    labs.ok("format disk");
+    let image = fs::read(labs.path("disk")).unwrap();
+
+    let options =
+        "--fast-clock --device disk=mapper/x --nodes n1=127.0.0.1 --local n1 --region R=/dev/mapper/x";
+    assert_findings(&check(&labs, options, ":", "mkdir c/node/n2"), &[]);
+    assert!(fs::read(labs.path("disk")).unwrap() == image);
+}
+
+#[test]
+fn a_report_never_overwrites_a_disk() {
+    let env = TestEnv::new();
+    env.write("disk", "data");
+    symlink("disk", env.path("symlink")).unwrap();
+    fs::hard_link(env.path("disk"), env.path("link")).unwrap();
+
+    for output in ["fail-each --junit", "fail-each --log", "run --log"] {
+        for disk in ["--device disk=sdx", "--nodes n1=127.0.0.1 --local n1 --region R=symlink"] {
+            for name in ["./disk", "symlink", "link"] {
+                env.fails(&format!("{output} {name} {disk} -- true"), 2, "would overwrite");
+            }
+        }
+    }
+    assert_eq!(env.read("disk"), "data");
 }
 
 #[test]

@@ -93,6 +93,7 @@ impl FailEach {
         }
 
         let command = self.run.sandbox_command("fail-each")?.to_vec();
+        self.run.check_outputs(self.junit.as_deref())?;
         let mut sandbox = self.run.fail_each_sandbox();
         if let Some(fallback) = self.run.fallback() {
             fallback.announce();

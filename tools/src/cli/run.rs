@@ -1,7 +1,8 @@
 //! `uo2cb run`: runs a command in a sandbox with its own node, or in a VM.
 
 use std::ffi::{OsStr, OsString};
-use std::path::PathBuf;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueHint};
 use uo2cb::FastClock;
@@ -10,7 +11,7 @@ use uo2cb_node::device::clock_claim::claim_image;
 use uo2cb_sandbox::fallback::Selection;
 use uo2cb_sandbox::{BootIdentity, CLUSTER_CONF, Device, Log, Net, Sandbox, TreeSource};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::escape::shell_quote;
+use uo2cb_sys::escape::{escape_path, shell_quote};
 
 use super::cluster_args::{ClusterArgs, ClusterSetup};
 use super::mount::{LogFormatArg, NodeOptions, check_log};
@@ -171,14 +172,36 @@ impl Run {
         Ok(&self.command)
     }
 
+    fn region_disks(&self) -> impl Iterator<Item = &PathBuf> {
+        self.setup.regions.iter().filter_map(|region| region.device.as_ref())
+    }
+
+    /// Fails if the log, or the JUnit report of `fail-each`, would overwrite a disk or the cluster.conf.
+    pub(super) fn check_outputs(&self, junit: Option<&Path>) -> Result<(), CommandError> {
+        let disks = self.device.iter().map(|device| &device.path).chain(self.region_disks());
+        for input in disks.chain(&self.setup.cluster_conf) {
+            for (option, output) in [("--log", self.log.as_deref()), ("--junit", junit)] {
+                if let Some(output) = output.filter(|output| is_same_storage(output, input)) {
+                    let (output, input) = (escape_path(output), escape_path(input));
+                    return Err(CommandError::usage(format!(
+                        "{option} {output} would overwrite {input}, which this command uses; choose another file"
+                    )));
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// The options that `fail-each` must know to give each run the same start.
     pub(super) fn fail_each_sandbox(&self) -> SandboxConfig {
         let mut disks = Vec::new();
         for device in &self.device {
             disks.push(Disk { image: device.path.clone().into(), device: device.visible_paths().next() });
         }
-        for image in self.setup.regions.iter().filter_map(|region| region.device.clone()) {
-            disks.push(Disk { image: image.into(), device: None });
+        for image in self.region_disks() {
+            if !is_sandbox_disk(&self.device, image) {
+                disks.push(Disk { image: image.into(), device: None });
+            }
         }
 
         let has_clock_file = matches!(self.node_options.fast_clock, Some(Some(_)));
@@ -205,7 +228,8 @@ impl Run {
         }
         let mut loop_devices = Vec::new();
         let regions = self.setup.regions.iter_mut().filter_map(|region| region.device.as_mut());
-        for (index, image) in (self.device.len()..).zip(regions) {
+        let images = regions.filter(|image| !is_sandbox_disk(&self.device, image));
+        for (index, image) in (self.device.len()..).zip(images) {
             let (copy, loop_device) = region_disk(image, dir.disk(index));
             *image = copy;
             loop_devices.push(loop_device);
@@ -224,19 +248,27 @@ impl Run {
 
     fn run_in_sandbox(mut self) -> Result<(), CommandError> {
         check_log(self.log.as_deref(), 1..=2)?;
+        self.check_outputs(None)?;
         self.node_options.check()?;
         self.setup.local = self.setup.local.take().or_else(|| self.hostname.clone());
         let mut setup = self.setup.resolve(false)?;
         let mut shared_paths = self.shared.resolve()?;
+        let name = self.hostname.as_deref().or(setup.as_ref().map(|setup| setup.local.as_str()));
+        let selection = Selection::for_run(uo2cb_sandbox::Needs::of_run(&self.net, name))?;
         for disk in
             setup.iter_mut().flat_map(|setup| &mut setup.regions).filter_map(|one| one.device.as_mut())
         {
+            if let Some(device) = device_at(&self.device, disk) {
+                if selection.is_none() {
+                    continue;
+                }
+                // The fallback's node sees the host's /dev.
+                disk.clone_from(&device.path);
+            }
             // Resolve symlinks, because those below /run do not exist in the sandbox.
             *disk = std::fs::canonicalize(&*disk).unwrap_or_else(|_| std::mem::take(disk));
             shared_paths.push(disk.clone());
         }
-        let name = self.hostname.as_deref().or(setup.as_ref().map(|setup| setup.local.as_str()));
-        let selection = Selection::for_run(uo2cb_sandbox::Needs::of_run(&self.net, name))?;
         let mut options = self.node_options.to_args();
         if self.node_options.fast_clock.is_some() && self.net != Net::Host && selection.is_none() {
             options.push("--private-network".into());
@@ -302,6 +334,25 @@ impl Run {
         shared.push(file);
         Ok(Some(clock))
     }
+}
+
+/// Returns the `--device` that the sandbox shows at `path`.
+fn device_at<'a>(devices: &'a [Device], path: &Path) -> Option<&'a Device> {
+    devices.iter().find(|device| device.visible_paths().any(|visible| visible == path))
+}
+
+/// Whether `path` names a `--device`, or something that only the sandbox can have, such as its partition.
+fn is_sandbox_disk(devices: &[Device], path: &Path) -> bool {
+    device_at(devices, path).is_some() || (!devices.is_empty() && !path.exists())
+}
+
+/// Whether both paths lead to the same regular file or block device.
+fn is_same_storage(first: &Path, second: &Path) -> bool {
+    let (Ok(first), Ok(second)) = (first.metadata(), second.metadata()) else { return false };
+    if first.file_type().is_block_device() && second.file_type().is_block_device() {
+        return first.rdev() == second.rdev();
+    }
+    first.is_file() && (first.dev(), first.ino()) == (second.dev(), second.ino())
 }
 
 /// The kernel's `HOST_NAME_MAX`.
