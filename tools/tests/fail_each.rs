@@ -82,6 +82,9 @@ broken_and_correct! {
     a_shell_error_is_a_crash: "crash", "", ":",
         "mkdir c || { undo; exit 1; }",
         "mkdir c || { echo 'c: not found' >&2; exit 1; }";
+    a_crashed_child_is_a_crash: "crash", "", ":",
+        "mkdir c || { sh -c 'kill -SEGV $$'; exit 1; }",
+        "mkdir c || { echo '15:56:34 Segmentation fault avoided, c: not found' >&2; exit 1; }";
     an_ignored_write_to_sysfs_is_found: "wrong-state", "", ":",
         "echo pcmk >/sys/fs/ocfs2/cluster_stack; true",
         "echo pcmk >/sys/fs/ocfs2/cluster_stack";
@@ -128,15 +131,15 @@ fn the_check_command_decides_too() {
 #[test]
 fn a_report_in_the_control_runs_hides_no_other_report() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
-    let traceback = "Traceback (most recent call last):";
+    let report = "t.c:3:5: runtime error: load of null pointer";
     for script in [
-        format!("echo '{traceback}' >&2; mkdir c || ! echo '{traceback}' >&2"),
-        "mkdir c && echo UndefinedBehaviorSanitizer: x >&2 || ! echo AddressSanitizer: y >&2".into(),
+        format!("echo '{report}' >&2; mkdir c || ! echo '{report}' >&2"),
+        format!("mkdir c && echo '{report}' >&2 || ! echo ==1==ERROR: AddressSanitizer: y >&2"),
     ] {
         assert_findings(&check(&labs, "", ":", &script), &["crash"]);
     }
 
-    let result = check(&labs, "", ":", &format!("echo '{traceback}' >&2; mkdir c"));
+    let result = check(&labs, "", ":", &format!("echo '{report}' >&2; mkdir c"));
     assert_findings(&result, &[]);
     assert_contains_all(&result.verdict.untested().join("\n"), &["also appears without a fault"]);
 }

@@ -747,6 +747,7 @@ tables! {
         findings: Vec<FailEachFinding>,
         injected: u64,
         lasting: bool,
+        note: Option<String>,
         number: usize,
         repeat: String,
         rule: String,

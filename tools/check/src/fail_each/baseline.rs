@@ -37,8 +37,10 @@ pub(super) struct Baseline {
     pub(super) stdout: ExpectedText,
     pub(super) stderr: ExpectedText,
     pub(super) is_stdout_truncated: bool,
-    /// The signs of a crash that appear even without a fault, and how often.
-    pub(super) crash_signs: BTreeMap<&'static str, usize>,
+    /// The most crash reports of each kind that a run without a fault prints.
+    pub(super) crash_reports: BTreeMap<&'static str, Vec<String>>,
+    /// The same for text that only suggests a crash.
+    pub(super) suspicious_lines: BTreeMap<&'static str, Vec<String>>,
 }
 
 impl Baseline {
@@ -50,12 +52,9 @@ impl Baseline {
             stdout: ExpectedText::learn(&commands.iter().map(|run| &run.stdout).collect::<Vec<_>>()),
             stderr: ExpectedText::learn(&commands.iter().map(|run| &run.stderr).collect::<Vec<_>>()),
             is_stdout_truncated: commands.iter().any(|run| run.is_truncated),
-            crash_signs: BTreeMap::new(),
+            crash_reports: most_lines(controls.iter().flat_map(crash_reports::find)),
+            suspicious_lines: most_lines(controls.iter().flat_map(crash_reports::find_suspicious)),
         };
-        for (sign, lines) in commands.iter().flat_map(|run| crash_reports::find(run)) {
-            let count = baseline.crash_signs.entry(sign).or_default();
-            *count = lines.len().max(*count);
-        }
         baseline.learn_names(controls);
         baseline.learn_states(controls);
         baseline
@@ -145,4 +144,17 @@ impl Baseline {
         let varies = |expected: &Expected| expected.count.is_none() || expected.text.varies();
         !self.fixed_names.is_empty() || self.stdout.varies() || self.expected.values().any(varies)
     }
+}
+
+/// Keeps the longest list of each kind.
+fn most_lines<'a>(
+    lists: impl Iterator<Item = (&'static str, Vec<&'a str>)>,
+) -> BTreeMap<&'static str, Vec<String>> {
+    let mut most = BTreeMap::<_, Vec<String>>::new();
+    for (kind, lines) in lists {
+        if lines.len() > most.get(kind).map_or(0, Vec::len) {
+            most.insert(kind, lines.into_iter().map(str::to_owned).collect());
+        }
+    }
+    most
 }

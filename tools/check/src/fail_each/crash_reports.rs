@@ -1,139 +1,302 @@
-//! Recognizes the reports that runtimes, sanitizers and shells print when a program has a bug. They also reveal the
-//! crash of a child process, whose exit status the command may have dropped.
+//! Recognizes the crash reports of runtimes and shells by their format.
+//!
+//! They reveal the crash of a child whose exit status the command has dropped, and that of a program which the
+//! `runtime_hooks` have not reached. A word alone never decides, because an error message can contain any word.
 
-use super::execution::Execution;
+use std::collections::BTreeMap;
 
-/// Signs that can be anywhere in a line.
-const ANYWHERE: [&str; 26] = [
-    "AddressSanitizer:",
-    "LeakSanitizer:",
-    "MemorySanitizer:",
-    "ThreadSanitizer:",
-    "Sanitizer:",
-    ": runtime error: ",
-    "Traceback (most recent call last)",
-    "Fatal Python error",
-    " panicked at ",
-    "[running]:",
-    "Exception in thread \"",
-    "(node:internal/",
-    "PHP Fatal error",
-    "Segmentation fault",
-    "Bus error",
-    "Illegal instruction",
-    "Floating point exception",
-    "(core dumped)",
-    ": Assertion `",
-    "double free",
-    "free(): ",
-    "malloc(): ",
-    "munmap_chunk(): ",
-    "stack smashing detected",
-    "buffer overflow detected",
-    "terminate called ",
-];
-/// Signs in a line that starts with valgrind's `==PID==`.
-const VALGRIND: [&str; 7] = [
-    "Invalid read",
-    "Invalid write",
-    "Invalid free",
-    "Mismatched free",
-    "uninitialised",
-    "are definitely lost",
-    "Process terminating",
-];
-/// Signs in a line that names a line of a script, as the messages of shells, Perl and Ruby do.
-const SCRIPT: [&str; 24] = [
-    "unbound variable",
-    "parameter not set",
-    ": command not found",
-    ": not found",
-    "yntax error",
-    "ad substitution",
-    "operator expected",
-    "unexpected operator",
-    "argument expected",
-    "integer expression expected",
-    "integer expected",
-    "Illegal number",
-    "arithmetic expression",
-    "division by 0",
-    "ambiguous redirect",
-    " Aborted ",
-    "Undefined subroutine",
-    "Can't locate ",
-    "Can't call method",
-    "Can't use ",
-    "Illegal division by zero",
-    "(NameError)",
-    "(NoMethodError)",
-    "(Errno::",
-];
+use super::trial::Trial;
 
-/// Returns each sign of a crash in the output, with the lines that have it.
-pub(super) fn find(execution: &Execution) -> Vec<(&'static str, Vec<&str>)> {
-    let outputs = [&execution.stderr, &execution.stdout];
-    let mut found = Vec::new();
-    let mut search = |signs: &[&'static str], is_report: fn(&str) -> bool| {
-        for sign in signs.iter().filter(|sign| outputs.iter().any(|output| output.contains(**sign))) {
-            let lines = outputs.iter().flat_map(|output| output.lines());
-            let reports: Vec<_> = lines.filter(|line| line.contains(sign) && is_report(line)).collect();
-            if !reports.is_empty() {
-                found.push((*sign, reports));
+/// The lines of the reports in a run's output, by their kind.
+pub(super) type Reports<'a> = BTreeMap<&'static str, Vec<&'a str>>;
+
+/// A `*` stands for any text, `%` for a word, and `#` for a number. Each pattern matches a whole line.
+const RUNTIME_LINES: [&str; 44] = [
+    "uo2cb: uncaught exception: *",
+    // Sanitizers and Go's race detector
+    "*==#==ERROR: AddressSanitizer*",
+    "*==#==ERROR: LeakSanitizer*",
+    "*==#==ERROR: %Sanitizer*",
+    "*WARNING: %Sanitizer: *",
+    "*:#:#: runtime error: *",
+    "WARNING: DATA RACE",
+    // valgrind, which prints no summary with -q
+    "*==#== Invalid % of size #",
+    "*==#== % free() / delete*",
+    "*==#== *uninitialised *",
+    "*==#== * are definitely lost in loss record *",
+    "*==#== Source and destination overlap in *",
+    "*==#== Process terminating with default action of signal *",
+    // glibc and libstdc++
+    "*:#: *: Assertion `*' failed.",
+    "free(): invalid *",
+    "free(): double free detected *",
+    "double free or corruption (*)",
+    "malloc(): corrupted *",
+    "malloc(): invalid * (*)",
+    "malloc(): * detected*",
+    "malloc(): * corrupt*",
+    "munmap_chunk(): invalid pointer",
+    "% stack smashing detected %: *",
+    "% buffer overflow detected %: *",
+    "terminate called after throwing *",
+    "terminate called without an active exception",
+    // Rust, Java, Node.js, Python, PHP and Ruby
+    "*thread '*'* panicked at *:#:#*",
+    "*Exception in thread \"*\" %.*",
+    "Node.js v#.#.#",
+    "Fatal Python error: *",
+    "Exception ignored in*: <*>",
+    "Task exception was never retrieved",
+    "PHP Fatal error: *",
+    "*:#:in *: * (NameError)",
+    "*:#:in *: * (NoMethodError)",
+    "*:#:in *: * (Errno::%)",
+    // Perl
+    "Undefined subroutine &* at * line #*",
+    "Can't locate * in @INC *",
+    "Can't locate object method \"* at * line #*",
+    "Can't call method \"* at * line #*",
+    "Can't use * as % % ref* at * line #*",
+    "Illegal division by zero at * line #*",
+    "syntax error at * line #, *",
+    // zsh
+    "*:#: command not found: *",
+];
+/// What follows `SCRIPT: line N: ` in bash and BusyBox, `SCRIPT: N: ` in dash, or `SCRIPT:N: ` in zsh.
+const SHELL_MESSAGES: [&str; 21] = [
+    "*: command not found",
+    "%: not found",
+    "%: %: not found",
+    "*: unbound variable",
+    "*: parameter not set*",
+    "*: bad substitution",
+    "Bad substitution",
+    "*: ambiguous redirect",
+    "syntax error near unexpected token *",
+    "syntax error: unexpected *",
+    "*Syntax error: *expect*",
+    "*Syntax error: Unterminated quoted string",
+    "* (error token is \"*\")",
+    "*arithmetic expression: *: \"*\"",
+    "arithmetic syntax error",
+    "*: * operator expected",
+    "*: unexpected operator",
+    "*: argument expected",
+    "*: integer expression expected",
+    "*: integer expected",
+    "*Illegal number: *",
+];
+/// How shells describe a child that a signal has killed for a bug.
+const SIGNAL_NAMES: [&str; 5] =
+    ["Segmentation fault", "Bus error", "Illegal instruction", "Floating point exception", "Aborted"];
+const TRACEBACK: &str = "Traceback (most recent call last)";
+/// The functions in which Python reports an exception of a module, a thread or a `multiprocessing` child.
+const PYTHON_ENTRY_POINTS: [&str; 3] = ["_run_module_as_main", "_bootstrap_inner", "_bootstrap"];
+/// Text that a crash prints, but that a handled error may print too.
+const SUSPICIOUS: [&str; 6] =
+    [TRACEBACK, "[running]:", "(node:internal/", "panicked at", "Sanitizer:", "(core dumped)"];
+
+/// Finds the crash reports in the output of the command.
+pub(super) fn find(trial: &Trial) -> Reports<'_> {
+    let mut reports = Reports::new();
+    for output in [&trial.command.stderr, &trial.command.stdout] {
+        let lines: Vec<_> = output.lines().collect();
+        for (index, line) in lines.iter().enumerate() {
+            let is_hooked = |file: &str| trial.hooked_python_files.contains(file);
+            if let Some(kind) = classify(line, &lines[index + 1..], is_hooked) {
+                reports.entry(kind).or_default().push(line);
             }
         }
-    };
-    search(&ANYWHERE, |_| true);
-    search(&VALGRIND, |line| line.starts_with("=="));
-    search(&SCRIPT, names_script_line);
+    }
+    reports
+}
+
+/// Finds the lines that suggest a crash without proving it.
+pub(super) fn find_suspicious(trial: &Trial) -> Reports<'_> {
+    let mut found = Reports::new();
+    for line in trial.command.stderr.lines().chain(trial.command.stdout.lines()) {
+        if let Some(text) = SUSPICIOUS.into_iter().chain(SIGNAL_NAMES).find(|text| line.contains(text)) {
+            found.entry(text).or_default().push(line);
+        }
+    }
     found
 }
 
-/// Matches `tool: line 3: ...` of bash, `tool: 3: ...` of dash, `tool:3:in ...` of Ruby and `at tool line 3.` of Perl.
-fn names_script_line(line: &str) -> bool {
-    let has_number_field = line.split(':').nth(1).is_some_and(|field| field.trim().parse::<u32>().is_ok());
-    has_number_field
-        || line.split(" line ").skip(1).any(|rest| rest.starts_with(|char: char| char.is_ascii_digit()))
+/// Returns the kind of the report that starts with `line`.
+fn classify(line: &str, following: &[&str], is_hooked: impl Fn(&str) -> bool) -> Option<&'static str> {
+    if line.ends_with("Traceback (most recent call last):") {
+        return is_uncaught_in_python(following, is_hooked).then_some(TRACEBACK);
+    }
+    if is_go_crash(line, following) {
+        return Some("goroutine");
+    }
+    if let Some(name) = SIGNAL_NAMES.into_iter().find(|name| reports_signal(line, name)) {
+        return Some(name);
+    }
+    if let Some(pattern) = RUNTIME_LINES.into_iter().find(|pattern| matches(pattern, line)) {
+        return Some(pattern);
+    }
+
+    let message = shell_message(line)?;
+    SHELL_MESSAGES.into_iter().find(|pattern| matches(pattern, message))
+}
+
+/// A traceback starts at the frame that caught the exception. An uncaught one looks the same as one that was caught
+/// outside any function. If the hook was loaded, it has reported the first kind itself.
+fn is_uncaught_in_python(frames: &[&str], is_hooked: impl Fn(&str) -> bool) -> bool {
+    let Some((_, frame)) = frames.first().and_then(|frame| frame.split_once("  File \"")) else {
+        return false;
+    };
+    let Some((file, position)) = frame.rsplit_once("\", line ") else { return false };
+    match position.split_once(", in ") {
+        Some((_, "<module>")) => !is_hooked(file),
+        Some((_, function)) => PYTHON_ENTRY_POINTS.contains(&function),
+        None => false,
+    }
+}
+
+/// The runtime prints the cause, an empty line and the goroutines. A stack that a program logs lacks the empty line, or
+/// starts in `debug.Stack`.
+fn is_go_crash(line: &str, following: &[&str]) -> bool {
+    if !["panic: *", "fatal error: *", "SIG%: *"].iter().any(|cause| matches(cause, line)) {
+        return false;
+    }
+    let stack = following.windows(3).find(|lines| matches("goroutine # *[*]:", lines[1]));
+    stack.is_some_and(|lines| lines[0].is_empty() && !lines[2].starts_with("runtime/debug.Stack"))
+}
+
+/// bash prints the script's line and the child's process ID. dash prints only the signal's name.
+fn reports_signal(line: &str, name: &str) -> bool {
+    if !line.contains(name) {
+        return false;
+    }
+    // Programs print "Aborted" too.
+    let is_from_dash =
+        line.strip_prefix(name) == Some(" (core dumped)") || (line == name && name != "Aborted");
+    is_from_dash
+        || shell_message(line).is_some_and(|message| matches(&format!("# {name}*"), message.trim_start()))
+}
+
+/// Returns what follows the position in a shell's message.
+fn shell_message(line: &str) -> Option<&str> {
+    let is_number = |text| matches("#", text);
+    if let Some((_, rest)) = line.split_once(": line ") {
+        let (number, message) = rest.split_once(": ")?;
+        return is_number(number).then_some(message);
+    }
+
+    let (_, rest) = line.split_once(':')?;
+    let (number, message) = rest.split_once(": ")?;
+    // Without a space, the position may also be that of a logger, so only zsh's own wording counts.
+    match number.strip_prefix(' ') {
+        Some(number) => is_number(number).then_some(message),
+        None => (is_number(number) && message.ends_with(": parameter not set")).then_some(message),
+    }
+}
+
+fn matches(pattern: &str, line: &str) -> bool {
+    // Rejecting most lines here also keeps the search below fast.
+    if !pattern.split(['*', '%', '#']).all(|literal| line.contains(literal)) {
+        return false;
+    }
+
+    // Whether the pattern so far can match the first `end` bytes, for each `end`.
+    let mut reached = vec![false; line.len() + 1];
+    reached[0] = true;
+    for symbol in pattern.bytes() {
+        let before = reached.clone();
+        reached[0] &= symbol == b'*';
+        for (index, byte) in line.bytes().enumerate() {
+            reached[index + 1] = match symbol {
+                b'*' => before[index + 1] || reached[index],
+                b'%' => byte != b' ' && (before[index] || reached[index]),
+                b'#' => byte.is_ascii_digit() && (before[index] || reached[index]),
+                _ => byte == symbol && before[index],
+            };
+        }
+    }
+    reached[line.len()]
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::execution::Exit;
     use super::*;
 
-    fn is_crash(stderr: &str) -> bool {
-        let execution = Execution {
-            exit: Exit::Status(1),
-            stdout: String::new(),
-            stderr: stderr.into(),
-            is_truncated: false,
-        };
-        !find(&execution).is_empty()
+    fn is_crash(output: &str) -> bool {
+        let lines: Vec<_> = output.lines().collect();
+        classify(lines[0], &lines[1..], |file| file == "hooked.py").is_some()
     }
 
     #[test]
-    fn reports_differ_from_error_messages() {
+    fn reports_are_crashes() {
         for report in [
             "==7==ERROR: AddressSanitizer: heap-use-after-free on address 0x602000000010",
+            "==7==WARNING: MemorySanitizer: use-of-uninitialized-value",
+            "WARNING: ThreadSanitizer: data race (pid=7)",
             "t.c:3:5: runtime error: signed integer overflow",
             "==12== Invalid read of size 1",
-            "goroutine 1 [running]:",
+            "==12== Mismatched free() / delete / delete []",
+            "==12== Conditional jump or move depends on uninitialised value(s)",
+            "==12== 8 bytes in 1 blocks are definitely lost in loss record 1 of 1",
+            "tool: t.c:3: main: Assertion `fd >= 0' failed.",
+            "free(): double free detected in tcache 2",
+            "malloc(): unaligned tcache chunk detected",
+            "*** stack smashing detected ***: terminated",
+            "terminate called after throwing an instance of 'int'",
+            "panic: no cluster\n\ngoroutine 1 [running]:\nmain.main()",
+            "fatal error: all goroutines are asleep - deadlock!\n\ngoroutine 1 gp=0x1 m=nil [select]:\nmain.main()",
             "thread 'main' panicked at src/main.rs:2:5:",
-            "Traceback (most recent call last):",
+            "thread 'main' (71) panicked at src/main.rs:2:5:",
+            "thread 'main' panicked at 'no cluster', src/main.rs:2:5",
+            "Traceback (most recent call last):\n  File \"tool.py\", line 1, in <module>",
+            "Traceback (most recent call last):\n  File \"threading.py\", line 9, in _bootstrap_inner",
             "Exception in thread \"main\" java.lang.NullPointerException",
+            "PHP Fatal error:  Uncaught Error: Call to undefined function undo()",
+            "tool.rb:3:in `<main>': undefined method `x' for nil:NilClass (NoMethodError)",
             "Undefined subroutine &main::undo called at tool line 4.",
+            "Can't use an undefined value as an ARRAY reference at tool line 4, <F> line 1.",
+            "Can't use string (\"1\") as a HASH ref while \"strict refs\" in use at tool line 4.",
             "./tool: line 4: name: unbound variable",
-            "./tool: 4: undo: not found",
+            "./tool: line 4: [: =: unary operator expected",
+            "./tool: line 4: 1 / 0: division by 0 (error token is \"0\")",
+            "./tool: line 4:    71 Aborted                 ./child",
+            "./my tool: 4: undo: not found",
+            "./tool: 4: eval: undo: not found",
+            "./tool: 4: [: Illegal number: ",
+            "./tool: 4: Syntax error: \"fi\" unexpected",
+            "tool:4: command not found: undo",
+            "tool:4: name: parameter not set",
+            "Segmentation fault",
+            "Aborted (core dumped)",
         ] {
             assert!(is_crash(report), "{report}");
         }
+    }
+
+    #[test]
+    fn error_messages_are_not() {
         for message in [
             "tool: node n1: not found",
+            "15:56:34 cluster c: not found",
+            "15:56:34: c: not found",
+            "tool.go:42: c: not found",
+            "tool: 12: cluster c: not found",
+            "cluster.conf: line 3: syntax error",
             "./tool: 3: echo: echo: I/O error",
             "./tool: line 3: echo: write error: Cannot allocate memory",
             "mkdir: Cannot allocate memory at tool line 4.",
+            "Can't use cluster c at tool line 4.",
+            "Can't locate node n1 at tool line 4.",
             "tool: Invalid write, Aborted by the kernel",
+            "tool: runtime error: Bus error, avoided a double free",
+            "malloc(): Cannot allocate memory",
+            "Aborted",
             "==12== ERROR SUMMARY: 0 errors from 0 contexts",
+            "panic: recovered\ngoroutine 1 [running]:\nmain.main()",
+            "panic: recovered\n\ngoroutine 1 [running]:\nruntime/debug.Stack()",
+            "Traceback (most recent call last):\n  File \"tool.py\", line 1, in main",
+            "Traceback (most recent call last):\n  File \"hooked.py\", line 1, in <module>",
         ] {
             assert!(!is_crash(message), "{message}");
         }

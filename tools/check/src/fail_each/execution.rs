@@ -137,6 +137,42 @@ struct Kept {
     is_truncated: bool,
 }
 
+impl Kept {
+    fn fill(kept: &Mutex<Self>, mut source: impl Read) {
+        let mut buffer = vec![0; KEPT_BYTES];
+        loop {
+            let count = match source.read(&mut buffer) {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                Ok(0) | Err(_) => return,
+                Ok(count) => count,
+            };
+            let mut kept = kept.lock();
+            kept.bytes.extend_from_slice(&buffer[..count]);
+            let length = kept.bytes.len();
+            if length > 2 * KEPT_BYTES {
+                kept.bytes.copy_within(length - KEPT_BYTES.., KEPT_BYTES);
+                kept.bytes.truncate(2 * KEPT_BYTES);
+                kept.is_truncated = true;
+            }
+        }
+    }
+
+    fn text(&self) -> String {
+        if !self.is_truncated {
+            return String::from_utf8_lossy(&self.bytes).into_owned();
+        }
+        let (start, end) = self.bytes.split_at(KEPT_BYTES);
+        format!("{}\n[...]\n{}", String::from_utf8_lossy(start), String::from_utf8_lossy(end))
+    }
+}
+
+/// Returns the start and the end of a file.
+pub(super) fn read_bounded(file: impl Read) -> String {
+    let kept = Mutex::default();
+    Kept::fill(&kept, file);
+    kept.into_inner().text()
+}
+
 /// Reads a pipe until it closes, and keeps its start and its end.
 pub(super) struct Capture {
     kept: Arc<Mutex<Kept>>,
@@ -145,36 +181,14 @@ pub(super) struct Capture {
 
 impl Capture {
     pub(super) fn start(pipe: Option<impl Read + Send + 'static>) -> io::Result<Self> {
-        let mut pipe = pipe.ok_or(io::ErrorKind::BrokenPipe)?;
+        let pipe = pipe.ok_or(io::ErrorKind::BrokenPipe)?;
         let kept = Arc::<Mutex<Kept>>::default();
         let shared = Arc::clone(&kept);
-        let reader = thread::Builder::new().spawn(move || {
-            let mut buffer = vec![0; KEPT_BYTES];
-            loop {
-                let count = match pipe.read(&mut buffer) {
-                    Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-                    Ok(0) | Err(_) => return,
-                    Ok(count) => count,
-                };
-                let mut kept = shared.lock();
-                kept.bytes.extend_from_slice(&buffer[..count]);
-                let length = kept.bytes.len();
-                if length > 2 * KEPT_BYTES {
-                    kept.bytes.copy_within(length - KEPT_BYTES.., KEPT_BYTES);
-                    kept.bytes.truncate(2 * KEPT_BYTES);
-                    kept.is_truncated = true;
-                }
-            }
-        })?;
+        let reader = thread::Builder::new().spawn(move || Kept::fill(&shared, pipe))?;
         Ok(Self { kept, reader })
     }
 
     pub(super) fn text(&self) -> String {
-        let kept = self.kept.lock();
-        if !kept.is_truncated {
-            return String::from_utf8_lossy(&kept.bytes).into_owned();
-        }
-        let (start, end) = kept.bytes.split_at(KEPT_BYTES);
-        format!("{}\n[...]\n{}", String::from_utf8_lossy(start), String::from_utf8_lossy(end))
+        self.kept.lock().text()
     }
 }

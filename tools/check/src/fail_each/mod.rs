@@ -16,6 +16,7 @@ mod fault;
 mod launcher;
 mod report;
 mod rules;
+mod runtime_hooks;
 mod state;
 mod trial;
 
@@ -191,6 +192,7 @@ impl Experiment<'_> {
             fault,
             trial: trial.map_err(|error| error.message),
             findings: None,
+            note: None,
             duration: Duration::ZERO,
         };
         self.judge(&mut run);
@@ -220,6 +222,7 @@ impl Experiment<'_> {
         let baseline = Baseline::new(&self.controls.lock());
         if run.fault.was_reached(trial, &baseline) {
             run.findings = Some(rules::judge(&baseline, &run.fault, trial));
+            run.note = rules::possible_crash(&baseline, trial);
         }
     }
 }

@@ -12,7 +12,7 @@ use super::baseline::Baseline;
 use super::config::Config;
 use super::execution::{Exit, shorten};
 use super::fault::{Fault, Persistence, rule_after};
-use super::rules::{Finding, Rule};
+use super::rules::{Finding, Rule, quote};
 use super::trial::Trial;
 use crate::junit::{Suite, TestCase};
 use crate::summary::{JsonResult, Reporter, Summary};
@@ -43,10 +43,9 @@ pub(super) fn add_limits(summary: &mut Summary<FailEachResult>, config: &Config,
     if std::env::var_os("TMPDIR").is_some() {
         summary.evidence.not_tested("temporary files, because TMPDIR is set");
     }
-    for sign in baseline.crash_signs.keys() {
-        summary
-            .evidence
-            .not_tested(format!("a report with \"{}\", which also appears without a fault", sign.trim()));
+    for lines in baseline.crash_reports.values() {
+        let report = quote(lines[0].trim());
+        summary.evidence.not_tested(format!("a report like {report}, which also appears without a fault"));
     }
     if baseline.varies() {
         summary.evidence.not_tested("names and values that differ between runs without a fault");
@@ -62,6 +61,8 @@ pub(super) struct Run {
     pub(super) trial: Result<Trial, String>,
     /// `None` if the run did not reach the call.
     pub(super) findings: Option<Vec<Finding>>,
+    /// Describes output that suggests a crash.
+    pub(super) note: Option<String>,
     pub(super) duration: Duration,
 }
 
@@ -183,6 +184,7 @@ impl Run {
         let mut json = make!(FailEachRun {
             call: self.call(),
             lasting: self.fault.persistence == Persistence::Lasting,
+            note: self.note.clone(),
             number: self.fault.target.number,
             repeat,
             rule: self.fault.rules(),

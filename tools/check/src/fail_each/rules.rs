@@ -3,10 +3,10 @@
 //! A command that exits with 0 must have done what the control runs did. A command that fails must have undone what
 //! it created and changed, but need not bring back what a successful run removes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::baseline::Baseline;
-use super::crash_reports;
+use super::crash_reports::{self, Reports};
 use super::execution::{Execution, Exit, shorten};
 use super::expected_text::{Difference, ExpectedText};
 use super::fault::{Fault, Persistence};
@@ -93,7 +93,7 @@ pub(super) struct Finding {
 pub(super) fn judge(baseline: &Baseline, fault: &Fault, trial: &Trial) -> Vec<Finding> {
     let command = &trial.command;
     let mut findings = Vec::new();
-    if let Some(text) = crash(baseline, command) {
+    if let Some(text) = crash(baseline, trial) {
         findings.push(Finding { rule: Rule::Crash, text });
     }
 
@@ -155,12 +155,23 @@ fn list(details: &[String]) -> String {
     }
 }
 
-fn crash(baseline: &Baseline, command: &Execution) -> Option<String> {
-    let exit = command.exit.describe();
-    let report = crash_reports::find(command)
-        .into_iter()
-        .find_map(|(sign, lines)| lines.get(baseline.crash_signs.get(sign).copied().unwrap_or(0)).copied());
-    match (report, command.exit) {
+/// Returns a line of a kind that the control runs print less often.
+fn new_line<'a>(found: Reports<'a>, usual: &BTreeMap<&str, Vec<String>>) -> Option<&'a str> {
+    found.into_iter().find_map(|(kind, lines)| lines.get(usual.get(kind).map_or(0, Vec::len)).copied())
+}
+
+/// Describes output that suggests a crash, if nothing proves one.
+pub(super) fn possible_crash(baseline: &Baseline, trial: &Trial) -> Option<String> {
+    if crash(baseline, trial).is_some() {
+        return None;
+    }
+    let line = new_line(crash_reports::find_suspicious(trial), &baseline.suspicious_lines)?;
+    Some(format!("the command printed {}, but no crash was reported", quote(line.trim())))
+}
+
+fn crash(baseline: &Baseline, trial: &Trial) -> Option<String> {
+    let exit = trial.command.exit.describe();
+    match (new_line(crash_reports::find(trial), &baseline.crash_reports), trial.command.exit) {
         (Some(line), _) => Some(format!("the command {exit} and printed {}", quote(line.trim()))),
         (None, Exit::Status(status)) if !CRASH_STATUSES.contains(&status) => None,
         (None, Exit::Timeout) => None,
@@ -168,7 +179,7 @@ fn crash(baseline: &Baseline, command: &Execution) -> Option<String> {
     }
 }
 
-fn quote(text: &str) -> String {
+pub(super) fn quote(text: &str) -> String {
     format!("\"{}\"", shorten(text).replace('\n', "\\n"))
 }
 

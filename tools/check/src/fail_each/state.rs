@@ -14,15 +14,23 @@ use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::procfs;
 
 use super::config::Disk;
-use super::disks;
 use super::execution::running_descendants;
 use super::trial::RunDir;
+use super::{disks, runtime_hooks};
 
 /// The private files and directories that are observed, apart from o2cb's configuration.
 const OTHER_FILES: [&str; 5] = ["/proc/sys/fs/ocfs2/nm/hb_ctl_path", "/dlm", "/dev/shm", "/run", "/run/lock"];
 /// The directories of uo2cb and the host, and the caches of libblkid and libmount.
-const SKIPPED: [&str; 7] =
-    ["/run/uo2cb", "/run/world", "/run/user", "/run/secrets", "/run/systemd", "/run/blkid", "/run/mount"];
+const SKIPPED: [&str; 8] = [
+    runtime_hooks::DIR,
+    "/run/uo2cb",
+    "/run/world",
+    "/run/user",
+    "/run/secrets",
+    "/run/systemd",
+    "/run/blkid",
+    "/run/mount",
+];
 const MAX_ENTRIES: usize = 100_000;
 /// Of a longer file, only the size is compared.
 const MAX_FILE_BYTES: u64 = 64 << 10;

@@ -1,5 +1,6 @@
 //! One run of the command under test, inside its sandbox.
 
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -14,9 +15,9 @@ use uo2cb_protocol::RecordedCall;
 use uo2cb_sys::error::CommandError;
 
 use super::config::{Commands, Disk};
-use super::disks;
 use super::execution::{Execution, Exit, execute};
 use super::state::{self, State};
+use super::{disks, runtime_hooks};
 
 /// A node records its calls only while it has a rule. This one never takes effect.
 const RECORDING_RULE: &str = "*:*=EIO@18446744073709551615";
@@ -81,6 +82,8 @@ impl Plan {
 #[derive(Serialize, Deserialize)]
 pub(super) struct Trial {
     pub(super) command: Execution,
+    /// The Python files whose uncaught exceptions the hook would have reported.
+    pub(super) hooked_python_files: BTreeSet<String>,
     pub(super) check: Option<Execution>,
     pub(super) setup_calls: Vec<RecordedCall>,
     /// The rules that the setup command has added and not used.
@@ -144,7 +147,14 @@ fn perform(dir: &RunDir, plan: &Plan) -> Result<Trial, CommandError> {
     }
     node()?.add_call_faults(&faults)?;
 
-    let command = execute(program(&command[0]).args(&command[1..]), *timeout)?;
+    let hooks_failed = |error| CommandError::at(Path::new(runtime_hooks::DIR), error);
+    let mut tested = program(&command[0]);
+    runtime_hooks::install().map_err(hooks_failed)?;
+    runtime_hooks::enable(&mut tested);
+    let mut command = execute(tested.args(&command[1..]), *timeout)?;
+    runtime_hooks::collect_reports(&mut command).map_err(hooks_failed)?;
+    let hooked_python_files = runtime_hooks::hooked_python_files().map_err(hooks_failed)?;
+
     let end = node()?.snapshot()?;
     let fault = node()?.clear_call_faults()?.into_iter().find(|state| state.rule == rule).unwrap_or_default();
     let after = state::observe(end.entries, dir, &plan.disks)?;
@@ -157,6 +167,7 @@ fn perform(dir: &RunDir, plan: &Plan) -> Result<Trial, CommandError> {
     Ok(Trial {
         check: check.as_deref().map(run_check).transpose()?,
         command,
+        hooked_python_files,
         setup_calls: start.calls,
         setup_faults,
         calls: end.calls,
