@@ -97,6 +97,18 @@ broken_and_correct! {
     an_answer_in_place_of_an_error_is_found: "wrong-output", "", ":",
         "cat heartbeat_mode 2>/dev/null || { echo offline; exit 3; }",
         "cat heartbeat_mode 2>/dev/null || { echo cannot read the mode; exit 3; }";
+    the_name_of_a_cluster_is_no_error_message: "wrong-output", "", "mkdir failover",
+        "cat */fence_method 2>/dev/null || { echo failover: offline; exit 3; }",
+        "cat */fence_method 2>/dev/null || { echo failover: read failed; exit 3; }";
+    a_cluster_can_be_called_error: "wrong-output", "", "mkdir error",
+        "cat */fence_method 2>/dev/null || { echo error: offline; exit 3; }",
+        "cat */fence_method 2>/dev/null || { echo error: error: ENOMEM; exit 3; }";
+    the_name_of_a_cluster_is_no_duration: "wrong-output", "", "mkdir elapsed",
+        "echo elapsed: $(cat */fence_method)",
+        "cat */fence_method && echo took 1 s || { cat */fence_method && echo took 2 s; }";
+    a_symlink_keeps_its_target_whatever_its_name: "leftovers", "--nodes n1=127.0.0.1 --local n1 --region R --calls unlink:*", ":",
+        "cd c; mkdir node/x; ln -s $PWD/node/n1 heartbeat/R/x; rm heartbeat/R/x && rmdir node/x",
+        "cd c; mkdir node/x; ln -s $PWD/node/n1 heartbeat/R/x; rm heartbeat/R/x; s=$?; rmdir node/x; exit $s";
     a_rollback_must_keep_what_existed: "destruction", "--calls mkdir:*", "mkdir c c/node/old",
         "rmdir c/node/old; mkdir c/node/old",
         "rmdir c/node/old; mkdir c/node/old || { mkdir c/node/old; exit 1; }";

@@ -4,9 +4,11 @@
 //! means the same in every run. Entries that share one are compared as a group.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
 
 use super::crash_reports;
 use super::expected_text::ExpectedText;
+use super::output_lines::Names;
 use super::state::{Kind, State};
 use super::trial::Trial;
 
@@ -37,6 +39,7 @@ pub(super) struct Baseline {
     pub(super) stdout: ExpectedText,
     pub(super) stderr: ExpectedText,
     pub(super) is_stdout_truncated: bool,
+    pub(super) names: Names,
     /// The most crash reports of each kind that a run without a fault prints.
     pub(super) crash_reports: BTreeMap<&'static str, Vec<String>>,
     /// The same for text that only suggests a crash.
@@ -44,7 +47,7 @@ pub(super) struct Baseline {
 }
 
 impl Baseline {
-    pub(super) fn new(controls: &[Trial]) -> Self {
+    pub(super) fn new(controls: &[Trial], command: &[OsString]) -> Self {
         let commands: Vec<_> = controls.iter().map(|control| &control.command).collect();
         let mut baseline = Self {
             fixed_names: BTreeMap::new(),
@@ -52,6 +55,7 @@ impl Baseline {
             stdout: ExpectedText::learn(&commands.iter().map(|run| &run.stdout).collect::<Vec<_>>()),
             stderr: ExpectedText::learn(&commands.iter().map(|run| &run.stderr).collect::<Vec<_>>()),
             is_stdout_truncated: commands.iter().any(|run| run.is_truncated),
+            names: Names::new(controls, command),
             crash_reports: most_lines(controls.iter().flat_map(crash_reports::find)),
             suspicious_lines: most_lines(controls.iter().flat_map(crash_reports::find_suspicious)),
         };

@@ -14,6 +14,7 @@ mod execution;
 mod expected_text;
 mod fault;
 mod launcher;
+mod output_lines;
 mod report;
 mod rules;
 mod runtime_hooks;
@@ -81,7 +82,7 @@ fn run_all(
     let now = UNIX_EPOCH.elapsed().unwrap_or_default();
     thread::sleep(Duration::from_secs(now.as_secs() + 1) - now);
     let controls = vec![first, control_run(&launcher)?];
-    let baseline = Baseline::new(&controls);
+    let baseline = Baseline::new(&controls, &config.commands.command);
 
     let mut targets = Target::list(&controls, &baseline, &selection, &config.errno)?;
     if targets.is_empty() {
@@ -219,7 +220,7 @@ impl Experiment<'_> {
 
     fn judge(&self, run: &mut Run) {
         let Ok(trial) = &run.trial else { return };
-        let baseline = Baseline::new(&self.controls.lock());
+        let baseline = Baseline::new(&self.controls.lock(), &self.config.commands.command);
         if run.fault.was_reached(trial, &baseline) {
             run.findings = Some(rules::judge(&baseline, &run.fault, trial));
             run.note = rules::possible_crash(&baseline, trial);

@@ -17,24 +17,6 @@ const MAX_LISTED: usize = 3;
 /// The statuses with which a shell reports a program that it cannot run, SIGILL, SIGTRAP, SIGABRT, SIGBUS, SIGFPE and
 /// SIGSEGV.
 const CRASH_STATUSES: [i32; 8] = [126, 127, 132, 133, 134, 135, 136, 139];
-/// A line with one of these reports a problem. It is not a result of the command.
-const DIAGNOSTIC_WORDS: [&str; 13] = [
-    "error",
-    "errno",
-    "warn",
-    "fail",
-    "cannot",
-    "can't",
-    "could not",
-    "couldn't",
-    "unable",
-    "retr",
-    "again",
-    "attempt",
-    "unknown",
-];
-/// A line with one of these reports a duration, which a retry may change.
-const TIMING_WORDS: [&str; 2] = ["took ", "elapsed"];
 
 /// A kind of finding.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -183,11 +165,6 @@ pub(super) fn quote(text: &str) -> String {
     format!("\"{}\"", shorten(text).replace('\n', "\\n"))
 }
 
-fn mentions(line: &str, words: &[&str]) -> bool {
-    let line = line.to_lowercase();
-    words.iter().any(|word| line.contains(word))
-}
-
 fn describe_lines(difference: &Difference) -> Vec<String> {
     let Difference { missing, extra } = difference;
     let replaced =
@@ -201,7 +178,7 @@ fn describe_value(path: &str, kind: Kind, difference: &Difference) -> String {
     let Difference { missing, extra } = difference;
     match kind {
         Kind::Disk => format!("{path} has other data"),
-        Kind::Attribute => {
+        Kind::Attribute | Kind::Item => {
             format!("{path} is {} instead of {}", quote(&extra.join("\n")), quote(&missing.join("\n")))
         }
         _ => format!(
@@ -216,10 +193,10 @@ fn output_differences(baseline: &Baseline, command: &Execution) -> Vec<String> {
         return Vec::new();
     }
     let mut difference = baseline.stdout.compare(&command.stdout);
-    difference.missing.retain(|line| !mentions(line, &TIMING_WORDS));
-    difference.extra.retain(|line| !mentions(line, &TIMING_WORDS));
+    difference.missing.retain(|line| !baseline.names.is_timing(line));
+    difference.extra.retain(|line| !baseline.names.is_timing(line));
     if difference.missing.is_empty() {
-        difference.extra.retain(|line| !line.is_empty() && !mentions(line, &DIAGNOSTIC_WORDS));
+        difference.extra.retain(|line| !line.is_empty() && !baseline.names.is_diagnostic(line, &[]));
     }
     describe_lines(&difference)
 }
@@ -228,7 +205,7 @@ fn output_differences(baseline: &Baseline, command: &Execution) -> Vec<String> {
 fn answer_without_error(baseline: &Baseline, command: &Execution) -> Vec<String> {
     let difference = baseline.stdout.compare(&command.stdout);
     let reports_error = !baseline.stderr.compare(&command.stderr).extra.is_empty()
-        || difference.extra.iter().any(|line| mentions(line, &DIAGNOSTIC_WORDS));
+        || difference.extra.iter().any(|line| baseline.names.is_diagnostic(line, &difference.missing));
     if reports_error
         || difference.extra.is_empty()
         || difference.missing.is_empty()
@@ -355,8 +332,8 @@ struct Excuses<'a> {
     unrestorable: Vec<&'a str>,
     /// The command could not undo a temporary change, so it may have completed its job otherwise.
     cleanup_failed: bool,
-    /// The names of the nodes to which an unremovable symlink points.
-    linked_nodes: Vec<&'a str>,
+    /// The nodes to which an unremovable symlink points.
+    linked_nodes: Vec<String>,
 }
 
 impl<'a> Excuses<'a> {
@@ -368,8 +345,9 @@ impl<'a> Excuses<'a> {
                 call @ ("rmdir" | "unlink") => {
                     excuses.unremovable.push(path);
                     excuses.cleanup_failed |= !trial.before.contains_key(path);
-                    if call == "unlink" {
-                        excuses.linked_nodes.extend(path.rsplit('/').next());
+                    if let Some(link) = trial.after.get(path).filter(|_| call == "unlink") {
+                        let cluster = parent(parent(parent(path)));
+                        excuses.linked_nodes.push(format!("{cluster}/node/{}", link.text));
                     }
                 }
                 "write" => {
@@ -407,8 +385,7 @@ impl<'a> Excuses<'a> {
     }
 
     fn covers(&self, path: &str) -> bool {
-        let is_linked = path.rsplit_once("/node/").is_some_and(|(_, name)| self.linked_nodes.contains(&name));
-        is_linked
+        self.linked_nodes.iter().any(|node| node == path)
             || self.unremovable.iter().any(|item| is_within(item, path))
             || self.unrestorable.iter().any(|entry| is_within(path, entry))
     }

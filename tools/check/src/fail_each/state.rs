@@ -46,7 +46,7 @@ pub(super) struct Entry {
 
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) enum Kind {
-    /// A directory or symlink in a tree.
+    /// A directory or symlink in a tree. The text of a symlink is the name of its target.
     Item,
     Attribute,
     /// A file with o2cb's configuration.
@@ -68,7 +68,7 @@ pub(super) fn observe(tree: Vec<TreeEntry>, dir: &RunDir, disks: &[Disk]) -> Res
     let mut state = State::new();
     for TreeEntry { path, text, .. } in tree {
         let entry = match (text, path.rsplit('/').next()) {
-            (None, _) => Entry { kind: Kind::Item, text: String::new() },
+            (None, _) => Entry { kind: Kind::Item, text: linked_node(&path).unwrap_or_default() },
             // These follow from `dev` and `cluster_stack`.
             (_, Some("pid" | "active_cluster_plugin")) => continue,
             // The name of a loop device differs from run to run.
@@ -111,10 +111,15 @@ pub(super) fn observe(tree: Vec<TreeEntry>, dir: &RunDir, disks: &[Disk]) -> Res
     Ok(state)
 }
 
+fn linked_node(path: &str) -> Option<String> {
+    let target = fs::read_link(Path::new("/sys/kernel/config").join(path)).ok()?;
+    Some(target.file_name()?.to_string_lossy().into_owned())
+}
+
 /// Stays on the file system `device`, because a mount below a private directory is shared with the host.
 fn add_files(path: &Path, kind: Kind, device: u64, state: &mut State) {
     let Ok(metadata) = path.symlink_metadata() else { return };
-    let is_log = path.extension().is_some_and(|extension| extension == "log");
+    let is_log = metadata.is_file() && path.extension().is_some_and(|extension| extension == "log");
     let is_skipped = is_log || SKIPPED.iter().any(|skipped| path == Path::new(skipped));
     if is_skipped || metadata.dev() != device || state.len() > MAX_ENTRIES {
         return;
