@@ -127,6 +127,18 @@ broken_and_correct! {
     a_rollback_must_write_the_old_value: "partial-change", "", "mkdir c; echo 40 >c/heartbeat/dead_threshold",
         "cd c/heartbeat; echo 50 >dead_threshold || { echo 31 >dead_threshold; exit 1; }",
         "cd c/heartbeat; echo 50 >dead_threshold || { echo 50 >dead_threshold; exit 1; }";
+    a_state_file_must_be_restored: "partial-change", "", "echo 1 >/run/refs",
+        "echo 0 >/run/refs; mkdir c",
+        "echo 0 >/run/refs; mkdir c || { echo 1 >/run/refs; exit 1; }";
+    a_state_file_with_a_process_id_must_be_restored: "partial-change", "", "echo up $$ >/run/state",
+        "echo down $$ >/run/state; mkdir c",
+        "echo down $$ >/run/state; mkdir c || { echo up $$ >/run/state; exit 1; }";
+    a_state_file_that_success_removes_must_be_restored: "partial-change", "", "echo 1 >/run/refs",
+        "echo 0 >/run/refs; mkdir c && rm /run/refs",
+        "mkdir c && rm /run/refs";
+    a_new_state_file_is_a_leftover: "leftovers", "", ":",
+        "echo 1 >/run/refs; mkdir c",
+        "echo $$ >/run/pid; mkdir c && echo 1 >/run/refs";
     cluster_conf_must_be_restored: "partial-change", "--nodes n1=127.0.0.1 --local n1", ":",
         "echo '# n' >>/etc/ocfs2/cluster.conf; mkdir c/node/n",
         "mkdir c/node/n && echo '# n' >>/etc/ocfs2/cluster.conf";

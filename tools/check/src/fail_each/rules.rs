@@ -281,12 +281,17 @@ impl Damage {
             let is_untouched = expected.is_none_or(|expected| expected.is_untouched);
             let varies = expected.is_some_and(|expected| expected.text.varies());
             let survives = count >= counts_before.get(&generic).map_or(0, |group| group.count);
-            let is_as_after_success = match (after, expected) {
-                (Some(after), Some(expected)) => {
-                    count > 0 && (count > 1 || expected.text.compare(&after.text).is_empty())
+            let matches_success = |entry: Option<&Entry>| match (entry, expected) {
+                (Some(entry), Some(expected)) => {
+                    count > 0 && (count > 1 || expected.text.compare(&entry.text).is_empty())
                 }
-                (after, _) => after.is_none() && count == 0,
+                (entry, _) => entry.is_none() && count == 0,
             };
+            let is_as_after_success = matches_success(after);
+            // Even in a file with a time or a process ID, the other words can show that the command has changed it.
+            let has_progressed = is_as_after_success
+                && !matches_success(before)
+                && before.is_some_and(|entry| kind == Kind::File && !entry.text.is_empty());
 
             if excuses.covers(path)
                 || (excuses.cleanup_failed && is_as_after_success)
@@ -296,9 +301,10 @@ impl Damage {
             }
             match (kind, before, after) {
                 // Such data, as a heartbeat block or a PID file, has no value to which it could be restored.
-                (Kind::Disk, ..) | (Kind::File, Some(_), Some(_)) if varies && !is_untouched => {}
-                (Kind::File, Some(_), Some(_)) if is_as_after_success => {}
-                (_, Some(_), Some(_)) if kind != Kind::Disk && !survives => {}
+                (Kind::Disk, ..) | (Kind::File | Kind::Auxiliary, Some(_), Some(_))
+                    if varies && !is_untouched && !has_progressed => {}
+                (Kind::Auxiliary, Some(_), Some(_)) if is_as_after_success => {}
+                (Kind::Attribute | Kind::Item | Kind::Auxiliary, Some(_), Some(_)) if !survives => {}
                 (Kind::Disk, ..) | (_, Some(_), Some(_)) => {
                     let [old, new] = [before, after].map(|entry| entry.map_or("", |entry| &entry.text));
                     let text = describe_value(path, kind, &ExpectedText::learn(&[old]).compare(new));
@@ -306,8 +312,9 @@ impl Damage {
                 }
                 // An attribute comes and goes with its directory.
                 (Kind::Attribute, ..) => {}
-                // A successful run leaves this file too, as with a file for flock(2).
-                (Kind::File, None, _) if count > 0 => {}
+                // A successful run leaves these too. A file for flock(2) is empty, or holds a process ID.
+                (Kind::Auxiliary, None, _) if count > 0 => {}
+                (Kind::File, None, Some(file)) if count > 0 && (file.text.is_empty() || varies) => {}
                 (_, None, _) => {
                     damage.left.push(path.clone());
                     reported.push(path);

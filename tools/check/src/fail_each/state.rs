@@ -51,8 +51,10 @@ pub(super) enum Kind {
     Attribute,
     /// A file with o2cb's configuration.
     Configuration,
-    /// Any other private file or directory.
+    /// Any other private file.
     File,
+    /// A private directory, or a lock file or backup among the configuration files.
+    Auxiliary,
     Process,
     /// A range of a disk. A range of zeros has no entry.
     Disk,
@@ -136,8 +138,9 @@ fn add_files(path: &Path, kind: Kind, device: u64, state: &mut State) {
     }
     let text = String::from_utf8_lossy(&contents).into_owned();
     // Directories, lock files and backups hold no configuration.
-    let is_auxiliary = [".lock", ".bak", ".old", "~"].iter().any(|end| path.to_string_lossy().ends_with(end));
-    let own_kind = if metadata.is_dir() || is_auxiliary { Kind::File } else { kind };
+    let has_suffix = [".lock", ".bak", ".old", "~"].iter().any(|end| path.to_string_lossy().ends_with(end));
+    let is_auxiliary = metadata.is_dir() || (kind == Kind::Configuration && has_suffix);
+    let own_kind = if is_auxiliary { Kind::Auxiliary } else { kind };
     state.insert(path.to_string_lossy().into_owned(), Entry { kind: own_kind, text });
 
     if metadata.is_dir() {
