@@ -223,6 +223,34 @@ fn an_ignored_rule_is_reported_but_passes() {
 }
 
 #[test]
+fn identical_findings_are_shown_once_and_can_be_ignored_by_call() {
+    let Some(labs) = labs_with_tool(&TOOL.replace("rmdir c/node/n1 c;", "")) else { return };
+
+    let (report, verdict) = labs.expect_exit("fail-each --junit report.xml -- ./tool", 1);
+    assert_eq!(report.matches("left items behind").count(), 1, "{report}");
+    assert_contains_all(&report, &["the same in 3 other runs: call 3, write cluster/c/node/n1/ipv4_port; "]);
+    assert_contains_all(&verdict, &["violations in 4 of 5 runs"]);
+    assert_contains_all(&labs.read("report.xml"), &["failures=\"4\""]);
+
+    let (report, verdict) =
+        labs.expect_exit("fail-each --ignore-rule write:n1/*=leftovers,hang -- ./tool", 1);
+    assert_contains_all(&report, &["FAIL  call 2, mkdir cluster/c/node/n1: leftovers"]);
+    assert_contains_all(&verdict, &["in 1 of 5 runs", "--ignore-rule write:n1/*=hang matched no finding"]);
+
+    let report = labs.ok("fail-each --calls mkdir:* --ignore-rule rmdir,mkdir:node/*=leftovers -- ./tool");
+    assert_contains_all(&report, &["; ignored: 1 finding of rmdir,mkdir:node/*=leftovers); checked: "]);
+}
+
+#[test]
+fn a_logged_traceback_is_a_note() {
+    let tool =
+        "#!/bin/sh\nmkdir /sys/kernel/config/cluster/c || ! echo 'Traceback (most recent call last):' >&2\n";
+    let Some(labs) = labs_with_tool(tool) else { return };
+    let note = "note: call 1, mkdir cluster/c: the command printed \"Traceback";
+    assert_contains_all(&labs.ok("fail-each -- ./tool"), &[note, "PASS"]);
+}
+
+#[test]
 fn the_printed_command_repeats_the_run() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
     let options = "--call-fault mkdir:node/*=delay:1ms";
@@ -373,6 +401,10 @@ fn an_untested_command_does_not_pass() {
         ),
         ("--errno hang -- true", 2, "expected a name such as EIO"),
         ("--calls open:* -- true", 2, "unknown call `open`"),
+        ("--ignore-rule leftover -- true", 2, "unknown rule `leftover`"),
+        ("--ignore-rule mkdir:c -- true", 2, "expected RULES or CALLS:PATH=RULES"),
+        ("--ignore-rule leftovers=mkdir -- true", 2, "expected RULES or CALLS:PATH=RULES"),
+        ("--ignore-rule open:c=hang -- true", 2, "unknown call `open`"),
         ("true", 2, "put the command after `--`"),
     ] {
         assert_contains_all(&labs.expect_exit(&format!("fail-each {arguments}"), status).1, &[why]);

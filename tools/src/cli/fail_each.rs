@@ -1,14 +1,14 @@
 //! The arguments of `uo2cb fail-each`. The check itself is in [`uo2cb_check::fail_each`].
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::builder::{PossibleValue, TypedValueParser};
 use clap::{Args, ValueHint};
 use uo2cb_check::Cancel;
-use uo2cb_check::fail_each::{self, Commands, Config, Rule, RunDir};
+use uo2cb_check::fail_each::{self, Commands, Config, IgnoredRule, Rule, RunDir};
 use uo2cb_sys::error::CommandError;
 
 use super::common_args;
@@ -51,8 +51,10 @@ pub(crate) struct FailEach {
     #[arg(long, value_name = "SCRIPT")]
     check_command: Option<OsString>,
     /// Rules to ignore. For example, ignore `leftovers` if COMMAND is designed to be run again after an error
-    #[arg(long, value_name = "RULES", value_delimiter = ',', value_parser = rule_parser())]
-    ignore_rule: Vec<Rule>,
+    ///
+    /// CALLS:PATH=RULES, as in `mkdir:node/*=leftovers`, ignores the rules only when such a call fails. May be repeated.
+    #[arg(long, value_name = "RULES", value_parser = IgnoredRulesParser)]
+    ignore_rule: Vec<IgnoredRules>,
     /// Time after which COMMAND counts as hung
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = common_args::time)]
     timeout: Duration,
@@ -78,9 +80,28 @@ pub(crate) struct FailEach {
     run: Run,
 }
 
-fn rule_parser() -> impl TypedValueParser<Value = Rule> {
-    PossibleValuesParser::new(Rule::ALL.map(Rule::name))
-        .try_map(|name| Rule::ALL.into_iter().find(|rule| rule.name() == name).ok_or("unknown rule"))
+/// One value of `--ignore-rule`. The alias keeps clap from taking the inner `Vec` for several values.
+type IgnoredRules = Vec<IgnoredRule>;
+
+/// Offers the names of the rules to the help and the completions.
+#[derive(Clone)]
+struct IgnoredRulesParser;
+
+impl TypedValueParser for IgnoredRulesParser {
+    type Value = IgnoredRules;
+
+    fn parse_ref(
+        &self,
+        command: &clap::Command,
+        arg: Option<&clap::Arg>,
+        value: &OsStr,
+    ) -> Result<Self::Value, clap::Error> {
+        IgnoredRule::parse_list.parse_ref(command, arg, value)
+    }
+
+    fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
+        Some(Box::new(Rule::ALL.into_iter().map(|rule| PossibleValue::new(rule.name()))))
+    }
 }
 
 impl FailEach {
@@ -112,7 +133,7 @@ impl FailEach {
             errno: self.errno,
             calls: self.calls,
             only: self.only,
-            ignored_rules: self.ignore_rule,
+            ignored_rules: self.ignore_rule.concat(),
             jobs: self.jobs.get(),
             json: self.json,
             junit: self.junit,

@@ -7,6 +7,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use uo2cb_node::CallFault;
 
+use super::fault::Fault;
+use super::ignored::IgnoredRule;
 use super::rules::Rule;
 
 /// The settings of the check.
@@ -26,13 +28,19 @@ pub struct Config {
     /// The call fault of the only run to perform.
     pub only: Option<String>,
     /// The rules whose findings are accepted.
-    pub ignored_rules: Vec<Rule>,
+    pub ignored_rules: Vec<IgnoredRule>,
     /// The number of parallel runs.
     pub jobs: usize,
     /// Whether to print JSON instead of text.
     pub json: bool,
     /// The file for a JUnit report.
     pub junit: Option<PathBuf>,
+}
+
+impl Config {
+    pub(super) fn ignores(&self, rule: Rule, fault: &Fault) -> bool {
+        self.ignored_rules.iter().any(|ignored| ignored.covers(rule, fault))
+    }
 }
 
 /// What runs in each sandbox.

@@ -13,6 +13,7 @@ mod disks;
 mod execution;
 mod expected_text;
 mod fault;
+mod ignored;
 mod launcher;
 mod output_lines;
 mod report;
@@ -34,8 +35,9 @@ pub use self::config::{Commands, Config, Disk, SandboxConfig};
 pub use self::disks::region_disk;
 use self::execution::Exit;
 use self::fault::{Fault, Persistence, Target};
+pub use self::ignored::IgnoredRule;
 use self::launcher::Launcher;
-use self::report::Run;
+use self::report::{Report, Run};
 pub use self::rules::Rule;
 use self::trial::Trial;
 pub use self::trial::{RunDir, perform_trial};
@@ -54,17 +56,23 @@ pub fn run(config: &Config, cancel: &Cancel) -> Result<(), CommandError> {
     let started = Instant::now();
     let reporter = Reporter { json: config.json, junit: config.junit.clone() };
     let mut summary = Summary::default();
+    let mut report = Report::new(config);
     let result = reporter
         .start_junit::<FailEachResult>()
-        .and_then(|()| run_all(config, cancel, &reporter, &mut summary));
+        .and_then(|()| run_all(config, cancel, &mut report, &mut summary));
+    reporter.print(&report.text());
+    if result.is_ok() && config.only.is_none() {
+        report.warn_of_unused_patterns();
+    }
 
     summary.json.ms = started.elapsed().as_millis() as u64;
     summary.totals = format!(
-        "{} ({}, {}, {:.1} s)",
+        "{} ({}, {}, {:.1} s{})",
         plural(summary.tests.len(), "run"),
         plural(summary.json.calls, "call"),
         config.errno,
-        started.elapsed().as_secs_f64()
+        started.elapsed().as_secs_f64(),
+        report.ignored_text()
     );
     reporter.conclude(summary, result.err())
 }
@@ -72,7 +80,7 @@ pub fn run(config: &Config, cancel: &Cancel) -> Result<(), CommandError> {
 fn run_all(
     config: &Config,
     cancel: &Cancel,
-    reporter: &Reporter,
+    report: &mut Report<'_>,
     summary: &mut Summary<FailEachResult>,
 ) -> Result<(), CommandError> {
     let selection = fault::selection(&config.calls, &config.errno)?;
@@ -119,7 +127,7 @@ fn run_all(
             if let Ok(trial) = &run.trial {
                 mark_used(trial);
             }
-            run.report(config, reporter, summary);
+            report.add(&run, summary);
         }
         Ok(())
     };
@@ -202,7 +210,7 @@ impl Experiment<'_> {
         let mut rules = run.findings.iter().flatten().map(|finding| finding.rule);
         let has_disks = !self.config.sandbox.disks.is_empty();
         if rules.any(|rule| {
-            !self.config.ignored_rules.contains(&rule)
+            !self.config.ignores(rule, &run.fault)
                 && (has_disks || matches!(rule, Rule::WrongState | Rule::WrongOutput))
         }) {
             // A run that has damaged a shared file can make the control run fail. Its findings still stand.

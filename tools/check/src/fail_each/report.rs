@@ -3,8 +3,10 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
+use uo2cb_process::plural;
 use uo2cb_protocol::verdict::{Evidence, Outcome, Verdict};
 use uo2cb_protocol::{FailEachFinding, FailEachResult, FailEachRun, make};
+use uo2cb_sys::error::warn;
 use uo2cb_sys::escape::shell_quote;
 
 use super::SHARED_FILES_HINT;
@@ -12,10 +14,10 @@ use super::baseline::Baseline;
 use super::config::Config;
 use super::execution::{Exit, shorten};
 use super::fault::{Fault, Persistence, rule_after};
-use super::rules::{Finding, Rule, quote};
+use super::rules::{Finding, Rule, list, quote};
 use super::trial::Trial;
 use crate::junit::{Suite, TestCase};
-use crate::summary::{JsonResult, Reporter, Summary};
+use crate::summary::{JsonResult, Summary};
 
 /// How much of each stream's start, and of its end, the reports keep for each run.
 const KEPT_CHARS: usize = 1024;
@@ -37,8 +39,8 @@ impl JsonResult for FailEachResult {
 
 /// Records what no run can show.
 pub(super) fn add_limits(summary: &mut Summary<FailEachResult>, config: &Config, baseline: &Baseline) {
-    for rule in &config.ignored_rules {
-        summary.evidence.not_tested(format!("{} (--ignore-rule)", rule.name()));
+    for ignored in &config.ignored_rules {
+        summary.evidence.not_tested(format!("{ignored} (--ignore-rule)"));
     }
     if std::env::var_os("TMPDIR").is_some() {
         summary.evidence.not_tested("temporary files, because TMPDIR is set");
@@ -66,12 +68,124 @@ pub(super) struct Run {
     pub(super) duration: Duration,
 }
 
+/// A message that one or more runs have in common.
+struct Message {
+    /// Such as `FAIL`.
+    label: String,
+    text: String,
+    runs: Vec<String>,
+    /// The output of the first run, and how to repeat it.
+    details: Vec<String>,
+}
+
+/// Collects the runs, so that the text can show identical findings once.
+pub(super) struct Report<'a> {
+    config: &'a Config,
+    messages: Vec<Message>,
+    /// The number of findings that each of the ignored rules has accepted.
+    accepted: Vec<usize>,
+}
+
+impl<'a> Report<'a> {
+    pub(super) fn new(config: &'a Config) -> Self {
+        Self { config, messages: Vec::new(), accepted: vec![0; config.ignored_rules.len()] }
+    }
+
+    pub(super) fn add(&mut self, run: &Run, summary: &mut Summary<FailEachResult>) {
+        let config = self.config;
+        let name = run.name();
+        let verdict = run.verdict(config);
+        let details = run.details(config);
+        let result = verdict.result();
+
+        let known_messages = self.messages.len();
+        if let Some(note) = &run.note {
+            self.add_message("note:", note, &name);
+        }
+        if result != Outcome::Pass {
+            for reason in verdict.reasons() {
+                let text = reason.strip_prefix(&format!("{name}: ")).unwrap_or(reason);
+                self.add_message(&format!("{result} "), text, &name);
+            }
+        } else if let (Some(_), Ok(trial)) = (&config.only, &run.trial) {
+            self.add_message("", &format!("the command {}", trial.command.exit.describe()), &name);
+        }
+        if result == Outcome::Fail || config.only.is_some() {
+            if let Some(last) = self.messages[known_messages..].last_mut() {
+                last.details.clone_from(&details);
+            }
+        }
+
+        for (ignored, count) in config.ignored_rules.iter().zip(&mut self.accepted) {
+            let findings = run.findings.iter().flatten();
+            *count += findings.filter(|finding| ignored.covers(finding.rule, &run.fault)).count();
+        }
+
+        let json = run.json(config, &verdict);
+        let worst = json.findings.iter().find(|finding| !finding.ignored);
+        let violations = verdict.violations().iter().skip(1).cloned();
+        summary.tests.push(TestCase {
+            name,
+            duration: run.duration,
+            failure_type: worst.map(|finding| finding.rule.clone()).unwrap_or_default(),
+            details: violations.chain(details).collect::<Vec<_>>().join("\n"),
+            verdict,
+        });
+        summary.json.runs.push(json);
+    }
+
+    fn add_message(&mut self, label: &str, text: &str, run: &str) {
+        match self.messages.iter_mut().find(|message| message.label == label && message.text == text) {
+            Some(message) => message.runs.push(run.into()),
+            None => self.messages.push(Message {
+                label: label.into(),
+                text: text.into(),
+                runs: vec![run.into()],
+                details: Vec::new(),
+            }),
+        }
+    }
+
+    pub(super) fn text(&self) -> String {
+        let mut output = String::new();
+        for Message { label, text, runs, details } in &self.messages {
+            output += format!("{label} {}: {text}\n", runs[0]).trim_start();
+            if let others @ [_, ..] = &runs[1..] {
+                output += &format!(
+                    "      the same in {}: {}\n",
+                    plural(others.len(), "other run"),
+                    list(others, "; ")
+                );
+            }
+            for line in details {
+                output += &format!("      {line}\n");
+            }
+        }
+        output
+    }
+
+    /// The end of the totals, such as `; ignored: 2 findings of leftovers`.
+    pub(super) fn ignored_text(&self) -> String {
+        let mut parts = Vec::new();
+        for (ignored, count) in self.config.ignored_rules.iter().zip(&self.accepted) {
+            parts.push(format!("{} of {ignored}", plural(*count, "finding")));
+        }
+        if parts.is_empty() { String::new() } else { format!("; ignored: {}", parts.join(", ")) }
+    }
+
+    pub(super) fn warn_of_unused_patterns(&self) {
+        for (ignored, count) in self.config.ignored_rules.iter().zip(&self.accepted) {
+            if ignored.has_pattern() && *count == 0 {
+                warn(&format!("--ignore-rule {ignored} matched no finding; correct or remove it"));
+            }
+        }
+    }
+}
+
 impl Run {
-    pub(super) fn report(&self, config: &Config, reporter: &Reporter, summary: &mut Summary<FailEachResult>) {
-        let verdict = self.verdict(config);
-        let repeat = self.repeat_command(config);
+    fn details(&self, config: &Config) -> Vec<String> {
         let mut details = self.output_lines(config);
-        details.push(format!("repeat with: {repeat}"));
+        details.push(format!("repeat with: {}", self.repeat_command(config)));
         if let Ok(trial) = &self.trial {
             let rules = self.fault.parts().map(|fault| fault.rule_after(&trial.setup_calls));
             let rules = rules
@@ -80,33 +194,7 @@ impl Run {
                 rules.map(|rule| format!(" --call-fault '{}'", rule.replace('\'', r"'\''"))).collect();
             details.push(format!("under `uo2cb run`, repeat with:{options}"));
         }
-
-        let result = verdict.result();
-        if result == Outcome::Pass && config.only.is_some() {
-            let exit = self.trial.as_ref().map(|trial| trial.command.exit.describe()).unwrap_or_default();
-            reporter.print(&format!("{}: the command {exit}\n", self.name()));
-        } else if result != Outcome::Pass {
-            for reason in verdict.reasons() {
-                reporter.print(&format!("{result}  {reason}\n"));
-            }
-        }
-        if result == Outcome::Fail || config.only.is_some() {
-            for line in &details {
-                reporter.print(&format!("      {line}\n"));
-            }
-        }
-
-        let json = self.json(config, repeat, &verdict);
-        let worst = json.findings.iter().find(|finding| !finding.ignored);
-        let violations = verdict.violations().iter().skip(1).cloned();
-        summary.tests.push(TestCase {
-            name: self.name(),
-            duration: self.duration,
-            failure_type: worst.map(|finding| finding.rule.clone()).unwrap_or_default(),
-            details: violations.chain(details).collect::<Vec<_>>().join("\n"),
-            verdict,
-        });
-        summary.json.runs.push(json);
+        details
     }
 
     fn call(&self) -> String {
@@ -135,7 +223,7 @@ impl Run {
 
         if let Some(findings) = &self.findings {
             let mut rules = Rule::ALL.to_vec();
-            rules.retain(|rule| !config.ignored_rules.contains(rule));
+            rules.retain(|rule| !config.ignores(*rule, &self.fault));
             rules.retain(|rule| *rule != Rule::CheckCommand || config.commands.check.is_some());
             if findings.iter().any(|finding| finding.rule == Rule::Hang) {
                 rules.retain(|rule| matches!(rule, Rule::Crash | Rule::Hang | Rule::CheckCommand));
@@ -180,18 +268,18 @@ impl Run {
         shown
     }
 
-    fn json(&self, config: &Config, repeat: String, verdict: &Verdict) -> FailEachRun {
+    fn json(&self, config: &Config, verdict: &Verdict) -> FailEachRun {
         let mut json = make!(FailEachRun {
             call: self.call(),
             lasting: self.fault.persistence == Persistence::Lasting,
             note: self.note.clone(),
             number: self.fault.target.number,
-            repeat,
+            repeat: self.repeat_command(config),
             rule: self.fault.rules(),
             verdict: verdict.clone(),
         });
         for Finding { rule, text } in self.findings.iter().flatten() {
-            let ignored = config.ignored_rules.contains(rule);
+            let ignored = config.ignores(*rule, &self.fault);
             json.findings.push(make!(FailEachFinding {
                 ignored,
                 rule: rule.name().to_owned(),

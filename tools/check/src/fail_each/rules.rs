@@ -104,7 +104,7 @@ fn judge_result(baseline: &Baseline, fault: &Fault, trial: &Trial) -> Vec<Findin
     let mut findings = Vec::new();
     let mut add = |rule, what: &str, details: Vec<String>| {
         if !details.is_empty() {
-            let text = format!("the command {}{what}: {}", command.exit.describe(), list(&details));
+            let text = format!("the command {}{what}: {}", command.exit.describe(), list(&details, ", "));
             findings.push(Finding { rule, text });
         }
     };
@@ -129,8 +129,8 @@ fn judge_result(baseline: &Baseline, fault: &Fault, trial: &Trial) -> Vec<Findin
     findings
 }
 
-fn list(details: &[String]) -> String {
-    let listed = details[..details.len().min(MAX_LISTED)].join(", ");
+pub(super) fn list(details: &[String], separator: &str) -> String {
+    let listed = details[..details.len().min(MAX_LISTED)].join(separator);
     match details.len().saturating_sub(MAX_LISTED) {
         0 => listed,
         more => format!("{listed} and {more} more"),
@@ -154,7 +154,12 @@ pub(super) fn possible_crash(baseline: &Baseline, trial: &Trial) -> Option<Strin
 fn crash(baseline: &Baseline, trial: &Trial) -> Option<String> {
     let exit = trial.command.exit.describe();
     match (new_line(crash_reports::find(trial), &baseline.crash_reports), trial.command.exit) {
-        (Some(line), _) => Some(format!("the command {exit} and printed {}", quote(line.trim()))),
+        (Some(line), _) => {
+            // Omit the `==PID==` of valgrind and the sanitizers, so that equal reports give equal findings.
+            let report =
+                line.strip_prefix("==").and_then(|rest| rest.split_once("==")).map_or(line, |parts| parts.1);
+            Some(format!("the command {exit} and printed {}", quote(report.trim())))
+        }
         (None, Exit::Status(status)) if !CRASH_STATUSES.contains(&status) => None,
         (None, Exit::Timeout) => None,
         (None, _) => Some(format!("the command {exit}")),
