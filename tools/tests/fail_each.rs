@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt, symlink};
 use std::process::Command;
+use std::time::SystemTime;
 
 use uo2cb::protocol::FailEachResult;
 use uo2cb_test_support::create_executable;
@@ -307,6 +308,21 @@ fn a_report_never_overwrites_a_disk() {
         }
     }
     assert_eq!(env.read("disk"), "data");
+}
+
+#[test]
+fn a_users_directory_with_a_similar_name_is_kept() {
+    let Some(labs) = labs_with_tool(TOOL) else { return };
+    labs.create_dirs(&["tmp", "tmp/uo2cb-fail-each-report"]);
+    labs.write("tmp/uo2cb-fail-each-report/monday.xml", "mine");
+    File::open(labs.path("tmp/uo2cb-fail-each-report"))
+        .unwrap()
+        .set_modified(SystemTime::UNIX_EPOCH)
+        .unwrap();
+
+    expect_exit(labs.command("fail-each --calls mkdir:c -- ./tool").env("TMPDIR", labs.path("tmp")), 0);
+    assert_eq!(labs.read("tmp/uo2cb-fail-each-report/monday.xml"), "mine");
+    assert_eq!(fs::read_dir(labs.path("tmp")).unwrap().count(), 1);
 }
 
 #[test]

@@ -2,16 +2,14 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read};
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 use std::{env, thread};
 
-use rustix::fs::{FlockOperation, flock};
-use rustix::process::{Pid, Signal, geteuid, kill_process};
-use tempfile::TempDir;
+use rustix::process::{Pid, Signal, kill_process};
+use uo2cb_sys::dir_tree::TempDir;
 use uo2cb_sys::error::CommandError;
 
 use super::config::Config;
@@ -22,8 +20,6 @@ use super::trial::{Plan, RunDir, Trial};
 use crate::cancel::Cancel;
 
 const DIR_PREFIX: &str = "uo2cb-fail-each-";
-/// A younger directory may belong to a check that has not locked it yet.
-const MIN_STALE_AGE: Duration = Duration::from_secs(60);
 /// More than `uo2cb run` accepts.
 const MAX_CONF_BYTES: u64 = 1 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -33,7 +29,6 @@ pub(super) struct Launcher<'a> {
     pub(super) cancel: &'a Cancel,
     /// Holds the runs' directories, and the copy of each disk from which all runs start.
     dir: TempDir,
-    _lock: File,
     piped_conf: Option<Vec<u8>>,
     image_times: Vec<Option<SystemTime>>,
     started_runs: AtomicUsize,
@@ -44,7 +39,13 @@ impl<'a> Launcher<'a> {
         // /tmp is often in memory, and disks can be large.
         let has_default = env::var_os("TMPDIR").is_none() && tempfile::tempfile_in("/var/tmp").is_ok();
         let parent = if has_default { PathBuf::from("/var/tmp") } else { env::temp_dir() };
-        let (dir, lock) = create_locked_dir(&parent).map_err(|error| CommandError::at(&parent, error))?;
+        let failed = |error| CommandError::at(&parent, error);
+        // Remove the directories of checks that were killed.
+        for leftover in TempDir::abandoned(&parent, DIR_PREFIX) {
+            drop(leftover);
+        }
+        let dir =
+            TempDir::create_marked(&parent.canonicalize().map_err(failed)?, DIR_PREFIX).map_err(failed)?;
 
         let image_times = config.sandbox.disks.iter().map(|disk| modified(disk.image.as_ref())).collect();
         disks::copy_images(&config.sandbox.disks, &RunDir::new(dir.path().into()), cancel)?;
@@ -57,7 +58,7 @@ impl<'a> Launcher<'a> {
             let read = File::open(path).and_then(|file| file.take(MAX_CONF_BYTES).read_to_end(conf));
             read.map_err(|error| CommandError::at(path, error))?;
         }
-        Ok(Self { config, cancel, dir, _lock: lock, piped_conf, image_times, started_runs: 0.into() })
+        Ok(Self { config, cancel, dir, piped_conf, image_times, started_runs: 0.into() })
     }
 
     pub(super) fn started_runs(&self) -> usize {
@@ -69,8 +70,8 @@ impl<'a> Launcher<'a> {
         self.cancel.check()?;
         self.check_images()?;
         let sandbox = &self.config.sandbox;
-        let temp_dir =
-            tempfile::tempdir_in(&self.dir).map_err(|error| CommandError::at(self.dir.path(), error))?;
+        let temp_dir = TempDir::create(self.dir.path(), "run-")
+            .map_err(|error| CommandError::at(self.dir.path(), error))?;
         let dir = RunDir::new(temp_dir.path().into());
 
         disks::copy_for_run(sandbox.disks.len(), &RunDir::new(self.dir.path().into()), &dir, self.cancel)?;
@@ -145,30 +146,4 @@ impl<'a> Launcher<'a> {
 
 fn modified(path: &Path) -> Option<SystemTime> {
     path.metadata().ok()?.modified().ok()
-}
-
-/// Also removes the directories of checks that were killed.
-fn create_locked_dir(parent: &Path) -> io::Result<(TempDir, File)> {
-    let lock = |path: &Path| {
-        let dir = File::open(path)?;
-        flock(&dir, FlockOperation::NonBlockingLockExclusive)?;
-        io::Result::Ok(dir)
-    };
-
-    for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
-        if !entry.file_name().to_string_lossy().starts_with(DIR_PREFIX) {
-            continue;
-        }
-        let is_own = entry.metadata().is_ok_and(|found| found.is_dir() && found.uid() == geteuid().as_raw());
-        let age = modified(&entry.path()).and_then(|time| time.elapsed().ok());
-        if is_own && age > Some(MIN_STALE_AGE) && lock(&entry.path()).is_ok() {
-            let _ = fs::remove_dir_all(entry.path());
-        }
-    }
-
-    let mut builder = tempfile::Builder::new();
-    builder.prefix(DIR_PREFIX).permissions(fs::Permissions::from_mode(0o700));
-    let dir = builder.tempdir_in(parent.canonicalize()?)?;
-    let lock = lock(dir.path())?;
-    Ok((dir, lock))
 }
