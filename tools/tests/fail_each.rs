@@ -1,5 +1,7 @@
 //! `uo2cb fail-each`.
 
+mod runtimes;
+
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt, symlink};

@@ -1,0 +1,207 @@
+//! The rule `crash` with real runtimes.
+
+use std::fs;
+
+use uo2cb::protocol::FailEachResult;
+
+use crate::common::labs::Labs;
+use crate::common::{User, ok};
+
+/// A program that crashes with the argument `crash`, and otherwise logs a handled error and exits with 1.
+struct Runtime {
+    name: &'static str,
+    file: &'static str,
+    source: &'static str,
+    build: &'static str,
+    run: &'static str,
+    /// The crash is noticed if a wrapper hides this, or anything that precedes it in `Hidden`.
+    noticed_despite: Hidden,
+}
+
+/// What a wrapper script hides of its child.
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+enum Hidden {
+    Nothing,
+    Status,
+    Stderr,
+    Both,
+}
+
+const WRAPPERS: [(Hidden, &str); 5] = [
+    (Hidden::Nothing, "exec PROGRAM"),
+    (Hidden::Status, "PROGRAM; exit 1"),
+    (Hidden::Status, "env -i PATH=\"$PATH\" PROGRAM; exit 1"),
+    (Hidden::Stderr, "{ PROGRAM; exit; } 2>/dev/null"),
+    (Hidden::Both, "{ PROGRAM; exit 1; } 2>/dev/null"),
+];
+
+const C: &str = r#"
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+int main(int argc, char **argv) {
+    if (argv[1][0] == 'c') { BUG; }
+    errno = ENOMEM;
+    perror("runtime error: double free avoided after Segmentation fault");
+    perror("malloc()");
+    return 1;
+}"#;
+const GO: &str = r#"
+package main
+import ("fmt"; "os"; "runtime/debug")
+func main() {
+    if os.Args[1] == "crash" { select {} }
+    defer func() { fmt.Fprintf(os.Stderr, "panic: %v\n\n%s", recover(), debug.Stack()); os.Exit(1) }()
+    panic("no cluster")
+}"#;
+const RUST: &str = r#"
+fn main() -> Result<(), &'static str> {
+    assert!(std::env::args().all(|argument| argument != "crash"));
+    Err("the peer panicked at startup")
+}"#;
+const PYTHON: &str = r#"
+import logging, sys, threading
+def fail(): raise OSError("no cluster")
+def main():
+    try: fail()
+    except OSError: logging.exception("cannot create the cluster")
+if sys.argv[1] == "crash":
+    if "thread" in sys.argv: threading.Thread(target=fail).start()
+    else: fail()
+main()
+sys.exit(1)"#;
+const NODE: &str = r#"
+try { require('fs').mkdirSync('/'); } catch (error) { console.error(error); process.exitCode = 1; }
+require('fs').mkdir('/', (error) => process.argv[2] === 'crash' && error.details.text);"#;
+const PERL: &str = r#"undo() if $ARGV[0] eq "crash"; $! = 1; die "Can't use the cluster";"#;
+const SHELL: &str = r#"
+if [ "$1" = crash ]; then undo; exit; fi
+echo "15:56:34 cluster c: not found, syntax error in line 3" >&2
+exit 1"#;
+
+#[rustfmt::skip]
+const RUNTIMES: [Runtime; 14] = [
+    Runtime { name: "C", file: "t.c", source: C, build: "gcc -o c '-DBUG=*(char *)0 = 0' t.c",
+        run: "./c MODE", noticed_despite: Hidden::Stderr },
+    Runtime { name: "ASan", file: "t.c", source: C,
+        build: "gcc -o asan -fsanitize=address '-DBUG=char *p = malloc(1); p[1] = 0' t.c",
+        run: "./asan MODE", noticed_despite: Hidden::Both },
+    Runtime { name: "UBSan", file: "t.c", source: C,
+        build: "gcc -o ubsan -fsanitize=undefined '-DBUG=argc += 0x7fffffff' t.c",
+        run: "./ubsan MODE", noticed_despite: Hidden::Both },
+    Runtime { name: "valgrind", file: "t.c", source: C,
+        build: "gcc -o overflow '-DBUG=char *p = malloc(1); p[1] = 0' t.c",
+        run: "valgrind -q --read-inline-info=no ./overflow MODE", noticed_despite: Hidden::Both },
+    Runtime { name: "Go", file: "t.go", source: GO, build: "GOCACHE=$PWD/cache CGO_ENABLED=0 go build -o go t.go",
+        run: "./go MODE", noticed_despite: Hidden::Stderr },
+    Runtime { name: "Rust", file: "t.rs", source: RUST, build: "rustc -o rust t.rs",
+        run: "./rust MODE", noticed_despite: Hidden::Status },
+    Runtime { name: "Python", file: "t.py", source: PYTHON, build: "",
+        run: "/usr/bin/python3 t.py MODE", noticed_despite: Hidden::Both },
+    Runtime { name: "Python thread", file: "t.py", source: PYTHON, build: "",
+        run: "/usr/bin/python3 t.py MODE thread", noticed_despite: Hidden::Both },
+    Runtime { name: "Python -I", file: "t.py", source: PYTHON, build: "",
+        run: "/usr/bin/python3 -I t.py MODE", noticed_despite: Hidden::Status },
+    Runtime { name: "Node.js", file: "t.js", source: NODE, build: "",
+        run: "node t.js MODE", noticed_despite: Hidden::Both },
+    Runtime { name: "Perl", file: "t.pl", source: PERL, build: "",
+        run: "perl t.pl MODE", noticed_despite: Hidden::Status },
+    Runtime { name: "Bash", file: "t.sh", source: SHELL, build: "",
+        run: "bash t.sh MODE", noticed_despite: Hidden::Stderr },
+    Runtime { name: "dash", file: "t.sh", source: SHELL, build: "",
+        run: "dash t.sh MODE", noticed_despite: Hidden::Stderr },
+    Runtime { name: "zsh", file: "t.sh", source: SHELL, build: "",
+        run: "zsh -f t.sh MODE", noticed_despite: Hidden::Stderr },
+];
+
+/// Runs each script as the error path of one call, and returns whether it has crashed. The control runs start none.
+fn crashes(labs: &Labs, variables: &[(&str, &str)], scripts: &[String]) -> Vec<bool> {
+    let mut tool = String::new();
+    for (index, script) in scripts.iter().enumerate() {
+        tool += &format!("mkdir /sys/kernel/config/cluster/c/node/n{index} || {{ {script}; }}\n");
+    }
+    labs.write("tool", tool);
+
+    // Allow core files, so that a test can see that there are none.
+    let mut command = labs.shell(
+        "ulimit -c \"$(ulimit -Hc)\"
+        exec \"$0\" fail-each --json --timeout 5m --setup-command 'mkdir /sys/kernel/config/cluster/c' -- sh tool",
+    );
+    let output = command.envs(variables.iter().copied()).output().unwrap();
+    let result: FailEachResult =
+        serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
+    assert_eq!((&result.error, result.runs.len()), (&None, scripts.len()));
+
+    let mut crashes = Vec::new();
+    for (run, script) in result.runs.iter().zip(scripts) {
+        println!("{script}: {:?}\n{}", run.findings, run.stderr);
+        crashes.push(run.findings.iter().any(|finding| finding.rule == "crash"));
+    }
+    crashes
+}
+
+#[test]
+#[ignore = "host tier: needs gcc, Go, Node.js, valgrind and zsh"]
+fn a_crash_fails_and_a_handled_error_passes() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let mut scripts = Vec::new();
+    let mut expected = Vec::new();
+    for runtime in &RUNTIMES {
+        labs.write(runtime.file, runtime.source);
+        ok(&mut labs.shell(runtime.build));
+
+        for (hidden, wrapper) in WRAPPERS {
+            let script = wrapper.replace("PROGRAM", runtime.run);
+            if hidden <= runtime.noticed_despite {
+                scripts.push(script.replace("MODE", "crash"));
+                expected.push((runtime.name, true));
+            }
+            if hidden <= Hidden::Status {
+                scripts.push(script.replace("MODE", "handle"));
+                expected.push((runtime.name, false));
+            }
+        }
+    }
+
+    let mut wrong = Vec::new();
+    for ((crashed, script), (name, must_crash)) in
+        crashes(&labs, &[], &scripts).iter().zip(&scripts).zip(expected)
+    {
+        if *crashed != must_crash {
+            wrong.push(format!("{name}: {script}"));
+        }
+    }
+    assert!(wrong.is_empty(), "wrong verdicts: {wrong:#?}");
+
+    for entry in fs::read_dir(labs.path(".")).unwrap() {
+        let name = entry.unwrap().file_name();
+        assert!(!name.to_string_lossy().contains("core"), "{name:?}");
+    }
+}
+
+#[test]
+#[ignore = "host tier: needs gcc and Node.js"]
+fn the_users_own_settings_and_handlers_work() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    labs.create_dirs(&["site"]);
+    labs.write("site/sitecustomize.py", "import builtins; builtins.mine = 1");
+    labs.write("mine.js", "global.mine = 1");
+    labs.write("t.c", C);
+    ok(&mut labs.shell("gcc -o leak -fsanitize=address '-DBUG=while (argc++ < 99) malloc(8)' t.c"));
+
+    let variables =
+        [("PYTHONPATH", "site"), ("NODE_OPTIONS", "--require ./mine.js"), ("ASAN_OPTIONS", "detect_leaks=0")];
+    let cases = [
+        ("./leak crash", false),
+        ("env -u ASAN_OPTIONS ./leak crash", true),
+        ("node -e mine", false),
+        ("node -e other 2>/dev/null", true),
+        ("node -e 'process.on(\"uncaughtException\", console.error); other'", false),
+        ("/usr/bin/python3 -c mine", false),
+        ("/usr/bin/python3 -c other 2>/dev/null", true),
+        ("/usr/bin/python3 -c 'import sys; sys.excepthook = print; other'", true),
+        ("/usr/bin/python3 -c 'import logging\ntry: other\nexcept NameError: logging.exception(1)'", false),
+    ];
+    let scripts = cases.map(|(script, _)| format!("{script}; exit 1"));
+    assert_eq!(crashes(&labs, &variables, &scripts), cases.map(|(_, must_crash)| must_crash));
+}
