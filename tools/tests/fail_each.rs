@@ -305,7 +305,7 @@ fn a_report_never_overwrites_a_disk() {
     for output in ["fail-each --junit", "fail-each --log", "run --log"] {
         for disk in ["--device disk=sdx", "--nodes n1=127.0.0.1 --local n1 --region R=symlink"] {
             for name in ["./disk", "symlink", "link"] {
-                env.fails(&format!("{output} {name} {disk} -- true"), 2, "would overwrite");
+                env.fails(&format!("{output} {name} {disk} -- true"), 2, "would write to the input");
             }
         }
     }

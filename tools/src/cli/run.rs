@@ -1,7 +1,6 @@
 //! `uo2cb run`: runs a command in a sandbox with its own node, or in a VM.
 
 use std::ffi::{OsStr, OsString};
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueHint};
@@ -10,8 +9,9 @@ use uo2cb_check::fail_each::{Disk, RunDir, SandboxConfig, region_disk};
 use uo2cb_node::device::clock_claim::claim_image;
 use uo2cb_sandbox::fallback::Selection;
 use uo2cb_sandbox::{BootIdentity, CLUSTER_CONF, Device, Log, Net, Sandbox, TreeSource};
+use uo2cb_sys::atomic_file::check_not_input;
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::escape::{escape_path, shell_quote};
+use uo2cb_sys::escape::shell_quote;
 
 use super::cluster_args::{ClusterArgs, ClusterSetup};
 use super::mount::{LogFormatArg, NodeOptions, check_log};
@@ -172,24 +172,11 @@ impl Run {
         Ok(&self.command)
     }
 
-    fn region_disks(&self) -> impl Iterator<Item = &PathBuf> {
-        self.setup.regions.iter().filter_map(|region| region.device.as_ref())
-    }
-
     /// Fails if the log, or the JUnit report of `fail-each`, would overwrite a disk or the cluster.conf.
     pub(super) fn check_outputs(&self, junit: Option<&Path>) -> Result<(), CommandError> {
-        let disks = self.device.iter().map(|device| &device.path).chain(self.region_disks());
-        for input in disks.chain(&self.setup.cluster_conf) {
-            for (option, output) in [("--log", self.log.as_deref()), ("--junit", junit)] {
-                if let Some(output) = output.filter(|output| is_same_storage(output, input)) {
-                    let (output, input) = (escape_path(output), escape_path(input));
-                    return Err(CommandError::usage(format!(
-                        "{option} {output} would overwrite {input}, which this command uses; choose another file"
-                    )));
-                }
-            }
-        }
-        Ok(())
+        let inputs = || self.device.iter().map(|device| &device.path).chain(self.setup.input_files());
+        check_not_input("--log", self.log.as_deref(), inputs())?;
+        check_not_input("--junit", junit, inputs())
     }
 
     /// The options that `fail-each` must know to give each run the same start.
@@ -198,7 +185,7 @@ impl Run {
         for device in &self.device {
             disks.push(Disk { image: device.path.clone().into(), device: device.visible_paths().next() });
         }
-        for image in self.region_disks() {
+        for image in self.setup.regions.iter().filter_map(|region| region.device.as_ref()) {
             if !is_sandbox_disk(&self.device, image) {
                 disks.push(Disk { image: image.into(), device: None });
             }
@@ -344,15 +331,6 @@ fn device_at<'a>(devices: &'a [Device], path: &Path) -> Option<&'a Device> {
 /// Whether `path` names a `--device`, or something that only the sandbox can have, such as its partition.
 fn is_sandbox_disk(devices: &[Device], path: &Path) -> bool {
     device_at(devices, path).is_some() || (!devices.is_empty() && !path.exists())
-}
-
-/// Whether both paths lead to the same regular file or block device.
-fn is_same_storage(first: &Path, second: &Path) -> bool {
-    let (Ok(first), Ok(second)) = (first.metadata(), second.metadata()) else { return false };
-    if first.file_type().is_block_device() && second.file_type().is_block_device() {
-        return first.rdev() == second.rdev();
-    }
-    first.is_file() && (first.dev(), first.ino()) == (second.dev(), second.ino())
 }
 
 /// The kernel's `HOST_NAME_MAX`.
