@@ -109,7 +109,8 @@ broken_and_correct! {
     the_name_of_a_cluster_is_no_duration: "wrong-output", "", "mkdir elapsed",
         "echo elapsed: $(cat */fence_method)",
         "cat */fence_method && echo took 1 s || { cat */fence_method && echo took 2 s; }";
-    a_symlink_keeps_its_target_whatever_its_name: "leftovers", "--nodes n1=127.0.0.1 --local n1 --region R --calls unlink:*", ":",
+    a_symlink_keeps_its_target_whatever_its_name: "leftovers",
+        "--heartbeat-mode user --nodes n1=127.0.0.1 --local n1 --region R --calls unlink:*", ":",
         "cd c; mkdir node/x; ln -s $PWD/node/n1 heartbeat/R/x; rm heartbeat/R/x && rmdir node/x",
         "cd c; mkdir node/x; ln -s $PWD/node/n1 heartbeat/R/x; rm heartbeat/R/x; s=$?; rmdir node/x; exit $s";
     a_rollback_must_keep_what_existed: "destruction", "--calls mkdir:*", "mkdir c c/node/old",

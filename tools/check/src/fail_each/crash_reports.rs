@@ -11,14 +11,14 @@ use super::trial::Trial;
 pub(super) type Reports<'a> = BTreeMap<&'static str, Vec<&'a str>>;
 
 /// A `*` stands for any text, `%` for a word, and `#` for a number. Each pattern matches a whole line.
-const RUNTIME_LINES: [&str; 44] = [
+const RUNTIME_LINES: &[&str] = &[
     "uo2cb: uncaught exception: *",
     // Sanitizers and Go's race detector
     "*==#==ERROR: AddressSanitizer*",
     "*==#==ERROR: LeakSanitizer*",
     "*==#==ERROR: %Sanitizer*",
     "*WARNING: %Sanitizer: *",
-    "*:#:#: runtime error: *",
+    "*.%:#:#: runtime error: *",
     "WARNING: DATA RACE",
     // valgrind, which prints no summary with -q
     "*==#== Invalid % of size #",
@@ -30,7 +30,8 @@ const RUNTIME_LINES: [&str; 44] = [
     // glibc and libstdc++
     "*:#: *: Assertion `*' failed.",
     "free(): invalid *",
-    "free(): double free detected *",
+    "free(): corrupted *",
+    "free(): * detected *",
     "double free or corruption (*)",
     "malloc(): corrupted *",
     "malloc(): invalid * (*)",
@@ -43,7 +44,7 @@ const RUNTIME_LINES: [&str; 44] = [
     "terminate called without an active exception",
     // Rust, Java, Node.js, Python, PHP and Ruby
     "*thread '*'* panicked at *:#:#*",
-    "*Exception in thread \"*\" %.*",
+    "*Exception in thread \"*\" *",
     "Node.js v#.#.#",
     "Fatal Python error: *",
     "Exception ignored in*: <*>",
@@ -62,9 +63,10 @@ const RUNTIME_LINES: [&str; 44] = [
     "syntax error at * line #, *",
     // zsh
     "*:#: command not found: *",
+    "*:#: bad substitution",
 ];
 /// What follows `SCRIPT: line N: ` in bash and BusyBox, `SCRIPT: N: ` in dash, or `SCRIPT:N: ` in zsh.
-const SHELL_MESSAGES: [&str; 21] = [
+const SHELL_MESSAGES: &[&str] = &[
     "*: command not found",
     "%: not found",
     "%: %: not found",
@@ -75,6 +77,9 @@ const SHELL_MESSAGES: [&str; 21] = [
     "*: ambiguous redirect",
     "syntax error near unexpected token *",
     "syntax error: unexpected *",
+    "syntax error in conditional expression*",
+    "syntax error at or near *",
+    "*Syntax error: Bad *",
     "*Syntax error: *expect*",
     "*Syntax error: Unterminated quoted string",
     "* (error token is \"*\")",
@@ -125,6 +130,10 @@ pub(super) fn find_suspicious(trial: &Trial) -> Reports<'_> {
 
 /// Returns the kind of the report that starts with `line`.
 fn classify(line: &str, following: &[&str], is_hooked: impl Fn(&str) -> bool) -> Option<&'static str> {
+    // Every report has several words. This keeps a flood of short lines cheap.
+    if !line.contains(' ') {
+        return None;
+    }
     if line.ends_with("Traceback (most recent call last):") {
         return is_uncaught_in_python(following, is_hooked).then_some(TRACEBACK);
     }
@@ -134,12 +143,12 @@ fn classify(line: &str, following: &[&str], is_hooked: impl Fn(&str) -> bool) ->
     if let Some(name) = SIGNAL_NAMES.into_iter().find(|name| reports_signal(line, name)) {
         return Some(name);
     }
-    if let Some(pattern) = RUNTIME_LINES.into_iter().find(|pattern| matches(pattern, line)) {
+    if let Some(pattern) = RUNTIME_LINES.iter().copied().find(|pattern| matches(pattern, line)) {
         return Some(pattern);
     }
 
     let message = shell_message(line)?;
-    SHELL_MESSAGES.into_iter().find(|pattern| matches(pattern, message))
+    SHELL_MESSAGES.iter().copied().find(|pattern| matches(pattern, message))
 }
 
 /// A traceback starts at the frame that caught the exception. An uncaught one looks the same as one that was caught
@@ -172,10 +181,12 @@ fn reports_signal(line: &str, name: &str) -> bool {
         return false;
     }
     // Programs print "Aborted" too.
-    let is_from_dash =
-        line.strip_prefix(name) == Some(" (core dumped)") || (line == name && name != "Aborted");
-    is_from_dash
-        || shell_message(line).is_some_and(|message| matches(&format!("# {name}*"), message.trim_start()))
+    if line.strip_prefix(name) == Some(" (core dumped)") || (line == name && name != "Aborted") {
+        return true;
+    }
+    // The later commands of a pipeline are on indented lines.
+    let message = shell_message(line).or(line.strip_prefix(' '));
+    message.is_some_and(|message| matches(&format!("# {name}*"), message.trim_start()))
 }
 
 /// Returns what follows the position in a shell's message.
@@ -196,7 +207,7 @@ fn shell_message(line: &str) -> Option<&str> {
 }
 
 fn matches(pattern: &str, line: &str) -> bool {
-    // Rejecting most lines here also keeps the search below fast.
+    // Most lines can be rejected without the slower search below.
     if !pattern.split(['*', '%', '#']).all(|literal| line.contains(literal)) {
         return false;
     }
@@ -261,6 +272,7 @@ mod tests {
             "./tool: line 4: [: =: unary operator expected",
             "./tool: line 4: 1 / 0: division by 0 (error token is \"0\")",
             "./tool: line 4:    71 Aborted                 ./child",
+            "        72 Segmentation fault      | ./child",
             "./my tool: 4: undo: not found",
             "./tool: 4: eval: undo: not found",
             "./tool: 4: [: Illegal number: ",
@@ -280,6 +292,7 @@ mod tests {
             "tool: node n1: not found",
             "15:56:34 cluster c: not found",
             "15:56:34: c: not found",
+            "15:56:34: runtime error: no cluster",
             "tool.go:42: c: not found",
             "tool: 12: cluster c: not found",
             "cluster.conf: line 3: syntax error",

@@ -12,7 +12,7 @@ const DIAGNOSTIC_WORDS: &str = "again attempt attempted attempting attempts can'
     fail failed failing fails failure failures retried retries retry retrying unable unknown warn warning warnings";
 const TIMING_WORDS: [&str; 2] = ["took", "elapsed"];
 
-/// The names of the items in the trees, and the command's arguments.
+/// The names of the items in the trees, and those among the command's arguments.
 pub(super) struct Names(BTreeSet<String>);
 
 impl Names {
@@ -28,11 +28,10 @@ impl Names {
                 names.extend(tokens(&call.path).map(str::to_owned));
             }
         }
-        // An argument with spaces may be a script, which contains its own messages.
+        // Only a compound such as `fail-over.sh` is surely a name. A plain word may be an option's value.
         for argument in command.iter().filter_map(|argument| argument.to_str()) {
-            if !argument.contains(char::is_whitespace) {
-                names.extend(tokens(argument).map(str::to_owned));
-            }
+            let compounds = tokens(argument).filter(|token| token.contains(['-', '_', '.']));
+            names.extend(compounds.map(str::to_owned));
         }
         Self(names)
     }
