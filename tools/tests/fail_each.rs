@@ -292,7 +292,11 @@ fn a_region_can_be_on_a_device() {
 
     let options =
         "--fast-clock --device disk=mapper/x --nodes n1=127.0.0.1 --local n1 --region R=/dev/mapper/x";
-    assert_findings(&check(&labs, options, ":", "mkdir c/node/n2"), &[]);
+    // The error path waits for a heartbeat, which is no change by the command.
+    let script = "mkdir c/node/n2 && exit
+        slots() { head -c 4096 /dev/mapper/x | cksum; }; old=$(slots)
+        while [ \"$(slots)\" = \"$old\" ]; do sleep 0.1; done; exit 1";
+    assert_findings(&check(&labs, options, ":", script), &[]);
     assert!(fs::read(labs.path("disk")).unwrap() == image);
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Seek};
+use std::ops::Range;
 use std::os::unix::fs::{FileExt, FileTypeExt, symlink};
 use std::path::{Path, PathBuf};
 
@@ -142,8 +143,8 @@ pub(super) fn cover_images(dir: &RunDir, disks: &[Disk]) -> Result<(), CommandEr
     Ok(())
 }
 
-/// Returns a checksum for each range of the run's copy that is not all zeros, by the range's offset.
-pub(super) fn checksums(disk: &Disk, copy: &Path) -> io::Result<BTreeMap<u64, u32>> {
+/// Returns a checksum for each range of the run's copy that is not all zeros, with the range.
+pub(super) fn checksums(disk: &Disk, copy: &Path) -> io::Result<Vec<(Range<u64>, u32)>> {
     // A loop device has a page cache of its own.
     if let Some(device) = disk.device.as_ref().and_then(|device| File::open(device).ok()) {
         if device.metadata()?.file_type().is_block_device() {
@@ -160,5 +161,5 @@ pub(super) fn checksums(disk: &Disk, copy: &Path) -> io::Result<BTreeMap<u64, u3
         range.update(block);
         Ok(())
     })?;
-    Ok(ranges.into_iter().map(|(offset, range)| (offset, range.finalize())).collect())
+    Ok(ranges.into_iter().map(|(offset, range)| (offset..offset + range_bytes, range.finalize())).collect())
 }

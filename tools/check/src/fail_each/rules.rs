@@ -182,7 +182,7 @@ fn describe_lines(difference: &Difference) -> Vec<String> {
 fn describe_value(path: &str, kind: Kind, difference: &Difference) -> String {
     let Difference { missing, extra } = difference;
     match kind {
-        Kind::Disk => format!("{path} has other data"),
+        Kind::Disk | Kind::Heartbeat => format!("{path} has other data"),
         Kind::Attribute | Kind::Item => {
             format!("{path} is {} instead of {}", quote(&extra.join("\n")), quote(&missing.join("\n")))
         }
@@ -247,7 +247,9 @@ fn state_differences(baseline: &Baseline, trial: &Trial) -> Vec<String> {
         let kind = group.map(|group| group.kind).or(expected.map(|expected| expected.kind));
         if count_of(path) != wanted {
             found.push(match kind {
-                Some(Kind::Disk) => describe_value(path, Kind::Disk, &Difference::default()),
+                Some(kind @ (Kind::Disk | Kind::Heartbeat)) => {
+                    describe_value(path, kind, &Difference::default())
+                }
                 _ if count_of(path) < wanted => format!("{path} is missing"),
                 _ => format!("{path} is extra"),
             });
@@ -279,7 +281,8 @@ impl Damage {
 
         for path in trial.before.keys().chain(trial.after.keys()).collect::<BTreeSet<_>>() {
             let (before, after) = (trial.before.get(path), trial.after.get(path));
-            let Some(&Entry { kind, .. }) = before.or(after).filter(|_| before != after) else { continue };
+            let is_changed = before.map(|entry| &entry.text) != after.map(|entry| &entry.text);
+            let Some(&Entry { kind, .. }) = before.or(after).filter(|_| is_changed) else { continue };
             let generic = baseline.generic(path);
             let expected = baseline.expected.get(&generic);
             let Some(count) = expected.map_or(Some(0), |expected| expected.count) else { continue };
@@ -305,12 +308,14 @@ impl Damage {
                 continue;
             }
             match (kind, before, after) {
+                // The node writes here by itself, even if the control runs were too short to show it.
+                (Kind::Heartbeat, ..) if varies => {}
                 // Such data, as a heartbeat block or a PID file, has no value to which it could be restored.
                 (Kind::Disk, ..) | (Kind::File | Kind::Auxiliary, Some(_), Some(_))
                     if varies && !is_untouched && !has_progressed => {}
                 (Kind::Auxiliary, Some(_), Some(_)) if is_as_after_success => {}
                 (Kind::Attribute | Kind::Item | Kind::Auxiliary, Some(_), Some(_)) if !survives => {}
-                (Kind::Disk, ..) | (_, Some(_), Some(_)) => {
+                (Kind::Disk | Kind::Heartbeat, ..) | (_, Some(_), Some(_)) => {
                     let [old, new] = [before, after].map(|entry| entry.map_or("", |entry| &entry.text));
                     let text = describe_value(path, kind, &ExpectedText::learn(&[old]).compare(new));
                     if is_untouched { &mut damage.destroyed } else { &mut damage.changed }.push(text);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Read;
+use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
@@ -38,7 +39,7 @@ const MAX_FILE_BYTES: u64 = 64 << 10;
 /// The entries by name. The name is a path, except for processes and disks. Paths in a tree are relative to its root.
 pub(super) type State = BTreeMap<String, Entry>;
 
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Entry {
     pub(super) kind: Kind,
     pub(super) text: String,
@@ -58,11 +59,13 @@ pub(super) enum Kind {
     Process,
     /// A range of a disk. A range of zeros has no entry.
     Disk,
+    /// A range of a disk that overlaps the blocks of a running region.
+    Heartbeat,
 }
 
 impl Kind {
     pub(super) fn has_path(self) -> bool {
-        !matches!(self, Self::Process | Self::Disk)
+        !matches!(self, Self::Process | Self::Disk | Self::Heartbeat)
     }
 }
 
@@ -101,16 +104,34 @@ pub(super) fn observe(tree: Vec<TreeEntry>, dir: &RunDir, disks: &[Disk]) -> Res
         state.insert(name, Entry { kind: Kind::Process, text: String::new() });
     }
 
+    let areas = heartbeat_areas(&state);
     for (index, disk) in disks.iter().enumerate().filter(|(index, _)| !dir.disk(*index).is_symlink()) {
         let image = Path::new(&disk.image);
         let checksums =
             disks::checksums(disk, &dir.disk(index)).map_err(|error| CommandError::at(image, error))?;
-        for (offset, checksum) in checksums {
-            let name = format!("disk {} at offset {offset}", escape_path(image));
-            state.insert(name, Entry { kind: Kind::Disk, text: checksum.to_string() });
+        for (range, checksum) in checksums {
+            let name = format!("disk {} at offset {}", escape_path(image), range.start);
+            let has_heartbeats = areas.iter().any(|area| area.start < range.end && range.start < area.end);
+            let kind = if has_heartbeats { Kind::Heartbeat } else { Kind::Disk };
+            state.insert(name, Entry { kind, text: checksum.to_string() });
         }
     }
     Ok(state)
+}
+
+/// The bytes that the running regions occupy on their disks.
+fn heartbeat_areas(state: &State) -> Vec<Range<u64>> {
+    let mut areas = Vec::new();
+    for (path, entry) in state {
+        let is_set = entry.kind == Kind::Attribute && !entry.text.is_empty();
+        let Some(region) = path.strip_suffix("/dev").filter(|_| is_set) else { continue };
+
+        let number = |name| state.get(&format!("{region}/{name}"))?.text.parse::<u64>().ok();
+        let [size, first, count] =
+            ["block_bytes", "start_block", "blocks"].map(|name| number(name).unwrap_or(0));
+        areas.push(first.saturating_mul(size)..first.saturating_add(count).saturating_mul(size));
+    }
+    areas
 }
 
 fn linked_node(path: &str) -> Option<String> {
