@@ -125,13 +125,15 @@ fn crashes(labs: &Labs, variables: &[(&str, &str)], scripts: &[String]) -> Vec<b
     // Allow core files, so that a test can see that there are none.
     let mut command = labs.shell(
         "ulimit -c \"$(ulimit -Hc)\"
-        exec \"$0\" fail-each --json --timeout 5m --setup-command 'mkdir /sys/kernel/config/cluster/c' -- sh tool",
+        exec \"$0\" fail-each --json --jobs 6 --timeout 5m \
+            --setup-command 'mkdir /sys/kernel/config/cluster/c' -- sh tool",
     );
     let output = command.envs(variables.iter().copied()).output().unwrap();
-    let result: FailEachResult =
+    let mut result: FailEachResult =
         serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
     assert_eq!((&result.error, result.runs.len()), (&None, scripts.len()));
 
+    result.runs.sort_by_key(|run| run.number);
     let mut crashes = Vec::new();
     for (run, script) in result.runs.iter().zip(scripts) {
         println!("{script}: {:?}\n{}", run.findings, run.stderr);
