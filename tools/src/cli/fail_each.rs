@@ -52,7 +52,8 @@ pub(crate) struct FailEach {
     check_command: Option<OsString>,
     /// Rules to ignore. For example, ignore `leftovers` if COMMAND is designed to be run again after an error
     ///
-    /// CALLS:PATH=RULES, as in `mkdir:node/*=leftovers`, ignores the rules only when such a call fails. May be repeated.
+    /// CALLS:PATH=RULES, as in `mkdir:node/*=leftovers`, ignores the rules only when such a call fails.
+    /// The option may be repeated.
     #[arg(long, value_name = "RULES", value_parser = IgnoredRulesParser)]
     ignore_rule: Vec<IgnoredRules>,
     /// Time after which COMMAND counts as hung
