@@ -9,13 +9,14 @@ use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, ValueHint};
 use clap_complete::{ArgValueCompleter, CompletionCandidate};
 use rustix::process::Pid;
-use uo2cb::control::{Client, choose, running, states};
+use uo2cb::control::{Client, Found, choose, running, states};
 use uo2cb::core::ocfs2::Uuid;
 use uo2cb::core::{escape_bytes, unescape_bytes};
 use uo2cb_node::device::slot_layout::SlotHints;
 use uo2cb_process::parent_death;
 use uo2cb_sandbox::Device;
 use uo2cb_sandbox::isolation::shared_paths;
+use uo2cb_sandbox::reset::own_node;
 use uo2cb_sys::error::CommandError;
 
 /// The options that select a running node.
@@ -35,7 +36,13 @@ impl NodeSelector {
         if let Some(socket) = &self.socket {
             return Ok(Client::connect(socket)?);
         }
-        Ok(choose(self.mount_point())?.client())
+        Ok(self.find()?.client())
+    }
+
+    /// Finds the selected node. The node of a sandbox is also found while configfs is unmounted.
+    pub(crate) fn find(&self) -> Result<Found, CommandError> {
+        let mount = self.mount_point();
+        choose(mount).or_else(|error| mount.and_then(own_node).ok_or(error.into()))
     }
 
     /// An empty `UO2CB_MOUNT` selects no node.

@@ -124,3 +124,13 @@ fn a_lab_node_keeps_its_modules() {
     let output = labs.sh(1, "modprobe -r ocfs2; rmmod ocfs2_stack_o2cb 2>&1 || ls /sys/kernel/config");
     assert_eq!(output, "uo2cb: rmmod: module ocfs2_stack_o2cb is in use by the lab node\ncluster\n");
 }
+
+const UNMOUNTED: &str = r#"
+uo2cb call-fault mkdir:c=EIO; uo2cb call-fault => mkdir:c=EIO: 0 matched, 0 injected
+uo2cb call-fault none 2>/dev/null; uo2cb status --json | grep -o '"cluster":null' => "cluster":null
+"#;
+
+fn commands_find_the_node_while_configfs_is_unmounted(user: User) {
+    check(user, &["--modules-unloaded"], UNMOUNTED);
+}
+for_each_user!(commands_find_the_node_while_configfs_is_unmounted);
