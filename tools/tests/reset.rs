@@ -40,7 +40,7 @@ fn holds_and_watches_end_and_open_files_are_stale() {
     let attribute = File::options().read(true).write(true).open(env.at("cluster/c/node/n2/num")).unwrap();
     let directory = File::open(env.at("cluster/c/node/n2")).unwrap();
 
-    assert_eq!(env.expect_exit("reset", 0), (String::new(), String::new()));
+    assert_eq!(env.expect_exit("reset --mount config", 0), (String::new(), String::new()));
     assert!(!env.at("cluster/c").exists());
     assert_eq!(env.status().consumers, 0);
     TcpListener::bind(("127.0.0.1", port)).unwrap();
@@ -52,6 +52,29 @@ fn holds_and_watches_end_and_open_files_are_stale() {
     env.create_cluster();
     assert_eq!(attribute.write_at(b"9", 0).unwrap_err().raw_os_error(), Some(libc::ENOENT));
     assert_eq!(directory.metadata().unwrap().nlink(), 0);
+}
+
+#[test]
+fn a_node_that_was_not_named_is_reported() {
+    let Some(env) = TestEnv::mountable() else { return };
+    env.mount();
+
+    let (_, stderr) = env.expect_exit("reset", 0);
+    assert!(
+        stderr.contains(&format!("selected the node at {} (pid ", env.path("config").display())),
+        "{stderr}"
+    );
+}
+
+#[test]
+fn a_removed_call_fault_that_was_never_injected_gets_a_warning() {
+    let Some(env) = TestEnv::mounted("--call-fault rmdir:initial=EIO") else { return };
+    env.ok("call-fault write:nmu=EIO mkdir:used=EIO");
+    fs::create_dir(env.at("cluster/used")).unwrap_err();
+
+    let (_, stderr) = env.expect_exit("reset --mount config", 0);
+    assert_eq!(stderr.lines().count(), 1, "{stderr}");
+    assert!(stderr.contains("write:nmu=EIO"), "{stderr}");
 }
 
 #[test]

@@ -1,9 +1,9 @@
 //! `uo2cb reset`: returns a node, and its sandbox if it has one, to the state in which it was started.
 
 use clap::Args;
-use uo2cb::control::choose;
-use uo2cb_sandbox::reset::{InitialState, own_node};
-use uo2cb_sys::error::CommandError;
+use uo2cb::control::Client;
+use uo2cb_sandbox::reset::InitialState;
+use uo2cb_sys::error::{CommandError, warn};
 
 use crate::cli::common_args::NodeSelector;
 
@@ -29,15 +29,38 @@ pub(crate) struct Reset {
 
 impl Reset {
     pub(crate) fn run(self) -> Result<(), CommandError> {
-        let mount = self.selector.mount_point();
-        let node = match mount.and_then(own_node) {
-            Some(node) => node,
-            None => choose(mount)?,
-        };
+        let node = self.selector.find()?;
         let sandbox = InitialState::of(&node)?;
+        let name = node.name();
 
         // The daemon goes first, so that nothing has changed if it refuses.
-        node.client().reset()?;
-        sandbox.map_or(Ok(()), |sandbox| sandbox.restore())
+        let result = reset_daemon(&mut node.client());
+        if let Some(sandbox) = sandbox {
+            return result.and_then(|()| sandbox.restore());
+        }
+
+        result.map_err(|error| CommandError { message: format!("{name}: {}", error.message), ..error })?;
+        if self.selector.mount_point().is_none() {
+            warn(&format!("no --mount given; selected the node at {name}"));
+        }
+        Ok(())
     }
+}
+
+/// Resets the daemon, and warns about each unused call fault that the reset has removed.
+fn reset_daemon(client: &mut Client) -> Result<(), CommandError> {
+    let before = client.add_call_faults(&[])?;
+    client.reset()?;
+
+    // The rules of `--call-fault` are active again, and can still be injected.
+    let restored = client.add_call_faults(&[])?;
+    for removed in before {
+        if restored.iter().any(|fault| fault.rule == removed.rule) {
+            continue;
+        }
+        if let Some(warning) = removed.unused_warning() {
+            warn(&warning);
+        }
+    }
+    Ok(())
 }
