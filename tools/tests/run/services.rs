@@ -120,6 +120,35 @@ fn a_start_that_systemd_would_ignore_gets_a_warning(user: User) {
 }
 for_each_user!(a_start_that_systemd_would_ignore_gets_a_warning);
 
+const RESTART_WHILE_INACTIVE: &str = r#"
+sh -ec "$MOCK_SCRIPTS"; echo O2CB_ENABLED=true >/etc/default/o2cb; /etc/init.d/o2cb start; cat /run/calls => start
+touch /run/no-stop; echo O2CB_ENABLED=false >/etc/default/o2cb; systemctl is-active o2cb => inactive
+service o2cb force-reload; echo $?; systemctl is-active o2cb; cat /run/calls => 0 active start
+"#;
+
+fn a_restart_does_not_stop_an_inactive_service(user: User) {
+    if can_run(user) {
+        let (_env, mut command) = user.command(&["--hostname", "n1"]);
+        command.env("MOCK_SCRIPTS", MOCK_SCRIPTS);
+        check_table(command, RESTART_WHILE_INACTIVE);
+    }
+}
+for_each_user!(a_restart_does_not_stop_an_inactive_service);
+
+const BOOT_UNIT: &str = r#"
+eval "$UNIT_FUNCTIONS"; unit a 'ExecStart=true\n[Unit]\nWants=systemd-modules-load.service'; echo $? => 0
+systemctl start a; echo $? => 0
+"#;
+
+fn a_unit_can_depend_on_a_boot_unit(user: User) {
+    if can_run(user) {
+        let (_env, mut command) = user.command(&[]);
+        command.env("UNIT_FUNCTIONS", UNIT_FUNCTIONS);
+        check_table(command, BOOT_UNIT);
+    }
+}
+for_each_user!(a_unit_can_depend_on_a_boot_unit);
+
 const BOOT_CLUSTER: &str = r#"
 /etc/init.d/o2cb status | grep 'O2CB cluster'; systemctl is-active o2cb => Checking O2CB cluster "web": Online active
 systemctl restart o2cb >/dev/null; cat /sys/kernel/config/cluster/web/idle_timeout_ms => 7000

@@ -13,7 +13,8 @@ use super::unit::{Setting, Unit, split_words};
 const STARTED_AT_BOOT: &str = "basic.target sysinit.target multi-user.target sockets.target network.target \
     network-pre.target network-online.target nss-lookup.target time-sync.target local-fs.target \
     local-fs-pre.target remote-fs.target remote-fs-pre.target network.service networking.service \
-    sys-kernel-config.mount sys-kernel-debug.mount";
+    sys-kernel-config.mount sys-kernel-debug.mount systemd-modules-load.service systemd-sysctl.service \
+    systemd-tmpfiles-setup.service systemd-udevd.service systemd-journald.service systemd-journald.socket";
 /// The keys that make a unit start and stop with another unit.
 pub(super) const REQUIREMENTS: [&str; 2] = ["Requires", "BindsTo"];
 

@@ -283,7 +283,12 @@ impl Service {
 
     fn restart(&mut self) -> Result<(), CommandError> {
         let dependents = self.dependents();
-        self.stop()?;
+
+        // Like systemd, do not stop an inactive service. A cluster that was registered by hand stays online.
+        if self.state() != State::Inactive || self.recorded_state() == State::Active {
+            self.stop()?;
+        }
+
         self.start()?;
         for mut dependent in dependents {
             self.delegate(&mut dependent, "start")?;
