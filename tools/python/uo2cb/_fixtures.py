@@ -6,7 +6,7 @@ import itertools
 import shlex
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar, Union, cast
+from typing import Any, TypeVar, Union, cast
 
 import pytest
 
@@ -34,6 +34,10 @@ _STARTED = pytest.StashKey["list[Node | Lab]"]()
 _SHARED: pytest.StashKey[dict[str, tuple[list[str] | None, Node | Lab]]] = pytest.StashKey()
 # Unset if the project has an unrelated fixture with the name `start_node`.
 _USES_START_NODE = pytest.StashKey[bool]()
+# The surrounding node, from its reset until a fixture of the test takes it.
+_RESET_NODE = pytest.StashKey["SurroundingNode | None"]()
+# The definitions of the wider-scoped fixtures that have changed the surrounding node.
+_CHANGED_NODE = pytest.StashKey["set[object]"]()
 # The key in an xdist worker's input that tells whether the controller runs in `uo2cb run`.
 _CONTROLLER_HAS_NODE = "uo2cb_controller_has_node"
 
@@ -67,6 +71,11 @@ def _manage(request: pytest.FixtureRequest, start: Callable[[], _T]) -> _T:
 
 def _new_node(request: pytest.FixtureRequest, directory: Path, options: list[str]) -> Node:
     __tracebackhide__ = True
+    if reset_node := request.node.stash.get(_RESET_NODE, None):
+        reset_node._apply_options(options)
+        request.node.stash[_RESET_NODE] = None
+        return reset_node
+
     folder = next(path for number in itertools.count(1) if not (path := directory / f"node{number}").exists())
     if _surrounding_runtime_dir() is None:
         return _manage(request, lambda: Node([*options, "--share", directory], folder))
@@ -126,6 +135,58 @@ def _node_starter(request: pytest.FixtureRequest, directory: Path) -> Callable[.
         return _new_node(request, directory, _merge_options(common, _checked_options(options, "start_node")))
 
     return start
+
+
+def _fixture_definitions(item: pytest.Item) -> list[Any]:
+    """Return the definitions of the fixtures that a test uses. pytest has no public interface for this."""
+    used = []
+    info = getattr(item, "_fixtureinfo", None)
+    for name, definitions in info.name2fixturedefs.items() if info else ():
+        # A fixture overrides earlier ones of the same name, unless it requests that name itself.
+        for definition in reversed(definitions):
+            used.append(definition)
+            if name not in definition.argnames:
+                break
+    return used
+
+
+def _order_reset_first(item: pytest.Item) -> None:
+    """Move the fixture that resets the surrounding node before the test's other fixtures."""
+    used = {one.argname for one in _fixture_definitions(item) if one.func.__module__ == __name__}
+    if "uo2cb_module_node" in used:
+        first = "uo2cb_module_node"
+    elif used & {"uo2cb_node", "uo2cb_start_node", "node", "start_node"}:
+        first = "_uo2cb_reset"
+    else:
+        return
+
+    names = cast(pytest.Function, item).fixturenames
+    names[:] = [first, *(name for name in names if name != first)]
+
+
+@pytest.fixture
+def _uo2cb_reset(request: pytest.FixtureRequest, tmp_path: Path) -> None:
+    """Reset the surrounding node. Fail if that would erase the work of a fixture with a wider scope."""
+    __tracebackhide__ = True
+    wider = [one for one in _fixture_definitions(request.node) if one.scope != "function"]
+    changed = request.config.stash.setdefault(_CHANGED_NODE, set())
+    for fixture in wider:
+        if fixture in changed and fixture.cached_result is not None:
+            raise UsageError(
+                f"the reset before this test would erase what the fixture {fixture.argname} has set up; "
+                "give that fixture function scope, or use uo2cb_module_node",
+                2,
+            )
+
+    reset_node = cast(SurroundingNode, _new_node(request, tmp_path, []))
+    request.node.stash[_RESET_NODE] = reset_node
+
+    for fixture in wider:
+        if fixture.cached_result is None:
+            before = reset_node._configuration()
+            request.getfixturevalue(fixture.argname)
+            if reset_node._configuration() != before:
+                changed.add(fixture)
 
 
 @pytest.fixture

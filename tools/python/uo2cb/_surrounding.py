@@ -8,6 +8,7 @@ import functools
 import os
 import re
 import shlex
+import struct
 from pathlib import Path
 
 from ._errors import (
@@ -30,6 +31,8 @@ _STARTUP_ENV = dict(os.environ)
 # How long a failure report waits for a line that the node may have suppressed, in seconds.
 _SUPPRESSED_LINE_TIMEOUT = 1.0
 _RESET_RECORD = re.compile(rb'^(\{"about":"reset"|\S+ INFO +reset \d+ done).*\n', re.MULTILINE)
+# The layout of struct flock.
+_FLOCK_FORMAT = "hhqqi4x"
 
 
 @functools.cache
@@ -45,6 +48,25 @@ def _surrounding_runtime_dir() -> Path | None:
     return None
 
 
+def _whole_file_lock(kind: int) -> bytes:
+    return struct.pack(_FLOCK_FORMAT, kind, os.SEEK_SET, 0, 0, 0)
+
+
+@functools.cache
+def _lock_log(path: Path) -> int:
+    """Hold a read lock on the log until this process exits. Return the descriptor."""
+    descriptor = os.open(path, os.O_RDONLY)
+    fcntl.fcntl(descriptor, fcntl.F_OFD_SETLK, _whole_file_lock(fcntl.F_RDLCK))
+    return descriptor
+
+
+def _is_log_shared(path: Path) -> bool:
+    """Whether another pytest process uses the same log. The records do not say which node wrote them."""
+    conflict = fcntl.fcntl(_lock_log(path), fcntl.F_OFD_GETLK, _whole_file_lock(fcntl.F_WRLCK))
+    kind: int = struct.unpack(_FLOCK_FORMAT, conflict)[0]
+    return kind != fcntl.F_UNLCK
+
+
 class _LogSinceReset(_Log):
     """One test's part of the surrounding node's log. That log may be text, lack the trace, or be out of reach."""
 
@@ -53,6 +75,7 @@ class _LogSinceReset(_Log):
         self._node = node
         self._is_readable = self._path.is_file() and os.access(self._path, os.R_OK)
         self._offset = self._path.stat().st_size if self._is_readable else 0
+        self._was_shared = self._is_readable and _is_log_shared(self._path)
         self._earlier_events = 0
         self.is_json = self.has_trace = False
         self._first_mark = self.mark("")
@@ -73,19 +96,33 @@ class _LogSinceReset(_Log):
 
     def events(self) -> list[Event]:
         __tracebackhide__ = True
+        self._check_not_shared()
         if not self.is_json:
             raise UsageError("events() needs `uo2cb run --log FILE --log-format json -- pytest`", 2)
         return super().events()
 
     def calls(self, daemon_pid: int) -> list[Call]:
         __tracebackhide__ = True
+        self._check_not_shared()
         if not (self.is_json and self.has_trace):
             raise UsageError("trace() needs `uo2cb run --trace --log FILE --log-format json -- pytest`", 2)
         return super().calls(daemon_pid)
 
+    def has_injected(self, rule: str) -> bool:
+        self._check_not_shared()
+        return super().has_injected(rule)
+
     def merged(self) -> list[str]:
+        self._check_not_shared()
         note = [] if self._is_readable else ["(to see the node's log here, give `uo2cb run` the option --log FILE)"]
         return note + super().merged()
+
+    def _check_not_shared(self) -> None:
+        __tracebackhide__ = True
+        if self._was_shared or (self._is_readable and _is_log_shared(self._path)):
+            raise UsageError(
+                f"another pytest process uses the log {self._path}; give each `uo2cb run` its own --log FILE", 2
+            )
 
     def _data(self) -> bytes:
         if not self._is_readable:
@@ -130,7 +167,8 @@ class SurroundingNode(_LocalNode):
             raise UsageError("there is no surrounding node; use `uo2cb run -- pytest`", 2)
         if "UO2CB_LAB" in _STARTUP_ENV and "UO2CB_NODE" in _STARTUP_ENV:
             raise UsageError("pytest runs in `lab run`, and a lab's node cannot be reset; use `uo2cb run`", 2)
-        rules = self._call_fault_rules(options)
+        # Reject an invalid option before the reset changes anything.
+        self._call_fault_rules(options)
 
         self._lock = (runtime_dir / "pytest.lock").open("wb")
         try:
@@ -139,14 +177,25 @@ class SurroundingNode(_LocalNode):
             _run_program("reset", ["reset"], {**self._variables, **NODE_COMMAND_ENV})
             log.skip_to_reset()
             self._log = log
-
-            if "--trace" in options and not log.has_trace:
-                raise UsageError("--trace cannot be applied to a running node; use `uo2cb run --trace --log FILE`", 2)
-            if rules:
-                self.add_call_fault(*rules)
+            self._has_trace = log.has_trace
+            self._apply_options(options)
         except BaseException:
             self._lock.close()
             raise
+
+    def _apply_options(self, options: list[str]) -> None:
+        __tracebackhide__ = True
+        rules = self._call_fault_rules(options)
+        if "--trace" in options and not self._has_trace:
+            raise UsageError("--trace cannot be applied to a running node; use `uo2cb run --trace --log FILE`", 2)
+        if rules:
+            self.add_call_fault(*rules)
+
+    def _configuration(self) -> object:
+        """Return the part of the status that describes the tree."""
+        status = self.status()
+        regions = [(region["name"], region["up"]) for region in status["regions"]]
+        return status["heartbeat_mode"], status["cluster"], regions
 
     def close(self) -> None:
         """Kill the test's commands, and remove its call faults. The node keeps its state until the next reset."""

@@ -30,9 +30,12 @@ from ._errors import (
 )
 from ._fixtures import (
     _CONTROLLER_HAS_NODE,
+    _RESET_NODE,
     _SHARED,
     _STARTED,
     _check,
+    _order_reset_first,
+    _uo2cb_reset,
     lab,
     node,
     start_node,
@@ -86,6 +89,7 @@ __all__ = [
     "UsageError",
     "ViolationError",
     "WaitTimeoutError",
+    "_uo2cb_reset",
     "find_program",
     "lab",
     "node",
@@ -93,6 +97,7 @@ __all__ = [
     "pytest_configure_node",
     "pytest_runtest_call",
     "pytest_runtest_makereport",
+    "pytest_runtest_setup",
     "start_node",
     "uo2cb_lab",
     "uo2cb_module_lab",
@@ -119,6 +124,11 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_configure_node(node: Any) -> None:
     """xdist calls this in the controller for each worker."""
     node.workerinput[_CONTROLLER_HAS_NODE] = _surrounding_runtime_dir() is not None
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    if _surrounding_runtime_dir() is not None:
+        _order_reset_first(item)
 
 
 @pytest.hookimpl(trylast=True)
@@ -166,6 +176,7 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
         # Another plugin may run the test again.
         item.stash[_STARTED] = []
         item.stash[_SHARED] = {}
+        item.stash[_RESET_NODE] = None
 
 
 def _log_section(started: Node | Lab) -> str:

@@ -137,6 +137,96 @@ def test_xdist_workers_never_share_a_node(pytester):
     pytester.runpytest_subprocess("-d", "--tx", workers).assert_outcomes(passed=4)
 
 
+def test_xdist_workers_never_read_a_shared_log(pytester):
+    pytester.makepyfile(
+        """
+        import pathlib, pytest, uo2cb
+
+        def test_trace(node, worker_id):
+            (node.tree / "cluster" / worker_id).mkdir()
+            pathlib.Path(__file__).with_name(f"{worker_id}.ready").touch()
+            uo2cb.wait_until(lambda: len(list(pathlib.Path(__file__).parent.glob("*.ready"))) == 2)
+            assert [call.path for call in node.trace("mkdir")] == [f"cluster/{worker_id}"]
+        """
+    )
+
+    def run_workers(*logs):
+        for marker in pytester.path.glob("*.ready"):
+            marker.unlink()
+        run = f"{uo2cb.find_program()} run --trace --log-format json --log"
+        workers = [f"--tx=popen//python={run} {log} -- {sys.executable}" for log in logs]
+        return pytester.runpytest_subprocess("--dist=each", *workers)
+
+    run_workers("1.json", "2.json").assert_outcomes(passed=2)
+    shared = run_workers("both.json", "both.json")
+    shared.assert_outcomes(failed=2)
+    shared.stdout.fnmatch_lines(["*another pytest process uses the log*both.json*"])
+    shared.stdout.no_fnmatch_line("*AssertionError*")
+
+
+CLUSTER_FIXTURE = """
+import os, pytest
+
+@pytest.fixture(scope="{scope}", autouse={autouse})
+def cluster():
+    os.mkdir("/sys/kernel/config/cluster/c")
+
+def exists():
+    return os.path.exists("/sys/kernel/config/cluster/c")
+"""
+
+TESTS_AFTER_A_FIXTURE = """
+def test_node(cluster, uo2cb_node):
+    assert exists()
+
+@pytest.mark.node("--call-fault mkdir:x=EIO")
+def test_short_name(cluster, node):
+    with pytest.raises(OSError, match="Input/output"):
+        os.mkdir("/sys/kernel/config/cluster/c/node/x")
+
+def test_started_later(cluster, start_node):
+    start_node()
+    assert exists()
+
+class TestOverride:
+    @pytest.fixture
+    def node(self, cluster, node):
+        return node
+
+    def test_wrapped(self, node):
+        assert exists()
+
+class TestUnrelatedName:
+    @pytest.fixture
+    def cluster(self): pass
+
+    @pytest.fixture
+    def node(self): pass
+
+    def test_no_reset(self, node):
+        assert exists()
+"""
+
+
+@pytest.mark.parametrize("autouse", [False, True])
+def test_the_reset_precedes_other_fixtures(pytester, autouse):
+    pytester.makepyfile(CLUSTER_FIXTURE.format(scope="function", autouse=autouse) + TESTS_AFTER_A_FIXTURE)
+    run_inside(pytester, "run", "-W", "error").assert_outcomes(passed=5)
+
+
+def test_a_reset_never_erases_a_module_fixture(pytester):
+    module = CLUSTER_FIXTURE.format(scope="module", autouse=False)
+    module += "@pytest.mark.parametrize('repeat', [1, 2])\n"
+    module += "def test_cluster(cluster, NODE, repeat): assert exists()\n"
+    pytester.makepyfile(
+        test_function_node=module.replace("NODE", "uo2cb_node"),
+        test_module_node=module.replace("NODE", "uo2cb_module_node"),
+    )
+    result = run_inside(pytester, "run")
+    result.assert_outcomes(passed=3, errors=1)
+    result.stdout.fnmatch_lines(["*would erase what the fixture cluster has set up*"])
+
+
 @pytest.mark.lab("--nodes 1 --mode user")
 def test_a_lab_node_is_not_reset(pytester, lab):
     pytester.makepyfile("def test_node(node): pass")
