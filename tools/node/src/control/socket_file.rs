@@ -40,17 +40,29 @@ pub(super) fn error_with_path(path: &Path, error: &io::Error) -> io::Error {
 
 fn bind_at(path: &Path, write_record: impl FnOnce() -> io::Result<()>) -> io::Result<UnixListener> {
     let parent = path.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
-    // The temporary directory is removed on return.
-    let temp_dir = TempDir::create(parent, ".uo2cb-")?;
+    let mut temp_dir = TempDir::create(parent, ".uo2cb-")?;
     let temp_path = temp_dir.path().join("socket");
-    let socket = with_short_path(&temp_path, |path| UnixListener::bind(path))?;
-    fs::set_permissions(&temp_path, fs::Permissions::from_mode(0o600))?;
-    // Use link(2), because rename(2) could replace the socket of another node.
-    fs::hard_link(&temp_path, path)?;
+    let bound = bind_and_link(&temp_path, path);
+
+    // Unlike a recursive removal, these calls also work if the bind has failed for lack of descriptors.
+    temp_dir.keep();
+    let _ = fs::remove_file(&temp_path);
+    let _ = fs::remove_dir(temp_dir.path());
+    drop(temp_dir);
+
+    let socket = bound?;
     if let Err(error) = write_record() {
         let _ = fs::remove_file(path);
         return Err(error);
     }
+    Ok(socket)
+}
+
+fn bind_and_link(temp_path: &Path, path: &Path) -> io::Result<UnixListener> {
+    let socket = with_short_path(temp_path, |path| UnixListener::bind(path))?;
+    fs::set_permissions(temp_path, fs::Permissions::from_mode(0o600))?;
+    // Use link(2), because rename(2) could replace the socket of another node.
+    fs::hard_link(temp_path, path)?;
     Ok(socket)
 }
 

@@ -37,7 +37,15 @@ impl TempDir {
         #[allow(clippy::disallowed_methods, reason = "`keep` disables the removal by path")]
         let path = builder.tempdir_in(parent)?.keep();
 
-        let (parent, name) = PathFd::parent_of(&path)?;
+        let opened = Self::open(&path);
+        if opened.is_err() {
+            let _ = std::fs::remove_dir(&path);
+        }
+        opened
+    }
+
+    fn open(path: &Path) -> io::Result<Self> {
+        let (parent, name) = PathFd::parent_of(path)?;
         let dir = parent.enter(name)?.created_by_uo2cb();
         Ok(Self { parent, dir, lock: None, remove_on_drop: true })
     }
