@@ -46,7 +46,7 @@ const GUIDELINES: [(&str, Needs); 14] = {
         ("Monitor your own agent", Impossible("only the whole stack is paused")),
         ("Fence the node if its tree disappears", Impossible("the tree exits only with its node")),
         ("Use absolute symlink targets", Nothing),
-        ("Identify nodes by name", Impossible("names and numbers agree in a lab")),
+        ("Identify nodes by name", Impossible("the check does not renumber the nodes")),
     ]
 };
 
