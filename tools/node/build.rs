@@ -20,7 +20,7 @@ fn main() {
     // A release build watches all crates, so that a change in any crate adds `-dirty` to the commit. A debug
     // build watches only this crate, so that editing the CLI does not rebuild this crate and its dependents.
     if is_release() && Path::new("../../tools/node").exists() {
-        let siblings = fs::read_dir("..").into_iter().flatten().flatten();
+        let siblings = ["..", "../testkit"].into_iter().flat_map(fs::read_dir).flatten().flatten();
         watched.extend(siblings.map(|entry| entry.path().join("src")));
         let others =
             ["../src", "../../core/src", "../../blockio/src", "../../fusefs/src", "../../Cargo.lock"];

@@ -19,7 +19,7 @@ fn mock_lab() -> TestEnv {
     let env = TestEnv::new();
     env.create_dirs(&["bin", "n1", "n2"]);
     script(&env.path("bin/lab-run"), LAB_RUN);
-    let ssh = include_str!("../../lab/src/ssh.sh").replace("@UO2CB@", "lab-run");
+    let ssh = include_str!("../../testkit/lab/src/ssh.sh").replace("@UO2CB@", "lab-run");
     script(&env.path("bin/ssh"), &ssh.replace("@LAB@", &format!("'{}'", env.path("").display())));
     // 192.0.2.2 is the address of n2, and `alias` is another name for it.
     let getent = "#!/bin/sh\ncase $2 in alias | 192.0.2.2) echo '192.0.2.2  n2 alias' ;; esac\n";

@@ -1,6 +1,6 @@
 //! Chooses the labels of a timeline according to its subject: o2cb nodes or Pacemaker resources.
 //!
-//! In a Pacemaker check, the mock resource agent (`tools/check/src/pacemaker/resource.sh`) marks a resource
+//! In a Pacemaker check, the mock resource agent (`tools/testkit/check/src/pacemaker/resource.sh`) marks a resource
 //! as active by linking its node in a region named after the resource. Readers of that timeline do not know
 //! about regions, symlinks or the daemon, so the entries are reworded.
 

@@ -14,8 +14,8 @@ use super::normalized_cib::NormalizedCib;
 use super::scheduler::Parameters;
 use super::tools::Tools;
 
-pub(crate) const CIB: &str = include_str!("../../examples/cib.xml");
-pub(crate) const CONF: &str = include_str!("../../examples/corosync.conf");
+pub(crate) const CIB: &str = include_str!("../../../examples/cib.xml");
+pub(crate) const CONF: &str = include_str!("../../../examples/corosync.conf");
 
 pub(crate) fn files(conf: &str, cib: &str) -> ClusterFiles {
     ClusterFiles::from_text(Path::new("corosync.conf"), conf, Path::new("cib.xml"), cib).unwrap()

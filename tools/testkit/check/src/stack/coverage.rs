@@ -205,7 +205,7 @@ mod tests {
 
     #[test]
     fn the_guidelines_are_those_of_the_manual() {
-        let manual = include_str!("../../../../docs/writing-a-stack.md");
+        let manual = include_str!("../../../../../docs/writing-a-stack.md");
         let section = manual.split("\n## ").find(|section| section.starts_with("Design guidelines")).unwrap();
         let headings: Vec<_> = section.lines().filter_map(|line| line.strip_prefix("### ")).collect();
         assert_eq!(headings, GUIDELINES.map(|(name, _)| name));
