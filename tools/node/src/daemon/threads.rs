@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use uo2cb_sys::sched::{make_current_thread_realtime, raise};
 
-use super::fence_exit::{self, fatal_signals};
+use super::fence::{self, fatal_signals};
 use super::prefault;
 
 /// Stack size of the node's own threads, which leaves a margin even in debug builds. All of it counts against
@@ -66,7 +66,7 @@ pub(crate) fn spawn<T: Send + 'static>(
         match catch_unwind(AssertUnwindSafe(body)) {
             Ok(result) => result,
             // The panic hook has already terminated the process, unless the program has replaced the hook.
-            Err(_) => fence_exit::self_fence("a thread of the node panicked"),
+            Err(_) => fence::self_fence("a thread of the node panicked"),
         }
     })
 }
@@ -180,14 +180,14 @@ pub(crate) fn install_panic_hook() {
 
 fn fence_after_panic(panic: &PanicHookInfo<'_>) -> ! {
     // Arm the fence deadline before composing the message, because allocating memory could block.
-    fence_exit::arm_deadline();
+    fence::arm_deadline();
     let payload = panic.payload();
     let message = payload.downcast_ref::<&str>().copied();
     let message = message.or_else(|| payload.downcast_ref::<String>().map(String::as_str)).unwrap_or("?");
     let thread = thread::current();
     let thread = thread.name().unwrap_or("<unnamed>").to_owned();
     let location = panic.location().map(|at| format!(", at {at}")).unwrap_or_default();
-    fence_exit::self_fence(format_args!("internal error: thread {thread} panicked: {message}{location}"))
+    fence::self_fence(format_args!("internal error: thread {thread} panicked: {message}{location}"))
 }
 
 static REALTIME: AtomicBool = AtomicBool::new(false);

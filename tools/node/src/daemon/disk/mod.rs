@@ -27,7 +27,7 @@ use uo2cb_sys::loop_device;
 
 use super::failpoint;
 use super::fast_clock_activity::Activity;
-use super::fence_exit;
+use super::fence;
 use super::log::Log;
 use super::mailbox::Mailbox;
 use super::threads::{self, ThreadKind};
@@ -100,7 +100,7 @@ struct DiskThreads {
     closer: Closer,
 }
 
-impl<T: Send> fence_exit::FenceHook for Mailbox<T> {
+impl<T: Send> fence::FenceHook for Mailbox<T> {
     fn cut_off(&self) {
         self.halt();
     }
@@ -114,7 +114,7 @@ impl Disks {
         events: Weak<dyn DiskEvents>,
     ) -> Self {
         let jobs = Arc::default();
-        fence_exit::register(&jobs);
+        fence::register(&jobs);
         let disk_faults = DiskFaults::new(&config);
         Self {
             config,

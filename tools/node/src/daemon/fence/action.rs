@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::exec_action::Exec;
 use super::reboot_action::Reboot;
 use super::watchdog::{StopKind, Watchdog};
-use crate::daemon::fence_identity::NodeIdentity;
+use crate::daemon::fence::identity::NodeIdentity;
 use crate::daemon::log::Log;
 use crate::daemon::monitor::Monitor;
 use crate::error::Error;

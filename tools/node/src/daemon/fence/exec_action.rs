@@ -20,9 +20,9 @@ use uo2cb_sys::exec_error::check_interpreter;
 use uo2cb_sys::which;
 
 use crate::control::fence_record::reason;
-use crate::daemon::fence_exit::worker::Worker;
-use crate::daemon::fence_exit::{FenceHook, register};
-use crate::daemon::fence_identity::NodeIdentity;
+use crate::daemon::fence::exit::worker::Worker;
+use crate::daemon::fence::exit::{FenceHook, register};
+use crate::daemon::fence::identity::NodeIdentity;
 use crate::daemon::log::Log;
 use crate::daemon::threads;
 use crate::error::Error;

@@ -10,8 +10,8 @@ use rustix::fs::{PROC_SUPER_MAGIC, fstatfs};
 use uo2cb_core::FenceMethod;
 use uo2cb_sys::procfs::is_capable;
 
-use crate::daemon::fence_exit::{FenceHook, is_volume_in_use, register, set_exit_hook};
-use crate::daemon::fence_identity::NodeIdentity;
+use crate::daemon::fence::exit::{FenceHook, is_volume_in_use, register, set_exit_hook};
+use crate::daemon::fence::identity::NodeIdentity;
 use crate::error::{Error, with_context};
 
 const SYSRQ_TRIGGER: &str = "/proc/sysrq-trigger";

@@ -15,7 +15,7 @@ use rustix::mount::{UnmountFlags, unmount};
 use uo2cb_sys::mountinfo::{Device, Id, Mounts};
 use uo2cb_sys::statx::{self, FileId};
 
-use crate::daemon::fence_exit::{FenceHook, block_if_fencing, register};
+use crate::daemon::fence::exit::{FenceHook, block_if_fencing, register};
 use crate::mountpoint;
 
 const FUSERMOUNT_TIMEOUT: Duration = Duration::from_millis(200);

@@ -41,7 +41,7 @@ use uo2cb_core::{ClusterStatus, Engine, ItemId, NodeNum, NodeSet, View};
 use uo2cb_sys::escape::strip_errno;
 use uo2cb_sys::fast_clock::unix_now;
 
-use super::fence_exit;
+use super::fence;
 use super::in_process_consumers::{self, Subscription};
 use super::in_process_tree::Tree;
 use super::log::Log;
@@ -219,7 +219,7 @@ fn restore(
         for (name, _) in &regions {
             if stack.is_used(name) {
                 // The other nodes may already have replayed this node's journal.
-                fence_exit::self_fence_with_volume_in_use(format_args!(
+                fence::self_fence_with_volume_in_use(format_args!(
                     "the volume of region {name} is still mounted, but peers consider this node dead \
                      because its previous daemon exited"
                 ));
@@ -426,7 +426,7 @@ impl Shared {
         match self.stack.remove_region(name) {
             Err(error) if error.raw_os_error() == Some(libc::EBUSY) => {
                 // The other nodes may already be replaying this host's journal.
-                fence_exit::self_fence_with_volume_in_use(format_args!(
+                fence::self_fence_with_volume_in_use(format_args!(
                     "this node was removed from region {name} while its volume was mounted"
                 ))
             }

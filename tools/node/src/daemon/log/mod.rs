@@ -39,8 +39,8 @@ use self::rate_limit::Limit;
 use self::recent_errors::{RecentErrors, with_caller};
 pub use self::writer::LogFormat;
 use self::writer::{Job, Line, Output, WriterState, format_line, write_lines};
-use super::fence_exit;
-use super::fence_identity::{Names, NodeIdentity};
+use super::fence;
+use super::fence::{Names, NodeIdentity};
 use super::threads::{self, ThreadKind};
 use crate::mountpoint::fd_path;
 
@@ -162,7 +162,7 @@ impl Log {
             None
         } else {
             let queues = Arc::new(Queues { all: queues, sink });
-            fence_exit::register(&queues);
+            fence::register(&queues);
             Some(queues)
         };
         Ok(Self { queues, recent_errors: Arc::default(), clock })
@@ -445,7 +445,7 @@ impl Queues {
     }
 }
 
-impl fence_exit::FenceHook for Queues {
+impl fence::FenceHook for Queues {
     fn report_reason(&self, why: &str) {
         for queue in &self.all {
             // Raise the writer's priority, because on a busy host it might not be scheduled before the

@@ -179,7 +179,7 @@ fn a_full_queue_is_drained_and_its_overflow_is_counted() {
 #[test]
 fn fence_on_a_full_pipe_writes_the_dropped_count() {
     let (log, reader, lines) = overflowing_log();
-    fence_exit::FenceHook::finish(&**log.queues.as_ref().unwrap());
+    fence::FenceHook::finish(&**log.queues.as_ref().unwrap());
     // The writer must finish although nothing reads the pipe. A self-fence waits only briefly for the writer,
     // but this test gives it as long as it needs.
     assert_eq!(log.drain(Duration::from_secs(60)), None);

@@ -40,9 +40,9 @@ use super::clock::{Clock, Timer};
 use super::disk::{DiskConfig, DiskEvents, Disks};
 use super::failpoint;
 use super::fast_clock_activity::Activity;
-use super::fence_exit;
-use super::fence_identity::{IdentityUpdater, NodeIdentity};
-use super::fence_record_writer::FenceRecordFile;
+use super::fence;
+use super::fence::FenceRecordFile;
+use super::fence::{IdentityUpdater, NodeIdentity};
 use super::log::Log;
 use super::net::{NetEvents, Sockets};
 use super::shadow::ShadowQueue;
@@ -462,7 +462,7 @@ impl Monitor {
     fn with_lock<T>(&self, work: impl FnOnce(&mut LockedState) -> T) -> T {
         // A thread that takes the lock recursively would deadlock.
         if !threads::enter_monitor() {
-            fence_exit::self_fence("internal error: the monitor was entered recursively");
+            fence::self_fence("internal error: the monitor was entered recursively");
         }
         threads::raise_priority_if_needed();
         let mut state = self.state.lock();
@@ -474,7 +474,7 @@ impl Monitor {
             }
             // The panic hook has already terminated the process, unless the program has replaced the hook.
             // The state is still locked here, so no other thread can see it half updated.
-            Err(_) => fence_exit::self_fence("internal error: the o2cb engine panicked"),
+            Err(_) => fence::self_fence("internal error: the o2cb engine panicked"),
         }
     }
 }

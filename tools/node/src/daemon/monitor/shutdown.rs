@@ -8,7 +8,7 @@ use uo2cb_fusefs::Mounted;
 use uo2cb_protocol::CallFaultState;
 
 use super::{Activity, CloseReason, LockedState, Monitor};
-use crate::daemon::fence_exit;
+use crate::daemon::fence;
 
 const FINAL_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -75,7 +75,7 @@ impl Monitor {
     /// and returns. The node then has no further effect on them.
     pub(super) fn fence(&self, reason: &FenceReason) {
         if self.stop_on_fence.is_none() {
-            fence_exit::self_fence(format_args!("fenced: {reason}"));
+            fence::self_fence(format_args!("fenced: {reason}"));
         }
         self.disks.cut_off();
         self.sockets.cut_off();

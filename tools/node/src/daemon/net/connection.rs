@@ -16,7 +16,7 @@ use uo2cb_core::{ConnectionId, Errno};
 use uo2cb_sys::fast_clock::{FastClock, Flow};
 
 use super::backoff::{Backoff, Link, Retransmission};
-use crate::daemon::fence_exit;
+use crate::daemon::fence;
 use crate::error::errno;
 
 /// A connection is not read while its send buffer holds at least this many bytes. The peer must first read
@@ -252,7 +252,7 @@ impl OpenConnections {
     }
 }
 
-impl fence_exit::FenceHook for OpenConnections {
+impl fence::FenceHook for OpenConnections {
     fn cut_off(&self) {
         // Other threads hold the lock only briefly, to add or remove a connection. Use `try_lock` anyway,
         // because a fence must never wait.

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use rustix::net::{AddressFamily, Shutdown, SocketFlags, SocketType, socket_with, sockopt};
 use uo2cb_core::nodeman::Address;
 
-use crate::daemon::fence_exit;
+use crate::daemon::fence;
 
 static ADD_ADDRESS: OnceLock<fn(Ipv4Addr) -> bool> = OnceLock::new();
 
@@ -74,7 +74,7 @@ impl ListenSocket {
     }
 }
 
-impl fence_exit::FenceHook for ListenSocket {
+impl fence::FenceHook for ListenSocket {
     fn cut_off(&self) {
         // A fence must not wait for the lock. If another thread is binding or shutting down the socket just
         // now, the socket stays open until the process exits.

@@ -24,7 +24,7 @@ use self::connection::OpenConnections;
 use self::listener::ListenSocket;
 pub use self::listener::{accept_missing_address, on_missing_address};
 use super::fast_clock_activity::Activity;
-use super::fence_exit::{self, FenceHook};
+use super::fence::{self, FenceHook};
 use super::log::Log;
 use super::mailbox::Mailbox;
 use super::threads::{self, ThreadKind};
@@ -88,9 +88,9 @@ impl Sockets {
         let jobs = Arc::default();
         let listening = Arc::default();
         let open = Arc::default();
-        fence_exit::register(&jobs);
-        fence_exit::register(&open);
-        fence_exit::register(&listening);
+        fence::register(&jobs);
+        fence::register(&open);
+        fence::register(&listening);
         Self { log, activity, loopback_only, owner, jobs, listening, open, running: Mutex::new(None) }
     }
 
@@ -164,7 +164,7 @@ impl Sockets {
             // Self-fence, because without its sockets this node is unreachable, and other nodes would
             // consider it dead although it still heartbeats.
             let what = strip_errno(&error);
-            fence_exit::self_fence(format_args!("fenced: {}", FenceReason::Network { what }));
+            fence::self_fence(format_args!("fenced: {}", FenceReason::Network { what }));
         })
     }
 

@@ -15,8 +15,7 @@ use uo2cb_sys::fast_clock::{FastClock, unix_now};
 use super::Node;
 use super::reset::Resets;
 use crate::control::{self, NodeInfo};
-use crate::daemon::fence::{self, FenceAction};
-use crate::daemon::fence_exit::{self, fatal_signals};
+use crate::daemon::fence::{self, FenceAction, fatal_signals};
 use crate::daemon::log::{Log, LogCallback, LogFormat, LogTarget};
 use crate::daemon::monitor::{Monitor, MonitorConfig};
 use crate::daemon::reset_request::ResetPolicy;
@@ -367,7 +366,7 @@ impl Builder {
     pub fn start(self) -> Result<Node, Error> {
         self.check()?;
         let reset_refusal = self.reset_refusal();
-        fence_exit::prepare(threads::spawn_urgent).map_err(Error::System)?;
+        fence::prepare(threads::spawn_urgent).map_err(Error::System)?;
         if threads::is_dedicated() {
             fatal_signals::install_handlers(threads::spawn_urgent).map_err(Error::System)?;
         }

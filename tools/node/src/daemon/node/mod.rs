@@ -27,7 +27,7 @@ use uo2cb_sys::shadow_socket;
 
 pub use self::builder::Builder;
 use super::control_server::{Server, protocol_conversion};
-use super::fence_record_writer::FenceRecordFile;
+use super::fence::FenceRecordFile;
 use super::in_process_consumers::{self, Subscription};
 use super::in_process_tree::{Entry, Tree, wait_for_reply};
 use super::kernel_mirror::{self, KernelMirror};
@@ -36,7 +36,7 @@ use super::reset_request::ResetPolicy;
 use super::shadow::{self, ShadowQueue};
 use super::shutdown_handle::ShutdownHandle;
 use super::threads::{self, ThreadKind};
-use super::{failpoint, fence, fence_exit, prefault, status};
+use super::{failpoint, fence, prefault, status};
 use crate::CallFault;
 use crate::control::{self, NodeInfo};
 use crate::error::{Error, view_name, with_context};
@@ -193,7 +193,7 @@ impl Node {
             None => stop.stop(format!("{} was unmounted", escape_path(&path))),
             // If a FUSE thread panicked, the panic hook has already terminated the process, unless the hook
             // was replaced.
-            Some(error) => fence_exit::self_fence(format_args!(
+            Some(error) => fence::self_fence(format_args!(
                 "internal error: the FUSE server for {} failed: {error}",
                 escape_path(&path)
             )),
@@ -479,7 +479,7 @@ impl Node {
 
     fn wait_within(&self, timeout: Option<Duration>) -> Option<String> {
         let why = self.monitor.panics.wait(self.stop.requests(), timeout);
-        fence_exit::block_if_fencing();
+        fence::block_if_fencing();
         why
     }
 }
@@ -538,7 +538,7 @@ impl Drop for Node {
 
         self.monitor.log.event("daemon", "stopped", "stopped");
         self.monitor.log.flush(LOG_FLUSH_TIMEOUT);
-        fence_exit::block_if_fencing();
+        fence::block_if_fencing();
         // Close the connections last, because a client that requested the stop treats EOF as the sign that
         // the node has stopped.
         self.server = None;

@@ -24,7 +24,7 @@ use uo2cb_sys::shadow_socket::{self, Connection, Reply, Request, Tree};
 
 use self::calls::PendingCall;
 use self::files::ShadowFiles;
-use super::fence_exit;
+use super::fence;
 use super::monitor::Monitor;
 use super::threads::{self, ThreadKind};
 
@@ -135,10 +135,7 @@ impl Server {
     /// A shadow that differs from its tree would give wrong results from now on, so the node must not continue.
     fn apply(&mut self, view: View, change: &Change) {
         if let Err(error) = self.files.apply(view, change) {
-            fence_exit::self_fence(format_args!(
-                "cannot update the shadow in {}: {error}",
-                self.files.name()
-            ));
+            fence::self_fence(format_args!("cannot update the shadow in {}: {error}", self.files.name()));
         }
     }
 

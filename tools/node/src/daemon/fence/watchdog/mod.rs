@@ -24,7 +24,7 @@ use uo2cb_core::{Beats, Engine, Instant};
 
 use self::device::Device;
 use self::ping_policy::{POLL_INTERVAL, Step};
-use crate::daemon::fence_exit::{FenceHook, block_if_fencing, register, self_fence};
+use crate::daemon::fence::exit::{FenceHook, block_if_fencing, register, self_fence};
 use crate::daemon::log::Log;
 use crate::daemon::monitor::Monitor;
 use crate::daemon::threads::{self, ThreadKind};

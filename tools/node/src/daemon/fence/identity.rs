@@ -50,11 +50,11 @@ impl NodeIdentity {
         self.panic.store(own.fence_method == FenceMethod::Panic, Ordering::Relaxed);
     }
 
-    pub(super) fn up(&self) -> bool {
+    pub(crate) fn up(&self) -> bool {
         self.up.load(Ordering::Relaxed)
     }
 
-    pub(super) fn method(&self) -> FenceMethod {
+    pub(crate) fn method(&self) -> FenceMethod {
         if self.panic.load(Ordering::Relaxed) { FenceMethod::Panic } else { FenceMethod::Reset }
     }
 

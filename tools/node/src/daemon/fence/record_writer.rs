@@ -21,11 +21,11 @@ use uo2cb_protocol::utc;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::{FastClock, unix_now};
 
-use super::fence_exit::worker::Worker;
-use super::fence_exit::{FenceHook, register};
-use super::log::Log;
-use super::threads;
+use super::exit::worker::Worker;
+use super::exit::{FenceHook, register};
 use crate::control::Fenced;
+use crate::daemon::log::Log;
+use crate::daemon::threads;
 
 /// How long a fence waits for the writer thread. The fence deadline may cut this wait short.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(300);

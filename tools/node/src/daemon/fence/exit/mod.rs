@@ -9,7 +9,7 @@
 //! fence begins and calls _exit(2) shortly afterwards. It takes no locks, allocates no memory and opens no
 //! files.
 
-pub(super) mod fatal_signals;
+pub(crate) mod fatal_signals;
 mod final_message;
 pub(super) mod worker;
 

@@ -13,7 +13,6 @@ use rustix::thread::futex;
 use uo2cb_sys::fast_clock::detach_clock_at;
 
 use super::worker::SpawnFn;
-use crate::daemon::fence_exit;
 
 const FATAL_SIGNALS: [(libc::c_int, &str); 7] = [
     (libc::SIGABRT, "SIGABRT"),
@@ -51,7 +50,7 @@ pub(crate) fn install_handlers(spawn: SpawnFn) -> io::Result<()> {
             .iter()
             .find(|(signal, _)| signal.unsigned_abs() == received)
             .map_or("?", |(_, name)| name);
-        fence_exit::self_fence(format_args!("internal error or external signal: received {name}"))
+        super::self_fence(format_args!("internal error or external signal: received {name}"))
     };
     spawn("fatal-signals", Box::new(wait))?;
 
@@ -77,7 +76,7 @@ extern "C" fn on_fatal_signal(signal: libc::c_int, info: *const libc::siginfo_t,
         return;
     }
 
-    fence_exit::arm_deadline();
+    super::arm_deadline();
     RECEIVED_SIGNAL.store(signal.unsigned_abs(), Ordering::SeqCst);
     let _ = futex::wake(&RECEIVED_SIGNAL, futex::Flags::PRIVATE, 1);
     if code == libc::SI_USER {
