@@ -11,10 +11,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod cache_invalidation;
-#[doc(hidden)]
-pub mod dlmfs;
 mod filesystem;
-pub mod generated_file;
 mod id_hash_map;
 mod inode;
 mod mount;
@@ -24,9 +21,9 @@ mod read_reply;
 mod readdir;
 #[doc(hidden)]
 pub mod resolve;
+mod sandbox;
 mod service_trait;
 mod symlink_target;
-pub mod sysctl_overlay;
 mod type_conversion;
 mod worker_pool;
 
@@ -40,5 +37,8 @@ pub use mount::{
     End, Mounted, Options, fusermount, has_lost_its_server, mount, mount_and_notify, mount_on,
     receive_descriptor, unmount,
 };
+#[doc(hidden)]
+pub use sandbox::dlmfs;
+pub use sandbox::{generated_file, sysctl_overlay};
 pub use service_trait::{Respond, Responder, Service};
 pub use uo2cb_sys::mountinfo::SUBTYPE;
