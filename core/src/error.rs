@@ -6,7 +6,7 @@ use core::fmt;
 
 pub use crate::errno::Errno;
 use crate::ids::ItemId;
-use crate::ocfs2::Uuid;
+use crate::uuid::Uuid;
 
 /// Generates [`Refusal`] from a table that gives each variant's errno and message.
 macro_rules! refusals {

@@ -102,20 +102,18 @@ mod failure_details;
 mod fence;
 pub mod heartbeat;
 mod ids;
-pub mod judge;
 mod kernel_version;
 mod kstrtox;
 mod log_record;
 mod logmask;
-pub mod membership;
 mod messages;
 pub mod net;
 pub mod nodeman;
-pub mod ocfs2;
 mod old_names;
 pub mod quorum;
 #[doc(hidden)]
 pub mod ratelimit;
+mod standalone;
 mod state_machines;
 mod status;
 #[cfg(test)]
@@ -123,6 +121,7 @@ mod testing;
 mod time;
 mod timers;
 pub mod tree;
+mod uuid;
 mod views;
 
 // Stable types that appear in the signatures of the crate `uo2cb`.
@@ -147,6 +146,9 @@ pub use ids::{ConnectionId, ConsumerId, OpId};
 pub use log_record::{Level, Note, Topic};
 pub use logmask::Subject;
 pub use status::OwnNode;
+
+// Modules that the engine does not use.
+pub use standalone::{judge, membership, ocfs2};
 
 #[doc(hidden)]
 pub use crate::old_names::root::*;

@@ -5,7 +5,6 @@
 //! the active method.
 
 pub mod disk;
-pub mod kernel_mirror;
 mod method_registry;
 mod method_trait;
 mod region_membership;
@@ -22,6 +21,7 @@ pub use self::method_trait::{AsAny, Context, Method};
 pub use self::region_membership::{Layer, Region};
 pub use self::user_method::User;
 pub use crate::messages::node_event::{Cause, Edge, Event, EventScope, NodeEdge, NodeName, RegionName};
+pub use crate::standalone::kernel_mirror;
 
 /// Longest name of a region, in bytes (`O2HB_MAX_REGION_NAME_LEN`).
 pub const REGION_NAME_MAX: usize = 32;

@@ -40,7 +40,6 @@ use crate::ids::{ItemId, NodeNum, RequestId};
 use crate::log_record::Note;
 pub use crate::messages::disk_io::{Access, DiskInfo, DiskRequest, DiskResult, Extent, OpenRequest};
 pub use crate::messages::disk_log::DiskNote;
-pub(super) use crate::messages::heartbeat_block::next_seq;
 pub use crate::messages::heartbeat_block::{Block, Found, OwnSlotCheck, SEQ_LIMIT};
 use crate::messages::node_event::EventScope;
 use crate::net::{SendError, User};

@@ -23,40 +23,12 @@
 
 use alloc::string::String;
 use core::fmt;
-use core::str::FromStr;
 
 use crate::escape::escape_bytes;
+pub use crate::uuid::Uuid;
 
 #[cfg(test)]
 mod tests;
-
-/// The UUID of a volume. It is displayed as 32 uppercase hex digits, which is how ocfs2's tools name the
-/// volume's heartbeat region.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Uuid(pub [u8; 16]);
-
-impl fmt::Display for Uuid {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02X}"))
-    }
-}
-
-impl FromStr for Uuid {
-    type Err = ();
-
-    /// Accepts hex digits in either case, optionally with dashes as blkid prints them.
-    fn from_str(text: &str) -> Result<Self, ()> {
-        let dashed = text.len() == 36;
-        let is_digit = |(at, char): &(usize, char)| !(dashed && *char == '-' && DASHES.contains(at));
-        let mut digits = text.char_indices().filter(is_digit);
-        let mut digit = || digits.next().and_then(|(_, char)| char.to_digit(16)).ok_or(());
-        let mut uuid = [0; 16];
-        for byte in &mut uuid {
-            *byte = (digit()? * 16 + digit()?) as u8;
-        }
-        if digits.next().is_none() { Ok(Self(uuid)) } else { Err(()) }
-    }
-}
 
 /// The information in a volume's superblock that identifies the volume and its cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -167,7 +139,6 @@ impl<E: fmt::Display> fmt::Display for AreaError<E> {
     }
 }
 
-const DASHES: [usize; 4] = [8, 13, 18, 23];
 const MAX_SLOTS: u64 = 255;
 /// The possible block sizes as powers of two, in the order in which ocfs2 probes for a superblock.
 const BLOCK_BITS: [u32; 4] = [9, 10, 11, 12];

@@ -3,7 +3,7 @@
 //! for that disk, so that the kernel's live nodes are exactly the nodes that are up in the tree.
 //!
 //! A node goes down by way of its final block, which has generation 0 and marks a clean stop. The kernel
-//! checks slots as [`Slot`](super::disk::Slot) does. Those rules have three pitfalls:
+//! checks slots as [`Slot`](crate::heartbeat::disk::Slot) does. Those rules have three pitfalls:
 //!
 //! - Writing a node's final block twice makes the node live again.
 //! - A single final block has the same effect if the node has just joined and the kernel has not read its
@@ -16,8 +16,9 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::disk::{Block, Found, PERIOD, next_seq};
+use crate::heartbeat::disk::{Block, Found, PERIOD};
 use crate::ids::{NodeNum, NodeSet};
+use crate::messages::heartbeat_block::next_seq;
 
 /// The dead threshold to configure in the kernel. The value is too large for the kernel's 16-bit counter of
 /// missed heartbeats. So peers stay live during a pause in the synthetic heartbeats.
@@ -138,8 +139,8 @@ pub use crate::old_names::kernel_mirror::*;
 
 #[cfg(test)]
 mod tests {
-    use super::super::disk::{Slot, SlotVerdict};
     use super::*;
+    use crate::heartbeat::disk::{Slot, SlotVerdict};
     use crate::testing::{Rng, node as num};
 
     const OWN: u8 = 1;
