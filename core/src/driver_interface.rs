@@ -125,7 +125,7 @@ pub enum Action {
 
 impl Action {
     /// Whether the action writes to a disk.
-    pub fn writes(&self) -> bool {
+    pub fn is_disk_write(&self) -> bool {
         matches!(self, Self::Disk(_, DiskRequest::Slots(_, Access::Write { .. })))
     }
 }
@@ -137,12 +137,12 @@ pub enum Reply {
     Tree(Answer),
     /// The reply to a subscription, with the nodes that are currently up. Every later change is delivered as
     /// an event exactly once.
-    Subscribed(Vec<Up>),
+    Subscribed(Vec<LiveNode>),
 }
 
 /// A node that is up when a consumer registers.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Up {
+pub struct LiveNode {
     /// The region in which the node is up, or `None` if the heartbeat method does not report individual
     /// regions.
     pub region: Option<ItemId>,

@@ -8,8 +8,8 @@ use crate::error::Refusal;
 use crate::fence::FenceReason;
 use crate::ids::{ItemId, NodeNum, RequestId};
 use crate::log_record::Note;
-use crate::messages::net_io::{ConnectionEdge, Incoming, Outgoing, SendError, User};
-use crate::messages::net_wire::Kind;
+use crate::messages::net_io::{ConnectionEdge, Handler, Incoming, Outgoing, SendError};
+use crate::messages::net_wire::MessageKind;
 use crate::messages::node_event::NodeEdge;
 
 /// A request from a state machine to the engine.
@@ -26,7 +26,7 @@ pub enum Effect {
     /// [`Stored::Later`](crate::tree::Stored::Later).
     EndStore { request: RequestId, result: Result<(), Refusal> },
     /// The region's heartbeat cycle has finished, so the region's
-    /// [deferred](crate::heartbeat::Method::detains) removal can proceed.
+    /// [deferred](crate::heartbeat::Method::defer_removal) removal can proceed.
     Quiet(ItemId),
     /// The reply to this rmdir must wait for [`Effect::Stopped`], because the region is still writing its
     /// final heartbeat block.
@@ -49,18 +49,18 @@ pub enum Effect {
     Send(Outgoing),
     /// A sent request received its reply or failed.
     Answered {
-        user: User,
+        user: Handler,
         /// The node to which the request was sent.
         node: NodeNum,
         /// The message type and key of the request.
-        kind: Kind,
+        kind: MessageKind,
         /// The status that the peer's handler returned, or the send error.
         result: Result<i32, SendError>,
     },
     /// Register a handler for messages of this kind, with this maximum payload length in bytes.
-    Handle(Kind, usize, User),
+    Handle(MessageKind, usize, Handler),
     /// Unregister this handler for all message kinds.
-    HandleNothing(User),
+    HandleNothing(Handler),
     /// A node was assigned its number.
     NodeNumbered(NodeNum),
     /// The node with this number was removed from the configuration.
@@ -84,7 +84,7 @@ impl Effects {
     }
 
     /// Adds an action for the driver.
-    pub fn act(&mut self, action: Action) {
+    pub fn push_action(&mut self, action: Action) {
         self.push(Effect::Do(action));
     }
 

@@ -31,7 +31,7 @@ impl Name {
     }
 
     /// Whether both names share one allocation. `true` implies that they are equal; `false` implies nothing.
-    pub fn is(&self, other: &Self) -> bool {
+    pub fn ptr_eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 

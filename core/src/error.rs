@@ -37,7 +37,7 @@ macro_rules! refusals {
             }
 
             /// A message that states the violated rule.
-            pub fn rule(self) -> &'static str {
+            pub fn message(self) -> &'static str {
                 match self {
                     $(Self::$name { .. } => $rule,)+
                     Self::System(_) => "system call failed",
@@ -257,11 +257,11 @@ refusals! {
 
 impl Refusal {
     /// Formats the error message with optional context.
-    pub fn explained(self, detail: Option<&str>) -> String {
+    pub fn message_with_details(self, detail: Option<&str>) -> String {
         match (self, detail) {
             // Only the errno is known for a system error, so `detail` replaces the generic message.
             (Self::System(errno), Some(detail)) => format!("{detail} ({errno})"),
-            (_, Some(detail)) => format!("{}: {detail} ({})", self.rule(), self.errno()),
+            (_, Some(detail)) => format!("{}: {detail} ({})", self.message(), self.errno()),
             (_, None) => self.to_string(),
         }
     }
@@ -269,7 +269,7 @@ impl Refusal {
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.rule())?;
+        f.write_str(self.message())?;
         if let Self::OtherVolume(uuid) = self {
             write!(f, ": {uuid}")?;
         }

@@ -22,7 +22,7 @@ pub enum FenceMethod {
 
 impl FenceMethod {
     /// The value as shown in `fence_method`.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Reset => "reset",
             Self::Panic => "panic",
@@ -63,7 +63,7 @@ impl fmt::Display for FenceReason {
 
 /// Whether peers rely on this node's heartbeat, and until when. This is the input for a watchdog.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Beats {
+pub enum HeartbeatState {
     /// No peer relies on the heartbeat, because no region is steady or because the `user` heartbeat method is
     /// in use.
     Unwatched,

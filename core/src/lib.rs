@@ -67,7 +67,7 @@
 //! - [`membership`]: turns the membership of a cluster engine such as Corosync into the symlinks of a `user`
 //!   region. [`Engine`] does not use this module. It is for bridges, the programs that connect such a cluster
 //!   engine to the tree from outside.
-//! - [`judge`]: checkers that take the event history of all nodes and report violations of the user
+//! - [`checker`]: checkers that take the event history of all nodes and report violations of the user
 //!   heartbeat's rules.
 //! - `kernel_version`: the behaviors that differ between the kernel versions that uo2cb can emulate.
 //! - [`ocfs2`]: reads an ocfs2 volume's cluster information and the location of its heartbeat area.
@@ -134,21 +134,21 @@ pub use heartbeat::disk::{DiskPhase, DiskStatus, StoppingStatus};
 pub use ids::{Caller, ItemId, NodeNum, NodeSet, RequestId, View};
 pub use kernel_version::{Release, UnknownRelease};
 pub use status::{ClusterStatus, NodeStatus, RegionStatus, Status};
-pub use time::{Instant, Now, Stamp};
+pub use time::{Instant, Now, Timestamp};
 
 // Types and functions for drivers.
-pub use driver_interface::{Action, Input, Reply, Subscribe, Up};
+pub use driver_interface::{Action, Input, LiveNode, Reply, Subscribe};
 pub use engine::{Config, Engine};
 pub use escape::{escape_bytes, escape_control_chars, escape_control_chars_json, unescape_bytes};
-pub use failure_details::not_bound;
-pub use fence::{Beats, FenceReason};
+pub use failure_details::explain_bind_error;
+pub use fence::{FenceReason, HeartbeatState};
 pub use ids::{ConnectionId, ConsumerId, OpId};
 pub use log_record::{Level, Note, Topic};
 pub use logmask::Subject;
-pub use status::OwnNode;
+pub use status::LocalNode;
 
 // Modules that the engine does not use.
-pub use standalone::{judge, membership, ocfs2};
+pub use standalone::{checker, membership, ocfs2};
 
 #[doc(hidden)]
 pub use crate::old_names::root::*;

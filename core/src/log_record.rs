@@ -47,7 +47,7 @@ pub enum Topic {
 
 impl Topic {
     /// The topic's name.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Connection => "connection",
             Self::Hold => "hold",
@@ -187,7 +187,7 @@ impl Note {
                 (Subject::Notice, if connected { Info } else { Warning }, Some(Topic::Connection))
             }
             Self::Quorum(note) => match note {
-                QuorumNote::Decided(decision) if decision.fences() => {
+                QuorumNote::Decided(decision) if decision.must_fence() => {
                     (Subject::Error, Warning, Some(Topic::Decision))
                 }
                 QuorumNote::Decided(_) => (Subject::Notice, Info, Some(Topic::Decision)),
@@ -242,7 +242,7 @@ impl fmt::Display for Note {
         match self {
             Self::Refused { view, call, path, value, refusal, detail, caller } => {
                 write_call(f, call, path, value.as_deref())?;
-                let why = refusal.explained(detail.as_deref());
+                let why = refusal.message_with_details(detail.as_deref());
                 write!(f, ": {why}, from pid {} uid {}", caller.pid, caller.uid)?;
                 f.write_str(view_suffix(*view))
             }
@@ -270,7 +270,7 @@ impl fmt::Display for Note {
                 write!(f, "cannot hold region {}: {refusal}", quoted(region))
             }
             Self::NotSubscribed { region: None, refusal } => write!(f, "cannot watch: {refusal}"),
-            Self::FenceMethod(method) => write!(f, "ocfs2: Changing fence method to {}", method.word()),
+            Self::FenceMethod(method) => write!(f, "ocfs2: Changing fence method to {}", method.as_str()),
             Self::DiskMode(word) => write!(f, "o2hb: Heartbeat mode set to {word}"),
             Self::Method(name) => write!(f, "o2hb: heartbeat mode {name} is active"),
             Self::Listening(address, port) => write!(f, "o2net: listening on {address}:{port}"),

@@ -128,7 +128,7 @@ pub struct ClusterStatus {
 
 /// The identity and state of the local node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct OwnNode<'a> {
+pub struct LocalNode<'a> {
     /// Name of the cluster, if there is one.
     pub cluster: Option<&'a Name>,
     /// Name of the local node, if there is one.

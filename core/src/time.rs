@@ -32,14 +32,14 @@ impl Instant {
 
 /// An inode timestamp, as signed seconds since the epoch plus nanoseconds.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub struct Stamp {
+pub struct Timestamp {
     /// Whole seconds, rounded down.
     pub secs: i64,
     /// 0 to 999,999,999.
     pub nanos: u32,
 }
 
-impl From<Duration> for Stamp {
+impl From<Duration> for Timestamp {
     fn from(since_1970: Duration) -> Self {
         let secs = i64::try_from(since_1970.as_secs()).unwrap_or(i64::MAX);
         Self { secs, nanos: since_1970.subsec_nanos() }

@@ -134,7 +134,7 @@ impl Invalidator {
     ) -> std::io::Result<Self> {
         let (deferred, queue) = channel();
         let thread = notifier.clone();
-        service.thread("fuse-notify", Box::new(move || send_notifications(&thread, &queue)))?;
+        service.spawn_thread("fuse-notify", Box::new(move || send_notifications(&thread, &queue)))?;
         Ok(Self { known, notifier, deferred })
     }
 

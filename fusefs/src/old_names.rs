@@ -10,3 +10,26 @@ pub(crate) mod root {
 pub(crate) mod sysctl_overlay {
     pub use crate::sysctl_overlay::SysctlOverlay as Apart;
 }
+
+/// Declares the old methods of `Service`, with the defaults that apply if neither name is implemented. The default of
+/// each new method calls the old one.
+macro_rules! service_defaults {
+    () => {
+        #[doc(hidden)]
+        fn look(&self, _: View, _: &mut dyn FnMut(&Tree)) {
+            panic!("a Service must implement with_tree");
+        }
+
+        #[doc(hidden)]
+        fn traces(&self) -> bool {
+            false
+        }
+
+        #[doc(hidden)]
+        fn thread(&self, name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<JoinHandle<()>> {
+            std::thread::Builder::new().name(name.into()).spawn(body)
+        }
+    };
+}
+
+pub(crate) use service_defaults;

@@ -1,7 +1,7 @@
 //! The interface between a mount and the trees.
 
 use std::io;
-use std::thread::{Builder, JoinHandle};
+use std::thread::JoinHandle;
 
 use uo2cb_core::tree::{Answer, Op, Tree};
 use uo2cb_core::{Caller, ItemId, Refusal, View};
@@ -43,8 +43,11 @@ pub trait Service: Send + Sync + 'static {
         self.call(view, caller, op, responder.defer());
     }
 
-    /// Calls `look` with the current state of a tree. `look` must not call the service.
-    fn look(&self, view: View, look: &mut dyn FnMut(&Tree));
+    /// Calls `read` with the current state of a tree. `read` must not call the service. Every service must implement
+    /// this method.
+    fn with_tree(&self, view: View, read: &mut dyn FnMut(&Tree)) {
+        self.look(view, read);
+    }
 
     /// A shortcut for reading an attribute. Passes the attribute's text to the callback `show`, which must
     /// not call the service. If the callback is not invoked, the mount must use [`call`](Self::call) to get
@@ -55,8 +58,8 @@ pub trait Service: Send + Sync + 'static {
 
     /// Whether read-only operations must also go through [`call`](Self::call), so that they are traced.
     /// Requests that the kernel answers from its cache are never traced.
-    fn traces(&self) -> bool {
-        false
+    fn is_tracing(&self) -> bool {
+        self.traces()
     }
 
     /// Starts a thread for a mount. If the thread panics, the service must terminate everything that relies
@@ -64,7 +67,9 @@ pub trait Service: Send + Sync + 'static {
     ///
     /// # Errors
     /// Fails if the system is out of threads or memory.
-    fn thread(&self, name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<JoinHandle<()>> {
-        Builder::new().name(name.into()).spawn(body)
+    fn spawn_thread(&self, name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<JoinHandle<()>> {
+        self.thread(name, body)
     }
+
+    crate::old_names::service_defaults!();
 }

@@ -34,7 +34,8 @@ pub(crate) struct TargetResolver {
 impl TargetResolver {
     pub(crate) fn new(view: View, service: Arc<dyn Service>, known: Arc<KnownInodes>) -> Self {
         let threads = Arc::clone(&service);
-        let pool = WorkerPool::new(LIMITS, Arc::new(move |name: &str, body| threads.thread(name, body)));
+        let pool =
+            WorkerPool::new(LIMITS, Arc::new(move |name: &str, body| threads.spawn_thread(name, body)));
         Self { view, service, resolver: OnceLock::new(), pool, known }
     }
 
@@ -122,7 +123,7 @@ impl TargetResolver {
 
     fn read_tree<T>(&self, read: impl Fn(&Tree) -> Option<T>) -> Option<T> {
         let mut found = None;
-        self.service.look(self.view, &mut |tree| found = read(tree));
+        self.service.with_tree(self.view, &mut |tree| found = read(tree));
         found
     }
 }

@@ -36,7 +36,7 @@ pub(crate) enum JobError {
     Failed,
 }
 
-/// A function that starts a thread, like [`Service::thread`](crate::Service::thread).
+/// A function that starts a thread, like [`Service::spawn_thread`](crate::Service::spawn_thread).
 type Spawn = dyn Fn(&str, Box<dyn FnOnce() + Send>) -> io::Result<JoinHandle<()>> + Send + Sync;
 
 /// Runs each job on its own thread and enforces the limits.

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 
 pub(crate) use self::delivery::{Callback, Delivery, Scope, Step};
 use crate::call_context::Call;
-use crate::driver_interface::{Subscribe, Up};
+use crate::driver_interface::{LiveNode, Subscribe};
 use crate::effect::{Effect, Effects};
 use crate::error::Refusal;
 use crate::ids::{ConsumerId, ItemId};
@@ -47,7 +47,7 @@ impl Consumers {
         machines: &mut StateMachines,
         effects: &mut Effects,
         now: Now,
-    ) -> Result<Vec<Up>, Refusal> {
+    ) -> Result<Vec<LiveNode>, Refusal> {
         let Subscribe { consumer, edge, priority, patience: ack_timeout, each_region, .. } = *subscribe;
         let region = match subscribe.region {
             Some(name) => Some(self.hold(consumer, name, tree, machines, effects, now)?),

@@ -68,11 +68,11 @@ fn extended_deadline_prevents_eviction() {
     harness.subscribe(Registration { timeout_ms: Some(100), ..Registration::all(1) }).unwrap();
     let request = up(&mut harness, "n1", "R");
     let later = |harness: &Harness, ms| Instant::at(harness.mono + Duration::from_millis(ms));
-    let overdue = |harness: &Harness, ms| harness.engine.overdue(later(harness, ms)).count();
+    let overdue = |harness: &Harness, ms| harness.engine.overdue_consumers(later(harness, ms)).count();
     assert_eq!((overdue(&harness, 99), overdue(&harness, 100)), (0, 1));
     for _ in 0..3 {
         let until = later(&harness, 200);
-        harness.engine.wait_longer(ConsumerId(1), until);
+        harness.engine.extend_deadline(ConsumerId(1), until);
         harness.wait(199);
         assert_eq!((harness.done(request), harness.engine.status().consumers), (None, 1));
     }

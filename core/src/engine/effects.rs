@@ -11,7 +11,7 @@ use crate::ids::{RequestId, View};
 use crate::log_record::Note;
 use crate::logmask::Subject;
 use crate::messages::node_event::{Edge, NodeEdge};
-use crate::net::{Incoming, Net, NetRequest, User};
+use crate::net::{Handler, Incoming, Net, NetRequest};
 use crate::quorum::NodeChange;
 use crate::time::Now;
 
@@ -25,7 +25,7 @@ impl Engine {
         if self.machines.heartbeat.next_timeout().is_some_and(|due| due <= now.mono) {
             self.machines.for_each_method(Call::internal(now), &mut self.effects, |method, cx| {
                 if method.next_timeout().is_some_and(|due| due <= now.mono) {
-                    method.timeout(cx);
+                    method.handle_timeout(cx);
                 }
             });
             self.run_effects(now, None);
@@ -85,7 +85,7 @@ impl Engine {
     fn apply_effect(&mut self, now: Now, request: Option<RequestId>, effect: Effect) {
         match effect {
             // A self-fencing node must not write to its disks.
-            Effect::Do(action) if self.lifecycle == Lifecycle::Fenced && action.writes() => {}
+            Effect::Do(action) if self.lifecycle == Lifecycle::Fenced && action.is_disk_write() => {}
             Effect::Do(action) => self.actions.push_back(action),
             Effect::Note(note) => {
                 if let Some(note) = self.rate_limiter.filter(now.mono, note) {
@@ -100,10 +100,10 @@ impl Engine {
             Effect::Send(request) => {
                 self.machines.with_net(now.mono, &mut self.effects, |net, cx| net.send(&request, cx));
             }
-            Effect::Answered { user: User::Region(region), node, kind, result } => {
+            Effect::Answered { user: Handler::Region(region), node, kind, result } => {
                 let owner = self.machines.region_method(region, Call::internal(now), &mut self.effects);
                 if let Some((method, cx)) = owner {
-                    method.answered(cx, region, kind.message, node, result);
+                    method.handle_reply(cx, region, kind.message, node, result);
                 }
             }
             Effect::Handle(kind, limit, user) => {
@@ -122,7 +122,7 @@ impl Engine {
             }
             Effect::StopListening => {
                 self.machines.stop_listening(now.mono, &mut self.effects);
-                self.effects.act(Action::StopListening);
+                self.effects.push_action(Action::StopListening);
             }
             Effect::EndStore { request: store, result } => {
                 self.report_changes(request);
@@ -154,9 +154,9 @@ impl Engine {
     /// Passes a request from another node to its handler, and sends the handler's status as the reply.
     fn dispatch_message(&mut self, now: Now, request: &Incoming) {
         let Incoming { from, kind, ref payload, .. } = *request;
-        let User::Region(region) = request.user;
+        let Handler::Region(region) = request.user;
         let owner = self.machines.region_method(region, Call::internal(now), &mut self.effects);
-        let status = owner.map(|(method, cx)| method.message(cx, region, kind.message, from, payload));
+        let status = owner.map(|(method, cx)| method.handle_message(cx, region, kind.message, from, payload));
         let result = Ok(status.unwrap_or_default());
         self.machines.with_net(now.mono, &mut self.effects, |net, cx| net.answer(request, result, cx));
     }
@@ -230,11 +230,9 @@ impl Engine {
         self.actions.extend(note.topic().map(|topic| Action::Watched(topic, note.clone())));
         self.actions.push_back(Action::Note(note));
         self.actions.push_back(Action::Fence { method, reason });
-        self.actions.extend(
-            others
-                .into_iter()
-                .filter(|action| !action.writes() && !matches!(action, Action::Net(NetRequest::Send { .. }))),
-        );
+        self.actions.extend(others.into_iter().filter(|action| {
+            !action.is_disk_write() && !matches!(action, Action::Net(NetRequest::Send { .. }))
+        }));
         self.machines.net = Net::default();
         self.machines.quorum.stop();
         let effects = &mut self.effects;

@@ -20,7 +20,7 @@ use crate::deferred_replies::Pending;
 use crate::driver_interface::{Action, Input};
 use crate::effect::{Effect, Effects};
 use crate::error::Refusal;
-use crate::fence::Beats;
+use crate::fence::HeartbeatState;
 use crate::heartbeat::disk::BeatCount;
 use crate::heartbeat::{Context, Disk, Method};
 use crate::ids::{ConsumerId, ItemId, NodeSet, View};
@@ -29,7 +29,7 @@ use crate::log_record::Note;
 use crate::nodeman::{Cluster, NodeManager};
 use crate::ratelimit::RateLimiter;
 use crate::state_machines::StateMachines;
-use crate::status::{self, OwnNode, RegionStatus, Status};
+use crate::status::{self, LocalNode, RegionStatus, Status};
 use crate::time::{Instant, Now};
 use crate::tree::{Owner, Tree};
 use crate::views::Views;
@@ -111,7 +111,7 @@ impl Engine {
     ///
     /// # Errors
     /// The name already exists or is invalid.
-    pub fn add_other(&mut self, name: &str, now: Now) -> Result<(), Refusal> {
+    pub fn add_mount_point(&mut self, name: &str, now: Now) -> Result<(), Refusal> {
         self.views.add_other(name, now)
     }
 
@@ -156,13 +156,13 @@ impl Engine {
     }
 
     /// Returns the consumers that have exceeded their acknowledgement timeout, and that the next input would
-    /// evict. If a consumer was starved of CPU, extend its deadline with [`wait_longer`](Self::wait_longer).
-    pub fn overdue(&self, now: Instant) -> impl Iterator<Item = ConsumerId> {
+    /// evict. If a consumer was starved of CPU, extend its deadline with [`extend_deadline`](Self::extend_deadline).
+    pub fn overdue_consumers(&self, now: Instant) -> impl Iterator<Item = ConsumerId> {
         self.consumers.delivery.overdue(now)
     }
 
-    /// Extends the deadline of an [`overdue`](Self::overdue) consumer to `until`.
-    pub fn wait_longer(&mut self, consumer: ConsumerId, until: Instant) {
+    /// Extends the deadline of an [`overdue_consumers`](Self::overdue_consumers) consumer to `until`.
+    pub fn extend_deadline(&mut self, consumer: ConsumerId, until: Instant) {
         self.consumers.delivery.wait_until(consumer, until);
     }
 
@@ -186,7 +186,7 @@ impl Engine {
     }
 
     /// The number of requests that still await a reply.
-    pub fn waiting(&self) -> usize {
+    pub fn pending_requests(&self) -> usize {
         self.pending.len()
     }
 
@@ -197,11 +197,11 @@ impl Engine {
 
     /// Returns whether peers rely on this node's heartbeat, and how long the heartbeats written so far remain
     /// valid.
-    pub fn beats(&self) -> Beats {
-        match (self.lifecycle, self.machines.heartbeat.good()) {
-            (Lifecycle::Fenced, _) => Beats::Fenced,
-            (_, Some(good)) => Beats::Good(good),
-            (_, None) => Beats::Unwatched,
+    pub fn heartbeat_state(&self) -> HeartbeatState {
+        match (self.lifecycle, self.machines.heartbeat.fence_deadlines()) {
+            (Lifecycle::Fenced, _) => HeartbeatState::Fenced,
+            (_, Some(good)) => HeartbeatState::Good(good),
+            (_, None) => HeartbeatState::Unwatched,
         }
     }
 
@@ -211,11 +211,11 @@ impl Engine {
     }
 
     /// Returns the local node's cluster, name and number, where configured, and the fence method.
-    pub fn own(&self) -> OwnNode<'_> {
+    pub fn local_node(&self) -> LocalNode<'_> {
         let cluster = self.machines.nodes.cluster();
         let local = cluster.and_then(|cluster| cluster.local());
         let num = local.and_then(|local| local.num);
-        OwnNode {
+        LocalNode {
             cluster: cluster.map(|cluster| &cluster.name),
             node: local.map(|local| &local.name),
             num,
@@ -226,11 +226,11 @@ impl Engine {
 
     /// A snapshot of the whole state.
     pub fn status(&self) -> Status {
-        Status { regions: self.regions_after(None, usize::MAX), ..self.overview() }
+        Status { regions: self.regions_after(None, usize::MAX), ..self.status_without_regions() }
     }
 
     /// Like [`status`](Self::status), but with an empty list of regions.
-    pub fn overview(&self) -> Status {
+    pub fn status_without_regions(&self) -> Status {
         Status::overview(&self.machines, &self.consumers)
     }
 
@@ -240,12 +240,12 @@ impl Engine {
     }
 
     /// The nodes that are up in any region.
-    pub fn up(&self) -> NodeSet {
+    pub fn live_nodes(&self) -> NodeSet {
         self.machines.heartbeat.layer.fill_node_map(None)
     }
 
     /// The number of heartbeat events queued so far.
-    pub fn events(&self) -> u64 {
+    pub fn event_count(&self) -> u64 {
         self.consumers.delivery.next_number()
     }
 
@@ -268,7 +268,7 @@ impl Engine {
         self.run_effects(now, None);
         self.deliver(now);
         self.pending.send_ready_replies(self.consumers.delivery.delivered(), &mut self.actions);
-        if self.lifecycle == Lifecycle::Stopping && !self.machines.heartbeat.stopping() {
+        if self.lifecycle == Lifecycle::Stopping && !self.machines.heartbeat.is_stopping() {
             self.lifecycle = Lifecycle::Stopped;
             self.actions.push_back(Action::Stopped);
         }

@@ -75,12 +75,13 @@ impl Engine {
             if let Some((method, _)) =
                 self.machines.region_method(item, Call::internal(now), &mut self.effects)
             {
-                method.stays(item);
+                method.cancel_removal(item);
             }
         }
         self.pending.stopped(request);
-        self.machines
-            .for_each_method(Call::internal(now), &mut self.effects, |method, cx| method.cancel(cx, request));
+        self.machines.for_each_method(Call::internal(now), &mut self.effects, |method, cx| {
+            method.cancel_store(cx, request)
+        });
     }
 
     pub(super) fn listening(&mut self, now: Now, request: RequestId, result: Result<(), Errno>) {
@@ -182,7 +183,7 @@ impl Engine {
             return;
         }
         let items = self.views.tree(view).items();
-        let Some((call, path, value)) = op.described(items) else { return };
+        let Some((call, path, value)) = op.describe(items) else { return };
         let detail = error_context(refusal, op, items, &self.machines, &self.consumers);
         self.note(Note::Refused { view, call, path, value, refusal, detail, caller });
     }

@@ -41,7 +41,7 @@ impl Engine {
         if let Some((disk, _)) = self.machines.heartbeat.get_mut::<Disk>() {
             disk.close_stopping_regions(&mut self.effects);
         }
-        self.effects.act(Action::StopListening);
+        self.effects.push_action(Action::StopListening);
         self.run_effects(now, None);
         self.flush_replies();
         for (request, _) in mem::take(&mut self.pending.removals).into_values() {

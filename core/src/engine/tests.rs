@@ -107,7 +107,8 @@ fn readdir_order_depends_on_kernel_version() {
         let entries = |harness: &Harness, after| -> Vec<Object> {
             harness.engine.tree(View::Config).entries(dir, after).unwrap().map(|(object, _)| object).collect()
         };
-        let (all, end) = (entries(&harness, None), harness.engine.tree(View::Config).end(dir).unwrap());
+        let (all, end) =
+            (entries(&harness, None), harness.engine.tree(View::Config).end_cursor(dir).unwrap());
         assert_eq!(all.last(), Some(&end), "{release}");
         for (at, object) in all.iter().enumerate() {
             assert_eq!(entries(&harness, Some(*object)), all[at + 1..], "{release}: {at}");

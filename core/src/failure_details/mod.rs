@@ -102,7 +102,7 @@ pub(crate) fn error_context(
                 ("num", num.is_none() && refusal == Refusal::LocalNeedsAll),
             ]))
         }
-        Refusal::OtherLocal => Some(cluster?.local().or(cluster?.starting())?.name.to_string()),
+        Refusal::OtherLocal => Some(cluster?.local().or(cluster?.pending_local())?.name.to_string()),
         Refusal::IdleNotAboveKeepalive => {
             let Cluster { idle_timeout_ms, keepalive_delay_ms, .. } = cluster?;
             Some(format!("currently {idle_timeout_ms} and {keepalive_delay_ms}"))
@@ -155,7 +155,7 @@ pub(crate) fn error_context(
         }
         Refusal::System(errno) if node.is_some() => {
             let Node { address, port, .. } = node?;
-            Some(not_bound(errno, &address.as_ref()?.to_string(), (*port)?))
+            Some(explain_bind_error(errno, &address.as_ref()?.to_string(), (*port)?))
         }
         // The error must come from opening the device. That is the only system call that an operation on a
         // region needs.
@@ -224,7 +224,7 @@ fn list_missing(attributes: [(&str, bool); 3]) -> String {
 
 /// Explains why binding the local node's address failed with `errno`.
 #[must_use]
-pub fn not_bound(errno: Errno, address: &str, port: u16) -> String {
+pub fn explain_bind_error(errno: Errno, address: &str, port: u16) -> String {
     match errno {
         Errno::EADDRNOTAVAIL => format!("{address} is not an address of this host"),
         Errno::EADDRINUSE => format!("port {port} on {address} is in use by another process"),

@@ -9,7 +9,7 @@ use crate::heartbeat::disk::{DiskInfo, DiskResult};
 use crate::net::NetEvent;
 use crate::nodeman::Address;
 use crate::testing::{Harness, Registration};
-use crate::tree::{Forbidden, NoTarget, Object, Op, SetAttr};
+use crate::tree::{Forbidden, Object, Op, SetAttr, TargetError};
 use crate::{ConnectionId, Errno, Note, Refusal, View};
 
 /// Asserts that `line` is the only log message about a failed or ignored call, then clears the log.
@@ -292,7 +292,7 @@ fn message_names_missing_region_attributes() {
 
 #[test]
 fn message_explains_unusable_device() {
-    let bad_descriptor = format!("{} (EINVAL)", Refusal::BadDescriptor.rule());
+    let bad_descriptor = format!("{} (EINVAL)", Refusal::BadDescriptor.message());
     for (blocks, result, rest) in [
         ("8", Err(Refusal::System(Errno::EACCES)), "cannot open the device (EACCES)"),
         ("8", Err(Refusal::BadDescriptor), &*bad_descriptor),
@@ -339,7 +339,7 @@ fn system_error_uses_the_drivers_detail() {
         (Some("target \"/x\": too slow"), "target \"/x\": too slow (EIO)"),
         (None, "system call failed (EIO)"),
     ] {
-        let target = Err(NoTarget { refusal: Refusal::System(Errno::EIO), detail });
+        let target = Err(TargetError { refusal: Refusal::System(Errno::EIO), detail });
         harness.tree(View::Config, Op::Symlink { dir, name: b"x", target }).unwrap_err();
         assert_logged(&mut harness, &format!("symlink {R}/x: {message}"));
     }

@@ -89,18 +89,18 @@ impl Heartbeat {
         self.methods.iter().filter_map(|method| method.next_timeout()).min()
     }
 
-    pub(crate) fn stopping(&self) -> bool {
-        self.methods.iter().any(|method| method.stopping())
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.methods.iter().any(|method| method.is_stopping())
     }
 
     /// The earliest self-fencing deadline of any method.
-    pub(crate) fn good(&self) -> Option<FenceDeadlines> {
-        self.methods.iter().filter_map(|method| method.good()).min_by_key(|good| good.until)
+    pub(crate) fn fence_deadlines(&self) -> Option<FenceDeadlines> {
+        self.methods.iter().filter_map(|method| method.fence_deadlines()).min_by_key(|good| good.until)
     }
 
     pub(crate) fn region_made(&mut self, id: ItemId, name: &Name) {
         let Some(method) = self.active() else { return };
-        let region = Region::new(id, name.clone(), method.name(), method.telling());
+        let region = Region::new(id, name.clone(), method.name(), method.event_scope());
         self.layer.insert(region);
     }
 

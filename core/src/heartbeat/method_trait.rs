@@ -17,7 +17,7 @@ use crate::messages::node_event::{Cause, EventScope, NodeEdge, NodeName};
 use crate::net::SendError;
 use crate::nodeman::NodeManager;
 use crate::time::Instant;
-use crate::tree::{Kind, Stored};
+use crate::tree::{ItemType, Stored};
 
 /// The parts of the stack that a heartbeat method can use during a call.
 #[derive(Debug)]
@@ -34,13 +34,13 @@ pub struct Context<'a> {
 
 impl Context<'_> {
     /// Reports that a node joined a region. Returns true if it was not up in any region before.
-    pub fn joined(&mut self, region: ItemId, node: NodeName, cause: Cause) -> bool {
+    pub fn node_up(&mut self, region: ItemId, node: NodeName, cause: Cause) -> bool {
         let edge = self.layer.join(region, node, cause, self.call.now.unix);
         edge.is_some_and(|edge| self.queue_edge(edge))
     }
 
     /// Reports that a node left a region. Returns true if it is now up in no region.
-    pub fn left(&mut self, region: ItemId, node: NodeNum, cause: Cause) -> bool {
+    pub fn node_down(&mut self, region: ItemId, node: NodeNum, cause: Cause) -> bool {
         let edge = self.layer.leave(region, node, cause, self.call.now.unix);
         edge.is_some_and(|edge| self.queue_edge(edge))
     }
@@ -72,19 +72,27 @@ impl<T: Any> AsAny for T {
 }
 
 /// A heartbeat method, which determines the nodes that are up in each region.
+// A default that calls a hidden method supports the released name. Unless its comment says otherwise, it does nothing.
 #[allow(unused_variables)]
 pub trait Method: AsAny + Debug + Send {
     /// The name that selects this method in `heartbeat_mode`.
     fn name(&self) -> &'static str;
 
-    /// Which up/down transitions the method reports to consumers.
-    fn telling(&self) -> EventScope;
+    /// Which up/down transitions the method reports to consumers. The default is every join and leave in every region.
+    fn event_scope(&self) -> EventScope {
+        self.telling()
+    }
 
-    /// The configfs item type of the directory `cluster/C/heartbeat`.
-    fn group(&self) -> &'static Kind;
+    /// The configfs item type of the directory `cluster/C/heartbeat`. The default has no attributes.
+    fn group_type(&self) -> &'static ItemType {
+        self.group()
+    }
 
-    /// The configfs item type of a region's directory, `cluster/C/heartbeat/R`.
-    fn region(&self) -> &'static Kind;
+    /// The configfs item type of a region's directory, `cluster/C/heartbeat/R`. The default has no attributes and
+    /// allows no symlinks.
+    fn region_type(&self) -> &'static ItemType {
+        self.region()
+    }
 
     /// The time without a successful heartbeat after which a node self-fences. Zero means never. o2net
     /// rejects a peer with a different value.
@@ -104,12 +112,14 @@ pub trait Method: AsAny + Debug + Send {
 
     /// Called on rmdir of a region. Returns true to defer the removal until the method emits
     /// [`Effect::Quiet`].
-    fn detains(&mut self, region: ItemId) -> bool {
-        false
+    fn defer_removal(&mut self, region: ItemId) -> bool {
+        self.detains(region)
     }
 
     /// Called when a deferred rmdir is canceled.
-    fn stays(&mut self, region: ItemId) {}
+    fn cancel_removal(&mut self, region: ItemId) {
+        self.stays(region);
+    }
 
     /// Handles rmdir of a region. The region is still in the layer during this call.
     fn drop_region(&mut self, cx: Context<'_>, region: ItemId);
@@ -132,7 +142,7 @@ pub trait Method: AsAny + Debug + Send {
     }
 
     /// Handles the creation of a symlink from a region to a node of the same cluster. It is called only if
-    /// the item type returned by `Method::region` allows symlinks.
+    /// the item type returned by `Method::region_type` allows symlinks.
     fn allow_link(
         &mut self,
         cx: Context<'_>,
@@ -158,11 +168,13 @@ pub trait Method: AsAny + Debug + Send {
     }
 
     /// Called when a process is killed while its write to an attribute is still pending.
-    fn cancel(&mut self, cx: Context<'_>, request: RequestId) {}
+    fn cancel_store(&mut self, cx: Context<'_>, request: RequestId) {
+        self.cancel(cx, request);
+    }
 
     /// Handles an o2net message for which a region has registered ([`Effect::Handle`]). Returns the status to
     /// send back.
-    fn message(
+    fn handle_message(
         &mut self,
         cx: Context<'_>,
         region: ItemId,
@@ -170,11 +182,11 @@ pub trait Method: AsAny + Debug + Send {
         from: NodeNum,
         payload: &[u8],
     ) -> i32 {
-        0
+        self.message(cx, region, message, from, payload)
     }
 
     /// Handles the reply to a message that a region sent ([`Effect::Send`]), or the failure to get one.
-    fn answered(
+    fn handle_reply(
         &mut self,
         cx: Context<'_>,
         region: ItemId,
@@ -182,21 +194,24 @@ pub trait Method: AsAny + Debug + Send {
         to: NodeNum,
         result: Result<i32, SendError>,
     ) {
+        self.answered(cx, region, message, to, result);
     }
 
     /// Stops all regions cleanly, because the local node was cleared or the stack is shutting down.
     fn stop_all(&mut self, cx: Context<'_>) {}
 
     /// Whether any region is still stopping.
-    fn stopping(&self) -> bool {
-        false
+    fn is_stopping(&self) -> bool {
+        self.stopping()
     }
 
     /// Runs the timers that are due. It is called at the time that [`next_timeout`](Self::next_timeout)
     /// returns.
-    fn timeout(&mut self, cx: Context<'_>) {}
+    fn handle_timeout(&mut self, cx: Context<'_>) {
+        self.timeout(cx);
+    }
 
-    /// The time at which to call [`timeout`](Self::timeout) next. The result may change only during a call
+    /// The time at which to call [`handle_timeout`](Self::handle_timeout) next. The result may change only during a call
     /// that takes `&mut self`, because the engine caches it after each input.
     fn next_timeout(&self) -> Option<Instant> {
         None
@@ -204,10 +219,12 @@ pub trait Method: AsAny + Debug + Send {
 
     /// Returns how long peers will regard this node as alive if it writes no further heartbeats. Returns
     /// `None` if peers do not rely on this method's heartbeats.
-    fn good(&self) -> Option<FenceDeadlines> {
-        None
+    fn fence_deadlines(&self) -> Option<FenceDeadlines> {
+        self.good()
     }
 
     /// Stops all activity immediately because this node is self-fencing. Nothing more may be written.
     fn stop_uncleanly(&mut self, effects: &mut Effects) {}
+
+    crate::old_names::method_defaults!();
 }

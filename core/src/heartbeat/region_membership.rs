@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use core::ops::Bound;
 use core::time::Duration;
 
-use crate::driver_interface::Up;
+use crate::driver_interface::LiveNode;
 use crate::entry_name::Name;
 use crate::ids::{ItemId, NodeNum, NodeSet};
 use crate::messages::node_event::{Cause, Edge, EventScope, NodeEdge, NodeName, RegionName};
@@ -149,9 +149,10 @@ impl Layer {
     /// Some methods, such as `disk`, send an up event only when a node joins its first region. If a node is
     /// already up in another region, it later joins `held` without an event. So for such a method, the result
     /// lists the nodes that are up in any region of the method.
-    pub(crate) fn initial_node_map(&self, held: Option<ItemId>) -> Vec<Up> {
+    pub(crate) fn initial_node_map(&self, held: Option<ItemId>) -> Vec<LiveNode> {
         let (mut up, mut reports_nodes) = (Vec::new(), false);
-        let entry = |region, member: &UpNode| Up { region, node: member.node.clone(), since: member.since };
+        let entry =
+            |region, member: &UpNode| LiveNode { region, node: member.node.clone(), since: member.since };
         for region in self.regions().filter(|region| held.is_none_or(|held| held == region.id)) {
             match region.telling {
                 EventScope::Regions => {

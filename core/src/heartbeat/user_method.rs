@@ -14,10 +14,10 @@ use crate::entry_name::Name;
 use crate::error::Refusal;
 use crate::ids::{ItemId, NodeNum};
 use crate::messages::node_event::{Cause, EventScope, NodeName};
-use crate::tree::Kind;
+use crate::tree::ItemType;
 
-static GROUP: Kind = Kind { name: "heartbeat group", makes: true, links: false, attributes: &[] };
-static REGION: Kind = Kind { name: "region", makes: false, links: true, attributes: &[] };
+static GROUP: ItemType = ItemType { name: "heartbeat group", makes: true, links: false, attributes: &[] };
+static REGION: ItemType = ItemType { name: "region", makes: false, links: true, attributes: &[] };
 
 /// The user heartbeat. It is stateless, because the layer tracks which nodes are up.
 #[derive(Debug, Default)]
@@ -28,15 +28,15 @@ impl Method for User {
         "user"
     }
 
-    fn telling(&self) -> EventScope {
+    fn event_scope(&self) -> EventScope {
         EventScope::Regions
     }
 
-    fn group(&self) -> &'static Kind {
+    fn group_type(&self) -> &'static ItemType {
         &GROUP
     }
 
-    fn region(&self) -> &'static Kind {
+    fn region_type(&self) -> &'static ItemType {
         &REGION
     }
 
@@ -61,12 +61,14 @@ impl Method for User {
             return Err(Refusal::NodeLinked);
         }
         let cause = Cause::Linked(cx.call.caller.pid);
-        cx.joined(region, NodeName { num, name: node.clone() }, cause);
+        cx.node_up(region, NodeName { num, name: node.clone() }, cause);
         Ok(())
     }
 
     fn drop_link(&mut self, mut cx: Context<'_>, region: ItemId, node: NodeName) {
         let cause = Cause::Unlinked(cx.call.caller.pid);
-        cx.left(region, node.num, cause);
+        cx.node_down(region, node.num, cause);
     }
+
+    crate::old_names::forward_method!(item_types);
 }

@@ -107,7 +107,7 @@ pub struct DiskInfo {
 impl DiskInfo {
     /// Whether the device supports this slot size. As in the kernel, a block device's slot size must equal
     /// its sector size.
-    pub fn takes(&self, block_bytes: u32) -> bool {
+    pub fn supports_block_size(&self, block_bytes: u32) -> bool {
         let multiple = self.regular_file && self.sector_bytes > 0 && block_bytes % self.sector_bytes == 0;
         block_bytes == self.sector_bytes || multiple
     }

@@ -3,7 +3,7 @@
 use core::fmt;
 use core::time::Duration;
 
-use super::heartbeat_block::{Block, Found, OwnSlotCheck};
+use super::heartbeat_block::{Block, DecodedBlock, OwnSlotCheck};
 use super::net_io::SendError;
 use crate::entry_name::Name;
 use crate::error::Errno;
@@ -42,7 +42,7 @@ pub enum DiskNote {
         /// The node that owns the slot.
         node: NodeNum,
         /// The block.
-        found: Found,
+        found: DecodedBlock,
     },
     /// A node has joined, and its dead threshold differs from the local node's.
     DeadThreshold {
@@ -180,7 +180,7 @@ impl DiskNote {
                 let (expected, found) = (BlockSummary(expected), BlockSummary(found));
                 write!(f, "{text} ({device}): expected({expected}), ondisk({found})")
             }
-            Self::BadChecksum { node, found: Found { block, cksum, .. } } => write!(
+            Self::BadChecksum { node, found: DecodedBlock { block, cksum, .. } } => write!(
                 f,
                 "Node {node} has written a bad crc to {device}: seq = {:#x}, node = {}, cksum = {cksum:#x}, generation {:#x}",
                 block.seq, block.node, block.generation

@@ -32,7 +32,7 @@ pub struct Block {
 
 /// A block as read from the disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Found {
+pub struct DecodedBlock {
     /// The decoded fields. They are meaningless if the checksum does not match.
     pub block: Block,
     /// The stored checksum.
@@ -76,9 +76,9 @@ impl Block {
     }
 
     /// Decodes a slot. A buffer that is too short is treated as a checksum mismatch.
-    pub fn decode(slot: &[u8]) -> Found {
-        let Some((block, cksum)) = Self::fields(slot) else { return Found::default() };
-        Found { block, cksum, good: cksum == checksum(slot) }
+    pub fn decode(slot: &[u8]) -> DecodedBlock {
+        let Some((block, cksum)) = Self::fields(slot) else { return DecodedBlock::default() };
+        DecodedBlock { block, cksum, good: cksum == checksum(slot) }
     }
 
     /// Returns the fields and the stored checksum, which is not verified.
@@ -138,7 +138,7 @@ mod tests {
         let stopped = Block { seq: 0x6b02_8627, node: 0, generation: 0, dead_ms: 62_000 };
         let alive = Block { seq: 0x6b02_8b92, node: 0, generation: 0x73a9_d6c5_0896_db00, dead_ms: 62_000 };
         for (fields, block, cksum) in [(STOPPED, stopped, 0x66cf_d831), (ALIVE, alive, 0x0ff3_dcec)] {
-            assert_eq!(Block::decode(&slot(fields)), Found { block, cksum, good: true });
+            assert_eq!(Block::decode(&slot(fields)), DecodedBlock { block, cksum, good: true });
             let mut written = [0xff; 512];
             block.encode(&mut written);
             assert_eq!(written, slot(fields));

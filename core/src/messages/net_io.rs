@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 use core::fmt;
 
-use super::net_wire::{Kind, SystemStatus, Ticket};
+use super::net_wire::{MessageKind, SystemStatus, Ticket};
 use crate::address::Address;
 use crate::error::Errno;
 use crate::ids::{ConnectionId, ItemId, NodeNum};
@@ -59,7 +59,7 @@ pub enum NetEvent<'a> {
     /// Bytes were received. They can be any fragment of the stream.
     Received(ConnectionId, &'a [u8]),
     /// The connection was lost or could not be established. The driver has closed the socket.
-    Closed(ConnectionId, Closing),
+    Closed(ConnectionId, CloseCause),
 }
 
 impl NetEvent<'_> {
@@ -75,7 +75,7 @@ impl NetEvent<'_> {
 
 /// How a connection ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Closing {
+pub enum CloseCause {
     /// The attempt failed before any packet was sent, for example because the socket could not be created or
     /// bound, or there is no route.
     NotTried(Errno),
@@ -102,13 +102,13 @@ pub enum ConnectionEdge {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Incoming {
     /// The handler of the request.
-    pub user: User,
+    pub user: Handler,
     /// The connection on which the request arrived and on which the reply is sent.
     pub connection: ConnectionId,
     /// The node that sent it.
     pub from: NodeNum,
     /// The message type and key.
-    pub kind: Kind,
+    pub kind: MessageKind,
     /// The header fields to copy into the reply, so that the sending node can match the reply to this
     /// request.
     pub ticket: Ticket,
@@ -120,11 +120,11 @@ pub struct Incoming {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Outgoing {
     /// The local component that sends the request and receives its result.
-    pub user: User,
+    pub user: Handler,
     /// The destination node.
     pub to: NodeNum,
     /// The message type and key.
-    pub kind: Kind,
+    pub kind: MessageKind,
     /// The payload.
     pub payload: Vec<u8>,
 }
@@ -132,7 +132,7 @@ pub struct Outgoing {
 /// A component of the stack that sends and handles messages. A new component needs a variant here, and a
 /// match arm where the engine dispatches messages.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum User {
+pub enum Handler {
     /// A disk heartbeat region, which exchanges messages to negotiate its write timeout.
     Region(ItemId),
 }

@@ -3,7 +3,7 @@
 use core::fmt;
 use core::time::Duration;
 
-use super::net_io::Closing;
+use super::net_io::CloseCause;
 use super::net_wire::{Mismatch, ProtocolError};
 use crate::address::Address;
 use crate::entry_name::Name;
@@ -41,7 +41,7 @@ pub enum NetNote {
     /// An established connection was lost.
     NotConnected(Endpoint),
     /// A connection was closed, or an attempt to connect failed.
-    Closed(Endpoint, Closing),
+    Closed(Endpoint, CloseCause),
     /// The peer's handshake was rejected.
     Mismatch(Endpoint, Mismatch),
     /// The peer sent bytes that are not a valid message.
@@ -74,13 +74,13 @@ impl fmt::Display for NetNote {
             Self::Connected(node, _) => write!(f, "Connected to {node}"),
             Self::Accepted(node, _) => write!(f, "Accepted connection from {node}"),
             Self::NotConnected(node) => write!(f, "No longer connected to {node}"),
-            Self::Closed(node, Closing::NotTried(errno)) => {
+            Self::Closed(node, CloseCause::NotTried(errno)) => {
                 write!(f, "Connect attempt to {node} failed with errno -{}", errno.0)
             }
             // State 7 is TCP_CLOSE, state 8 is TCP_CLOSE_WAIT.
-            Self::Closed(node, Closing::Reset(_)) => write!(f, "Connection to {node} shutdown, state 7"),
-            Self::Closed(node, Closing::Ended) => write!(f, "Connection to {node} shutdown, state 8"),
-            Self::Closed(node, Closing::Full) => {
+            Self::Closed(node, CloseCause::Reset(_)) => write!(f, "Connection to {node} shutdown, state 7"),
+            Self::Closed(node, CloseCause::Ended) => write!(f, "Connection to {node} shutdown, state 8"),
+            Self::Closed(node, CloseCause::Full) => {
                 write!(f, "Connection to {node} closed: the peer is not reading its socket")
             }
             Self::Mismatch(node, mismatch) => write!(f, "{node} {mismatch}"),

@@ -37,7 +37,7 @@ pub struct Decision {
 
 impl Decision {
     /// Whether this node must self-fence.
-    pub fn fences(&self) -> bool {
+    pub fn must_fence(&self) -> bool {
         self.verdict != Verdict::Stay
     }
 }

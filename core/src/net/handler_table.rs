@@ -5,17 +5,21 @@ use alloc::vec::Vec;
 
 use crate::effect::{Effect, Effects};
 use crate::ids::NodeNum;
-use crate::messages::net_io::{SendError, User};
-use crate::messages::net_wire::{Kind, Message, SystemStatus};
+use crate::messages::net_io::{Handler, SendError};
+use crate::messages::net_wire::{Message, MessageKind, SystemStatus};
 
 /// The maximum number of requests to one peer that await a reply. The queue of requests that wait for a
 /// connection has the same limit.
 const MAX_PENDING_REQUESTS: usize = 1024;
 
 /// Maps each message kind to its handler and maximum payload length (`o2net_register_handler`).
-pub(super) type Handlers = BTreeMap<Kind, (User, usize)>;
+pub(super) type Handlers = BTreeMap<MessageKind, (Handler, usize)>;
 
-pub(super) fn handler(handlers: &Handlers, kind: Kind, length: usize) -> Result<User, SystemStatus> {
+pub(super) fn handler(
+    handlers: &Handlers,
+    kind: MessageKind,
+    length: usize,
+) -> Result<Handler, SystemStatus> {
     match handlers.get(&kind) {
         None => Err(SystemStatus::NoHandler),
         Some((_, limit)) if length > *limit => Err(SystemStatus::Overflow),
@@ -24,21 +28,32 @@ pub(super) fn handler(handlers: &Handlers, kind: Kind, length: usize) -> Result<
 }
 
 /// `user` is the local component that sent the request.
-pub(super) fn report_failure(node: NodeNum, kind: Kind, user: User, error: SendError, effects: &mut Effects) {
+pub(super) fn report_failure(
+    node: NodeNum,
+    kind: MessageKind,
+    user: Handler,
+    error: SendError,
+    effects: &mut Effects,
+) {
     effects.push(Effect::Answered { node, kind, user, result: Err(error) });
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Requests {
     /// The requests that were sent and await a reply, keyed by message number.
-    sent: BTreeMap<u32, (Kind, User)>,
-    waiting: VecDeque<(Kind, User, Vec<u8>)>,
+    sent: BTreeMap<u32, (MessageKind, Handler)>,
+    waiting: VecDeque<(MessageKind, Handler, Vec<u8>)>,
 }
 
 impl Requests {
     /// Assigns a message number to a request and returns the encoded request. Returns `None` if too many
     /// requests are outstanding or the payload is too long.
-    pub(super) fn register_and_encode(&mut self, kind: Kind, payload: &[u8], user: User) -> Option<Vec<u8>> {
+    pub(super) fn register_and_encode(
+        &mut self,
+        kind: MessageKind,
+        payload: &[u8],
+        user: Handler,
+    ) -> Option<Vec<u8>> {
         if self.sent.len() >= MAX_PENDING_REQUESTS {
             return None;
         }
@@ -53,7 +68,7 @@ impl Requests {
     }
 
     /// Queues a request until there is a connection. Returns false if the queue is full.
-    pub(super) fn enqueue(&mut self, kind: Kind, payload: &[u8], user: User) -> bool {
+    pub(super) fn enqueue(&mut self, kind: MessageKind, payload: &[u8], user: Handler) -> bool {
         let room = self.waiting.len() < MAX_PENDING_REQUESTS;
         if room {
             self.waiting.push_back((kind, user, payload.to_vec()));
@@ -61,11 +76,11 @@ impl Requests {
         room
     }
 
-    pub(super) fn next_waiting(&mut self) -> Option<(Kind, User, Vec<u8>)> {
+    pub(super) fn next_waiting(&mut self) -> Option<(MessageKind, Handler, Vec<u8>)> {
         self.waiting.pop_front()
     }
 
-    pub(super) fn answered(&mut self, number: u32) -> Option<(Kind, User)> {
+    pub(super) fn answered(&mut self, number: u32) -> Option<(MessageKind, Handler)> {
         self.sent.remove(&number)
     }
 
@@ -93,8 +108,8 @@ mod tests {
     use super::*;
     use crate::ids::ItemId;
 
-    const KIND: Kind = Kind { message: 1, key: 2 };
-    const USER: User = User::Region(ItemId(1));
+    const KIND: MessageKind = MessageKind { message: 1, key: 2 };
+    const USER: Handler = Handler::Region(ItemId(1));
 
     #[test]
     fn outstanding_requests_are_limited() {

@@ -21,11 +21,11 @@ use crate::effect::Effects;
 use crate::ids::{ConnectionId, NodeNum, NodeSet};
 use crate::log_record::Note;
 pub use crate::messages::net_io::{
-    Closing, ConnectionEdge, Incoming, NetEvent, NetRequest, Outgoing, SendError, User,
+    CloseCause, ConnectionEdge, Handler, Incoming, NetEvent, NetRequest, Outgoing, SendError,
 };
 pub use crate::messages::net_log::{Endpoint, NetNote, RejectReason};
 pub use crate::messages::net_wire as wire;
-use crate::messages::net_wire::{Handshake, Kind, SystemStatus};
+use crate::messages::net_wire::{Handshake, MessageKind, SystemStatus};
 use crate::nodeman::{Node, NodeManager};
 use crate::time::Instant;
 
@@ -66,7 +66,7 @@ pub(crate) struct NetContext<'a> {
 
 impl NetContext<'_> {
     fn act(&mut self, request: NetRequest) {
-        self.effects.act(Action::Net(request));
+        self.effects.push_action(Action::Net(request));
     }
 
     fn note(&mut self, note: NetNote) {
@@ -208,11 +208,11 @@ impl Net {
 
     /// Makes `user` the handler for messages of `kind`, which must not have a handler yet. `limit` is the
     /// maximum payload length in bytes.
-    pub(crate) fn register(&mut self, kind: Kind, limit: usize, user: User) {
+    pub(crate) fn register(&mut self, kind: MessageKind, limit: usize, user: Handler) {
         self.handlers.insert(kind, (user, limit));
     }
 
-    pub(crate) fn unregister(&mut self, user: User) {
+    pub(crate) fn unregister(&mut self, user: Handler) {
         self.handlers.retain(|_, (other, _)| *other != user);
     }
 

@@ -7,10 +7,10 @@ use super::NetContext;
 use super::handler_table::{self, Handlers, Requests};
 use crate::effect::Effect;
 use crate::ids::{ConnectionId, NodeNum};
-use crate::messages::net_io::{Closing, ConnectionEdge, Incoming, NetRequest, SendError, User};
+use crate::messages::net_io::{CloseCause, ConnectionEdge, Handler, Incoming, NetRequest, SendError};
 use crate::messages::net_log::{Endpoint, NetNote};
 use crate::messages::net_wire::{
-    self, HANDSHAKE_BYTES, Handshake, Kind, ProtocolError, SystemStatus, Ticket,
+    self, HANDSHAKE_BYTES, Handshake, MessageKind, ProtocolError, SystemStatus, Ticket,
 };
 use crate::nodeman::Node;
 use crate::time::Instant;
@@ -74,7 +74,7 @@ pub struct Counters {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Message {
     /// The message type and key.
-    pub kind: Kind,
+    pub kind: MessageKind,
     /// The time of arrival.
     pub at: Instant,
 }
@@ -415,7 +415,7 @@ impl Peer {
     }
 
     /// Handles the driver's report that the connection was closed or could not be established.
-    pub(super) fn closed(&mut self, closing: Closing, cx: &mut NetContext<'_>) {
+    pub(super) fn closed(&mut self, closing: CloseCause, cx: &mut NetContext<'_>) {
         if let Some(connection) = &self.connection {
             cx.note(NetNote::Closed(connection.node.clone(), closing));
         }
@@ -534,7 +534,7 @@ impl Peer {
     }
 
     /// Sends a request, or queues it until there is a connection.
-    pub(super) fn send(&mut self, kind: Kind, payload: &[u8], user: User, cx: &mut NetContext<'_>) {
+    pub(super) fn send(&mut self, kind: MessageKind, payload: &[u8], user: Handler, cx: &mut NetContext<'_>) {
         let error = match self.established_connection().map(|connection| connection.id) {
             Some(connection) => match self.requests.register_and_encode(kind, payload, user) {
                 Some(bytes) => {
@@ -552,7 +552,7 @@ impl Peer {
 
     pub(super) fn answer(
         &self,
-        kind: Kind,
+        kind: MessageKind,
         ticket: Ticket,
         result: Result<i32, SystemStatus>,
         cx: &mut NetContext<'_>,

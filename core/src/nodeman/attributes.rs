@@ -41,7 +41,7 @@ impl NodeManager {
             ClusterFile::IdleTimeout => line(out, cluster.idle_timeout_ms),
             ClusterFile::KeepaliveDelay => line(out, cluster.keepalive_delay_ms),
             ClusterFile::ReconnectDelay => line(out, cluster.reconnect_delay_ms),
-            ClusterFile::FenceMethod => line(out, cluster.fence_method.word()),
+            ClusterFile::FenceMethod => line(out, cluster.fence_method.as_str()),
         }
         Ok(())
     }
@@ -185,7 +185,7 @@ fn store_local(
         (true, None) if cluster.had_local && !can_set_again => Err(Refusal::LocalOnce),
         (true, None) => {
             cluster.starting = Some((item, call.request));
-            effects.act(Action::Listen { request: call.request, caller: call.caller, address, port });
+            effects.push_action(Action::Listen { request: call.request, caller: call.caller, address, port });
             Ok(Stored::Later)
         }
         (false, Some(other)) if other == item => {
@@ -234,6 +234,6 @@ fn fence_method(data: &[u8]) -> Result<FenceMethod, Refusal> {
     let word = data.strip_suffix(b"\n").ok_or(Refusal::BadFenceMethod)?;
     [FenceMethod::Reset, FenceMethod::Panic]
         .into_iter()
-        .find(|method| word.eq_ignore_ascii_case(method.word().as_bytes()))
+        .find(|method| word.eq_ignore_ascii_case(method.as_str().as_bytes()))
         .ok_or(Refusal::BadFenceMethod)
 }

@@ -131,7 +131,7 @@ impl Cluster {
     }
 
     /// The node that becomes the local one when its address has been bound.
-    pub fn starting(&self) -> Option<&Node> {
+    pub fn pending_local(&self) -> Option<&Node> {
         self.nodes.get(&self.starting?.0)
     }
 }

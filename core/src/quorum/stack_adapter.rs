@@ -107,7 +107,7 @@ impl QuorumAdapter {
         let Some(decision) = self.quorum.as_mut().and_then(Quorum::decide) else { return };
         self.decided = Some((now, decision));
         effects.note(Note::Quorum(QuorumNote::Decided(decision)));
-        if decision.fences() {
+        if decision.must_fence() {
             effects.push(Effect::Fence(FenceReason::Quorum(decision)));
         }
     }

@@ -46,7 +46,7 @@ fn partition(groups: &[&[u8]]) -> Vec<(u8, Decision)> {
 
 fn fenced(groups: &[&[u8]]) -> Vec<u8> {
     let decisions = partition(groups).into_iter();
-    decisions.filter(|(_, decision)| decision.fences()).map(|(own, _)| own).collect()
+    decisions.filter(|(_, decision)| decision.must_fence()).map(|(own, _)| own).collect()
 }
 
 #[test]

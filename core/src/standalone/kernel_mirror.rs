@@ -16,7 +16,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::heartbeat::disk::{Block, Found, PERIOD};
+use crate::heartbeat::disk::{Block, DecodedBlock, PERIOD};
 use crate::ids::{NodeNum, NodeSet};
 use crate::messages::heartbeat_block::next_seq;
 
@@ -72,10 +72,10 @@ enum Phase {
 impl SyntheticHeartbeat {
     /// Resumes from the current contents of the slots, given in slot order. On a new disk, the slots are
     /// empty. After a daemon restart, they contain the blocks that the previous daemon wrote.
-    pub fn resume(slots: impl IntoIterator<Item = Found>, own: NodeNum, kernel: Kernel) -> Self {
+    pub fn resume(slots: impl IntoIterator<Item = DecodedBlock>, own: NodeNum, kernel: Kernel) -> Self {
         let found = (0..).map_while(NodeNum::new).zip(slots).filter(|(node, _)| *node != own);
         let mut synthetic = Self { own, slots: BTreeMap::new(), seq: 0, kernel };
-        for (node, Found { block, .. }) in found {
+        for (node, DecodedBlock { block, .. }) in found {
             synthetic.seq = synthetic.seq.max(block.seq);
             let live = kernel.live.contains(node);
             if block.generation != 0 {
@@ -90,7 +90,7 @@ impl SyntheticHeartbeat {
 
     /// The peers that have a synthetic heartbeat. Directly after [`resume`](Self::resume), these are the
     /// nodes that were up in the tree before the restart.
-    pub fn beating(&self) -> NodeSet {
+    pub fn beating_peers(&self) -> NodeSet {
         let beating = self.slots.iter().filter(|(_, phase)| matches!(phase, Phase::Beating { .. }));
         beating.map(|(node, _)| *node).collect()
     }
@@ -126,7 +126,7 @@ impl SyntheticHeartbeat {
     }
 
     /// Whether the kernel's live peers are exactly the peers in `up`.
-    pub fn is_followed(&self, mut up: NodeSet) -> bool {
+    pub fn is_in_sync(&self, mut up: NodeSet) -> bool {
         let mut live = self.kernel.live;
         live.remove(self.own);
         up.remove(self.own);
@@ -191,8 +191,8 @@ mod tests {
                 *written = true;
             } else {
                 let node = NODES - read.len() as u8;
-                let found = Found { block: read.remove(0), good: true, cksum: 0 };
-                let up = match self.slots[usize::from(node)].judge(&found, DEAD_THRESHOLD) {
+                let found = DecodedBlock { block: read.remove(0), good: true, cksum: 0 };
+                let up = match self.slots[usize::from(node)].check(&found, DEAD_THRESHOLD) {
                     SlotVerdict::Same => return,
                     SlotVerdict::Joined => self.live.insert(num(node)),
                     SlotVerdict::Left(_) => !self.live.remove(num(node)),
@@ -223,9 +223,9 @@ mod tests {
         fn restart(&mut self) {
             self.daemon_step = Default::default();
             let kernel = Kernel { live: self.live, seq: self.disk[usize::from(OWN)].seq };
-            let found = self.disk.map(|block| Found { block, good: true, cksum: 0 });
+            let found = self.disk.map(|block| DecodedBlock { block, good: true, cksum: 0 });
             self.synthetic = SyntheticHeartbeat::resume(found, num(OWN), kernel);
-            let before = core::mem::replace(&mut self.up, self.synthetic.beating());
+            let before = core::mem::replace(&mut self.up, self.synthetic.beating_peers());
             for node in (0..NODES).filter(|node| *node != OWN) {
                 let up = self.up.contains(num(node));
                 if up != before.contains(num(node)) {
@@ -262,7 +262,7 @@ mod tests {
             for (up, beats) in [(true, if round == 0 { 3 } else { 2 }), (false, 2)] {
                 sim.set_up(2, up);
                 sim.beats(beats);
-                assert_eq!((sim.others().contains(num(2)), sim.synthetic.is_followed(sim.up)), (up, true));
+                assert_eq!((sim.others().contains(num(2)), sim.synthetic.is_in_sync(sim.up)), (up, true));
                 sim.beats(4);
             }
         }

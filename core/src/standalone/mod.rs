@@ -1,6 +1,6 @@
 //! Sans-I/O code that the engine does not use. The daemon, the bridge and the test kit import it.
 
-pub mod judge;
+pub mod checker;
 pub mod kernel_mirror;
 pub mod membership;
 pub mod ocfs2;

@@ -7,7 +7,7 @@ use core::iter;
 use super::entry_store::{Body, Dir};
 use super::inode_metadata::{Attr, Meta, Object, SetAttr};
 use super::item_type::Attribute;
-use super::op::{Answer, DirEntry, Forbidden, NoTarget, Op, Outcome};
+use super::op::{Answer, DirEntry, Forbidden, Op, Outcome, TargetError};
 use super::subsystem_trait::{Context, Stored, Subsystem};
 use super::{Change, Order, Tree};
 use crate::call_context::Call;
@@ -96,7 +96,7 @@ impl Tree {
                 self.remove_entry(link, call.now);
                 Answer::Done
             }
-            Op::Readlink(link) => Answer::Text(self.items.link_body(link)?),
+            Op::Readlink(link) => Answer::Text(self.items.link_text(link)?),
             Op::SetAttr(object, change) => Answer::Attr(self.set_attr(object, change, call.now)?),
             // The kernel refetches atime after each access, so no cache invalidation is needed.
             Op::Accessed(object) => {
@@ -186,7 +186,7 @@ impl Tree {
         if self.items.dropping(dir) {
             return Err(Refusal::BeingRemoved);
         }
-        let made = subsystem.make(&self.context(call), dir, &name, self.next_id())?;
+        let made = subsystem.make_item(&self.context(call), dir, &name, self.next_id())?;
         let id = self.insert_dir(dir, name, &made, false, call.now);
         self.attr(Object::Dir(id))
     }
@@ -196,7 +196,7 @@ impl Tree {
         subsystem: &mut dyn Subsystem,
         dir: ItemId,
         name: &[u8],
-        target: Result<Object, NoTarget<'_>>,
+        target: Result<Object, TargetError<'_>>,
         call: Call,
     ) -> Result<Attr, Refusal> {
         let name = Name::new(name)?;
@@ -318,7 +318,7 @@ impl Tree {
     ///
     /// # Errors
     /// `dir` is not a directory, or has been removed.
-    pub fn end(&self, dir: ItemId) -> Result<Object, Refusal> {
+    pub fn end_cursor(&self, dir: ItemId) -> Result<Object, Refusal> {
         let newest = self.items.dir(dir)?.by_age.last().filter(|_| self.order == Order::NewestLast);
         Ok(newest.map_or(Object::Attribute(dir, 0), |id| self.items.object(id)))
     }
@@ -340,7 +340,7 @@ impl Tree {
             return Err(Refusal::Depended);
         }
         self.may_detach(dir)?;
-        let waits = dir.stores > 0 || subsystem.detains(item);
+        let waits = dir.stores > 0 || subsystem.defer_removal(item);
         if waits {
             self.items.dir_mut(item)?.dropping = true;
         }

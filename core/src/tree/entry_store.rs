@@ -7,11 +7,11 @@ use alloc::vec::Vec;
 use super::hash_map::HashMap;
 use super::id_list::IdList;
 use super::inode_metadata::{Meta, Object};
-use super::item_type::{Attribute, Kind};
+use super::item_type::{Attribute, ItemType};
 use crate::entry_name::Name;
 use crate::error::Refusal;
 use crate::ids::ItemId;
-use crate::time::Stamp;
+use crate::time::Timestamp;
 
 /// A directory or link.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ pub(super) enum Body {
 
 #[derive(Debug)]
 pub(super) struct Dir {
-    pub(super) kind: &'static Kind,
+    pub(super) kind: &'static ItemType,
     /// The attributes of `kind` that this tree exposes.
     pub(super) attributes: &'static [Attribute],
     /// Whether this is a default group. A default group is added and removed together with its parent, or by
@@ -42,7 +42,7 @@ pub(super) struct Dir {
     pub(super) by_age: IdList,
     pub(super) subdirs: u32,
     /// The creation time, which is also the initial timestamp of the attributes.
-    pub(super) created: Stamp,
+    pub(super) created: Timestamp,
     /// The inode metadata of attributes whose mode, owner or times have been changed, by attribute index. All
     /// other attributes use the defaults.
     pub(super) attribute_meta: BTreeMap<u8, Meta>,
@@ -58,10 +58,10 @@ pub(super) struct Dir {
 
 impl Dir {
     pub(super) fn new(
-        kind: &'static Kind,
+        kind: &'static ItemType,
         attributes: &'static [Attribute],
         default: bool,
-        created: Stamp,
+        created: Timestamp,
     ) -> Self {
         Self {
             kind,
@@ -100,12 +100,12 @@ struct Removed {
     parent: ItemId,
     name: Name,
     /// `None` for a link.
-    kind: Option<&'static Kind>,
+    kind: Option<&'static ItemType>,
 }
 
 impl Items {
     /// Kind of a directory.
-    pub fn kind(&self, item: ItemId) -> Option<&'static Kind> {
+    pub fn kind(&self, item: ItemId) -> Option<&'static ItemType> {
         self.dir(item).ok().map(|dir| dir.kind)
     }
 
@@ -135,7 +135,7 @@ impl Items {
         if let Some(child) = parent.by_name.get(name) {
             return Ok(Some(*child));
         }
-        let number = parent.kind.attribute(name).filter(|number| *number < parent.attributes.len());
+        let number = parent.kind.attribute_index(name).filter(|number| *number < parent.attributes.len());
         Ok(number.and_then(|number| Some(Object::Attribute(dir, u8::try_from(number).ok()?))))
     }
 
@@ -179,7 +179,7 @@ impl Items {
 
     /// Returns the former path and kind of a removed entry. Entries never move, so the path is the parent's
     /// path plus the entry's name. The parent either still exists or was removed after the entry.
-    fn removed_path(&self, id: ItemId) -> (Vec<u8>, Option<&'static Kind>) {
+    fn removed_path(&self, id: ItemId) -> (Vec<u8>, Option<&'static ItemType>) {
         let Some(removed) = self.removed.iter().find(|removed| removed.id == id) else {
             return (b"(removed)".into(), None);
         };
@@ -274,7 +274,7 @@ impl Items {
 
     /// Returns the text of a symlink (`configfs_get_target_path`). The text is a relative path that leads up
     /// to the root and then down to the target.
-    pub fn link_body(&self, link: ItemId) -> Result<Vec<u8>, Refusal> {
+    pub fn link_text(&self, link: ItemId) -> Result<Vec<u8>, Refusal> {
         let target = self.link(link)?;
         let mut body = Vec::new();
         let mut at = self.parent(link).and_then(|dir| self.parent(dir));

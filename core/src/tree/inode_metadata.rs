@@ -1,7 +1,7 @@
 //! Inode metadata, as reported by stat(2) and changed by chmod, chown and utimes.
 
 use crate::ids::ItemId;
-use crate::time::Stamp;
+use crate::time::Timestamp;
 
 /// An object that has an inode.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -53,26 +53,26 @@ pub struct Meta {
     /// Owner and group.
     pub owner: Owner,
     /// Last access.
-    pub atime: Stamp,
+    pub atime: Timestamp,
     /// Last change of contents.
-    pub mtime: Stamp,
+    pub mtime: Timestamp,
     /// Last change of the inode.
-    pub ctime: Stamp,
+    pub ctime: Timestamp,
 }
 
 impl Meta {
-    pub(crate) fn new(mode: u16, owner: Owner, now: Stamp) -> Self {
+    pub(crate) fn new(mode: u16, owner: Owner, now: Timestamp) -> Self {
         Self { mode, owner, atime: now, mtime: now, ctime: now }
     }
 
     /// Whether an access at `now` updates atime (`relatime_need_update`). atime is updated if it is not newer
     /// than mtime or ctime, or if it is at least a day old.
-    pub fn is_access_due(&self, now: Stamp) -> bool {
+    pub fn is_access_due(&self, now: Timestamp) -> bool {
         const DAY: i64 = 24 * 60 * 60;
         self.atime <= self.mtime.max(self.ctime) || now.secs.saturating_sub(self.atime.secs) >= DAY
     }
 
-    pub(crate) fn touch(&mut self, now: Stamp) {
+    pub(crate) fn touch(&mut self, now: Timestamp) {
         self.mtime = now;
         self.ctime = now;
     }
@@ -99,11 +99,11 @@ pub enum SetTime {
     /// The time of the call.
     Now,
     /// The given time.
-    To(Stamp),
+    To(Timestamp),
 }
 
 impl SetTime {
-    fn at(self, now: Stamp) -> Stamp {
+    fn at(self, now: Timestamp) -> Timestamp {
         match self {
             Self::Now => now,
             Self::To(stamp) => stamp,
@@ -130,7 +130,7 @@ pub struct SetAttr {
 
 impl SetAttr {
     /// Changes an inode's data at time `now`.
-    pub fn apply(&self, meta: &mut Meta, now: Stamp) {
+    pub fn apply(&self, meta: &mut Meta, now: Timestamp) {
         if self.size.is_some() {
             meta.mtime = now;
         }

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 /// A kind of directory (`config_item_type`). Kinds are statics and compared by address.
 #[derive(Debug)]
-pub struct Kind {
+pub struct ItemType {
     /// The name used in log messages, such as `cluster` or `node`.
     pub name: &'static str,
     /// Whether mkdir is allowed in the directory. mkdir calls [`Subsystem::make`](super::Subsystem::make),
@@ -17,7 +17,7 @@ pub struct Kind {
     pub attributes: &'static [Attribute],
 }
 
-impl Kind {
+impl ItemType {
     /// The attributes that mainline kernels have.
     pub(super) fn attributes_in_kernel(&self) -> &'static [Attribute] {
         let first_extra = self.attributes.iter().position(|attribute| attribute.mode & NOT_IN_KERNEL != 0);
@@ -25,12 +25,12 @@ impl Kind {
     }
 
     /// Whether both references point to the same static.
-    pub fn is(&'static self, other: &'static Self) -> bool {
+    pub fn ptr_eq(&'static self, other: &'static Self) -> bool {
         core::ptr::eq(self, other)
     }
 
     /// Number of the attribute called `name`.
-    pub fn attribute(&self, name: &[u8]) -> Option<usize> {
+    pub fn attribute_index(&self, name: &[u8]) -> Option<usize> {
         self.attributes.iter().position(|attribute| attribute.name.as_bytes() == name)
     }
 }
@@ -67,7 +67,7 @@ impl Attribute {
     }
 
     /// A read-write attribute (0644) for which a write may take a long time.
-    pub const fn waiting(name: &'static str) -> Self {
+    pub const fn blocking(name: &'static str) -> Self {
         Self { name, mode: 0o644, waits: true }
     }
 
@@ -86,14 +86,14 @@ impl Attribute {
 #[derive(Debug)]
 pub struct NewDirectory {
     /// The directory's kind.
-    pub kind: &'static Kind,
+    pub kind: &'static ItemType,
     /// The subdirectories that are created with it (configfs default groups), in order of creation.
     pub groups: Vec<(&'static str, NewDirectory)>,
 }
 
 impl NewDirectory {
     /// A directory without default groups.
-    pub const fn plain(kind: &'static Kind) -> Self {
+    pub const fn plain(kind: &'static ItemType) -> Self {
         Self { kind, groups: Vec::new() }
     }
 }
@@ -138,17 +138,17 @@ macro_rules! kinds {
         }
 
         impl $name {
-            $vis fn kind(self) -> &'static $crate::tree::Kind {
+            $vis fn kind(self) -> &'static $crate::tree::ItemType {
                 match self {
                     $(Self::$variant => {
-                        static KIND: $crate::tree::Kind = $kind;
+                        static KIND: $crate::tree::ItemType = $kind;
                         &KIND
                     })*
                 }
             }
 
-            $vis fn of(kind: &'static $crate::tree::Kind) -> Option<Self> {
-                [$(Self::$variant,)*].into_iter().find(|one| one.kind().is(kind))
+            $vis fn of(kind: &'static $crate::tree::ItemType) -> Option<Self> {
+                [$(Self::$variant,)*].into_iter().find(|one| one.kind().ptr_eq(kind))
             }
         }
     };

@@ -18,9 +18,9 @@ use alloc::vec::Vec;
 pub use self::entry_store::Items;
 use self::entry_store::{Body, Dir, Entry};
 pub use self::inode_metadata::{Attr, FileType, Meta, Object, Owner, SetAttr, SetTime};
-pub use self::item_type::{Attribute, Kind, NewDirectory};
+pub use self::item_type::{Attribute, ItemType, NewDirectory};
 pub(crate) use self::item_type::{files, kinds};
-pub use self::op::{Answer, Described, DirEntry, Forbidden, NoTarget, Op, Outcome};
+pub use self::op::{Answer, Description, DirEntry, Forbidden, Op, Outcome, TargetError};
 pub use self::subsystem_trait::{Context, Stored, Subsystem};
 use crate::entry_name::Name;
 use crate::error::Refusal;
@@ -29,7 +29,7 @@ use crate::time::Now;
 
 const DIR_MODE: u16 = 0o755;
 
-static ROOT: Kind = Kind { name: "root", makes: false, links: false, attributes: &[] };
+static ROOT: ItemType = ItemType { name: "root", makes: false, links: false, attributes: &[] };
 
 /// A change to the tree, reported so that the driver can invalidate its caches.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -150,7 +150,7 @@ impl Tree {
     }
 
     /// Removes a directory that [`add`](Self::add) added, with everything below it.
-    pub fn take_away(&mut self, item: ItemId, now: Now) {
+    pub fn remove(&mut self, item: ItemId, now: Now) {
         self.remove_entry(item, now);
     }
 

@@ -38,7 +38,7 @@ pub enum Op<'a> {
         dir: ItemId,
         name: &'a [u8],
         /// The link's target, as resolved by the driver from the caller's path.
-        target: Result<Object, NoTarget<'a>>,
+        target: Result<Object, TargetError<'a>>,
     },
     /// Removes a symlink. Answer: [`Answer::Done`].
     Unlink { dir: ItemId, name: &'a [u8] },
@@ -60,14 +60,14 @@ pub enum Op<'a> {
 
 /// The error of resolving a symlink's target.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct NoTarget<'a> {
+pub struct TargetError<'a> {
     /// The error to return to the caller.
     pub refusal: Refusal,
     /// Context for the log: the path, the directory from which it was resolved, and where resolution failed.
     pub detail: Option<&'a str>,
 }
 
-impl From<Refusal> for NoTarget<'_> {
+impl From<Refusal> for TargetError<'_> {
     fn from(refusal: Refusal) -> Self {
         Self { refusal, detail: None }
     }
@@ -75,7 +75,7 @@ impl From<Refusal> for NoTarget<'_> {
 
 /// An operation as it appears in the log. The parts are the operation's name, the item's path from the root,
 /// and the written data or symlink target, if there is one.
-pub type Described = (&'static str, Vec<u8>, Option<Vec<u8>>);
+pub type Description = (&'static str, Vec<u8>, Option<Vec<u8>>);
 
 impl Op<'_> {
     /// Whether the operation is a read-only lookup. Failures of such operations are not logged.
@@ -84,7 +84,7 @@ impl Op<'_> {
     }
 
     /// Describes the operation for the log. Returns `None` for internal operations that no process requested.
-    pub fn described(&self, items: &Items) -> Option<Described> {
+    pub fn describe(&self, items: &Items) -> Option<Description> {
         let entry = |dir: ItemId, name: &[u8]| {
             let mut path = items.object_path(Object::Dir(dir));
             if !path.is_empty() {

@@ -35,22 +35,24 @@ pub enum Stored {
 /// A callback that fails must leave the subsystem unchanged.
 pub trait Subsystem {
     /// Handles mkdir of `name` in `parent`, whose kind allows mkdir. The new directory will get the id `id`.
-    fn make(
+    fn make_item(
         &mut self,
         cx: &Context<'_>,
         parent: ItemId,
         name: &Name,
         id: ItemId,
-    ) -> Result<NewDirectory, Refusal>;
+    ) -> Result<NewDirectory, Refusal> {
+        self.make(cx, parent, name, id)
+    }
 
     /// Whether the removal of `item` must be deferred. If so, the subsystem signals later when the removal
     /// can proceed.
-    fn detains(&mut self, _item: ItemId) -> bool {
-        false
+    fn defer_removal(&mut self, item: ItemId) -> bool {
+        self.detains(item)
     }
 
     /// Called just before `item` and its default groups are removed. The item was created by
-    /// [`make`](Self::make).
+    /// [`make_item`](Self::make_item).
     fn drop_item(&mut self, cx: &Context<'_>, item: ItemId);
 
     /// Appends the text of an attribute to `out`.
@@ -76,4 +78,6 @@ pub trait Subsystem {
 
     /// A link from `source` to `target` is about to be removed.
     fn drop_link(&mut self, cx: &Context<'_>, source: ItemId, target: ItemId);
+
+    crate::old_names::subsystem_defaults!();
 }

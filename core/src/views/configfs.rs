@@ -13,7 +13,7 @@ use crate::log_record::Note;
 use crate::nodeman::{ClusterFile, Node, NodeFile};
 use crate::time::Now;
 use crate::tree::{
-    Attribute, Context, Kind, NewDirectory, Object, Owner, Stored, Subsystem, Tree, files, kinds,
+    Attribute, Context, ItemType, NewDirectory, Object, Owner, Stored, Subsystem, Tree, files, kinds,
 };
 
 files! {
@@ -28,15 +28,15 @@ kinds! {
     /// The directory kinds that do not belong to a heartbeat method.
     enum Directory {
         // `cluster`
-        Clusters = Kind { name: "cluster group", makes: true, links: false, attributes: ClustersFile::ATTRIBUTES },
+        Clusters = ItemType { name: "cluster group", makes: true, links: false, attributes: ClustersFile::ATTRIBUTES },
         // `cluster/NAME`
-        Cluster = Kind { name: "cluster", makes: false, links: false, attributes: ClusterFile::ATTRIBUTES },
+        Cluster = ItemType { name: "cluster", makes: false, links: false, attributes: ClusterFile::ATTRIBUTES },
         // `cluster/NAME/node`
-        Nodes = Kind { name: "node group", makes: true, links: false, attributes: &[] },
+        Nodes = ItemType { name: "node group", makes: true, links: false, attributes: &[] },
         // `cluster/NAME/node/NODE`
-        Node = Kind { name: "node", makes: false, links: false, attributes: NodeFile::ATTRIBUTES },
+        Node = ItemType { name: "node", makes: false, links: false, attributes: NodeFile::ATTRIBUTES },
         // A mount point for another configfs subsystem.
-        Other = Kind { name: "other subsystem", makes: false, links: false, attributes: &[] },
+        Other = ItemType { name: "other subsystem", makes: false, links: false, attributes: &[] },
     }
 }
 
@@ -54,7 +54,7 @@ pub(super) fn other() -> NewDirectory {
 }
 
 impl Subsystem for StackSubsystem<'_> {
-    fn make(
+    fn make_item(
         &mut self,
         cx: &Context<'_>,
         parent: ItemId,
@@ -63,7 +63,7 @@ impl Subsystem for StackSubsystem<'_> {
     ) -> Result<NewDirectory, Refusal> {
         match Directory::of(cx.items.kind(parent).ok_or(Refusal::Gone)?) {
             Some(Directory::Clusters) => {
-                let heartbeat = self.machines.heartbeat.active().ok_or(Refusal::NoMethod)?.group();
+                let heartbeat = self.machines.heartbeat.active().ok_or(Refusal::NoMethod)?.group_type();
                 self.machines.nodes.make_cluster(id, name)?;
                 let nodes = NewDirectory::plain(Directory::Nodes.kind());
                 let groups = Vec::from([("node", nodes), ("heartbeat", NewDirectory::plain(heartbeat))]);
@@ -83,14 +83,14 @@ impl Subsystem for StackSubsystem<'_> {
         }
         let (method, method_cx) = self.machines.active_method(cx.call, self.effects)?;
         method.make_region(method_cx, id, name)?;
-        let region = method.region();
+        let region = method.region_type();
         self.machines.heartbeat.region_made(id, name);
         self.effects.push(Effect::RegionMade(id));
         Ok(NewDirectory::plain(region))
     }
 
-    fn detains(&mut self, item: ItemId) -> bool {
-        self.machines.heartbeat.owner_mut(item).is_some_and(|(method, _)| method.detains(item))
+    fn defer_removal(&mut self, item: ItemId) -> bool {
+        self.machines.heartbeat.owner_mut(item).is_some_and(|(method, _)| method.defer_removal(item))
     }
 
     fn drop_item(&mut self, cx: &Context<'_>, item: ItemId) {

@@ -9,7 +9,7 @@ use crate::error::Refusal;
 use crate::ids::ItemId;
 use crate::logmask::Subject;
 use crate::time::Now;
-use crate::tree::{Attribute, Kind, NewDirectory, Owner, Tree, files, kinds};
+use crate::tree::{Attribute, ItemType, NewDirectory, Owner, Tree, files, kinds};
 
 /// API revision of the node manager (`O2NM_API_VERSION`).
 const INTERFACE_REVISION: u32 = 5;
@@ -41,16 +41,16 @@ files! {
 
 kinds! {
     enum Directory {
-        Plain = Kind { name: "directory", makes: false, links: false, attributes: &[] },
-        O2cb = Kind {
+        Plain = ItemType { name: "directory", makes: false, links: false, attributes: &[] },
+        O2cb = ItemType {
             name: "o2cb",
             makes: false,
             links: false,
             attributes: &[Attribute::read_only("interface_revision")],
         },
-        OldO2cb = Kind { name: "o2cb", makes: false, links: false, attributes: OldO2cbFile::ATTRIBUTES },
-        Ocfs2 = Kind { name: "ocfs2", makes: false, links: false, attributes: Ocfs2File::ATTRIBUTES },
-        Logmask = Kind { name: "logmask", makes: false, links: false, attributes: Subject::ATTRIBUTES },
+        OldO2cb = ItemType { name: "o2cb", makes: false, links: false, attributes: OldO2cbFile::ATTRIBUTES },
+        Ocfs2 = ItemType { name: "ocfs2", makes: false, links: false, attributes: Ocfs2File::ATTRIBUTES },
+        Logmask = ItemType { name: "logmask", makes: false, links: false, attributes: Subject::ATTRIBUTES },
     }
 }
 
@@ -77,7 +77,7 @@ impl StackSubsystem<'_> {
 
     pub(super) fn show_sysfs(
         &self,
-        kind: &'static Kind,
+        kind: &'static ItemType,
         attribute: usize,
         out: &mut Vec<u8>,
     ) -> Result<(), Refusal> {
@@ -107,7 +107,7 @@ impl StackSubsystem<'_> {
     /// Of the files outside `logmask`, only `cluster_stack` and `heartbeat_mode` can be written.
     pub(super) fn store_sysfs(
         &mut self,
-        kind: &'static Kind,
+        kind: &'static ItemType,
         attribute: usize,
         data: &[u8],
     ) -> Result<(), Refusal> {

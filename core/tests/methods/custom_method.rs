@@ -16,15 +16,15 @@ impl Method for Third {
         "third"
     }
 
-    fn telling(&self) -> EventScope {
+    fn event_scope(&self) -> EventScope {
         EventScope::Regions
     }
 
-    fn group(&self) -> &'static Kind {
+    fn group_type(&self) -> &'static Kind {
         &GROUP
     }
 
-    fn region(&self) -> &'static Kind {
+    fn region_type(&self) -> &'static Kind {
         &REGION
     }
 
@@ -46,12 +46,12 @@ impl Method for Third {
             return Err(Refusal::NodeLinked);
         }
         let cause = Cause::Linked(cx.call.caller.pid);
-        cx.joined(region, NodeName { num, name: node.clone() }, cause);
+        cx.node_up(region, NodeName { num, name: node.clone() }, cause);
         Ok(())
     }
 
     fn drop_link(&mut self, mut cx: Context<'_>, region: ItemId, node: NodeName) {
         let cause = Cause::Unlinked(cx.call.caller.pid);
-        cx.left(region, node.num, cause);
+        cx.node_down(region, node.num, cause);
     }
 }

@@ -34,7 +34,7 @@ impl TreeFilesystem {
     pub(crate) fn new(view: View, service: Arc<dyn Service>) -> Self {
         let state = Arc::new(MountState::new(view));
         let targets = Arc::new(TargetResolver::new(view, service.clone(), state.known.clone()));
-        let traces = service.traces();
+        let traces = service.is_tracing();
         Self { view, service, state, targets, traces }
     }
 
@@ -51,7 +51,7 @@ impl TreeFilesystem {
 
     fn read_tree<T: Default>(&self, read: impl Fn(&Tree) -> T) -> T {
         let mut result = T::default();
-        self.service.look(self.view, &mut |tree| result = read(tree));
+        self.service.with_tree(self.view, &mut |tree| result = read(tree));
         result
     }
 
@@ -59,7 +59,7 @@ impl TreeFilesystem {
     /// reply, and the kernel would cache stale data.
     fn reply_from_tree<R>(&self, reply: R, answer: impl FnOnce(&Tree, &MountState, R)) {
         let mut once = Some((reply, answer));
-        self.service.look(self.view, &mut |tree| {
+        self.service.with_tree(self.view, &mut |tree| {
             if let Some((reply, answer)) = once.take() {
                 answer(tree, &self.state, reply);
             }

@@ -220,7 +220,7 @@ pub fn mount_and_notify(
             // ECONNABORTED only means that the kernel closed the connection, for example after an unmount.
             on_exit(result.err().filter(|error| error.raw_os_error() != Some(libc::ECONNABORTED)));
         };
-        let thread = service.thread(&format!("fuse-{view:?}").to_lowercase(), Box::new(run))?;
+        let thread = service.spawn_thread(&format!("fuse-{view:?}").to_lowercase(), Box::new(run))?;
         let path = mount.point.clone();
         let device = mount.device;
         let mounted =
@@ -389,7 +389,7 @@ fn probe(root: OwnedFd, service: &dyn Service) -> io::Result<()> {
         let root = unsafe { BorrowedFd::borrow_raw(raw_fd) };
         let _ = sender.send(send_getattr(root));
     };
-    service.thread("mount-probe", Box::new(body))?;
+    service.spawn_thread("mount-probe", Box::new(body))?;
     let answered = receiver.recv().map_err(io::Error::other);
     drop(root);
     answered?.map_err(io::Error::from)

@@ -50,7 +50,7 @@ impl Nvmet {
 }
 
 impl Subsystem for Nvmet {
-    fn make(
+    fn make_item(
         &mut self,
         cx: &Context<'_>,
         parent: ItemId,
@@ -131,8 +131,8 @@ impl Service for Server {
         }
     }
 
-    fn look(&self, _: View, look: &mut dyn FnMut(&Tree)) {
-        look(&self.state.lock().0);
+    fn with_tree(&self, _: View, read: &mut dyn FnMut(&Tree)) {
+        read(&self.state.lock().0);
     }
 }
 

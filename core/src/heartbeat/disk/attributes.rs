@@ -4,7 +4,7 @@ use crate::attr_text::chomp;
 use crate::error::Refusal;
 use crate::kernel_version::KernelBehavior;
 use crate::kstrtox;
-use crate::tree::{Attribute, Kind, files};
+use crate::tree::{Attribute, ItemType, files};
 
 files! {
     pub(super) enum GroupFile {
@@ -18,16 +18,16 @@ files! {
         BlockBytes = Attribute::read_write("block_bytes"),
         StartBlock = Attribute::read_write("start_block"),
         Blocks = Attribute::read_write("blocks"),
-        Dev = Attribute::waiting("dev"),
+        Dev = Attribute::blocking("dev"),
         Pid = Attribute::read_only("pid"),
     }
 }
 
-pub(super) static GROUP: Kind =
-    Kind { name: "heartbeat group", makes: true, links: false, attributes: GroupFile::ATTRIBUTES };
+pub(super) static GROUP: ItemType =
+    ItemType { name: "heartbeat group", makes: true, links: false, attributes: GroupFile::ATTRIBUTES };
 
-pub(super) static REGION: Kind =
-    Kind { name: "region", makes: false, links: false, attributes: RegionFile::ATTRIBUTES };
+pub(super) static REGION: ItemType =
+    ItemType { name: "region", makes: false, links: false, attributes: RegionFile::ATTRIBUTES };
 
 /// The heartbeat mode. In local mode a consumer relies only on the region that it holds. In global mode every
 /// consumer relies on all regions together.

@@ -188,12 +188,12 @@ impl<'a> DiskContext<'a> {
     /// Returns true if the node was not live in any region before.
     pub(super) fn joined(&mut self, region: ItemId, num: NodeNum) -> bool {
         let node = NodeName { num, name: self.nodes.name_of(num) };
-        self.method_context().joined(region, node, Cause::Beats)
+        self.method_context().node_up(region, node, Cause::Beats)
     }
 
     /// Returns true if the node is now live in no region.
     pub(super) fn left(&mut self, region: ItemId, num: NodeNum, cause: Cause) -> bool {
-        self.method_context().left(region, num, cause)
+        self.method_context().node_down(region, num, cause)
     }
 
     fn method_context(&mut self) -> Context<'_> {
@@ -206,7 +206,7 @@ impl<'a> DiskContext<'a> {
     }
 
     pub(super) fn disk(&mut self, region: ItemId, request: DiskRequest) {
-        self.effects.act(Action::Disk(region, request));
+        self.effects.push_action(Action::Disk(region, request));
     }
 
     pub(super) fn note(&mut self, region: &Name, device: &str, note: DiskNote) {

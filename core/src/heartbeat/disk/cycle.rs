@@ -14,7 +14,7 @@ use crate::error::Errno;
 use crate::ids::{ItemId, NodeNum, NodeSet, OpId, RequestId};
 use crate::messages::disk_io::{Access, DiskInfo, DiskRequest, Extent};
 use crate::messages::disk_log::DiskNote;
-use crate::messages::heartbeat_block::{Block, Found, OwnSlotCheck, SEQ_LIMIT, next_seq};
+use crate::messages::heartbeat_block::{Block, DecodedBlock, OwnSlotCheck, SEQ_LIMIT, next_seq};
 use crate::messages::node_event::Cause;
 use crate::time::Instant;
 use crate::timers::Timers;
@@ -275,7 +275,7 @@ impl RunningRegion {
         let block = self.next_block(cx);
         let op = cx.next_op();
         cx.disk(self.id, DiskRequest::Slots(op, Access::Write { slot: own.into(), block }));
-        let written = Found { block, cksum: 0, good: true };
+        let written = DecodedBlock { block, cksum: 0, good: true };
         // First find the few slots that need a check, since most are unchanged. A single sequential pass is
         // fastest, because the slot states have dropped out of the CPU cache since the last cycle.
         let states = self.slots.iter().enumerate().skip(first.into());
@@ -283,7 +283,7 @@ impl RunningRegion {
         let monitored = cx.monitored_nodes();
         let to_check = read.filter_map(|((num, state), slot)| {
             let num = NodeNum::new(num as u64)?;
-            if num != self.own && state.idle(slot) {
+            if num != self.own && state.can_skip(slot) {
                 return None;
             }
             if !monitored.contains(num) {
@@ -355,7 +355,7 @@ impl RunningRegion {
 
     pub(super) fn leave_all(&mut self, cause: Cause, cx: &mut DiskContext<'_>) {
         for (num, slot) in self.slots.iter_mut().enumerate() {
-            if let (true, Some(num)) = (slot.stop(), NodeNum::new(num as u64)) {
+            if let (true, Some(num)) = (slot.mark_dead(), NodeNum::new(num as u64)) {
                 cx.left(self.id, num, cause);
             }
         }
@@ -383,14 +383,14 @@ impl RunningRegion {
         if self.start_cycles_left == 0 { Progress::Unstable } else { Progress::Continue }
     }
 
-    fn check_own(&mut self, found: &Found, cx: &mut DiskContext<'_>) -> bool {
+    fn check_own(&mut self, found: &DecodedBlock, cx: &mut DiskContext<'_>) -> bool {
         self.own_slot_generation = found.block.generation;
         let Some(slot) = self.slots.get(usize::from(self.own.get())) else { return false };
         let own = slot.check_own(self.own.get(), found);
         match own {
             OwnSlotCheck::First | OwnSlotCheck::Good => {}
             OwnSlotCheck::OtherNode | OwnSlotCheck::Generation | OwnSlotCheck::Seq => {
-                let expected = slot.expected(self.own.get(), cx.shared.dead_ms());
+                let expected = slot.expected_block(self.own.get(), cx.shared.dead_ms());
                 self.diagnostics.record_own_slot_mismatch(cx.now.unix, own, found.block);
                 self.note(DiskNote::OwnSlot { own, expected, found: found.block }, cx);
             }
@@ -399,13 +399,13 @@ impl RunningRegion {
     }
 
     /// Returns true if the node joined its first region or left its last one.
-    fn check_slot(&mut self, num: NodeNum, found: &Found, cx: &mut DiskContext<'_>) -> bool {
+    fn check_slot(&mut self, num: NodeNum, found: &DecodedBlock, cx: &mut DiskContext<'_>) -> bool {
         let index = usize::from(num.get());
-        if !found.good && self.slots.get(index).is_some_and(Slot::live) {
+        if !found.good && self.slots.get(index).is_some_and(Slot::is_live) {
             self.note(DiskNote::BadChecksum { node: num, found: *found }, cx);
         }
         let Some(slot) = self.slots.get_mut(index) else { return false };
-        match slot.judge(found, cx.shared.dead_threshold) {
+        match slot.check(found, cx.shared.dead_threshold) {
             SlotVerdict::Same => false,
             SlotVerdict::Joined => {
                 let (theirs, ours) = (found.block.dead_ms, cx.shared.dead_ms());
@@ -425,15 +425,15 @@ impl RunningRegion {
     /// See [`DiskStatus::beats`](super::DiskStatus::beats).
     pub(super) fn beats(&self) -> impl Iterator<Item = (NodeNum, Instant)> {
         let last = self.last_sample.unwrap_or_default().since_start();
-        self.slots.iter().enumerate().filter(|(_, slot)| slot.live()).filter_map(move |(num, slot)| {
+        self.slots.iter().enumerate().filter(|(_, slot)| slot.is_live()).filter_map(move |(num, slot)| {
             let num = NodeNum::new(num as u64)?;
-            let seen = Instant::at(last.saturating_sub(PERIOD.saturating_mul(slot.unchanged())));
+            let seen = Instant::at(last.saturating_sub(PERIOD.saturating_mul(slot.equal_samples())));
             Some((num, self.last_good.filter(|_| num == self.own).unwrap_or(seen)))
         })
     }
 
     pub(super) fn findings(&self) -> Findings {
-        let live = |num: &NodeNum| self.slots.get(usize::from(num.get())).is_some_and(Slot::live);
+        let live = |num: &NodeNum| self.slots.get(usize::from(num.get())).is_some_and(Slot::is_live);
         self.diagnostics.findings(live)
     }
 }

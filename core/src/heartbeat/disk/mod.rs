@@ -27,7 +27,7 @@ use self::context::{DiskContext, DiskTimer, SharedState};
 use self::cycle::RunningRegion;
 use self::region::{DiskRegion, RegionState, Stopping};
 pub use self::slot_liveness::{LeaveReason, Slot, SlotVerdict};
-pub use self::status::{BeatCount, DiskPhase, DiskStatus, Findings, OwnSlot, StoppingStatus};
+pub use self::status::{BeatCount, DiskPhase, DiskStatus, Findings, OwnSlotMismatch, StoppingStatus};
 use super::method_trait::{Context, Method};
 use crate::attr_text::line;
 use crate::call_context::Call;
@@ -40,11 +40,11 @@ use crate::ids::{ItemId, NodeNum, RequestId};
 use crate::log_record::Note;
 pub use crate::messages::disk_io::{Access, DiskInfo, DiskRequest, DiskResult, Extent, OpenRequest};
 pub use crate::messages::disk_log::DiskNote;
-pub use crate::messages::heartbeat_block::{Block, Found, OwnSlotCheck, SEQ_LIMIT};
+pub use crate::messages::heartbeat_block::{Block, DecodedBlock, OwnSlotCheck, SEQ_LIMIT};
 use crate::messages::node_event::EventScope;
-use crate::net::{SendError, User};
+use crate::net::{Handler, SendError};
 use crate::time::Instant;
-use crate::tree::{Kind, Stored};
+use crate::tree::{ItemType, Stored};
 
 /// The heartbeat interval (`O2HB_REGION_TIMEOUT_MS`).
 pub const PERIOD: Duration = Duration::from_millis(2000);
@@ -120,7 +120,7 @@ impl Disk {
     /// Stops waiting for final blocks, and closes their devices.
     pub(crate) fn close_stopping_regions(&mut self, effects: &mut Effects) {
         for id in core::mem::take(&mut self.stopping).into_keys() {
-            effects.act(Action::Disk(id, DiskRequest::Close));
+            effects.push_action(Action::Disk(id, DiskRequest::Close));
         }
     }
 
@@ -252,7 +252,7 @@ impl Disk {
         region.state = RegionState::Opening { request: Some(request) };
         let region = cx.layer.by_id(id).ok_or(Refusal::Gone)?.name.clone();
         let open = OpenRequest { request, caller, descriptor, region, extent };
-        cx.effects.act(Action::Disk(id, DiskRequest::Open(open)));
+        cx.effects.push_action(Action::Disk(id, DiskRequest::Open(open)));
         Ok(Stored::Later)
     }
 }
@@ -262,15 +262,15 @@ impl Method for Disk {
         "disk"
     }
 
-    fn telling(&self) -> EventScope {
+    fn event_scope(&self) -> EventScope {
         EventScope::Nodes
     }
 
-    fn group(&self) -> &'static Kind {
+    fn group_type(&self) -> &'static ItemType {
         &GROUP
     }
 
-    fn region(&self) -> &'static Kind {
+    fn region_type(&self) -> &'static ItemType {
         &REGION
     }
 
@@ -292,7 +292,7 @@ impl Method for Disk {
         Ok(())
     }
 
-    fn detains(&mut self, region: ItemId) -> bool {
+    fn defer_removal(&mut self, region: ItemId) -> bool {
         self.regions.get_mut(&region).is_some_and(DiskRegion::defer_removal)
     }
 
@@ -301,7 +301,7 @@ impl Method for Disk {
         let Some(mut region) = self.regions.remove(&id) else { return };
         let request = cx.call.request;
         let quorum = self.shared.sets.quorum.contains(region.num);
-        cx.effects.push(Effect::HandleNothing(User::Region(id)));
+        cx.effects.push(Effect::HandleNothing(Handler::Region(id)));
         let mut cx = DiskContext::new(&mut self.shared, cx);
         if cx.shared.global() {
             let steady = region.running().is_none_or(|run| run.steady());
@@ -324,7 +324,7 @@ impl Method for Disk {
         }
     }
 
-    fn stays(&mut self, region: ItemId) {
+    fn cancel_removal(&mut self, region: ItemId) {
         if let Some(region) = self.regions.get_mut(&region) {
             region.removal_pending = false;
         }
@@ -399,14 +399,21 @@ impl Method for Disk {
         }
     }
 
-    fn cancel(&mut self, cx: Context<'_>, request: RequestId) {
+    fn cancel_store(&mut self, cx: Context<'_>, request: RequestId) {
         let mut cx = DiskContext::new(&mut self.shared, cx);
         if let Some(region) = self.regions.values_mut().find(|region| region.is_awaited_by(request)) {
             region.abort_start(Refusal::StartInterrupted, &mut cx);
         }
     }
 
-    fn message(&mut self, cx: Context<'_>, id: ItemId, message: u16, from: NodeNum, payload: &[u8]) -> i32 {
+    fn handle_message(
+        &mut self,
+        cx: Context<'_>,
+        id: ItemId,
+        message: u16,
+        from: NodeNum,
+        payload: &[u8],
+    ) -> i32 {
         let mut cx = DiskContext::new(&mut self.shared, cx);
         if let Some(region) = self.regions.get_mut(&id) {
             region.message(message, from, payload, &mut cx);
@@ -414,7 +421,7 @@ impl Method for Disk {
         0
     }
 
-    fn answered(
+    fn handle_reply(
         &mut self,
         cx: Context<'_>,
         id: ItemId,
@@ -438,11 +445,11 @@ impl Method for Disk {
         }
     }
 
-    fn stopping(&self) -> bool {
+    fn is_stopping(&self) -> bool {
         !self.stopping.is_empty()
     }
 
-    fn timeout(&mut self, cx: Context<'_>) {
+    fn handle_timeout(&mut self, cx: Context<'_>) {
         let mut cx = DiskContext::new(&mut self.shared, cx);
         if check_write_timeouts(&mut self.regions, &mut cx) {
             return;
@@ -485,7 +492,7 @@ impl Method for Disk {
     /// Normally the deadlines come from the write timeouts of the steady regions. If no region is steady,
     /// they come from the stopping regions. Peers can still time this node out in a stopping region until its
     /// final block is written.
-    fn good(&self) -> Option<FenceDeadlines> {
+    fn fence_deadlines(&self) -> Option<FenceDeadlines> {
         let Self { regions, stopping, shared } = self;
         let deadlines = || regions.values().filter_map(|region| Some((region, region.running()?.deadline?)));
         // How many more quorum regions must fail before this node self-fences. Zero means that the failure of
@@ -513,13 +520,15 @@ impl Method for Disk {
     fn stop_uncleanly(&mut self, effects: &mut Effects) {
         for (id, region) in &mut self.regions {
             if !matches!(core::mem::take(&mut region.state), RegionState::Idle) {
-                effects.act(Action::Disk(*id, DiskRequest::Close));
+                effects.push_action(Action::Disk(*id, DiskRequest::Close));
             }
         }
         // Stopping regions must not write their final block either.
         self.stopping.clear();
         self.shared.timers.stop();
     }
+
+    crate::old_names::forward_method!(all);
 }
 
 fn pin_all(regions: &BTreeMap<ItemId, DiskRegion>, shared: &mut SharedState, effects: &mut Effects) {

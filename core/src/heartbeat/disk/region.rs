@@ -16,9 +16,9 @@ use crate::ids::{ItemId, NodeNum, OpId, RequestId};
 use crate::messages::disk_io::{Access, DiskInfo, DiskRequest, Extent};
 use crate::messages::disk_log::DiskNote;
 use crate::messages::heartbeat_block::{Block, next_seq};
-use crate::messages::net_wire::Kind;
+use crate::messages::net_wire::MessageKind;
 use crate::messages::node_event::Cause;
-use crate::net::{Outgoing, SendError, User};
+use crate::net::{Handler, Outgoing, SendError};
 use crate::time::Instant;
 
 /// A region is steady after this many successful heartbeats without a membership change.
@@ -58,7 +58,7 @@ pub(super) enum RegionState {
 impl DiskRegion {
     pub(super) fn new(id: ItemId, name: Name, num: u32, key: u32, effects: &mut Effects) -> Self {
         for message in [NEGO_TIMEOUT_MSG, NEGO_APPROVE_MSG] {
-            effects.push(Effect::Handle(Kind { message, key }, 1, User::Region(id)));
+            effects.push(Effect::Handle(MessageKind { message, key }, 1, Handler::Region(id)));
         }
         let (extent, state) = (Extent::default(), RegionState::Idle);
         Self { id, name, extent, num, key, removal_pending: false, state }
@@ -120,7 +120,7 @@ impl DiskRegion {
         if u32::from(own.get()) >= blocks {
             return Err(Refusal::BeyondBlocks);
         }
-        if !info.takes(block_bytes) {
+        if !info.supports_block_size(block_bytes) {
             let (ours, device) = (block_bytes, info.sector_bytes);
             cx.note(&self.name, &info.name, DiskNote::BlockSize { ours, device });
             return Err(Refusal::WrongBlockSize(device));
@@ -356,7 +356,8 @@ impl DiskRegion {
         }
         let (own, live) = (run.own, cx.layer.fill_node_map(None));
         let send = |message, to, cx: &mut DiskContext<'_>| {
-            let (user, kind, payload) = (User::Region(id), Kind { message, key }, [own.get()].into());
+            let (user, kind, payload) =
+                (Handler::Region(id), MessageKind { message, key }, [own.get()].into());
             cx.effects.push(Effect::Send(Outgoing { user, to, kind, payload }));
         };
         let (hung, step) = run.negotiation.on_hung_write(now, own, &live, timeout);

@@ -1,7 +1,7 @@
 //! The liveness state machine for one slot, which decides when a node joins or leaves a region
 //! (`o2hb_check_slot`).
 
-use crate::messages::heartbeat_block::{Block, Found, OwnSlotCheck};
+use crate::messages::heartbeat_block::{Block, DecodedBlock, OwnSlotCheck};
 
 /// A node joins after this many changed samples (`O2HB_LIVE_THRESHOLD`).
 pub(super) const LIVE_THRESHOLD: u32 = 2;
@@ -40,34 +40,34 @@ pub enum SlotVerdict {
 
 impl Slot {
     /// Sets the baseline before the first heartbeat cycle.
-    pub fn populate(&mut self, found: &Found) {
+    pub fn populate(&mut self, found: &DecodedBlock) {
         *self =
             Self { last_seq: found.block.seq, last_generation: found.block.generation, ..Self::default() };
     }
 
     /// Whether the slot's node is live in this region.
-    pub fn live(&self) -> bool {
+    pub fn is_live(&self) -> bool {
         self.live
     }
 
     /// The number of consecutive samples without a valid change.
-    pub fn unchanged(&self) -> u32 {
+    pub fn equal_samples(&self) -> u32 {
         self.equal_samples
     }
 
     /// Marks the node as not live because the region is stopping. Returns true if it was live.
-    pub fn stop(&mut self) -> bool {
+    pub fn mark_dead(&mut self) -> bool {
         core::mem::take(&mut self.live)
     }
 
     /// The block that the local node's slot should contain.
-    pub fn expected(&self, node: u8, dead_ms: u32) -> Block {
+    pub fn expected_block(&self, node: u8, dead_ms: u32) -> Block {
         Block { seq: self.last_seq, node, generation: self.last_generation, dead_ms }
     }
 
     /// Compares the local node's slot with the block last written to it. As in the kernel, the checksum is
     /// ignored.
-    pub fn check_own(&self, node: u8, found: &Found) -> OwnSlotCheck {
+    pub fn check_own(&self, node: u8, found: &DecodedBlock) -> OwnSlotCheck {
         if self.last_seq == 0 {
             OwnSlotCheck::First
         } else if found.block.node != node {
@@ -82,13 +82,13 @@ impl Slot {
     }
 
     /// Whether the sample has a valid checksum and a new sequence number or generation.
-    pub fn changed_by(&self, found: &Found) -> bool {
+    pub fn changed_by(&self, found: &DecodedBlock) -> bool {
         found.good && (found.block.seq, found.block.generation) != (self.last_seq, self.last_generation)
     }
 
     /// Whether this cycle can skip the slot without even verifying its checksum. A slot can be skipped if its
     /// node is not live and its contents are unchanged, which is true of most slots.
-    pub fn idle(&self, slot: &[u8]) -> bool {
+    pub fn can_skip(&self, slot: &[u8]) -> bool {
         let last = (self.last_seq, self.last_generation);
         // Do not skip the slot of a node that has just restarted. Such a node is not live, but its
         // `changed_samples` has already reached the threshold. So it rejoins at the next sample, even if the
@@ -98,7 +98,7 @@ impl Slot {
     }
 
     /// Processes one sample of the slot, and returns the resulting membership change.
-    pub fn judge(&mut self, found: &Found, dead_threshold: u32) -> SlotVerdict {
+    pub fn check(&mut self, found: &DecodedBlock, dead_threshold: u32) -> SlotVerdict {
         let mut restarted = None;
         if found.good {
             let Block { seq, generation, .. } = found.block;
@@ -149,8 +149,8 @@ mod tests {
     use super::*;
     use SlotVerdict::{Joined, Same};
 
-    fn found(seq: u64, generation: u64) -> Found {
-        Found { block: Block { seq, node: 1, generation, dead_ms: 62_000 }, cksum: 0, good: true }
+    fn found(seq: u64, generation: u64) -> DecodedBlock {
+        DecodedBlock { block: Block { seq, node: 1, generation, dead_ms: 62_000 }, cksum: 0, good: true }
     }
 
     /// Feeds in samples with these sequence numbers, and returns the last verdict. The earlier samples must
@@ -158,9 +158,9 @@ mod tests {
     fn feed_samples(slot: &mut Slot, seqs: &[u64]) -> SlotVerdict {
         let (last, before) = seqs.split_last().unwrap();
         for seq in before {
-            assert_eq!(slot.judge(&found(*seq, 7), 5), Same, "{seq} of {seqs:?}");
+            assert_eq!(slot.check(&found(*seq, 7), 5), Same, "{seq} of {seqs:?}");
         }
-        slot.judge(&found(*last, 7), 5)
+        slot.check(&found(*last, 7), 5)
     }
 
     #[test]
@@ -184,17 +184,17 @@ mod tests {
         };
         let mut slot = Slot::default();
         slot.populate(&found(10, 7));
-        assert!(slot.idle(&bytes(10, 7)));
+        assert!(slot.can_skip(&bytes(10, 7)));
         let mut corrupt = bytes(10, 7);
         corrupt[60] = 1;
-        assert!(slot.idle(&corrupt));
-        assert!(!slot.idle(&bytes(11, 7)) && !slot.idle(&bytes(10, 8)) && !slot.idle(&[0; 27]));
+        assert!(slot.can_skip(&corrupt));
+        assert!(!slot.can_skip(&bytes(11, 7)) && !slot.can_skip(&bytes(10, 8)) && !slot.can_skip(&[0; 27]));
         assert_eq!(feed_samples(&mut slot, &[11, 12]), Joined);
-        assert!(!slot.idle(&bytes(12, 7)));
+        assert!(!slot.can_skip(&bytes(12, 7)));
         // The node restarts one cycle after it joined. It rejoins at the next sample, although its slot is
         // unchanged.
-        assert_eq!(slot.judge(&found(13, 8), 5), SlotVerdict::Left(LeaveReason::Restarted));
-        assert!(!slot.idle(&bytes(13, 8)));
-        assert_eq!(slot.judge(&found(13, 8), 5), Joined);
+        assert_eq!(slot.check(&found(13, 8), 5), SlotVerdict::Left(LeaveReason::Restarted));
+        assert!(!slot.can_skip(&bytes(13, 8)));
+        assert_eq!(slot.check(&found(13, 8), 5), Joined);
     }
 }

@@ -40,7 +40,7 @@ pub enum DiskPhase {
 
 impl DiskPhase {
     /// A short name for display.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::NoDevice { numbered: false } => "incomplete",
             Self::NoDevice { numbered: true } => "no device",
@@ -92,9 +92,9 @@ pub struct DiskStatus {
     pub beats: Vec<(NodeNum, Instant)>,
 }
 
-impl OwnSlot {
+impl OwnSlotMismatch {
     /// Explains the likely cause of the mismatch.
-    pub fn meaning(&self) -> &'static str {
+    pub fn likely_cause(&self) -> &'static str {
         match self.own {
             _ if self.found == Block::default() => "was zeroed",
             OwnSlotCheck::OtherNode => "was overwritten by another node",
@@ -118,14 +118,14 @@ pub struct StoppingStatus {
 impl DiskStatus {
     /// Returns the time since the last successful heartbeat if the region is steady and its next heartbeat is
     /// late. Like the write timeout, the time is measured from the submission of the write.
-    pub fn silent(&self, now: Instant) -> Option<Duration> {
+    pub fn time_without_heartbeat(&self, now: Instant) -> Option<Duration> {
         let silent = now.since(self.last_good.filter(|_| self.steady)?);
         (silent > PERIOD * 3 / 2).then_some(silent)
     }
 
     /// Returns the minimum and maximum time until the start finishes, not counting disk latency. The minimum
     /// assumes that every heartbeat succeeds.
-    pub fn start_takes(&self, now: Instant) -> Option<(Duration, Duration)> {
+    pub fn remaining_start_time(&self, now: Instant) -> Option<(Duration, Duration)> {
         let beats = |count: u32| match count.saturating_sub(u32::from(self.beating)) {
             0 => Duration::ZERO,
             count => {
@@ -138,7 +138,7 @@ impl DiskStatus {
 
     /// Whether the region's start is certain to fail. That is the case when too few cycles remain for the
     /// heartbeats that must still succeed.
-    pub fn start_is_lost(&self) -> bool {
+    pub fn start_must_fail(&self) -> bool {
         self.beats_left > self.beats_limit
     }
 }
@@ -147,7 +147,7 @@ impl DiskStatus {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Findings {
     /// The last mismatch in the local node's slot.
-    pub own_slot: Option<OwnSlot>,
+    pub own_slot: Option<OwnSlotMismatch>,
     /// The wall-clock time (since the epoch) and errno of the last failed heartbeat read or write.
     pub failed: Option<(Duration, Errno)>,
     /// The live nodes whose dead threshold differs from this node's, each with its threshold in milliseconds.
@@ -170,7 +170,7 @@ pub struct BeatCount {
 
 /// A mismatch between the local node's slot and the block last written to it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct OwnSlot {
+pub struct OwnSlotMismatch {
     /// The wall-clock time (since the epoch) of the last mismatch.
     pub at: Duration,
     /// The field that differed.
@@ -210,7 +210,7 @@ impl Diagnostics {
 
     pub(super) fn record_own_slot_mismatch(&mut self, at: Duration, own: OwnSlotCheck, found: Block) {
         let beats = self.findings.own_slot.map_or(0, |before| before.beats).saturating_add(1);
-        self.findings.own_slot = Some(OwnSlot { at, own, found, beats });
+        self.findings.own_slot = Some(OwnSlotMismatch { at, own, found, beats });
     }
 
     pub(super) fn record_failure(&mut self, at: Duration, errno: Errno) {

@@ -190,7 +190,7 @@ impl From<u32> for SystemStatus {
 
 /// A message type and key, which together select a handler.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Kind {
+pub struct MessageKind {
     /// The type of the message.
     pub message: u16,
     /// The key, which identifies an instance such as a region.
@@ -218,7 +218,7 @@ pub enum Message<'a> {
     /// A request. The peer replies with a `Status` message that carries the same ticket.
     Request {
         /// The message type and key.
-        kind: Kind,
+        kind: MessageKind,
         /// The fields that the peer copies into its reply, so that the reply can be matched to this request.
         ticket: Ticket,
         /// At most [`PAYLOAD_MAX`] bytes.
@@ -227,7 +227,7 @@ pub enum Message<'a> {
     /// The reply to a request. It repeats the request's kind and ticket.
     Status {
         /// The kind of the request.
-        kind: Kind,
+        kind: MessageKind,
         /// The ticket of the request that this message answers.
         ticket: Ticket,
         /// The transport-level status: `Ok` if a handler was called, otherwise the reason why not.
@@ -263,7 +263,7 @@ impl fmt::Display for ProtocolError {
 struct Header {
     magic: u16,
     length: u16,
-    kind: Kind,
+    kind: MessageKind,
     ticket: Ticket,
     system: u32,
     status: i32,
@@ -271,7 +271,7 @@ struct Header {
 
 impl Header {
     fn bare(magic: u16) -> Self {
-        let (kind, ticket) = (Kind { message: 0, key: 0 }, Ticket::default());
+        let (kind, ticket) = (MessageKind { message: 0, key: 0 }, Ticket::default());
         Self { magic, length: 0, kind, ticket, system: 0, status: 0 }
     }
 
@@ -294,7 +294,7 @@ impl Header {
         Self {
             magic: short(0),
             length: short(2),
-            kind: Kind { message: short(4), key: long(16) },
+            kind: MessageKind { message: short(4), key: long(16) },
             ticket: Ticket { number: long(20), pad: short(6) },
             system: long(8),
             status: i32::from_be_bytes(field(bytes, 12)),
@@ -367,3 +367,6 @@ fn field<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
 
 #[cfg(test)]
 mod tests;
+
+#[doc(hidden)]
+pub use crate::old_names::wire::*;

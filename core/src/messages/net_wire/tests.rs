@@ -21,7 +21,7 @@ fn kernel_handshake_round_trips() {
 
 #[test]
 fn kernel_messages_round_trip() {
-    let kind = |message| Kind { message, key: 0x4cd7_1b4e };
+    let kind = |message| MessageKind { message, key: 0x4cd7_1b4e };
     let status = |message| Message::Status {
         kind: kind(message),
         ticket: 0.into(),

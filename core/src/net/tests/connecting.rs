@@ -3,7 +3,7 @@
 use super::*;
 use crate::error::Errno;
 
-const REFUSED: Closing = Closing::Reset(Errno(111));
+const REFUSED: CloseCause = CloseCause::Reset(Errno(111));
 
 #[test]
 fn the_higher_node_connects_when_it_sees_the_lower_one() {
@@ -73,7 +73,7 @@ fn rejected_connection_is_closed_and_logged() {
     // Events of refused connections are ignored.
     net.effects.clear();
     net.receive(ConnectionId::Accepted(12), &[0; 64]);
-    net.event(NetEvent::Closed(ConnectionId::Accepted(15), Closing::Ended));
+    net.event(NetEvent::Closed(ConnectionId::Accepted(15), CloseCause::Ended));
     assert!(net.effects.is_empty());
     net.message(connection, Impairment::KeepaliveRequest);
     assert_eq!(net.sent(connection).len(), 24);
@@ -170,7 +170,7 @@ fn partial_handshake_times_out() {
 
 #[test]
 fn lost_connection_is_retried_after_the_expiry_timer() {
-    for (closing, state) in [(Closing::Ended, 8), (REFUSED, 7)] {
+    for (closing, state) in [(CloseCause::Ended, 8), (REFUSED, 7)] {
         let (mut net, connection) = Fixture::outbound();
         net.wait(700);
         net.effects.clear();
@@ -220,7 +220,7 @@ fn failed_connect_call_is_logged_and_retried() {
     net.up(1);
     net.wait(0);
     let attempt = net.attempt();
-    net.event(NetEvent::Closed(attempt, Closing::NotTried(Errno(101))));
+    net.event(NetEvent::Closed(attempt, CloseCause::NotTried(Errno(101))));
     let line = "o2net: Connect attempt to node n1 (num 1) at 10.9.0.1:7777 failed with errno -101";
     assert_eq!(net.log_lines(), [line]);
     net.wait(1000);

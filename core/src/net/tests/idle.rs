@@ -145,7 +145,7 @@ fn after_a_pause_received_messages_precede_timers() {
 fn new_connection_does_not_inherit_the_idle_state() {
     let (mut net, connection) = Fixture::outbound();
     net.wait(5000);
-    net.event(NetEvent::Closed(connection, Closing::Ended));
+    net.event(NetEvent::Closed(connection, CloseCause::Ended));
     net.wait(1000);
     let connection = net.establish_outbound();
     net.effects.clear();

@@ -3,8 +3,8 @@
 use super::wire::{PAYLOAD_MAX, Ticket};
 use super::*;
 
-const USER: User = User::Region(ItemId(77));
-const KIND: Kind = Kind { message: 1, key: 0x4cd7_1b4e };
+const USER: Handler = Handler::Region(ItemId(77));
+const KIND: MessageKind = MessageKind { message: 1, key: 0x4cd7_1b4e };
 
 impl Fixture {
     fn send(&mut self, to: u8, payload: &[u8]) {
@@ -90,7 +90,7 @@ fn requests_are_numbered_and_each_is_answered_once() {
     // The lowest free message number is reused.
     net.send(2, b"d");
     assert_eq!(net.sent(connection)[3 * 25 + 23..], [0, b'd']);
-    net.event(NetEvent::Closed(connection, Closing::Ended));
+    net.event(NetEvent::Closed(connection, CloseCause::Ended));
     assert_eq!(net.answers()[2..], [Err(SendError::System(SystemStatus::Died)); 2]);
     net.down(2);
     assert_eq!(net.answers().len(), 4);
@@ -122,7 +122,7 @@ fn request_fails_without_a_peer_or_a_timely_connection() {
     net.wait(1);
     assert_eq!(net.answers()[1..], [Err(SendError::NotConnected)]);
     let (mut net, connection) = Fixture::connected(1, 2);
-    net.event(NetEvent::Closed(connection, Closing::Ended));
+    net.event(NetEvent::Closed(connection, CloseCause::Ended));
     net.send(2, b"x");
     assert_eq!(net.answers(), [Err(SendError::NotConnected)]);
 }
@@ -133,7 +133,7 @@ fn request_is_queued_during_a_reconnect() {
     // The node with the lower number never connects. For this node, the attempt starts when it accepts the
     // peer's new connection.
     let (mut net, connection) = Fixture::connected(1, 2);
-    net.event(NetEvent::Closed(connection, Closing::Ended));
+    net.event(NetEvent::Closed(connection, CloseCause::Ended));
     let again = net.accept(2, 2);
     net.send(2, b"x");
     assert!(net.answers().is_empty());
@@ -142,7 +142,7 @@ fn request_is_queued_during_a_reconnect() {
     // The node with the higher number reconnects immediately if the lost connection was idle.
     let (mut net, connection) = Fixture::outbound();
     net.wait(6000);
-    net.event(NetEvent::Closed(connection, Closing::Ended));
+    net.event(NetEvent::Closed(connection, CloseCause::Ended));
     net.wait(0);
     let again = net.attempt();
     assert_ne!(again, connection);
@@ -158,7 +158,7 @@ fn without_quorum_requests_wait_until_the_node_is_down() {
     let (mut net, connection) = Fixture::connected(1, 2);
     net.timing.quorum_delay = None;
     net.send(2, b"x");
-    net.event(NetEvent::Closed(connection, Closing::Ended));
+    net.event(NetEvent::Closed(connection, CloseCause::Ended));
     net.send(2, b"y");
     net.wait(100_000);
     assert!(net.answers().is_empty());

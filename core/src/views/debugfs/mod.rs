@@ -12,7 +12,7 @@ use crate::error::Refusal;
 use crate::heartbeat::Disk;
 use crate::ids::ItemId;
 use crate::time::{Instant, Now};
-use crate::tree::{Attribute, Context, Kind, NewDirectory, Owner, Tree, files, kinds};
+use crate::tree::{Attribute, Context, ItemType, NewDirectory, Owner, Tree, files, kinds};
 
 const fn file(name: &'static str) -> Attribute {
     Attribute { name, mode: 0o400, waits: false }
@@ -38,9 +38,9 @@ files! {
 
 kinds! {
     enum Directory {
-        O2hb = Kind { name: "o2hb", makes: false, links: false, attributes: O2hbFile::ATTRIBUTES },
-        Region = Kind { name: "region", makes: false, links: false, attributes: RegionDebugFile::ATTRIBUTES },
-        O2net = Kind { name: "o2net", makes: false, links: false, attributes: o2net::File::ATTRIBUTES },
+        O2hb = ItemType { name: "o2hb", makes: false, links: false, attributes: O2hbFile::ATTRIBUTES },
+        Region = ItemType { name: "region", makes: false, links: false, attributes: RegionDebugFile::ATTRIBUTES },
+        O2net = ItemType { name: "o2net", makes: false, links: false, attributes: o2net::File::ATTRIBUTES },
     }
 }
 
@@ -76,7 +76,7 @@ impl Debugfs {
     pub(crate) fn remove_region(&mut self, region: ItemId, now: Now) {
         if let Some(dir) = self.dirs.remove(&region) {
             self.regions.remove(&dir);
-            self.tree.take_away(dir, now);
+            self.tree.remove(dir, now);
         }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use roxmltree::Node;
-use uo2cb_core::judge::service::Service;
+use uo2cb_core::checker::service::Service;
 use uo2cb_sys::error::CommandError;
 
 use super::cib_query::{

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use uo2cb_core::judge::service::{self, Checker, Fault};
+use uo2cb_core::checker::service::{self, Checker, Fault};
 use uo2cb_core::{Instant, NodeNum};
 
 use super::model::{ClusterModel, Resource, Role, Roles};

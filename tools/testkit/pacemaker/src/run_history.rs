@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use uo2cb_core::judge::service::Instance;
+use uo2cb_core::checker::service::Instance;
 
 use super::model::ClusterModel;
 use super::scenario::Scenario;

@@ -6,7 +6,7 @@ use crate::FenceMethod;
 
 /// The milliseconds until this node self-fences, and until peers declare it dead.
 fn remaining_ms(sim: &Sim) -> Option<[u128; 2]> {
-    let Beats::Good(good) = sim.beats() else { return None };
+    let HeartbeatState::Good(good) = sim.beats() else { return None };
     let now = Instant::at(sim.harness.mono);
     Some([good.until, good.dead].map(|at| at.since(now).as_millis()))
 }
@@ -15,23 +15,23 @@ fn assert_fenced_at_deadline(sim: &mut Sim, case: &str) {
     let [until, _] = remaining_ms(sim).unwrap();
     sim.wait(until as u64 - 1);
     assert_eq!(sim.fence_count(), 0, "{case}");
-    assert!(matches!(sim.beats(), Beats::Good(_)), "{case}");
+    assert!(matches!(sim.beats(), HeartbeatState::Good(_)), "{case}");
     sim.wait(1);
-    assert_eq!((sim.fence_count(), sim.beats()), (1, Beats::Fenced), "{case}");
+    assert_eq!((sim.fence_count(), sim.beats()), (1, HeartbeatState::Fenced), "{case}");
     sim.wait(100_000);
-    assert_eq!(sim.beats(), Beats::Fenced, "{case}");
+    assert_eq!(sim.beats(), HeartbeatState::Fenced, "{case}");
 }
 
 #[test]
 fn no_deadline_before_first_region_is_steady() {
     let mut sim = Sim::new();
-    assert_eq!(sim.beats(), Beats::Unwatched);
+    assert_eq!(sim.beats(), HeartbeatState::Unwatched);
     let request = sim.start();
     while sim.harness.done(request).is_none() {
-        assert_eq!(sim.beats(), Beats::Unwatched);
+        assert_eq!(sim.beats(), HeartbeatState::Unwatched);
         sim.wait(100);
     }
-    let Beats::Good(good) = sim.beats() else { panic!() };
+    let HeartbeatState::Good(good) = sim.beats() else { panic!() };
     assert_eq!((good.timeout, good.dead.since(good.until)), (Duration::from_secs(60), PERIOD));
     // A start that fails changes nothing.
     sim.add_region('S');
@@ -74,7 +74,7 @@ fn oldest_heartbeat_sets_deadline_until_its_region_is_removed() {
     sim.wait(100_000);
     assert_eq!(sim.fence_count(), 0);
     sim.remove('R');
-    assert_eq!(sim.beats(), Beats::Unwatched);
+    assert_eq!(sim.beats(), HeartbeatState::Unwatched);
     sim.add_region('T');
     sim.steady('T');
     assert!(remaining_ms(&sim).is_some());
@@ -85,13 +85,13 @@ fn no_deadline_without_local_node_or_after_shutdown() {
     let mut sim = Sim::started();
     sim.harness.write("cluster/c/node/n0/local", "0").unwrap();
     sim.serve();
-    assert_eq!(sim.beats(), Beats::Unwatched);
+    assert_eq!(sim.beats(), HeartbeatState::Unwatched);
     let mut sim = Sim::started();
     sim.harness.input(Input::Shutdown);
     // If the final block is never written, peers will declare this node dead.
     assert!(remaining_ms(&sim).is_some());
     sim.serve();
-    assert_eq!((sim.beats(), sim.harness.log.last()), (Beats::Unwatched, Some(&Action::Stopped)));
+    assert_eq!((sim.beats(), sim.harness.log.last()), (HeartbeatState::Unwatched, Some(&Action::Stopped)));
 }
 
 /// The disk of region R hangs while R is being removed. Peers do not declare this node dead as long as region
@@ -117,7 +117,7 @@ fn stopping_region_sets_deadline_only_if_none_is_steady() {
         } else {
             sim.remove('S');
         }
-        assert_eq!(sim.beats(), Beats::Unwatched, "{shut_down}");
+        assert_eq!(sim.beats(), HeartbeatState::Unwatched, "{shut_down}");
     }
 }
 
@@ -184,23 +184,26 @@ fn no_deadline_when_only_failed_regions_remain() {
     sim.remove('B');
     assert!(remaining_ms(&sim).unwrap()[0] > 57_000, "region E is still heartbeating");
     sim.remove('E');
-    assert_eq!(sim.beats(), Beats::Unwatched);
+    assert_eq!(sim.beats(), HeartbeatState::Unwatched);
     sim.wait(100_000);
     assert_eq!(sim.fence_count(), 0);
     sim.remove('A');
-    assert_eq!(sim.beats(), Beats::Unwatched);
+    assert_eq!(sim.beats(), HeartbeatState::Unwatched);
 }
 
 #[test]
 fn user_heartbeat_has_no_deadline() {
     let mut harness = Harness::user();
-    assert!(!harness.engine.own().up);
+    assert!(!harness.engine.local_node().up);
     let request = harness.submit_link("cluster/c/node/n0", "cluster/c/heartbeat/R/n0");
-    assert_eq!((harness.done(request), harness.engine.beats()), (Some(Ok(())), Beats::Unwatched));
+    assert_eq!(
+        (harness.done(request), harness.engine.heartbeat_state()),
+        (Some(Ok(())), HeartbeatState::Unwatched)
+    );
     // The node has no fence deadline, but must still be reported as up, because peers may rely on the node.
-    let own = harness.engine.own();
+    let own = harness.engine.local_node();
     assert_eq!((own.cluster.unwrap().to_string(), own.node.unwrap().to_string()), ("c".into(), "n0".into()));
     assert_eq!((own.num, own.up, own.fence_method), (NodeNum::new(0), true, FenceMethod::Reset));
     harness.write("cluster/c/fence_method", "panic\n").unwrap();
-    assert_eq!(harness.engine.own().fence_method, FenceMethod::Panic);
+    assert_eq!(harness.engine.local_node().fence_method, FenceMethod::Panic);
 }

@@ -7,7 +7,7 @@ use core::time::Duration;
 use super::*;
 use crate::driver_interface::{Action, Input};
 use crate::error::Errno;
-use crate::fence::Beats;
+use crate::fence::HeartbeatState;
 use crate::ids::{NodeNum, RequestId, View};
 use crate::testing::{Harness, REGION, Registration};
 
@@ -301,7 +301,7 @@ impl Sim {
         }
     }
 
-    fn slot(&self, num: usize) -> Found {
+    fn slot(&self, num: usize) -> DecodedBlock {
         Block::decode(&self.disks[&'R'][num * BLOCK_BYTES..][..BLOCK_BYTES])
     }
 
@@ -322,8 +322,8 @@ impl Sim {
         self.harness.read_in(View::Debugfs, &alloc::format!("o2hb/{file}"))
     }
 
-    fn beats(&self) -> Beats {
-        self.harness.engine.beats()
+    fn beats(&self) -> HeartbeatState {
+        self.harness.engine.heartbeat_state()
     }
 
     fn fence_count(&self) -> usize {

@@ -26,7 +26,7 @@ impl Sim {
     }
 
     fn silent_ms(&self) -> Option<u128> {
-        self.disk_status().silent(self.now()).map(|silent| silent.as_millis())
+        self.disk_status().time_without_heartbeat(self.now()).map(|silent| silent.as_millis())
     }
 }
 
@@ -83,13 +83,13 @@ fn start_time_estimate_bounds_the_actual_time() {
         if let Some(result) = sim.harness.done(request) {
             break result;
         }
-        bounds.push((took, sim.disk_status().start_takes(sim.now()).unwrap()));
-        assert!(!sim.disk_status().start_is_lost());
+        bounds.push((took, sim.disk_status().remaining_start_time(sim.now()).unwrap()));
+        assert!(!sim.disk_status().start_must_fail());
         sim.wait(100);
         took += 100;
     };
     assert_eq!((result, bounds.len()), (Ok(()), 80));
-    assert_eq!(sim.disk_status().start_takes(sim.now()), None);
+    assert_eq!(sim.disk_status().remaining_start_time(sim.now()), None);
     for (at, (least, most)) in bounds {
         let left = Duration::from_millis(took - at);
         assert!(least <= left && left <= most && most < Duration::from_secs(18), "{at}: {least:?} {most:?}");
@@ -104,7 +104,7 @@ fn status_reports_start_that_cannot_succeed() {
     let request = sim.start();
     let mut lost = 0;
     while sim.harness.done(request).is_none() {
-        lost += u32::from(sim.disk_status().start_is_lost());
+        lost += u32::from(sim.disk_status().start_must_fail());
         sim.wait(1000);
     }
     assert_eq!(lost, 4, "the start is reported as lost during the last two of nine cycles");
@@ -182,7 +182,7 @@ fn own_slot_mismatch_is_logged_with_both_values() {
         assert_eq!(sim.log_lines(&alloc::format!("{line} on device (vda): {values}")).len(), 1, "{values}");
         let status = sim.disk_status().findings.own_slot.unwrap();
         assert_eq!((status.own, status.found, status.beats), (own, found, beats));
-        assert!(status.meaning().contains(meaning), "{}", status.meaning());
+        assert!(status.likely_cause().contains(meaning), "{}", status.likely_cause());
     }
     let at = sim.disk_status().findings.own_slot.unwrap().at;
     sim.wait(10_000);
@@ -324,7 +324,7 @@ fn regions_can_be_read_in_pages() {
         all.extend(part);
     }
     assert_eq!(all, engine.status().regions);
-    assert_eq!((all.len(), engine.overview().regions.len()), (10, 0));
+    assert_eq!((all.len(), engine.status_without_regions().regions.len()), (10, 0));
     // The last region of a page may be removed before the next page is read.
     let fourth = all[3].id;
     sim.harness.rmdir("cluster/c/heartbeat/R3").unwrap();

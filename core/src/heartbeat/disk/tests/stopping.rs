@@ -28,7 +28,7 @@ fn rmdir_sends_down_events_writes_generation_0_and_closes() {
     assert_eq!(sim.harness.done(rmdir), Some(Ok(())));
     assert_eq!(sim.close_count(), 1);
     let at = |wanted: fn(&Action) -> bool| sim.harness.log.iter().position(wanted).unwrap();
-    let write = at(Action::writes);
+    let write = at(Action::is_disk_write);
     assert!(write < at(|action| matches!(action, Action::Disk(_, DiskRequest::Close))));
     assert_eq!(sim.debugfs("livenodes"), "\n");
 }

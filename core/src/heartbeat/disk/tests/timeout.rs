@@ -105,7 +105,7 @@ fn node_resumed_after_timeout_fences_before_any_input() {
             2 => drop(sim.harness.submit_rmdir(REGION)),
             _ => sim.harness.input(Input::Shutdown),
         }
-        let written = sim.harness.log.iter().any(Action::writes);
+        let written = sim.harness.log.iter().any(Action::is_disk_write);
         // Only the log records that explain the fence may precede the fence action.
         let is_log_record = |action: &&Action| matches!(action, Action::Note(_) | Action::Watched(..));
         let records = sim.harness.log.iter().take_while(is_log_record).collect::<Vec<_>>();

@@ -514,10 +514,10 @@ impl Service for Monitor {
         }
     }
 
-    fn look(&self, view: View, look: &mut dyn FnMut(&Tree)) {
+    fn with_tree(&self, view: View, read: &mut dyn FnMut(&Tree)) {
         threads::mark_node_thread();
         // A read gives the engine no input, so there are no actions to carry out.
-        self.with_lock(|state| look(state.engine.tree(view)));
+        self.with_lock(|state| read(state.engine.tree(view)));
     }
 
     fn show(&self, view: View, item: ItemId, attribute: u8, show: &mut dyn FnMut(Vec<u8>)) {
@@ -543,11 +543,11 @@ impl Service for Monitor {
         });
     }
 
-    fn traces(&self) -> bool {
+    fn is_tracing(&self) -> bool {
         self.traces
     }
 
-    fn thread(&self, name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<JoinHandle<()>> {
+    fn spawn_thread(&self, name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<JoinHandle<()>> {
         threads::spawn(name, ThreadKind::Monitor, body)
     }
 }

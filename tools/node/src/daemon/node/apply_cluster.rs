@@ -1,6 +1,6 @@
 //! Creates a [`Cluster`] in a node's configfs tree.
 
-use uo2cb_core::{Refusal, not_bound};
+use uo2cb_core::{Refusal, explain_bind_error};
 
 use super::Node;
 use crate::daemon::net::LOOPBACK_ONLY;
@@ -40,7 +40,7 @@ impl Cluster {
 
         tree.write(&format!("node/{}/local", local.name), 1).map_err(|error| match error {
             Error::Setup(_, refusal @ Refusal::System(errno)) => {
-                let why = not_bound(errno, &local.address.ip().to_string(), local.address.port());
+                let why = explain_bind_error(errno, &local.address.ip().to_string(), local.address.port());
                 Error::Setup(format!("node {} cannot listen: {why}", local.name), refusal)
             }
             other => other,

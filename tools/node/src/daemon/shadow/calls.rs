@@ -49,7 +49,7 @@ pub(super) fn submit(
     // As with FUSE, stat(2) is neither traced nor an input of the engine.
     if let Op::Stat(object) = op {
         let mut attr = Err(Refusal::Gone);
-        monitor.look(view_of(tree), &mut |tree| attr = tree.attr(object));
+        monitor.with_tree(view_of(tree), &mut |tree| attr = tree.attr(object));
         done(call, attr.map(Answer::Attr));
         return Ok(());
     }
@@ -117,7 +117,7 @@ fn translate<'a>(monitor: &Monitor, request: &'a Request) -> Result<(Tree, Op<'a
 
 fn find(monitor: &Monitor, tree: Tree, path: &[u8]) -> Result<Object, Refusal> {
     let mut found = Ok(Object::Dir(ItemId::ROOT));
-    monitor.look(view_of(tree), &mut |tree| {
+    monitor.with_tree(view_of(tree), &mut |tree| {
         for name in path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {
             found = match found {
                 Ok(Object::Dir(dir)) => tree.find(dir, name).map(|attr| attr.object),
@@ -142,7 +142,7 @@ fn open(monitor: &Monitor, id: AttributeId, flags: i32) -> Result<Op<'static>, E
     // debugfs allows every access mode.
     let mut is_allowed = true;
     if id.tree != Tree::Debugfs {
-        monitor.look(view_of(id.tree), &mut |tree| {
+        monitor.with_tree(view_of(id.tree), &mut |tree| {
             is_allowed = tree.may_open(item, attribute, read, write).is_ok()
         });
     }

@@ -104,7 +104,7 @@ impl ShadowFiles {
         find: impl Fn(&EngineTree) -> Option<Object>,
     ) -> io::Result<()> {
         let mut new = Vec::new();
-        self.monitor.look(view, &mut |tree| match find(tree) {
+        self.monitor.with_tree(view, &mut |tree| match find(tree) {
             Some(object @ (Object::Dir(id) | Object::Link(id))) if !self.items.contains_key(&(view, id)) => {
                 list(tree, object, path.clone(), &mut new);
             }

@@ -390,7 +390,7 @@ mod tests {
     /// The supervisor fills the key `rule` with the `Display` form of the checker's rule.
     #[test]
     fn every_rule_of_the_checker_is_recognized() {
-        use uo2cb_core::judge::Rule;
+        use uo2cb_core::checker::Rule;
 
         for (rule, expected) in [
             (Rule::Alive, StackRule::Alive),

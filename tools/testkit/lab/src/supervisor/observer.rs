@@ -25,7 +25,7 @@ use rustix::io::Errno;
 use rustix::process::{PidfdFlags, pidfd_open};
 use serde_json::json;
 use uo2cb_core as core;
-use uo2cb_core::judge::{Checker, Event, Link, RequiredMembers, Verdict};
+use uo2cb_core::checker::{Checker, Event, Link, RequiredMembers, Verdict};
 use uo2cb_core::{Name, NodeNum, NodeSet};
 use uo2cb_node::control::{Client, Failure};
 use uo2cb_node::setup::Member;

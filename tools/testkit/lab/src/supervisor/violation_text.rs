@@ -1,7 +1,7 @@
 //! Formats the checker's verdicts as human-readable text.
 
 use uo2cb_core::NodeSet;
-use uo2cb_core::judge::{LivenessGoal, UnmetCondition, Verdict, Violation};
+use uo2cb_core::checker::{LivenessGoal, UnmetCondition, Verdict, Violation};
 use uo2cb_protocol::StackRule;
 
 const MAX_LISTED_CONDITIONS: usize = 3;

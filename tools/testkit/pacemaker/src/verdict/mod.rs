@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use uo2cb_core::Instant;
-use uo2cb_core::judge::service::{self, Checker, Fence};
+use uo2cb_core::checker::service::{self, Checker, Fence};
 use uo2cb_sys::error::CommandError;
 
 use super::message_lists::{MAX_LISTED, join_with_and};

@@ -468,4 +468,4 @@ impl Checker {
 }
 
 #[doc(hidden)]
-pub use crate::old_names::judge::*;
+pub use crate::old_names::checker::*;
