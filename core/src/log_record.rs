@@ -7,10 +7,9 @@ use core::fmt;
 use core::time::Duration;
 
 use crate::address::Address;
-use crate::entry_name::Name;
+use crate::entry_name::{Name, is_ln_temporary_name};
 use crate::error::Refusal;
 use crate::escape::escape_bytes;
-use crate::failure_details::is_ln_temporary_name;
 use crate::fence::{FenceMethod, FenceReason};
 use crate::ids::{Caller, ConsumerId, RequestId, View};
 use crate::logmask::Subject;

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use crate::address::parse_address;
 use crate::consumer_registry::Consumers;
-use crate::entry_name::Name;
+use crate::entry_name::{Name, is_ln_temporary_name};
 use crate::error::{Errno, Refusal};
 use crate::heartbeat::disk::{DiskPhase, Extent};
 use crate::heartbeat::{Disk, User};
@@ -162,12 +162,6 @@ pub(crate) fn error_context(
         Refusal::System(_) if region(item).is_some() => Some("cannot open the device".into()),
         _ => None,
     }
-}
-
-/// Whether this is a name under which GNU ln creates a symlink that is to replace another one. ln takes EEXIST
-/// for a collision of names, and tries 238,328 of them.
-pub(crate) fn is_ln_temporary_name(name: &[u8]) -> bool {
-    name.len() == 8 && name.starts_with(b"Cu") && name.iter().all(u8::is_ascii_alphanumeric)
 }
 
 fn path(items: &Items, item: ItemId) -> String {

@@ -4,6 +4,8 @@ use core::time::Duration;
 
 use crc32fast::Hasher;
 
+/// The heartbeat interval (`O2HB_REGION_TIMEOUT_MS`).
+pub const PERIOD: Duration = Duration::from_millis(2000);
 /// Wall-clock seconds are clamped to this value (the year 3058) when they are used as a sequence number.
 const CLOCK_LIMIT: u64 = 1 << 35;
 /// Sequence numbers at or above this limit are invalid even if the checksum matches. A healthy node never

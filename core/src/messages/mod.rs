@@ -5,6 +5,7 @@
 
 pub(crate) mod disk_io;
 pub(crate) mod disk_log;
+pub(crate) mod disk_status;
 pub(crate) mod heartbeat_block;
 pub(crate) mod net_io;
 pub(crate) mod net_log;

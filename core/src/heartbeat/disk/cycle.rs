@@ -6,14 +6,15 @@ use core::time::Duration;
 
 use super::PERIOD;
 use super::context::{DiskContext, DiskTimer, TIMER_COUNT};
+use super::diagnostics::Diagnostics;
 use super::slot_liveness::{LeaveReason, Slot, SlotVerdict};
-use super::status::{Diagnostics, Findings};
 use super::timeout_negotiation::Negotiation;
 use crate::entry_name::Name;
 use crate::error::Errno;
 use crate::ids::{ItemId, NodeNum, NodeSet, OpId, RequestId};
 use crate::messages::disk_io::{Access, DiskInfo, DiskRequest, Extent};
 use crate::messages::disk_log::DiskNote;
+use crate::messages::disk_status::Findings;
 use crate::messages::heartbeat_block::{Block, DecodedBlock, OwnSlotCheck, SEQ_LIMIT, next_seq};
 use crate::messages::node_event::Cause;
 use crate::time::Instant;

@@ -10,9 +10,9 @@
 mod attributes;
 mod context;
 mod cycle;
+mod diagnostics;
 mod region;
 mod slot_liveness;
-mod status;
 #[cfg(test)]
 mod tests;
 mod timeout_negotiation;
@@ -27,7 +27,6 @@ use self::context::{DiskContext, DiskTimer, SharedState};
 use self::cycle::RunningRegion;
 use self::region::{DiskRegion, RegionState, Stopping};
 pub use self::slot_liveness::{LeaveReason, Slot, SlotVerdict};
-pub use self::status::{BeatCount, DiskPhase, DiskStatus, Findings, OwnSlotMismatch, StoppingStatus};
 use super::method_trait::{Context, Method};
 use crate::attr_text::line;
 use crate::call_context::Call;
@@ -40,14 +39,15 @@ use crate::ids::{ItemId, NodeNum, RequestId};
 use crate::log_record::Note;
 pub use crate::messages::disk_io::{Access, DiskInfo, DiskRequest, DiskResult, Extent, OpenRequest};
 pub use crate::messages::disk_log::DiskNote;
-pub use crate::messages::heartbeat_block::{Block, DecodedBlock, OwnSlotCheck, SEQ_LIMIT};
+pub use crate::messages::disk_status::{
+    BeatCount, DiskPhase, DiskStatus, Findings, OwnSlotMismatch, StoppingStatus,
+};
+pub use crate::messages::heartbeat_block::{Block, DecodedBlock, OwnSlotCheck, PERIOD, SEQ_LIMIT};
 use crate::messages::node_event::EventScope;
 use crate::net::{Handler, SendError};
 use crate::time::Instant;
 use crate::tree::{ItemType, Stored};
 
-/// The heartbeat interval (`O2HB_REGION_TIMEOUT_MS`).
-pub const PERIOD: Duration = Duration::from_millis(2000);
 /// `O2NM_MAX_REGIONS` in the kernel.
 const MAX_GLOBAL_REGIONS: u32 = 32;
 /// A dead threshold less than or equal to this value is ignored (`O2HB_MIN_DEAD_THRESHOLD`).
