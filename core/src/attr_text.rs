@@ -1,5 +1,7 @@
 //! Helpers for formatting and parsing attribute values.
 
+use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::{self, Display, Write};
 
@@ -17,4 +19,13 @@ pub(crate) fn line(out: &mut Vec<u8>, value: impl Display) {
 
 pub(crate) fn chomp(data: &[u8]) -> &[u8] {
     data.strip_suffix(b"\n").unwrap_or(data)
+}
+
+/// Names the attributes whose flag says that they are not set yet.
+pub(crate) fn list_missing(attributes: [(&str, bool); 3]) -> String {
+    let names: Vec<_> = attributes.iter().filter_map(|&(name, missing)| missing.then_some(name)).collect();
+    match &names[..] {
+        [first, middle, last] => format!("missing {first}, {middle} and {last}"),
+        few => format!("missing {}", few.join(" and ")),
+    }
 }

@@ -130,9 +130,9 @@ pub use effect::{Effect, Effects};
 pub use entry_name::Name;
 pub use error::{Errno, Refusal};
 pub use fence::{FenceDeadlines, FenceMethod};
-pub use heartbeat::disk::{DiskPhase, DiskStatus, StoppingStatus};
 pub use ids::{Caller, ItemId, NodeNum, NodeSet, RequestId, View};
 pub use kernel_version::{Release, UnknownRelease};
+pub use messages::disk_status::{DiskPhase, DiskStatus, StoppingStatus};
 pub use status::{ClusterStatus, NodeStatus, RegionStatus, Status};
 pub use time::{Instant, Now, Timestamp};
 

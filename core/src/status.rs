@@ -7,8 +7,9 @@ use crate::address::Address;
 use crate::consumer_registry::Consumers;
 use crate::entry_name::Name;
 use crate::fence::FenceMethod;
-use crate::heartbeat::disk::{Disk, DiskPhase, DiskStatus, StoppingStatus};
+use crate::heartbeat::Method;
 use crate::ids::{ItemId, NodeNum, NodeSet};
+use crate::messages::disk_status::{DiskPhase, DiskStatus, StoppingStatus};
 use crate::messages::node_event::NodeName;
 use crate::net::PeerStatus;
 use crate::quorum::QuorumStatus;
@@ -66,7 +67,7 @@ impl Status {
             methods: heartbeat.available().collect(),
             cluster,
             regions: Vec::new(),
-            stopping: heartbeat.get::<Disk>().into_iter().flat_map(Disk::stopping_regions).collect(),
+            stopping: heartbeat.methods().flat_map(Method::stopping_regions).collect(),
             consumers: consumers.delivery.callbacks().len(),
             listens: machines.net.listens(),
             peers: machines.net.status().collect(),
@@ -83,9 +84,9 @@ pub(crate) fn regions_after<'a>(
     after: Option<ItemId>,
 ) -> impl Iterator<Item = RegionStatus> + 'a {
     let configured = machines.nodes.cluster().map(|cluster| *cluster.numbers()).unwrap_or_default();
-    let disk = machines.heartbeat.get::<Disk>();
     machines.heartbeat.layer.regions_after(after).map(move |region| {
-        let mut disk_status = disk.and_then(|disk| disk.status(region.id));
+        let method = machines.heartbeat.owner(region.id);
+        let mut disk_status = method.and_then(|method| method.disk_status(region.id));
         if let Some(status) = &mut disk_status {
             // `strangers` lists the unconfigured nodes that the last heartbeat cycle found. Remove the nodes
             // that have been configured or have come up since then.
@@ -99,7 +100,7 @@ pub(crate) fn regions_after<'a>(
             method: region.method,
             holds: consumers.region_holders(region.id),
             pins: tree.dependents(region.id),
-            phase: disk.and_then(|disk| disk.phase(region.id)),
+            phase: method.and_then(|method| method.disk_phase(region.id)),
             disk: disk_status,
             up: region.members().collect(),
             unconfigured: region.up().iter().filter(|num| !configured.contains(*num)).collect(),
@@ -170,7 +171,7 @@ pub struct RegionStatus {
     /// The number of pins on the region's directory. Normally each consumer that holds the region adds a pin.
     /// With global heartbeat, the pin comes from the heartbeat method and not from the consumers.
     pub pins: u32,
-    /// The region's phase. Only disk regions have one.
+    /// The region's phase. Only a region that uses a disk has one.
     pub phase: Option<DiskPhase>,
     /// The disk status, if the region has an open device.
     pub disk: Option<DiskStatus>,

@@ -147,7 +147,7 @@ impl Engine {
                     method.stop_all(cx)
                 });
             }
-            Effect::Fence(reason) => self.fence(reason),
+            Effect::Fence(reason) => self.fence(now, reason),
         }
     }
 
@@ -214,7 +214,7 @@ impl Engine {
 
     /// Self-fences this node and drops all further writes. The driver receives the fence action before every
     /// other pending action except log records.
-    fn fence(&mut self, reason: FenceReason) {
+    fn fence(&mut self, now: Now, reason: FenceReason) {
         if matches!(self.lifecycle, Lifecycle::Stopped | Lifecycle::Fenced) {
             return;
         }
@@ -235,7 +235,7 @@ impl Engine {
         }));
         self.machines.net = Net::default();
         self.machines.quorum.stop();
-        let effects = &mut self.effects;
-        self.machines.heartbeat.each(|method, _| method.stop_uncleanly(effects));
+        self.machines
+            .for_each_method(Call::internal(now), &mut self.effects, |method, cx| method.stop_for_fence(cx));
     }
 }

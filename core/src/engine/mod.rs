@@ -21,8 +21,8 @@ use crate::driver_interface::{Action, Input};
 use crate::effect::{Effect, Effects};
 use crate::error::Refusal;
 use crate::fence::HeartbeatState;
-use crate::heartbeat::disk::BeatCount;
-use crate::heartbeat::{Context, Disk, Method};
+use crate::heartbeat::disk::{BeatCount, DiskRequest, DiskResult};
+use crate::heartbeat::{Disk, Method};
 use crate::ids::{ConsumerId, ItemId, NodeSet, View};
 use crate::kernel_version::Release;
 use crate::log_record::Note;
@@ -125,17 +125,7 @@ impl Engine {
             Input::Tree { request, caller, view, op } => self.call(Call { now, caller, request }, view, &op),
             Input::Cancel(request) => self.cancel(now, request),
             Input::Listening { request, result } => self.listening(now, request, result),
-            Input::Disk(region, result) => {
-                let StateMachines { heartbeat, nodes, .. } = &mut self.machines;
-                if let Some((disk, layer)) = heartbeat.get_mut::<Disk>() {
-                    let effects = &mut self.effects;
-                    disk.handle_completion(
-                        Context { call: Call::internal(now), layer, nodes, effects },
-                        region,
-                        result,
-                    );
-                }
-            }
+            Input::Disk(region, result) => self.dispatch_disk_result(now, region, result),
             Input::Net(event) => {
                 self.machines.with_net(now.mono, &mut self.effects, |net, cx| net.handle(event, cx));
             }
@@ -207,7 +197,7 @@ impl Engine {
 
     /// Whether the cluster's `heartbeat/mode` is `global`.
     pub fn has_global_heartbeat(&self) -> bool {
-        self.machines.heartbeat.get::<Disk>().is_some_and(Disk::is_global)
+        self.machines.heartbeat.disk().is_some_and(Disk::is_global)
     }
 
     /// Returns the local node's cluster, name and number, where configured, and the fence method.
@@ -256,10 +246,30 @@ impl Engine {
         status::regions_after(&self.machines, &self.consumers, tree, after).take(count).collect()
     }
 
-    /// Returns the heartbeat counters of a disk region since it started. They are not part of
+    /// Returns the heartbeat counters of a region since it started. They are not part of
     /// [`RegionStatus`], because adding fields to that struct would break the public API.
     pub fn beat_count(&self, region: ItemId) -> BeatCount {
-        self.machines.heartbeat.get::<Disk>().and_then(|disk| disk.count(region)).unwrap_or_default()
+        self.machines.heartbeat.owner(region).map(|method| method.beat_count(region)).unwrap_or_default()
+    }
+
+    /// Passes the result of a disk request to the method that owns the region.
+    fn dispatch_disk_result(&mut self, now: Now, region: ItemId, result: DiskResult<'_>) {
+        let call = Call::internal(now);
+        if let Some((method, cx)) = self.machines.region_method(region, call, &mut self.effects) {
+            method.handle_disk_result(cx, region, result);
+            return;
+        }
+
+        // The region has been removed, but its method may still be writing a final block.
+        match result {
+            DiskResult::Opened(Ok(_)) => self.effects.push_action(Action::Disk(region, DiskRequest::Close)),
+            DiskResult::Opened(Err(_)) => {}
+            DiskResult::Done(op, result) => {
+                self.machines.for_each_method(call, &mut self.effects, |method, cx| {
+                    method.handle_disk_result(cx, region, DiskResult::Done(op, result));
+                });
+            }
+        }
     }
 
     /// Executes the remaining effects, delivers as many events as possible, and sends the deferred replies

@@ -11,8 +11,7 @@ use super::{Config, Engine, Lifecycle};
 use crate::call_context::Call;
 use crate::driver_interface::Action;
 use crate::error::Refusal;
-use crate::heartbeat::{Context, Disk, Method};
-use crate::state_machines::StateMachines;
+use crate::heartbeat::Method;
 use crate::time::Now;
 
 impl Engine {
@@ -21,11 +20,8 @@ impl Engine {
     pub fn begin_reset(&mut self, now: Now) {
         self.run_due_timers(now);
         if self.lifecycle == Lifecycle::Running {
-            let StateMachines { heartbeat, nodes, .. } = &mut self.machines;
-            if let Some((disk, layer)) = heartbeat.get_mut::<Disk>() {
-                let effects = &mut self.effects;
-                disk.fail_starts(Context { call: Call::internal(now), layer, nodes, effects });
-            }
+            self.machines
+                .for_each_method(Call::internal(now), &mut self.effects, |method, cx| method.begin_reset(cx));
             self.shut_down(now);
         }
         self.finish(now);
@@ -38,9 +34,8 @@ impl Engine {
             return;
         }
 
-        if let Some((disk, _)) = self.machines.heartbeat.get_mut::<Disk>() {
-            disk.close_stopping_regions(&mut self.effects);
-        }
+        self.machines
+            .for_each_method(Call::internal(now), &mut self.effects, |method, cx| method.finish_reset(cx));
         self.effects.push_action(Action::StopListening);
         self.run_effects(now, None);
         self.flush_replies();

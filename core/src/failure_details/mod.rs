@@ -7,11 +7,10 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use crate::address::parse_address;
+use crate::attr_text::list_missing;
 use crate::consumer_registry::Consumers;
-use crate::entry_name::{Name, is_ln_temporary_name};
+use crate::entry_name::is_ln_temporary_name;
 use crate::error::{Errno, Refusal};
-use crate::heartbeat::disk::{DiskPhase, Extent};
-use crate::heartbeat::{Disk, User};
 use crate::ids::{ItemId, NodeNum};
 use crate::kstrtox;
 use crate::nodeman::{Cluster, Node};
@@ -47,7 +46,6 @@ pub(crate) fn error_context(
     };
     let cluster = machines.nodes.cluster();
     let node = machines.nodes.node(item);
-    let disk = machines.heartbeat.get::<Disk>();
     let region = |id| machines.heartbeat.layer.by_id(id);
     match refusal {
         Refusal::NameExists => Some(match items.child(item, value)? {
@@ -62,8 +60,9 @@ pub(crate) fn error_context(
             let mut description = format!("it is a {}", items.kind(item)?.name);
             if let Some(region) = region(item) {
                 description += &format!(" in {} heartbeat mode", region.method);
-                if refusal == Refusal::NoLinksHere && machines.heartbeat.get::<User>().is_some() {
-                    description += "; symlinks require --heartbeat-mode user";
+                let with_links = machines.heartbeat.methods().find(|method| method.region_type().links);
+                if let (Refusal::NoLinksHere, Some(method)) = (refusal, with_links) {
+                    description += &format!("; symlinks require --heartbeat-mode {}", method.name());
                 }
             }
             Some(description)
@@ -87,10 +86,6 @@ pub(crate) fn error_context(
             let address = parse_address(value).ok()?;
             Some(format!("assigned to {}", cluster?.node_by_address(address)?.name))
         }
-        Refusal::KeyTaken => {
-            let other = disk?.find_key_collision(&Name::new(value).ok()?)?;
-            Some(region(other)?.name.to_string())
-        }
         Refusal::NumberSet => Some(node?.num?.to_string()),
         Refusal::AddressSet => Some(node?.address?.to_string()),
         Refusal::PortSet => Some(node?.port?.to_string()),
@@ -109,34 +104,6 @@ pub(crate) fn error_context(
         }
         Refusal::UnknownMode => {
             Some(format!("expected one of {}", machines.heartbeat.available().collect::<Vec<_>>().join(", ")))
-        }
-        Refusal::RegionStarted => match (disk?.phase(item)?, disk?.device(item)) {
-            (DiskPhase::Stopping, _) => Some("it is still writing its final heartbeat".into()),
-            (_, Some(device)) => Some(format!("running on {device}")),
-            (_, None) => Some("its device is being opened".into()),
-        },
-        Refusal::RegionIncomplete => {
-            let Extent { block_bytes, start_block, blocks } = disk?.extent(item)?;
-            Some(list_missing([
-                ("block_bytes", block_bytes == 0),
-                ("start_block", start_block == 0),
-                ("blocks", blocks == 0),
-            ]))
-        }
-        Refusal::BeyondBlocks => {
-            let last_slot = disk?.extent(item)?.blocks.checked_sub(1)?;
-            Some(format!("its number is {}, but the slots are 0 to {last_slot}", cluster?.local()?.num?))
-        }
-        Refusal::WrongBlockSize(device) => {
-            let Extent { block_bytes, .. } = disk?.extent(item)?;
-            Some(format!("the sector size is {device}, block_bytes is {block_bytes}"))
-        }
-        Refusal::SlotsTaken(other) => {
-            let name = &region(other)?.name;
-            Some(match disk?.device(other) {
-                Some(device) => format!("{name} on {device}"),
-                None => name.to_string(),
-            })
         }
         Refusal::OtherVolume(uuid) => Some(format!("the UUID is {uuid}, not {}", region(item)?.name)),
         Refusal::TargetMissing => {
@@ -160,7 +127,13 @@ pub(crate) fn error_context(
         // The error must come from opening the device. That is the only system call that an operation on a
         // region needs.
         Refusal::System(_) if region(item).is_some() => Some("cannot open the device".into()),
-        _ => None,
+        _ => {
+            let heartbeat = &machines.heartbeat;
+            let kind = items.kind(item)?;
+            let group_method = heartbeat.active().filter(|method| method.group_type().ptr_eq(kind));
+            let local = machines.nodes.local_node().and_then(|local| local.num);
+            heartbeat.owner(item).or(group_method)?.explain_error(local, refusal, item, value)
+        }
     }
 }
 
@@ -175,11 +148,12 @@ fn dependents(item: ItemId, machines: &StateMachines, consumers: &Consumers) -> 
     if is_node && holders == 0 && machines.nodes.local_node().is_some_and(|local| local.id != item) {
         return Some("o2net has a connection to this node".into());
     }
-    let disk = machines.heartbeat.get::<Disk>();
     let mut reasons = Vec::new();
     if is_node {
         let regions = machines.heartbeat.layer.regions();
-        let mut beating = regions.filter(|region| disk.is_some_and(|disk| disk.device(region.id).is_some()));
+        let has_device =
+            |id| machines.heartbeat.owner(id).is_some_and(|method| method.disk_status(id).is_some());
+        let mut beating = regions.filter(|region| has_device(region.id));
         if let Some(one) = beating.next() {
             reasons.push(match beating.count() {
                 0 => format!("region {} is heartbeating", one.name),
@@ -206,14 +180,6 @@ fn relative_path(items: &Items, dir: ItemId, entry: ItemId) -> String {
     let (above, path) = (items.path(dir), items.path(entry));
     let rest = path.strip_prefix(&above[..]).unwrap_or(&path);
     crate::escape::escape_bytes(rest.strip_prefix(b"/").unwrap_or(rest))
-}
-
-fn list_missing(attributes: [(&str, bool); 3]) -> String {
-    let names: Vec<_> = attributes.iter().filter_map(|&(name, missing)| missing.then_some(name)).collect();
-    match &names[..] {
-        [first, middle, last] => format!("missing {first}, {middle} and {last}"),
-        few => format!("missing {}", few.join(" and ")),
-    }
 }
 
 /// Explains why binding the local node's address failed with `errno`.

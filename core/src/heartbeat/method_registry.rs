@@ -3,6 +3,7 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
+use super::disk::Disk;
 use super::method_trait::Method;
 use super::region_membership::{Layer, Region};
 use crate::attr_text::{chomp, line};
@@ -66,13 +67,13 @@ impl Heartbeat {
         self.methods.iter_mut().for_each(|method| call(method.as_mut(), &mut self.layer));
     }
 
-    pub(crate) fn get<M: Method + 'static>(&self) -> Option<&M> {
-        self.methods.iter().find_map(|method| method.as_ref().as_any().downcast_ref())
+    pub(crate) fn methods(&self) -> impl Iterator<Item = &dyn Method> {
+        self.methods.iter().map(Box::as_ref)
     }
 
-    pub(crate) fn get_mut<M: Method + 'static>(&mut self) -> Option<(&mut M, &mut Layer)> {
-        let method = self.methods.iter_mut().find_map(|method| method.as_mut().as_any_mut().downcast_mut());
-        Some((method?, &mut self.layer))
+    /// The built-in disk method. Use this only for global heartbeat, which is a mode of that method.
+    pub(crate) fn disk(&self) -> Option<&Disk> {
+        self.methods().find_map(|method| method.as_any().downcast_ref())
     }
 
     /// Handles a write to `heartbeat_mode`.

@@ -1,55 +1,250 @@
-//! The interface that a heartbeat method implements. To add a method, implement [`Method`] in a new file and
-//! add it to `heartbeat::methods`.
+//! The interface that a heartbeat method implements.
 
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::any::Any;
 use core::fmt::Debug;
 use core::time::Duration;
 
-use super::region_membership::Layer;
-use crate::call_context::Call;
-use crate::effect::{Effect, Effects};
+use super::method_context::Context;
 use crate::entry_name::Name;
 use crate::error::Refusal;
 use crate::fence::FenceDeadlines;
 use crate::ids::{ItemId, NodeNum, RequestId};
-use crate::messages::node_event::{Cause, EventScope, NodeEdge, NodeName};
-use crate::net::SendError;
-use crate::nodeman::NodeManager;
+use crate::messages::disk_io::DiskResult;
+use crate::messages::disk_status::{BeatCount, DiskPhase, DiskStatus, StoppingStatus};
+use crate::messages::net_io::SendError;
+use crate::messages::node_event::{EventScope, NodeName};
 use crate::time::Instant;
 use crate::tree::{ItemType, Stored};
 
-/// The parts of the stack that a heartbeat method can use during a call.
-#[derive(Debug)]
-pub struct Context<'a> {
-    /// The time and caller of the call, and the request id for a deferred reply.
-    pub call: Call,
-    /// The generic layer, with the regions of all methods and their live nodes.
-    pub layer: &'a mut Layer,
-    /// The configured nodes.
-    pub nodes: &'a NodeManager,
-    /// The queue for the method's requests to the rest of the stack.
-    pub effects: &'a mut Effects,
-}
+/// A heartbeat method, which determines the nodes that are up in each region.
+///
+/// The engine calls these functions, and the method acts through their [`Context`]. No function may block. Only
+/// [`name`](Self::name), [`make_region`](Self::make_region) and [`drop_region`](Self::drop_region) are required. Unless
+/// its description says otherwise, a function does nothing by default.
+///
+/// To add a method, implement this trait and list it in [`methods`](super::methods), or pass it to
+/// [`Engine::new`](crate::Engine::new). `core/tests/methods/observer.rs` is an example that reads a shared disk.
+// A default that calls a function which is not declared here forwards to the released name. See `old_names`.
+#[allow(unused_variables)]
+pub trait Method: AsAny + Debug + Send {
+    // Properties
 
-impl Context<'_> {
-    /// Reports that a node joined a region. Returns true if it was not up in any region before.
-    pub fn node_up(&mut self, region: ItemId, node: NodeName, cause: Cause) -> bool {
-        let edge = self.layer.join(region, node, cause, self.call.now.unix);
-        edge.is_some_and(|edge| self.queue_edge(edge))
+    /// The name that selects this method in `heartbeat_mode`.
+    fn name(&self) -> &'static str;
+
+    /// Which up/down transitions consumers receive. The default is each transition in each region.
+    fn event_scope(&self) -> EventScope {
+        self.telling()
     }
 
-    /// Reports that a node left a region. Returns true if it is now up in no region.
-    pub fn node_down(&mut self, region: ItemId, node: NodeNum, cause: Cause) -> bool {
-        let edge = self.layer.leave(region, node, cause, self.call.now.unix);
-        edge.is_some_and(|edge| self.queue_edge(edge))
+    /// The configfs item type of the directory `cluster/C/heartbeat`. The default has no attributes.
+    fn group_type(&self) -> &'static ItemType {
+        self.group()
     }
 
-    fn queue_edge(&mut self, edge: NodeEdge) -> bool {
-        let whole = edge.whole;
-        self.effects.push(Effect::Edge(edge));
-        whole
+    /// The configfs item type of a region's directory, `cluster/C/heartbeat/R`. The default has no attributes and
+    /// allows no symlinks.
+    fn region_type(&self) -> &'static ItemType {
+        self.region()
     }
+
+    /// The time without a successful heartbeat after which a node self-fences. Zero, the default, means never. o2net
+    /// rejects a peer with a different value.
+    fn heartbeat_timeout(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    /// The delay between the loss of a connection and the quorum decision. `None`, the default, disables quorum, so
+    /// that userspace decides which nodes are down.
+    fn quorum_delay(&self) -> Option<Duration> {
+        None
+    }
+
+    // configfs operations
+
+    /// Handles mkdir of a region. On error, the method must not have changed any state.
+    fn make_region(&mut self, cx: Context<'_>, region: ItemId, name: &Name) -> Result<(), Refusal>;
+
+    /// Called on rmdir of a region, before [`drop_region`](Self::drop_region). Returns true to keep the region until
+    /// the method calls [`Context::resume_removal`].
+    fn defer_removal(&mut self, region: ItemId) -> bool {
+        self.detains(region)
+    }
+
+    /// Called if the process whose rmdir was deferred has been killed. The region remains.
+    fn cancel_removal(&mut self, region: ItemId) {
+        self.stays(region);
+    }
+
+    /// Handles rmdir of a region. The method must report its live nodes as down, and close its device now or later.
+    fn drop_region(&mut self, cx: Context<'_>, region: ItemId);
+
+    /// Reads an attribute of `region`, or of the `heartbeat` directory if `region` is `None`. `file` is an index into
+    /// the attributes of that directory's item type.
+    fn show(&self, region: Option<ItemId>, file: usize, out: &mut Vec<u8>) -> Result<(), Refusal> {
+        Err(Refusal::Gone)
+    }
+
+    /// Writes an attribute of `region`, or of the `heartbeat` directory if `region` is `None`.
+    fn store(
+        &mut self,
+        cx: Context<'_>,
+        region: Option<ItemId>,
+        file: usize,
+        data: &[u8],
+    ) -> Result<Stored, Refusal> {
+        Err(Refusal::Gone)
+    }
+
+    /// Called if the process behind any pending request has been killed. If that request is a write that the method
+    /// keeps pending, it should [complete](Context::complete_store) the write with an error.
+    fn cancel_store(&mut self, cx: Context<'_>, request: RequestId) {
+        self.cancel(cx, request);
+    }
+
+    /// Handles the creation of a symlink from a region to a node of the same cluster. It is called only if
+    /// [`region_type`](Self::region_type) allows symlinks.
+    fn allow_link(
+        &mut self,
+        cx: Context<'_>,
+        region: ItemId,
+        node: &Name,
+        num: Option<NodeNum>,
+    ) -> Result<(), Refusal> {
+        Err(Refusal::NoLinksHere)
+    }
+
+    /// Handles the removal of a symlink from a region to a node.
+    fn drop_link(&mut self, cx: Context<'_>, region: ItemId, node: NodeName) {}
+
+    // Consumers
+
+    /// Called when a consumer starts to use a region, as a mount does (`o2hb_region_inc_user`). The default pins the
+    /// region.
+    fn hold(&mut self, mut cx: Context<'_>, region: ItemId) {
+        cx.pin(region);
+    }
+
+    /// Called when a consumer stops using a region (`o2hb_region_dec_user`). The default unpins the region.
+    fn release(&mut self, mut cx: Context<'_>, region: ItemId) {
+        cx.unpin(region);
+    }
+
+    // Timers, disks and o2net
+
+    /// The time at which to call [`handle_timeout`](Self::handle_timeout) next. The result may change only during a
+    /// call that takes `&mut self`, because the engine caches it after each input.
+    fn next_timeout(&self) -> Option<Instant> {
+        None
+    }
+
+    /// Runs the timers that are due.
+    fn handle_timeout(&mut self, cx: Context<'_>) {
+        self.timeout(cx);
+    }
+
+    /// Handles the result of [`Context::open_device`], [`Context::read_slots`] or [`Context::write_slot`]. The default
+    /// closes a device that has been opened.
+    ///
+    /// After a region's removal, every method gets the results of its reads and writes, and must ignore a region that
+    /// it does not know. A device that is opened only after the removal is closed without this call.
+    fn handle_disk_result(&mut self, mut cx: Context<'_>, region: ItemId, result: DiskResult<'_>) {
+        if let DiskResult::Opened(Ok(_)) = result {
+            cx.close_device(region);
+        }
+    }
+
+    /// Handles an o2net message of a type that the region has [registered](Context::register_handler). Returns the
+    /// status to send back.
+    fn handle_message(
+        &mut self,
+        cx: Context<'_>,
+        region: ItemId,
+        message: u16,
+        from: NodeNum,
+        payload: &[u8],
+    ) -> i32 {
+        self.message(cx, region, message, from, payload)
+    }
+
+    /// Handles the reply to a message that the region has [sent](Context::send_message), or the failure to get one.
+    fn handle_reply(
+        &mut self,
+        cx: Context<'_>,
+        region: ItemId,
+        message: u16,
+        to: NodeNum,
+        result: Result<i32, SendError>,
+    ) {
+        self.answered(cx, region, message, to, result);
+    }
+
+    // Stopping
+
+    /// Stops all regions cleanly, because the local node was cleared, or for a shutdown or reset. Their directories
+    /// remain.
+    fn stop_all(&mut self, cx: Context<'_>) {}
+
+    /// Whether any region is still stopping. A shutdown or reset waits until none is.
+    fn is_stopping(&self) -> bool {
+        self.stopping()
+    }
+
+    /// Stops all activity immediately, because this node is self-fencing.
+    fn stop_for_fence(&mut self, cx: Context<'_>) {
+        self.stop_uncleanly(cx.effects);
+    }
+
+    /// Called before the [`stop_all`](Self::stop_all) of a reset. Unlike after a shutdown, the node will use the same
+    /// disks again.
+    fn begin_reset(&mut self, cx: Context<'_>) {}
+
+    /// Called just before a reset drops this method, even if it is still stopping. It must close its devices.
+    fn finish_reset(&mut self, cx: Context<'_>) {}
+
+    // Status
+
+    /// How long peers will regard this node as alive if it writes no further heartbeat. `None` if peers do not rely on
+    /// this method's heartbeats. A watchdog is fed until then.
+    fn fence_deadlines(&self) -> Option<FenceDeadlines> {
+        self.good()
+    }
+
+    /// The phase of a region. `None` if the method uses no disk.
+    fn disk_phase(&self, region: ItemId) -> Option<DiskPhase> {
+        None
+    }
+
+    /// The status of a region's device. `None` unless the device is open.
+    fn disk_status(&self, region: ItemId) -> Option<DiskStatus> {
+        None
+    }
+
+    /// The heartbeat counters of a region since it started.
+    fn beat_count(&self, region: ItemId) -> BeatCount {
+        BeatCount::default()
+    }
+
+    /// The regions that are still stopping, whether or not their directories exist.
+    fn stopping_regions(&self) -> Vec<StoppingStatus> {
+        Vec::new()
+    }
+
+    /// Returns details for the log record of an error that this method has returned. `item` is the region, or for
+    /// mkdir the `heartbeat` directory. `value` is the written data, or the name of the new region.
+    fn explain_error(
+        &self,
+        local: Option<NodeNum>,
+        error: Refusal,
+        item: ItemId,
+        value: &[u8],
+    ) -> Option<String> {
+        None
+    }
+
+    crate::old_names::method_defaults!();
 }
 
 /// Allows downcasting a [`Method`] to its concrete type.
@@ -69,162 +264,4 @@ impl<T: Any> AsAny for T {
     fn as_any_mut(&mut self) -> &mut dyn Any {
         self
     }
-}
-
-/// A heartbeat method, which determines the nodes that are up in each region.
-// A default that calls a hidden method supports the released name. Unless its comment says otherwise, it does nothing.
-#[allow(unused_variables)]
-pub trait Method: AsAny + Debug + Send {
-    /// The name that selects this method in `heartbeat_mode`.
-    fn name(&self) -> &'static str;
-
-    /// Which up/down transitions the method reports to consumers. The default is every join and leave in every region.
-    fn event_scope(&self) -> EventScope {
-        self.telling()
-    }
-
-    /// The configfs item type of the directory `cluster/C/heartbeat`. The default has no attributes.
-    fn group_type(&self) -> &'static ItemType {
-        self.group()
-    }
-
-    /// The configfs item type of a region's directory, `cluster/C/heartbeat/R`. The default has no attributes and
-    /// allows no symlinks.
-    fn region_type(&self) -> &'static ItemType {
-        self.region()
-    }
-
-    /// The time without a successful heartbeat after which a node self-fences. Zero means never. o2net
-    /// rejects a peer with a different value.
-    fn heartbeat_timeout(&self) -> Duration {
-        Duration::ZERO
-    }
-
-    /// The delay between the loss of a connection and the quorum decision. If this returns `Some`, quorum is
-    /// enabled and receives this method's node up/down events. If it returns `None`, userspace decides which
-    /// nodes are down.
-    fn quorum_delay(&self) -> Option<Duration> {
-        None
-    }
-
-    /// Handles mkdir of a region. On error, the method must not have changed any state.
-    fn make_region(&mut self, cx: Context<'_>, region: ItemId, name: &Name) -> Result<(), Refusal>;
-
-    /// Called on rmdir of a region. Returns true to defer the removal until the method emits
-    /// [`Effect::Quiet`].
-    fn defer_removal(&mut self, region: ItemId) -> bool {
-        self.detains(region)
-    }
-
-    /// Called when a deferred rmdir is canceled.
-    fn cancel_removal(&mut self, region: ItemId) {
-        self.stays(region);
-    }
-
-    /// Handles rmdir of a region. The region is still in the layer during this call.
-    fn drop_region(&mut self, cx: Context<'_>, region: ItemId);
-
-    /// Reads an attribute of `region`, or of the `heartbeat` directory if `region` is `None`. `file` is an
-    /// index into that directory's list of attributes.
-    fn show(&self, region: Option<ItemId>, file: usize, out: &mut Vec<u8>) -> Result<(), Refusal> {
-        Err(Refusal::Gone)
-    }
-
-    /// Writes an attribute of `region`, or of the `heartbeat` directory if `region` is `None`.
-    fn store(
-        &mut self,
-        cx: Context<'_>,
-        region: Option<ItemId>,
-        file: usize,
-        data: &[u8],
-    ) -> Result<Stored, Refusal> {
-        Err(Refusal::Gone)
-    }
-
-    /// Handles the creation of a symlink from a region to a node of the same cluster. It is called only if
-    /// the item type returned by `Method::region_type` allows symlinks.
-    fn allow_link(
-        &mut self,
-        cx: Context<'_>,
-        region: ItemId,
-        node: &Name,
-        num: Option<NodeNum>,
-    ) -> Result<(), Refusal> {
-        Err(Refusal::NoLinksHere)
-    }
-
-    /// Handles the removal of a symlink from a region to a node.
-    fn drop_link(&mut self, cx: Context<'_>, region: ItemId, node: NodeName) {}
-
-    /// Called when a consumer starts to hold a region. Pins the items that must not be removed while it is
-    /// held.
-    fn hold(&mut self, cx: Context<'_>, region: ItemId) {
-        cx.effects.push(Effect::Pin(region));
-    }
-
-    /// Called when a consumer stops holding a region. Removes the pins that `hold` took.
-    fn release(&mut self, cx: Context<'_>, region: ItemId) {
-        cx.effects.push(Effect::Unpin(region));
-    }
-
-    /// Called when a process is killed while its write to an attribute is still pending.
-    fn cancel_store(&mut self, cx: Context<'_>, request: RequestId) {
-        self.cancel(cx, request);
-    }
-
-    /// Handles an o2net message for which a region has registered ([`Effect::Handle`]). Returns the status to
-    /// send back.
-    fn handle_message(
-        &mut self,
-        cx: Context<'_>,
-        region: ItemId,
-        message: u16,
-        from: NodeNum,
-        payload: &[u8],
-    ) -> i32 {
-        self.message(cx, region, message, from, payload)
-    }
-
-    /// Handles the reply to a message that a region sent ([`Effect::Send`]), or the failure to get one.
-    fn handle_reply(
-        &mut self,
-        cx: Context<'_>,
-        region: ItemId,
-        message: u16,
-        to: NodeNum,
-        result: Result<i32, SendError>,
-    ) {
-        self.answered(cx, region, message, to, result);
-    }
-
-    /// Stops all regions cleanly, because the local node was cleared or the stack is shutting down.
-    fn stop_all(&mut self, cx: Context<'_>) {}
-
-    /// Whether any region is still stopping.
-    fn is_stopping(&self) -> bool {
-        self.stopping()
-    }
-
-    /// Runs the timers that are due. It is called at the time that [`next_timeout`](Self::next_timeout)
-    /// returns.
-    fn handle_timeout(&mut self, cx: Context<'_>) {
-        self.timeout(cx);
-    }
-
-    /// The time at which to call [`handle_timeout`](Self::handle_timeout) next. The result may change only during a call
-    /// that takes `&mut self`, because the engine caches it after each input.
-    fn next_timeout(&self) -> Option<Instant> {
-        None
-    }
-
-    /// Returns how long peers will regard this node as alive if it writes no further heartbeats. Returns
-    /// `None` if peers do not rely on this method's heartbeats.
-    fn fence_deadlines(&self) -> Option<FenceDeadlines> {
-        self.good()
-    }
-
-    /// Stops all activity immediately because this node is self-fencing. Nothing more may be written.
-    fn stop_uncleanly(&mut self, effects: &mut Effects) {}
-
-    crate::old_names::method_defaults!();
 }

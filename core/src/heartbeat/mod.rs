@@ -5,6 +5,7 @@
 //! the active method.
 
 pub mod disk;
+mod method_context;
 mod method_registry;
 mod method_trait;
 mod region_membership;
@@ -16,8 +17,9 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 pub use self::disk::Disk;
+pub use self::method_context::Context;
 pub(crate) use self::method_registry::Heartbeat;
-pub use self::method_trait::{AsAny, Context, Method};
+pub use self::method_trait::{AsAny, Method};
 pub use self::region_membership::{Layer, Region};
 pub use self::user_method::User;
 pub use crate::messages::node_event::{Cause, Edge, Event, EventScope, NodeEdge, NodeName, RegionName};

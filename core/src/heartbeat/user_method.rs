@@ -9,7 +9,8 @@
 //! - A second symlink to the same node in one region. Removing one symlink would report the node as down
 //!   although the other still exists.
 
-use super::method_trait::{Context, Method};
+use super::method_context::Context;
+use super::method_trait::Method;
 use crate::entry_name::Name;
 use crate::error::Refusal;
 use crate::ids::{ItemId, NodeNum};
@@ -70,5 +71,5 @@ impl Method for User {
         cx.node_down(region, node.num, cause);
     }
 
-    crate::old_names::forward_method!(item_types);
+    crate::old_names::forward_method!(properties);
 }

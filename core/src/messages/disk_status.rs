@@ -49,7 +49,7 @@ impl DiskPhase {
 }
 
 /// The status of a region whose device is open.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct DiskStatus {
     /// The device name.
     pub device: String,

@@ -56,14 +56,17 @@ macro_rules! method_defaults {
         fn good(&self) -> Option<FenceDeadlines> {
             None
         }
+
+        #[doc(hidden)]
+        fn stop_uncleanly(&mut self, _: &mut crate::Effects) {}
     };
 }
 
 /// Implements the old methods of `Method` through the new ones, for programs that wrap a built-in method.
 ///
-/// Name exactly the groups that the type implements. With any other, the two names would call each other forever.
+/// The type must implement the new name of each forwarded method, or the two names would call each other forever.
 macro_rules! forward_method {
-    (item_types) => {
+    (properties) => {
         fn telling(&self) -> EventScope {
             self.event_scope()
         }
@@ -76,8 +79,8 @@ macro_rules! forward_method {
             self.region_type()
         }
     };
-    (all) => {
-        crate::old_names::forward_method!(item_types);
+    (disk) => {
+        crate::old_names::forward_method!(properties);
 
         fn detains(&mut self, region: ItemId) -> bool {
             self.defer_removal(region)
@@ -123,6 +126,12 @@ macro_rules! forward_method {
 
         fn good(&self) -> Option<FenceDeadlines> {
             self.fence_deadlines()
+        }
+
+        fn stop_uncleanly(&mut self, effects: &mut crate::Effects) {
+            for region in self.forget_devices() {
+                effects.push_action(crate::Action::Disk(region, DiskRequest::Close));
+            }
         }
     };
 }

@@ -6,19 +6,12 @@ use core::time::Duration;
 
 use super::PERIOD;
 use super::attributes::Mode;
-use crate::call_context::Call;
-use crate::driver_interface::Action;
-use crate::effect::{Effect, Effects};
 use crate::entry_name::Name;
-use crate::error::Refusal;
-use crate::heartbeat::method_trait::Context;
-use crate::heartbeat::region_membership::Layer;
-use crate::ids::{ItemId, NodeNum, NodeSet, OpId, RequestId};
+use crate::heartbeat::method_context::Context;
+use crate::ids::{ItemId, NodeNum, NodeSet, OpId};
 use crate::log_record::Note;
-use crate::messages::disk_io::DiskRequest;
 use crate::messages::disk_log::DiskNote;
 use crate::messages::node_event::{Cause, NodeName};
-use crate::nodeman::NodeManager;
 use crate::time::Now;
 use crate::timers::Timers;
 
@@ -153,24 +146,22 @@ impl SharedState {
         self.consumers > 0 && self.sets.quorum.len() <= PIN_CUT_OFF
     }
 
-    pub(super) fn unpin_all(&mut self, effects: &mut Effects) {
-        self.pinned.drain(..).for_each(|region| effects.push(Effect::Unpin(region)));
+    pub(super) fn unpin_all(&mut self, cx: &mut Context<'_>) {
+        for region in self.pinned.drain(..) {
+            cx.unpin(region);
+        }
     }
 }
 
 pub(super) struct DiskContext<'a> {
     pub(super) shared: &'a mut SharedState,
-    pub(super) layer: &'a mut Layer,
-    pub(super) nodes: &'a NodeManager,
-    pub(super) effects: &'a mut Effects,
-    pub(super) call: Call,
+    pub(super) stack: Context<'a>,
     pub(super) now: Now,
 }
 
 impl<'a> DiskContext<'a> {
-    pub(super) fn new(shared: &'a mut SharedState, cx: Context<'a>) -> Self {
-        let Context { call, layer, nodes, effects } = cx;
-        Self { shared, layer, nodes, effects, call, now: call.now }
+    pub(super) fn new(shared: &'a mut SharedState, stack: Context<'a>) -> Self {
+        Self { shared, now: stack.call.now, stack }
     }
 
     pub(super) fn next_op(&mut self) -> OpId {
@@ -180,37 +171,19 @@ impl<'a> DiskContext<'a> {
 
     /// The nodes whose slots are checked: all configured nodes, and unconfigured nodes that are still live.
     pub(super) fn monitored_nodes(&self) -> NodeSet {
-        let mut monitored = self.nodes.cluster().map(|cluster| *cluster.numbers()).unwrap_or_default();
-        monitored.extend(&self.layer.fill_node_map(None));
+        let mut monitored = self.stack.nodes.cluster().map(|cluster| *cluster.numbers()).unwrap_or_default();
+        monitored.extend(&self.stack.layer.fill_node_map(None));
         monitored
     }
 
     /// Returns true if the node was not live in any region before.
     pub(super) fn joined(&mut self, region: ItemId, num: NodeNum) -> bool {
-        let node = NodeName { num, name: self.nodes.name_of(num) };
-        self.method_context().node_up(region, node, Cause::Beats)
-    }
-
-    /// Returns true if the node is now live in no region.
-    pub(super) fn left(&mut self, region: ItemId, num: NodeNum, cause: Cause) -> bool {
-        self.method_context().node_down(region, num, cause)
-    }
-
-    fn method_context(&mut self) -> Context<'_> {
-        Context { call: self.call, layer: self.layer, nodes: self.nodes, effects: self.effects }
-    }
-
-    /// Completes the pending write to the configfs attribute `dev`.
-    pub(super) fn complete_store(&mut self, request: RequestId, result: Result<(), Refusal>) {
-        self.effects.push(Effect::EndStore { request, result });
-    }
-
-    pub(super) fn disk(&mut self, region: ItemId, request: DiskRequest) {
-        self.effects.push_action(Action::Disk(region, request));
+        let node = NodeName { num, name: self.stack.nodes.name_of(num) };
+        self.stack.node_up(region, node, Cause::Beats)
     }
 
     pub(super) fn note(&mut self, region: &Name, device: &str, note: DiskNote) {
-        self.effects.note(Note::Disk { region: region.clone(), device: device.into(), note });
+        self.stack.log(Note::Disk { region: region.clone(), device: device.into(), note });
     }
 }
 

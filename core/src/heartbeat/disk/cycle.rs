@@ -12,7 +12,7 @@ use super::timeout_negotiation::Negotiation;
 use crate::entry_name::Name;
 use crate::error::Errno;
 use crate::ids::{ItemId, NodeNum, NodeSet, OpId, RequestId};
-use crate::messages::disk_io::{Access, DiskInfo, DiskRequest, Extent};
+use crate::messages::disk_io::{DiskInfo, Extent};
 use crate::messages::disk_log::DiskNote;
 use crate::messages::disk_status::Findings;
 use crate::messages::heartbeat_block::{Block, DecodedBlock, OwnSlotCheck, SEQ_LIMIT, next_seq};
@@ -226,7 +226,7 @@ impl RunningRegion {
         }
         let (op, count) = (cx.next_op(), highest - first + 1);
         self.cycle = CycleState::Reading { op, first, count, began: cx.now.mono };
-        cx.disk(self.id, DiskRequest::Slots(op, Access::Read { first: first.into(), count: count.into() }));
+        cx.stack.read_slots(self.id, op, first.into(), count.into());
         Progress::Continue
     }
 
@@ -275,7 +275,7 @@ impl RunningRegion {
         let own_good = self.check_own(&Block::decode(slot(own)), cx);
         let block = self.next_block(cx);
         let op = cx.next_op();
-        cx.disk(self.id, DiskRequest::Slots(op, Access::Write { slot: own.into(), block }));
+        cx.stack.write_slot(self.id, op, own.into(), block);
         let written = DecodedBlock { block, cksum: 0, good: true };
         // First find the few slots that need a check, since most are unchanged. A single sequential pass is
         // fastest, because the slot states have dropped out of the CPU cache since the last cycle.
@@ -357,7 +357,7 @@ impl RunningRegion {
     pub(super) fn leave_all(&mut self, cause: Cause, cx: &mut DiskContext<'_>) {
         for (num, slot) in self.slots.iter_mut().enumerate() {
             if let (true, Some(num)) = (slot.mark_dead(), NodeNum::new(num as u64)) {
-                cx.left(self.id, num, cause);
+                cx.stack.node_down(self.id, num, cause);
             }
         }
     }
@@ -417,9 +417,9 @@ impl RunningRegion {
                 }
                 cx.joined(self.id, num)
             }
-            SlotVerdict::Left(LeaveReason::Silent) => cx.left(self.id, num, Cause::Silent),
-            SlotVerdict::Left(LeaveReason::Restarted) => cx.left(self.id, num, Cause::Restarted),
-            SlotVerdict::Left(LeaveReason::Clean) => cx.left(self.id, num, Cause::Stopped),
+            SlotVerdict::Left(LeaveReason::Silent) => cx.stack.node_down(self.id, num, Cause::Silent),
+            SlotVerdict::Left(LeaveReason::Restarted) => cx.stack.node_down(self.id, num, Cause::Restarted),
+            SlotVerdict::Left(LeaveReason::Clean) => cx.stack.node_down(self.id, num, Cause::Stopped),
         }
     }
 

@@ -11,6 +11,7 @@ mod attributes;
 mod context;
 mod cycle;
 mod diagnostics;
+mod error_details;
 mod region;
 mod slot_liveness;
 #[cfg(test)]
@@ -18,6 +19,7 @@ mod tests;
 mod timeout_negotiation;
 
 use alloc::collections::BTreeMap;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -27,11 +29,9 @@ use self::context::{DiskContext, DiskTimer, SharedState};
 use self::cycle::RunningRegion;
 use self::region::{DiskRegion, RegionState, Stopping};
 pub use self::slot_liveness::{LeaveReason, Slot, SlotVerdict};
-use super::method_trait::{Context, Method};
+use super::method_context::Context;
+use super::method_trait::Method;
 use crate::attr_text::line;
-use crate::call_context::Call;
-use crate::driver_interface::Action;
-use crate::effect::{Effect, Effects};
 use crate::entry_name::Name;
 use crate::error::Refusal;
 use crate::fence::FenceDeadlines;
@@ -43,8 +43,8 @@ pub use crate::messages::disk_status::{
     BeatCount, DiskPhase, DiskStatus, Findings, OwnSlotMismatch, StoppingStatus,
 };
 pub use crate::messages::heartbeat_block::{Block, DecodedBlock, OwnSlotCheck, PERIOD, SEQ_LIMIT};
+use crate::messages::net_io::SendError;
 use crate::messages::node_event::EventScope;
-use crate::net::{Handler, SendError};
 use crate::time::Instant;
 use crate::tree::{ItemType, Stored};
 
@@ -63,117 +63,17 @@ pub struct Disk {
 }
 
 impl Disk {
-    pub(crate) fn handle_completion(&mut self, cx: Context<'_>, id: ItemId, result: DiskResult<'_>) {
-        let only_region = self.regions.len() == 1;
-        let mut cx = DiskContext::new(&mut self.shared, cx);
-        // A write timeout may have expired while this process was paused. The node must then self-fence
-        // before it writes anything.
-        if check_write_timeouts(&mut self.regions, &mut cx) {
-            return;
-        }
-        if let Some(stopping) = self.stopping.get_mut(&id) {
-            if matches!(result, DiskResult::Done(op, result) if stopping.handle_completion(op, result.err(), &mut cx))
-            {
-                self.stopping.remove(&id);
-            }
-            return;
-        }
-        let Some(region) = self.regions.get_mut(&id) else {
-            if let DiskResult::Opened(Ok(_)) = result {
-                cx.disk(id, DiskRequest::Close);
-            }
-            return;
-        };
-        match result {
-            DiskResult::Opened(result) => region.opened(result, &mut cx),
-            DiskResult::Done(op, result) => {
-                region.handle_completion(op, result, only_region, &mut cx);
-                // Abort the start if another region uses the same slots. The sign of an overlap is the other
-                // region's generation in the local node's slot. The driver also checks for overlaps, but
-                // misses regions that start simultaneously through different paths to one disk.
-                let starting = region.running().filter(|run| run.waiter.is_some());
-                let Some(found) = starting.map(|run| run.own_slot_generation) else { return };
-                let writes =
-                    |region: &DiskRegion| region.device().is_some_and(|info| info.generation == found);
-                let mut others = self.regions.iter().filter(|(other, _)| **other != id);
-                let other = others.find_map(|(other, region)| writes(region).then_some(*other));
-                if let (Some(other), Some(region)) = (other, self.regions.get_mut(&id)) {
-                    region.abort_start(Refusal::SlotsTaken(other), &mut cx);
-                }
-            }
-        }
-    }
-
-    /// Fails the writes to `dev` of the regions that heartbeat but are not steady yet. These regions then stop like
-    /// steady ones, with a final block.
-    pub(crate) fn fail_starts(&mut self, cx: Context<'_>) {
-        let mut cx = DiskContext::new(&mut self.shared, cx);
-        for region in self.regions.values_mut() {
-            if let RegionState::Running(run) = &mut region.state {
-                if let Some(request) = run.waiter.take() {
-                    cx.complete_store(request, Err(Refusal::StartStopped));
-                }
-            }
-        }
-    }
-
-    /// Stops waiting for final blocks, and closes their devices.
-    pub(crate) fn close_stopping_regions(&mut self, effects: &mut Effects) {
-        for id in core::mem::take(&mut self.stopping).into_keys() {
-            effects.push_action(Action::Disk(id, DiskRequest::Close));
-        }
-    }
-
     /// The region's number in global mode, or 0 in local mode and for regions of other methods.
     pub(crate) fn region_num(&self, region: ItemId) -> u32 {
         self.regions.get(&region).map_or(0, |region| region.num)
-    }
-
-    /// Returns `None` for regions of other methods.
-    pub(crate) fn phase(&self, id: ItemId) -> Option<DiskPhase> {
-        let region = self.regions.get(&id)?;
-        Some(if self.stopping.contains_key(&id) { DiskPhase::Stopping } else { region.phase() })
-    }
-
-    /// Returns `None` until the region's device is open.
-    pub(crate) fn status(&self, id: ItemId) -> Option<DiskStatus> {
-        self.regions.get(&id)?.status(&self.shared)
-    }
-
-    pub(crate) fn count(&self, id: ItemId) -> Option<BeatCount> {
-        Some(self.regions.get(&id)?.running()?.diagnostics.count)
-    }
-
-    pub(crate) fn extent(&self, id: ItemId) -> Option<Extent> {
-        Some(self.regions.get(&id)?.extent)
-    }
-
-    /// Returns `None` until the region's device is open.
-    pub(crate) fn device(&self, id: ItemId) -> Option<&str> {
-        Some(&self.regions.get(&id)?.device()?.name)
     }
 
     pub(crate) fn is_global(&self) -> bool {
         self.shared.global()
     }
 
-    pub(crate) fn stopping_regions(&self) -> impl Iterator<Item = StoppingStatus> {
-        let status = |stopping: &Stopping| StoppingStatus {
-            region: stopping.region.clone(),
-            device: stopping.device.clone(),
-        };
-        self.stopping.values().map(status)
-    }
-
     pub(crate) fn region_sets(&self) -> RegionSets {
         self.shared.sets
-    }
-
-    /// The time since the region's last successful heartbeat. It is zero if there has been none, and for
-    /// regions of other methods.
-    pub(crate) fn elapsed(&self, region: ItemId, now: Instant) -> Duration {
-        let run = self.regions.get(&region).and_then(DiskRegion::running);
-        run.map(|run| run.time_since_last_good(now)).unwrap_or_default()
     }
 
     /// In global mode, whether the region is pinned for consumers. Returns `None` in local mode, where each
@@ -182,12 +82,25 @@ impl Disk {
         self.shared.global().then(|| self.shared.pinned.contains(&region))
     }
 
-    /// Returns the existing region whose o2net message key would collide with the key of a new region called
-    /// `name`.
-    pub(crate) fn find_key_collision(&self, name: &Name) -> Option<ItemId> {
-        let num = if self.shared.global() { self.free_number()? } else { 0 };
-        let key = timeout_negotiation::key(num, name);
-        self.regions.iter().find_map(|(id, region)| (region.key == key).then_some(*id))
+    /// Returns the region number and the o2net message key that a new region called `name` would get.
+    fn next_key(&self, name: &Name) -> Result<(u32, u32), Refusal> {
+        let num = if self.shared.global() { self.free_number().ok_or(Refusal::TooManyRegions)? } else { 0 };
+        Ok((num, timeout_negotiation::key(num, name)))
+    }
+
+    /// Stops all regions without a final block. Returns the regions whose devices the caller must close.
+    fn forget_devices(&mut self) -> Vec<ItemId> {
+        let mut open = Vec::new();
+        for (id, region) in &mut self.regions {
+            if !matches!(region.state, RegionState::Idle) {
+                open.push(*id);
+            }
+            region.state = RegionState::Idle;
+        }
+
+        self.stopping.clear();
+        self.shared.timers.stop();
+        open
     }
 
     fn free_number(&self) -> Option<u32> {
@@ -208,7 +121,7 @@ impl Disk {
     }
 
     /// Stores an attribute of `heartbeat/`. As in the kernel, some writes succeed but have no effect.
-    fn store_group(&mut self, cx: Context<'_>, file: GroupFile, data: &[u8]) -> Result<Stored, Refusal> {
+    fn store_group(&mut self, mut cx: Context<'_>, file: GroupFile, data: &[u8]) -> Result<Stored, Refusal> {
         let no_regions = self.regions.is_empty();
         match file {
             GroupFile::DeadThreshold => {
@@ -227,13 +140,13 @@ impl Disk {
                     return Ok(Stored::Ignored("mode cannot be changed while a region exists"));
                 }
                 self.shared.mode = mode;
-                cx.effects.note(Note::DiskMode(mode.as_str()));
+                cx.log(Note::DiskMode(mode.as_str()));
             }
         }
         Ok(Stored::Done)
     }
 
-    fn store_dev(&mut self, cx: Context<'_>, id: ItemId, data: &[u8]) -> Result<Stored, Refusal> {
+    fn store_dev(&mut self, mut cx: Context<'_>, id: ItemId, data: &[u8]) -> Result<Stored, Refusal> {
         let stopping = self.stopping.contains_key(&id);
         let region = self.regions.get_mut(&id).ok_or(Refusal::Gone)?;
         if stopping || !matches!(region.state, RegionState::Idle) {
@@ -248,11 +161,8 @@ impl Disk {
         if local.num.is_none_or(|num| u32::from(num.get()) >= extent.blocks) {
             return Err(Refusal::BeyondBlocks);
         }
-        let Call { request, caller, .. } = cx.call;
-        region.state = RegionState::Opening { request: Some(request) };
-        let region = cx.layer.by_id(id).ok_or(Refusal::Gone)?.name.clone();
-        let open = OpenRequest { request, caller, descriptor, region, extent };
-        cx.effects.push_action(Action::Disk(id, DiskRequest::Open(open)));
+        cx.open_device(id, descriptor, extent)?;
+        region.state = RegionState::Opening { request: Some(cx.call.request) };
         Ok(Stored::Later)
     }
 }
@@ -282,13 +192,12 @@ impl Method for Disk {
         Some(self.shared.quorum_delay())
     }
 
-    fn make_region(&mut self, cx: Context<'_>, region: ItemId, name: &Name) -> Result<(), Refusal> {
-        let num = if self.shared.global() { self.free_number().ok_or(Refusal::TooManyRegions)? } else { 0 };
-        let key = timeout_negotiation::key(num, name);
+    fn make_region(&mut self, mut cx: Context<'_>, region: ItemId, name: &Name) -> Result<(), Refusal> {
+        let (num, key) = self.next_key(name)?;
         if self.regions.values().any(|other| other.key == key) {
             return Err(Refusal::KeyTaken);
         }
-        self.regions.insert(region, DiskRegion::new(region, name.clone(), num, key, cx.effects));
+        self.regions.insert(region, DiskRegion::new(region, name.clone(), num, key, &mut cx));
         Ok(())
     }
 
@@ -296,12 +205,12 @@ impl Method for Disk {
         self.regions.get_mut(&region).is_some_and(DiskRegion::defer_removal)
     }
 
-    fn drop_region(&mut self, cx: Context<'_>, id: ItemId) {
+    fn drop_region(&mut self, mut cx: Context<'_>, id: ItemId) {
         self.drop_expired_stopping_deadlines(cx.call.now.mono);
         let Some(mut region) = self.regions.remove(&id) else { return };
         let request = cx.call.request;
         let quorum = self.shared.sets.quorum.contains(region.num);
-        cx.effects.push(Effect::HandleNothing(Handler::Region(id)));
+        cx.unregister_handlers(id);
         let mut cx = DiskContext::new(&mut self.shared, cx);
         if cx.shared.global() {
             let steady = region.running().is_none_or(|run| run.steady());
@@ -314,13 +223,13 @@ impl Method for Disk {
             // Clearing the local node has already stopped the region. The rmdir must still wait for the final
             // block.
             stopping.request = Some(request);
-            cx.effects.push(Effect::Stopping(request));
+            cx.stack.block_rmdir(request);
         }
         cx.shared.pinned.retain(|pinned| *pinned != id);
         // Removing a quorum region can bring the number of quorum regions down to `PIN_CUT_OFF`. The
         // remaining regions must then be pinned.
         if quorum {
-            pin_all(&self.regions, cx.shared, cx.effects);
+            pin_all(&self.regions, cx.shared, &mut cx.stack);
         }
     }
 
@@ -377,25 +286,25 @@ impl Method for Disk {
         Ok(Stored::Done)
     }
 
-    fn hold(&mut self, cx: Context<'_>, region: ItemId) {
+    fn hold(&mut self, mut cx: Context<'_>, region: ItemId) {
         if !self.shared.global() {
-            return cx.effects.push(Effect::Pin(region));
+            return cx.pin(region);
         }
         self.shared.consumers += 1;
         // As in the kernel, only the first consumer pins regions. Later consumers pin nothing, even if new
         // regions have been created in the meantime.
         if self.shared.consumers == 1 {
-            pin_all(&self.regions, &mut self.shared, cx.effects);
+            pin_all(&self.regions, &mut self.shared, &mut cx);
         }
     }
 
-    fn release(&mut self, cx: Context<'_>, region: ItemId) {
+    fn release(&mut self, mut cx: Context<'_>, region: ItemId) {
         if !self.shared.global() {
-            return cx.effects.push(Effect::Unpin(region));
+            return cx.unpin(region);
         }
         self.shared.consumers = self.shared.consumers.saturating_sub(1);
         if self.shared.consumers == 0 {
-            self.shared.unpin_all(cx.effects);
+            self.shared.unpin_all(&mut cx);
         }
     }
 
@@ -517,26 +426,108 @@ impl Method for Disk {
         })
     }
 
-    fn stop_uncleanly(&mut self, effects: &mut Effects) {
-        for (id, region) in &mut self.regions {
-            if !matches!(core::mem::take(&mut region.state), RegionState::Idle) {
-                effects.push_action(Action::Disk(*id, DiskRequest::Close));
+    fn handle_disk_result(&mut self, cx: Context<'_>, id: ItemId, result: DiskResult<'_>) {
+        let only_region = self.regions.len() == 1;
+        let mut cx = DiskContext::new(&mut self.shared, cx);
+        // A write timeout may have expired while this process was paused. The node must then self-fence
+        // before it writes anything.
+        if check_write_timeouts(&mut self.regions, &mut cx) {
+            return;
+        }
+        if let Some(stopping) = self.stopping.get_mut(&id) {
+            if matches!(result, DiskResult::Done(op, result) if stopping.handle_completion(op, result.err(), &mut cx))
+            {
+                self.stopping.remove(&id);
+            }
+            return;
+        }
+        let Some(region) = self.regions.get_mut(&id) else { return };
+        match result {
+            DiskResult::Opened(result) => region.opened(result, &mut cx),
+            DiskResult::Done(op, result) => {
+                region.handle_completion(op, result, only_region, &mut cx);
+                // Abort the start if another region uses the same slots. The sign of an overlap is the other
+                // region's generation in the local node's slot. The driver also checks for overlaps, but
+                // misses regions that start simultaneously through different paths to one disk.
+                let starting = region.running().filter(|run| run.waiter.is_some());
+                let Some(found) = starting.map(|run| run.own_slot_generation) else { return };
+                let writes =
+                    |region: &DiskRegion| region.device().is_some_and(|info| info.generation == found);
+                let mut others = self.regions.iter().filter(|(other, _)| **other != id);
+                let other = others.find_map(|(other, region)| writes(region).then_some(*other));
+                if let (Some(other), Some(region)) = (other, self.regions.get_mut(&id)) {
+                    region.abort_start(Refusal::SlotsTaken(other), &mut cx);
+                }
             }
         }
-        // Stopping regions must not write their final block either.
-        self.stopping.clear();
-        self.shared.timers.stop();
     }
 
-    crate::old_names::forward_method!(all);
+    /// Fails the writes to `dev` of the regions that heartbeat but are not steady yet. These regions then stop like
+    /// steady ones, with a final block.
+    fn begin_reset(&mut self, cx: Context<'_>) {
+        let mut cx = DiskContext::new(&mut self.shared, cx);
+        for region in self.regions.values_mut() {
+            if let RegionState::Running(run) = &mut region.state {
+                if let Some(request) = run.waiter.take() {
+                    cx.stack.complete_store(request, Err(Refusal::StartStopped));
+                }
+            }
+        }
+    }
+
+    fn finish_reset(&mut self, mut cx: Context<'_>) {
+        for id in core::mem::take(&mut self.stopping).into_keys() {
+            cx.close_device(id);
+        }
+    }
+
+    fn stop_for_fence(&mut self, mut cx: Context<'_>) {
+        for id in self.forget_devices() {
+            cx.close_device(id);
+        }
+    }
+
+    fn disk_phase(&self, id: ItemId) -> Option<DiskPhase> {
+        let region = self.regions.get(&id)?;
+        Some(if self.stopping.contains_key(&id) { DiskPhase::Stopping } else { region.phase() })
+    }
+
+    fn disk_status(&self, id: ItemId) -> Option<DiskStatus> {
+        self.regions.get(&id)?.status(&self.shared)
+    }
+
+    fn beat_count(&self, id: ItemId) -> BeatCount {
+        let run = self.regions.get(&id).and_then(DiskRegion::running);
+        run.map(|run| run.diagnostics.count).unwrap_or_default()
+    }
+
+    fn stopping_regions(&self) -> Vec<StoppingStatus> {
+        let status = |stopping: &Stopping| StoppingStatus {
+            region: stopping.region.clone(),
+            device: stopping.device.clone(),
+        };
+        self.stopping.values().map(status).collect()
+    }
+
+    fn explain_error(
+        &self,
+        local: Option<NodeNum>,
+        error: Refusal,
+        item: ItemId,
+        value: &[u8],
+    ) -> Option<String> {
+        error_details::explain(self, local, error, item, value)
+    }
+
+    crate::old_names::forward_method!(disk);
 }
 
-fn pin_all(regions: &BTreeMap<ItemId, DiskRegion>, shared: &mut SharedState, effects: &mut Effects) {
+fn pin_all(regions: &BTreeMap<ItemId, DiskRegion>, shared: &mut SharedState, cx: &mut Context<'_>) {
     if shared.should_pin() {
         for id in regions.keys() {
             if !shared.pinned.contains(id) {
                 shared.pinned.push(*id);
-                effects.push(Effect::Pin(*id));
+                cx.pin(*id);
             }
         }
     }
@@ -551,7 +542,7 @@ fn check_write_timeouts(regions: &mut BTreeMap<ItemId, DiskRegion>, cx: &mut Dis
     let mut fenced = false;
     for region in regions.values_mut() {
         if let Some(reason) = region.check_write_timeout(cx) {
-            cx.effects.push(Effect::Fence(reason));
+            cx.stack.self_fence(reason);
             fenced = true;
         }
     }

@@ -7,18 +7,18 @@ use super::context::{DiskContext, DiskTimer, SharedState};
 use super::cycle::{Progress, RunningRegion};
 use super::slot_liveness;
 use super::timeout_negotiation::{HangStep, NEGO_APPROVE_MSG, NEGO_TIMEOUT_MSG};
-use crate::effect::{Effect, Effects};
 use crate::entry_name::Name;
 use crate::error::{Errno, Refusal};
 use crate::fence::FenceReason;
+use crate::heartbeat::method_context::Context;
 use crate::ids::{ItemId, NodeNum, OpId, RequestId};
-use crate::messages::disk_io::{Access, DiskInfo, DiskRequest, Extent};
+use crate::messages::disk_io::{DiskInfo, Extent};
 use crate::messages::disk_log::DiskNote;
 use crate::messages::disk_status::{DiskPhase, DiskStatus};
 use crate::messages::heartbeat_block::{Block, next_seq};
+use crate::messages::net_io::SendError;
 use crate::messages::net_wire::MessageKind;
 use crate::messages::node_event::Cause;
-use crate::net::{Handler, Outgoing, SendError};
 use crate::time::Instant;
 
 /// A region is steady after this many successful heartbeats without a membership change.
@@ -29,7 +29,7 @@ const STEADY_ITERATIONS_SINGLE_GLOBAL: u32 = slot_liveness::LIVE_THRESHOLD * 2 +
 #[derive(Debug)]
 pub(super) struct DiskRegion {
     id: ItemId,
-    name: Name,
+    pub(super) name: Name,
     pub(super) extent: Extent,
     /// The region number in global mode, otherwise 0.
     pub(super) num: u32,
@@ -56,9 +56,9 @@ pub(super) enum RegionState {
 }
 
 impl DiskRegion {
-    pub(super) fn new(id: ItemId, name: Name, num: u32, key: u32, effects: &mut Effects) -> Self {
+    pub(super) fn new(id: ItemId, name: Name, num: u32, key: u32, cx: &mut Context<'_>) -> Self {
         for message in [NEGO_TIMEOUT_MSG, NEGO_APPROVE_MSG] {
-            effects.push(Effect::Handle(MessageKind { message, key }, 1, Handler::Region(id)));
+            cx.register_handler(id, MessageKind { message, key }, 1);
         }
         let (extent, state) = (Extent::default(), RegionState::Idle);
         Self { id, name, extent, num, key, removal_pending: false, state }
@@ -100,10 +100,10 @@ impl DiskRegion {
         };
         if let Err(refusal) = started {
             if open {
-                cx.disk(self.id, DiskRequest::Close);
+                cx.stack.close_device(self.id);
             }
             if let Some(request) = request {
-                cx.complete_store(request, Err(refusal));
+                cx.stack.complete_store(request, Err(refusal));
             }
         }
     }
@@ -114,7 +114,7 @@ impl DiskRegion {
         info: DiskInfo,
         cx: &mut DiskContext<'_>,
     ) -> Result<(), Refusal> {
-        let local = cx.nodes.local_node().ok_or(Refusal::NoLocalNode)?;
+        let local = cx.stack.nodes.local_node().ok_or(Refusal::NoLocalNode)?;
         let own = local.num.ok_or(Refusal::NoLocalNode)?;
         let Extent { block_bytes, blocks, .. } = self.extent;
         if u32::from(own.get()) >= blocks {
@@ -126,7 +126,7 @@ impl DiskRegion {
             return Err(Refusal::WrongBlockSize(device));
         }
         let op = cx.next_op();
-        cx.disk(self.id, DiskRequest::Slots(op, Access::Read { first: 0, count: blocks }));
+        cx.stack.read_slots(self.id, op, 0, blocks);
         let run = Box::new(RunningRegion::new(self.id, self.name.clone(), self.extent, info, local.id, own));
         self.state = RegionState::Populating { request, op, run };
         Ok(())
@@ -159,7 +159,9 @@ impl DiskRegion {
         };
         let length = self.extent.blocks as usize * self.extent.block_bytes as usize;
         let refusal = match result.and_then(|bytes| bytes.get(..length).ok_or(Errno::EIO)) {
-            _ if cx.nodes.local_node().is_none_or(|local| local.id != run.local) => Refusal::NoLocalNode,
+            _ if cx.stack.nodes.local_node().is_none_or(|local| local.id != run.local) => {
+                Refusal::NoLocalNode
+            }
             Ok(bytes) => {
                 let steady = if only_region && cx.shared.global() {
                     STEADY_ITERATIONS_SINGLE_GLOBAL
@@ -169,7 +171,7 @@ impl DiskRegion {
                 if let Some(seq) = run.populate(bytes, request, steady, cx.now.mono) {
                     run.note(DiskNote::SeqBeyond(seq), cx);
                 }
-                cx.effects.push(Effect::Pin(run.local));
+                cx.stack.pin(run.local);
                 let outcome = run.tick(cx);
                 if let Some(next) = run.next_beat {
                     cx.shared.timers.bring_forward(DiskTimer::StartupTick, next);
@@ -182,8 +184,8 @@ impl DiskRegion {
                 Refusal::Unreadable
             }
         };
-        cx.disk(self.id, DiskRequest::Close);
-        cx.complete_store(request, Err(refusal));
+        cx.stack.close_device(self.id);
+        cx.stack.complete_store(request, Err(refusal));
     }
 
     pub(super) fn tick(&mut self, cx: &mut DiskContext<'_>) {
@@ -202,12 +204,12 @@ impl DiskRegion {
             cx.shared.sets.failed.remove(num);
             if global
                 && !cx.shared.sets.quorum.contains(num)
-                && cx.layer.fill_node_map(Some(id)) == cx.layer.fill_node_map(None)
+                && cx.stack.layer.fill_node_map(Some(id)) == cx.stack.layer.fill_node_map(None)
             {
                 cx.shared.sets.quorum.insert(num);
                 run.note(DiskNote::QuorumDevice, cx);
                 if !cx.shared.should_pin() {
-                    cx.shared.unpin_all(cx.effects);
+                    cx.shared.unpin_all(&mut cx.stack);
                 }
             }
         }
@@ -220,7 +222,7 @@ impl DiskRegion {
                 }
                 run.join_shared_tick(&mut cx.shared.timers);
                 if let Some(request) = run.waiter.take() {
-                    cx.complete_store(request, Ok(()));
+                    cx.stack.complete_store(request, Ok(()));
                 }
             }
             Progress::Unstable => {
@@ -231,7 +233,7 @@ impl DiskRegion {
         if core::mem::take(&mut self.removal_pending) {
             self.removal_pending = self.in_flight();
             if !self.removal_pending {
-                return cx.effects.push(Effect::Quiet(id));
+                return cx.stack.resume_removal(id);
             }
         }
         let Some(run) = self.running_mut() else { return };
@@ -259,18 +261,18 @@ impl DiskRegion {
                 request
             }
             RegionState::Populating { request, .. } => {
-                cx.disk(self.id, DiskRequest::Close);
+                cx.stack.close_device(self.id);
                 Some(request)
             }
             RegionState::Running(mut run) => {
                 run.leave_all(Cause::Stopped, cx);
-                cx.effects.push(Effect::Unpin(run.local));
-                cx.disk(self.id, DiskRequest::Close);
+                cx.stack.unpin(run.local);
+                cx.stack.close_device(self.id);
                 run.waiter
             }
         };
         if let Some(request) = request {
-            cx.complete_store(request, Err(refusal));
+            cx.stack.complete_store(request, Err(refusal));
         }
     }
 
@@ -297,11 +299,11 @@ impl DiskRegion {
         if core::mem::take(&mut self.removal_pending) {
             // An rmdir was waiting for the heartbeat cycle. Let it proceed, because all regions are being
             // stopped anyway.
-            cx.effects.push(Effect::Quiet(self.id));
+            cx.stack.resume_removal(self.id);
         }
         cx.shared.sets.remove(self.num);
         run.leave_all(Cause::Stopped, cx);
-        cx.effects.push(Effect::Unpin(run.local));
+        cx.stack.unpin(run.local);
         let mut stopping = Stopping {
             id: self.id,
             region: self.name.clone(),
@@ -316,7 +318,7 @@ impl DiskRegion {
             stopping.write(cx);
         }
         if let Some(request) = request {
-            cx.effects.push(Effect::Stopping(request));
+            cx.stack.block_rmdir(request);
         }
         Some(stopping)
     }
@@ -354,11 +356,9 @@ impl DiskRegion {
             let fences = !cx.shared.global() || sets.quorum.contains(num) && sets.failures_until_fence() <= 1;
             return run.note(DiskNote::HalfSilent { silent, timeout, fences }, cx);
         }
-        let (own, live) = (run.own, cx.layer.fill_node_map(None));
+        let (own, live) = (run.own, cx.stack.layer.fill_node_map(None));
         let send = |message, to, cx: &mut DiskContext<'_>| {
-            let (user, kind, payload) =
-                (Handler::Region(id), MessageKind { message, key }, [own.get()].into());
-            cx.effects.push(Effect::Send(Outgoing { user, to, kind, payload }));
+            cx.stack.send_message(id, to, MessageKind { message, key }, [own.get()].into());
         };
         let (hung, step) = run.negotiation.on_hung_write(now, own, &live, timeout);
         if let Some(hung) = hung {
@@ -477,8 +477,7 @@ impl Stopping {
         self.is_final_write = true;
         // Refresh the sequence number, because the block may have waited for an earlier request.
         self.block.seq = next_seq(self.block.seq, cx.now.unix);
-        let write = Access::Write { slot: self.block.node.into(), block: self.block };
-        cx.disk(self.id, DiskRequest::Slots(self.op, write));
+        cx.stack.write_slot(self.id, self.op, self.block.node.into(), self.block);
     }
 
     /// Returns true if the completed request was the final write.
@@ -500,9 +499,9 @@ impl Stopping {
         if let Some(errno) = error {
             cx.note(&self.region, &self.device, DiskNote::BeatFailed(errno));
         }
-        cx.disk(self.id, DiskRequest::Close);
+        cx.stack.close_device(self.id);
         if let Some(request) = self.request {
-            cx.effects.push(Effect::Stopped(request));
+            cx.stack.complete_rmdir(request);
         }
         true
     }

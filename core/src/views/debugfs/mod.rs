@@ -102,7 +102,7 @@ impl StackSubsystem<'_> {
 
     fn show_o2hb(&self, file: O2hbFile, out: &mut Vec<u8>) {
         let heartbeat = &self.machines.heartbeat;
-        let sets = heartbeat.get::<Disk>().map(Disk::region_sets).unwrap_or_default();
+        let sets = heartbeat.disk().map(Disk::region_sets).unwrap_or_default();
         match file {
             O2hbFile::LiveNodes => line(out, heartbeat.layer.fill_node_map(None)),
             O2hbFile::LiveRegions => line(out, sets.live),
@@ -111,16 +111,18 @@ impl StackSubsystem<'_> {
         }
     }
 
-    /// Shows a file in a region's debugfs directory. `num` and `elapsed_time_in_ms` are 0 unless the region
-    /// uses the disk heartbeat.
+    /// Shows a file in a region's debugfs directory. `num` is 0 without global heartbeat, and `elapsed_time_in_ms` is 0
+    /// without a disk.
     fn show_region(&self, region: ItemId, file: RegionDebugFile, now: Instant, out: &mut Vec<u8>) {
         let heartbeat = &self.machines.heartbeat;
-        let disk = heartbeat.get::<Disk>();
+        let disk = heartbeat.disk();
         match file {
             RegionDebugFile::LiveNodes => line(out, heartbeat.layer.fill_node_map(Some(region))),
             RegionDebugFile::Num => line(out, disk.map_or(0, |disk| disk.region_num(region))),
             RegionDebugFile::Elapsed => {
-                let elapsed = disk.map(|disk| disk.elapsed(region, now)).unwrap_or_default();
+                let status = heartbeat.owner(region).and_then(|method| method.disk_status(region));
+                let last_good = status.and_then(|status| status.last_good);
+                let elapsed = last_good.map(|last_good| now.since(last_good)).unwrap_or_default();
                 line(out, elapsed.as_millis());
             }
             RegionDebugFile::Pinned => {

@@ -1,0 +1,58 @@
+//! The details that the log adds to the errors of the disk method.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+
+use super::Disk;
+use crate::attr_text::list_missing;
+use crate::entry_name::Name;
+use crate::error::Refusal;
+use crate::ids::{ItemId, NodeNum};
+use crate::messages::disk_io::Extent;
+
+/// See [`Method::explain_error`](crate::heartbeat::Method::explain_error).
+#[allow(clippy::wildcard_enum_match_arm, reason = "most errors have no details")]
+pub(super) fn explain(
+    disk: &Disk,
+    local: Option<NodeNum>,
+    error: Refusal,
+    item: ItemId,
+    value: &[u8],
+) -> Option<String> {
+    if error == Refusal::KeyTaken {
+        let key = disk.next_key(&Name::new(value).ok()?).ok()?.1;
+        let other = disk.regions.values().find(|other| other.key == key)?;
+        return Some(other.name.to_string());
+    }
+
+    let region = disk.regions.get(&item)?;
+    let Extent { block_bytes, start_block, blocks } = region.extent;
+    match error {
+        Refusal::RegionStarted if disk.stopping.contains_key(&item) => {
+            Some("it is still writing its final heartbeat".into())
+        }
+        Refusal::RegionStarted => Some(match region.device() {
+            Some(device) => format!("running on {}", device.name),
+            None => "its device is being opened".into(),
+        }),
+        Refusal::RegionIncomplete => Some(list_missing([
+            ("block_bytes", block_bytes == 0),
+            ("start_block", start_block == 0),
+            ("blocks", blocks == 0),
+        ])),
+        Refusal::BeyondBlocks => {
+            Some(format!("its number is {}, but the slots are 0 to {}", local?, blocks.checked_sub(1)?))
+        }
+        Refusal::WrongBlockSize(sector_bytes) => {
+            Some(format!("the sector size is {sector_bytes}, block_bytes is {block_bytes}"))
+        }
+        Refusal::SlotsTaken(other) => {
+            let other = disk.regions.get(&other)?;
+            Some(match other.device() {
+                Some(device) => format!("{} on {}", other.name, device.name),
+                None => other.name.to_string(),
+            })
+        }
+        _ => None,
+    }
+}
