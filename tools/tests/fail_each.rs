@@ -243,6 +243,7 @@ fn identical_findings_are_shown_once_and_can_be_ignored_by_call() {
 
     let report = labs.ok("fail-each --calls mkdir:* --ignore-rule rmdir,mkdir:node/*=leftovers -- ./tool");
     assert_contains_all(&report, &["; ignored: 1 finding of rmdir,mkdir:node/*=leftovers); checked: "]);
+    assert_contains_all(&report, &["ignored: call ", ": leftovers: "]);
 }
 
 #[test]

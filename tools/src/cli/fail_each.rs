@@ -63,7 +63,7 @@ pub(crate) struct FailEach {
     #[arg(long, value_name = "N", default_value = "1")]
     jobs: NonZeroUsize,
     /// Perform only the run with this rule from an earlier report, and show its output
-    #[arg(long, value_name = "RULE")]
+    #[arg(long, value_name = "FAULT")]
     only: Option<String>,
     /// Print the result, with each run's status and output, as one line of JSON
     #[arg(long)]

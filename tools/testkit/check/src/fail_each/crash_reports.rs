@@ -1,6 +1,6 @@
 //! Recognizes the crash reports of runtimes and shells by their format.
 //!
-//! They reveal the crash of a child whose exit status the command has dropped, and that of a program which the
+//! They reveal the crash of a child whose exit status the command has dropped, and the crash of a program which the
 //! `runtime_hooks` have not reached. A word alone never decides, because an error message can contain any word.
 
 use std::collections::BTreeMap;
@@ -199,7 +199,7 @@ fn shell_message(line: &str) -> Option<&str> {
 
     let (_, rest) = line.split_once(':')?;
     let (number, message) = rest.split_once(": ")?;
-    // Without a space, the position may also be that of a logger, so only zsh's own wording counts.
+    // Without a space, the position may also come from a logger, so only zsh's own wording counts.
     match number.strip_prefix(' ') {
         Some(number) => is_number(number).then_some(message),
         None => (is_number(number) && message.ends_with(": parameter not set")).then_some(message),

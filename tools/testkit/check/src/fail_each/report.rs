@@ -39,7 +39,7 @@ impl JsonResult for FailEachResult {
 
 /// Records what no run can show.
 pub(super) fn add_limits(summary: &mut Summary<FailEachResult>, config: &Config, baseline: &Baseline) {
-    for ignored in &config.ignored_rules {
+    for ignored in config.ignored_rules.iter().filter(|ignored| !ignored.has_pattern()) {
         summary.evidence.not_tested(format!("{ignored} (--ignore-rule)"));
     }
     if std::env::var_os("TMPDIR").is_some() {
@@ -116,10 +116,7 @@ impl<'a> Report<'a> {
             }
         }
 
-        for (ignored, count) in config.ignored_rules.iter().zip(&mut self.accepted) {
-            let findings = run.findings.iter().flatten();
-            *count += findings.filter(|finding| ignored.covers(finding.rule, &run.fault)).count();
-        }
+        self.add_accepted_findings(run, &name);
 
         let json = run.json(config, &verdict);
         let worst = json.findings.iter().find(|finding| !finding.ignored);
@@ -132,6 +129,23 @@ impl<'a> Report<'a> {
             verdict,
         });
         summary.json.runs.push(json);
+    }
+
+    /// Shows the findings that a pattern accepts, because a new defect at the same call would be accepted too.
+    fn add_accepted_findings(&mut self, run: &Run, name: &str) {
+        let config = self.config;
+        for (index, ignored) in config.ignored_rules.iter().enumerate() {
+            for finding in run.findings.iter().flatten() {
+                if !ignored.covers(finding.rule, &run.fault) {
+                    continue;
+                }
+
+                self.accepted[index] += 1;
+                if ignored.has_pattern() {
+                    self.add_message("ignored:", &format!("{}: {}", finding.rule.name(), finding.text), name);
+                }
+            }
+        }
     }
 
     fn add_message(&mut self, label: &str, text: &str, run: &str) {

@@ -148,7 +148,7 @@ pub(super) fn possible_crash(baseline: &Baseline, trial: &Trial) -> Option<Strin
         return None;
     }
     let line = new_line(crash_reports::find_suspicious(trial), &baseline.suspicious_lines)?;
-    Some(format!("the command printed {}, but no crash was reported", quote(line.trim())))
+    Some(format!("the command printed {}, which a handled error can print too", quote(line.trim())))
 }
 
 fn crash(baseline: &Baseline, trial: &Trial) -> Option<String> {
@@ -158,6 +158,9 @@ fn crash(baseline: &Baseline, trial: &Trial) -> Option<String> {
             // Omit the `==PID==` of valgrind and the sanitizers, so that equal reports give equal findings.
             let report =
                 line.strip_prefix("==").and_then(|rest| rest.split_once("==")).map_or(line, |parts| parts.1);
+            if let Some(exception) = report.strip_prefix("uo2cb: ") {
+                return Some(format!("the command {exit}, and its runtime reported {}", quote(exception)));
+            }
             Some(format!("the command {exit} and printed {}", quote(report.trim())))
         }
         (None, Exit::Status(status)) if !CRASH_STATUSES.contains(&status) => None,
