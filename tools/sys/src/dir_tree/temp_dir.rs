@@ -1,6 +1,7 @@
 //! Temporary directories, and the marker file by which a later process recognizes an abandoned one.
 
 use std::fs::{File, Permissions};
+use std::io::ErrorKind::{Other, PermissionDenied, ResourceBusy};
 use std::io::{self, Read, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -126,10 +127,16 @@ impl TempDir {
 
 impl Drop for TempDir {
     fn drop(&mut self) {
-        if self.remove_on_drop {
-            if let Err(error) = self.remove() {
-                warn(&format!("cannot remove a temporary directory: {error}"));
-            }
+        if !self.remove_on_drop {
+            return;
+        }
+        let Err(error) = self.remove() else { return };
+
+        // A later process removes a marked directory, unless the user has to clear something out of the way first.
+        let is_marked = self.lock.is_some();
+        let needs_user = matches!(error.kind(), ResourceBusy | PermissionDenied | Other);
+        if needs_user || !is_marked {
+            warn(&format!("cannot remove a temporary directory: {error}"));
         }
     }
 }
