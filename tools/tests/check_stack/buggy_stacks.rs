@@ -243,7 +243,7 @@ const CATALOG: &str = r##"
 
 # Identify nodes by name
 
-## mistakes a list index for a node number | alive, unknown | pause
+## mistakes a list index for a node number | alive, unknown, busy-leave | pause
              dead.add(node)
 -            unlink(node)
 +            unlink(f"n{1 + OTHERS.index(node)}")
