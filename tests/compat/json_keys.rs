@@ -39,7 +39,8 @@ const CHANGED: [&str; 4] = [
 ];
 
 /// Headings of the JSON reference that were renamed after a release, as (recorded, current).
-const RENAMED_HEADINGS: [(&str, &str); 2] = [
+const RENAMED_HEADINGS: [(&str, &str); 3] = [
+    ("## The control socket", "## Requests"),
     ("## Words for what happens", "## Message types"),
     ("## `uo2cb start --json`", "## `uo2cb region start --json`"),
 ];
@@ -154,15 +155,16 @@ fn json_keys_are_unchanged() {
     }
 }
 
-/// Every key that a release documented must still be in `docs/control-socket-and-json.md`, in the first
-/// column of a table. Another test compares that page with the actual output.
+/// Every key that a release documented must still be in `docs/control-socket.md` or `docs/json-output.md`, in
+/// the first column of a table. Another test compares the second page with the actual output.
 #[test]
 fn documented_keys_are_still_documented() {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/control-socket-and-json.md");
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
     let mut now = BTreeSet::new();
     let mut title = "";
-    let page = fs::read_to_string(page).unwrap();
-    for line in page.lines() {
+    let socket = fs::read_to_string(docs.join("control-socket.md")).unwrap();
+    let output = fs::read_to_string(docs.join("json-output.md")).unwrap();
+    for line in socket.lines().chain(output.lines()) {
         if line.starts_with("## ") {
             title = line;
         }

@@ -60,7 +60,7 @@ macro_rules! pages {
 pages! {
     running_a_node "docs/running-a-node.md",
     writing_a_stack "docs/writing-a-stack.md",
-    testing_a_tool "docs/testing-a-tool.md",
+    call_faults "docs/call-faults.md",
     labs "docs/labs.md",
     fast_clock "docs/fast-clock.md",
     #[ignore = "host tier: needs ocfs2-tools"]

@@ -1,4 +1,4 @@
-//! Compares docs/control-socket-and-json.md with what the programs print: every printed key must be documented, and
+//! Compares docs/json-output.md with what the programs print: every printed key must be documented, and
 //! every documented key must be printed.
 
 use std::collections::BTreeMap;

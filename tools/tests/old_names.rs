@@ -6,7 +6,7 @@ use crate::common::labs::Labs;
 use crate::common::{User, assert_contains_all, expect_exit, text};
 
 const PAGE: &str = include_str!("../docs/renamed.md");
-const JSON_REFERENCE: &str = include_str!("../docs/control-socket-and-json.md");
+const JSON_REFERENCE: &str = include_str!("../docs/json-output.md");
 
 /// Command lines that run in this order, each with its exit status and a part of its output. The status 2
 /// would also result from an unknown name, so those lines check the message.

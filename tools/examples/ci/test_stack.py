@@ -1,4 +1,4 @@
-"""Tests a cluster stack through a node's control socket. `uo2cb help control-socket-and-json` describes the protocol.
+"""Tests a cluster stack through a node's control socket. `uo2cb help control-socket` describes the protocol.
 
 Needs only uo2cb in PATH and the Python standard library. Run it with: python3 test_stack.py
 """

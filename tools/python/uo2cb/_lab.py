@@ -193,7 +193,7 @@ class Lab:
         return ["env", *variables, find_program(), "lab", "run", str(node), *options, "--", *command]
 
     def status(self) -> dict[str, Any]:
-        """Return the output of `uo2cb lab status --json`. `uo2cb help control-socket-and-json` lists the keys."""
+        """Return the output of `uo2cb lab status --json`. `uo2cb help json-output` lists the keys."""
         status: dict[str, Any] = json.loads(self.call("status --json"))
         return status
 

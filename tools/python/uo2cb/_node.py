@@ -117,7 +117,7 @@ class Node(_Host):
                 holder.wait()
 
     def status(self) -> dict[str, Any]:
-        """Return the output of `uo2cb status --json`. `uo2cb help control-socket-and-json` lists the keys."""
+        """Return the output of `uo2cb status --json`. `uo2cb help json-output` lists the keys."""
         status: dict[str, Any] = self._control(request="status")["status"]
         return status
 

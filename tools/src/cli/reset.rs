@@ -14,7 +14,7 @@ use crate::cli::common_args::NodeSelector;
 /// and services. The contents of disks are not restored.
 ///
 /// A node is refused if it belongs to a lab, has a bridge, or was started with --kernel or a fence action. See
-/// `uo2cb help testing-a-library`.
+/// `uo2cb help resetting-a-node`.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:

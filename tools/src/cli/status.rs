@@ -17,7 +17,7 @@ use crate::cli::common_args::NodeSelector;
 ///
 /// Prints the state of one node: its mounts, heartbeat mode, configured nodes, peer connections, quorum,
 /// regions and their members, consumers, and the most recent rejected operations. The keys of the JSON output
-/// are described in `uo2cb help control-socket-and-json`.
+/// are described in `uo2cb help json-output`.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:

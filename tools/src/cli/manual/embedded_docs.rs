@@ -4,7 +4,7 @@
 pub(in crate::cli) struct Page {
     /// The file name without `.md`.
     pub(super) name: &'static str,
-    /// The names that this page had up to uo2cb 0.3.0.
+    /// The names that this page had in earlier releases.
     aliases: &'static [&'static str],
     pub(super) markdown: &'static str,
 }
@@ -63,11 +63,16 @@ pub(super) const PARTS: [(&str, &[Page]); 4] = [
             "disk-heartbeat" "disks" "DISKS",
             "network-and-quorum" "network" "NETWORK",
             "fencing" "fence" "FENCE",
-            "control-socket-and-json" "protocol" "PROTOCOL",
+            "control-socket" "protocol" "PROTOCOL",
+            "json-output" "control-socket-and-json",
+            "call-faults",
+            "resetting-a-node",
+            "schedule-files",
             "commands-on-a-node",
             "environment-and-exit-status",
             "renamed",
             "kernel-differences",
+            "fallback-differences",
             "performance",
         },
     ),
@@ -176,7 +181,7 @@ mod tests {
     fn page_names_of_released_versions_still_work() {
         let names = "node stacks check cluster labs ci tools disks network fence kernels filesystems corosync pacemaker \
                      install protocol NODE STACKS CHECK CLUSTER LAB CI RUN DISKS NETWORK FENCE KERNELS FILESYSTEMS COROSYNC \
-                     PACEMAKER INSTALL PROTOCOL";
+                     PACEMAKER INSTALL PROTOCOL control-socket-and-json";
         let missing: Vec<_> = names.split(' ').filter(|name| find(name).is_none()).collect();
         assert_eq!(missing, [""; 0]);
     }

@@ -1,4 +1,4 @@
-//! The text form of a [`Schedule`], which users edit and replay. docs/checking-a-stack.md describes it.
+//! The text form of a [`Schedule`], which users edit and replay. docs/schedule-files.md describes it.
 
 use std::fmt;
 use std::fs::File;
@@ -82,7 +82,7 @@ impl fmt::Display for Schedule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { nodes, regions, seed, detection_time, final_kill, steps } = self;
         writeln!(f, "{MAGIC} {VERSION}")?;
-        writeln!(f, "# `uo2cb help checking-a-stack` describes this file, under \"Replaying a schedule\".")?;
+        writeln!(f, "# `uo2cb help schedule-files` describes this file.")?;
         writeln!(f, "nodes {nodes}\nregions {regions}\nseed {seed}")?;
         writeln!(f, "detection-time {}\nfinal-kill n{final_kill}\n", seconds(*detection_time))?;
         steps.iter().try_for_each(|step| writeln!(f, "{}", format_step(step)))
