@@ -38,7 +38,7 @@ use std::ffi::OsString;
 use std::io::{Write, stdout};
 use std::process::ExitCode;
 
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous, munmap};
 use uo2cb_process::{check_stdout, parent_death, record_write, signals};
 use uo2cb_sys::error::{CommandError, warn};
@@ -46,12 +46,14 @@ use uo2cb_sys::word_wrap::wrap_text;
 
 use manual::embedded_docs;
 
+const MAX_HELP_WIDTH: usize = 100;
+
 /// Run o2cb, the OCFS2 cluster stack, as an ordinary process
 ///
 /// uo2cb serves the kernel's configfs tree (/sys/kernel/config/cluster) through FUSE. Use it to develop and test
 /// cluster tools and cluster stacks on one host, without kernel modules and without root.
 #[derive(Parser)]
-#[command(name = "uo2cb", version = uo2cb::version(), help_template = help_template(), after_help = after_help(), max_term_width = 100)]
+#[command(name = "uo2cb", version = uo2cb::version(), help_template = help_template(), after_help = after_help(), max_term_width = MAX_HELP_WIDTH)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -224,12 +226,33 @@ fn parse(mut args: Vec<OsString>) -> Result<Cli, clap::Error> {
         args.remove(1);
     }
 
-    let mut command = Cli::command();
+    let first = args.get(1).and_then(|first| first.to_str());
+    let mut command = first.and_then(partial_command).unwrap_or_else(Cli::command);
     let matches = command.try_get_matches_from_mut(args)?;
     for warning in missing_units::warnings(&command, &matches) {
         warn(&warning);
     }
     Cli::from_arg_matches(&matches)
+}
+
+/// Builds only the part of the command line that the `first` argument selects. Scripts call these subcommands often,
+/// and building all of them would take longer than most of the calls.
+fn partial_command(first: &str) -> Option<clap::Command> {
+    let root = clap::Command::new("uo2cb").version(uo2cb::version()).max_term_width(MAX_HELP_WIDTH);
+    let add_arguments = match first {
+        "--version" | "-V" => return Some(root),
+        "call-fault" => call_fault::CallFaultCommand::augment_args,
+        "hold" => watch::Hold::augment_args,
+        "lab" => lab::Lab::augment_args,
+        "mount" => mount::Mount::augment_args,
+        "reset" => reset::Reset::augment_args,
+        "run" => run::Run::augment_args,
+        "status" => status::Status::augment_args,
+        "umount" => umount::Umount::augment_args,
+        "wait" => wait::Wait::augment_args,
+        _ => return None,
+    };
+    Some(root.subcommand(add_arguments(clap::Command::new(first.to_owned()))))
 }
 
 /// Rewrites `--fence exec PROGRAM` as `--fence exec=PROGRAM`, and does the same for `--fence watchdog
@@ -262,6 +285,23 @@ mod tests {
     #[test]
     fn the_command_line_is_consistent() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn a_partial_command_line_has_the_same_help_and_errors() {
+        let all = Cli::command();
+        let names = all.get_subcommands().map(clap::Command::get_name).chain(["--version"]);
+        let partial: Vec<_> = names.filter_map(|name| Some((name, partial_command(name)?))).collect();
+        assert!(partial.len() > 1);
+
+        for (name, command) in partial {
+            for option in ["--help", "--no-such-option"] {
+                let output = |command: &clap::Command| {
+                    command.clone().try_get_matches_from(["uo2cb", name, option]).unwrap_err().to_string()
+                };
+                assert_eq!(output(&command), output(&all));
+            }
+        }
     }
 
     #[test]
