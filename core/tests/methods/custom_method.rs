@@ -2,11 +2,11 @@
 //! that registers it.
 
 use uo2cb_core::heartbeat::{Cause, Context, EventScope, Method, NodeName};
-use uo2cb_core::tree::Kind;
+use uo2cb_core::tree::ItemType;
 use uo2cb_core::{ItemId, Name, NodeNum, Refusal};
 
-static GROUP: Kind = Kind { name: "heartbeat group", makes: true, links: false, attributes: &[] };
-static REGION: Kind = Kind { name: "region", makes: false, links: true, attributes: &[] };
+static GROUP: ItemType = ItemType { name: "heartbeat group", makes: true, links: false, attributes: &[] };
+static REGION: ItemType = ItemType { name: "region", makes: false, links: true, attributes: &[] };
 
 #[derive(Debug)]
 pub(crate) struct Third;
@@ -20,11 +20,11 @@ impl Method for Third {
         EventScope::Regions
     }
 
-    fn group_type(&self) -> &'static Kind {
+    fn group_type(&self) -> &'static ItemType {
         &GROUP
     }
 
-    fn region_type(&self) -> &'static Kind {
+    fn region_type(&self) -> &'static ItemType {
         &REGION
     }
 

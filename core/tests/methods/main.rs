@@ -1,39 +1,51 @@
 //! Tests that a heartbeat method can be implemented outside the crate. The stack distinguishes methods only
 //! by name.
+#![allow(clippy::unwrap_used)]
 
 mod custom_method;
+mod observer;
+mod released_methods;
 
 use std::time::Duration;
 
-use uo2cb_core::heartbeat::{Edge, methods};
+use uo2cb_core::heartbeat::disk::{Access, Block, DiskInfo, DiskRequest, DiskResult};
+use uo2cb_core::heartbeat::{Edge, Method, methods};
 use uo2cb_core::tree::{Answer, Object, Op};
 use uo2cb_core::{
-    Action, Caller, Config, ConsumerId, Engine, Input, Instant, ItemId, Now, Refusal, Reply, RequestId,
-    Subscribe, View,
+    Action, Caller, Config, ConsumerId, DiskPhase, Engine, Input, Instant, ItemId, Now, Refusal, Reply,
+    RequestId, Subscribe, View,
 };
 
 use self::custom_method::Third;
+use self::observer::Observer;
+use self::released_methods::Wrapper;
 
 struct Stack {
     engine: Engine,
     requests: u64,
     events: Vec<(Edge, u8, Option<String>)>,
+    disk_requests: Vec<(ItemId, DiskRequest)>,
 }
 
 impl Stack {
-    fn new() -> Self {
+    fn new(method: impl Method + 'static) -> Self {
         let mut methods = methods();
-        methods.push(Box::new(Third));
+        methods.push(Box::new(method));
         let engine = Engine::new(&Config::default(), methods, Now::default());
-        Self { engine, requests: 0, events: Vec::new() }
+        Self { engine, requests: 0, events: Vec::new(), disk_requests: Vec::new() }
     }
 
-    fn submit(&mut self, input: impl FnOnce(RequestId) -> Input<'static>) -> Option<Result<Reply, Refusal>> {
+    /// Each input takes one second.
+    fn now(&self) -> Now {
+        Now { mono: Instant::at(Duration::from_secs(self.requests)), ..Now::default() }
+    }
+
+    fn submit<'a>(&mut self, input: impl FnOnce(RequestId) -> Input<'a>) -> Option<Result<Reply, Refusal>> {
         self.requests += 1;
         let request = RequestId(self.requests);
         let mut answer = None;
         let mut inputs = vec![input(request)];
-        let now = Now { mono: Instant::at(Duration::from_secs(self.requests)), ..Now::default() };
+        let now = self.now();
         while let Some(input) = inputs.pop() {
             self.engine.handle(now, input);
             while let Some(action) = self.engine.poll_action() {
@@ -47,6 +59,7 @@ impl Stack {
                         self.events.push((event.edge, event.node.num.get(), region));
                         inputs.push(Input::Delivered { consumer, event: event.number });
                     }
+                    Action::Disk(region, request) => self.disk_requests.push((region, request)),
                     _ => {}
                 }
             }
@@ -82,6 +95,53 @@ impl Stack {
         self.call(path, |_, _| Op::Store { item, attribute, data: data.as_bytes() }).expect(path);
     }
 
+    /// Selects a method, and creates the region R in a cluster whose local node has the number 4.
+    fn create_region(&mut self, mode: &'static str) {
+        self.write("cluster/heartbeat_mode", mode);
+        for dir in ["cluster/c", "cluster/c/node/n", "cluster/c/heartbeat/R"] {
+            self.call(dir, |dir, name| Op::Mkdir { dir, name }).expect(dir);
+        }
+        self.write("cluster/c/node/n/ipv4_port", "7777");
+        self.write("cluster/c/node/n/ipv4_address", "10.0.0.1");
+        self.write("cluster/c/node/n/num", "4");
+        self.write("cluster/c/node/n/local", "1");
+    }
+
+    /// Starts a write to the region's attribute `dev`, and lets the device open. Returns the region.
+    fn open_device(&mut self) -> ItemId {
+        let Object::Attribute(item, attribute) = self.find("cluster/c/heartbeat/R/dev") else { panic!() };
+        let op = Op::Store { item, attribute, data: b"7\n" };
+        let reply =
+            self.submit(|request| Input::Tree { request, caller: Caller::default(), view: View::Config, op });
+        assert_eq!(reply, None, "the write must wait for the device");
+
+        let Some((region, DiskRequest::Open(open))) = self.disk_requests.pop() else { panic!("no open") };
+        assert_eq!(open.descriptor, 7);
+        let info =
+            DiskInfo { name: "sdx".into(), sector_bytes: 512, regular_file: false, generation: 1, pid: 1 };
+        self.submit(|_| Input::Disk(region, DiskResult::Opened(Ok(info))));
+        region
+    }
+
+    /// Waits for a read of the slots, and answers that the slot of node 2 has the sequence number `seq`.
+    fn answer_read(&mut self, seq: u64) {
+        self.requests += 10;
+        self.submit(|_| Input::Unsubscribe(ConsumerId(0)));
+        let Some((region, DiskRequest::Slots(op, Access::Read { first: 0, count }))) =
+            self.disk_requests.pop()
+        else {
+            panic!("no read")
+        };
+
+        let mut slots = vec![0; count as usize * 512];
+        Block { seq, node: 2, generation: 1, dead_ms: 0 }.encode(&mut slots[1024..1536]);
+        self.submit(|_| Input::Disk(region, DiskResult::Done(op, Ok(&slots))));
+    }
+
+    fn live_nodes(&self) -> Vec<u8> {
+        self.engine.live_nodes().iter().map(|num| num.get()).collect()
+    }
+
     fn link(&mut self, path: &'static str) -> Result<Answer, Refusal> {
         let target = Ok(self.find("cluster/c/node/n"));
         self.call(path, |dir, name| Op::Symlink { dir, name, target })
@@ -90,16 +150,17 @@ impl Stack {
 
 #[test]
 fn external_method_is_selected_by_name_and_reports_events() {
-    let mut stack = Stack::new();
+    check_symlink_method(Stack::new(Third));
+}
+
+#[test]
+fn a_method_with_the_released_names_behaves_the_same() {
+    check_symlink_method(Stack::new(released_methods::Third));
+}
+
+fn check_symlink_method(mut stack: Stack) {
     assert_eq!(stack.engine.status().methods, ["disk", "user", "third"]);
-    stack.write("cluster/heartbeat_mode", "third\n");
-    for dir in ["cluster/c", "cluster/c/node/n", "cluster/c/heartbeat/R"] {
-        stack.call(dir, |dir, name| Op::Mkdir { dir, name }).expect(dir);
-    }
-    stack.write("cluster/c/node/n/ipv4_port", "7777");
-    stack.write("cluster/c/node/n/ipv4_address", "10.0.0.1");
-    stack.write("cluster/c/node/n/num", "4");
-    stack.write("cluster/c/node/n/local", "1");
+    stack.create_region("third\n");
     let subscribe = |request| {
         Input::Subscribe(Subscribe {
             request,
@@ -123,4 +184,46 @@ fn external_method_is_selected_by_name_and_reports_events() {
     // The consumer holds the region, which pins it as with any other method.
     let removed = stack.call("cluster/c/heartbeat/R", |dir, name| Op::Rmdir { dir, name });
     assert_eq!(removed, Err(Refusal::Depended));
+}
+
+#[test]
+fn external_method_reads_a_disk_and_takes_part_in_status_and_reset() {
+    let mut stack = Stack::new(Observer::default());
+    stack.create_region("observer");
+    let region = stack.open_device();
+    assert_eq!(stack.engine.pending_requests(), 0);
+
+    for (seq, live) in [(1, &[][..]), (2, &[2]), (2, &[]), (3, &[2])] {
+        stack.answer_read(seq);
+        assert_eq!(stack.live_nodes(), live, "at {seq}");
+    }
+
+    let status = stack.engine.status().regions.remove(0);
+    assert_eq!(status.phase, Some(DiskPhase::Steady));
+    assert_eq!(status.disk.map(|disk| disk.device).as_deref(), Some("sdx"));
+
+    stack.engine.begin_reset(stack.now());
+    let actions: Vec<_> = std::iter::from_fn(|| stack.engine.poll_action()).collect();
+    assert!(actions.contains(&Action::Disk(region, DiskRequest::Close)), "{actions:?}");
+    assert_eq!(actions.last(), Some(&Action::Stopped));
+    assert_eq!(stack.live_nodes(), []);
+}
+
+/// That release had no way to pass disk results on, so the wrapper's device is closed again.
+#[test]
+fn a_wrapper_with_the_released_names_reaches_the_disk_method() {
+    let mut stack = Stack::new(Wrapper::default());
+    stack.create_region("wrapper");
+    stack.write("cluster/c/heartbeat/R/block_bytes", "512");
+    stack.write("cluster/c/heartbeat/R/start_block", "1");
+    stack.write("cluster/c/heartbeat/R/blocks", "8");
+    assert!(stack.engine.status().quorum.is_some());
+
+    let store = RequestId(stack.requests + 1);
+    let region = stack.open_device();
+    assert_eq!(stack.disk_requests, [(region, DiskRequest::Close)]);
+
+    stack.engine.handle(stack.now(), Input::Cancel(store));
+    let actions: Vec<_> = std::iter::from_fn(|| stack.engine.poll_action()).collect();
+    assert!(actions.contains(&Action::Reply { request: store, result: Err(Refusal::StartInterrupted) }));
 }
