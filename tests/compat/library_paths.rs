@@ -46,3 +46,39 @@ mod up_to_0_4_0 {
         let _ = (Lab::judge, Lab::lose, Op::looks);
     };
 }
+
+mod up_to_0_6_0 {
+    use uo2cb::core::heartbeat::disk::{DiskInfo, Found, OwnSlot, Slot};
+    use uo2cb::core::heartbeat::kernel_mirror::SyntheticHeartbeat;
+    use uo2cb::core::heartbeat::{Context, Disk, Method};
+    use uo2cb::core::judge::{Checker, Violation};
+    use uo2cb::core::net::wire::Kind as _;
+    use uo2cb::core::net::{Closing, User};
+    use uo2cb::core::nodeman::Cluster;
+    use uo2cb::core::quorum::Decision;
+    use uo2cb::core::tree::{Attribute, Described, Items, Kind, NoTarget, Op, Subsystem, Tree};
+    use uo2cb::core::{Action, Beats, DiskPhase, DiskStatus, Effects, Engine, FenceMethod, Name, OwnNode};
+    use uo2cb::core::{Refusal, Stamp, Topic, Up, not_bound};
+    use uo2cb_fusefs::Service;
+
+    const _: fn() = || {
+        let _ = (Engine::own, Engine::add_other, Engine::beats, Engine::overview, Engine::up, Engine::events);
+        let _ = (Engine::waiting, Engine::overdue, Engine::wait_longer, Context::joined, Context::left);
+        let _ = (Slot::judge, Slot::live, Slot::unchanged, Slot::stop, Slot::expected, Slot::idle);
+        let _ = (DiskStatus::silent, DiskStatus::start_takes, DiskStatus::start_is_lost, OwnSlot::meaning);
+        let _ =
+            (DiskPhase::word, FenceMethod::word, Topic::word, DiskInfo::takes, Effects::act, Action::writes);
+        let _ = (Name::is, Kind::is, Kind::attribute, Attribute::waiting, Refusal::rule, Refusal::explained);
+        let _ = (
+            Decision::fences,
+            Cluster::starting,
+            Tree::take_away,
+            Tree::end,
+            Op::described,
+            Items::link_body,
+        );
+        let _ = (SyntheticHeartbeat::beating, SyntheticHeartbeat::is_followed);
+        let _ = (<dyn Subsystem>::make, <dyn Subsystem>::detains);
+        let _ = (<dyn Service>::look, <dyn Service>::traces, <dyn Service>::thread);
+    };
+}
