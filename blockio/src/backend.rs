@@ -59,11 +59,11 @@ impl HybridQueue {
 }
 
 impl Queue for HybridQueue {
-    fn add(&mut self, device: Arc<dyn Device>, room: BufferSizes) -> Result<DiskKey, Errno> {
+    fn add(&mut self, device: Arc<dyn Device>, sizes: BufferSizes) -> Result<DiskKey, Errno> {
         if device.descriptor().is_some() {
-            return self.ring.add(device, room);
+            return self.ring.add(device, sizes);
         }
-        Ok(DiskKey { backend: THREAD_BACKEND, ..self.threads.add(device, room)? })
+        Ok(DiskKey { backend: THREAD_BACKEND, ..self.threads.add(device, sizes)? })
     }
 
     fn remove(&mut self, disk: DiskKey) {
@@ -83,15 +83,15 @@ impl Queue for HybridQueue {
 
     fn complete(
         &mut self,
-        until: Option<Instant>,
-        each: &mut dyn FnMut(Completion<'_>),
+        deadline: Option<Instant>,
+        on_completion: &mut dyn FnMut(Completion<'_>),
     ) -> Result<usize, Errno> {
-        let in_ring = self.ring.complete(until, each)?;
+        let in_ring = self.ring.complete(deadline, on_completion)?;
         // Collect the completions of the worker threads after every wait, because the wait in the ring may
         // have consumed their wakeups. If a worker finishes after this point, its wakeup interrupts the next
         // wait, so no completion is missed.
-        let in_threads = self.threads.collect(&mut |done| {
-            each(Completion { disk: DiskKey { backend: THREAD_BACKEND, ..done.disk }, ..done });
+        let in_threads = self.threads.reap(&mut |done| {
+            on_completion(Completion { disk: DiskKey { backend: THREAD_BACKEND, ..done.disk }, ..done });
         });
         Ok(in_ring + in_threads)
     }

@@ -56,21 +56,22 @@ impl DirectFile {
     /// # Errors
     /// See [`OpenError`].
     pub fn open_descriptor(holder: Holder, descriptor: i32, strict: bool) -> Result<Self, DescriptorError> {
-        let copy = holder.duplicate(descriptor).map_err(|error| DescriptorError { error, open_on: None })?;
-        let opened = match fstat(&copy.fd) {
+        let duplicate =
+            holder.duplicate(descriptor).map_err(|error| DescriptorError { error, open_on: None })?;
+        let opened = match fstat(&duplicate.fd) {
             // Reject an empty file from another user, because it may be in /proc or a similar file system.
             // Such files report size 0 and act with the credentials of the process that opens them. Reopening
             // one would let that user act with the privileges of this process.
             Ok(Stat { st_mode, st_size: 0, .. })
-                if !copy.same_user && FileType::from_raw_mode(st_mode) == FileType::RegularFile =>
+                if !duplicate.same_user && FileType::from_raw_mode(st_mode) == FileType::RegularFile =>
             {
                 Err(OpenError::NotADisk)
             }
-            Ok(_) => Self::open_fd(&copy.fd, strict, OFlags::RDWR),
+            Ok(_) => Self::open_fd(&duplicate.fd, strict, OFlags::RDWR),
             Err(errno) => Err(errno.into()),
         };
         opened.map_err(|error| {
-            let open_on = link_target(&proc_fd_link(&copy.fd));
+            let open_on = link_target(&proc_fd_link(&duplicate.fd));
             DescriptorError { error, open_on: Some(open_on) }
         })
     }

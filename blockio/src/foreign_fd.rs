@@ -48,11 +48,11 @@ impl Holder {
         let (Some(thread), true) = (thread, descriptor >= 0) else { return Err(OpenError::BadDescriptor) };
         let handle = ThreadHandle::open(thread)?;
         let same_user = handle.is_same_user(self.uid)?;
-        let copy = handle.duplicate(descriptor);
+        let duplicate = handle.duplicate(descriptor);
         // If the thread is still alive, its ID was not reused, so the UID check and the duplicate above refer
         // to the right thread.
         handle.check_alive()?;
-        match copy {
+        match duplicate {
             Ok(fd) => {
                 let flags = fcntl_getfl(&fd)?;
                 if flags.contains(OFlags::PATH) {

@@ -13,24 +13,24 @@
 //! ```
 //! use std::sync::Arc;
 //! use std::time::{Duration, Instant};
-//! use uo2cb_blockio::{MemDisk, Op, Queue, Room, select_queue};
+//! use uo2cb_blockio::{BufferSizes, MemDisk, Op, Queue, select_queue};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let mut queue = select_queue()?.queue;
 //! let device = Arc::new(MemDisk::new("mem0", 512, 64 * 1024));
-//! let disk = queue.add(device, Room { read: 255 * 512, write: 512 })?;
+//! let disk = queue.add(device, BufferSizes { read: 255 * 512, write: 512 })?;
 //!
 //! queue.read(disk, 7, 0, 4 * 512)?; // Queue one read per disk.
-//! let mut seen = None;
+//! let mut data = None;
 //! let deadline = Instant::now() + Duration::from_secs(5);
-//! while seen.is_none() && Instant::now() < deadline {
+//! while data.is_none() && Instant::now() < deadline {
 //!     // All queued requests are submitted here in one batch.
 //!     queue.complete(Some(deadline), &mut |done| {
 //!         assert_eq!((done.disk, done.tag, done.op), (disk, 7, Op::Read));
-//!         seen = Some(done.bytes.to_vec());
+//!         data = Some(done.bytes.to_vec());
 //!     })?;
 //! }
-//! assert_eq!(seen, Some(vec![0; 4 * 512]));
+//! assert_eq!(data, Some(vec![0; 4 * 512]));
 //! # Ok(())
 //! # }
 //! ```

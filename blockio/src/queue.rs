@@ -24,7 +24,7 @@ pub trait Queue: fmt::Debug + Send {
     ///
     /// # Errors
     /// ENOMEM, ENFILE (too many disks), or EOPNOTSUPP (the queue does not support this device).
-    fn add(&mut self, device: Arc<dyn Device>, room: BufferSizes) -> Result<DiskKey, Errno>;
+    fn add(&mut self, device: Arc<dyn Device>, sizes: BufferSizes) -> Result<DiskKey, Errno>;
 
     /// Removes a disk. The disk produces no more completions, and its key is never reused. An unknown key is
     /// ignored.
@@ -46,7 +46,7 @@ pub trait Queue: fmt::Debug + Send {
     fn write(&mut self, disk: DiskKey, tag: u64, offset: u64, bytes: &[u8]) -> Result<(), Refused>;
 
     /// Submits the queued requests and waits until a request completes, another thread [wakes](Waker::wake)
-    /// the queue, or the deadline `until` passes (`None` means no deadline). Calls `each` for every completed
+    /// the queue, or `deadline` passes (`None` means no deadline). Calls `on_completion` for every completed
     /// request and returns their number. It may return early with no completions.
     ///
     /// # Errors
@@ -54,8 +54,8 @@ pub trait Queue: fmt::Debug + Send {
     /// stay queued.
     fn complete(
         &mut self,
-        until: Option<Instant>,
-        each: &mut dyn FnMut(Completion<'_>),
+        deadline: Option<Instant>,
+        on_completion: &mut dyn FnMut(Completion<'_>),
     ) -> Result<usize, Errno>;
 
     /// Returns a handle with which other threads can interrupt a wait in [`complete`](Self::complete).
@@ -80,7 +80,7 @@ impl<D> DiskTable<D> {
         Self(Vec::new())
     }
 
-    pub(crate) fn vacant(&self, max_disks: usize) -> Result<usize, Errno> {
+    pub(crate) fn vacant_index(&self, max_disks: usize) -> Result<usize, Errno> {
         let index = self.0.iter().position(|(_, disk)| disk.is_none()).unwrap_or(self.0.len());
         if index < max_disks { Ok(index) } else { Err(Errno::NFILE) }
     }
@@ -94,15 +94,15 @@ impl<D> DiskTable<D> {
     }
 
     pub(crate) fn get(&mut self, key: DiskKey) -> Option<&mut D> {
-        self.at(key.index as usize).filter(|(found, _)| *found == key).map(|(_, disk)| disk)
+        self.get_by_index(key.index as usize).filter(|(found, _)| *found == key).map(|(_, disk)| disk)
     }
 
-    pub(crate) fn at(&mut self, index: usize) -> Option<(DiskKey, &mut D)> {
+    pub(crate) fn get_by_index(&mut self, index: usize) -> Option<(DiskKey, &mut D)> {
         let (generation, disk) = self.0.get_mut(index)?;
         Some((DiskKey { backend: 0, index: index as u32, generation: *generation }, disk.as_mut()?))
     }
 
-    pub(crate) fn take(&mut self, index: usize) -> Option<D> {
+    pub(crate) fn remove(&mut self, index: usize) -> Option<D> {
         let (generation, disk) = self.0.get_mut(index)?;
         let disk = disk.take()?;
         *generation = generation.wrapping_add(1);

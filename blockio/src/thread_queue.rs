@@ -26,7 +26,7 @@ const STACK_SIZE: usize = 128 * 1024;
 pub struct Threads {
     disks: DiskTable<Disk>,
     completed: Arc<Completed>,
-    /// An empty vector that `collect` swaps with the list of completed requests, so that collecting does not
+    /// An empty vector that `reap` swaps with the list of completed requests, so that collecting does not
     /// allocate.
     spare: Vec<FinishedJob>,
 }
@@ -114,7 +114,7 @@ impl Threads {
         Self { disks: DiskTable::new(), completed, spare: Vec::new() }
     }
 
-    fn submit(&mut self, key: DiskKey, job: Job, bytes: &[u8]) -> Result<(), Refused> {
+    fn enqueue(&mut self, key: DiskKey, job: Job, bytes: &[u8]) -> Result<(), Refused> {
         let disk = self.disks.get(key).ok_or(Refused::NoDisk)?;
         let (busy, capacity) = match job.op {
             Op::Read => (&mut disk.reading, disk.capacity.read),
@@ -133,44 +133,50 @@ impl Threads {
         disk.jobs.try_send(job).map_err(|_| Refused::Busy)
     }
 
-    /// Calls `each` for every completed request, without waiting.
-    pub(crate) fn collect(&mut self, each: &mut dyn FnMut(Completion<'_>)) -> usize {
+    /// Calls `on_completion` for every completed request, without waiting.
+    pub(crate) fn reap(&mut self, on_completion: &mut dyn FnMut(Completion<'_>)) -> usize {
         let mut done = mem::take(&mut self.spare);
         mem::swap(&mut *self.completed.done.lock(), &mut done);
-        let mut calls = 0;
+        let mut delivered = 0;
         for FinishedJob { disk: key, job: Job { op, tag, length, .. }, result } in done.drain(..) {
             let Some(disk) = self.disks.get(key) else { continue };
-            calls += 1;
+            delivered += 1;
             let result = result.unwrap_or_else(|panic| resume_unwind(panic)).map(|count| count.min(length));
             match op {
                 Op::Read => {
                     disk.reading = false;
                     let buffer = disk.buffers.read.lock();
-                    each(Completion { disk: key, tag, op, result, bytes: &buffer[..result.unwrap_or(0)] });
+                    on_completion(Completion {
+                        disk: key,
+                        tag,
+                        op,
+                        result,
+                        bytes: &buffer[..result.unwrap_or(0)],
+                    });
                 }
                 Op::Write => {
                     disk.writing = false;
-                    each(Completion { disk: key, tag, op, result, bytes: &[] });
+                    on_completion(Completion { disk: key, tag, op, result, bytes: &[] });
                 }
             }
         }
         self.spare = done;
-        calls
+        delivered
     }
 }
 
 impl Queue for Threads {
-    fn add(&mut self, device: Arc<dyn Device>, room: BufferSizes) -> Result<DiskKey, Errno> {
-        let index = self.disks.vacant(MAX_DISKS)?;
-        let (read, write) = (AlignedBuf::new(room.read)?, AlignedBuf::new(room.write)?);
+    fn add(&mut self, device: Arc<dyn Device>, sizes: BufferSizes) -> Result<DiskKey, Errno> {
+        let index = self.disks.vacant_index(MAX_DISKS)?;
+        let (read, write) = (AlignedBuf::new(sizes.read)?, AlignedBuf::new(sizes.write)?);
         let buffers = Arc::new(Buffers { read: Mutex::new(read), write: Mutex::new(write) });
-        let (jobs, received) = sync_channel(2);
-        let disk = Disk { jobs, buffers: buffers.clone(), capacity: room, reading: false, writing: false };
+        let (jobs, receiver) = sync_channel(2);
+        let disk = Disk { jobs, buffers: buffers.clone(), capacity: sizes, reading: false, writing: false };
         let key = self.disks.insert(index, disk);
         let completed = self.completed.clone();
         let thread = thread::Builder::new().name("disk".into()).stack_size(STACK_SIZE);
-        if let Err(error) = thread.spawn(move || run_worker(key, &*device, &buffers, &received, &completed)) {
-            self.disks.take(index);
+        if let Err(error) = thread.spawn(move || run_worker(key, &*device, &buffers, &receiver, &completed)) {
+            self.disks.remove(index);
             return Err(Errno::from_io_error(&error).unwrap_or(Errno::AGAIN));
         }
         let requests = 2 * (index + 1);
@@ -183,26 +189,26 @@ impl Queue for Threads {
 
     fn remove(&mut self, disk: DiskKey) {
         if self.disks.get(disk).is_some() {
-            self.disks.take(disk.index as usize);
+            self.disks.remove(disk.index as usize);
         }
     }
 
     fn read(&mut self, disk: DiskKey, tag: u64, offset: u64, length: usize) -> Result<(), Refused> {
-        self.submit(disk, Job { op: Op::Read, tag, offset, length, priority: IoPriority::current() }, &[])
+        self.enqueue(disk, Job { op: Op::Read, tag, offset, length, priority: IoPriority::current() }, &[])
     }
 
     fn write(&mut self, disk: DiskKey, tag: u64, offset: u64, bytes: &[u8]) -> Result<(), Refused> {
         let priority = IoPriority::current();
-        self.submit(disk, Job { op: Op::Write, tag, offset, length: bytes.len(), priority }, bytes)
+        self.enqueue(disk, Job { op: Op::Write, tag, offset, length: bytes.len(), priority }, bytes)
     }
 
     fn complete(
         &mut self,
-        until: Option<Instant>,
-        each: &mut dyn FnMut(Completion<'_>),
+        deadline: Option<Instant>,
+        on_completion: &mut dyn FnMut(Completion<'_>),
     ) -> Result<usize, Errno> {
-        self.completed.waker.wait(until)?;
-        Ok(self.collect(each))
+        self.completed.waker.wait(deadline)?;
+        Ok(self.reap(on_completion))
     }
 
     fn waker(&self) -> Waker {

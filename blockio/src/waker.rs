@@ -34,9 +34,9 @@ impl Waker {
         read(&self.0, &mut [0; 8]).is_ok()
     }
 
-    /// Waits for a wakeup or for the deadline `until`, and consumes the wakeup. May return early.
-    pub(crate) fn wait(&self, until: Option<Instant>) -> Result<bool, Errno> {
-        let remaining = until.map(|until| until.saturating_duration_since(Instant::now()));
+    /// Waits for a wakeup or for `deadline`, and consumes the wakeup. May return early.
+    pub(crate) fn wait(&self, deadline: Option<Instant>) -> Result<bool, Errno> {
+        let remaining = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
         let timeout = remaining.and_then(|remaining| Timespec::try_from(remaining).ok());
         match poll(&mut [PollFd::new(&self.0, PollFlags::IN)], timeout.as_ref()) {
             Ok(0) | Err(Errno::INTR) => Ok(false),

@@ -39,7 +39,7 @@ impl FaultSchedule {
     pub(super) fn next(&mut self, op: Op, elapsed: Duration) -> RequestFaults {
         let mut faults = RequestFaults::default();
         for state in &mut self.0 {
-            if state.matches(op, elapsed) {
+            if state.count_and_match(op, elapsed) {
                 match state.rule.fault {
                     Fault::Delay(time) => faults.delay = faults.delay.saturating_add(time),
                     Fault::Hang => faults.hang = true,
@@ -52,7 +52,7 @@ impl FaultSchedule {
 }
 
 impl RuleState {
-    fn matches(&mut self, op: Op, elapsed: Duration) -> bool {
+    fn count_and_match(&mut self, op: Op, elapsed: Duration) -> bool {
         if self.rule.direction.is_some_and(|only| only != op) {
             return false;
         }

@@ -132,23 +132,23 @@ fn parse_rule(text: &str) -> Result<Rule, ScriptError> {
         Some((name, value)) => (name, Some(value)),
         None => (fault, None),
     };
-    let invalid = |why| Err(ScriptError::new(part, why));
+    let invalid = |reason| Err(ScriptError::new(part, reason));
     // `eio`, `hang`, `lost` and `stale` take no argument. For these faults, the text after `=` is `read`,
     // `write` or the WHEN condition.
-    let (only, when_value) = match value {
+    let (direction, inline_when) = match value {
         Some("read") => (Some(Op::Read), None),
         Some("write") => (Some(Op::Write), None),
         value => (None, value),
     };
-    let (fault, only, when_value) = match (name, value) {
+    let (fault, direction, inline_when) = match (name, value) {
         ("delay", Some(value)) => {
-            let (only, time) = match value.split_once(':') {
+            let (direction, time) = match value.split_once(':') {
                 Some(("read", time)) => (Some(Op::Read), time),
                 Some(("write", time)) => (Some(Op::Write), time),
                 Some(_) => return invalid("the time can only be prefixed with read: or write:"),
                 None => (None, value),
             };
-            (Fault::Delay(duration(time)?), only, None)
+            (Fault::Delay(duration(time)?), direction, None)
         }
         ("delay", None) => return invalid("a duration is required, such as delay=3s"),
         ("torn", Some(bytes)) => match bytes.parse() {
@@ -156,12 +156,12 @@ fn parse_rule(text: &str) -> Result<Rule, ScriptError> {
             Err(_) => return Err(ScriptError::new(bytes, "expected a number of bytes")),
         },
         ("torn", None) => return invalid("a number of bytes is required, such as torn=100"),
-        ("eio", _) => (Fault::Eio, only, when_value),
-        ("hang", _) => (Fault::Hang, only, when_value),
-        ("lost", _) if only == Some(Op::Read) => return invalid("only writes can be lost"),
-        ("lost", _) => (Fault::Lost, Some(Op::Write), when_value),
-        ("stale", _) if only == Some(Op::Write) => return invalid("only reads can be stale"),
-        ("stale", _) => (Fault::Stale, Some(Op::Read), when_value),
+        ("eio", _) => (Fault::Eio, direction, inline_when),
+        ("hang", _) => (Fault::Hang, direction, inline_when),
+        ("lost", _) if direction == Some(Op::Read) => return invalid("only writes can be lost"),
+        ("lost", _) => (Fault::Lost, Some(Op::Write), inline_when),
+        ("stale", _) if direction == Some(Op::Write) => return invalid("only reads can be stale"),
+        ("stale", _) => (Fault::Stale, Some(Op::Read), inline_when),
         ("", _) => return invalid("missing fault name"),
         _ => {
             return Err(ScriptError::new(
@@ -170,12 +170,12 @@ fn parse_rule(text: &str) -> Result<Rule, ScriptError> {
             ));
         }
     };
-    let when = match (when_value, when) {
+    let when = match (inline_when, when) {
         (Some(_), Some(_)) => return invalid("WHEN is given twice, after = and after @"),
         (Some(text), None) | (None, Some(text)) => parse_when(text)?,
         (None, None) => When::Always,
     };
-    Ok(Rule { fault, direction: only, when })
+    Ok(Rule { fault, direction: direction, when })
 }
 
 /// One bound of a WHEN range: a request number or a time.
@@ -185,7 +185,7 @@ enum Trigger {
 }
 
 fn parse_when(text: &str) -> Result<When, ScriptError> {
-    let invalid = |why| Err(ScriptError::new(text, why));
+    let invalid = |reason| Err(ScriptError::new(text, reason));
     let Some((from, to)) = text.rsplit_once("..") else {
         return Ok(match parse_trigger(text)? {
             Trigger::Request(first) => When::Requests { first, last: first },

@@ -179,10 +179,11 @@ impl Uring {
         }
     }
 
-    /// Submits the queued requests. If `wait` is set, waits for a completion or for the deadline `until`.
-    fn enter(&mut self, wait: bool, until: Option<Instant>) -> Result<(), Errno> {
+    /// Submits the queued requests. If `wait` is set, waits for a completion or for `deadline`.
+    fn submit(&mut self, wait: bool, deadline: Option<Instant>) -> Result<(), Errno> {
         loop {
-            let timeout = until.map(|until| Timespec::from(until.saturating_duration_since(Instant::now())));
+            let timeout =
+                deadline.map(|deadline| Timespec::from(deadline.saturating_duration_since(Instant::now())));
             let ring = &mut self.ring;
             let result = match &timeout {
                 Some(timeout) if wait => {
@@ -199,7 +200,7 @@ impl Uring {
                     // The timeout expired, or a signal interrupted the wait.
                     Errno::TIME | Errno::INTR => return Ok(()),
                     // The kernel has no memory for requests, or the completion queue is full.
-                    Errno::AGAIN | Errno::BUSY if wait => return self.back_off(until),
+                    Errno::AGAIN | Errno::BUSY if wait => return self.back_off(deadline),
                     Errno::AGAIN | Errno::BUSY => return Ok(()),
                     errno => return Err(errno),
                 },
@@ -209,8 +210,9 @@ impl Uring {
 
     /// Waits with poll(2) while io_uring_enter(2) is failing. Returns on a completion, on a wakeup, or after
     /// [`RETRY_INTERVAL`].
-    fn back_off(&self, until: Option<Instant>) -> Result<(), Errno> {
-        let remaining = until.map_or(RETRY_INTERVAL, |until| until.saturating_duration_since(Instant::now()));
+    fn back_off(&self, deadline: Option<Instant>) -> Result<(), Errno> {
+        let remaining =
+            deadline.map_or(RETRY_INTERVAL, |deadline| deadline.saturating_duration_since(Instant::now()));
         let timeout = remaining.min(RETRY_INTERVAL);
         let timeout = rustix::event::Timespec { tv_sec: 0, tv_nsec: timeout.subsec_nanos().into() };
         // SAFETY: the ring keeps its descriptor open for longer than this borrow.
@@ -227,16 +229,16 @@ impl Uring {
         Ok(())
     }
 
-    fn collect(&mut self, each: &mut dyn FnMut(Completion<'_>)) -> usize {
+    fn reap(&mut self, on_completion: &mut dyn FnMut(Completion<'_>)) -> usize {
         let Self { ring, waker, waker_armed, disks, .. } = self;
-        let (mut calls, mut needs_cleanup) = (0, false);
+        let (mut delivered, mut needs_cleanup) = (0, false);
         for entry in ring.completion() {
             if entry.user_data() == WAKER_USER_DATA {
                 waker.answer();
                 *waker_armed = false;
                 continue;
             }
-            let Some((key, disk)) = disks.at((entry.user_data() >> 1) as usize) else { continue };
+            let Some((key, disk)) = disks.get_by_index((entry.user_data() >> 1) as usize) else { continue };
             let (op, request) = match entry.user_data() & 1 {
                 0 => (Op::Read, &mut disk.read),
                 _ => (Op::Write, &mut disk.write),
@@ -250,22 +252,22 @@ impl Uring {
                 count @ 0.. => Ok((count as usize).min(request.capacity)),
                 error => Err(Errno::from_raw_os_error(-error)),
             };
-            calls += 1;
+            delivered += 1;
             let count = if op == Op::Read { result.unwrap_or(0) } else { 0 };
             let bytes = &request.buffer[..count];
-            each(Completion { disk: key, tag: request.tag, op, result, bytes });
+            on_completion(Completion { disk: key, tag: request.tag, op, result, bytes });
         }
         if needs_cleanup {
             for index in 0..MAX_DISKS {
-                self.free(index);
+                self.free_if_idle(index);
             }
         }
-        calls
+        delivered
     }
 
     /// Registers a buffer with the ring if possible, so that the kernel need not pin its pages for each
     /// request.
-    fn register(&self, request: &mut RequestBuffer, index: usize) {
+    fn register_buffer(&self, request: &mut RequestBuffer, index: usize) {
         if self.fixed_buffers {
             let entry =
                 libc::iovec { iov_base: request.buffer.start().cast(), iov_len: request.buffer.len() };
@@ -278,12 +280,12 @@ impl Uring {
     }
 
     /// Frees a removed disk if none of its requests is in flight.
-    fn free(&mut self, index: usize) {
+    fn free_if_idle(&mut self, index: usize) {
         let idle = |disk: &Disk| disk.removed && !disk.read.in_flight && !disk.write.in_flight;
-        if !self.disks.at(index).is_some_and(|(_, disk)| idle(disk)) {
+        if !self.disks.get_by_index(index).is_some_and(|(_, disk)| idle(disk)) {
             return;
         }
-        let Some(disk) = self.disks.take(index) else { return };
+        let Some(disk) = self.disks.remove(index) else { return };
         let submitter = self.ring.submitter();
         if disk.fixed_file {
             // On failure, the descriptor stays registered until the next disk overwrites the entry.
@@ -302,25 +304,25 @@ impl Uring {
 impl Drop for Uring {
     fn drop(&mut self) {
         // Reap completed requests, so that their buffers are freed instead of leaked.
-        self.collect(&mut |_| {});
+        self.reap(&mut |_| {});
     }
 }
 
 const EMPTY_IOVEC: libc::iovec = libc::iovec { iov_base: std::ptr::null_mut(), iov_len: 0 };
 
 impl Queue for Uring {
-    fn add(&mut self, device: Arc<dyn Device>, room: BufferSizes) -> Result<DiskKey, Errno> {
+    fn add(&mut self, device: Arc<dyn Device>, sizes: BufferSizes) -> Result<DiskKey, Errno> {
         let descriptor = device.descriptor().ok_or(Errno::OPNOTSUPP)?.as_raw_fd();
-        if room.read.max(room.write) > u32::MAX as usize / 2 {
+        if sizes.read.max(sizes.write) > u32::MAX as usize / 2 {
             return Err(Errno::NOMEM);
         }
-        let index = self.disks.vacant(MAX_DISKS)?;
-        let (mut read, mut write) = (RequestBuffer::new(room.read)?, RequestBuffer::new(room.write)?);
+        let index = self.disks.vacant_index(MAX_DISKS)?;
+        let (mut read, mut write) = (RequestBuffer::new(sizes.read)?, RequestBuffer::new(sizes.write)?);
         let submitter = self.ring.submitter();
         let fixed_file =
             self.fixed_files && submitter.register_files_update(index as u32, &[descriptor]).is_ok();
-        self.register(&mut write, 2 * index + 1);
-        self.register(&mut read, 2 * index);
+        self.register_buffer(&mut write, 2 * index + 1);
+        self.register_buffer(&mut read, 2 * index);
         let disk = Disk { _device: device, descriptor, fixed_file, removed: false, read, write };
         Ok(self.disks.insert(index, disk))
     }
@@ -328,7 +330,7 @@ impl Queue for Uring {
     fn remove(&mut self, disk: DiskKey) {
         if let Some(found) = self.disks.get(disk) {
             found.removed = true;
-            self.free(disk.index as usize);
+            self.free_if_idle(disk.index as usize);
         }
     }
 
@@ -342,13 +344,13 @@ impl Queue for Uring {
 
     fn complete(
         &mut self,
-        until: Option<Instant>,
-        each: &mut dyn FnMut(Completion<'_>),
+        deadline: Option<Instant>,
+        on_completion: &mut dyn FnMut(Completion<'_>),
     ) -> Result<usize, Errno> {
         self.arm_waker();
         let wait = self.ring.completion().is_empty();
-        self.enter(wait, until)?;
-        Ok(self.collect(each))
+        self.submit(wait, deadline)?;
+        Ok(self.reap(on_completion))
     }
 
     fn waker(&self) -> Waker {
