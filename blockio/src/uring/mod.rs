@@ -1,4 +1,21 @@
 //! A queue that uses io_uring to submit a whole batch of requests in one system call.
+//!
+//! Each disk has one read buffer and one write buffer, and each buffer carries one request at a time. A
+//! second request in the same direction is refused as busy. The disk and the direction therefore identify a
+//! request (see [`RequestId`]), and the ring is large enough to hold every possible request.
+//!
+//! A buffer belongs either to the queue or to the kernel. `read` and `write` push an entry onto the
+//! submission ring and set `in_flight`. From then on the buffer belongs to the kernel, and the queue neither
+//! accesses nor frees it. `complete` submits the entries, waits, and reaps the completions. Reaping a
+//! completion returns the buffer to the queue, which lends the data to the caller's callback.
+//!
+//! A request can hang forever, and the queue never cancels one. Removing a disk therefore only marks it as
+//! removed, which refuses new requests and discards its completions. The disk keeps its buffers, its device
+//! and its index until its last request has been reaped. Dropping the queue does not wait either, and leaks
+//! the buffers that still belong to the kernel.
+//!
+//! A poll request on the [`Waker`] turns a wakeup into a completion, which ends the wait. The next call to
+//! `complete` renews the poll request.
 
 use std::mem::ManuallyDrop;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
@@ -6,7 +23,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use io_uring::types::{SubmitArgs, Timespec};
-use io_uring::{IoUring, opcode, types};
+use io_uring::{IoUring, opcode, squeue, types};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 use rustix::process::{Resource, geteuid, getrlimit};
@@ -26,6 +43,7 @@ const MAX_IOWQ_WORKERS: u32 = 1024;
 /// How long to wait before submitting again when the kernel cannot accept requests.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 const WAKER_USER_DATA: u64 = u64::MAX;
+const EMPTY_IOVEC: libc::iovec = libc::iovec { iov_base: std::ptr::null_mut(), iov_len: 0 };
 
 /// A queue that uses io_uring, with registered files and buffers where they are allowed. It supports only
 /// devices that have a file descriptor.
@@ -41,25 +59,369 @@ pub struct Uring {
     disks: DiskTable<Disk>,
 }
 
+impl Uring {
+    /// Creates an empty queue.
+    ///
+    /// # Errors
+    /// Fails if io_uring is unavailable: ENOSYS (not built into the kernel), EPERM (blocked, as in many
+    /// containers), ENOMEM (locked memory limit) or EOPNOTSUPP (kernel older than 5.11).
+    pub fn new() -> Result<Self, Errno> {
+        let waker = Waker::new()?;
+
+        let ring = IoUring::builder()
+            .setup_cqsize(2 * RING_ENTRIES)
+            .setup_submit_all()
+            .setup_coop_taskrun()
+            .setup_taskrun_flag()
+            .build(RING_ENTRIES)
+            // Kernels older than 5.19 reject some of these flags.
+            .or_else(|_| IoUring::builder().setup_cqsize(2 * RING_ENTRIES).build(RING_ENTRIES))
+            .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?;
+        if !ring.params().is_feature_ext_arg() {
+            return Err(Errno::OPNOTSUPP);
+        }
+
+        // The three `register_*` calls below are optional, and can fail on older kernels or at a resource
+        // limit. Registering files and buffers makes I/O faster.
+        let submitter = ring.submitter();
+        let fixed_files = submitter.register_files_sparse(MAX_DISKS as u32).is_ok();
+
+        // Register buffers only for root or if locked memory is unlimited. Registered buffers count as locked
+        // memory, and all processes of an unprivileged user share one small limit.
+        let mut fixed_buffers = false;
+        if geteuid().is_root() || getrlimit(Resource::Memlock).current.is_none() {
+            fixed_buffers = submitter.register_buffers_sparse(2 * MAX_DISKS as u32).is_ok();
+        }
+
+        // Raising the worker limit keeps many hung disks from delaying the others.
+        let _ = submitter.register_iowq_max_workers(&mut [MAX_IOWQ_WORKERS, 0]);
+
+        Ok(Self { ring, waker, waker_armed: false, fixed_files, fixed_buffers, disks: DiskTable::new() })
+    }
+
+    /// Pushes a request onto the submission ring, and hands its buffer to the kernel. `bytes` is the data of
+    /// a write, and is empty for a read.
+    fn enqueue(&mut self, key: DiskKey, request: Request, bytes: &[u8]) -> Result<(), Refused> {
+        let disk = self.disks.get(key).ok_or(Refused::NoDisk)?;
+        if disk.removed {
+            return Err(Refused::NoDisk);
+        }
+
+        let buffer = disk.buffer_mut(request.op);
+        if buffer.in_flight {
+            return Err(Refused::Busy);
+        }
+        if request.length > buffer.capacity {
+            return Err(Refused::TooLong);
+        }
+        buffer.buffer[..bytes.len()].copy_from_slice(bytes);
+
+        let entry = disk.build_entry(key.index as usize, &request);
+        // SAFETY: the descriptor stays open, and the buffer has at least `request.length` bytes. The
+        // `in_flight` flag keeps the buffer allocated and reserved for the kernel until the completion has
+        // been reaped.
+        let pushed = unsafe { self.ring.submission().push(&entry) };
+        debug_assert!(pushed.is_ok(), "the ring has an entry for every possible request");
+        if pushed.is_err() {
+            return Err(Refused::Busy);
+        }
+
+        let buffer = disk.buffer_mut(request.op);
+        buffer.in_flight = true;
+        buffer.tag = request.tag;
+        Ok(())
+    }
+
+    /// Adds a poll request on the waker, so that a wakeup interrupts the wait for completions.
+    fn arm_waker(&mut self) {
+        if self.waker_armed {
+            return;
+        }
+
+        let waker = types::Fd(self.waker.as_fd().as_raw_fd());
+        let entry = opcode::PollAdd::new(waker, libc::POLLIN as u32).build().user_data(WAKER_USER_DATA);
+        // SAFETY: the entry refers to no memory, and the waker lives as long as the ring.
+        let pushed = unsafe { self.ring.submission().push(&entry) };
+        self.waker_armed = pushed.is_ok();
+    }
+
+    /// Submits the queued requests, and then waits as `wait` specifies.
+    fn submit(&mut self, wait: Wait) -> Result<(), Errno> {
+        loop {
+            let submitted = match self.enter(wait) {
+                Ok(count) => count,
+                // The timeout expired, or a signal interrupted the wait.
+                Err(Errno::TIME | Errno::INTR) => return Ok(()),
+                // The kernel has no memory for requests, or the completion queue is full.
+                Err(Errno::AGAIN | Errno::BUSY) => {
+                    if let Wait::ForCompletion { deadline } = wait {
+                        self.back_off(deadline)?;
+                    }
+                    return Ok(());
+                }
+                Err(errno) => return Err(errno),
+            };
+
+            // If the kernel rejects an entry, it stops the batch and returns without waiting. The next
+            // iteration submits the rest.
+            if submitted == 0 || self.ring.submission().is_empty() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Calls io_uring_enter(2) once, and returns the number of submitted entries.
+    fn enter(&self, wait: Wait) -> Result<usize, Errno> {
+        let submitter = self.ring.submitter();
+        let result = match wait {
+            Wait::No => submitter.submit_and_wait(0),
+            Wait::ForCompletion { deadline: None } => submitter.submit_and_wait(1),
+            Wait::ForCompletion { deadline: Some(deadline) } => {
+                let timeout = Timespec::from(deadline.saturating_duration_since(Instant::now()));
+                submitter.submit_with_args(1, &SubmitArgs::new().timespec(&timeout))
+            }
+        };
+        result.map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))
+    }
+
+    /// Waits with poll(2) while io_uring_enter(2) is failing. Returns on a completion, on a wakeup, or after
+    /// [`RETRY_INTERVAL`].
+    fn back_off(&self, deadline: Option<Instant>) -> Result<(), Errno> {
+        let remaining =
+            deadline.map_or(RETRY_INTERVAL, |deadline| deadline.saturating_duration_since(Instant::now()));
+        let timeout = remaining.min(RETRY_INTERVAL);
+        let timeout = rustix::event::Timespec { tv_sec: 0, tv_nsec: timeout.subsec_nanos().into() };
+
+        // SAFETY: the ring keeps its descriptor open for longer than this borrow.
+        let ring = unsafe { BorrowedFd::borrow_raw(self.ring.as_raw_fd()) };
+        let mut ready = [PollFd::new(&ring, PollFlags::IN), PollFd::new(&self.waker, PollFlags::IN)];
+        match poll(&mut ready, Some(&timeout)) {
+            Ok(_) => {}
+            Err(Errno::INTR) => return Ok(()),
+            Err(errno) => return Err(errno),
+        }
+
+        let [_, waker] = &ready;
+        if waker.revents().contains(PollFlags::IN) {
+            self.waker.answer();
+        }
+        Ok(())
+    }
+
+    /// Calls `on_completion` for every completed request, without waiting. Returns the number of calls.
+    fn reap(&mut self, on_completion: &mut dyn FnMut(Completion<'_>)) -> usize {
+        let mut delivered = 0;
+        let mut needs_cleanup = false;
+
+        for entry in self.ring.completion() {
+            if entry.user_data() == WAKER_USER_DATA {
+                self.waker.answer();
+                self.waker_armed = false;
+                continue;
+            }
+
+            let RequestId { disk_index, op } = RequestId::from_user_data(entry.user_data());
+            let Some((key, disk)) = self.disks.get_by_index(disk_index) else {
+                debug_assert!(false, "a disk is freed only after its last completion");
+                continue;
+            };
+            disk.buffer_mut(op).in_flight = false;
+            if disk.removed {
+                needs_cleanup = true;
+                continue;
+            }
+
+            let buffer = disk.buffer(op);
+            let result = match entry.result() {
+                count @ 0.. => Ok((count as usize).min(buffer.capacity)),
+                error => Err(Errno::from_raw_os_error(-error)),
+            };
+            let bytes_read = if op == Op::Read { result.unwrap_or(0) } else { 0 };
+            let bytes = &buffer.buffer[..bytes_read];
+            on_completion(Completion { disk: key, tag: buffer.tag, op, result, bytes });
+            delivered += 1;
+        }
+
+        if needs_cleanup {
+            for index in 0..MAX_DISKS {
+                self.free_if_idle(index);
+            }
+        }
+        delivered
+    }
+
+    /// Registers a buffer with the ring if possible, so that the kernel need not pin its pages for each
+    /// request.
+    fn register_buffer(&self, buffer: &mut RequestBuffer, id: RequestId) {
+        if !self.fixed_buffers {
+            return;
+        }
+
+        let iovec = libc::iovec { iov_base: buffer.buffer.start().cast(), iov_len: buffer.buffer.len() };
+        // SAFETY: the buffer is freed only after all requests that use it have completed. So the buffer
+        // stays allocated while its table entry is in use.
+        let result = unsafe { self.ring.submitter().register_buffers_update(id.number(), &[iovec], None) };
+        buffer.fixed = result.is_ok();
+    }
+
+    /// Frees the disk at `index` if it has been removed and none of its requests is in flight.
+    fn free_if_idle(&mut self, index: usize) {
+        let Some((_, disk)) = self.disks.get_by_index(index) else { return };
+        if !disk.removed || disk.read.in_flight || disk.write.in_flight {
+            return;
+        }
+
+        let submitter = self.ring.submitter();
+        if disk.fixed_file {
+            // On failure, the descriptor stays registered until the next disk overwrites the entry.
+            let _ = submitter.register_files_update(index as u32, &[-1]);
+        }
+        for op in [Op::Read, Op::Write] {
+            if disk.buffer(op).fixed {
+                let id = RequestId { disk_index: index, op };
+                // SAFETY: the null iovec only clears a table entry.
+                let _ = unsafe { submitter.register_buffers_update(id.number(), &[EMPTY_IOVEC], None) };
+            }
+        }
+
+        self.disks.remove(index);
+    }
+}
+
+impl Queue for Uring {
+    fn add(&mut self, device: Arc<dyn Device>, sizes: BufferSizes) -> Result<DiskKey, Errno> {
+        let descriptor = device.descriptor().ok_or(Errno::OPNOTSUPP)?.as_raw_fd();
+        if sizes.read.max(sizes.write) > u32::MAX as usize / 2 {
+            return Err(Errno::NOMEM);
+        }
+
+        let index = self.disks.vacant_index(MAX_DISKS)?;
+        let mut read = RequestBuffer::new(sizes.read)?;
+        let mut write = RequestBuffer::new(sizes.write)?;
+
+        let mut fixed_file = false;
+        if self.fixed_files {
+            let result = self.ring.submitter().register_files_update(index as u32, &[descriptor]);
+            fixed_file = result.is_ok();
+        }
+        self.register_buffer(&mut write, RequestId { disk_index: index, op: Op::Write });
+        self.register_buffer(&mut read, RequestId { disk_index: index, op: Op::Read });
+
+        let disk = Disk { _device: device, descriptor, fixed_file, removed: false, read, write };
+        Ok(self.disks.insert(index, disk))
+    }
+
+    fn remove(&mut self, disk: DiskKey) {
+        if let Some(found) = self.disks.get(disk) {
+            found.removed = true;
+            self.free_if_idle(disk.index as usize);
+        }
+    }
+
+    fn read(&mut self, disk: DiskKey, tag: u64, offset: u64, length: usize) -> Result<(), Refused> {
+        self.enqueue(disk, Request { op: Op::Read, tag, offset, length }, &[])
+    }
+
+    fn write(&mut self, disk: DiskKey, tag: u64, offset: u64, bytes: &[u8]) -> Result<(), Refused> {
+        self.enqueue(disk, Request { op: Op::Write, tag, offset, length: bytes.len() }, bytes)
+    }
+
+    fn complete(
+        &mut self,
+        deadline: Option<Instant>,
+        on_completion: &mut dyn FnMut(Completion<'_>),
+    ) -> Result<usize, Errno> {
+        self.arm_waker();
+
+        let wait =
+            if self.ring.completion().is_empty() { Wait::ForCompletion { deadline } } else { Wait::No };
+        self.submit(wait)?;
+
+        Ok(self.reap(on_completion))
+    }
+
+    fn waker(&self) -> Waker {
+        self.waker.clone()
+    }
+}
+
+impl Drop for Uring {
+    fn drop(&mut self) {
+        // Reap completed requests, so that their buffers are freed instead of leaked.
+        self.reap(&mut |_| {});
+    }
+}
+
 impl std::fmt::Debug for Uring {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Uring").field("disks", &self.disks).finish_non_exhaustive()
     }
 }
 
-/// The disk's index in the queue is also its index in the ring's tables of registered files and buffers. An
-/// index is reused only after the disk's last request has completed.
+/// The disk's index in the queue is also its index in the ring's table of registered files. An index is
+/// reused only after the disk's last request has completed.
 #[derive(Debug)]
 struct Disk {
     /// Keeps the descriptor open.
     _device: Arc<dyn Device>,
     descriptor: RawFd,
+    /// Whether the descriptor is in the table of registered files.
     fixed_file: bool,
     removed: bool,
     read: RequestBuffer,
     write: RequestBuffer,
 }
 
+impl Disk {
+    fn buffer(&self, op: Op) -> &RequestBuffer {
+        match op {
+            Op::Read => &self.read,
+            Op::Write => &self.write,
+        }
+    }
+
+    fn buffer_mut(&mut self, op: Op) -> &mut RequestBuffer {
+        match op {
+            Op::Read => &mut self.read,
+            Op::Write => &mut self.write,
+        }
+    }
+
+    /// Builds the submission entry for a request that fits in its buffer.
+    fn build_entry(&self, disk_index: usize, request: &Request) -> squeue::Entry {
+        let Request { op, offset, .. } = *request;
+        let id = RequestId { disk_index, op };
+        let buffer = self.buffer(op);
+        let memory = buffer.buffer.start();
+        let buffer_index = id.number() as u16;
+        // The length is at most the buffer capacity, which `add` keeps below 2^31.
+        let length = request.length as u32;
+
+        // This is a macro because `Fixed` and `Fd` share no trait that can be named outside `io_uring`.
+        macro_rules! entry {
+            ($file:expr) => {
+                match (op, buffer.fixed) {
+                    (Op::Read, true) => {
+                        opcode::ReadFixed::new($file, memory, length, buffer_index).offset(offset).build()
+                    }
+                    (Op::Read, false) => opcode::Read::new($file, memory, length).offset(offset).build(),
+                    (Op::Write, true) => {
+                        opcode::WriteFixed::new($file, memory, length, buffer_index).offset(offset).build()
+                    }
+                    (Op::Write, false) => opcode::Write::new($file, memory, length).offset(offset).build(),
+                }
+            };
+        }
+        let entry = if self.fixed_file {
+            entry!(types::Fixed(disk_index as u32))
+        } else {
+            entry!(types::Fd(self.descriptor))
+        };
+        entry.user_data(id.number().into())
+    }
+}
+
+/// A buffer, and the state of the one request that can use it.
 #[derive(Debug)]
 struct RequestBuffer {
     /// While `in_flight` is set, only the kernel may access this buffer. The queue must then neither free it
@@ -89,273 +451,38 @@ impl Drop for RequestBuffer {
     }
 }
 
-impl Uring {
-    /// Creates an empty queue.
-    ///
-    /// # Errors
-    /// Fails if io_uring is unavailable: ENOSYS (not built into the kernel), EPERM (blocked, as in many
-    /// containers), ENOMEM (locked memory limit) or EOPNOTSUPP (kernel older than 5.11).
-    pub fn new() -> Result<Self, Errno> {
-        let waker = Waker::new()?;
-        let ring = IoUring::builder()
-            .setup_cqsize(2 * RING_ENTRIES)
-            .setup_submit_all()
-            .setup_coop_taskrun()
-            .setup_taskrun_flag()
-            .build(RING_ENTRIES)
-            // Kernels older than 5.19 reject some of these flags.
-            .or_else(|_| IoUring::builder().setup_cqsize(2 * RING_ENTRIES).build(RING_ENTRIES))
-            .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?;
-        if !ring.params().is_feature_ext_arg() {
-            return Err(Errno::OPNOTSUPP);
-        }
-        let submitter = ring.submitter();
-        // The three `register_*` calls below are optional, and can fail on older kernels or at a resource
-        // limit. Registering files and buffers makes I/O faster. Raising the worker limit keeps many hung
-        // disks from delaying the others.
-        let fixed_files = submitter.register_files_sparse(MAX_DISKS as u32).is_ok();
-        // Register buffers only for root or if locked memory is unlimited. Registered buffers count as locked
-        // memory, and all processes of an unprivileged user share one small limit.
-        let unlimited = geteuid().is_root() || getrlimit(Resource::Memlock).current.is_none();
-        let fixed_buffers = unlimited && submitter.register_buffers_sparse(2 * MAX_DISKS as u32).is_ok();
-        let _ = submitter.register_iowq_max_workers(&mut [MAX_IOWQ_WORKERS, 0]);
-        Ok(Self { ring, waker, waker_armed: false, fixed_files, fixed_buffers, disks: DiskTable::new() })
+struct Request {
+    op: Op,
+    tag: u64,
+    offset: u64,
+    length: usize,
+}
+
+/// Identifies a request and its buffer.
+#[derive(Clone, Copy)]
+struct RequestId {
+    disk_index: usize,
+    op: Op,
+}
+
+impl RequestId {
+    /// The `user_data` of the request, which is also the index of its buffer in the table of registered
+    /// buffers.
+    fn number(self) -> u32 {
+        2 * self.disk_index as u32 + u32::from(self.op == Op::Write)
     }
 
-    fn enqueue(
-        &mut self,
-        key: DiskKey,
-        op: Op,
-        tag: u64,
-        (offset, length): (u64, usize),
-        bytes: &[u8],
-    ) -> Result<(), Refused> {
-        let disk = self.disks.get(key).filter(|disk| !disk.removed).ok_or(Refused::NoDisk)?;
-        let (index, file) = (key.index, types::Fd(disk.descriptor));
-        let (request, buffer_index) = match op {
-            Op::Read => (&mut disk.read, 2 * index),
-            Op::Write => (&mut disk.write, 2 * index + 1),
-        };
-        match () {
-            () if request.in_flight => return Err(Refused::Busy),
-            () if length > request.capacity => return Err(Refused::TooLong),
-            () => request.buffer[..bytes.len()].copy_from_slice(bytes),
-        }
-        // The length is at most the buffer capacity, which `add` keeps below 2^31.
-        let length = length as u32;
-        let (memory, buffer_index) = (request.buffer.start(), buffer_index as u16);
-        macro_rules! entry {
-            ($file:expr) => {
-                match (op, request.fixed) {
-                    (Op::Read, true) => {
-                        opcode::ReadFixed::new($file, memory, length, buffer_index).offset(offset).build()
-                    }
-                    (Op::Read, false) => opcode::Read::new($file, memory, length).offset(offset).build(),
-                    (Op::Write, true) => {
-                        opcode::WriteFixed::new($file, memory, length, buffer_index).offset(offset).build()
-                    }
-                    (Op::Write, false) => opcode::Write::new($file, memory, length).offset(offset).build(),
-                }
-            };
-        }
-        let entry = if disk.fixed_file { entry!(types::Fixed(index)) } else { entry!(file) };
-        let entry = entry.user_data(u64::from(index) << 1 | u64::from(op == Op::Write));
-        // SAFETY: the descriptor stays open, and the buffer has at least `length` bytes. The `in_flight` flag
-        // keeps the buffer allocated and reserved for the kernel until the completion has been reaped.
-        let pushed = unsafe { self.ring.submission().push(&entry) };
-        // This cannot fail, because the ring has an entry for every possible request.
-        pushed.map_err(|_| Refused::Busy)?;
-        (request.in_flight, request.tag) = (true, tag);
-        Ok(())
-    }
-
-    /// Adds a poll request on the waker, so that a wakeup interrupts the wait for completions.
-    fn arm_waker(&mut self) {
-        if !self.waker_armed {
-            let waker = types::Fd(self.waker.as_fd().as_raw_fd());
-            let entry = opcode::PollAdd::new(waker, libc::POLLIN as u32).build().user_data(WAKER_USER_DATA);
-            // SAFETY: the entry refers to no memory, and the waker lives as long as the ring.
-            self.waker_armed = unsafe { self.ring.submission().push(&entry) }.is_ok();
-        }
-    }
-
-    /// Submits the queued requests. If `wait` is set, waits for a completion or for `deadline`.
-    fn submit(&mut self, wait: bool, deadline: Option<Instant>) -> Result<(), Errno> {
-        loop {
-            let timeout =
-                deadline.map(|deadline| Timespec::from(deadline.saturating_duration_since(Instant::now())));
-            let ring = &mut self.ring;
-            let result = match &timeout {
-                Some(timeout) if wait => {
-                    ring.submitter().submit_with_args(1, &SubmitArgs::new().timespec(timeout))
-                }
-                _ => ring.submitter().submit_and_wait(usize::from(wait)),
-            };
-            match result {
-                // If the kernel rejects an entry, it stops the batch and returns without waiting. Submit the
-                // rest.
-                Ok(count) if count > 0 && !ring.submission().is_empty() => {}
-                Ok(_) => return Ok(()),
-                Err(error) => match Errno::from_io_error(&error).unwrap_or(Errno::IO) {
-                    // The timeout expired, or a signal interrupted the wait.
-                    Errno::TIME | Errno::INTR => return Ok(()),
-                    // The kernel has no memory for requests, or the completion queue is full.
-                    Errno::AGAIN | Errno::BUSY if wait => return self.back_off(deadline),
-                    Errno::AGAIN | Errno::BUSY => return Ok(()),
-                    errno => return Err(errno),
-                },
-            }
-        }
-    }
-
-    /// Waits with poll(2) while io_uring_enter(2) is failing. Returns on a completion, on a wakeup, or after
-    /// [`RETRY_INTERVAL`].
-    fn back_off(&self, deadline: Option<Instant>) -> Result<(), Errno> {
-        let remaining =
-            deadline.map_or(RETRY_INTERVAL, |deadline| deadline.saturating_duration_since(Instant::now()));
-        let timeout = remaining.min(RETRY_INTERVAL);
-        let timeout = rustix::event::Timespec { tv_sec: 0, tv_nsec: timeout.subsec_nanos().into() };
-        // SAFETY: the ring keeps its descriptor open for longer than this borrow.
-        let ring = unsafe { BorrowedFd::borrow_raw(self.ring.as_raw_fd()) };
-        let mut ready = [PollFd::new(&ring, PollFlags::IN), PollFd::new(&self.waker, PollFlags::IN)];
-        match poll(&mut ready, Some(&timeout)) {
-            Ok(_) => {}
-            Err(Errno::INTR) => return Ok(()),
-            Err(errno) => return Err(errno),
-        }
-        if ready[1].revents().contains(PollFlags::IN) {
-            self.waker.answer();
-        }
-        Ok(())
-    }
-
-    fn reap(&mut self, on_completion: &mut dyn FnMut(Completion<'_>)) -> usize {
-        let Self { ring, waker, waker_armed, disks, .. } = self;
-        let (mut delivered, mut needs_cleanup) = (0, false);
-        for entry in ring.completion() {
-            if entry.user_data() == WAKER_USER_DATA {
-                waker.answer();
-                *waker_armed = false;
-                continue;
-            }
-            let Some((key, disk)) = disks.get_by_index((entry.user_data() >> 1) as usize) else { continue };
-            let (op, request) = match entry.user_data() & 1 {
-                0 => (Op::Read, &mut disk.read),
-                _ => (Op::Write, &mut disk.write),
-            };
-            request.in_flight = false;
-            if disk.removed {
-                needs_cleanup = true;
-                continue;
-            }
-            let result = match entry.result() {
-                count @ 0.. => Ok((count as usize).min(request.capacity)),
-                error => Err(Errno::from_raw_os_error(-error)),
-            };
-            delivered += 1;
-            let count = if op == Op::Read { result.unwrap_or(0) } else { 0 };
-            let bytes = &request.buffer[..count];
-            on_completion(Completion { disk: key, tag: request.tag, op, result, bytes });
-        }
-        if needs_cleanup {
-            for index in 0..MAX_DISKS {
-                self.free_if_idle(index);
-            }
-        }
-        delivered
-    }
-
-    /// Registers a buffer with the ring if possible, so that the kernel need not pin its pages for each
-    /// request.
-    fn register_buffer(&self, request: &mut RequestBuffer, index: usize) {
-        if self.fixed_buffers {
-            let entry =
-                libc::iovec { iov_base: request.buffer.start().cast(), iov_len: request.buffer.len() };
-            // SAFETY: the buffer is freed only after all requests that use it have completed. So the buffer
-            // stays allocated while its table entry is in use.
-            let result =
-                unsafe { self.ring.submitter().register_buffers_update(index as u32, &[entry], None) };
-            request.fixed = result.is_ok();
-        }
-    }
-
-    /// Frees a removed disk if none of its requests is in flight.
-    fn free_if_idle(&mut self, index: usize) {
-        let idle = |disk: &Disk| disk.removed && !disk.read.in_flight && !disk.write.in_flight;
-        if !self.disks.get_by_index(index).is_some_and(|(_, disk)| idle(disk)) {
-            return;
-        }
-        let Some(disk) = self.disks.remove(index) else { return };
-        let submitter = self.ring.submitter();
-        if disk.fixed_file {
-            // On failure, the descriptor stays registered until the next disk overwrites the entry.
-            let _ = submitter.register_files_update(index as u32, &[-1]);
-        }
-        for (request, buffer_index) in [(&disk.read, 2 * index), (&disk.write, 2 * index + 1)] {
-            if request.fixed {
-                // SAFETY: the null iovec only clears a table entry.
-                let _ =
-                    unsafe { submitter.register_buffers_update(buffer_index as u32, &[EMPTY_IOVEC], None) };
-            }
-        }
+    fn from_user_data(number: u64) -> Self {
+        let op = if number % 2 == 0 { Op::Read } else { Op::Write };
+        Self { disk_index: (number / 2) as usize, op }
     }
 }
 
-impl Drop for Uring {
-    fn drop(&mut self) {
-        // Reap completed requests, so that their buffers are freed instead of leaked.
-        self.reap(&mut |_| {});
-    }
-}
-
-const EMPTY_IOVEC: libc::iovec = libc::iovec { iov_base: std::ptr::null_mut(), iov_len: 0 };
-
-impl Queue for Uring {
-    fn add(&mut self, device: Arc<dyn Device>, sizes: BufferSizes) -> Result<DiskKey, Errno> {
-        let descriptor = device.descriptor().ok_or(Errno::OPNOTSUPP)?.as_raw_fd();
-        if sizes.read.max(sizes.write) > u32::MAX as usize / 2 {
-            return Err(Errno::NOMEM);
-        }
-        let index = self.disks.vacant_index(MAX_DISKS)?;
-        let (mut read, mut write) = (RequestBuffer::new(sizes.read)?, RequestBuffer::new(sizes.write)?);
-        let submitter = self.ring.submitter();
-        let fixed_file =
-            self.fixed_files && submitter.register_files_update(index as u32, &[descriptor]).is_ok();
-        self.register_buffer(&mut write, 2 * index + 1);
-        self.register_buffer(&mut read, 2 * index);
-        let disk = Disk { _device: device, descriptor, fixed_file, removed: false, read, write };
-        Ok(self.disks.insert(index, disk))
-    }
-
-    fn remove(&mut self, disk: DiskKey) {
-        if let Some(found) = self.disks.get(disk) {
-            found.removed = true;
-            self.free_if_idle(disk.index as usize);
-        }
-    }
-
-    fn read(&mut self, disk: DiskKey, tag: u64, offset: u64, length: usize) -> Result<(), Refused> {
-        self.enqueue(disk, Op::Read, tag, (offset, length), &[])
-    }
-
-    fn write(&mut self, disk: DiskKey, tag: u64, offset: u64, bytes: &[u8]) -> Result<(), Refused> {
-        self.enqueue(disk, Op::Write, tag, (offset, bytes.len()), bytes)
-    }
-
-    fn complete(
-        &mut self,
-        deadline: Option<Instant>,
-        on_completion: &mut dyn FnMut(Completion<'_>),
-    ) -> Result<usize, Errno> {
-        self.arm_waker();
-        let wait = self.ring.completion().is_empty();
-        self.submit(wait, deadline)?;
-        Ok(self.reap(on_completion))
-    }
-
-    fn waker(&self) -> Waker {
-        self.waker.clone()
-    }
+/// Whether to wait after submitting requests.
+#[derive(Clone, Copy)]
+enum Wait {
+    No,
+    ForCompletion { deadline: Option<Instant> },
 }
 
 #[cfg(test)]
