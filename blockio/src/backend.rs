@@ -63,7 +63,9 @@ impl Queue for HybridQueue {
         if device.descriptor().is_some() {
             return self.ring.add(device, sizes);
         }
-        Ok(DiskKey { backend: THREAD_BACKEND, ..self.threads.add(device, sizes)? })
+
+        let key = self.threads.add(device, sizes)?;
+        Ok(DiskKey { backend: THREAD_BACKEND, ..key })
     }
 
     fn remove(&mut self, disk: DiskKey) {
@@ -87,7 +89,8 @@ impl Queue for HybridQueue {
         on_completion: &mut dyn FnMut(Completion<'_>),
     ) -> Result<usize, Errno> {
         let in_ring = self.ring.complete(deadline, on_completion)?;
-        // Collect the completions of the worker threads after every wait, because the wait in the ring may
+
+        // Reap the completions of the worker threads after every wait, because the wait in the ring may
         // have consumed their wakeups. If a worker finishes after this point, its wakeup interrupts the next
         // wait, so no completion is missed.
         let in_threads = self.threads.reap(&mut |done| {

@@ -65,49 +65,10 @@ pub trait Queue: fmt::Debug + Send {
 /// Identifies a disk within one queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct DiskKey {
+    /// 0, except in the keys that the hybrid queue returns for its thread backend.
     pub(crate) backend: u8,
     pub(crate) index: u32,
     pub(crate) generation: u32,
-}
-
-/// The disks of a queue, each with a generation counter. Removing a disk increments the counter, so the
-/// removed disk's key never matches a later disk.
-#[derive(Debug)]
-pub(crate) struct DiskTable<D>(Vec<(u32, Option<D>)>);
-
-impl<D> DiskTable<D> {
-    pub(crate) fn new() -> Self {
-        Self(Vec::new())
-    }
-
-    pub(crate) fn vacant_index(&self, max_disks: usize) -> Result<usize, Errno> {
-        let index = self.0.iter().position(|(_, disk)| disk.is_none()).unwrap_or(self.0.len());
-        if index < max_disks { Ok(index) } else { Err(Errno::NFILE) }
-    }
-
-    pub(crate) fn insert(&mut self, index: usize, disk: D) -> DiskKey {
-        if index == self.0.len() {
-            self.0.push((0, None));
-        }
-        self.0[index].1 = Some(disk);
-        DiskKey { backend: 0, index: index as u32, generation: self.0[index].0 }
-    }
-
-    pub(crate) fn get(&mut self, key: DiskKey) -> Option<&mut D> {
-        self.get_by_index(key.index as usize).filter(|(found, _)| *found == key).map(|(_, disk)| disk)
-    }
-
-    pub(crate) fn get_by_index(&mut self, index: usize) -> Option<(DiskKey, &mut D)> {
-        let (generation, disk) = self.0.get_mut(index)?;
-        Some((DiskKey { backend: 0, index: index as u32, generation: *generation }, disk.as_mut()?))
-    }
-
-    pub(crate) fn remove(&mut self, index: usize) -> Option<D> {
-        let (generation, disk) = self.0.get_mut(index)?;
-        let disk = disk.take()?;
-        *generation = generation.wrapping_add(1);
-        Some(disk)
-    }
 }
 
 /// The buffer sizes of a disk, which limit the length of its requests.
@@ -155,4 +116,51 @@ pub struct Completion<'a> {
     pub result: Result<usize, Errno>,
     /// The data of a successful read, whose length is the count in `result`. Empty otherwise.
     pub bytes: &'a [u8],
+}
+
+/// The disks of a queue, each with a generation counter. Removing a disk increments the counter, so the
+/// removed disk's key never matches a later disk.
+#[derive(Debug)]
+pub(crate) struct DiskTable<D>(Vec<(u32, Option<D>)>);
+
+impl<D> DiskTable<D> {
+    pub(crate) fn new() -> Self {
+        Self(Vec::new())
+    }
+
+    /// Returns the lowest unused index, or ENFILE if the table already has `max_disks` disks.
+    pub(crate) fn vacant_index(&self, max_disks: usize) -> Result<usize, Errno> {
+        let index = self.0.iter().position(|(_, disk)| disk.is_none()).unwrap_or(self.0.len());
+        if index < max_disks { Ok(index) } else { Err(Errno::NFILE) }
+    }
+
+    /// `index` must come from [`vacant_index`](Self::vacant_index).
+    pub(crate) fn insert(&mut self, index: usize, disk: D) -> DiskKey {
+        if index == self.0.len() {
+            self.0.push((0, None));
+        }
+
+        let (generation, entry) = &mut self.0[index];
+        *entry = Some(disk);
+        DiskKey { backend: 0, index: index as u32, generation: *generation }
+    }
+
+    pub(crate) fn get(&mut self, key: DiskKey) -> Option<&mut D> {
+        let (current_key, disk) = self.get_by_index(key.index as usize)?;
+        if current_key == key { Some(disk) } else { None }
+    }
+
+    pub(crate) fn get_by_index(&mut self, index: usize) -> Option<(DiskKey, &mut D)> {
+        let (generation, entry) = self.0.get_mut(index)?;
+        let disk = entry.as_mut()?;
+        let key = DiskKey { backend: 0, index: index as u32, generation: *generation };
+        Some((key, disk))
+    }
+
+    pub(crate) fn remove(&mut self, index: usize) -> Option<D> {
+        let (generation, disk) = self.0.get_mut(index)?;
+        let disk = disk.take()?;
+        *generation = generation.wrapping_add(1);
+        Some(disk)
+    }
 }
