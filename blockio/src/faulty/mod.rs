@@ -1,11 +1,29 @@
 //! A wrapper that injects scripted faults into a device.
+//!
+//! Each request runs in the caller's thread, on the caller's buffer, in three steps:
+//!
+//! 1. The [`FaultSchedule`] counts the request and selects its faults, by request number or by the time since
+//!    the script started.
+//! 2. A delay or a hang blocks the thread on a condition variable. The request has not reached the inner
+//!    device yet, and does not hold the script's lock while it is blocked.
+//! 3. The request goes to the inner device, unless a fault replaces the I/O with an error, a lost write, a
+//!    torn write or a stale read.
+//!
+//! The wrapper has no file descriptor, so a queue serves it with one worker thread, one request at a time.
+//! The [`FaultClock`] notifications rely on that. The wrapper itself accepts concurrent requests.
+//!
+//! Removing the disk from its queue does not end a hang, and the blocked thread keeps the buffer. A blocked
+//! request waits until its delay has passed or the script's generation changes. [`Faulty::change`] starts a
+//! new generation, and the request continues at step 3 with the faults that it already has.
+//! [`Faulty::disconnect`] also starts a new generation, but the request then fails with EIO, so that a hung
+//! write cannot reach the disk later.
 
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use rustix::io::Errno;
 
 use crate::aligned_buffer::AlignedBuf;
@@ -104,8 +122,10 @@ impl Faulty {
     /// Replaces the script and restarts its clock. Hung and delayed requests are released.
     pub fn change(&self, script: Script) {
         let mut active = self.active.lock();
-        (active.schedule, active.start) = (FaultSchedule::new(script), self.clock.now());
+        active.schedule = FaultSchedule::new(script);
+        active.start = self.clock.now();
         active.generation += 1;
+
         self.clock.set_blocked(Blocked::No);
         self.release.notify_all();
     }
@@ -120,6 +140,7 @@ impl Faulty {
 
     /// Makes delayed requests read the clock again.
     pub fn clock_jumped(&self) {
+        // Without the lock, a request that has read the clock but is not waiting yet would miss the wakeup.
         let _active = self.active.lock();
         self.release.notify_all();
     }
@@ -129,33 +150,72 @@ impl Faulty {
     fn inject(&self, op: Op) -> Option<Fault> {
         let mut active = self.active.lock();
         self.clock.request_started();
-        let (now, generation) = (self.clock.now(), active.generation);
+
+        let now = self.clock.now();
         let elapsed = now.saturating_duration_since(active.start);
         let faults = active.schedule.next(op, elapsed);
-        if (faults.hang || !faults.delay.is_zero()) && !active.disconnected {
-            let deadline = now.checked_add(faults.delay).filter(|_| !faults.hang);
-            active.blocked += 1;
-            self.clock.set_blocked(deadline.map_or(Blocked::Indefinitely, Blocked::Until));
-            while active.generation == generation {
-                match deadline.map(|deadline| deadline.saturating_duration_since(self.clock.now())) {
-                    Some(Duration::ZERO) => break,
-                    Some(remaining) => drop(self.release.wait_for(&mut active, remaining)),
-                    None => self.release.wait(&mut active),
-                }
-            }
-            self.clock.set_blocked(Blocked::No);
-            active.blocked -= 1;
+
+        let must_block = faults.hang || !faults.delay.is_zero();
+        if must_block && !active.disconnected {
+            // A delay whose end overflows `Instant` is a hang.
+            let deadline = if faults.hang { None } else { now.checked_add(faults.delay) };
+            self.block(&mut active, deadline);
         }
+
         if active.disconnected { Some(Fault::Eio) } else { faults.replacement }
     }
 
+    /// Blocks until `deadline` passes or the generation changes. The lock is released during the wait.
+    fn block(&self, active: &mut MutexGuard<'_, ActiveScript>, deadline: Option<Instant>) {
+        let generation = active.generation;
+        active.blocked += 1;
+        self.clock.set_blocked(deadline.map_or(Blocked::Indefinitely, Blocked::Until));
+
+        while active.generation == generation {
+            if let Some(deadline) = deadline {
+                let remaining = deadline.saturating_duration_since(self.clock.now());
+                if remaining.is_zero() {
+                    break;
+                }
+                self.release.wait_for(active, remaining);
+            } else {
+                self.release.wait(active);
+            }
+        }
+
+        self.clock.set_blocked(Blocked::No);
+        active.blocked -= 1;
+    }
+
+    /// Stores only the first `count` bytes of `from`. Direct I/O cannot write part of a sector, so this reads
+    /// the old data and writes the rest of it back.
     fn torn_write(&self, offset: u64, from: &[u8], count: usize) -> Result<usize, Errno> {
         let count = count.min(from.len());
-        let mut whole = AlignedBuf::new(from.len())?;
-        let whole = &mut whole[..from.len()];
-        self.inner.read_at(offset, whole)?;
-        whole[..count].copy_from_slice(&from[..count]);
-        self.inner.write_at(offset, whole)
+        let mut buffer = AlignedBuf::new(from.len())?;
+        let merged = &mut buffer[..from.len()];
+
+        self.inner.read_at(offset, merged)?;
+        merged[..count].copy_from_slice(&from[..count]);
+        self.inner.write_at(offset, merged)
+    }
+
+    /// Copies the data of the last real read and returns its length. Returns `None` if that read was at
+    /// another offset, returned no data, or does not fit.
+    fn stale_read(&self, offset: u64, into: &mut [u8]) -> Option<usize> {
+        let (last_offset, bytes) = &*self.last_read.lock();
+        if *last_offset != offset || bytes.is_empty() || bytes.len() > into.len() {
+            return None;
+        }
+
+        into[..bytes.len()].copy_from_slice(bytes);
+        Some(bytes.len())
+    }
+
+    fn record_read(&self, offset: u64, data: &[u8]) {
+        let (last_offset, bytes) = &mut *self.last_read.lock();
+        *last_offset = offset;
+        bytes.clear();
+        bytes.extend_from_slice(data);
     }
 }
 
@@ -169,22 +229,18 @@ impl Device for Faulty {
     }
 
     fn read_at(&self, offset: u64, into: &mut [u8]) -> Result<usize, Errno> {
-        let fault = self.inject(Op::Read);
-        if fault == Some(Fault::Eio) {
-            return Err(Errno::IO);
-        }
-        if fault == Some(Fault::Stale) {
-            let (last_offset, bytes) = &*self.last_read.lock();
-            if *last_offset == offset && !bytes.is_empty() && bytes.len() <= into.len() {
-                into[..bytes.len()].copy_from_slice(bytes);
-                return Ok(bytes.len());
+        match self.inject(Op::Read) {
+            Some(Fault::Eio) => return Err(Errno::IO),
+            Some(Fault::Stale) => {
+                if let Some(count) = self.stale_read(offset, into) {
+                    return Ok(count);
+                }
             }
+            _ => {}
         }
+
         let count = self.inner.read_at(offset, into)?;
-        let (last_offset, bytes) = &mut *self.last_read.lock();
-        *last_offset = offset;
-        bytes.clear();
-        bytes.extend_from_slice(&into[..count]);
+        self.record_read(offset, &into[..count]);
         Ok(count)
     }
 

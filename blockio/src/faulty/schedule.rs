@@ -39,12 +39,15 @@ impl FaultSchedule {
     pub(super) fn next(&mut self, op: Op, elapsed: Duration) -> RequestFaults {
         let mut faults = RequestFaults::default();
         for state in &mut self.0 {
-            if state.count_and_match(op, elapsed) {
-                match state.rule.fault {
-                    Fault::Delay(time) => faults.delay = faults.delay.saturating_add(time),
-                    Fault::Hang => faults.hang = true,
-                    fault => faults.replacement = faults.replacement.or(Some(fault)),
-                }
+            let applies = state.count_and_match(op, elapsed);
+            if !applies {
+                continue;
+            }
+
+            match state.rule.fault {
+                Fault::Delay(time) => faults.delay = faults.delay.saturating_add(time),
+                Fault::Hang => faults.hang = true,
+                fault => faults.replacement = faults.replacement.or(Some(fault)),
             }
         }
         faults
@@ -52,16 +55,23 @@ impl FaultSchedule {
 }
 
 impl RuleState {
+    /// Counts a request in the rule's direction, and returns whether the rule applies to the request.
     fn count_and_match(&mut self, op: Op, elapsed: Duration) -> bool {
         if self.rule.direction.is_some_and(|only| only != op) {
             return false;
         }
+
         self.request_count += 1;
         match self.rule.when {
             When::Always => true,
             When::Requests { first, last } => (first..=last).contains(&self.request_count),
-            When::Once(time) if elapsed >= time => !std::mem::replace(&mut self.fired, true),
-            When::Once(_) => false,
+            When::Once(time) => {
+                if self.fired || elapsed < time {
+                    return false;
+                }
+                self.fired = true;
+                true
+            }
             When::Times { from, to } => (from..=to).contains(&elapsed),
         }
     }

@@ -122,60 +122,82 @@ impl FromStr for Script {
     }
 }
 
+/// Parses `NAME[=VALUE][@WHEN]`.
 fn parse_rule(text: &str) -> Result<Rule, ScriptError> {
     let part = text.trim();
-    let (fault, when) = match part.split_once('@') {
-        Some((fault, when)) => (fault, Some(when)),
-        None => (part, None),
-    };
-    let (name, value) = match fault.split_once('=') {
-        Some((name, value)) => (name, Some(value)),
-        None => (fault, None),
-    };
-    let invalid = |reason| Err(ScriptError::new(part, reason));
-    // `eio`, `hang`, `lost` and `stale` take no argument. For these faults, the text after `=` is `read`,
-    // `write` or the WHEN condition.
-    let (direction, inline_when) = match value {
-        Some("read") => (Some(Op::Read), None),
-        Some("write") => (Some(Op::Write), None),
-        value => (None, value),
-    };
-    let (fault, direction, inline_when) = match (name, value) {
-        ("delay", Some(value)) => {
-            let (direction, time) = match value.split_once(':') {
-                Some(("read", time)) => (Some(Op::Read), time),
-                Some(("write", time)) => (Some(Op::Write), time),
-                Some(_) => return invalid("the time can only be prefixed with read: or write:"),
-                None => (None, value),
-            };
-            (Fault::Delay(duration(time)?), direction, None)
-        }
-        ("delay", None) => return invalid("a duration is required, such as delay=3s"),
-        ("torn", Some(bytes)) => match bytes.parse() {
-            Ok(bytes) => (Fault::Torn(bytes), Some(Op::Write), None),
-            Err(_) => return Err(ScriptError::new(bytes, "expected a number of bytes")),
-        },
-        ("torn", None) => return invalid("a number of bytes is required, such as torn=100"),
-        ("eio", _) => (Fault::Eio, direction, inline_when),
-        ("hang", _) => (Fault::Hang, direction, inline_when),
-        ("lost", _) if direction == Some(Op::Read) => return invalid("only writes can be lost"),
-        ("lost", _) => (Fault::Lost, Some(Op::Write), inline_when),
-        ("stale", _) if direction == Some(Op::Write) => return invalid("only reads can be stale"),
-        ("stale", _) => (Fault::Stale, Some(Op::Read), inline_when),
-        ("", _) => return invalid("missing fault name"),
-        _ => {
-            return Err(ScriptError::new(
-                name,
-                "unknown fault; expected delay, eio, hang, lost, torn or stale",
-            ));
-        }
-    };
+    let (fault, when) = split_suffix(part, '@');
+    let (name, value) = split_suffix(fault, '=');
+    let ParsedFault { fault, direction, inline_when } = parse_fault(part, name, value)?;
+
     let when = match (inline_when, when) {
-        (Some(_), Some(_)) => return invalid("WHEN is given twice, after = and after @"),
+        (Some(_), Some(_)) => return Err(ScriptError::new(part, "WHEN is given twice, after = and after @")),
         (Some(text), None) | (None, Some(text)) => parse_when(text)?,
         (None, None) => When::Always,
     };
-    Ok(Rule { fault, direction: direction, when })
+    Ok(Rule { fault, direction, when })
+}
+
+/// Splits `text` at the first `separator`, if there is one.
+fn split_suffix(text: &str, separator: char) -> (&str, Option<&str>) {
+    match text.split_once(separator) {
+        Some((head, suffix)) => (head, Some(suffix)),
+        None => (text, None),
+    }
+}
+
+/// The meaning of `NAME[=VALUE]`.
+struct ParsedFault<'a> {
+    fault: Fault,
+    direction: Option<Op>,
+    /// A WHEN condition that follows `=` instead of `@`.
+    inline_when: Option<&'a str>,
+}
+
+/// `part` is the whole rule, for error messages.
+fn parse_fault<'a>(part: &str, name: &str, value: Option<&'a str>) -> Result<ParsedFault<'a>, ScriptError> {
+    let invalid = |reason| Err(ScriptError::new(part, reason));
+
+    // `eio`, `hang`, `lost` and `stale` take no argument. For these faults, the text after `=` is `read`,
+    // `write` or the WHEN condition.
+    let direction = value.and_then(parse_direction);
+    let inline_when = if direction.is_some() { None } else { value };
+
+    match (name, value) {
+        ("delay", Some(value)) => parse_delay(part, value),
+        ("delay", None) => invalid("a duration is required, such as delay=3s"),
+        ("torn", Some(bytes)) => {
+            let count = bytes.parse().map_err(|_| ScriptError::new(bytes, "expected a number of bytes"))?;
+            Ok(ParsedFault { fault: Fault::Torn(count), direction: Some(Op::Write), inline_when: None })
+        }
+        ("torn", None) => invalid("a number of bytes is required, such as torn=100"),
+        ("eio", _) => Ok(ParsedFault { fault: Fault::Eio, direction, inline_when }),
+        ("hang", _) => Ok(ParsedFault { fault: Fault::Hang, direction, inline_when }),
+        ("lost", _) if direction == Some(Op::Read) => invalid("only writes can be lost"),
+        ("lost", _) => Ok(ParsedFault { fault: Fault::Lost, direction: Some(Op::Write), inline_when }),
+        ("stale", _) if direction == Some(Op::Write) => invalid("only reads can be stale"),
+        ("stale", _) => Ok(ParsedFault { fault: Fault::Stale, direction: Some(Op::Read), inline_when }),
+        ("", _) => invalid("missing fault name"),
+        _ => Err(ScriptError::new(name, "unknown fault; expected delay, eio, hang, lost, torn or stale")),
+    }
+}
+
+/// Parses the value of `delay`, which is `[read:|write:]TIME`.
+fn parse_delay(part: &str, value: &str) -> Result<ParsedFault<'static>, ScriptError> {
+    let (direction, time) = match value.split_once(':') {
+        Some(("read", time)) => (Some(Op::Read), time),
+        Some(("write", time)) => (Some(Op::Write), time),
+        Some(_) => return Err(ScriptError::new(part, "the time can only be prefixed with read: or write:")),
+        None => (None, value),
+    };
+    Ok(ParsedFault { fault: Fault::Delay(duration(time)?), direction, inline_when: None })
+}
+
+fn parse_direction(text: &str) -> Option<Op> {
+    match text {
+        "read" => Some(Op::Read),
+        "write" => Some(Op::Write),
+        _ => None,
+    }
 }
 
 /// One bound of a WHEN range: a request number or a time.
@@ -192,6 +214,7 @@ fn parse_when(text: &str) -> Result<When, ScriptError> {
             Trigger::Time(time) => When::Once(time),
         });
     };
+
     let to = if to.is_empty() { None } else { Some(parse_trigger(to)?) };
     match (parse_trigger(from)?, to) {
         (Trigger::Request(first), None) => Ok(When::Requests { first, last: u64::MAX }),
