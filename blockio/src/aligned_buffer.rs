@@ -27,6 +27,7 @@ impl AlignedBuf {
     pub(crate) fn new(bytes: usize) -> Result<Self, Errno> {
         let bytes = bytes.max(1).checked_next_multiple_of(ALIGN).ok_or(Errno::NOMEM)?;
         let layout = Layout::from_size_align(bytes, ALIGN).map_err(|_| Errno::NOMEM)?;
+
         // SAFETY: the size of the layout is not zero.
         let start = unsafe { alloc_zeroed(layout) };
         Ok(Self { start: NonNull::new(start).ok_or(Errno::NOMEM)?, layout })

@@ -80,6 +80,7 @@ pub trait Device: fmt::Debug + Send + Sync {
 pub fn read_any(device: &dyn Device, offset: u64, into: &mut [u8]) -> Result<usize, Errno> {
     let padding = (offset % ALIGN as u64) as usize;
     let mut buffer = AlignedBuf::new(padding + into.len())?;
+
     let mut count = 0;
     while count < buffer.len() {
         match device.read_at(offset - padding as u64 + count as u64, &mut buffer[count..]) {
@@ -90,6 +91,7 @@ pub fn read_any(device: &dyn Device, offset: u64, into: &mut [u8]) -> Result<usi
             Err(errno) => return Err(errno),
         }
     }
+
     let count = count.saturating_sub(padding).min(into.len());
     into[..count].copy_from_slice(&buffer[padding..][..count]);
     Ok(count)

@@ -4,14 +4,14 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{
-    AtFlags, CWD, FileType, Mode, OFlags, SeekFrom, Stat, StatxFlags, fstat, ioctl_blksszget, major, minor,
+    AtFlags, CWD, FileType, Mode, OFlags, SeekFrom, Statx, StatxFlags, fstat, ioctl_blksszget, major, minor,
     openat, readlink, seek, statx,
 };
 use rustix::io::{Errno, pread, pwrite, retry_on_intr};
 
 use crate::aligned_buffer::{ALIGN, AlignedBuf};
 use crate::device::{DescriptorError, Device, Info, Kind, OpenError};
-use crate::foreign_fd::Holder;
+use crate::foreign_fd::{DuplicatedFd, Holder};
 
 /// Sector size of a regular file, unless its file system requires a larger one.
 const FILE_SECTOR_SIZE: u32 = 512;
@@ -58,27 +58,31 @@ impl DirectFile {
     pub fn open_descriptor(holder: Holder, descriptor: i32, strict: bool) -> Result<Self, DescriptorError> {
         let duplicate =
             holder.duplicate(descriptor).map_err(|error| DescriptorError { error, open_on: None })?;
-        let opened = match fstat(&duplicate.fd) {
-            // Reject an empty file from another user, because it may be in /proc or a similar file system.
-            // Such files report size 0 and act with the credentials of the process that opens them. Reopening
-            // one would let that user act with the privileges of this process.
-            Ok(Stat { st_mode, st_size: 0, .. })
-                if !duplicate.same_user && FileType::from_raw_mode(st_mode) == FileType::RegularFile =>
-            {
-                Err(OpenError::NotADisk)
-            }
-            Ok(_) => Self::open_fd(&duplicate.fd, strict, OFlags::RDWR),
-            Err(errno) => Err(errno.into()),
-        };
-        opened.map_err(|error| {
+
+        Self::open_duplicate(&duplicate, strict).map_err(|error| {
             let open_on = link_target(&proc_fd_link(&duplicate.fd));
             DescriptorError { error, open_on: Some(open_on) }
         })
     }
 
+    fn open_duplicate(duplicate: &DuplicatedFd, strict: bool) -> Result<Self, OpenError> {
+        // Reject an empty file from another user, because it may be in /proc or a similar file system. Such
+        // files report size 0 and act with the credentials of the process that opens them. Reopening one
+        // would let that user act with the privileges of this process.
+        let stat = fstat(&duplicate.fd)?;
+        let is_empty_file =
+            FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile && stat.st_size == 0;
+        if is_empty_file && !duplicate.same_user {
+            return Err(OpenError::NotADisk);
+        }
+
+        Self::open_fd(&duplicate.fd, strict, OFlags::RDWR)
+    }
+
     fn open_fd(fd: &OwnedFd, strict: bool, access: OFlags) -> Result<Self, OpenError> {
         let stat = fstat(fd)?;
         let link = proc_fd_link(fd);
+
         match FileType::from_raw_mode(stat.st_mode) {
             FileType::BlockDevice => {
                 let file = reopen(&link, access | OFlags::DIRECT)?;
@@ -86,41 +90,26 @@ impl DirectFile {
                 Ok(Self { file, info })
             }
             FileType::RegularFile if strict => Err(OpenError::RegularFile),
-            FileType::RegularFile => {
-                let (file, sector) = match reopen(&link, access | OFlags::DIRECT) {
-                    Ok(file) => {
-                        let sector = direct_sector_size(&file);
-                        (file, sector)
-                    }
-                    Err(Errno::INVAL) => (reopen(&link, access)?, None),
-                    Err(error) => return Err(error.into()),
-                };
-                // Some file systems accept `O_DIRECT` but then reject direct I/O. Fall back to buffered I/O.
-                let file = if sector.is_some() { file } else { reopen(&link, access)? };
-                let info = regular_file_info(&file, &link_target(&link), sector)?;
-                Ok(Self { file, info })
-            }
+            FileType::RegularFile => Self::open_regular_file(&link, access),
             _ => Err(OpenError::NotADisk),
         }
     }
-}
 
-/// Opens `path` with `O_PATH`, so that the file cannot be replaced between the type check and the real open.
-fn open_path_fd(path: &Path) -> Result<OwnedFd, Errno> {
-    openat(CWD, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())
-}
+    fn open_regular_file(link: &Path, access: OFlags) -> Result<Self, OpenError> {
+        let (file, direct_sector) = match reopen(link, access | OFlags::DIRECT) {
+            Ok(file) => {
+                let direct_sector = direct_sector_size(&file);
+                (file, direct_sector)
+            }
+            Err(Errno::INVAL) => (reopen(link, access)?, None),
+            Err(error) => return Err(error.into()),
+        };
 
-fn proc_fd_link(fd: &OwnedFd) -> PathBuf {
-    PathBuf::from(format!("/proc/thread-self/fd/{}", fd.as_raw_fd()))
-}
+        // Some file systems accept `O_DIRECT` but then reject direct I/O. Fall back to buffered I/O.
+        let file = if direct_sector.is_some() { file } else { reopen(link, access)? };
 
-fn reopen(link: &Path, flags: OFlags) -> Result<OwnedFd, Errno> {
-    let flags = flags | OFlags::CLOEXEC;
-    // Without `O_NOATIME`, every read after a write would update the access time and so write the inode. The
-    // flag fails with EPERM on files of other users.
-    match openat(CWD, link, flags | OFlags::NOATIME, Mode::empty()) {
-        Err(Errno::PERM) => openat(CWD, link, flags, Mode::empty()),
-        opened => opened,
+        let info = regular_file_info(&file, &link_target(link), direct_sector)?;
+        Ok(Self { file, info })
     }
 }
 
@@ -143,6 +132,25 @@ impl Device for DirectFile {
 
     fn descriptor(&self) -> Option<BorrowedFd<'_>> {
         Some(self.file.as_fd())
+    }
+}
+
+/// Opens `path` with `O_PATH`, so that the file cannot be replaced between the type check and the real open.
+fn open_path_fd(path: &Path) -> Result<OwnedFd, Errno> {
+    openat(CWD, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())
+}
+
+fn proc_fd_link(fd: &OwnedFd) -> PathBuf {
+    PathBuf::from(format!("/proc/thread-self/fd/{}", fd.as_raw_fd()))
+}
+
+fn reopen(link: &Path, flags: OFlags) -> Result<OwnedFd, Errno> {
+    let flags = flags | OFlags::CLOEXEC;
+    // Without `O_NOATIME`, every read after a write would update the access time and so write the inode. The
+    // flag fails with EPERM on files of other users.
+    match openat(CWD, link, flags | OFlags::NOATIME, Mode::empty()) {
+        Err(Errno::PERM) => openat(CWD, link, flags, Mode::empty()),
+        opened => opened,
     }
 }
 
@@ -181,23 +189,35 @@ fn link_target(link: &Path) -> PathBuf {
 /// Returns the sector size of a file opened with `O_DIRECT`. Returns `None` if the file system does not
 /// support direct I/O on the file, or requires too large an alignment.
 fn direct_sector_size(file: &OwnedFd) -> Option<u32> {
-    let stat = statx(file, c"", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN).ok();
-    let reported =
-        stat.filter(|stat| StatxFlags::from_bits_retain(stat.stx_mask).contains(StatxFlags::DIOALIGN));
-    if reported.is_some_and(|stat| stat.stx_dio_offset_align == 0 || stat.stx_dio_mem_align as usize > ALIGN)
-    {
-        return None;
+    let mut reported = None;
+    if let Some(stat) = statx_dio_alignment(file) {
+        if stat.stx_dio_offset_align == 0 || stat.stx_dio_mem_align as usize > ALIGN {
+            return None;
+        }
+        if stat.stx_dio_offset_align <= FILE_SECTOR_SIZE {
+            return Some(FILE_SECTOR_SIZE);
+        }
+        reported = Some(stat.stx_dio_offset_align);
     }
-    let reported = reported.map(|stat| stat.stx_dio_offset_align.max(FILE_SECTOR_SIZE));
-    if reported == Some(FILE_SECTOR_SIZE) {
-        return reported;
-    }
+
     // Find the required alignment with test reads, because the file system may report a larger, preferred
     // alignment. Read where the file has data, because reading a hole does not reach the disk.
-    match (seek(file, SeekFrom::Data(0)), reported) {
-        (Err(_), Some(reported)) => (reported <= MAX_SECTOR_SIZE).then_some(reported),
-        (data_offset, _) => probe_sector_size(file, data_offset.unwrap_or(0)),
+    if let Ok(data_offset) = seek(file, SeekFrom::Data(0)) {
+        return probe_sector_size(file, data_offset);
     }
+
+    match reported {
+        Some(sector) if sector <= MAX_SECTOR_SIZE => Some(sector),
+        Some(_) => None,
+        None => probe_sector_size(file, 0),
+    }
+}
+
+/// Returns the result of statx(2) if it includes the alignments for direct I/O.
+fn statx_dio_alignment(file: &OwnedFd) -> Option<Statx> {
+    let stat = statx(file, c"", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN).ok()?;
+    let is_reported = StatxFlags::from_bits_retain(stat.stx_mask).contains(StatxFlags::DIOALIGN);
+    is_reported.then_some(stat)
 }
 
 /// Tries direct reads near the offset `start`, and returns the smallest sector size that works. `start` must

@@ -45,13 +45,19 @@ impl Holder {
     /// for reading and writing.
     pub(crate) fn duplicate(self, descriptor: i32) -> Result<DuplicatedFd, OpenError> {
         let thread = i32::try_from(self.thread).ok().and_then(Pid::from_raw);
-        let (Some(thread), true) = (thread, descriptor >= 0) else { return Err(OpenError::BadDescriptor) };
+        let thread = thread.ok_or(OpenError::BadDescriptor)?;
+        if descriptor < 0 {
+            return Err(OpenError::BadDescriptor);
+        }
+
         let handle = ThreadHandle::open(thread)?;
         let same_user = handle.is_same_user(self.uid)?;
         let duplicate = handle.duplicate(descriptor);
+
         // If the thread is still alive, its ID was not reused, so the UID check and the duplicate above refer
         // to the right thread.
         handle.check_alive()?;
+
         match duplicate {
             Ok(fd) => {
                 let flags = fcntl_getfl(&fd)?;
@@ -88,18 +94,8 @@ impl ThreadHandle {
         let tid = thread.as_raw_nonzero();
         match pidfd_open(thread, PIDFD_THREAD) {
             Ok(pidfd) => Ok(Self { pidfd: Some(pidfd), proc_dir: format!("/proc/{tid}"), fd_table: Ok(()) }),
-            Err(Errno::INVAL) => {
-                // Fall back to a pidfd of the process. This works only if the thread shares the process's
-                // file descriptor table.
-                let status = read_status(&format!("/proc/{tid}"))?;
-                let process = field(&status, "Tgid:").and_then(|numbers| numbers.trim().parse().ok());
-                let process = process.and_then(Pid::from_raw).ok_or(OpenError::Failed(Errno::SRCH))?;
-                let pidfd = Some(pidfd_open(process, PidfdFlags::empty())?);
-                let proc_dir = format!("/proc/{}/task/{tid}", process.as_raw_nonzero());
-                let fd_table =
-                    if process == thread { Ok(()) } else { check_shared_fd_table(process, thread) };
-                Ok(Self { pidfd, proc_dir, fd_table })
-            }
+            // The kernel does not support `PIDFD_THREAD`.
+            Err(Errno::INVAL) => Self::open_through_process(thread),
             // The kernel is older than 5.3, or a seccomp filter blocks pidfd_open(2).
             Err(errno @ (Errno::NOSYS | Errno::PERM)) => {
                 Ok(Self { pidfd: None, proc_dir: format!("/proc/{tid}"), fd_table: Err(errno) })
@@ -108,12 +104,27 @@ impl ThreadHandle {
         }
     }
 
+    /// Uses a pidfd of the thread's process. That pidfd can duplicate a descriptor only if the thread shares
+    /// the process's file descriptor table.
+    fn open_through_process(thread: Pid) -> Result<Self, OpenError> {
+        let tid = thread.as_raw_nonzero();
+        let status = read_status(&format!("/proc/{tid}"))?;
+        let tgid = field(&status, "Tgid:").and_then(|number| number.trim().parse().ok());
+        let process = tgid.and_then(Pid::from_raw).ok_or(OpenError::Failed(Errno::SRCH))?;
+
+        let pidfd = Some(pidfd_open(process, PidfdFlags::empty())?);
+        let proc_dir = format!("/proc/{}/task/{tid}", process.as_raw_nonzero());
+        let fd_table = if process == thread { Ok(()) } else { check_shared_fd_table(process, thread) };
+        Ok(Self { pidfd, proc_dir, fd_table })
+    }
+
     /// Returns whether all UIDs of the thread equal the effective UID of this process. Fails if the thread's
     /// file system UID differs from `request_uid`.
     fn is_same_user(&self, request_uid: u32) -> Result<bool, OpenError> {
         let status = read_status(&self.proc_dir)?;
         let line = field(&status, "Uid:").unwrap_or_default();
         let uids: Vec<u32> = line.split_whitespace().filter_map(|uid| uid.parse().ok()).collect();
+
         // The file system UID comes last.
         if uids.last() != Some(&request_uid) {
             return Err(OpenError::Failed(Errno::SRCH));
@@ -122,22 +133,30 @@ impl ThreadHandle {
     }
 
     fn duplicate(&self, descriptor: i32) -> Result<OwnedFd, Errno> {
-        self.fd_table?;
-        let pidfd = self.pidfd.as_ref().ok_or(Errno::NOSYS)?;
-        pidfd_getfd(pidfd, descriptor, PidfdGetfdFlags::empty())
+        match self.fd_table {
+            Ok(()) => {
+                let pidfd = self.pidfd.as_ref().ok_or(Errno::NOSYS)?;
+                pidfd_getfd(pidfd, descriptor, PidfdGetfdFlags::empty())
+            }
+            Err(errno) => Err(errno),
+        }
     }
 
     /// Opens the file behind the descriptor with `O_PATH`, without copying the descriptor itself.
     fn open_path_fd(&self, descriptor: i32) -> Result<OwnedFd, OpenError> {
         let path = format!("{}/fd/{descriptor}", self.proc_dir);
-        let fd = openat(CWD, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
-        let fd =
-            fd.map_err(|errno| if errno == Errno::NOENT { OpenError::BadDescriptor } else { errno.into() })?;
+        let fd = match openat(CWD, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()) {
+            Ok(fd) => fd,
+            Err(Errno::NOENT) => return Err(OpenError::BadDescriptor),
+            Err(errno) => return Err(errno.into()),
+        };
+
         let fdinfo = read_to_string(format!("{}/fdinfo/{descriptor}", self.proc_dir)).map_err(proc_error)?;
         let flags = field(&fdinfo, "flags:").and_then(|flags| u32::from_str_radix(flags.trim(), 8).ok());
         if flags.is_none_or(|flags| OFlags::from_bits_retain(flags).contains(OFlags::PATH)) {
             return Err(OpenError::BadDescriptor);
         }
+
         self.check_alive()?;
         Ok(fd)
     }

@@ -35,11 +35,9 @@ impl IoPriority {
     /// `EPERM` for the real-time class without `CAP_SYS_NICE`.
     pub fn apply(self) -> io::Result<()> {
         // SAFETY: the system call takes no pointers.
-        match unsafe { libc::syscall(libc::SYS_ioprio_set, IOPRIO_WHO_PROCESS, 0, libc::c_int::from(self.0)) }
-        {
-            0 => Ok(()),
-            _ => Err(io::Error::last_os_error()),
-        }
+        let result =
+            unsafe { libc::syscall(libc::SYS_ioprio_set, IOPRIO_WHO_PROCESS, 0, libc::c_int::from(self.0)) };
+        if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
     }
 
     /// A sort key that is lower for a more urgent priority.

@@ -26,6 +26,7 @@ impl MemDisk {
         if offset % sector != 0 || length as u64 % sector != 0 {
             return Err(Errno::INVAL);
         }
+
         let start = usize::try_from(offset.min(self.info.bytes)).map_err(|_| Errno::INVAL)?;
         let end = self.info.bytes.min(offset.saturating_add(length as u64));
         let end = usize::try_from(end).map_err(|_| Errno::INVAL)?;
@@ -51,6 +52,7 @@ impl Device for MemDisk {
         if count == 0 && !from.is_empty() {
             return Err(Errno::NOSPC);
         }
+
         self.bytes.write()[range].copy_from_slice(&from[..count]);
         Ok(count)
     }

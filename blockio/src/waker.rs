@@ -38,6 +38,7 @@ impl Waker {
     pub(crate) fn wait(&self, deadline: Option<Instant>) -> Result<bool, Errno> {
         let remaining = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
         let timeout = remaining.and_then(|remaining| Timespec::try_from(remaining).ok());
+
         match poll(&mut [PollFd::new(&self.0, PollFlags::IN)], timeout.as_ref()) {
             Ok(0) | Err(Errno::INTR) => Ok(false),
             Ok(_) => Ok(self.answer()),
