@@ -1,4 +1,8 @@
-//! Linux helpers that know nothing about clusters.
+//! Linux helpers that the uo2cb crates share.
+//!
+//! Most modules know nothing about clusters. Exceptions include [`fast_clock`], which tracks nodes and their
+//! TCP connections, [`shadow_socket`], the protocol between a tracer and a node, and [`escaped_names`], which
+//! displays and matches the names of nodes and regions.
 //!
 //! Among the uo2cb crates that make system calls, this one is the lowest layer. It is an implementation
 //! detail, so programs should use the `uo2cb` crate instead. The main types here are:

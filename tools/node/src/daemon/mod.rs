@@ -2,10 +2,16 @@
 //! modules that also work in programs without a node: [`control`](crate::control) for the control socket
 //! protocol, and [`mountpoint`](crate::mountpoint).
 //!
-//! The daemon's modules form layers and import only from lower layers. The lowest layer terminates the
-//! process (`abort`). The middle layers are the threads, the log, the disks, the sockets and the monitor. At
-//! the top are the fence actions, the node and the client interfaces. The node also starts `kernel_mirror`,
-//! which can rebuild the tree of a killed daemon.
+//! The main modules are:
+//! - `node` starts and stops a node with its threads, mounts and control socket.
+//! - `monitor` is the single lock around the engine. It passes each input to the engine and executes the
+//!   resulting actions.
+//! - `disk`, `net` and `log` queue the monitor's I/O for their own threads. `clock` wakes the engine at its
+//!   deadlines.
+//! - `control_server` serves the control socket. `in_process_tree` and `in_process_consumers` serve the
+//!   embedding program, and `shadow` serves traced programs on a host without FUSE.
+//! - `fence` runs the fence action and terminates the process when the node self-fences.
+//! - `kernel_mirror` mirrors the node's membership into the host kernel's o2cb.
 
 mod callback_panics;
 mod caller_signals;
