@@ -28,7 +28,7 @@ impl StrictParseError {
 /// text, at a NUL or at a newline. Anything after the NUL or newline is ignored. Signs and spaces are not
 /// allowed. An empty number is 0.
 pub(crate) fn unsigned(text: &[u8], overflow: Overflow) -> Result<u64, Refusal> {
-    let (base, digits) = base_of(text);
+    let (base, digits) = split_radix(text);
     parse_lax(digits, base, overflow).ok_or(Refusal::NotANumber)
 }
 
@@ -39,7 +39,7 @@ pub(crate) fn decimal(text: &[u8], overflow: Overflow) -> Result<u64, Refusal> {
 /// Parses the strict syntax (`kstrtoull` with base 0): an optional `+`, at least one digit, and an optional
 /// newline.
 pub(crate) fn strict(text: &[u8]) -> Result<u64, StrictParseError> {
-    let (base, digits) = base_of(trim_strict(text));
+    let (base, digits) = split_radix(trim_strict(text));
     parse_checked(digits, base)
 }
 
@@ -52,10 +52,10 @@ fn trim_strict(text: &[u8]) -> &[u8] {
     text.strip_prefix(b"+").unwrap_or(text)
 }
 
-fn base_of(text: &[u8]) -> (u64, &[u8]) {
+fn split_radix(text: &[u8]) -> (u64, &[u8]) {
     match text {
         // `0x` counts only before a hexadecimal digit; otherwise the number is octal and ends at the `x`.
-        [b'0', b'x' | b'X', next, ..] if digit(*next, 16).is_some() => (16, &text[2..]),
+        [b'0', b'x' | b'X', next, ..] if digit_value(*next, 16).is_some() => (16, &text[2..]),
         [b'0', ..] => (8, text),
         _ => (10, text),
     }
@@ -82,14 +82,14 @@ fn parse_checked(text: &[u8], base: u64) -> Result<u64, StrictParseError> {
 fn parse_leading_digits(text: &[u8], base: u64) -> (u64, bool, &[u8]) {
     let (mut value, mut fits) = (0u64, true);
     for (at, byte) in text.iter().enumerate() {
-        let Some(digit) = digit(*byte, base) else { return (value, fits, &text[at..]) };
+        let Some(digit) = digit_value(*byte, base) else { return (value, fits, &text[at..]) };
         fits &= value.checked_mul(base).is_some_and(|value| value.checked_add(digit).is_some());
         value = value.wrapping_mul(base).wrapping_add(digit);
     }
     (value, fits, &[])
 }
 
-fn digit(byte: u8, base: u64) -> Option<u64> {
+fn digit_value(byte: u8, base: u64) -> Option<u64> {
     let value = char::from(byte).to_digit(16)?;
     (u64::from(value) < base).then_some(u64::from(value))
 }

@@ -59,8 +59,8 @@ pub(crate) struct LogMask([Mask; Subject::ATTRIBUTES.len()]);
 impl Default for LogMask {
     fn default() -> Self {
         let mut masks = [Mask::Off; Subject::ATTRIBUTES.len()];
-        for shown in [Subject::Error, Subject::Notice] {
-            masks[shown as usize] = Mask::Allow;
+        for subject in [Subject::Error, Subject::Notice] {
+            masks[subject as usize] = Mask::Allow;
         }
         Self(masks)
     }
@@ -81,11 +81,11 @@ impl LogMask {
 
     /// The data must start with `allow`, `deny` or `off`, in any case. The rest is ignored.
     pub(crate) fn set(&mut self, subject: Subject, data: &[u8]) -> Result<(), Refusal> {
-        let starts = |mask: &Mask| {
+        let is_prefix_of_data = |mask: &Mask| {
             let word = mask.as_str().as_bytes();
             data.get(..word.len()).is_some_and(|head| head.eq_ignore_ascii_case(word))
         };
-        let mask = Mask::ALL.into_iter().find(starts).ok_or(Refusal::BadMask)?;
+        let mask = Mask::ALL.into_iter().find(is_prefix_of_data).ok_or(Refusal::BadMask)?;
         self.0[subject as usize] = mask;
         Ok(())
     }

@@ -3,7 +3,7 @@
 use core::fmt;
 use core::str::FromStr;
 
-const DASHES: [usize; 4] = [8, 13, 18, 23];
+const DASH_OFFSETS: [usize; 4] = [8, 13, 18, 23];
 
 /// The UUID of a volume. It is displayed as 32 uppercase hex digits, which is how ocfs2's tools name the
 /// volume's heartbeat region.
@@ -22,7 +22,7 @@ impl FromStr for Uuid {
     /// Accepts hex digits in either case, optionally with dashes as blkid prints them.
     fn from_str(text: &str) -> Result<Self, ()> {
         let dashed = text.len() == 36;
-        let is_digit = |(at, char): &(usize, char)| !(dashed && *char == '-' && DASHES.contains(at));
+        let is_digit = |(at, char): &(usize, char)| !(dashed && *char == '-' && DASH_OFFSETS.contains(at));
         let mut digits = text.char_indices().filter(is_digit);
         let mut digit = || digits.next().and_then(|(_, char)| char.to_digit(16)).ok_or(());
         let mut uuid = [0; 16];

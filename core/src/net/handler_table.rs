@@ -15,7 +15,7 @@ const MAX_PENDING_REQUESTS: usize = 1024;
 /// Maps each message kind to its handler and maximum payload length (`o2net_register_handler`).
 pub(super) type Handlers = BTreeMap<MessageKind, (Handler, usize)>;
 
-pub(super) fn handler(
+pub(super) fn find_handler(
     handlers: &Handlers,
     kind: MessageKind,
     length: usize,
@@ -42,7 +42,7 @@ pub(super) fn report_failure(
 pub(super) struct Requests {
     /// The requests that were sent and await a reply, keyed by message number.
     sent: BTreeMap<u32, (MessageKind, Handler)>,
-    waiting: VecDeque<(MessageKind, Handler, Vec<u8>)>,
+    queued: VecDeque<(MessageKind, Handler, Vec<u8>)>,
 }
 
 impl Requests {
@@ -69,37 +69,37 @@ impl Requests {
 
     /// Queues a request until there is a connection. Returns false if the queue is full.
     pub(super) fn enqueue(&mut self, kind: MessageKind, payload: &[u8], user: Handler) -> bool {
-        let room = self.waiting.len() < MAX_PENDING_REQUESTS;
+        let room = self.queued.len() < MAX_PENDING_REQUESTS;
         if room {
-            self.waiting.push_back((kind, user, payload.to_vec()));
+            self.queued.push_back((kind, user, payload.to_vec()));
         }
         room
     }
 
-    pub(super) fn next_waiting(&mut self) -> Option<(MessageKind, Handler, Vec<u8>)> {
-        self.waiting.pop_front()
+    pub(super) fn next_queued(&mut self) -> Option<(MessageKind, Handler, Vec<u8>)> {
+        self.queued.pop_front()
     }
 
-    pub(super) fn answered(&mut self, number: u32) -> Option<(MessageKind, Handler)> {
+    pub(super) fn take_sent(&mut self, number: u32) -> Option<(MessageKind, Handler)> {
         self.sent.remove(&number)
     }
 
     /// Fails all requests. The peer may have executed the requests that were sent, but not the queued ones.
-    pub(super) fn fail(&mut self, node: NodeNum, effects: &mut Effects) {
+    pub(super) fn fail_all(&mut self, node: NodeNum, effects: &mut Effects) {
         for (kind, user) in core::mem::take(&mut self.sent).into_values() {
             report_failure(node, kind, user, SendError::System(SystemStatus::Died), effects);
         }
-        self.fail_waiting(node, effects);
+        self.fail_queued(node, effects);
     }
 
-    pub(super) fn fail_waiting(&mut self, node: NodeNum, effects: &mut Effects) {
-        for (kind, user, _) in self.waiting.drain(..) {
+    pub(super) fn fail_queued(&mut self, node: NodeNum, effects: &mut Effects) {
+        for (kind, user, _) in self.queued.drain(..) {
             report_failure(node, kind, user, SendError::NotConnected, effects);
         }
     }
 
     pub(super) fn len(&self) -> usize {
-        self.sent.len() + self.waiting.len()
+        self.sent.len() + self.queued.len()
     }
 }
 
@@ -123,7 +123,7 @@ mod tests {
         assert!(requests.register_and_encode(KIND, &[], USER).is_none());
         assert!(!requests.enqueue(KIND, &[], USER));
         let mut effects = Effects::default();
-        requests.fail(NodeNum::new(1).unwrap(), &mut effects);
+        requests.fail_all(NodeNum::new(1).unwrap(), &mut effects);
         assert_eq!((requests.len(), effects.take().len()), (0, 2 * MAX_PENDING_REQUESTS));
     }
 }

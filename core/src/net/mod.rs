@@ -65,7 +65,7 @@ pub(crate) struct NetContext<'a> {
 }
 
 impl NetContext<'_> {
-    fn act(&mut self, request: NetRequest) {
+    fn request(&mut self, request: NetRequest) {
         self.effects.push_action(Action::Net(request));
     }
 
@@ -77,7 +77,7 @@ impl NetContext<'_> {
 #[derive(Debug, Default)]
 pub(crate) struct Net {
     /// The local node's number, while it is listening.
-    own: Option<NodeNum>,
+    local: Option<NodeNum>,
     /// The heartbeating nodes other than the local node.
     peers: BTreeMap<NodeNum, Peer>,
     handlers: Handlers,
@@ -85,10 +85,10 @@ pub(crate) struct Net {
 }
 
 impl Net {
-    /// Starts o2net for the local node `own` (`o2net_start_listening`). `up` has the nodes that are already
+    /// Starts o2net for the local node `local` (`o2net_start_listening`). `up` has the nodes that are already
     /// heartbeating.
-    pub(crate) fn start(&mut self, own: NodeNum, up: &NodeSet, mut cx: NetContext<'_>) {
-        self.own = Some(own);
+    pub(crate) fn start(&mut self, local: NodeNum, up: &NodeSet, mut cx: NetContext<'_>) {
+        self.local = Some(local);
         for num in up.iter() {
             self.peer_up(num, &mut cx);
         }
@@ -96,7 +96,7 @@ impl Net {
 
     /// Stops o2net and disconnects all peers (`o2net_stop_listening`).
     pub(crate) fn stop(&mut self, mut cx: NetContext<'_>) {
-        self.own = None;
+        self.local = None;
         for (_, mut peer) in core::mem::take(&mut self.peers) {
             peer.disconnect(&mut cx);
         }
@@ -109,7 +109,7 @@ impl Net {
     }
 
     fn peer_up(&mut self, num: NodeNum, cx: &mut NetContext<'_>) {
-        if self.own.is_some_and(|own| own != num) {
+        if self.local.is_some_and(|local| local != num) {
             self.peers.entry(num).or_insert_with(|| Peer::new(num)).heartbeat_up(cx);
         }
     }
@@ -127,15 +127,15 @@ impl Net {
         let connection = event.connection();
         if let NetEvent::Accepted { connection, from, port } = event {
             if let Err(reason) = self.accept(connection, from, port, &mut cx) {
-                cx.act(NetRequest::Close(connection));
+                cx.request(NetRequest::Close(connection));
                 cx.note(NetNote::Stranger(reason));
             }
         } else if let Some(peer) = self.peers.values_mut().find(|peer| peer.has_connection(connection)) {
             match event {
                 NetEvent::Accepted { .. } => {}
-                NetEvent::Connected { port, .. } => peer.connected(port, &mut cx),
-                NetEvent::Received(_, bytes) => peer.received(bytes, &self.handlers, &mut cx),
-                NetEvent::Closed(_, closing) => peer.closed(closing, &mut cx),
+                NetEvent::Connected { port, .. } => peer.on_connected(port, &mut cx),
+                NetEvent::Received(_, bytes) => peer.on_received(bytes, &self.handlers, &mut cx),
+                NetEvent::Closed(_, cause) => peer.on_closed(cause, &mut cx),
             }
         }
     }
@@ -150,10 +150,10 @@ impl Net {
     ) -> Result<(), RejectReason> {
         let cluster = cx.nodes.cluster();
         let node = cluster.and_then(|cluster| cluster.node_by_address(from)?.endpoint());
-        let own = self.own.and_then(|own| cluster?.node_by_num(own)).and_then(Node::endpoint);
-        let (node, own) = node.zip(own).ok_or(RejectReason::Unknown { from, port })?;
-        if own.num >= node.num {
-            return Err(RejectReason::Lower { own, node, port });
+        let local = self.local.and_then(|local| cluster?.node_by_num(local)).and_then(Node::endpoint);
+        let (node, local) = node.zip(local).ok_or(RejectReason::Unknown { from, port })?;
+        if local.num >= node.num {
+            return Err(RejectReason::Lower { own: local, node, port });
         }
         let Some(peer) = self.peers.get_mut(&node.num) else {
             return Err(RejectReason::NotHeartbeating { node, port });
@@ -161,19 +161,19 @@ impl Net {
         if peer.has_socket() {
             return Err(RejectReason::Second { node, port });
         }
-        peer.accepted(PeerConnection::inbound(connection, node, port, cx.now), cx);
+        peer.on_accepted(PeerConnection::inbound(connection, node, port, cx.now), cx);
         Ok(())
     }
 
     pub(crate) fn timeout(&mut self, mut cx: NetContext<'_>) {
-        let own = self.own.and_then(|own| cx.nodes.node_by_num(own)?.endpoint());
+        let local = self.local.and_then(|local| cx.nodes.node_by_num(local)?.endpoint());
         for peer in self.peers.values_mut() {
             if peer.next_timeout().is_none_or(|due| due > cx.now) {
                 continue;
             }
             peer.timeout(&mut cx);
             let connection = ConnectionId::Made(self.last_outbound_id + 1);
-            if peer.wants_to_connect(cx.now) && peer.connect(connection, own.as_ref(), &mut cx) {
+            if peer.is_connect_due(cx.now) && peer.start_connect(connection, local.as_ref(), &mut cx) {
                 self.last_outbound_id += 1;
             }
         }
@@ -188,7 +188,7 @@ impl Net {
     pub(crate) fn send(&mut self, request: &Outgoing, mut cx: NetContext<'_>) {
         let Outgoing { user, to, kind, ref payload } = *request;
         match self.peers.get_mut(&to) {
-            Some(peer) => peer.send(kind, payload, user, &mut cx),
+            Some(peer) => peer.send_request(kind, payload, user, &mut cx),
             None => handler_table::report_failure(to, kind, user, SendError::NotConnected, cx.effects),
         }
     }
@@ -202,7 +202,7 @@ impl Net {
     ) {
         let peer = self.peers.get(&request.from);
         if let Some(peer) = peer.filter(|peer| peer.has_connection(request.connection)) {
-            peer.answer(request.kind, request.ticket, result, &mut cx);
+            peer.send_status(request.kind, request.ticket, result, &mut cx);
         }
     }
 
@@ -221,7 +221,7 @@ impl Net {
     }
 
     pub(crate) fn connected(&self) -> NodeSet {
-        self.peers.iter().filter(|(_, peer)| peer.established()).map(|(num, _)| *num).collect()
+        self.peers.iter().filter(|(_, peer)| peer.is_established()).map(|(num, _)| *num).collect()
     }
 
     /// The peers are sorted by node number.
@@ -230,7 +230,7 @@ impl Net {
     }
 
     pub(crate) fn listens(&self) -> bool {
-        self.own.is_some()
+        self.local.is_some()
     }
 }
 

@@ -24,7 +24,7 @@ const STALL_THRESHOLD: Duration = Duration::from_secs(1);
 enum PeerTimer {
     Connect,
     /// No connection was established in time. This is logged, and the attempts start over.
-    Expiry,
+    ConnectExpired,
     /// The keepalive delay has passed without a message, so a keepalive request is sent.
     Keepalive,
     /// No message has arrived for half of the idle timeout.
@@ -154,11 +154,11 @@ pub(super) struct Peer {
     num: NodeNum,
     connection: Option<PeerConnection>,
     /// Whether an established connection was lost or a handshake was rejected. This delays the next
-    /// connection attempt until [`PeerTimer::Expiry`] fires. There is no such delay if the connection was
-    /// idle (`silent`).
-    failed: bool,
+    /// connection attempt until [`PeerTimer::ConnectExpired`] fires. There is no such delay if the connection was
+    /// idle (`timed_out`).
+    has_persistent_error: bool,
     /// Whether the idle timeout has expired and quorum has been notified.
-    silent: bool,
+    timed_out: bool,
     /// Whether the idle and quorum timers have been postponed because this process stalled. The flag keeps
     /// repeated stalls from postponing them indefinitely.
     timers_postponed: bool,
@@ -173,8 +173,8 @@ impl Peer {
         Self {
             num,
             connection: None,
-            failed: false,
-            silent: false,
+            has_persistent_error: false,
+            timed_out: false,
             timers_postponed: false,
             last_attempt: None,
             timers: Timers::default(),
@@ -192,7 +192,7 @@ impl Peer {
     }
 
     /// Whether the handshake succeeded and the connection still exists. It may be idle.
-    pub(super) fn established(&self) -> bool {
+    pub(super) fn is_established(&self) -> bool {
         self.established_connection().is_some()
     }
 
@@ -213,15 +213,15 @@ impl Peer {
     pub(super) fn heartbeat_up(&mut self, cx: &mut NetContext<'_>) {
         self.last_attempt = None;
         if self.connection.is_none() {
-            self.failed = false;
-            self.retry(cx);
+            self.has_persistent_error = false;
+            self.schedule_connect(cx);
         }
     }
 
     /// Closes the connection, fails all requests and stops the timers. Call this before the peer is dropped.
     pub(super) fn disconnect(&mut self, cx: &mut NetContext<'_>) {
         self.drop_connection(true, cx);
-        self.requests.fail(self.num, cx.effects);
+        self.requests.fail_all(self.num, cx.effects);
         self.timers.stop();
     }
 
@@ -230,52 +230,52 @@ impl Peer {
     ///
     /// Also arms the expiry timer, for one idle timeout after the attempt. That timer logs an error if there
     /// is still no connection.
-    fn retry(&mut self, cx: &NetContext<'_>) {
+    fn schedule_connect(&mut self, cx: &NetContext<'_>) {
         let allowed = self.last_attempt.map_or(cx.now, |last| last.after(cx.timing.reconnect)).max(cx.now);
         self.arm_if_stopped(PeerTimer::Connect, allowed);
-        self.arm_if_stopped(PeerTimer::Expiry, allowed.after(cx.timing.idle));
+        self.arm_if_stopped(PeerTimer::ConnectExpired, allowed.after(cx.timing.idle));
     }
 
-    pub(super) fn wants_to_connect(&self, now: Instant) -> bool {
+    pub(super) fn is_connect_due(&self, now: Instant) -> bool {
         self.timers.expired(PeerTimer::Connect, now)
     }
 
     /// Starts a connection attempt if the local node is the initiator and the peer's address is known
     /// (`o2net_start_connect`). Returns whether an attempt was started.
-    pub(super) fn connect(
+    pub(super) fn start_connect(
         &mut self,
         id: ConnectionId,
-        own: Option<&Endpoint>,
+        local: Option<&Endpoint>,
         cx: &mut NetContext<'_>,
     ) -> bool {
         self.timers.set(PeerTimer::Connect, None);
-        let waits_for_expiry = self.failed && !self.silent;
-        let Some(own) = own else { return false };
-        if own.num <= self.num || self.connection.is_some() || waits_for_expiry {
+        let waits_for_expiry = self.has_persistent_error && !self.timed_out;
+        let Some(local) = local else { return false };
+        if local.num <= self.num || self.connection.is_some() || waits_for_expiry {
             return false;
         }
         let Some(node) = cx.nodes.node_by_num(self.num).and_then(Node::endpoint) else { return false };
         self.last_attempt = Some(cx.now);
-        let (from, to, port) = (own.address, node.address, node.port);
-        cx.act(NetRequest::Connect { connection: id, from, to, port });
+        let (from, to, port) = (local.address, node.address, node.port);
+        cx.request(NetRequest::Connect { connection: id, from, to, port });
         self.attach(PeerConnection::outbound(id, node, cx.now), cx);
         true
     }
 
-    /// Clears `failed`, so that new requests wait for the handshake instead of failing.
+    /// Clears `has_persistent_error`, so that new requests wait for the handshake instead of failing.
     fn attach(&mut self, connection: PeerConnection, cx: &mut NetContext<'_>) {
         cx.effects.push(Effect::Pin(connection.node.id));
-        (self.connection, self.failed) = (Some(connection), false);
-        self.arm_if_stopped(PeerTimer::Expiry, cx.now.after(cx.timing.idle));
+        (self.connection, self.has_persistent_error) = (Some(connection), false);
+        self.arm_if_stopped(PeerTimer::ConnectExpired, cx.now.after(cx.timing.idle));
     }
 
-    pub(super) fn accepted(&mut self, connection: PeerConnection, cx: &mut NetContext<'_>) {
-        self.silent = false;
+    pub(super) fn on_accepted(&mut self, connection: PeerConnection, cx: &mut NetContext<'_>) {
+        self.timed_out = false;
         self.attach(connection, cx);
         self.send_handshake(cx);
     }
 
-    pub(super) fn connected(&mut self, port: u16, cx: &mut NetContext<'_>) {
+    pub(super) fn on_connected(&mut self, port: u16, cx: &mut NetContext<'_>) {
         let Some(connection) =
             self.connection.as_mut().filter(|connection| connection.phase == ConnectionPhase::Connecting)
         else {
@@ -289,11 +289,11 @@ impl Peer {
     fn send_handshake(&mut self, cx: &mut NetContext<'_>) {
         if let Some(connection) = &self.connection {
             let bytes = cx.timing.handshake().encode().into();
-            cx.act(NetRequest::Send { connection: connection.id, bytes });
+            cx.request(NetRequest::Send { connection: connection.id, bytes });
         }
     }
 
-    pub(super) fn received(&mut self, bytes: &[u8], handlers: &Handlers, cx: &mut NetContext<'_>) {
+    pub(super) fn on_received(&mut self, bytes: &[u8], handlers: &Handlers, cx: &mut NetContext<'_>) {
         let Some(connection) = &mut self.connection else { return };
         let (id, mut inbox, mut at) = (connection.id, core::mem::take(&mut connection.inbox), 0);
         inbox.extend_from_slice(bytes);
@@ -310,7 +310,7 @@ impl Peer {
                     Ok(None) => break,
                     Ok(Some((message, length))) => {
                         at += length;
-                        self.message(id, message, handlers, cx);
+                        self.on_message(id, message, handlers, cx);
                     }
                     Err(error) => self.on_protocol_error(error, cx),
                 },
@@ -329,17 +329,17 @@ impl Peer {
             let node = connection.node.clone();
             cx.note(NetNote::Mismatch(node, mismatch));
             self.drop_connection(true, cx);
-            self.failed = true;
+            self.has_persistent_error = true;
             if cx.timing.quorum_delay.is_some() {
-                self.requests.fail_waiting(self.num, cx.effects);
+                self.requests.fail_queued(self.num, cx.effects);
             }
-            return self.retry(cx);
+            return self.schedule_connect(cx);
         }
         connection.enter(ConnectionPhase::Established, cx.now);
         connection.last_received = cx.now;
         let (id, node, port) = (connection.id, connection.node.clone(), connection.port);
-        (self.failed, self.silent, self.timers_postponed) = (false, false, false);
-        self.timers.set(PeerTimer::Expiry, None);
+        (self.has_persistent_error, self.timed_out, self.timers_postponed) = (false, false, false);
+        self.timers.set(PeerTimer::ConnectExpired, None);
         // As in the kernel, leave a running quorum delay alone. Reconnecting clears this peer's quorum hold.
         // The end of the delay therefore finds no hold to clear, unless the connection is lost again.
         self.notify_quorum(ConnectionEdge::Up, cx);
@@ -347,13 +347,13 @@ impl Peer {
             ConnectionId::Made(_) => NetNote::Connected(node, port),
             ConnectionId::Accepted(_) => NetNote::Accepted(node, port),
         });
-        self.restart_idle(cx);
-        while let Some((kind, user, payload)) = self.requests.next_waiting() {
-            self.send(kind, &payload, user, cx);
+        self.reset_idle_timers(cx);
+        while let Some((kind, user, payload)) = self.requests.next_queued() {
+            self.send_request(kind, &payload, user, cx);
         }
     }
 
-    fn message(
+    fn on_message(
         &mut self,
         id: ConnectionId,
         message: net_wire::Message<'_>,
@@ -363,7 +363,7 @@ impl Peer {
         self.postpone_idle(cx);
         match message {
             net_wire::Message::Request { kind, ticket, payload } => {
-                match handler_table::handler(handlers, kind, payload.len()) {
+                match handler_table::find_handler(handlers, kind, payload.len()) {
                     Ok(user) => {
                         self.counters.received += 1;
                         self.counters.last = Some(Message { kind, at: cx.now });
@@ -371,24 +371,24 @@ impl Peer {
                         let incoming = Incoming { user, connection: id, from, kind, ticket, payload };
                         cx.effects.push(Effect::Message(incoming));
                     }
-                    Err(system) => self.answer(kind, ticket, Err(system), cx),
+                    Err(system) => self.send_status(kind, ticket, Err(system), cx),
                 }
             }
             net_wire::Message::Status { ticket, system, status, .. } => {
-                if let Some((kind, user)) = self.requests.answered(ticket.number) {
+                if let Some((kind, user)) = self.requests.take_sent(ticket.number) {
                     let handled = system == SystemStatus::Ok;
                     let result = if handled { Ok(status) } else { Err(SendError::System(system)) };
                     cx.effects.push(Effect::Answered { node: self.num, kind, user, result });
                 }
             }
-            net_wire::Message::KeepaliveRequest => self.transmit(net_wire::Message::KeepaliveAnswer, cx),
+            net_wire::Message::KeepaliveRequest => self.send_header(net_wire::Message::KeepaliveAnswer, cx),
             net_wire::Message::KeepaliveAnswer => {}
         }
     }
 
     /// Restarts the idle timers, because any message shows that the peer is alive (`o2net_sc_postpone_idle`).
     fn postpone_idle(&mut self, cx: &mut NetContext<'_>) {
-        if core::mem::take(&mut self.silent) {
+        if core::mem::take(&mut self.timed_out) {
             self.timers.set(PeerTimer::StillUp, None);
             self.notify_quorum(ConnectionEdge::Up, cx);
         }
@@ -396,10 +396,10 @@ impl Peer {
         if let Some(connection) = &mut self.connection {
             connection.last_received = cx.now;
         }
-        self.restart_idle(cx);
+        self.reset_idle_timers(cx);
     }
 
-    fn restart_idle(&mut self, cx: &NetContext<'_>) {
+    fn reset_idle_timers(&mut self, cx: &NetContext<'_>) {
         let Some(connection) = &mut self.connection else { return };
         connection.idle_since = cx.now;
         self.timers.set(PeerTimer::Keepalive, Some(cx.now.after(cx.timing.keepalive)));
@@ -415,9 +415,9 @@ impl Peer {
     }
 
     /// Handles the driver's report that the connection was closed or could not be established.
-    pub(super) fn closed(&mut self, closing: CloseCause, cx: &mut NetContext<'_>) {
+    pub(super) fn on_closed(&mut self, cause: CloseCause, cx: &mut NetContext<'_>) {
         if let Some(connection) = &self.connection {
-            cx.note(NetNote::Closed(connection.node.clone(), closing));
+            cx.note(NetNote::Closed(connection.node.clone(), cause));
         }
         self.drop_and_retry(false, cx);
     }
@@ -426,9 +426,9 @@ impl Peer {
         // Fail the outstanding requests only if quorum is enabled. If quorum is disabled, the peer counts as
         // alive until userspace declares it down, so keep waiting for replies.
         if self.drop_connection(close, cx) && cx.timing.quorum_delay.is_some() {
-            self.requests.fail(self.num, cx.effects);
+            self.requests.fail_all(self.num, cx.effects);
         }
-        self.retry(cx);
+        self.schedule_connect(cx);
     }
 
     /// Drops the connection, and returns true if it had been established. Pass `close` as true if the driver
@@ -439,12 +439,12 @@ impl Peer {
             self.timers.set(timer, None);
         }
         if close {
-            cx.act(NetRequest::Close(connection.id));
+            cx.request(NetRequest::Close(connection.id));
         }
         cx.effects.push(Effect::Unpin(connection.node.id));
         let established = connection.phase == ConnectionPhase::Established;
         if established {
-            self.failed = true;
+            self.has_persistent_error = true;
             self.report_error(cx);
             cx.note(NetNote::NotConnected(connection.node));
         }
@@ -467,23 +467,23 @@ impl Peer {
     /// Runs the timers that are due, except for the connect timer. `Net::timeout` handles that timer, because
     /// only `Net` can allocate connection ids.
     pub(super) fn timeout(&mut self, cx: &mut NetContext<'_>) {
-        if self.take_expired(PeerTimer::Expiry, cx) && !self.established() {
+        if self.take_expired(PeerTimer::ConnectExpired, cx) && !self.is_established() {
             cx.note(NetNote::NotEstablished(self.num, cx.timing.idle));
             self.drop_connection(true, cx);
-            self.failed = false;
+            self.has_persistent_error = false;
             if cx.timing.quorum_delay.is_some() {
-                self.requests.fail_waiting(self.num, cx.effects);
+                self.requests.fail_queued(self.num, cx.effects);
             }
-            self.retry(cx);
+            self.schedule_connect(cx);
         }
         if self.take_expired(PeerTimer::Keepalive, cx) {
-            self.transmit(net_wire::Message::KeepaliveRequest, cx);
+            self.send_header(net_wire::Message::KeepaliveRequest, cx);
         }
         if self.missed_by_stall(PeerTimer::HalfIdle, cx) {
             // This process was stalled, and messages that the peer sent in the meantime are still unread.
             self.timers.set(PeerTimer::HalfIdle, Some(cx.now.after(STALL_THRESHOLD)));
         }
-        if self.take_expired(PeerTimer::HalfIdle, cx) && !self.silent {
+        if self.take_expired(PeerTimer::HalfIdle, cx) && !self.timed_out {
             if let Some(connection) = &self.connection {
                 cx.note(NetNote::HalfIdle(connection.node.clone(), cx.now.since(connection.last_received)));
             }
@@ -495,9 +495,9 @@ impl Peer {
             if let Some(connection) = &self.connection {
                 cx.note(NetNote::Idle(connection.node.clone(), cx.now.since(connection.idle_since)));
             }
-            self.silent = true;
+            self.timed_out = true;
             self.report_error(cx);
-            self.restart_idle(cx);
+            self.reset_idle_timers(cx);
             self.timers_postponed = false;
         }
         if self.take_expired(PeerTimer::StillUp, cx) {
@@ -534,23 +534,29 @@ impl Peer {
     }
 
     /// Sends a request, or queues it until there is a connection.
-    pub(super) fn send(&mut self, kind: MessageKind, payload: &[u8], user: Handler, cx: &mut NetContext<'_>) {
+    pub(super) fn send_request(
+        &mut self,
+        kind: MessageKind,
+        payload: &[u8],
+        user: Handler,
+        cx: &mut NetContext<'_>,
+    ) {
         let error = match self.established_connection().map(|connection| connection.id) {
             Some(connection) => match self.requests.register_and_encode(kind, payload, user) {
                 Some(bytes) => {
                     self.counters.sent += 1;
-                    return cx.act(NetRequest::Send { connection, bytes });
+                    return cx.request(NetRequest::Send { connection, bytes });
                 }
                 None => SendError::TooMuch,
             },
-            None if self.failed && cx.timing.quorum_delay.is_some() => SendError::NotConnected,
+            None if self.has_persistent_error && cx.timing.quorum_delay.is_some() => SendError::NotConnected,
             None if self.requests.enqueue(kind, payload, user) => return,
             None => SendError::TooMuch,
         };
         handler_table::report_failure(self.num, kind, user, error, cx.effects);
     }
 
-    pub(super) fn answer(
+    pub(super) fn send_status(
         &self,
         kind: MessageKind,
         ticket: Ticket,
@@ -561,23 +567,23 @@ impl Peer {
             Ok(status) => (SystemStatus::Ok, status),
             Err(system) => (system, 0),
         };
-        self.transmit(net_wire::Message::Status { kind, ticket, system, status }, cx);
+        self.send_header(net_wire::Message::Status { kind, ticket, system, status }, cx);
     }
 
-    fn transmit(&self, message: net_wire::Message<'_>, cx: &mut NetContext<'_>) {
+    fn send_header(&self, message: net_wire::Message<'_>, cx: &mut NetContext<'_>) {
         if let Some((connection, header)) = self.established_connection().zip(message.header()) {
-            cx.act(NetRequest::Send { connection: connection.id, bytes: header.into() });
+            cx.request(NetRequest::Send { connection: connection.id, bytes: header.into() });
         }
     }
 
     pub(super) fn status(&self) -> PeerStatus {
         let phase = match &self.connection {
-            None if self.failed => PeerPhase::Lost,
+            None if self.has_persistent_error => PeerPhase::Lost,
             None => PeerPhase::None,
             Some(connection) => match connection.phase {
                 ConnectionPhase::Connecting => PeerPhase::Connecting,
                 ConnectionPhase::Handshake => PeerPhase::Handshake,
-                ConnectionPhase::Established if self.silent => PeerPhase::Silent,
+                ConnectionPhase::Established if self.timed_out => PeerPhase::Silent,
                 ConnectionPhase::Established => PeerPhase::Connected,
             },
         };
@@ -591,7 +597,10 @@ impl Peer {
             idle_since: established.map(|connection| connection.idle_since),
             port: connection.map(|connection| connection.port),
             inbox: connection.map_or(0, |connection| connection.inbox.len()),
-            still_up: self.timers.get(PeerTimer::StillUp).filter(|_| self.silent || !self.established()),
+            still_up: self
+                .timers
+                .get(PeerTimer::StillUp)
+                .filter(|_| self.timed_out || !self.is_established()),
             requests: self.requests.len(),
             counters: self.counters,
         }

@@ -56,7 +56,7 @@ impl NodeManager {
         let cluster = self.cluster.as_mut().ok_or(Refusal::Gone)?;
         match file {
             ClusterFile::IdleTimeout => {
-                let idle = milliseconds(data, overflow)?;
+                let idle = parse_timeout_ms(data, overflow)?;
                 if idle != cluster.idle_timeout_ms {
                     check_no_peers_connected("idle timeout", peers, effects)?;
                     check_idle_above_keepalive(idle, cluster.keepalive_delay_ms)?;
@@ -64,16 +64,16 @@ impl NodeManager {
                 }
             }
             ClusterFile::KeepaliveDelay => {
-                let keepalive = milliseconds(data, overflow)?;
+                let keepalive = parse_timeout_ms(data, overflow)?;
                 if keepalive != cluster.keepalive_delay_ms {
                     check_no_peers_connected("keepalive delay", peers, effects)?;
                     check_idle_above_keepalive(cluster.idle_timeout_ms, keepalive)?;
                     cluster.keepalive_delay_ms = keepalive;
                 }
             }
-            ClusterFile::ReconnectDelay => cluster.reconnect_delay_ms = milliseconds(data, overflow)?,
+            ClusterFile::ReconnectDelay => cluster.reconnect_delay_ms = parse_timeout_ms(data, overflow)?,
             ClusterFile::FenceMethod => {
-                let method = fence_method(data)?;
+                let method = parse_fence_method(data)?;
                 if method != cluster.fence_method {
                     cluster.fence_method = method;
                     effects.note(Note::FenceMethod(method));
@@ -200,15 +200,15 @@ fn store_local(
     }
 }
 
-fn set_once<T>(field: &mut Option<T>, value: T, taken: Refusal) -> Result<(), Refusal> {
+fn set_once<T>(field: &mut Option<T>, value: T, already_set: Refusal) -> Result<(), Refusal> {
     if field.is_some() {
-        return Err(taken);
+        return Err(already_set);
     }
     *field = Some(value);
     Ok(())
 }
 
-fn milliseconds(data: &[u8], overflow: Overflow) -> Result<u32, Refusal> {
+fn parse_timeout_ms(data: &[u8], overflow: Overflow) -> Result<u32, Refusal> {
     match u32::try_from(kstrtox::unsigned(data, overflow)?) {
         Ok(0) => Err(Refusal::TimeoutZero),
         Ok(u32::MAX) | Err(_) => Err(Refusal::TimeoutRange),
@@ -230,7 +230,7 @@ fn check_idle_above_keepalive(idle: u32, keepalive: u32) -> Result<(), Refusal> 
     if idle > keepalive { Ok(()) } else { Err(Refusal::IdleNotAboveKeepalive) }
 }
 
-fn fence_method(data: &[u8]) -> Result<FenceMethod, Refusal> {
+fn parse_fence_method(data: &[u8]) -> Result<FenceMethod, Refusal> {
     let word = data.strip_suffix(b"\n").ok_or(Refusal::BadFenceMethod)?;
     [FenceMethod::Reset, FenceMethod::Panic]
         .into_iter()

@@ -17,7 +17,7 @@ pub use crate::messages::quorum_decision::{Decision, HoldReason, QuorumNote, Ver
 /// connected but not heartbeating. A decision waits until no node is on hold.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Quorum {
-    own: NodeNum,
+    local: NodeNum,
     /// Nodes that heartbeat, this one included.
     heartbeating: NodeSet,
     /// Nodes that are connected, this one included while it listens.
@@ -27,13 +27,20 @@ pub(crate) struct Quorum {
     pending: bool,
     /// Whether `decide` should try to make the pending decision. Clearing a hold sets this flag if `pending`
     /// is set.
-    due: bool,
+    decision_due: bool,
 }
 
 impl Quorum {
-    pub(crate) fn new(own: NodeNum) -> Self {
+    pub(crate) fn new(local: NodeNum) -> Self {
         let empty = NodeSet::EMPTY;
-        Self { own, heartbeating: empty, connected: empty, held: empty, pending: false, due: false }
+        Self {
+            local,
+            heartbeating: empty,
+            connected: empty,
+            held: empty,
+            pending: false,
+            decision_due: false,
+        }
     }
 
     /// `o2quo_hb_up` in the kernel.
@@ -45,7 +52,7 @@ impl Quorum {
     /// `o2quo_hb_down` in the kernel.
     pub(crate) fn heartbeat_down(&mut self, node: NodeNum) {
         self.heartbeating.remove(node);
-        self.drop_hold(node);
+        self.clear_hold(node);
     }
 
     /// Records that a node is connected, or that its idle connection is active again (`o2quo_conn_up`). The
@@ -67,12 +74,12 @@ impl Quorum {
     /// delay expires.
     pub(crate) fn still_up(&mut self, node: NodeNum) {
         self.pending = true;
-        self.drop_hold(node);
+        self.clear_hold(node);
     }
 
     fn hold_unless(&mut self, node: NodeNum, unambiguous: bool) {
         if unambiguous {
-            self.drop_hold(node);
+            self.clear_hold(node);
         } else {
             self.held.insert(node);
         }
@@ -82,8 +89,8 @@ impl Quorum {
     ///
     /// Does nothing if the node is not on hold. This keeps repeated calls of [`still_up`](Self::still_up) for
     /// an idle node from causing one decision each.
-    fn drop_hold(&mut self, node: NodeNum) {
-        self.due |= self.held.remove(node) && self.pending;
+    fn clear_hold(&mut self, node: NodeNum) {
+        self.decision_due |= self.held.remove(node) && self.pending;
     }
 
     /// Makes the pending decision if the last hold has been cleared. Call this only after all simultaneous
@@ -92,7 +99,7 @@ impl Quorum {
     /// thread has reported the deaths.
     #[must_use]
     pub(crate) fn decide(&mut self) -> Option<Decision> {
-        if !core::mem::take(&mut self.due) || !self.held.is_empty() {
+        if !core::mem::take(&mut self.decision_due) || !self.held.is_empty() {
             return None;
         }
         self.pending = false;
@@ -105,7 +112,7 @@ impl Quorum {
         let connected = self.connected.len() as u32;
         let lowest = self.heartbeating.iter().next();
         let reachable = lowest.is_some_and(|lowest| self.connected.contains(lowest));
-        let alone = !self.heartbeating.contains(self.own) || heartbeating == 1;
+        let alone = !self.heartbeating.contains(self.local) || heartbeating == 1;
         let needed = heartbeating.div_ceil(2);
         let verdict = if alone || connected > needed {
             Verdict::Stay

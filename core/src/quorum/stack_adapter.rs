@@ -38,14 +38,20 @@ pub(crate) struct QuorumAdapter {
     /// The current holds, each with the time at which to warn that it has lasted too long. The time is `None`
     /// if the warning has been logged, or if the hold is on the local node.
     holds: BTreeMap<NodeNum, (Hold, Option<Instant>)>,
-    decided: Option<(Instant, Decision)>,
+    last_decision: Option<(Instant, Decision)>,
 }
 
 impl QuorumAdapter {
     /// Activates quorum when this node starts listening (`o2net_start_listening`).
-    pub(crate) fn start(&mut self, own: NodeNum, now: Instant, warn_after: Duration, effects: &mut Effects) {
-        *self = Self { quorum: Some(Quorum::new(own)), ..Self::default() };
-        self.change(own, NodeChange::Connection(ConnectionEdge::Up), now, warn_after, effects);
+    pub(crate) fn start(
+        &mut self,
+        local: NodeNum,
+        now: Instant,
+        warn_after: Duration,
+        effects: &mut Effects,
+    ) {
+        *self = Self { quorum: Some(Quorum::new(local)), ..Self::default() };
+        self.change(local, NodeChange::Connection(ConnectionEdge::Up), now, warn_after, effects);
     }
 
     pub(crate) fn stop(&mut self) {
@@ -79,12 +85,12 @@ impl QuorumAdapter {
         };
         effects.note(Note::Quorum(QuorumNote::Moved(kernel_fn, node, nodes.len())));
         // The local node is on hold until its own heartbeat is seen. That is normal, so it causes no warning.
-        let (own, total) = (node == quorum.own, quorum.held.len());
+        let (local, total) = (node == quorum.local, quorum.held.len());
         let note = match (held, quorum.held.contains(node)) {
             (false, true) => {
-                let warn_at = (!own).then(|| now.after(warn_after));
+                let warn_at = (!local).then(|| now.after(warn_after));
                 self.holds.insert(node, (Hold { node, since: now, why }, warn_at));
-                if own {
+                if local {
                     QuorumNote::Moved("o2quo_set_hold", node, total)
                 } else {
                     QuorumNote::Held { node, why, total }
@@ -92,7 +98,7 @@ impl QuorumAdapter {
             }
             (true, false) => {
                 self.holds.remove(&node);
-                if own {
+                if local {
                     QuorumNote::Moved("o2quo_clear_hold", node, total)
                 } else {
                     QuorumNote::Free { node, total }
@@ -105,7 +111,7 @@ impl QuorumAdapter {
 
     pub(crate) fn decide(&mut self, now: Instant, effects: &mut Effects) {
         let Some(decision) = self.quorum.as_mut().and_then(Quorum::decide) else { return };
-        self.decided = Some((now, decision));
+        self.last_decision = Some((now, decision));
         effects.note(Note::Quorum(QuorumNote::Decided(decision)));
         if decision.must_fence() {
             effects.push(Effect::Fence(FenceReason::Quorum(decision)));
@@ -114,7 +120,7 @@ impl QuorumAdapter {
 
     /// Whether [`decide`](Self::decide) has anything to do.
     pub(crate) fn is_decision_due(&self) -> bool {
-        self.quorum.as_ref().is_some_and(|quorum| quorum.due)
+        self.quorum.as_ref().is_some_and(|quorum| quorum.decision_due)
     }
 
     /// Logs the holds that have lasted too long.
@@ -140,7 +146,7 @@ impl QuorumAdapter {
             connected: quorum.connected,
             holds: self.holds.values().map(|(hold, _)| *hold).collect(),
             pending: quorum.pending,
-            decided: self.decided,
+            decided: self.last_decision,
         })
     }
 }

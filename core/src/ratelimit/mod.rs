@@ -28,7 +28,7 @@ type LineKind = (&'static str, Option<NodeNum>, Option<Name>);
 
 /// Returns `None` if the message is not rate-limited.
 #[allow(clippy::wildcard_enum_match_arm)] // Few are rate-limited.
-fn kind(note: &Note) -> Option<LineKind> {
+fn line_kind(note: &Note) -> Option<LineKind> {
     let (cause, node) = match note {
         Note::Net(note) => match note {
             NetNote::Connected(node, _) | NetNote::Accepted(node, _) => ("connected", Some(node.num)),
@@ -66,32 +66,32 @@ fn kind(note: &Note) -> Option<LineKind> {
 
 /// The message counts of one kind in the current window.
 #[derive(Debug)]
-struct Count<T> {
-    until: Instant,
+struct Window<T> {
+    end: Instant,
     logged: u32,
     suppressed: u64,
-    last: Option<T>,
+    last_suppressed: Option<T>,
     /// Whether the previous window had too many messages. If so, all messages in the current window are
     /// suppressed.
     flooding: bool,
 }
 
-impl<T> Count<T> {
+impl<T> Window<T> {
     fn new(now: Instant, flooding: bool) -> Self {
-        Self { until: now.after(WINDOW), logged: 0, suppressed: 0, last: None, flooding }
+        Self { end: now.after(WINDOW), logged: 0, suppressed: 0, last_suppressed: None, flooding }
     }
 }
 
 /// Counts and suppresses log lines of type `T` by their kind `K`. The number of kinds must be bounded.
 #[derive(Debug)]
 pub struct Limiter<K, T> {
-    counts: BTreeMap<K, Count<T>>,
-    next: Option<Instant>,
+    counts: BTreeMap<K, Window<T>>,
+    next_summary: Option<Instant>,
 }
 
 impl<K, T> Default for Limiter<K, T> {
     fn default() -> Self {
-        Self { counts: BTreeMap::new(), next: None }
+        Self { counts: BTreeMap::new(), next_summary: None }
     }
 }
 
@@ -99,19 +99,19 @@ impl<K: Ord, T> Limiter<K, T> {
     /// Returns `None` if the line is suppressed. Call [`take_expired`](Self::take_expired) first.
     pub fn admit(&mut self, now: Instant, kind: K, line: T) -> Option<T> {
         if !self.counts.contains_key(&kind) {
-            self.counts.retain(|_, count| count.until > now || count.suppressed > 0);
+            self.counts.retain(|_, count| count.end > now || count.suppressed > 0);
         }
-        let count = self.counts.entry(kind).or_insert_with(|| Count::new(now, false));
-        if count.until <= now {
-            *count = Count::new(now, false);
+        let count = self.counts.entry(kind).or_insert_with(|| Window::new(now, false));
+        if count.end <= now {
+            *count = Window::new(now, false);
         }
         if !count.flooding && count.logged < MAX_LINES_PER_WINDOW {
             count.logged += 1;
             return Some(line);
         }
         count.suppressed += 1;
-        count.last = Some(line);
-        self.next = Some(self.next.map_or(count.until, |next| next.min(count.until)));
+        count.last_suppressed = Some(line);
+        self.next_summary = Some(self.next_summary.map_or(count.end, |next| next.min(count.end)));
         None
     }
 
@@ -124,29 +124,30 @@ impl<K: Ord, T> Limiter<K, T> {
 
     /// The end of the earliest window in which lines were suppressed.
     pub fn next_timeout(&self) -> Option<Instant> {
-        self.next
+        self.next_summary
     }
 
     /// For each kind whose window has expired, returns the number of suppressed lines and the last of them.
     pub fn take_expired(&mut self, now: Instant) -> Vec<(u64, T)> {
         let mut due = Vec::new();
-        if self.next.is_none_or(|next| next > now) {
+        if self.next_summary.is_none_or(|next| next > now) {
             return due;
         }
-        for count in self.counts.values_mut().filter(|count| count.until <= now) {
-            let Some(last) = count.last.take() else { continue };
+        for count in self.counts.values_mut().filter(|count| count.end <= now) {
+            let Some(last) = count.last_suppressed.take() else { continue };
             let suppressed = count.suppressed;
-            *count = Count::new(now, suppressed > u64::from(MAX_LINES_PER_WINDOW));
+            *count = Window::new(now, suppressed > u64::from(MAX_LINES_PER_WINDOW));
             due.push((suppressed, last));
         }
-        self.next = self.counts.values().filter(|count| count.suppressed > 0).map(|count| count.until).min();
+        self.next_summary =
+            self.counts.values().filter(|count| count.suppressed > 0).map(|count| count.end).min();
         due
     }
 
     /// Like [`take_expired`](Self::take_expired), but ends all windows.
     pub fn take_all(&mut self) -> Vec<(u64, T)> {
         let counts = core::mem::take(self).counts;
-        counts.into_values().filter_map(|count| Some((count.suppressed, count.last?))).collect()
+        counts.into_values().filter_map(|count| Some((count.suppressed, count.last_suppressed?))).collect()
     }
 }
 
@@ -156,7 +157,7 @@ pub(crate) type RateLimiter = Limiter<LineKind, Note>;
 impl RateLimiter {
     /// Returns `None` if the record is suppressed. Call [`take_due`](Self::take_due) first.
     pub(crate) fn filter(&mut self, now: Instant, note: Note) -> Option<Note> {
-        let Some(kind) = kind(&note) else { return Some(note) };
+        let Some(kind) = line_kind(&note) else { return Some(note) };
         self.admit(now, kind, note)
     }
 

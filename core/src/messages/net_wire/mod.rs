@@ -11,12 +11,12 @@ pub const PAYLOAD_MAX: usize = 4096 - HEADER_BYTES;
 /// The version of the protocol (`O2NET_PROTOCOL_VERSION`).
 pub const VERSION: u64 = 11;
 /// The connector id in the handshake. All nodes send the same value.
-const CONNECTOR: u64 = 1;
+const CONNECTOR_ID: u64 = 1;
 
-const REQUEST: u16 = 0xfa55;
-const STATUS: u16 = 0xfa56;
-const KEEPALIVE_REQUEST: u16 = 0xfa57;
-const KEEPALIVE_ANSWER: u16 = 0xfa58;
+const MSG_MAGIC: u16 = 0xfa55;
+const STATUS_MAGIC: u16 = 0xfa56;
+const KEEP_REQ_MAGIC: u16 = 0xfa57;
+const KEEP_RESP_MAGIC: u16 = 0xfa58;
 
 /// The handshake that each side sends first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -45,7 +45,7 @@ impl Handshake {
     ) -> Self {
         Self {
             version: VERSION,
-            connector: CONNECTOR,
+            connector: CONNECTOR_ID,
             heartbeat_timeout_ms,
             idle_timeout_ms,
             keepalive_delay_ms,
@@ -270,7 +270,7 @@ struct Header {
 }
 
 impl Header {
-    fn bare(magic: u16) -> Self {
+    fn with_magic(magic: u16) -> Self {
         let (kind, ticket) = (MessageKind { message: 0, key: 0 }, Ticket::default());
         Self { magic, length: 0, kind, ticket, system: 0, status: 0 }
     }
@@ -289,14 +289,14 @@ impl Header {
     }
 
     fn decode(bytes: &[u8; HEADER_BYTES]) -> Self {
-        let short = |at| u16::from_be_bytes(field(bytes, at));
-        let long = |at| u32::from_be_bytes(field(bytes, at));
+        let u16_at = |at| u16::from_be_bytes(field(bytes, at));
+        let u32_at = |at| u32::from_be_bytes(field(bytes, at));
         Self {
-            magic: short(0),
-            length: short(2),
-            kind: MessageKind { message: short(4), key: long(16) },
-            ticket: Ticket { number: long(20), pad: short(6) },
-            system: long(8),
+            magic: u16_at(0),
+            length: u16_at(2),
+            kind: MessageKind { message: u16_at(4), key: u32_at(16) },
+            ticket: Ticket { number: u32_at(20), pad: u16_at(6) },
+            system: u32_at(8),
             status: i32::from_be_bytes(field(bytes, 12)),
         }
     }
@@ -310,13 +310,13 @@ impl<'a> Message<'a> {
             Self::Request { payload, .. } if payload.len() > PAYLOAD_MAX => return None,
             Self::Request { kind, ticket, payload } => {
                 let length = u16::try_from(payload.len()).ok()?;
-                Header { length, kind, ticket, ..Header::bare(REQUEST) }
+                Header { length, kind, ticket, ..Header::with_magic(MSG_MAGIC) }
             }
             Self::Status { kind, ticket, system, status } => {
-                Header { kind, ticket, system: system.number(), status, ..Header::bare(STATUS) }
+                Header { kind, ticket, system: system.number(), status, ..Header::with_magic(STATUS_MAGIC) }
             }
-            Self::KeepaliveRequest => Header::bare(KEEPALIVE_REQUEST),
-            Self::KeepaliveAnswer => Header::bare(KEEPALIVE_ANSWER),
+            Self::KeepaliveRequest => Header::with_magic(KEEP_REQ_MAGIC),
+            Self::KeepaliveAnswer => Header::with_magic(KEEP_RESP_MAGIC),
         };
         Some(header.encode())
     }
@@ -339,7 +339,7 @@ impl<'a> Message<'a> {
             return Ok(None);
         };
         let header = Header::decode(first);
-        if !(REQUEST..=KEEPALIVE_ANSWER).contains(&header.magic) {
+        if !(MSG_MAGIC..=KEEP_RESP_MAGIC).contains(&header.magic) {
             return Err(ProtocolError::Magic(header.magic));
         }
         let length = usize::from(header.length);
@@ -350,9 +350,9 @@ impl<'a> Message<'a> {
         let Some(payload) = rest.get(..length) else { return Ok(None) };
         let Header { kind, ticket, system, status, .. } = header;
         let message = match header.magic {
-            REQUEST => Self::Request { kind, ticket, payload },
-            STATUS => Self::Status { kind, ticket, system: system.into(), status },
-            KEEPALIVE_REQUEST => Self::KeepaliveRequest,
+            MSG_MAGIC => Self::Request { kind, ticket, payload },
+            STATUS_MAGIC => Self::Status { kind, ticket, system: system.into(), status },
+            KEEP_REQ_MAGIC => Self::KeepaliveRequest,
             _ => Self::KeepaliveAnswer,
         };
         Ok(Some((message, HEADER_BYTES + length)))
