@@ -9,6 +9,6 @@ pub(crate) mod disk_status;
 pub(crate) mod heartbeat_block;
 pub(crate) mod net_io;
 pub(crate) mod net_log;
-pub mod net_wire;
+pub(crate) mod net_wire;
 pub(crate) mod node_event;
 pub(crate) mod quorum_decision;

@@ -15,6 +15,7 @@ const MAX_PENDING_REQUESTS: usize = 1024;
 /// Maps each message kind to its handler and maximum payload length (`o2net_register_handler`).
 pub(super) type Handlers = BTreeMap<MessageKind, (Handler, usize)>;
 
+/// Returns the handler for a request with `length` bytes of payload, or the error status to reply with.
 pub(super) fn find_handler(
     handlers: &Handlers,
     kind: MessageKind,
@@ -27,7 +28,7 @@ pub(super) fn find_handler(
     }
 }
 
-/// `user` is the local component that sent the request.
+/// Reports a failed request to `user`, the local component that sent it.
 pub(super) fn report_failure(
     node: NodeNum,
     kind: MessageKind,
@@ -42,6 +43,7 @@ pub(super) fn report_failure(
 pub(super) struct Requests {
     /// The requests that were sent and await a reply, keyed by message number.
     sent: BTreeMap<u32, (MessageKind, Handler)>,
+    /// The requests that wait for a connection, with their payloads.
     queued: VecDeque<(MessageKind, Handler, Vec<u8>)>,
 }
 
@@ -57,23 +59,35 @@ impl Requests {
         if self.sent.len() >= MAX_PENDING_REQUESTS {
             return None;
         }
-        // The lowest number that is free.
-        let number = (0u32..).zip(self.sent.keys()).find(|(free, used)| free != *used);
-        let number = number.map_or(self.sent.len() as u32, |(free, _)| free);
+
+        let number = self.lowest_free_number();
         let message = Message::Request { kind, ticket: number.into(), payload };
         let mut bytes = Vec::from(message.header()?);
         bytes.extend_from_slice(payload);
+
         self.sent.insert(number, (kind, user));
         Some(bytes)
     }
 
+    fn lowest_free_number(&self) -> u32 {
+        let mut number = 0;
+        for &used in self.sent.keys() {
+            if used != number {
+                break;
+            }
+            number += 1;
+        }
+        number
+    }
+
     /// Queues a request until there is a connection. Returns false if the queue is full.
     pub(super) fn enqueue(&mut self, kind: MessageKind, payload: &[u8], user: Handler) -> bool {
-        let room = self.queued.len() < MAX_PENDING_REQUESTS;
-        if room {
-            self.queued.push_back((kind, user, payload.to_vec()));
+        if self.queued.len() >= MAX_PENDING_REQUESTS {
+            return false;
         }
-        room
+
+        self.queued.push_back((kind, user, payload.to_vec()));
+        true
     }
 
     pub(super) fn next_queued(&mut self) -> Option<(MessageKind, Handler, Vec<u8>)> {

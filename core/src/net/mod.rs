@@ -1,8 +1,26 @@
 //! o2net, the messaging layer between nodes (the kernel's fs/ocfs2/cluster/tcp.c).
 //!
-//! While the local node is listening, `Net` keeps a `Peer` for every other heartbeating node. Each pair of
-//! nodes has one connection, which the node with the higher number initiates. Quorum is notified when a
-//! connection is established or lost. Incoming messages go to the handler that is registered for their kind.
+//! Heartbeat decides which nodes are alive, and o2net keeps one TCP connection to each of them. While the
+//! local node is listening, a node's up event creates a `Peer`, and its down event removes the `Peer`.
+//!
+//! 1. **Connect.** Of two nodes, the one with the higher number connects. The other node accepts only if the
+//!    source address belongs to a configured node that is heartbeating and has no connection yet.
+//! 2. **Handshake.** Each side sends its protocol version and its timeouts. The connection is established if
+//!    both agree on the version, the idle timeout, the keepalive delay and the heartbeat timeout.
+//! 3. **Messages.** A request goes to the handler that is registered for its type and key. A status message
+//!    carries the handler's result back.
+//! 4. **Keepalive.** If no message arrives for the keepalive delay, the node sends a keepalive request, which
+//!    the peer answers.
+//! 5. **Idle timeout.** If no message arrives for the idle timeout, quorum is notified of a connection error.
+//!    The socket stays open, and the next message makes the connection valid again.
+//! 6. **Reconnect.** Failed attempts are repeated, at least the reconnect delay apart. After a rejected
+//!    handshake, or the loss of a working connection, the next attempt also waits for one idle timeout.
+//!
+//! A connection error does not tell whether the peer or the network has failed. o2net therefore waits for the
+//! quorum delay, in which heartbeat would report a dead peer as down. If the peer is still up and still
+//! unreachable after that delay, o2net requests a decision from [`quorum`](crate::quorum).
+//!
+//! This file passes each event to its peer. `peer` has the state machine of one connection.
 
 mod handler_table;
 mod peer;
@@ -24,10 +42,16 @@ pub use crate::messages::net_io::{
     CloseCause, ConnectionEdge, Handler, Incoming, NetEvent, NetRequest, Outgoing, SendError,
 };
 pub use crate::messages::net_log::{Endpoint, NetNote, RejectReason};
-pub use crate::messages::net_wire as wire;
 use crate::messages::net_wire::{Handshake, MessageKind, SystemStatus};
 use crate::nodeman::{Node, NodeManager};
 use crate::time::Instant;
+
+/// The o2net wire format. Each side sends a handshake, followed by messages. All integers are big-endian.
+pub mod wire {
+    pub use crate::messages::net_wire::*;
+    #[doc(hidden)]
+    pub use crate::old_names::wire::*;
+}
 
 /// The connection timeouts, taken from the cluster and from the heartbeat method.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -43,6 +67,10 @@ pub(crate) struct Timing {
 }
 
 impl Timing {
+    fn uses_quorum(&self) -> bool {
+        self.quorum_delay.is_some()
+    }
+
     /// How long a peer may be silent before a warning is logged. This is normally half of the idle timeout.
     /// It is always longer than the keepalive delay, so that a healthy peer does not trigger the warning.
     fn silence_warning_delay(&self) -> Duration {
@@ -56,6 +84,7 @@ impl Timing {
     }
 }
 
+/// The parts of the stack that o2net uses during one call.
 #[derive(Debug)]
 pub(crate) struct NetContext<'a> {
     pub(crate) now: Instant,
@@ -109,9 +138,12 @@ impl Net {
     }
 
     fn peer_up(&mut self, num: NodeNum, cx: &mut NetContext<'_>) {
-        if self.local.is_some_and(|local| local != num) {
-            self.peers.entry(num).or_insert_with(|| Peer::new(num)).heartbeat_up(cx);
+        if !self.listens() || self.local == Some(num) {
+            return;
         }
+
+        let peer = self.peers.entry(num).or_insert_with(|| Peer::new(num));
+        peer.heartbeat_up(cx);
     }
 
     /// Disconnects a node after its down event (`o2net_hb_node_down_cb`) or its removal from the
@@ -122,25 +154,25 @@ impl Net {
         }
     }
 
-    /// Events for connections that no longer exist are ignored.
+    /// Handles a socket event. Events for connections that no longer exist are ignored.
     pub(crate) fn handle(&mut self, event: NetEvent<'_>, mut cx: NetContext<'_>) {
-        let connection = event.connection();
-        if let NetEvent::Accepted { connection, from, port } = event {
-            if let Err(reason) = self.accept(connection, from, port, &mut cx) {
-                cx.request(NetRequest::Close(connection));
-                cx.note(NetNote::Stranger(reason));
+        let peer = self.peers.values_mut().find(|peer| peer.has_connection(event.connection()));
+
+        match (event, peer) {
+            (NetEvent::Accepted { connection, from, port }, _) => {
+                if let Err(reason) = self.accept(connection, from, port, &mut cx) {
+                    cx.request(NetRequest::Close(connection));
+                    cx.note(NetNote::Stranger(reason));
+                }
             }
-        } else if let Some(peer) = self.peers.values_mut().find(|peer| peer.has_connection(connection)) {
-            match event {
-                NetEvent::Accepted { .. } => {}
-                NetEvent::Connected { port, .. } => peer.on_connected(port, &mut cx),
-                NetEvent::Received(_, bytes) => peer.on_received(bytes, &self.handlers, &mut cx),
-                NetEvent::Closed(_, cause) => peer.on_closed(cause, &mut cx),
-            }
+            (NetEvent::Connected { port, .. }, Some(peer)) => peer.on_connected(port, &mut cx),
+            (NetEvent::Received(_, bytes), Some(peer)) => peer.on_received(bytes, &self.handlers, &mut cx),
+            (NetEvent::Closed(_, cause), Some(peer)) => peer.on_closed(cause, &mut cx),
+            (_, None) => {}
         }
     }
 
-    /// `o2net_accept_one` in the kernel.
+    /// Gives an inbound connection to its peer, or returns the reason to reject it (`o2net_accept_one`).
     fn accept(
         &mut self,
         connection: ConnectionId,
@@ -148,10 +180,10 @@ impl Net {
         port: u16,
         cx: &mut NetContext<'_>,
     ) -> Result<(), RejectReason> {
-        let cluster = cx.nodes.cluster();
-        let node = cluster.and_then(|cluster| cluster.node_by_address(from)?.endpoint());
-        let local = self.local.and_then(|local| cluster?.node_by_num(local)).and_then(Node::endpoint);
-        let (node, local) = node.zip(local).ok_or(RejectReason::Unknown { from, port })?;
+        let node = cx.nodes.cluster().and_then(|cluster| cluster.node_by_address(from));
+        let (Some(node), Some(local)) = (node.and_then(Node::endpoint), self.local_endpoint(cx)) else {
+            return Err(RejectReason::Unknown { from, port });
+        };
         if local.num >= node.num {
             return Err(RejectReason::Lower { own: local, node, port });
         }
@@ -161,20 +193,32 @@ impl Net {
         if peer.has_socket() {
             return Err(RejectReason::Second { node, port });
         }
+
         peer.on_accepted(PeerConnection::inbound(connection, node, port, cx.now), cx);
         Ok(())
     }
 
+    fn local_endpoint(&self, cx: &NetContext<'_>) -> Option<Endpoint> {
+        cx.nodes.node_by_num(self.local?)?.endpoint()
+    }
+
+    /// Runs the timers that are due.
     pub(crate) fn timeout(&mut self, mut cx: NetContext<'_>) {
-        let local = self.local.and_then(|local| cx.nodes.node_by_num(local)?.endpoint());
+        let local = self.local_endpoint(&cx);
+
         for peer in self.peers.values_mut() {
             if peer.next_timeout().is_none_or(|due| due > cx.now) {
                 continue;
             }
+
             peer.timeout(&mut cx);
-            let connection = ConnectionId::Made(self.last_outbound_id + 1);
-            if peer.is_connect_due(cx.now) && peer.start_connect(connection, local.as_ref(), &mut cx) {
-                self.last_outbound_id += 1;
+
+            if peer.is_connect_due(cx.now) {
+                let connection = ConnectionId::Made(self.last_outbound_id + 1);
+                let started = peer.start_connect(connection, local.as_ref(), &mut cx);
+                if started {
+                    self.last_outbound_id += 1;
+                }
             }
         }
     }
@@ -200,8 +244,9 @@ impl Net {
         result: Result<i32, SystemStatus>,
         mut cx: NetContext<'_>,
     ) {
-        let peer = self.peers.get(&request.from);
-        if let Some(peer) = peer.filter(|peer| peer.has_connection(request.connection)) {
+        // The connection may have been closed or replaced since the request arrived.
+        let Some(peer) = self.peers.get(&request.from) else { return };
+        if peer.has_connection(request.connection) {
             peer.send_status(request.kind, request.ticket, result, &mut cx);
         }
     }

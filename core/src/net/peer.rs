@@ -1,4 +1,14 @@
-//! The per-peer state machine of o2net: connection attempts, the handshake, keepalives and the idle timeout.
+//! The state machine of the connection to one peer (the kernel's `struct o2net_node`).
+//!
+//! ```text
+//! no connection --connect timer--> Connecting --TCP is up--> Handshake --timeouts agree--> Established
+//!       |                                                        ^
+//!       +--------------------------accept------------------------+
+//! ```
+//!
+//! From every phase, a closed socket or a protocol error leads back to "no connection", and the next attempt is
+//! scheduled. The same happens if no connection has been established within one idle timeout. An established
+//! connection that reaches its idle timeout stays established, with `timed_out` set.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -22,6 +32,7 @@ const STALL_THRESHOLD: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum PeerTimer {
+    /// The next connection attempt is due.
     Connect,
     /// No connection was established in time. This is logged, and the attempts start over.
     ConnectExpired,
@@ -114,6 +125,14 @@ enum ConnectionPhase {
     Established,
 }
 
+/// Whether the driver still has the socket of a connection that is being dropped.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Socket {
+    Open,
+    Closed,
+}
+
+/// One TCP connection (the kernel's `struct o2net_sock_container`).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct PeerConnection {
     id: ConnectionId,
@@ -135,8 +154,16 @@ pub(super) struct PeerConnection {
 
 impl PeerConnection {
     fn outbound(id: ConnectionId, node: Endpoint, now: Instant) -> Self {
-        let (phase, inbox) = (ConnectionPhase::Connecting, Vec::new());
-        Self { id, node, phase, port: 0, inbox, since: now, idle_since: now, last_received: now }
+        Self {
+            id,
+            node,
+            phase: ConnectionPhase::Connecting,
+            port: 0,
+            inbox: Vec::new(),
+            since: now,
+            idle_since: now,
+            last_received: now,
+        }
     }
 
     pub(super) fn inbound(id: ConnectionId, node: Endpoint, port: u16, now: Instant) -> Self {
@@ -144,7 +171,8 @@ impl PeerConnection {
     }
 
     fn enter(&mut self, phase: ConnectionPhase, now: Instant) {
-        (self.phase, self.since) = (phase, now);
+        self.phase = phase;
+        self.since = now;
     }
 }
 
@@ -153,11 +181,10 @@ impl PeerConnection {
 pub(super) struct Peer {
     num: NodeNum,
     connection: Option<PeerConnection>,
-    /// Whether an established connection was lost or a handshake was rejected. This delays the next
-    /// connection attempt until [`PeerTimer::ConnectExpired`] fires. There is no such delay if the connection was
-    /// idle (`timed_out`).
+    /// Whether an established connection was lost or a handshake was rejected (`nn_persistent_error`). This
+    /// delays the next connection attempt until [`PeerTimer::ConnectExpired`] fires, unless `timed_out` is set.
     has_persistent_error: bool,
-    /// Whether the idle timeout has expired and quorum has been notified.
+    /// Whether the idle timeout has expired and quorum has been notified (`nn_timeout`).
     timed_out: bool,
     /// Whether the idle and quorum timers have been postponed because this process stalled. The flag keeps
     /// repeated stalls from postponing them indefinitely.
@@ -220,7 +247,7 @@ impl Peer {
 
     /// Closes the connection, fails all requests and stops the timers. Call this before the peer is dropped.
     pub(super) fn disconnect(&mut self, cx: &mut NetContext<'_>) {
-        self.drop_connection(true, cx);
+        self.drop_connection(Socket::Open, cx);
         self.requests.fail_all(self.num, cx.effects);
         self.timers.stop();
     }
@@ -231,9 +258,13 @@ impl Peer {
     /// Also arms the expiry timer, for one idle timeout after the attempt. That timer logs an error if there
     /// is still no connection.
     fn schedule_connect(&mut self, cx: &NetContext<'_>) {
-        let allowed = self.last_attempt.map_or(cx.now, |last| last.after(cx.timing.reconnect)).max(cx.now);
-        self.arm_if_stopped(PeerTimer::Connect, allowed);
-        self.arm_if_stopped(PeerTimer::ConnectExpired, allowed.after(cx.timing.idle));
+        let attempt_at = match self.last_attempt {
+            Some(last) => last.after(cx.timing.reconnect).max(cx.now),
+            None => cx.now,
+        };
+
+        self.arm_if_stopped(PeerTimer::Connect, attempt_at);
+        self.arm_if_stopped(PeerTimer::ConnectExpired, attempt_at.after(cx.timing.idle));
     }
 
     pub(super) fn is_connect_due(&self, now: Instant) -> bool {
@@ -249,110 +280,143 @@ impl Peer {
         cx: &mut NetContext<'_>,
     ) -> bool {
         self.timers.set(PeerTimer::Connect, None);
-        let waits_for_expiry = self.has_persistent_error && !self.timed_out;
+
         let Some(local) = local else { return false };
-        if local.num <= self.num || self.connection.is_some() || waits_for_expiry {
+        let is_initiator = local.num > self.num;
+        let waits_for_expiry = self.has_persistent_error && !self.timed_out;
+        if !is_initiator || self.connection.is_some() || waits_for_expiry {
             return false;
         }
         let Some(node) = cx.nodes.node_by_num(self.num).and_then(Node::endpoint) else { return false };
+
         self.last_attempt = Some(cx.now);
-        let (from, to, port) = (local.address, node.address, node.port);
-        cx.request(NetRequest::Connect { connection: id, from, to, port });
+        cx.request(NetRequest::Connect {
+            connection: id,
+            from: local.address,
+            to: node.address,
+            port: node.port,
+        });
         self.attach(PeerConnection::outbound(id, node, cx.now), cx);
         true
     }
 
-    /// Clears `has_persistent_error`, so that new requests wait for the handshake instead of failing.
+    /// Makes `connection` the peer's connection, and pins the node. From now on, new requests wait for the
+    /// handshake instead of failing.
     fn attach(&mut self, connection: PeerConnection, cx: &mut NetContext<'_>) {
         cx.effects.push(Effect::Pin(connection.node.id));
-        (self.connection, self.has_persistent_error) = (Some(connection), false);
+        self.connection = Some(connection);
+        self.has_persistent_error = false;
         self.arm_if_stopped(PeerTimer::ConnectExpired, cx.now.after(cx.timing.idle));
     }
 
     pub(super) fn on_accepted(&mut self, connection: PeerConnection, cx: &mut NetContext<'_>) {
+        let id = connection.id;
         self.timed_out = false;
         self.attach(connection, cx);
-        self.send_handshake(cx);
+        Self::send_handshake(id, cx);
     }
 
+    /// Handles the driver's report that an outbound attempt has succeeded. A report in any other phase is
+    /// ignored.
     pub(super) fn on_connected(&mut self, port: u16, cx: &mut NetContext<'_>) {
-        let Some(connection) =
-            self.connection.as_mut().filter(|connection| connection.phase == ConnectionPhase::Connecting)
-        else {
+        debug_assert!(self.has_socket(), "`Net` finds the peer by its connection");
+        let Some(connection) = &mut self.connection else { return };
+        if connection.phase != ConnectionPhase::Connecting {
             return;
-        };
+        }
+
         connection.port = port;
         connection.enter(ConnectionPhase::Handshake, cx.now);
-        self.send_handshake(cx);
+        Self::send_handshake(connection.id, cx);
     }
 
-    fn send_handshake(&mut self, cx: &mut NetContext<'_>) {
-        if let Some(connection) = &self.connection {
-            let bytes = cx.timing.handshake().encode().into();
-            cx.request(NetRequest::Send { connection: connection.id, bytes });
-        }
+    fn send_handshake(connection: ConnectionId, cx: &mut NetContext<'_>) {
+        let bytes = cx.timing.handshake().encode().into();
+        cx.request(NetRequest::Send { connection, bytes });
     }
 
+    /// Appends `bytes` to the inbox, and handles the handshake and each message that is now complete
+    /// (`o2net_advance_rx`).
     pub(super) fn on_received(&mut self, bytes: &[u8], handlers: &Handlers, cx: &mut NetContext<'_>) {
+        debug_assert!(self.has_socket(), "`Net` finds the peer by its connection");
         let Some(connection) = &mut self.connection else { return };
-        let (id, mut inbox, mut at) = (connection.id, core::mem::take(&mut connection.inbox), 0);
+        let mut inbox = core::mem::take(&mut connection.inbox);
         inbox.extend_from_slice(bytes);
-        while let Some(connection) = self.connection.as_ref().filter(|connection| connection.id == id) {
-            let rest = inbox.get(at..).unwrap_or_default();
+
+        // A rejected handshake or a protocol error drops the connection, which ends the loop.
+        let mut consumed = 0;
+        while let Some(connection) = &self.connection {
+            let unread = inbox.get(consumed..).unwrap_or_default();
             match connection.phase {
                 ConnectionPhase::Connecting => break,
                 ConnectionPhase::Handshake => {
-                    let Some(theirs) = rest.first_chunk::<HANDSHAKE_BYTES>() else { break };
-                    at += HANDSHAKE_BYTES;
+                    let Some(theirs) = unread.first_chunk::<HANDSHAKE_BYTES>() else { break };
+                    consumed += HANDSHAKE_BYTES;
                     self.on_handshake(&Handshake::decode(theirs), cx);
                 }
-                ConnectionPhase::Established => match net_wire::Message::decode(rest) {
+                ConnectionPhase::Established => match net_wire::Message::decode(unread) {
                     Ok(None) => break,
                     Ok(Some((message, length))) => {
-                        at += length;
-                        self.on_message(id, message, handlers, cx);
+                        consumed += length;
+                        self.on_message(connection.id, message, handlers, cx);
                     }
                     Err(error) => self.on_protocol_error(error, cx),
                 },
             }
         }
-        if let Some(connection) = self.connection.as_mut().filter(|connection| connection.id == id) {
-            inbox.drain(..at);
+
+        if let Some(connection) = &mut self.connection {
+            inbox.drain(..consumed);
             connection.inbox = inbox;
         }
     }
 
-    /// `o2net_check_handshake` in the kernel.
+    /// Establishes the connection if the peer's handshake matches, and drops it otherwise
+    /// (`o2net_check_handshake`).
     fn on_handshake(&mut self, theirs: &Handshake, cx: &mut NetContext<'_>) {
+        debug_assert!(self.has_socket(), "a handshake arrives on a connection");
         let Some(connection) = &mut self.connection else { return };
+
         if let Err(mismatch) = cx.timing.handshake().check(theirs) {
-            let node = connection.node.clone();
-            cx.note(NetNote::Mismatch(node, mismatch));
-            self.drop_connection(true, cx);
+            cx.note(NetNote::Mismatch(connection.node.clone(), mismatch));
             self.has_persistent_error = true;
-            if cx.timing.quorum_delay.is_some() {
-                self.requests.fail_queued(self.num, cx.effects);
-            }
-            return self.schedule_connect(cx);
+            self.abandon_attempt(cx);
+            return;
         }
+
         connection.enter(ConnectionPhase::Established, cx.now);
         connection.last_received = cx.now;
-        let (id, node, port) = (connection.id, connection.node.clone(), connection.port);
-        (self.has_persistent_error, self.timed_out, self.timers_postponed) = (false, false, false);
+        let note = match connection.id {
+            ConnectionId::Made(_) => NetNote::Connected(connection.node.clone(), connection.port),
+            ConnectionId::Accepted(_) => NetNote::Accepted(connection.node.clone(), connection.port),
+        };
+
+        self.has_persistent_error = false;
+        self.timed_out = false;
+        self.timers_postponed = false;
         self.timers.set(PeerTimer::ConnectExpired, None);
+
         // As in the kernel, leave a running quorum delay alone. Reconnecting clears this peer's quorum hold.
         // The end of the delay therefore finds no hold to clear, unless the connection is lost again.
         self.notify_quorum(ConnectionEdge::Up, cx);
-        cx.note(match id {
-            ConnectionId::Made(_) => NetNote::Connected(node, port),
-            ConnectionId::Accepted(_) => NetNote::Accepted(node, port),
-        });
+        cx.note(note);
         self.reset_idle_timers(cx);
+
         while let Some((kind, user, payload)) = self.requests.next_queued() {
             self.send_request(kind, &payload, user, cx);
         }
     }
 
+    /// Gives up on a connection that is not established yet, if there is one, and schedules the next attempt.
+    fn abandon_attempt(&mut self, cx: &mut NetContext<'_>) {
+        self.drop_connection(Socket::Open, cx);
+        if cx.timing.uses_quorum() {
+            self.requests.fail_queued(self.num, cx.effects);
+        }
+        self.schedule_connect(cx);
+    }
+
+    /// `o2net_process_message` in the kernel.
     fn on_message(
         &mut self,
         id: ConnectionId,
@@ -361,14 +425,22 @@ impl Peer {
         cx: &mut NetContext<'_>,
     ) {
         self.postpone_idle(cx);
+
         match message {
             net_wire::Message::Request { kind, ticket, payload } => {
                 match handler_table::find_handler(handlers, kind, payload.len()) {
                     Ok(user) => {
                         self.counters.received += 1;
                         self.counters.last = Some(Message { kind, at: cx.now });
-                        let (from, payload) = (self.num, payload.to_vec());
-                        let incoming = Incoming { user, connection: id, from, kind, ticket, payload };
+
+                        let incoming = Incoming {
+                            user,
+                            connection: id,
+                            from: self.num,
+                            kind,
+                            ticket,
+                            payload: payload.to_vec(),
+                        };
                         cx.effects.push(Effect::Message(incoming));
                     }
                     Err(system) => self.send_status(kind, ticket, Err(system), cx),
@@ -388,10 +460,12 @@ impl Peer {
 
     /// Restarts the idle timers, because any message shows that the peer is alive (`o2net_sc_postpone_idle`).
     fn postpone_idle(&mut self, cx: &mut NetContext<'_>) {
-        if core::mem::take(&mut self.timed_out) {
+        if self.timed_out {
+            self.timed_out = false;
             self.timers.set(PeerTimer::StillUp, None);
             self.notify_quorum(ConnectionEdge::Up, cx);
         }
+
         self.timers_postponed = false;
         if let Some(connection) = &mut self.connection {
             connection.last_received = cx.now;
@@ -400,8 +474,10 @@ impl Peer {
     }
 
     fn reset_idle_timers(&mut self, cx: &NetContext<'_>) {
+        debug_assert!(self.is_established(), "only an established connection has idle timers");
         let Some(connection) = &mut self.connection else { return };
         connection.idle_since = cx.now;
+
         self.timers.set(PeerTimer::Keepalive, Some(cx.now.after(cx.timing.keepalive)));
         self.timers.set(PeerTimer::HalfIdle, Some(cx.now.after(cx.timing.silence_warning_delay())));
         self.timers.set(PeerTimer::Idle, Some(cx.now.after(cx.timing.idle)));
@@ -411,7 +487,7 @@ impl Peer {
         if let Some(connection) = &self.connection {
             cx.note(NetNote::Broken(connection.node.clone(), error));
         }
-        self.drop_and_retry(true, cx);
+        self.drop_and_retry(Socket::Open, cx);
     }
 
     /// Handles the driver's report that the connection was closed or could not be established.
@@ -419,36 +495,39 @@ impl Peer {
         if let Some(connection) = &self.connection {
             cx.note(NetNote::Closed(connection.node.clone(), cause));
         }
-        self.drop_and_retry(false, cx);
+        self.drop_and_retry(Socket::Closed, cx);
     }
 
-    fn drop_and_retry(&mut self, close: bool, cx: &mut NetContext<'_>) {
+    fn drop_and_retry(&mut self, socket: Socket, cx: &mut NetContext<'_>) {
+        let was_established = self.is_established();
+        self.drop_connection(socket, cx);
+
         // Fail the outstanding requests only if quorum is enabled. If quorum is disabled, the peer counts as
         // alive until userspace declares it down, so keep waiting for replies.
-        if self.drop_connection(close, cx) && cx.timing.quorum_delay.is_some() {
+        if was_established && cx.timing.uses_quorum() {
             self.requests.fail_all(self.num, cx.effects);
         }
+
         self.schedule_connect(cx);
     }
 
-    /// Drops the connection, and returns true if it had been established. Pass `close` as true if the driver
-    /// still has the socket open.
-    fn drop_connection(&mut self, close: bool, cx: &mut NetContext<'_>) -> bool {
-        let Some(connection) = self.connection.take() else { return false };
+    /// Drops the connection, if there is one. The loss of an established connection is reported to quorum.
+    fn drop_connection(&mut self, socket: Socket, cx: &mut NetContext<'_>) {
+        let Some(connection) = self.connection.take() else { return };
+
         for timer in [PeerTimer::Keepalive, PeerTimer::HalfIdle, PeerTimer::Idle] {
             self.timers.set(timer, None);
         }
-        if close {
+        if socket == Socket::Open {
             cx.request(NetRequest::Close(connection.id));
         }
         cx.effects.push(Effect::Unpin(connection.node.id));
-        let established = connection.phase == ConnectionPhase::Established;
-        if established {
+
+        if connection.phase == ConnectionPhase::Established {
             self.has_persistent_error = true;
             self.report_error(cx);
             cx.note(NetNote::NotConnected(connection.node));
         }
-        established
     }
 
     /// Notifies quorum of the connection error and starts the quorum delay. If no message arrives before the
@@ -467,48 +546,78 @@ impl Peer {
     /// Runs the timers that are due, except for the connect timer. `Net::timeout` handles that timer, because
     /// only `Net` can allocate connection ids.
     pub(super) fn timeout(&mut self, cx: &mut NetContext<'_>) {
-        if self.take_expired(PeerTimer::ConnectExpired, cx) && !self.is_established() {
-            cx.note(NetNote::NotEstablished(self.num, cx.timing.idle));
-            self.drop_connection(true, cx);
-            self.has_persistent_error = false;
-            if cx.timing.quorum_delay.is_some() {
-                self.requests.fail_queued(self.num, cx.effects);
-            }
-            self.schedule_connect(cx);
+        if self.take_expired(PeerTimer::ConnectExpired, cx) {
+            self.on_connect_expired(cx);
         }
         if self.take_expired(PeerTimer::Keepalive, cx) {
             self.send_header(net_wire::Message::KeepaliveRequest, cx);
         }
+
         if self.missed_by_stall(PeerTimer::HalfIdle, cx) {
-            // This process was stalled, and messages that the peer sent in the meantime are still unread.
-            self.timers.set(PeerTimer::HalfIdle, Some(cx.now.after(STALL_THRESHOLD)));
+            self.postpone_after_stall(PeerTimer::HalfIdle, cx);
         }
-        if self.take_expired(PeerTimer::HalfIdle, cx) && !self.timed_out {
-            if let Some(connection) = &self.connection {
-                cx.note(NetNote::HalfIdle(connection.node.clone(), cx.now.since(connection.last_received)));
-            }
+        if self.take_expired(PeerTimer::HalfIdle, cx) {
+            self.on_half_idle(cx);
         }
-        if self.postpone_after_stall(cx) {
+
+        let stalled =
+            self.missed_by_stall(PeerTimer::Idle, cx) || self.missed_by_stall(PeerTimer::StillUp, cx);
+        if stalled && !self.timers_postponed {
+            self.timers_postponed = true;
+            self.postpone_after_stall(PeerTimer::Idle, cx);
+            self.postpone_after_stall(PeerTimer::StillUp, cx);
             return;
         }
+
         if self.take_expired(PeerTimer::Idle, cx) {
-            if let Some(connection) = &self.connection {
-                cx.note(NetNote::Idle(connection.node.clone(), cx.now.since(connection.idle_since)));
-            }
-            self.timed_out = true;
-            self.report_error(cx);
-            self.reset_idle_timers(cx);
-            self.timers_postponed = false;
+            self.on_idle_timeout(cx);
         }
         if self.take_expired(PeerTimer::StillUp, cx) {
             self.notify_quorum(ConnectionEdge::StillUp, cx);
         }
     }
 
+    /// Logs that no connection was established in time, and starts over (`o2net_connect_expired`).
+    fn on_connect_expired(&mut self, cx: &mut NetContext<'_>) {
+        if self.is_established() {
+            return;
+        }
+
+        cx.note(NetNote::NotEstablished(self.num, cx.timing.idle));
+        self.has_persistent_error = false;
+        self.abandon_attempt(cx);
+    }
+
+    /// Warns of a silent peer, unless its idle timeout has already been logged.
+    fn on_half_idle(&self, cx: &mut NetContext<'_>) {
+        if self.timed_out {
+            return;
+        }
+
+        if let Some(connection) = &self.connection {
+            cx.note(NetNote::HalfIdle(connection.node.clone(), cx.now.since(connection.last_received)));
+        }
+    }
+
+    /// Reports the connection to quorum as failed, but keeps it open (`o2net_idle_timer`).
+    fn on_idle_timeout(&mut self, cx: &mut NetContext<'_>) {
+        if let Some(connection) = &self.connection {
+            cx.note(NetNote::Idle(connection.node.clone(), cx.now.since(connection.idle_since)));
+        }
+
+        self.timed_out = true;
+        self.report_error(cx);
+
+        self.reset_idle_timers(cx);
+        self.timers_postponed = false;
+    }
+
+    /// Whether the timer is so late that this process must have stalled.
     fn missed_by_stall(&self, timer: PeerTimer, cx: &NetContext<'_>) -> bool {
         self.timers.get(timer).is_some_and(|due| due.after(STALL_THRESHOLD) < cx.now)
     }
 
+    /// Stops the timer if it is due, and returns whether it was.
     fn take_expired(&mut self, timer: PeerTimer, cx: &NetContext<'_>) -> bool {
         let expired = self.timers.expired(timer, cx.now);
         if expired {
@@ -517,20 +626,11 @@ impl Peer {
         expired
     }
 
-    /// Postpones the idle and quorum timers if they fire so late that this process must have stalled. Returns
-    /// true if they were postponed.
-    fn postpone_after_stall(&mut self, cx: &NetContext<'_>) -> bool {
-        let timers = [PeerTimer::Idle, PeerTimer::StillUp];
-        if self.timers_postponed || !timers.into_iter().any(|timer| self.missed_by_stall(timer, cx)) {
-            return false;
+    /// Postpones the timer if it is due, so that the messages that arrived during a stall are read first.
+    fn postpone_after_stall(&mut self, timer: PeerTimer, cx: &NetContext<'_>) {
+        if self.timers.expired(timer, cx.now) {
+            self.timers.set(timer, Some(cx.now.after(STALL_THRESHOLD)));
         }
-        self.timers_postponed = true;
-        for timer in timers {
-            if self.timers.expired(timer, cx.now) {
-                self.timers.set(timer, Some(cx.now.after(STALL_THRESHOLD)));
-            }
-        }
-        true
     }
 
     /// Sends a request, or queues it until there is a connection.
@@ -541,19 +641,31 @@ impl Peer {
         user: Handler,
         cx: &mut NetContext<'_>,
     ) {
-        let error = match self.established_connection().map(|connection| connection.id) {
-            Some(connection) => match self.requests.register_and_encode(kind, payload, user) {
-                Some(bytes) => {
-                    self.counters.sent += 1;
-                    return cx.request(NetRequest::Send { connection, bytes });
-                }
-                None => SendError::TooMuch,
-            },
-            None if self.has_persistent_error && cx.timing.quorum_delay.is_some() => SendError::NotConnected,
-            None if self.requests.enqueue(kind, payload, user) => return,
-            None => SendError::TooMuch,
-        };
-        handler_table::report_failure(self.num, kind, user, error, cx.effects);
+        if let Err(error) = self.try_send_request(kind, payload, user, cx) {
+            handler_table::report_failure(self.num, kind, user, error, cx.effects);
+        }
+    }
+
+    fn try_send_request(
+        &mut self,
+        kind: MessageKind,
+        payload: &[u8],
+        user: Handler,
+        cx: &mut NetContext<'_>,
+    ) -> Result<(), SendError> {
+        if let Some(&PeerConnection { id, .. }) = self.established_connection() {
+            let bytes = self.requests.register_and_encode(kind, payload, user).ok_or(SendError::TooMuch)?;
+            self.counters.sent += 1;
+            cx.request(NetRequest::Send { connection: id, bytes });
+            return Ok(());
+        }
+
+        if self.has_persistent_error && cx.timing.uses_quorum() {
+            return Err(SendError::NotConnected);
+        }
+
+        let queued = self.requests.enqueue(kind, payload, user);
+        if queued { Ok(()) } else { Err(SendError::TooMuch) }
     }
 
     pub(super) fn send_status(
@@ -570,8 +682,9 @@ impl Peer {
         self.send_header(net_wire::Message::Status { kind, ticket, system, status }, cx);
     }
 
+    /// Sends a message that has no payload. It is discarded unless the connection is established.
     fn send_header(&self, message: net_wire::Message<'_>, cx: &mut NetContext<'_>) {
-        if let Some((connection, header)) = self.established_connection().zip(message.header()) {
+        if let (Some(connection), Some(header)) = (self.established_connection(), message.header()) {
             cx.request(NetRequest::Send { connection: connection.id, bytes: header.into() });
         }
     }
@@ -587,7 +700,12 @@ impl Peer {
                 ConnectionPhase::Established => PeerPhase::Connected,
             },
         };
-        let (connection, established) = (self.connection.as_ref(), self.established_connection());
+
+        let connection = self.connection.as_ref();
+        let established = self.established_connection();
+        // The quorum delay keeps running after a reconnect, but is not shown then.
+        let still_up = if phase == PeerPhase::Connected { None } else { self.timers.get(PeerTimer::StillUp) };
+
         PeerStatus {
             num: self.num,
             phase,
@@ -597,10 +715,7 @@ impl Peer {
             idle_since: established.map(|connection| connection.idle_since),
             port: connection.map(|connection| connection.port),
             inbox: connection.map_or(0, |connection| connection.inbox.len()),
-            still_up: self
-                .timers
-                .get(PeerTimer::StillUp)
-                .filter(|_| self.timed_out || !self.is_established()),
+            still_up,
             requests: self.requests.len(),
             counters: self.counters,
         }

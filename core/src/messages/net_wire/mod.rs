@@ -367,6 +367,3 @@ fn field<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
 
 #[cfg(test)]
 mod tests;
-
-#[doc(hidden)]
-pub use crate::old_names::wire::*;
