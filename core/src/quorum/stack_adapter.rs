@@ -2,6 +2,7 @@
 //! requests the fence.
 
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{Decision, HoldReason, Quorum, QuorumNote};
@@ -9,7 +10,7 @@ use crate::effect::{Effect, Effects};
 use crate::fence::FenceReason;
 use crate::ids::{NodeNum, NodeSet};
 use crate::log_record::Note;
-use crate::net::ConnectionEdge;
+use crate::messages::net_io::ConnectionEdge;
 use crate::time::Instant;
 
 /// A change in a node's heartbeat or connection.
@@ -18,6 +19,30 @@ pub(crate) enum NodeChange {
     Up,
     Down,
     Connection(ConnectionEdge),
+}
+
+impl NodeChange {
+    /// The kernel function that handles this change. Debug messages name it.
+    fn kernel_function(self) -> &'static str {
+        match self {
+            Self::Up => "o2quo_hb_up",
+            Self::Down => "o2quo_hb_down",
+            Self::Connection(ConnectionEdge::Up) => "o2quo_conn_up",
+            Self::Connection(ConnectionEdge::Error) => "o2quo_conn_err",
+            Self::Connection(ConnectionEdge::StillUp) => "o2quo_hb_still_up",
+        }
+    }
+
+    /// The reason for the hold, if this change sets one.
+    fn hold_reason(self) -> HoldReason {
+        match self {
+            Self::Up => HoldReason::NotConnected,
+            Self::Connection(ConnectionEdge::Up) => HoldReason::NotHeartbeating,
+            Self::Down | Self::Connection(ConnectionEdge::Error | ConnectionEdge::StillUp) => {
+                HoldReason::Lost
+            }
+        }
+    }
 }
 
 /// A quorum hold on a node.
@@ -31,13 +56,19 @@ pub struct Hold {
     pub why: HoldReason,
 }
 
+#[derive(Debug)]
+struct TimedHold {
+    hold: Hold,
+    /// The time at which to warn that the hold has lasted too long. It is `None` if the warning has been logged,
+    /// or if the hold is on the local node.
+    warn_at: Option<Instant>,
+}
+
 /// The quorum state, which is active while this node is listening and its heartbeat method uses quorum.
 #[derive(Debug, Default)]
 pub(crate) struct QuorumAdapter {
     quorum: Option<Quorum>,
-    /// The current holds, each with the time at which to warn that it has lasted too long. The time is `None`
-    /// if the warning has been logged, or if the hold is on the local node.
-    holds: BTreeMap<NodeNum, (Hold, Option<Instant>)>,
+    holds: BTreeMap<NodeNum, TimedHold>,
     last_decision: Option<(Instant, Decision)>,
 }
 
@@ -58,7 +89,8 @@ impl QuorumAdapter {
         *self = Self::default();
     }
 
-    /// A hold that lasts longer than `warn_after` is logged as a warning.
+    /// Passes a change to quorum, and logs it and the hold that it sets or clears. A hold that lasts longer
+    /// than `warn_after` is logged as a warning.
     pub(crate) fn change(
         &mut self,
         node: NodeNum,
@@ -68,49 +100,55 @@ impl QuorumAdapter {
         effects: &mut Effects,
     ) {
         let Some(quorum) = &mut self.quorum else { return };
-        let held = quorum.held.contains(node);
-        let (apply, kernel_fn, why): (fn(&mut Quorum, NodeNum), _, _) = match change {
-            NodeChange::Up => (Quorum::heartbeat_up, "o2quo_hb_up", HoldReason::NotConnected),
-            NodeChange::Down => (Quorum::heartbeat_down, "o2quo_hb_down", HoldReason::Lost),
-            NodeChange::Connection(edge) => match edge {
-                ConnectionEdge::Up => (Quorum::connection_up, "o2quo_conn_up", HoldReason::NotHeartbeating),
-                ConnectionEdge::Error => (Quorum::connection_error, "o2quo_conn_err", HoldReason::Lost),
-                ConnectionEdge::StillUp => (Quorum::still_up, "o2quo_hb_still_up", HoldReason::Lost),
-            },
+        let was_held = quorum.held.contains(node);
+
+        match change {
+            NodeChange::Up => quorum.heartbeat_up(node),
+            NodeChange::Down => quorum.heartbeat_down(node),
+            NodeChange::Connection(ConnectionEdge::Up) => quorum.connection_up(node),
+            NodeChange::Connection(ConnectionEdge::Error) => quorum.connection_error(node),
+            NodeChange::Connection(ConnectionEdge::StillUp) => quorum.still_up(node),
+        }
+
+        let count = match change {
+            NodeChange::Up | NodeChange::Down => quorum.heartbeating.len(),
+            NodeChange::Connection(_) => quorum.connected.len(),
         };
-        apply(quorum, node);
-        let nodes = match change {
-            NodeChange::Up | NodeChange::Down => quorum.heartbeating,
-            NodeChange::Connection(_) => quorum.connected,
-        };
-        effects.note(Note::Quorum(QuorumNote::Moved(kernel_fn, node, nodes.len())));
+        effects.note(Note::Quorum(QuorumNote::Moved(change.kernel_function(), node, count)));
+
+        let is_held = quorum.held.contains(node);
+        if is_held == was_held {
+            return;
+        }
+
         // The local node is on hold until its own heartbeat is seen. That is normal, so it causes no warning.
-        let (local, total) = (node == quorum.local, quorum.held.len());
-        let note = match (held, quorum.held.contains(node)) {
-            (false, true) => {
-                let warn_at = (!local).then(|| now.after(warn_after));
-                self.holds.insert(node, (Hold { node, since: now, why }, warn_at));
-                if local {
-                    QuorumNote::Moved("o2quo_set_hold", node, total)
-                } else {
-                    QuorumNote::Held { node, why, total }
-                }
+        let is_local = node == quorum.local;
+        let total = quorum.held.len();
+        let note = if is_held {
+            let why = change.hold_reason();
+            let warn_at = if is_local { None } else { Some(now.after(warn_after)) };
+            self.holds.insert(node, TimedHold { hold: Hold { node, since: now, why }, warn_at });
+            if is_local {
+                QuorumNote::Moved("o2quo_set_hold", node, total)
+            } else {
+                QuorumNote::Held { node, why, total }
             }
-            (true, false) => {
-                self.holds.remove(&node);
-                if local {
-                    QuorumNote::Moved("o2quo_clear_hold", node, total)
-                } else {
-                    QuorumNote::Free { node, total }
-                }
+        } else {
+            self.holds.remove(&node);
+            if is_local {
+                QuorumNote::Moved("o2quo_clear_hold", node, total)
+            } else {
+                QuorumNote::Free { node, total }
             }
-            (false, false) | (true, true) => return,
         };
         effects.note(Note::Quorum(note));
     }
 
+    /// Makes the pending decision if it is due, and requests the fence if this node has no quorum.
     pub(crate) fn decide(&mut self, now: Instant, effects: &mut Effects) {
-        let Some(decision) = self.quorum.as_mut().and_then(Quorum::decide) else { return };
+        let Some(quorum) = &mut self.quorum else { return };
+        let Some(decision) = quorum.decide() else { return };
+
         self.last_decision = Some((now, decision));
         effects.note(Note::Quorum(QuorumNote::Decided(decision)));
         if decision.must_fence() {
@@ -126,16 +164,23 @@ impl QuorumAdapter {
     /// Logs the holds that have lasted too long.
     pub(crate) fn timeout(&mut self, now: Instant, effects: &mut Effects) {
         let pending = self.quorum.is_some_and(|quorum| quorum.pending);
-        for (Hold { node, since, why }, warn_at) in self.holds.values_mut() {
-            if warn_at.take_if(|warn_at| *warn_at <= now).is_some() {
-                let (node, held, why) = (*node, now.since(*since), *why);
-                effects.note(Note::Quorum(QuorumNote::HeldTooLong { node, held, why, pending }));
+
+        for timed in self.holds.values_mut() {
+            if timed.warn_at.is_some_and(|warn_at| warn_at <= now) {
+                timed.warn_at = None;
+                let Hold { node, since, why } = timed.hold;
+                effects.note(Note::Quorum(QuorumNote::HeldTooLong {
+                    node,
+                    held: now.since(since),
+                    why,
+                    pending,
+                }));
             }
         }
     }
 
     pub(crate) fn next_timeout(&self) -> Option<Instant> {
-        self.holds.values().filter_map(|(_, warn_at)| *warn_at).min()
+        self.holds.values().filter_map(|timed| timed.warn_at).min()
     }
 
     /// Returns `None` while quorum is inactive.
@@ -144,7 +189,7 @@ impl QuorumAdapter {
         Some(QuorumStatus {
             heartbeating: quorum.heartbeating,
             connected: quorum.connected,
-            holds: self.holds.values().map(|(hold, _)| *hold).collect(),
+            holds: self.holds.values().map(|timed| timed.hold).collect(),
             pending: quorum.pending,
             decided: self.last_decision,
         })
@@ -159,7 +204,7 @@ pub struct QuorumStatus {
     /// Nodes that are connected, this one included.
     pub connected: NodeSet,
     /// The current holds, which delay every decision.
-    pub holds: alloc::vec::Vec<Hold>,
+    pub holds: Vec<Hold>,
     /// Whether a decision is pending.
     pub pending: bool,
     /// The last decision.
