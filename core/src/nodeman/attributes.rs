@@ -11,6 +11,7 @@ use crate::effect::{Effect, Effects};
 use crate::error::Refusal;
 use crate::fence::FenceMethod;
 use crate::ids::{ItemId, NodeNum, RequestId};
+use crate::kernel_version::KernelBehavior;
 use crate::kstrtox::{self, Overflow};
 use crate::log_record::Note;
 use crate::messages::net_log::NetNote;
@@ -37,6 +38,7 @@ files! {
 impl NodeManager {
     pub(crate) fn show_cluster(&self, file: ClusterFile, out: &mut Vec<u8>) -> Result<(), Refusal> {
         let cluster = self.cluster.as_ref().ok_or(Refusal::Gone)?;
+
         match file {
             ClusterFile::IdleTimeout => line(out, cluster.idle_timeout_ms),
             ClusterFile::KeepaliveDelay => line(out, cluster.keepalive_delay_ms),
@@ -52,8 +54,10 @@ impl NodeManager {
         data: &[u8],
         effects: &mut Effects,
     ) -> Result<(), Refusal> {
-        let (peers, overflow) = (self.connected_peers, self.kernel.overflow);
+        let peers = self.connected_peers;
+        let overflow = self.kernel.overflow;
         let cluster = self.cluster.as_mut().ok_or(Refusal::Gone)?;
+
         match file {
             ClusterFile::IdleTimeout => {
                 let idle = parse_timeout_ms(data, overflow)?;
@@ -86,6 +90,7 @@ impl NodeManager {
     pub(crate) fn show_node(&self, item: ItemId, file: NodeFile, out: &mut Vec<u8>) -> Result<(), Refusal> {
         let cluster = self.cluster.as_ref().ok_or(Refusal::Gone)?;
         let node = cluster.nodes.get(&item).ok_or(Refusal::Gone)?;
+
         match file {
             NodeFile::Num => line(out, node.num.map_or(0, NodeNum::get)),
             NodeFile::Port => line(out, node.port.unwrap_or(0)),
@@ -106,30 +111,14 @@ impl NodeManager {
     ) -> Result<Stored, Refusal> {
         let kernel = self.kernel;
         let cluster = self.cluster.as_mut().ok_or(Refusal::Gone)?;
+
         match file {
-            NodeFile::Num => {
-                let num = store_num(cluster, item, kstrtox::unsigned(data, kernel.overflow)?)?;
-                effects.push(Effect::NodeNumbered(num));
-            }
-            NodeFile::Port => {
-                let port = match u16::try_from(kstrtox::unsigned(data, kernel.overflow)?) {
-                    Ok(0) => return Err(Refusal::PortZero),
-                    Ok(u16::MAX) | Err(_) => return Err(Refusal::PortRange),
-                    Ok(port) => port,
-                };
-                set_once(&mut node_mut(cluster, item)?.port, port, Refusal::PortSet)?;
-            }
-            NodeFile::Address => {
-                let address = parse_address(data)?;
-                if cluster.node_by_address(address).is_some() {
-                    return Err(Refusal::AddressTaken);
-                }
-                set_once(&mut node_mut(cluster, item)?.address, address, Refusal::AddressSet)?;
-                cluster.by_address.insert(address, item);
-            }
+            NodeFile::Num => store_num(cluster, item, kstrtox::unsigned(data, kernel.overflow)?, effects)?,
+            NodeFile::Port => store_port(cluster, item, kstrtox::unsigned(data, kernel.overflow)?)?,
+            NodeFile::Address => store_address(cluster, item, parse_address(data)?)?,
             NodeFile::Local => {
-                let local = kstrtox::unsigned(data, kernel.overflow)? != 0;
-                return store_local(cluster, call, item, local, kernel.can_set_local_again, effects);
+                let value = kstrtox::unsigned(data, kernel.overflow)?;
+                return store_local(cluster, call, item, value, kernel, effects);
             }
         }
         Ok(Stored::Done)
@@ -140,10 +129,16 @@ impl NodeManager {
     /// `local` was cleared in the meantime.
     pub(crate) fn listening(&mut self, request: RequestId, bound: bool) -> Option<&Node> {
         let cluster = self.cluster.as_mut()?;
-        let (item, _) = cluster.starting.take_if(|(_, pending)| *pending == request)?;
+        let (item, pending_request) = cluster.starting?;
+        if pending_request != request {
+            return None;
+        }
+
+        cluster.starting = None;
         if !bound {
             return None;
         }
+
         cluster.local = Some(item);
         cluster.nodes.get(&item)
     }
@@ -153,8 +148,8 @@ fn node_mut(cluster: &mut Cluster, item: ItemId) -> Result<&mut Node, Refusal> {
     cluster.nodes.get_mut(&item).ok_or(Refusal::Gone)
 }
 
-fn store_num(cluster: &mut Cluster, item: ItemId, num: u64) -> Result<NodeNum, Refusal> {
-    let num = NodeNum::new(num).ok_or(Refusal::NumberRange)?;
+fn store_num(cluster: &mut Cluster, item: ItemId, value: u64, effects: &mut Effects) -> Result<(), Refusal> {
+    let num = NodeNum::new(value).ok_or(Refusal::NumberRange)?;
     let node = cluster.nodes.get_mut(&item).ok_or(Refusal::Gone)?;
     if node.address.is_none() || node.port.is_none() {
         return Err(Refusal::NumberNeedsAddress);
@@ -162,42 +157,76 @@ fn store_num(cluster: &mut Cluster, item: ItemId, num: u64) -> Result<NodeNum, R
     if cluster.numbers.contains(num) {
         return Err(Refusal::NumberTaken);
     }
+
     set_once(&mut node.num, num, Refusal::NumberSet)?;
     cluster.numbers.insert(num);
     cluster.by_num.insert(num, item);
-    Ok(num)
+    effects.push(Effect::NodeNumbered(num));
+    Ok(())
+}
+
+fn store_port(cluster: &mut Cluster, item: ItemId, value: u64) -> Result<(), Refusal> {
+    let port = match u16::try_from(value) {
+        Ok(0) => return Err(Refusal::PortZero),
+        Ok(u16::MAX) | Err(_) => return Err(Refusal::PortRange),
+        Ok(port) => port,
+    };
+
+    set_once(&mut node_mut(cluster, item)?.port, port, Refusal::PortSet)
+}
+
+fn store_address(cluster: &mut Cluster, item: ItemId, address: Address) -> Result<(), Refusal> {
+    if cluster.node_by_address(address).is_some() {
+        return Err(Refusal::AddressTaken);
+    }
+
+    set_once(&mut node_mut(cluster, item)?.address, address, Refusal::AddressSet)?;
+    cluster.by_address.insert(address, item);
+    Ok(())
 }
 
 fn store_local(
     cluster: &mut Cluster,
     call: Call,
     item: ItemId,
-    local: bool,
-    can_set_again: bool,
+    value: u64,
+    kernel: KernelBehavior,
     effects: &mut Effects,
 ) -> Result<Stored, Refusal> {
     let node = node_mut(cluster, item)?;
     let (Some(address), Some(port), Some(_)) = (node.address, node.port, node.num) else {
         return Err(Refusal::LocalNeedsAll);
     };
-    match (local, cluster.local.or(cluster.starting.map(|(starting, _)| starting))) {
-        (true, Some(other)) if other != item => Err(Refusal::OtherLocal),
-        (true, None) if cluster.had_local && !can_set_again => Err(Refusal::LocalOnce),
-        (true, None) => {
+
+    // A node whose address is still being bound already counts as the local node.
+    let current = cluster.local.or(cluster.starting.map(|(starting, _)| starting));
+
+    if value == 0 {
+        if current == Some(item) {
+            clear_local(cluster, effects);
+        }
+        return Ok(Stored::Done);
+    }
+
+    match current {
+        Some(current) if current == item => Ok(Stored::Done),
+        Some(_) => Err(Refusal::OtherLocal),
+        None if cluster.had_local && !kernel.can_set_local_again => Err(Refusal::LocalOnce),
+        None => {
             cluster.starting = Some((item, call.request));
             effects.push_action(Action::Listen { request: call.request, caller: call.caller, address, port });
             Ok(Stored::Later)
         }
-        (false, Some(other)) if other == item => {
-            cluster.local = None;
-            cluster.starting = None;
-            cluster.had_local = true;
-            effects.push(Effect::StopListening);
-            effects.push(Effect::StopRegions);
-            Ok(Stored::Done)
-        }
-        (true | false, _) => Ok(Stored::Done),
     }
+}
+
+fn clear_local(cluster: &mut Cluster, effects: &mut Effects) {
+    cluster.local = None;
+    cluster.starting = None;
+    cluster.had_local = true;
+
+    effects.push(Effect::StopListening);
+    effects.push(Effect::StopRegions);
 }
 
 fn set_once<T>(field: &mut Option<T>, value: T, already_set: Refusal) -> Result<(), Refusal> {

@@ -1,5 +1,20 @@
 //! The node manager, which stores the cluster, its nodes, and which node is the local one (the kernel's
 //! fs/ocfs2/cluster/nodemanager.c).
+//!
+//! Userspace builds the configuration through configfs, in this order:
+//!
+//! 1. mkdir creates the cluster. There is at most one.
+//! 2. mkdir in the cluster's `node` directory creates a node, which has only a name.
+//! 3. `ipv4_address` and `ipv4_port` are written, and then `num`. Each can be set only once, and addresses and
+//!    numbers are unique. From now on, heartbeat and o2net can find the node by its number.
+//! 4. Writing `1` to a node's `local` asks the driver to listen on the node's address. The write blocks until the
+//!    driver reports the result. If the address was bound, the node becomes the local node and o2net starts.
+//!
+//! Writing `0` to the local node's `local` stops o2net and the heartbeat regions. Removing a node disconnects
+//! it, and removing the local node stops o2net. The node manager requests these steps from the engine, as
+//! [`Effect`]s.
+//!
+//! This file has the data, mkdir and rmdir. `attributes` has the reads and writes.
 
 mod attributes;
 #[cfg(test)]
@@ -38,8 +53,13 @@ pub struct Node {
 impl Node {
     /// Returns `None` if the node is not fully configured.
     pub(crate) fn endpoint(&self) -> Option<Endpoint> {
-        let (name, address, port) = (self.name.clone(), self.address?, self.port?);
-        Some(Endpoint { id: self.id, name, num: self.num?, address, port })
+        Some(Endpoint {
+            id: self.id,
+            name: self.name.clone(),
+            num: self.num?,
+            address: self.address?,
+            port: self.port?,
+        })
     }
 }
 
@@ -117,9 +137,10 @@ impl Cluster {
         self.nodes.get(&self.local?)
     }
 
-    /// Returns the number that the node had.
+    /// Removes a node, and returns the number that it had.
     fn remove_node(&mut self, item: ItemId) -> Option<NodeNum> {
         let node = self.nodes.remove(&item)?;
+
         if let Some(num) = node.num {
             self.numbers.remove(num);
             self.by_num.remove(&num);
@@ -127,12 +148,14 @@ impl Cluster {
         if let Some(address) = node.address {
             self.by_address.remove(&address);
         }
+
         node.num
     }
 
     /// The node that becomes the local one when its address has been bound.
     pub fn pending_local(&self) -> Option<&Node> {
-        self.nodes.get(&self.starting?.0)
+        let (item, _) = self.starting?;
+        self.nodes.get(&item)
     }
 }
 
@@ -198,25 +221,30 @@ impl NodeManager {
         if name.as_bytes().len() > NODE_NAME_MAX {
             return Err(Refusal::NodeNameTooLong);
         }
+
         let cluster = self.cluster.as_mut().ok_or(Refusal::Gone)?;
         let node = Node { id, name: name.clone(), num: None, port: None, address: None };
         cluster.nodes.insert(id, node);
         Ok(())
     }
 
+    /// rmdir of the cluster or of a node (`o2nm_cluster_group_drop_item`, `o2nm_node_group_drop_item`).
     pub(crate) fn drop_item(&mut self, item: ItemId, effects: &mut Effects) {
         let Some(cluster) = self.cluster.as_mut() else { return };
-        let local = if cluster.id == item {
-            let local = cluster.local;
-            self.cluster = None;
-            local
-        } else {
-            if let Some(num) = cluster.remove_node(item) {
-                effects.push(Effect::NodeRemoved(num));
+
+        if cluster.id == item {
+            if cluster.local.is_some() {
+                effects.push(Effect::StopListening);
             }
-            cluster.local.take_if(|local| *local == item)
-        };
-        if local.is_some() {
+            self.cluster = None;
+            return;
+        }
+
+        if let Some(num) = cluster.remove_node(item) {
+            effects.push(Effect::NodeRemoved(num));
+        }
+        if cluster.local == Some(item) {
+            cluster.local = None;
             effects.push(Effect::StopListening);
         }
     }
