@@ -24,8 +24,10 @@ pub(crate) fn parse_address(text: &[u8]) -> Result<Address, Refusal> {
         if index > 0 {
             rest = rest.strip_prefix(b".").ok_or(Refusal::BadAddress)?;
         }
+
         let spaces = rest.iter().take_while(|byte| is_space(**byte)).count();
         rest = &rest[spaces..];
+
         let digits = rest.iter().take(3).take_while(|byte| byte.is_ascii_digit()).count();
         if digits == 0 {
             return Err(Refusal::BadAddress);
@@ -33,6 +35,8 @@ pub(crate) fn parse_address(text: &[u8]) -> Result<Address, Refusal> {
         *octet = rest[..digits].iter().fold(0, |value, byte| value * 10 + u16::from(byte - b'0'));
         rest = &rest[digits..];
     }
+
+    // A syntax error in any octet takes precedence over a range error.
     let mut address = [0u8; 4];
     for (to, octet) in address.iter_mut().zip(octets) {
         *to = u8::try_from(octet).map_err(|_| Refusal::OctetRange)?;

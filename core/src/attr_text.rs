@@ -5,6 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::{self, Display, Write};
 
+/// Appends `value` and a newline.
 pub(crate) fn line(out: &mut Vec<u8>, value: impl Display) {
     struct Bytes<'a>(&'a mut Vec<u8>);
     impl Write for Bytes<'_> {
@@ -13,15 +14,17 @@ pub(crate) fn line(out: &mut Vec<u8>, value: impl Display) {
             Ok(())
         }
     }
+
     // Writing to a `Vec` cannot fail.
     let _ = writeln!(Bytes(out), "{value}");
 }
 
+/// Removes one trailing newline, if there is one.
 pub(crate) fn chomp(data: &[u8]) -> &[u8] {
     data.strip_suffix(b"\n").unwrap_or(data)
 }
 
-/// Names the attributes whose flag says that they are not set yet.
+/// Returns a message such as "missing a and b". Each attribute is given as its name and whether it is missing.
 pub(crate) fn list_missing(attributes: [(&str, bool); 3]) -> String {
     let names: Vec<_> = attributes.iter().filter_map(|&(name, missing)| missing.then_some(name)).collect();
     match &names[..] {

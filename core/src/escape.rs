@@ -45,25 +45,27 @@ pub fn unescape_bytes(text: &str) -> Vec<u8> {
 /// Decodes one escape sequence and appends the result to `bytes`. `escape` is the text after the backslash.
 /// Returns the remaining text.
 fn decode_escape<'a>(escape: &'a str, bytes: &mut Vec<u8>) -> Option<&'a str> {
-    let (kind, rest) = escape.split_at_checked(1)?;
-    bytes.push(match kind {
-        "\\" => b'\\',
-        "n" => b'\n',
-        "r" => b'\r',
-        "t" => b'\t',
+    let (kind, mut rest) = escape.split_at_checked(1)?;
+
+    match kind {
+        "\\" => bytes.push(b'\\'),
+        "n" => bytes.push(b'\n'),
+        "r" => bytes.push(b'\r'),
+        "t" => bytes.push(b'\t'),
         "x" => {
-            let (digits, rest) = rest.split_at_checked(2)?;
+            let (digits, after) = rest.split_at_checked(2)?;
             bytes.push(u8::from_str_radix(digits, 16).ok()?);
-            return Some(rest);
+            rest = after;
         }
         "u" => {
-            let (digits, rest) = rest.strip_prefix('{')?.split_once('}')?;
+            let (digits, after) = rest.strip_prefix('{')?.split_once('}')?;
             let ch = char::from_u32(u32::from_str_radix(digits, 16).ok()?)?;
             bytes.extend_from_slice(ch.encode_utf8(&mut [0; 4]).as_bytes());
-            return Some(rest);
+            rest = after;
         }
         _ => return None,
-    });
+    }
+
     Some(rest)
 }
 
@@ -86,6 +88,7 @@ fn escape_invisible(text: &str, write: impl Fn(&mut String, char)) -> Cow<'_, st
     if text.bytes().all(|byte| matches!(byte, b' '..=b'~' | b'\n' | b'\t')) {
         return text.into();
     }
+
     let mut out = String::with_capacity(text.len());
     let mut before = ' ';
     let mut chars = text.chars().peekable();
@@ -136,6 +139,7 @@ fn is_visible(ch: char) -> bool {
 fn is_legitimate_joiner(before: char, ch: char, after: Option<char>) -> bool {
     let is_emoji = |ch| matches!(ch, '\u{a9}' | '\u{ae}' | '\u{203c}'..='\u{3299}' | '\u{fe0f}' | '\u{1f000}'..='\u{1faff}');
     let is_joining = |ch| matches!(ch, '\u{600}'..='\u{109f}' | '\u{1780}'..='\u{18af}') || is_emoji(ch);
+
     match ch {
         '\u{200c}' | '\u{200d}' => is_joining(before) && after.is_some_and(is_joining),
         '\u{fe0e}' | '\u{fe0f}' => before != '\u{fe0f}' && is_emoji(before) || after == Some('\u{20e3}'),

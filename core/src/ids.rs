@@ -147,7 +147,10 @@ impl FromIterator<NodeNum> for NodeSet {
 /// Formats the set as the kernel's debugfs files do, with a space after each number.
 impl fmt::Display for NodeSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.iter().try_for_each(|node| write!(f, "{node} "))
+        for node in self.iter() {
+            write!(f, "{node} ")?;
+        }
+        Ok(())
     }
 }
 

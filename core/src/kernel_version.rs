@@ -125,17 +125,24 @@ impl FromStr for Release {
     type Err = UnknownRelease;
 
     fn from_str(text: &str) -> Result<Self, UnknownRelease> {
-        let number = |digits: &str| {
-            let all_digits = digits.bytes().all(|byte| byte.is_ascii_digit());
-            digits.parse::<u16>().ok().filter(|number| all_digits && *number < u16::MAX)
+        let (major, rest) = text.split_once('.').ok_or(UnknownRelease)?;
+        let major = parse_component(major)?;
+        let release = match rest.split_once('.') {
+            None => Self::newest_of(major, parse_component(rest)?),
+            Some((minor, patch)) => Self::new(major, parse_component(minor)?, parse_component(patch)?),
         };
-        let mut parts = text.split('.').map(number);
-        let release = match (parts.next(), parts.next(), parts.next(), parts.next()) {
-            (Some(Some(major)), Some(Some(minor)), None, None) => Self::newest_of(major, minor),
-            (Some(Some(major)), Some(Some(minor)), Some(Some(patch)), None) => Self::new(major, minor, patch),
-            _ => return Err(UnknownRelease),
-        };
+
         if release.is_known() { Ok(release) } else { Err(UnknownRelease) }
+    }
+}
+
+/// Parses one number of a version. `u16::MAX` is reserved for [`Release::newest_of`].
+fn parse_component(digits: &str) -> Result<u16, UnknownRelease> {
+    // `parse` alone would accept a leading `+`.
+    let all_digits = digits.bytes().all(|byte| byte.is_ascii_digit());
+    match digits.parse() {
+        Ok(number) if all_digits && number < u16::MAX => Ok(number),
+        _ => Err(UnknownRelease),
     }
 }
 

@@ -62,31 +62,52 @@ fn split_radix(text: &[u8]) -> (u64, &[u8]) {
 }
 
 fn parse_lax(text: &[u8], base: u64, overflow: Overflow) -> Option<u64> {
-    let (value, fits, rest) = parse_leading_digits(text, base);
-    let value = if fits || overflow == Overflow::Wraps { value } else { u64::MAX };
-    matches!(rest, [] | [0 | b'\n', ..]).then_some(value)
+    let LeadingDigits { value, overflowed, rest } = parse_leading_digits(text, base);
+    if !matches!(rest, [] | [0 | b'\n', ..]) {
+        return None;
+    }
+
+    if overflowed && overflow == Overflow::Saturates { Some(u64::MAX) } else { Some(value) }
 }
 
 fn parse_checked(text: &[u8], base: u64) -> Result<u64, StrictParseError> {
-    match parse_leading_digits(text, base) {
-        (.., rest) if rest.len() == text.len() => Err(StrictParseError::Syntax),
-        // The kernel reports overflow before it checks the trailing characters.
-        (_, false, _) => Err(StrictParseError::TooBig),
-        (value, true, [] | [b'\n']) => Ok(value),
-        (_, true, _) => Err(StrictParseError::Syntax),
+    let LeadingDigits { value, overflowed, rest } = parse_leading_digits(text, base);
+    if rest.len() == text.len() {
+        return Err(StrictParseError::Syntax);
     }
+
+    // The kernel reports overflow before it checks the trailing characters.
+    if overflowed {
+        return Err(StrictParseError::TooBig);
+    }
+    if !matches!(rest, [] | [b'\n']) {
+        return Err(StrictParseError::Syntax);
+    }
+    Ok(value)
 }
 
-/// Parses the leading digits. Returns the low 64 bits of their value, whether the value fits, and the
-/// remaining text.
-fn parse_leading_digits(text: &[u8], base: u64) -> (u64, bool, &[u8]) {
-    let (mut value, mut fits) = (0u64, true);
+struct LeadingDigits<'a> {
+    /// The low 64 bits of the number.
+    value: u64,
+    overflowed: bool,
+    /// The text after the digits.
+    rest: &'a [u8],
+}
+
+/// `_parse_integer` in the kernel.
+fn parse_leading_digits(text: &[u8], base: u64) -> LeadingDigits<'_> {
+    let mut value = 0u64;
+    let mut overflowed = false;
+
     for (at, byte) in text.iter().enumerate() {
-        let Some(digit) = digit_value(*byte, base) else { return (value, fits, &text[at..]) };
-        fits &= value.checked_mul(base).is_some_and(|value| value.checked_add(digit).is_some());
+        let Some(digit) = digit_value(*byte, base) else {
+            return LeadingDigits { value, overflowed, rest: &text[at..] };
+        };
+        overflowed |= value.checked_mul(base).and_then(|value| value.checked_add(digit)).is_none();
         value = value.wrapping_mul(base).wrapping_add(digit);
     }
-    (value, fits, &[])
+
+    LeadingDigits { value, overflowed, rest: &[] }
 }
 
 fn digit_value(byte: u8, base: u64) -> Option<u64> {

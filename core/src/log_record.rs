@@ -141,18 +141,21 @@ pub enum Note {
 impl Note {
     /// The record's subject in `logmask`.
     pub fn subject(&self) -> Subject {
-        self.classify().0
+        let (subject, _, _) = self.classify();
+        subject
     }
 
     /// The record's severity.
     pub fn level(&self) -> Level {
-        self.classify().1
+        let (_, level, _) = self.classify();
+        level
     }
 
     /// The topic, if the record is sent to watchers. These records cover connections, quorum, and conditions
     /// that can lead to a fence.
     pub fn topic(&self) -> Option<Topic> {
-        self.classify().2
+        let (_, _, topic) = self.classify();
+        topic
     }
 
     /// Whether this is one of the many attempts of `ln -sf` to link a node that is already linked.
@@ -214,7 +217,10 @@ const SLOW_CALL_THRESHOLD: Duration = Duration::from_millis(100);
 
 fn write_call(f: &mut fmt::Formatter<'_>, call: &str, path: &[u8], value: Option<&[u8]>) -> fmt::Result {
     write!(f, "{call} {}", if path.is_empty() { "/".into() } else { escape_bytes(path) })?;
-    value.map_or(Ok(()), |value| write!(f, " {}", quoted(value)))
+    if let Some(value) = value {
+        write!(f, " {}", quoted(value))?;
+    }
+    Ok(())
 }
 
 /// The suffix is empty for configfs, which is the usual case.
@@ -252,6 +258,7 @@ impl fmt::Display for Note {
                     Ok(Some(text)) => write!(f, ": {}", quoted(text))?,
                     Err(refusal) => write!(f, ": {refusal}")?,
                 }
+
                 if *took >= SLOW_CALL_THRESHOLD {
                     write!(f, ", took {} ms", took.as_millis())?;
                 }
@@ -262,7 +269,8 @@ impl fmt::Display for Note {
                 write!(f, " uid {}{}", caller.uid, view_suffix(*view))
             }
             Self::Ignored { path, value, rule, caller: Caller { pid, uid, .. } } => {
-                let (path, value) = (escape_bytes(path), quoted(value));
+                let path = escape_bytes(path);
+                let value = quoted(value);
                 write!(f, "store {path} {value}: ignored as in the kernel ({rule}), from pid {pid} uid {uid}")
             }
             Self::NotSubscribed { region: Some(region), refusal } => {

@@ -12,7 +12,10 @@ pub struct Uuid(pub [u8; 16]);
 
 impl fmt::Display for Uuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02X}"))
+        for byte in self.0 {
+            write!(f, "{byte:02X}")?;
+        }
+        Ok(())
     }
 }
 
@@ -21,14 +24,21 @@ impl FromStr for Uuid {
 
     /// Accepts hex digits in either case, optionally with dashes as blkid prints them.
     fn from_str(text: &str) -> Result<Self, ()> {
-        let dashed = text.len() == 36;
-        let is_digit = |(at, char): &(usize, char)| !(dashed && *char == '-' && DASH_OFFSETS.contains(at));
-        let mut digits = text.char_indices().filter(is_digit);
-        let mut digit = || digits.next().and_then(|(_, char)| char.to_digit(16)).ok_or(());
+        let has_dashes = text.len() == 36;
+        let is_separator = |at, ch| has_dashes && ch == '-' && DASH_OFFSETS.contains(&at);
+        let mut digits =
+            text.char_indices().filter(|&(at, ch)| !is_separator(at, ch)).map(|(_, ch)| ch.to_digit(16));
+
         let mut uuid = [0; 16];
         for byte in &mut uuid {
-            *byte = (digit()? * 16 + digit()?) as u8;
+            let high = digits.next().flatten().ok_or(())?;
+            let low = digits.next().flatten().ok_or(())?;
+            *byte = (high * 16 + low) as u8;
         }
-        if digits.next().is_none() { Ok(Self(uuid)) } else { Err(()) }
+
+        if digits.next().is_some() {
+            return Err(());
+        }
+        Ok(Self(uuid))
     }
 }

@@ -27,7 +27,7 @@ pub enum DiskPhase {
     /// The region is heartbeating but not yet steady. The write to the configfs attribute `dev` is still
     /// blocked.
     Starting,
-    /// The region is steady. See also [`DiskStatus::silent`].
+    /// The region is steady. See also [`DiskStatus::time_without_heartbeat`].
     Steady,
     /// The region is writing its final heartbeat block.
     Stopping,
@@ -87,17 +87,42 @@ pub struct DiskStatus {
     pub beats: Vec<(NodeNum, Instant)>,
 }
 
-impl OwnSlotMismatch {
-    /// Explains the likely cause of the mismatch.
-    pub fn likely_cause(&self) -> &'static str {
-        match self.own {
-            _ if self.found == Block::default() => "was zeroed",
-            OwnSlotCheck::OtherNode => "was overwritten by another node",
-            OwnSlotCheck::Generation => "was overwritten by another daemon with the same node number",
-            OwnSlotCheck::Seq | OwnSlotCheck::First | OwnSlotCheck::Good => {
-                "contained stale data (a write was lost or reordered)"
-            }
+impl DiskStatus {
+    /// Returns the time since the last successful heartbeat if the region is steady and its next heartbeat is
+    /// late. Like the write timeout, the time is measured from the submission of the write.
+    pub fn time_without_heartbeat(&self, now: Instant) -> Option<Duration> {
+        if !self.steady {
+            return None;
         }
+
+        let silent = now.since(self.last_good?);
+        (silent > PERIOD * 3 / 2).then_some(silent)
+    }
+
+    /// Returns the minimum and maximum time until the start finishes, not counting disk latency. The minimum
+    /// assumes that every heartbeat succeeds.
+    pub fn remaining_start_time(&self, now: Instant) -> Option<(Duration, Duration)> {
+        if self.beats_left == 0 {
+            return None;
+        }
+        Some((self.time_for_beats(self.beats_left, now), self.time_for_beats(self.beats_limit, now)))
+    }
+
+    /// The time until the last of `count` heartbeats starts. A cycle that is in progress counts as the first.
+    fn time_for_beats(&self, count: u32, now: Instant) -> Duration {
+        let not_started = count.saturating_sub(u32::from(self.beating));
+        if not_started == 0 {
+            return Duration::ZERO;
+        }
+
+        let until_next = self.next_beat.map_or(Duration::ZERO, |next| next.since(now));
+        until_next.saturating_add(PERIOD.saturating_mul(not_started - 1))
+    }
+
+    /// Whether the region's start is certain to fail. That is the case when too few cycles remain for the
+    /// heartbeats that must still succeed.
+    pub fn start_must_fail(&self) -> bool {
+        self.beats_left > self.beats_limit
     }
 }
 
@@ -108,34 +133,6 @@ pub struct StoppingStatus {
     pub region: Name,
     /// The device name.
     pub device: String,
-}
-
-impl DiskStatus {
-    /// Returns the time since the last successful heartbeat if the region is steady and its next heartbeat is
-    /// late. Like the write timeout, the time is measured from the submission of the write.
-    pub fn time_without_heartbeat(&self, now: Instant) -> Option<Duration> {
-        let silent = now.since(self.last_good.filter(|_| self.steady)?);
-        (silent > PERIOD * 3 / 2).then_some(silent)
-    }
-
-    /// Returns the minimum and maximum time until the start finishes, not counting disk latency. The minimum
-    /// assumes that every heartbeat succeeds.
-    pub fn remaining_start_time(&self, now: Instant) -> Option<(Duration, Duration)> {
-        let beats = |count: u32| match count.saturating_sub(u32::from(self.beating)) {
-            0 => Duration::ZERO,
-            count => {
-                let next = self.next_beat.map(|next| next.since(now)).unwrap_or_default();
-                next.saturating_add(PERIOD.saturating_mul(count - 1))
-            }
-        };
-        (self.beats_left > 0).then(|| (beats(self.beats_left), beats(self.beats_limit)))
-    }
-
-    /// Whether the region's start is certain to fail. That is the case when too few cycles remain for the
-    /// heartbeats that must still succeed.
-    pub fn start_must_fail(&self) -> bool {
-        self.beats_left > self.beats_limit
-    }
 }
 
 /// Problems that the heartbeat has detected and that an administrator should know about.
@@ -174,4 +171,18 @@ pub struct OwnSlotMismatch {
     pub found: Block,
     /// The number of cycles that have found a mismatch since the region started.
     pub beats: u32,
+}
+
+impl OwnSlotMismatch {
+    /// Explains the likely cause of the mismatch.
+    pub fn likely_cause(&self) -> &'static str {
+        match self.own {
+            _ if self.found == Block::default() => "was zeroed",
+            OwnSlotCheck::OtherNode => "was overwritten by another node",
+            OwnSlotCheck::Generation => "was overwritten by another daemon with the same node number",
+            OwnSlotCheck::Seq | OwnSlotCheck::First | OwnSlotCheck::Good => {
+                "contained stale data (a write was lost or reordered)"
+            }
+        }
+    }
 }

@@ -68,11 +68,13 @@ impl Block {
         if slot.len() < Self::FIELDS {
             return;
         }
+
         slot.fill(0);
         slot[0..8].copy_from_slice(&self.seq.to_le_bytes());
         slot[8] = self.node;
         slot[16..24].copy_from_slice(&self.generation.to_le_bytes());
         slot[24..28].copy_from_slice(&self.dead_ms.to_le_bytes());
+
         let cksum = checksum(slot);
         slot[12..16].copy_from_slice(&cksum.to_le_bytes());
     }
@@ -85,14 +87,14 @@ impl Block {
 
     /// Returns the fields and the stored checksum, which is not verified.
     pub(crate) fn fields(slot: &[u8]) -> Option<(Self, u32)> {
-        let (seq, cksum) = (field(slot, 0)?, field(slot, 12)?);
         let block = Self {
-            seq: u64::from_le_bytes(seq),
-            node: slot[8],
+            seq: u64::from_le_bytes(field(slot, 0)?),
+            node: *slot.get(8)?,
             generation: u64::from_le_bytes(field(slot, 16)?),
             dead_ms: u32::from_le_bytes(field(slot, 24)?),
         };
-        Some((block, u32::from_le_bytes(cksum)))
+        let cksum = u32::from_le_bytes(field(slot, 12)?);
+        Some((block, cksum))
     }
 }
 

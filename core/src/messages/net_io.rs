@@ -25,7 +25,7 @@ pub enum NetRequest {
         port: u16,
     },
     /// Append these bytes to the stream. If the driver's send buffer overflows because the peer is not
-    /// reading, the driver closes the connection with [`Closing::Full`].
+    /// reading, the driver closes the connection with [`CloseCause::Full`].
     Send {
         /// The connection.
         connection: ConnectionId,

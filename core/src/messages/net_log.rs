@@ -97,7 +97,7 @@ impl fmt::Display for NetNote {
                 "No connection established with node {num} after {} seconds, check network and cluster configuration.",
                 Seconds(*idle)
             ),
-            Self::Stranger(stranger) => stranger.fmt(f),
+            Self::Stranger(reason) => reason.fmt(f),
             Self::Agreed(what, peers) => write!(
                 f,
                 "cannot change {what} after the first peer has agreed to it.  {peers} connected peers"

@@ -1,5 +1,9 @@
 //! Rate limiting for log lines. Without a limit, a peer or a caller could fill the disk or bury the important
-//! lines. Each kind of line has its own limit, and lines beyond the limit are only counted.
+//! lines.
+//!
+//! The first line of a kind opens a window. Lines beyond the window's limit are only counted, and the end of the
+//! window logs their number and the last of them. If that number also exceeds the limit, the next window
+//! suppresses all lines of the kind.
 //!
 //! The engine limits the records that other nodes can trigger at will, by connecting or by sending o2net
 //! messages. A driver uses the same [`Limiter`] for the remaining lines of its log.
@@ -14,7 +18,7 @@ use crate::ids::NodeNum;
 use crate::log_record::Note;
 use crate::messages::disk_log::DiskNote;
 use crate::messages::net_log::{NetNote, RejectReason};
-use crate::quorum::QuorumNote;
+use crate::messages::quorum_decision::QuorumNote;
 use crate::time::Instant;
 
 /// The maximum number of log lines of one kind per [`WINDOW`]. A peer that runs the kernel's o2net and
@@ -98,17 +102,21 @@ impl<K, T> Default for Limiter<K, T> {
 impl<K: Ord, T> Limiter<K, T> {
     /// Returns `None` if the line is suppressed. Call [`take_expired`](Self::take_expired) first.
     pub fn admit(&mut self, now: Instant, kind: K, line: T) -> Option<T> {
+        // Before adding a kind, forget the windows that have ended and need no summary.
         if !self.counts.contains_key(&kind) {
             self.counts.retain(|_, count| count.end > now || count.suppressed > 0);
         }
+
         let count = self.counts.entry(kind).or_insert_with(|| Window::new(now, false));
         if count.end <= now {
             *count = Window::new(now, false);
         }
+
         if !count.flooding && count.logged < MAX_LINES_PER_WINDOW {
             count.logged += 1;
             return Some(line);
         }
+
         count.suppressed += 1;
         count.last_suppressed = Some(line);
         self.next_summary = Some(self.next_summary.map_or(count.end, |next| next.min(count.end)));
@@ -133,12 +141,14 @@ impl<K: Ord, T> Limiter<K, T> {
         if self.next_summary.is_none_or(|next| next > now) {
             return due;
         }
+
         for count in self.counts.values_mut().filter(|count| count.end <= now) {
             let Some(last) = count.last_suppressed.take() else { continue };
             let suppressed = count.suppressed;
             *count = Window::new(now, suppressed > u64::from(MAX_LINES_PER_WINDOW));
             due.push((suppressed, last));
         }
+
         self.next_summary =
             self.counts.values().filter(|count| count.suppressed > 0).map(|count| count.end).min();
         due

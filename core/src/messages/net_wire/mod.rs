@@ -85,6 +85,7 @@ impl Handshake {
         if theirs.version != self.version {
             return Err(Mismatch::Version { theirs: theirs.version, ours: self.version });
         }
+
         for (timeout, theirs, ours) in [
             (Timeout::Idle, theirs.idle_timeout_ms, self.idle_timeout_ms),
             (Timeout::Keepalive, theirs.keepalive_delay_ms, self.keepalive_delay_ms),
@@ -259,6 +260,7 @@ impl fmt::Display for ProtocolError {
     }
 }
 
+/// The kernel's `struct o2net_msg`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Header {
     magic: u16,
@@ -271,8 +273,8 @@ struct Header {
 
 impl Header {
     fn with_magic(magic: u16) -> Self {
-        let (kind, ticket) = (MessageKind { message: 0, key: 0 }, Ticket::default());
-        Self { magic, length: 0, kind, ticket, system: 0, status: 0 }
+        let kind = MessageKind { message: 0, key: 0 };
+        Self { magic, length: 0, kind, ticket: Ticket::default(), system: 0, status: 0 }
     }
 
     fn encode(&self) -> [u8; HEADER_BYTES] {
@@ -338,6 +340,7 @@ impl<'a> Message<'a> {
         let Some((first, rest)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
             return Ok(None);
         };
+
         let header = Header::decode(first);
         if !(MSG_MAGIC..=KEEP_RESP_MAGIC).contains(&header.magic) {
             return Err(ProtocolError::Magic(header.magic));
@@ -346,6 +349,7 @@ impl<'a> Message<'a> {
         if length > PAYLOAD_MAX {
             return Err(ProtocolError::Length(header.length));
         }
+
         // Only requests have a payload. As in the kernel, any payload of another message is skipped.
         let Some(payload) = rest.get(..length) else { return Ok(None) };
         let Header { kind, ticket, system, status, .. } = header;
