@@ -24,7 +24,8 @@ pub(crate) fn chomp(data: &[u8]) -> &[u8] {
     data.strip_suffix(b"\n").unwrap_or(data)
 }
 
-/// Returns a message such as "missing a and b". Each attribute is given as its name and whether it is missing.
+/// Returns a message such as "missing a and b". Each attribute is given as its name and whether it is
+/// missing.
 pub(crate) fn list_missing(attributes: [(&str, bool); 3]) -> String {
     let names: Vec<_> = attributes.iter().filter_map(|&(name, missing)| missing.then_some(name)).collect();
     match &names[..] {

@@ -5,10 +5,11 @@
 //!
 //! 1. mkdir creates the cluster. There is at most one.
 //! 2. mkdir in the cluster's `node` directory creates a node, which has only a name.
-//! 3. `ipv4_address` and `ipv4_port` are written, and then `num`. Each can be set only once, and addresses and
-//!    numbers are unique. From now on, heartbeat and o2net can find the node by its number.
-//! 4. Writing `1` to a node's `local` asks the driver to listen on the node's address. The write blocks until the
-//!    driver reports the result. If the address was bound, the node becomes the local node and o2net starts.
+//! 3. `ipv4_address` and `ipv4_port` are written, and then `num`. Each can be set only once, and addresses
+//!    and numbers are unique. From now on, heartbeat and o2net can find the node by its number.
+//! 4. Writing `1` to a node's `local` asks the driver to listen on the node's address. The write blocks until
+//!    the driver reports the result. If the address was bound, the node becomes the local node and o2net
+//!    starts.
 //!
 //! Writing `0` to the local node's `local` stops o2net and the heartbeat regions. Removing a node disconnects
 //! it, and removing the local node stops o2net. The node manager requests these steps from the engine, as

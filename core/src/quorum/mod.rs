@@ -8,17 +8,17 @@
 //!
 //! **The rule.** A node keeps running if it is connected to more than half of the heartbeating nodes, and
 //! fences itself if it is connected to fewer than half. With exactly half, the side that has the
-//! lowest-numbered heartbeating node keeps running. A node never fences itself here if it is not heartbeating,
-//! or if no other node is.
+//! lowest-numbered heartbeating node keeps running. A node never fences itself here if it is not
+//! heartbeating, or if no other node is.
 //!
-//! **Holds.** The two sets change at different times. A node that has crashed loses its connection long before
-//! heartbeat declares it dead, and until then it looks like the other side of a partition. A node is therefore
-//! put on hold when it enters one set without being in the other, or loses its connection while it heartbeats.
-//! The hold is cleared when the node is in both sets, when its heartbeat stops, or when o2net's quorum delay
-//! ends.
+//! **Holds.** The two sets change at different times. A node that has crashed loses its connection long
+//! before heartbeat declares it dead, and until then it looks like the other side of a partition. A node is
+//! therefore put on hold when it enters one set without being in the other, or loses its connection while it
+//! heartbeats. The hold is cleared when the node is in both sets, when its heartbeat stops, or when o2net's
+//! quorum delay ends.
 //!
-//! **When to decide.** The end of the quorum delay means that the node is alive but unreachable, and requests a
-//! decision. The decision is made when the last hold has been cleared.
+//! **When to decide.** The end of the quorum delay means that the node is alive but unreachable, and requests
+//! a decision. The decision is made when the last hold has been cleared.
 //!
 //! Quorum is not used with the `user` method, where userspace decides which nodes are alive.
 

@@ -59,8 +59,8 @@ pub struct Hold {
 #[derive(Debug)]
 struct TimedHold {
     hold: Hold,
-    /// The time at which to warn that the hold has lasted too long. It is `None` if the warning has been logged,
-    /// or if the hold is on the local node.
+    /// The time at which to warn that the hold has lasted too long. It is `None` if the warning has been
+    /// logged, or if the hold is on the local node.
     warn_at: Option<Instant>,
 }
 

@@ -1,8 +1,8 @@
 //! Rate limiting for log lines. Without a limit, a peer or a caller could fill the disk or bury the important
 //! lines.
 //!
-//! The first line of a kind opens a window. Lines beyond the window's limit are only counted, and the end of the
-//! window logs their number and the last of them. If that number also exceeds the limit, the next window
+//! The first line of a kind opens a window. Lines beyond the window's limit are only counted, and the end of
+//! the window logs their number and the last of them. If that number also exceeds the limit, the next window
 //! suppresses all lines of the kind.
 //!
 //! The engine limits the records that other nodes can trigger at will, by connecting or by sending o2net

@@ -6,11 +6,12 @@
 //!       +--------------------------accept------------------------+
 //! ```
 //!
-//! From every phase, a closed socket or a protocol error leads back to "no connection", and the next attempt is
-//! scheduled. The same happens if no connection has been established within one idle timeout. An established
-//! connection that reaches its idle timeout stays established, with `timed_out` set.
+//! From every phase, a closed socket or a protocol error leads back to "no connection", and the next attempt
+//! is scheduled. The same happens if no connection has been established within one idle timeout. An
+//! established connection that reaches its idle timeout stays established, with `timed_out` set.
 //!
-//! This file has these transitions. `messaging` has the traffic on a connection, and `timeouts` has the timers.
+//! This file has these transitions. `messaging` has the traffic on a connection, and `timeouts` has the
+//! timers.
 
 mod messaging;
 mod status;
@@ -95,7 +96,8 @@ pub(super) struct Peer {
     num: NodeNum,
     connection: Option<PeerConnection>,
     /// Whether an established connection was lost or a handshake was rejected (`nn_persistent_error`). This
-    /// delays the next connection attempt until [`PeerTimer::ConnectExpired`] fires, unless `timed_out` is set.
+    /// delays the next connection attempt until [`PeerTimer::ConnectExpired`] fires, unless `timed_out` is
+    /// set.
     has_persistent_error: bool,
     /// Whether the idle timeout has expired and quorum has been notified (`nn_timeout`).
     timed_out: bool,
