@@ -39,7 +39,7 @@ pub(crate) fn error_context(
             Ok(Object::Dir(target)) => (dir, name, Some(target)),
             // The driver could not resolve the symlink's target, and has explained why. Use that explanation
             // only if the errors match, because the call may have failed an earlier check in the tree.
-            Err(no_target) if no_target.refusal == refusal => return no_target.detail.map(Into::into),
+            Err(error) if error.refusal == refusal => return error.detail.map(Into::into),
             Ok(Object::Attribute(..) | Object::Link(_)) | Err(_) => (dir, name, None),
         },
         _ => return None,
@@ -67,7 +67,7 @@ pub(crate) fn error_context(
             }
             Some(description)
         }
-        Refusal::Depended => dependents(item, machines, consumers),
+        Refusal::Depended => describe_pins(item, machines, consumers),
         Refusal::LinkedTo => Some(path(items, items.links_to(item)?)),
         Refusal::NotEmpty => {
             let (first, count) = items.user_entries(item)?;
@@ -142,7 +142,7 @@ fn path(items: &Items, item: ItemId) -> String {
 }
 
 /// Describes why a region or a node is pinned.
-fn dependents(item: ItemId, machines: &StateMachines, consumers: &Consumers) -> Option<String> {
+fn describe_pins(item: ItemId, machines: &StateMachines, consumers: &Consumers) -> Option<String> {
     let is_node = machines.nodes.node(item).is_some();
     let holders = consumers.item_holders(item);
     if is_node && holders == 0 && machines.nodes.local_node().is_some_and(|local| local.id != item) {
@@ -154,10 +154,10 @@ fn dependents(item: ItemId, machines: &StateMachines, consumers: &Consumers) -> 
         let has_device =
             |id| machines.heartbeat.owner(id).is_some_and(|method| method.disk_status(id).is_some());
         let mut beating = regions.filter(|region| has_device(region.id));
-        if let Some(one) = beating.next() {
+        if let Some(first) = beating.next() {
             reasons.push(match beating.count() {
-                0 => format!("region {} is heartbeating", one.name),
-                more => format!("region {} and {more} more are heartbeating", one.name),
+                0 => format!("region {} is heartbeating", first.name),
+                more => format!("region {} and {more} more are heartbeating", first.name),
             });
         }
     }

@@ -77,7 +77,7 @@ impl Tree {
             Op::Mkdir { dir, name } => Answer::Attr(self.mkdir(subsystem, dir, name, call)?),
             Op::Rmdir { dir, name } => {
                 let Object::Dir(item) = self.lookup(dir, name)? else { return Err(Refusal::NotADirectory) };
-                if self.removal_waits(subsystem, item)? {
+                if self.begin_removal(subsystem, item)? {
                     return Ok(Outcome::Removing(item));
                 }
                 self.finish_removal(subsystem, item, call);
@@ -105,7 +105,7 @@ impl Tree {
                 }
                 Answer::Done
             }
-            Op::Forbidden { dir, name, call } => return Err(self.forbid(dir, name, call)),
+            Op::Forbidden { dir, name, call } => return Err(self.forbidden_error(dir, name, call)),
         };
         Ok(Outcome::Ready(Ok(answer)))
     }
@@ -137,8 +137,8 @@ impl Tree {
             (Object::Link(_), Body::Link { .. }) => (entry.meta, 1, 0, false),
             (Object::Attribute(_, number), Body::Dir(dir)) => {
                 let attribute = dir.attributes.get(usize::from(number)).ok_or(Refusal::Gone)?;
-                let unchanged = Meta::new(attribute.permissions(), self.owner, dir.created);
-                let meta = dir.attribute_meta.get(&number).copied().unwrap_or(unchanged);
+                let initial = Meta::new(attribute.permissions(), self.owner, dir.created);
+                let meta = dir.attribute_meta.get(&number).copied().unwrap_or(initial);
                 (meta, 1, self.attribute_size, attribute.waits)
             }
             (Object::Attribute(..), Body::Link { .. }) => return Err(Refusal::NotADirectory),
@@ -204,7 +204,7 @@ impl Tree {
         if !self.items.dir(dir)?.kind.links {
             return Err(Refusal::NoLinksHere);
         }
-        let target = match target.map_err(|no_target| no_target.refusal)? {
+        let target = match target.map_err(|error| error.refusal)? {
             Object::Dir(ItemId::ROOT) => return Err(Refusal::TargetIsRoot),
             Object::Dir(target) => target,
             Object::Attribute(..) | Object::Link(_) => return Err(Refusal::TargetNotADirectory),
@@ -246,7 +246,7 @@ impl Tree {
         self.attr(object)
     }
 
-    fn forbid(&self, dir: ItemId, name: &[u8], call: Forbidden) -> Refusal {
+    fn forbidden_error(&self, dir: ItemId, name: &[u8], call: Forbidden) -> Refusal {
         let exists = match self.lookup(dir, name) {
             Ok(_) => true,
             Err(Refusal::NoSuchEntry) => false,
@@ -328,7 +328,7 @@ impl Tree {
 impl Tree {
     /// Checks that an item can be removed. Returns true if the removal must be deferred, because a store on
     /// the item is in progress or because the subsystem asks for a delay.
-    fn removal_waits(&mut self, subsystem: &mut dyn Subsystem, item: ItemId) -> Result<bool, Refusal> {
+    fn begin_removal(&mut self, subsystem: &mut dyn Subsystem, item: ItemId) -> Result<bool, Refusal> {
         let dir = self.items.dir(item)?;
         if dir.default {
             return Err(Refusal::DefaultGroup);
@@ -339,7 +339,7 @@ impl Tree {
         if dir.dependents > 0 {
             return Err(Refusal::Depended);
         }
-        self.may_detach(dir)?;
+        self.check_detach(dir)?;
         let waits = dir.stores > 0 || subsystem.defer_removal(item);
         if waits {
             self.items.dir_mut(item)?.dropping = true;
@@ -348,12 +348,12 @@ impl Tree {
     }
 
     /// Checks a directory and its default groups, newest first (`configfs_detach_prep`).
-    fn may_detach(&self, dir: &Dir) -> Result<(), Refusal> {
+    fn check_detach(&self, dir: &Dir) -> Result<(), Refusal> {
         if dir.linked_by.len() > 0 {
             return Err(Refusal::LinkedTo);
         }
         dir.by_age.iter().rev().try_for_each(|child| match self.items.dir(child) {
-            Ok(group @ Dir { default: true, .. }) => self.may_detach(group),
+            Ok(group @ Dir { default: true, .. }) => self.check_detach(group),
             _ => Err(Refusal::NotEmpty),
         })
     }

@@ -58,7 +58,7 @@ impl<K: Hash + Eq, V> HashMap<K, V> {
         self.len -= 1;
         // The new gap may separate the following keys from their home slots, so insert them again.
         loop {
-            index = self.after(index);
+            index = self.next_slot(index);
             let Some(entry) = self.slots[index].take() else { return Some(value) };
             self.place(entry);
         }
@@ -76,12 +76,12 @@ impl<K: Hash + Eq, V> HashMap<K, V> {
         // The home slot comes from the high bits of the hash, which are mixed best.
         let mut index = ((u128::from(hasher.finish()) * self.slots.len() as u128) >> u64::BITS) as usize;
         while matches!(self.slots.get(index), Some(Some((other, _))) if other.borrow() != key) {
-            index = self.after(index);
+            index = self.next_slot(index);
         }
         index
     }
 
-    fn after(&self, index: usize) -> usize {
+    fn next_slot(&self, index: usize) -> usize {
         (index + 1) & (self.slots.len() - 1)
     }
 

@@ -103,7 +103,7 @@ pub enum SetTime {
 }
 
 impl SetTime {
-    fn at(self, now: Timestamp) -> Timestamp {
+    fn resolve(self, now: Timestamp) -> Timestamp {
         match self {
             Self::Now => now,
             Self::To(stamp) => stamp,
@@ -137,8 +137,8 @@ impl SetAttr {
         meta.mode = self.mode.map_or(meta.mode, |mode| mode & 0o7777);
         meta.owner.uid = self.uid.unwrap_or(meta.owner.uid);
         meta.owner.gid = self.gid.unwrap_or(meta.owner.gid);
-        meta.atime = self.atime.map_or(meta.atime, |time| time.at(now));
-        meta.mtime = self.mtime.map_or(meta.mtime, |time| time.at(now));
+        meta.atime = self.atime.map_or(meta.atime, |time| time.resolve(now));
+        meta.mtime = self.mtime.map_or(meta.mtime, |time| time.resolve(now));
         meta.ctime = now;
     }
 }

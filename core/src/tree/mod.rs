@@ -141,12 +141,12 @@ impl Tree {
         &mut self,
         parent: ItemId,
         name: impl AsRef<[u8]>,
-        made: &NewDirectory,
+        directory: &NewDirectory,
         now: Now,
     ) -> Result<ItemId, Refusal> {
         let name = Name::new(name.as_ref())?;
         self.check_name_free(parent, &name)?;
-        Ok(self.insert_dir(parent, name, made, true, now))
+        Ok(self.insert_dir(parent, name, directory, true, now))
     }
 
     /// Removes a directory that [`add`](Self::add) added, with everything below it.
@@ -240,14 +240,15 @@ impl Tree {
         &mut self,
         parent: ItemId,
         name: Name,
-        made: &NewDirectory,
+        directory: &NewDirectory,
         default: bool,
         now: Now,
     ) -> ItemId {
-        let attributes = if self.mainline { made.kind.attributes_in_kernel() } else { made.kind.attributes };
-        let dir = Dir::new(made.kind, attributes, default, now.unix.into());
+        let attributes =
+            if self.mainline { directory.kind.attributes_in_kernel() } else { directory.kind.attributes };
+        let dir = Dir::new(directory.kind, attributes, default, now.unix.into());
         let id = self.insert(parent, name, DIR_MODE, Body::Dir(dir), now);
-        for (name, group) in &made.groups {
+        for (name, group) in &directory.groups {
             if let Ok(name) = Name::new(name.as_bytes()) {
                 self.insert_dir(id, name, group, true, now);
             }

@@ -49,7 +49,7 @@ pub(super) fn tree(owner: Owner, mainline: bool, now: Now) -> Tree {
 
 /// Describes an empty sibling directory of `cluster`. It serves as a mount point for another configfs
 /// subsystem.
-pub(super) fn other() -> NewDirectory {
+pub(super) fn mount_point() -> NewDirectory {
     NewDirectory::plain(Directory::Other.kind())
 }
 

@@ -59,7 +59,7 @@ impl Views {
     /// Adds an empty directory next to `cluster`, as a mount point for another configfs subsystem. The change
     /// is not reported to mounts, so call this before the kernel has cached any part of the tree.
     pub(crate) fn add_other(&mut self, name: &str, now: Now) -> Result<(), Refusal> {
-        self.config.add(ItemId::ROOT, name, &configfs::other(), now)?;
+        self.config.add(ItemId::ROOT, name, &configfs::mount_point(), now)?;
         self.config.take_changes();
         Ok(())
     }
@@ -84,7 +84,7 @@ impl Views {
         }
     }
 
-    fn parts<'a>(
+    fn tree_and_subsystem<'a>(
         &'a mut self,
         view: View,
         machines: &'a mut StateMachines,
@@ -109,7 +109,7 @@ impl Views {
         call: Call,
         op: &Op<'_>,
     ) -> Outcome {
-        let (tree, mut stack) = self.parts(view, machines, effects, consumers);
+        let (tree, mut stack) = self.tree_and_subsystem(view, machines, effects, consumers);
         tree.apply(&mut stack, call, op)
     }
 
@@ -122,7 +122,7 @@ impl Views {
         item: ItemId,
         call: Call,
     ) {
-        let (tree, mut stack) = self.parts(View::Config, machines, effects, consumers);
+        let (tree, mut stack) = self.tree_and_subsystem(View::Config, machines, effects, consumers);
         tree.finish_removal(&mut stack, item, call);
     }
 

@@ -71,7 +71,7 @@ pub(super) fn tree(owner: Owner, mainline: bool, now: Now) -> Tree {
 impl StackSubsystem<'_> {
     /// Whether the cluster stack counts as in use, which is the case while a consumer holds a region. In the
     /// kernel, the stack is in use while a file system is mounted.
-    fn in_use(&self) -> bool {
+    fn is_stack_in_use(&self) -> bool {
         self.consumers.total_holders() > 0
     }
 
@@ -88,7 +88,7 @@ impl StackSubsystem<'_> {
                     out.extend_from_slice(self.cluster_stack);
                     out.push(b'\n');
                 }
-                Ocfs2File::ActivePlugin if !self.in_use() => {}
+                Ocfs2File::ActivePlugin if !self.is_stack_in_use() => {}
                 Ocfs2File::ActivePlugin | Ocfs2File::LoadedPlugins => line(out, PLUGIN),
                 Ocfs2File::RecoverCallback => line(out, 1),
                 Ocfs2File::LockingProtocol => line(out, LOCKING_PROTOCOL),
@@ -121,7 +121,7 @@ impl StackSubsystem<'_> {
         if label.contains(&0) {
             return Err(Refusal::BadStackLabel);
         }
-        if label != *self.cluster_stack && self.in_use() {
+        if label != *self.cluster_stack && self.is_stack_in_use() {
             return Err(Refusal::StackInUse);
         }
         *self.cluster_stack = label;

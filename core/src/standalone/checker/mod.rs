@@ -138,7 +138,7 @@ impl Violation {
             Self::Alive { by, .. } | Self::FormerLife { by, .. } => Some(*by),
             Self::Unknown { came, .. } => Some(*came),
             Self::Ended { on } => Some(*on),
-            Self::Late(_, lacks) => lacks.first().map(|lack| match lack {
+            Self::Late(_, unmet) => unmet.first().map(|condition| match condition {
                 UnmetCondition::Off(on)
                 | UnmetCondition::Out(on)
                 | UnmetCondition::Missing(on, _)
@@ -149,18 +149,18 @@ impl Violation {
 
     /// The nodes involved in the violation.
     pub fn nodes(&self) -> NodeSet {
-        let (aim, lacks) = match self {
+        let (goal, unmet) = match self {
             Self::Alive { by, of } | Self::Unknown { by, of, .. } | Self::FormerLife { by, of, .. } => {
                 return [*by, *of].into_iter().collect();
             }
             Self::Ended { on } => return [*on].into_iter().collect(),
-            Self::Late(aim, lacks) => (aim, lacks),
+            Self::Late(goal, unmet) => (goal, unmet),
         };
-        let of = |lack: &UnmetCondition| match lack {
+        let of = |condition: &UnmetCondition| match condition {
             UnmetCondition::Off(node) | UnmetCondition::Out(node) => [*node; 2],
             UnmetCondition::Missing(on, of) | UnmetCondition::Left(on, of) => [*on, *of],
         };
-        lacks.iter().flat_map(of).chain(aim.dead()).collect()
+        unmet.iter().flat_map(of).chain(goal.dead()).collect()
     }
 }
 
@@ -356,9 +356,9 @@ impl Checker {
         }
     }
 
-    /// Requires that `aim` is reached in `region` within `limit` from now. This replaces any pending goal.
-    pub fn expect(&mut self, now: Instant, aim: LivenessGoal, region: Name, limit: Duration) {
-        self.start_goal(now, aim, Vec::from([(region, RequiredMembers::All)]), None, limit);
+    /// Requires that `goal` is reached in `region` within `limit` from now. This replaces any pending goal.
+    pub fn expect(&mut self, now: Instant, goal: LivenessGoal, region: Name, limit: Duration) {
+        self.start_goal(now, goal, Vec::from([(region, RequiredMembers::All)]), None, limit);
     }
 
     /// Like [`expect`](Self::expect), but for all regions.
@@ -369,16 +369,16 @@ impl Checker {
     pub fn expect_everywhere(
         &mut self,
         now: Instant,
-        aim: LivenessGoal,
+        goal: LivenessGoal,
         required: Vec<(Name, RequiredMembers)>,
         limit: Duration,
     ) {
         let mut outdated = Vec::new();
         for (name, region) in &self.regions {
-            let links = region.outdated_links(aim.dead(), &self.incarnations);
+            let links = region.outdated_links(goal.dead(), &self.incarnations);
             outdated.extend(links.map(|(on, of)| Link { on, of, region: name.clone() }));
         }
-        self.start_goal(now, aim, required, Some(outdated), limit);
+        self.start_goal(now, goal, required, Some(outdated), limit);
     }
 
     fn start_goal(

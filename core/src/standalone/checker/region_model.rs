@@ -73,10 +73,12 @@ impl Region {
     }
 
     pub(super) fn unlink(&mut self, on: NodeNum, of: NodeNum, incarnations: &Incarnations) -> Vec<Violation> {
-        let made = self.links.remove(&(on, of));
+        let linked_incarnation = self.links.remove(&(on, of));
         self.has_been_left |= on == of;
-        let evicts_live_member =
-            made == Some(incarnations.of(of)) && on != of && self.is_writer(on) && self.is_writer(of);
+        let evicts_live_member = linked_incarnation == Some(incarnations.of(of))
+            && on != of
+            && self.is_writer(on)
+            && self.is_writer(of);
         if evicts_live_member { Vec::from([Violation::Alive { by: on, of }]) } else { Vec::new() }
     }
 
@@ -85,11 +87,11 @@ impl Region {
     pub(super) fn replace_links(
         &mut self,
         on: NodeNum,
-        all: impl Iterator<Item = NodeNum>,
+        targets: impl Iterator<Item = NodeNum>,
         incarnations: &Incarnations,
     ) {
         self.forget(on);
-        self.links.extend(all.map(|of| ((on, of), incarnations.of(of))));
+        self.links.extend(targets.map(|of| ((on, of), incarnations.of(of))));
         if self.is_member(on) {
             self.first_joined.entry(on).or_insert(incarnations.of(on));
         }

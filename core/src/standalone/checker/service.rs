@@ -220,14 +220,14 @@ impl Checker {
                 self.active.entry((instance, false)).or_default().insert(node);
             }
             Event::Inactive(node, instance) => {
-                self.leave((instance, false), node);
-                self.leave((instance, true), node);
+                self.remove_role((instance, false), node);
+                self.remove_role((instance, true), node);
                 self.unavailable.remove(&(node, instance.service));
             }
             Event::Promoted(node, instance) => {
                 self.active.entry((instance, true)).or_default().insert(node);
             }
-            Event::Demoted(node, instance) => self.leave((instance, true), node),
+            Event::Demoted(node, instance) => self.remove_role((instance, true), node),
             Event::Fault(fault) => {
                 self.fault = Some((fault, !self.booted));
                 let active = self.active.iter().filter(|(_, nodes)| !nodes.is_empty());
@@ -268,7 +268,7 @@ impl Checker {
         self.update_service(service);
     }
 
-    fn leave(&mut self, role: Role, node: NodeNum) {
+    fn remove_role(&mut self, role: Role, node: NodeNum) {
         self.active.entry(role).or_default().remove(node);
     }
 
@@ -280,7 +280,7 @@ impl Checker {
         self.paused.remove(node);
     }
 
-    fn running(&self, nodes: &NodeSet) -> NodeSet {
+    fn unpaused(&self, nodes: &NodeSet) -> NodeSet {
         nodes.iter().filter(|node| !self.paused.contains(*node)).collect()
     }
 
@@ -289,7 +289,7 @@ impl Checker {
         let before = core::mem::replace(&mut self.now, now);
         let passed = now.since(before);
         for role @ (instance, promoted) in self.over_limit.iter().filter(|_| !passed.is_zero()) {
-            let nodes = self.running(&self.active[role]);
+            let nodes = self.unpaused(&self.active[role]);
             let new = (NodeSet::EMPTY, before, Duration::ZERO);
             let (on, _, time) = self.split_brain.entry((instance.service, *promoted)).or_insert(new);
             on.extend(&nodes);
@@ -303,7 +303,7 @@ impl Checker {
         let roles = (Instance { service, number: 0 }, false)..=(Instance { service, number: u32::MAX }, true);
         let mut available = [false; 2];
         for (role @ (_, promoted), nodes) in self.active.range(roles) {
-            let nodes = self.running(nodes);
+            let nodes = self.unpaused(nodes);
             available[usize::from(*promoted)] |=
                 nodes.iter().any(|node| !self.unavailable.contains(&(node, service)));
             if nodes.len() > if *promoted { limits.promoted } else { limits.most } {

@@ -176,13 +176,13 @@ const DIR_ENTRY_HEADER_LEN: usize = 12;
 pub fn heartbeat_area<E>(read: impl FnMut(u64, &mut [u8]) -> Result<usize, E>) -> Result<Area, AreaError<E>> {
     let mut block = [0; MAX_BLOCK_SIZE];
     let mut volume = Volume::find(read, &mut block)?;
-    let inode = volume.inode(&mut block, Part::Directory, volume.directory)?;
-    let found = volume.look_up(inode)?.ok_or(AreaError::Broken {
+    let inode = volume.read_inode(&mut block, Part::Directory, volume.directory)?;
+    let found = volume.find_heartbeat_inode(inode)?.ok_or(AreaError::Broken {
         part: Part::Directory,
         block: volume.directory,
         what: "no entry for the heartbeat file",
     })?;
-    let inode = volume.inode(&mut block, Part::Heartbeat, found)?;
+    let inode = volume.read_inode(&mut block, Part::Heartbeat, found)?;
     volume.area(inode, found)
 }
 
@@ -287,7 +287,7 @@ impl<E, R: FnMut(u64, &mut [u8]) -> Result<usize, E>> Volume<R> {
         })
     }
 
-    fn block<'a>(
+    fn read_block<'a>(
         &mut self,
         into: &'a mut [u8; MAX_BLOCK_SIZE],
         part: Part,
@@ -305,13 +305,13 @@ impl<E, R: FnMut(u64, &mut [u8]) -> Result<usize, E>> Volume<R> {
         }
     }
 
-    fn inode<'a>(
+    fn read_inode<'a>(
         &mut self,
         into: &'a mut [u8; MAX_BLOCK_SIZE],
         part: Part,
         block: u64,
     ) -> Result<Inode<'a>, AreaError<E>> {
-        let bytes = self.block(into, part, block)?;
+        let bytes = self.read_block(into, part, block)?;
         let (mode, flags) = match part {
             Part::Heartbeat => (S_IFREG, INODE_VALID_FLAG | INODE_HEARTBEAT_FLAG),
             Part::Directory | Part::Superblock => (S_IFDIR, INODE_VALID_FLAG),
@@ -324,14 +324,14 @@ impl<E, R: FnMut(u64, &mut [u8]) -> Result<usize, E>> Volume<R> {
     }
 
     /// Returns the block of the `heartbeat` inode, if the system directory has that entry.
-    fn look_up(&mut self, inode: Inode<'_>) -> Result<Option<u64>, AreaError<E>> {
+    fn find_heartbeat_inode(&mut self, inode: Inode<'_>) -> Result<Option<u64>, AreaError<E>> {
         let broken = |block, what| AreaError::Broken { part: Part::Directory, block, what };
         let at = self.directory;
         if inode.is_inline() {
-            let data = inode.data().ok_or_else(|| broken(at, "inline data longer than the block"))?;
+            let data = inode.inline_data().ok_or_else(|| broken(at, "inline data longer than the block"))?;
             return find_heartbeat_entry(data).map_err(|what| broken(at, what));
         }
-        let mut blocks_left = inode.bytes() >> self.block_bits;
+        let mut blocks_left = inode.size() >> self.block_bits;
         let mut reads_left = MAX_DIRECTORY_BLOCKS;
         let mut buffer = [0; MAX_BLOCK_SIZE];
         for (_, clusters, first) in inode.extents().map_err(|what| broken(at, what))? {
@@ -341,7 +341,7 @@ impl<E, R: FnMut(u64, &mut [u8]) -> Result<usize, E>> Volume<R> {
                     return Ok(None);
                 }
                 (blocks_left, reads_left) = (blocks_left - 1, reads_left - 1);
-                let bytes = self.block(&mut buffer, Part::Directory, block)?;
+                let bytes = self.read_block(&mut buffer, Part::Directory, block)?;
                 if let Some(found) = find_heartbeat_entry(bytes).map_err(|what| broken(block, what))? {
                     return Ok(Some(found));
                 }
@@ -356,7 +356,7 @@ impl<E, R: FnMut(u64, &mut [u8]) -> Result<usize, E>> Volume<R> {
         let (0, clusters @ 1.., block) = first.ok_or_else(|| broken("empty"))? else {
             return Err(broken("does not start with an extent"));
         };
-        let bytes = inode.bytes().min(u64::from(clusters) << self.cluster_bits);
+        let bytes = inode.size().min(u64::from(clusters) << self.cluster_bits);
         let end = block.checked_add(bytes.div_ceil(1 << self.block_bits));
         if block <= SUPERBLOCK_BLOCK || end.is_none_or(|end| end > self.blocks) {
             return Err(broken("outside the volume"));
@@ -371,7 +371,7 @@ impl<E, R: FnMut(u64, &mut [u8]) -> Result<usize, E>> Volume<R> {
 }
 
 impl<'a> Inode<'a> {
-    fn bytes(self) -> u64 {
+    fn size(self) -> u64 {
         u64_at(self.0, 0x20).unwrap_or(0)
     }
 
@@ -379,7 +379,7 @@ impl<'a> Inode<'a> {
         u16_at(self.0, 0x76).is_some_and(|features| features & INLINE_DATA_FLAG != 0)
     }
 
-    fn data(self) -> Option<&'a [u8]> {
+    fn inline_data(self) -> Option<&'a [u8]> {
         let capacity = usize::from(u16_at(self.0, 0xc0)?);
         self.0.get(INLINE_DATA_OFFSET..INLINE_DATA_OFFSET.checked_add(capacity)?)
     }

@@ -24,8 +24,8 @@ pub(super) fn show(machines: &StateMachines, file: File, out: &mut Vec<u8>) {
     let with_socket = machines.net.status().filter(|peer| peer.made.is_some());
     match file {
         File::ConnectedNodes => line(out, machines.net.connected()),
-        File::Stats => with_socket.for_each(|peer| stats(&peer, out)),
-        File::SockContainers => with_socket.for_each(|peer| container(machines, &peer, out)),
+        File::Stats => with_socket.for_each(|peer| show_stats(&peer, out)),
+        File::SockContainers => with_socket.for_each(|peer| show_sock_container(machines, &peer, out)),
         // The kernel lists the threads that are blocked in a send. uo2cb never blocks in a send.
         File::SendTracking => {}
     }
@@ -33,18 +33,18 @@ pub(super) fn show(machines: &StateMachines, file: File, out: &mut Vec<u8>) {
 
 /// Formats a line of `stats`: format version, node, requests sent, three send times, requests handled, and
 /// handler time. The times are 0, because uo2cb never blocks in a send or a handler.
-fn stats(peer: &PeerStatus, out: &mut Vec<u8>) {
+fn show_stats(peer: &PeerStatus, out: &mut Vec<u8>) {
     let counters = peer.counters;
     line(out, format_args!("1,{},{},0,0,0,{},0", peer.num, counters.sent, counters.received));
 }
 
-fn container(machines: &StateMachines, peer: &PeerStatus, out: &mut Vec<u8>) {
-    let own = machines.nodes.local_node().and_then(Node::endpoint);
+fn show_sock_container(machines: &StateMachines, peer: &PeerStatus, out: &mut Vec<u8>) {
+    let local = machines.nodes.local_node().and_then(Node::endpoint);
     let node = machines.nodes.node_by_num(peer.num).and_then(Node::endpoint);
-    let (Some(own), Some(node), Some(outbound)) = (own, node, peer.made) else { return };
+    let (Some(local), Some(node), Some(outbound)) = (local, node, peer.made) else { return };
     let ephemeral_port = peer.port.unwrap_or_default();
     let (local_port, remote_port) =
-        if outbound { (ephemeral_port, node.port) } else { (own.port, ephemeral_port) };
+        if outbound { (ephemeral_port, node.port) } else { (local.port, ephemeral_port) };
     let usecs = |at: Option<Instant>| at.map_or(0, |at| at.since_start().as_micros());
     let (heard, last) = (usecs(peer.heard), peer.counters.last);
     let handshake_ok = matches!(peer.phase, PeerPhase::Connected | PeerPhase::Silent);
@@ -56,7 +56,7 @@ fn container(machines: &StateMachines, peer: &PeerStatus, out: &mut Vec<u8>) {
     line(out, "  krefs:           2");
     line(
         out,
-        format_args!("  sock:            {}:{local_port} -> {}:{remote_port}", own.address, node.address),
+        format_args!("  sock:            {}:{local_port} -> {}:{remote_port}", local.address, node.address),
     );
     line(out, format_args!("  remote node:     {}", node.name));
     line(out, format_args!("  page off:        {}", peer.inbox));

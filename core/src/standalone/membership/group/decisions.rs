@@ -53,9 +53,9 @@ impl Group {
         self.detect_deaths(now);
         self.remove_links();
         self.retry_links(now);
-        if self.is_complete() {
+        if self.has_all_views() {
             self.forget_dead();
-            self.link_others();
+            self.link_peers();
             self.link_self(now);
         }
 
@@ -178,7 +178,7 @@ impl Group {
         });
     }
 
-    fn link_others(&mut self) {
+    fn link_peers(&mut self) {
         // Do not link a fenced incarnation. It stays a member until the cluster engine detects its failure.
         let new: Vec<_> = self
             .member_incarnations()

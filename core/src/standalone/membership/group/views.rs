@@ -5,11 +5,11 @@ use crate::membership::{Incarnation, Member, ReportedLink, View};
 
 impl Group {
     /// Whether the ring is quorate and every member has sent its view in it.
-    pub(super) fn is_complete(&self) -> bool {
+    pub(super) fn has_all_views(&self) -> bool {
         self.has_established_views() && self.newcomers.is_empty()
     }
 
-    /// Like `is_complete`, but does not require a view from `newcomers`, because they cannot have evicted
+    /// Like `has_all_views`, but does not require a view from `newcomers`, because they cannot have evicted
     /// this node.
     pub(super) fn has_established_views(&self) -> bool {
         self.all_established_current(|_| false)
