@@ -30,7 +30,10 @@ impl Tree {
 
     /// Executes one call.
     pub fn apply(&mut self, subsystem: &mut dyn Subsystem, call: Call, op: &Op<'_>) -> Outcome {
-        self.execute(subsystem, call, op).unwrap_or_else(|refusal| Outcome::Ready(Err(refusal)))
+        match self.execute(subsystem, call, op) {
+            Ok(outcome) => outcome,
+            Err(refusal) => Outcome::Ready(Err(refusal)),
+        }
     }
 
     fn execute(
@@ -50,50 +53,15 @@ impl Tree {
                 self.may_open(item, attribute, read, write)?;
                 Answer::Done
             }
-            Op::Show { item, attribute } => {
-                if self.attribute(item, attribute)?.mode & 0o444 == 0 {
-                    return Err(Refusal::WriteOnly);
-                }
-                let mut text = Vec::new();
-                subsystem.show(&self.context(call), item, usize::from(attribute), &mut text)?;
-                Answer::Text(text)
-            }
-            Op::Store { item, attribute, data } => {
-                let data = &data[..data.len().min(Self::STORE_MAX + usize::from(self.sysfs))];
-                if self.attribute(item, attribute)?.mode & 0o222 == 0 {
-                    return Err(if self.sysfs { Refusal::NoStore } else { Refusal::ReadOnly });
-                }
-                if self.items.dropping(item) {
-                    return Err(Refusal::BeingRemoved);
-                }
-                match subsystem.store(&self.context(call), item, usize::from(attribute), data)? {
-                    Stored::Done | Stored::Ignored(_) => Answer::Stored(data.len()),
-                    Stored::Later => {
-                        self.items.dir_mut(self.items.fragment(item))?.stores += 1;
-                        return Ok(Outcome::Storing(item));
-                    }
-                }
-            }
+            Op::Show { item, attribute } => Answer::Text(self.show(subsystem, item, attribute, call)?),
+            Op::Store { item, attribute, data } => return self.store(subsystem, item, attribute, data, call),
             Op::Mkdir { dir, name } => Answer::Attr(self.mkdir(subsystem, dir, name, call)?),
-            Op::Rmdir { dir, name } => {
-                let Object::Dir(item) = self.lookup(dir, name)? else { return Err(Refusal::NotADirectory) };
-                if self.begin_removal(subsystem, item)? {
-                    return Ok(Outcome::Removing(item));
-                }
-                self.finish_removal(subsystem, item, call);
-                Answer::Done
-            }
+            Op::Rmdir { dir, name } => return self.rmdir(subsystem, dir, name, call),
             Op::Symlink { dir, name, target } => {
                 Answer::Attr(self.symlink(subsystem, dir, name, target, call)?)
             }
             Op::Unlink { dir, name } => {
-                let link = match self.lookup(dir, name)? {
-                    Object::Link(link) => link,
-                    Object::Dir(_) => return Err(Refusal::IsADirectory),
-                    Object::Attribute(..) => return Err(Refusal::AttributeStays),
-                };
-                subsystem.drop_link(&self.context(call), dir, self.items.link(link)?);
-                self.remove_entry(link, call.now);
+                self.unlink(subsystem, dir, name, call)?;
                 Answer::Done
             }
             Op::Readlink(link) => Answer::Text(self.items.link_text(link)?),
@@ -132,21 +100,23 @@ impl Tree {
     pub fn attr(&self, object: Object) -> Result<Attr, Refusal> {
         let (Object::Dir(id) | Object::Link(id) | Object::Attribute(id, _)) = object;
         let entry = self.items.entry(id)?;
-        let (meta, nlink, size, waits) = match (object, &entry.body) {
-            (Object::Dir(_), Body::Dir(dir)) => (entry.meta, 2 + dir.subdirs, 0, false),
-            (Object::Link(_), Body::Link { .. }) => (entry.meta, 1, 0, false),
+
+        match (object, &entry.body) {
+            (Object::Dir(_), Body::Dir(dir)) => {
+                Ok(Attr { object, meta: entry.meta, nlink: 2 + dir.subdirs, size: 0, waits: false })
+            }
+            (Object::Link(_), Body::Link { .. }) => {
+                Ok(Attr { object, meta: entry.meta, nlink: 1, size: 0, waits: false })
+            }
             (Object::Attribute(_, number), Body::Dir(dir)) => {
                 let attribute = dir.attributes.get(usize::from(number)).ok_or(Refusal::Gone)?;
                 let initial = Meta::new(attribute.permissions(), self.owner, dir.created);
                 let meta = dir.attribute_meta.get(&number).copied().unwrap_or(initial);
-                (meta, 1, self.attribute_size, attribute.waits)
+                Ok(Attr { object, meta, nlink: 1, size: self.attribute_size, waits: attribute.waits })
             }
-            (Object::Attribute(..), Body::Link { .. }) => return Err(Refusal::NotADirectory),
-            (Object::Dir(_), Body::Link { .. }) | (Object::Link(_), Body::Dir(_)) => {
-                return Err(Refusal::Gone);
-            }
-        };
-        Ok(Attr { object, meta, nlink, size, waits })
+            (Object::Attribute(..), Body::Link { .. }) => Err(Refusal::NotADirectory),
+            (Object::Dir(_), Body::Link { .. }) | (Object::Link(_), Body::Dir(_)) => Err(Refusal::Gone),
+        }
     }
 
     /// Checks whether an attribute may be opened for reading or writing. The mode bits also apply to root.
@@ -158,13 +128,57 @@ impl Tree {
         let dir = self.items.dir(item)?;
         let declared = dir.attributes.get(usize::from(number)).ok_or(Refusal::Gone)?.permissions();
         let mode = dir.attribute_meta.get(&number).map_or(declared, |meta| meta.mode);
-        if write && (mode & 0o222 == 0 || declared & 0o222 == 0 && !self.sysfs) {
+
+        if write && (mode & 0o222 == 0 || (declared & 0o222 == 0 && !self.sysfs)) {
             return Err(Refusal::ReadOnly);
         }
         if read && (mode & 0o444 == 0 || declared & 0o444 == 0) {
             return Err(Refusal::WriteOnly);
         }
         Ok(())
+    }
+
+    fn show(
+        &self,
+        subsystem: &mut dyn Subsystem,
+        item: ItemId,
+        attribute: u8,
+        call: Call,
+    ) -> Result<Vec<u8>, Refusal> {
+        if self.attribute(item, attribute)?.mode & 0o444 == 0 {
+            return Err(Refusal::WriteOnly);
+        }
+
+        let mut text = Vec::new();
+        subsystem.show(&self.context(call), item, usize::from(attribute), &mut text)?;
+        Ok(text)
+    }
+
+    fn store(
+        &mut self,
+        subsystem: &mut dyn Subsystem,
+        item: ItemId,
+        attribute: u8,
+        data: &[u8],
+        call: Call,
+    ) -> Result<Outcome, Refusal> {
+        if self.attribute(item, attribute)?.mode & 0o222 == 0 {
+            return Err(if self.sysfs { Refusal::NoStore } else { Refusal::ReadOnly });
+        }
+        if self.items.dropping(item) {
+            return Err(Refusal::BeingRemoved);
+        }
+
+        let max_len = if self.sysfs { Self::STORE_MAX + 1 } else { Self::STORE_MAX };
+        let data = &data[..data.len().min(max_len)];
+        match subsystem.store(&self.context(call), item, usize::from(attribute), data)? {
+            Stored::Done | Stored::Ignored(_) => Ok(Outcome::Ready(Ok(Answer::Stored(data.len())))),
+            Stored::Later => {
+                let fragment = self.items.fragment(item);
+                self.items.dir_mut(fragment)?.stores += 1;
+                Ok(Outcome::Storing(item))
+            }
+        }
     }
 
     fn mkdir(
@@ -177,8 +191,10 @@ impl Tree {
         if self.sysfs {
             return Err(Refusal::NothingMadeHere);
         }
+
         let name = Name::new(name)?;
         self.check_name_free(dir, &name)?;
+
         let parent = self.items.dir(dir)?;
         if !parent.kind.makes {
             return Err(Refusal::NothingMadeHere);
@@ -186,6 +202,7 @@ impl Tree {
         if self.items.dropping(dir) {
             return Err(Refusal::BeingRemoved);
         }
+
         let made = subsystem.make_item(&self.context(call), dir, &name, self.next_id())?;
         let id = self.insert_dir(dir, name, &made, false, call.now);
         self.attr(Object::Dir(id))
@@ -204,6 +221,7 @@ impl Tree {
         if !self.items.dir(dir)?.kind.links {
             return Err(Refusal::NoLinksHere);
         }
+
         let target = match target.map_err(|error| error.refusal)? {
             Object::Dir(ItemId::ROOT) => return Err(Refusal::TargetIsRoot),
             Object::Dir(target) => target,
@@ -215,18 +233,38 @@ impl Tree {
         if self.items.dropping(target) {
             return Err(Refusal::TargetMissing);
         }
+
         subsystem.allow_link(&self.context(call), dir, target)?;
         let id = self.insert_link(dir, name, target, call.now);
         self.attr(Object::Link(id))
+    }
+
+    fn unlink(
+        &mut self,
+        subsystem: &mut dyn Subsystem,
+        dir: ItemId,
+        name: &[u8],
+        call: Call,
+    ) -> Result<(), Refusal> {
+        let link = match self.lookup(dir, name)? {
+            Object::Link(link) => link,
+            Object::Dir(_) => return Err(Refusal::IsADirectory),
+            Object::Attribute(..) => return Err(Refusal::AttributeStays),
+        };
+
+        subsystem.drop_link(&self.context(call), dir, self.items.link(link)?);
+        self.remove_entry(link, call.now);
+        Ok(())
     }
 
     fn set_attr(&mut self, object: Object, change: SetAttr, now: Now) -> Result<Attr, Refusal> {
         if change.size.is_some() && matches!(object, Object::Dir(_)) {
             return Err(Refusal::IsADirectory);
         }
-        if change.size > Some(Self::SIZE_MAX) {
+        if change.size.is_some_and(|size| size > Self::SIZE_MAX) {
             return Err(Refusal::SizeTooBig);
         }
+
         let mut meta = self.attr(object)?.meta;
         if let Object::Attribute(item, number) = object {
             if !self.items.dir(item)?.attribute_meta.contains_key(&number) {
@@ -235,6 +273,7 @@ impl Tree {
                 meta = Meta::new(meta.mode, meta.owner, now.unix.into());
             }
         }
+
         change.apply(&mut meta, now.unix.into());
         match object {
             Object::Dir(id) | Object::Link(id) => self.items.entry_mut(id)?.meta = meta,
@@ -246,16 +285,21 @@ impl Tree {
         self.attr(object)
     }
 
+    /// The error for a call that configfs never allows. Errors about the name come first.
     fn forbidden_error(&self, dir: ItemId, name: &[u8], call: Forbidden) -> Refusal {
         let exists = match self.lookup(dir, name) {
             Ok(_) => true,
             Err(Refusal::NoSuchEntry) => false,
             Err(refusal) => return refusal,
         };
-        match (call == Forbidden::Rename, exists) {
-            (true, false) => Refusal::NoSuchEntry,
-            (false, true) => Refusal::NameExists,
-            (true, true) | (false, false) => call.refusal(),
+
+        let is_rename = call == Forbidden::Rename;
+        if is_rename && !exists {
+            Refusal::NoSuchEntry
+        } else if !is_rename && exists {
+            Refusal::NameExists
+        } else {
+            call.refusal()
         }
     }
 }
@@ -277,8 +321,11 @@ impl Tree {
         after: Option<Object>,
     ) -> Result<impl Iterator<Item = (Object, &[u8])>, Refusal> {
         let directory = self.items.dir(dir)?;
-        let (order, all) = (self.order, directory.attributes);
-        // These bounds cover all children, because no real id reaches `u64::MAX`.
+        let order = self.order;
+        let all = directory.attributes;
+
+        // Select the ids of the children, and the attributes, that follow the cursor.
+        // `first..last` covers all children, because no real id reaches `u64::MAX`.
         let (first, last) = (ItemId(0), ItemId(u64::MAX));
         let (children, attributes) = match (order, after) {
             (_, None) => (first..last, all),
@@ -291,15 +338,18 @@ impl Tree {
                 (rest, all.get(..usize::from(number)).unwrap_or_default())
             }
         };
+
         let mut children = directory.by_age.range(children);
         let children = iter::from_fn(move || match order {
             Order::NewestFirst => children.next_back(),
             Order::NewestLast => children.next(),
         });
         let children = children.filter_map(|id| self.items.named(id));
+
         let attributes = attributes.iter().enumerate().rev().filter_map(move |(number, attribute)| {
             Some((Object::Attribute(dir, u8::try_from(number).ok()?), attribute.name.as_bytes()))
         });
+
         let (before_attributes, after_attributes) = match order {
             Order::NewestFirst => (Some(children), None),
             Order::NewestLast => (None, Some(children)),
@@ -319,16 +369,25 @@ impl Tree {
     /// # Errors
     /// `dir` is not a directory, or has been removed.
     pub fn end_cursor(&self, dir: ItemId) -> Result<Object, Refusal> {
-        let newest = self.items.dir(dir)?.by_age.last().filter(|_| self.order == Order::NewestLast);
-        Ok(newest.map_or(Object::Attribute(dir, 0), |id| self.items.object(id)))
+        match (self.order, self.items.dir(dir)?.by_age.last()) {
+            (Order::NewestLast, Some(newest)) => Ok(self.items.object(newest)),
+            // Attribute 0 is the last attribute in a listing.
+            (Order::NewestLast, None) | (Order::NewestFirst, _) => Ok(Object::Attribute(dir, 0)),
+        }
     }
 }
 
 /// Directory removal, which can be rejected, or deferred until a store completes.
 impl Tree {
-    /// Checks that an item can be removed. Returns true if the removal must be deferred, because a store on
-    /// the item is in progress or because the subsystem asks for a delay.
-    fn begin_removal(&mut self, subsystem: &mut dyn Subsystem, item: ItemId) -> Result<bool, Refusal> {
+    /// Removes an item, unless a store on it is in progress or the subsystem asks for a delay.
+    fn rmdir(
+        &mut self,
+        subsystem: &mut dyn Subsystem,
+        parent: ItemId,
+        name: &[u8],
+        call: Call,
+    ) -> Result<Outcome, Refusal> {
+        let Object::Dir(item) = self.lookup(parent, name)? else { return Err(Refusal::NotADirectory) };
         let dir = self.items.dir(item)?;
         if dir.default {
             return Err(Refusal::DefaultGroup);
@@ -340,11 +399,14 @@ impl Tree {
             return Err(Refusal::Depended);
         }
         self.check_detach(dir)?;
-        let waits = dir.stores > 0 || subsystem.defer_removal(item);
-        if waits {
+
+        if dir.stores > 0 || subsystem.defer_removal(item) {
             self.items.dir_mut(item)?.dropping = true;
+            return Ok(Outcome::Removing(item));
         }
-        Ok(waits)
+
+        self.finish_removal(subsystem, item, call);
+        Ok(Outcome::Ready(Ok(Answer::Done)))
     }
 
     /// Checks a directory and its default groups, newest first (`configfs_detach_prep`).
@@ -352,10 +414,14 @@ impl Tree {
         if dir.linked_by.len() > 0 {
             return Err(Refusal::LinkedTo);
         }
-        dir.by_age.iter().rev().try_for_each(|child| match self.items.dir(child) {
-            Ok(group @ Dir { default: true, .. }) => self.check_detach(group),
-            _ => Err(Refusal::NotEmpty),
-        })
+
+        for child in dir.by_age.iter().rev() {
+            match self.items.dir(child) {
+                Ok(group) if group.default => self.check_detach(group)?,
+                _ => return Err(Refusal::NotEmpty),
+            }
+        }
+        Ok(())
     }
 
     /// Completes an attribute write that returned [`Stored::Later`]. If an rmdir was waiting for this write

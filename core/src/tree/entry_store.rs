@@ -135,6 +135,7 @@ impl Items {
         if let Some(child) = parent.by_name.get(name) {
             return Ok(Some(*child));
         }
+
         let number = parent.kind.attribute_index(name).filter(|number| *number < parent.attributes.len());
         Ok(number.and_then(|number| Some(Object::Attribute(dir, u8::try_from(number).ok()?))))
     }
@@ -157,6 +158,7 @@ impl Items {
             names.extend(self.name(id));
             at = self.parent(id);
         }
+
         let names: Vec<&[u8]> = names.into_iter().rev().map(Name::as_bytes).collect();
         names.join(&b'/')
     }
@@ -169,6 +171,7 @@ impl Items {
         } else {
             self.removed_path(id)
         };
+
         if let Object::Attribute(_, number) = object {
             let attribute = kind.and_then(|kind| kind.attributes.get(usize::from(number)));
             path.extend_from_slice(b"/");
@@ -183,6 +186,7 @@ impl Items {
         let Some(removed) = self.removed.iter().find(|removed| removed.id == id) else {
             return (b"(removed)".into(), None);
         };
+
         let mut path = self.object_path(Object::Dir(removed.parent));
         if !path.is_empty() {
             path.push(b'/');
@@ -209,11 +213,14 @@ impl Items {
     pub(super) fn remove_recursively(&mut self, id: ItemId, ids: &mut Vec<ItemId>) {
         let Some(mut entry) = self.entries.remove(&id) else { return };
         ids.push(id);
+
         let kind = match &entry.body {
             Body::Dir(dir) => {
                 // Remove the children first, so that they are also the first to drop out of `self.removed`.
                 // The log needs the directory's record to build the path of a removed child.
-                dir.by_age.iter().rev().for_each(|child| self.remove_recursively(child, ids));
+                for child in dir.by_age.iter().rev() {
+                    self.remove_recursively(child, ids);
+                }
                 Some(dir.kind)
             }
             Body::Link { target } => {
@@ -223,12 +230,14 @@ impl Items {
                 None
             }
         };
+
         if let (Some(parent), Some(name)) = (entry.parent, entry.name.take()) {
             if self.removed.len() == MAX_REMOVED_ENTRIES {
                 self.removed.pop_back();
             }
             self.removed.push_front(Removed { id, parent, name, kind });
         }
+
         // A spare entry must not keep the tables of a large directory.
         entry.body = Body::Link { target: id };
         self.spare = Some(entry);
@@ -236,14 +245,15 @@ impl Items {
 
     /// The oldest link to the item or to one of its default groups. Such a link prevents the item's removal.
     pub(crate) fn links_to(&self, item: ItemId) -> Option<ItemId> {
-        let links = |group| self.dir(group).ok()?.linked_by.first();
-        self.groups(item).into_iter().filter_map(links).min()
+        let oldest_link = |group| self.dir(group).ok()?.linked_by.first();
+        self.groups(item).into_iter().filter_map(oldest_link).min()
     }
 
     /// Finds the user-created entries that prevent the item's removal, in the item and in its default groups.
     /// Returns one such entry and the total count.
     pub(crate) fn user_entries(&self, item: ItemId) -> Option<(ItemId, usize)> {
-        let (mut newest, mut count) = (None, 0);
+        let mut newest = None;
+        let mut count = 0;
         for group in self.groups(item) {
             let Ok(dir) = self.dir(group) else { continue };
             let user_created = dir.by_age.len() - self.default_groups(group).count();
@@ -276,12 +286,14 @@ impl Items {
     /// to the root and then down to the target.
     pub fn link_text(&self, link: ItemId) -> Result<Vec<u8>, Refusal> {
         let target = self.link(link)?;
+
         let mut body = Vec::new();
         let mut at = self.parent(link).and_then(|dir| self.parent(dir));
         while let Some(id) = at {
             body.extend_from_slice(b"../");
             at = self.parent(id);
         }
+
         // The `../` components lead from the link's directory to the root. Append the path from there.
         body.extend_from_slice(&self.path(target));
         Ok(body)

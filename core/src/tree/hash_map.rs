@@ -46,8 +46,10 @@ impl<K: Hash + Eq, V> HashMap<K, V> {
         if 2 * self.len >= self.slots.len() {
             self.resize(MIN_SLOTS.max(2 * self.slots.len()));
         }
+
         let index = self.probe(&key);
-        if self.slots[index].replace((key, value)).is_none() {
+        let previous = self.slots[index].replace((key, value));
+        if previous.is_none() {
             self.len += 1;
         }
     }
@@ -56,6 +58,7 @@ impl<K: Hash + Eq, V> HashMap<K, V> {
         let mut index = self.probe(key);
         let (_, value) = self.slots.get_mut(index)?.take()?;
         self.len -= 1;
+
         // The new gap may separate the following keys from their home slots, so insert them again.
         loop {
             index = self.next_slot(index);
@@ -73,6 +76,7 @@ impl<K: Hash + Eq, V> HashMap<K, V> {
     {
         let mut hasher = FibonacciHasher(0);
         key.hash(&mut hasher);
+
         // The home slot comes from the high bits of the hash, which are mixed best.
         let mut index = ((u128::from(hasher.finish()) * self.slots.len() as u128) >> u64::BITS) as usize;
         while matches!(self.slots.get(index), Some(Some((other, _))) if other.borrow() != key) {
@@ -94,7 +98,9 @@ impl<K: Hash + Eq, V> HashMap<K, V> {
     #[cold]
     fn resize(&mut self, slots: usize) {
         let old = mem::replace(&mut self.slots, iter::repeat_with(|| None).take(slots).collect());
-        old.into_iter().flatten().for_each(|entry| self.place(entry));
+        for entry in old.into_iter().flatten() {
+            self.place(entry);
+        }
     }
 }
 
@@ -103,7 +109,9 @@ struct FibonacciHasher(u64);
 
 impl Hasher for FibonacciHasher {
     fn write(&mut self, bytes: &[u8]) {
-        bytes.iter().for_each(|byte| self.write_u64(u64::from(*byte)));
+        for byte in bytes {
+            self.write_u64(u64::from(*byte));
+        }
     }
 
     fn write_usize(&mut self, word: usize) {

@@ -42,12 +42,14 @@ impl IdList {
         let Some(slot) = self.slots.get_mut(index).filter(|slot| slot.live_id() == Some(id)) else { return };
         slot.removed = true;
         self.len -= 1;
+
         while self.slots.back().is_some_and(|slot| slot.removed) {
             self.slots.pop_back();
         }
         while self.slots.front().is_some_and(|slot| slot.removed) {
             self.slots.pop_front();
         }
+
         if self.slots.len() > 2 * self.len {
             self.slots.retain(|slot| !slot.removed);
         }

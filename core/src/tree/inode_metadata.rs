@@ -8,7 +8,7 @@ use crate::time::Timestamp;
 pub enum Object {
     /// A directory.
     Dir(ItemId),
-    /// An attribute, identified by its directory and its index in that directory's `Kind::attributes`.
+    /// An attribute, identified by its directory and its index in that directory's `ItemType::attributes`.
     Attribute(ItemId, u8),
     /// A symbolic link.
     Link(ItemId),
@@ -134,11 +134,21 @@ impl SetAttr {
         if self.size.is_some() {
             meta.mtime = now;
         }
-        meta.mode = self.mode.map_or(meta.mode, |mode| mode & 0o7777);
-        meta.owner.uid = self.uid.unwrap_or(meta.owner.uid);
-        meta.owner.gid = self.gid.unwrap_or(meta.owner.gid);
-        meta.atime = self.atime.map_or(meta.atime, |time| time.resolve(now));
-        meta.mtime = self.mtime.map_or(meta.mtime, |time| time.resolve(now));
+        if let Some(mode) = self.mode {
+            meta.mode = mode & 0o7777;
+        }
+        if let Some(uid) = self.uid {
+            meta.owner.uid = uid;
+        }
+        if let Some(gid) = self.gid {
+            meta.owner.gid = gid;
+        }
+        if let Some(atime) = self.atime {
+            meta.atime = atime.resolve(now);
+        }
+        if let Some(mtime) = self.mtime {
+            meta.mtime = mtime.resolve(now);
+        }
         meta.ctime = now;
     }
 }

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 pub struct ItemType {
     /// The name used in log messages, such as `cluster` or `node`.
     pub name: &'static str,
-    /// Whether mkdir is allowed in the directory. mkdir calls [`Subsystem::make`](super::Subsystem::make),
+    /// Whether mkdir is allowed in the directory. mkdir calls [`make_item`](super::Subsystem::make_item),
     /// which stands for the kernel's `make_item` and `make_group`.
     pub makes: bool,
     /// Whether symlinks are allowed in the directory. Creating one calls
@@ -101,7 +101,7 @@ impl NewDirectory {
 /// Declares the attributes of a directory kind as an enum, with one variant per attribute.
 ///
 /// The enum gets a constant `ATTRIBUTES`, which is the list for
-/// [`Kind::attributes`](crate::tree::Kind::attributes). It also gets a function `at`, which maps an index in
+/// [`ItemType::attributes`]. It also gets a function `at`, which maps an index in
 /// that list to a variant.
 macro_rules! files {
     ($(#[$doc:meta])* $vis:vis enum $name:ident { $($variant:ident = $attribute:expr,)* }) => {
@@ -148,7 +148,7 @@ macro_rules! kinds {
             }
 
             $vis fn of(kind: &'static $crate::tree::ItemType) -> Option<Self> {
-                [$(Self::$variant,)*].into_iter().find(|one| one.kind().ptr_eq(kind))
+                [$(Self::$variant,)*].into_iter().find(|variant| variant.kind().ptr_eq(kind))
             }
         }
     };

@@ -1,8 +1,43 @@
 //! The semantics of configfs: groups, default groups, items, attributes, links and dependents.
 //!
 //! This module is independent of o2cb. A [`Subsystem`] describes its kinds of directories and implements the
-//! callbacks `show`, `store`, `make`, `drop_item`, `allow_link` and `drop_link`. The behavior follows the
+//! callbacks `show`, `store`, `make_item`, `drop_item`, `allow_link` and `drop_link`. The behavior follows the
 //! kernel's Documentation/filesystems/configfs.rst and observations of real kernels (tests/conformance).
+//!
+//! # Order of checks
+//!
+//! [`Tree::apply`] executes one operation. When several errors apply, the order of the checks decides which
+//! errno the caller sees, so the order is the kernel's. The tree checks first, the subsystem's callback runs
+//! next, and the tree changes last. A failed operation therefore needs no rollback.
+//!
+//! - mkdir: the name is valid and free, the parent's type allows mkdir, and the parent is not being removed.
+//! - symlink: the name is valid and free, the parent's type allows links, the target is a directory other
+//!   than the root, and neither the parent nor the target is being removed.
+//! - rmdir: the item is not a default group, is not already being removed, is not pinned, is not the target
+//!   of a link, and contains only default groups. The last two checks also apply to those groups.
+//!
+//! # Default groups
+//!
+//! mkdir creates an item together with its default groups, such as `node` and `heartbeat` in a cluster. They
+//! cannot be removed on their own, and disappear with the item. configfs calls this unit a *fragment*.
+//!
+//! # Pins
+//!
+//! [`Tree::depend`] pins an item that is in use, such as a region with a mounted file system. Pins are
+//! counted. An rmdir of a pinned item fails with EBUSY, and does not wait.
+//!
+//! # Pending stores and deferred removal
+//!
+//! The tree never blocks. Where the kernel would sleep, an operation returns an [`Outcome`] that the engine
+//! completes later:
+//!
+//! - A store that returns [`Stored::Later`] is pending until `complete_store`. Each fragment counts its
+//!   pending stores.
+//! - An rmdir that has passed its checks is deferred if the fragment has pending stores, or if
+//!   [`Subsystem::defer_removal`] asks for it. The fragment is then marked as `dropping`. It stays visible and
+//!   readable, but rejects stores, mkdir, new links from or to it, and [`Tree::depend`].
+//! - `finish_removal` calls `drop_item` and removes the fragment. If the caller of rmdir is killed first,
+//!   `cancel_removal` clears the mark.
 
 mod dispatch;
 mod entry_store;
@@ -94,9 +129,10 @@ impl Tree {
             order: Order::NewestFirst,
             changes: Vec::new(),
         };
-        let (meta, body) =
-            (Meta::new(DIR_MODE, owner, now.unix.into()), Dir::new(&ROOT, &[], true, now.unix.into()));
-        let root = Entry { name: None, parent: None, meta, body: Body::Dir(body) };
+
+        let meta = Meta::new(DIR_MODE, owner, now.unix.into());
+        let dir = Dir::new(&ROOT, &[], true, now.unix.into());
+        let root = Entry { name: None, parent: None, meta, body: Body::Dir(dir) };
         tree.items.insert(ItemId::ROOT, root);
         tree
     }
@@ -172,6 +208,7 @@ impl Tree {
             let mode = if id == ItemId::ROOT { self.root_mode } else { DIR_MODE };
             *meta = Meta::new(mode, self.owner, now.unix.into());
             self.changes.push(Change::Touched(Object::Dir(id)));
+
             for attribute in core::mem::take(&mut dir.attribute_meta).into_keys() {
                 self.changes.push(Change::Touched(Object::Attribute(id, attribute)));
             }
@@ -213,9 +250,11 @@ impl Tree {
     }
 
     /// Like `take_changes`, but passes each change to `report` and keeps the buffer's allocation.
-    pub(crate) fn drain_changes(&mut self, report: impl FnMut(Change)) {
+    pub(crate) fn drain_changes(&mut self, mut report: impl FnMut(Change)) {
         if self.has_changes() {
-            self.changes.drain(..).for_each(report);
+            for change in self.changes.drain(..) {
+                report(change);
+            }
         }
     }
 
@@ -248,6 +287,7 @@ impl Tree {
             if self.mainline { directory.kind.attributes_in_kernel() } else { directory.kind.attributes };
         let dir = Dir::new(directory.kind, attributes, default, now.unix.into());
         let id = self.insert(parent, name, DIR_MODE, Body::Dir(dir), now);
+
         for (name, group) in &directory.groups {
             if let Ok(name) = Name::new(name.as_bytes()) {
                 self.insert_dir(id, name, group, true, now);
@@ -267,6 +307,7 @@ impl Tree {
     fn insert(&mut self, parent: ItemId, name: Name, mode: u16, body: Body, now: Now) -> ItemId {
         let id = self.next_id();
         self.next += 1;
+
         if let Ok(Entry { meta, body: Body::Dir(dir), .. }) = self.items.entry_mut(parent) {
             let is_dir = matches!(body, Body::Dir(_));
             dir.by_name.insert(name.clone(), if is_dir { Object::Dir(id) } else { Object::Link(id) });
@@ -274,6 +315,7 @@ impl Tree {
             dir.subdirs += u32::from(is_dir);
             meta.touch(now.unix.into());
         }
+
         let meta = Meta::new(mode, self.owner, now.unix.into());
         let entry = Entry { name: Some(name.clone()), parent: Some(parent), meta, body };
         self.items.insert(id, entry);
@@ -286,13 +328,17 @@ impl Tree {
         let Ok(Entry { parent: Some(parent), name: Some(name), body, .. }) = self.items.entry(id) else {
             return;
         };
-        let (parent, name, is_dir) = (*parent, name.clone(), matches!(body, Body::Dir(_)));
+        let parent = *parent;
+        let name = name.clone();
+        let is_dir = matches!(body, Body::Dir(_));
+
         if let Ok(Entry { meta, body: Body::Dir(dir), .. }) = self.items.entry_mut(parent) {
             dir.by_name.remove(&name);
             dir.by_age.remove(id);
             dir.subdirs -= u32::from(is_dir);
             meta.touch(now.unix.into());
         }
+
         let mut items = Vec::with_capacity(1);
         self.items.remove_recursively(id, &mut items);
         self.changes.push(Change::Removed { parent, name, items });

@@ -94,6 +94,7 @@ impl Op<'_> {
             path
         };
         let attribute = |item, number| items.object_path(Object::Attribute(item, number));
+
         Some(match *self {
             Op::Accessed(_) => return None,
             Op::Stat(object) => ("stat", items.object_path(object), None),
