@@ -26,27 +26,19 @@ pub(crate) fn error_context(
     machines: &StateMachines,
     consumers: &Consumers,
 ) -> Option<String> {
-    // For a store or an rmdir, `item` is the directory that the call acts on. For other calls, `item` is the
-    // parent of the new entry. `value` is the written data or the entry's name.
-    let (item, value, target) = match *op {
-        Op::Store { item, data, .. } => (item, data, None),
-        Op::Mkdir { dir, name } | Op::Forbidden { dir, name, .. } => (dir, name, None),
-        Op::Rmdir { dir, name } => match items.child(dir, name)? {
-            Object::Dir(item) => (item, name, None),
-            Object::Attribute(..) | Object::Link(_) => return None,
-        },
-        Op::Symlink { dir, name, target } => match target {
-            Ok(Object::Dir(target)) => (dir, name, Some(target)),
-            // The driver could not resolve the symlink's target, and has explained why. Use that explanation
-            // only if the errors match, because the call may have failed an earlier check in the tree.
-            Err(error) if error.refusal == refusal => return error.detail.map(Into::into),
-            Ok(Object::Attribute(..) | Object::Link(_)) | Err(_) => (dir, name, None),
-        },
-        _ => return None,
-    };
+    // The driver could not resolve the symlink's target, and has explained why. Use that explanation only if
+    // the errors match, because the call may have failed an earlier check in the tree.
+    if let Op::Symlink { target: Err(error), .. } = op {
+        if error.refusal == refusal {
+            return error.detail.map(Into::into);
+        }
+    }
+
+    let Operands { item, value, target } = Operands::of(op, items)?;
     let cluster = machines.nodes.cluster();
     let node = machines.nodes.node(item);
     let region = |id| machines.heartbeat.layer.by_id(id);
+
     match refusal {
         Refusal::NameExists => Some(match items.child(item, value)? {
             Object::Dir(_) => "it is a directory".into(),
@@ -56,17 +48,7 @@ pub(crate) fn error_context(
         Refusal::NameTooLong | Refusal::NodeNameTooLong | Refusal::RegionNameTooLong => {
             Some(format!("got {} bytes", value.len()))
         }
-        Refusal::NothingMadeHere | Refusal::NoLinksHere => {
-            let mut description = format!("it is a {}", items.kind(item)?.name);
-            if let Some(region) = region(item) {
-                description += &format!(" in {} heartbeat mode", region.method);
-                let with_links = machines.heartbeat.methods().find(|method| method.region_type().links);
-                if let (Refusal::NoLinksHere, Some(method)) = (refusal, with_links) {
-                    description += &format!("; symlinks require --heartbeat-mode {}", method.name());
-                }
-            }
-            Some(description)
-        }
+        Refusal::NothingMadeHere | Refusal::NoLinksHere => describe_directory(refusal, item, items, machines),
         Refusal::Depended => describe_pins(item, machines, consumers),
         Refusal::LinkedTo => Some(path(items, items.links_to(item)?)),
         Refusal::NotEmpty => {
@@ -106,9 +88,7 @@ pub(crate) fn error_context(
             Some(format!("expected one of {}", machines.heartbeat.available().collect::<Vec<_>>().join(", ")))
         }
         Refusal::OtherVolume(uuid) => Some(format!("the UUID is {uuid}, not {}", region(item)?.name)),
-        Refusal::TargetMissing => {
-            target.filter(|target| items.dropping(*target)).map(|_| "it is being removed".into())
-        }
+        Refusal::TargetMissing => items.dropping(target?).then(|| "it is being removed".into()),
         Refusal::StackInUse => Some(held_by(consumers.total_holders())),
         Refusal::LinkNotToNode => Some(format!("it is a {}", items.kind(target?)?.name)),
         Refusal::NodeLinked => {
@@ -137,6 +117,55 @@ pub(crate) fn error_context(
     }
 }
 
+/// The arguments of a failed call.
+struct Operands<'a> {
+    /// For a store or an rmdir, the directory that the call acts on. Otherwise, the parent of the new entry.
+    item: ItemId,
+    /// The written data or the entry's name.
+    value: &'a [u8],
+    /// The target of a symlink, if it is a directory.
+    target: Option<ItemId>,
+}
+
+impl<'a> Operands<'a> {
+    /// Returns `None` for a call whose failure has no details.
+    #[allow(clippy::wildcard_enum_match_arm, reason = "the other calls have no details")]
+    fn of(op: &Op<'a>, items: &Items) -> Option<Self> {
+        match *op {
+            Op::Store { item, data, .. } => Some(Self { item, value: data, target: None }),
+            Op::Symlink { dir, name, target: Ok(Object::Dir(target)) } => {
+                Some(Self { item: dir, value: name, target: Some(target) })
+            }
+            Op::Symlink { dir, name, .. } | Op::Mkdir { dir, name } | Op::Forbidden { dir, name, .. } => {
+                Some(Self { item: dir, value: name, target: None })
+            }
+            Op::Rmdir { dir, name } => match items.child(dir, name)? {
+                Object::Dir(item) => Some(Self { item, value: name, target: None }),
+                Object::Attribute(..) | Object::Link(_) => None,
+            },
+            _ => None,
+        }
+    }
+}
+
+/// Describes a directory that does not allow mkdir or symlinks.
+fn describe_directory(
+    refusal: Refusal,
+    item: ItemId,
+    items: &Items,
+    machines: &StateMachines,
+) -> Option<String> {
+    let mut description = format!("it is a {}", items.kind(item)?.name);
+    if let Some(region) = machines.heartbeat.layer.by_id(item) {
+        description += &format!(" in {} heartbeat mode", region.method);
+        let with_links = machines.heartbeat.methods().find(|method| method.region_type().links);
+        if let (Refusal::NoLinksHere, Some(method)) = (refusal, with_links) {
+            description += &format!("; symlinks require --heartbeat-mode {}", method.name());
+        }
+    }
+    Some(description)
+}
+
 fn path(items: &Items, item: ItemId) -> String {
     crate::escape::escape_bytes(&items.path(item))
 }
@@ -148,6 +177,7 @@ fn describe_pins(item: ItemId, machines: &StateMachines, consumers: &Consumers) 
     if is_node && holders == 0 && machines.nodes.local_node().is_some_and(|local| local.id != item) {
         return Some("o2net has a connection to this node".into());
     }
+
     let mut reasons = Vec::new();
     if is_node {
         let regions = machines.heartbeat.layer.regions();
@@ -161,6 +191,7 @@ fn describe_pins(item: ItemId, machines: &StateMachines, consumers: &Consumers) 
             });
         }
     }
+
     match holders {
         0 if reasons.is_empty() => reasons.push("pinned by global heartbeat".into()),
         0 => {}
@@ -177,8 +208,9 @@ fn held_by(consumers: usize) -> String {
 }
 
 fn relative_path(items: &Items, dir: ItemId, entry: ItemId) -> String {
-    let (above, path) = (items.path(dir), items.path(entry));
-    let rest = path.strip_prefix(&above[..]).unwrap_or(&path);
+    let prefix = items.path(dir);
+    let path = items.path(entry);
+    let rest = path.strip_prefix(&prefix[..]).unwrap_or(&path);
     crate::escape::escape_bytes(rest.strip_prefix(b"/").unwrap_or(rest))
 }
 

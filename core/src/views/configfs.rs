@@ -62,31 +62,15 @@ impl Subsystem for StackSubsystem<'_> {
         id: ItemId,
     ) -> Result<NewDirectory, Refusal> {
         match Directory::of(cx.items.kind(parent).ok_or(Refusal::Gone)?) {
-            Some(Directory::Clusters) => {
-                let heartbeat = self.machines.heartbeat.active().ok_or(Refusal::NoMethod)?.group_type();
-                self.machines.nodes.make_cluster(id, name)?;
-                let nodes = NewDirectory::plain(Directory::Nodes.kind());
-                let groups = Vec::from([("node", nodes), ("heartbeat", NewDirectory::plain(heartbeat))]);
-                return Ok(NewDirectory { kind: Directory::Cluster.kind(), groups });
-            }
+            Some(Directory::Clusters) => self.make_cluster(id, name),
             Some(Directory::Nodes) => {
                 self.machines.nodes.make_node(id, name)?;
-                return Ok(NewDirectory::plain(Directory::Node.kind()));
+                Ok(NewDirectory::plain(Directory::Node.kind()))
             }
-            Some(Directory::Cluster | Directory::Node | Directory::Other) => {
-                return Err(Refusal::NothingMadeHere);
-            }
-            None => {}
+            Some(Directory::Cluster | Directory::Node | Directory::Other) => Err(Refusal::NothingMadeHere),
+            // The parent is `heartbeat`, whose kind belongs to the method.
+            None => self.make_region(cx, id, name),
         }
-        if name.as_bytes().len() > REGION_NAME_MAX {
-            return Err(Refusal::RegionNameTooLong);
-        }
-        let (method, method_cx) = self.machines.active_method(cx.call, self.effects)?;
-        method.make_region(method_cx, id, name)?;
-        let region = method.region_type();
-        self.machines.heartbeat.region_made(id, name);
-        self.effects.push(Effect::RegionMade(id));
-        Ok(NewDirectory::plain(region))
     }
 
     fn defer_removal(&mut self, item: ItemId) -> bool {
@@ -116,7 +100,9 @@ impl Subsystem for StackSubsystem<'_> {
             View::Sysfs => return self.show_sysfs(kind, attribute, out),
             View::Debugfs => return self.show_debugfs(cx, item, attribute, out),
         }
-        let (nodes, heartbeat) = (&self.machines.nodes, &self.machines.heartbeat);
+
+        let nodes = &self.machines.nodes;
+        let heartbeat = &self.machines.heartbeat;
         match Directory::of(kind) {
             Some(Directory::Clusters) => match ClustersFile::at(attribute)? {
                 ClustersFile::Mode => heartbeat.show_active(out),
@@ -142,8 +128,10 @@ impl Subsystem for StackSubsystem<'_> {
     ) -> Result<Stored, Refusal> {
         let kind = cx.items.kind(item).ok_or(Refusal::Gone)?;
         if self.view == View::Sysfs {
-            return self.store_sysfs(kind, attribute, data).map(|()| Stored::Done);
+            self.store_sysfs(kind, attribute, data)?;
+            return Ok(Stored::Done);
         }
+
         let Self { machines, effects, .. } = self;
         match Directory::of(kind) {
             Some(Directory::Clusters) => match ClustersFile::at(attribute)? {
@@ -157,21 +145,7 @@ impl Subsystem for StackSubsystem<'_> {
                 return machines.nodes.store_node(cx.call, item, NodeFile::at(attribute)?, data, effects);
             }
             Some(Directory::Nodes | Directory::Other) => return Err(Refusal::Gone),
-            None => {
-                let stored = if let Some((method, method_cx)) = machines.region_method(item, cx.call, effects)
-                {
-                    method.store(method_cx, Some(item), attribute, data)?
-                } else {
-                    let (method, method_cx) = machines.active_method(cx.call, effects)?;
-                    method.store(method_cx, None, attribute, data)?
-                };
-                if let Stored::Ignored(rule) = stored {
-                    let number = u8::try_from(attribute).unwrap_or(u8::MAX);
-                    let path = cx.items.object_path(Object::Attribute(item, number));
-                    effects.note(Note::Ignored { path, value: data.to_vec(), rule, caller: cx.call.caller });
-                }
-                return Ok(stored);
-            }
+            None => return self.store_heartbeat(cx, item, attribute, data),
         }
         Ok(Stored::Done)
     }
@@ -180,7 +154,9 @@ impl Subsystem for StackSubsystem<'_> {
         // There is only one cluster, so there is no need to check that the node and the region belong to the
         // same cluster.
         let node = self.machines.nodes.node(target).ok_or(Refusal::LinkNotToNode)?;
-        let (name, num) = (node.name.clone(), node.num);
+        let name = node.name.clone();
+        let num = node.num;
+
         let (method, method_cx) =
             self.machines.region_method(source, cx.call, self.effects).ok_or(Refusal::NoLinksHere)?;
         method.allow_link(method_cx, source, &name, num)
@@ -192,5 +168,55 @@ impl Subsystem for StackSubsystem<'_> {
         if let Some((method, method_cx)) = self.machines.region_method(source, cx.call, self.effects) {
             method.drop_link(method_cx, source, node);
         }
+    }
+}
+
+impl StackSubsystem<'_> {
+    fn make_cluster(&mut self, id: ItemId, name: &Name) -> Result<NewDirectory, Refusal> {
+        let heartbeat = self.machines.heartbeat.active().ok_or(Refusal::NoMethod)?.group_type();
+        self.machines.nodes.make_cluster(id, name)?;
+
+        let nodes = NewDirectory::plain(Directory::Nodes.kind());
+        let groups = Vec::from([("node", nodes), ("heartbeat", NewDirectory::plain(heartbeat))]);
+        Ok(NewDirectory { kind: Directory::Cluster.kind(), groups })
+    }
+
+    fn make_region(&mut self, cx: &Context<'_>, id: ItemId, name: &Name) -> Result<NewDirectory, Refusal> {
+        if name.as_bytes().len() > REGION_NAME_MAX {
+            return Err(Refusal::RegionNameTooLong);
+        }
+
+        let (method, method_cx) = self.machines.active_method(cx.call, self.effects)?;
+        method.make_region(method_cx, id, name)?;
+        let region = method.region_type();
+
+        self.machines.heartbeat.region_made(id, name);
+        self.effects.push(Effect::RegionMade(id));
+        Ok(NewDirectory::plain(region))
+    }
+
+    /// Passes a write to the heartbeat method. `item` is a region or the `heartbeat` directory.
+    fn store_heartbeat(
+        &mut self,
+        cx: &Context<'_>,
+        item: ItemId,
+        attribute: usize,
+        data: &[u8],
+    ) -> Result<Stored, Refusal> {
+        let Self { machines, effects, .. } = self;
+        let stored = match machines.region_method(item, cx.call, effects) {
+            Some((method, method_cx)) => method.store(method_cx, Some(item), attribute, data)?,
+            None => {
+                let (method, method_cx) = machines.active_method(cx.call, effects)?;
+                method.store(method_cx, None, attribute, data)?
+            }
+        };
+
+        if let Stored::Ignored(rule) = stored {
+            let number = u8::try_from(attribute).unwrap_or(u8::MAX);
+            let path = cx.items.object_path(Object::Attribute(item, number));
+            effects.note(Note::Ignored { path, value: data.to_vec(), rule, caller: cx.call.caller });
+        }
+        Ok(stored)
     }
 }

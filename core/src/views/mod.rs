@@ -51,6 +51,7 @@ impl Views {
             cluster_stack: INITIAL_CLUSTER_STACK,
         };
         views.config.set_order(order);
+
         // Discard the changes from building the trees. Nothing is cached yet, so nothing needs invalidation.
         views.take_changes(|_, _| {});
         views

@@ -55,15 +55,21 @@ kinds! {
 }
 
 pub(super) fn tree(owner: Owner, mainline: bool, now: Now) -> Tree {
+    let o2cb = |directory: Directory| NewDirectory {
+        kind: directory.kind(),
+        groups: Vec::from([("logmask", NewDirectory::plain(Directory::Logmask.kind()))]),
+    };
+    let ocfs2 = NewDirectory::plain(Directory::Ocfs2.kind());
+    let fs = NewDirectory {
+        kind: Directory::Plain.kind(),
+        groups: Vec::from([("o2cb", o2cb(Directory::O2cb)), ("ocfs2", ocfs2)]),
+    };
+
+    // Adding cannot fail, because the tree is empty.
     let mut tree = Tree::new(owner, 4096, now).with_sysfs_rules();
-    let plain = |directory: Directory| NewDirectory::plain(directory.kind());
-    let with = |directory: Directory, groups| NewDirectory { kind: directory.kind(), groups };
-    let o2cb = |directory| with(directory, Vec::from([("logmask", plain(Directory::Logmask))]));
-    let fs = Vec::from([("o2cb", o2cb(Directory::O2cb)), ("ocfs2", plain(Directory::Ocfs2))]);
-    let old = (!mainline).then(|| ("o2cb", o2cb(Directory::OldO2cb)));
-    for (name, made) in [("fs", with(Directory::Plain, fs))].into_iter().chain(old) {
-        // This cannot fail, because the tree is empty.
-        let _ = tree.add(ItemId::ROOT, name, &made, now);
+    let _ = tree.add(ItemId::ROOT, "fs", &fs, now);
+    if !mainline {
+        let _ = tree.add(ItemId::ROOT, "o2cb", &o2cb(Directory::OldO2cb), now);
     }
     tree
 }
@@ -112,11 +118,14 @@ impl StackSubsystem<'_> {
         data: &[u8],
     ) -> Result<(), Refusal> {
         match Directory::of(kind).ok_or(Refusal::Gone)? {
-            Directory::Logmask => return self.machines.logmask.set(Subject::at(attribute)?, data),
-            Directory::OldO2cb => return self.machines.select_method(data, self.effects),
-            Directory::Ocfs2 => {}
-            Directory::Plain | Directory::O2cb => return Err(Refusal::NoStore),
+            Directory::Logmask => self.machines.logmask.set(Subject::at(attribute)?, data),
+            Directory::OldO2cb => self.machines.select_method(data, self.effects),
+            Directory::Ocfs2 => self.store_cluster_stack(data),
+            Directory::Plain | Directory::O2cb => Err(Refusal::NoStore),
         }
+    }
+
+    fn store_cluster_stack(&mut self, data: &[u8]) -> Result<(), Refusal> {
         let label = <[u8; 4]>::try_from(chomp(data)).map_err(|_| Refusal::BadStackLabel)?;
         if label.contains(&0) {
             return Err(Refusal::BadStackLabel);
@@ -124,6 +133,7 @@ impl StackSubsystem<'_> {
         if label != *self.cluster_stack && self.is_stack_in_use() {
             return Err(Refusal::StackInUse);
         }
+
         *self.cluster_stack = label;
         Ok(())
     }

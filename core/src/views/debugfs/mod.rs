@@ -89,7 +89,8 @@ impl StackSubsystem<'_> {
         attribute: usize,
         out: &mut Vec<u8>,
     ) -> Result<(), Refusal> {
-        match Directory::of(cx.items.kind(item).ok_or(Refusal::Gone)?).ok_or(Refusal::Gone)? {
+        let kind = cx.items.kind(item).ok_or(Refusal::Gone)?;
+        match Directory::of(kind).ok_or(Refusal::Gone)? {
             Directory::O2hb => self.show_o2hb(O2hbFile::at(attribute)?, out),
             Directory::O2net => o2net::show(self.machines, o2net::File::at(attribute)?, out),
             Directory::Region => {

@@ -24,8 +24,16 @@ pub(super) fn show(machines: &StateMachines, file: File, out: &mut Vec<u8>) {
     let with_socket = machines.net.status().filter(|peer| peer.made.is_some());
     match file {
         File::ConnectedNodes => line(out, machines.net.connected()),
-        File::Stats => with_socket.for_each(|peer| show_stats(&peer, out)),
-        File::SockContainers => with_socket.for_each(|peer| show_sock_container(machines, &peer, out)),
+        File::Stats => {
+            for peer in with_socket {
+                show_stats(&peer, out);
+            }
+        }
+        File::SockContainers => {
+            for peer in with_socket {
+                show_sock_container(machines, &peer, out);
+            }
+        }
         // The kernel lists the threads that are blocked in a send. uo2cb never blocks in a send.
         File::SendTracking => {}
     }
@@ -42,14 +50,18 @@ fn show_sock_container(machines: &StateMachines, peer: &PeerStatus, out: &mut Ve
     let local = machines.nodes.local_node().and_then(Node::endpoint);
     let node = machines.nodes.node_by_num(peer.num).and_then(Node::endpoint);
     let (Some(local), Some(node), Some(outbound)) = (local, node, peer.made) else { return };
+
     let ephemeral_port = peer.port.unwrap_or_default();
     let (local_port, remote_port) =
         if outbound { (ephemeral_port, node.port) } else { (local.port, ephemeral_port) };
+
     let usecs = |at: Option<Instant>| at.map_or(0, |at| at.since_start().as_micros());
-    let (heard, last) = (usecs(peer.heard), peer.counters.last);
+    let heard = usecs(peer.heard);
+    let last = peer.counters.last;
     let handshake_ok = matches!(peer.phase, PeerPhase::Connected | PeerPhase::Silent);
     let handled = usecs(last.map(|last| last.at));
     let kind = last.map(|last| last.kind);
+
     // The kernel prints a pointer or `(____ptrval____)` here. The value has no use, so print the node number
     // instead.
     line(out, format_args!("{}:", peer.num));
