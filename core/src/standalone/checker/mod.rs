@@ -9,7 +9,16 @@
 //! neither time limits nor cooperation from the stack. Its violations are classified as [`Violation::Alive`],
 //! [`Violation::Unknown`] and [`Violation::FormerLife`].
 //!
-//! Liveness goals are checked only on request. See [`Checker::expect`].
+//! The checker counts each node's boots, and stamps each link with its target's count. A boot or a crash
+//! discards the node's own tree. Only two events can then break the invariant:
+//!
+//! - A node joins. It and every member must already have links for each other. A missing link is `Unknown`.
+//!   A link with an old stamp is `FormerLife`, if its target was a member before its last boot.
+//! - A member removes a link with a current stamp while the target is a member. This is `Alive`.
+//!
+//! Liveness goals are checked only on request, one at a time (see [`Checker::expect`]). The goal's conditions
+//! are evaluated after each event and timeout. The goal is reached once they have held for
+//! `GOAL_SETTLE_TIME`. It is missed if a condition is unmet at or after the deadline.
 //!
 //! A driver passes in the [`Event`]s of all nodes in one causal order, and collects the violations with
 //! [`Checker::poll_verdict`]. [`Engine`](crate::Engine) does not use this module, because an engine knows
@@ -149,18 +158,19 @@ impl Violation {
 
     /// The nodes involved in the violation.
     pub fn nodes(&self) -> NodeSet {
-        let (goal, unmet) = match self {
+        match self {
             Self::Alive { by, of } | Self::Unknown { by, of, .. } | Self::FormerLife { by, of, .. } => {
-                return [*by, *of].into_iter().collect();
+                [*by, *of].into_iter().collect()
             }
-            Self::Ended { on } => return [*on].into_iter().collect(),
-            Self::Late(goal, unmet) => (goal, unmet),
-        };
-        let of = |condition: &UnmetCondition| match condition {
-            UnmetCondition::Off(node) | UnmetCondition::Out(node) => [*node; 2],
-            UnmetCondition::Missing(on, of) | UnmetCondition::Left(on, of) => [*on, *of],
-        };
-        unmet.iter().flat_map(of).chain(goal.dead()).collect()
+            Self::Ended { on } => [*on].into_iter().collect(),
+            Self::Late(goal, unmet) => {
+                let nodes_of = |condition: &UnmetCondition| match condition {
+                    UnmetCondition::Off(node) | UnmetCondition::Out(node) => [*node; 2],
+                    UnmetCondition::Missing(on, of) | UnmetCondition::Left(on, of) => [*on, *of],
+                };
+                unmet.iter().flat_map(nodes_of).chain(goal.dead()).collect()
+            }
+        }
     }
 }
 
@@ -186,7 +196,7 @@ impl LivenessGoal {
     }
 }
 
-/// An unmet condition of an [`LivenessGoal`].
+/// An unmet condition of a [`LivenessGoal`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum UnmetCondition {
     /// The given node is not running.
@@ -279,6 +289,18 @@ pub struct Checker {
 struct Incarnations(BTreeMap<NodeNum, (u32, bool)>);
 
 impl Incarnations {
+    fn boot(&mut self, node: NodeNum) {
+        let (boot_count, running) = self.0.entry(node).or_default();
+        *boot_count += 1;
+        *running = true;
+    }
+
+    fn stop(&mut self, node: NodeNum) {
+        if let Some((_, running)) = self.0.get_mut(&node) {
+            *running = false;
+        }
+    }
+
     /// The number of a node's current or last incarnation, or 0 if it has never started.
     fn of(&self, node: NodeNum) -> u32 {
         self.0.get(&node).map_or(0, |(boot_count, _)| *boot_count)
@@ -296,8 +318,7 @@ impl Checker {
         match event {
             Event::Started(node) => {
                 self.node_down(node);
-                let incarnation = self.incarnations.0.entry(node).or_default();
-                *incarnation = (incarnation.0 + 1, true);
+                self.incarnations.boot(node);
             }
             Event::Ended(node) => self.node_down(node),
             Event::StackEnded(on) => {
@@ -322,19 +343,18 @@ impl Checker {
                     self.regions.entry(name.clone()).or_default();
                 }
                 for (name, region) in &mut self.regions {
-                    let all = links.iter().filter(|(of, _)| of == name).map(|(_, node)| *node);
-                    region.replace_links(node, all, &self.incarnations);
+                    let targets = links.iter().filter(|(region, _)| region == name).map(|(_, node)| *node);
+                    region.replace_links(node, targets, &self.incarnations);
                 }
             }
             Event::Linked(_) | Event::Unlinked(_) | Event::Found(..) => return,
         }
+
         self.handle_timeout(now);
     }
 
     fn node_down(&mut self, node: NodeNum) {
-        if let Some((_, running)) = self.incarnations.0.get_mut(&node) {
-            *running = false;
-        }
+        self.incarnations.stop(node);
         for region in self.regions.values_mut() {
             region.forget(node);
             region.unmount(node);
@@ -392,6 +412,7 @@ impl Checker {
         for (name, _) in &required {
             self.regions.entry(name.clone()).or_default();
         }
+
         self.expected =
             Some(PendingGoal { goal, required, outdated, deadline: now.after(limit), reached: None });
         self.reached = None;

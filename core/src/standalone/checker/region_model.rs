@@ -46,6 +46,7 @@ impl Region {
         if on != of {
             return Vec::new();
         }
+
         self.first_joined.entry(on).or_insert(incarnations.of(on));
         let others = self.members().filter(|other| *other != on);
         let pairs = others.flat_map(|other| [(other, on), (on, other)]);
@@ -65,6 +66,7 @@ impl Region {
         let Some(linked_incarnation) = self.links.get(&(by, of)) else {
             return Some(Violation::Unknown { came, by, of });
         };
+
         let current = incarnations.of(of);
         // A link that predates its target's last boot is a violation only if the target was a member before
         // that boot. A node that was never a member has left nothing to recover.
@@ -75,6 +77,7 @@ impl Region {
     pub(super) fn unlink(&mut self, on: NodeNum, of: NodeNum, incarnations: &Incarnations) -> Vec<Violation> {
         let linked_incarnation = self.links.remove(&(on, of));
         self.has_been_left |= on == of;
+
         let evicts_live_member = linked_incarnation == Some(incarnations.of(of))
             && on != of
             && self.is_writer(on)
@@ -162,6 +165,7 @@ impl Region {
                 unmet.extend(missing.map(|of| UnmetCondition::Missing(node, *of)));
             }
         }
+
         if is_exact {
             let is_extra = |(on, of): &&(NodeNum, NodeNum)| self.is_member(*on) && !nodes.contains(of);
             unmet.extend(self.links.keys().filter(is_extra).map(left));

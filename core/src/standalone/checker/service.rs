@@ -3,6 +3,17 @@
 //!
 //! The checker allows no overlap, however short. A correct failover starts a service only after the stop or
 //! the fence is confirmed, so instances never overlap, even on a heavily loaded host.
+//!
+//! The checker tracks the nodes on which each instance is active or promoted. These are its two *roles*.
+//!
+//! - After each event, it compares each role with the service's limit. Paused nodes do not count. Any time
+//!   that passes while a role exceeds its limit is a split brain.
+//! - When the fault begins, it records which roles are running, and measures their outages from then on. A
+//!   role has not failed over if it is down when the fault heals, or afterwards in the stable cluster.
+//! - It records the fences after the fault began. They show a fencing race, a fencing loop, or an isolated
+//!   node that fenced the majority.
+//!
+//! [`Checker::end`] turns these records into violations.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -188,27 +199,8 @@ impl Checker {
         match event {
             // A node's last actions may be reported after its power loss. Ignore them.
             Event::Active(node, _) | Event::Promoted(node, _) if self.off.contains(node) => {}
-            Event::Boots(node) => {
-                self.booted = true;
-                self.reset_node(node);
-                self.off.remove(node);
-                if self.fenced.remove(node) {
-                    self.rebooted.insert(node);
-                }
-            }
-            Event::Off(node, by) => {
-                self.reset_node(node);
-                self.off.insert(node);
-                // A node with two power supplies is switched off twice, which counts as one fence.
-                if let Some(by) = by.filter(|_| self.fault.is_some() && !self.fenced.contains(node)) {
-                    self.fenced.insert(node);
-                    self.fences.push(Fence { at: now, by, of: node });
-                    self.fencing_loop |= by != node && self.rebooted.contains(by);
-                }
-                if self.off.len() == self.nodes && self.fault.is_some() && !self.fences.is_empty() {
-                    self.fencing_race.get_or_insert_with(|| self.fences.clone());
-                }
-            }
+            Event::Boots(node) => self.on_boot(node),
+            Event::Off(node, by) => self.on_power_off(now, node, by),
             Event::Pauses(node) => {
                 self.paused.insert(node);
             }
@@ -228,18 +220,10 @@ impl Checker {
                 self.active.entry((instance, true)).or_default().insert(node);
             }
             Event::Demoted(node, instance) => self.remove_role((instance, true), node),
-            Event::Fault(fault) => {
-                self.fault = Some((fault, !self.booted));
-                let active = self.active.iter().filter(|(_, nodes)| !nodes.is_empty());
-                self.down_since =
-                    active.map(|((instance, promoted), _)| ((instance.service, *promoted), None)).collect();
-            }
-            Event::Healed => {
-                let gone = self.down_since.iter().filter(|(_, since)| since.is_some());
-                self.not_failed_over.extend(gone.map(|(role, _)| *role));
-                self.healed = true;
-            }
+            Event::Fault(fault) => self.on_fault(fault),
+            Event::Healed => self.on_healed(),
         }
+
         match event {
             Event::Active(_, of)
             | Event::Inactive(_, of)
@@ -252,7 +236,11 @@ impl Checker {
             | Event::Pauses(_)
             | Event::Resumes(_)
             | Event::Fault(_)
-            | Event::Healed => (0..self.services.len()).for_each(|service| self.update_service(service)),
+            | Event::Healed => {
+                for service in 0..self.services.len() {
+                    self.update_service(service);
+                }
+            }
         }
     }
 
@@ -266,6 +254,52 @@ impl Checker {
             self.unavailable.insert((node, service));
         }
         self.update_service(service);
+    }
+
+    fn on_boot(&mut self, node: NodeNum) {
+        self.booted = true;
+        self.reset_node(node);
+        self.off.remove(node);
+
+        let was_fenced = self.fenced.remove(node);
+        if was_fenced {
+            self.rebooted.insert(node);
+        }
+    }
+
+    fn on_power_off(&mut self, now: Instant, node: NodeNum, fenced_by: Option<NodeNum>) {
+        self.reset_node(node);
+        self.off.insert(node);
+        if self.fault.is_none() {
+            return;
+        }
+
+        if let Some(by) = fenced_by {
+            // A node with two power supplies is switched off twice, which counts as one fence.
+            if !self.fenced.contains(node) {
+                self.fenced.insert(node);
+                self.fences.push(Fence { at: now, by, of: node });
+                self.fencing_loop |= by != node && self.rebooted.contains(by);
+            }
+        }
+
+        if self.off.len() == self.nodes && !self.fences.is_empty() && self.fencing_race.is_none() {
+            self.fencing_race = Some(self.fences.clone());
+        }
+    }
+
+    fn on_fault(&mut self, fault: Fault) {
+        self.fault = Some((fault, !self.booted));
+
+        let active = self.active.iter().filter(|(_, nodes)| !nodes.is_empty());
+        self.down_since =
+            active.map(|((instance, promoted), _)| ((instance.service, *promoted), None)).collect();
+    }
+
+    fn on_healed(&mut self) {
+        let down = self.down_since.iter().filter(|(_, since)| since.is_some());
+        self.not_failed_over.extend(down.map(|(role, _)| *role));
+        self.healed = true;
     }
 
     fn remove_role(&mut self, role: Role, node: NodeNum) {
@@ -288,7 +322,11 @@ impl Checker {
     fn advance_to(&mut self, now: Instant) {
         let before = core::mem::replace(&mut self.now, now);
         let passed = now.since(before);
-        for role @ (instance, promoted) in self.over_limit.iter().filter(|_| !passed.is_zero()) {
+        if passed.is_zero() {
+            return;
+        }
+
+        for role @ (instance, promoted) in &self.over_limit {
             let nodes = self.unpaused(&self.active[role]);
             let new = (NodeSet::EMPTY, before, Duration::ZERO);
             let (on, _, time) = self.split_brain.entry((instance.service, *promoted)).or_insert(new);
@@ -301,17 +339,21 @@ impl Checker {
     fn update_service(&mut self, service: usize) {
         let Some(limits) = self.services.get(service) else { return };
         let roles = (Instance { service, number: 0 }, false)..=(Instance { service, number: u32::MAX }, true);
+
         let mut available = [false; 2];
         for (role @ (_, promoted), nodes) in self.active.range(roles) {
             let nodes = self.unpaused(nodes);
             available[usize::from(*promoted)] |=
                 nodes.iter().any(|node| !self.unavailable.contains(&(node, service)));
-            if nodes.len() > if *promoted { limits.promoted } else { limits.most } {
+
+            let limit = if *promoted { limits.promoted } else { limits.most };
+            if nodes.len() > limit {
                 self.over_limit.insert(*role);
             } else {
                 self.over_limit.remove(role);
             }
         }
+
         for promoted in [false, true] {
             let Some(since) = self.down_since.get_mut(&(service, promoted)) else { continue };
             if !available[usize::from(promoted)] {
@@ -359,46 +401,23 @@ impl Checker {
     /// pending actions after the fault.
     pub fn end(mut self, now: Instant, stable: bool) -> Vec<Violation> {
         self.advance_to(now);
-        let mut violations = Vec::new();
         let (fault, before_first_boot) = self.fault.unwrap_or_default();
-        // Report services that overlapped on the same nodes as one violation.
-        let mut groups = Vec::<(bool, NodeSet, Vec<usize>, Instant, Duration)>::new();
-        for ((service, promoted), (on, since, time)) in core::mem::take(&mut self.split_brain) {
-            match groups.iter_mut().find(|group| (group.0, group.1) == (promoted, on)) {
-                Some(group) => {
-                    group.2.push(service);
-                    (group.3, group.4) = (group.3.min(since), group.4.max(time));
-                }
-                None => groups.push((promoted, on, [service].into(), since, time)),
-            }
+
+        let mut violations = self.split_brain_violations();
+        violations.extend(self.minority_violation(fault));
+        if let Some(fences) = &self.fencing_race {
+            violations.push(Violation::AllDead(fences.clone()));
         }
-        let split_brain =
-            |(promoted, on, services, since, time)| Violation::Twice { services, promoted, on, since, time };
-        violations.extend(groups.into_iter().map(split_brain));
-        if let Some(by) = fault.alone.filter(|_| self.nodes > 2) {
-            let of: NodeSet =
-                self.fences.iter().filter(|one| one.by == by && one.of != by).map(|one| one.of).collect();
-            if !of.is_empty() {
-                violations.push(Violation::Minority { by, of });
-            }
-        }
-        let all_dead = self.all_nodes_were_off();
-        violations.extend(self.fencing_race.take().map(Violation::AllDead));
-        if !fault.returns && self.goes_on() {
+        if self.fencing_loop && !fault.returns {
             violations.push(Violation::Loop(self.fences.clone()));
         }
-        let mut no_failover = BTreeMap::<(bool, bool), Vec<usize>>::new();
-        for (role @ (service, promoted), since) in self.down_since.iter().filter(|_| !all_dead) {
-            if self.not_failed_over.contains(role) || self.healed && stable && since.is_some() {
-                no_failover.entry((*promoted, since.is_none())).or_default().push(*service);
-            }
+        if !self.all_nodes_were_off() {
+            violations.extend(self.failover_violations(stable));
         }
-        for ((promoted, back), services) in no_failover {
-            violations.push(Violation::Nobody { services, promoted, back });
-        }
+
         // Report the services that never started. If the fault began before the first boot, report them only
         // after it has healed, because the fault may keep them from starting.
-        let never: Vec<_> = self.never().filter(|at| self.services[*at].expected).collect();
+        let never: Vec<_> = self.never().filter(|service| self.services[*service].expected).collect();
         if !never.is_empty() && (!before_first_boot || self.healed) {
             violations.push(Violation::Start(never));
         }
@@ -406,6 +425,63 @@ impl Checker {
             violations.push(Violation::Rest);
         }
         violations
+    }
+
+    /// Services that overlapped in the same role and on the same nodes make up one violation.
+    fn split_brain_violations(&self) -> Vec<Violation> {
+        struct Overlap {
+            services: Vec<usize>,
+            promoted: bool,
+            on: NodeSet,
+            since: Instant,
+            time: Duration,
+        }
+
+        let mut overlaps = Vec::<Overlap>::new();
+        for (&(service, promoted), &(on, since, time)) in &self.split_brain {
+            match overlaps.iter_mut().find(|overlap| overlap.promoted == promoted && overlap.on == on) {
+                Some(overlap) => {
+                    overlap.services.push(service);
+                    overlap.since = overlap.since.min(since);
+                    overlap.time = overlap.time.max(time);
+                }
+                None => overlaps.push(Overlap { services: [service].into(), promoted, on, since, time }),
+            }
+        }
+
+        let violation = |Overlap { services, promoted, on, since, time }| Violation::Twice {
+            services,
+            promoted,
+            on,
+            since,
+            time,
+        };
+        overlaps.into_iter().map(violation).collect()
+    }
+
+    /// Checks whether the isolated node fenced other nodes. A cluster of two nodes has no minority.
+    fn minority_violation(&self, fault: Fault) -> Option<Violation> {
+        let by = fault.alone?;
+        if self.nodes <= 2 {
+            return None;
+        }
+
+        let fences = self.fences.iter().filter(|fence| fence.by == by && fence.of != by);
+        let of: NodeSet = fences.map(|fence| fence.of).collect();
+        (!of.is_empty()).then_some(Violation::Minority { by, of })
+    }
+
+    /// The roles that did not fail over, grouped by role and by whether they were running in the end.
+    fn failover_violations(&self, stable: bool) -> impl Iterator<Item = Violation> {
+        let mut groups = BTreeMap::<(bool, bool), Vec<usize>>::new();
+        for (&(service, promoted), down_since) in &self.down_since {
+            let back = down_since.is_none();
+            let stayed_down = self.healed && stable && !back;
+            if stayed_down || self.not_failed_over.contains(&(service, promoted)) {
+                groups.entry((promoted, back)).or_default().push(service);
+            }
+        }
+        groups.into_iter().map(|((promoted, back), services)| Violation::Nobody { services, promoted, back })
     }
 }
 
