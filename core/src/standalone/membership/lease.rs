@@ -48,6 +48,7 @@ impl Lease {
         if now < due {
             return None;
         }
+
         self.echo = Echo { number: self.echo.number + 1, sent: now, returned: false };
         Some(Message::Echo(self.echo.number))
     }

@@ -50,7 +50,7 @@ pub enum ReportedLink {
 
 impl View {
     pub(super) fn link_state(&self, incarnation: Incarnation) -> Option<ReportedLink> {
-        self.links.iter().find(|(linked, _)| *linked == incarnation).map(|(_, seen)| *seen)
+        self.links.iter().find(|(linked, _)| *linked == incarnation).map(|(_, state)| *state)
     }
 }
 
@@ -58,10 +58,6 @@ impl Message {
     /// Encodes the message. Numbers are little-endian, and lists are prefixed with their length.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::from([VERSION]);
-        let incarnation = |out: &mut Vec<u8>, incarnation: &Incarnation| {
-            out.extend(incarnation.node.to_le_bytes());
-            out.extend(incarnation.number.to_le_bytes());
-        };
         match self {
             Self::View(view) => {
                 out.push(0);
@@ -69,17 +65,21 @@ impl Message {
                 out.extend(view.ring.seq.to_le_bytes());
                 out.extend(view.number.to_le_bytes());
                 out.extend(view.fence.to_millis().to_le_bytes());
+
                 out.extend((view.links.len() as u32).to_le_bytes());
-                for (one, seen) in &view.links {
-                    incarnation(&mut out, one);
-                    out.push(*seen as u8);
+                for (incarnation, state) in &view.links {
+                    write_incarnation(&mut out, incarnation);
+                    out.push(*state as u8);
                 }
+
                 out.extend((view.dead.len() as u32).to_le_bytes());
-                view.dead.iter().for_each(|one| incarnation(&mut out, one));
+                for dead in &view.dead {
+                    write_incarnation(&mut out, dead);
+                }
             }
-            Self::Fenced(one, dead) => {
+            Self::Fenced(incarnation, dead) => {
                 out.extend([1, u8::from(*dead)]);
-                incarnation(&mut out, one);
+                write_incarnation(&mut out, incarnation);
             }
             Self::Echo(number) => {
                 out.push(2);
@@ -93,6 +93,7 @@ impl Message {
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut rest = bytes;
         let [VERSION, kind] = take(&mut rest)? else { return None };
+
         let message = match kind {
             0 => Self::View(View {
                 ring: Ring { node: u32::from_le_bytes(take(&mut rest)?), seq: read_u64(&mut rest)? },
@@ -112,6 +113,11 @@ impl Message {
     }
 }
 
+fn write_incarnation(out: &mut Vec<u8>, incarnation: &Incarnation) {
+    out.extend(incarnation.node.to_le_bytes());
+    out.extend(incarnation.number.to_le_bytes());
+}
+
 fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
     let (first, more) = rest.split_first_chunk()?;
     *rest = more;
@@ -127,12 +133,19 @@ fn read_incarnation(rest: &mut &[u8]) -> Option<Incarnation> {
 }
 
 fn read_link_state(rest: &mut &[u8]) -> Option<ReportedLink> {
-    [ReportedLink::Asked, ReportedLink::Up, ReportedLink::Unfenced]
-        .get(usize::from(take::<1>(rest)?[0]))
-        .copied()
+    let [state] = take(rest)?;
+    [ReportedLink::Asked, ReportedLink::Up, ReportedLink::Unfenced].get(usize::from(state)).copied()
 }
 
 fn read_list<T>(rest: &mut &[u8], read_item: impl Fn(&mut &[u8]) -> Option<T>) -> Option<Vec<T>> {
     let count = u32::from_le_bytes(take(rest)?) as usize;
-    (count <= MAX_INCARNATIONS).then(|| (0..count).map(|_| read_item(rest)).collect()).flatten()
+    if count > MAX_INCARNATIONS {
+        return None;
+    }
+
+    let mut list = Vec::new();
+    for _ in 0..count {
+        list.push(read_item(rest)?);
+    }
+    Some(list)
 }

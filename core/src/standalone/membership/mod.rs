@@ -8,6 +8,25 @@
 //!
 //! A node that cannot safely stay up *gives up* the region: it removes its own link and leaves the group.
 //!
+//! # The algorithm
+//!
+//! The cluster engine delivers the group's messages to all members in the same order. There is no leader.
+//! Each member sends its [`View`], and derives its own links from the views that it receives.
+//!
+//! 1. **Join.** The new member sends a view with its incarnation. When every member has sent a view in the
+//!    current ring, each member links the others and reports those links in its next view. The new member
+//!    links itself when all other views show it as up.
+//! 2. **Stay.** With [`Fence::Wait`], a member holds a lease, which it renews by sending echo messages to
+//!    itself. If the lease expires, the member gives up the region.
+//! 3. **Leave.** A member removes its own link, waits until its local consumers have been notified, and
+//!    leaves the group. The other members then remove their links for it.
+//! 4. **Fail.** If a member disappears in any other way, the others mark its incarnation as dead and report
+//!    it in their views. They remove its link when it counts as fenced: its fence is confirmed, the
+//!    [`Fence::Wait`] time has passed, or a member that is up has no link for it.
+//!
+//! Each input first updates the group's state (`group/inputs.rs`). Then the same decisions run in a fixed
+//! order, whatever the input was (`group/decisions.rs`).
+//!
 //! # The rules
 //!
 //! - **No decisions during a ring change.** While rings merge, live nodes disappear and return within

@@ -14,41 +14,28 @@ impl Group {
             Phase::Joining | Phase::Up => {}
             // A departing node still sends its view, because in a new ring the other members wait for every
             // view.
-            Phase::Ending(_) => return self.send_view(),
+            Phase::Ending(_) => {
+                self.send_view();
+                return;
+            }
             Phase::Ended(_) => return,
         }
 
-        if self.lease.is_some_and(|lease| now >= lease.expiry()) && self.links.contains_key(&self.own.node) {
-            // The lease has expired, so give up. The reason is `Unheard` if a member's missing view kept the
-            // lease from being renewed. Otherwise it is `Silent`, which blames the cluster engine.
-            let echo_in_flight = self.lease.is_some_and(|lease| lease.next_echo().is_none());
-            let engine_silent = echo_in_flight || self.is_surely_not_evicted() || self.ring().is_none();
-            return self.begin_departure(Some(if engine_silent { Reason::Silent } else { Reason::Unheard }));
+        if self.is_lease_expired(now) && self.links.contains_key(&self.own.node) {
+            self.begin_departure(Some(self.lease_expiry_reason()));
+            return;
         }
 
         self.fenced.retain(|_, at| now < at.after(FENCE_RETENTION_TIME));
-        match self.ring() {
-            None => return,
-            Some((_, false)) => {
-                self.stable_since = None;
-                if self.links.contains_key(&self.own.node) {
-                    return self.begin_departure(Some(Reason::NoQuorum));
-                }
-                // Without quorum, this node cannot track the other nodes, so remove their links. No local
-                // process uses those links, because this node has not linked itself.
-                self.dead.clear();
-                self.may_have_unknown_members |= !self.links.is_empty();
-                for (node, link) in core::mem::take(&mut self.links) {
-                    if !matches!(link.state, LinkState::Failed(_)) {
-                        self.actions.push_back(Action::Unlink(node));
-                    }
-                }
-                return;
-            }
-            Some((_, true)) => {}
+        let Some((_, quorate)) = self.ring() else { return };
+        if !quorate {
+            self.on_no_quorum();
+            return;
         }
 
-        self.stable_since.get_or_insert(now);
+        if self.stable_since.is_none() {
+            self.stable_since = Some(now);
+        }
         self.restart_waits_after_merge(now);
         self.detect_deaths(now);
         self.remove_links();
@@ -60,11 +47,35 @@ impl Group {
         }
 
         self.send_view();
-        if self.is_surely_not_evicted() {
-            if let Some(lease) = &mut self.lease {
-                if let Some(echo) = lease.send(now) {
-                    self.actions.push_back(Action::Send(echo));
-                }
+        self.send_echo(now);
+    }
+
+    fn is_lease_expired(&self, now: Instant) -> bool {
+        self.lease.is_some_and(|lease| now >= lease.expiry())
+    }
+
+    /// The reason is `Unheard` if a member's missing view kept the lease from being renewed. Otherwise it is
+    /// `Silent`, which blames the cluster engine.
+    fn lease_expiry_reason(&self) -> Reason {
+        let echo_in_flight = self.lease.is_some_and(|lease| lease.next_echo().is_none());
+        let engine_silent = echo_in_flight || self.is_surely_not_evicted() || self.ring().is_none();
+        if engine_silent { Reason::Silent } else { Reason::Unheard }
+    }
+
+    fn on_no_quorum(&mut self) {
+        self.stable_since = None;
+        if self.links.contains_key(&self.own.node) {
+            self.begin_departure(Some(Reason::NoQuorum));
+            return;
+        }
+
+        // Without quorum, this node cannot track the other nodes, so remove their links. No local process uses
+        // those links, because this node has not linked itself.
+        self.dead.clear();
+        self.may_have_unknown_members |= !self.links.is_empty();
+        for (node, link) in core::mem::take(&mut self.links) {
+            if !matches!(link.state, LinkState::Failed(_)) {
+                self.actions.push_back(Action::Unlink(node));
             }
         }
     }
@@ -91,6 +102,7 @@ impl Group {
                 // member's view.
                 Some(view) => view.as_ref().is_none_or(|view| view.number == link.incarnation.number),
             };
+
             // A death that another member has reported also counts, because that member may have noticed it
             // first.
             if !is_alive || self.dead.contains(&link.incarnation) {
@@ -112,14 +124,13 @@ impl Group {
         // Measure the `Fence::Wait` time up to the last lease renewal, not up to now. This node may have been
         // partitioned since the renewal, and a partitioned node cannot conclude that other nodes are gone.
         let lease_start = self.lease.map(|lease| lease.renewed_at());
-        let fence = self.fence;
-        let fenced = &self.fenced;
-        let actions = &mut self.actions;
-        let before = self.links.len();
         let is_fenced = |incarnation: Incarnation, since: Instant| {
-            let waited = matches!((fence, lease_start), (Fence::Wait(time), Some(lease_start)) if lease_start >= since.after(time));
+            let waited = match (self.fence, lease_start) {
+                (Fence::Wait(time), Some(lease_start)) => lease_start >= since.after(time),
+                (Fence::Wait(_), None) | (Fence::Confirm, _) => false,
+            };
             waited
-                || fenced.contains_key(&incarnation)
+                || self.fenced.contains_key(&incarnation)
                 || up_views.iter().any(|view| view.link_state(incarnation).is_none())
         };
 
@@ -130,17 +141,26 @@ impl Group {
                 || !is_fenced(*incarnation, *since)
         });
 
-        self.links.retain(|node, link| {
+        let mut removed = Vec::new();
+        for (&node, link) in &self.links {
             let is_gone = link.dead_since.is_some_and(|since| is_fenced(link.incarnation, since));
+            if !is_gone && !link.left_cleanly {
+                continue;
+            }
+
             if is_gone {
-                actions.push_back(Action::Note(Note::Fenced(*node)));
+                self.actions.push_back(Action::Note(Note::Fenced(node)));
             }
-            if (is_gone || link.left_cleanly) && !matches!(link.state, LinkState::Failed(_)) {
-                actions.push_back(Action::Unlink(*node));
+            if !matches!(link.state, LinkState::Failed(_)) {
+                self.actions.push_back(Action::Unlink(node));
             }
-            !is_gone && !link.left_cleanly
-        });
-        self.view_dirty |= self.links.len() < before;
+            removed.push(node);
+        }
+
+        for node in removed {
+            self.links.remove(&node);
+            self.view_dirty = true;
+        }
     }
 
     fn retry_links(&mut self, now: Instant) {
@@ -197,10 +217,11 @@ impl Group {
             !self.waits_for().is_empty() || self.links.values().any(|link| link.state != LinkState::Created);
         // This node must not link itself if its lease has expired. The check is needed here, because `decide`
         // checks the lease only after this node has its own link.
-        let lease_expired = self.lease.is_some_and(|lease| now >= lease.expiry());
+        let lease_expired = self.is_lease_expired(now);
         if self.phase != Phase::Joining || waits || lease_expired || self.unknown_nodes_may_be_up() {
             return;
         }
+
         self.link(self.incarnation, self.own.pid);
     }
 
@@ -243,14 +264,27 @@ impl Group {
         let links = links.map(|link| (link.incarnation, link_status(link))).collect();
         let dead = self.dead.iter().copied().take(MAX_INCARNATIONS).collect();
         let view = View { ring, number: self.incarnation.number, fence: self.fence, links, dead };
+
         self.view_dirty = false;
         self.actions.push_back(Action::Send(Message::View(view)));
 
         // Members from other rings may have missed a fence confirmation and still be waiting for it.
-        if self.view_sent_in.replace(ring) != Some(ring) {
+        if self.view_sent_in != Some(ring) {
+            self.view_sent_in = Some(ring);
             let fenced =
                 self.fenced.keys().map(|incarnation| Action::Send(Message::Fenced(*incarnation, true)));
             self.actions.extend(fenced);
+        }
+    }
+
+    fn send_echo(&mut self, now: Instant) {
+        if !self.is_surely_not_evicted() {
+            return;
+        }
+        let Some(lease) = &mut self.lease else { return };
+
+        if let Some(echo) = lease.send(now) {
+            self.actions.push_back(Action::Send(echo));
         }
     }
 }

@@ -51,6 +51,7 @@ impl Group {
         let unlinked: Vec<_> = incarnations
             .filter(|incarnation| died(incarnation.node) && !self.has_linked(*incarnation))
             .collect();
+
         for incarnation in unlinked {
             self.await_fence(incarnation, now);
         }

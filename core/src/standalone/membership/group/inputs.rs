@@ -4,7 +4,9 @@ use alloc::vec::Vec;
 
 use super::{Group, LINK_RETRY_INTERVAL, LinkState, Phase};
 use crate::membership::message::MAX_INCARNATIONS;
-use crate::membership::{Action, Departure, Incarnation, Input, Member, Message, Note, Reason, ReportedLink};
+use crate::membership::{
+    Action, Departure, Incarnation, Input, Member, Message, Note, Reason, ReportedLink, Ring, View,
+};
 use crate::time::Instant;
 
 impl Group {
@@ -12,43 +14,28 @@ impl Group {
     pub fn handle(&mut self, now: Instant, input: Input) {
         match input {
             Input::Members { members, left, joined } => {
-                // Ignore the deaths of `newcomers`. These processes never sent a view, so they cannot have
-                // been up.
-                let mut died = left
-                    .iter()
-                    .filter(|(gone, how)| *how != Departure::Left && !self.newcomers.contains(gone));
-                if died.clone().next().is_some() {
-                    self.stable_since = Some(now);
-                }
-                self.may_have_unknown_members |=
-                    died.any(|(gone, _)| self.members.get(gone).is_some_and(Option::is_none));
+                self.record_deaths(&left, now);
                 self.await_fence_of_self_reported(&left, now);
                 self.on_members_changed(members, &left, &joined);
                 self.await_fence_of_peer_reported(&left, now);
             }
             Input::Ring { ring, nodes, whole } => {
-                let last = self.last_ring.replace(ring);
-                let same_ring = self.views().filter(|(member, view)| {
-                    Some(view.ring) == last || self.never_separated.contains(member)
-                });
-                self.never_separated = same_ring.map(|(member, _)| member).collect();
-                self.ring = Some(ring);
+                self.on_ring(ring, nodes);
                 self.ring_has_all_nodes = whole;
-                self.nodes = nodes.into_iter().collect();
-                self.view_dirty = true;
             }
             Input::Quorum(ring, quorate) => self.quorum = Some((ring, quorate)),
             Input::Message(from, message) => self.on_message(now, from, message),
             Input::Fenced(node) => {
                 for (incarnation, dead) in self.fence_targets(node) {
-                    if self.record_fence(incarnation, dead, now) {
+                    let applies = self.record_fence(incarnation, dead, now);
+                    if applies {
                         self.actions.push_back(Action::Send(Message::Fenced(incarnation, dead)));
                     }
                 }
             }
             Input::Linked(incarnation) => self.set_link_state(incarnation, LinkState::Created),
             Input::Refused(incarnation) => {
-                self.set_link_state(incarnation, LinkState::Failed(now.after(LINK_RETRY_INTERVAL)))
+                self.set_link_state(incarnation, LinkState::Failed(now.after(LINK_RETRY_INTERVAL)));
             }
             Input::Unlinked { used } => {
                 if let Phase::Ending(reason) = self.phase {
@@ -61,6 +48,20 @@ impl Group {
         }
 
         self.decide(now);
+    }
+
+    /// Records that members have died. Call this before their views are discarded.
+    fn record_deaths(&mut self, left: &[(Member, Departure)], now: Instant) {
+        for (member, how) in left {
+            // Ignore the deaths of `newcomers`. These processes never sent a view, so they cannot have been up.
+            if *how == Departure::Left || self.newcomers.contains(member) {
+                continue;
+            }
+
+            self.stable_since = Some(now);
+            let sent_no_view = self.members.get(member).is_some_and(Option::is_none);
+            self.may_have_unknown_members |= sent_no_view;
+        }
     }
 
     fn on_members_changed(
@@ -108,64 +109,21 @@ impl Group {
         }
     }
 
+    fn on_ring(&mut self, ring: Ring, nodes: Vec<u32>) {
+        let last = self.last_ring.replace(ring);
+        let same_ring = self
+            .views()
+            .filter(|(member, view)| Some(view.ring) == last || self.never_separated.contains(member));
+        self.never_separated = same_ring.map(|(member, _)| member).collect();
+
+        self.ring = Some(ring);
+        self.nodes = nodes.into_iter().collect();
+        self.view_dirty = true;
+    }
+
     fn on_message(&mut self, now: Instant, from: Member, message: Message) {
         match message {
-            Message::View(view) => {
-                let sender = Incarnation { node: from.node, number: view.number };
-                // Ignore the view's `dead` list if an earlier view in the same ring declared the sender dead.
-                // This rule picks the survivor of a partition under Corosync's `two_node` option. With that
-                // option, both nodes keep quorum and declare each other dead. They receive the views in the
-                // same order, so they agree that the first view wins.
-                let mut earlier = self.members.values().flatten().filter(|other| other.ring == view.ring);
-                // Also ignore the `dead` list if the view is from an earlier ring. The sender will send a new
-                // view in the current ring.
-                let may_evict =
-                    self.ring == Some(view.ring) && !earlier.any(|other| other.dead.contains(&sender));
-                if !self.members.contains_key(&from) {
-                    return;
-                }
-
-                // If the fence policies differ, the member that joined later gives up the region. A sender in
-                // `newcomers` joined after this node, and detects the mismatch itself. Any other sender
-                // counts as earlier if this node is still joining.
-                if view.fence != self.fence && self.phase == Phase::Joining && !self.newcomers.contains(&from)
-                {
-                    return self.begin_departure(Some(Reason::OtherFence(from.node, view.fence)));
-                }
-                if may_evict {
-                    for incarnation in &view.dead {
-                        if *incarnation == self.incarnation {
-                            return self.begin_departure(Some(Reason::Evicted(from.node)));
-                        }
-                        if self.dead.len() < MAX_INCARNATIONS {
-                            self.dead.insert(*incarnation);
-                        }
-                    }
-                }
-
-                // Wait for the fences that other members are waiting for. Skip this node's own view, because
-                // `self.links` has the same information and is more recent.
-                if from != self.own {
-                    for (incarnation, seen) in &view.links {
-                        if *seen == ReportedLink::Unfenced {
-                            self.await_fence(*incarnation, now);
-                        }
-                    }
-                }
-
-                // An incarnation that still sends views has not been fenced.
-                let fenced = self.fenced.remove(&sender).is_some();
-                if !self.dead.contains(&sender) {
-                    // The sender is alive and not considered dead, so no fence will come.
-                    self.awaiting_fence.remove(&sender);
-                    if fenced {
-                        self.actions.push_back(Action::Note(Note::Alive(from.node)));
-                    }
-                }
-
-                self.members.insert(from, Some(view));
-                self.newcomers.remove(&from);
-            }
+            Message::View(view) => self.on_view(now, from, view),
             Message::Fenced(incarnation, dead) => {
                 self.record_fence(incarnation, dead, now);
                 self.view_dirty |= incarnation == self.incarnation;
@@ -181,11 +139,77 @@ impl Group {
         }
     }
 
+    fn on_view(&mut self, now: Instant, from: Member, view: View) {
+        if !self.members.contains_key(&from) {
+            return;
+        }
+        let sender = Incarnation { node: from.node, number: view.number };
+
+        // If the fence policies differ, the member that joined later gives up the region. A sender in
+        // `newcomers` joined after this node, and detects the mismatch itself. Any other sender counts as
+        // earlier if this node is still joining.
+        if view.fence != self.fence && self.phase == Phase::Joining && !self.newcomers.contains(&from) {
+            self.begin_departure(Some(Reason::OtherFence(from.node, view.fence)));
+            return;
+        }
+
+        if self.may_evict(sender, view.ring) {
+            for incarnation in &view.dead {
+                if *incarnation == self.incarnation {
+                    self.begin_departure(Some(Reason::Evicted(from.node)));
+                    return;
+                }
+                if self.dead.len() < MAX_INCARNATIONS {
+                    self.dead.insert(*incarnation);
+                }
+            }
+        }
+
+        // Wait for the fences that other members are waiting for. Skip this node's own view, because
+        // `self.links` has the same information and is more recent.
+        if from != self.own {
+            for (incarnation, state) in &view.links {
+                if *state == ReportedLink::Unfenced {
+                    self.await_fence(*incarnation, now);
+                }
+            }
+        }
+
+        // An incarnation that still sends views has not been fenced.
+        let was_fenced = self.fenced.remove(&sender).is_some();
+        if !self.dead.contains(&sender) {
+            // The sender is alive and not considered dead, so no fence will come.
+            self.awaiting_fence.remove(&sender);
+            if was_fenced {
+                self.actions.push_back(Action::Note(Note::Alive(from.node)));
+            }
+        }
+
+        self.members.insert(from, Some(view));
+        self.newcomers.remove(&from);
+    }
+
+    /// Whether the `dead` list counts in a view that `sender` sent in `ring`.
+    fn may_evict(&self, sender: Incarnation, ring: Ring) -> bool {
+        // Ignore a view from an earlier ring. The sender will send a new view in the current ring.
+        if self.ring != Some(ring) {
+            return false;
+        }
+
+        // Ignore the list if an earlier view in the same ring declared the sender dead. This rule picks the
+        // survivor of a partition under Corosync's `two_node` option. With that option, both nodes keep quorum
+        // and declare each other dead. They receive the views in the same order, so they agree that the first
+        // view wins.
+        !self.views().any(|(_, earlier)| earlier.ring == ring && earlier.dead.contains(&sender))
+    }
+
     fn set_link_state(&mut self, incarnation: Incarnation, state: LinkState) {
         let link = self.links.get_mut(&incarnation.node).filter(|link| link.incarnation == incarnation);
         let Some(link) = link else { return };
+
         link.state = state;
         self.view_dirty |= state == LinkState::Created;
+
         if incarnation.node == self.own.node && state == LinkState::Created && self.phase == Phase::Joining {
             self.phase = Phase::Up;
         }

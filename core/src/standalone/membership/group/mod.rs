@@ -1,4 +1,4 @@
-//! The membership state machine for one region on one node.
+//! The membership state machine for one region on one node. The [parent module](super) describes the protocol.
 
 mod decisions;
 mod fences;
@@ -188,10 +188,13 @@ impl Group {
         if matches!(self.phase, Phase::Ending(_) | Phase::Ended(_)) {
             return;
         }
+
         if let Some(reason) = reason {
             self.actions.push_back(Action::Note(Note::GivenUp(reason)));
         }
-        if self.links.remove(&self.own.node).is_some_and(|link| !matches!(link.state, LinkState::Failed(_))) {
+
+        let own_link = self.links.remove(&self.own.node);
+        if own_link.is_some_and(|link| !matches!(link.state, LinkState::Failed(_))) {
             self.phase = Phase::Ending(reason);
             self.actions.push_back(Action::Unlink(self.own.node));
         } else {

@@ -1,4 +1,4 @@
-//! What the members' views prove: who is up, and whether any member can have evicted this node.
+//! What the members' views prove: which nodes are up, and whether any member can have evicted this node.
 
 use super::Group;
 use crate::membership::{Incarnation, Member, ReportedLink, View};
