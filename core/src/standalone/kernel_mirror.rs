@@ -10,7 +10,9 @@
 //!   slot since.
 //! - A new generation in a live node's slot marks the node as dead for one cycle.
 //!
-//! [`SyntheticHeartbeat`] avoids all three, for any sequence and timing of changes.
+//! [`SyntheticHeartbeat`] avoids all three, for any sequence and timing of changes. A node keeps one
+//! generation while it heartbeats. Its final block waits until the kernel has seen it live and has read its
+//! slot again. After that block, the slot is not written until the kernel sees the node as dead.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -104,24 +106,30 @@ impl SyntheticHeartbeat {
         self.kernel = kernel;
         self.seq = next_seq(self.seq, unix);
         let seq = self.seq;
+
         for node in up.iter().filter(|node| *node != self.own) {
             self.slots.entry(node).or_insert(Phase::Beating { generation: seq, beats_left: None });
         }
+
+        // Forget the nodes that have finished leaving. A node that is up again starts anew in the next step.
+        self.slots.retain(|node, phase| *phase != Phase::Leaving || kernel.live.contains(*node));
+
         let mut blocks = Vec::new();
-        self.slots.retain(|node, phase| {
-            let live = kernel.live.contains(*node);
-            let Phase::Beating { generation, beats_left } = phase else { return live };
-            let remaining =
-                beats_left.map_or(MIN_KERNEL_BEATS_BEFORE_LEAVE, |count| count.saturating_sub(beats));
-            *beats_left = live.then_some(remaining);
-            let last = !up.contains(*node) && *beats_left == Some(0);
-            let generation = if last { 0 } else { *generation };
+        for (&node, phase) in &mut self.slots {
+            let Phase::Beating { generation, beats_left } = phase else { continue };
+            let remaining = match *beats_left {
+                Some(count) => count.saturating_sub(beats),
+                None => MIN_KERNEL_BEATS_BEFORE_LEAVE,
+            };
+            *beats_left = kernel.live.contains(node).then_some(remaining);
+
+            let is_final = !up.contains(node) && *beats_left == Some(0);
+            let generation = if is_final { 0 } else { *generation };
             blocks.push(Block { seq, node: node.get(), generation, dead_ms: DEAD_MS });
-            if last {
+            if is_final {
                 *phase = Phase::Leaving;
             }
-            true
-        });
+        }
         blocks
     }
 

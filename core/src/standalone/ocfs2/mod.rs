@@ -149,12 +149,14 @@ const MAX_BLOCK_SIZE: usize = 4096;
 const MAX_DIRECTORY_BLOCKS: u32 = 8192;
 
 const SUPERBLOCK_BLOCK: u64 = 2;
+
 mod feature {
     pub(super) const HEARTBEAT_ONLY: u32 = 0x2;
     pub(super) const UNFINISHED: u32 = 0x4 | 0x20;
     pub(super) const LOCAL_MOUNT: u32 = 0x8;
     pub(super) const STACK: u32 = 0x80 | 0x4000;
 }
+
 const GLOBAL_HEARTBEAT_FLAG: u8 = 1;
 const INODE_VALID_FLAG: u32 = 1;
 const INODE_HEARTBEAT_FLAG: u32 = 0x200;
@@ -162,8 +164,9 @@ const INLINE_DATA_FLAG: u16 = 1;
 const S_IFMT: u16 = 0o170_000;
 const S_IFDIR: u16 = 0o040_000;
 const S_IFREG: u16 = 0o100_000;
-/// The offset of the first extent record in an inode, and the size of a record.
-const EXTENT_RECORDS: (usize, usize) = (0xd0, 16);
+/// The offset of the first extent record in an inode.
+const EXTENT_RECORDS_OFFSET: usize = 0xd0;
+const EXTENT_RECORD_LEN: usize = 16;
 const INLINE_DATA_OFFSET: usize = 0xc8;
 const DIR_ENTRY_HEADER_LEN: usize = 12;
 
@@ -176,12 +179,14 @@ const DIR_ENTRY_HEADER_LEN: usize = 12;
 pub fn heartbeat_area<E>(read: impl FnMut(u64, &mut [u8]) -> Result<usize, E>) -> Result<Area, AreaError<E>> {
     let mut block = [0; MAX_BLOCK_SIZE];
     let mut volume = Volume::find(read, &mut block)?;
+
     let inode = volume.read_inode(&mut block, Part::Directory, volume.directory)?;
     let found = volume.find_heartbeat_inode(inode)?.ok_or(AreaError::Broken {
         part: Part::Directory,
         block: volume.directory,
         what: "no entry for the heartbeat file",
     })?;
+
     let inode = volume.read_inode(&mut block, Part::Heartbeat, found)?;
     volume.area(inode, found)
 }
@@ -199,6 +204,7 @@ pub fn superblock<E>(
         let bytes = block.get(at..at + length).unwrap_or_default();
         bytes.split(|byte| *byte == 0).next().unwrap_or_default()
     };
+
     let features = u32_at(&block, 0xe0).unwrap_or(0);
     let has = |feature| features & feature != 0;
     let users = if has(feature::HEARTBEAT_ONLY) {
@@ -206,7 +212,8 @@ pub fn superblock<E>(
     } else if has(feature::LOCAL_MOUNT) {
         Users::OneMachine
     } else if has(feature::STACK) {
-        let (stack, name) = (text(0x160, 4), text(0x168, 16));
+        let stack = text(0x160, 4);
+        let name = text(0x168, 16);
         let is_alphanumeric = |text: &[u8]| !text.is_empty() && text.iter().all(u8::is_ascii_alphanumeric);
         if !is_alphanumeric(stack) || name.is_empty() || (stack == b"o2cb" && !is_alphanumeric(name)) {
             let what = "invalid cluster stack or cluster name";
@@ -220,6 +227,7 @@ pub fn superblock<E>(
     } else {
         Users::AnyCluster
     };
+
     Ok(Superblock {
         uuid: Uuid(volume.uuid),
         label: escape_bytes(text(0x110, 64)),
@@ -254,13 +262,33 @@ struct Volume<R> {
 #[derive(Clone, Copy)]
 struct Inode<'a>(&'a [u8]);
 
+/// A run of contiguous clusters in a file (`ocfs2_extent_rec`).
+struct Extent {
+    /// The position of the first cluster in the file.
+    file_cluster: u32,
+    clusters: u16,
+    /// The first block on the volume.
+    block: u64,
+}
+
+impl Extent {
+    fn decode(record: &[u8]) -> Option<Self> {
+        Some(Self {
+            file_cluster: u32_at(record, 0)?,
+            clusters: u16_at(record, 4)?,
+            block: u64_at(record, 8)?,
+        })
+    }
+}
+
 impl<E, R: FnMut(u64, &mut [u8]) -> Result<usize, E>> Volume<R> {
     /// Probes for the superblock, and leaves it in the buffer `block`.
     fn find(mut read: R, block: &mut [u8; MAX_BLOCK_SIZE]) -> Result<Self, AreaError<E>> {
         for block_bits in BLOCK_BITS {
             let bytes = &mut block[..1 << block_bits];
-            let complete =
-                read(SUPERBLOCK_BLOCK << block_bits, bytes).map_err(AreaError::Read)? == bytes.len();
+            let count = read(SUPERBLOCK_BLOCK << block_bits, bytes).map_err(AreaError::Read)?;
+            let complete = count == bytes.len();
+
             // Skip a superblock whose recorded block size differs from the size being probed. Such a
             // superblock is left over from an earlier mkfs.
             if complete && bytes.starts_with(b"OCFSV2\0\0") && u32_at(bytes, 0xf8) == Some(block_bits) {
@@ -276,6 +304,7 @@ impl<E, R: FnMut(u64, &mut [u8]) -> Result<usize, E>> Volume<R> {
         if !CLUSTER_BITS.contains(&cluster_bits) {
             return Err(broken("cluster size out of range"));
         }
+
         let clusters = u32_at(bytes, 0x14).unwrap_or(0);
         Ok(Self {
             read,
@@ -297,12 +326,14 @@ impl<E, R: FnMut(u64, &mut [u8]) -> Result<usize, E>> Volume<R> {
         if block <= SUPERBLOCK_BLOCK || block >= self.blocks {
             return Err(broken("outside the volume"));
         }
+
         let bytes = &mut into[..1 << self.block_bits];
         // The shift does not overflow: there are fewer than 2^32 clusters, of 2^20 bytes at most.
-        match (self.read)(block << self.block_bits, bytes).map_err(AreaError::Read)? {
-            count if count == bytes.len() => Ok(bytes),
-            _ => Err(broken("beyond the end of the device")),
+        let count = (self.read)(block << self.block_bits, bytes).map_err(AreaError::Read)?;
+        if count != bytes.len() {
+            return Err(broken("beyond the end of the device"));
         }
+        Ok(bytes)
     }
 
     fn read_inode<'a>(
@@ -312,6 +343,7 @@ impl<E, R: FnMut(u64, &mut [u8]) -> Result<usize, E>> Volume<R> {
         block: u64,
     ) -> Result<Inode<'a>, AreaError<E>> {
         let bytes = self.read_block(into, part, block)?;
+
         let (mode, flags) = match part {
             Part::Heartbeat => (S_IFREG, INODE_VALID_FLAG | INODE_HEARTBEAT_FLAG),
             Part::Directory | Part::Superblock => (S_IFDIR, INODE_VALID_FLAG),
@@ -331,16 +363,19 @@ impl<E, R: FnMut(u64, &mut [u8]) -> Result<usize, E>> Volume<R> {
             let data = inode.inline_data().ok_or_else(|| broken(at, "inline data longer than the block"))?;
             return find_heartbeat_entry(data).map_err(|what| broken(at, what));
         }
+
         let mut blocks_left = inode.size() >> self.block_bits;
         let mut reads_left = MAX_DIRECTORY_BLOCKS;
         let mut buffer = [0; MAX_BLOCK_SIZE];
-        for (_, clusters, first) in inode.extents().map_err(|what| broken(at, what))? {
-            let count = u64::from(clusters) << (self.cluster_bits - self.block_bits);
-            for block in (0..count).map_while(|block| first.checked_add(block)) {
+        for extent in inode.extents().map_err(|what| broken(at, what))? {
+            let count = u64::from(extent.clusters) << (self.cluster_bits - self.block_bits);
+            for block in (0..count).map_while(|index| extent.block.checked_add(index)) {
                 if blocks_left == 0 || reads_left == 0 {
                     return Ok(None);
                 }
-                (blocks_left, reads_left) = (blocks_left - 1, reads_left - 1);
+                blocks_left -= 1;
+                reads_left -= 1;
+
                 let bytes = self.read_block(&mut buffer, Part::Directory, block)?;
                 if let Some(found) = find_heartbeat_entry(bytes).map_err(|what| broken(block, what))? {
                     return Ok(Some(found));
@@ -352,17 +387,20 @@ impl<E, R: FnMut(u64, &mut [u8]) -> Result<usize, E>> Volume<R> {
 
     fn area(&self, inode: Inode<'_>, at: u64) -> Result<Area, AreaError<E>> {
         let broken = |what| AreaError::Broken { part: Part::Heartbeat, block: at, what };
-        let first = inode.extents().map_err(broken)?.next();
-        let (0, clusters @ 1.., block) = first.ok_or_else(|| broken("empty"))? else {
+        let first = inode.extents().map_err(broken)?.next().ok_or_else(|| broken("empty"))?;
+        let Extent { file_cluster: 0, clusters: clusters @ 1.., block } = first else {
             return Err(broken("does not start with an extent"));
         };
+
         let bytes = inode.size().min(u64::from(clusters) << self.cluster_bits);
         let end = block.checked_add(bytes.div_ceil(1 << self.block_bits));
         if block <= SUPERBLOCK_BLOCK || end.is_none_or(|end| end > self.blocks) {
             return Err(broken("outside the volume"));
         }
+
         let offset = block << self.block_bits;
-        let (block_size, cluster_size) = (1 << self.block_bits, 1 << self.cluster_bits);
+        let block_size = 1 << self.block_bits;
+        let cluster_size = 1 << self.cluster_bits;
         if bytes == 0 || offset % u64::from(cluster_size) != 0 {
             return Err(broken("empty or not aligned to a cluster boundary"));
         }
@@ -384,17 +422,17 @@ impl<'a> Inode<'a> {
         self.0.get(INLINE_DATA_OFFSET..INLINE_DATA_OFFSET.checked_add(capacity)?)
     }
 
-    /// The extents of the file: first cluster in the file, number of clusters, first block on the volume.
-    fn extents(self) -> Result<impl Iterator<Item = (u32, u16, u64)>, &'static str> {
-        let (start, length) = EXTENT_RECORDS;
+    fn extents(self) -> Result<impl Iterator<Item = Extent>, &'static str> {
         if self.is_inline() || u16_at(self.0, 0xc0) != Some(0) {
             return Err("expected a flat extent list");
         }
-        let used = usize::from(u16_at(self.0, 0xc4).unwrap_or(0)) * length;
-        let records = self.0.get(start..start + used).ok_or("too many extents for the inode")?;
-        Ok(records
-            .chunks_exact(length)
-            .filter_map(|record| Some((u32_at(record, 0)?, u16_at(record, 4)?, u64_at(record, 8)?))))
+
+        let used = usize::from(u16_at(self.0, 0xc4).unwrap_or(0)) * EXTENT_RECORD_LEN;
+        let records = self
+            .0
+            .get(EXTENT_RECORDS_OFFSET..EXTENT_RECORDS_OFFSET + used)
+            .ok_or("too many extents for the inode")?;
+        Ok(records.chunks_exact(EXTENT_RECORD_LEN).filter_map(Extent::decode))
     }
 }
 
@@ -406,6 +444,7 @@ fn find_heartbeat_entry(mut bytes: &[u8]) -> Result<Option<u64>, &'static str> {
         if length < DIR_ENTRY_HEADER_LEN || length % 4 != 0 || length > bytes.len() {
             return Err("invalid directory entry length");
         }
+
         let (entry, rest) = bytes.split_at(length);
         let inode = u64_at(entry, 0).unwrap_or(0);
         let name = entry.get(DIR_ENTRY_HEADER_LEN..DIR_ENTRY_HEADER_LEN + usize::from(entry[10]));
