@@ -100,9 +100,8 @@ impl NewDirectory {
 
 /// Declares the attributes of a directory kind as an enum, with one variant per attribute.
 ///
-/// The enum gets a constant `ATTRIBUTES`, which is the list for
-/// [`ItemType::attributes`]. It also gets a function `at`, which maps an index in
-/// that list to a variant.
+/// The enum gets a constant `ATTRIBUTES`, which is the list for [`ItemType::attributes`]. It also gets a
+/// function `at`, which maps an index in that list to a variant.
 macro_rules! files {
     ($(#[$doc:meta])* $vis:vis enum $name:ident { $($variant:ident = $attribute:expr,)* }) => {
         $(#[$doc])*

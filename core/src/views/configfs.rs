@@ -43,7 +43,8 @@ kinds! {
 pub(super) fn tree(owner: Owner, mainline: bool, now: Now) -> Tree {
     let mut tree = Tree::new(owner, 4096, now).with_mainline(mainline);
     // This cannot fail, because the tree is empty.
-    let _ = tree.add(ItemId::ROOT, "cluster", &NewDirectory::plain(Directory::Clusters.kind()), now);
+    let added = tree.add(ItemId::ROOT, "cluster", &NewDirectory::plain(Directory::Clusters.kind()), now);
+    debug_assert!(added.is_ok());
     tree
 }
 

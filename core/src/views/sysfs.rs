@@ -67,9 +67,11 @@ pub(super) fn tree(owner: Owner, mainline: bool, now: Now) -> Tree {
 
     // Adding cannot fail, because the tree is empty.
     let mut tree = Tree::new(owner, 4096, now).with_sysfs_rules();
-    let _ = tree.add(ItemId::ROOT, "fs", &fs, now);
+    let added = tree.add(ItemId::ROOT, "fs", &fs, now);
+    debug_assert!(added.is_ok());
     if !mainline {
-        let _ = tree.add(ItemId::ROOT, "o2cb", &o2cb(Directory::OldO2cb), now);
+        let added = tree.add(ItemId::ROOT, "o2cb", &o2cb(Directory::OldO2cb), now);
+        debug_assert!(added.is_ok());
     }
     tree
 }

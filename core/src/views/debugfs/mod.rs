@@ -60,7 +60,8 @@ impl Debugfs {
         let o2hb = tree
             .add(ItemId::ROOT, "o2hb", &NewDirectory::plain(Directory::O2hb.kind()), now)
             .unwrap_or(ItemId::ROOT);
-        let _ = tree.add(ItemId::ROOT, "o2net", &NewDirectory::plain(Directory::O2net.kind()), now);
+        let added = tree.add(ItemId::ROOT, "o2net", &NewDirectory::plain(Directory::O2net.kind()), now);
+        debug_assert!(added.is_ok());
         Self { tree, o2hb, regions: BTreeMap::new(), dirs: BTreeMap::new() }
     }
 
