@@ -18,21 +18,21 @@ pub(crate) struct PendingStore {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Pending {
+pub(crate) struct DeferredReplies {
     pub(crate) stores: BTreeMap<RequestId, PendingStore>,
     /// The rmdir calls that are waiting, by item. An rmdir waits for the pending writes to the item's
     /// attributes. For a region, it also waits for the current heartbeat cycle.
     pub(crate) removals: BTreeMap<ItemId, (RequestId, Caller)>,
     /// Results that are known but not yet sent, each with an event number. A result is sent once all events
     /// with a lower number have been delivered.
-    pub(crate) answers: BTreeMap<RequestId, (u64, Result<Reply, Refusal>)>,
+    pub(crate) replies: BTreeMap<RequestId, (u64, Result<Reply, Refusal>)>,
     /// Removals whose reply must also wait until the region has written its final block.
-    pub(crate) stopping: Vec<RequestId>,
+    pub(crate) blocked_rmdirs: Vec<RequestId>,
 }
 
-impl Pending {
+impl DeferredReplies {
     pub(crate) fn len(&self) -> usize {
-        self.stores.len() + self.removals.len() + self.answers.len()
+        self.stores.len() + self.removals.len() + self.replies.len()
     }
 
     pub(crate) fn cancel_removal(&mut self, request: RequestId) -> Option<(ItemId, Caller)> {
@@ -41,18 +41,18 @@ impl Pending {
     }
 
     /// Records that the rmdir `request` no longer waits for its region to write the final block.
-    pub(crate) fn stopped(&mut self, request: RequestId) {
-        self.stopping.retain(|stopping| *stopping != request);
+    pub(crate) fn unblock_rmdir(&mut self, request: RequestId) {
+        self.blocked_rmdirs.retain(|stopping| *stopping != request);
     }
 
     /// Emits the replies that are ready, in request order. `delivered` is the number of the first event that
     /// has not been delivered yet.
     pub(crate) fn send_ready_replies(&mut self, delivered: u64, actions: &mut VecDeque<Action>) {
-        if self.answers.is_empty() {
+        if self.replies.is_empty() {
             return;
         }
-        let stopping = &self.stopping;
-        self.answers.retain(|request, (events, result)| {
+        let stopping = &self.blocked_rmdirs;
+        self.replies.retain(|request, (events, result)| {
             let waits = *events > delivered || stopping.contains(request);
             if !waits {
                 actions.push_back(Action::Reply { request: *request, result: result.clone() });

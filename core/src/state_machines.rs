@@ -49,7 +49,7 @@ impl StateMachines {
         call: Call,
         effects: &'a mut Effects,
     ) -> Option<(&'a mut dyn Method, Context<'a>)> {
-        let (method, layer) = self.heartbeat.named_mut(name)?;
+        let (method, layer) = self.heartbeat.by_name_mut(name)?;
         Some((method, Context { call, layer, nodes: &self.nodes, effects }))
     }
 
@@ -60,7 +60,7 @@ impl StateMachines {
         mut f: impl FnMut(&mut dyn Method, Context<'_>),
     ) {
         let nodes = &self.nodes;
-        self.heartbeat.each(|method, layer| f(method, Context { call, layer, nodes, effects }));
+        self.heartbeat.for_each_method(|method, layer| f(method, Context { call, layer, nodes, effects }));
     }
 
     fn timing(&self) -> Timing {
@@ -102,13 +102,13 @@ impl StateMachines {
     }
 
     /// Call this once the listening socket is bound.
-    pub(crate) fn start_listening(&mut self, now: Instant, own: NodeNum, effects: &mut Effects) {
+    pub(crate) fn start_listening(&mut self, now: Instant, local: NodeNum, effects: &mut Effects) {
         let timing = self.timing();
         if let Some(delay) = timing.quorum_delay {
-            self.quorum.start(own, now, delay.saturating_add(timing.idle), effects);
+            self.quorum.start(local, now, delay.saturating_add(timing.idle), effects);
         }
         let up = self.heartbeat.layer.fill_node_map(None);
-        self.with_net(now, effects, |net, cx| net.start(own, &up, cx));
+        self.with_net(now, effects, |net, cx| net.start(local, &up, cx));
     }
 
     pub(crate) fn stop_listening(&mut self, now: Instant, effects: &mut Effects) {

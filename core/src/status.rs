@@ -42,7 +42,7 @@ pub struct Status {
 
 impl Status {
     /// The status, with an empty list of regions.
-    pub(crate) fn overview(machines: &StateMachines, consumers: &Consumers) -> Self {
+    pub(crate) fn without_regions(machines: &StateMachines, consumers: &Consumers) -> Self {
         let heartbeat = &machines.heartbeat;
         let cluster = machines.nodes.cluster().map(|cluster| ClusterStatus {
             name: cluster.name.clone(),

@@ -30,27 +30,27 @@ pub(crate) enum Scope {
 }
 
 #[derive(Debug)]
-struct Queued {
+struct QueuedEvent {
     event: Event,
     /// How the heartbeat method reports the event, or `None` if the method hides it. Some methods report only
     /// when a node joins its first region or leaves its last one.
-    reporting: Option<EventScope>,
+    reported_scope: Option<EventScope>,
 }
 
-impl Queued {
+impl QueuedEvent {
     fn is_for(&self, scope: Scope) -> bool {
-        match (scope, self.reporting) {
+        match (scope, self.reported_scope) {
             (Scope::EachRegion, _) => true,
             (Scope::Region(held), Some(EventScope::Regions)) => {
                 self.event.region.as_ref().is_some_and(|region| region.id == held)
             }
-            (Scope::Everything | Scope::Region(_), reporting) => reporting.is_some(),
+            (Scope::Everything | Scope::Region(_), reported_scope) => reported_scope.is_some(),
         }
     }
 
     /// The event as delivered to a callback with this scope.
     fn for_scope(&self, scope: Scope) -> Event {
-        let with_region = scope == Scope::EachRegion || self.reporting == Some(EventScope::Regions);
+        let with_region = scope == Scope::EachRegion || self.reported_scope == Some(EventScope::Regions);
         Event { region: self.event.region.clone().filter(|_| with_region), ..self.event.clone() }
     }
 }
@@ -79,12 +79,12 @@ pub(crate) enum Step {
 
 /// A consumer that has received the event at the head of the queue but has not yet acknowledged it.
 #[derive(Debug)]
-struct Running {
+struct RunningCallback {
     consumer: ConsumerId,
     priority: i32,
     deadline: Option<Instant>,
     /// Whether the deadline has been extended because its expiry was detected late.
-    extended: bool,
+    had_grace_period: bool,
 }
 
 /// If a timeout is noticed more than this long after its deadline, this process is assumed to have stalled.
@@ -102,18 +102,18 @@ const SLOW_TIMEOUT_DIVISOR: u32 = 16;
 pub(crate) struct Delivery {
     /// The callbacks, in delivery order.
     callbacks: Vec<Callback>,
-    queue: VecDeque<Queued>,
+    queue: VecDeque<QueuedEvent>,
     /// The callbacks that have not yet received the event at the head of the queue, in delivery order.
     remaining: VecDeque<Callback>,
     /// The consumers whose acknowledgement is outstanding. The list has more than one entry only after a
     /// consumer was slow. All entries have the same priority.
-    running: Vec<Running>,
+    running: Vec<RunningCallback>,
     /// The time at which the first consumer in `running` starts to count as slow. `None` if that consumer is
     /// already slow or has no timeout, or if `running` is empty.
     slow_at: Option<Instant>,
     /// Whether delivery of the event at the head of the queue has begun, so that `remaining` is filled.
     head_started: bool,
-    next_number: u64,
+    next_event_number: u64,
 }
 
 impl Delivery {
@@ -143,14 +143,14 @@ impl Delivery {
     /// is no copy if that scope does not include the event.
     pub(crate) fn queue(&mut self, edge: NodeEdge, wants_copy: bool) -> Option<Event> {
         let NodeEdge { edge, node, region, whole, telling, cause, at } = edge;
-        let reporting = (whole || telling == EventScope::Regions).then_some(telling);
-        if reporting.is_none() && !self.has_each_region_callback() {
+        let reported_scope = (whole || telling == EventScope::Regions).then_some(telling);
+        if reported_scope.is_none() && !self.has_each_region_callback() {
             return None;
         }
-        let event = Event { number: self.next_number, edge, node, region: Some(region), cause, at };
-        self.next_number += 1;
-        let queued = Queued { event, reporting };
-        let reported = reporting.filter(|_| wants_copy).map(|_| queued.for_scope(Scope::Everything));
+        let event = Event { number: self.next_event_number, edge, node, region: Some(region), cause, at };
+        self.next_event_number += 1;
+        let queued = QueuedEvent { event, reported_scope };
+        let reported = reported_scope.filter(|_| wants_copy).map(|_| queued.for_scope(Scope::Everything));
         // Drop the event if no callback is registered. A callback that registers later would not receive it
         // anyway.
         if !self.callbacks.is_empty() {
@@ -159,13 +159,13 @@ impl Delivery {
         reported
     }
 
-    pub(crate) fn next_number(&self) -> u64 {
-        self.next_number
+    pub(crate) fn next_event_number(&self) -> u64 {
+        self.next_event_number
     }
 
     /// Returns the number of the first event that has not been fully delivered.
-    pub(crate) fn delivered(&self) -> u64 {
-        self.queue.front().map_or(self.next_number, |queued| queued.event.number)
+    pub(crate) fn first_undelivered(&self) -> u64 {
+        self.queue.front().map_or(self.next_event_number, |queued| queued.event.number)
     }
 
     /// Returns the next step, or `None` if the queue is empty or acknowledgements are outstanding.
@@ -174,9 +174,9 @@ impl Delivery {
             debug_assert!(self.running.is_empty() && self.slow_at.is_none());
             return None;
         }
-        for running in self.running.iter_mut().filter(|running| !running.extended) {
+        for running in self.running.iter_mut().filter(|running| !running.had_grace_period) {
             if running.deadline.is_some_and(|deadline| deadline.after(STALL_THRESHOLD) < now) {
-                (running.deadline, running.extended) = (Some(now.after(STALL_GRACE_PERIOD)), true);
+                (running.deadline, running.had_grace_period) = (Some(now.after(STALL_GRACE_PERIOD)), true);
             }
         }
         if let Some(consumer) = self.overdue(now).next() {
@@ -206,7 +206,7 @@ impl Delivery {
                 if self.running.is_empty() {
                     self.slow_at = timeout.map(|timeout| now.after(timeout / SLOW_TIMEOUT_DIVISOR));
                 }
-                self.running.push(Running { consumer, priority, deadline, extended: false });
+                self.running.push(RunningCallback { consumer, priority, deadline, had_grace_period: false });
                 return Some(Step::Deliver(consumer, queued.for_scope(scope)));
             }
             self.queue.pop_front();
@@ -217,7 +217,8 @@ impl Delivery {
     /// Whether the next callback may run concurrently with the running consumers.
     fn next_may_run_concurrently(&self) -> bool {
         let Some(next) = self.remaining.front() else { return false };
-        let may_overlap = |running: &Running| running.deadline.is_some() && running.priority == next.priority;
+        let may_overlap =
+            |running: &RunningCallback| running.deadline.is_some() && running.priority == next.priority;
         next.ack_timeout.is_some() && self.running.iter().all(may_overlap)
     }
 
@@ -237,12 +238,13 @@ impl Delivery {
 
     /// The consumers whose timeout has expired, and which [`step`](Self::step) would evict now.
     pub(crate) fn overdue(&self, now: Instant) -> impl Iterator<Item = ConsumerId> {
-        let expired = move |running: &&Running| running.deadline.is_some_and(|deadline| deadline <= now);
+        let expired =
+            move |running: &&RunningCallback| running.deadline.is_some_and(|deadline| deadline <= now);
         self.running.iter().filter(expired).map(|running| running.consumer)
     }
 
     /// Moves a consumer's deadline to `until`, if its acknowledgement is outstanding.
-    pub(crate) fn wait_until(&mut self, consumer: ConsumerId, until: Instant) {
+    pub(crate) fn extend_deadline(&mut self, consumer: ConsumerId, until: Instant) {
         for running in self.running.iter_mut().filter(|running| running.consumer == consumer) {
             running.deadline = Some(until);
         }

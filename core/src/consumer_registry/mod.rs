@@ -21,15 +21,15 @@ use crate::tree::Tree;
 pub(crate) struct Consumers {
     pub(crate) delivery: Delivery,
     /// The pins of each consumer that subscribed to a single region.
-    pins: BTreeMap<ConsumerId, Pin>,
+    holds: BTreeMap<ConsumerId, Hold>,
     /// For each region, the number of consumers that hold it.
-    held: BTreeMap<ItemId, u32>,
+    holder_counts: BTreeMap<ItemId, u32>,
 }
 
 /// The region and the local node that a consumer holds. Both count as in use, as if a file system were
 /// mounted on the region.
 #[derive(Clone, Copy, Debug)]
-struct Pin {
+struct Hold {
     region: ItemId,
     /// The name of the region's heartbeat method, which is called when the consumer unsubscribes. The name
     /// cannot be looked up then, because in global mode the region may already have been removed.
@@ -55,7 +55,7 @@ impl Consumers {
         };
         let all = if each_region { Scope::EachRegion } else { Scope::Everything };
         let scope = region.map_or(all, Scope::Region);
-        let first_event = self.delivery.next_number();
+        let first_event = self.delivery.next_event_number();
         self.delivery.register(Callback { consumer, scope, edge, priority, ack_timeout, first_event });
         Ok(machines.heartbeat.layer.initial_node_map(region))
     }
@@ -83,8 +83,8 @@ impl Consumers {
             method.hold(cx, region);
             method.name()
         });
-        self.pins.insert(consumer, Pin { region, method: method.unwrap_or_default(), local });
-        *self.held.entry(region).or_default() += 1;
+        self.holds.insert(consumer, Hold { region, method: method.unwrap_or_default(), local });
+        *self.holder_counts.entry(region).or_default() += 1;
         Ok(region)
     }
 
@@ -96,9 +96,9 @@ impl Consumers {
         now: Now,
     ) {
         self.delivery.unregister(consumer);
-        if let Some(Pin { region, method, local }) = self.pins.remove(&consumer) {
+        if let Some(Hold { region, method, local }) = self.holds.remove(&consumer) {
             effects.push(Effect::Unpin(local));
-            if let Entry::Occupied(mut held) = self.held.entry(region) {
+            if let Entry::Occupied(mut held) = self.holder_counts.entry(region) {
                 *held.get_mut() -= 1;
                 if *held.get() == 0 {
                     held.remove();
@@ -110,21 +110,21 @@ impl Consumers {
         }
     }
 
-    pub(crate) fn all(&self) -> Vec<ConsumerId> {
+    pub(crate) fn ids(&self) -> Vec<ConsumerId> {
         self.delivery.callbacks().iter().map(|callback| callback.consumer).collect()
     }
 
     /// The number of consumers that hold this region, whether or not the heartbeat method has pinned it.
     pub(crate) fn region_holders(&self, region: ItemId) -> u32 {
-        self.held.get(&region).copied().unwrap_or(0)
+        self.holder_counts.get(&region).copied().unwrap_or(0)
     }
 
     pub(crate) fn total_holders(&self) -> usize {
-        self.pins.len()
+        self.holds.len()
     }
 
     /// The number of consumers that hold `item`, which is a region or the local node.
     pub(crate) fn item_holders(&self, item: ItemId) -> usize {
-        self.pins.values().filter(|pin| [pin.region, pin.local].contains(&item)).count()
+        self.holds.values().filter(|hold| [hold.region, hold.local].contains(&item)).count()
     }
 }

@@ -16,7 +16,7 @@ fn event_without_region_reaches_all_consumers() {
     let mut delivery = Delivery::default();
     let region = ItemId(9);
     let register = |delivery: &mut Delivery, consumer, scope, priority| {
-        let first_event = delivery.next_number();
+        let first_event = delivery.next_event_number();
         delivery.register(Callback { consumer, scope, edge: None, priority, ack_timeout: None, first_event });
     };
     register(&mut delivery, ConsumerId(1), Scope::Region(region), 0);
@@ -39,7 +39,7 @@ fn event_without_region_reaches_all_consumers() {
         delivery.acknowledge(to, 0);
     }
     assert_eq!(delivery.step(Instant::default()), None);
-    assert_eq!(delivery.delivered(), 1);
+    assert_eq!(delivery.first_undelivered(), 1);
     // A consumer with `Scope::EachRegion` receives both events.
     register(&mut delivery, ConsumerId(3), Scope::EachRegion, -1);
     assert_eq!(delivery.queue(edge(false), true), None);

@@ -20,7 +20,7 @@ impl Engine {
     /// handles an input, so that a process detects a long pause before it does anything else.
     pub(super) fn run_due_timers(&mut self, now: Now) {
         if self.rate_limiter.next_timeout().is_some_and(|due| due <= now.mono) {
-            self.rate_limiter.take_due(now.mono).into_iter().for_each(|note| self.note(note));
+            self.rate_limiter.take_due(now.mono).into_iter().for_each(|note| self.log(note));
         }
         if self.machines.heartbeat.next_timeout().is_some_and(|due| due <= now.mono) {
             self.machines.for_each_method(Call::internal(now), &mut self.effects, |method, cx| {
@@ -89,10 +89,10 @@ impl Engine {
             Effect::Do(action) => self.actions.push_back(action),
             Effect::Note(note) => {
                 if let Some(note) = self.rate_limiter.filter(now.mono, note) {
-                    self.note(note);
+                    self.log(note);
                 }
             }
-            Effect::Edge(edge) => self.dispatch_edge(now, edge),
+            Effect::Edge(edge) => self.fire_callbacks(now, edge),
             Effect::Connection(node, edge) => {
                 self.machines.notify_quorum(now.mono, node, NodeChange::Connection(edge), &mut self.effects);
             }
@@ -132,8 +132,8 @@ impl Engine {
                 self.report_changes(request);
                 self.resume_removal(now, region);
             }
-            Effect::Stopping(request) => self.pending.stopping.push(request),
-            Effect::Stopped(request) => self.pending.stopped(request),
+            Effect::Stopping(request) => self.pending.blocked_rmdirs.push(request),
+            Effect::Stopped(request) => self.pending.unblock_rmdir(request),
             Effect::Pin(item) => self.views.config.pin(item),
             Effect::Unpin(item) => self.views.config.undepend(item),
             Effect::RegionMade(region) => {
@@ -147,7 +147,7 @@ impl Engine {
                     method.stop_all(cx)
                 });
             }
-            Effect::Fence(reason) => self.fence(now, reason),
+            Effect::Fence(reason) => self.self_fence(now, reason),
         }
     }
 
@@ -166,7 +166,7 @@ impl Engine {
     ///
     /// This function does not wait for the consumers. Only the reply to the call that caused the event waits
     /// for their acknowledgements.
-    fn dispatch_edge(&mut self, now: Now, edge: NodeEdge) {
+    fn fire_callbacks(&mut self, now: Now, edge: NodeEdge) {
         if edge.whole {
             let (node, effects) = (edge.node.num, &mut self.effects);
             match edge.edge {
@@ -186,7 +186,7 @@ impl Engine {
         }
     }
 
-    pub(super) fn note(&mut self, note: Note) {
+    pub(super) fn log(&mut self, note: Note) {
         let topic = note.topic();
         if let Some(topic) = topic {
             self.actions.push_back(Action::Watched(topic, note.clone()));
@@ -214,7 +214,7 @@ impl Engine {
 
     /// Self-fences this node and drops all further writes. The driver receives the fence action before every
     /// other pending action except log records.
-    fn fence(&mut self, now: Now, reason: FenceReason) {
+    fn self_fence(&mut self, now: Now, reason: FenceReason) {
         if matches!(self.lifecycle, Lifecycle::Stopped | Lifecycle::Fenced) {
             return;
         }

@@ -16,7 +16,7 @@ use alloc::vec::Vec;
 
 use crate::call_context::Call;
 use crate::consumer_registry::{Consumers, Step};
-use crate::deferred_replies::Pending;
+use crate::deferred_replies::DeferredReplies;
 use crate::driver_interface::{Action, Input};
 use crate::effect::{Effect, Effects};
 use crate::error::Refusal;
@@ -75,7 +75,7 @@ pub struct Engine {
     views: Views,
     machines: StateMachines,
     consumers: Consumers,
-    pending: Pending,
+    pending: DeferredReplies,
     effects: Effects,
     rate_limiter: RateLimiter,
     actions: VecDeque<Action>,
@@ -97,7 +97,7 @@ impl Engine {
             views: Views::new(config.owner, config.mainline, kernel.order, now),
             machines,
             consumers: Consumers::default(),
-            pending: Pending::default(),
+            pending: DeferredReplies::default(),
             effects: Effects::default(),
             rate_limiter: RateLimiter::default(),
             actions: VecDeque::new(),
@@ -122,9 +122,11 @@ impl Engine {
             self.run_due_timers(now);
         }
         match input {
-            Input::Tree { request, caller, view, op } => self.call(Call { now, caller, request }, view, &op),
-            Input::Cancel(request) => self.cancel(now, request),
-            Input::Listening { request, result } => self.listening(now, request, result),
+            Input::Tree { request, caller, view, op } => {
+                self.handle_tree_op(Call { now, caller, request }, view, &op)
+            }
+            Input::Cancel(request) => self.cancel_request(now, request),
+            Input::Listening { request, result } => self.handle_listen_result(now, request, result),
             Input::Disk(region, result) => self.dispatch_disk_result(now, region, result),
             Input::Net(event) => {
                 self.machines.with_net(now.mono, &mut self.effects, |net, cx| net.handle(event, cx));
@@ -135,14 +137,14 @@ impl Engine {
             Input::Shutdown if self.lifecycle != Lifecycle::Running => {}
             Input::Shutdown => self.shut_down(now),
         }
-        self.finish(now);
+        self.finish_input(now);
     }
 
     /// Runs the timers that are due.
     pub fn handle_timeout(&mut self, now: Now) {
         debug_assert!(self.actions.is_empty(), "not polled to the end: {:?}", self.actions);
         self.run_due_timers(now);
-        self.finish(now);
+        self.finish_input(now);
     }
 
     /// Returns the consumers that have exceeded their acknowledgement timeout, and that the next input would
@@ -153,7 +155,7 @@ impl Engine {
 
     /// Extends the deadline of an [`overdue_consumers`](Self::overdue_consumers) consumer to `until`.
     pub fn extend_deadline(&mut self, consumer: ConsumerId, until: Instant) {
-        self.consumers.delivery.wait_until(consumer, until);
+        self.consumers.delivery.extend_deadline(consumer, until);
     }
 
     /// Returns the time at which to call [`handle_timeout`](Self::handle_timeout) next.
@@ -190,7 +192,7 @@ impl Engine {
     pub fn heartbeat_state(&self) -> HeartbeatState {
         match (self.lifecycle, self.machines.heartbeat.fence_deadlines()) {
             (Lifecycle::Fenced, _) => HeartbeatState::Fenced,
-            (_, Some(good)) => HeartbeatState::Good(good),
+            (_, Some(deadlines)) => HeartbeatState::Good(deadlines),
             (_, None) => HeartbeatState::Unwatched,
         }
     }
@@ -221,7 +223,7 @@ impl Engine {
 
     /// Like [`status`](Self::status), but with an empty list of regions.
     pub fn status_without_regions(&self) -> Status {
-        Status::overview(&self.machines, &self.consumers)
+        Status::without_regions(&self.machines, &self.consumers)
     }
 
     /// The cluster, if there is one.
@@ -236,7 +238,7 @@ impl Engine {
 
     /// The number of heartbeat events queued so far.
     pub fn event_count(&self) -> u64 {
-        self.consumers.delivery.next_number()
+        self.consumers.delivery.next_event_number()
     }
 
     /// Returns up to `count` regions, oldest first. If `after` is given, the list starts after that region,
@@ -274,10 +276,10 @@ impl Engine {
 
     /// Executes the remaining effects, delivers as many events as possible, and sends the deferred replies
     /// that are ready.
-    fn finish(&mut self, now: Now) {
+    fn finish_input(&mut self, now: Now) {
         self.run_effects(now, None);
-        self.deliver(now);
-        self.pending.send_ready_replies(self.consumers.delivery.delivered(), &mut self.actions);
+        self.deliver_events(now);
+        self.pending.send_ready_replies(self.consumers.delivery.first_undelivered(), &mut self.actions);
         if self.lifecycle == Lifecycle::Stopping && !self.machines.heartbeat.is_stopping() {
             self.lifecycle = Lifecycle::Stopped;
             self.actions.push_back(Action::Stopped);
@@ -286,13 +288,13 @@ impl Engine {
     }
 
     /// Delivers events until the queue is empty or an acknowledgement is outstanding.
-    fn deliver(&mut self, now: Now) {
+    fn deliver_events(&mut self, now: Now) {
         while let Some(step) = self.consumers.delivery.step(now.mono) {
             match step {
                 Step::Deliver(consumer, event) => self.actions.push_back(Action::Deliver { consumer, event }),
                 Step::Evict(consumer, event) => {
                     self.unsubscribe(now, consumer);
-                    self.note(Note::Expelled(consumer, event));
+                    self.log(Note::Expelled(consumer, event));
                     self.actions.push_back(Action::Expelled { consumer });
                 }
             }
@@ -301,7 +303,7 @@ impl Engine {
 
     fn shut_down(&mut self, now: Now) {
         self.lifecycle = Lifecycle::Stopping;
-        for consumer in self.consumers.all() {
+        for consumer in self.consumers.ids() {
             self.unsubscribe(now, consumer);
         }
         self.flush_replies();
@@ -321,7 +323,7 @@ impl Engine {
     /// At shutdown, replies to every request whose result is known, without waiting for consumers or final
     /// heartbeat blocks.
     fn flush_replies(&mut self) {
-        self.pending.stopping.clear();
+        self.pending.blocked_rmdirs.clear();
         self.pending.send_ready_replies(u64::MAX, &mut self.actions);
     }
 }

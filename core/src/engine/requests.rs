@@ -15,10 +15,10 @@ use crate::time::Now;
 use crate::tree::{Answer, Op, Outcome, Tree};
 
 impl Engine {
-    pub(super) fn call(&mut self, call: Call, view: View, op: &Op<'_>) {
+    pub(super) fn handle_tree_op(&mut self, call: Call, view: View, op: &Op<'_>) {
         let Call { now, caller, request } = call;
         let Self { views, machines, consumers, effects, .. } = self;
-        let events = consumers.delivery.next_number();
+        let first_event = consumers.delivery.next_event_number();
         let outcome = match self.lifecycle {
             Lifecycle::Running => views.apply(view, machines, effects, consumers, call, op),
             Lifecycle::Stopping | Lifecycle::Stopped | Lifecycle::Fenced => {
@@ -31,7 +31,7 @@ impl Engine {
                     self.log_failure(view, op, refusal, caller);
                 }
                 self.run_effects(now, Some(request));
-                self.reply_after_delivery(now, events, request, result.map(Reply::Tree));
+                self.reply_after_delivery(now, first_event, request, result.map(Reply::Tree));
             }
             (Outcome::Storing(item), Op::Store { attribute, data, .. }) => {
                 let data = data[..data.len().min(Tree::STORE_MAX)].to_vec();
@@ -63,7 +63,7 @@ impl Engine {
         Some(text)
     }
 
-    pub(super) fn cancel(&mut self, now: Now, request: RequestId) {
+    pub(super) fn cancel_request(&mut self, now: Now, request: RequestId) {
         if let Some((item, caller)) = self.pending.cancel_removal(request) {
             let tree = &mut self.views.config;
             tree.cancel_removal(item);
@@ -78,13 +78,13 @@ impl Engine {
                 method.cancel_removal(item);
             }
         }
-        self.pending.stopped(request);
+        self.pending.unblock_rmdir(request);
         self.machines.for_each_method(Call::internal(now), &mut self.effects, |method, cx| {
             method.cancel_store(cx, request)
         });
     }
 
-    pub(super) fn listening(&mut self, now: Now, request: RequestId, result: Result<(), Errno>) {
+    pub(super) fn handle_listen_result(&mut self, now: Now, request: RequestId, result: Result<(), Errno>) {
         let local = self.machines.nodes.listening(request, result.is_ok());
         if let Some((num, address, port)) =
             local.and_then(|node| Some((node.num?, node.address?, node.port?)))
@@ -100,7 +100,7 @@ impl Engine {
     pub(super) fn complete_store(&mut self, now: Now, request: RequestId, result: Result<(), Refusal>) {
         let Some(PendingStore { item, attribute, data, caller }) = self.pending.stores.remove(&request)
         else {
-            return self.note(Note::Stale(request));
+            return self.log(Note::Stale(request));
         };
         let length = data.len();
         if let Err(refusal) = result {
@@ -108,7 +108,7 @@ impl Engine {
             self.log_failure(View::Config, &store, refusal, caller);
         }
         let Self { views, machines, consumers, effects, pending, .. } = self;
-        let events = consumers.delivery.next_number();
+        let first_event = consumers.delivery.next_event_number();
         let removal = views.config.complete_store(item).and_then(|item| {
             let (request, caller) = pending.removals.remove(&item)?;
             views.finish_removal(machines, effects, consumers, item, Call { now, caller, request });
@@ -122,12 +122,12 @@ impl Engine {
         if self.consumers.delivery.has_each_region_callback() {
             // Starting a region causes events. Reply only after the consumers have received them, because the
             // writing process may rely on that in its next step.
-            self.reply_after_delivery(now, self.consumers.delivery.delivered(), request, result);
+            self.reply_after_delivery(now, self.consumers.delivery.first_undelivered(), request, result);
         } else {
             self.reply(request, result);
         }
         if let Some(removal) = removal {
-            self.reply_after_delivery(now, events, removal, Ok(Reply::Tree(Answer::Done)));
+            self.reply_after_delivery(now, first_event, removal, Ok(Reply::Tree(Answer::Done)));
         }
     }
 
@@ -135,43 +135,49 @@ impl Engine {
     /// the meantime.
     pub(super) fn resume_removal(&mut self, now: Now, region: ItemId) {
         let Self { views, machines, consumers, effects, pending, .. } = self;
-        let events = consumers.delivery.next_number();
+        let first_event = consumers.delivery.next_event_number();
         let Some((request, caller)) = pending.removals.remove(&region) else { return };
         views.finish_removal(machines, effects, consumers, region, Call { now, caller, request });
         self.drain_effects(now, Some(request));
-        self.reply_after_delivery(now, events, request, Ok(Reply::Tree(Answer::Done)));
+        self.reply_after_delivery(now, first_event, request, Ok(Reply::Tree(Answer::Done)));
     }
 
-    /// Replies to `request` once all events that it caused have been delivered. `events` is the result of
-    /// `next_number` from just before the request was handled.
+    /// Replies to `request` once all events that it caused have been delivered. `first_event` is the result of
+    /// `next_event_number` from just before the request was handled.
     #[inline]
     fn reply_after_delivery(
         &mut self,
         now: Now,
-        events: u64,
+        first_event: u64,
         request: RequestId,
         result: Result<Reply, Refusal>,
     ) {
-        if self.consumers.delivery.delivered() == self.consumers.delivery.next_number()
-            && self.pending.stopping.is_empty()
+        if self.consumers.delivery.first_undelivered() == self.consumers.delivery.next_event_number()
+            && self.pending.blocked_rmdirs.is_empty()
         {
             return self.reply(request, result);
         }
-        self.reply_or_defer(now, events, request, result);
+        self.reply_or_defer(now, first_event, request, result);
     }
 
     /// The slow path of `reply_after_delivery`. It runs when events are queued or regions are stopping.
     #[inline(never)]
-    fn reply_or_defer(&mut self, now: Now, events: u64, request: RequestId, result: Result<Reply, Refusal>) {
-        let queued = self.consumers.delivery.next_number();
-        if queued > events {
+    fn reply_or_defer(
+        &mut self,
+        now: Now,
+        first_event: u64,
+        request: RequestId,
+        result: Result<Reply, Refusal>,
+    ) {
+        let queued = self.consumers.delivery.next_event_number();
+        if queued > first_event {
             // Start the delivery before deciding whether the call must wait. The delivery drops events that
             // have no consumer, and the call need not wait for those.
-            self.deliver(now);
+            self.deliver_events(now);
         }
-        let delivered = queued == events || self.consumers.delivery.delivered() >= queued;
-        if !delivered || self.pending.stopping.contains(&request) {
-            self.pending.answers.insert(request, (queued, result));
+        let delivered = queued == first_event || self.consumers.delivery.first_undelivered() >= queued;
+        if !delivered || self.pending.blocked_rmdirs.contains(&request) {
+            self.pending.replies.insert(request, (queued, result));
         } else {
             self.reply(request, result);
         }
@@ -185,7 +191,7 @@ impl Engine {
         let items = self.views.tree(view).items();
         let Some((call, path, value)) = op.describe(items) else { return };
         let detail = error_context(refusal, op, items, &self.machines, &self.consumers);
-        self.note(Note::Refused { view, call, path, value, refusal, detail, caller });
+        self.log(Note::Refused { view, call, path, value, refusal, detail, caller });
     }
 
     pub(super) fn subscribe(&mut self, now: Now, subscribe: &Subscribe<'_>) {

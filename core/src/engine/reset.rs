@@ -24,7 +24,7 @@ impl Engine {
                 .for_each_method(Call::internal(now), &mut self.effects, |method, cx| method.begin_reset(cx));
             self.shut_down(now);
         }
-        self.finish(now);
+        self.finish_input(now);
     }
 
     /// Makes this engine equal to `Engine::new(config, methods, now)`. Devices whose final block has not been

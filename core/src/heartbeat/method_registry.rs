@@ -55,15 +55,15 @@ impl Heartbeat {
     }
 
     pub(crate) fn owner_mut(&mut self, region: ItemId) -> Option<(&mut dyn Method, &mut Layer)> {
-        self.named_mut(self.layer.by_id(region)?.method)
+        self.by_name_mut(self.layer.by_id(region)?.method)
     }
 
-    pub(crate) fn named_mut(&mut self, name: &str) -> Option<(&mut dyn Method, &mut Layer)> {
+    pub(crate) fn by_name_mut(&mut self, name: &str) -> Option<(&mut dyn Method, &mut Layer)> {
         let index = self.position(name.as_bytes())?;
         Some((self.methods.get_mut(index)?.as_mut(), &mut self.layer))
     }
 
-    pub(crate) fn each(&mut self, mut call: impl FnMut(&mut dyn Method, &mut Layer)) {
+    pub(crate) fn for_each_method(&mut self, mut call: impl FnMut(&mut dyn Method, &mut Layer)) {
         self.methods.iter_mut().for_each(|method| call(method.as_mut(), &mut self.layer));
     }
 
@@ -96,16 +96,19 @@ impl Heartbeat {
 
     /// The earliest self-fencing deadline of any method.
     pub(crate) fn fence_deadlines(&self) -> Option<FenceDeadlines> {
-        self.methods.iter().filter_map(|method| method.fence_deadlines()).min_by_key(|good| good.until)
+        self.methods
+            .iter()
+            .filter_map(|method| method.fence_deadlines())
+            .min_by_key(|deadlines| deadlines.until)
     }
 
-    pub(crate) fn region_made(&mut self, id: ItemId, name: &Name) {
+    pub(crate) fn add_region(&mut self, id: ItemId, name: &Name) {
         let Some(method) = self.active() else { return };
         let region = Region::new(id, name.clone(), method.name(), method.event_scope());
         self.layer.insert(region);
     }
 
-    pub(crate) fn region_dropped(&mut self, id: ItemId) {
+    pub(crate) fn remove_region(&mut self, id: ItemId) {
         self.layer.remove(id);
     }
 

@@ -47,7 +47,7 @@ impl Region {
         self.up.members.iter().map(|member| (member.node.clone(), member.since))
     }
 
-    fn to_region_name(&self) -> RegionName {
+    fn region_name(&self) -> RegionName {
         RegionName { id: self.id, name: self.name.clone() }
     }
 }
@@ -190,7 +190,7 @@ impl Layer {
         }
         region.up.join(&node, at);
         let whole = self.live.join(&node, at);
-        let (region, telling) = (region.to_region_name(), region.telling);
+        let (region, telling) = (region.region_name(), region.telling);
         Some(NodeEdge { edge: Edge::Up, node, region, whole, telling, cause, at })
     }
 
@@ -205,7 +205,7 @@ impl Layer {
             // have been removed since that event.
             name = first;
         }
-        let (node, region, telling) = (NodeName { num, name }, region.to_region_name(), region.telling);
+        let (node, region, telling) = (NodeName { num, name }, region.region_name(), region.telling);
         Some(NodeEdge { edge: Edge::Down, node, region, whole, telling, cause, at })
     }
 

@@ -81,7 +81,7 @@ impl Subsystem for StackSubsystem<'_> {
     fn drop_item(&mut self, cx: &Context<'_>, item: ItemId) {
         if let Some((method, method_cx)) = self.machines.region_method(item, cx.call, self.effects) {
             method.drop_region(method_cx, item);
-            self.machines.heartbeat.region_dropped(item);
+            self.machines.heartbeat.remove_region(item);
             self.effects.push(Effect::RegionDropped(item));
         } else {
             self.machines.nodes.drop_item(item, self.effects);
@@ -191,7 +191,7 @@ impl StackSubsystem<'_> {
         method.make_region(method_cx, id, name)?;
         let region = method.region_type();
 
-        self.machines.heartbeat.region_made(id, name);
+        self.machines.heartbeat.add_region(id, name);
         self.effects.push(Effect::RegionMade(id));
         Ok(NewDirectory::plain(region))
     }

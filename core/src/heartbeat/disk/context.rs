@@ -121,7 +121,7 @@ impl Default for SharedState {
 }
 
 impl SharedState {
-    pub(super) fn global(&self) -> bool {
+    pub(super) fn is_global(&self) -> bool {
         self.mode == Mode::Global
     }
 
@@ -177,12 +177,12 @@ impl<'a> DiskContext<'a> {
     }
 
     /// Returns true if the node was not live in any region before.
-    pub(super) fn joined(&mut self, region: ItemId, num: NodeNum) -> bool {
+    pub(super) fn node_up(&mut self, region: ItemId, num: NodeNum) -> bool {
         let node = NodeName { num, name: self.stack.nodes.name_of(num) };
         self.stack.node_up(region, node, Cause::Beats)
     }
 
-    pub(super) fn note(&mut self, region: &Name, device: &str, note: DiskNote) {
+    pub(super) fn log(&mut self, region: &Name, device: &str, note: DiskNote) {
         self.stack.log(Note::Disk { region: region.clone(), device: device.into(), note });
     }
 }

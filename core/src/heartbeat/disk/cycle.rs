@@ -26,12 +26,12 @@ const CLOCK_BEHIND_WARN_SECS: u64 = 10;
 enum CycleState {
     Idle,
     Reading { op: OpId, first: u8, count: u8, began: Instant },
-    Writing { op: OpId, own_good: bool, changed: bool, since: Instant },
+    Writing { op: OpId, own_slot_intact: bool, changed: bool, since: Instant },
 }
 
 /// How a heartbeat cycle affected the start of the region.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Progress {
+pub(super) enum StartProgress {
     Continue,
     /// The region has just become steady, so the write to its attribute `dev` can complete.
     Steady,
@@ -47,16 +47,16 @@ pub(super) struct RunningRegion {
     pub(super) info: DiskInfo,
     /// The write to the configfs attribute `dev` that is waiting for the region to become steady. `None` once
     /// the region is steady.
-    pub(super) waiter: Option<RequestId>,
-    /// `own` is the local node's number, and `local` is its pinned configfs directory.
-    pub(super) own: NodeNum,
-    pub(super) local: ItemId,
+    pub(super) dev_write: Option<RequestId>,
+    pub(super) local_num: NodeNum,
+    /// The local node's configfs directory, which is pinned while the region runs.
+    pub(super) local_item: ItemId,
     pub(super) slots: Vec<Slot>,
     cycle: CycleState,
     /// The last sequence number written. Before the first heartbeat, it is the number found in the local
     /// node's slot.
     pub(super) seq: u64,
-    clock_reported: bool,
+    clock_warning_logged: bool,
     /// The time of the next heartbeat while the region runs on its own schedule. `None` once the region uses
     /// the tick that all steady regions share.
     pub(super) next_beat: Option<Instant>,
@@ -70,13 +70,13 @@ pub(super) struct RunningRegion {
     pub(super) start_cycles_left: u32,
     /// The time at which the last successful heartbeat write was submitted. Peers may have seen the block at
     /// any time since.
-    pub(super) last_good: Option<Instant>,
+    pub(super) last_success: Option<Instant>,
     /// The expiry of the write timeout. `None` if it is not armed or has already expired.
-    pub(super) deadline: Option<Instant>,
+    pub(super) write_deadline: Option<Instant>,
     /// Whether the last cycle failed with an I/O error.
-    pub(super) failing: bool,
+    pub(super) last_cycle_failed: bool,
     pub(super) negotiation: Negotiation,
-    no_slot_reported: bool,
+    missing_slot_logged: bool,
     pub(super) diagnostics: Diagnostics,
     pub(super) own_slot_generation: u64,
 }
@@ -87,8 +87,8 @@ impl RunningRegion {
         name: Name,
         extent: Extent,
         info: DiskInfo,
-        local: ItemId,
-        own: NodeNum,
+        local_item: ItemId,
+        local_num: NodeNum,
     ) -> Self {
         let blocks = extent.blocks as usize;
         Self {
@@ -96,24 +96,24 @@ impl RunningRegion {
             name,
             extent,
             info,
-            waiter: None,
-            own,
-            local,
+            dev_write: None,
+            local_num,
+            local_item,
             slots: alloc::vec![Slot::default(); blocks],
             cycle: CycleState::Idle,
             seq: 0,
-            clock_reported: false,
+            clock_warning_logged: false,
             next_beat: None,
             overdue: false,
             last_sample: None,
             is_sample: true,
             steady_cycles_left: 0,
             start_cycles_left: 0,
-            last_good: None,
-            deadline: None,
-            failing: false,
+            last_success: None,
+            write_deadline: None,
+            last_cycle_failed: false,
             negotiation: Negotiation::default(),
-            no_slot_reported: false,
+            missing_slot_logged: false,
             diagnostics: Diagnostics::new(blocks),
             own_slot_generation: 0,
         }
@@ -127,7 +127,7 @@ impl RunningRegion {
     pub(super) fn populate(
         &mut self,
         bytes: &[u8],
-        waiter: RequestId,
+        dev_write: RequestId,
         steady: u32,
         now: Instant,
     ) -> Option<u64> {
@@ -135,10 +135,10 @@ impl RunningRegion {
         for (num, (slot, bytes)) in self.slots.iter_mut().zip(bytes.chunks_exact(block_bytes)).enumerate() {
             let found = Block::decode(bytes);
             slot.populate(&found);
-            if num == usize::from(self.own.get()) {
+            if num == usize::from(self.local_num.get()) {
                 self.own_slot_generation = found.block.generation;
             }
-            if num == usize::from(self.own.get()) && found.good {
+            if num == usize::from(self.local_num.get()) && found.good {
                 // Continue from the sequence number on disk, so that peers see a new number even if the clock
                 // has been set back.
                 match found.block.seq {
@@ -147,14 +147,14 @@ impl RunningRegion {
                 }
             }
         }
-        self.waiter = Some(waiter);
+        self.dev_write = Some(dev_write);
         self.steady_cycles_left = steady;
         self.start_cycles_left = steady * 3;
         self.next_beat = Some(now);
         invalid_seq
     }
 
-    pub(super) fn steady(&self) -> bool {
+    pub(super) fn is_steady(&self) -> bool {
         self.steady_cycles_left == 0
     }
 
@@ -165,25 +165,25 @@ impl RunningRegion {
         }
     }
 
-    pub(super) fn note(&self, note: DiskNote, cx: &mut DiskContext<'_>) {
-        cx.note(&self.name, &self.info.name, note);
+    pub(super) fn log(&self, note: DiskNote, cx: &mut DiskContext<'_>) {
+        cx.log(&self.name, &self.info.name, note);
     }
 
     fn next_block(&mut self, cx: &mut DiskContext<'_>) -> Block {
         let clock = cx.now.unix.as_secs();
         self.seq = next_seq(self.seq, cx.now.unix);
         let behind = self.seq.saturating_sub(clock) >= CLOCK_BEHIND_WARN_SECS;
-        if behind && !self.clock_reported {
-            self.note(DiskNote::ClockBehind { seq: self.seq, clock }, cx);
+        if behind && !self.clock_warning_logged {
+            self.log(DiskNote::ClockBehind { seq: self.seq, clock }, cx);
         }
-        self.clock_reported = behind;
-        let (node, generation) = (self.own.get(), self.info.generation);
+        self.clock_warning_logged = behind;
+        let (node, generation) = (self.local_num.get(), self.info.generation);
         Block { seq: self.seq, node, generation, dead_ms: cx.shared.dead_ms() }
     }
 
     /// Builds the block that announces a clean stop. The caller must advance the block's sequence number.
     pub(super) fn final_block(&self, cx: &DiskContext<'_>) -> Block {
-        Block { seq: self.seq, node: self.own.get(), generation: 0, dead_ms: cx.shared.dead_ms() }
+        Block { seq: self.seq, node: self.local_num.get(), generation: 0, dead_ms: cx.shared.dead_ms() }
     }
 
     /// Moves a steady region from its own schedule to the shared tick, unless that would delay its next
@@ -199,13 +199,13 @@ impl RunningRegion {
     }
 
     /// Starts a heartbeat cycle, or marks it as overdue if the previous one is still in progress.
-    pub(super) fn tick(&mut self, cx: &mut DiskContext<'_>) -> Progress {
+    pub(super) fn tick(&mut self, cx: &mut DiskContext<'_>) -> StartProgress {
         if self.next_beat.is_some() {
             self.next_beat = Some(cx.now.mono.after(PERIOD));
         }
         if self.cycle != CycleState::Idle {
             self.overdue = true;
-            return Progress::Continue;
+            return StartProgress::Continue;
         }
         self.overdue = false;
         // Count this cycle towards the dead threshold only if a full period has passed since the last cycle
@@ -216,18 +216,18 @@ impl RunningRegion {
         let monitored = cx.monitored_nodes();
         let mut with_slot = monitored.iter().map(NodeNum::get).filter(|num| u64::from(*num) < slot_count);
         let Some(first) = with_slot.next() else {
-            self.note(DiskNote::NoNodes, cx);
+            self.log(DiskNote::NoNodes, cx);
             return self.finish_cycle(false);
         };
         let highest = with_slot.last().unwrap_or(first);
-        if !self.no_slot_reported && monitored.iter().any(|num| u64::from(num.get()) >= slot_count) {
-            self.no_slot_reported = true;
-            self.note(DiskNote::BeyondBlocks(self.slots.len() as u32), cx);
+        if !self.missing_slot_logged && monitored.iter().any(|num| u64::from(num.get()) >= slot_count) {
+            self.missing_slot_logged = true;
+            self.log(DiskNote::BeyondBlocks(self.slots.len() as u32), cx);
         }
         let (op, count) = (cx.next_op(), highest - first + 1);
         self.cycle = CycleState::Reading { op, first, count, began: cx.now.mono };
         cx.stack.read_slots(self.id, op, first.into(), count.into());
-        Progress::Continue
+        StartProgress::Continue
     }
 
     /// Handles a completed read or write. Returns the effect on the region's start, and whether a heartbeat
@@ -237,12 +237,12 @@ impl RunningRegion {
         op: OpId,
         result: Result<&[u8], Errno>,
         cx: &mut DiskContext<'_>,
-    ) -> Option<(Progress, bool)> {
+    ) -> Option<(StartProgress, bool)> {
         self.in_flight().filter(|wanted| *wanted == op)?;
         Some(match (self.cycle, result) {
             (_, Err(errno)) => (self.on_io_error(errno, cx), false),
-            (CycleState::Writing { own_good, changed, since, .. }, Ok(_)) => {
-                self.on_write_done(own_good, changed, since, cx)
+            (CycleState::Writing { own_slot_intact, changed, since, .. }, Ok(_)) => {
+                self.on_write_done(own_slot_intact, changed, since, cx)
             }
             (CycleState::Reading { first, count, began, .. }, Ok(bytes)) => {
                 match bytes.get(..usize::from(count) * self.extent.block_bytes as usize) {
@@ -261,7 +261,7 @@ impl RunningRegion {
         began: Instant,
         bytes: &[u8],
         cx: &mut DiskContext<'_>,
-    ) -> (Progress, bool) {
+    ) -> (StartProgress, bool) {
         // A cycle counts towards the dead threshold only if its read succeeded.
         if self.is_sample {
             self.last_sample = Some(began);
@@ -271,8 +271,8 @@ impl RunningRegion {
             let from = usize::from(num.wrapping_sub(first)) * block_bytes;
             bytes.get(from..from + block_bytes).unwrap_or_default()
         };
-        let own = self.own.get();
-        let own_good = self.check_own(&Block::decode(slot(own)), cx);
+        let own = self.local_num.get();
+        let own_slot_intact = self.check_own_slot(&Block::decode(slot(own)), cx);
         let block = self.next_block(cx);
         let op = cx.next_op();
         cx.stack.write_slot(self.id, op, own.into(), block);
@@ -284,7 +284,7 @@ impl RunningRegion {
         let monitored = cx.monitored_nodes();
         let to_check = read.filter_map(|((num, state), slot)| {
             let num = NodeNum::new(num as u64)?;
-            if num != self.own && state.can_skip(slot) {
+            if num != self.local_num && state.can_skip(slot) {
                 return None;
             }
             if !monitored.contains(num) {
@@ -298,36 +298,36 @@ impl RunningRegion {
         let mut changed = false;
         for num in to_check.iter() {
             let Some(state) = self.slots.get(usize::from(num.get())) else { continue };
-            let found = if num == self.own { written } else { Block::decode(slot(num.get())) };
+            let found = if num == self.local_num { written } else { Block::decode(slot(num.get())) };
             if self.is_sample || state.changed_by(&found) {
                 changed |= self.check_slot(num, &found, cx);
             }
         }
-        self.cycle = CycleState::Writing { op, own_good, changed, since: cx.now.mono };
-        (Progress::Continue, false)
+        self.cycle = CycleState::Writing { op, own_slot_intact, changed, since: cx.now.mono };
+        (StartProgress::Continue, false)
     }
 
     fn on_write_done(
         &mut self,
-        own_good: bool,
+        own_slot_intact: bool,
         changed: bool,
         since: Instant,
         cx: &mut DiskContext<'_>,
-    ) -> (Progress, bool) {
+    ) -> (StartProgress, bool) {
         let deadline = since.after(cx.shared.write_timeout());
         // A write that took the whole timeout does not count as a success, because peers may already have
         // declared this node dead.
-        let good = own_good && cx.now.mono < deadline;
-        self.failing = false;
+        let good = own_slot_intact && cx.now.mono < deadline;
+        self.last_cycle_failed = false;
         let outcome = self.finish_cycle(good && !changed);
         if good {
             // The heartbeat's time is `since`, when the write was submitted. Peers may have seen the block at
             // any time between the submission and the completion.
-            self.diagnostics.record_success(self.last_good.map(|last| since.since(last)));
-            self.last_good = Some(since);
+            self.diagnostics.record_success(self.last_success.map(|last| since.since(last)));
+            self.last_success = Some(since);
             // Arm the write timeout even for the heartbeat that made the region steady, because it may be the
             // last one that succeeds.
-            if self.steady() {
+            if self.is_steady() {
                 self.arm_write_timeout(since, cx);
             }
         }
@@ -338,15 +338,15 @@ impl RunningRegion {
     /// that deadline is kept.
     pub(super) fn arm_write_timeout(&mut self, from: Instant, cx: &mut DiskContext<'_>) {
         let deadline = from.after(cx.shared.write_timeout());
-        let deadline = self.deadline.map_or(deadline, |granted| granted.max(deadline));
-        self.deadline = Some(deadline);
+        let deadline = self.write_deadline.map_or(deadline, |granted| granted.max(deadline));
+        self.write_deadline = Some(deadline);
         cx.shared.timers.bring_forward(DiskTimer::WriteTimeout, deadline);
         let next = self.negotiation.restart(cx.now.mono, from, deadline);
         cx.shared.timers.bring_forward(DiskTimer::Negotiation, next);
     }
 
-    pub(super) fn time_since_last_good(&self, now: Instant) -> Duration {
-        self.last_good.map(|good| now.since(good)).unwrap_or_default()
+    pub(super) fn time_since_last_success(&self, now: Instant) -> Duration {
+        self.last_success.map(|good| now.since(good)).unwrap_or_default()
     }
 
     /// Whether a heartbeat became due during the cycle that has just finished.
@@ -354,7 +354,7 @@ impl RunningRegion {
         self.cycle == CycleState::Idle && core::mem::take(&mut self.overdue)
     }
 
-    pub(super) fn leave_all(&mut self, cause: Cause, cx: &mut DiskContext<'_>) {
+    pub(super) fn mark_all_nodes_down(&mut self, cause: Cause, cx: &mut DiskContext<'_>) {
         for (num, slot) in self.slots.iter_mut().enumerate() {
             if let (true, Some(num)) = (slot.mark_dead(), NodeNum::new(num as u64)) {
                 cx.stack.node_down(self.id, num, cause);
@@ -362,38 +362,38 @@ impl RunningRegion {
         }
     }
 
-    fn on_io_error(&mut self, errno: Errno, cx: &mut DiskContext<'_>) -> Progress {
-        self.failing = true;
+    fn on_io_error(&mut self, errno: Errno, cx: &mut DiskContext<'_>) -> StartProgress {
+        self.last_cycle_failed = true;
         self.diagnostics.record_failure(cx.now.unix, errno);
-        self.note(DiskNote::BeatFailed(errno), cx);
+        self.log(DiskNote::BeatFailed(errno), cx);
         self.finish_cycle(false)
     }
 
-    fn finish_cycle(&mut self, counts_towards_steady: bool) -> Progress {
+    fn finish_cycle(&mut self, counts_towards_steady: bool) -> StartProgress {
         self.cycle = CycleState::Idle;
         if self.steady_cycles_left == 0 {
-            return Progress::Continue;
+            return StartProgress::Continue;
         }
         if counts_towards_steady {
             self.steady_cycles_left -= 1;
             if self.steady_cycles_left == 0 {
-                return Progress::Steady;
+                return StartProgress::Steady;
             }
         }
         self.start_cycles_left = self.start_cycles_left.saturating_sub(1);
-        if self.start_cycles_left == 0 { Progress::Unstable } else { Progress::Continue }
+        if self.start_cycles_left == 0 { StartProgress::Unstable } else { StartProgress::Continue }
     }
 
-    fn check_own(&mut self, found: &DecodedBlock, cx: &mut DiskContext<'_>) -> bool {
+    fn check_own_slot(&mut self, found: &DecodedBlock, cx: &mut DiskContext<'_>) -> bool {
         self.own_slot_generation = found.block.generation;
-        let Some(slot) = self.slots.get(usize::from(self.own.get())) else { return false };
-        let own = slot.check_own(self.own.get(), found);
+        let Some(slot) = self.slots.get(usize::from(self.local_num.get())) else { return false };
+        let own = slot.check_own(self.local_num.get(), found);
         match own {
             OwnSlotCheck::First | OwnSlotCheck::Good => {}
             OwnSlotCheck::OtherNode | OwnSlotCheck::Generation | OwnSlotCheck::Seq => {
-                let expected = slot.expected_block(self.own.get(), cx.shared.dead_ms());
+                let expected = slot.expected_block(self.local_num.get(), cx.shared.dead_ms());
                 self.diagnostics.record_own_slot_mismatch(cx.now.unix, own, found.block);
-                self.note(DiskNote::OwnSlot { own, expected, found: found.block }, cx);
+                self.log(DiskNote::OwnSlot { own, expected, found: found.block }, cx);
             }
         }
         own == OwnSlotCheck::Good
@@ -403,7 +403,7 @@ impl RunningRegion {
     fn check_slot(&mut self, num: NodeNum, found: &DecodedBlock, cx: &mut DiskContext<'_>) -> bool {
         let index = usize::from(num.get());
         if !found.good && self.slots.get(index).is_some_and(Slot::is_live) {
-            self.note(DiskNote::BadChecksum { node: num, found: *found }, cx);
+            self.log(DiskNote::BadChecksum { node: num, found: *found }, cx);
         }
         let Some(slot) = self.slots.get_mut(index) else { return false };
         match slot.check(found, cx.shared.dead_threshold) {
@@ -413,9 +413,9 @@ impl RunningRegion {
                 let other = (theirs != 0 && theirs != ours).then_some(theirs);
                 self.diagnostics.record_join(num, other);
                 if let Some(theirs) = other {
-                    self.note(DiskNote::DeadThreshold { node: num, theirs, ours }, cx);
+                    self.log(DiskNote::DeadThreshold { node: num, theirs, ours }, cx);
                 }
-                cx.joined(self.id, num)
+                cx.node_up(self.id, num)
             }
             SlotVerdict::Left(LeaveReason::Silent) => cx.stack.node_down(self.id, num, Cause::Silent),
             SlotVerdict::Left(LeaveReason::Restarted) => cx.stack.node_down(self.id, num, Cause::Restarted),
@@ -424,12 +424,12 @@ impl RunningRegion {
     }
 
     /// See [`DiskStatus::beats`](super::DiskStatus::beats).
-    pub(super) fn beats(&self) -> impl Iterator<Item = (NodeNum, Instant)> {
+    pub(super) fn last_heartbeats(&self) -> impl Iterator<Item = (NodeNum, Instant)> {
         let last = self.last_sample.unwrap_or_default().since_start();
         self.slots.iter().enumerate().filter(|(_, slot)| slot.is_live()).filter_map(move |(num, slot)| {
             let num = NodeNum::new(num as u64)?;
             let seen = Instant::at(last.saturating_sub(PERIOD.saturating_mul(slot.equal_samples())));
-            Some((num, self.last_good.filter(|_| num == self.own).unwrap_or(seen)))
+            Some((num, self.last_success.filter(|_| num == self.local_num).unwrap_or(seen)))
         })
     }
 

@@ -20,7 +20,7 @@ pub(super) fn explain(
     value: &[u8],
 ) -> Option<String> {
     if error == Refusal::KeyTaken {
-        let key = disk.next_key(&Name::new(value).ok()?).ok()?.1;
+        let key = disk.next_num_and_key(&Name::new(value).ok()?).ok()?.1;
         let other = disk.regions.values().find(|other| other.key == key)?;
         return Some(other.name.to_string());
     }

@@ -27,7 +27,7 @@ use self::attributes::{GROUP, GroupFile, Mode, REGION, RegionFile};
 pub(crate) use self::context::RegionSets;
 use self::context::{DiskContext, DiskTimer, SharedState};
 use self::cycle::RunningRegion;
-use self::region::{DiskRegion, RegionState, Stopping};
+use self::region::{DiskRegion, RegionState, StoppingRegion};
 pub use self::slot_liveness::{LeaveReason, Slot, SlotVerdict};
 use super::method_context::Context;
 use super::method_trait::Method;
@@ -58,7 +58,7 @@ const DEAD_THRESHOLD_MIN: u32 = 2;
 pub struct Disk {
     regions: BTreeMap<ItemId, DiskRegion>,
     /// Stopped regions that have not yet written their final heartbeat block.
-    stopping: BTreeMap<ItemId, Stopping>,
+    stopping: BTreeMap<ItemId, StoppingRegion>,
     shared: SharedState,
 }
 
@@ -69,7 +69,7 @@ impl Disk {
     }
 
     pub(crate) fn is_global(&self) -> bool {
-        self.shared.global()
+        self.shared.is_global()
     }
 
     pub(crate) fn region_sets(&self) -> RegionSets {
@@ -79,12 +79,13 @@ impl Disk {
     /// In global mode, whether the region is pinned for consumers. Returns `None` in local mode, where each
     /// consumer pins only the region that it holds.
     pub(crate) fn pinned(&self, region: ItemId) -> Option<bool> {
-        self.shared.global().then(|| self.shared.pinned.contains(&region))
+        self.shared.is_global().then(|| self.shared.pinned.contains(&region))
     }
 
     /// Returns the region number and the o2net message key that a new region called `name` would get.
-    fn next_key(&self, name: &Name) -> Result<(u32, u32), Refusal> {
-        let num = if self.shared.global() { self.free_number().ok_or(Refusal::TooManyRegions)? } else { 0 };
+    fn next_num_and_key(&self, name: &Name) -> Result<(u32, u32), Refusal> {
+        let num =
+            if self.shared.is_global() { self.free_number().ok_or(Refusal::TooManyRegions)? } else { 0 };
         Ok((num, timeout_negotiation::key(num, name)))
     }
 
@@ -113,9 +114,13 @@ impl Disk {
     /// Peers saw this node alive in the steady region, so those timeouts needed no fence. If they were kept,
     /// they would fence this node as soon as the last steady region stops.
     fn drop_expired_stopping_deadlines(&mut self, now: Instant) {
-        if self.regions.values().any(|region| region.running().is_some_and(|run| run.deadline.is_some())) {
+        if self
+            .regions
+            .values()
+            .any(|region| region.running().is_some_and(|running| running.write_deadline.is_some()))
+        {
             for region in self.stopping.values_mut() {
-                region.deadline = region.deadline.filter(|deadline| *deadline > now);
+                region.write_deadline = region.write_deadline.filter(|deadline| *deadline > now);
             }
         }
     }
@@ -193,7 +198,7 @@ impl Method for Disk {
     }
 
     fn make_region(&mut self, mut cx: Context<'_>, region: ItemId, name: &Name) -> Result<(), Refusal> {
-        let (num, key) = self.next_key(name)?;
+        let (num, key) = self.next_num_and_key(name)?;
         if self.regions.values().any(|other| other.key == key) {
             return Err(Refusal::KeyTaken);
         }
@@ -212,10 +217,10 @@ impl Method for Disk {
         let quorum = self.shared.sets.quorum.contains(region.num);
         cx.unregister_handlers(id);
         let mut cx = DiskContext::new(&mut self.shared, cx);
-        if cx.shared.global() {
-            let steady = region.running().is_none_or(|run| run.steady());
+        if cx.shared.is_global() {
+            let steady = region.running().is_none_or(|running| running.is_steady());
             let note = if steady { DiskNote::Stopped } else { DiskNote::StartAborted };
-            region.note(note, &mut cx);
+            region.log(note, &mut cx);
         }
         if let Some(stopping) = region.stop(Some(request), &mut cx) {
             self.stopping.insert(id, stopping);
@@ -253,7 +258,7 @@ impl Method for Disk {
             RegionFile::StartBlock => line(out, region.extent.start_block),
             RegionFile::Blocks => line(out, region.extent.blocks),
             RegionFile::Dev => region.device().into_iter().for_each(|info| line(out, &info.name)),
-            RegionFile::Pid => region.running().into_iter().for_each(|run| line(out, run.info.pid)),
+            RegionFile::Pid => region.running().into_iter().for_each(|running| line(out, running.info.pid)),
         }
         Ok(())
     }
@@ -287,7 +292,7 @@ impl Method for Disk {
     }
 
     fn hold(&mut self, mut cx: Context<'_>, region: ItemId) {
-        if !self.shared.global() {
+        if !self.shared.is_global() {
             return cx.pin(region);
         }
         self.shared.consumers += 1;
@@ -299,7 +304,7 @@ impl Method for Disk {
     }
 
     fn release(&mut self, mut cx: Context<'_>, region: ItemId) {
-        if !self.shared.global() {
+        if !self.shared.is_global() {
             return cx.unpin(region);
         }
         self.shared.consumers = self.shared.consumers.saturating_sub(1);
@@ -310,7 +315,7 @@ impl Method for Disk {
 
     fn cancel_store(&mut self, cx: Context<'_>, request: RequestId) {
         let mut cx = DiskContext::new(&mut self.shared, cx);
-        if let Some(region) = self.regions.values_mut().find(|region| region.is_awaited_by(request)) {
+        if let Some(region) = self.regions.values_mut().find(|region| region.is_started_by(request)) {
             region.abort_start(Refusal::StartInterrupted, &mut cx);
         }
     }
@@ -325,7 +330,7 @@ impl Method for Disk {
     ) -> i32 {
         let mut cx = DiskContext::new(&mut self.shared, cx);
         if let Some(region) = self.regions.get_mut(&id) {
-            region.message(message, from, payload, &mut cx);
+            region.handle_nego_message(message, from, payload, &mut cx);
         }
         0
     }
@@ -340,7 +345,7 @@ impl Method for Disk {
     ) {
         let mut cx = DiskContext::new(&mut self.shared, cx);
         if let Some(region) = self.regions.get_mut(&id) {
-            region.answered(message, to, result, &mut cx);
+            region.handle_nego_reply(message, to, result, &mut cx);
         }
     }
 
@@ -366,7 +371,7 @@ impl Method for Disk {
         let now = cx.now.mono;
         if cx.shared.timers.expired(DiskTimer::Tick, now) {
             let on_shared_tick =
-                |region: &DiskRegion| region.running().is_some_and(|run| run.next_beat.is_none());
+                |region: &DiskRegion| region.running().is_some_and(|running| running.next_beat.is_none());
             // Schedule from now, not from when the tick was due. If two samples were less than a period
             // apart, a silent node would be declared dead too early.
             let next = self.regions.values().any(on_shared_tick).then(|| now.after(PERIOD));
@@ -376,7 +381,7 @@ impl Method for Disk {
             }
         }
         if cx.shared.timers.expired(DiskTimer::StartupTick, now) {
-            let due = |run: &RunningRegion| run.next_beat.is_some_and(|next| next <= now);
+            let due = |running: &RunningRegion| running.next_beat.is_some_and(|next| next <= now);
             for region in self.regions.values_mut().filter(|region| region.running().is_some_and(due)) {
                 region.tick(&mut cx);
             }
@@ -403,10 +408,12 @@ impl Method for Disk {
     /// final block is written.
     fn fence_deadlines(&self) -> Option<FenceDeadlines> {
         let Self { regions, stopping, shared } = self;
-        let deadlines = || regions.values().filter_map(|region| Some((region, region.running()?.deadline?)));
+        let deadlines =
+            || regions.values().filter_map(|region| Some((region, region.running()?.write_deadline?)));
         // How many more quorum regions must fail before this node self-fences. Zero means that the failure of
         // any single region is enough.
-        let failures_needed = if shared.global() { shared.sets.failures_until_fence() as usize } else { 0 };
+        let failures_needed =
+            if shared.is_global() { shared.sets.failures_until_fence() as usize } else { 0 };
         let until = if failures_needed > 0 {
             // The failure of a region outside the quorum does not matter.
             let counted = |region: &DiskRegion| shared.sets.quorum.contains(region.num);
@@ -417,7 +424,7 @@ impl Method for Disk {
         } else {
             deadlines().map(|(_, deadline)| deadline).min()
         };
-        let until = until.or_else(|| stopping.values().filter_map(|region| region.deadline).max());
+        let until = until.or_else(|| stopping.values().filter_map(|region| region.write_deadline).max());
         // Peers wait one period longer than this node's write timeout.
         until.map(|until| FenceDeadlines {
             until,
@@ -443,14 +450,14 @@ impl Method for Disk {
         }
         let Some(region) = self.regions.get_mut(&id) else { return };
         match result {
-            DiskResult::Opened(result) => region.opened(result, &mut cx),
+            DiskResult::Opened(result) => region.handle_opened(result, &mut cx),
             DiskResult::Done(op, result) => {
                 region.handle_completion(op, result, only_region, &mut cx);
                 // Abort the start if another region uses the same slots. The sign of an overlap is the other
                 // region's generation in the local node's slot. The driver also checks for overlaps, but
                 // misses regions that start simultaneously through different paths to one disk.
-                let starting = region.running().filter(|run| run.waiter.is_some());
-                let Some(found) = starting.map(|run| run.own_slot_generation) else { return };
+                let starting = region.running().filter(|running| running.dev_write.is_some());
+                let Some(found) = starting.map(|running| running.own_slot_generation) else { return };
                 let writes =
                     |region: &DiskRegion| region.device().is_some_and(|info| info.generation == found);
                 let mut others = self.regions.iter().filter(|(other, _)| **other != id);
@@ -467,8 +474,8 @@ impl Method for Disk {
     fn begin_reset(&mut self, cx: Context<'_>) {
         let mut cx = DiskContext::new(&mut self.shared, cx);
         for region in self.regions.values_mut() {
-            if let RegionState::Running(run) = &mut region.state {
-                if let Some(request) = run.waiter.take() {
+            if let RegionState::Running(running) = &mut region.state {
+                if let Some(request) = running.dev_write.take() {
                     cx.stack.complete_store(request, Err(Refusal::StartStopped));
                 }
             }
@@ -497,12 +504,12 @@ impl Method for Disk {
     }
 
     fn beat_count(&self, id: ItemId) -> BeatCount {
-        let run = self.regions.get(&id).and_then(DiskRegion::running);
-        run.map(|run| run.diagnostics.count).unwrap_or_default()
+        let running = self.regions.get(&id).and_then(DiskRegion::running);
+        running.map(|running| running.diagnostics.count).unwrap_or_default()
     }
 
     fn stopping_regions(&self) -> Vec<StoppingStatus> {
-        let status = |stopping: &Stopping| StoppingStatus {
+        let status = |stopping: &StoppingRegion| StoppingStatus {
             region: stopping.region.clone(),
             device: stopping.device.clone(),
         };
@@ -546,7 +553,7 @@ fn check_write_timeouts(regions: &mut BTreeMap<ItemId, DiskRegion>, cx: &mut Dis
             fenced = true;
         }
     }
-    let next = regions.values().filter_map(|region| region.running()?.deadline).min();
+    let next = regions.values().filter_map(|region| region.running()?.write_deadline).min();
     cx.shared.timers.set(DiskTimer::WriteTimeout, next);
     fenced
 }

@@ -4,9 +4,9 @@ use alloc::boxed::Box;
 use alloc::string::String;
 
 use super::context::{DiskContext, DiskTimer, SharedState};
-use super::cycle::{Progress, RunningRegion};
+use super::cycle::{RunningRegion, StartProgress};
 use super::slot_liveness;
-use super::timeout_negotiation::{HangStep, NEGO_APPROVE_MSG, NEGO_TIMEOUT_MSG};
+use super::timeout_negotiation::{NEGO_APPROVE_MSG, NEGO_TIMEOUT_MSG, NegotiationStep};
 use crate::entry_name::Name;
 use crate::error::{Errno, Refusal};
 use crate::fence::FenceReason;
@@ -49,7 +49,7 @@ pub(super) enum RegionState {
     /// open.
     Opening { request: Option<RequestId> },
     /// All slots are being read once to establish the baseline.
-    Populating { request: RequestId, op: OpId, run: Box<RunningRegion> },
+    Populating { request: RequestId, op: OpId, running: Box<RunningRegion> },
     /// The region is heartbeating. The write to the configfs attribute `dev` blocks until the region is
     /// steady.
     Running(Box<RunningRegion>),
@@ -66,30 +66,30 @@ impl DiskRegion {
 
     pub(super) fn running(&self) -> Option<&RunningRegion> {
         match &self.state {
-            RegionState::Running(run) => Some(run),
+            RegionState::Running(running) => Some(running),
             RegionState::Idle | RegionState::Opening { .. } | RegionState::Populating { .. } => None,
         }
     }
 
     fn running_mut(&mut self) -> Option<&mut RunningRegion> {
         match &mut self.state {
-            RegionState::Running(run) => Some(run),
+            RegionState::Running(running) => Some(running),
             RegionState::Idle | RegionState::Opening { .. } | RegionState::Populating { .. } => None,
         }
     }
 
     pub(super) fn device(&self) -> Option<&DiskInfo> {
         match &self.state {
-            RegionState::Running(run) | RegionState::Populating { run, .. } => Some(&run.info),
+            RegionState::Running(running) | RegionState::Populating { running, .. } => Some(&running.info),
             RegionState::Idle | RegionState::Opening { .. } => None,
         }
     }
 
-    pub(super) fn note(&self, note: DiskNote, cx: &mut DiskContext<'_>) {
-        cx.note(&self.name, self.device().map_or("(null)", |info| &info.name), note);
+    pub(super) fn log(&self, note: DiskNote, cx: &mut DiskContext<'_>) {
+        cx.log(&self.name, self.device().map_or("(null)", |info| &info.name), note);
     }
 
-    pub(super) fn opened(&mut self, result: Result<DiskInfo, Refusal>, cx: &mut DiskContext<'_>) {
+    pub(super) fn handle_opened(&mut self, result: Result<DiskInfo, Refusal>, cx: &mut DiskContext<'_>) {
         // Ignore a duplicate result. Handling it would close a device that is in use.
         let RegionState::Opening { request } = self.state else { return };
         self.state = RegionState::Idle;
@@ -122,13 +122,14 @@ impl DiskRegion {
         }
         if !info.supports_block_size(block_bytes) {
             let (ours, device) = (block_bytes, info.sector_bytes);
-            cx.note(&self.name, &info.name, DiskNote::BlockSize { ours, device });
+            cx.log(&self.name, &info.name, DiskNote::BlockSize { ours, device });
             return Err(Refusal::WrongBlockSize(device));
         }
         let op = cx.next_op();
         cx.stack.read_slots(self.id, op, 0, blocks);
-        let run = Box::new(RunningRegion::new(self.id, self.name.clone(), self.extent, info, local.id, own));
-        self.state = RegionState::Populating { request, op, run };
+        let running =
+            Box::new(RunningRegion::new(self.id, self.name.clone(), self.extent, info, local.id, own));
+        self.state = RegionState::Populating { request, op, running };
         Ok(())
     }
 
@@ -144,8 +145,8 @@ impl DiskRegion {
             RegionState::Populating { op: wanted, .. } if *wanted == op => {
                 self.populate(result, only_region, cx)
             }
-            RegionState::Running(run) => {
-                if let Some((outcome, good)) = run.handle_completion(op, result, cx) {
+            RegionState::Running(running) => {
+                if let Some((outcome, good)) = running.handle_completion(op, result, cx) {
                     self.after_cycle(outcome, good, cx);
                 }
             }
@@ -154,33 +155,33 @@ impl DiskRegion {
     }
 
     fn populate(&mut self, result: Result<&[u8], Errno>, only_region: bool, cx: &mut DiskContext<'_>) {
-        let RegionState::Populating { request, mut run, .. } = core::mem::take(&mut self.state) else {
+        let RegionState::Populating { request, mut running, .. } = core::mem::take(&mut self.state) else {
             return;
         };
         let length = self.extent.blocks as usize * self.extent.block_bytes as usize;
         let refusal = match result.and_then(|bytes| bytes.get(..length).ok_or(Errno::EIO)) {
-            _ if cx.stack.nodes.local_node().is_none_or(|local| local.id != run.local) => {
+            _ if cx.stack.nodes.local_node().is_none_or(|local| local.id != running.local_item) => {
                 Refusal::NoLocalNode
             }
             Ok(bytes) => {
-                let steady = if only_region && cx.shared.global() {
+                let steady = if only_region && cx.shared.is_global() {
                     STEADY_ITERATIONS_SINGLE_GLOBAL
                 } else {
                     STEADY_ITERATIONS
                 };
-                if let Some(seq) = run.populate(bytes, request, steady, cx.now.mono) {
-                    run.note(DiskNote::SeqBeyond(seq), cx);
+                if let Some(seq) = running.populate(bytes, request, steady, cx.now.mono) {
+                    running.log(DiskNote::SeqBeyond(seq), cx);
                 }
-                cx.stack.pin(run.local);
-                let outcome = run.tick(cx);
-                if let Some(next) = run.next_beat {
+                cx.stack.pin(running.local_item);
+                let outcome = running.tick(cx);
+                if let Some(next) = running.next_beat {
                     cx.shared.timers.bring_forward(DiskTimer::StartupTick, next);
                 }
-                self.state = RegionState::Running(run);
+                self.state = RegionState::Running(running);
                 return self.after_cycle(outcome, false, cx);
             }
             Err(errno) => {
-                run.note(DiskNote::Unreadable(errno), cx);
+                running.log(DiskNote::Unreadable(errno), cx);
                 Refusal::Unreadable
             }
         };
@@ -189,44 +190,44 @@ impl DiskRegion {
     }
 
     pub(super) fn tick(&mut self, cx: &mut DiskContext<'_>) {
-        let Some(run) = self.running_mut() else { return };
-        let outcome = run.tick(cx);
-        if run.steady() {
-            run.join_shared_tick(&mut cx.shared.timers);
+        let Some(running) = self.running_mut() else { return };
+        let outcome = running.tick(cx);
+        if running.is_steady() {
+            running.join_shared_tick(&mut cx.shared.timers);
         }
         self.after_cycle(outcome, false, cx);
     }
 
-    fn after_cycle(&mut self, outcome: Progress, good: bool, cx: &mut DiskContext<'_>) {
-        let (id, num, global) = (self.id, self.num, cx.shared.global());
-        let Some(run) = self.running_mut() else { return };
-        if good && run.steady() && outcome == Progress::Continue {
+    fn after_cycle(&mut self, outcome: StartProgress, good: bool, cx: &mut DiskContext<'_>) {
+        let (id, num, global) = (self.id, self.num, cx.shared.is_global());
+        let Some(running) = self.running_mut() else { return };
+        if good && running.is_steady() && outcome == StartProgress::Continue {
             cx.shared.sets.failed.remove(num);
             if global
                 && !cx.shared.sets.quorum.contains(num)
                 && cx.stack.layer.fill_node_map(Some(id)) == cx.stack.layer.fill_node_map(None)
             {
                 cx.shared.sets.quorum.insert(num);
-                run.note(DiskNote::QuorumDevice, cx);
+                running.log(DiskNote::QuorumDevice, cx);
                 if !cx.shared.should_pin() {
                     cx.shared.unpin_all(&mut cx.stack);
                 }
             }
         }
         match outcome {
-            Progress::Continue => {}
-            Progress::Steady => {
+            StartProgress::Continue => {}
+            StartProgress::Steady => {
                 if global {
                     cx.shared.sets.live.insert(num);
-                    run.note(DiskNote::Started, cx);
+                    running.log(DiskNote::Started, cx);
                 }
-                run.join_shared_tick(&mut cx.shared.timers);
-                if let Some(request) = run.waiter.take() {
+                running.join_shared_tick(&mut cx.shared.timers);
+                if let Some(request) = running.dev_write.take() {
                     cx.stack.complete_store(request, Ok(()));
                 }
             }
-            Progress::Unstable => {
-                run.note(DiskNote::Unstable, cx);
+            StartProgress::Unstable => {
+                running.log(DiskNote::Unstable, cx);
                 return self.abort_start(Refusal::Unstable, cx);
             }
         }
@@ -236,18 +237,18 @@ impl DiskRegion {
                 return cx.stack.resume_removal(id);
             }
         }
-        let Some(run) = self.running_mut() else { return };
-        if run.take_overdue() {
-            let outcome = run.tick(cx);
+        let Some(running) = self.running_mut() else { return };
+        if running.take_overdue() {
+            let outcome = running.tick(cx);
             self.after_cycle(outcome, false, cx);
         }
     }
 
-    pub(super) fn is_awaited_by(&self, request: RequestId) -> bool {
+    pub(super) fn is_started_by(&self, request: RequestId) -> bool {
         match &self.state {
-            RegionState::Opening { request: waiter } => *waiter == Some(request),
-            RegionState::Populating { request: waiter, .. } => *waiter == request,
-            RegionState::Running(run) => run.waiter == Some(request),
+            RegionState::Opening { request: dev_write } => *dev_write == Some(request),
+            RegionState::Populating { request: dev_write, .. } => *dev_write == request,
+            RegionState::Running(running) => running.dev_write == Some(request),
             RegionState::Idle => false,
         }
     }
@@ -264,11 +265,11 @@ impl DiskRegion {
                 cx.stack.close_device(self.id);
                 Some(request)
             }
-            RegionState::Running(mut run) => {
-                run.leave_all(Cause::Stopped, cx);
-                cx.stack.unpin(run.local);
+            RegionState::Running(mut running) => {
+                running.mark_all_nodes_down(Cause::Stopped, cx);
+                cx.stack.unpin(running.local_item);
                 cx.stack.close_device(self.id);
-                run.waiter
+                running.dev_write
             }
         };
         if let Some(request) = request {
@@ -280,41 +281,45 @@ impl DiskRegion {
     /// if the disk hangs. Until the cycle finishes, this node remains a member, takes part in the timeout
     /// negotiation, and can still be fenced.
     pub(super) fn defer_removal(&mut self) -> bool {
-        self.removal_pending = self.running().is_some_and(RunningRegion::steady) && self.in_flight();
+        self.removal_pending = self.running().is_some_and(RunningRegion::is_steady) && self.in_flight();
         self.removal_pending
     }
 
     fn in_flight(&self) -> bool {
-        self.running().is_some_and(|run| run.in_flight().is_some())
+        self.running().is_some_and(|running| running.in_flight().is_some())
     }
 
     /// Stops the region cleanly. All nodes leave the region, and a final block tells the peers that this node
     /// has left. Returns `None` if there is no final block to write.
-    pub(super) fn stop(&mut self, request: Option<RequestId>, cx: &mut DiskContext<'_>) -> Option<Stopping> {
-        if self.running().is_none_or(|run| run.waiter.is_some()) {
+    pub(super) fn stop(
+        &mut self,
+        request: Option<RequestId>,
+        cx: &mut DiskContext<'_>,
+    ) -> Option<StoppingRegion> {
+        if self.running().is_none_or(|running| running.dev_write.is_some()) {
             self.abort_start(Refusal::StartStopped, cx);
             return None;
         }
-        let RegionState::Running(mut run) = core::mem::take(&mut self.state) else { return None };
+        let RegionState::Running(mut running) = core::mem::take(&mut self.state) else { return None };
         if core::mem::take(&mut self.removal_pending) {
             // An rmdir was waiting for the heartbeat cycle. Let it proceed, because all regions are being
             // stopped anyway.
             cx.stack.resume_removal(self.id);
         }
         cx.shared.sets.remove(self.num);
-        run.leave_all(Cause::Stopped, cx);
-        cx.stack.unpin(run.local);
-        let mut stopping = Stopping {
+        running.mark_all_nodes_down(Cause::Stopped, cx);
+        cx.stack.unpin(running.local_item);
+        let mut stopping = StoppingRegion {
             id: self.id,
             region: self.name.clone(),
-            device: run.info.name.clone(),
+            device: running.info.name.clone(),
             request,
-            block: run.final_block(cx),
-            op: run.in_flight().unwrap_or_default(),
+            block: running.final_block(cx),
+            op: running.in_flight().unwrap_or_default(),
             is_final_write: false,
-            deadline: run.deadline,
+            write_deadline: running.write_deadline,
         };
-        if run.in_flight().is_none() {
+        if running.in_flight().is_none() {
             stopping.write(cx);
         }
         if let Some(request) = request {
@@ -326,11 +331,11 @@ impl DiskRegion {
     /// Returns the reason to self-fence, if an expired write timeout requires it.
     pub(super) fn check_write_timeout(&mut self, cx: &mut DiskContext<'_>) -> Option<FenceReason> {
         let num = self.num;
-        let run = self.running_mut()?;
-        run.deadline.take_if(|deadline| *deadline <= cx.now.mono)?;
-        let silent = run.time_since_last_good(cx.now.mono);
-        run.note(DiskNote::WriteTimeout(silent), cx);
-        if cx.shared.global() {
+        let running = self.running_mut()?;
+        running.write_deadline.take_if(|deadline| *deadline <= cx.now.mono)?;
+        let silent = running.time_since_last_success(cx.now.mono);
+        running.log(DiskNote::WriteTimeout(silent), cx);
+        if cx.shared.is_global() {
             let sets = &mut cx.shared.sets;
             if sets.quorum.contains(num) {
                 sets.failed.insert(num);
@@ -339,37 +344,42 @@ impl DiskRegion {
                 return None;
             }
         }
-        Some(FenceReason::WriteTimeout { region: run.name.clone(), device: run.info.name.clone(), silent })
+        Some(FenceReason::WriteTimeout {
+            region: running.name.clone(),
+            device: running.info.name.clone(),
+            silent,
+        })
     }
 
     pub(super) fn negotiate(&mut self, cx: &mut DiskContext<'_>) {
         let (id, key, num, now, timeout) =
             (self.id, self.key, self.num, cx.now.mono, cx.shared.write_timeout());
-        let Some(run) = self.running_mut() else { return };
-        if !run.negotiation.take_due(now) {
+        let Some(running) = self.running_mut() else { return };
+        if !running.negotiation.take_due(now) {
             return;
         }
-        if run.failing {
+        if running.last_cycle_failed {
             // I/O is returning errors instead of hanging. The fault may be local to this node, so the node
             // does not ask the master for more time.
-            let (silent, sets) = (run.time_since_last_good(now), &cx.shared.sets);
-            let fences = !cx.shared.global() || sets.quorum.contains(num) && sets.failures_until_fence() <= 1;
-            return run.note(DiskNote::HalfSilent { silent, timeout, fences }, cx);
+            let (silent, sets) = (running.time_since_last_success(now), &cx.shared.sets);
+            let fences =
+                !cx.shared.is_global() || sets.quorum.contains(num) && sets.failures_until_fence() <= 1;
+            return running.log(DiskNote::HalfSilent { silent, timeout, fences }, cx);
         }
-        let (own, live) = (run.own, cx.stack.layer.fill_node_map(None));
+        let (own, live) = (running.local_num, cx.stack.layer.fill_node_map(None));
         let send = |message, to, cx: &mut DiskContext<'_>| {
             cx.stack.send_message(id, to, MessageKind { message, key }, [own.get()].into());
         };
-        let (hung, step) = run.negotiation.on_hung_write(now, own, &live, timeout);
+        let (hung, step) = running.negotiation.on_hung_write(now, own, &live, timeout);
         if let Some(hung) = hung {
-            run.note(hung, cx);
+            running.log(hung, cx);
         }
         match step {
-            HangStep::Wait => {}
-            HangStep::Ask(master) => send(NEGO_TIMEOUT_MSG, master, cx),
-            HangStep::Approve => {
-                run.note(DiskNote::AllHung, cx);
-                run.arm_write_timeout(now, cx);
+            NegotiationStep::Wait => {}
+            NegotiationStep::Ask(master) => send(NEGO_TIMEOUT_MSG, master, cx),
+            NegotiationStep::Approve => {
+                running.log(DiskNote::AllHung, cx);
+                running.arm_write_timeout(now, cx);
                 live.iter().filter(|node| *node != own).for_each(|node| send(NEGO_APPROVE_MSG, node, cx));
                 cx.shared.sets.failed.remove(num);
             }
@@ -377,12 +387,18 @@ impl DiskRegion {
     }
 
     /// Handles a timeout negotiation message from another node.
-    pub(super) fn message(&mut self, message: u16, from: NodeNum, payload: &[u8], cx: &mut DiskContext<'_>) {
+    pub(super) fn handle_nego_message(
+        &mut self,
+        message: u16,
+        from: NodeNum,
+        payload: &[u8],
+        cx: &mut DiskContext<'_>,
+    ) {
         if message != NEGO_TIMEOUT_MSG {
-            self.note(DiskNote::TimeGiven, cx);
+            self.log(DiskNote::TimeGiven, cx);
             let (num, now) = (self.num, cx.now.mono);
-            if let Some(run) = self.running_mut().filter(|run| run.steady()) {
-                run.arm_write_timeout(now, cx);
+            if let Some(running) = self.running_mut().filter(|running| running.is_steady()) {
+                running.arm_write_timeout(now, cx);
                 cx.shared.sets.failed.remove(num);
             }
             return;
@@ -391,29 +407,31 @@ impl DiskRegion {
         // connection.
         let claimed = payload.first().copied();
         if let Some(claimed) = claimed {
-            self.note(DiskNote::TimeAsked { said: claimed, from }, cx);
+            self.log(DiskNote::TimeAsked { said: claimed, from }, cx);
         }
         match claimed.and_then(|claimed| NodeNum::new(claimed.into())) {
-            None => self.note(DiskNote::TimeAskedByNobody, cx),
-            Some(node) => self.running_mut().into_iter().for_each(|run| run.negotiation.asked_by(node)),
+            None => self.log(DiskNote::TimeAskedByNobody, cx),
+            Some(node) => {
+                self.running_mut().into_iter().for_each(|running| running.negotiation.record_request(node))
+            }
         }
     }
 
     /// Handles the reply to a negotiation message, or the failure to send it.
-    pub(super) fn answered(
+    pub(super) fn handle_nego_reply(
         &mut self,
         message: u16,
         node: NodeNum,
         result: Result<i32, SendError>,
         cx: &mut DiskContext<'_>,
     ) {
-        let Some(run) = self.running_mut() else { return };
+        let Some(running) = self.running_mut() else { return };
         if message == NEGO_TIMEOUT_MSG {
-            run.negotiation.answered();
+            running.negotiation.handle_reply();
         }
         if let Err(error) = result {
             let message = if message == NEGO_TIMEOUT_MSG { "NEGO_TIMEOUT" } else { "NEGO_APPROVE" };
-            run.note(DiskNote::NotSent { message, node, error }, cx);
+            running.log(DiskNote::NotSent { message, node, error }, cx);
         }
     }
 
@@ -424,14 +442,14 @@ impl DiskRegion {
             RegionState::Idle => DiskPhase::NoDevice { numbered: self.extent.complete() },
             RegionState::Opening { .. } => DiskPhase::Opening,
             RegionState::Populating { .. } => DiskPhase::Reading,
-            RegionState::Running(run) if run.steady() => DiskPhase::Steady,
+            RegionState::Running(running) if running.is_steady() => DiskPhase::Steady,
             RegionState::Running(_) => DiskPhase::Starting,
         }
     }
 
     pub(super) fn status(&self, shared: &SharedState) -> Option<DiskStatus> {
-        let (info, run) = (self.device()?, self.running());
-        let starting = run.filter(|run| !run.steady());
+        let (info, running) = (self.device()?, self.running());
+        let starting = running.filter(|running| !running.is_steady());
         let Extent { block_bytes, start_block, blocks } = self.extent;
         Some(DiskStatus {
             device: info.name.clone(),
@@ -439,16 +457,16 @@ impl DiskRegion {
             block_bytes,
             start_block,
             blocks,
-            steady: run.is_some_and(RunningRegion::steady),
-            beats_left: starting.map_or(0, |run| run.steady_cycles_left),
-            beats_limit: starting.map_or(0, |run| run.start_cycles_left),
-            next_beat: starting.and_then(|run| run.next_beat),
+            steady: running.is_some_and(RunningRegion::is_steady),
+            beats_left: starting.map_or(0, |running| running.steady_cycles_left),
+            beats_limit: starting.map_or(0, |running| running.start_cycles_left),
+            next_beat: starting.and_then(|running| running.next_beat),
             beating: self.in_flight(),
-            last_good: run.and_then(|run| run.last_good),
+            last_good: running.and_then(|running| running.last_success),
             write_timeout: shared.write_timeout(),
             dead_ms: shared.dead_ms(),
-            findings: run.map(RunningRegion::findings).unwrap_or_default(),
-            beats: run.into_iter().flat_map(RunningRegion::beats).collect(),
+            findings: running.map(RunningRegion::findings).unwrap_or_default(),
+            beats: running.into_iter().flat_map(RunningRegion::last_heartbeats).collect(),
         })
     }
 }
@@ -456,7 +474,7 @@ impl DiskRegion {
 /// A region that is writing its final heartbeat block. That block has generation 0, which tells the peers
 /// that this node has left.
 #[derive(Debug)]
-pub(super) struct Stopping {
+pub(super) struct StoppingRegion {
     id: ItemId,
     pub(super) region: Name,
     pub(super) device: String,
@@ -468,10 +486,10 @@ pub(super) struct Stopping {
     is_final_write: bool,
     /// The expiry of the write timeout, or `None` if the region was not steady. The final block must be
     /// written by then, or peers declare this node dead.
-    pub(super) deadline: Option<Instant>,
+    pub(super) write_deadline: Option<Instant>,
 }
 
-impl Stopping {
+impl StoppingRegion {
     fn write(&mut self, cx: &mut DiskContext<'_>) {
         self.op = cx.next_op();
         self.is_final_write = true;
@@ -497,7 +515,7 @@ impl Stopping {
         // As in the kernel, the region stops even if the final write failed. Peers then see a node failure
         // instead of a clean stop.
         if let Some(errno) = error {
-            cx.note(&self.region, &self.device, DiskNote::BeatFailed(errno));
+            cx.log(&self.region, &self.device, DiskNote::BeatFailed(errno));
         }
         cx.stack.close_device(self.id);
         if let Some(request) = self.request {

@@ -38,7 +38,7 @@ pub(super) fn key(num: u32, name: &Name) -> u32 {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum HangStep {
+pub(super) enum NegotiationStep {
     Wait,
     /// Ask this master node for more time.
     Ask(NodeNum),
@@ -51,9 +51,9 @@ pub(super) struct Negotiation {
     /// The time at which the negotiation starts, or at which the master checks again.
     next: Option<Instant>,
     /// The nodes that have asked for more time since the write timeout was last restarted.
-    asked: NodeSet,
+    requesters: NodeSet,
     /// Whether this node has asked the master and is waiting for the reply.
-    asking: bool,
+    awaits_reply: bool,
 }
 
 impl Negotiation {
@@ -68,7 +68,7 @@ impl Negotiation {
     /// Measuring from `from` instead would make a slow write count as hung right after it has completed.
     pub(super) fn restart(&mut self, now: Instant, from: Instant, deadline: Instant) -> Instant {
         let half = now.after(deadline.since(now) / 2).max(from.after(MIN_HANG_TIME));
-        (self.next, self.asked) = (Some(half), NodeSet::EMPTY);
+        (self.next, self.requesters) = (Some(half), NodeSet::EMPTY);
         half
     }
 
@@ -79,35 +79,38 @@ impl Negotiation {
     pub(super) fn on_hung_write(
         &mut self,
         now: Instant,
-        own: NodeNum,
+        local: NodeNum,
         live: &NodeSet,
         timeout: Duration,
-    ) -> (Option<DiskNote>, HangStep) {
-        let hung = |master| DiskNote::Hung { node: own, half: (timeout / 2).max(MIN_HANG_TIME), master };
+    ) -> (Option<DiskNote>, NegotiationStep) {
+        let hung = |master| DiskNote::Hung { node: local, half: (timeout / 2).max(MIN_HANG_TIME), master };
         match live.iter().next() {
-            None => (None, HangStep::Wait),
-            Some(master) if master != own => {
-                let already_asked = core::mem::replace(&mut self.asking, true);
-                (Some(hung(Some(master))), if already_asked { HangStep::Wait } else { HangStep::Ask(master) })
+            None => (None, NegotiationStep::Wait),
+            Some(master) if master != local => {
+                let already_asked = core::mem::replace(&mut self.awaits_reply, true);
+                (
+                    Some(hung(Some(master))),
+                    if already_asked { NegotiationStep::Wait } else { NegotiationStep::Ask(master) },
+                )
             }
             Some(_) => {
-                let note = self.asked.insert(own).then(|| hung(None));
-                if self.asked == *live {
-                    return (note, HangStep::Approve);
+                let note = self.requesters.insert(local).then(|| hung(None));
+                if self.requesters == *live {
+                    return (note, NegotiationStep::Approve);
                 }
                 self.next = Some(now.after(MASTER_POLL_INTERVAL));
-                (note, HangStep::Wait)
+                (note, NegotiationStep::Wait)
             }
         }
     }
 
-    pub(super) fn asked_by(&mut self, node: NodeNum) {
-        self.asked.insert(node);
+    pub(super) fn record_request(&mut self, node: NodeNum) {
+        self.requesters.insert(node);
     }
 
     /// Records that the request to the master was answered or failed.
-    pub(super) fn answered(&mut self) {
-        self.asking = false;
+    pub(super) fn handle_reply(&mut self) {
+        self.awaits_reply = false;
     }
 }
 
@@ -131,10 +134,10 @@ mod tests {
         let step =
             |negotiation: &mut Negotiation| negotiation.on_hung_write(at_secs(30), node(3), &live, TIMEOUT);
         let hung = DiskNote::Hung { node: node(3), half: TIMEOUT / 2, master: Some(node(2)) };
-        assert_eq!(step(&mut negotiation), (Some(hung.clone()), HangStep::Ask(node(2))));
-        assert_eq!(step(&mut negotiation), (Some(hung.clone()), HangStep::Wait));
-        negotiation.answered();
-        assert_eq!(step(&mut negotiation), (Some(hung), HangStep::Ask(node(2))));
+        assert_eq!(step(&mut negotiation), (Some(hung.clone()), NegotiationStep::Ask(node(2))));
+        assert_eq!(step(&mut negotiation), (Some(hung.clone()), NegotiationStep::Wait));
+        negotiation.handle_reply();
+        assert_eq!(step(&mut negotiation), (Some(hung), NegotiationStep::Ask(node(2))));
     }
 
     #[test]
@@ -143,19 +146,19 @@ mod tests {
         let step = |negotiation: &mut Negotiation, secs| {
             negotiation.on_hung_write(at_secs(secs), node(2), &live, TIMEOUT)
         };
-        negotiation.asked_by(node(5));
+        negotiation.record_request(node(5));
         let hung = DiskNote::Hung { node: node(2), half: TIMEOUT / 2, master: None };
-        assert_eq!(step(&mut negotiation, 30), (Some(hung.clone()), HangStep::Wait));
+        assert_eq!(step(&mut negotiation, 30), (Some(hung.clone()), NegotiationStep::Wait));
         assert_eq!(negotiation.next_timeout(), Some(at_secs(31)));
-        assert_eq!(step(&mut negotiation, 31), (None, HangStep::Wait));
-        negotiation.asked_by(node(3));
-        assert_eq!(step(&mut negotiation, 32), (None, HangStep::Approve));
+        assert_eq!(step(&mut negotiation, 31), (None, NegotiationStep::Wait));
+        negotiation.record_request(node(3));
+        assert_eq!(step(&mut negotiation, 32), (None, NegotiationStep::Approve));
         // After the write timeout is restarted, every node has to ask again.
         negotiation.restart(at_secs(32), at_secs(32), at_secs(92));
-        assert_eq!(step(&mut negotiation, 62), (Some(hung), HangStep::Wait));
+        assert_eq!(step(&mut negotiation, 62), (Some(hung), NegotiationStep::Wait));
         assert_eq!(
             negotiation.on_hung_write(at_secs(62), node(2), &NodeSet::EMPTY, TIMEOUT),
-            (None, HangStep::Wait)
+            (None, NegotiationStep::Wait)
         );
     }
 }
