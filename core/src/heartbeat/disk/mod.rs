@@ -14,6 +14,7 @@ mod diagnostics;
 mod error_details;
 mod region;
 mod slot_liveness;
+mod stopping;
 #[cfg(test)]
 mod tests;
 mod timeout_negotiation;
@@ -27,8 +28,9 @@ use self::attributes::{GROUP, GroupFile, Mode, REGION, RegionFile};
 pub(crate) use self::context::RegionSets;
 use self::context::{DiskContext, DiskTimer, SharedState};
 use self::cycle::RunningRegion;
-use self::region::{DiskRegion, RegionState, StoppingRegion};
+use self::region::{DiskRegion, RegionState};
 pub use self::slot_liveness::{LeaveReason, Slot, SlotVerdict};
+use self::stopping::StoppingRegion;
 use super::method_context::Context;
 use super::method_trait::Method;
 use crate::attr_text::line;

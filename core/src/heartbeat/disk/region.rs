@@ -1,11 +1,11 @@
 //! The state machine of a disk region, with the phases opening, populating, running and stopping.
 
 use alloc::boxed::Box;
-use alloc::string::String;
 
 use super::context::{DiskContext, DiskTimer, SharedState};
 use super::cycle::{RunningRegion, StartProgress};
 use super::slot_liveness;
+use super::stopping::StoppingRegion;
 use super::timeout_negotiation::{NEGO_APPROVE_MSG, NEGO_TIMEOUT_MSG, NegotiationStep};
 use crate::entry_name::Name;
 use crate::error::{Errno, Refusal};
@@ -15,11 +15,9 @@ use crate::ids::{ItemId, NodeNum, OpId, RequestId};
 use crate::messages::disk_io::{DiskInfo, Extent};
 use crate::messages::disk_log::DiskNote;
 use crate::messages::disk_status::{DiskPhase, DiskStatus};
-use crate::messages::heartbeat_block::{Block, next_seq};
 use crate::messages::net_io::SendError;
 use crate::messages::net_wire::MessageKind;
 use crate::messages::node_event::Cause;
-use crate::time::Instant;
 
 /// A region is steady after this many successful heartbeats without a membership change.
 const STEADY_ITERATIONS: u32 = slot_liveness::LIVE_THRESHOLD + 1;
@@ -468,59 +466,5 @@ impl DiskRegion {
             findings: running.map(RunningRegion::findings).unwrap_or_default(),
             beats: running.into_iter().flat_map(RunningRegion::last_heartbeats).collect(),
         })
-    }
-}
-
-/// A region that is writing its final heartbeat block. That block has generation 0, which tells the peers
-/// that this node has left.
-#[derive(Debug)]
-pub(super) struct StoppingRegion {
-    id: ItemId,
-    pub(super) region: Name,
-    pub(super) device: String,
-    /// The rmdir that is waiting for the final block, if any.
-    pub(super) request: Option<RequestId>,
-    block: Block,
-    op: OpId,
-    /// Whether `op` is the write of the final block. Otherwise it belongs to the preceding heartbeat cycle.
-    is_final_write: bool,
-    /// The expiry of the write timeout, or `None` if the region was not steady. The final block must be
-    /// written by then, or peers declare this node dead.
-    pub(super) write_deadline: Option<Instant>,
-}
-
-impl StoppingRegion {
-    fn write(&mut self, cx: &mut DiskContext<'_>) {
-        self.op = cx.next_op();
-        self.is_final_write = true;
-        // Refresh the sequence number, because the block may have waited for an earlier request.
-        self.block.seq = next_seq(self.block.seq, cx.now.unix);
-        cx.stack.write_slot(self.id, self.op, self.block.node.into(), self.block);
-    }
-
-    /// Returns true if the completed request was the final write.
-    pub(super) fn handle_completion(
-        &mut self,
-        op: OpId,
-        error: Option<Errno>,
-        cx: &mut DiskContext<'_>,
-    ) -> bool {
-        if op != self.op {
-            return false;
-        }
-        if !self.is_final_write {
-            self.write(cx);
-            return false;
-        }
-        // As in the kernel, the region stops even if the final write failed. Peers then see a node failure
-        // instead of a clean stop.
-        if let Some(errno) = error {
-            cx.log(&self.region, &self.device, DiskNote::BeatFailed(errno));
-        }
-        cx.stack.close_device(self.id);
-        if let Some(request) = self.request {
-            cx.stack.complete_rmdir(request);
-        }
-        true
     }
 }
