@@ -66,10 +66,11 @@ impl Mode {
 }
 
 pub(super) fn dead_threshold(data: &[u8], kernel: KernelBehavior) -> Result<u32, Refusal> {
-    let threshold = match kernel.strict {
-        true => kstrtox::strict_decimal(data)
-            .map_err(|error| error.to_refusal(Refusal::NotDecimal, Refusal::ThresholdRange))?,
-        false => kstrtox::decimal(data, kernel.overflow)?,
+    let threshold = if kernel.strict {
+        kstrtox::strict_decimal(data)
+            .map_err(|error| error.to_refusal(Refusal::NotDecimal, Refusal::ThresholdRange))?
+    } else {
+        kstrtox::decimal(data, kernel.overflow)?
     };
     // The kernel keeps the lower 32 bits.
     Ok(threshold as u32)
@@ -82,9 +83,10 @@ pub(super) fn start_block(data: &[u8]) -> Result<u64, Refusal> {
 /// Parses a number in the syntax of `block_bytes`, `blocks` and `dev`. `range` is the error for a value that
 /// does not fit in 64 bits.
 fn parse_number(data: &[u8], kernel: KernelBehavior, range: Refusal) -> Result<u64, Refusal> {
-    match kernel.strict {
-        true => kstrtox::strict(data).map_err(|error| error.to_refusal(Refusal::NotStrictNumber, range)),
-        false => kstrtox::unsigned(data, kernel.overflow),
+    if kernel.strict {
+        kstrtox::strict(data).map_err(|error| error.to_refusal(Refusal::NotStrictNumber, range))
+    } else {
+        kstrtox::unsigned(data, kernel.overflow)
     }
 }
 

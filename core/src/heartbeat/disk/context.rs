@@ -18,6 +18,8 @@ use crate::timers::Timers;
 /// In global mode, regions are pinned for consumers only while there are at most this many quorum regions
 /// (`O2HB_PIN_CUT_OFF`).
 const PIN_CUT_OFF: u32 = 3;
+/// `O2HB_DEFAULT_DEAD_THRESHOLD` in the kernel.
+const DEFAULT_DEAD_THRESHOLD: u32 = 31;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum DiskTimer {
@@ -65,7 +67,10 @@ impl RegionSet {
 /// Formats the set as in debugfs, with a space after each number.
 impl core::fmt::Display for RegionSet {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        (0..u32::BITS).filter(|num| self.contains(*num)).try_for_each(|num| write!(f, "{num} "))
+        for num in (0..u32::BITS).filter(|num| self.contains(*num)) {
+            write!(f, "{num} ")?;
+        }
+        Ok(())
     }
 }
 
@@ -89,7 +94,9 @@ impl RegionSets {
     }
 
     pub(super) fn remove(&mut self, num: u32) {
-        [&mut self.live, &mut self.quorum, &mut self.failed].into_iter().for_each(|set| set.remove(num));
+        self.live.remove(num);
+        self.quorum.remove(num);
+        self.failed.remove(num);
     }
 }
 
@@ -109,7 +116,7 @@ pub(super) struct SharedState {
 impl Default for SharedState {
     fn default() -> Self {
         Self {
-            dead_threshold: 31,
+            dead_threshold: DEFAULT_DEAD_THRESHOLD,
             mode: Mode::Local,
             sets: RegionSets::default(),
             timers: Timers::default(),

@@ -1,5 +1,13 @@
-//! The heartbeat cycle of a running region: read the slots, write the local node's block, and update which
-//! nodes are live.
+//! The heartbeat cycle of a running region (`o2hb_do_disk_heartbeat`).
+//!
+//! 1. A tick submits one read that covers the slots of all monitored nodes.
+//! 2. When the read completes, the region checks that the local node's slot still holds the last block
+//!    written, and submits the write of the next block. It then checks the slots for nodes that have joined
+//!    or left.
+//! 3. When the write completes, the heartbeat has succeeded if the local node's slot was intact and the
+//!    write took less than the write timeout. In a steady region, a success restarts that timeout.
+//!
+//! An I/O error ends the cycle. Cycles never overlap, so a tick during a cycle waits for it to finish.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -26,7 +34,29 @@ const CLOCK_BEHIND_WARN_SECS: u64 = 10;
 enum CycleState {
     Idle,
     Reading { op: OpId, first: u8, count: u8, began: Instant },
-    Writing { op: OpId, own_slot_intact: bool, changed: bool, since: Instant },
+    Writing(PendingWrite),
+}
+
+/// The heartbeat write in flight, and the findings of the read that preceded it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct PendingWrite {
+    op: OpId,
+    submitted: Instant,
+    /// Whether the local node's slot held the last block written to it.
+    own_slot_intact: bool,
+    /// Whether a node joined its first region or left its last one.
+    membership_changed: bool,
+}
+
+/// The outcome of one step of a heartbeat cycle.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct CycleOutcome {
+    pub(super) start: StartProgress,
+    pub(super) heartbeat_succeeded: bool,
+}
+
+impl CycleOutcome {
+    const IN_PROGRESS: Self = Self { start: StartProgress::Continue, heartbeat_succeeded: false };
 }
 
 /// How a heartbeat cycle affected the start of the region.
@@ -39,6 +69,23 @@ pub(super) enum StartProgress {
     Unstable,
 }
 
+/// The contents of consecutive slots, starting with the slot of node `first`.
+#[derive(Clone, Copy)]
+struct SlotBuffer<'a> {
+    first: u8,
+    block_bytes: usize,
+    bytes: &'a [u8],
+}
+
+impl SlotBuffer<'_> {
+    /// A slot that was not read is decoded as a checksum mismatch.
+    fn decode(&self, num: NodeNum) -> DecodedBlock {
+        let start = usize::from(num.get().wrapping_sub(self.first)) * self.block_bytes;
+        Block::decode(self.bytes.get(start..start + self.block_bytes).unwrap_or_default())
+    }
+}
+
+/// A region that has an open device and runs heartbeat cycles.
 #[derive(Debug)]
 pub(super) struct RunningRegion {
     id: ItemId,
@@ -66,7 +113,9 @@ pub(super) struct RunningRegion {
     /// [`tick`](Self::tick)). `is_sample` says whether the current cycle is one.
     pub(super) last_sample: Option<Instant>,
     is_sample: bool,
+    /// The successful cycles without a membership change that are still needed (`hr_steady_iterations`).
     pub(super) steady_cycles_left: u32,
+    /// The cycles that remain until the start fails (`hr_unsteady_iterations`).
     pub(super) start_cycles_left: u32,
     /// The time at which the last successful heartbeat write was submitted. Peers may have seen the block at
     /// any time since.
@@ -78,6 +127,7 @@ pub(super) struct RunningRegion {
     pub(super) negotiation: Negotiation,
     missing_slot_logged: bool,
     pub(super) diagnostics: Diagnostics,
+    /// The generation last read from the local node's slot.
     pub(super) own_slot_generation: u64,
 }
 
@@ -120,7 +170,7 @@ impl RunningRegion {
     }
 
     /// Records the initial contents of all slots, which later cycles compare against. The region then
-    /// heartbeats on its own schedule until `steady` cycles have succeeded without a membership change.
+    /// heartbeats on its own schedule until `steady_cycles` cycles have succeeded without a membership change.
     ///
     /// Returns the sequence number in the local node's slot if it is too large, so that the caller can log
     /// it.
@@ -128,28 +178,33 @@ impl RunningRegion {
         &mut self,
         bytes: &[u8],
         dev_write: RequestId,
-        steady: u32,
+        steady_cycles: u32,
         now: Instant,
     ) -> Option<u64> {
-        let (mut invalid_seq, block_bytes) = (None, self.extent.block_bytes as usize);
-        for (num, (slot, bytes)) in self.slots.iter_mut().zip(bytes.chunks_exact(block_bytes)).enumerate() {
+        let mut invalid_seq = None;
+        let blocks = bytes.chunks_exact(self.extent.block_bytes as usize);
+        for (num, (slot, bytes)) in self.slots.iter_mut().zip(blocks).enumerate() {
             let found = Block::decode(bytes);
             slot.populate(&found);
-            if num == usize::from(self.local_num.get()) {
-                self.own_slot_generation = found.block.generation;
+            if num != usize::from(self.local_num.get()) {
+                continue;
             }
-            if num == usize::from(self.local_num.get()) && found.good {
+
+            self.own_slot_generation = found.block.generation;
+            if found.good {
                 // Continue from the sequence number on disk, so that peers see a new number even if the clock
                 // has been set back.
-                match found.block.seq {
-                    seq if seq < SEQ_LIMIT => self.seq = seq,
-                    seq => invalid_seq = Some(seq),
+                if found.block.seq < SEQ_LIMIT {
+                    self.seq = found.block.seq;
+                } else {
+                    invalid_seq = Some(found.block.seq);
                 }
             }
         }
+
         self.dev_write = Some(dev_write);
-        self.steady_cycles_left = steady;
-        self.start_cycles_left = steady * 3;
+        self.steady_cycles_left = steady_cycles;
+        self.start_cycles_left = steady_cycles * 3;
         self.next_beat = Some(now);
         invalid_seq
     }
@@ -161,7 +216,7 @@ impl RunningRegion {
     pub(super) fn in_flight(&self) -> Option<OpId> {
         match self.cycle {
             CycleState::Idle => None,
-            CycleState::Reading { op, .. } | CycleState::Writing { op, .. } => Some(op),
+            CycleState::Reading { op, .. } | CycleState::Writing(PendingWrite { op, .. }) => Some(op),
         }
     }
 
@@ -172,13 +227,19 @@ impl RunningRegion {
     fn next_block(&mut self, cx: &mut DiskContext<'_>) -> Block {
         let clock = cx.now.unix.as_secs();
         self.seq = next_seq(self.seq, cx.now.unix);
+
         let behind = self.seq.saturating_sub(clock) >= CLOCK_BEHIND_WARN_SECS;
         if behind && !self.clock_warning_logged {
             self.log(DiskNote::ClockBehind { seq: self.seq, clock }, cx);
         }
         self.clock_warning_logged = behind;
-        let (node, generation) = (self.local_num.get(), self.info.generation);
-        Block { seq: self.seq, node, generation, dead_ms: cx.shared.dead_ms() }
+
+        Block {
+            seq: self.seq,
+            node: self.local_num.get(),
+            generation: self.info.generation,
+            dead_ms: cx.shared.dead_ms(),
+        }
     }
 
     /// Builds the block that announces a clean stop. The caller must advance the block's sequence number.
@@ -199,139 +260,168 @@ impl RunningRegion {
     }
 
     /// Starts a heartbeat cycle, or marks it as overdue if the previous one is still in progress.
-    pub(super) fn tick(&mut self, cx: &mut DiskContext<'_>) -> StartProgress {
+    pub(super) fn tick(&mut self, cx: &mut DiskContext<'_>) -> CycleOutcome {
         if self.next_beat.is_some() {
             self.next_beat = Some(cx.now.mono.after(PERIOD));
         }
-        if self.cycle != CycleState::Idle {
-            self.overdue = true;
-            return StartProgress::Continue;
+
+        self.overdue = self.cycle != CycleState::Idle;
+        if self.overdue {
+            return CycleOutcome::IN_PROGRESS;
         }
-        self.overdue = false;
+
         // Count this cycle towards the dead threshold only if a full period has passed since the last cycle
         // that counted. Otherwise a node could be declared dead too early. Cycles come closer together after
         // a late cycle and when the region joins the shared tick.
         self.is_sample = self.last_sample.is_none_or(|last| cx.now.mono >= last.after(PERIOD));
-        let slot_count = self.slots.len() as u64;
-        let monitored = cx.monitored_nodes();
-        let mut with_slot = monitored.iter().map(NodeNum::get).filter(|num| u64::from(*num) < slot_count);
-        let Some(first) = with_slot.next() else {
-            self.log(DiskNote::NoNodes, cx);
-            return self.finish_cycle(false);
-        };
-        let highest = with_slot.last().unwrap_or(first);
-        if !self.missing_slot_logged && monitored.iter().any(|num| u64::from(num.get()) >= slot_count) {
-            self.missing_slot_logged = true;
-            self.log(DiskNote::BeyondBlocks(self.slots.len() as u32), cx);
-        }
-        let (op, count) = (cx.next_op(), highest - first + 1);
-        self.cycle = CycleState::Reading { op, first, count, began: cx.now.mono };
-        cx.stack.read_slots(self.id, op, first.into(), count.into());
-        StartProgress::Continue
+        self.submit_read(cx)
     }
 
-    /// Handles a completed read or write. Returns the effect on the region's start, and whether a heartbeat
-    /// succeeded. Returns `None` if `op` is not the request in flight.
+    /// Reads the slots from the lowest to the highest monitored node.
+    fn submit_read(&mut self, cx: &mut DiskContext<'_>) -> CycleOutcome {
+        let slot_count = self.slots.len();
+        let has_slot = |num: &NodeNum| usize::from(num.get()) < slot_count;
+        let monitored = cx.monitored_nodes();
+        let mut with_slot = monitored.iter().filter(has_slot).map(NodeNum::get);
+        let Some(first) = with_slot.next() else {
+            self.log(DiskNote::NoNodes, cx);
+            return self.fail_cycle();
+        };
+        let last = with_slot.last().unwrap_or(first);
+
+        if !self.missing_slot_logged && monitored.iter().any(|num| !has_slot(&num)) {
+            self.missing_slot_logged = true;
+            self.log(DiskNote::BeyondBlocks(slot_count as u32), cx);
+        }
+
+        let op = cx.next_op();
+        let count = last - first + 1;
+        self.cycle = CycleState::Reading { op, first, count, began: cx.now.mono };
+        cx.stack.read_slots(self.id, op, first.into(), count.into());
+        CycleOutcome::IN_PROGRESS
+    }
+
+    /// Handles a completed read or write. Returns `None` if `op` is not the request in flight.
     pub(super) fn handle_completion(
         &mut self,
         op: OpId,
         result: Result<&[u8], Errno>,
         cx: &mut DiskContext<'_>,
-    ) -> Option<(StartProgress, bool)> {
-        self.in_flight().filter(|wanted| *wanted == op)?;
-        Some(match (self.cycle, result) {
-            (_, Err(errno)) => (self.on_io_error(errno, cx), false),
-            (CycleState::Writing { own_slot_intact, changed, since, .. }, Ok(_)) => {
-                self.on_write_done(own_slot_intact, changed, since, cx)
+    ) -> Option<CycleOutcome> {
+        if self.in_flight() != Some(op) {
+            return None;
+        }
+
+        let bytes = match result {
+            Ok(bytes) => bytes,
+            Err(errno) => return Some(self.on_io_error(errno, cx)),
+        };
+        match self.cycle {
+            CycleState::Reading { first, count, began, .. } => {
+                let block_bytes = self.extent.block_bytes as usize;
+                let Some(bytes) = bytes.get(..usize::from(count) * block_bytes) else {
+                    return Some(self.on_io_error(Errno::EIO, cx));
+                };
+                self.on_read_done(SlotBuffer { first, block_bytes, bytes }, began, cx);
+                Some(CycleOutcome::IN_PROGRESS)
             }
-            (CycleState::Reading { first, count, began, .. }, Ok(bytes)) => {
-                match bytes.get(..usize::from(count) * self.extent.block_bytes as usize) {
-                    Some(bytes) => self.on_read_done(first, began, bytes, cx),
-                    None => (self.on_io_error(Errno::EIO, cx), false),
-                }
+            CycleState::Writing(write) => Some(self.on_write_done(write, cx)),
+            CycleState::Idle => {
+                debug_assert!(false, "an idle region has no request in flight");
+                None
             }
-            (CycleState::Idle, Ok(_)) => return None,
-        })
+        }
     }
 
     /// Submits the write of the local node's block, and checks the other slots.
-    fn on_read_done(
-        &mut self,
-        first: u8,
-        began: Instant,
-        bytes: &[u8],
-        cx: &mut DiskContext<'_>,
-    ) -> (StartProgress, bool) {
+    fn on_read_done(&mut self, buffer: SlotBuffer<'_>, began: Instant, cx: &mut DiskContext<'_>) {
         // A cycle counts towards the dead threshold only if its read succeeded.
         if self.is_sample {
             self.last_sample = Some(began);
         }
-        let block_bytes = self.extent.block_bytes as usize;
-        let slot = |num: u8| {
-            let from = usize::from(num.wrapping_sub(first)) * block_bytes;
-            bytes.get(from..from + block_bytes).unwrap_or_default()
-        };
-        let own = self.local_num.get();
-        let own_slot_intact = self.check_own_slot(&Block::decode(slot(own)), cx);
+        let own_slot_intact = self.check_own_slot(&buffer.decode(self.local_num), cx);
+
         let block = self.next_block(cx);
         let op = cx.next_op();
-        cx.stack.write_slot(self.id, op, own.into(), block);
-        let written = DecodedBlock { block, cksum: 0, good: true };
-        // First find the few slots that need a check, since most are unchanged. A single sequential pass is
-        // fastest, because the slot states have dropped out of the CPU cache since the last cycle.
-        let states = self.slots.iter().enumerate().skip(first.into());
-        let read = states.zip(bytes.chunks_exact(block_bytes));
-        let monitored = cx.monitored_nodes();
-        let to_check = read.filter_map(|((num, state), slot)| {
-            let num = NodeNum::new(num as u64)?;
-            if num != self.local_num && state.can_skip(slot) {
-                return None;
-            }
-            if !monitored.contains(num) {
-                self.diagnostics.record_unconfigured_writer(num, slot);
-                return None;
-            }
-            Some(num)
+        cx.stack.write_slot(self.id, op, self.local_num.get().into(), block);
+
+        let membership_changed = self.check_slots(buffer, block, cx);
+        self.cycle = CycleState::Writing(PendingWrite {
+            op,
+            submitted: cx.now.mono,
+            own_slot_intact,
+            membership_changed,
         });
-        let to_check: NodeSet = to_check.collect();
-        self.diagnostics.end_cycle();
-        let mut changed = false;
-        for num in to_check.iter() {
-            let Some(state) = self.slots.get(usize::from(num.get())) else { continue };
-            let found = if num == self.local_num { written } else { Block::decode(slot(num.get())) };
-            if self.is_sample || state.changed_by(&found) {
-                changed |= self.check_slot(num, &found, cx);
-            }
-        }
-        self.cycle = CycleState::Writing { op, own_slot_intact, changed, since: cx.now.mono };
-        (StartProgress::Continue, false)
     }
 
-    fn on_write_done(
-        &mut self,
-        own_slot_intact: bool,
-        changed: bool,
-        since: Instant,
-        cx: &mut DiskContext<'_>,
-    ) -> (StartProgress, bool) {
-        let deadline = since.after(cx.shared.write_timeout());
+    /// Updates which nodes are live. The local node is checked with `written`, the block that it is writing.
+    /// Returns true if a node joined its first region or left its last one.
+    fn check_slots(&mut self, buffer: SlotBuffer<'_>, written: Block, cx: &mut DiskContext<'_>) -> bool {
+        let to_check = self.scan_slots(buffer, &cx.monitored_nodes());
+        self.diagnostics.end_cycle();
+
+        let mut membership_changed = false;
+        for num in to_check.iter() {
+            let Some(slot) = self.slots.get(usize::from(num.get())) else { continue };
+            let found = if num == self.local_num {
+                DecodedBlock { block: written, cksum: 0, good: true }
+            } else {
+                buffer.decode(num)
+            };
+            if self.is_sample || slot.changed_by(&found) {
+                membership_changed |= self.check_slot(num, &found, cx);
+            }
+        }
+        membership_changed
+    }
+
+    /// Returns the few nodes whose slots need a check, and records the writes of unconfigured nodes.
+    ///
+    /// A single sequential pass is fastest, because the slot states have dropped out of the CPU cache since
+    /// the last cycle.
+    fn scan_slots(&mut self, buffer: SlotBuffer<'_>, monitored: &NodeSet) -> NodeSet {
+        let mut to_check = NodeSet::EMPTY;
+        let slots = self.slots.iter().enumerate().skip(buffer.first.into());
+        for ((index, slot), bytes) in slots.zip(buffer.bytes.chunks_exact(buffer.block_bytes)) {
+            let Some(num) = NodeNum::new(index as u64) else { continue };
+            if num != self.local_num && slot.can_skip(bytes) {
+                continue;
+            }
+
+            if monitored.contains(num) {
+                to_check.insert(num);
+            } else {
+                self.diagnostics.record_unconfigured_writer(num, bytes);
+            }
+        }
+        to_check
+    }
+
+    fn on_write_done(&mut self, write: PendingWrite, cx: &mut DiskContext<'_>) -> CycleOutcome {
+        let PendingWrite { submitted, own_slot_intact, membership_changed, .. } = write;
+
         // A write that took the whole timeout does not count as a success, because peers may already have
         // declared this node dead.
-        let good = own_slot_intact && cx.now.mono < deadline;
+        let is_in_time = cx.now.mono < submitted.after(cx.shared.write_timeout());
+        let heartbeat_succeeded = own_slot_intact && is_in_time;
+
         self.last_cycle_failed = false;
-        let outcome = self.finish_cycle(good && !changed);
-        if good {
-            // The heartbeat's time is `since`, when the write was submitted. Peers may have seen the block at
-            // any time between the submission and the completion.
-            self.diagnostics.record_success(self.last_success.map(|last| since.since(last)));
-            self.last_success = Some(since);
+        let counts_towards_steady = heartbeat_succeeded && !membership_changed;
+        let start = self.finish_cycle(counts_towards_steady);
+
+        if heartbeat_succeeded {
+            // The heartbeat's time is that of the submission. Peers may have seen the block at any time
+            // between the submission and the completion.
+            self.diagnostics.record_success(self.last_success.map(|last| submitted.since(last)));
+            self.last_success = Some(submitted);
+
             // Arm the write timeout even for the heartbeat that made the region steady, because it may be the
             // last one that succeeds.
             if self.is_steady() {
-                self.arm_write_timeout(since, cx);
+                self.arm_write_timeout(submitted, cx);
             }
         }
-        (outcome, good)
+        CycleOutcome { start, heartbeat_succeeded }
     }
 
     /// Restarts the write timeout at `from`. If the negotiation master has already granted a later deadline,
@@ -341,32 +431,39 @@ impl RunningRegion {
         let deadline = self.write_deadline.map_or(deadline, |granted| granted.max(deadline));
         self.write_deadline = Some(deadline);
         cx.shared.timers.bring_forward(DiskTimer::WriteTimeout, deadline);
+
         let next = self.negotiation.restart(cx.now.mono, from, deadline);
         cx.shared.timers.bring_forward(DiskTimer::Negotiation, next);
     }
 
     pub(super) fn time_since_last_success(&self, now: Instant) -> Duration {
-        self.last_success.map(|good| now.since(good)).unwrap_or_default()
+        self.last_success.map(|last| now.since(last)).unwrap_or_default()
     }
 
     /// Whether a heartbeat became due during the cycle that has just finished.
-    pub(super) fn take_overdue(&mut self) -> bool {
-        self.cycle == CycleState::Idle && core::mem::take(&mut self.overdue)
+    pub(super) fn is_cycle_overdue(&self) -> bool {
+        self.cycle == CycleState::Idle && self.overdue
     }
 
     pub(super) fn mark_all_nodes_down(&mut self, cause: Cause, cx: &mut DiskContext<'_>) {
-        for (num, slot) in self.slots.iter_mut().enumerate() {
-            if let (true, Some(num)) = (slot.mark_dead(), NodeNum::new(num as u64)) {
+        for (index, slot) in self.slots.iter_mut().enumerate() {
+            let was_live = slot.mark_dead();
+            let Some(num) = NodeNum::new(index as u64) else { continue };
+            if was_live {
                 cx.stack.node_down(self.id, num, cause);
             }
         }
     }
 
-    fn on_io_error(&mut self, errno: Errno, cx: &mut DiskContext<'_>) -> StartProgress {
+    fn on_io_error(&mut self, errno: Errno, cx: &mut DiskContext<'_>) -> CycleOutcome {
         self.last_cycle_failed = true;
         self.diagnostics.record_failure(cx.now.unix, errno);
         self.log(DiskNote::BeatFailed(errno), cx);
-        self.finish_cycle(false)
+        self.fail_cycle()
+    }
+
+    fn fail_cycle(&mut self) -> CycleOutcome {
+        CycleOutcome { start: self.finish_cycle(false), heartbeat_succeeded: false }
     }
 
     fn finish_cycle(&mut self, counts_towards_steady: bool) -> StartProgress {
@@ -374,29 +471,33 @@ impl RunningRegion {
         if self.steady_cycles_left == 0 {
             return StartProgress::Continue;
         }
+
         if counts_towards_steady {
             self.steady_cycles_left -= 1;
             if self.steady_cycles_left == 0 {
                 return StartProgress::Steady;
             }
         }
+
         self.start_cycles_left = self.start_cycles_left.saturating_sub(1);
         if self.start_cycles_left == 0 { StartProgress::Unstable } else { StartProgress::Continue }
     }
 
+    /// Returns true if the local node's slot holds the last block written to it (`o2hb_check_own_slot`).
     fn check_own_slot(&mut self, found: &DecodedBlock, cx: &mut DiskContext<'_>) -> bool {
         self.own_slot_generation = found.block.generation;
         let Some(slot) = self.slots.get(usize::from(self.local_num.get())) else { return false };
-        let own = slot.check_own(self.local_num.get(), found);
-        match own {
+
+        let check = slot.check_own(self.local_num.get(), found);
+        match check {
             OwnSlotCheck::First | OwnSlotCheck::Good => {}
             OwnSlotCheck::OtherNode | OwnSlotCheck::Generation | OwnSlotCheck::Seq => {
                 let expected = slot.expected_block(self.local_num.get(), cx.shared.dead_ms());
-                self.diagnostics.record_own_slot_mismatch(cx.now.unix, own, found.block);
-                self.log(DiskNote::OwnSlot { own, expected, found: found.block }, cx);
+                self.diagnostics.record_own_slot_mismatch(cx.now.unix, check, found.block);
+                self.log(DiskNote::OwnSlot { own: check, expected, found: found.block }, cx);
             }
         }
-        own == OwnSlotCheck::Good
+        check == OwnSlotCheck::Good
     }
 
     /// Returns true if the node joined its first region or left its last one.
@@ -405,14 +506,16 @@ impl RunningRegion {
         if !found.good && self.slots.get(index).is_some_and(Slot::is_live) {
             self.log(DiskNote::BadChecksum { node: num, found: *found }, cx);
         }
+
         let Some(slot) = self.slots.get_mut(index) else { return false };
         match slot.check(found, cx.shared.dead_threshold) {
             SlotVerdict::Same => false,
             SlotVerdict::Joined => {
-                let (theirs, ours) = (found.block.dead_ms, cx.shared.dead_ms());
-                let other = (theirs != 0 && theirs != ours).then_some(theirs);
-                self.diagnostics.record_join(num, other);
-                if let Some(theirs) = other {
+                let theirs = found.block.dead_ms;
+                let ours = cx.shared.dead_ms();
+                let mismatch = (theirs != 0 && theirs != ours).then_some(theirs);
+                self.diagnostics.record_join(num, mismatch);
+                if mismatch.is_some() {
                     self.log(DiskNote::DeadThreshold { node: num, theirs, ours }, cx);
                 }
                 cx.node_up(self.id, num)
@@ -429,7 +532,8 @@ impl RunningRegion {
         self.slots.iter().enumerate().filter(|(_, slot)| slot.is_live()).filter_map(move |(num, slot)| {
             let num = NodeNum::new(num as u64)?;
             let seen = Instant::at(last.saturating_sub(PERIOD.saturating_mul(slot.equal_samples())));
-            Some((num, self.last_success.filter(|_| num == self.local_num).unwrap_or(seen)))
+            let time = if num == self.local_num { self.last_success.unwrap_or(seen) } else { seen };
+            Some((num, time))
         })
     }
 

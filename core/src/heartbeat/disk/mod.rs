@@ -1,11 +1,37 @@
 //! The `disk` heartbeat method, in which each node proves that it is alive by writing a block to a shared
 //! disk (the kernel's fs/ocfs2/cluster/heartbeat.c).
 //!
-//! All steady regions heartbeat at one shared tick. Their I/O is independent, so a slow disk does not delay
-//! the other regions.
+//! **Slots.** A region is a range of blocks on the disk. Block N is the slot of node N, and only that node
+//! writes to it. Every two seconds ([`PERIOD`]), a node runs a heartbeat cycle: it reads the slots of all
+//! nodes, writes its own slot, and compares each slot with the previous sample (`cycle.rs`).
 //!
-//! A starting region heartbeats every two seconds on its own schedule. This makes the start take as long as
-//! in the kernel. The write to the configfs attribute `dev` blocks for that time.
+//! **Sequence numbers and generations.** Each write carries a new sequence number. Readers only test whether
+//! the number has changed, so the nodes' clocks need not agree. Each write also carries the generation, a
+//! random number chosen when the region starts. A new generation reveals that a node has restarted, even if
+//! it missed no heartbeat. Peers then report that node as down before they report it as up again.
+//!
+//! **Live and dead thresholds.** A node becomes live in a region after two changed samples. It is declared
+//! dead after `dead_threshold` consecutive samples without a change (`slot_liveness.rs`). A node is up while
+//! it is live in at least one region.
+//!
+//! **Steady.** A write to the configfs attribute `dev` starts a region (`region.rs`). That write blocks until
+//! the region is steady, which takes three successful cycles in which no node went up or down. By then this
+//! node has found the live nodes. The start fails if it needs more than three times as many cycles. A
+//! starting region heartbeats on its own schedule, so that the start takes as long as in the kernel. Steady
+//! regions share one tick. Their I/O is independent, so a slow disk does not delay the other regions.
+//!
+//! **Write timeout and negotiation.** Peers recover a dead node's journal, so a node must stop before they
+//! declare it dead. In a steady region, each successful heartbeat restarts the write timeout, which is one
+//! period shorter than the dead threshold. If it expires, the node self-fences. If the writes of all nodes
+//! hang, the storage is at fault, and the nodes agree over o2net to wait longer (`timeout_negotiation.rs`).
+//!
+//! **Clean stop.** A region that is stopped writes a final block with generation 0 (`stopping.rs`). Peers
+//! then report the node as down at their next sample, without waiting for the dead threshold.
+//!
+//! **Global heartbeat.** In local mode, each file system has its own region, and one expired write timeout
+//! fences the node. In global mode, all consumers share up to 32 regions. A steady region in which all live
+//! nodes heartbeat becomes a quorum region. The node self-fences only when half of the quorum regions have
+//! timed out. Consumers pin all regions, unless there are more than three quorum regions (`context.rs`).
 
 mod attributes;
 mod context;
@@ -27,7 +53,6 @@ use core::time::Duration;
 use self::attributes::{GROUP, GroupFile, Mode, REGION, RegionFile};
 pub(crate) use self::context::RegionSets;
 use self::context::{DiskContext, DiskTimer, SharedState};
-use self::cycle::RunningRegion;
 use self::region::{DiskRegion, RegionState};
 pub use self::slot_liveness::{LeaveReason, Slot, SlotVerdict};
 use self::stopping::StoppingRegion;
@@ -55,10 +80,12 @@ const MAX_GLOBAL_REGIONS: u32 = 32;
 /// A dead threshold less than or equal to this value is ignored (`O2HB_MIN_DEAD_THRESHOLD`).
 const DEAD_THRESHOLD_MIN: u32 = 2;
 
-/// Disk heartbeat.
+type Regions = BTreeMap<ItemId, DiskRegion>;
+
+/// The `disk` heartbeat method.
 #[derive(Debug, Default)]
 pub struct Disk {
-    regions: BTreeMap<ItemId, DiskRegion>,
+    regions: Regions,
     /// Stopped regions that have not yet written their final heartbeat block.
     stopping: BTreeMap<ItemId, StoppingRegion>,
     shared: SharedState,
@@ -116,15 +143,37 @@ impl Disk {
     /// Peers saw this node alive in the steady region, so those timeouts needed no fence. If they were kept,
     /// they would fence this node as soon as the last steady region stops.
     fn drop_expired_stopping_deadlines(&mut self, now: Instant) {
-        if self
-            .regions
-            .values()
-            .any(|region| region.running().is_some_and(|running| running.write_deadline.is_some()))
-        {
-            for region in self.stopping.values_mut() {
-                region.write_deadline = region.write_deadline.filter(|deadline| *deadline > now);
-            }
+        if self.write_deadlines().next().is_none() {
+            return;
         }
+
+        for region in self.stopping.values_mut() {
+            region.write_deadline = region.write_deadline.filter(|deadline| *deadline > now);
+        }
+    }
+
+    /// The regions whose write timeout is armed, each with the expiry of that timeout.
+    fn write_deadlines(&self) -> impl Iterator<Item = (&DiskRegion, Instant)> {
+        self.regions.values().filter_map(|region| Some((region, region.running()?.write_deadline?)))
+    }
+
+    /// The time at which enough write timeouts of steady regions will have expired to fence this node.
+    fn steady_fence_deadline(&self) -> Option<Instant> {
+        let sets = &self.shared.sets;
+        let failures_needed = if self.shared.is_global() { sets.failures_until_fence() as usize } else { 0 };
+        if failures_needed == 0 {
+            // The failure of any single region is enough.
+            return self.write_deadlines().map(|(_, deadline)| deadline).min();
+        }
+
+        // The failure of a region outside the quorum does not matter.
+        let mut deadlines: Vec<Instant> = self
+            .write_deadlines()
+            .filter(|(region, _)| sets.quorum.contains(region.num))
+            .map(|(_, deadline)| deadline)
+            .collect();
+        deadlines.sort_unstable();
+        deadlines.get(failures_needed - 1).copied()
     }
 
     /// Stores an attribute of `heartbeat/`. As in the kernel, some writes succeed but have no effect.
@@ -139,6 +188,7 @@ impl Disk {
                 if !no_regions {
                     return Ok(Stored::Ignored("dead_threshold cannot be changed while a region exists"));
                 }
+
                 self.shared.dead_threshold = threshold;
             }
             GroupFile::Mode => {
@@ -146,6 +196,7 @@ impl Disk {
                 if !no_regions {
                     return Ok(Stored::Ignored("mode cannot be changed while a region exists"));
                 }
+
                 self.shared.mode = mode;
                 cx.log(Note::DiskMode(mode.as_str()));
             }
@@ -153,12 +204,14 @@ impl Disk {
         Ok(Stored::Done)
     }
 
+    /// Starts a region (`o2hb_region_dev_store`). The write stays pending until the region is steady.
     fn store_dev(&mut self, mut cx: Context<'_>, id: ItemId, data: &[u8]) -> Result<Stored, Refusal> {
-        let stopping = self.stopping.contains_key(&id);
+        let is_stopping = self.stopping.contains_key(&id);
         let region = self.regions.get_mut(&id).ok_or(Refusal::Gone)?;
-        if stopping || !matches!(region.state, RegionState::Idle) {
+        if is_stopping || !matches!(region.state, RegionState::Idle) {
             return Err(Refusal::RegionStarted);
         }
+
         let local = cx.nodes.local_node().ok_or(Refusal::NoLocalNode)?;
         let descriptor = attributes::descriptor(data, cx.nodes.kernel())?;
         let extent = region.extent;
@@ -168,6 +221,7 @@ impl Disk {
         if local.num.is_none_or(|num| u32::from(num.get()) >= extent.blocks) {
             return Err(Refusal::BeyondBlocks);
         }
+
         cx.open_device(id, descriptor, extent)?;
         region.state = RegionState::Opening { request: Some(cx.call.request) };
         Ok(Stored::Later)
@@ -204,26 +258,30 @@ impl Method for Disk {
         if self.regions.values().any(|other| other.key == key) {
             return Err(Refusal::KeyTaken);
         }
+
         self.regions.insert(region, DiskRegion::new(region, name.clone(), num, key, &mut cx));
         Ok(())
     }
 
     fn defer_removal(&mut self, region: ItemId) -> bool {
-        self.regions.get_mut(&region).is_some_and(DiskRegion::defer_removal)
+        let Some(region) = self.regions.get_mut(&region) else { return false };
+        region.defer_removal()
     }
 
     fn drop_region(&mut self, mut cx: Context<'_>, id: ItemId) {
         self.drop_expired_stopping_deadlines(cx.call.now.mono);
         let Some(mut region) = self.regions.remove(&id) else { return };
         let request = cx.call.request;
-        let quorum = self.shared.sets.quorum.contains(region.num);
+        let was_quorum_region = self.shared.sets.quorum.contains(region.num);
         cx.unregister_handlers(id);
+
         let mut cx = DiskContext::new(&mut self.shared, cx);
         if cx.shared.is_global() {
             let steady = region.running().is_none_or(|running| running.is_steady());
             let note = if steady { DiskNote::Stopped } else { DiskNote::StartAborted };
             region.log(note, &mut cx);
         }
+
         if let Some(stopping) = region.stop(Some(request), &mut cx) {
             self.stopping.insert(id, stopping);
         } else if let Some(stopping) = self.stopping.get_mut(&id) {
@@ -232,10 +290,11 @@ impl Method for Disk {
             stopping.request = Some(request);
             cx.stack.block_rmdir(request);
         }
+
         cx.shared.pinned.retain(|pinned| *pinned != id);
         // Removing a quorum region can bring the number of quorum regions down to `PIN_CUT_OFF`. The
         // remaining regions must then be pinned.
-        if quorum {
+        if was_quorum_region {
             pin_all(&self.regions, cx.shared, &mut cx.stack);
         }
     }
@@ -254,13 +313,22 @@ impl Method for Disk {
             }
             return Ok(());
         };
+
         let region = self.regions.get(&region).ok_or(Refusal::Gone)?;
         match RegionFile::at(file)? {
             RegionFile::BlockBytes => line(out, region.extent.block_bytes),
             RegionFile::StartBlock => line(out, region.extent.start_block),
             RegionFile::Blocks => line(out, region.extent.blocks),
-            RegionFile::Dev => region.device().into_iter().for_each(|info| line(out, &info.name)),
-            RegionFile::Pid => region.running().into_iter().for_each(|running| line(out, running.info.pid)),
+            RegionFile::Dev => {
+                if let Some(device) = region.device() {
+                    line(out, &device.name);
+                }
+            }
+            RegionFile::Pid => {
+                if let Some(running) = region.running() {
+                    line(out, running.info.pid);
+                }
+            }
         }
         Ok(())
     }
@@ -279,10 +347,12 @@ impl Method for Disk {
         if file == RegionFile::Dev {
             return self.store_dev(cx, id, data);
         }
+
         let region = self.regions.get_mut(&id).ok_or(Refusal::Gone)?;
         if !matches!(region.state, RegionState::Idle) {
             return Err(Refusal::RegionStarted);
         }
+
         let kernel = cx.nodes.kernel();
         match file {
             RegionFile::BlockBytes => region.extent.block_bytes = attributes::block_bytes(data, kernel)?,
@@ -295,8 +365,10 @@ impl Method for Disk {
 
     fn hold(&mut self, mut cx: Context<'_>, region: ItemId) {
         if !self.shared.is_global() {
-            return cx.pin(region);
+            cx.pin(region);
+            return;
         }
+
         self.shared.consumers += 1;
         // As in the kernel, only the first consumer pins regions. Later consumers pin nothing, even if new
         // regions have been created in the meantime.
@@ -307,8 +379,10 @@ impl Method for Disk {
 
     fn release(&mut self, mut cx: Context<'_>, region: ItemId) {
         if !self.shared.is_global() {
-            return cx.unpin(region);
+            cx.unpin(region);
+            return;
         }
+
         self.shared.consumers = self.shared.consumers.saturating_sub(1);
         if self.shared.consumers == 0 {
             self.shared.unpin_all(&mut cx);
@@ -367,34 +441,20 @@ impl Method for Disk {
 
     fn handle_timeout(&mut self, cx: Context<'_>) {
         let mut cx = DiskContext::new(&mut self.shared, cx);
-        if check_write_timeouts(&mut self.regions, &mut cx) {
+        let fenced = check_write_timeouts(&mut self.regions, &mut cx);
+        if fenced {
             return;
         }
+
         let now = cx.now.mono;
         if cx.shared.timers.expired(DiskTimer::Tick, now) {
-            let on_shared_tick =
-                |region: &DiskRegion| region.running().is_some_and(|running| running.next_beat.is_none());
-            // Schedule from now, not from when the tick was due. If two samples were less than a period
-            // apart, a silent node would be declared dead too early.
-            let next = self.regions.values().any(on_shared_tick).then(|| now.after(PERIOD));
-            cx.shared.timers.set(DiskTimer::Tick, next);
-            for region in self.regions.values_mut().filter(|region| on_shared_tick(region)) {
-                region.tick(&mut cx);
-            }
+            run_shared_tick(&mut self.regions, &mut cx);
         }
         if cx.shared.timers.expired(DiskTimer::StartupTick, now) {
-            let due = |running: &RunningRegion| running.next_beat.is_some_and(|next| next <= now);
-            for region in self.regions.values_mut().filter(|region| region.running().is_some_and(due)) {
-                region.tick(&mut cx);
-            }
-            let next = self.regions.values().filter_map(|region| region.running()?.next_beat).min();
-            cx.shared.timers.set(DiskTimer::StartupTick, next);
+            run_startup_ticks(&mut self.regions, &mut cx);
         }
         if cx.shared.timers.expired(DiskTimer::Negotiation, now) {
-            self.regions.values_mut().for_each(|region| region.negotiate(&mut cx));
-            let next =
-                self.regions.values().filter_map(|region| region.running()?.negotiation.next_timeout()).min();
-            cx.shared.timers.set(DiskTimer::Negotiation, next);
+            run_negotiations(&mut self.regions, &mut cx);
         }
     }
 
@@ -409,63 +469,41 @@ impl Method for Disk {
     /// they come from the stopping regions. Peers can still time this node out in a stopping region until its
     /// final block is written.
     fn fence_deadlines(&self) -> Option<FenceDeadlines> {
-        let Self { regions, stopping, shared } = self;
-        let deadlines =
-            || regions.values().filter_map(|region| Some((region, region.running()?.write_deadline?)));
-        // How many more quorum regions must fail before this node self-fences. Zero means that the failure of
-        // any single region is enough.
-        let failures_needed =
-            if shared.is_global() { shared.sets.failures_until_fence() as usize } else { 0 };
-        let until = if failures_needed > 0 {
-            // The failure of a region outside the quorum does not matter.
-            let counted = |region: &DiskRegion| shared.sets.quorum.contains(region.num);
-            let mut quorum_deadlines: Vec<Instant> =
-                deadlines().filter(|(region, _)| counted(region)).map(|(_, deadline)| deadline).collect();
-            quorum_deadlines.sort_unstable();
-            quorum_deadlines.get(failures_needed - 1).copied()
-        } else {
-            deadlines().map(|(_, deadline)| deadline).min()
-        };
-        let until = until.or_else(|| stopping.values().filter_map(|region| region.write_deadline).max());
+        let stopping_deadline = || self.stopping.values().filter_map(|region| region.write_deadline).max();
+        let until = self.steady_fence_deadline().or_else(stopping_deadline)?;
+
         // Peers wait one period longer than this node's write timeout.
-        until.map(|until| FenceDeadlines {
-            until,
-            dead: until.after(PERIOD),
-            timeout: shared.write_timeout(),
-        })
+        Some(FenceDeadlines { until, dead: until.after(PERIOD), timeout: self.shared.write_timeout() })
     }
 
     fn handle_disk_result(&mut self, cx: Context<'_>, id: ItemId, result: DiskResult<'_>) {
-        let only_region = self.regions.len() == 1;
+        let is_only_region = self.regions.len() == 1;
         let mut cx = DiskContext::new(&mut self.shared, cx);
+
         // A write timeout may have expired while this process was paused. The node must then self-fence
         // before it writes anything.
-        if check_write_timeouts(&mut self.regions, &mut cx) {
+        let fenced = check_write_timeouts(&mut self.regions, &mut cx);
+        if fenced {
             return;
         }
+
         if let Some(stopping) = self.stopping.get_mut(&id) {
-            if matches!(result, DiskResult::Done(op, result) if stopping.handle_completion(op, result.err(), &mut cx))
-            {
+            let DiskResult::Done(op, result) = result else { return };
+            let has_stopped = stopping.handle_completion(op, result.err(), &mut cx);
+            if has_stopped {
                 self.stopping.remove(&id);
             }
             return;
         }
+
+        // The region may have been removed, or may have belonged to another method.
         let Some(region) = self.regions.get_mut(&id) else { return };
         match result {
             DiskResult::Opened(result) => region.handle_opened(result, &mut cx),
             DiskResult::Done(op, result) => {
-                region.handle_completion(op, result, only_region, &mut cx);
-                // Abort the start if another region uses the same slots. The sign of an overlap is the other
-                // region's generation in the local node's slot. The driver also checks for overlaps, but
-                // misses regions that start simultaneously through different paths to one disk.
-                let starting = region.running().filter(|running| running.dev_write.is_some());
-                let Some(found) = starting.map(|running| running.own_slot_generation) else { return };
-                let writes =
-                    |region: &DiskRegion| region.device().is_some_and(|info| info.generation == found);
-                let mut others = self.regions.iter().filter(|(other, _)| **other != id);
-                let other = others.find_map(|(other, region)| writes(region).then_some(*other));
-                if let (Some(other), Some(region)) = (other, self.regions.get_mut(&id)) {
-                    region.abort_start(Refusal::SlotsTaken(other), &mut cx);
+                region.handle_completion(op, result, is_only_region, &mut cx);
+                if let Some(generation) = region.generation_found_while_starting() {
+                    abort_start_if_overlapping(&mut self.regions, id, generation, &mut cx);
                 }
             }
         }
@@ -531,23 +569,79 @@ impl Method for Disk {
     crate::old_names::forward_method!(disk);
 }
 
-fn pin_all(regions: &BTreeMap<ItemId, DiskRegion>, shared: &mut SharedState, cx: &mut Context<'_>) {
-    if shared.should_pin() {
-        for id in regions.keys() {
-            if !shared.pinned.contains(id) {
-                shared.pinned.push(*id);
-                cx.pin(*id);
-            }
+/// Starts a heartbeat cycle in each region that uses the shared tick.
+fn run_shared_tick(regions: &mut Regions, cx: &mut DiskContext<'_>) {
+    // Schedule from now, not from when the tick was due. If two samples were less than a period apart, a
+    // silent node would be declared dead too early.
+    let is_needed = regions.values().any(DiskRegion::uses_shared_tick);
+    let next = is_needed.then(|| cx.now.mono.after(PERIOD));
+    cx.shared.timers.set(DiskTimer::Tick, next);
+
+    for region in regions.values_mut() {
+        if region.uses_shared_tick() {
+            region.tick(cx);
+        }
+    }
+}
+
+/// Starts a heartbeat cycle in each region that has its own schedule and is due.
+fn run_startup_ticks(regions: &mut Regions, cx: &mut DiskContext<'_>) {
+    for region in regions.values_mut() {
+        if region.next_startup_tick().is_some_and(|due| due <= cx.now.mono) {
+            region.tick(cx);
+        }
+    }
+
+    let next = regions.values().filter_map(DiskRegion::next_startup_tick).min();
+    cx.shared.timers.set(DiskTimer::StartupTick, next);
+}
+
+fn run_negotiations(regions: &mut Regions, cx: &mut DiskContext<'_>) {
+    for region in regions.values_mut() {
+        region.negotiate(cx);
+    }
+
+    let next = regions.values().filter_map(|region| region.running()?.negotiation.next_timeout()).min();
+    cx.shared.timers.set(DiskTimer::Negotiation, next);
+}
+
+/// Aborts the start of region `id` if `generation`, which it found in the local node's slot, belongs to
+/// another region. Both regions then use the same slots.
+///
+/// The driver also checks for overlaps, but misses regions that start simultaneously through different paths
+/// to one disk.
+fn abort_start_if_overlapping(regions: &mut Regions, id: ItemId, generation: u64, cx: &mut DiskContext<'_>) {
+    let has_generation =
+        |region: &DiskRegion| region.device().is_some_and(|info| info.generation == generation);
+    let writer = regions.iter().find(|(other, region)| **other != id && has_generation(region));
+    let Some((&other, _)) = writer else { return };
+
+    if let Some(region) = regions.get_mut(&id) {
+        region.abort_start(Refusal::SlotsTaken(other), cx);
+    }
+}
+
+/// Pins all regions for the consumers of global heartbeat, if they need pins (`o2hb_region_pin`).
+fn pin_all(regions: &Regions, shared: &mut SharedState, cx: &mut Context<'_>) {
+    if !shared.should_pin() {
+        return;
+    }
+
+    for id in regions.keys() {
+        if !shared.pinned.contains(id) {
+            shared.pinned.push(*id);
+            cx.pin(*id);
         }
     }
 }
 
 /// Returns true if an expired write timeout fences this node.
-fn check_write_timeouts(regions: &mut BTreeMap<ItemId, DiskRegion>, cx: &mut DiskContext<'_>) -> bool {
+fn check_write_timeouts(regions: &mut Regions, cx: &mut DiskContext<'_>) -> bool {
     let now = cx.now.mono;
     if !cx.shared.timers.expired(DiskTimer::WriteTimeout, now) {
         return false;
     }
+
     let mut fenced = false;
     for region in regions.values_mut() {
         if let Some(reason) = region.check_write_timeout(cx) {
@@ -555,6 +649,7 @@ fn check_write_timeouts(regions: &mut BTreeMap<ItemId, DiskRegion>, cx: &mut Dis
             fenced = true;
         }
     }
+
     let next = regions.values().filter_map(|region| region.running()?.write_deadline).min();
     cx.shared.timers.set(DiskTimer::WriteTimeout, next);
     fenced

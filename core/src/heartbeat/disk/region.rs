@@ -1,9 +1,17 @@
-//! The state machine of a disk region, with the phases opening, populating, running and stopping.
+//! The state machine of a disk region, which follows the kernel's `o2hb_region_dev_store`.
+//!
+//! 1. **Idle.** The attributes that locate the slots can be written. A write to `dev` starts the region.
+//! 2. **Opening.** The driver opens the device.
+//! 3. **Populating.** All slots are read once, so that an old block is not mistaken for a heartbeat.
+//! 4. **Running.** The region runs heartbeat cycles. The write to `dev` returns once the region is steady.
+//!
+//! A start that fails or is interrupted returns to idle without a final block. A region that is stopped
+//! after its start also returns to idle, and passes its device to a [`StoppingRegion`].
 
 use alloc::boxed::Box;
 
 use super::context::{DiskContext, DiskTimer, SharedState};
-use super::cycle::{RunningRegion, StartProgress};
+use super::cycle::{CycleOutcome, RunningRegion, StartProgress};
 use super::slot_liveness;
 use super::stopping::StoppingRegion;
 use super::timeout_negotiation::{NEGO_APPROVE_MSG, NEGO_TIMEOUT_MSG, NegotiationStep};
@@ -18,6 +26,7 @@ use crate::messages::disk_status::{DiskPhase, DiskStatus};
 use crate::messages::net_io::SendError;
 use crate::messages::net_wire::MessageKind;
 use crate::messages::node_event::Cause;
+use crate::time::Instant;
 
 /// A region is steady after this many successful heartbeats without a membership change.
 const STEADY_ITERATIONS: u32 = slot_liveness::LIVE_THRESHOLD + 1;
@@ -58,8 +67,16 @@ impl DiskRegion {
         for message in [NEGO_TIMEOUT_MSG, NEGO_APPROVE_MSG] {
             cx.register_handler(id, MessageKind { message, key }, 1);
         }
-        let (extent, state) = (Extent::default(), RegionState::Idle);
-        Self { id, name, extent, num, key, removal_pending: false, state }
+
+        Self {
+            id,
+            name,
+            extent: Extent::default(),
+            num,
+            key,
+            removal_pending: false,
+            state: RegionState::Idle,
+        }
     }
 
     pub(super) fn running(&self) -> Option<&RunningRegion> {
@@ -83,6 +100,21 @@ impl DiskRegion {
         }
     }
 
+    pub(super) fn uses_shared_tick(&self) -> bool {
+        self.running().is_some_and(|running| running.next_beat.is_none())
+    }
+
+    /// The time of the next heartbeat, while the region runs on its own schedule.
+    pub(super) fn next_startup_tick(&self) -> Option<Instant> {
+        self.running()?.next_beat
+    }
+
+    /// The generation last read from the local node's slot. `None` unless the write to `dev` is still pending.
+    pub(super) fn generation_found_while_starting(&self) -> Option<u64> {
+        let running = self.running()?;
+        running.dev_write.is_some().then_some(running.own_slot_generation)
+    }
+
     pub(super) fn log(&self, note: DiskNote, cx: &mut DiskContext<'_>) {
         cx.log(&self.name, self.device().map_or("(null)", |info| &info.name), note);
     }
@@ -91,13 +123,16 @@ impl DiskRegion {
         // Ignore a duplicate result. Handling it would close a device that is in use.
         let RegionState::Opening { request } = self.state else { return };
         self.state = RegionState::Idle;
-        let open = result.is_ok();
-        let started = match request {
-            Some(request) => result.and_then(|info| self.start_populating(request, info, cx)),
-            None => Err(Refusal::StartInterrupted),
+
+        let is_open = result.is_ok();
+        let started = match (request, result) {
+            (Some(request), Ok(info)) => self.start_populating(request, info, cx),
+            (Some(_), Err(refusal)) => Err(refusal),
+            (None, _) => Err(Refusal::StartInterrupted),
         };
+
         if let Err(refusal) = started {
-            if open {
+            if is_open {
                 cx.stack.close_device(self.id);
             }
             if let Some(request) = request {
@@ -113,78 +148,101 @@ impl DiskRegion {
         cx: &mut DiskContext<'_>,
     ) -> Result<(), Refusal> {
         let local = cx.stack.nodes.local_node().ok_or(Refusal::NoLocalNode)?;
-        let own = local.num.ok_or(Refusal::NoLocalNode)?;
+        let local_num = local.num.ok_or(Refusal::NoLocalNode)?;
         let Extent { block_bytes, blocks, .. } = self.extent;
-        if u32::from(own.get()) >= blocks {
+        if u32::from(local_num.get()) >= blocks {
             return Err(Refusal::BeyondBlocks);
         }
         if !info.supports_block_size(block_bytes) {
-            let (ours, device) = (block_bytes, info.sector_bytes);
-            cx.log(&self.name, &info.name, DiskNote::BlockSize { ours, device });
+            let device = info.sector_bytes;
+            cx.log(&self.name, &info.name, DiskNote::BlockSize { ours: block_bytes, device });
             return Err(Refusal::WrongBlockSize(device));
         }
+
         let op = cx.next_op();
         cx.stack.read_slots(self.id, op, 0, blocks);
+
         let running =
-            Box::new(RunningRegion::new(self.id, self.name.clone(), self.extent, info, local.id, own));
+            Box::new(RunningRegion::new(self.id, self.name.clone(), self.extent, info, local.id, local_num));
         self.state = RegionState::Populating { request, op, running };
         Ok(())
     }
 
-    /// Handles a completed read or write. `only_region` is true if no other region exists.
+    /// Handles a completed read or write. `is_only_region` is true if no other region exists.
     pub(super) fn handle_completion(
         &mut self,
         op: OpId,
         result: Result<&[u8], Errno>,
-        only_region: bool,
+        is_only_region: bool,
         cx: &mut DiskContext<'_>,
     ) {
         match &mut self.state {
             RegionState::Populating { op: wanted, .. } if *wanted == op => {
-                self.populate(result, only_region, cx)
+                self.populate(result, is_only_region, cx)
             }
             RegionState::Running(running) => {
-                if let Some((outcome, good)) = running.handle_completion(op, result, cx) {
-                    self.after_cycle(outcome, good, cx);
+                if let Some(outcome) = running.handle_completion(op, result, cx) {
+                    self.after_cycle(outcome, cx);
                 }
             }
             RegionState::Populating { .. } | RegionState::Idle | RegionState::Opening { .. } => {}
         }
     }
 
-    fn populate(&mut self, result: Result<&[u8], Errno>, only_region: bool, cx: &mut DiskContext<'_>) {
+    /// Takes the first read of all slots as the baseline, and starts the first heartbeat cycle.
+    fn populate(&mut self, result: Result<&[u8], Errno>, is_only_region: bool, cx: &mut DiskContext<'_>) {
         let RegionState::Populating { request, mut running, .. } = core::mem::take(&mut self.state) else {
+            debug_assert!(false, "the caller has checked that the region is populating");
             return;
         };
-        let length = self.extent.blocks as usize * self.extent.block_bytes as usize;
-        let refusal = match result.and_then(|bytes| bytes.get(..length).ok_or(Errno::EIO)) {
-            _ if cx.stack.nodes.local_node().is_none_or(|local| local.id != running.local_item) => {
-                Refusal::NoLocalNode
-            }
-            Ok(bytes) => {
-                let steady = if only_region && cx.shared.is_global() {
-                    STEADY_ITERATIONS_SINGLE_GLOBAL
-                } else {
-                    STEADY_ITERATIONS
-                };
-                if let Some(seq) = running.populate(bytes, request, steady, cx.now.mono) {
-                    running.log(DiskNote::SeqBeyond(seq), cx);
-                }
-                cx.stack.pin(running.local_item);
-                let outcome = running.tick(cx);
-                if let Some(next) = running.next_beat {
-                    cx.shared.timers.bring_forward(DiskTimer::StartupTick, next);
-                }
-                self.state = RegionState::Running(running);
-                return self.after_cycle(outcome, false, cx);
-            }
-            Err(errno) => {
-                running.log(DiskNote::Unreadable(errno), cx);
-                Refusal::Unreadable
+
+        let bytes = match self.check_first_read(&running, result, cx) {
+            Ok(bytes) => bytes,
+            Err(refusal) => {
+                cx.stack.close_device(self.id);
+                cx.stack.complete_store(request, Err(refusal));
+                return;
             }
         };
-        cx.stack.close_device(self.id);
-        cx.stack.complete_store(request, Err(refusal));
+
+        let steady_cycles = if is_only_region && cx.shared.is_global() {
+            STEADY_ITERATIONS_SINGLE_GLOBAL
+        } else {
+            STEADY_ITERATIONS
+        };
+        let invalid_seq = running.populate(bytes, request, steady_cycles, cx.now.mono);
+        if let Some(seq) = invalid_seq {
+            running.log(DiskNote::SeqBeyond(seq), cx);
+        }
+        cx.stack.pin(running.local_item);
+
+        let outcome = running.tick(cx);
+        if let Some(next) = running.next_beat {
+            cx.shared.timers.bring_forward(DiskTimer::StartupTick, next);
+        }
+        self.state = RegionState::Running(running);
+        self.after_cycle(outcome, cx);
+    }
+
+    /// Returns the contents of all slots, unless the read failed or the local node has changed meanwhile.
+    fn check_first_read<'a>(
+        &self,
+        running: &RunningRegion,
+        result: Result<&'a [u8], Errno>,
+        cx: &mut DiskContext<'_>,
+    ) -> Result<&'a [u8], Refusal> {
+        if cx.stack.nodes.local_node().is_none_or(|local| local.id != running.local_item) {
+            return Err(Refusal::NoLocalNode);
+        }
+
+        let length = self.extent.blocks as usize * self.extent.block_bytes as usize;
+        match result.and_then(|bytes| bytes.get(..length).ok_or(Errno::EIO)) {
+            Ok(bytes) => Ok(bytes),
+            Err(errno) => {
+                running.log(DiskNote::Unreadable(errno), cx);
+                Err(Refusal::Unreadable)
+            }
+        }
     }
 
     pub(super) fn tick(&mut self, cx: &mut DiskContext<'_>) {
@@ -193,30 +251,29 @@ impl DiskRegion {
         if running.is_steady() {
             running.join_shared_tick(&mut cx.shared.timers);
         }
-        self.after_cycle(outcome, false, cx);
+        self.after_cycle(outcome, cx);
     }
 
-    fn after_cycle(&mut self, outcome: StartProgress, good: bool, cx: &mut DiskContext<'_>) {
-        let (id, num, global) = (self.id, self.num, cx.shared.is_global());
-        let Some(running) = self.running_mut() else { return };
-        if good && running.is_steady() && outcome == StartProgress::Continue {
-            cx.shared.sets.failed.remove(num);
-            if global
-                && !cx.shared.sets.quorum.contains(num)
-                && cx.stack.layer.fill_node_map(Some(id)) == cx.stack.layer.fill_node_map(None)
-            {
-                cx.shared.sets.quorum.insert(num);
-                running.log(DiskNote::QuorumDevice, cx);
-                if !cx.shared.should_pin() {
-                    cx.shared.unpin_all(&mut cx.stack);
+    /// Acts on the outcome of a step of the heartbeat cycle. Then continues an rmdir or a heartbeat that was
+    /// waiting for the cycle to finish.
+    fn after_cycle(&mut self, outcome: CycleOutcome, cx: &mut DiskContext<'_>) {
+        let RegionState::Running(running) = &mut self.state else {
+            debug_assert!(false, "only a running region has heartbeat cycles");
+            return;
+        };
+
+        match outcome.start {
+            StartProgress::Continue => {
+                if outcome.heartbeat_succeeded && running.is_steady() {
+                    cx.shared.sets.failed.remove(self.num);
+                    if cx.shared.is_global() {
+                        self.update_quorum_regions(cx);
+                    }
                 }
             }
-        }
-        match outcome {
-            StartProgress::Continue => {}
             StartProgress::Steady => {
-                if global {
-                    cx.shared.sets.live.insert(num);
+                if cx.shared.is_global() {
+                    cx.shared.sets.live.insert(self.num);
                     running.log(DiskNote::Started, cx);
                 }
                 running.join_shared_tick(&mut cx.shared.timers);
@@ -226,22 +283,43 @@ impl DiskRegion {
             }
             StartProgress::Unstable => {
                 running.log(DiskNote::Unstable, cx);
-                return self.abort_start(Refusal::Unstable, cx);
+                self.abort_start(Refusal::Unstable, cx);
+                return;
             }
         }
-        if core::mem::take(&mut self.removal_pending) {
-            self.removal_pending = self.in_flight();
-            if !self.removal_pending {
-                return cx.stack.resume_removal(id);
-            }
+
+        if self.removal_pending && !self.has_io_in_flight() {
+            self.removal_pending = false;
+            cx.stack.resume_removal(self.id);
+            return;
         }
-        let Some(running) = self.running_mut() else { return };
-        if running.take_overdue() {
-            let outcome = running.tick(cx);
-            self.after_cycle(outcome, false, cx);
+
+        if let RegionState::Running(running) = &mut self.state {
+            if running.is_cycle_overdue() {
+                let outcome = running.tick(cx);
+                self.after_cycle(outcome, cx);
+            }
         }
     }
 
+    /// Makes this region a quorum region once all live nodes heartbeat in it (`o2hb_set_quorum_device`).
+    fn update_quorum_regions(&self, cx: &mut DiskContext<'_>) {
+        if cx.shared.sets.quorum.contains(self.num) {
+            return;
+        }
+        if cx.stack.layer.fill_node_map(Some(self.id)) != cx.stack.layer.fill_node_map(None) {
+            return;
+        }
+
+        cx.shared.sets.quorum.insert(self.num);
+        self.log(DiskNote::QuorumDevice, cx);
+
+        if !cx.shared.should_pin() {
+            cx.shared.unpin_all(&mut cx.stack);
+        }
+    }
+
+    /// Whether `request` is the pending write to `dev` that is starting this region.
     pub(super) fn is_started_by(&self, request: RequestId) -> bool {
         match &self.state {
             RegionState::Opening { request: dev_write } => *dev_write == Some(request),
@@ -270,6 +348,7 @@ impl DiskRegion {
                 running.dev_write
             }
         };
+
         if let Some(request) = request {
             cx.stack.complete_store(request, Err(refusal));
         }
@@ -279,11 +358,12 @@ impl DiskRegion {
     /// if the disk hangs. Until the cycle finishes, this node remains a member, takes part in the timeout
     /// negotiation, and can still be fenced.
     pub(super) fn defer_removal(&mut self) -> bool {
-        self.removal_pending = self.running().is_some_and(RunningRegion::is_steady) && self.in_flight();
+        self.removal_pending =
+            self.running().is_some_and(RunningRegion::is_steady) && self.has_io_in_flight();
         self.removal_pending
     }
 
-    fn in_flight(&self) -> bool {
+    fn has_io_in_flight(&self) -> bool {
         self.running().is_some_and(|running| running.in_flight().is_some())
     }
 
@@ -298,15 +378,22 @@ impl DiskRegion {
             self.abort_start(Refusal::StartStopped, cx);
             return None;
         }
-        let RegionState::Running(mut running) = core::mem::take(&mut self.state) else { return None };
-        if core::mem::take(&mut self.removal_pending) {
+
+        let RegionState::Running(mut running) = core::mem::take(&mut self.state) else {
+            debug_assert!(false, "a region that is not running has been handled above");
+            return None;
+        };
+        if self.removal_pending {
             // An rmdir was waiting for the heartbeat cycle. Let it proceed, because all regions are being
             // stopped anyway.
+            self.removal_pending = false;
             cx.stack.resume_removal(self.id);
         }
+
         cx.shared.sets.remove(self.num);
         running.mark_all_nodes_down(Cause::Stopped, cx);
         cx.stack.unpin(running.local_item);
+
         let mut stopping = StoppingRegion {
             id: self.id,
             region: self.name.clone(),
@@ -317,8 +404,9 @@ impl DiskRegion {
             is_final_write: false,
             write_deadline: running.write_deadline,
         };
+
         if running.in_flight().is_none() {
-            stopping.write(cx);
+            stopping.write_final_block(cx);
         }
         if let Some(request) = request {
             cx.stack.block_rmdir(request);
@@ -330,9 +418,14 @@ impl DiskRegion {
     pub(super) fn check_write_timeout(&mut self, cx: &mut DiskContext<'_>) -> Option<FenceReason> {
         let num = self.num;
         let running = self.running_mut()?;
-        running.write_deadline.take_if(|deadline| *deadline <= cx.now.mono)?;
+        if running.write_deadline.is_none_or(|deadline| deadline > cx.now.mono) {
+            return None;
+        }
+
+        running.write_deadline = None;
         let silent = running.time_since_last_success(cx.now.mono);
         running.log(DiskNote::WriteTimeout(silent), cx);
+
         if cx.shared.is_global() {
             let sets = &mut cx.shared.sets;
             if sets.quorum.contains(num) {
@@ -342,6 +435,7 @@ impl DiskRegion {
                 return None;
             }
         }
+
         Some(FenceReason::WriteTimeout {
             region: running.name.clone(),
             device: running.info.name.clone(),
@@ -349,37 +443,47 @@ impl DiskRegion {
         })
     }
 
+    /// Takes the next step of the timeout negotiation, if one is due (`o2hb_nego_timeout`).
     pub(super) fn negotiate(&mut self, cx: &mut DiskContext<'_>) {
-        let (id, key, num, now, timeout) =
-            (self.id, self.key, self.num, cx.now.mono, cx.shared.write_timeout());
-        let Some(running) = self.running_mut() else { return };
-        if !running.negotiation.take_due(now) {
+        let RegionState::Running(running) = &mut self.state else { return };
+        let now = cx.now.mono;
+        let is_due = running.negotiation.take_due(now);
+        if !is_due {
             return;
         }
+
+        let timeout = cx.shared.write_timeout();
         if running.last_cycle_failed {
             // I/O is returning errors instead of hanging. The fault may be local to this node, so the node
             // does not ask the master for more time.
-            let (silent, sets) = (running.time_since_last_success(now), &cx.shared.sets);
-            let fences =
-                !cx.shared.is_global() || sets.quorum.contains(num) && sets.failures_until_fence() <= 1;
-            return running.log(DiskNote::HalfSilent { silent, timeout, fences }, cx);
+            let silent = running.time_since_last_success(now);
+            let sets = &cx.shared.sets;
+            let fences = !cx.shared.is_global()
+                || (sets.quorum.contains(self.num) && sets.failures_until_fence() <= 1);
+            running.log(DiskNote::HalfSilent { silent, timeout, fences }, cx);
+            return;
         }
-        let (own, live) = (running.local_num, cx.stack.layer.fill_node_map(None));
+
+        let local = running.local_num;
+        let live = cx.stack.layer.fill_node_map(None);
+        let (note, step) = running.negotiation.on_hung_write(now, local, &live, timeout);
+        if let Some(note) = note {
+            running.log(note, cx);
+        }
+
         let send = |message, to, cx: &mut DiskContext<'_>| {
-            cx.stack.send_message(id, to, MessageKind { message, key }, [own.get()].into());
+            cx.stack.send_message(self.id, to, MessageKind { message, key: self.key }, [local.get()].into());
         };
-        let (hung, step) = running.negotiation.on_hung_write(now, own, &live, timeout);
-        if let Some(hung) = hung {
-            running.log(hung, cx);
-        }
         match step {
             NegotiationStep::Wait => {}
             NegotiationStep::Ask(master) => send(NEGO_TIMEOUT_MSG, master, cx),
             NegotiationStep::Approve => {
                 running.log(DiskNote::AllHung, cx);
                 running.arm_write_timeout(now, cx);
-                live.iter().filter(|node| *node != own).for_each(|node| send(NEGO_APPROVE_MSG, node, cx));
-                cx.shared.sets.failed.remove(num);
+                for peer in live.iter().filter(|node| *node != local) {
+                    send(NEGO_APPROVE_MSG, peer, cx);
+                }
+                cx.shared.sets.failed.remove(self.num);
             }
         }
     }
@@ -392,26 +496,40 @@ impl DiskRegion {
         payload: &[u8],
         cx: &mut DiskContext<'_>,
     ) {
-        if message != NEGO_TIMEOUT_MSG {
-            self.log(DiskNote::TimeGiven, cx);
-            let (num, now) = (self.num, cx.now.mono);
-            if let Some(running) = self.running_mut().filter(|running| running.is_steady()) {
-                running.arm_write_timeout(now, cx);
-                cx.shared.sets.failed.remove(num);
-            }
-            return;
+        if message == NEGO_TIMEOUT_MSG {
+            self.handle_nego_timeout(from, payload, cx);
+        } else {
+            self.handle_nego_approve(cx);
         }
+    }
+
+    /// Records that a node has asked for more time (`o2hb_nego_timeout_handler`).
+    fn handle_nego_timeout(&mut self, from: NodeNum, payload: &[u8], cx: &mut DiskContext<'_>) {
+        let Some(&claimed) = payload.first() else {
+            self.log(DiskNote::TimeAskedByNobody, cx);
+            return;
+        };
+        self.log(DiskNote::TimeAsked { said: claimed, from }, cx);
+
         // As in the kernel, the sender is identified by the node number in the payload, not by the
         // connection.
-        let claimed = payload.first().copied();
-        if let Some(claimed) = claimed {
-            self.log(DiskNote::TimeAsked { said: claimed, from }, cx);
+        let Some(sender) = NodeNum::new(claimed.into()) else {
+            self.log(DiskNote::TimeAskedByNobody, cx);
+            return;
+        };
+        if let Some(running) = self.running_mut() {
+            running.negotiation.record_request(sender);
         }
-        match claimed.and_then(|claimed| NodeNum::new(claimed.into())) {
-            None => self.log(DiskNote::TimeAskedByNobody, cx),
-            Some(node) => {
-                self.running_mut().into_iter().for_each(|running| running.negotiation.record_request(node))
-            }
+    }
+
+    /// Restarts the write timeout, because the master has granted more time (`o2hb_nego_approve_handler`).
+    fn handle_nego_approve(&mut self, cx: &mut DiskContext<'_>) {
+        self.log(DiskNote::TimeGiven, cx);
+
+        let Some(running) = self.running_mut() else { return };
+        if running.is_steady() {
+            running.arm_write_timeout(cx.now.mono, cx);
+            cx.shared.sets.failed.remove(self.num);
         }
     }
 
@@ -427,6 +545,7 @@ impl DiskRegion {
         if message == NEGO_TIMEOUT_MSG {
             running.negotiation.handle_reply();
         }
+
         if let Err(error) = result {
             let message = if message == NEGO_TIMEOUT_MSG { "NEGO_TIMEOUT" } else { "NEGO_APPROVE" };
             running.log(DiskNote::NotSent { message, node, error }, cx);
@@ -446,9 +565,11 @@ impl DiskRegion {
     }
 
     pub(super) fn status(&self, shared: &SharedState) -> Option<DiskStatus> {
-        let (info, running) = (self.device()?, self.running());
+        let info = self.device()?;
+        let running = self.running();
         let starting = running.filter(|running| !running.is_steady());
         let Extent { block_bytes, start_block, blocks } = self.extent;
+
         Some(DiskStatus {
             device: info.name.clone(),
             pid: info.pid,
@@ -459,7 +580,7 @@ impl DiskRegion {
             beats_left: starting.map_or(0, |running| running.steady_cycles_left),
             beats_limit: starting.map_or(0, |running| running.start_cycles_left),
             next_beat: starting.and_then(|running| running.next_beat),
-            beating: self.in_flight(),
+            beating: self.has_io_in_flight(),
             last_good: running.and_then(|running| running.last_success),
             write_timeout: shared.write_timeout(),
             dead_ms: shared.dead_ms(),

@@ -1,5 +1,10 @@
 //! The liveness state machine for one slot, which decides when a node joins or leaves a region
 //! (`o2hb_check_slot`).
+//!
+//! Each sample of the slot is either changed (a new sequence number) or equal. A dead node joins after
+//! `LIVE_THRESHOLD` changed samples. A live node leaves after `dead_threshold` consecutive equal samples, or
+//! immediately if its generation changes. A bad checksum counts as an equal sample for a live node, and is
+//! ignored for a dead one.
 
 use crate::messages::heartbeat_block::{Block, DecodedBlock, OwnSlotCheck};
 
@@ -99,43 +104,60 @@ impl Slot {
 
     /// Processes one sample of the slot, and returns the resulting membership change.
     pub fn check(&mut self, found: &DecodedBlock, dead_threshold: u32) -> SlotVerdict {
-        let mut restarted = None;
-        if found.good {
-            let Block { seq, generation, .. } = found.block;
-            if seq == self.last_seq {
-                self.equal_samples = self.equal_samples.saturating_add(1);
-            } else {
-                self.changed_samples = self.changed_samples.saturating_add(1);
-            }
-            self.last_seq = seq;
-            if generation != self.last_generation {
-                self.equal_samples = 0;
-                restarted = Some(if generation == 0 { LeaveReason::Clean } else { LeaveReason::Restarted });
-            }
-            self.last_generation = generation;
-        } else if self.live {
-            self.equal_samples = self.equal_samples.saturating_add(1);
-        } else {
+        if !found.good && !self.live {
             return SlotVerdict::Same;
         }
-        if !self.live {
-            if self.changed_samples < LIVE_THRESHOLD {
-                return SlotVerdict::Same;
-            }
-            self.live = true;
-            self.equal_samples = 0;
-            return SlotVerdict::Joined;
+
+        let generation_change = self.record_sample(found);
+        if self.live { self.check_leave(generation_change, dead_threshold) } else { self.check_join() }
+    }
+
+    /// Counts a sample as changed or equal. If the generation has changed, returns what that change means.
+    fn record_sample(&mut self, found: &DecodedBlock) -> Option<LeaveReason> {
+        if !found.good {
+            self.equal_samples = self.equal_samples.saturating_add(1);
+            return None;
         }
-        if let Some(left) = restarted {
+
+        let Block { seq, generation, .. } = found.block;
+        if seq == self.last_seq {
+            self.equal_samples = self.equal_samples.saturating_add(1);
+        } else {
+            self.changed_samples = self.changed_samples.saturating_add(1);
+        }
+        self.last_seq = seq;
+
+        if generation == self.last_generation {
+            return None;
+        }
+        self.last_generation = generation;
+        self.equal_samples = 0;
+        Some(if generation == 0 { LeaveReason::Clean } else { LeaveReason::Restarted })
+    }
+
+    fn check_join(&mut self) -> SlotVerdict {
+        if self.changed_samples < LIVE_THRESHOLD {
+            return SlotVerdict::Same;
+        }
+
+        self.live = true;
+        self.equal_samples = 0;
+        SlotVerdict::Joined
+    }
+
+    fn check_leave(&mut self, generation_change: Option<LeaveReason>, dead_threshold: u32) -> SlotVerdict {
+        if let Some(reason) = generation_change {
             // A restarted node is still writing. Keep its count of changed samples, so that it rejoins soon.
             self.live = false;
-            return SlotVerdict::Left(left);
+            return SlotVerdict::Left(reason);
         }
+
         if self.equal_samples >= dead_threshold {
             self.live = false;
             self.changed_samples = 0;
             return SlotVerdict::Left(LeaveReason::Silent);
         }
+
         if self.changed_samples > 0 {
             self.changed_samples = 0;
             self.equal_samples = 0;

@@ -30,9 +30,10 @@ pub(super) struct StoppingRegion {
 }
 
 impl StoppingRegion {
-    pub(super) fn write(&mut self, cx: &mut DiskContext<'_>) {
+    pub(super) fn write_final_block(&mut self, cx: &mut DiskContext<'_>) {
         self.op = cx.next_op();
         self.is_final_write = true;
+
         // Refresh the sequence number, because the block may have waited for an earlier request.
         self.block.seq = next_seq(self.block.seq, cx.now.unix);
         cx.stack.write_slot(self.id, self.op, self.block.node.into(), self.block);
@@ -49,14 +50,16 @@ impl StoppingRegion {
             return false;
         }
         if !self.is_final_write {
-            self.write(cx);
+            self.write_final_block(cx);
             return false;
         }
+
         // As in the kernel, the region stops even if the final write failed. Peers then see a node failure
         // instead of a clean stop.
         if let Some(errno) = error {
             cx.log(&self.region, &self.device, DiskNote::BeatFailed(errno));
         }
+
         cx.stack.close_device(self.id);
         if let Some(request) = self.request {
             cx.stack.complete_rmdir(request);

@@ -68,14 +68,17 @@ impl Negotiation {
     /// Measuring from `from` instead would make a slow write count as hung right after it has completed.
     pub(super) fn restart(&mut self, now: Instant, from: Instant, deadline: Instant) -> Instant {
         let half = now.after(deadline.since(now) / 2).max(from.after(MIN_HANG_TIME));
-        (self.next, self.requesters) = (Some(half), NodeSet::EMPTY);
+        self.next = Some(half);
+        self.requesters = NodeSet::EMPTY;
         half
     }
 
+    /// Returns true if the next step is due, and then disarms its timer.
     pub(super) fn take_due(&mut self, now: Instant) -> bool {
         self.next.take_if(|next| *next <= now).is_some()
     }
 
+    /// Returns the record to log, if any, and the step to take because the local node's write hangs.
     pub(super) fn on_hung_write(
         &mut self,
         now: Instant,
@@ -83,25 +86,23 @@ impl Negotiation {
         live: &NodeSet,
         timeout: Duration,
     ) -> (Option<DiskNote>, NegotiationStep) {
+        let Some(master) = live.iter().next() else { return (None, NegotiationStep::Wait) };
         let hung = |master| DiskNote::Hung { node: local, half: (timeout / 2).max(MIN_HANG_TIME), master };
-        match live.iter().next() {
-            None => (None, NegotiationStep::Wait),
-            Some(master) if master != local => {
-                let already_asked = core::mem::replace(&mut self.awaits_reply, true);
-                (
-                    Some(hung(Some(master))),
-                    if already_asked { NegotiationStep::Wait } else { NegotiationStep::Ask(master) },
-                )
-            }
-            Some(_) => {
-                let note = self.requesters.insert(local).then(|| hung(None));
-                if self.requesters == *live {
-                    return (note, NegotiationStep::Approve);
-                }
-                self.next = Some(now.after(MASTER_POLL_INTERVAL));
-                (note, NegotiationStep::Wait)
-            }
+
+        if master != local {
+            let step = if self.awaits_reply { NegotiationStep::Wait } else { NegotiationStep::Ask(master) };
+            self.awaits_reply = true;
+            return (Some(hung(Some(master))), step);
         }
+
+        let is_first_check = self.requesters.insert(local);
+        let note = is_first_check.then(|| hung(None));
+        if self.requesters == *live {
+            return (note, NegotiationStep::Approve);
+        }
+
+        self.next = Some(now.after(MASTER_POLL_INTERVAL));
+        (note, NegotiationStep::Wait)
     }
 
     pub(super) fn record_request(&mut self, node: NodeNum) {
