@@ -45,7 +45,9 @@ impl Heartbeat {
 
     /// Formats `heartbeat_available_modes`, which exists in both configfs and sysfs.
     pub(crate) fn show_available(&self, out: &mut Vec<u8>) {
-        self.available().for_each(|name| line(out, name));
+        for name in self.available() {
+            line(out, name);
+        }
     }
 
     /// The method that created a region. It need not be the active one.
@@ -64,7 +66,9 @@ impl Heartbeat {
     }
 
     pub(crate) fn for_each_method(&mut self, mut call: impl FnMut(&mut dyn Method, &mut Layer)) {
-        self.methods.iter_mut().for_each(|method| call(method.as_mut(), &mut self.layer));
+        for method in &mut self.methods {
+            call(method.as_mut(), &mut self.layer);
+        }
     }
 
     pub(crate) fn methods(&self) -> impl Iterator<Item = &dyn Method> {
@@ -81,6 +85,7 @@ impl Heartbeat {
         if cluster_exists {
             return Err(Refusal::ModeInUse);
         }
+
         let index = self.position(chomp(value)).ok_or(Refusal::UnknownMode)?;
         self.active = index;
         Ok(self.methods[index].name())
@@ -102,6 +107,7 @@ impl Heartbeat {
             .min_by_key(|deadlines| deadlines.until)
     }
 
+    /// Adds a region that the active method has just created.
     pub(crate) fn add_region(&mut self, id: ItemId, name: &Name) {
         let Some(method) = self.active() else { return };
         let region = Region::new(id, name.clone(), method.name(), method.event_scope());

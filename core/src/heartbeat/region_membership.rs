@@ -21,14 +21,15 @@ pub struct Region {
     pub name: Name,
     /// The name of the heartbeat method that created the region.
     pub method: &'static str,
+    /// The event scope of that method, which is copied to [`NodeEdge::telling`].
     telling: EventScope,
     up: UpNodes,
 }
 
 impl Region {
     /// A region in which no node is up yet.
-    pub fn new(id: ItemId, name: Name, method: &'static str, telling: EventScope) -> Self {
-        Self { id, name, method, telling, up: UpNodes::default() }
+    pub fn new(id: ItemId, name: Name, method: &'static str, event_scope: EventScope) -> Self {
+        Self { id, name, method, telling: event_scope, up: UpNodes::default() }
     }
 
     /// The nodes that are up in the region.
@@ -150,9 +151,11 @@ impl Layer {
     /// already up in another region, it later joins `held` without an event. So for such a method, the result
     /// lists the nodes that are up in any region of the method.
     pub(crate) fn initial_node_map(&self, held: Option<ItemId>) -> Vec<LiveNode> {
-        let (mut up, mut reports_nodes) = (Vec::new(), false);
+        let mut up = Vec::new();
+        let mut reports_nodes = false;
         let entry =
             |region, member: &UpNode| LiveNode { region, node: member.node.clone(), since: member.since };
+
         for region in self.regions().filter(|region| held.is_none_or(|held| held == region.id)) {
             match region.telling {
                 EventScope::Regions => {
@@ -161,10 +164,12 @@ impl Layer {
                 EventScope::Nodes => reports_nodes = true,
             }
         }
+
         if reports_nodes {
             let mut nodes = NodeSet::default();
-            let node_level = self.regions().filter(|region| region.telling == EventScope::Nodes);
-            node_level.for_each(|region| nodes.extend(&region.up.nodes));
+            for region in self.regions().filter(|region| region.telling == EventScope::Nodes) {
+                nodes.extend(&region.up.nodes);
+            }
             let live = self.live.members.iter().filter(|member| nodes.contains(member.node.num));
             up.extend(live.map(|member| entry(None, member)));
         }
@@ -188,25 +193,45 @@ impl Layer {
         if region.up.nodes.contains(node.num) {
             return None;
         }
+
         region.up.join(&node, at);
-        let whole = self.live.join(&node, at);
-        let (region, telling) = (region.region_name(), region.telling);
-        Some(NodeEdge { edge: Edge::Up, node, region, whole, telling, cause, at })
+        let is_first_region = self.live.join(&node, at);
+
+        Some(NodeEdge {
+            edge: Edge::Up,
+            node,
+            region: region.region_name(),
+            whole: is_first_region,
+            telling: region.telling,
+            cause,
+            at,
+        })
     }
 
     /// Returns `None` if the node was not a member.
     pub(super) fn leave(&mut self, id: ItemId, num: NodeNum, cause: Cause, at: Duration) -> Option<NodeEdge> {
         let region = self.regions.get_mut(&id)?;
         let (mut name, _) = region.up.leave(num)?;
-        let left = self.live.leave(num);
-        let whole = left.as_ref().is_some_and(|(_, last)| *last);
-        if let (EventScope::Nodes, Some((first, _))) = (region.telling, left) {
+
+        let mut is_last_region = false;
+        if let Some((first_name, is_last)) = self.live.leave(num) {
+            is_last_region = is_last;
             // Consumers know the node by the name in its up event, so use that name. The node's directory may
             // have been removed since that event.
-            name = first;
+            if region.telling == EventScope::Nodes {
+                name = first_name;
+            }
         }
-        let (node, region, telling) = (NodeName { num, name }, region.region_name(), region.telling);
-        Some(NodeEdge { edge: Edge::Down, node, region, whole, telling, cause, at })
+
+        Some(NodeEdge {
+            edge: Edge::Down,
+            node: NodeName { num, name },
+            region: region.region_name(),
+            whole: is_last_region,
+            telling: region.telling,
+            cause,
+            at,
+        })
     }
 
     pub(super) fn insert(&mut self, region: Region) {
