@@ -35,14 +35,16 @@ impl DeferredReplies {
         self.stores.len() + self.removals.len() + self.replies.len()
     }
 
+    /// Forgets a waiting rmdir, and returns its item and caller.
     pub(crate) fn cancel_removal(&mut self, request: RequestId) -> Option<(ItemId, Caller)> {
-        let item = *self.removals.iter().find(|(_, (pending, _))| *pending == request)?.0;
-        self.removals.remove(&item).map(|(_, caller)| (item, caller))
+        let (&item, &(_, caller)) = self.removals.iter().find(|(_, (pending, _))| *pending == request)?;
+        self.removals.remove(&item);
+        Some((item, caller))
     }
 
     /// Records that the rmdir `request` no longer waits for its region to write the final block.
     pub(crate) fn unblock_rmdir(&mut self, request: RequestId) {
-        self.blocked_rmdirs.retain(|stopping| *stopping != request);
+        self.blocked_rmdirs.retain(|blocked| *blocked != request);
     }
 
     /// Emits the replies that are ready, in request order. `delivered` is the number of the first event that
@@ -51,9 +53,8 @@ impl DeferredReplies {
         if self.replies.is_empty() {
             return;
         }
-        let stopping = &self.blocked_rmdirs;
-        self.replies.retain(|request, (events, result)| {
-            let waits = *events > delivered || stopping.contains(request);
+        self.replies.retain(|request, (end_event, result)| {
+            let waits = *end_event > delivered || self.blocked_rmdirs.contains(request);
             if !waits {
                 actions.push_back(Action::Reply { request: *request, result: result.clone() });
             }

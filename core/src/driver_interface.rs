@@ -64,7 +64,8 @@ pub struct Subscribe<'a> {
     /// Receive an event for every join and leave in every region, with the region's name. Without this flag,
     /// some heartbeat methods report only when a node joins its first region or leaves its last one.
     pub each_region: bool,
-    /// The time to wait for [`Input::Delivered`] before the consumer is evicted. `None` means no limit.
+    /// The acknowledgement timeout: the time to wait for [`Input::Delivered`] before the consumer is evicted.
+    /// `None` means no limit.
     pub patience: Option<Duration>,
 }
 

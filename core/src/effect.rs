@@ -20,13 +20,13 @@ pub enum Effect {
     Do(Action),
     /// A log record. It is logged if `logmask` enables its subject.
     Note(Note),
-    /// A node joined or left a region.
+    /// A node joined or left a region, so the up or down callbacks must be fired.
     Edge(NodeEdge),
     /// A write to a configfs attribute has completed. Its store method had returned
     /// [`Stored::Later`](crate::tree::Stored::Later).
     EndStore { request: RequestId, result: Result<(), Refusal> },
-    /// The region's heartbeat cycle has finished, so the region's
-    /// [deferred](crate::heartbeat::Method::defer_removal) removal can proceed.
+    /// Resume the [deferred](crate::heartbeat::Method::defer_removal) removal of this region, because its
+    /// heartbeat cycle has finished.
     Quiet(ItemId),
     /// The reply to this rmdir must wait for [`Effect::Stopped`], because the region is still writing its
     /// final heartbeat block.
@@ -43,12 +43,13 @@ pub enum Effect {
     RegionDropped(ItemId),
     /// The state of the connection to a node changed.
     Connection(NodeNum, ConnectionEdge),
-    /// A request from another node arrived for a [message handler](User).
+    /// A request from another node arrived for a [message handler](Handler).
     Message(Incoming),
     /// Send a request to another node. [`Effect::Answered`] reports the result.
     Send(Outgoing),
     /// A sent request received its reply or failed.
     Answered {
+        /// The handler that sent the request.
         user: Handler,
         /// The node to which the request was sent.
         node: NodeNum,

@@ -67,6 +67,7 @@ impl StateMachines {
         let (Some(cluster), Some(method)) = (self.nodes.cluster(), self.heartbeat.active()) else {
             return Timing::default();
         };
+
         let ms = |ms: u32| Duration::from_millis(ms.into());
         Timing {
             idle: ms(cluster.idle_timeout_ms),
@@ -77,6 +78,7 @@ impl StateMachines {
         }
     }
 
+    /// Calls o2net. Afterwards, tells the node manager about the connected peers.
     pub(crate) fn with_net(
         &mut self,
         now: Instant,
@@ -88,6 +90,7 @@ impl StateMachines {
         self.nodes.set_connected_peers(self.net.sockets());
     }
 
+    /// Reports a change to quorum, unless the active heartbeat method has no quorum.
     pub(crate) fn notify_quorum(
         &mut self,
         now: Instant,
@@ -107,6 +110,7 @@ impl StateMachines {
         if let Some(delay) = timing.quorum_delay {
             self.quorum.start(local, now, delay.saturating_add(timing.idle), effects);
         }
+
         let up = self.heartbeat.layer.fill_node_map(None);
         self.with_net(now, effects, |net, cx| net.start(local, &up, cx));
     }

@@ -12,6 +12,7 @@ use crate::ids::{ItemId, NodeNum, NodeSet};
 use crate::messages::disk_status::{DiskPhase, DiskStatus, StoppingStatus};
 use crate::messages::node_event::NodeName;
 use crate::net::PeerStatus;
+use crate::nodeman::{Cluster, Node};
 use crate::quorum::QuorumStatus;
 use crate::state_machines::StateMachines;
 use crate::tree::Tree;
@@ -44,24 +45,11 @@ impl Status {
     /// The status, with an empty list of regions.
     pub(crate) fn without_regions(machines: &StateMachines, consumers: &Consumers) -> Self {
         let heartbeat = &machines.heartbeat;
-        let cluster = machines.nodes.cluster().map(|cluster| ClusterStatus {
-            name: cluster.name.clone(),
-            fence_method: cluster.fence_method,
-            idle_timeout: Duration::from_millis(cluster.idle_timeout_ms.into()),
-            keepalive_delay: Duration::from_millis(cluster.keepalive_delay_ms.into()),
-            reconnect_delay: Duration::from_millis(cluster.reconnect_delay_ms.into()),
-            nodes: cluster
-                .nodes()
-                .map(|node| NodeStatus {
-                    name: node.name.clone(),
-                    num: node.num,
-                    address: node.address,
-                    port: node.port,
-                    local: cluster.local().is_some_and(|local| local.id == node.id),
-                })
-                .collect(),
-            up: heartbeat.layer.fill_node_map(None),
-        });
+        let cluster = machines
+            .nodes
+            .cluster()
+            .map(|cluster| ClusterStatus::new(cluster, heartbeat.layer.fill_node_map(None)));
+
         Self {
             method: heartbeat.active_name(),
             methods: heartbeat.available().collect(),
@@ -94,6 +82,7 @@ pub(crate) fn regions_after<'a>(
             status.findings.strangers =
                 strangers.filter(|num| !configured.contains(*num) && !region.up().contains(*num)).collect();
         }
+
         RegionStatus {
             id: region.id,
             name: region.name.clone(),
@@ -125,6 +114,28 @@ pub struct ClusterStatus {
     pub nodes: Vec<NodeStatus>,
     /// Nodes that are up in at least one region.
     pub up: NodeSet,
+}
+
+impl ClusterStatus {
+    fn new(cluster: &Cluster, up: NodeSet) -> Self {
+        let node_status = |node: &Node| NodeStatus {
+            name: node.name.clone(),
+            num: node.num,
+            address: node.address,
+            port: node.port,
+            local: cluster.local().is_some_and(|local| local.id == node.id),
+        };
+
+        Self {
+            name: cluster.name.clone(),
+            fence_method: cluster.fence_method,
+            idle_timeout: Duration::from_millis(cluster.idle_timeout_ms.into()),
+            keepalive_delay: Duration::from_millis(cluster.keepalive_delay_ms.into()),
+            reconnect_delay: Duration::from_millis(cluster.reconnect_delay_ms.into()),
+            nodes: cluster.nodes().map(node_status).collect(),
+            up,
+        }
+    }
 }
 
 /// The identity and state of the local node.

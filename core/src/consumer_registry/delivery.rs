@@ -70,6 +70,14 @@ pub(crate) struct Callback {
     pub(crate) first_event: u64,
 }
 
+impl Callback {
+    fn wants(&self, queued: &QueuedEvent) -> bool {
+        self.first_event <= queued.event.number
+            && self.edge.is_none_or(|edge| edge == queued.event.edge)
+            && queued.is_for(self.scope)
+    }
+}
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Step {
     Deliver(ConsumerId, Event),
@@ -142,21 +150,23 @@ impl Delivery {
     /// If `wants_copy` is set, returns a copy of the event in the form used for [`Scope::Everything`]. There
     /// is no copy if that scope does not include the event.
     pub(crate) fn queue(&mut self, edge: NodeEdge, wants_copy: bool) -> Option<Event> {
-        let NodeEdge { edge, node, region, whole, telling, cause, at } = edge;
-        let reported_scope = (whole || telling == EventScope::Regions).then_some(telling);
-        if reported_scope.is_none() && !self.has_each_region_callback() {
+        let NodeEdge { edge, node, region, whole: is_first_or_last_region, telling: scope, cause, at } = edge;
+        let is_reported = is_first_or_last_region || scope == EventScope::Regions;
+        if !is_reported && !self.has_each_region_callback() {
             return None;
         }
+
         let event = Event { number: self.next_event_number, edge, node, region: Some(region), cause, at };
         self.next_event_number += 1;
-        let queued = QueuedEvent { event, reported_scope };
-        let reported = reported_scope.filter(|_| wants_copy).map(|_| queued.for_scope(Scope::Everything));
+        let queued = QueuedEvent { event, reported_scope: is_reported.then_some(scope) };
+        let copy = (is_reported && wants_copy).then(|| queued.for_scope(Scope::Everything));
+
         // Drop the event if no callback is registered. A callback that registers later would not receive it
         // anyway.
         if !self.callbacks.is_empty() {
             self.queue.push_back(queued);
         }
-        reported
+        copy
     }
 
     pub(crate) fn next_event_number(&self) -> u64 {
@@ -174,44 +184,63 @@ impl Delivery {
             debug_assert!(self.running.is_empty() && self.slow_at.is_none());
             return None;
         }
-        for running in self.running.iter_mut().filter(|running| !running.had_grace_period) {
-            if running.deadline.is_some_and(|deadline| deadline.after(STALL_THRESHOLD) < now) {
-                (running.deadline, running.had_grace_period) = (Some(now.after(STALL_GRACE_PERIOD)), true);
-            }
-        }
+
+        self.grant_grace_after_stall(now);
         if let Some(consumer) = self.overdue(now).next() {
             return Some(Step::Evict(consumer, self.queue.front()?.for_scope(Scope::Everything)));
         }
         if self.slow_at.is_some_and(|slow| slow <= now) {
             self.slow_at = None;
         }
-        loop {
-            let queued = self.queue.front()?;
+
+        while let Some(head) = self.queue.front() {
             if !self.head_started {
                 self.head_started = true;
-                let wants = |callback: &&Callback| {
-                    callback.first_event <= queued.event.number
-                        && callback.edge.is_none_or(|edge| edge == queued.event.edge)
-                        && queued.is_for(callback.scope)
-                };
                 self.remaining.clear();
-                self.remaining.extend(self.callbacks.iter().filter(wants).cloned());
+                self.remaining.extend(self.callbacks.iter().filter(|callback| callback.wants(head)).cloned());
             }
-            if !self.running.is_empty() && (self.slow_at.is_some() || !self.next_may_run_concurrently()) {
+            if self.must_wait() {
                 return None;
             }
+
             if let Some(callback) = self.remaining.pop_front() {
-                let Callback { consumer, priority, ack_timeout: timeout, scope, .. } = callback;
-                let deadline = timeout.map(|timeout| now.after(timeout));
-                if self.running.is_empty() {
-                    self.slow_at = timeout.map(|timeout| now.after(timeout / SLOW_TIMEOUT_DIVISOR));
-                }
-                self.running.push(RunningCallback { consumer, priority, deadline, had_grace_period: false });
-                return Some(Step::Deliver(consumer, queued.for_scope(scope)));
+                let event = head.for_scope(callback.scope);
+                self.start_waiting_for(&callback, now);
+                return Some(Step::Deliver(callback.consumer, event));
             }
+
+            // All callbacks have completed for this event.
             self.queue.pop_front();
             self.head_started = false;
         }
+        None
+    }
+
+    /// Extends the deadlines whose expiry was noticed late. See `STALL_THRESHOLD`.
+    fn grant_grace_after_stall(&mut self, now: Instant) {
+        for running in &mut self.running {
+            let is_noticed_late =
+                running.deadline.is_some_and(|deadline| deadline.after(STALL_THRESHOLD) < now);
+            if is_noticed_late && !running.had_grace_period {
+                running.deadline = Some(now.after(STALL_GRACE_PERIOD));
+                running.had_grace_period = true;
+            }
+        }
+    }
+
+    /// Whether delivery cannot continue until a running consumer acknowledges the event or becomes slow.
+    fn must_wait(&self) -> bool {
+        !self.running.is_empty() && (self.slow_at.is_some() || !self.next_may_run_concurrently())
+    }
+
+    fn start_waiting_for(&mut self, callback: &Callback, now: Instant) {
+        let Callback { consumer, priority, ack_timeout, .. } = *callback;
+        if self.running.is_empty() {
+            self.slow_at = ack_timeout.map(|timeout| now.after(timeout / SLOW_TIMEOUT_DIVISOR));
+        }
+
+        let deadline = ack_timeout.map(|timeout| now.after(timeout));
+        self.running.push(RunningCallback { consumer, priority, deadline, had_grace_period: false });
     }
 
     /// Whether the next callback may run concurrently with the running consumers.

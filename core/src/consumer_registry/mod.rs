@@ -20,7 +20,7 @@ use crate::tree::Tree;
 #[derive(Debug, Default)]
 pub(crate) struct Consumers {
     pub(crate) delivery: Delivery,
-    /// The pins of each consumer that subscribed to a single region.
+    /// The items held by each consumer that subscribed to a single region.
     holds: BTreeMap<ConsumerId, Hold>,
     /// For each region, the number of consumers that hold it.
     holder_counts: BTreeMap<ItemId, u32>,
@@ -53,10 +53,15 @@ impl Consumers {
             Some(name) => Some(self.hold(consumer, name, tree, machines, effects, now)?),
             None => None,
         };
-        let all = if each_region { Scope::EachRegion } else { Scope::Everything };
-        let scope = region.map_or(all, Scope::Region);
+
+        let scope = match region {
+            Some(region) => Scope::Region(region),
+            None if each_region => Scope::EachRegion,
+            None => Scope::Everything,
+        };
         let first_event = self.delivery.next_event_number();
         self.delivery.register(Callback { consumer, scope, edge, priority, ack_timeout, first_event });
+
         Ok(machines.heartbeat.layer.initial_node_map(region))
     }
 
@@ -73,17 +78,21 @@ impl Consumers {
     ) -> Result<ItemId, Refusal> {
         let region = machines.heartbeat.layer.by_name(name).ok_or(Refusal::NoSuchRegion)?.id;
         let local = machines.nodes.local_node().ok_or(Refusal::NoLocalNode)?.id;
+
         // The region is pinned only briefly here, to check that it can be pinned. The heartbeat method takes
         // the lasting region pins below.
         tree.depend(region)?;
         let pinned = tree.depend(local);
         tree.undepend(region);
         pinned?;
-        let method = machines.region_method(region, Call::internal(now), effects).map(|(method, cx)| {
+
+        let mut method_name = "";
+        if let Some((method, cx)) = machines.region_method(region, Call::internal(now), effects) {
             method.hold(cx, region);
-            method.name()
-        });
-        self.holds.insert(consumer, Hold { region, method: method.unwrap_or_default(), local });
+            method_name = method.name();
+        }
+
+        self.holds.insert(consumer, Hold { region, method: method_name, local });
         *self.holder_counts.entry(region).or_default() += 1;
         Ok(region)
     }
@@ -96,17 +105,18 @@ impl Consumers {
         now: Now,
     ) {
         self.delivery.unregister(consumer);
-        if let Some(Hold { region, method, local }) = self.holds.remove(&consumer) {
-            effects.push(Effect::Unpin(local));
-            if let Entry::Occupied(mut held) = self.holder_counts.entry(region) {
-                *held.get_mut() -= 1;
-                if *held.get() == 0 {
-                    held.remove();
-                }
+        let Some(Hold { region, method, local }) = self.holds.remove(&consumer) else { return };
+
+        effects.push(Effect::Unpin(local));
+        if let Entry::Occupied(mut count) = self.holder_counts.entry(region) {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
             }
-            if let Some((method, cx)) = machines.method_by_name(method, Call::internal(now), effects) {
-                method.release(cx, region);
-            }
+        }
+
+        if let Some((method, cx)) = machines.method_by_name(method, Call::internal(now), effects) {
+            method.release(cx, region);
         }
     }
 

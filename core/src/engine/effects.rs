@@ -1,4 +1,7 @@
 //! Executes the effects that the state machines request. This module alone determines their order.
+//!
+//! Effects run depth first: the effects that one effect causes are executed before the next one in the queue.
+//! The quorum decision runs only after the queue is empty, so that it sees all changes of one instant.
 
 use alloc::collections::VecDeque;
 
@@ -13,28 +16,35 @@ use crate::logmask::Subject;
 use crate::messages::node_event::{Edge, NodeEdge};
 use crate::net::{Handler, Incoming, Net, NetRequest};
 use crate::quorum::NodeChange;
-use crate::time::Now;
+use crate::time::{Instant, Now};
 
 impl Engine {
     /// Runs the expired timers of the heartbeat methods, o2net and quorum. The engine runs them before it
     /// handles an input, so that a process detects a long pause before it does anything else.
     pub(super) fn run_due_timers(&mut self, now: Now) {
-        if self.rate_limiter.next_timeout().is_some_and(|due| due <= now.mono) {
-            self.rate_limiter.take_due(now.mono).into_iter().for_each(|note| self.log(note));
+        let is_due = |timer: Option<Instant>| timer.is_some_and(|due| due <= now.mono);
+
+        if is_due(self.rate_limiter.next_timeout()) {
+            for note in self.rate_limiter.take_due(now.mono) {
+                self.log(note);
+            }
         }
-        if self.machines.heartbeat.next_timeout().is_some_and(|due| due <= now.mono) {
-            self.machines.for_each_method(Call::internal(now), &mut self.effects, |method, cx| {
-                if method.next_timeout().is_some_and(|due| due <= now.mono) {
+
+        if is_due(self.machines.heartbeat.next_timeout()) {
+            self.for_each_method(now, |method, cx| {
+                if is_due(method.next_timeout()) {
                     method.handle_timeout(cx);
                 }
             });
             self.run_effects(now, None);
         }
-        if self.machines.net.next_timeout().is_some_and(|due| due <= now.mono) {
+
+        if is_due(self.machines.net.next_timeout()) {
             self.machines.with_net(now.mono, &mut self.effects, |net, cx| net.timeout(cx));
             self.run_effects(now, None);
         }
-        if self.machines.quorum.next_timeout().is_some_and(|due| due <= now.mono) {
+
+        if is_due(self.machines.quorum.next_timeout()) {
             self.machines.quorum.timeout(now.mono, &mut self.effects);
             self.run_effects(now, None);
         }
@@ -92,10 +102,12 @@ impl Engine {
                     self.log(note);
                 }
             }
+
             Effect::Edge(edge) => self.fire_callbacks(now, edge),
             Effect::Connection(node, edge) => {
                 self.machines.notify_quorum(now.mono, node, NodeChange::Connection(edge), &mut self.effects);
             }
+
             Effect::Message(request) => self.dispatch_message(now, &request),
             Effect::Send(request) => {
                 self.machines.with_net(now.mono, &mut self.effects, |net, cx| net.send(&request, cx));
@@ -106,10 +118,11 @@ impl Engine {
                     method.handle_reply(cx, region, kind.message, node, result);
                 }
             }
-            Effect::Handle(kind, limit, user) => {
-                self.machines.net.register(kind, limit, user);
+            Effect::Handle(kind, max_len, handler) => {
+                self.machines.net.register(kind, max_len, handler);
             }
-            Effect::HandleNothing(user) => self.machines.net.unregister(user),
+            Effect::HandleNothing(handler) => self.machines.net.unregister(handler),
+
             // If the node is already heartbeating, report it to o2net now. o2net could not connect to the
             // node while it had no number.
             Effect::NodeNumbered(node) => {
@@ -124,6 +137,7 @@ impl Engine {
                 self.machines.stop_listening(now.mono, &mut self.effects);
                 self.effects.push_action(Action::StopListening);
             }
+
             Effect::EndStore { request: store, result } => {
                 self.report_changes(request);
                 self.complete_store(now, store, result);
@@ -136,6 +150,7 @@ impl Engine {
             Effect::Stopped(request) => self.pending.unblock_rmdir(request),
             Effect::Pin(item) => self.views.config.pin(item),
             Effect::Unpin(item) => self.views.config.undepend(item),
+
             Effect::RegionMade(region) => {
                 if let Some(region) = self.machines.heartbeat.layer.by_id(region) {
                     self.views.debugfs.add_region(region.id, region.name.as_bytes(), now);
@@ -143,9 +158,7 @@ impl Engine {
             }
             Effect::RegionDropped(region) => self.views.debugfs.remove_region(region, now),
             Effect::StopRegions => {
-                self.machines.for_each_method(Call::internal(now), &mut self.effects, |method, cx| {
-                    method.stop_all(cx)
-                });
+                self.for_each_method(now, |method, cx| method.stop_all(cx));
             }
             Effect::Fence(reason) => self.self_fence(now, reason),
         }
@@ -155,20 +168,26 @@ impl Engine {
     fn dispatch_message(&mut self, now: Now, request: &Incoming) {
         let Incoming { from, kind, ref payload, .. } = *request;
         let Handler::Region(region) = request.user;
+
         let owner = self.machines.region_method(region, Call::internal(now), &mut self.effects);
-        let status = owner.map(|(method, cx)| method.handle_message(cx, region, kind.message, from, payload));
-        let result = Ok(status.unwrap_or_default());
-        self.machines.with_net(now.mono, &mut self.effects, |net, cx| net.answer(request, result, cx));
+        let status = match owner {
+            Some((method, cx)) => method.handle_message(cx, region, kind.message, from, payload),
+            None => 0,
+        };
+
+        self.machines.with_net(now.mono, &mut self.effects, |net, cx| net.answer(request, Ok(status), cx));
     }
 
-    /// Announces that a node joined or left a region. Quorum is notified first, then o2net, and then the
-    /// event is queued for external consumers. Other code relies on this order.
+    /// Announces that a node joined or left a region (`o2hb_fire_callbacks`). Quorum is notified first, then
+    /// o2net, and then the event is queued for external consumers. Other code relies on this order.
     ///
     /// This function does not wait for the consumers. Only the reply to the call that caused the event waits
     /// for their acknowledgements.
     fn fire_callbacks(&mut self, now: Now, edge: NodeEdge) {
-        if edge.whole {
-            let (node, effects) = (edge.node.num, &mut self.effects);
+        let is_first_or_last_region = edge.whole;
+        if is_first_or_last_region {
+            let node = edge.node.num;
+            let effects = &mut self.effects;
             match edge.edge {
                 Edge::Up => {
                     self.machines.notify_quorum(now.mono, node, NodeChange::Up, effects);
@@ -180,8 +199,10 @@ impl Engine {
                 }
             }
         }
+
         let log_enabled = self.should_log(Subject::Heartbeat, true);
-        if let Some(event) = self.consumers.delivery.queue(edge, log_enabled) {
+        let event_to_log = self.consumers.delivery.queue(edge, log_enabled);
+        if let Some(event) = event_to_log {
             self.actions.push_back(Action::Note(Note::Event(event)));
         }
     }
@@ -199,7 +220,7 @@ impl Engine {
     /// Whether to log a record with this subject. `watched` is true if the record is also sent to watchers.
     fn should_log(&self, subject: Subject, watched: bool) -> bool {
         let mask = &self.machines.logmask;
-        mask.allows(subject) || watched && self.log_watched && !mask.denies(subject)
+        mask.allows(subject) || (watched && self.log_watched && !mask.denies(subject))
     }
 
     /// Reports changes to the trees, so that the driver can invalidate its caches.
@@ -218,24 +239,37 @@ impl Engine {
         if matches!(self.lifecycle, Lifecycle::Stopped | Lifecycle::Fenced) {
             return;
         }
+
         self.lifecycle = Lifecycle::Fenced;
-        let method = self.machines.nodes.cluster().map(|cluster| cluster.fence_method).unwrap_or_default();
-        // Reorder the queue. The log records that explain the fence come first, then the fence action, then
-        // the other actions except disk writes and network sends.
-        let actions = core::mem::take(&mut self.actions);
-        let is_log_record = |action: &Action| matches!(action, Action::Note(_) | Action::Watched(..));
-        let (notes, others): (VecDeque<_>, VecDeque<_>) = actions.into_iter().partition(is_log_record);
-        self.actions = notes;
-        let note = Note::Fence(reason.clone());
-        self.actions.extend(note.topic().map(|topic| Action::Watched(topic, note.clone())));
-        self.actions.push_back(Action::Note(note));
-        self.actions.push_back(Action::Fence { method, reason });
-        self.actions.extend(others.into_iter().filter(|action| {
-            !action.is_disk_write() && !matches!(action, Action::Net(NetRequest::Send { .. }))
-        }));
+        self.queue_fence_action(reason);
+
         self.machines.net = Net::default();
         self.machines.quorum.stop();
-        self.machines
-            .for_each_method(Call::internal(now), &mut self.effects, |method, cx| method.stop_for_fence(cx));
+        self.for_each_method(now, |method, cx| method.stop_for_fence(cx));
+    }
+
+    /// Reorders the action queue. The log records that explain the fence come first, then the fence action,
+    /// then the other actions except disk writes and network sends.
+    fn queue_fence_action(&mut self, reason: FenceReason) {
+        let actions = core::mem::take(&mut self.actions);
+        let is_log_record = |action: &Action| matches!(action, Action::Note(_) | Action::Watched(..));
+        let (log_records, others): (VecDeque<_>, VecDeque<_>) = actions.into_iter().partition(is_log_record);
+        self.actions = log_records;
+
+        let note = Note::Fence(reason.clone());
+        if let Some(topic) = note.topic() {
+            self.actions.push_back(Action::Watched(topic, note.clone()));
+        }
+        self.actions.push_back(Action::Note(note));
+
+        let method = self.machines.nodes.cluster().map(|cluster| cluster.fence_method).unwrap_or_default();
+        self.actions.push_back(Action::Fence { method, reason });
+
+        for action in others {
+            let is_send = matches!(action, Action::Net(NetRequest::Send { .. }));
+            if !action.is_disk_write() && !is_send {
+                self.actions.push_back(action);
+            }
+        }
     }
 }

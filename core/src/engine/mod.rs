@@ -1,8 +1,16 @@
 //! The engine, which owns the trees and the state machines and routes inputs to them. It contains no cluster
 //! policy.
 //!
-//! The submodule `effects` defines the order in which the state machines are notified. The submodule
-//! `requests` handles calls and their replies. The submodule `reset` returns the engine to its initial state.
+//! Every input takes the same steps:
+//!
+//! 1. The timers that are due run first.
+//! 2. The input goes to a tree (`requests.rs`) or to a state machine. State machines do not call each other.
+//!    They queue effects.
+//! 3. The effects are executed in order (`effects.rs`). They become actions for the driver, or calls to other
+//!    state machines, which may queue further effects.
+//! 4. Queued events are delivered to the consumers, and the replies that no longer wait are sent.
+//!
+//! `reset.rs` returns the engine to its initial state.
 
 mod effects;
 mod requests;
@@ -22,7 +30,7 @@ use crate::effect::{Effect, Effects};
 use crate::error::Refusal;
 use crate::fence::HeartbeatState;
 use crate::heartbeat::disk::{BeatCount, DiskRequest, DiskResult};
-use crate::heartbeat::{Disk, Method};
+use crate::heartbeat::{Context, Disk, Method};
 use crate::ids::{ConsumerId, ItemId, NodeSet, View};
 use crate::kernel_version::Release;
 use crate::log_record::Note;
@@ -45,7 +53,7 @@ pub struct Config {
     /// Whether to also log the events and records that are sent to watchers. This option is intended for
     /// machine-readable logs. A subject that `logmask` denies is still not logged.
     pub log_watched: bool,
-    /// The kernel version to emulate.
+    /// The kernel release whose behavior to emulate.
     pub like: Release,
 }
 
@@ -91,7 +99,10 @@ impl Engine {
     pub fn new(config: &Config, methods: Vec<Box<dyn Method>>, now: Now) -> Self {
         let kernel = config.like.behavior();
         let mut machines = StateMachines { nodes: NodeManager::new(kernel), ..StateMachines::default() };
-        methods.into_iter().for_each(|method| machines.heartbeat.register(method));
+        for method in methods {
+            machines.heartbeat.register(method);
+        }
+
         Self {
             next_timer: machines.heartbeat.next_timeout(),
             views: Views::new(config.owner, config.mainline, kernel.order, now),
@@ -121,6 +132,7 @@ impl Engine {
         if self.next_timer.is_some_and(|due| due <= now.mono) {
             self.run_due_timers(now);
         }
+
         match input {
             Input::Tree { request, caller, view, op } => {
                 self.handle_tree_op(Call { now, caller, request }, view, &op)
@@ -134,9 +146,13 @@ impl Engine {
             Input::Subscribe(subscribe) => self.subscribe(now, &subscribe),
             Input::Unsubscribe(consumer) => self.unsubscribe(now, consumer),
             Input::Delivered { consumer, event } => self.consumers.delivery.acknowledge(consumer, event),
-            Input::Shutdown if self.lifecycle != Lifecycle::Running => {}
-            Input::Shutdown => self.shut_down(now),
+            Input::Shutdown => {
+                if self.lifecycle == Lifecycle::Running {
+                    self.shut_down(now);
+                }
+            }
         }
+
         self.finish_input(now);
     }
 
@@ -254,6 +270,11 @@ impl Engine {
         self.machines.heartbeat.owner(region).map(|method| method.beat_count(region)).unwrap_or_default()
     }
 
+    /// Calls `f` for each heartbeat method, with a context that has no caller.
+    fn for_each_method(&mut self, now: Now, f: impl FnMut(&mut dyn Method, Context<'_>)) {
+        self.machines.for_each_method(Call::internal(now), &mut self.effects, f);
+    }
+
     /// Passes the result of a disk request to the method that owns the region.
     fn dispatch_disk_result(&mut self, now: Now, region: ItemId, result: DiskResult<'_>) {
         let call = Call::internal(now);
@@ -267,7 +288,7 @@ impl Engine {
             DiskResult::Opened(Ok(_)) => self.effects.push_action(Action::Disk(region, DiskRequest::Close)),
             DiskResult::Opened(Err(_)) => {}
             DiskResult::Done(op, result) => {
-                self.machines.for_each_method(call, &mut self.effects, |method, cx| {
+                self.for_each_method(now, |method, cx| {
                     method.handle_disk_result(cx, region, DiskResult::Done(op, result));
                 });
             }
@@ -280,10 +301,12 @@ impl Engine {
         self.run_effects(now, None);
         self.deliver_events(now);
         self.pending.send_ready_replies(self.consumers.delivery.first_undelivered(), &mut self.actions);
+
         if self.lifecycle == Lifecycle::Stopping && !self.machines.heartbeat.is_stopping() {
             self.lifecycle = Lifecycle::Stopped;
             self.actions.push_back(Action::Stopped);
         }
+
         self.next_timer = self.earliest_timer();
     }
 
@@ -301,19 +324,24 @@ impl Engine {
         }
     }
 
+    /// Removes the consumers, stops the regions and o2net, and fails the pending writes. [`Action::Stopped`]
+    /// follows once the regions have written their final blocks.
     fn shut_down(&mut self, now: Now) {
         self.lifecycle = Lifecycle::Stopping;
         for consumer in self.consumers.ids() {
             self.unsubscribe(now, consumer);
         }
         self.flush_replies();
+
         self.effects.push(Effect::StopRegions);
         self.run_effects(now, None);
         // Some rmdir calls may have been waiting for a heartbeat cycle. Reply to them, now that the regions
         // have stopped.
         self.flush_replies();
+
         self.machines.stop_listening(now.mono, &mut self.effects);
         self.run_effects(now, None);
+
         for request in self.pending.stores.keys().copied() {
             self.effects.push(Effect::EndStore { request, result: Err(Refusal::ShuttingDown) });
         }
@@ -329,5 +357,8 @@ impl Engine {
 }
 
 fn earlier(first: Option<Instant>, second: Option<Instant>) -> Option<Instant> {
-    first.zip(second).map(|(first, second)| first.min(second)).or(first).or(second)
+    match (first, second) {
+        (Some(first), Some(second)) => Some(first.min(second)),
+        _ => first.or(second),
+    }
 }

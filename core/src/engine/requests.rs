@@ -1,4 +1,10 @@
 //! Handling of tree operations and subscriptions, with immediate or deferred replies.
+//!
+//! Most calls get their reply immediately. The others wait in `deferred_replies.rs`:
+//!
+//! - A write that starts a region or sets the local node waits for its result.
+//! - An rmdir waits for pending writes to the item, and for a region's heartbeat cycle and final block.
+//! - A call that causes events waits until the consumers have acknowledged them.
 
 use alloc::vec::Vec;
 
@@ -11,6 +17,7 @@ use crate::error::{Errno, Refusal};
 use crate::failure_details::error_context;
 use crate::ids::{Caller, ConsumerId, ItemId, RequestId, View};
 use crate::log_record::Note;
+use crate::nodeman::Node;
 use crate::time::Now;
 use crate::tree::{Answer, Op, Outcome, Tree};
 
@@ -25,6 +32,7 @@ impl Engine {
                 Outcome::Ready(Err(Refusal::ShuttingDown))
             }
         };
+
         match (outcome, op) {
             (Outcome::Ready(result), _) => {
                 if let Err(refusal) = result {
@@ -56,42 +64,51 @@ impl Engine {
         if view == View::Debugfs || self.lifecycle != Lifecycle::Running {
             return None;
         }
+
         let Self { views, machines, consumers, effects, .. } = self;
-        let (call, op) = (Call::internal(Now::default()), Op::Show { item, attribute });
+        let call = Call::internal(Now::default());
+        let op = Op::Show { item, attribute };
         let outcome = views.apply(view, machines, effects, consumers, call, &op);
         let Outcome::Ready(Ok(Answer::Text(text))) = outcome else { return None };
         Some(text)
     }
 
+    /// Stops waiting on behalf of a request whose caller has been killed.
     pub(super) fn cancel_request(&mut self, now: Now, request: RequestId) {
-        if let Some((item, caller)) = self.pending.cancel_removal(request) {
-            let tree = &mut self.views.config;
-            tree.cancel_removal(item);
-            if let (Some(dir), Some(name)) = (tree.items().parent(item), tree.items().name(item).cloned()) {
-                let removal = Op::Rmdir { dir, name: name.as_bytes() };
-                self.log_failure(View::Config, &removal, Refusal::Interrupted, caller);
-            }
-            self.reply(request, Err(Refusal::Interrupted));
-            if let Some((method, _)) =
-                self.machines.region_method(item, Call::internal(now), &mut self.effects)
-            {
-                method.cancel_removal(item);
-            }
+        let removal = self.pending.cancel_removal(request);
+        if let Some((item, caller)) = removal {
+            self.interrupt_removal(Call { now, caller, request }, item);
         }
+
         self.pending.unblock_rmdir(request);
-        self.machines.for_each_method(Call::internal(now), &mut self.effects, |method, cx| {
-            method.cancel_store(cx, request)
-        });
+        self.for_each_method(now, |method, cx| method.cancel_store(cx, request));
     }
 
+    /// Fails a deferred rmdir. The item remains.
+    fn interrupt_removal(&mut self, call: Call, item: ItemId) {
+        let tree = &mut self.views.config;
+        tree.cancel_removal(item);
+
+        if let (Some(dir), Some(name)) = (tree.items().parent(item), tree.items().name(item).cloned()) {
+            let rmdir = Op::Rmdir { dir, name: name.as_bytes() };
+            self.log_failure(View::Config, &rmdir, Refusal::Interrupted, call.caller);
+        }
+        self.reply(call.request, Err(Refusal::Interrupted));
+
+        let owner = self.machines.region_method(item, Call::internal(call.now), &mut self.effects);
+        if let Some((method, _)) = owner {
+            method.cancel_removal(item);
+        }
+    }
+
+    /// Completes the write to `local`, and starts o2net and quorum if the socket is bound.
     pub(super) fn handle_listen_result(&mut self, now: Now, request: RequestId, result: Result<(), Errno>) {
         let local = self.machines.nodes.listening(request, result.is_ok());
-        if let Some((num, address, port)) =
-            local.and_then(|node| Some((node.num?, node.address?, node.port?)))
-        {
+        if let Some(&Node { num: Some(num), address: Some(address), port: Some(port), .. }) = local {
             self.effects.note(Note::Listening(address, port));
             self.machines.start_listening(now.mono, num, &mut self.effects);
         }
+
         self.effects.push(Effect::EndStore { request, result: result.map_err(Refusal::System) });
         self.run_effects(now, None);
     }
@@ -100,24 +117,26 @@ impl Engine {
     pub(super) fn complete_store(&mut self, now: Now, request: RequestId, result: Result<(), Refusal>) {
         let Some(PendingStore { item, attribute, data, caller }) = self.pending.stores.remove(&request)
         else {
-            return self.log(Note::Stale(request));
+            self.log(Note::Stale(request));
+            return;
         };
         let length = data.len();
         if let Err(refusal) = result {
             let store = Op::Store { item, attribute, data: &data };
             self.log_failure(View::Config, &store, refusal, caller);
         }
-        let Self { views, machines, consumers, effects, pending, .. } = self;
-        let first_event = consumers.delivery.next_event_number();
-        let removal = views.config.complete_store(item).and_then(|item| {
-            let (request, caller) = pending.removals.remove(&item)?;
-            views.finish_removal(machines, effects, consumers, item, Call { now, caller, request });
-            Some(request)
-        });
+
+        let first_event = self.consumers.delivery.next_event_number();
+        let removable = self.views.config.complete_store(item);
+        let removal = match removable {
+            Some(item) => self.finish_removal(now, item),
+            None => None,
+        };
         // If an rmdir has just finished, attribute the tree changes to that rmdir. This keeps the driver from
         // invalidating the kernel's caches, which would block on the locks that the rmdir holds. No
         // invalidation is needed, because the kernel already knows about these changes.
         self.drain_effects(now, removal);
+
         let result = result.map(|()| Reply::Tree(Answer::Stored(length)));
         if self.consumers.delivery.has_each_region_callback() {
             // Starting a region causes events. Reply only after the consumers have received them, because the
@@ -126,6 +145,7 @@ impl Engine {
         } else {
             self.reply(request, result);
         }
+
         if let Some(removal) = removal {
             self.reply_after_delivery(now, first_event, removal, Ok(Reply::Tree(Answer::Done)));
         }
@@ -134,16 +154,24 @@ impl Engine {
     /// Resumes the removal of a region that waited for a heartbeat cycle, unless the removal was canceled in
     /// the meantime.
     pub(super) fn resume_removal(&mut self, now: Now, region: ItemId) {
-        let Self { views, machines, consumers, effects, pending, .. } = self;
-        let first_event = consumers.delivery.next_event_number();
-        let Some((request, caller)) = pending.removals.remove(&region) else { return };
-        views.finish_removal(machines, effects, consumers, region, Call { now, caller, request });
+        let first_event = self.consumers.delivery.next_event_number();
+        let Some(request) = self.finish_removal(now, region) else { return };
+
         self.drain_effects(now, Some(request));
         self.reply_after_delivery(now, first_event, request, Ok(Reply::Tree(Answer::Done)));
     }
 
-    /// Replies to `request` once all events that it caused have been delivered. `first_event` is the result of
-    /// `next_event_number` from just before the request was handled.
+    /// Removes an item whose rmdir was deferred. Returns that request, or `None` if no rmdir is waiting.
+    fn finish_removal(&mut self, now: Now, item: ItemId) -> Option<RequestId> {
+        let Self { views, machines, consumers, effects, pending, .. } = self;
+        let (request, caller) = pending.removals.remove(&item)?;
+
+        views.finish_removal(machines, effects, consumers, item, Call { now, caller, request });
+        Some(request)
+    }
+
+    /// Replies to `request` once all events that it caused have been delivered. `first_event` is the
+    /// number that the next event had just before the request was handled.
     #[inline]
     fn reply_after_delivery(
         &mut self,
@@ -155,7 +183,8 @@ impl Engine {
         if self.consumers.delivery.first_undelivered() == self.consumers.delivery.next_event_number()
             && self.pending.blocked_rmdirs.is_empty()
         {
-            return self.reply(request, result);
+            self.reply(request, result);
+            return;
         }
         self.reply_or_defer(now, first_event, request, result);
     }
@@ -169,15 +198,17 @@ impl Engine {
         request: RequestId,
         result: Result<Reply, Refusal>,
     ) {
-        let queued = self.consumers.delivery.next_event_number();
-        if queued > first_event {
+        let end_event = self.consumers.delivery.next_event_number();
+        if end_event > first_event {
             // Start the delivery before deciding whether the call must wait. The delivery drops events that
             // have no consumer, and the call need not wait for those.
             self.deliver_events(now);
         }
-        let delivered = queued == first_event || self.consumers.delivery.first_undelivered() >= queued;
-        if !delivered || self.pending.blocked_rmdirs.contains(&request) {
-            self.pending.replies.insert(request, (queued, result));
+
+        let is_delivered =
+            end_event == first_event || self.consumers.delivery.first_undelivered() >= end_event;
+        if !is_delivered || self.pending.blocked_rmdirs.contains(&request) {
+            self.pending.replies.insert(request, (end_event, result));
         } else {
             self.reply(request, result);
         }
@@ -188,6 +219,7 @@ impl Engine {
         if op.is_lookup() {
             return;
         }
+
         let items = self.views.tree(view).items();
         let Some((call, path, value)) = op.describe(items) else { return };
         let detail = error_context(refusal, op, items, &self.machines, &self.consumers);
@@ -200,6 +232,7 @@ impl Engine {
             Lifecycle::Running => consumers.subscribe(subscribe, &mut views.config, machines, effects, now),
             Lifecycle::Stopping | Lifecycle::Stopped | Lifecycle::Fenced => Err(Refusal::ShuttingDown),
         };
+
         if let Err(refusal) = subscribed {
             let region = subscribe.region.map(<[u8]>::to_vec);
             effects.note(Note::NotSubscribed { region, refusal });

@@ -8,7 +8,6 @@ use alloc::vec::Vec;
 use core::mem;
 
 use super::{Config, Engine, Lifecycle};
-use crate::call_context::Call;
 use crate::driver_interface::Action;
 use crate::error::Refusal;
 use crate::heartbeat::Method;
@@ -20,8 +19,7 @@ impl Engine {
     pub fn begin_reset(&mut self, now: Now) {
         self.run_due_timers(now);
         if self.lifecycle == Lifecycle::Running {
-            self.machines
-                .for_each_method(Call::internal(now), &mut self.effects, |method, cx| method.begin_reset(cx));
+            self.for_each_method(now, |method, cx| method.begin_reset(cx));
             self.shut_down(now);
         }
         self.finish_input(now);
@@ -34,8 +32,7 @@ impl Engine {
             return;
         }
 
-        self.machines
-            .for_each_method(Call::internal(now), &mut self.effects, |method, cx| method.finish_reset(cx));
+        self.for_each_method(now, |method, cx| method.finish_reset(cx));
         self.effects.push_action(Action::StopListening);
         self.run_effects(now, None);
         self.flush_replies();
