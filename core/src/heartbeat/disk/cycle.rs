@@ -170,7 +170,7 @@ impl RunningRegion {
     }
 
     /// Records the initial contents of all slots, which later cycles compare against. The region then
-    /// heartbeats on its own schedule until `steady_cycles` cycles have succeeded without a membership change.
+    /// heartbeats on its own schedule until `steady_cycles` cycles succeed without a membership change.
     ///
     /// Returns the sequence number in the local node's slot if it is too large, so that the caller can log
     /// it.

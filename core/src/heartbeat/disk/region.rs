@@ -109,7 +109,7 @@ impl DiskRegion {
         self.running()?.next_beat
     }
 
-    /// The generation last read from the local node's slot. `None` unless the write to `dev` is still pending.
+    /// The generation last read from the local node's slot. `None` unless the write to `dev` is pending.
     pub(super) fn generation_found_while_starting(&self) -> Option<u64> {
         let running = self.running()?;
         running.dev_write.is_some().then_some(running.own_slot_generation)
