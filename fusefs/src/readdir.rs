@@ -65,7 +65,7 @@ impl DirCursor {
                     let last = tree.entries(dir, None)?.nth(skipped).map(|(last, _)| last);
                     match last {
                         Some(last) => Some(last),
-                        None => Some(tree.end(dir)?),
+                        None => Some(tree.end_cursor(dir)?),
                     }
                 }
             },
@@ -98,11 +98,11 @@ impl DirCursor {
 #[cfg(test)]
 mod tests {
     use uo2cb_core::Now;
-    use uo2cb_core::tree::{Attribute, Kind, NewDirectory, Owner};
+    use uo2cb_core::tree::{Attribute, ItemType, NewDirectory, Owner};
 
     use super::*;
 
-    static PLAIN: Kind = Kind {
+    static PLAIN: ItemType = ItemType {
         name: "plain",
         makes: false,
         links: false,

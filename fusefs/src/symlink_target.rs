@@ -202,7 +202,7 @@ impl Inside for TreeLookup<'_> {
                 None => Step::Missing,
                 Some(Object::Attribute(..)) => Step::File,
                 Some(object @ Object::Dir(_)) => Step::Directory(inode::number(object)),
-                Some(Object::Link(link)) => Step::Link(tree.items().link_body(link).ok()?),
+                Some(Object::Link(link)) => Step::Link(tree.items().link_text(link).ok()?),
             };
             Some((meta, step))
         });

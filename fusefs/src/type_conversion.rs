@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use fuser::{FileAttr, INodeNo, Request, TimeOrNow};
 use rustix::time::{ClockId, Timespec, clock_gettime};
 use uo2cb_core::tree::{Attr, FileType, SetAttr, SetTime};
-use uo2cb_core::{Caller, Refusal, Stamp};
+use uo2cb_core::{Caller, Refusal, Timestamp};
 
 use crate::inode;
 
@@ -84,14 +84,14 @@ fn time(time: TimeOrNow) -> SetTime {
         // the negative seconds. Recover the two values that the kernel sent.
         TimeOrNow::SpecificTime(time) => SetTime::To(match UNIX_EPOCH.duration_since(time) {
             Ok(before) if !before.is_zero() => {
-                Stamp { secs: (before.as_secs() as i64).wrapping_neg(), nanos: before.subsec_nanos() }
+                Timestamp { secs: (before.as_secs() as i64).wrapping_neg(), nanos: before.subsec_nanos() }
             }
             _ => stamp(time),
         }),
     }
 }
 
-fn system_time(stamp: Stamp) -> SystemTime {
+fn system_time(stamp: Timestamp) -> SystemTime {
     let whole = stamp.secs.unsigned_abs();
     let at = if stamp.secs < 0 {
         let at = UNIX_EPOCH.checked_sub(Duration::from_secs(whole));
@@ -104,17 +104,17 @@ fn system_time(stamp: Stamp) -> SystemTime {
 }
 
 /// Returns the current time, to timestamp changes to objects that have been removed from the tree.
-pub(crate) fn now() -> Stamp {
+pub(crate) fn now() -> Timestamp {
     stamp(SystemTime::now())
 }
 
 /// Returns `CLOCK_REALTIME_COARSE`, which on some hosts is much cheaper to read than the precise time.
-pub(crate) fn coarse_now() -> Stamp {
+pub(crate) fn coarse_now() -> Timestamp {
     let Timespec { tv_sec: secs, tv_nsec } = clock_gettime(ClockId::RealtimeCoarse);
-    Stamp { secs, nanos: u32::try_from(tv_nsec).unwrap_or(0) }
+    Timestamp { secs, nanos: u32::try_from(tv_nsec).unwrap_or(0) }
 }
 
-fn stamp(time: SystemTime) -> Stamp {
+fn stamp(time: SystemTime) -> Timestamp {
     let before = match time.duration_since(UNIX_EPOCH) {
         Ok(since) => return since.into(),
         Err(before) => before.duration(),
@@ -122,7 +122,7 @@ fn stamp(time: SystemTime) -> Stamp {
     // Round the seconds down, because the nanoseconds are added to them.
     let up = before.subsec_nanos() > 0;
     let secs = i64::try_from(before.as_secs()).unwrap_or(i64::MAX).saturating_add(i64::from(up));
-    Stamp { secs: -secs, nanos: if up { 1_000_000_000 - before.subsec_nanos() } else { 0 } }
+    Timestamp { secs: -secs, nanos: if up { 1_000_000_000 - before.subsec_nanos() } else { 0 } }
 }
 
 /// Returns `(readable, writable)`. As in Linux, access mode 3 allows neither.
@@ -148,7 +148,7 @@ mod tests {
     #[test]
     fn timestamps_before_1970_round_trip() {
         for (secs, nanos) in [(0, 0), (-1, 0), (-1, 999_999_999), (-2, 1), (1, 5)] {
-            let expected = Stamp { secs, nanos };
+            let expected = Timestamp { secs, nanos };
             assert_eq!(stamp(system_time(expected)), expected);
         }
     }

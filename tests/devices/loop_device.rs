@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use tempfile::NamedTempFile;
-use uo2cb::core::heartbeat::disk::{Block, Found};
+use uo2cb::core::heartbeat::disk::{Block, DecodedBlock};
 use uo2cb_test_support::heartbeat_peer::FakePeer;
 use uo2cb_tests::loop_device::LoopDevice;
 use uo2cb_tests::slot_monitor::fake_peer;
@@ -54,7 +54,7 @@ impl Device {
         slot
     }
 
-    pub(crate) fn decode_slot(&self, layout: Layout, node: u64) -> Found {
+    pub(crate) fn decode_slot(&self, layout: Layout, node: u64) -> DecodedBlock {
         Block::decode(&self.slot(layout, node))
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use uo2cb_core::heartbeat::disk::{DiskInfo, DiskRequest, DiskResult, OpenRequest};
 use uo2cb_core::heartbeat::{Cause, Event};
-use uo2cb_core::net::{Closing, NetEvent, NetRequest};
+use uo2cb_core::net::{CloseCause, NetEvent, NetRequest};
 use uo2cb_core::tree::{Answer, Change, FileType, Object, Op as TreeOp, SetAttr};
 use uo2cb_core::{
     Action, Caller, Config, ConnectionId, ConsumerId, Engine, Errno, Input, Instant, ItemId, Note, Now,
@@ -22,7 +22,7 @@ use crate::model::shared_inputs::{Attr, Call, Resolution, TreeCall, WALL_CLOCK_S
 pub(crate) fn run(ops: &[Op]) -> u64 {
     let mut run = Run::new();
     ops.iter().chain([&Op::Shutdown]).for_each(|op| run.step(*op));
-    assert_eq!(run.engine.waiting(), 0, "a request is still waiting");
+    assert_eq!(run.engine.pending_requests(), 0, "a request is still waiting");
     run.calls
 }
 
@@ -175,7 +175,7 @@ impl Run {
                 Some(action) => return Some(action),
                 None => {
                     let closed =
-                        NetEvent::Closed(self.refused.pop()?, Closing::Reset(Errno(libc::ECONNREFUSED)));
+                        NetEvent::Closed(self.refused.pop()?, CloseCause::Reset(Errno(libc::ECONNREFUSED)));
                     self.engine.handle(self.now(), Input::Net(closed));
                 }
             }

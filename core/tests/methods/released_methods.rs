@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use uo2cb_core::heartbeat::{Cause, Context, Disk, EventScope, Method, NodeName};
 use uo2cb_core::net::SendError;
-use uo2cb_core::tree::{Kind, Stored};
+use uo2cb_core::tree::{ItemType, Stored};
 use uo2cb_core::{Effects, FenceDeadlines, Instant, ItemId, Name, NodeNum, Refusal, RequestId};
 
-static GROUP: Kind = Kind { name: "heartbeat group", makes: true, links: false, attributes: &[] };
-static REGION: Kind = Kind { name: "region", makes: false, links: true, attributes: &[] };
+static GROUP: ItemType = ItemType { name: "heartbeat group", makes: true, links: false, attributes: &[] };
+static REGION: ItemType = ItemType { name: "region", makes: false, links: true, attributes: &[] };
 
 #[derive(Debug)]
 pub(crate) struct Third;
@@ -22,11 +22,11 @@ impl Method for Third {
         EventScope::Regions
     }
 
-    fn group(&self) -> &'static Kind {
+    fn group(&self) -> &'static ItemType {
         &GROUP
     }
 
-    fn region(&self) -> &'static Kind {
+    fn region(&self) -> &'static ItemType {
         &REGION
     }
 
@@ -48,13 +48,13 @@ impl Method for Third {
             return Err(Refusal::NodeLinked);
         }
         let cause = Cause::Linked(cx.call.caller.pid);
-        cx.joined(region, NodeName { num, name: node.clone() }, cause);
+        cx.node_up(region, NodeName { num, name: node.clone() }, cause);
         Ok(())
     }
 
     fn drop_link(&mut self, mut cx: Context<'_>, region: ItemId, node: NodeName) {
         let cause = Cause::Unlinked(cx.call.caller.pid);
-        cx.left(region, node.num, cause);
+        cx.node_down(region, node.num, cause);
     }
 }
 
@@ -78,8 +78,8 @@ impl Method for Wrapper {
 
     delegate! {
         fn telling() -> EventScope;
-        fn group() -> &'static Kind;
-        fn region() -> &'static Kind;
+        fn group() -> &'static ItemType;
+        fn region() -> &'static ItemType;
         fn heartbeat_timeout() -> Duration;
         fn quorum_delay() -> Option<Duration>;
         fn show(region: Option<ItemId>, file: usize, out: &mut Vec<u8>) -> Result<(), Refusal>;

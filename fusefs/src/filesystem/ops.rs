@@ -11,7 +11,7 @@ use fuser::{
     KernelConfig, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
     ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
 };
-use uo2cb_core::tree::{Answer, Forbidden, NoTarget, Object, Op, Tree};
+use uo2cb_core::tree::{Answer, Forbidden, Object, Op, TargetError, Tree};
 use uo2cb_core::{Refusal, View};
 
 use super::{MountState, TreeFilesystem, errno_or_eio, is_access_due, reply_entry};
@@ -477,7 +477,7 @@ impl Filesystem for TreeFilesystem {
 fn symlink_op<'a>(parent: INodeNo, name: &'a [u8], target: &'a Resolved) -> Op<'a> {
     let target = match target {
         Ok(object) => Ok(*object),
-        Err((refusal, detail)) => Err(NoTarget { refusal: *refusal, detail: Some(detail) }),
+        Err((refusal, detail)) => Err(TargetError { refusal: *refusal, detail: Some(detail) }),
     };
     Op::Symlink { dir: inode::item(parent.0), name, target }
 }

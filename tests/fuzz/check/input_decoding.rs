@@ -1,7 +1,7 @@
 //! Turns fuzzer input into choices. Also has an independent slot decoder, written from the specification
 //! alone.
 
-use uo2cb_core::heartbeat::disk::{Block, Found};
+use uo2cb_core::heartbeat::disk::{Block, DecodedBlock};
 
 /// The size of a slot in bytes.
 pub const SLOT: usize = 512;
@@ -65,7 +65,7 @@ fn read_le(slot: &[u8], from: usize, count: usize) -> u64 {
 }
 
 /// Decodes a slot, and asserts that core's decoder gives the same result.
-pub fn decode(slot: &[u8]) -> Found {
+pub fn decode(slot: &[u8]) -> DecodedBlock {
     let block = Block {
         seq: read_le(slot, 0, 8),
         node: slot[8],
@@ -73,7 +73,7 @@ pub fn decode(slot: &[u8]) -> Found {
         dead_ms: read_le(slot, 24, 4) as u32,
     };
     let cksum = read_le(slot, 12, 4) as u32;
-    let expected = Found { block, cksum, good: cksum == crc32_le(slot) };
+    let expected = DecodedBlock { block, cksum, good: cksum == crc32_le(slot) };
     let found = Block::decode(slot);
     assert_eq!(found, expected, "decoded");
     found
@@ -112,6 +112,6 @@ pub fn corrupt(slot: &mut [u8], num: u8, input: &mut Bytes<'_>) {
         }
     };
     block.encode(slot);
-    assert_eq!(decode(slot), Found { block, cksum: crc32_le(slot), good: true }, "encoded");
+    assert_eq!(decode(slot), DecodedBlock { block, cksum: crc32_le(slot), good: true }, "encoded");
     assert!(slot[28..].iter().chain(&slot[9..12]).all(|byte| *byte == 0), "not empty behind the fields");
 }

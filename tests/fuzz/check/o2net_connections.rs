@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use uo2cb_core::heartbeat::disk::{Access, Block, DiskRequest, DiskResult};
-use uo2cb_core::net::wire::{Handshake, Kind, Message, PAYLOAD_MAX, SystemStatus};
-use uo2cb_core::net::{Closing, NetEvent, NetRequest, PeerPhase};
+use uo2cb_core::net::wire::{Handshake, Message, MessageKind, PAYLOAD_MAX, SystemStatus};
+use uo2cb_core::net::{CloseCause, NetEvent, NetRequest, PeerPhase};
 use uo2cb_core::nodeman::Address;
 use uo2cb_core::{Action, ConnectionId, Errno, Input, ItemId, NodeSet, View};
 
@@ -125,11 +125,12 @@ impl Harness {
                 let socket = input.byte();
                 let payload = vec![input.byte(); [0, 1, 2, PAYLOAD_MAX][input.below(4)]];
                 let (message, ticket) = (1 + u16::from(input.byte() % 3), u32::from(input.byte()).into());
-                let kind = Kind { message, key: KEY };
+                let kind = MessageKind { message, key: KEY };
                 self.message(socket, Message::Request { kind, ticket, payload: &payload });
             }
             11 => {
-                let (kind, ticket) = (Kind { message: 1, key: KEY }, u32::from(input.byte() % 3).into());
+                let (kind, ticket) =
+                    (MessageKind { message: 1, key: KEY }, u32::from(input.byte() % 3).into());
                 let system = SystemStatus::Ok;
                 self.message(input.byte(), Message::Status { kind, ticket, system, status: 0 });
             }
@@ -140,10 +141,10 @@ impl Harness {
             }
             13 | 14 => {
                 let how = [
-                    Closing::Ended,
-                    Closing::Reset(Errno(104)),
-                    Closing::Full,
-                    Closing::NotTried(Errno(101)),
+                    CloseCause::Ended,
+                    CloseCause::Reset(Errno(104)),
+                    CloseCause::Full,
+                    CloseCause::NotTried(Errno(101)),
                 ];
                 let socket = input.byte();
                 self.close(socket, how[input.below(4)]);
@@ -156,7 +157,7 @@ impl Harness {
         let Some(index) = self.sockets.keys().position(|other| *other == connection) else { return };
         let index = index as u8;
         match byte % 5 {
-            0 => self.close(index, Closing::Ended),
+            0 => self.close(index, CloseCause::Ended),
             1 => self.connected(index),
             2 => self.send_handshake(index, None),
             _ => self.message(index, Message::KeepaliveRequest),
@@ -166,7 +167,7 @@ impl Harness {
     /// Returns the node's state after 15 s without further network input.
     fn outcome(mut self) -> impl PartialEq + std::fmt::Debug {
         self.wait(15_000);
-        let status = self.fixture.engine.overview();
+        let status = self.fixture.engine.status_without_regions();
         let peers: Vec<_> = status.peers.iter().map(|peer| (peer.num, peer.phase)).collect();
         let quorum = status.quorum.map(|quorum| (quorum.connected, quorum.heartbeating, quorum.pending));
         (self.fenced, peers, quorum)
@@ -259,7 +260,7 @@ impl Harness {
     }
 
     fn live(&self) -> NodeSet {
-        self.fixture.engine.overview().cluster.map(|cluster| cluster.up).unwrap_or_default()
+        self.fixture.engine.status_without_regions().cluster.map(|cluster| cluster.up).unwrap_or_default()
     }
 
     fn accept(&mut self, from: u8) {
@@ -267,7 +268,7 @@ impl Harness {
         let connection = ConnectionId::Accepted(self.accepted);
         let live = self.live().iter().any(|num| num.get() == from);
         let address = Address([10, 0, 0, from]);
-        let cluster = self.fixture.engine.overview().cluster;
+        let cluster = self.fixture.engine.status_without_regions().cluster;
         let mut nodes = cluster.iter().flat_map(|cluster| &cluster.nodes);
         let configured = nodes.any(|node| node.address == Some(address));
         let already_connected = self.sockets.values().any(|socket| socket.peer == from);
@@ -328,7 +329,7 @@ impl Harness {
         }
     }
 
-    fn close(&mut self, choice: u8, how: Closing) {
+    fn close(&mut self, choice: u8, how: CloseCause) {
         let Some(connection) = self.pick_connection(choice) else { return };
         self.sockets.remove(&connection);
         self.closing = Some(connection);
@@ -354,7 +355,7 @@ impl Harness {
         if self.fenced {
             return;
         }
-        let status = self.fixture.engine.overview();
+        let status = self.fixture.engine.status_without_regions();
         let live = self.live();
         let made = status.peers.iter().filter(|peer| peer.made.is_some()).map(|peer| peer.num.get());
         let connected: BTreeSet<u8> = self.sockets.values().map(|socket| socket.peer).collect();

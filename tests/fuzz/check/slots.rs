@@ -1,12 +1,12 @@
 //! Fuzzes the decoding of a heartbeat slot and the liveness decision for it.
 
-use uo2cb_core::heartbeat::disk::{Block, Found, OwnSlotCheck, Slot, SlotVerdict};
+use uo2cb_core::heartbeat::disk::{Block, DecodedBlock, OwnSlotCheck, Slot, SlotVerdict};
 
 use super::input_decoding::{Bytes, SLOT, corrupt, decode};
 use super::slot_model;
 
 /// `last` is the previous (sequence number, generation) of the local node's slot.
-fn expected_own_slot(last: (u64, u64), node: u8, found: &Found) -> OwnSlotCheck {
+fn expected_own_slot(last: (u64, u64), node: u8, found: &DecodedBlock) -> OwnSlotCheck {
     let Block { seq, node: other, generation, .. } = found.block;
     match () {
         () if last.0 == 0 => OwnSlotCheck::First,
@@ -42,8 +42,8 @@ pub fn fuzz_slots(input: &[u8]) {
         let changed = found.good && expected.last != (found.block.seq, found.block.generation);
         assert_eq!(slot.changed_by(&found), changed, "news");
         let expected_verdict = expected.judge(&found, dead_threshold, true);
-        let idle = slot.idle(&bytes);
-        let verdict = slot.judge(&found, dead_threshold);
+        let idle = slot.can_skip(&bytes);
+        let verdict = slot.check(&found, dead_threshold);
         // A slot is idle if it is unchanged and its node is not live. The engine may skip such a slot, so a
         // skip must not change any later verdict. In half of the cases, simulate a skip by restoring the
         // slot's previous state.
@@ -52,9 +52,9 @@ pub fn fuzz_slots(input: &[u8]) {
             slot = before;
         }
         assert_eq!(verdict, expected_verdict, "verdict");
-        if !found.good && !before.live() {
+        if !found.good && !before.is_live() {
             assert_eq!(slot, before, "taken from a block with a wrong checksum");
         }
-        assert_eq!(slot.live(), expected.live);
+        assert_eq!(slot.is_live(), expected.live);
     }
 }

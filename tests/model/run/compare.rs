@@ -89,7 +89,7 @@ impl Run {
         let all: BTreeSet<_> = expected.iter().map(|(_, num, ..)| *num).collect();
         let union = status.cluster.map(|cluster| cluster.up).unwrap_or_default();
         assert!(union.iter().map(|num| u64::from(num.get())).eq(all), "up in all: {union}");
-        let counts = (self.engine.waiting(), status.consumers, status.method);
+        let counts = (self.engine.pending_requests(), status.consumers, status.method);
         let expected = (self.model.waiting(), self.model.consumers().len(), Some(self.model.method));
         assert_eq!(counts, expected, "waiting requests, consumers, method");
         let deadline = self.engine.poll_timeout().map(Instant::since_start);

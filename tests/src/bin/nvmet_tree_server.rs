@@ -10,20 +10,22 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
-use uo2cb_core::tree::{Attribute, Context, Kind, NewDirectory, Op, Outcome, Owner, Stored, Subsystem, Tree};
+use uo2cb_core::tree::{
+    Attribute, Context, ItemType, NewDirectory, Op, Outcome, Owner, Stored, Subsystem, Tree,
+};
 use uo2cb_core::{Call, Caller, Errno, ItemId, Name, Now, Refusal, Release, RequestId, UnknownRelease, View};
 use uo2cb_fusefs::{Mounted, Options, Respond, Service, mount};
 
-const fn kind(name: &'static str, makes: bool, links: bool, attributes: &'static [Attribute]) -> Kind {
-    Kind { name, makes, links, attributes }
+const fn kind(name: &'static str, makes: bool, links: bool, attributes: &'static [Attribute]) -> ItemType {
+    ItemType { name, makes, links, attributes }
 }
 
-static NVMET: Kind = kind("nvmet", false, false, &[]);
-static HOSTS: Kind = kind("hosts", true, false, &[]);
-static HOST: Kind = kind("host", false, false, &[]);
-static SUBSYSTEMS: Kind = kind("subsystems", true, false, &[]);
-static SUBSYSTEM: Kind = kind("subsystem", false, false, &[Attribute::read_write("attr_allow_any_host")]);
-static ALLOWED_HOSTS: Kind = kind("allowed_hosts", false, true, &[]);
+static NVMET: ItemType = kind("nvmet", false, false, &[]);
+static HOSTS: ItemType = kind("hosts", true, false, &[]);
+static HOST: ItemType = kind("host", false, false, &[]);
+static SUBSYSTEMS: ItemType = kind("subsystems", true, false, &[]);
+static SUBSYSTEM: ItemType = kind("subsystem", false, false, &[Attribute::read_write("attr_allow_any_host")]);
+static ALLOWED_HOSTS: ItemType = kind("allowed_hosts", false, true, &[]);
 
 const WRONG_TARGET: Refusal = Refusal::Subsystem(Errno::EINVAL, "the target is not a host");
 const ANY_HOST: Refusal = Refusal::Subsystem(Errno::EINVAL, "any host is allowed already");
@@ -57,7 +59,7 @@ impl Subsystem for Nvmet {
         _: &Name,
         id: ItemId,
     ) -> Result<NewDirectory, Refusal> {
-        if cx.items.kind(parent).is_some_and(|kind| kind.is(&HOSTS)) {
+        if cx.items.kind(parent).is_some_and(|kind| kind.ptr_eq(&HOSTS)) {
             return Ok(NewDirectory::plain(&HOST));
         }
         self.0.insert(id, Target::default());
@@ -92,7 +94,7 @@ impl Subsystem for Nvmet {
     }
 
     fn allow_link(&mut self, cx: &Context<'_>, source: ItemId, target: ItemId) -> Result<(), Refusal> {
-        if !cx.items.kind(target).is_some_and(|kind| kind.is(&HOST)) {
+        if !cx.items.kind(target).is_some_and(|kind| kind.ptr_eq(&HOST)) {
             return Err(WRONG_TARGET);
         }
         let subsystem = self.target(cx, source)?;

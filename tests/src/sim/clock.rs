@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use uo2cb_core::heartbeat::disk::{Block, Found, SEQ_LIMIT};
+use uo2cb_core::heartbeat::disk::{Block, DecodedBlock, SEQ_LIMIT};
 use uo2cb_core::{Instant, Now};
 
 use super::event_loop::Simulation;
@@ -38,7 +38,7 @@ impl Simulation {
 
     /// Records the sequence number that a region's first read found in the node's own slot. The node's writes
     /// continue from that number. They start from 0 if the number is too large to come from a clock.
-    pub(super) fn record_initial_seq(&mut self, n: usize, region: usize, found: &Found) {
+    pub(super) fn record_initial_seq(&mut self, n: usize, region: usize, found: &DecodedBlock) {
         let seq = if found.good { found.block.seq } else { 0 };
         self.nodes[n].regions[region].seq = if seq < SEQ_LIMIT { seq } else { 0 };
     }

@@ -24,7 +24,7 @@ impl Simulation {
         if u32::from(node.own) >= node.blocks {
             return None;
         }
-        if !node.requests.is_empty() || engine.waiting() > 0 {
+        if !node.requests.is_empty() || engine.pending_requests() > 0 {
             return Some(format!("node {n} waits for {:?}", node.requests));
         }
         if self.config.user {

@@ -1,6 +1,6 @@
 //! The invariants that are checked after each call of an engine.
 
-use uo2cb_core::heartbeat::disk::{Access, Block, DiskRequest, Found, LeaveReason, SlotVerdict};
+use uo2cb_core::heartbeat::disk::{Access, Block, DecodedBlock, DiskRequest, LeaveReason, SlotVerdict};
 use uo2cb_core::{Action, FenceReason, Refusal, Reply, RequestId, View};
 
 use super::SEC;
@@ -45,7 +45,7 @@ impl Simulation {
             let due = must_fence || actions.iter().any(by_quorum);
             assert!(due, "no fence before its deadline: node {n}");
             assert!(!self.config.user, "no self-fence with the user heartbeat: node {n}");
-            assert!(!actions.iter().any(Action::writes), "no write after a fence: node {n}");
+            assert!(!actions.iter().any(Action::is_disk_write), "no write after a fence: node {n}");
             assert!(!self.config.faults.is_empty(), "without faults nothing fails: node {n} fences");
             return self.on_self_fence(n);
         }
@@ -175,7 +175,7 @@ impl Simulation {
                 let (seq, generation) = slot.last;
                 let Block { node, seq: found_seq, generation: found_generation, .. } = found.block;
                 good = seq != 0 && (node, found_seq, found_generation) == (own, seq, generation);
-                found = Found { block, good: true, ..found };
+                found = DecodedBlock { block, good: true, ..found };
             }
             // `check_silent` needs the slot's state from before `judge` changes it. Mark the copy as stale if
             // the current read is stale, because that also excuses a wrong verdict.

@@ -177,7 +177,7 @@ impl Simulation {
                     let (ok, model) = (node.quorum.check_decision(node.own, decision), &mut node.quorum);
                     assert!(ok, "{QUORUM_RULE}: node {n}: {decision}, with {model:?}");
                     (model.released, model.pending) = (false, false);
-                    fenced = Some(decision.fences());
+                    fenced = Some(decision.must_fence());
                 }
                 Action::Fence { reason: FenceReason::Quorum(_), .. } => {
                     assert!(fenced == Some(true), "{QUORUM_RULE}: node {n} fences without a decision");

@@ -14,17 +14,17 @@
 
 use std::collections::VecDeque;
 
-use uo2cb_core::net::{Closing, NetEvent, NetRequest};
+use uo2cb_core::net::{CloseCause, NetEvent, NetRequest};
 use uo2cb_core::{ConnectionId, Errno, Input};
 
 use super::event_loop::{Completion, Simulation};
 use super::run_config::Filter;
 use super::{MS, SEC, Us};
 
-pub(super) const RESET: SocketEvent = SocketEvent::Closed(Closing::Reset(Errno(libc::ECONNRESET)));
-const REFUSED: SocketEvent = SocketEvent::Closed(Closing::Reset(Errno(libc::ECONNREFUSED)));
-const UNREACHABLE: SocketEvent = SocketEvent::Closed(Closing::Reset(Errno(libc::EHOSTUNREACH)));
-const NO_ROUTE: SocketEvent = SocketEvent::Closed(Closing::NotTried(Errno(libc::ENETUNREACH)));
+pub(super) const RESET: SocketEvent = SocketEvent::Closed(CloseCause::Reset(Errno(libc::ECONNRESET)));
+const REFUSED: SocketEvent = SocketEvent::Closed(CloseCause::Reset(Errno(libc::ECONNREFUSED)));
+const UNREACHABLE: SocketEvent = SocketEvent::Closed(CloseCause::Reset(Errno(libc::EHOSTUNREACH)));
+const NO_ROUTE: SocketEvent = SocketEvent::Closed(CloseCause::NotTried(Errno(libc::ENETUNREACH)));
 
 /// How many times an unanswered SYN is retransmitted. The interval starts at 1 s and doubles each time.
 const SYN_RETRIES: usize = 6;
@@ -39,7 +39,7 @@ pub(super) enum SocketEvent {
     /// The node's own attempt has succeeded.
     Connected,
     Bytes(Vec<u8>),
-    Closed(Closing),
+    Closed(CloseCause),
 }
 
 #[derive(Clone, Debug, Default)]
@@ -230,7 +230,7 @@ impl Simulation {
                 self.nodes[n].sockets.remove(&connection);
                 end.open = false;
                 self.nodes[n].closing = Some(connection);
-                if matches!(closing, Closing::Ended | Closing::Full) {
+                if matches!(closing, CloseCause::Ended | CloseCause::Full) {
                     self.send_fin(number, side);
                 }
                 NetEvent::Closed(connection, *closing)

@@ -1,6 +1,6 @@
 //! Simulates data transfer on TCP connections, including loss, retransmission, FIN and RST.
 
-use uo2cb_core::net::Closing;
+use uo2cb_core::net::CloseCause;
 
 use super::event_loop::Simulation;
 use super::simulated_tcp::{RESET, SocketEvent, Tcp};
@@ -33,7 +33,7 @@ impl Simulation {
         let flow = &mut tcp.flows[side];
         if flow.bytes.len() + bytes.len() > self.config.buffer {
             tcp.ends[side].full = true;
-            return self.schedule_arrival(number, side, SocketEvent::Closed(Closing::Full), self.now);
+            return self.schedule_arrival(number, side, SocketEvent::Closed(CloseCause::Full), self.now);
         }
         flow.bytes.append(&mut bytes);
         if flow.lost.is_none() {
@@ -108,7 +108,7 @@ impl Simulation {
                 flow.arrived = flow.bytes.len();
             }
             if flow.fin && back {
-                arrivals.push(SocketEvent::Closed(Closing::Ended));
+                arrivals.push(SocketEvent::Closed(CloseCause::Ended));
             }
             flow.arrival = flow.arrival.max(self.now + latency);
         }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use uo2cb_core::heartbeat::Edge;
-use uo2cb_core::heartbeat::disk::{Block, Found, LeaveReason, SlotVerdict};
+use uo2cb_core::heartbeat::disk::{Block, DecodedBlock, LeaveReason, SlotVerdict};
 
 /// A node's view of one slot in one region.
 #[derive(Clone, Copy, Debug, Default)]
@@ -25,13 +25,13 @@ pub(super) struct Slot {
 
 impl Slot {
     /// Creates the state from the baseline read, which precedes the first heartbeat.
-    pub(super) fn new(found: &Found) -> Self {
+    pub(super) fn new(found: &DecodedBlock) -> Self {
         Self { last: (found.block.seq, found.block.generation), ..Self::default() }
     }
 
     /// Evaluates one sample of the slot. An unchanged sample counts towards the dead threshold only if
     /// `counts` is true. Pass true if a full heartbeat period has passed since the last sample that counted.
-    pub(super) fn judge(&mut self, found: &Found, dead_threshold: u32, counts: bool) -> SlotVerdict {
+    pub(super) fn judge(&mut self, found: &DecodedBlock, dead_threshold: u32, counts: bool) -> SlotVerdict {
         let Block { seq, generation, .. } = found.block;
         let (changed, restarted) =
             (found.good && seq != self.last.0, found.good && generation != self.last.1);

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueHint};
-use uo2cb::core::heartbeat::disk::{Block, Found, SEQ_LIMIT};
+use uo2cb::core::heartbeat::disk::{Block, DecodedBlock, SEQ_LIMIT};
 use uo2cb::core::ocfs2::{Area, Uuid};
 use uo2cb::protocol::{self, Slot, Volume, make};
 use uo2cb::utc;
@@ -63,7 +63,7 @@ impl Dump {
         let mut last = self.sample(&device, &area, now())?;
         let mut first = None;
         // If all nodes have left cleanly, none can be alive, so a second sample is not needed.
-        let may_be_alive = |(_, found): &(usize, Found)| found.good && found.block.generation != 0;
+        let may_be_alive = |(_, found): &(usize, DecodedBlock)| found.good && found.block.generation != 0;
         if !self.once && last.slots.iter().any(may_be_alive) {
             Waiter::new(clock.as_ref()).sleep(LIVENESS_WINDOW);
             let second = self.sample(&device, &area, now())?;
@@ -84,12 +84,12 @@ struct Sample {
     /// The wall-clock time of the sample, since the Unix epoch.
     at: Duration,
     /// The slots that have ever been written, with their numbers.
-    slots: Vec<(usize, Found)>,
+    slots: Vec<(usize, DecodedBlock)>,
 }
 
 /// Builds the report from the samples `first` and `last`. `first` is `None` if only one sample was taken.
 fn dump(area: &SlotArea, first: Option<&Sample>, last: &Sample) -> protocol::Dump {
-    let slot = |(num, found): &(usize, Found)| {
+    let slot = |(num, found): &(usize, DecodedBlock)| {
         let Block { seq, node, generation, dead_ms } = found.block;
         let state = state(*num, found, first);
         // `seq` is from the writer's clock, so the age includes any clock skew.
@@ -126,7 +126,7 @@ fn dump(area: &SlotArea, first: Option<&Sample>, last: &Sample) -> protocol::Dum
 }
 
 /// Compares the slot's contents only, so that clock skew cannot affect the result.
-fn state(num: usize, found: &Found, first: Option<&Sample>) -> &'static str {
+fn state(num: usize, found: &DecodedBlock, first: Option<&Sample>) -> &'static str {
     match first {
         _ if !found.good => "bad checksum",
         // The node has shut down cleanly.
@@ -195,16 +195,16 @@ mod tests {
 
     const AREA: SlotArea = SlotArea { start_block: 1, block_bytes: 512, blocks: 255, volume: None };
 
-    fn found(seq: u64, generation: u64, good: bool) -> Found {
-        Found { block: Block { seq, node: 3, generation, dead_ms: 8000 }, cksum: 0, good }
+    fn found(seq: u64, generation: u64, good: bool) -> DecodedBlock {
+        DecodedBlock { block: Block { seq, node: 3, generation, dead_ms: 8000 }, cksum: 0, good }
     }
 
-    fn sample(secs: f64, found: Found) -> Sample {
+    fn sample(secs: f64, found: DecodedBlock) -> Sample {
         Sample { at: Duration::from_secs_f64(secs), slots: vec![(3, found)] }
     }
 
     /// The result for two samples taken at the local times 1000.0 and 1002.5.
-    fn dump_of(before: Found, after: Found) -> protocol::Dump {
+    fn dump_of(before: DecodedBlock, after: DecodedBlock) -> protocol::Dump {
         dump(&AREA, Some(&sample(1000.0, before)), &sample(1002.5, after))
     }
 

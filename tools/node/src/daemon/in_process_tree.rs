@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crossbeam_channel::{Receiver, bounded};
 use rustix::process::{getegid, geteuid};
-use uo2cb_core::tree::{Answer, Attr, FileType, Items, NoTarget, Object, Op};
+use uo2cb_core::tree::{Answer, Attr, FileType, Items, Object, Op, TargetError};
 use uo2cb_core::{Caller, ItemId, Name, Refusal, View};
 use uo2cb_sys::fast_clock::FastClock;
 
@@ -70,7 +70,7 @@ impl<'a> Tree<'a> {
             Refusal::NotADirectory => Refusal::TargetNotADirectory,
             other => other,
         });
-        self.call(Op::Symlink { dir, name, target: target.map_err(NoTarget::from) })?;
+        self.call(Op::Symlink { dir, name, target: target.map_err(TargetError::from) })?;
         Ok(())
     }
 

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use uo2cb_blockio::DirectFile;
-use uo2cb_core::heartbeat::disk::{Found, PERIOD};
+use uo2cb_core::heartbeat::disk::{DecodedBlock, PERIOD};
 use uo2cb_core::{escape_bytes, unescape_bytes};
 use uo2cb_protocol::{Disk, Status, utc};
 use uo2cb_sys::error::CommandError;
@@ -108,7 +108,7 @@ impl Slots<'_> {
 
     /// Returns the slots that have not been released, each with its number. The node of such a slot is either
     /// alive or has crashed.
-    fn occupied_slots(self) -> Result<Vec<(usize, Found)>, CommandError> {
+    fn occupied_slots(self) -> Result<Vec<(usize, DecodedBlock)>, CommandError> {
         let mut slots = self.area.read_written_slots(self.device, self.path)?;
         slots.retain(|(_, found)| found.good && found.block.generation != 0);
         Ok(slots)
@@ -118,7 +118,7 @@ impl Slots<'_> {
     /// earlier snapshot of the slots. A node is live if its slot has changed since that snapshot.
     fn find_live_node(
         self,
-        mut before: Vec<(usize, Found)>,
+        mut before: Vec<(usize, DecodedBlock)>,
         filter: impl Fn(usize) -> bool,
     ) -> Result<Option<String>, CommandError> {
         before.retain(|(slot, _)| filter(*slot));

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use uo2cb_blockio::{Device as _, DirectFile, Kind, OpenError, read_any};
-use uo2cb_core::heartbeat::disk::{Block, Found};
+use uo2cb_core::heartbeat::disk::{Block, DecodedBlock};
 use uo2cb_core::ocfs2::{Area, AreaError, heartbeat_area};
 use uo2cb_sys::error::CommandError;
 
@@ -73,7 +73,7 @@ impl SlotArea {
         &self,
         device: &DirectFile,
         path: &Path,
-    ) -> Result<Vec<(usize, Found)>, CommandError> {
+    ) -> Result<Vec<(usize, DecodedBlock)>, CommandError> {
         let mut bytes = vec![0; self.blocks as usize * self.block_bytes as usize];
         let offset = self.start_block.checked_mul(self.block_bytes.into());
         let offset = offset.filter(|offset| i64::try_from(*offset).is_ok());

@@ -146,7 +146,7 @@ fn link_exists(engine: &Engine, path: &str) -> Result<bool, String> {
         }
     }
 
-    let status = engine.overview();
+    let status = engine.status_without_regions();
     if let Some(other) = status.cluster.filter(|other| other.name.as_bytes() != cluster.as_bytes()) {
         let cluster = escape_bytes(cluster.as_bytes());
         return Err(format!("cluster {cluster} does not exist; this node's cluster is {}", other.name));

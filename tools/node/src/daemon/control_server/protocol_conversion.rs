@@ -38,7 +38,7 @@ pub(crate) fn event(event: &Event) -> protocol::Event {
 /// the client did not read them.
 pub(super) fn engine_record(topic: Topic, note: &Note, left_out: u64, clock: Option<&FastClock>) -> Value {
     let note = make!(protocol::Note {
-        about: topic.word().to_owned(),
+        about: topic.as_str().to_owned(),
         facts: fields(note),
         left_out,
         text: note.to_string(),
@@ -91,7 +91,7 @@ pub(crate) fn up(up: &[UpIn], held: Option<&str>) -> Vec<Up> {
 pub(super) fn refusal(refusal: Refusal) -> Value {
     let errno = Some(refusal.errno().to_string());
     let code = error_code::of_refusal(refusal);
-    value(make!(Line { error: Some(make!(Refused { code, errno, message: refusal.rule().to_owned() })) }))
+    value(make!(Line { error: Some(make!(Refused { code, errno, message: refusal.message().to_owned() })) }))
 }
 
 pub(super) fn unknown_request() -> Value {

@@ -150,7 +150,7 @@ impl Launcher {
             ("CLUSTER", &names.cluster),
             ("NODE", &names.node),
             ("NODE_NUM", num.as_bytes()),
-            ("METHOD", identity.method().word().as_bytes()),
+            ("METHOD", identity.method().as_str().as_bytes()),
             ("REASON", reason(why).as_bytes()),
         ];
         let fence_variables = variables.map(|(name, value)| {

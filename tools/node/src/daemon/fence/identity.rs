@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use uo2cb_core::{FenceMethod, Name, NodeNum, OwnNode};
+use uo2cb_core::{FenceMethod, LocalNode, Name, NodeNum};
 
 /// How long a fence waits for the lock while another thread is updating the names.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(20);
@@ -34,7 +34,7 @@ impl RefUnwindSafe for NodeIdentity {}
 
 impl NodeIdentity {
     /// Called under the monitor's lock.
-    pub(crate) fn update(&self, own: OwnNode<'_>) {
+    pub(crate) fn update(&self, own: LocalNode<'_>) {
         self.update_flags(own);
         let cluster = own.cluster.map(|name| name.as_bytes()).unwrap_or_default();
         let node = own.node.map(|name| name.as_bytes()).unwrap_or_default();
@@ -45,7 +45,7 @@ impl NodeIdentity {
         }
     }
 
-    fn update_flags(&self, own: OwnNode<'_>) {
+    fn update_flags(&self, own: LocalNode<'_>) {
         self.up.store(own.up, Ordering::Relaxed);
         self.panic.store(own.fence_method == FenceMethod::Panic, Ordering::Relaxed);
     }
@@ -77,9 +77,9 @@ impl IdentityUpdater {
         Self { identity, cluster: None, node: None, num: None }
     }
 
-    pub(crate) fn update(&mut self, own: OwnNode<'_>) {
+    pub(crate) fn update(&mut self, own: LocalNode<'_>) {
         let is_same = |old: &Option<Name>, new: Option<&Name>| match (old, new) {
-            (Some(old), Some(new)) => old.is(new),
+            (Some(old), Some(new)) => old.ptr_eq(new),
             _ => old.is_none() && new.is_none(),
         };
         if is_same(&self.cluster, own.cluster) && is_same(&self.node, own.node) && self.num == own.num {

@@ -260,7 +260,7 @@ fn restore(
         config.mkdir(&region).map_err(|refusal| failed(refusal.into()))?;
         let up = |member: &&Member| {
             let num = NodeNum::new(member.num.into());
-            num.is_some_and(|num| num == local_node || synthetic.beating().contains(num))
+            num.is_some_and(|num| num == local_node || synthetic.beating_peers().contains(num))
         };
         for Member { name, .. } in cluster.members.iter().filter(up) {
             let target = format!("cluster/{}/node/{name}", cluster.name);
@@ -291,7 +291,7 @@ impl Shared {
             // The region is not named after a volume UUID, so no volume can use it.
             return;
         };
-        let Some(cluster) = self.monitor.read(Engine::overview).cluster else { return };
+        let Some(cluster) = self.monitor.read(Engine::status_without_regions).cluster else { return };
         let local_node = cluster.nodes.iter().find(|node| node.local).and_then(|node| node.num);
         let node = event.node.num;
         let up = event.edge == Edge::Up;
@@ -443,7 +443,7 @@ impl Shared {
         // changes.
         let is_synced = |state: &State| {
             let up = state.up.get(name).copied().unwrap_or_default();
-            let done = |region: &Region| region.synthetic.is_followed(up) || region.failed;
+            let done = |region: &Region| region.synthetic.is_in_sync(up) || region.failed;
             state.stopping || state.mirrored.get(name).is_none_or(done)
         };
         if self.stepped.wait_while_for(&mut state, |state| !is_synced(state), SLOW_SYNC_THRESHOLD).timed_out()

@@ -249,7 +249,7 @@ impl Shared {
         if unreported.is_empty() {
             return;
         }
-        let cluster = self.monitor.read(Engine::overview).cluster;
+        let cluster = self.monitor.read(Engine::status_without_regions).cluster;
         for (at, region, change) in unreported {
             self.monitor.publish(&log_record(at, region, change, cluster.as_ref()));
         }

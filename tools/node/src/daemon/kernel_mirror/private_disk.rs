@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{FallocateFlags, MemfdFlags, fallocate, memfd_create};
 use uo2cb_blockio::{Device, DirectFile};
 use uo2cb_core::NodeNum;
-use uo2cb_core::heartbeat::disk::{Block, Found};
+use uo2cb_core::heartbeat::disk::{Block, DecodedBlock};
 use uo2cb_sys::escape::strip_errno;
 use uo2cb_sys::loop_device::{self, AttachError, LOOP_CONTROL};
 
@@ -67,7 +67,7 @@ impl Disk {
         Ok(Block::decode(&slot.0).block.seq)
     }
 
-    pub(super) fn slots(&self) -> io::Result<Vec<Found>> {
+    pub(super) fn slots(&self) -> io::Result<Vec<DecodedBlock>> {
         let mut slots = Box::new(Aligned([0; SLOT_BYTES * SLOT_COUNT]));
         self.file.read_at(offset(0), &mut slots.0)?;
         Ok(slots.0.chunks(SLOT_BYTES).map(Block::decode).collect())

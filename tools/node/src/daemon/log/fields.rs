@@ -118,7 +118,7 @@ fn net(record: &NetNote) -> LogFields {
 
 fn quorum(record: &QuorumNote) -> LogFields {
     match record {
-        QuorumNote::Decided(decision) => fields_for(if decision.fences() { "fence" } else { "stay" }),
+        QuorumNote::Decided(decision) => fields_for(if decision.must_fence() { "fence" } else { "stay" }),
         QuorumNote::Held { node, .. } => fields_for_node("held", *node),
         QuorumNote::Free { node, .. } => fields_for_node("free", *node),
         QuorumNote::HeldTooLong { node, held, .. } => {
@@ -157,7 +157,7 @@ pub(super) fn details(record: &Note) -> Details {
                 detail: detail.clone(),
                 facts: make!(LogFields { errno: Some(refusal.errno().to_string()) }),
                 path: Some(escape_bytes(path)),
-                rule: Some(refusal.rule().to_owned()),
+                rule: Some(refusal.message().to_owned()),
                 value: value.as_deref().map(escape_bytes),
             });
             (details, caller)
@@ -171,7 +171,7 @@ pub(super) fn details(record: &Note) -> Details {
                 facts: make!(LogFields { errno, took_ms: ms(*took) }),
                 path: Some(escape_bytes(path)),
                 program: program.as_deref().map(escape_bytes),
-                rule: answer.as_ref().err().map(|refusal| refusal.rule().to_owned()),
+                rule: answer.as_ref().err().map(|refusal| refusal.message().to_owned()),
                 value: value.as_deref().map(escape_bytes),
             });
             (details, caller)
@@ -186,7 +186,7 @@ pub(super) fn details(record: &Note) -> Details {
             (details, caller)
         }
         record => {
-            let about = record.topic().map(Topic::word);
+            let about = record.topic().map(Topic::as_str);
             let about = about.or_else(|| matches!(record, Note::Event(_)).then_some("node"));
             return make!(Details { about: about.map(str::to_owned), facts: fields(record) });
         }

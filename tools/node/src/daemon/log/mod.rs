@@ -26,7 +26,7 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 use parking_lot::Mutex;
 use rustix::stdio::{stderr, stdout};
 use rustix::thread::gettid;
-use uo2cb_core::{Level, Note, OwnNode, escape_bytes};
+use uo2cb_core::{Level, LocalNode, Note, escape_bytes};
 use uo2cb_protocol as protocol;
 use uo2cb_protocol::{Details, LogLine, make};
 use uo2cb_sys::escape::escape_path;
@@ -173,13 +173,13 @@ impl Log {
     }
 
     /// Logs a record from the engine. `own` is the current state of the local node.
-    pub(crate) fn engine_record(&self, note: &Note, own: OwnNode<'_>) {
+    pub(crate) fn engine_record(&self, note: &Note, own: LocalNode<'_>) {
         self.record(note, own, Limit::of_record(note), repetition_tag);
     }
 
     /// Like [`Self::engine_record`], for a node that traces its calls. The record of a rejected or ignored call is
     /// part of the trace, so it is neither rate-limited nor merged with a similar one.
-    pub(crate) fn traced_engine_record(&self, note: &Note, own: OwnNode<'_>) {
+    pub(crate) fn traced_engine_record(&self, note: &Note, own: LocalNode<'_>) {
         if matches!(note, Note::Refused { .. } | Note::Ignored { .. }) {
             self.record(note, own, Limit::Exempt, |_| String::new());
         } else {
@@ -187,7 +187,7 @@ impl Log {
         }
     }
 
-    fn record(&self, note: &Note, own: OwnNode<'_>, limit: Limit, tag: fn(&Note) -> String) {
+    fn record(&self, note: &Note, own: LocalNode<'_>, limit: Limit, tag: fn(&Note) -> String) {
         self.recent_errors.add(note, || unix_now(self.clock()));
         let Some(queues) = &self.queues else { return };
         let tag = tag(note);

@@ -48,7 +48,7 @@ impl Limit {
                 Self::Exempt
             }
             Note::Disk { note, .. } => Self::by((discriminant(record), discriminant(note))),
-            Note::Refused { call, refusal, .. } => Self::by((call, refusal.rule())),
+            Note::Refused { call, refusal, .. } => Self::by((call, refusal.message())),
             Note::Ignored { rule, .. } => Self::by(rule),
             _ => Self::by(discriminant(record)),
         }

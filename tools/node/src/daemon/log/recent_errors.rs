@@ -28,7 +28,9 @@ impl RecentErrors {
     /// Stores the record if it reports a failed call.
     pub(super) fn add(&self, note: &Note, unix_now: impl FnOnce() -> Duration) {
         let (refusal, why) = match note {
-            Note::Refused { refusal, detail, .. } => (refusal, Some(refusal.explained(detail.as_deref()))),
+            Note::Refused { refusal, detail, .. } => {
+                (refusal, Some(refusal.message_with_details(detail.as_deref())))
+            }
             Note::NotSubscribed { refusal, .. } => (refusal, None),
             _ => return,
         };

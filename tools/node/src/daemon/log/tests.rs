@@ -7,8 +7,8 @@ use uo2cb_core::{Caller, FenceMethod, FenceReason, Name, NodeNum, Refusal, View}
 
 use super::*;
 
-const UNCONFIGURED_NODE: OwnNode<'_> =
-    OwnNode { cluster: None, node: None, num: None, up: false, fence_method: FenceMethod::Reset };
+const UNCONFIGURED_NODE: LocalNode<'_> =
+    LocalNode { cluster: None, node: None, num: None, up: false, fence_method: FenceMethod::Reset };
 
 fn refused(pid: u32) -> Note {
     Note::Refused {

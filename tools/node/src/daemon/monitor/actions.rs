@@ -23,7 +23,7 @@ impl LockedState {
             // Update the copy of the local node's identity first, because a fence reads it. An action may
             // itself be a fence, or may send a reply that triggers a fence in another thread.
             if let Some(identity) = &mut self.identity {
-                identity.update(self.engine.own());
+                identity.update(self.engine.local_node());
             }
 
             loop {
@@ -127,9 +127,9 @@ impl LockedState {
             // reads the method from `NodeIdentity`.
             Action::Fence { method: _, reason } => monitor.fence(&reason),
             Action::Note(note) if monitor.traces => {
-                monitor.log.traced_engine_record(&note, self.engine.own())
+                monitor.log.traced_engine_record(&note, self.engine.local_node())
             }
-            Action::Note(note) => monitor.log.engine_record(&note, self.engine.own()),
+            Action::Note(note) => monitor.log.engine_record(&note, self.engine.local_node()),
             Action::Watched(topic, note) => {
                 for consumer in self.consumers.values() {
                     consumer.on_engine_record(topic, &note);
@@ -157,7 +157,7 @@ impl LockedState {
                     };
                     Some(UpIn { region, node: up.node, since: up.since })
                 });
-                let own = self.engine.own();
+                let own = self.engine.local_node();
                 let local = own.node.zip(own.num).map(|(name, num)| NodeName { name: name.clone(), num });
                 registered(Ok(InitialState { up: named.collect(), cluster: own.cluster.cloned(), local }));
             }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::bounded;
 use parking_lot::Mutex;
-use uo2cb_core::tree::{NoTarget, Object, Op};
+use uo2cb_core::tree::{Object, Op, TargetError};
 use uo2cb_core::{Caller, Errno, ItemId, Refusal, View, escape_bytes};
 use uo2cb_fusefs::{Respond, Responder};
 use uo2cb_protocol::{CallFaultState, Details, LogFields, RecordedCall, make};
@@ -182,7 +182,7 @@ impl OwnedOp {
             Self::Mkdir(dir, name) => Op::Mkdir { dir: *dir, name },
             Self::Rmdir(dir, name) => Op::Rmdir { dir: *dir, name },
             Self::Symlink(dir, name, target) => {
-                Op::Symlink { dir: *dir, name, target: target.map_err(NoTarget::from) }
+                Op::Symlink { dir: *dir, name, target: target.map_err(TargetError::from) }
             }
             Self::Unlink(dir, name) => Op::Unlink { dir: *dir, name },
         }
@@ -256,7 +256,7 @@ impl Monitor {
         op: &Op<'_>,
     ) -> Option<(Effect, Arc<AtomicBool>)> {
         let (logged_call, path, value) =
-            self.with_lock(|state| op.described(state.engine.tree(view).items()))?;
+            self.with_lock(|state| op.describe(state.engine.tree(view).items()))?;
         let mut rules = self.call_faults.rules.lock();
 
         if rules.is_empty() {

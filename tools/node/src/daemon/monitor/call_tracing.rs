@@ -37,7 +37,7 @@ pub(super) fn traced(
     respond: Respond,
 ) -> Respond {
     // Resolve the path now, because the call may remove it.
-    let Some((call, path, value)) = op.described(engine.tree(view).items()) else { return respond };
+    let Some((call, path, value)) = op.describe(engine.tree(view).items()) else { return respond };
     let read_only = op.is_lookup();
     let clock = monitor.clock.clone();
     let log = monitor.log.clone();

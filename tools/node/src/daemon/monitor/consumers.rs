@@ -75,14 +75,14 @@ impl LockedState {
     /// any input to the engine.
     pub(super) fn extend_consumer_timeouts(&mut self, now: Instant) {
         if self.deadline.is_none_or(|due| now < due) {
-            debug_assert_eq!(self.engine.overdue(now).next(), None);
+            debug_assert_eq!(self.engine.overdue_consumers(now).next(), None);
             return;
         }
-        let overdue: Vec<_> = self.engine.overdue(now).collect();
+        let overdue: Vec<_> = self.engine.overdue_consumers(now).collect();
         for id in overdue {
             if let Some(time) = self.consumers.get_mut(&id).and_then(|consumer| consumer.timeout_extension())
             {
-                self.engine.wait_longer(id, now.after(time));
+                self.engine.extend_deadline(id, now.after(time));
             }
         }
     }

@@ -199,7 +199,7 @@ impl Monitor {
     /// Adds an empty directory next to `cluster`. The new directory is the mount point for another configfs
     /// subsystem.
     pub(crate) fn add_subsystem_dir(&self, name: &str) -> Result<(), Refusal> {
-        self.enter(|state, now| state.engine.add_other(name, now))
+        self.enter(|state, now| state.engine.add_mount_point(name, now))
     }
 
     /// Returns the text of an attribute. This is no call on the tree, so it is not traced and no call fault applies.
@@ -449,8 +449,10 @@ impl Monitor {
         match &self.activity {
             None => self.timer.set(state.deadline),
             Some(activity) => {
-                activity
-                    .after_input(state.deadline.map(|at| self.clock.to_boot_time(at)), state.engine.events());
+                activity.after_input(
+                    state.deadline.map(|at| self.clock.to_boot_time(at)),
+                    state.engine.event_count(),
+                );
             }
         }
         if self.fenced.get().is_some() {

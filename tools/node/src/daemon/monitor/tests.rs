@@ -152,10 +152,13 @@ fn timed_read_gives_up_on_a_stuck_monitor() {
             });
         });
         holding.recv().unwrap();
-        assert_eq!(monitor.read_within(Duration::from_millis(1), Engine::beats), None);
+        assert_eq!(monitor.read_within(Duration::from_millis(1), Engine::heartbeat_state), None);
         release.send(()).unwrap();
     });
-    assert_eq!(monitor.read_within(TIMEOUT, Engine::beats), Some(uo2cb_core::Beats::Unwatched));
+    assert_eq!(
+        monitor.read_within(TIMEOUT, Engine::heartbeat_state),
+        Some(uo2cb_core::HeartbeatState::Unwatched)
+    );
 }
 
 #[test]

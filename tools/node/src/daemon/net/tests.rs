@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use uo2cb_core::ConnectionId;
-use uo2cb_core::net::Closing;
+use uo2cb_core::net::CloseCause;
 use uo2cb_test_support::port::reserve;
 
 use super::*;
@@ -20,7 +20,7 @@ enum Recorded {
     Accepted(ConnectionId),
     Connected(ConnectionId),
     Received(ConnectionId, Vec<u8>),
-    Closed(ConnectionId, Closing),
+    Closed(ConnectionId, CloseCause),
 }
 
 /// Sends socket events to the test over a channel. If the second field is set, received bytes are echoed to
@@ -114,7 +114,7 @@ fn port_can_be_reused_immediately() {
         let peer = TcpStream::connect(("127.0.0.1", port)).unwrap();
         assert_eq!(fixture.next(), Recorded::Accepted(ConnectionId::Accepted(turn)));
         drop(peer);
-        assert!(matches!(fixture.next(), Recorded::Closed(_, Closing::Ended)));
+        assert!(matches!(fixture.next(), Recorded::Closed(_, CloseCause::Ended)));
         fixture.sockets.stop_listening();
         assert!(TcpStream::connect(("127.0.0.1", port)).is_err());
         fixture.sockets.flush();
@@ -163,7 +163,7 @@ fn bytes_go_both_ways_in_order() {
         assert!(received == sent);
     }
     fixture.request(NetRequest::Close(outgoing));
-    assert_eq!(fixture.next(), Recorded::Closed(accepted, Closing::Ended));
+    assert_eq!(fixture.next(), Recorded::Closed(accepted, CloseCause::Ended));
     // A connection that is closed causes no more events.
     fixture.send(outgoing, b"x");
     fixture.request(NetRequest::Close(outgoing));
@@ -176,11 +176,11 @@ fn failed_connects_report_the_errno() {
     // Listen first, because that starts the network thread.
     assert_eq!(fixture.listen(LOOPBACK, reserve()), Ok(()));
     let outgoing = fixture.connect(1, port);
-    assert_eq!(fixture.next(), Recorded::Closed(outgoing, Closing::Reset(Errno(libc::ECONNREFUSED))));
+    assert_eq!(fixture.next(), Recorded::Closed(outgoing, CloseCause::Reset(Errno(libc::ECONNREFUSED))));
     let connection = ConnectionId::Made(2);
     let from = Address([192, 0, 2, 1]);
     fixture.request(NetRequest::Connect { connection, from, to: LOOPBACK, port });
-    assert_eq!(fixture.next(), Recorded::Closed(connection, Closing::NotTried(Errno::EADDRNOTAVAIL)));
+    assert_eq!(fixture.next(), Recorded::Closed(connection, CloseCause::NotTried(Errno::EADDRNOTAVAIL)));
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn reset_is_distinguished_from_eof() {
     peer.peek(&mut [0; 6]).unwrap();
     // Because the peer has not read everything, its close becomes a reset.
     drop(peer);
-    assert_eq!(fixture.next(), Recorded::Closed(accepted, Closing::Reset(Errno(libc::ECONNRESET))));
+    assert_eq!(fixture.next(), Recorded::Closed(accepted, CloseCause::Reset(Errno(libc::ECONNRESET))));
 }
 
 #[test]
@@ -204,7 +204,7 @@ fn peer_that_does_not_read_is_disconnected() {
         fixture.send(accepted, &chunk);
         sent += chunk.len();
     }
-    assert_eq!(fixture.next(), Recorded::Closed(accepted, Closing::Full));
+    assert_eq!(fixture.next(), Recorded::Closed(accepted, CloseCause::Full));
     let mut rest = Vec::new();
     let _ = peer.read_to_end(&mut rest);
     assert!(!rest.is_empty() && rest.len() < sent);

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use rustix::buffer::spare_capacity;
 use rustix::event::{Timespec, epoll};
 use uo2cb_blockio::Waker;
-use uo2cb_core::net::{Closing, NetEvent, NetRequest};
+use uo2cb_core::net::{CloseCause, NetEvent, NetRequest};
 use uo2cb_core::{ConnectionId, Errno};
 use uo2cb_sys::escape::strip_errno;
 
@@ -186,7 +186,8 @@ impl NetThread {
                     let errno = errno(&error);
                     // A peer on the same host can refuse the connection synchronously.
                     let refused = errno.0 == libc::ECONNREFUSED;
-                    let closing = if refused { Closing::Reset(errno) } else { Closing::NotTried(errno) };
+                    let closing =
+                        if refused { CloseCause::Reset(errno) } else { CloseCause::NotTried(errno) };
                     self.deliver(NetEvent::Closed(connection, closing));
                 }
             }
@@ -196,7 +197,7 @@ impl NetThread {
                 if conn.send(&bytes, self.activity.as_deref().map(Activity::clock)) {
                     return self.update_interest(token);
                 }
-                self.close(token, Closing::Full);
+                self.close(token, CloseCause::Full);
             }
             Job::Net(NetRequest::Close(connection)) => {
                 if let Some(token) = self.tokens.remove(&connection) {
@@ -312,7 +313,7 @@ impl NetThread {
         if conn.connecting() {
             match conn.finish_connecting() {
                 Ok(port) => self.deliver(NetEvent::Connected { connection: id, port }),
-                Err(errno) => self.close(token, Closing::Reset(errno)),
+                Err(errno) => self.close(token, CloseCause::Reset(errno)),
             }
             return self.update_interest(token);
         }
@@ -327,15 +328,15 @@ impl NetThread {
             match conn.read(&mut buffer) {
                 ReadResult::Bytes(count) => self.deliver(NetEvent::Received(id, &buffer[..count])),
                 ReadResult::WouldBlock => {}
-                ReadResult::Eof => self.close(token, Closing::Ended),
-                ReadResult::Broken(errno) => self.close(token, Closing::Reset(errno)),
+                ReadResult::Eof => self.close(token, CloseCause::Ended),
+                ReadResult::Broken(errno) => self.close(token, CloseCause::Reset(errno)),
             }
             self.read_buffer = buffer;
         }
         self.update_interest(token)
     }
 
-    fn close(&mut self, token: u64, closing: Closing) {
+    fn close(&mut self, token: u64, closing: CloseCause) {
         if let Some(id) = self.remove(token) {
             self.tokens.remove(&id);
             self.deliver(NetEvent::Closed(id, closing));

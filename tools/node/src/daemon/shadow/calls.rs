@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use rustix::process::{getegid, geteuid};
-use uo2cb_core::tree::{Answer, Attr, FileType, Forbidden, NoTarget, Object, Op, SetAttr, SetTime};
-use uo2cb_core::{Caller, Errno, ItemId, Refusal, Stamp};
+use uo2cb_core::tree::{Answer, Attr, FileType, Forbidden, Object, Op, SetAttr, SetTime, TargetError};
+use uo2cb_core::{Caller, Errno, ItemId, Refusal, Timestamp};
 use uo2cb_fusefs::Service;
 use uo2cb_sys::shadow_socket::{
     AttributeId, Call, Changes, Metadata, Reply, Request, Success, Target, Time, Tree,
@@ -155,8 +155,8 @@ fn open(monitor: &Monitor, id: AttributeId, flags: i32) -> Result<Op<'static>, E
     Ok(if read { Op::Show { item, attribute } } else { Op::Stat(Object::Attribute(item, attribute)) })
 }
 
-fn target_error(errno: i32) -> NoTarget<'static> {
-    NoTarget::from(match errno {
+fn target_error(errno: i32) -> TargetError<'static> {
+    TargetError::from(match errno {
         libc::ENOENT => Refusal::TargetMissing,
         libc::ENOTDIR => Refusal::TargetNotADirectory,
         libc::EXDEV => Refusal::TargetOutside,
@@ -170,7 +170,7 @@ fn target_error(errno: i32) -> NoTarget<'static> {
 fn set_attr(changes: &Changes) -> SetAttr {
     let time = |(secs, nanos): Time| match nanos {
         libc::UTIME_NOW => SetTime::Now,
-        _ => SetTime::To(Stamp { secs, nanos: nanos.clamp(0, 999_999_999) as u32 }),
+        _ => SetTime::To(Timestamp { secs, nanos: nanos.clamp(0, 999_999_999) as u32 }),
     };
     let Changes { mode, uid, gid, size, atime, mtime } = *changes;
     SetAttr { mode, uid, gid, size, atime: atime.map(time), mtime: mtime.map(time) }
@@ -216,7 +216,7 @@ fn metadata(tree: Tree, attr: &Attr) -> Metadata {
         FileType::File => libc::S_IFREG,
         FileType::Symlink => libc::S_IFLNK,
     };
-    let time = |stamp: Stamp| (stamp.secs, i64::from(stamp.nanos));
+    let time = |stamp: Timestamp| (stamp.secs, i64::from(stamp.nanos));
     let device = tree.device(std::process::id());
     Metadata {
         device: (device.major, device.minor),

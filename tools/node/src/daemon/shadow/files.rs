@@ -206,7 +206,7 @@ fn list(tree: &EngineTree, object: Object, path: PathBuf, all: &mut Vec<(ItemId,
     let dir = match object {
         Object::Dir(dir) => dir,
         Object::Link(link) => {
-            let content = Content::Link(tree.items().link_body(link).unwrap_or_default());
+            let content = Content::Link(tree.items().link_text(link).unwrap_or_default());
             return all.push((link, Item { path, content }));
         }
         Object::Attribute(..) => return,

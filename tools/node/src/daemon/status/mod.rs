@@ -30,7 +30,7 @@ pub(crate) fn line(monitor: &Monitor, about: About) -> Vec<u8> {
 /// Builds the status. `about` supplies the information that does not come from the engine.
 pub(crate) fn status(monitor: &Monitor, about: About) -> protocol::Status {
     let (overview, cluster, events) =
-        monitor.read(|engine| (engine.overview(), cluster(engine), engine.events()));
+        monitor.read(|engine| (engine.status_without_regions(), cluster(engine), engine.event_count()));
     let now = monitor.timestamp();
     let of = cluster.as_ref();
     let net = net(&overview, of, now);
@@ -73,7 +73,7 @@ pub(crate) fn status(monitor: &Monitor, about: About) -> protocol::Status {
 
 fn cluster(engine: &Engine) -> Option<protocol::Cluster> {
     let cluster = engine.cluster()?;
-    let up = engine.up();
+    let up = engine.live_nodes();
     let local = cluster.local().map(|local| local.id);
     let node = |node: &Node| {
         make!(protocol::Node {
@@ -87,7 +87,7 @@ fn cluster(engine: &Engine) -> Option<protocol::Cluster> {
     };
 
     Some(make!(protocol::Cluster {
-        fence_method: cluster.fence_method.word().to_owned(),
+        fence_method: cluster.fence_method.as_str().to_owned(),
         global_heartbeat: Some(engine.has_global_heartbeat()),
         idle_timeout_ms: cluster.idle_timeout_ms.into(),
         keepalive_delay_ms: cluster.keepalive_delay_ms.into(),
@@ -211,7 +211,11 @@ fn quorum(status: &Status, cluster: Option<&protocol::Cluster>, now: Now) -> Opt
         })
     };
     let decided = decided.as_ref().map(|(at, decision)| {
-        make!(QuorumDecision { fences: decision.fences(), text: decision.to_string(), time: time(*at, now) })
+        make!(QuorumDecision {
+            fences: decision.must_fence(),
+            text: decision.to_string(),
+            time: time(*at, now)
+        })
     });
 
     Some(make!(Quorum {

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use uo2cb_core::heartbeat::NodeName;
-use uo2cb_core::heartbeat::disk::{BeatCount, DiskStatus, Findings, OwnSlot};
+use uo2cb_core::heartbeat::disk::{BeatCount, DiskStatus, Findings, OwnSlotMismatch};
 use uo2cb_core::{DiskPhase, Errno, Instant, NodeNum, RegionStatus, escape_bytes};
 use uo2cb_protocol::{Disk, Failure, Member, OtherDeadTime, Region, RegionPhase, make, utc};
 use uo2cb_sys::escape::escape_path;
@@ -64,8 +64,8 @@ fn member(region: &RegionStatus, node: &NodeName, since: Duration, now: Instant)
 
 /// A steady region whose disk hangs is reported as silent.
 fn region_phase(phase: DiskPhase, disk: Option<&DiskStatus>, now: Instant) -> RegionPhase {
-    let silent = disk.is_some_and(|disk| disk.silent(now).is_some());
-    if silent { RegionPhase::Silent } else { phase.word().into() }
+    let silent = disk.is_some_and(|disk| disk.time_without_heartbeat(now).is_some());
+    if silent { RegionPhase::Silent } else { phase.as_str().into() }
 }
 
 /// Splits the target of a `/proc/self/fd` link into the path and whether the file was deleted. Does not
@@ -80,7 +80,7 @@ fn split_deleted_suffix(link_target: &Path) -> (String, bool) {
 
 fn disk(disk: &DiskStatus, count: BeatCount, device_path: Option<&Path>, now: Instant) -> Disk {
     let (path, deleted) = device_path.map(split_deleted_suffix).unzip();
-    let (least, most) = disk.start_takes(now).unzip();
+    let (least, most) = disk.remaining_start_time(now).unzip();
     let Findings { own_slot, failed, dead_ms, strangers } = &disk.findings;
     let other_dead_time = |&(num, dead_ms): &(NodeNum, u32)| make!(OtherDeadTime { num: num.get(), dead_ms });
 
@@ -98,7 +98,7 @@ fn disk(disk: &DiskStatus, count: BeatCount, device_path: Option<&Path>, now: In
         dead_ms: disk.dead_ms,
         write_timeout_in_ms: ms(disk.write_timeout),
         elapsed_time_in_ms: disk.last_good.map(|good| ms(now.since(good))),
-        silent_in_ms: disk.silent(now).map(ms),
+        silent_in_ms: disk.time_without_heartbeat(now).map(ms),
         start_at_least_in_ms: least.map(ms),
         start_at_most_in_ms: most.map(ms),
         own_slot: own_slot.as_ref().map(self::own_slot),
@@ -112,11 +112,11 @@ fn disk(disk: &DiskStatus, count: BeatCount, device_path: Option<&Path>, now: In
     })
 }
 
-fn own_slot(slot: &OwnSlot) -> uo2cb_protocol::OwnSlot {
+fn own_slot(slot: &OwnSlotMismatch) -> uo2cb_protocol::OwnSlot {
     let found = slot.found;
     make!(uo2cb_protocol::OwnSlot {
         time: slot.at.into(),
-        meaning: slot.meaning().to_owned(),
+        meaning: slot.likely_cause().to_owned(),
         beats: slot.beats,
         node: found.node,
         generation: format!("{:#x}", found.generation),
@@ -130,7 +130,7 @@ fn failure((at, errno): &(Duration, Errno)) -> Failure {
 
 fn warnings(disk: &DiskStatus) -> Vec<String> {
     let mut warnings = Vec::new();
-    if disk.start_is_lost() {
+    if disk.start_must_fail() {
         warnings.push(format!(
             "the region can no longer become steady (successful heartbeats needed: {}, attempts left: {})",
             disk.beats_left, disk.beats_limit
@@ -142,7 +142,7 @@ fn warnings(disk: &DiskStatus) -> Vec<String> {
         warnings.push(format!(
             "this node's slot {} (last at {}, heartbeats affected: {}; found node {}, generation \
              {:#x}, seq {:#x})",
-            slot.meaning(),
+            slot.likely_cause(),
             utc(slot.at),
             slot.beats,
             found.node,

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use uo2cb_core::heartbeat::NodeName;
-use uo2cb_core::heartbeat::disk::{BeatCount, Block, DiskStatus, Findings, OwnSlot, OwnSlotCheck};
+use uo2cb_core::heartbeat::disk::{BeatCount, Block, DiskStatus, Findings, OwnSlotCheck, OwnSlotMismatch};
 use uo2cb_core::net::{Counters, PeerPhase, PeerStatus};
 use uo2cb_core::{DiskPhase, Errno, Instant, ItemId, Name, NodeNum, Now, RegionStatus};
 
@@ -94,7 +94,7 @@ fn findings_and_warnings() {
     let at = Duration::from_secs(60);
     let found = Block { seq: 16, node: 4, generation: 255, dead_ms: 0 };
     let findings = Findings {
-        own_slot: Some(OwnSlot { at, own: OwnSlotCheck::OtherNode, found, beats: 3 }),
+        own_slot: Some(OwnSlotMismatch { at, own: OwnSlotCheck::OtherNode, found, beats: 3 }),
         failed: Some((at, Errno::EIO)),
         dead_ms: vec![(num(1), 20_000), (num(2), 64_000)],
         strangers: [num(5), num(6)].into_iter().collect(),

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use parking_lot::Mutex;
-use uo2cb_core::{Beats, Engine, Instant};
+use uo2cb_core::{Engine, HeartbeatState, Instant};
 
 use self::device::Device;
 use self::ping_policy::{POLL_INTERVAL, Step};
@@ -101,7 +101,7 @@ impl Watchdog {
         let monitor = Arc::downgrade(monitor);
         let read_beats = move |timeout| {
             let monitor = monitor.upgrade()?;
-            let beats = monitor.read_within(timeout, Engine::beats)?;
+            let beats = monitor.read_within(timeout, Engine::heartbeat_state)?;
             Some((beats, monitor.now()))
         };
         let thread = threads::spawn("watchdog", ThreadKind::Monitor, move || state.run(read_beats));
@@ -153,7 +153,7 @@ struct WatchdogThread {
 impl WatchdogThread {
     /// Main function of the watchdog thread. `read_beats` returns the heartbeat state and the current time,
     /// or `None` if the monitor is unavailable.
-    fn run(mut self, read_beats: impl Fn(Duration) -> Option<(Beats, Instant)>) {
+    fn run(mut self, read_beats: impl Fn(Duration) -> Option<(HeartbeatState, Instant)>) {
         loop {
             match self.commands.recv_timeout(POLL_INTERVAL) {
                 Err(RecvTimeoutError::Timeout) => {}

@@ -22,7 +22,7 @@
 
 use std::time::Duration;
 
-use uo2cb_core::{Beats, Instant};
+use uo2cb_core::{HeartbeatState, Instant};
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum time from a poll until the process has exited. The exit closes the device, which counts as one
@@ -97,13 +97,13 @@ pub(super) enum Step {
     Unsuitable(Duration),
 }
 
-pub(super) fn step(beats: Beats, now: Instant, range: RebootRange) -> Step {
+pub(super) fn step(beats: HeartbeatState, now: Instant, range: RebootRange) -> Step {
     let good = match beats {
-        Beats::Unwatched => return Step::Disarm,
-        Beats::Fenced => return Step::StopPinging,
+        HeartbeatState::Unwatched => return Step::Disarm,
+        HeartbeatState::Fenced => return Step::StopPinging,
         // The timer thread should have fenced the node by now, so it is late or hung.
-        Beats::Good(good) if now >= good.until => return Step::StopPinging,
-        Beats::Good(good) => good,
+        HeartbeatState::Good(good) if now >= good.until => return Step::StopPinging,
+        HeartbeatState::Good(good) => good,
     };
     if range.unsuitable_reason(good.timeout).is_some() {
         return Step::Unsuitable(good.timeout);
@@ -132,17 +132,17 @@ mod tests {
 
     /// For a node whose last successful heartbeat was at time 0, returns three values: the heartbeat state,
     /// the write timeout, and the time at which the other nodes declare the node dead.
-    fn good(dead_threshold: u32) -> (Beats, Duration, Duration) {
+    fn good(dead_threshold: u32) -> (HeartbeatState, Duration, Duration) {
         let beat = Duration::from_secs(2);
         let (timeout, dead) = ((dead_threshold - 1) * beat, dead_threshold * beat);
-        (Beats::Good(FenceDeadlines { until: at(timeout), dead: at(dead), timeout }), timeout, dead)
+        (HeartbeatState::Good(FenceDeadlines { until: at(timeout), dead: at(dead), timeout }), timeout, dead)
     }
 
     #[test]
     fn unwatched_node_disarms_and_fenced_node_stops_pinging() {
         let now = at(Duration::from_millis(7));
-        assert_eq!(step(Beats::Unwatched, now, SOFT), Step::Disarm);
-        assert_eq!(step(Beats::Fenced, now, SOFT), Step::StopPinging);
+        assert_eq!(step(HeartbeatState::Unwatched, now, SOFT), Step::Disarm);
+        assert_eq!(step(HeartbeatState::Fenced, now, SOFT), Step::StopPinging);
         let (beats, timeout, _) = good(7);
         assert_eq!(step(beats, at(timeout), SOFT), Step::StopPinging);
     }
