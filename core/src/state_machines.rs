@@ -87,7 +87,7 @@ impl StateMachines {
     ) {
         let timing = self.timing();
         f(&mut self.net, net::NetContext { now, nodes: &self.nodes, timing, effects });
-        self.nodes.set_connected_peers(self.net.sockets());
+        self.nodes.set_connected_peers(self.net.socket_count());
     }
 
     /// Reports a change to quorum, unless the active heartbeat method has no quorum.

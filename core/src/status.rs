@@ -57,7 +57,7 @@ impl Status {
             regions: Vec::new(),
             stopping: heartbeat.methods().flat_map(Method::stopping_regions).collect(),
             consumers: consumers.delivery.callbacks().len(),
-            listens: machines.net.listens(),
+            listens: machines.net.is_listening(),
             peers: machines.net.status().collect(),
             quorum: machines.quorum.status(),
         }

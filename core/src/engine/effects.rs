@@ -175,7 +175,8 @@ impl Engine {
             None => 0,
         };
 
-        self.machines.with_net(now.mono, &mut self.effects, |net, cx| net.answer(request, Ok(status), cx));
+        self.machines
+            .with_net(now.mono, &mut self.effects, |net, cx| net.send_reply(request, Ok(status), cx));
     }
 
     /// Announces that a node joined or left a region (`o2hb_fire_callbacks`). Quorum is notified first, then

@@ -123,7 +123,7 @@ impl Engine {
     /// # Errors
     /// The name already exists or is invalid.
     pub fn add_mount_point(&mut self, name: &str, now: Now) -> Result<(), Refusal> {
-        self.views.add_other(name, now)
+        self.views.add_mount_point(name, now)
     }
 
     /// Handles an input.

@@ -103,7 +103,7 @@ impl Engine {
 
     /// Completes the write to `local`, and starts o2net and quorum if the socket is bound.
     pub(super) fn handle_listen_result(&mut self, now: Now, request: RequestId, result: Result<(), Errno>) {
-        let local = self.machines.nodes.listening(request, result.is_ok());
+        let local = self.machines.nodes.handle_listen_result(request, result.is_ok());
         if let Some(&Node { num: Some(num), address: Some(address), port: Some(port), .. }) = local {
             self.effects.note(Note::Listening(address, port));
             self.machines.start_listening(now.mono, num, &mut self.effects);

@@ -88,7 +88,7 @@ pub(crate) fn error_context(
             Some(format!("expected one of {}", machines.heartbeat.available().collect::<Vec<_>>().join(", ")))
         }
         Refusal::OtherVolume(uuid) => Some(format!("the UUID is {uuid}, not {}", region(item)?.name)),
-        Refusal::TargetMissing => items.dropping(target?).then(|| "it is being removed".into()),
+        Refusal::TargetMissing => items.is_being_removed(target?).then(|| "it is being removed".into()),
         Refusal::StackInUse => Some(held_by(consumers.total_holders())),
         Refusal::LinkNotToNode => Some(format!("it is a {}", items.kind(target?)?.name)),
         Refusal::NodeLinked => {

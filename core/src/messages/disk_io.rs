@@ -25,7 +25,7 @@ impl Extent {
         self.start_block.checked_add(slot.into())?.checked_mul(self.block_bytes.into())
     }
 
-    pub(crate) fn complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.block_bytes > 0 && self.start_block > 0 && self.blocks > 0
     }
 }

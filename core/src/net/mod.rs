@@ -138,7 +138,7 @@ impl Net {
     }
 
     fn peer_up(&mut self, num: NodeNum, cx: &mut NetContext<'_>) {
-        if !self.listens() || self.local == Some(num) {
+        if !self.is_listening() || self.local == Some(num) {
             return;
         }
 
@@ -238,7 +238,7 @@ impl Net {
     }
 
     /// Sends a handler's reply over the connection on which the request arrived.
-    pub(crate) fn answer(
+    pub(crate) fn send_reply(
         &mut self,
         request: &Incoming,
         result: Result<i32, SystemStatus>,
@@ -261,7 +261,7 @@ impl Net {
         self.handlers.retain(|_, (other, _)| *other != user);
     }
 
-    pub(crate) fn sockets(&self) -> usize {
+    pub(crate) fn socket_count(&self) -> usize {
         self.peers.values().filter(|peer| peer.has_socket()).count()
     }
 
@@ -274,7 +274,7 @@ impl Net {
         self.peers.values().map(Peer::status)
     }
 
-    pub(crate) fn listens(&self) -> bool {
+    pub(crate) fn is_listening(&self) -> bool {
         self.local.is_some()
     }
 }

@@ -127,7 +127,7 @@ impl NodeManager {
     /// Handles the result of binding the local node's address. `request` identifies the write to the
     /// attribute `local` that started the bind. Returns the new local node, or `None` if the bind failed or
     /// `local` was cleared in the meantime.
-    pub(crate) fn listening(&mut self, request: RequestId, bound: bool) -> Option<&Node> {
+    pub(crate) fn handle_listen_result(&mut self, request: RequestId, bound: bool) -> Option<&Node> {
         let cluster = self.cluster.as_mut()?;
         let (item, pending_request) = cluster.starting?;
         if pending_request != request {

@@ -165,7 +165,7 @@ impl Tree {
         if self.attribute(item, attribute)?.mode & 0o222 == 0 {
             return Err(if self.sysfs { Refusal::NoStore } else { Refusal::ReadOnly });
         }
-        if self.items.dropping(item) {
+        if self.items.is_being_removed(item) {
             return Err(Refusal::BeingRemoved);
         }
 
@@ -199,7 +199,7 @@ impl Tree {
         if !parent.kind.makes {
             return Err(Refusal::NothingMadeHere);
         }
-        if self.items.dropping(dir) {
+        if self.items.is_being_removed(dir) {
             return Err(Refusal::BeingRemoved);
         }
 
@@ -227,10 +227,10 @@ impl Tree {
             Object::Dir(target) => target,
             Object::Attribute(..) | Object::Link(_) => return Err(Refusal::TargetNotADirectory),
         };
-        if self.items.dropping(dir) {
+        if self.items.is_being_removed(dir) {
             return Err(Refusal::BeingRemoved);
         }
-        if self.items.dropping(target) {
+        if self.items.is_being_removed(target) {
             return Err(Refusal::TargetMissing);
         }
 

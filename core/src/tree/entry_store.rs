@@ -352,7 +352,7 @@ impl Items {
 
     /// Whether a pending rmdir is about to remove `item`, either directly or as a default group. Also true if
     /// `item` no longer exists.
-    pub(crate) fn dropping(&self, item: ItemId) -> bool {
+    pub(crate) fn is_being_removed(&self, item: ItemId) -> bool {
         self.dir(self.fragment(item)).map_or(true, |dir| dir.dropping)
     }
 }

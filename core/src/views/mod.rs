@@ -59,7 +59,7 @@ impl Views {
 
     /// Adds an empty directory next to `cluster`, as a mount point for another configfs subsystem. The change
     /// is not reported to mounts, so call this before the kernel has cached any part of the tree.
-    pub(crate) fn add_other(&mut self, name: &str, now: Now) -> Result<(), Refusal> {
+    pub(crate) fn add_mount_point(&mut self, name: &str, now: Now) -> Result<(), Refusal> {
         self.config.add(ItemId::ROOT, name, &configfs::mount_point(), now)?;
         self.config.take_changes();
         Ok(())

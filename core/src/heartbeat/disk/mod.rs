@@ -215,7 +215,7 @@ impl Disk {
         let local = cx.nodes.local_node().ok_or(Refusal::NoLocalNode)?;
         let descriptor = attributes::descriptor(data, cx.nodes.kernel())?;
         let extent = region.extent;
-        if !extent.complete() {
+        if !extent.is_complete() {
             return Err(Refusal::RegionIncomplete);
         }
         if local.num.is_none_or(|num| u32::from(num.get()) >= extent.blocks) {

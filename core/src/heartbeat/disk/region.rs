@@ -556,7 +556,7 @@ impl DiskRegion {
     /// separately, in `Disk::stopping`.
     pub(super) fn phase(&self) -> DiskPhase {
         match &self.state {
-            RegionState::Idle => DiskPhase::NoDevice { numbered: self.extent.complete() },
+            RegionState::Idle => DiskPhase::NoDevice { numbered: self.extent.is_complete() },
             RegionState::Opening { .. } => DiskPhase::Opening,
             RegionState::Populating { .. } => DiskPhase::Reading,
             RegionState::Running(running) if running.is_steady() => DiskPhase::Steady,

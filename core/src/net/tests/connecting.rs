@@ -42,17 +42,17 @@ fn lower_node_accepts_and_sends_its_handshake_immediately() {
     net.receive_handshake(connection);
     assert_eq!(net.log_lines(), ["o2net: Accepted connection from node n2 (num 2) at 10.9.0.2:7777"]);
     assert!(net.attempts().is_empty());
-    assert_eq!((net.pins(), net.net.sockets()), (Vec::from([(2, 1)]), 1));
+    assert_eq!((net.pins(), net.net.socket_count()), (Vec::from([(2, 1)]), 1));
 }
 
 #[test]
 fn rejected_connection_is_closed_and_logged() {
     let (mut net, connection) = Fixture::connected(3, 5);
     let mut refused = |from: u8, line: &str| {
-        let before = net.net.sockets();
+        let before = net.net.socket_count();
         net.effects.clear();
         let rejected = net.accept(u64::from(from) + 10, from);
-        assert_eq!((net.closed(), net.net.sockets()), (Vec::from([(0, rejected)]), before));
+        assert_eq!((net.closed(), net.net.socket_count()), (Vec::from([(0, rejected)]), before));
         assert!(net.sent(rejected).is_empty() && net.pins().is_empty());
         assert_eq!(net.log_lines(), [line]);
     };
@@ -75,7 +75,7 @@ fn rejected_connection_is_closed_and_logged() {
     net.receive(ConnectionId::Accepted(12), &[0; 64]);
     net.event(NetEvent::Closed(ConnectionId::Accepted(15), CloseCause::Ended));
     assert!(net.effects.is_empty());
-    net.message(connection, Impairment::KeepaliveRequest);
+    net.message(connection, WireMessage::KeepaliveRequest);
     assert_eq!(net.sent(connection).len(), 24);
 }
 
@@ -161,7 +161,7 @@ fn partial_handshake_times_out() {
     let handshake = TIMING.handshake().encode();
     net.receive(connection, &handshake[..31]);
     net.wait(5000);
-    assert_eq!((net.closed().len(), net.net.sockets(), net.pins().len()), (1, 0, 0));
+    assert_eq!((net.closed().len(), net.net.socket_count(), net.pins().len()), (1, 0, 0));
     // A handshake may come byte by byte.
     let connection = net.accept(2, 2);
     handshake.iter().for_each(|byte| net.receive(connection, &[*byte]));
@@ -203,9 +203,9 @@ fn a_node_that_is_down_is_closed_and_forgotten() {
     net.down(2);
     assert_eq!(net.closed(), [(0, connection)]);
     assert_eq!(net.log_lines(), ["o2net: No longer connected to node n2 (num 2) at 10.9.0.2:7777"]);
-    assert_eq!((net.net.next_timeout(), net.net.sockets(), net.pins()), (None, 0, Vec::from([(2, -1)])));
+    assert_eq!((net.net.next_timeout(), net.net.socket_count(), net.pins()), (None, 0, Vec::from([(2, -1)])));
     net.effects.clear();
-    net.message(connection, Impairment::KeepaliveRequest);
+    net.message(connection, WireMessage::KeepaliveRequest);
     net.wait(60_000);
     assert!(net.effects.is_empty());
     // When the node is up again, it can connect immediately.
@@ -233,12 +233,12 @@ fn start_adds_live_peers_and_stop_disconnects_them() {
     net.with_net(|net, cx| net.stop(cx));
     net.up(1);
     net.accept(1, 5);
-    assert!(net.net.next_timeout().is_none() && net.net.sockets() == 0);
+    assert!(net.net.next_timeout().is_none() && net.net.socket_count() == 0);
     let up: NodeSet = [node(1), node(3), node(5)].into_iter().collect();
     net.with_net(|net, cx| net.start(node(3), &up, cx));
     net.wait(0);
     let five = net.accept(2, 5);
-    assert_eq!((net.attempts().len(), net.net.sockets()), (1, 2));
+    assert_eq!((net.attempts().len(), net.net.socket_count()), (1, 2));
     net.effects.clear();
     net.with_net(|net, cx| net.stop(cx));
     assert_eq!(net.closed(), [(0, ConnectionId::Made(1)), (0, five)]);

@@ -10,10 +10,10 @@ fn quiet_peer_gets_keepalives_and_any_message_resets_the_idle_timer() {
     net.wait(999);
     assert!(net.effects.is_empty());
     net.wait(1);
-    let ask = Impairment::KeepaliveRequest.header().unwrap();
+    let ask = WireMessage::KeepaliveRequest.header().unwrap();
     assert_eq!(net.sent(connection), ask);
     for _ in 0..100 {
-        net.message(connection, Impairment::KeepaliveAnswer);
+        net.message(connection, WireMessage::KeepaliveAnswer);
         net.wait(1000);
     }
     assert_eq!(net.sent(connection), ask.repeat(101));
@@ -25,9 +25,9 @@ fn keepalive_requests_are_answered_and_suppress_own_keepalives() {
     let (mut net, connection) = Fixture::connected(1, 2);
     for _ in 0..10 {
         net.wait(900);
-        net.message(connection, Impairment::KeepaliveRequest);
+        net.message(connection, WireMessage::KeepaliveRequest);
     }
-    assert_eq!(net.sent(connection), Impairment::KeepaliveAnswer.header().unwrap().repeat(10));
+    assert_eq!(net.sent(connection), WireMessage::KeepaliveAnswer.header().unwrap().repeat(10));
 }
 
 #[test]
@@ -59,10 +59,10 @@ fn idle_is_logged_per_timeout_and_decided_once_per_quorum_delay() {
 fn healthy_peer_triggers_no_silence_warning() {
     let (mut net, connection) = Fixture::connected(1, 2);
     net.timing.keepalive = Duration::from_secs(3);
-    net.message(connection, Impairment::KeepaliveAnswer);
+    net.message(connection, WireMessage::KeepaliveAnswer);
     for _ in 0..10 {
         net.wait(3000);
-        net.message(connection, Impairment::KeepaliveAnswer);
+        net.message(connection, WireMessage::KeepaliveAnswer);
     }
     assert!(net.log_lines().is_empty(), "{:?}", net.log_lines());
     net.wait(4000);
@@ -73,7 +73,7 @@ fn healthy_peer_triggers_no_silence_warning() {
 fn message_during_quorum_delay_cancels_the_decision() {
     let (mut net, connection) = Fixture::connected(1, 2);
     net.wait(22_999);
-    net.message(connection, Impairment::KeepaliveRequest);
+    net.message(connection, WireMessage::KeepaliveRequest);
     assert_eq!(net.edges().last(), Some(&(22_999, 2, ConnectionEdge::Up)));
     net.effects.clear();
     net.wait(5000);
@@ -87,7 +87,7 @@ fn message_during_quorum_delay_cancels_the_decision() {
 #[test]
 fn partial_message_does_not_reset_the_idle_timer() {
     let (mut net, connection) = Fixture::connected(1, 2);
-    let request = Impairment::KeepaliveRequest.header().unwrap();
+    let request = WireMessage::KeepaliveRequest.header().unwrap();
     for byte in &request[..23] {
         net.receive(connection, &[*byte]);
         net.wait(700);
@@ -117,7 +117,7 @@ fn after_a_pause_received_messages_precede_timers() {
     net.now = 30_000;
     net.with_net(|net, cx| net.timeout(cx));
     assert_eq!(net.edges().len(), 1);
-    net.message(connection, Impairment::KeepaliveAnswer);
+    net.message(connection, WireMessage::KeepaliveAnswer);
     net.wait(4000);
     assert_eq!(net.edges()[1..], [(30_000, 2, ConnectionEdge::Up)]);
 
@@ -125,7 +125,7 @@ fn after_a_pause_received_messages_precede_timers() {
     let (mut net, connection) = Fixture::connected(1, 2);
     net.now = 4000;
     net.with_net(|net, cx| net.timeout(cx));
-    net.message(connection, Impairment::KeepaliveAnswer);
+    net.message(connection, WireMessage::KeepaliveAnswer);
     net.wait(2000);
     assert!(net.log_lines().is_empty());
 
@@ -149,6 +149,6 @@ fn new_connection_does_not_inherit_the_idle_state() {
     net.wait(1000);
     let connection = net.establish_outbound();
     net.effects.clear();
-    net.message(connection, Impairment::KeepaliveAnswer);
+    net.message(connection, WireMessage::KeepaliveAnswer);
     assert_eq!(net.edges(), []);
 }

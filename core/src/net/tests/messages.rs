@@ -29,8 +29,8 @@ impl Fixture {
     }
 }
 
-fn status(number: u32, system: SystemStatus, status: i32) -> Impairment<'static> {
-    Impairment::Status { kind: KIND, ticket: number.into(), system, status }
+fn status(number: u32, system: SystemStatus, status: i32) -> WireMessage<'static> {
+    WireMessage::Status { kind: KIND, ticket: number.into(), system, status }
 }
 
 #[test]
@@ -38,19 +38,19 @@ fn request_reaches_its_handler_and_reply_is_sent() {
     let (mut net, connection) = Fixture::connected(1, 2);
     net.net.register(KIND, 1, USER);
     let ticket = Ticket { number: 9, pad: 0xabcd };
-    net.message(connection, Impairment::Request { kind: KIND, ticket, payload: &[2] });
+    net.message(connection, WireMessage::Request { kind: KIND, ticket, payload: &[2] });
     let [request] = &net.requests()[..] else { panic!("{:?}", net.effects) };
     let expected =
         Incoming { user: USER, connection, from: node(2), kind: KIND, ticket, payload: Vec::from([2]) };
     assert_eq!(*request, expected);
     let request = request.clone();
-    net.with_net(|net, cx| net.answer(&request, Ok(-3), cx));
-    let answer = Impairment::Status { kind: KIND, ticket, system: SystemStatus::Ok, status: -3 };
+    net.with_net(|net, cx| net.send_reply(&request, Ok(-3), cx));
+    let answer = WireMessage::Status { kind: KIND, ticket, system: SystemStatus::Ok, status: -3 };
     assert_eq!(net.sent(connection), answer.header().unwrap());
     // A node that is down gets no answer.
     net.down(2);
     net.effects.clear();
-    net.with_net(|net, cx| net.answer(&request, Ok(0), cx));
+    net.with_net(|net, cx| net.send_reply(&request, Ok(0), cx));
     assert!(net.effects.is_empty());
 }
 
@@ -66,7 +66,7 @@ fn a_request_without_a_handler_is_answered_as_by_the_kernel() {
     for (length, system) in [(0, None), (1, None), (2, Some(2)), (PAYLOAD_MAX, Some(2))] {
         net.effects.clear();
         let payload = &[0; PAYLOAD_MAX][..length];
-        net.message(connection, Impairment::Request { kind: KIND, ticket: 1.into(), payload });
+        net.message(connection, WireMessage::Request { kind: KIND, ticket: 1.into(), payload });
         let sent = net.sent(connection);
         assert_eq!(sent.get(8..12).map(|bytes| bytes[3]), system, "{length}");
         assert_eq!(net.requests().len(), usize::from(system.is_none()));
@@ -196,10 +196,10 @@ fn handshake_and_messages_may_be_fragmented() {
     let mut stream = Vec::from(TIMING.handshake().encode());
     let payload = [7; 300];
     for message in [
-        Impairment::KeepaliveRequest,
-        Impairment::Request { kind: KIND, ticket: 3.into(), payload: &payload },
-        Impairment::KeepaliveAnswer,
-        Impairment::Request { kind: KIND, ticket: 4.into(), payload: &[] },
+        WireMessage::KeepaliveRequest,
+        WireMessage::Request { kind: KIND, ticket: 3.into(), payload: &payload },
+        WireMessage::KeepaliveAnswer,
+        WireMessage::Request { kind: KIND, ticket: 4.into(), payload: &[] },
     ] {
         stream.extend_from_slice(&message.header().unwrap());
         stream.extend_from_slice(message.payload());

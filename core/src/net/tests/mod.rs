@@ -15,7 +15,7 @@ use super::*;
 use crate::call_context::Call;
 use crate::effect::Effect;
 use crate::ids::ItemId;
-use crate::messages::net_wire::{HANDSHAKE_BYTES, Message as Impairment};
+use crate::messages::net_wire::{HANDSHAKE_BYTES, Message as WireMessage};
 use crate::nodeman::NodeFile;
 use crate::testing::{at_ms, name, node};
 
@@ -95,7 +95,7 @@ impl Fixture {
         self.receive(connection, &TIMING.handshake().encode());
     }
 
-    fn message(&mut self, connection: ConnectionId, message: Impairment<'_>) {
+    fn message(&mut self, connection: ConnectionId, message: WireMessage<'_>) {
         self.receive(connection, &[&message.header().unwrap(), message.payload()].concat());
     }
 
