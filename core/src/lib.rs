@@ -13,22 +13,22 @@
 //! transition an *edge*. The following steps run when a symlink is created in a region of the `user`
 //! heartbeat method. With the `disk` method, a heartbeat cycle replaces the first three steps.
 //!
-//! 1. The driver passes in [`Input::Tree`] with the symlink operation. `engine.rs` forwards it to the
-//!    configfs view (the code that binds o2cb to the configfs tree), and the view forwards it to [`tree`].
+//! 1. The driver passes in [`Input::Tree`] with the symlink operation. `handle_tree_op` (`engine/requests.rs`)
+//!    forwards it to the configfs view (the code that binds o2cb to the configfs tree), and the view to [`tree`].
 //! 2. `tree` validates the name and the target, then calls back into the view (`allow_link` in
 //!    `views/configfs.rs`).
 //! 3. The view calls the heartbeat method that created the region (`allow_link` in
-//!    `heartbeat/user_method.rs`), which calls `joined`.
+//!    `heartbeat/user_method.rs`), which calls [`Context::node_up`](heartbeat::Context::node_up).
 //! 4. The heartbeat layer (`join` in `heartbeat/region_membership.rs`) adds the node to the region's
 //!    members, and determines whether this is the first region in which the node is up.
-//! 5. The edge is queued as [`Effect::Edge`] (`heartbeat/method_trait.rs`).
+//! 5. `node_up` queues the edge as [`Effect::Edge`].
 //! 6. Back in the engine, `run_effects` (`engine/effects.rs`) takes the effect and passes it to
-//!    `dispatch_edge`.
-//! 7. If the node joined its first region or left its last one, `dispatch_edge` notifies quorum and o2net
+//!    `fire_callbacks`.
+//! 7. If the node joined its first region or left its last one, `fire_callbacks` notifies quorum and o2net
 //!    (`quorum/stack_adapter.rs`, `net/mod.rs`).
 //! 8. It then passes the edge to `consumer_registry/delivery.rs`, which queues an
 //!    [`Event`](heartbeat::Event) for the external consumers.
-//! 9. `deliver` (`engine.rs`) sends the event to the first consumer ([`Action::Deliver`]). Meanwhile the
+//! 9. `deliver_events` (`engine/mod.rs`) sends the event to the first consumer ([`Action::Deliver`]). Meanwhile the
 //!    reply to the symlink operation waits in `deferred_replies.rs`.
 //! 10. When the last consumer has acknowledged the event ([`Input::Delivered`]), the engine emits the reply
 //!     ([`Action::Reply`]).
@@ -52,34 +52,32 @@
 //!
 //! # Modules
 //!
+//! The state machines, and the code that connects them:
+//!
 //! - [`tree`]: the semantics of configfs, independent of o2cb.
 //! - [`nodeman`]: the node manager, which stores the cluster and its nodes.
 //! - [`heartbeat`]: the generic heartbeat layer (regions, their live nodes, up/down events) and the methods
-//!   `disk` and `user`. `heartbeat/kernel_mirror.rs` is for drivers. It generates the blocks for a private
-//!   heartbeat disk that make a kernel mirror the tree.
+//!   `disk` and `user`.
 //! - [`quorum`]: decides whether this node must self-fence after losing contact with live nodes.
 //! - [`net`]: o2net, the connections and messages between nodes.
+//! - `engine`: routes inputs to the state machines, and carries out their requests (`effect`) in order.
+//! - `views`: the files and directories of configfs, sysfs and debugfs, and their bindings to the state machines.
 //! - `consumer_registry`: external subscribers to up/down events, and the items that they pin.
 //! - `deferred_replies`: requests whose reply is deferred.
-//! - `messages`: the requests, events, log records and wire formats that the state machines exchange.
-//! - `effect`: requests from the state machines (node manager, heartbeat, quorum, o2net) to the engine.
-//! - `timers`: the deadlines of a state machine.
-//! - [`membership`]: turns the membership of a cluster engine such as Corosync into the symlinks of a `user`
-//!   region. [`Engine`] does not use this module. It is for bridges, the programs that connect such a cluster
-//!   engine to the tree from outside.
-//! - [`checker`]: checkers that take the event history of all nodes and report violations of the user
-//!   heartbeat's rules.
+//!
+//! The types that they share:
+//!
+//! - `driver_interface`: [`Input`] and [`Action`].
+//! - `messages`: the requests, events, log records, and disk and wire formats. It imports no state machine.
 //! - `kernel_version`: the behaviors that differ between the kernel versions that uo2cb can emulate.
+//!
+//! The engine does not use the modules in `standalone`:
+//!
+//! - [`membership`]: turns the membership of a cluster engine such as Corosync into the symlinks of a `user`
+//!   region. It is for bridges, the programs that connect such a cluster engine to the tree from outside.
+//! - [`checker`]: takes the event history of all nodes, and reports violations of the user heartbeat's rules.
 //! - [`ocfs2`]: reads an ocfs2 volume's cluster information and the location of its heartbeat area.
-//! - `views`: the files and directories of configfs, sysfs and debugfs, and their bindings to the modules
-//!   above.
-//!
-//! The modules form layers, and imports point only downwards. From lowest to highest, the layers are:
-//!
-//! 1. the types that the state machines exchange (`messages`);
-//! 2. [`Note`], [`Action`] and [`Effect`];
-//! 3. the state machines;
-//! 4. the engine.
+//! - [`heartbeat::kernel_mirror`]: generates the blocks of a private heartbeat disk that make a kernel mirror the tree.
 #![no_std]
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), deny(clippy::wildcard_enum_match_arm))]

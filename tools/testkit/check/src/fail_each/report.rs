@@ -68,7 +68,7 @@ pub(super) struct Run {
     pub(super) duration: Duration,
 }
 
-/// A message that one or more runs have in common.
+/// A message, and the runs that have it in common.
 struct Message {
     /// Such as `FAIL`.
     label: String,

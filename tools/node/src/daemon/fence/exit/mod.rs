@@ -1,5 +1,4 @@
-//! Terminates the process during a self-fence. This is the lowest layer of the daemon and depends on no other
-//! part of it.
+//! Terminates the process during a self-fence. This module depends on no other part of the daemon.
 //!
 //! Every resource through which the process's nodes affect the outside world (disks, mounts, sockets, logs)
 //! registers a [`FenceHook`] here. A self-fence calls the hooks in four phases. Essential steps come before
