@@ -1,5 +1,9 @@
 //! The released names of items that have been renamed. Each module of this crate re-exports its group.
 
+use uo2cb_core::Caller;
+
+use crate::resolve::{Inside, Resolver, Unresolved};
+
 pub(crate) mod root {
     pub use crate::{generated_file as text, resolve as caller, sysctl_overlay as apart};
     pub use uo2cb_sys::{
@@ -9,6 +13,22 @@ pub(crate) mod root {
 
 pub(crate) mod sysctl_overlay {
     pub use crate::sysctl_overlay::SysctlOverlay as Apart;
+}
+
+#[doc(hidden)]
+impl Resolver {
+    pub fn within(
+        &self,
+        caller: Caller,
+        target: &[u8],
+        inside: &dyn Inside,
+    ) -> Option<Result<u64, Unresolved>> {
+        self.resolve_in_mount(caller, target, inside)
+    }
+
+    pub fn everywhere(&self, caller: Caller, target: &[u8], inside: &dyn Inside) -> Result<u64, Unresolved> {
+        self.resolve_blocking(caller, target, inside)
+    }
 }
 
 /// Declares the old methods of `Service`, with the defaults that apply if neither name is implemented. The default of

@@ -45,7 +45,7 @@ impl TargetResolver {
         let Some(resolver) = self.resolver.get() else {
             return Some(Err((Refusal::CallerHidden, "not mounted yet".into())));
         };
-        let result = resolver.within(caller, target, &TreeLookup::new(self, caller))?;
+        let result = resolver.resolve_in_mount(caller, target, &TreeLookup::new(self, caller))?;
         Some(self.to_object(caller, target, Ok(result)))
     }
 
@@ -62,7 +62,7 @@ impl TargetResolver {
         let path = target.to_vec();
         let target = target.to_vec();
         let work = move || match for_work.resolver.get() {
-            Some(resolver) => resolver.everywhere(caller, &path, &TreeLookup::new(&for_work, caller)),
+            Some(resolver) => resolver.resolve_blocking(caller, &path, &TreeLookup::new(&for_work, caller)),
             None => Err(Unresolved { failure: Failure::Denied, component: Vec::new() }),
         };
         let finish = move |result| done(for_finish.to_object(caller, &target, result));

@@ -54,7 +54,7 @@ impl Engine {
     /// runs the quorum decision if one is due. `request` is the call that caused the changes.
     #[inline]
     pub(super) fn run_effects(&mut self, now: Now, request: Option<RequestId>) {
-        self.drain_effects(now, request);
+        self.run_effects_without_quorum(now, request);
         if self.machines.quorum.is_decision_due() {
             self.decide_quorum(now, request);
         }
@@ -64,29 +64,29 @@ impl Engine {
     fn decide_quorum(&mut self, now: Now, request: Option<RequestId>) {
         self.machines.quorum.decide(now.mono, &mut self.effects);
         if !self.effects.is_empty() {
-            self.drain_effects(now, request);
+            self.run_effects_without_quorum(now, request);
         }
     }
 
     /// Like `run_effects`, but does not run the quorum decision. Use this when more changes may follow at the
     /// same instant.
     #[inline]
-    pub(super) fn drain_effects(&mut self, now: Now, request: Option<RequestId>) {
+    pub(super) fn run_effects_without_quorum(&mut self, now: Now, request: Option<RequestId>) {
         // This runs several times for each input, and mostly there is nothing to do.
         if !self.effects.is_empty() {
-            self.apply_effects(now, request);
+            self.apply_queued_effects(now, request);
         }
         if self.views.has_changes() {
             self.report_changes(request);
         }
     }
 
-    fn apply_effects(&mut self, now: Now, request: Option<RequestId>) {
+    fn apply_queued_effects(&mut self, now: Now, request: Option<RequestId>) {
         let mut effects = self.effects.take();
         for effect in effects.drain(..) {
             self.apply_effect(now, request, effect);
             if !self.effects.is_empty() {
-                self.drain_effects(now, request);
+                self.run_effects_without_quorum(now, request);
             }
         }
         self.effects.restore(effects);

@@ -135,7 +135,7 @@ impl Engine {
         // If an rmdir has just finished, attribute the tree changes to that rmdir. This keeps the driver from
         // invalidating the kernel's caches, which would block on the locks that the rmdir holds. No
         // invalidation is needed, because the kernel already knows about these changes.
-        self.drain_effects(now, removal);
+        self.run_effects_without_quorum(now, removal);
 
         let result = result.map(|()| Reply::Tree(Answer::Stored(length)));
         if self.consumers.delivery.has_each_region_callback() {
@@ -157,7 +157,7 @@ impl Engine {
         let first_event = self.consumers.delivery.next_event_number();
         let Some(request) = self.finish_removal(now, region) else { return };
 
-        self.drain_effects(now, Some(request));
+        self.run_effects_without_quorum(now, Some(request));
         self.reply_after_delivery(now, first_event, request, Ok(Reply::Tree(Answer::Done)));
     }
 

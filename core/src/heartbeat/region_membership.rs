@@ -22,14 +22,14 @@ pub struct Region {
     /// The name of the heartbeat method that created the region.
     pub method: &'static str,
     /// The event scope of that method, which is copied to [`NodeEdge::telling`].
-    telling: EventScope,
+    event_scope: EventScope,
     up: UpNodes,
 }
 
 impl Region {
     /// A region in which no node is up yet.
     pub fn new(id: ItemId, name: Name, method: &'static str, event_scope: EventScope) -> Self {
-        Self { id, name, method, telling: event_scope, up: UpNodes::default() }
+        Self { id, name, method, event_scope, up: UpNodes::default() }
     }
 
     /// The nodes that are up in the region.
@@ -157,7 +157,7 @@ impl Layer {
             |region, member: &UpNode| LiveNode { region, node: member.node.clone(), since: member.since };
 
         for region in self.regions().filter(|region| held.is_none_or(|held| held == region.id)) {
-            match region.telling {
+            match region.event_scope {
                 EventScope::Regions => {
                     up.extend(region.up.members.iter().map(|member| entry(Some(region.id), member)));
                 }
@@ -167,7 +167,7 @@ impl Layer {
 
         if reports_nodes {
             let mut nodes = NodeSet::default();
-            for region in self.regions().filter(|region| region.telling == EventScope::Nodes) {
+            for region in self.regions().filter(|region| region.event_scope == EventScope::Nodes) {
                 nodes.extend(&region.up.nodes);
             }
             let live = self.live.members.iter().filter(|member| nodes.contains(member.node.num));
@@ -202,7 +202,7 @@ impl Layer {
             node,
             region: region.region_name(),
             whole: is_first_region,
-            telling: region.telling,
+            telling: region.event_scope,
             cause,
             at,
         })
@@ -218,7 +218,7 @@ impl Layer {
             is_last_region = is_last;
             // Consumers know the node by the name in its up event, so use that name. The node's directory may
             // have been removed since that event.
-            if region.telling == EventScope::Nodes {
+            if region.event_scope == EventScope::Nodes {
                 name = first_name;
             }
         }
@@ -228,7 +228,7 @@ impl Layer {
             node: NodeName { num, name },
             region: region.region_name(),
             whole: is_last_region,
-            telling: region.telling,
+            telling: region.event_scope,
             cause,
             at,
         })
@@ -257,8 +257,8 @@ mod tests {
     #[test]
     fn first_join_and_last_leave_change_overall_state() {
         let mut layer = Layer::default();
-        for (id, telling) in [(1, EventScope::Nodes), (2, EventScope::Regions)] {
-            let region = Region::new(ItemId(id), name(&alloc::format!("R{id}")), "any", telling);
+        for (id, scope) in [(1, EventScope::Nodes), (2, EventScope::Regions)] {
+            let region = Region::new(ItemId(id), name(&alloc::format!("R{id}")), "any", scope);
             layer.insert(region);
         }
         let num = NodeNum::new(3).unwrap();

@@ -16,8 +16,8 @@
 //!
 //! A lookup in another file system may block indefinitely. That file system may even be waiting for this
 //! server. Resolution therefore has two entry points:
-//! - [`Resolver::within`] resolves targets in the tree, and sends no request to other file systems.
-//! - [`Resolver::everywhere`] handles all other targets. It runs on a separate thread with the caller's
+//! - [`Resolver::resolve_in_mount`] resolves targets in the tree, and sends no request to other file systems.
+//! - [`Resolver::resolve_blocking`] handles all other targets. It runs on a separate thread with the caller's
 //!   credentials.
 //!
 //! The known differences from configfs affect only unusual setups:
@@ -193,7 +193,7 @@ impl Resolver {
     ///
     /// The caller's root directory is unknown if the caller is in another PID namespace (PID 0), or if this
     /// process may not inspect it. Absolute targets then start at the root directory of this process.
-    pub fn within(
+    pub fn resolve_in_mount(
         &self,
         caller: Caller,
         target: &[u8],
@@ -214,9 +214,14 @@ impl Resolver {
         }
     }
 
-    /// Like [`Self::within`], but follows any path and so may block indefinitely. The calling thread
+    /// Like [`Self::resolve_in_mount`], but follows any path and so may block indefinitely. The calling thread
     /// permanently assumes the credentials of `caller`, so it should exit soon afterwards.
-    pub fn everywhere(&self, caller: Caller, target: &[u8], inside: &dyn Inside) -> Result<u64, Unresolved> {
+    pub fn resolve_blocking(
+        &self,
+        caller: Caller,
+        target: &[u8],
+        inside: &dyn Inside,
+    ) -> Result<u64, Unresolved> {
         let mut walk = Walk::new(self, self.visible_tid(caller.pid), inside);
         let result = check_length(target).map_err(Stop::Failure).and_then(|()| {
             let assume_credentials = || self.credentials(caller).assume(&self.proc, self.dumpable);

@@ -27,7 +27,7 @@ pub(super) enum DiskTimer {
     /// steady.
     Tick,
     /// Drives the heartbeats of starting regions, which do not use the shared tick yet. It may fire early.
-    StartupTick,
+    RegionTick,
     /// Fires when the earliest write timeout expires. It may fire early.
     WriteTimeout,
     /// Fires when the next step of a timeout negotiation is due. It may fire early.
@@ -162,13 +162,13 @@ impl SharedState {
 
 pub(super) struct DiskContext<'a> {
     pub(super) shared: &'a mut SharedState,
-    pub(super) stack: Context<'a>,
+    pub(super) engine: Context<'a>,
     pub(super) now: Now,
 }
 
 impl<'a> DiskContext<'a> {
-    pub(super) fn new(shared: &'a mut SharedState, stack: Context<'a>) -> Self {
-        Self { shared, now: stack.call.now, stack }
+    pub(super) fn new(shared: &'a mut SharedState, engine: Context<'a>) -> Self {
+        Self { shared, now: engine.call.now, engine }
     }
 
     pub(super) fn next_op(&mut self) -> OpId {
@@ -178,19 +178,19 @@ impl<'a> DiskContext<'a> {
 
     /// The nodes whose slots are checked: all configured nodes, and unconfigured nodes that are still live.
     pub(super) fn monitored_nodes(&self) -> NodeSet {
-        let mut monitored = self.stack.nodes.cluster().map(|cluster| *cluster.numbers()).unwrap_or_default();
-        monitored.extend(&self.stack.layer.fill_node_map(None));
+        let mut monitored = self.engine.nodes.cluster().map(|cluster| *cluster.numbers()).unwrap_or_default();
+        monitored.extend(&self.engine.layer.fill_node_map(None));
         monitored
     }
 
     /// Returns true if the node was not live in any region before.
     pub(super) fn node_up(&mut self, region: ItemId, num: NodeNum) -> bool {
-        let node = NodeName { num, name: self.stack.nodes.name_of(num) };
-        self.stack.node_up(region, node, Cause::Beats)
+        let node = NodeName { num, name: self.engine.nodes.name_of(num) };
+        self.engine.node_up(region, node, Cause::Beats)
     }
 
     pub(super) fn log(&mut self, region: &Name, device: &str, note: DiskNote) {
-        self.stack.log(Note::Disk { region: region.clone(), device: device.into(), note });
+        self.engine.log(Note::Disk { region: region.clone(), device: device.into(), note });
     }
 }
 

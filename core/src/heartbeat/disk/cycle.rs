@@ -110,9 +110,9 @@ pub(super) struct RunningRegion {
     /// Whether the next heartbeat became due while the current cycle was still in progress.
     overdue: bool,
     /// The start time of the last sample. A sample is a cycle that counts towards the dead threshold (see
-    /// [`tick`](Self::tick)). `is_sample` says whether the current cycle is one.
-    pub(super) last_sample: Option<Instant>,
-    is_sample: bool,
+    /// [`tick`](Self::tick)). `counts_missed_heartbeats` says whether the current cycle is one.
+    pub(super) last_counted_cycle: Option<Instant>,
+    counts_missed_heartbeats: bool,
     /// The successful cycles without a membership change that are still needed (`hr_steady_iterations`).
     pub(super) steady_cycles_left: u32,
     /// The cycles that remain until the start fails (`hr_unsteady_iterations`).
@@ -155,8 +155,8 @@ impl RunningRegion {
             clock_warning_logged: false,
             next_beat: None,
             overdue: false,
-            last_sample: None,
-            is_sample: true,
+            last_counted_cycle: None,
+            counts_missed_heartbeats: true,
             steady_cycles_left: 0,
             start_cycles_left: 0,
             last_success: None,
@@ -273,7 +273,8 @@ impl RunningRegion {
         // Count this cycle towards the dead threshold only if a full period has passed since the last cycle
         // that counted. Otherwise a node could be declared dead too early. Cycles come closer together after
         // a late cycle and when the region joins the shared tick.
-        self.is_sample = self.last_sample.is_none_or(|last| cx.now.mono >= last.after(PERIOD));
+        self.counts_missed_heartbeats =
+            self.last_counted_cycle.is_none_or(|last| cx.now.mono >= last.after(PERIOD));
         self.submit_read(cx)
     }
 
@@ -297,7 +298,7 @@ impl RunningRegion {
         let op = cx.next_op();
         let count = last - first + 1;
         self.cycle = CycleState::Reading { op, first, count, began: cx.now.mono };
-        cx.stack.read_slots(self.id, op, first.into(), count.into());
+        cx.engine.read_slots(self.id, op, first.into(), count.into());
         CycleOutcome::IN_PROGRESS
     }
 
@@ -336,16 +337,16 @@ impl RunningRegion {
     /// Submits the write of the local node's block, and checks the other slots.
     fn on_read_done(&mut self, buffer: SlotBuffer<'_>, began: Instant, cx: &mut DiskContext<'_>) {
         // A cycle counts towards the dead threshold only if its read succeeded.
-        if self.is_sample {
-            self.last_sample = Some(began);
+        if self.counts_missed_heartbeats {
+            self.last_counted_cycle = Some(began);
         }
         let own_slot_intact = self.check_own_slot(&buffer.decode(self.local_num), cx);
 
         let block = self.next_block(cx);
         let op = cx.next_op();
-        cx.stack.write_slot(self.id, op, self.local_num.get().into(), block);
+        cx.engine.write_slot(self.id, op, self.local_num.get().into(), block);
 
-        let membership_changed = self.check_slots(buffer, block, cx);
+        let membership_changed = self.update_membership(buffer, block, cx);
         self.cycle = CycleState::Writing(PendingWrite {
             op,
             submitted: cx.now.mono,
@@ -356,8 +357,13 @@ impl RunningRegion {
 
     /// Updates which nodes are live. The local node is checked with `written`, the block that it is writing.
     /// Returns true if a node joined its first region or left its last one.
-    fn check_slots(&mut self, buffer: SlotBuffer<'_>, written: Block, cx: &mut DiskContext<'_>) -> bool {
-        let to_check = self.scan_slots(buffer, &cx.monitored_nodes());
+    fn update_membership(
+        &mut self,
+        buffer: SlotBuffer<'_>,
+        written: Block,
+        cx: &mut DiskContext<'_>,
+    ) -> bool {
+        let to_check = self.select_slots_to_check(buffer, &cx.monitored_nodes());
         self.diagnostics.end_cycle();
 
         let mut membership_changed = false;
@@ -368,7 +374,7 @@ impl RunningRegion {
             } else {
                 buffer.decode(num)
             };
-            if self.is_sample || slot.changed_by(&found) {
+            if self.counts_missed_heartbeats || slot.changed_by(&found) {
                 membership_changed |= self.check_slot(num, &found, cx);
             }
         }
@@ -379,7 +385,7 @@ impl RunningRegion {
     ///
     /// A single sequential pass is fastest, because the slot states have dropped out of the CPU cache since
     /// the last cycle.
-    fn scan_slots(&mut self, buffer: SlotBuffer<'_>, monitored: &NodeSet) -> NodeSet {
+    fn select_slots_to_check(&mut self, buffer: SlotBuffer<'_>, monitored: &NodeSet) -> NodeSet {
         let mut to_check = NodeSet::EMPTY;
         let slots = self.slots.iter().enumerate().skip(buffer.first.into());
         for ((index, slot), bytes) in slots.zip(buffer.bytes.chunks_exact(buffer.block_bytes)) {
@@ -450,7 +456,7 @@ impl RunningRegion {
             let was_live = slot.mark_dead();
             let Some(num) = NodeNum::new(index as u64) else { continue };
             if was_live {
-                cx.stack.node_down(self.id, num, cause);
+                cx.engine.node_down(self.id, num, cause);
             }
         }
     }
@@ -520,15 +526,15 @@ impl RunningRegion {
                 }
                 cx.node_up(self.id, num)
             }
-            SlotVerdict::Left(LeaveReason::Silent) => cx.stack.node_down(self.id, num, Cause::Silent),
-            SlotVerdict::Left(LeaveReason::Restarted) => cx.stack.node_down(self.id, num, Cause::Restarted),
-            SlotVerdict::Left(LeaveReason::Clean) => cx.stack.node_down(self.id, num, Cause::Stopped),
+            SlotVerdict::Left(LeaveReason::Silent) => cx.engine.node_down(self.id, num, Cause::Silent),
+            SlotVerdict::Left(LeaveReason::Restarted) => cx.engine.node_down(self.id, num, Cause::Restarted),
+            SlotVerdict::Left(LeaveReason::Clean) => cx.engine.node_down(self.id, num, Cause::Stopped),
         }
     }
 
     /// See [`DiskStatus::beats`](super::DiskStatus::beats).
     pub(super) fn last_heartbeats(&self) -> impl Iterator<Item = (NodeNum, Instant)> {
-        let last = self.last_sample.unwrap_or_default().since_start();
+        let last = self.last_counted_cycle.unwrap_or_default().since_start();
         self.slots.iter().enumerate().filter(|(_, slot)| slot.is_live()).filter_map(move |(num, slot)| {
             let num = NodeNum::new(num as u64)?;
             let seen = Instant::at(last.saturating_sub(PERIOD.saturating_mul(slot.equal_samples())));

@@ -288,14 +288,14 @@ impl Method for Disk {
             // Clearing the local node has already stopped the region. The rmdir must still wait for the final
             // block.
             stopping.request = Some(request);
-            cx.stack.block_rmdir(request);
+            cx.engine.block_rmdir(request);
         }
 
         cx.shared.pinned.retain(|pinned| *pinned != id);
         // Removing a quorum region can bring the number of quorum regions down to `PIN_CUT_OFF`. The
         // remaining regions must then be pinned.
         if was_quorum_region {
-            pin_all(&self.regions, cx.shared, &mut cx.stack);
+            pin_all(&self.regions, cx.shared, &mut cx.engine);
         }
     }
 
@@ -450,8 +450,8 @@ impl Method for Disk {
         if cx.shared.timers.expired(DiskTimer::Tick, now) {
             run_shared_tick(&mut self.regions, &mut cx);
         }
-        if cx.shared.timers.expired(DiskTimer::StartupTick, now) {
-            run_startup_ticks(&mut self.regions, &mut cx);
+        if cx.shared.timers.expired(DiskTimer::RegionTick, now) {
+            run_region_ticks(&mut self.regions, &mut cx);
         }
         if cx.shared.timers.expired(DiskTimer::Negotiation, now) {
             run_negotiations(&mut self.regions, &mut cx);
@@ -516,7 +516,7 @@ impl Method for Disk {
         for region in self.regions.values_mut() {
             if let RegionState::Running(running) = &mut region.state {
                 if let Some(request) = running.dev_write.take() {
-                    cx.stack.complete_store(request, Err(Refusal::StartStopped));
+                    cx.engine.complete_store(request, Err(Refusal::StartStopped));
                 }
             }
         }
@@ -585,15 +585,15 @@ fn run_shared_tick(regions: &mut Regions, cx: &mut DiskContext<'_>) {
 }
 
 /// Starts a heartbeat cycle in each region that has its own schedule and is due.
-fn run_startup_ticks(regions: &mut Regions, cx: &mut DiskContext<'_>) {
+fn run_region_ticks(regions: &mut Regions, cx: &mut DiskContext<'_>) {
     for region in regions.values_mut() {
-        if region.next_startup_tick().is_some_and(|due| due <= cx.now.mono) {
+        if region.next_region_tick().is_some_and(|due| due <= cx.now.mono) {
             region.tick(cx);
         }
     }
 
-    let next = regions.values().filter_map(DiskRegion::next_startup_tick).min();
-    cx.shared.timers.set(DiskTimer::StartupTick, next);
+    let next = regions.values().filter_map(DiskRegion::next_region_tick).min();
+    cx.shared.timers.set(DiskTimer::RegionTick, next);
 }
 
 fn run_negotiations(regions: &mut Regions, cx: &mut DiskContext<'_>) {
@@ -645,7 +645,7 @@ fn check_write_timeouts(regions: &mut Regions, cx: &mut DiskContext<'_>) -> bool
     let mut fenced = false;
     for region in regions.values_mut() {
         if let Some(reason) = region.check_write_timeout(cx) {
-            cx.stack.self_fence(reason);
+            cx.engine.self_fence(reason);
             fenced = true;
         }
     }

@@ -105,7 +105,7 @@ impl DiskRegion {
     }
 
     /// The time of the next heartbeat, while the region runs on its own schedule.
-    pub(super) fn next_startup_tick(&self) -> Option<Instant> {
+    pub(super) fn next_region_tick(&self) -> Option<Instant> {
         self.running()?.next_beat
     }
 
@@ -133,10 +133,10 @@ impl DiskRegion {
 
         if let Err(refusal) = started {
             if is_open {
-                cx.stack.close_device(self.id);
+                cx.engine.close_device(self.id);
             }
             if let Some(request) = request {
-                cx.stack.complete_store(request, Err(refusal));
+                cx.engine.complete_store(request, Err(refusal));
             }
         }
     }
@@ -147,7 +147,7 @@ impl DiskRegion {
         info: DiskInfo,
         cx: &mut DiskContext<'_>,
     ) -> Result<(), Refusal> {
-        let local = cx.stack.nodes.local_node().ok_or(Refusal::NoLocalNode)?;
+        let local = cx.engine.nodes.local_node().ok_or(Refusal::NoLocalNode)?;
         let local_num = local.num.ok_or(Refusal::NoLocalNode)?;
         let Extent { block_bytes, blocks, .. } = self.extent;
         if u32::from(local_num.get()) >= blocks {
@@ -160,7 +160,7 @@ impl DiskRegion {
         }
 
         let op = cx.next_op();
-        cx.stack.read_slots(self.id, op, 0, blocks);
+        cx.engine.read_slots(self.id, op, 0, blocks);
 
         let running =
             Box::new(RunningRegion::new(self.id, self.name.clone(), self.extent, info, local.id, local_num));
@@ -199,8 +199,8 @@ impl DiskRegion {
         let bytes = match self.check_first_read(&running, result, cx) {
             Ok(bytes) => bytes,
             Err(refusal) => {
-                cx.stack.close_device(self.id);
-                cx.stack.complete_store(request, Err(refusal));
+                cx.engine.close_device(self.id);
+                cx.engine.complete_store(request, Err(refusal));
                 return;
             }
         };
@@ -214,11 +214,11 @@ impl DiskRegion {
         if let Some(seq) = invalid_seq {
             running.log(DiskNote::SeqBeyond(seq), cx);
         }
-        cx.stack.pin(running.local_item);
+        cx.engine.pin(running.local_item);
 
         let outcome = running.tick(cx);
         if let Some(next) = running.next_beat {
-            cx.shared.timers.bring_forward(DiskTimer::StartupTick, next);
+            cx.shared.timers.bring_forward(DiskTimer::RegionTick, next);
         }
         self.state = RegionState::Running(running);
         self.after_cycle(outcome, cx);
@@ -231,7 +231,7 @@ impl DiskRegion {
         result: Result<&'a [u8], Errno>,
         cx: &mut DiskContext<'_>,
     ) -> Result<&'a [u8], Refusal> {
-        if cx.stack.nodes.local_node().is_none_or(|local| local.id != running.local_item) {
+        if cx.engine.nodes.local_node().is_none_or(|local| local.id != running.local_item) {
             return Err(Refusal::NoLocalNode);
         }
 
@@ -278,7 +278,7 @@ impl DiskRegion {
                 }
                 running.join_shared_tick(&mut cx.shared.timers);
                 if let Some(request) = running.dev_write.take() {
-                    cx.stack.complete_store(request, Ok(()));
+                    cx.engine.complete_store(request, Ok(()));
                 }
             }
             StartProgress::Unstable => {
@@ -290,7 +290,7 @@ impl DiskRegion {
 
         if self.removal_pending && !self.has_io_in_flight() {
             self.removal_pending = false;
-            cx.stack.resume_removal(self.id);
+            cx.engine.resume_removal(self.id);
             return;
         }
 
@@ -307,7 +307,7 @@ impl DiskRegion {
         if cx.shared.sets.quorum.contains(self.num) {
             return;
         }
-        if cx.stack.layer.fill_node_map(Some(self.id)) != cx.stack.layer.fill_node_map(None) {
+        if cx.engine.layer.fill_node_map(Some(self.id)) != cx.engine.layer.fill_node_map(None) {
             return;
         }
 
@@ -315,7 +315,7 @@ impl DiskRegion {
         self.log(DiskNote::QuorumDevice, cx);
 
         if !cx.shared.should_pin() {
-            cx.shared.unpin_all(&mut cx.stack);
+            cx.shared.unpin_all(&mut cx.engine);
         }
     }
 
@@ -338,19 +338,19 @@ impl DiskRegion {
                 request
             }
             RegionState::Populating { request, .. } => {
-                cx.stack.close_device(self.id);
+                cx.engine.close_device(self.id);
                 Some(request)
             }
             RegionState::Running(mut running) => {
                 running.mark_all_nodes_down(Cause::Stopped, cx);
-                cx.stack.unpin(running.local_item);
-                cx.stack.close_device(self.id);
+                cx.engine.unpin(running.local_item);
+                cx.engine.close_device(self.id);
                 running.dev_write
             }
         };
 
         if let Some(request) = request {
-            cx.stack.complete_store(request, Err(refusal));
+            cx.engine.complete_store(request, Err(refusal));
         }
     }
 
@@ -387,12 +387,12 @@ impl DiskRegion {
             // An rmdir was waiting for the heartbeat cycle. Let it proceed, because all regions are being
             // stopped anyway.
             self.removal_pending = false;
-            cx.stack.resume_removal(self.id);
+            cx.engine.resume_removal(self.id);
         }
 
         cx.shared.sets.remove(self.num);
         running.mark_all_nodes_down(Cause::Stopped, cx);
-        cx.stack.unpin(running.local_item);
+        cx.engine.unpin(running.local_item);
 
         let mut stopping = StoppingRegion {
             id: self.id,
@@ -409,7 +409,7 @@ impl DiskRegion {
             stopping.write_final_block(cx);
         }
         if let Some(request) = request {
-            cx.stack.block_rmdir(request);
+            cx.engine.block_rmdir(request);
         }
         Some(stopping)
     }
@@ -465,14 +465,14 @@ impl DiskRegion {
         }
 
         let local = running.local_num;
-        let live = cx.stack.layer.fill_node_map(None);
+        let live = cx.engine.layer.fill_node_map(None);
         let (note, step) = running.negotiation.on_hung_write(now, local, &live, timeout);
         if let Some(note) = note {
             running.log(note, cx);
         }
 
         let send = |message, to, cx: &mut DiskContext<'_>| {
-            cx.stack.send_message(self.id, to, MessageKind { message, key: self.key }, [local.get()].into());
+            cx.engine.send_message(self.id, to, MessageKind { message, key: self.key }, [local.get()].into());
         };
         match step {
             NegotiationStep::Wait => {}

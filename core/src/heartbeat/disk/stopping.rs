@@ -36,7 +36,7 @@ impl StoppingRegion {
 
         // Refresh the sequence number, because the block may have waited for an earlier request.
         self.block.seq = next_seq(self.block.seq, cx.now.unix);
-        cx.stack.write_slot(self.id, self.op, self.block.node.into(), self.block);
+        cx.engine.write_slot(self.id, self.op, self.block.node.into(), self.block);
     }
 
     /// Returns true if the completed request was the final write.
@@ -60,9 +60,9 @@ impl StoppingRegion {
             cx.log(&self.region, &self.device, DiskNote::BeatFailed(errno));
         }
 
-        cx.stack.close_device(self.id);
+        cx.engine.close_device(self.id);
         if let Some(request) = self.request {
-            cx.stack.complete_rmdir(request);
+            cx.engine.complete_rmdir(request);
         }
         true
     }

@@ -168,7 +168,7 @@ fn fast_path_requires_search_permission() {
     let target = served.mount.join("cluster/c/node/n1");
     let uses_fast_path = || {
         let (resolver, path) = (served.resolver(), target.to_str().unwrap().as_bytes());
-        resolver.within(other.caller, path, &Tree).is_some()
+        resolver.resolve_in_mount(other.caller, path, &Tree).is_some()
     };
     for _ in 0..2 {
         assert_eq!((uses_fast_path(), other.resolve(&served, &target)), (true, Ok(N1)));
@@ -227,7 +227,7 @@ fn unprivileged_daemon_enters_only_world_searchable_directories() {
         let walk = move || {
             // SAFETY: the raw system call changes only this thread, which exits at the end of the closure.
             assert_eq!(unsafe { libc::syscall(libc::SYS_setresuid, UID + 7, UID + 7, UID + 7) }, 0);
-            resolver.everywhere(caller, &path, &Tree).map_err(|unresolved| unresolved.failure)
+            resolver.resolve_blocking(caller, &path, &Tree).map_err(|unresolved| unresolved.failure)
         };
         std::thread::scope(|scope| scope.spawn(walk).join().unwrap())
     };
@@ -260,7 +260,8 @@ fn caller_hidden_by_hidepid_is_not_reported_as_exited() {
         scope.spawn(|| {
             // SAFETY: the raw system call changes only this thread, which exits at the end of the closure.
             assert_eq!(unsafe { libc::syscall(libc::SYS_setresuid, UID + 7, UID + 7, UID + 7) }, 0);
-            let resolve = |caller| resolver.within(caller, b"cluster", &Tree).unwrap().unwrap_err().failure;
+            let resolve =
+                |caller| resolver.resolve_in_mount(caller, b"cluster", &Tree).unwrap().unwrap_err().failure;
             assert_eq!(resolve(other.caller), Failure::CallerHidden);
             assert_eq!(resolve(dead), Failure::CallerGone);
         });

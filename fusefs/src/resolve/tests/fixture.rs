@@ -66,8 +66,8 @@ impl Resolver {
         target: &[u8],
         inside: &(dyn Inside + Sync),
     ) -> Resolution {
-        let fast = self.within(caller, target, inside);
-        let walk = || self.everywhere(caller, target, inside);
+        let fast = self.resolve_in_mount(caller, target, inside);
+        let walk = || self.resolve_blocking(caller, target, inside);
         // Assuming other credentials is permanent for a thread, so use a temporary thread.
         let slow = if Some(self.credentials(caller)) == Credentials::current(&self.proc) {
             walk()

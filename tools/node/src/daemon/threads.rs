@@ -180,7 +180,7 @@ pub(crate) fn install_panic_hook() {
 
 fn fence_after_panic(panic: &PanicHookInfo<'_>) -> ! {
     // Arm the fence deadline before composing the message, because allocating memory could block.
-    fence::arm_deadline();
+    fence::arm_exit_deadline();
     let payload = panic.payload();
     let message = payload.downcast_ref::<&str>().copied();
     let message = message.or_else(|| payload.downcast_ref::<String>().map(String::as_str)).unwrap_or("?");

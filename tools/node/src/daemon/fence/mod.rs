@@ -16,7 +16,7 @@ pub use action::FenceAction;
 pub(crate) use action::PreparedAction;
 pub use exit::STATUS;
 pub(crate) use exit::{
-    FenceHook, arm_deadline, block_if_fencing, fatal_signals, prepare, register, self_fence,
+    FenceHook, arm_exit_deadline, block_if_fencing, fatal_signals, prepare, register, self_fence,
     self_fence_with_volume_in_use,
 };
 pub(crate) use identity::{IdentityUpdater, Names, NodeIdentity};

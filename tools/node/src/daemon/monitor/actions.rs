@@ -42,11 +42,11 @@ impl LockedState {
                         }
                     }
                     Some(Action::Changed { view, request, change }) => {
-                        let through = match (request, &current) {
-                            (Some(request), Some(call)) if call.request == request => call.through,
+                        let source_mount = match (request, &current) {
+                            (Some(request), Some(call)) if call.request == request => call.source_mount,
                             _ => request.and_then(|request| self.mount_of(request)),
                         };
-                        self.notify_mounts(view, through, &change);
+                        self.notify_mounts(view, source_mount, &change);
                     }
                     Some(action) => {
                         if let Some(failure) = self.run_action(action, monitor) {
@@ -66,17 +66,17 @@ impl LockedState {
     /// The view of the mount through which a pending call came.
     fn mount_of(&self, request: RequestId) -> Option<View> {
         match self.pending.get(&request)? {
-            PendingRequest::Call(through, _) => *through,
+            PendingRequest::Call(source_mount, _) => *source_mount,
             PendingRequest::Registration(..) => None,
         }
     }
 
     /// Notifies each mount of `view` that the tree has changed. If a call through a mount caused the change,
-    /// `through` is the view of that mount.
-    fn notify_mounts(&self, view: View, through: Option<View>, change: &Change) {
+    /// `source_mount` is the view of that mount.
+    fn notify_mounts(&self, view: View, source_mount: Option<View>, change: &Change) {
         let mounts = || self.views.iter().filter(|(mounted, _)| *mounted == view);
         // If the tree has several mounts, the originating mount is unknown.
-        let via_mount = through == Some(view) && mounts().count() == 1;
+        let via_mount = source_mount == Some(view) && mounts().count() == 1;
         for (_, mounted) in mounts() {
             mounted.changed(change, via_mount);
         }

@@ -138,7 +138,7 @@ enum PendingRequest {
 /// becomes a [`PendingRequest`].
 struct CurrentCall<'a> {
     request: RequestId,
-    through: Option<View>,
+    source_mount: Option<View>,
     responder: &'a mut dyn Responder,
 }
 
@@ -207,16 +207,16 @@ impl Monitor {
         self.enter(|state, _| state.engine.show(view, item, attribute))
     }
 
-    /// Submits a call on a tree. `through` is the view of the mount that the call came through, if any.
+    /// Submits a call on a tree. `source_mount` is the view of the mount that the call came through, if any.
     pub(crate) fn request(
         &self,
-        through: Option<View>,
+        source_mount: Option<View>,
         view: View,
         caller: Caller,
         op: Op<'_>,
         respond: Respond,
     ) {
-        self.submit(through, view, caller, op, &mut Some(respond));
+        self.submit(source_mount, view, caller, op, &mut Some(respond));
     }
 
     #[inline]
@@ -234,7 +234,7 @@ impl Monitor {
 
     fn submit(
         &self,
-        through: Option<View>,
+        source_mount: Option<View>,
         view: View,
         caller: Caller,
         op: Op<'_>,
@@ -243,14 +243,14 @@ impl Monitor {
         // FUSE does not let signals interrupt the caller. So while a call through a mount is blocked, the
         // calling process is polled for pending signals.
         let interrupt_on = match op {
-            _ if through.is_none() || caller.pid == 0 => None,
+            _ if source_mount.is_none() || caller.pid == 0 => None,
             Op::Store { .. } => Some(InterruptOn::AnySignal),
             Op::Rmdir { .. } => Some(InterruptOn::Death),
             _ => None,
         };
         let is_logged = self.traces
             || self.logs_directories
-                && through.is_some()
+                && source_mount.is_some()
                 && matches!(op, Op::Mkdir { .. } | Op::Rmdir { .. });
         let traced = if is_logged { TracedCaller::of(caller, &op) } else { None };
 
@@ -259,7 +259,7 @@ impl Monitor {
             let mut wrapped;
             let responder = if traced.is_some() || matches!(op, Op::Show { .. }) {
                 let mut respond =
-                    self.forward_pid_read(&state.engine, through, view, caller, &op, responder.defer());
+                    self.forward_pid_read(&state.engine, source_mount, view, caller, &op, responder.defer());
                 if let Some(traced) = traced {
                     respond = call_tracing::traced(self, &state.engine, view, traced, &op, respond);
                 }
@@ -271,15 +271,15 @@ impl Monitor {
 
             let request = state.new_request_id();
             state.engine.handle(now, Input::Tree { request, caller, view, op });
-            let mut current = Some(CurrentCall { request, through, responder });
+            let mut current = Some(CurrentCall { request, source_mount, responder });
             state.run_actions(self, &mut current);
 
             if let Some(blocked) = current {
-                state.pending.insert(request, PendingRequest::Call(through, blocked.responder.defer()));
+                state.pending.insert(request, PendingRequest::Call(source_mount, blocked.responder.defer()));
                 if let Some(on) = interrupt_on {
                     self.callers.add(request, caller.pid, on);
                 }
-                self.track(|activity| activity.call_blocked(request, through.is_some()));
+                self.track(|activity| activity.call_blocked(request, source_mount.is_some()));
             }
             self.end_input(state);
         });
@@ -291,7 +291,7 @@ impl Monitor {
     fn forward_pid_read(
         &self,
         engine: &Engine,
-        through: Option<View>,
+        source_mount: Option<View>,
         view: View,
         caller: Caller,
         op: &Op<'_>,
@@ -301,7 +301,7 @@ impl Monitor {
             Op::Show { item, attribute } if self.is_task_pid(engine, view, item, attribute) => {
                 let disks = Arc::clone(&self.disks);
                 Box::new(move |result| match result {
-                    Ok(Answer::Text(text)) if !text.is_empty() && through.is_some() => {
+                    Ok(Answer::Text(text)) if !text.is_empty() && source_mount.is_some() => {
                         disks.read_pid(item, caller.pid, respond);
                     }
                     other => respond(other),

@@ -76,7 +76,7 @@ extern "C" fn on_fatal_signal(signal: libc::c_int, info: *const libc::siginfo_t,
         return;
     }
 
-    super::arm_deadline();
+    super::arm_exit_deadline();
     RECEIVED_SIGNAL.store(signal.unsigned_abs(), Ordering::SeqCst);
     let _ = futex::wake(&RECEIVED_SIGNAL, futex::Flags::PRIVATE, 1);
     if code == libc::SI_USER {

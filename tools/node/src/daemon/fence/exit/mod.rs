@@ -118,7 +118,7 @@ pub(crate) fn block_if_fencing() {
 /// no destructors run. Writes the reason as one line. Any thread may call this, whether or not it holds the
 /// monitor's lock.
 pub(crate) fn self_fence(why: impl fmt::Display) -> ! {
-    arm_deadline();
+    arm_exit_deadline();
     if FENCING.swap(true, Ordering::SeqCst) {
         // Another thread is carrying out a fence, or this thread has failed in the middle of one.
         block_if_fencing();
@@ -186,7 +186,7 @@ pub(super) fn is_volume_in_use() -> bool {
 
 /// Starts the countdown that terminates the process within [`FENCE_DEADLINE`]. Safe to call in a signal
 /// handler. A second call does not restart the countdown.
-pub(crate) fn arm_deadline() {
+pub(crate) fn arm_exit_deadline() {
     if ARMED.swap(1, Ordering::SeqCst) == 0 {
         // This wakeup cannot be lost. If the deadline thread is not waiting yet, it sees that `ARMED` is set
         // and does not wait.
