@@ -41,14 +41,15 @@
 //! - [`Refusal`], the error type, and its [`Errno`];
 //! - [`Status`] and the types in it, such as [`ClusterStatus`], [`RegionStatus`] and [`DiskPhase`];
 //! - [`heartbeat::Event`] and the types in it, which describe an up or down event;
-//! - [`heartbeat::Method`] and its argument types, for implementing a custom heartbeat method;
+//! - [`heartbeat::Method`], [`heartbeat::Context`] and the types in their signatures, for implementing a custom
+//!   heartbeat method;
 //! - [`View`], [`Name`], [`NodeNum`], [`NodeSet`], [`Instant`] and [`tree::Attr`], which the types above
 //!   share;
 //! - the modules [`ocfs2`] and [`membership`].
 //!
 //! Everything else is meant for drivers and may be extended: [`Engine`], [`Input`], [`Action`], [`Note`], and
-//! the requests and log records inside them. [`Refusal`] also gains variants. Code outside this workspace
-//! needs a `_` arm when it matches on these enums.
+//! the requests and log records inside them. [`Refusal`] and [`FenceReason`] also gain variants.
+//! Code outside this workspace needs a `_` arm when it matches on these enums.
 //!
 //! # Modules
 //!

@@ -88,6 +88,9 @@ pub trait Method: AsAny + Debug + Send {
     }
 
     /// Writes an attribute of `region`, or of the `heartbeat` directory if `region` is `None`.
+    ///
+    /// To keep the write pending, return [`Stored::Later`] and later call [`Context::complete_store`]. Only an
+    /// attribute that is declared as [`blocking`](crate::tree::Attribute::blocking) may do that.
     fn store(
         &mut self,
         cx: Context<'_>,

@@ -26,7 +26,7 @@ pub(super) enum DiskTimer {
     /// The shared tick, at which all steady regions start a heartbeat cycle. It is stopped while no region is
     /// steady.
     Tick,
-    /// Drives the heartbeats of starting regions, which do not use the shared tick yet. It may fire early.
+    /// Drives the regions that still have their own schedule, which includes all starting ones. It may fire early.
     RegionTick,
     /// Fires when the earliest write timeout expires. It may fire early.
     WriteTimeout,

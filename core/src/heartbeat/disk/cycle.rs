@@ -109,9 +109,9 @@ pub(super) struct RunningRegion {
     pub(super) next_beat: Option<Instant>,
     /// Whether the next heartbeat became due while the current cycle was still in progress.
     overdue: bool,
-    /// The start time of the last sample. A sample is a cycle that counts towards the dead threshold (see
-    /// [`tick`](Self::tick)). `counts_missed_heartbeats` says whether the current cycle is one.
+    /// The start time of the last cycle that counted towards the dead threshold.
     pub(super) last_counted_cycle: Option<Instant>,
+    /// Whether an unchanged slot counts towards the dead threshold in the current cycle. See [`tick`](Self::tick).
     counts_missed_heartbeats: bool,
     /// The successful cycles without a membership change that are still needed (`hr_steady_iterations`).
     pub(super) steady_cycles_left: u32,
