@@ -25,7 +25,7 @@ const DEFAULT_DEAD_THRESHOLD: u32 = 31;
 pub(super) enum DiskTimer {
     /// The shared tick, at which all steady regions start a heartbeat cycle. It is stopped while no region is
     /// steady.
-    Tick,
+    SharedTick,
     /// Drives the regions that still have their own schedule, which includes all starting ones. It may fire early.
     RegionTick,
     /// Fires when the earliest write timeout expires. It may fire early.

@@ -251,10 +251,10 @@ impl RunningRegion {
     /// heartbeat. In that case the region keeps its own schedule for one more heartbeat.
     pub(super) fn join_shared_tick(&mut self, timers: &mut Timers<TIMER_COUNT>) {
         let Some(next) = self.next_beat else { return };
-        if timers.get(DiskTimer::Tick).is_none() {
-            timers.set(DiskTimer::Tick, Some(next));
+        if timers.get(DiskTimer::SharedTick).is_none() {
+            timers.set(DiskTimer::SharedTick, Some(next));
         }
-        if timers.expired(DiskTimer::Tick, next) {
+        if timers.expired(DiskTimer::SharedTick, next) {
             self.next_beat = None;
         }
     }

@@ -441,13 +441,13 @@ impl Method for Disk {
 
     fn handle_timeout(&mut self, cx: Context<'_>) {
         let mut cx = DiskContext::new(&mut self.shared, cx);
-        let fenced = check_write_timeouts(&mut self.regions, &mut cx);
+        let fenced = fence_on_write_timeout(&mut self.regions, &mut cx);
         if fenced {
             return;
         }
 
         let now = cx.now.mono;
-        if cx.shared.timers.expired(DiskTimer::Tick, now) {
+        if cx.shared.timers.expired(DiskTimer::SharedTick, now) {
             run_shared_tick(&mut self.regions, &mut cx);
         }
         if cx.shared.timers.expired(DiskTimer::RegionTick, now) {
@@ -482,7 +482,7 @@ impl Method for Disk {
 
         // A write timeout may have expired while this process was paused. The node must then self-fence
         // before it writes anything.
-        let fenced = check_write_timeouts(&mut self.regions, &mut cx);
+        let fenced = fence_on_write_timeout(&mut self.regions, &mut cx);
         if fenced {
             return;
         }
@@ -575,7 +575,7 @@ fn run_shared_tick(regions: &mut Regions, cx: &mut DiskContext<'_>) {
     // silent node would be declared dead too early.
     let is_needed = regions.values().any(DiskRegion::uses_shared_tick);
     let next = is_needed.then(|| cx.now.mono.after(PERIOD));
-    cx.shared.timers.set(DiskTimer::Tick, next);
+    cx.shared.timers.set(DiskTimer::SharedTick, next);
 
     for region in regions.values_mut() {
         if region.uses_shared_tick() {
@@ -636,7 +636,7 @@ fn pin_all(regions: &Regions, shared: &mut SharedState, cx: &mut Context<'_>) {
 }
 
 /// Returns true if an expired write timeout fences this node.
-fn check_write_timeouts(regions: &mut Regions, cx: &mut DiskContext<'_>) -> bool {
+fn fence_on_write_timeout(regions: &mut Regions, cx: &mut DiskContext<'_>) -> bool {
     let now = cx.now.mono;
     if !cx.shared.timers.expired(DiskTimer::WriteTimeout, now) {
         return false;

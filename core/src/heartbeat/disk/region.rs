@@ -182,7 +182,7 @@ impl DiskRegion {
             }
             RegionState::Running(running) => {
                 if let Some(outcome) = running.handle_completion(op, result, cx) {
-                    self.after_cycle(outcome, cx);
+                    self.after_cycle_step(outcome, cx);
                 }
             }
             RegionState::Populating { .. } | RegionState::Idle | RegionState::Opening { .. } => {}
@@ -221,7 +221,7 @@ impl DiskRegion {
             cx.shared.timers.bring_forward(DiskTimer::RegionTick, next);
         }
         self.state = RegionState::Running(running);
-        self.after_cycle(outcome, cx);
+        self.after_cycle_step(outcome, cx);
     }
 
     /// Returns the contents of all slots, unless the read failed or the local node has changed meanwhile.
@@ -251,12 +251,12 @@ impl DiskRegion {
         if running.is_steady() {
             running.join_shared_tick(&mut cx.shared.timers);
         }
-        self.after_cycle(outcome, cx);
+        self.after_cycle_step(outcome, cx);
     }
 
     /// Acts on the outcome of a step of the heartbeat cycle. Then continues an rmdir or a heartbeat that was
     /// waiting for the cycle to finish.
-    fn after_cycle(&mut self, outcome: CycleOutcome, cx: &mut DiskContext<'_>) {
+    fn after_cycle_step(&mut self, outcome: CycleOutcome, cx: &mut DiskContext<'_>) {
         let RegionState::Running(running) = &mut self.state else {
             debug_assert!(false, "only a running region has heartbeat cycles");
             return;
@@ -297,7 +297,7 @@ impl DiskRegion {
         if let RegionState::Running(running) = &mut self.state {
             if running.is_cycle_overdue() {
                 let outcome = running.tick(cx);
-                self.after_cycle(outcome, cx);
+                self.after_cycle_step(outcome, cx);
             }
         }
     }

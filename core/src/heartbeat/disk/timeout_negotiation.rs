@@ -61,16 +61,16 @@ impl Negotiation {
         self.next
     }
 
-    /// Resets the negotiation because the write timeout was restarted. The new timeout runs from `from` to
+    /// Resets the negotiation because the write timeout was restarted. The new timeout runs from `start` to
     /// `deadline`.
     ///
     /// Returns the time at which to start negotiating, which is halfway between `now` and `deadline`.
-    /// Measuring from `from` instead would make a slow write count as hung right after it has completed.
-    pub(super) fn restart(&mut self, now: Instant, from: Instant, deadline: Instant) -> Instant {
-        let half = now.after(deadline.since(now) / 2).max(from.after(MIN_HANG_TIME));
-        self.next = Some(half);
+    /// Measuring from `start` instead would make a slow write count as hung right after it has completed.
+    pub(super) fn restart(&mut self, now: Instant, start: Instant, deadline: Instant) -> Instant {
+        let negotiate_at = now.after(deadline.since(now) / 2).max(start.after(MIN_HANG_TIME));
+        self.next = Some(negotiate_at);
         self.requesters = NodeSet::EMPTY;
-        half
+        negotiate_at
     }
 
     /// Returns true if the next step is due, and then disarms its timer.

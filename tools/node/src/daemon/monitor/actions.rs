@@ -31,7 +31,7 @@ impl LockedState {
                 // moving the large `Action` value into `run_action`.
                 let action = self.engine.poll_action();
                 if let Some(action) = &action {
-                    monitor.track(|activity| activity.before_action(action));
+                    monitor.record_fast_clock_activity(|activity| activity.before_action(action));
                 }
                 match action {
                     None => break,

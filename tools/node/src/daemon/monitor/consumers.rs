@@ -113,7 +113,7 @@ impl Monitor {
     /// Also releases the consumer's pins. After this returns, the consumer gets no more events.
     pub(crate) fn unsubscribe(&self, consumer: ConsumerId) {
         let gone = self.enter(|state, now| {
-            self.track(|activity| activity.consumer_done(consumer));
+            self.record_fast_clock_activity(|activity| activity.consumer_done(consumer));
             state.engine.handle(now, Input::Unsubscribe(consumer));
             state.consumers.remove(&consumer)
         });
@@ -133,7 +133,7 @@ impl Monitor {
     /// Acknowledges an event on behalf of a consumer.
     pub(crate) fn delivered(&self, consumer: ConsumerId, event: u64) {
         self.enter(|state, now| {
-            self.track(|activity| activity.consumer_done(consumer));
+            self.record_fast_clock_activity(|activity| activity.consumer_done(consumer));
             state.engine.handle(now, Input::Delivered { consumer, event });
         });
     }

@@ -279,7 +279,9 @@ impl Monitor {
                 if let Some(on) = interrupt_on {
                     self.callers.add(request, caller.pid, on);
                 }
-                self.track(|activity| activity.call_blocked(request, source_mount.is_some()));
+                self.record_fast_clock_activity(|activity| {
+                    activity.call_blocked(request, source_mount.is_some())
+                });
             }
             self.end_input(state);
         });
@@ -343,7 +345,7 @@ impl Monitor {
 
     /// Main function of the thread that skips time on a fast clock while calls through a mount are blocked.
     pub(crate) fn skip_for_blocked_calls(&self) {
-        self.track(Activity::skip_for_blocked_calls);
+        self.record_fast_clock_activity(Activity::skip_for_blocked_calls);
     }
 
     /// The node's fast clock, if it has one.
@@ -352,7 +354,7 @@ impl Monitor {
     }
 
     /// Calls `record` if the node has a fast clock.
-    fn track(&self, record: impl FnOnce(&Activity)) {
+    fn record_fast_clock_activity(&self, record: impl FnOnce(&Activity)) {
         if let Some(activity) = &self.activity {
             record(activity);
         }
@@ -484,7 +486,7 @@ impl Monitor {
 impl DiskEvents for Monitor {
     fn disk_event(&self, disk: ItemId, result: DiskResult<'_>) {
         self.enter(|state, now| {
-            self.track(|activity| activity.disk_request_done(disk));
+            self.record_fast_clock_activity(|activity| activity.disk_request_done(disk));
             state.engine.handle(now, Input::Disk(disk, result));
         });
     }

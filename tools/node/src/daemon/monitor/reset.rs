@@ -40,7 +40,7 @@ impl Monitor {
         self.enter(|state, now| {
             state.resetting = None;
             for (id, consumer) in std::mem::take(&mut state.consumers) {
-                self.track(|activity| activity.consumer_done(id));
+                self.record_fast_clock_activity(|activity| activity.consumer_done(id));
                 consumer.close(CloseReason::Reset);
             }
             self.disks.restore_faults();

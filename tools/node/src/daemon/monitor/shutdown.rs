@@ -67,7 +67,7 @@ impl Monitor {
         self.sockets.stop();
         self.callers.stop();
         self.timer.stop();
-        self.track(Activity::leave);
+        self.record_fast_clock_activity(Activity::leave);
         written
     }
 
@@ -101,7 +101,7 @@ impl LockedState {
         }
         if !monitor.stopped.is_set() {
             self.stop(monitor);
-            monitor.track(Activity::leave);
+            monitor.record_fast_clock_activity(Activity::leave);
             if let Some((handle, reason)) = monitor.stop_on_fence.as_ref().zip(monitor.fenced.get()) {
                 handle.stop(format!("fenced: {reason}"));
             }
