@@ -22,7 +22,8 @@ use crate::tree::{ItemType, Stored};
 ///
 /// The engine calls these functions, and the method acts through their [`Context`]. No function may block. Only
 /// [`name`](Self::name), [`make_region`](Self::make_region) and [`drop_region`](Self::drop_region) are required. Unless
-/// its description says otherwise, a function does nothing by default.
+/// its description says otherwise, a function does nothing by default, and fails if it returns a [`Result`]. For an
+/// error of its own, a method picks the [`Refusal`] with the right errno, or [`Refusal::System`].
 ///
 /// To add a method, implement this trait and list it in [`methods`](super::methods), or pass it to
 /// [`Engine::new`](crate::Engine::new). `core/tests/methods/observer.rs` is an example that reads a shared disk.
@@ -187,7 +188,7 @@ pub trait Method: AsAny + Debug + Send {
     // Stopping
 
     /// Stops all regions cleanly, because the local node was cleared, or for a shutdown or reset. Their directories
-    /// remain.
+    /// remain. A method that stops tracking nodes must report them as down.
     fn stop_all(&mut self, cx: Context<'_>) {}
 
     /// Whether any region is still stopping. A shutdown or reset waits until none is.

@@ -4,8 +4,9 @@
 //! the lock and passes the input to the engine. It then executes the resulting actions in order, and releases
 //! the lock. All events thus have one total order, and no request has to pass through another thread.
 //!
-//! Nothing blocks under the lock. Replies are written to /dev/fuse or to a channel, events go to a channel,
-//! and log lines go to a queue. Code that runs under the lock must not call into the monitor again.
+//! Nothing blocks under the lock, except for a self-fence, which ends the process. Replies are written to
+//! /dev/fuse or to a channel, events go to a channel, and log lines go to a queue.
+//! Code that runs under the lock must not call into the monitor again.
 
 mod actions;
 mod call_faults;
