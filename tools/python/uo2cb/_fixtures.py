@@ -71,7 +71,8 @@ def _manage(request: pytest.FixtureRequest, start: Callable[[], _T]) -> _T:
 
 def _new_node(request: pytest.FixtureRequest, directory: Path, options: list[str]) -> Node:
     __tracebackhide__ = True
-    if reset_node := request.node.stash.get(_RESET_NODE, None):
+    reset_node: SurroundingNode | None = request.node.stash.get(_RESET_NODE, None)
+    if reset_node is not None:
         reset_node._apply_options(options)
         request.node.stash[_RESET_NODE] = None
         return reset_node
