@@ -55,12 +55,20 @@ impl TempDir {
     /// process is killed, [`abandoned`](Self::abandoned) finds the directory.
     pub fn create_marked(parent: &Path, prefix: &str) -> io::Result<Self> {
         let mut new = Self::create(parent, prefix)?;
+        if let Err(error) = new.mark() {
+            // Unlike a recursive removal, rmdir(2) also works if this process has run out of descriptors.
+            new.remove_on_drop = std::fs::remove_dir(new.path()).is_err();
+            return Err(error);
+        }
+        Ok(new)
+    }
+
+    fn mark(&mut self) -> io::Result<()> {
         // Lock first, because a directory with a marker and no lock is abandoned.
-        new.lock = Some(lock(&new.dir)?);
+        self.lock = Some(lock(&self.dir)?);
 
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL;
-        new.dir.open_file(MARKER_FILE.as_ref(), flags)?.write_all(marker_text(&new.dir).as_bytes())?;
-        Ok(new)
+        self.dir.open_file(MARKER_FILE.as_ref(), flags)?.write_all(marker_text(&self.dir).as_bytes())
     }
 
     /// Takes over this user's directories in `parent` that [`create_marked`](Self::create_marked) has made with
@@ -123,13 +131,9 @@ impl TempDir {
         self.dir.unlink(MARKER_FILE.as_ref(), AtFlags::empty())?;
         self.parent.unlink(name, AtFlags::REMOVEDIR)
     }
-}
 
-impl Drop for TempDir {
-    fn drop(&mut self) {
-        if !self.remove_on_drop {
-            return;
-        }
+    /// Removes the directory now, as dropping it would.
+    pub fn remove_or_warn(&mut self) {
         let Err(error) = self.remove() else { return };
 
         // A later process removes a marked directory, unless the user has to clear something out of the way first.
@@ -137,6 +141,14 @@ impl Drop for TempDir {
         let needs_user = matches!(error.kind(), ResourceBusy | PermissionDenied | Other);
         if needs_user || !is_marked {
             warn(&format!("cannot remove a temporary directory: {error}"));
+        }
+    }
+}
+
+impl Drop for TempDir {
+    fn drop(&mut self) {
+        if self.remove_on_drop {
+            self.remove_or_warn();
         }
     }
 }

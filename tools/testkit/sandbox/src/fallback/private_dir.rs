@@ -12,7 +12,6 @@ use rustix::fs::{FlockOperation, StatVfsMountFlags, flock, statvfs};
 use rustix::process::geteuid;
 use uo2cb_node::mountpoint;
 use uo2cb_sys::dir_tree::{self, MARKER_FILE, TempDir};
-use uo2cb_sys::error::warn;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::shadow_socket::{SOCKET, Tree};
 use uo2cb_tracer::semaphores;
@@ -155,12 +154,7 @@ impl PrivateDir {
 impl Drop for PrivateDir {
     fn drop(&mut self) {
         release(self.path());
-        match self.dir.remove() {
-            // A killed process is still writing there. The next command tries again.
-            Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {}
-            Err(error) => warn(&format!("cannot remove the fallback's files: {error}")),
-            Ok(()) => {}
-        }
+        self.dir.remove_or_warn();
 
         // This fails while other commands use the parent.
         if let Some(parent) = self.path().parent() {
@@ -181,7 +175,8 @@ fn release(dir: &Path) {
 }
 
 /// Removes an abandoned directory that has no marker, because uo2cb 0.6.0 or earlier created it, or because its
-/// owner was killed at once. It must be empty, or hold a shadow or a command's emulated /proc.
+/// owner was killed before it wrote one.
+/// It must be empty, or hold a shadow or a command's emulated /proc.
 fn remove_unmarked(dir: &Path) -> io::Result<()> {
     let lock = File::options().read(true).custom_flags(libc::O_DIRECTORY | libc::O_NOFOLLOW).open(dir)?;
     if dir.file_name().is_none_or(|name| name.len() != RANDOM_NAME_LEN) || dir.join(MARKER_FILE).exists() {
