@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use nix::sys::signal::{SIGTSTP, SIGTTIN, SIGTTOU, SigSet};
 use nix::unistd::{getpgid, getpgrp};
+use parking_lot::Mutex;
 use rustix::process::{
     Pid, PidfdFlags, Signal, WaitStatus, kill_current_process_group, kill_process_group, pidfd_open,
     pidfd_send_signal, set_parent_process_death_signal, setpgid, setsid,
@@ -24,6 +25,10 @@ use uo2cb_sys::error::CommandError;
 use uo2cb_sys::process_tree::has_exited;
 
 use crate::config::sandbox_error;
+
+/// Held while the command and its process groups are being killed. The command's death wakes the supervisor's main
+/// thread, which must not exit before the groups have received SIGKILL too.
+static KILL_IN_PROGRESS: Mutex<()> = Mutex::new(());
 
 /// A message from the supervisor to the parent process, sent as one line of JSON.
 #[derive(Debug, Serialize, Deserialize)]
@@ -158,6 +163,8 @@ impl ParentLink {
         if let Err(fail) = result.map_err(CommandError::for_wrapper) {
             self.send(&Message::Ended(ExitReason::Failed(fail.code, fail.message)));
         }
+
+        let _guard = KILL_IN_PROGRESS.lock();
         std::process::exit(0)
     }
 }
@@ -195,6 +202,7 @@ impl Recipient {
     }
 
     fn kill(&self) {
+        let _guard = KILL_IN_PROGRESS.lock();
         if !has_exited(&self.pidfd, Duration::ZERO) {
             // The supervisor may die with its own group, so that group comes last.
             let _ = kill_process_group(self.pid, Signal::KILL);
