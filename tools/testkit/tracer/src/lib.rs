@@ -11,11 +11,11 @@
 //! The kernel keeps all descriptors and working directories, so fork(2), execve(2) and descriptor passing need no
 //! bookkeeping. The tracer is not a security boundary: it does not defend against a program that tries to evade it.
 
+#[cfg(target_arch = "x86_64")]
+mod ptrace;
 pub mod semaphores;
 #[cfg(not(target_arch = "x86_64"))]
 mod unsupported;
-#[cfg(target_arch = "x86_64")]
-mod x86_64;
 
 use std::io;
 use std::path::PathBuf;
@@ -23,10 +23,10 @@ use std::path::PathBuf;
 use uo2cb_sys::escape::strip_errno;
 use uo2cb_sys::shadow_socket::Tree;
 
+#[cfg(target_arch = "x86_64")]
+pub use ptrace::{Tracer, check_support};
 #[cfg(not(target_arch = "x86_64"))]
 pub use unsupported::{Tracer, check_support};
-#[cfg(target_arch = "x86_64")]
-pub use x86_64::{Tracer, check_support};
 
 /// If this path is redirected, uname(2) reads the host name from its file, and sethostname(2) writes it there.
 pub const HOSTNAME_FILE: &str = "/proc/sys/kernel/hostname";
