@@ -15,13 +15,14 @@ use uo2cb_sys::procfs::{STOP_SIGNALS, signal_bit};
 use uo2cb_sys::shadow_socket::{Call, Connection, Reply, Request, Success, Target};
 
 use super::action::{Action, Args, Completion, Correction, Failure, Rewrite};
+use super::cpu::{NO_CALL, Registers};
 use super::intercept::Intercepted;
 use super::lookup::Lookup;
 use super::mount_table::MountTable;
 use super::path_map::PathMap;
 use super::signals::{self, SignalState};
 use super::syscall_table::Syscall;
-use super::tracee::{self, Registers, Resume, Status, Tracee};
+use super::tracee::{Resume, Status, Tracee};
 use super::{filter, shadow_calls, spawn, syscall_table};
 use crate::{Config, Error, Trees};
 
@@ -33,8 +34,6 @@ const MOUNT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const CANCEL_TIMEOUT: Duration = Duration::from_millis(250);
 /// A scratch area holds two paths.
 const SCRATCH_BYTES: u64 = 2 * libc::PATH_MAX as u64;
-/// The length of the `syscall` instruction.
-const SYSCALL_BYTES: u64 = 2;
 
 /// The unused scratch areas of one address space. A rewritten path needs memory in the thread's process. The space
 /// below the stack pointer will not do, because the stacks of a Go program are too small.
@@ -267,14 +266,9 @@ impl Tracer {
 
     /// Restarts the thread's call if it has been interrupted, because only the tracing has woken the thread.
     fn undo_interruption(&mut self, tracee: Tracee) {
-        let Some(registers) =
-            tracee.registers().filter(|registers| signals::is_interrupted(tracee, registers))
-        else {
-            return;
-        };
+        let Some(registers) = self.thread(tracee).signals.interrupted_call(tracee) else { return };
         // In a mount, EINTR and a short count come from the node.
-        if !self.intercepted(tracee, tracee::args(&registers)).is_on_mount(registers.orig_rax as libc::c_long)
-        {
+        if !self.intercepted(tracee, registers.args()).is_on_mount(registers.number()) {
             self.thread(tracee).signals.restart(tracee, registers);
         }
     }
@@ -297,12 +291,12 @@ impl Tracer {
 
     /// Lets a new thread reuse the scratch areas of its creator, if the two share their memory.
     fn share_scratch_pool(&mut self, parent: Tracee) {
-        let (Some(child), Some(registers)) = (parent.event_thread(), parent.registers()) else { return };
-        let flags = match registers.orig_rax as libc::c_long {
-            libc::SYS_vfork => libc::CLONE_VM as u64,
-            libc::SYS_clone => registers.rdi,
-            libc::SYS_clone3 => parent.read_words(registers.rdi, 1).map_or(0, |words| words[0]),
-            _ => 0,
+        let (Some(child), Some(registers)) = (parent.event_thread(), Registers::get(parent)) else { return };
+        let flags = match registers.number() {
+            libc::SYS_clone => registers.args()[0],
+            libc::SYS_clone3 => parent.read_words(registers.args()[0], 1).map_or(0, |words| words[0]),
+            // Only vfork(2) remains.
+            _ => libc::CLONE_VM as u64,
         };
         // A child that has already been seen may have called execve(2) or exited since then.
         if flags & libc::CLONE_VM as u64 == 0 || !child.send(0) {
@@ -316,16 +310,16 @@ impl Tracer {
     }
 
     fn handle_call(&mut self, tracee: Tracee) -> Result<(), Error> {
-        let Some(registers) = tracee.registers() else { return Ok(()) };
+        let Some(registers) = Registers::get(tracee) else { return Ok(()) };
         // The command's own seccomp filter can cause a stop at any call.
-        let Some(call) = syscall_table::describe(registers.orig_rax as libc::c_long) else {
+        let Some(call) = syscall_table::describe(registers.number()) else {
             self.resume(tracee, 0);
             return Ok(());
         };
         if let Syscall::Wait(_) = call {
             self.thread(tracee).signals.start_wait();
         }
-        let action = self.intercepted(tracee, tracee::args(&registers)).decide(call);
+        let action = self.intercepted(tracee, registers.args()).decide(call);
 
         // Reserve the scratch area before asking the node, because a restarted call would ask twice.
         let needs_scratch = match &action {
@@ -347,12 +341,11 @@ impl Tracer {
             return true;
         }
 
-        let mut registers = Registers { orig_rax: libc::SYS_mmap as u64, ..*saved };
         let protection = (libc::PROT_READ | libc::PROT_WRITE) as u64;
         let flags = (libc::MAP_PRIVATE | libc::MAP_ANONYMOUS) as u64;
-        tracee::set_args(&mut registers, [0, SCRATCH_BYTES, protection, flags, u64::MAX, 0]);
+        let args = [0, SCRATCH_BYTES, protection, flags, u64::MAX, 0];
         thread.injected = Some((Injected::Scratch, *saved));
-        tracee.set_registers(&registers);
+        saved.with_number(libc::SYS_mmap).with_args(args).set(tracee);
         self.resume(tracee, 0);
         false
     }
@@ -369,7 +362,7 @@ impl Tracer {
                 self.thread(tracee).signals.block_ignored(tracee);
                 None
             }
-            Ok(Action::Return(value)) => Some(value),
+            Ok(Action::Return(value)) => Some(value as i64),
             Ok(Action::Rewrite(rewrite)) => match self.start_rewritten(tracee, &registers, rewrite) {
                 Ok(()) => return Ok(()),
                 Err(failure) => return self.perform(tracee, registers, Err(failure)),
@@ -377,16 +370,15 @@ impl Tracer {
             Ok(Action::Ask(target, call, completion)) => {
                 return self.ask(Waiting { tracee, registers, completion }, target, call);
             }
-            Err(Failure::Errno(errno)) => Some(-i64::from(errno.raw_os_error()) as u64),
+            Err(Failure::Errno(errno)) => Some(-i64::from(errno.raw_os_error())),
             // The entries of a thread that has just been killed are unreadable too.
-            Err(Failure::Unreadable) if tracee.registers().is_none() => return Ok(()),
+            Err(Failure::Unreadable) if Registers::get(tracee).is_none() => return Ok(()),
             Err(Failure::Unreadable) => return Err(Error::Unreadable(tracee.0)),
         };
 
         self.thread(tracee).release_scratch();
         if let Some(result) = result {
-            // The call number -1 makes the kernel skip the call.
-            tracee.set_registers(&Registers { orig_rax: u64::MAX, rax: result, ..registers });
+            registers.with_number(NO_CALL).with_result(result).set(tracee);
         }
         self.resume(tracee, 0);
         Ok(())
@@ -399,7 +391,7 @@ impl Tracer {
         rewrite: Rewrite,
     ) -> Result<(), Failure> {
         let thread = self.thread(tracee);
-        let mut args = tracee::args(saved);
+        let mut args = saved.args();
         for (index, value) in rewrite.values {
             args[index] = value;
         }
@@ -411,11 +403,8 @@ impl Tracer {
             tracee.write(args[index], &data)?;
         }
 
-        let mut registers = *saved;
-        registers.orig_rax = rewrite.number.map_or(saved.orig_rax, |number| number as u64);
-        tracee::set_args(&mut registers, args);
         thread.injected = Some((Injected::Rewritten(rewrite.on_success), *saved));
-        tracee.set_registers(&registers);
+        saved.with_number(rewrite.number.unwrap_or(saved.number())).with_args(args).set(tracee);
         self.resume(tracee, 0);
         Ok(())
     }
@@ -424,25 +413,26 @@ impl Tracer {
     fn restore_registers(&mut self, tracee: Tracee) {
         let thread = self.thread(tracee);
         thread.release_scratch();
-        if let (Some((injected, mut registers)), Some(current)) = (thread.injected.take(), tracee.registers())
-        {
-            registers.rax = current.rax;
-            match injected {
-                _ if (current.rax as i64) < 0 => {}
-                Injected::Scratch => {
-                    thread.pool.borrow_mut().push(current.rax);
-                    registers.rax = registers.orig_rax;
-                    registers.rip -= SYSCALL_BYTES;
-                }
-                Injected::Rewritten(Some(Correction::FileSystemType { buffer, magic })) => {
-                    // The kernel has just written to this address.
-                    let _ = tracee.write(buffer, &magic.to_ne_bytes());
-                }
-                Injected::Rewritten(Some(Correction::Return(value))) => registers.rax = value,
-                Injected::Rewritten(None) => {}
+        let Some((injected, saved)) = thread.injected.take() else { return };
+        let Some(result) = Registers::get(tracee).map(|current| current.result()) else { return };
+
+        let mut registers = saved.with_result(result);
+        match injected {
+            _ if result < 0 => {}
+            Injected::Scratch => {
+                thread.pool.borrow_mut().push(result as u64);
+                registers = saved.rewound();
             }
-            tracee.set_registers(&registers);
+            Injected::Rewritten(Some(Correction::FileSystemType { buffer, magic })) => {
+                // The kernel has just written to this address.
+                let _ = tracee.write(buffer, &magic.to_ne_bytes());
+            }
+            Injected::Rewritten(Some(Correction::Return(value))) => {
+                registers = saved.with_result(value as i64)
+            }
+            Injected::Rewritten(None) => {}
         }
+        registers.set(tracee);
     }
 
     fn ask(&mut self, waiting: Waiting, target: Target, call: Call) -> Result<(), Error> {
@@ -531,12 +521,13 @@ impl Tracer {
             (Ok(Success::Open(name)), Completion::Open { flags }) => {
                 let path = [self.map.open_dir.as_deref().unwrap_or_default(), name.as_bytes()].join(&b'/');
                 let flags = flags & !(libc::O_CREAT | libc::O_EXCL | libc::O_TRUNC);
+                // The path is absolute, so the kernel ignores the first argument.
                 let open = Rewrite {
-                    number: Some(libc::SYS_open),
-                    values: vec![(1, flags as u64)],
+                    number: Some(libc::SYS_openat),
+                    values: vec![(2, flags as u64)],
                     ..Rewrite::default()
                 };
-                Ok(Action::Rewrite(open.with_path(0, &path)))
+                Ok(Action::Rewrite(open.with_path(1, &path)))
             }
             (Ok(_), _) => Err(Errno::IO.into()),
         };

@@ -4,9 +4,9 @@ use std::io;
 
 use libc::{BPF_JEQ, BPF_JGT, BPF_JSET, c_long, sock_filter};
 
-use super::syscall_table::{LAST_KNOWN, Syscall, describe};
+use super::cpu::AUDIT_ARCH;
+use super::syscall_table::{LAST_KNOWN, Syscall, Timeout, Wait, describe};
 
-const AUDIT_ARCH_X86_64: u32 = 0xc000_003e;
 /// Offsets in `struct seccomp_data`.
 const NUMBER_OFFSET: u32 = 0;
 const ARCH_OFFSET: u32 = 4;
@@ -15,11 +15,13 @@ const ARGS_OFFSET: u32 = 16;
 /// If only some uses of a call matter, returns the index of the argument that tells them apart, a comparison, and
 /// the operands that select a use.
 fn condition(number: c_long) -> Option<(u32, u32, &'static [u32])> {
+    if let Some(Syscall::Wait(Wait { timeout: Timeout::Milliseconds(index), .. })) = describe(number) {
+        return Some((index as u32, BPF_JSET, &[u32::MAX]));
+    }
     match number {
         libc::SYS_mmap => Some((3, BPF_JSET, &[libc::MAP_SHARED as u32])),
         libc::SYS_ioctl => Some((1, BPF_JEQ, &[libc::FICLONE as u32, libc::FICLONERANGE as u32])),
         libc::SYS_prctl => Some((0, BPF_JEQ, &[libc::PR_SET_DUMPABLE as u32])),
-        libc::SYS_epoll_wait | libc::SYS_epoll_pwait => Some((3, BPF_JSET, &[u32::MAX])),
         libc::SYS_sendto => Some((5, BPF_JSET, &[u32::MAX])),
         _ => None,
     }
@@ -30,7 +32,7 @@ pub(super) fn compile(has_shadow: bool) -> Vec<sock_filter> {
     // The calls of a 32-bit program have other numbers, and would reach the host's files.
     let mut program = vec![
         load(ARCH_OFFSET),
-        jump(BPF_JEQ, AUDIT_ARCH_X86_64, 1, 0),
+        jump(BPF_JEQ, AUDIT_ARCH, 1, 0),
         ret(libc::SECCOMP_RET_KILL_PROCESS),
         load(NUMBER_OFFSET),
         jump(BPF_JGT, LAST_KNOWN as u32, 0, 1),

@@ -8,6 +8,7 @@ use rustix::io::Errno;
 use uo2cb_sys::shadow_socket::Tree;
 
 use super::action::{Action, Args, Correction, Failure, Rewrite};
+use super::cpu::LEGACY_READS;
 use super::lookup::{Entry, Found, Lookup, Place, is_in_process_dir};
 use super::mount_table::MountTable;
 use super::shadow_calls::{self, ShadowCall};
@@ -71,14 +72,16 @@ impl Intercepted<'_> {
 
     /// Whether the call with this number is about a tree that is mounted.
     pub(super) fn is_on_mount(&self, number: libc::c_long) -> bool {
-        use libc::{SYS_getdents, SYS_getdents64, SYS_pread64, SYS_preadv, SYS_preadv2, SYS_read, SYS_readv};
-        let reads = [SYS_read, SYS_readv, SYS_pread64, SYS_preadv, SYS_preadv2, SYS_getdents, SYS_getdents64];
+        use libc::{SYS_getdents64, SYS_pread64, SYS_preadv, SYS_preadv2, SYS_read, SYS_readv};
+        let reads = [SYS_read, SYS_readv, SYS_pread64, SYS_preadv, SYS_preadv2, SYS_getdents64];
 
         let found = match describe(number) {
             Some(Syscall::File(_, file) | Syscall::Link(_, file) | Syscall::Rename(_, file, _)) => {
                 self.find(file)
             }
-            _ if reads.contains(&number) => self.lookup.descriptor(self.args[0] as i32),
+            _ if reads.contains(&number) || LEGACY_READS.contains(&number) => {
+                self.lookup.descriptor(self.args[0] as i32)
+            }
             _ => return false,
         };
         matches!(found, Ok(Found { place: Place::Mounted(_), .. }))

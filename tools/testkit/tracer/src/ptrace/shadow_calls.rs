@@ -6,6 +6,7 @@ use rustix::io::Errno;
 use uo2cb_sys::shadow_socket::{Call, Changes, MAX_WRITE_BYTES, Metadata, Target, Time, Tree};
 
 use super::action::{Action, Completion, Failure};
+use super::cpu::{self, pair};
 use super::intercept::Intercepted;
 use super::lookup::{Ending, Entry, Found, Place};
 use super::syscall_table::{Offset, Operation};
@@ -332,7 +333,6 @@ pub(super) fn encode(metadata: &Metadata, is_statx: bool) -> Vec<u8> {
     const BLOCK_BYTES: u64 = 4096;
     let Metadata { device: (major, minor), inode, mode, links, uid, gid, size, atime, mtime, ctime } =
         *metadata;
-    let pair = |low: u32, high: u32| u64::from(low) | u64::from(high) << 32;
     let times =
         |times: &[Time]| times.iter().flat_map(|time| [time.0 as u64, time.1 as u64]).collect::<Vec<_>>();
 
@@ -349,8 +349,9 @@ pub(super) fn encode(metadata: &Metadata, is_statx: bool) -> Vec<u8> {
         words.extend([0, pair(major, minor)]);
         words.resize(size_of::<libc::statx>() / 8, 0);
     } else {
-        words.extend([rustix::fs::makedev(major, minor), inode, links.into(), pair(mode, uid), gid.into()]);
-        words.extend([0, size, BLOCK_BYTES, 0]);
+        words.extend([rustix::fs::makedev(major, minor), inode]);
+        words.extend(cpu::stat_words(metadata));
+        words.extend([size, BLOCK_BYTES, 0]);
         words.extend(times(&[atime, mtime, ctime]));
         words.resize(size_of::<libc::stat>() / 8, 0);
     }

@@ -10,18 +10,13 @@
 
 use std::time::{Duration, Instant};
 
-use libc::{c_int, c_long, siginfo_t};
+use libc::{c_int, siginfo_t};
 
+use super::cpu::{ERESTARTNOHAND, ERESTARTSYS, NO_CALL, Registers};
 use super::syscall_table::{Syscall, Timeout, Wait, describe};
-use super::tracee::{self, Registers, Tracee};
+use super::tracee::Tracee;
 
 const EINTR: i64 = -libc::EINTR as i64;
-/// The kernel's internal results. After the first, `SA_RESTART` decides whether a call is restarted. After the second,
-/// it is restarted if no handler runs.
-const ERESTARTSYS: i64 = -512;
-const ERESTARTNOHAND: i64 = -514;
-/// With this call number, neither the kernel nor the tracer restarts the call.
-const NO_CALL: u64 = u64::MAX;
 
 /// The tracer's changes to the signals of one thread.
 #[derive(Default)]
@@ -48,18 +43,18 @@ enum Restart {
 }
 
 fn wait_of(registers: &Registers) -> Option<Wait> {
-    match describe(registers.orig_rax as c_long)? {
+    match describe(registers.number())? {
         Syscall::Wait(wait) => Some(wait),
         _ => None,
     }
 }
 
 /// Whether a signal may have ended the thread's last call early, and the kernel would not correct that.
-pub(super) fn is_interrupted(tracee: Tracee, registers: &Registers) -> bool {
-    let [fd, _, count, flags, address, _] = tracee::args(registers);
-    let result = registers.rax as i64;
-    let is_short = result > 0 && registers.rax < count;
-    match registers.orig_rax as c_long {
+fn is_interrupted(tracee: Tracee, registers: &Registers) -> bool {
+    let [fd, _, count, flags, address, _] = registers.args();
+    let result = registers.result();
+    let is_short = result > 0 && result.unsigned_abs() < count;
+    match registers.number() {
         // close(2) has released the descriptor in any case.
         ..0 | libc::SYS_close => false,
         _ if result == EINTR => true,
@@ -120,17 +115,22 @@ impl SignalState {
         }
     }
 
-    /// Makes the thread repeat an [interrupted](is_interrupted) call, unless its timeout has expired.
+    /// At a signal stop, returns the call that the thread is leaving, if it is [interrupted](is_interrupted).
+    pub(super) fn interrupted_call(&self, tracee: Tracee) -> Option<Registers> {
+        Registers::get_at_signal_stop(tracee).filter(|registers| is_interrupted(tracee, registers))
+    }
+
+    /// Makes the thread repeat an interrupted call, unless its timeout has expired.
     pub(super) fn restart(&mut self, tracee: Tracee, registers: Registers) {
         if let Some(wait) = wait_of(&registers).filter(|wait| self.has_expired(*wait, tracee, &registers)) {
-            return tracee.set_registers(&Registers { rax: wait.timeout_result as u64, ..registers });
+            return registers.with_result(wait.timeout_result).set_at_signal_stop(tracee);
         }
         self.restart = Restart::Pending(registers);
-        tracee.set_registers(&Registers { rax: ERESTARTNOHAND as u64, ..registers });
+        registers.with_result(ERESTARTNOHAND).set_at_signal_stop(tracee);
     }
 
     fn has_expired(&self, wait: Wait, tracee: Tracee, registers: &Registers) -> bool {
-        let args = tracee::args(registers);
+        let args = registers.args();
         let timeout = match wait.timeout {
             Timeout::Milliseconds(index) => u64::try_from(args[index] as i32).ok().map(Duration::from_millis),
             Timeout::Timespec(index) => {
@@ -152,13 +152,13 @@ impl SignalState {
     pub(super) fn keep_interruption(&mut self, tracee: Tracee) {
         let registers = match std::mem::take(&mut self.restart) {
             Restart::Pending(registers) => Some(registers),
-            _ => tracee.registers().filter(|registers| is_interrupted(tracee, registers)),
+            _ => self.interrupted_call(tracee),
         };
-        let Some(mut registers) = registers else { return };
-        if registers.rax as i64 != ERESTARTSYS {
-            registers.orig_rax = NO_CALL;
+        match registers {
+            Some(registers) if registers.result() == ERESTARTSYS => registers.set_at_signal_stop(tracee),
+            Some(registers) => registers.with_number(NO_CALL).set_at_signal_stop(tracee),
+            None => {}
         }
-        tracee.set_registers(&registers);
     }
 
     /// Handles the entry to a restarted call, or the exit from any call.
@@ -178,33 +178,33 @@ impl SignalState {
         if wait_of(&first).is_none() {
             self.block_ignored(tracee);
         }
-        if let (1.., Some(registers)) = (first.rax as i64, tracee.registers()) {
-            // Skip the bytes that have been transferred.
-            tracee.set_registers(&Registers {
-                rsi: first.rsi + first.rax,
-                rdx: first.rdx - first.rax,
-                ..registers
-            });
+        if let (Ok(transferred @ 1..), Some(registers)) =
+            (u64::try_from(first.result()), Registers::get(tracee))
+        {
+            let mut args = first.args();
+            args[1] += transferred;
+            args[2] -= transferred;
+            registers.with_args(args).set(tracee);
         }
     }
 
     fn exit_again(&mut self, tracee: Tracee, first: Registers) {
-        let Some(mut registers) = tracee.registers() else { return };
-        let result = registers.rax as i64;
-        if result == EINTR && wait_of(&first).is_none() && first.orig_rax != libc::SYS_semop as u64 {
+        let Some(mut registers) = Registers::get(tracee) else { return };
+        let result = registers.result();
+        if result == EINTR && wait_of(&first).is_none() && first.number() != libc::SYS_semop {
             self.restart = Restart::InterruptedAgain;
         }
 
-        if first.rax as i64 > 0 {
-            registers = Registers { rax: first.rax + result.max(0) as u64, ..first };
+        if first.result() > 0 {
+            registers = first.with_result(first.result() + result.max(0));
             if result <= 0 && result != EINTR && result != ERESTARTSYS {
-                registers.orig_rax = NO_CALL;
+                registers = registers.with_number(NO_CALL);
             }
-        } else if first.orig_rax == libc::SYS_connect as u64 && result == -i64::from(libc::EALREADY) {
+        } else if first.number() == libc::SYS_connect && result == -i64::from(libc::EALREADY) {
             // The timeout has expired, and the first call would have reported it in this way.
-            registers.rax = -libc::EINPROGRESS as u64;
+            registers = registers.with_result(-i64::from(libc::EINPROGRESS));
         }
-        tracee.set_registers(&registers);
+        registers.set(tracee);
     }
 
     /// Moves a signal to this thread.

@@ -2,10 +2,12 @@
 
 use libc::c_long;
 
+use super::cpu::{self, SYS_IO_PGETEVENTS, SYS_RENAMEAT};
+
 /// The newest call that this table knows, mseal(2). A newer call may take a path, so it fails with ENOSYS.
 pub(super) const LAST_KNOWN: c_long = 462;
 /// The libc crate lacks these numbers.
-const SYS_IO_PGETEVENTS: c_long = 333;
+const SYS_FCHMODAT2: c_long = 452;
 const SYS_STATMOUNT: c_long = 457;
 const SYS_LISTMOUNT: c_long = 458;
 
@@ -27,6 +29,17 @@ pub(super) struct Operand {
     pub(super) follow: Follow,
     /// Flags such as `AT_SYMLINK_NOFOLLOW` and `AT_EMPTY_PATH`.
     pub(super) flags: Option<usize>,
+}
+
+impl Operand {
+    pub(super) fn path(index: usize, follow: Follow) -> Self {
+        Self { fd: None, path: Some(index), follow, flags: None }
+    }
+
+    /// A directory's descriptor, followed by a path.
+    pub(super) fn at(index: usize, follow: Follow) -> Self {
+        Self { fd: Some(index), ..Self::path(index + 1, follow) }
+    }
 }
 
 /// What a call does with its file.
@@ -134,8 +147,8 @@ pub(super) fn describe(number: c_long) -> Option<Syscall> {
     use Operation::*;
     use Timeout::{Milliseconds, Timespec};
 
-    let path = |index, follow| Operand { fd: None, path: Some(index), follow, flags: None };
-    let at = |index, follow| Operand { fd: Some(index), ..path(index + 1, follow) };
+    let path = Operand::path;
+    let at = Operand::at;
     let at_with_flags = |flags| Operand { flags: Some(flags), ..at(0, Always) };
     let fd = |index| Operand { fd: Some(index), path: None, follow: Always, flags: None };
     let wait = |timeout, errno: i32, mask| {
@@ -143,45 +156,30 @@ pub(super) fn describe(number: c_long) -> Option<Syscall> {
     };
 
     let (operation, operand) = match number {
-        libc::SYS_open => (Open { flags: 1 }, path(0, Always)),
         libc::SYS_openat => (Open { flags: 2 }, at(0, Always)),
-        libc::SYS_creat => (Creat, path(0, Always)),
 
-        libc::SYS_stat => (Stat { buffer: 1 }, path(0, Always)),
-        libc::SYS_lstat => (Stat { buffer: 1 }, path(0, OnlyWithSlash)),
         libc::SYS_fstat => (Stat { buffer: 1 }, fd(0)),
         libc::SYS_newfstatat => (Stat { buffer: 2 }, at_with_flags(3)),
         libc::SYS_statx => (Statx, at_with_flags(2)),
         libc::SYS_statfs => (Statfs, path(0, Always)),
         libc::SYS_fstatfs => (Statfs, fd(0)),
-        libc::SYS_readlink => (Readlink { buffer: 1 }, path(0, OnlyWithSlash)),
         libc::SYS_readlinkat => (Readlink { buffer: 2 }, at(0, OnlyWithSlash)),
 
-        libc::SYS_access | libc::SYS_chdir | libc::SYS_execve | libc::SYS_listxattr => {
-            (Inspect, path(0, Always))
-        }
+        libc::SYS_chdir | libc::SYS_execve | libc::SYS_listxattr => (Inspect, path(0, Always)),
         libc::SYS_llistxattr => (Inspect, path(0, OnlyWithSlash)),
         libc::SYS_faccessat => (Inspect, at(0, Always)),
         libc::SYS_faccessat2 => (Inspect, at_with_flags(3)),
         libc::SYS_execveat => (Inspect, at_with_flags(4)),
         libc::SYS_inotify_add_watch => (Inspect, path(1, Always)),
 
-        libc::SYS_mkdir => (Mkdir, path(0, Never)),
         libc::SYS_mkdirat => (Mkdir, at(0, Never)),
-        libc::SYS_rmdir => (Rmdir, path(0, Never)),
-        libc::SYS_unlink => (Unlink, path(0, Never)),
         libc::SYS_unlinkat => (UnlinkAt, at(0, Never)),
-        libc::SYS_symlink => (Symlink, path(1, Never)),
         libc::SYS_symlinkat => (Symlink, at(1, Never)),
-        libc::SYS_mknod => (Mknod { mode: 1 }, path(0, Never)),
         libc::SYS_mknodat => (Mknod { mode: 2 }, at(0, Never)),
 
-        libc::SYS_chmod => (Chmod { mode: 1 }, path(0, Always)),
         libc::SYS_fchmod => (Chmod { mode: 1 }, fd(0)),
         libc::SYS_fchmodat => (Chmod { mode: 2 }, at(0, Always)),
-        libc::SYS_fchmodat2 => (Chmod { mode: 2 }, at_with_flags(3)),
-        libc::SYS_chown => (Chown { uid: 1 }, path(0, Always)),
-        libc::SYS_lchown => (Chown { uid: 1 }, path(0, OnlyWithSlash)),
+        SYS_FCHMODAT2 => (Chmod { mode: 2 }, at_with_flags(3)),
         libc::SYS_fchown => (Chown { uid: 1 }, fd(0)),
         libc::SYS_fchownat => (Chown { uid: 2 }, at_with_flags(4)),
         libc::SYS_truncate => (Truncate, path(0, Always)),
@@ -202,28 +200,22 @@ pub(super) fn describe(number: c_long) -> Option<Syscall> {
         libc::SYS_fallocate | libc::SYS_ioctl | libc::SYS_fsetxattr | libc::SYS_fremovexattr => {
             (Refused(libc::EOPNOTSUPP), fd(0))
         }
-        libc::SYS_getxattr
-        | libc::SYS_setxattr
-        | libc::SYS_removexattr
-        | libc::SYS_utime
-        | libc::SYS_utimes => (Refused(libc::EOPNOTSUPP), path(0, Always)),
+        libc::SYS_getxattr | libc::SYS_setxattr | libc::SYS_removexattr => {
+            (Refused(libc::EOPNOTSUPP), path(0, Always))
+        }
         libc::SYS_lgetxattr | libc::SYS_lsetxattr | libc::SYS_lremovexattr => {
             (Refused(libc::EOPNOTSUPP), path(0, OnlyWithSlash))
         }
-        libc::SYS_futimesat => (Refused(libc::EOPNOTSUPP), at(0, Always)),
         libc::SYS_name_to_handle_at => {
             (Refused(libc::EOPNOTSUPP), Operand { flags: Some(4), ..at(0, OnlyWithSlash) })
         }
 
-        libc::SYS_link => return Some(Syscall::Link(path(0, OnlyWithSlash), path(1, Never))),
         libc::SYS_linkat => {
             return Some(Syscall::Link(Operand { flags: Some(4), ..at(0, OnlyWithSlash) }, at(2, Never)));
         }
-        libc::SYS_rename => return Some(Syscall::Rename(path(0, Never), path(1, Never), None)),
-        libc::SYS_renameat => return Some(Syscall::Rename(at(0, Never), at(2, Never), None)),
+        SYS_RENAMEAT => return Some(Syscall::Rename(at(0, Never), at(2, Never), None)),
         libc::SYS_renameat2 => return Some(Syscall::Rename(at(0, Never), at(2, Never), Some(4))),
 
-        libc::SYS_epoll_wait => return wait(Milliseconds(3), 0, None),
         libc::SYS_epoll_pwait => return wait(Milliseconds(3), 0, Some(4)),
         libc::SYS_epoll_pwait2 => return wait(Timespec(3), 0, Some(4)),
         libc::SYS_io_getevents => return wait(Timespec(4), 0, None),
@@ -247,7 +239,7 @@ pub(super) fn describe(number: c_long) -> Option<Syscall> {
             return Some(Syscall::Denied(libc::ENOSYS));
         }
         libc::SYS_chroot | libc::SYS_pivot_root => return Some(Syscall::Denied(libc::EPERM)),
-        _ => return None,
+        _ => return cpu::describe_legacy(number),
     };
     Some(Syscall::File(operation, operand))
 }

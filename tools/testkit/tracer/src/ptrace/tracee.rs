@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
-use libc::{c_int, c_long, siginfo_t, user_regs_struct};
+use libc::{c_int, c_long, siginfo_t};
 use nix::sys::ptrace;
 use nix::unistd::Pid;
 use rustix::io::Errno;
@@ -34,32 +34,14 @@ pub(super) struct Status {
     pub(super) is_uninterruptible: bool,
 }
 
-pub(super) type Registers = user_regs_struct;
-
-pub(super) fn args(registers: &Registers) -> Args {
-    [registers.rdi, registers.rsi, registers.rdx, registers.r10, registers.r8, registers.r9]
-}
-
-pub(super) fn set_args(registers: &mut Registers, args: Args) {
-    [registers.rdi, registers.rsi, registers.rdx, registers.r10, registers.r8, registers.r9] = args;
-}
-
 /// A traced thread. SIGKILL can end a stop at any time, and waitpid(2) then reports the exit. The methods that
 /// change the thread therefore ignore errors.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Tracee(pub(super) libc::pid_t);
 
 impl Tracee {
-    fn pid(self) -> Pid {
+    pub(super) fn pid(self) -> Pid {
         Pid::from_raw(self.0)
-    }
-
-    pub(super) fn registers(self) -> Option<Registers> {
-        ptrace::getregs(self.pid()).ok()
-    }
-
-    pub(super) fn set_registers(self, registers: &Registers) {
-        let _ = ptrace::setregs(self.pid(), *registers);
     }
 
     /// Describes the signal that the thread is about to receive.
