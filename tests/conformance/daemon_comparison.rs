@@ -39,7 +39,6 @@ fn full_lists_match_the_newest_kernel() {
 }
 
 #[test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "unsupported: the ptrace fallback supports only x86_64")]
 fn the_fallback_matches_fuse() {
     run_as_mapped_root("conformance::the_fallback_matches_fuse", || compare_fallback(false));
 }

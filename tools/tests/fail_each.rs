@@ -343,7 +343,6 @@ fn modules_unloaded_and_trace_work() {
 }
 
 #[test]
-#[cfg(target_arch = "x86_64")]
 fn the_fallback_finds_the_same() {
     let tool = "#!/bin/sh\ntouch /run/busy; mkdir /sys/kernel/config/cluster/c && rm /run/busy\n";
     let Some(labs) = labs_with_tool(tool) else { return };
@@ -352,7 +351,6 @@ fn the_fallback_finds_the_same() {
 }
 
 #[test]
-#[cfg(target_arch = "x86_64")]
 fn the_fallback_stops_after_a_write_to_the_original_image() {
     let Some(labs) = labs_with_tool("#!/bin/sh\necho x >>disk; mkdir /sys/kernel/config/cluster/c\n") else {
         return;

@@ -1,6 +1,5 @@
 //! Tests of the ptrace fallback. These force it, so they run on any host. `restricted` has the tests in which uo2cb
 //! chooses the fallback by itself, and `comparison` those that compare it with the sandbox.
-#![cfg(target_arch = "x86_64")]
 
 mod comparison;
 mod restricted;

@@ -484,9 +484,7 @@ fn a_stopped_process_of_the_caller_is_not_disturbed() {
         until grep -q "^State:.T" /proc/$!/status; do sleep 0.01; done
         "$@"; grep -c "^State:.T" /proc/$!/status; kill -KILL $!' sh "$@""#;
     for policy in ["never", "force"] {
-        let is_possible =
-            if policy == "never" { can_run(User::Current) } else { cfg!(target_arch = "x86_64") };
-        if is_possible {
+        if policy == "force" || can_run(User::Current) {
             let (_env, mut run) = User::Current.command(&["--", "sleep", "0.1"]);
             assert_eq!(ok(&mut wrap_in_shell(script, run.env("UO2CB_FALLBACK", policy))), "1\n", "{policy}");
         }

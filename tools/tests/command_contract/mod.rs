@@ -96,13 +96,11 @@ fn rust_lab() {
 }
 
 #[test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "unsupported: the ptrace fallback supports only x86_64")]
 fn run_in_the_shadow_fallback() {
     compare(&Launcher::new(&TestEnv::new(), "run").with_variable("UO2CB_FALLBACK", "force"), &[]);
 }
 
 #[test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "unsupported: the ptrace fallback supports only x86_64")]
 fn lab_run_in_the_shadow_fallback() {
     let labs = Labs { env: TestEnv::new() };
     let mut up = labs.command("lab up --mode user --nodes 2");
@@ -145,11 +143,9 @@ fn a_killed_node_leaves_no_orphans() {
     assert_eq!(cases::orphans_of(&Launcher::new(&labs, "lab run 1"), kill_own_node), "signal 9, 0 orphans");
 
     let traced = Labs { env: TestEnv::new() };
-    if cfg!(target_arch = "x86_64") {
-        ok(traced.command("lab up --mode user --nodes 1").env("UO2CB_FALLBACK", "force"));
-        let launcher = Launcher::new(&traced, "lab run 1 --shared-namespaces");
-        assert_eq!(cases::orphans_of(&launcher, kill_own_node), "signal 9, 0 orphans");
-    }
+    ok(traced.command("lab up --mode user --nodes 1").env("UO2CB_FALLBACK", "force"));
+    let launcher = Launcher::new(&traced, "lab run 1 --shared-namespaces");
+    assert_eq!(cases::orphans_of(&launcher, kill_own_node), "signal 9, 0 orphans");
 }
 
 /// The first command is an ancestor of the sandbox that the node's commands share.

@@ -93,7 +93,6 @@ fn run() {
 }
 
 #[test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "unsupported: the ptrace fallback supports only x86_64")]
 fn run_in_the_shadow_fallback() {
     check(&TestEnv::new(), "UO2CB_FALLBACK=force", "run");
 }

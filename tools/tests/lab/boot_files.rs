@@ -69,7 +69,6 @@ fn edits_are_applied_in_a_sandbox() {
 }
 
 #[test]
-#[cfg(target_arch = "x86_64")]
 fn edits_are_applied_in_the_fallback() {
     let labs = Labs { env: TestEnv::new() };
     expect_exit(labs.command("lab up --nodes 2 --fast-clock").env("UO2CB_FALLBACK", "force"), 0);

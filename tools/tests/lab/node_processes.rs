@@ -30,7 +30,7 @@ fn command_does_not_start_without_its_watcher() {
 /// The supervisor cannot kill the commands if it is killed itself.
 #[test]
 fn a_sandboxed_command_does_not_outlive_the_supervisor() {
-    for fallback in ["never", "force"].into_iter().take(if cfg!(target_arch = "x86_64") { 2 } else { 1 }) {
+    for fallback in ["never", "force"] {
         let Some(labs) = Labs::with_namespaces(User::Current) else { return };
         let started = MarkedProcesses::new(&labs);
         ok(labs.command("lab up --mode user --nodes 1").env("UO2CB_FALLBACK", fallback));

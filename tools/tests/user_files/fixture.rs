@@ -42,9 +42,7 @@ impl Mode {
         if can_unshare && can_mount() {
             modes.push(Self::Sandbox);
         }
-        if cfg!(target_arch = "x86_64") {
-            modes.push(if can_unshare { Self::Fallback } else { Self::FallbackWithoutMounts });
-        }
+        modes.push(if can_unshare { Self::Fallback } else { Self::FallbackWithoutMounts });
         modes
     }
 }

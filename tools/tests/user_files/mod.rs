@@ -141,7 +141,6 @@ fn output_in_a_private_working_directory_causes_a_warning() {
 }
 
 #[test]
-#[cfg(target_arch = "x86_64")]
 fn the_fallback_resolves_the_paths_that_it_keeps_visible() {
     let env = TestEnv::new();
     let memory = tempfile::tempdir_in("/dev/shm").unwrap();

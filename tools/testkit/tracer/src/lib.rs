@@ -11,10 +11,10 @@
 //! The kernel keeps all descriptors and working directories, so fork(2), execve(2) and descriptor passing need no
 //! bookkeeping. The tracer is not a security boundary: it does not defend against a program that tries to evade it.
 
-#[cfg(target_arch = "x86_64")]
+#[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
 mod ptrace;
 pub mod semaphores;
-#[cfg(not(target_arch = "x86_64"))]
+#[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
 mod unsupported;
 
 use std::io;
@@ -23,9 +23,9 @@ use std::path::PathBuf;
 use uo2cb_sys::escape::strip_errno;
 use uo2cb_sys::shadow_socket::Tree;
 
-#[cfg(target_arch = "x86_64")]
+#[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
 pub use ptrace::{Tracer, check_support};
-#[cfg(not(target_arch = "x86_64"))]
+#[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
 pub use unsupported::{Tracer, check_support};
 
 /// If this path is redirected, uname(2) reads the host name from its file, and sethostname(2) writes it there.
@@ -69,7 +69,7 @@ impl Trees {
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The tracer has no code for this CPU.
-    #[error("the ptrace fallback supports only x86_64")]
+    #[error("the ptrace fallback supports only x86-64 and AArch64")]
     Architecture,
     /// The kernel refuses to trace a child.
     #[error(

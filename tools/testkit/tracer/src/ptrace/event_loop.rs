@@ -15,7 +15,7 @@ use uo2cb_sys::procfs::{STOP_SIGNALS, signal_bit};
 use uo2cb_sys::shadow_socket::{Call, Connection, Reply, Request, Success, Target};
 
 use super::action::{Action, Args, Completion, Correction, Failure, Rewrite};
-use super::cpu::{NO_CALL, Registers};
+use super::cpu::Registers;
 use super::intercept::Intercepted;
 use super::lookup::Lookup;
 use super::mount_table::MountTable;
@@ -316,8 +316,10 @@ impl Tracer {
             self.resume(tracee, 0);
             return Ok(());
         };
-        if let Syscall::Wait(_) = call {
-            self.thread(tracee).signals.start_wait();
+        match call {
+            Syscall::Wait(_) => self.thread(tracee).signals.start_wait(),
+            Syscall::SignalReturn => self.thread(tracee).signals.mark_result_final(),
+            _ => {}
         }
         let action = self.intercepted(tracee, registers.args()).decide(call);
 
@@ -378,7 +380,7 @@ impl Tracer {
 
         self.thread(tracee).release_scratch();
         if let Some(result) = result {
-            registers.with_number(NO_CALL).with_result(result).set(tracee);
+            self.thread(tracee).signals.finish_call(tracee, registers.with_result(result));
         }
         self.resume(tracee, 0);
         Ok(())

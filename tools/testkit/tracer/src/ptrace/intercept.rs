@@ -64,7 +64,7 @@ impl Intercepted<'_> {
             Syscall::SetDumpable if self.args[..2] == [libc::PR_SET_DUMPABLE as u64, 0] => {
                 Ok(Action::Return(0))
             }
-            Syscall::SetDumpable => Ok(Action::Continue),
+            Syscall::SetDumpable | Syscall::SignalReturn => Ok(Action::Continue),
             Syscall::IoSubmit => self.io_submit(),
             Syscall::Denied(errno) => Err(Errno::from_raw_os_error(errno).into()),
         }

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use libc::{c_int, siginfo_t};
 
-use super::cpu::{ERESTARTNOHAND, ERESTARTSYS, NO_CALL, Registers};
+use super::cpu::{ERESTARTNOHAND, ERESTARTSYS, KEEPS_CALL_NUMBER, NO_CALL, Registers};
 use super::syscall_table::{Syscall, Timeout, Wait, describe};
 use super::tracee::Tracee;
 
@@ -22,6 +22,9 @@ const EINTR: i64 = -libc::EINTR as i64;
 #[derive(Default)]
 pub(super) struct SignalState {
     restart: Restart,
+    /// Whether the result in the registers must stay as it is, until the thread enters its next call. Only a CPU
+    /// without [`KEEPS_CALL_NUMBER`] needs this. The others show it with the number [`NO_CALL`].
+    is_result_final: bool,
     /// The thread's own mask, while the ignored signals are blocked.
     saved_mask: Option<u64>,
     /// When the current [`Wait`] began, before any restart.
@@ -98,7 +101,20 @@ pub(super) fn is_for_main_thread(info: &siginfo_t, receiver: Tracee, main: Trace
 
 impl SignalState {
     pub(super) fn needs_syscall_stop(&self) -> bool {
-        self.saved_mask.is_some() || matches!(self.restart, Restart::Pending(_) | Restart::Running(_))
+        let is_restarting = matches!(self.restart, Restart::Pending(_) | Restart::Running(_));
+        is_restarting || self.saved_mask.is_some() || self.is_result_final
+    }
+
+    pub(super) fn mark_result_final(&mut self) {
+        self.is_result_final = !KEEPS_CALL_NUMBER;
+    }
+
+    /// Ends the call that the thread is entering or leaving with the result in `registers`, without any restart.
+    pub(super) fn finish_call(&mut self, tracee: Tracee, registers: Registers) {
+        if is_interrupted(tracee, &registers) {
+            self.mark_result_final();
+        }
+        registers.with_number(NO_CALL).set(tracee);
     }
 
     /// Blocks the ignored signals until the end of the call that the thread is entering.
@@ -117,6 +133,9 @@ impl SignalState {
 
     /// At a signal stop, returns the call that the thread is leaving, if it is [interrupted](is_interrupted).
     pub(super) fn interrupted_call(&self, tracee: Tracee) -> Option<Registers> {
+        if self.is_result_final || matches!(self.restart, Restart::Pending(_)) {
+            return None;
+        }
         Registers::get_at_signal_stop(tracee).filter(|registers| is_interrupted(tracee, registers))
     }
 
@@ -159,12 +178,16 @@ impl SignalState {
             Some(registers) => registers.with_number(NO_CALL).set_at_signal_stop(tracee),
             None => {}
         }
+        self.mark_result_final();
     }
 
-    /// Handles the entry to a restarted call, or the exit from any call.
+    /// Handles the entry to a call or the exit from it.
     pub(super) fn handle_syscall_stop(&mut self, tracee: Tracee) {
         if let Some(mask) = self.saved_mask.take() {
             tracee.set_signal_mask(mask);
+        }
+        if self.is_result_final && Registers::get(tracee).is_some_and(|registers| registers.is_entry()) {
+            self.is_result_final = false;
         }
         match std::mem::take(&mut self.restart) {
             Restart::Pending(first) => self.enter_again(tracee, first),
@@ -198,7 +221,7 @@ impl SignalState {
         if first.result() > 0 {
             registers = first.with_result(first.result() + result.max(0));
             if result <= 0 && result != EINTR && result != ERESTARTSYS {
-                registers = registers.with_number(NO_CALL);
+                return self.finish_call(tracee, registers);
             }
         } else if first.number() == libc::SYS_connect && result == -i64::from(libc::EALREADY) {
             // The timeout has expired, and the first call would have reported it in this way.

@@ -44,6 +44,7 @@ impl Operand {
 
 /// What a call does with its file.
 #[derive(Clone, Copy, Debug)]
+#[cfg_attr(not(target_arch = "x86_64"), expect(dead_code, reason = "some variants are for legacy calls"))]
 pub(super) enum Operation {
     /// The call changes nothing, and the kernel can answer it from the shadow.
     Inspect,
@@ -126,6 +127,8 @@ pub(super) enum Syscall {
     Semget,
     SetDumpable,
     IoSubmit,
+    /// rt_sigreturn(2), which restores the result of the call that the handler has interrupted.
+    SignalReturn,
     /// The call would bypass the tracer, so it always fails with this errno.
     Denied(i32),
 }
@@ -234,6 +237,7 @@ pub(super) fn describe(number: c_long) -> Option<Syscall> {
         libc::SYS_sethostname => return Some(Syscall::SetHostname),
         libc::SYS_semget => return Some(Syscall::Semget),
         libc::SYS_prctl => return Some(Syscall::SetDumpable),
+        libc::SYS_rt_sigreturn if !cpu::KEEPS_CALL_NUMBER => return Some(Syscall::SignalReturn),
         libc::SYS_io_submit => return Some(Syscall::IoSubmit),
         libc::SYS_openat2 | libc::SYS_io_uring_setup | SYS_IO_PGETEVENTS => {
             return Some(Syscall::Denied(libc::ENOSYS));

@@ -4,9 +4,13 @@
 //! result. The entry to a call, its exit and a seccomp stop use `get` and `set`. The stops on a thread's way back to
 //! user space, such as the stop for a signal, use `get_at_signal_stop` and `set_at_signal_stop`.
 
+#[cfg(target_arch = "aarch64")]
+mod aarch64;
 #[cfg(target_arch = "x86_64")]
 mod x86_64;
 
+#[cfg(target_arch = "aarch64")]
+pub(super) use aarch64::*;
 #[cfg(target_arch = "x86_64")]
 pub(super) use x86_64::*;
 
