@@ -175,7 +175,7 @@ fn start_session(
     // threads' descriptors.
     unsafe {
         unshare_unsafe(UnshareFlags::FILES)?;
-        libc::syscall(libc::SYS_close_range, 3 as libc::c_uint, libc::c_uint::MAX, 0 as libc::c_uint);
+        uo2cb_sys::close_range::close_from(3);
     }
     let directory = statx::open(CWD, path, OFlags::DIRECTORY)?;
     let fuse = syscall::attach_for_all_users(directory.as_fd(), MOUNT_SPEC)?;

@@ -15,6 +15,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process};
 use serde::{Deserialize, Serialize};
+use uo2cb_sys::close_range;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::hang_detection::{AdaptiveTimeout, WaitTarget};
 
@@ -22,8 +23,6 @@ use super::{Progress, json_line, parent_death, print_text};
 
 /// How long to wait for a daemon to become ready. The individual startup steps have shorter timeouts.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Without close_range(2), [`close_inherited`] handles the descriptors below this number.
-const FALLBACK_DESCRIPTOR_LIMIT: libc::c_int = 4096;
 
 /// A daemon that has started, with the message that it reports.
 pub struct Ready<T> {
@@ -244,16 +243,7 @@ pub fn is_peer_closed(other: impl AsFd) -> bool {
 /// caller's pipes open and its locks taken.
 pub fn close_inherited(command: &mut Command) -> &mut Command {
     let set_close_on_exec = || {
-        // SAFETY: close_range(2) takes no pointers. With this flag, it closes nothing before exec.
-        let result =
-            unsafe { libc::syscall(libc::SYS_close_range, 3, libc::c_uint::MAX, libc::CLOSE_RANGE_CLOEXEC) };
-        if result != 0 {
-            // The flag needs Linux 5.11, and seccomp filters may deny the call.
-            for fd in 3..FALLBACK_DESCRIPTOR_LIMIT {
-                // SAFETY: fcntl(2) takes no pointers here, and fails harmlessly if `fd` is not open.
-                unsafe { libc::fcntl(fd, libc::F_SETFD, libc::FD_CLOEXEC) };
-            }
-        }
+        close_range::close_on_exec_from(3);
         Ok(())
     };
     // SAFETY: between fork and exec, the closure only makes system calls.

@@ -12,6 +12,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod atomic_file;
+pub mod close_range;
 pub mod dir_tree;
 pub mod error;
 pub mod escape;

@@ -230,7 +230,7 @@ extern "C" fn child_main(context: *mut c_void) -> c_int {
         libc::dup2(context.program, PROGRAM_FD);
         // Close the inherited descriptors before execveat(2), which may hang on the program's disk. A hung
         // child must not keep the node's mounts and sockets open.
-        libc::syscall(libc::SYS_close_range, PROGRAM_FD + 1, libc::c_uint::MAX, 0);
+        uo2cb_sys::close_range::close_from(PROGRAM_FD + 1);
 
         let mut default: libc::sigaction = std::mem::zeroed();
         default.sa_sigaction = libc::SIG_DFL;

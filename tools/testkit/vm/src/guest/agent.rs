@@ -255,11 +255,8 @@ fn spawn(
         // SAFETY: this thread uses no descriptor of the shared table except `stdio`, and passes none to other threads.
         unsafe { unshare_unsafe(UnshareFlags::FILES) }?;
         dup2_stdin(stdio[0]).and(dup2_stdout(stdio[1])).and(dup2_stderr(stdio[2]))?;
-        // SAFETY: close_range(2) closes only this thread's copies of the descriptors. Before Linux 5.9 the
-        // call fails, and execve(2) closes the copies instead.
-        unsafe {
-            libc::syscall(libc::SYS_close_range, 3 as libc::c_uint, libc::c_uint::MAX, 0 as libc::c_uint)
-        };
+        // SAFETY: this closes only this thread's copies of the descriptors.
+        unsafe { uo2cb_sys::close_range::close_from(3) };
         let procs_file = cgroup.map(Cgroup::open_procs_file).transpose()?;
         let prepare = move || {
             setsid()?;
