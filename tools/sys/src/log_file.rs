@@ -1,15 +1,18 @@
 //! Opens a log file, and reopens it after log rotation.
 
-use std::fs::{File, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, fcntl_setfl, openat2};
-use rustix::io::Errno;
+use rustix::fs::{CWD, OFlags, fcntl_setfl};
+
+use crate::statx;
 
 /// Only the owner may read a new log file, because it may contain information that other users must not see.
 const MODE: u32 = 0o600;
+/// The kernel's limit for one path.
+const MAX_SYMLINKS: u32 = 40;
 
 /// Opens a file for appending, and creates it if it does not exist.
 pub fn open(path: &Path) -> io::Result<File> {
@@ -26,14 +29,26 @@ pub fn open(path: &Path) -> io::Result<File> {
 /// Returns `None` if the path is a magic link such as /dev/stdout, which cannot have been rotated. Opening it
 /// would be unsafe, because the descriptor behind the link may now refer to anything, even a shared disk.
 pub fn reopen(path: &Path) -> io::Result<Option<File>> {
-    let flags = OFlags::WRONLY | OFlags::APPEND | OFlags::CREATE | OFlags::CLOEXEC;
-    let flags = flags | OFlags::NONBLOCK | OFlags::NOCTTY;
-    match openat2(CWD, path, flags, Mode::from_raw_mode(MODE), ResolveFlags::NO_MAGICLINKS) {
-        Ok(file) => {
-            fcntl_setfl(&file, OFlags::APPEND)?;
-            Ok(Some(file.into()))
+    if has_magic_link(path, &mut { MAX_SYMLINKS }) { Ok(None) } else { open(path).map(Some) }
+}
+
+/// `RESOLVE_NO_MAGICLINKS` would do this, but openat2(2) needs Linux 5.6.
+fn has_magic_link(path: &Path, budget: &mut u32) -> bool {
+    for link in path.ancestors() {
+        let Ok(target) = fs::read_link(link) else { continue };
+        // /proc/self has no length either, but it is followed by its text.
+        let is_self = link.ends_with("self") || link.ends_with("thread-self");
+        let fd = statx::open(CWD, link, OFlags::NOFOLLOW);
+        if !is_self && fd.and_then(statx::is_magic_link) == Ok(true) {
+            return true;
         }
-        Err(Errno::LOOP) => Ok(None),
-        Err(errno) => Err(errno.into()),
+
+        // With too many symlinks, the caller's open(2) fails.
+        let Some(remaining) = budget.checked_sub(1) else { return false };
+        *budget = remaining;
+        if has_magic_link(&link.with_file_name(target), budget) {
+            return true;
+        }
     }
+    false
 }

@@ -2,7 +2,7 @@
 
 use std::os::fd::{AsFd, OwnedFd};
 
-use rustix::fs::{AtFlags, FileType, Mode, OFlags, ResolveFlags, Statx, StatxAttributes, StatxFlags};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, Statx, StatxAttributes, StatxFlags};
 use rustix::io::{self, Errno};
 use rustix::path::Arg;
 
@@ -131,15 +131,23 @@ impl Link {
             if matches!(name, b"self" | b"thread-self") && FileId::of(&dir)?.ino == PROC_ROOT {
                 return Ok(Self::Reader);
             }
-            let flags = OFlags::PATH | OFlags::CLOEXEC;
-            let resolve = ResolveFlags::NO_MAGICLINKS | ResolveFlags::NO_XDEV;
-            if rustix::fs::openat2(dir, name, flags, Mode::empty(), resolve).is_err_and(|e| e == Errno::LOOP)
-            {
+            if is_magic_link(&fd)? {
                 return Ok(Self::Object);
             }
         }
         Ok(Self::Text(rustix::fs::readlinkat(fd, c"", Vec::new())?.into_bytes()))
     }
+}
+
+/// Whether an `O_PATH` descriptor refers to a magic link. The ordinary symlinks in /proc have the mode 0777 and the
+/// length of their text. Magic links have another mode or no length.
+pub(crate) fn is_magic_link(fd: impl AsFd) -> io::Result<bool> {
+    if !is_proc(&fd)? {
+        return Ok(false);
+    }
+    let stat = rustix::fs::fstat(&fd)?;
+    let is_ordinary = stat.st_mode & 0o777 == 0o777 && stat.st_size > 0;
+    Ok(FileType::from_raw_mode(stat.st_mode).is_symlink() && !is_ordinary)
 }
 
 fn has(stat: &Statx, flag: StatxFlags) -> bool {
