@@ -37,8 +37,9 @@ const V6_1: KernelBehavior = KernelBehavior {
 const V6_1_191: KernelBehavior = KernelBehavior { can_set_local_again: true, ..V6_1 };
 const V6_13: KernelBehavior = KernelBehavior { order: Order::NewestLast, ..V6_1 };
 const V6_14: KernelBehavior = KernelBehavior { strict: true, ..V6_13 };
-const V7_2: KernelBehavior =
-    KernelBehavior { overflow: Overflow::Saturates, can_set_local_again: true, ..V6_14 };
+const V6_18_52: KernelBehavior = KernelBehavior { can_set_local_again: true, ..V6_14 };
+const V7_2: KernelBehavior = KernelBehavior { overflow: Overflow::Saturates, ..V6_14 };
+const V7_2_6: KernelBehavior = KernelBehavior { can_set_local_again: true, ..V7_2 };
 
 /// The kernel's behavior by release, oldest first. Each entry applies until the next one. A backport needs
 /// two entries: one for the stable release that got the change (6.1.191), and one that restores the old
@@ -47,10 +48,15 @@ const HISTORY: &[(Release, KernelBehavior)] = &[
     (Release::new(6, 1, 0), V6_1),
     (Release::new(6, 1, 191), V6_1_191),
     (Release::new(6, 2, 0), V6_1),
+    (Release::new(6, 6, 160), V6_1_191),
+    (Release::new(6, 7, 0), V6_1),
     (Release::new(6, 12, 110), V6_1_191),
     (Release::new(6, 13, 0), V6_13),
     (Release::new(6, 14, 0), V6_14),
+    (Release::new(6, 18, 52), V6_18_52),
+    (Release::new(6, 19, 0), V6_14),
     (Release::new(7, 2, 0), V7_2),
+    (Release::new(7, 2, 6), V7_2_6),
 ];
 
 /// The last known minor version of each major version.
@@ -163,13 +169,18 @@ mod tests {
             ("6.1.191", V6_1_191),
             ("6.1", V6_1_191),
             ("6.2", V6_1),
+            ("6.6.159", V6_1),
+            ("6.6", V6_1_191),
+            ("6.7", V6_1),
             ("6.12.109", V6_1),
             ("6.12", V6_1_191),
             ("6.13.0", V6_13),
-            ("6.18", V6_14),
+            ("6.18.51", V6_14),
+            ("6.18", V6_18_52),
             ("7.1", V6_14),
             ("7.2.0", V7_2),
-            ("7.3.4", V7_2),
+            ("7.2.6", V7_2_6),
+            ("7.3.4", V7_2_6),
         ] {
             assert_eq!(behavior(release), wanted, "{release}");
         }
