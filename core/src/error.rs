@@ -247,6 +247,8 @@ refusals! {
     // Others
     /// An unknown value written to a logmask file.
     BadMask: EINVAL, "a logmask value must be allow, deny or off";
+    /// /sys/o2cb/fence_method written with an unknown value.
+    BadGlobalFenceMethod: EINVAL, "/sys/o2cb/fence_method must be restart or panic";
     /// `cluster_stack` written with a value that is not four characters long.
     BadStackLabel: EINVAL, "cluster_stack must be four characters long";
     /// `cluster_stack` changed while the stack is in use.

@@ -30,6 +30,23 @@ fn sysfs_has_a_directory_for_old_tools() {
 }
 
 #[test]
+fn the_old_fence_method_file_applies_to_every_cluster() {
+    let mut harness = Harness::new();
+    let file = "o2cb/fence_method";
+    assert_eq!(harness.read_in(View::Sysfs, file), "restart\n");
+    assert_eq!(harness.write_in(View::Sysfs, file, "reset"), Err(Refusal::BadGlobalFenceMethod));
+
+    harness.write_in(View::Sysfs, file, "panic").unwrap();
+    harness.mkdir("cluster/c").unwrap();
+    assert_eq!(harness.read("cluster/c/fence_method"), "panic\n");
+
+    harness.write_in(View::Sysfs, file, "0\n").unwrap();
+    assert_eq!(harness.read("cluster/c/fence_method"), "reset\n");
+    harness.write("cluster/c/fence_method", "panic\n").unwrap();
+    assert_eq!(harness.read_in(View::Sysfs, file), "panic\n");
+}
+
+#[test]
 fn log_watched_logs_events_unless_denied() {
     for (log_watched, mask, expected) in
         [(false, "off", 0), (false, "allow", 1), (true, "off", 1), (true, "deny", 0)]

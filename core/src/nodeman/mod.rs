@@ -95,14 +95,14 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    fn new(id: ItemId, name: Name) -> Self {
+    fn new(id: ItemId, name: Name, fence_method: FenceMethod) -> Self {
         Self {
             id,
             name,
             idle_timeout_ms: 30_000,
             keepalive_delay_ms: 2_000,
             reconnect_delay_ms: 2_000,
-            fence_method: FenceMethod::default(),
+            fence_method,
             nodes: BTreeMap::new(),
             numbers: NodeSet::EMPTY,
             by_num: BTreeMap::new(),
@@ -168,11 +168,26 @@ pub struct NodeManager {
     /// while this is nonzero.
     connected_peers: u32,
     kernel: KernelBehavior,
+    /// The `fence_method` of a new cluster. Only /sys/o2cb/fence_method changes it.
+    initial_fence_method: FenceMethod,
 }
 
 impl NodeManager {
     pub(crate) fn new(kernel: KernelBehavior) -> Self {
         Self { kernel, ..Self::default() }
+    }
+
+    /// The fence method of the cluster, or of the next one.
+    pub(crate) fn fence_method(&self) -> FenceMethod {
+        self.cluster.as_ref().map_or(self.initial_fence_method, |cluster| cluster.fence_method)
+    }
+
+    /// Sets the fence method of the cluster and of all later ones.
+    pub(crate) fn set_global_fence_method(&mut self, method: FenceMethod) {
+        self.initial_fence_method = method;
+        if let Some(cluster) = &mut self.cluster {
+            cluster.fence_method = method;
+        }
     }
 
     /// The behavior of the emulated kernel version. Heartbeat methods also get it from here.
@@ -213,7 +228,7 @@ impl NodeManager {
         if self.cluster.is_some() {
             return Err(Refusal::SecondCluster);
         }
-        self.cluster = Some(Cluster::new(id, name.clone()));
+        self.cluster = Some(Cluster::new(id, name.clone(), self.initial_fence_method));
         Ok(())
     }
 

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use super::StackSubsystem;
 use crate::attr_text::{chomp, line};
 use crate::error::Refusal;
+use crate::fence::FenceMethod;
 use crate::ids::ItemId;
 use crate::logmask::Subject;
 use crate::time::Now;
@@ -25,6 +26,7 @@ files! {
         Mode = Attribute::read_write("heartbeat_mode"),
         AvailableModes = Attribute::read_only("heartbeat_available_modes"),
         InterfaceRevision = Attribute::read_only("interface_revision"),
+        FenceMethod = Attribute::read_write("fence_method"),
     }
 }
 
@@ -105,6 +107,10 @@ impl StackSubsystem<'_> {
                 OldO2cbFile::Mode => self.machines.heartbeat.show_active(out),
                 OldO2cbFile::AvailableModes => self.machines.heartbeat.show_available(out),
                 OldO2cbFile::InterfaceRevision => line(out, INTERFACE_REVISION),
+                OldO2cbFile::FenceMethod => match self.machines.nodes.fence_method() {
+                    FenceMethod::Reset => line(out, "restart"),
+                    FenceMethod::Panic => line(out, "panic"),
+                },
             },
             Directory::O2cb => line(out, INTERFACE_REVISION),
             Directory::Plain => return Err(Refusal::Gone),
@@ -112,7 +118,7 @@ impl StackSubsystem<'_> {
         Ok(())
     }
 
-    /// Of the files outside `logmask`, only `cluster_stack` and `heartbeat_mode` can be written.
+    /// Of the files outside `logmask`, only `cluster_stack`, `heartbeat_mode` and `fence_method` can be written.
     pub(super) fn store_sysfs(
         &mut self,
         kind: &'static ItemType,
@@ -121,10 +127,24 @@ impl StackSubsystem<'_> {
     ) -> Result<(), Refusal> {
         match Directory::of(kind).ok_or(Refusal::Gone)? {
             Directory::Logmask => self.machines.logmask.set(Subject::at(attribute)?, data),
-            Directory::OldO2cb => self.machines.select_method(data, self.effects),
+            Directory::OldO2cb => match OldO2cbFile::at(attribute)? {
+                OldO2cbFile::Mode => self.machines.select_method(data, self.effects),
+                OldO2cbFile::FenceMethod => self.store_fence_method(data),
+                OldO2cbFile::AvailableModes | OldO2cbFile::InterfaceRevision => Err(Refusal::NoStore),
+            },
             Directory::Ocfs2 => self.store_cluster_stack(data),
             Directory::Plain | Directory::O2cb => Err(Refusal::NoStore),
         }
+    }
+
+    fn store_fence_method(&mut self, data: &[u8]) -> Result<(), Refusal> {
+        let method = match chomp(data) {
+            b"restart" | b"0" => FenceMethod::Reset,
+            b"panic" | b"1" => FenceMethod::Panic,
+            _ => return Err(Refusal::BadGlobalFenceMethod),
+        };
+        self.machines.nodes.set_global_fence_method(method);
+        Ok(())
     }
 
     fn store_cluster_stack(&mut self, data: &[u8]) -> Result<(), Refusal> {
