@@ -251,7 +251,7 @@ fn with_standard_umask<T>(create: impl FnOnce() -> T) -> T {
 
 fn set_up_modules(unloaded: bool) -> std::io::Result<()> {
     module_files::set_up()?;
-    if unloaded { kernel_modules::unload_all() } else { Ok(()) }
+    if unloaded { kernel_modules::unload_all() } else { kernel_modules::load_active_heartbeat() }
 }
 
 /// Releases the descriptors and the working directory that were inherited from the caller. If this process

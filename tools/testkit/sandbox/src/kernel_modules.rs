@@ -2,6 +2,9 @@
 //! /proc/filesystems show them. [`module_files`] handles the other directories that a module creates.
 //!
 //! A lab node holds a reference to every module except `ocfs2`, so only `ocfs2` can be removed there.
+//!
+//! SLES 10 also has a module for each heartbeat mode. Scripts for later kernels know nothing of these two, so they do
+//! not count as users of the node manager. They are removed with it, and the active one is loaded with it.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -16,7 +19,7 @@ use super::TreeSource;
 use super::dlm_pins::RegionPins;
 use super::file_server::{FileSystem, sandbox_mounts};
 use super::module_files::{self, mounts_of};
-use super::paths::{CONFIG, DLM, RUNTIME_DIR, backup_mount, empty_mount, in_root};
+use super::paths::{CONFIG, DLM, RUNTIME_DIR, SYSFS, backup_mount, empty_mount, in_root};
 use crate::replacement_support::STATE;
 
 /// Why a module cannot be loaded or removed. The module keeps its state.
@@ -26,6 +29,8 @@ pub(super) enum ModuleError {
     NotRoot(&'static str),
     #[error("module {name} is in use by {}", users.join(", "))]
     InUse { name: &'static str, users: Vec<&'static str> },
+    #[error("module {0} does not exist with --mainline")]
+    NotInMainline(&'static str),
     #[error("cannot load or remove module {0}: {1}")]
     System(&'static str, io::Error),
 }
@@ -48,6 +53,8 @@ const STACK_PLUGIN: &str = "ocfs2_stack_o2cb";
 pub(super) const NODE_MANAGER: &str = "ocfs2_nodemanager";
 pub(super) const STACK_GLUE: &str = "ocfs2_stackglue";
 pub(super) const CONFIGFS: &str = "configfs";
+const DISK_HEARTBEAT: &str = "ocfs2_disk_heartbeat";
+const USER_HEARTBEAT: &str = "ocfs2_user_heartbeat";
 
 /// The modules of a host that runs o2cb, in the order of /proc/modules. Each module precedes its
 /// dependencies.
@@ -60,6 +67,8 @@ const MODULES: &[Module] = &[
         depends: &["ocfs2_dlm", STACK_GLUE, NODE_MANAGER],
     },
     Module { name: "ocfs2_dlm", description: "o2cb lock manager", depends: &[NODE_MANAGER] },
+    Module { name: DISK_HEARTBEAT, description: "o2cb disk heartbeat", depends: &[NODE_MANAGER] },
+    Module { name: USER_HEARTBEAT, description: "o2cb userspace heartbeat", depends: &[NODE_MANAGER] },
     Module { name: NODE_MANAGER, description: "o2cb node manager and heartbeat", depends: &[CONFIGFS] },
     Module { name: STACK_GLUE, description: "OCFS2 interface to cluster stacks", depends: &[] },
     Module { name: CONFIGFS, description: "configfs file system", depends: &[] },
@@ -83,15 +92,45 @@ impl Module {
         is_loaded(self.name)
     }
 
+    /// The heartbeat mode that the module provides.
+    fn heartbeat_mode(&self) -> Option<&'static str> {
+        match self.name {
+            DISK_HEARTBEAT => Some("disk"),
+            USER_HEARTBEAT => Some("user"),
+            _ => None,
+        }
+    }
+
     /// Loads the module's dependencies, and then the module.
     pub(super) fn load(&self) -> Result<(), ModuleError> {
         if self.is_loaded() {
             return Ok(());
         }
-
         self.check_root()?;
-        for dependency in self.dependencies() {
-            dependency.load()?;
+
+        let had_node_manager = is_loaded(NODE_MANAGER);
+        if self.heartbeat_mode().is_some() && !module_files::has_legacy_interface() {
+            return Err(ModuleError::NotInMainline(self.name));
+        }
+        self.load_with_dependencies()?;
+
+        if !had_node_manager && is_loaded(NODE_MANAGER) && self.heartbeat_mode().is_none() {
+            load_active_heartbeat().map_err(|error| ModuleError::System(self.name, error))?;
+        }
+        Ok(())
+    }
+
+    fn load_with_dependencies(&self) -> Result<(), ModuleError> {
+        for dependency in self.dependencies().filter(|dependency| !dependency.is_loaded()) {
+            dependency.load_with_dependencies()?;
+        }
+
+        // The first heartbeat module selects its mode.
+        if let Some(mode) = self.heartbeat_mode() {
+            if !heartbeat_modules().any(Self::is_loaded) && heartbeat_mode().as_deref() != Some(mode) {
+                fs::write(Path::new(SYSFS).join("o2cb/heartbeat_mode"), mode)
+                    .map_err(|error| ModuleError::System(self.name, error))?;
+            }
         }
         self.set_loaded(true)
     }
@@ -110,6 +149,9 @@ impl Module {
     /// Removes the module, and then each dependency that has become unused, as `modprobe -r` does.
     pub(super) fn remove_with_dependencies(&self) -> Result<(), ModuleError> {
         self.remove()?;
+        if self.heartbeat_mode().is_some() {
+            return Ok(());
+        }
         for dependency in self.dependencies() {
             if dependency.is_loaded() && dependency.users().is_empty() {
                 dependency.remove_with_dependencies()?;
@@ -141,6 +183,10 @@ impl Module {
             _ => {}
         }
 
+        if self.name == NODE_MANAGER && !loaded {
+            remove_heartbeat_modules()?;
+        }
+
         let marker = removed_marker(self.name);
         if loaded { fs::remove_file(marker) } else { fs::write(marker, "") }
     }
@@ -151,7 +197,7 @@ impl Module {
 
     /// The modules that depend on this one, whether or not they are loaded.
     fn holders(&self) -> impl Iterator<Item = &'static Self> {
-        MODULES.iter().filter(|other| other.depends.contains(&self.name))
+        MODULES.iter().filter(|other| other.depends.contains(&self.name) && other.heartbeat_mode().is_none())
     }
 
     /// Describes each reference to the module. If a reference cannot be ruled out, it is counted.
@@ -161,7 +207,8 @@ impl Module {
         match self.name {
             OCFS2 => {}
             _ if module_files::is_lab_node() => users.push("the lab node"),
-            NODE_MANAGER => match has_cluster() {
+            DISK_HEARTBEAT | USER_HEARTBEAT if heartbeat_mode().as_deref() != self.heartbeat_mode() => {}
+            NODE_MANAGER | DISK_HEARTBEAT | USER_HEARTBEAT => match has_cluster() {
                 Some(true) => users.push("a cluster"),
                 Some(false) => {}
                 None => users.push("a node that does not respond"),
@@ -179,6 +226,28 @@ impl Module {
 /// socket. A call on the tree would have no timeout, and would be subject to tracing and injected faults.
 fn has_cluster() -> Option<bool> {
     Some(sandbox_node()?.client().state().ok()?.cluster.is_some())
+}
+
+fn heartbeat_mode() -> Option<String> {
+    sandbox_node()?.client().state().ok()?.heartbeat_mode
+}
+
+fn heartbeat_modules() -> impl Iterator<Item = &'static Module> {
+    MODULES.iter().filter(|module| module.heartbeat_mode().is_some())
+}
+
+fn remove_heartbeat_modules() -> io::Result<()> {
+    heartbeat_modules().try_for_each(|module| module.apply(false))
+}
+
+/// Of the two heartbeat modules, leaves only the one for the node's mode loaded, or none with `--mainline`.
+pub(super) fn load_active_heartbeat() -> io::Result<()> {
+    remove_heartbeat_modules()?;
+    let mode = heartbeat_mode().filter(|_| module_files::has_legacy_interface());
+    match heartbeat_modules().find(|module| module.heartbeat_mode() == mode.as_deref()) {
+        Some(module) => module.apply(true),
+        None => Ok(()),
+    }
 }
 
 /// The node that the sandbox has started, whether or not configfs is mounted.

@@ -64,6 +64,11 @@ pub(super) fn is_lab_node() -> bool {
     !Path::new(MOUNT_NAMESPACE).is_symlink()
 }
 
+/// Whether the node has the interface of SLES 10, which `--mainline` hides.
+pub(super) fn has_legacy_interface() -> bool {
+    Path::new(HAS_LEGACY_LINK).exists()
+}
+
 /// Whether this process is in the mount namespace of `uo2cb run`, so that its mounts do not reach the host.
 pub fn has_private_mounts() -> bool {
     fs::read_link(MOUNT_NAMESPACE)
@@ -106,7 +111,7 @@ pub(super) fn show_node_manager(loaded: bool) -> io::Result<()> {
     }
 
     set_link("/sys/fs/o2cb", &Path::new(SYSFS).join("fs/o2cb"), loaded)?;
-    set_link(LEGACY_LINK, &Path::new(SYSFS).join("o2cb"), loaded && Path::new(HAS_LEGACY_LINK).exists())
+    set_link(LEGACY_LINK, &Path::new(SYSFS).join("o2cb"), loaded && has_legacy_interface())
 }
 
 fn set_link(link: &str, target: &Path, exists: bool) -> io::Result<()> {
