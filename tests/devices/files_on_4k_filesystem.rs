@@ -12,6 +12,7 @@ trap '"$3" umount tree; "$3" lab down --dir lab; cd /; umount "$2"' EXIT
 "$3" mount tree --nodes n=127.0.0.1:"$4" --local n --region R=shared
 truncate -s 2M sparse; "$3" start S sparse --start-block 1
 "$3" status --json; "$3" dump shared
+UO2CB_FALLBACK=force "$3" run --device sparse=sdx -- true 2>&1
 "$3" lab up --nodes 2 --dir lab
 "#;
 
@@ -28,6 +29,7 @@ pub(crate) fn large_sectors() {
         "small: this file system requires writes of at least 4096 bytes; use --block-bytes 4096\n",
         "region S is steady",
         "alive",
+        "sparse is on a file system with 4096-byte sectors",
         "2 nodes are up",
     ] {
         assert!(stdout.contains(part), "{part}: {stdout}");

@@ -11,6 +11,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, FileTypeExt};
 use std::path::{Path, PathBuf};
 
+use uo2cb_blockio::{Device as _, DirectFile};
 use uo2cb_fusefs::sysctl_overlay::{SysctlOverlay, partition_name, partition_number};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
@@ -167,6 +168,21 @@ impl Disk {
         ));
     }
 
+    /// ocfs2-tools use direct I/O, and assume sectors of 512 bytes for a regular file.
+    pub(super) fn warn_of_large_sectors(&self) {
+        let Backing::File(_) = self.backing else { return };
+        let Ok(image) = DirectFile::open_to_read(&self.source) else { return };
+        let sector_bytes = image.info().sector_bytes;
+        if sector_bytes > 512 {
+            warn_verbatim(&format!(
+                "{} is on a file system with {sector_bytes}-byte sectors, where ocfs2-tools cannot use /dev/{} as a \
+                 regular file; put the image on another file system, such as /dev/shm",
+                escape_path(&self.source),
+                self.name
+            ));
+        }
+    }
+
     /// Returns the kernel's name for the disk's loop device, such as `loop3`. The sandbox shows `self.name`
     /// instead.
     pub(super) fn loop_name(&self) -> Option<&str> {
@@ -279,6 +295,7 @@ fn open_disk(device: &Device) -> io::Result<Disk> {
         }
         // This user may not create loop devices.
         Err(_) => {
+            disk.warn_of_large_sectors();
             if has_typed_mbr_entry(&image) {
                 disk.warn_of_partitions();
             } else {

@@ -136,6 +136,7 @@ impl<'a> FileView<'a> {
         let mut sys = SysctlOverlay::default();
         for (device, number) in sandbox.devices.iter().zip(0..) {
             let disk = Disk::without_loop_device(device).map_err(with_path(&device.path))?;
+            disk.warn_of_large_sectors();
             // A disk is a symlink, so that `rm /dev/NAME` does not remove the user's image.
             for path in device.visible_paths() {
                 symlink(&disk.source, self.make_private(path)?)?;
