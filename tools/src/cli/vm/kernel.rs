@@ -13,7 +13,7 @@ use uo2cb::vm::Kernel;
 use uo2cb_process::Progress;
 use uo2cb_process::print_text;
 use uo2cb_sys::dir_tree::{self, TempDir};
-use uo2cb_sys::error::{CommandError, warn};
+use uo2cb_sys::error::{CommandError, ErrorKind, warn};
 use uo2cb_vm::apt::{Apt, Package};
 
 /// The modules that a lab VM needs to run a node with `mount --kernel`.
@@ -80,6 +80,7 @@ impl Vm {
 /// 2. The kernel build tree that contains the working directory.
 /// 3. The host's kernels and the user's cache.
 pub(super) fn choose(from: Option<&Path>, modules: &[&str]) -> Result<Kernel, CommandError> {
+    check_cpu()?;
     let search = |dirs: &[PathBuf], hint: &str| {
         Kernel::for_machines(dirs, modules).map_err(|error| CommandError::new(format!("{error}; {hint}")))
     };
@@ -103,6 +104,16 @@ pub(super) fn choose(from: Option<&Path>, modules: &[&str]) -> Result<Kernel, Co
     search(&search_dirs, "download one with: uo2cb vm kernel")
 }
 
+/// A guest has an x86-64 CPU, and runs the host's programs.
+fn check_cpu() -> Result<(), CommandError> {
+    if cfg!(target_arch = "x86_64") {
+        return Ok(());
+    }
+    let message =
+        format!("virtual machines need an x86-64 host, but this one is {}; omit --vm", env::consts::ARCH);
+    Err(CommandError { kind: ErrorKind::Unsupported, ..CommandError::new(message) })
+}
+
 fn cache_dir() -> Result<PathBuf, CommandError> {
     let named = |name| env::var_os(name).map(PathBuf::from).filter(|dir| dir.is_absolute());
     let cache = named("XDG_CACHE_HOME").or_else(|| Some(named("HOME")?.join(".cache")));
@@ -119,6 +130,7 @@ fn cached_kernels(cache: &Path) -> Vec<PathBuf> {
 
 /// Downloads the newest kernel unless it is already cached. Returns the kernel and its directory.
 fn update_cache() -> Result<(Kernel, PathBuf), CommandError> {
+    check_cpu()?;
     let cache = cache_dir()?;
     let failed = |error: io::Error| CommandError::at(&cache, error);
     let kernels_dir = cache.join(KERNELS_DIR);
