@@ -22,8 +22,12 @@ jobs:
       - run: .ci/lint
 
   default-tier:
-    name: default tier
-    runs-on: ubuntu-latest
+    name: default tier on ${{ matrix.runner }}
+    runs-on: ${{ matrix.runner }}
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-latest, ubuntu-24.04-arm]
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v6

@@ -12,7 +12,10 @@ env:
 
 jobs:
   build:
-    runs-on: ubuntu-latest
+    strategy:
+      matrix:
+        runner: [ubuntu-latest, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     # The Debian package needs the glibc that it was built with, so use the oldest supported Debian.
     container: rust:1-bookworm
@@ -24,9 +27,18 @@ jobs:
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - run: apt-get update && apt-get install --yes python3-venv
       - run: tools/packages/release
+      - name: Try the wheel
+        env:
+          UO2CB_FALLBACK: allow
+        run: |
+          cd "$(mktemp -d)"
+          python3 -m venv venv
+          venv/bin/pip install "$GITHUB_WORKSPACE"/target/packages/*.whl
+          for file in tool.py test_tool.py; do venv/bin/uo2cb examples "ci/$file" >"$file"; done
+          venv/bin/pytest test_tool.py
       - uses: actions/upload-artifact@v6
         with:
-          name: packages
+          name: packages-${{ runner.arch }}
           path: target/packages
 
   publish:
@@ -38,16 +50,13 @@ jobs:
     steps:
       - uses: actions/download-artifact@v7
         with:
-          name: packages
-          path: packages
-      - name: Allow unprivileged user namespaces
-        run: sudo sysctl --ignore --write kernel.apparmor_restrict_unprivileged_userns=0
-      - name: Try the wheel
+          pattern: packages-*
+          path: built
+      - name: Collect the files of both CPUs
         run: |
-          python3 -m venv venv
-          venv/bin/pip install packages/*.whl
-          for file in tool.py test_tool.py; do venv/bin/uo2cb examples "ci/$file" >"$file"; done
-          venv/bin/pytest test_tool.py
+          mkdir packages
+          cat built/*/SHA256SUMS >packages/SHA256SUMS
+          mv built/*/uo2cb* packages
       - name: Attach the files
         env:
           GH_TOKEN: ${{ github.token }}

@@ -1,6 +1,6 @@
 name: Install uo2cb
 description: >-
-  Installs uo2cb and its pytest plugin on an Ubuntu runner, into a virtual environment that later steps use. The wheel
+  Installs uo2cb and its pytest plugin on an Ubuntu runner with x86-64 or Arm, into a virtual environment that later steps use. The wheel
   is built from the sources that contain this action, and cached until they change.
 
 outputs:
@@ -21,7 +21,8 @@ runs:
             sudo apt-get install --yes fuse3
           fi
           # Ubuntu 24.04 restricts the user namespaces that sandboxes and labs need. Earlier releases lack this sysctl.
-          sudo sysctl --ignore --write kernel.apparmor_restrict_unprivileged_userns=0
+          sudo sysctl --ignore --write kernel.apparmor_restrict_unprivileged_userns=0 ||
+            echo '::notice::/proc/sys is read-only, so uo2cb may have to use its ptrace fallback'
         fi
         python3 -m venv --system-site-packages "$RUNNER_TEMP/uo2cb/venv"
 
@@ -31,7 +32,7 @@ runs:
       # An action from another repository has no .git, so hash the files. The wheel also depends on the runner's glibc.
       run: |
         cd "$GITHUB_ACTION_PATH/../../.."
-        sources=$(find Cargo.toml Cargo.lock README.md blockio core docs fusefs tools -type f -not -name '*.pyc' -print0 |
+        sources=$(find Cargo.toml Cargo.lock LICENSE-* README.md blockio core docs fusefs tools -type f -not -name '*.pyc' -print0 |
           LC_ALL=C sort -z | xargs -0 sha256sum | sha256sum | cut -d ' ' -f 1)
         echo "key=uo2cb-$(uname -m)-$(getconf GNU_LIBC_VERSION | tr ' ' -)-$sources" >>"$GITHUB_OUTPUT"
 

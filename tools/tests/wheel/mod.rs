@@ -10,6 +10,8 @@ use crate::common::{PYTHON, TestEnv, User, assert_contains_all, has_file, ok};
 
 const TOOLS: &str = env!("CARGO_MANIFEST_DIR");
 const PLUGIN_TESTS: &str = "test_plugin.py test_options.py test_habits.py test_labs.py test_in_process.py";
+/// The pip of Python 3.9 in Oracle Linux 8.
+const OLDEST_PIP: &str = "pip==20.2.4";
 /// A virtual environment, which each run of the test creates anew.
 const VENV: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/wheel-venv");
 
@@ -27,16 +29,18 @@ fn build_wheel(env: &TestEnv) -> PathBuf {
     let wheels: Vec<_> = files.filter(|path| path.extension().is_some_and(|end| end == "whl")).collect();
     assert_eq!(wheels.len(), 1, "{wheels:?}");
     // maturin gives this tag only to a program that needs no newer symbols of glibc.
-    assert_contains_all(&wheels[0].to_string_lossy(), &["-manylinux_2_28_"]);
+    assert_contains_all(&wheels[0].to_string_lossy(), &[".manylinux2014_"]);
     wheels[0].clone()
 }
 
 fn install_wheel(env: &TestEnv, wheel: &Path) {
     ok(env.external(PYTHON).args(["-m", "venv", "--clear", VENV]));
-    ok(venv_command(env, "pip").args(["install", "pytest==8.4.2", "pytest-xdist==3.8.0"]).arg(wheel));
+    ok(venv_command(env, "pip").args(["install", "pytest==8.4.2", "pytest-xdist==3.8.0", OLDEST_PIP]));
+    ok(venv_command(env, "pip").args(["install", "--no-deps"]).arg(wheel));
 }
 
-/// Runs the first and the last step of the GitHub action, without sudo and with a Python that already has pytest.
+/// Runs the first and the last step of the GitHub action, with a read-only /proc/sys and a Python that already has
+/// pytest.
 fn assert_action_installs_the_plugin(env: &TestEnv, wheel: &Path) {
     let print_steps = "import sys, pytest, yaml
 steps = yaml.safe_load(open(sys.argv[1]))['runs']['steps']
@@ -46,8 +50,9 @@ print(steps[0]['run'], steps[-1]['run'])";
 
     env.create_dirs(&["runner", "runner/uo2cb", "runner/uo2cb/wheel"]);
     fs::copy(wheel, env.path("runner/uo2cb/wheel").join(wheel.file_name().unwrap())).unwrap();
-    let script =
-        format!("sudo() {{ false; }}; {steps} PATH=$(cat \"$GITHUB_PATH\"):$PATH; pytest --fixtures");
+    let script = format!(
+        "sudo() {{ [ \"$1\" != sysctl ]; }}; {steps} PATH=$(cat \"$GITHUB_PATH\"):$PATH; pytest --fixtures"
+    );
     let mut bash = env.external("bash");
     bash.args(["-ec", &script]).env("PATH", "/usr/bin:/bin").env("RUNNER_TEMP", env.path("runner"));
     bash.env("GITHUB_PATH", env.path("runner/path")).env("GITHUB_OUTPUT", env.path("runner/output"));
