@@ -228,7 +228,8 @@ def signal_storm():
             failures.append(error)
 
     signal.signal(signal.SIGALRM, lambda *_: None)
-    signal.setitimer(signal.ITIMER_REAL, 0.002, 0.002)
+    interval = float(os.environ.get("UO2CB_TEST_STORM_INTERVAL", "0.002"))
+    signal.setitimer(signal.ITIMER_REAL, interval, interval)
     threads = [threading.Thread(target=work, args=(f"t{number}",)) for number in range(3)]
     for thread in threads:
         thread.start()
