@@ -31,6 +31,7 @@ mod mount_points;
 mod node_api;
 mod ocf;
 mod ocf_pacemaker;
+mod old_kernels;
 mod old_names;
 mod output_files;
 mod package;

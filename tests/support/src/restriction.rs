@@ -90,12 +90,12 @@ impl Restriction {
         let mut program = deny(libc::SYS_clone3, None, libc::ENOSYS);
         if self == Self::NoUserNamespaces {
             for call in [libc::SYS_clone, libc::SYS_unshare] {
-                program.extend(deny(call, Some(libc::CLONE_NEWUSER), libc::EPERM));
+                program.extend(deny(call, Some((0, libc::CLONE_NEWUSER)), libc::EPERM));
             }
         } else {
             let namespaces =
                 libc::CLONE_NEWUSER | libc::CLONE_NEWNS | libc::CLONE_NEWNET | libc::CLONE_NEWPID;
-            program.extend(deny(libc::SYS_clone, Some(namespaces), libc::EPERM));
+            program.extend(deny(libc::SYS_clone, Some((0, namespaces)), libc::EPERM));
             for call in DENIED_IN_CONTAINER {
                 program.extend(deny(call, None, libc::EPERM));
             }
@@ -107,7 +107,25 @@ impl Restriction {
 
 /// Makes one system call fail with EPERM for `command` and its descendants. Any user can do this.
 pub fn deny_call(command: &mut Command, call: c_long) -> &mut Command {
-    let mut filter = deny(call, None, libc::EPERM);
+    deny_calls(command, [call], libc::EPERM)
+}
+
+/// Like [`deny_call`], for several calls and any errno.
+pub fn deny_calls(
+    command: &mut Command,
+    calls: impl IntoIterator<Item = c_long>,
+    errno: i32,
+) -> &mut Command {
+    restrict_calls(command, calls.into_iter().flat_map(|call| deny(call, None, errno)).collect())
+}
+
+/// Makes seccomp(2) reject a filter with a listener, as Linux before 5.0 does.
+pub fn deny_seccomp_listener(command: &mut Command) -> &mut Command {
+    let flag = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER as i32;
+    restrict_calls(command, deny(libc::SYS_seccomp, Some((1, flag)), libc::EINVAL))
+}
+
+fn restrict_calls(command: &mut Command, mut filter: Vec<sock_filter>) -> &mut Command {
     filter.push(statement(libc::BPF_RET, libc::SECCOMP_RET_ALLOW));
     let restrict = move || {
         thread::set_no_new_privs(true)?;
@@ -121,8 +139,8 @@ fn statement(code: u32, operand: u32) -> sock_filter {
     sock_filter { code: code as u16, jt: 0, jf: 0, k: operand }
 }
 
-/// The instructions that make a call fail. With `flags`, it fails only if its first argument has one of them.
-fn deny(call: c_long, flags: Option<i32>, errno: i32) -> Vec<sock_filter> {
+/// The instructions that make a call fail. With `flags`, it fails only if the argument with that index has one of them.
+fn deny(call: c_long, flags: Option<(u32, i32)>, errno: i32) -> Vec<sock_filter> {
     const NUMBER_OFFSET: u32 = 0;
     const FIRST_ARGUMENT_OFFSET: u32 = 16;
     let load = |offset| statement(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, offset);
@@ -133,8 +151,8 @@ fn deny(call: c_long, flags: Option<i32>, errno: i32) -> Vec<sock_filter> {
 
     let mut program =
         vec![load(NUMBER_OFFSET), unless(BPF_JEQ, call as u32, if flags.is_some() { 3 } else { 1 })];
-    if let Some(flags) = flags {
-        program.extend([load(FIRST_ARGUMENT_OFFSET), unless(BPF_JSET, flags as u32, 1)]);
+    if let Some((index, flags)) = flags {
+        program.extend([load(FIRST_ARGUMENT_OFFSET + 8 * index), unless(BPF_JSET, flags as u32, 1)]);
     }
     program.push(statement(libc::BPF_RET, libc::SECCOMP_RET_ERRNO | errno as u32));
     program

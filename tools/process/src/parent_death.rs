@@ -11,16 +11,14 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::os::fd::OwnedFd;
 use std::process::Command;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-use rustix::event::{PollFd, PollFlags, poll};
-use rustix::io::Errno;
-use rustix::process::{Pid, PidfdFlags, getpid, getppid, pidfd_open};
+use rustix::process::{Pid, getpid, getppid};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::process_tree::{has_exited, wait_status};
+use uo2cb_sys::process_handle::ProcessHandle;
+use uo2cb_sys::process_tree::wait_status;
 use uo2cb_sys::procfs::{self, read_text, state_and_parent};
 
 use super::ancestor::{Ancestor, DIE_WITH_PARENT};
@@ -149,31 +147,24 @@ struct Watched {
     pid: Pid,
     label: String,
     /// `None` if the process had already exited.
-    pidfd: Option<OwnedFd>,
+    process: Option<ProcessHandle>,
 }
 
 impl Watched {
     fn open(pid: Pid) -> Result<Self, CommandError> {
-        let pidfd = match pidfd_open(pid, PidfdFlags::empty()) {
-            Ok(pidfd) => Some(pidfd),
-            Err(Errno::SRCH) => None,
-            Err(errno) => {
-                return Err(CommandError::new(format!(
-                    "cannot monitor pid {pid}: pidfd_open failed: {errno}"
-                )));
-            }
-        };
-        Ok(Self { pid, label: describe(pid), pidfd })
+        let process = ProcessHandle::open(pid)
+            .map_err(|error| CommandError::new(format!("cannot monitor pid {pid}: {error}")))?;
+        Ok(Self { pid, label: describe(pid), process })
     }
 
     fn has_exited(&self, timeout: Duration) -> bool {
-        self.pidfd.as_ref().is_none_or(|pidfd| has_exited(pidfd, timeout))
+        self.process.as_ref().is_none_or(|process| process.has_exited(timeout))
     }
 
     /// Waits until the process exits, and returns the reason for the daemon's shutdown.
     fn wait(&self) -> String {
-        if let Some(pidfd) = &self.pidfd {
-            while poll(&mut [PollFd::new(pidfd, PollFlags::IN)], None).is_err() {}
+        if let Some(process) = &self.process {
+            process.wait();
         }
         format!("its owner, {}, has exited", self.label)
     }
@@ -189,7 +180,7 @@ impl Watched {
                 return true;
             }
             if self.has_exited(SHELL_POLL_INTERVAL) {
-                let status = self.pidfd.as_ref().and_then(|pidfd| wait_status(self.pid, pidfd));
+                let status = self.process.as_ref().and_then(wait_status);
                 return status.is_some_and(|status| status != 0);
             }
         }

@@ -37,6 +37,7 @@ mod watch;
 use std::ffi::OsString;
 use std::io::{Write, stdout};
 use std::process::ExitCode;
+use std::thread::JoinHandle;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous, munmap};
@@ -181,6 +182,15 @@ fn has_address_space() -> bool {
     }
 }
 
+/// Whether the C library cannot start threads because of clone3(2). It uses clone(2) instead only after ENOSYS, but old
+/// seccomp profiles deny every unknown call with EPERM.
+fn is_clone3_denied() -> bool {
+    // SAFETY: the kernel rejects the size 0 without reading the pointer.
+    let result = unsafe { libc::syscall(libc::SYS_clone3, std::ptr::null::<u8>(), 0usize) };
+    let is_denied = result < 0 && std::io::Error::last_os_error().raw_os_error() == Some(libc::EPERM);
+    is_denied && std::thread::Builder::new().spawn(|| {}).map(JoinHandle::join).is_err()
+}
+
 pub(crate) fn main() -> ExitCode {
     if !has_address_space() {
         let why = "not enough memory; raise the limit on the address space (ulimit -v)";
@@ -199,6 +209,10 @@ pub(crate) fn main() -> ExitCode {
     let result = match manual::requested_page(&args) {
         Some(page) => manual::print(page),
         None => match parse(args) {
+            Ok(_) if is_clone3_denied() => Err(CommandError::new(
+                "cannot start threads, because a seccomp profile denies clone3(2) with EPERM; update the container \
+                 engine, or use --security-opt seccomp=unconfined",
+            )),
             Ok(cli) => cli.command.run(),
             Err(error) if error.use_stderr() => error.exit(),
             // Print the help or version here, because clap's `exit` would ignore a write error.

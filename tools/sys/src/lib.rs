@@ -27,6 +27,7 @@ pub mod magic_bytes;
 pub mod mountinfo;
 mod old_names;
 pub mod peek;
+pub mod process_handle;
 pub mod process_tree;
 pub mod procfs;
 pub mod psi;

@@ -4,13 +4,12 @@ use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::fd::OwnedFd;
 use rustix::io::Errno;
 use rustix::ioctl::{Opcode, Updater, ioctl, opcode};
-use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal};
+use rustix::process::{Pid, Signal, kill_process};
 use rustix::thread::{UnshareFlags, unshare_unsafe};
 
+use crate::process_handle::ProcessHandle;
 use crate::procfs::{field, read_text, stat_field, state_and_parent};
 
 const THREAD_EXIT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -20,15 +19,9 @@ pub fn to_pid(number: u32) -> Option<Pid> {
     number.try_into().ok().and_then(Pid::from_raw)
 }
 
-/// Returns whether the process behind a pidfd has exited or exits within `timeout`.
-pub fn has_exited(process: &OwnedFd, timeout: Duration) -> bool {
-    let mut fds = [PollFd::new(process, PollFlags::IN)];
-    poll(&mut fds, Timespec::try_from(timeout).ok().as_ref()).is_ok_and(|ready| ready > 0)
-}
-
 /// Returns the wait status of a process that has exited and is not a child of this one. Before Linux 6.15, the
 /// status is available only until the process has been reaped.
-pub fn wait_status(pid: Pid, process: &OwnedFd) -> Option<i32> {
+pub fn wait_status(process: &ProcessHandle) -> Option<i32> {
     /// The first version of the kernel's `struct pidfd_info`.
     #[repr(C)]
     #[derive(Default)]
@@ -43,11 +36,11 @@ pub fn wait_status(pid: Pid, process: &OwnedFd) -> Option<i32> {
     const STAT_EXIT_CODE: usize = 52;
 
     // The pidfd has the status only after the process has been reaped, so read /proc first.
-    let zombie_status = stat_field(pid, STAT_EXIT_CODE).and_then(|status| status.try_into().ok());
+    let zombie_status = stat_field(process.pid(), STAT_EXIT_CODE).and_then(|status| status.try_into().ok());
 
     let mut info = PidfdInfo { mask: PIDFD_INFO_EXIT, ..PidfdInfo::default() };
     // SAFETY: the opcode contains the size of `PidfdInfo`, and all bit patterns are valid for that type.
-    let result = unsafe { ioctl(process, Updater::<PIDFD_GET_INFO, _>::new(&mut info)) };
+    let result = unsafe { ioctl(process.identity(), Updater::<PIDFD_GET_INFO, _>::new(&mut info)) };
     if result.is_ok() && info.mask & PIDFD_INFO_EXIT != 0 { Some(info.exit_code) } else { zombie_status }
 }
 
@@ -70,18 +63,18 @@ pub fn descendants(mut parents: Vec<Pid>) -> HashSet<Pid> {
     all
 }
 
-/// Processes that stay paused (SIGSTOP) until this value is dropped. The value holds their pidfds, because a
+/// Processes that stay paused (SIGSTOP) until this value is dropped. The value holds their handles, because a
 /// second search of the process tree would miss a process whose parent has exited.
 #[derive(Default)]
-pub struct Stopped(Vec<OwnedFd>);
+pub struct Stopped(Vec<ProcessHandle>);
 
 impl Stopped {
-    /// Sends SIGKILL to the processes, and returns their pidfds.
-    pub fn kill(mut self) -> Vec<OwnedFd> {
+    /// Sends SIGKILL to the processes, and returns their handles.
+    pub fn kill(mut self) -> Vec<ProcessHandle> {
         let all = std::mem::take(&mut self.0);
         for process in &all {
             // This fails if the process has just exited.
-            let _ = pidfd_send_signal(process, Signal::KILL);
+            let _ = process.signal(Signal::KILL);
         }
         all
     }
@@ -90,7 +83,7 @@ impl Stopped {
 impl Drop for Stopped {
     fn drop(&mut self) {
         for process in &self.0 {
-            let _ = pidfd_send_signal(process, Signal::CONT);
+            let _ = process.signal(Signal::CONT);
         }
     }
 }
@@ -98,12 +91,12 @@ impl Drop for Stopped {
 /// Pauses all processes that `list` returns. A running process may fork, so `list` is called repeatedly until
 /// it returns no new process. A paused process that `list` no longer returns is resumed.
 pub fn stop(list: impl Fn() -> HashSet<Pid>) -> Stopped {
-    let mut stopped = HashMap::<_, Option<OwnedFd>>::new();
+    let mut stopped = HashMap::<_, Option<ProcessHandle>>::new();
     loop {
         let now = list();
         let new: Vec<_> = now.iter().filter(|pid| !stopped.contains_key(*pid)).copied().collect();
         if new.is_empty() {
-            // Resume the processes that are no longer listed, and return the rest. Use pidfds, because a
+            // Resume the processes that are no longer listed, and return the rest. Use handles, because a
             // paused process can still be killed, and its PID can then be reused.
             let (ours, others): (Vec<_>, Vec<_>) =
                 stopped.into_iter().partition(|(pid, _)| now.contains(pid));
@@ -111,8 +104,8 @@ pub fn stop(list: impl Fn() -> HashSet<Pid>) -> Stopped {
             return Stopped(ours.into_iter().filter_map(|(_, process)| process).collect());
         }
         for pid in new {
-            let process = pidfd_open(pid, PidfdFlags::empty()).ok();
-            let _ = process.as_ref().map(|process| pidfd_send_signal(process, Signal::STOP));
+            let process = ProcessHandle::open(pid).ok().flatten();
+            let _ = process.as_ref().map(|process| process.signal(Signal::STOP));
             stopped.insert(pid, process);
         }
     }

@@ -113,7 +113,11 @@ pub fn state_and_parent(dir: impl AsRef<Path>) -> Option<(char, i32)> {
 #[must_use]
 pub fn stat_field(process: impl Display, number: usize) -> Option<i64> {
     let stat = read_text(format!("/proc/{process}/stat")).ok()?;
-    stat.rsplit(')').next()?.split_whitespace().nth(number.checked_sub(3)?)?.parse().ok()
+    parse_stat_field(&stat, number)?.parse().ok()
+}
+
+pub(crate) fn parse_stat_field(stat: &str, number: usize) -> Option<&str> {
+    stat.rsplit(')').next()?.split_whitespace().nth(number.checked_sub(3)?)
 }
 
 /// Returns the children of a process's main thread.

@@ -12,8 +12,6 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueHint};
 use rustix::fs::{CWD, Mode, OFlags, openat};
-use rustix::io::Errno;
-use rustix::process::{PidfdFlags, pidfd_open};
 use uo2cb::protocol::LabNodeState;
 use uo2cb::vm::{Agent, KillScope};
 use uo2cb_lab::client::{self, query_status, send_request};
@@ -27,6 +25,7 @@ use uo2cb_sandbox::{BootIdentity, Device, Environment, Log, Net, Sandbox, TreeSo
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::shell_quote;
 use uo2cb_sys::mountinfo::{Id, Mounts};
+use uo2cb_sys::process_handle::ProcessHandle;
 use uo2cb_sys::{exec_error, process_tree, which};
 
 use super::node_args::{NodeList, parse_nodes};
@@ -165,13 +164,12 @@ impl Run {
         let (num, daemon) = (self.node, entry.node_pid.unwrap_or_default());
         let disks = lab.regions.iter().filter_map(|region| std::fs::canonicalize(region.disk.as_ref()?).ok());
         shared.extend(disks.filter(|disk| disk.is_file()).chain([lab_dir.path().into()]));
-        if let Some((fallback, node_dir)) = &entry.fallback {
-            return self.run_traced(&lab_dir, &entry, environment, shared, *fallback, node_dir.into());
-        }
-
         // Do this first, because PIDs may have another meaning in the node's namespaces.
-        let pidfd = self.open_daemon(&entry)?;
-        let entered = if self.shared_namespaces {
+        let process = self.open_daemon(&entry)?;
+        let entered = if entry.fallback.is_some() {
+            // Only a lab with its own network has namespaces in the fallback.
+            if entry.network.is_some() { node_namespaces::enter(&entry, true) } else { Ok(None) }
+        } else if self.shared_namespaces {
             HostMounts::open_for_join(&shared).and_then(|mounts| {
                 node_namespaces::join(&lab_dir, num, daemon)?;
                 mounts.attach().map(|()| None)
@@ -187,56 +185,46 @@ impl Run {
             let _ = cwd_fd.map(rustix::process::fchdir);
         }
         if self.no_sandbox {
-            return self.exec_without_sandbox(&lab_dir, environment);
-        }
-
-        let sandbox = self.sandbox(&lab_dir, &entry, environment, shared, shm, self.shared_namespaces)?;
-        match &self.hold {
-            Some(socket_name) => sandbox.hold_on_lab_node(pidfd, socket_name),
-            None => sandbox.run_on_lab_node(pidfd, &self.command),
-        }
-    }
-
-    /// Returns a pidfd of the node's daemon.
-    fn open_daemon(&self, entry: &NodeEntry) -> Result<OwnedFd, CommandError> {
-        let num = self.node;
-        let pid = entry.node_pid.and_then(process_tree::to_pid).ok_or(Errno::SRCH);
-        pid.and_then(|pid| pidfd_open(pid, PidfdFlags::empty())).map_err(|errno| match errno {
-            // Exit with the status of SIGKILL, as if the node had gone down just after the command started.
-            Errno::SRCH => CommandError::with_status(
-                128 + libc::SIGKILL as u8,
-                format!("n{num} went down before the command started"),
-            ),
-            _ => CommandError::new(format!("cannot tie the command to the lifetime of n{num}: {errno}")),
-        })
-    }
-
-    fn run_traced(
-        &self,
-        lab_dir: &LabDir,
-        entry: &NodeEntry,
-        environment: Environment,
-        shared_paths: Vec<PathBuf>,
-        fallback: Fallback,
-        dir: PathBuf,
-    ) -> Result<(), CommandError> {
-        match (self.no_sandbox, fallback) {
-            (false, _) => {}
-            (true, Fallback::Mounted) => return self.exec_without_sandbox(lab_dir, environment),
-            (true, Fallback::Shadow) => {
+            if let Some((Fallback::Shadow, _)) = entry.fallback {
                 return Err(CommandError::new(
                     "--no-sandbox needs a mounted tree, but this lab runs without FUSE; omit the option",
                 ));
             }
+            return self.exec_without_sandbox(&lab_dir, environment);
+        }
+        if let Some((fallback, node_dir)) = &entry.fallback {
+            let sandbox = self.sandbox(&lab_dir, &entry, environment, shared, None, false)?;
+            let node = self.traced_node(&lab_dir, node_dir.into(), process);
+            return sandbox.run_traced(*fallback, Some(node), &self.command);
         }
 
-        let daemon = self.open_daemon(entry)?;
+        let sandbox = self.sandbox(&lab_dir, &entry, environment, shared, shm, self.shared_namespaces)?;
+        match &self.hold {
+            Some(socket_name) => sandbox.hold_on_lab_node(process, socket_name),
+            None => sandbox.run_on_lab_node(process, &self.command),
+        }
+    }
+
+    fn open_daemon(&self, entry: &NodeEntry) -> Result<ProcessHandle, CommandError> {
+        let num = self.node;
+        match entry.node_pid.and_then(process_tree::to_pid).map_or(Ok(None), ProcessHandle::open) {
+            Ok(Some(daemon)) => Ok(daemon),
+            // Exit with the status of SIGKILL, as if the node had gone down just after the command started.
+            Ok(None) => Err(CommandError::with_status(
+                128 + libc::SIGKILL as u8,
+                format!("n{num} went down before the command started"),
+            )),
+            Err(error) => {
+                Err(CommandError::new(format!("cannot tie the command to the lifetime of n{num}: {error}")))
+            }
+        }
+    }
+
+    fn traced_node(&self, lab_dir: &LabDir, dir: PathBuf, daemon: ProcessHandle) -> LabNode {
         let (lab, node) = (lab_dir.clone(), self.node);
         let attach: AttachToNode =
             Box::new(move || send_request(&lab, LabRequest::Enter { node, plain: false }).map(drop));
-        let lab_node = LabNode { dir, daemon, shared: self.shared_namespaces.then_some(attach) };
-        let sandbox = self.sandbox(lab_dir, entry, environment, shared_paths, None, false)?;
-        sandbox.run_traced(fallback, Some(lab_node), &self.command)
+        LabNode { dir, daemon, shared: self.shared_namespaces.then_some(attach) }
     }
 
     fn run_in_vm(

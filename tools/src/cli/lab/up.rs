@@ -193,7 +193,7 @@ impl Up {
         match self.net {
             _ if self.vm => Ok(None),
             Net::Loopback => Selection::for_lab(),
-            Net::Namespaces => Selection::for_lab_with_network().map(|()| None),
+            Net::Namespaces => Selection::for_lab_with_network(),
         }
     }
 

@@ -11,13 +11,14 @@ use std::time::Duration;
 
 use rustix::fd::OwnedFd;
 use rustix::pipe::{PipeFlags, pipe_with};
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open};
+use rustix::process::{Pid, Signal};
 use uo2cb_lab::env_vars::exe_dir;
 use uo2cb_lab::output_log::LoggedOutput;
 use uo2cb_lab::tail_file::TailFile;
 use uo2cb_lab::{LabDir, client};
 use uo2cb_process::spawn;
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::process_handle::ProcessHandle;
 use uo2cb_sys::process_tree::{self, Stopped};
 use uo2cb_sys::{exec_error, which};
 
@@ -92,8 +93,8 @@ impl StackLauncher {
     }
 
     fn supervise(&self, child: Child, failure: Option<PathBuf>, node_pid: u32) -> io::Result<StackProcess> {
-        let pidfd = pidfd_open(Pid::from_child(&child), PidfdFlags::empty())?;
-        Ok(StackProcess { child, pidfd, killed: None, stopped: Vec::new(), failure, node_pid, vm: self.vm })
+        let process = ProcessHandle::of_child(&child)?;
+        Ok(StackProcess { child, process, killed: None, stopped: Vec::new(), failure, node_pid, vm: self.vm })
     }
 
     /// Returns a descriptor that appends to the node's output file.
@@ -139,10 +140,10 @@ pub(crate) enum StackExit {
 /// A handle to the `lab run` process that runs the stack on a node.
 pub(crate) struct StackProcess {
     child: Child,
-    pidfd: OwnedFd,
-    /// Set once the check has signaled the stack to exit. Contains the pidfds of the killed processes. They
+    process: ProcessHandle,
+    /// Set once the check has signaled the stack to exit. Contains the killed processes. They
     /// must exit before the stack restarts, because they may still hold its port.
-    killed: Option<Vec<OwnedFd>>,
+    killed: Option<Vec<ProcessHandle>>,
     /// The processes that are stopped to simulate a hang. Dropping an entry resumes them.
     stopped: Vec<Stopped>,
     /// The file in which `lab run` reports that it cannot start the command.
@@ -153,16 +154,16 @@ pub(crate) struct StackProcess {
 }
 
 impl StackProcess {
-    /// Returns the pidfd of a process that has yet to exit, or `None` if all have exited. The candidates are
+    /// Returns a process that has yet to exit, or `None` if all have exited. The candidates are
     /// `lab run` and the processes in `killed`.
-    pub(crate) fn pending_pidfd(&self) -> Option<&OwnedFd> {
-        let mut all = [&self.pidfd].into_iter().chain(self.killed.iter().flatten());
-        all.find(|process| !process_tree::has_exited(process, Duration::ZERO))
+    pub(crate) fn pending_process(&self) -> Option<&ProcessHandle> {
+        let mut all = [&self.process].into_iter().chain(self.killed.iter().flatten());
+        all.find(|process| !process.has_exited(Duration::ZERO))
     }
 
     /// Returns why the stack exited, or `None` if it is still running.
     pub(crate) fn poll_exit(&mut self) -> Option<StackExit> {
-        if self.pending_pidfd().is_some() {
+        if self.pending_process().is_some() {
             return None;
         }
         // `try_wait` fails only if the child was reaped elsewhere.
@@ -186,7 +187,7 @@ impl StackProcess {
 
     /// Whether the stack is running, and has not been told to exit.
     pub(crate) fn is_running(&self) -> bool {
-        self.killed.is_none() && !process_tree::has_exited(&self.pidfd, Duration::ZERO)
+        self.killed.is_none() && !self.process.has_exited(Duration::ZERO)
     }
 
     /// The exit status of a stack that exited by itself. `None` if the stack is still running or the check
@@ -231,7 +232,7 @@ impl StackProcess {
 
     fn descendants(&self) -> HashSet<Pid> {
         // The PID of a reaped process may have been reused.
-        if process_tree::has_exited(&self.pidfd, Duration::ZERO) {
+        if self.process.has_exited(Duration::ZERO) {
             return HashSet::new();
         }
         process_tree::descendants(vec![Pid::from_child(&self.child)])

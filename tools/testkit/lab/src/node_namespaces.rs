@@ -38,19 +38,20 @@ const NAMESPACES: [(&str, ThreadNameSpaceType); 7] = [
 pub fn enter(entry: &NodeEntry, plain: bool) -> io::Result<Option<OwnedFd>> {
     // Open all namespaces before entering any, because the supervisor may not be visible in /proc afterwards.
     let open = |fd| File::open(format!("/proc/{}/fd/{fd}", entry.supervisor_pid));
-    let namespaces: Vec<_> =
-        [entry.network, entry.ipc].into_iter().flatten().map(open).collect::<io::Result<_>>()?;
+    let mut namespaces = Vec::new();
+    if entry.in_user_namespace {
+        for name in ["user", "mnt"] {
+            namespaces.push(File::open(format!("/proc/{}/ns/{name}", entry.supervisor_pid))?);
+        }
+    }
+    for fd in [entry.network, entry.ipc].into_iter().flatten() {
+        namespaces.push(open(fd)?);
+    }
     let shm = match entry.shm {
         Some(fd) if !plain => Some(shm::clone_mount(&open(fd)?)?),
         _ => None,
     };
 
-    if entry.in_user_namespace {
-        let supervisor = process_tree::to_pid(entry.supervisor_pid).ok_or(io::ErrorKind::NotFound)?;
-        let supervisor = pidfd_open(supervisor, PidfdFlags::empty())?;
-        let types = ThreadNameSpaceType::USER | ThreadNameSpaceType::MOUNT;
-        move_into_thread_name_spaces(supervisor.as_fd(), types)?;
-    }
     for namespace in &namespaces {
         move_into_link_name_space(namespace.as_fd(), None)?;
     }

@@ -5,27 +5,29 @@
 //! because it may wait for all its children.
 
 use std::io;
-use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Stdio;
 use std::thread;
+use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::retry_on_intr;
-use rustix::process::{Pid, Signal, pidfd_send_signal};
+use rustix::process::{Pid, Signal};
 use rustix::stdio::{stdin, stdout};
 use uo2cb_process::daemonize::close_inherited;
+use uo2cb_sys::process_handle::ProcessHandle;
 use uo2cb_sys::process_tree;
 
 use crate::client;
 
-/// Starts the watcher, `uo2cb lab watch-node PID`. Its standard input is the node's pidfd, and its standard output
-/// is the command's.
-pub(crate) fn start(node: &OwnedFd, command: &OwnedFd, pid: Pid) -> io::Result<()> {
+/// Starts the watcher, `uo2cb lab watch-node PID`. Its standard input identifies the node's process, and its
+/// standard output the command's.
+pub(crate) fn start(node: &ProcessHandle, command: &ProcessHandle) -> io::Result<()> {
     let mut watcher = client::command(Path::new("/"))?;
-    watcher.args(["watch-node", &pid.to_string()]).process_group(0);
-    watcher.stdin(node.try_clone()?).stdout(command.try_clone()?).stderr(Stdio::null());
+    watcher.args(["watch-node", &command.pid().to_string()]).process_group(0);
+    watcher.stdin(node.identity().try_clone_to_owned()?);
+    watcher.stdout(command.identity().try_clone_to_owned()?).stderr(Stdio::null());
 
     let mut watcher = close_inherited(&mut watcher).spawn()?;
     thread::Builder::new().name("watcher".into()).spawn(move || watcher.wait()).map(drop)
@@ -33,15 +35,19 @@ pub(crate) fn start(node: &OwnedFd, command: &OwnedFd, pid: Pid) -> io::Result<(
 
 /// Runs in the watcher, until the node or the command with the PID `pid` exits.
 pub fn watch(pid: Pid) -> io::Result<()> {
-    let (node, command) = (stdin(), stdout());
-    let mut fds = [PollFd::new(&node, PollFlags::IN), PollFd::new(&command, PollFlags::IN)];
-    retry_on_intr(|| poll(&mut fds, None))?;
+    // The node is never signaled, so its PID does not matter.
+    let node = ProcessHandle::from_identity(pid, stdin().try_clone_to_owned()?)?;
+    let command = ProcessHandle::from_identity(pid, stdout().try_clone_to_owned()?)?;
+    while !node.has_exited(Duration::ZERO) && !command.has_exited(Duration::ZERO) {
+        let mut fds = [PollFd::new(&node, PollFlags::IN), PollFd::new(&command, PollFlags::IN)];
+        retry_on_intr(|| poll(&mut fds, None))?;
+    }
 
     // Send SIGSTOP first. A stopped command cannot fork, and cannot exit and free its PID during the search
     // for its descendants.
-    if fds[1].revents().is_empty() && pidfd_send_signal(command, Signal::STOP).is_ok() {
+    if !command.has_exited(Duration::ZERO) && command.signal(Signal::STOP).is_ok() {
         let descendants = process_tree::stop(|| process_tree::descendants(vec![pid]));
-        let _ = pidfd_send_signal(command, Signal::KILL);
+        let _ = command.signal(Signal::KILL);
         descendants.kill();
     }
     Ok(())

@@ -10,13 +10,14 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::fs::{FlockOperation, flock};
-use rustix::process::{PidfdFlags, Signal, geteuid, pidfd_open, pidfd_send_signal};
+use rustix::process::{Signal, geteuid};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use uo2cb_node::control::{Client, LAB};
 use uo2cb_protocol::Lab;
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::process_handle::ProcessHandle;
 use uo2cb_sys::process_tree;
 
 use crate::tmpfs_overmount;
@@ -226,11 +227,11 @@ impl LabDir {
         for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
             let pid =
                 entry.file_name().to_str().and_then(|name| name.parse().ok()).and_then(process_tree::to_pid);
-            // Open the pidfd before checking standard input. In the opposite order, a new process could reuse
+            // Open the handle before checking standard input. In the opposite order, a new process could reuse
             // the pid after the check and be killed.
-            let Some(Ok(pidfd)) = pid.map(|pid| pidfd_open(pid, PidfdFlags::empty())) else { continue };
+            let Some(Ok(Some(process))) = pid.map(ProcessHandle::open) else { continue };
             if fs::metadata(entry.path().join("fd/0")).is_ok_and(is_lab_dir) {
-                let _ = pidfd_send_signal(&pidfd, Signal::KILL);
+                let _ = process.signal(Signal::KILL);
             }
         }
     }

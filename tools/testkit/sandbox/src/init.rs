@@ -9,14 +9,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use rustix::fs::Mode;
-use rustix::process::{
-    Pid, PidfdFlags, Signal, WaitOptions, WaitStatus, kill_process, pidfd_open, umask, wait, waitpid,
-};
+use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, umask, wait, waitpid};
 use uo2cb_node::control::listen;
 use uo2cb_node::{CRASH_STATUS, HeartbeatProxies, mountpoint};
 use uo2cb_process::log_file::open_log;
 use uo2cb_process::{print_text, set_title, spawn};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::process_handle::ProcessHandle;
 use uo2cb_sys::process_tree;
 
 use super::disk_images::{self, Disk};
@@ -283,13 +282,13 @@ pub(super) fn detach_from_caller() {
 /// Shuts the daemon down cleanly, so that other nodes see it leave its regions. A paused daemon is resumed
 /// first. Returns its wait status, or `None` if it did not exit in time.
 pub(super) fn stop(daemon: Pid, syslog: Option<&syslog::Forwarder>) -> Option<WaitStatus> {
-    let pidfd = pidfd_open(daemon, PidfdFlags::empty()).ok()?;
+    let process = ProcessHandle::open_existing(daemon).ok()?;
     // This daemon discards SIGTERM, which may have been sent to all processes.
     let _ = kill_process(daemon, Signal::POWER);
     let _ = kill_process(daemon, Signal::CONT);
 
     let mut waited = Duration::ZERO;
-    while waited < SHUTDOWN_TIMEOUT && !process_tree::has_exited(&pidfd, LOG_POLL_INTERVAL) {
+    while waited < SHUTDOWN_TIMEOUT && !process.has_exited(LOG_POLL_INTERVAL) {
         // The daemon may only be waiting for a slow reader of its `--trace` output.
         let is_log_blocked = syslog.is_some_and(syslog::Forwarder::is_log_blocked);
         waited = if is_log_blocked { Duration::ZERO } else { waited + LOG_POLL_INTERVAL };

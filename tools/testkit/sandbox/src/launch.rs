@@ -2,10 +2,10 @@
 
 use std::ffi::OsString;
 use std::io::Write;
-use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::process_handle::ProcessHandle;
 
 use super::config::{Sandbox, TreeSource};
 use super::parent_process::Parent;
@@ -27,20 +27,20 @@ impl Sandbox {
         self.launch(None, command)
     }
 
-    /// Like [`run`](Self::run), but the command is killed when the process behind the pidfd `daemon` exits.
-    pub fn run_on_lab_node(self, daemon: OwnedFd, command: &[OsString]) -> Result<(), CommandError> {
+    /// Like [`run`](Self::run), but the command is killed when `daemon` exits.
+    pub fn run_on_lab_node(self, daemon: ProcessHandle, command: &[OsString]) -> Result<(), CommandError> {
         self.launch(Some(daemon), command)
     }
 
-    /// Creates the sandbox without a command, for other commands to join until the process behind the pidfd `daemon`
-    /// exits. Prints a line once the sandbox's init listens on the socket `socket_name` in the runtime directory.
-    pub fn hold_on_lab_node(self, daemon: OwnedFd, socket_name: &Path) -> Result<(), CommandError> {
+    /// Creates the sandbox without a command, for other commands to join until `daemon` exits.
+    /// Prints a line once the sandbox's init listens on the socket `socket_name` in the runtime directory.
+    pub fn hold_on_lab_node(self, daemon: ProcessHandle, socket_name: &Path) -> Result<(), CommandError> {
         let parent = Parent::new(Some(daemon))?;
         let net = namespaces::prepare(&self)?;
         parent.supervise(|link| init::hold(self, net, link, socket_name))?.reason.reproduce()
     }
 
-    fn launch(self, lab_node: Option<OwnedFd>, command: &[OsString]) -> Result<(), CommandError> {
+    fn launch(self, lab_node: Option<ProcessHandle>, command: &[OsString]) -> Result<(), CommandError> {
         disk_images::check(&self.devices)?;
         let hides_conf = |path: &PathBuf| Path::new(CLUSTER_CONF).starts_with(path);
         if matches!(self.trees, TreeSource::Start { cluster_conf: Some(_), .. })

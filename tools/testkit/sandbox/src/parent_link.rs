@@ -4,7 +4,6 @@
 //! The supervisor inherits the parent's blocked signals, so it passes on only the signals that the parent reports.
 
 use std::io::{self, Read, Write};
-use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
@@ -14,15 +13,15 @@ use nix::sys::signal::{SIGTSTP, SIGTTIN, SIGTTOU, SigSet};
 use nix::unistd::{getpgid, getpgrp};
 use parking_lot::Mutex;
 use rustix::process::{
-    Pid, PidfdFlags, Signal, WaitStatus, kill_current_process_group, kill_process_group, pidfd_open,
-    pidfd_send_signal, set_parent_process_death_signal, setpgid, setsid,
+    Pid, Signal, WaitStatus, kill_current_process_group, kill_process_group, set_parent_process_death_signal,
+    setpgid, setsid,
 };
 use serde::{Deserialize, Serialize};
 use uo2cb_process::daemonize::is_peer_closed;
 use uo2cb_process::signal_queue::{CallerMask, Received};
 use uo2cb_process::{json_line, signals, spawn};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::process_tree::has_exited;
+use uo2cb_sys::process_handle::ProcessHandle;
 
 use crate::config::sandbox_error;
 
@@ -122,9 +121,9 @@ impl ParentLink {
 
     /// Starts a thread that passes the parent's signals on to `child`. The parent's exit counts as SIGKILL.
     pub(super) fn forward_signals(&self, child: Pid) -> Result<(), CommandError> {
-        let pidfd = pidfd_open(child, PidfdFlags::empty())
-            .map_err(|errno| sandbox_error("cannot open a pidfd for the command", errno))?;
-        let recipient = Recipient { pid: child, pidfd, group: self.group, first_group: getpgrp() };
+        let process = ProcessHandle::open_existing(child)
+            .map_err(|error| sandbox_error("cannot monitor the command", error))?;
+        let recipient = Recipient { process, group: self.group, first_group: getpgrp() };
         match self.group {
             CommandGroup::Own => self.report_stop_signals()?,
             // Leave the caller's group, so that Ctrl-Z does not stop this process. With only a new group, the
@@ -171,8 +170,7 @@ impl ParentLink {
 
 /// The running command. All calls may fail, because it can exit at any time.
 struct Recipient {
-    pid: Pid,
-    pidfd: OwnedFd,
+    process: ProcessHandle,
     group: CommandGroup,
     /// The ID of `group`. It is 0 if the group belongs to another PID namespace.
     first_group: nix::unistd::Pid,
@@ -181,7 +179,7 @@ struct Recipient {
 impl Recipient {
     fn send(&self, signal: Signal, is_from_terminal: bool) {
         // The background processes of a command that has exited may stay.
-        if has_exited(&self.pidfd, Duration::ZERO) {
+        if self.process.has_exited(Duration::ZERO) {
             return;
         }
         if self.group == CommandGroup::Own {
@@ -189,24 +187,24 @@ impl Recipient {
         }
 
         // Look only now, so that a command that is just leaving its first group cannot miss the signal.
-        let pid = nix::unistd::Pid::from_raw(self.pid.as_raw_pid());
+        let pid = nix::unistd::Pid::from_raw(self.process.pid().as_raw_pid());
         let group = getpgid(Some(pid));
         let has_received =
             group == Ok(self.first_group) && (self.group == CommandGroup::Own || is_from_terminal);
         if group == Ok(pid) {
             // The command has started a group of its own, as timeout(1) does.
-            let _ = kill_process_group(self.pid, signal);
+            let _ = kill_process_group(self.process.pid(), signal);
         } else if !has_received {
-            let _ = pidfd_send_signal(&self.pidfd, signal);
+            let _ = self.process.signal(signal);
         }
     }
 
     fn kill(&self) {
         let _guard = KILL_IN_PROGRESS.lock();
-        if !has_exited(&self.pidfd, Duration::ZERO) {
+        if !self.process.has_exited(Duration::ZERO) {
             // The supervisor may die with its own group, so that group comes last.
-            let _ = kill_process_group(self.pid, Signal::KILL);
-            let _ = pidfd_send_signal(&self.pidfd, Signal::KILL);
+            let _ = kill_process_group(self.process.pid(), Signal::KILL);
+            let _ = self.process.signal(Signal::KILL);
             if self.group == CommandGroup::Own {
                 let _ = kill_current_process_group(Signal::KILL);
             }

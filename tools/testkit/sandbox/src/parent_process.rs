@@ -3,7 +3,7 @@
 //! tracer of the fallback. [`parent_link`](super::parent_link) is the supervisor's side.
 
 use std::io::{self, Read, Write};
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
@@ -11,11 +11,12 @@ use nix::sys::signal::SIGTSTP;
 use nix::unistd::{getpid, getsid};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::retry_on_intr;
-use rustix::process::{Pid, PidfdFlags, Signal, WaitOptions, getppid, kill_process, pidfd_open, waitpid};
+use rustix::process::{Pid, Signal, WaitOptions, getppid, kill_process, waitpid};
 use uo2cb_process::daemonize::is_peer_closed;
 use uo2cb_process::signal_queue::{Received, SignalQueue};
 use uo2cb_process::signals::{is_ignored, reraise_signal};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::process_handle::ProcessHandle;
 use uo2cb_sys::process_tree;
 
 use super::job_control;
@@ -29,16 +30,16 @@ const EXIT_GRACE_PERIOD: Duration = Duration::from_secs(5);
 pub(super) struct Parent {
     signals: SignalQueue,
     group: CommandGroup,
-    /// A pidfd of the process that started uo2cb. When that process exits, the sandbox terminates.
-    caller: Option<OwnedFd>,
-    /// A pidfd of the lab node's daemon. When the daemon exits, the command is killed.
-    lab_node: Option<OwnedFd>,
+    /// The process that started uo2cb. When that process exits, the sandbox terminates.
+    caller: Option<ProcessHandle>,
+    /// The lab node's daemon. When the daemon exits, the command is killed.
+    lab_node: Option<ProcessHandle>,
 }
 
 impl Parent {
     /// From now on, signals stay pending until [`supervise`](Self::supervise) handles them. This process must have
     /// only one thread.
-    pub(super) fn new(lab_node: Option<OwnedFd>) -> Result<Self, CommandError> {
+    pub(super) fn new(lab_node: Option<ProcessHandle>) -> Result<Self, CommandError> {
         // A background job must not share its group. In a PID namespace, the IDs of that group and of the terminal's
         // foreground group would both read as 0, so a shell would take the terminal.
         let (group, job_signals) = if job_control::is_in_foreground() {
@@ -51,7 +52,7 @@ impl Parent {
         // Under nohup(1) or setsid(1), the command must outlive the caller, so do not watch the caller.
         let is_leader = getsid(None) == Ok(getpid());
         let caller = getppid().filter(|_| !is_leader && !is_ignored(libc::SIGHUP));
-        let caller = caller.and_then(|caller| pidfd_open(caller, PidfdFlags::empty()).ok());
+        let caller = caller.and_then(|caller| ProcessHandle::open(caller).ok().flatten());
         Ok(Self { signals, group, caller, lab_node })
     }
 
@@ -70,8 +71,8 @@ impl Parent {
         };
         drop((their_socket, supervisor));
 
-        let pidfd = pidfd_open(pid, PidfdFlags::empty()).map_err(|errno| start_error(errno.into()))?;
-        let supervisor = Supervisor { pid, pidfd, socket, received: Vec::new(), has_detached: false };
+        let process = ProcessHandle::open_existing(pid).map_err(start_error)?;
+        let supervisor = Supervisor { pid, process, socket, received: Vec::new(), has_detached: false };
         let mut session = Session {
             has_had_terminal: self.group == CommandGroup::Callers,
             parent: self,
@@ -120,7 +121,7 @@ fn terminated(why: &str) -> ExitReason {
 
 struct Supervisor {
     pid: Pid,
-    pidfd: OwnedFd,
+    process: ProcessHandle,
     socket: UnixStream,
     /// The start of an incomplete message.
     received: Vec<u8>,
@@ -152,7 +153,12 @@ impl Session {
     fn run(&mut self) -> End {
         let mut is_killed = false;
         let was_killed = loop {
-            let [has_exited, _, _, has_caller_exited, has_node_exited] = self.wait(is_killed);
+            self.wait(is_killed);
+            let is_gone = |process: &ProcessHandle| process.has_exited(Duration::ZERO);
+            let has_exited = is_gone(&self.supervisor.process);
+            let has_caller_exited = !is_killed && self.parent.caller.as_ref().is_some_and(is_gone);
+            let has_node_exited = self.parent.lab_node.as_ref().is_some_and(is_gone);
+
             let had_started = self.has_started;
             self.read_messages();
             while let Some(mut signal) = self.parent.signals.take() {
@@ -199,9 +205,9 @@ impl Session {
     }
 
     /// Waits for the next events. Once the supervisor has been killed, only its exit and signals matter.
-    fn wait(&self, is_killed: bool) -> [bool; 5] {
+    fn wait(&self, is_killed: bool) {
         let mut sources = [
-            Some(self.supervisor.pidfd.as_fd()),
+            Some(self.supervisor.process.as_fd()),
             Some(self.parent.signals.as_fd()),
             // A dying init closes its socket long before it has exited.
             Some(self.supervisor.socket.as_fd()).filter(|socket| !is_peer_closed(socket)),
@@ -215,11 +221,8 @@ impl Session {
         let remaining = self.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
         let timeout = remaining.and_then(|remaining| Timespec::try_from(remaining).ok());
         let mut fds: Vec<_> = sources.iter().flatten().map(|fd| PollFd::new(fd, PollFlags::IN)).collect();
-        // After an error, such as EINTR, no source is ready.
+        // After an error, such as EINTR, the caller finds no event.
         let _ = poll(&mut fds, timeout.as_ref());
-
-        let mut results = fds.iter().map(|fd| !fd.revents().is_empty());
-        sources.map(|source| source.is_some() && results.next() == Some(true))
     }
 
     fn read_messages(&mut self) {

@@ -1,4 +1,5 @@
-//! Finds out whether this process can create a sandbox, by trying the steps that hosts and containers deny.
+//! Finds out whether this process can create a sandbox, by trying the steps that hosts and containers deny, or
+//! that old kernels lack.
 //!
 //! Every `uo2cb run` pays for the probe. It therefore creates no network or IPC namespace and mounts no FUSE file
 //! system, whose removal is slow. It checks the capabilities for these, and that seccomp lets the calls through.
@@ -6,20 +7,22 @@
 use std::os::fd::AsFd;
 use std::{fmt, fs, io};
 
-use rustix::fs::{CWD, Mode, OFlags, open};
+use rustix::fs::CWD;
 use rustix::io::Errno;
 use rustix::mount::{
     MountFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags, mount, move_mount, open_tree, unmount,
 };
 use rustix::pipe::{PipeFlags, pipe_with};
-use rustix::process::pivot_root;
+use rustix::process::{PidfdFlags, getpid, pidfd_open, pivot_root};
 use rustix::system::sethostname;
-use rustix::thread::{CapabilitySet, UnshareFlags, capabilities, move_into_link_name_space};
+use rustix::thread::{
+    CapabilitySet, ThreadNameSpaceType, UnshareFlags, capabilities, move_into_thread_name_spaces,
+};
 
 use crate::isolation::{self, run_in_child};
 use crate::mount_helpers::stop_mount_propagation;
 use crate::namespaces::{IdMaps, started_by_root, unshare};
-use crate::{Net, Sandbox, TreeSource};
+use crate::{Net, Sandbox, TreeSource, statfs};
 
 /// The options of `docker run` and `podman run` with which root gets the sandbox and network faults.
 pub(crate) const CONTAINER_OPTIONS: &str = "--device /dev/fuse --cap-add SYS_ADMIN --cap-add NET_ADMIN --cap-add NET_RAW \
@@ -106,21 +109,31 @@ pub(crate) enum Step {
     Mount,
     Hostname,
     PivotRoot,
-    MoveMounts,
+    OpenTree,
+    MoveMount,
+    Unmount,
     MountProc,
+    Pidfd,
     Join,
+    JoinPidfd,
+    Seccomp,
 }
 
 impl Step {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 13] = [
         Self::Unshare,
         Self::MapIds,
         Self::Mount,
         Self::Hostname,
         Self::PivotRoot,
-        Self::MoveMounts,
+        Self::OpenTree,
+        Self::MoveMount,
+        Self::Unmount,
         Self::MountProc,
+        Self::Pidfd,
         Self::Join,
+        Self::JoinPidfd,
+        Self::Seccomp,
     ];
 
     fn name(self) -> &'static str {
@@ -130,9 +143,14 @@ impl Step {
             Self::Mount => "mount(2)",
             Self::Hostname => "sethostname(2)",
             Self::PivotRoot => "pivot_root(2)",
-            Self::MoveMounts => "open_tree(2), move_mount(2) or umount(2)",
+            Self::OpenTree => "open_tree(2)",
+            Self::MoveMount => "move_mount(2)",
+            Self::Unmount => "umount(2)",
+            Self::Pidfd => "pidfd_open(2)",
+            Self::Seccomp => "seccomp(2) with a listener",
             Self::MountProc => "mounting a new /proc",
             Self::Join => "setns(2), which also needs CAP_SYS_CHROOT,",
+            Self::JoinPidfd => "setns(2) on a pidfd",
         }
     }
 
@@ -159,8 +177,28 @@ impl Denial {
         matches!(self.step, Step::Unshare | Step::MapIds | Step::Mount)
     }
 
+    /// Whether the kernel is too old, so that no setting would help.
+    pub(crate) fn is_missing_call(&self) -> bool {
+        self.errno == Errno::NOSYS
+    }
+
+    /// A few words for the announcement of the fallback.
+    pub(crate) fn cause(&self) -> String {
+        match (self.errno, self.step) {
+            (Errno::NOSYS, step) => format!("this kernel lacks {}", step.name()),
+            (_, step @ (Step::Pidfd | Step::Seccomp)) => format!("{} is denied", step.name()),
+            _ => "namespaces are restricted".into(),
+        }
+    }
+
     /// Describes the denial and its remedy.
     pub(crate) fn explain(&self) -> String {
+        if self.is_missing_call() {
+            return format!(
+                "cannot create a sandbox ({self}); it needs Linux 5.11, and no seccomp filter that hides this call"
+            );
+        }
+
         // The sysctls act on the first steps in a user namespace.
         let remedy = if self.is_early() && self.missing.contains(CapabilitySet::SYS_ADMIN) {
             user_namespace_remedy()
@@ -253,11 +291,19 @@ fn use_namespaces(needs: Needs) -> Result<(), Denial> {
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     refusal(Step::MountProc, mount(c"proc", c"/proc", c"proc", flags, None))?;
 
+    // Without a pidfd, a process can be watched only in the /proc of its own PID namespace.
+    let own = match pidfd_open(getpid(), PidfdFlags::empty()) {
+        Ok(own) => own,
+        Err(errno) => return refusal(Step::Pidfd, Err(errno)),
+    };
     if needs.is_lab {
-        let own = open(c"/proc/self/ns/mnt", OFlags::RDONLY, Mode::empty());
-        refusal(Step::Join, own.and_then(|own| move_into_link_name_space(own.as_fd(), None)))?;
+        match move_into_thread_name_spaces(own.as_fd(), ThreadNameSpaceType::MOUNT) {
+            // Linux before 5.8 rejects a pidfd.
+            Err(Errno::INVAL | Errno::NOSYS) => return Err(Step::JoinPidfd.denied(Errno::NOSYS)),
+            result => refusal(Step::Join, result)?,
+        }
     }
-    Ok(())
+    refusal(Step::Seccomp, statfs::try_listener())
 }
 
 /// Checks that seccomp permits these flags, without creating the namespaces.
@@ -271,9 +317,9 @@ fn check_unshare(flags: UnshareFlags) -> Result<(), Denial> {
 /// change nothing.
 pub(crate) fn check_mount_calls() -> Result<(), Denial> {
     refusal(Step::PivotRoot, pivot_root(c"/", c"/"))?;
-    refusal(Step::MoveMounts, open_tree(CWD, c"", OpenTreeFlags::empty()).map(drop))?;
-    refusal(Step::MoveMounts, move_mount(CWD, c"", CWD, c"", MoveMountFlags::empty()))?;
-    refusal(Step::MoveMounts, unmount(c"", UnmountFlags::empty()))
+    refusal(Step::OpenTree, open_tree(CWD, c"", OpenTreeFlags::empty()).map(drop))?;
+    refusal(Step::MoveMount, move_mount(CWD, c"", CWD, c"", MoveMountFlags::empty()))?;
+    refusal(Step::Unmount, unmount(c"", UnmountFlags::empty()))
 }
 
 /// Keeps only the errors by which the kernel, a security module or a seccomp profile refuses a call.

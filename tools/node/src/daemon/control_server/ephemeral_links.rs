@@ -2,16 +2,16 @@
 //! client disconnects, dies or hangs.
 
 use std::collections::BTreeSet;
-use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use rustix::process::{Pid, Signal};
 use serde_json::{Value, json};
 use uo2cb_core::heartbeat::REGION_NAME_MAX;
 use uo2cb_core::nodeman::NODE_NAME_MAX;
 use uo2cb_core::tree::Object;
 use uo2cb_core::{Engine, ItemId, Name, Refusal, View, escape_bytes};
+use uo2cb_sys::process_handle::ProcessHandle;
 
 use super::protocol_conversion;
 use crate::control::peer_pid;
@@ -28,9 +28,9 @@ pub(super) struct EphemeralLinks {
     links: BTreeSet<String>,
     /// The client counts as hung after this time without input.
     keepalive_timeout: Option<Duration>,
-    /// A pidfd of the client. It is `None` if the client runs in this process or is not visible in this PID
+    /// The client's process. It is `None` if the client runs in this process or is not visible in this PID
     /// namespace.
-    process: Option<OwnedFd>,
+    process: Option<ProcessHandle>,
     pid: u32,
 }
 
@@ -48,7 +48,7 @@ impl EphemeralLinks {
             self.pid = peer_pid(client).unwrap_or_default();
             let other = Some(self.pid).filter(|pid| *pid != std::process::id());
             let other = other.and_then(|pid| Pid::from_raw(pid as i32));
-            self.process = other.and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok());
+            self.process = other.and_then(|pid| ProcessHandle::open(pid).ok().flatten());
         }
         self
     }
@@ -87,8 +87,7 @@ impl EphemeralLinks {
 
     pub(super) fn kill(&mut self, monitor: &Monitor) {
         let timeout_ms = self.keepalive_timeout.take().unwrap_or_default().as_millis();
-        let killed =
-            self.process.as_ref().is_some_and(|process| pidfd_send_signal(process, Signal::KILL).is_ok());
+        let killed = self.process.as_ref().is_some_and(|process| process.signal(Signal::KILL).is_ok());
         let outcome = if killed { "killed it" } else { "cannot kill it" };
         let text = format!("control socket: pid {} sent nothing for {timeout_ms} ms; {outcome}", self.pid);
         monitor.log.warn(&text);

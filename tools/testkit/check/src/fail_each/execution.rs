@@ -9,9 +9,10 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use rustix::process::{Pid, PidfdFlags, Signal, getpid, kill_process_group, pidfd_open};
+use rustix::process::{Pid, Signal, getpid, kill_process_group};
 use serde::{Deserialize, Serialize};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::process_handle::ProcessHandle;
 use uo2cb_sys::{exec_error, process_tree, procfs, which};
 
 /// How much is kept of the start of a stream, and of its end.
@@ -86,11 +87,11 @@ pub(super) fn execute(command: &mut Command, timeout: Duration) -> Result<Execut
     let mut child =
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0).spawn().map_err(failed)?;
     let pid = Pid::from_child(&child);
-    let process = pidfd_open(pid, PidfdFlags::empty()).map_err(|errno| failed(errno.into()))?;
+    let process = ProcessHandle::of_child(&child).map_err(failed)?;
     let stdout = Capture::start(child.stdout.take()).map_err(failed)?;
     let stderr = Capture::start(child.stderr.take()).map_err(failed)?;
 
-    let exit = if process_tree::has_exited(&process, timeout) {
+    let exit = if process.has_exited(timeout) {
         let status = child.wait().map_err(failed)?;
         status.signal().map_or(Exit::Status(status.code().unwrap_or_default()), Exit::Signal)
     } else {

@@ -6,9 +6,9 @@ use std::io;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use rustix::fd::OwnedFd;
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use rustix::process::{Pid, Signal};
 use uo2cb_node::control::peer_pid;
+use uo2cb_sys::process_handle::ProcessHandle;
 use uo2cb_sys::process_tree::{self, Stopped};
 use uo2cb_sys::procfs::{self, state_and_parent};
 
@@ -22,8 +22,7 @@ pub(super) struct NodeProcesses {
 }
 
 struct NodeProcess {
-    pidfd: OwnedFd,
-    pid: Pid,
+    handle: ProcessHandle,
     /// Whether this process is the user's command itself (`lab run --no-sandbox`). If not, the process stays
     /// outside the sandbox and waits for the command. Such a waiting process is never paused.
     plain: bool,
@@ -31,22 +30,26 @@ struct NodeProcess {
 
 impl NodeProcess {
     fn is_running(&self) -> bool {
-        !process_tree::has_exited(&self.pidfd, Duration::ZERO)
+        !self.handle.has_exited(Duration::ZERO)
     }
 }
 
 impl NodeProcesses {
     /// Attaches the client's process to the node. The process stays attached across execve(2). `plain` is
-    /// true if the process becomes the user's command itself (`lab run --no-sandbox`). `node` is the pidfd of the
-    /// node's daemon.
-    pub(super) fn attach(&mut self, client: &UnixStream, plain: bool, node: &OwnedFd) -> io::Result<()> {
+    /// true if the process becomes the user's command itself (`lab run --no-sandbox`). `node` is the node's daemon.
+    pub(super) fn attach(
+        &mut self,
+        client: &UnixStream,
+        plain: bool,
+        node: &ProcessHandle,
+    ) -> io::Result<()> {
         self.all.retain(NodeProcess::is_running);
         let pid = peer_pid(client).and_then(process_tree::to_pid).ok_or(io::ErrorKind::NotFound)?;
-        let pidfd = pidfd_open(pid, PidfdFlags::empty())?;
+        let handle = ProcessHandle::open_existing(pid)?;
         if plain {
-            node_watcher::start(node, &pidfd, pid)?;
+            node_watcher::start(node, &handle)?;
         }
-        self.all.push(NodeProcess { pidfd, pid, plain });
+        self.all.push(NodeProcess { handle, plain });
         Ok(())
     }
 
@@ -54,7 +57,8 @@ impl NodeProcesses {
     pub(super) fn contains(&self, pid: Pid) -> bool {
         let parent =
             |pid: &Pid| Pid::from_raw(state_and_parent(format!("/proc/{}", pid.as_raw_nonzero()))?.1);
-        std::iter::successors(Some(pid), parent).any(|pid| self.all.iter().any(|process| process.pid == pid))
+        std::iter::successors(Some(pid), parent)
+            .any(|pid| self.all.iter().any(|process| process.handle.pid() == pid))
     }
 
     pub(super) fn kill(&mut self) {
@@ -62,8 +66,10 @@ impl NodeProcesses {
         let stopped = process_tree::stop(|| self.all_pids());
         for process in self.all.drain(..) {
             // A waiting process reaps its killed children, and then kills itself.
-            if process.plain || procfs::children(process.pid).is_none_or(|children| children.is_empty()) {
-                let _ = pidfd_send_signal(&process.pidfd, Signal::KILL);
+            if process.plain
+                || procfs::children(process.handle.pid()).is_none_or(|children| children.is_empty())
+            {
+                let _ = process.handle.signal(Signal::KILL);
             }
         }
         stopped.kill();
@@ -86,8 +92,8 @@ impl NodeProcesses {
         if running.is_empty() {
             return HashSet::new();
         }
-        let mut all = process_tree::descendants(running.iter().map(|process| process.pid).collect());
-        all.extend(running.iter().filter(|process| process.plain).map(|process| process.pid));
+        let mut all = process_tree::descendants(running.iter().map(|process| process.handle.pid()).collect());
+        all.extend(running.iter().filter(|process| process.plain).map(|process| process.handle.pid()));
         all
     }
 }

@@ -3,8 +3,8 @@
 //! The observer sends a `watch` request to each node to receive its events. Each symlink event arrives before
 //! the symlink(2) or unlink(2) call returns, and therefore before the cluster stack can notify another node.
 //!
-//! Node exits produce no event, so the observer polls the nodes' pidfds before it handles each event. A fence
-//! is always observed before the stack reacts to it, because `lab kill` returns only after the pidfd shows
+//! Node exits produce no event, so the observer polls the nodes' processes before it handles each event. A fence
+//! is always observed before the stack reacts to it, because `lab kill` returns only after the process shows
 //! the exit. The resulting order does not depend on any clock.
 //!
 //! A node disconnects the observer if the observer acknowledges events too slowly, for example because this
@@ -15,14 +15,12 @@
 //! this module and in the checker are the lab's: 3 stands for n3.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use rustix::fd::OwnedFd;
-use rustix::io::Errno;
-use rustix::process::{PidfdFlags, pidfd_open};
 use serde_json::json;
 use uo2cb_core as core;
 use uo2cb_core::checker::{Checker, Event, Link, RequiredMembers, Verdict};
@@ -33,7 +31,8 @@ use uo2cb_process::spawn;
 use uo2cb_protocol::{Edge, NodeRef, ObservationGap, Request, Time, Up, Violation, make};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::unix_now;
-use uo2cb_sys::process_tree::{self, has_exited};
+use uo2cb_sys::process_handle::ProcessHandle;
+use uo2cb_sys::process_tree;
 use uo2cb_sys::psi::cpu_stall_time;
 
 use super::violation_text::{describe_violation, rule_key};
@@ -66,8 +65,8 @@ pub(super) struct Observer {
 #[derive(Default)]
 struct State {
     checker: Checker,
-    /// The PID and pidfd of each running node.
-    running: BTreeMap<u8, (u32, OwnedFd)>,
+    /// The PID and handle of each running node.
+    running: BTreeMap<u8, (u32, ProcessHandle)>,
     /// Nodes that have been killed. A stack's exit on such a node is ignored. On a loaded host, a killed
     /// node's mounts disappear long before its process exits.
     dying: BTreeSet<u8>,
@@ -149,7 +148,7 @@ impl Observer {
             state.extend_deadline(now);
         }
 
-        let exited = state.running.iter().filter(|(_, (_, process))| has_exited(process, Duration::ZERO));
+        let exited = state.running.iter().filter(|(_, (_, process))| process.has_exited(Duration::ZERO));
         for num in exited.map(|(num, _)| *num).collect::<Vec<_>>() {
             state.running.remove(&num);
             state.mark_observed(num, self.time(now));
@@ -303,7 +302,7 @@ impl Observer {
         spawn("stack-exit", move || {
             // Report the stack's exit only if the node keeps running. When a node goes down, its stack exits
             // shortly before it, which is not a violation.
-            if !has_exited(&process, EXIT_GRACE_PERIOD) {
+            if !process.has_exited(EXIT_GRACE_PERIOD) {
                 observer.update(|state, now| state.checker.handle(now, Event::StackEnded(num)));
             }
         })
@@ -318,13 +317,11 @@ impl Observer {
     }
 
     fn start_observer(self: &Arc<Self>, node: u8, pid: u32, socket: &Path) -> Result<(), CommandError> {
-        let open = || pidfd_open(process_tree::to_pid(pid).ok_or(Errno::INVAL)?, PidfdFlags::empty());
-        let (process, thread_pidfd) = match open().and_then(|process| Ok((process, open()?))) {
-            Ok(pidfds) => pidfds,
-            // The node has already exited, so there is nothing to observe.
-            Err(Errno::SRCH) => return Ok(()),
-            Err(errno) => return Err(CommandError::new(errno.to_string())),
-        };
+        let failed = |error: io::Error| CommandError::new(error.to_string());
+        let process = process_tree::to_pid(pid).ok_or_else(|| CommandError::new("invalid PID"))?;
+        // If the node has already exited, there is nothing to observe.
+        let Some(process) = ProcessHandle::open(process).map_err(failed)? else { return Ok(()) };
+        let thread_process = process.try_clone().map_err(failed)?;
         let num = NodeNum::new(node.into()).ok_or_else(|| CommandError::new("no such node"))?;
 
         self.update(|state, now| {
@@ -357,7 +354,7 @@ impl Observer {
 
                 // The connection may have closed because the node is exiting, so wait for the exit before
                 // recording an observation gap.
-                if since.is_none() && has_exited(&thread_pidfd, EXIT_TIMEOUT) {
+                if since.is_none() && thread_process.has_exited(EXIT_TIMEOUT) {
                     return (observer.notify)(None);
                 }
 
@@ -365,7 +362,7 @@ impl Observer {
                 observer.update(|state, _| state.mark_unobserved(node, since.unwrap_or_else(now)));
                 watching = watch(&socket);
                 while watching.is_err() {
-                    if has_exited(&thread_pidfd, RETRY_INTERVAL) {
+                    if thread_process.has_exited(RETRY_INTERVAL) {
                         return (observer.notify)(None);
                     }
                     watching = watch(&socket);
@@ -468,7 +465,7 @@ mod tests {
     #[test]
     fn a_node_that_cannot_be_observed_is_an_observation_gap() {
         let observer = Observer::new(&[], |_| {});
-        // No pidfd can be opened for PID 0.
+        // No handle can be opened for PID 0.
         observer.observe(2, 0, Path::new("/none"));
         let gaps = observer.snapshot("R").observation_gaps;
         assert!(matches!(&gaps[..], [gap] if gap.nodes == ["n2"] && gap.to.is_none()));
@@ -482,8 +479,7 @@ mod tests {
             let num = NodeNum::new(node.into()).unwrap();
             let own = Link { on: num, of: num, region: parse_region(&format!("R{node}")).unwrap() };
             observer.with_state(|state, now| {
-                let pid = process_tree::to_pid(process.id()).unwrap();
-                let opened = pidfd_open(pid, PidfdFlags::empty()).unwrap();
+                let opened = ProcessHandle::of_child(&process).unwrap();
                 state.running.insert(node, (process.id(), opened));
                 state.checker.handle(now, Event::Started(num));
                 state.checker.handle(now, Event::Linked(own));

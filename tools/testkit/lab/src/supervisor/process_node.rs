@@ -10,9 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use rustix::fd::{AsFd, OwnedFd};
-use rustix::process::{
-    Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal, set_parent_process_death_signal,
-};
+use rustix::process::{Pid, Signal, set_parent_process_death_signal};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use uo2cb_node::control::Fenced;
 use uo2cb_node::{CRASH_STATUS, Error, mountpoint};
@@ -22,6 +20,7 @@ use uo2cb_protocol::LabNodeState;
 use uo2cb_sandbox::fallback::{Fallback, PrivateDir, SHADOW_DIR};
 use uo2cb_sandbox::{isolation, namespaces};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::process_handle::ProcessHandle;
 
 use super::node::{NodeBackend, StateCallback, StateChange, create_mount_point, read_report, start_error};
 use super::node_processes::NodeProcesses;
@@ -30,7 +29,7 @@ use crate::state_dir::LabDir;
 
 pub(super) struct ProcessNode {
     pid: u32,
-    pidfd: OwnedFd,
+    process: ProcessHandle,
     network: Option<File>,
     /// The IPC namespace that the node's commands share. ocfs2-tools counts the users of a region with System
     /// V semaphores, so all commands must see the same semaphores. `None` if this user cannot create a
@@ -97,13 +96,13 @@ impl ProcessNode {
 
         let mut child = command.spawn().map_err(failed)?;
         // The child has not been reaped yet, so its pid cannot have been reused.
-        let pidfd = match pidfd_open(Pid::from_child(&child), PidfdFlags::empty()) {
-            Ok(pidfd) => pidfd,
-            Err(errno) => {
+        let process = match ProcessHandle::of_child(&child) {
+            Ok(process) => process,
+            Err(error) => {
                 if child.kill().is_ok() {
                     let _ = child.wait();
                 }
-                return Err(failed(errno.into()));
+                return Err(failed(error));
             }
         };
 
@@ -111,7 +110,7 @@ impl ProcessNode {
         let ipc = namespaces::create_ipc().ok();
         let sockets = lab_dir.runtime_dir();
         let daemon =
-            Self { pid, pidfd, network, ipc, shm: None, processes: NodeProcesses::default(), fallback };
+            Self { pid, process, network, ipc, shm: None, processes: NodeProcesses::default(), fallback };
 
         let monitor = move || {
             let (state, why) = wait_for_exit(child, &sockets, &on_change);
@@ -142,7 +141,7 @@ impl NodeBackend for ProcessNode {
             self.processes.kill();
         }
         // Fails if the process has just exited. The monitor thread reports that exit.
-        let _ = pidfd_send_signal(&self.pidfd, signal);
+        let _ = self.process.signal(signal);
         if signal == Signal::STOP {
             self.processes.pause();
         }
@@ -153,7 +152,7 @@ impl NodeBackend for ProcessNode {
     }
 
     fn attach_process(&mut self, client: &UnixStream, plain: bool) -> io::Result<NodeEntry> {
-        self.processes.attach(client, plain, &self.pidfd)?;
+        self.processes.attach(client, plain, &self.process)?;
         if !plain && self.shm.is_none() && self.fallback.is_none() {
             // If this user cannot create namespaces, `lab run` fails later with a better message.
             self.shm = isolation::shm::create().ok();

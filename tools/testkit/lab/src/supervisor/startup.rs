@@ -53,7 +53,8 @@ impl Supervisor {
         let files = getrlimit(Resource::Nofile);
         let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
 
-        let in_user_namespace = config.fallback.is_none() && needs_user_namespace(config.network_mode)?;
+        let needs_no_namespace = config.fallback.is_some() && config.network_mode == NetworkMode::Loopback;
+        let in_user_namespace = !needs_no_namespace && needs_user_namespace(config.network_mode)?;
         let (lab_dir, is_new) = LabDir::create(dir)?;
         let lock = teardown::take_over(&lab_dir)?;
         let created = is_new || lab_dir.was_created_by_lab();

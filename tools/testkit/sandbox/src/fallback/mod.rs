@@ -13,10 +13,10 @@ mod private_dir;
 mod selection;
 mod supervise;
 
-use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::process_handle::ProcessHandle;
 
 pub use private_dir::PrivateDir;
 pub(crate) use private_dir::files_dir;
@@ -32,8 +32,8 @@ pub type AttachToNode = Box<dyn FnOnce() -> Result<(), CommandError>>;
 pub struct LabNode {
     /// The path of the node's [`PrivateDir`].
     pub dir: PathBuf,
-    /// A pidfd of the node's daemon. The command is killed when the daemon exits.
-    pub daemon: OwnedFd,
+    /// The node's daemon. The command is killed when the daemon exits.
+    pub daemon: ProcessHandle,
     /// Set for `lab run --shared-namespaces`. The command then uses the node's /run, and the tracer calls this
     /// function, because it stays until the command's last descendant has exited.
     pub shared: Option<AttachToNode>,

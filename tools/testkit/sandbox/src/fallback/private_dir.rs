@@ -39,7 +39,16 @@ pub struct PrivateDir {
 /// The directory in `base` that contains this user's private directories.
 fn parent_in(base: &Path) -> PathBuf {
     let base = base.canonicalize().unwrap_or_else(|_| base.to_owned());
-    base.join(format!("uo2cb-fallback-{}", geteuid().as_raw()))
+    base.join(format!("uo2cb-fallback-{}", login_uid()))
+}
+
+/// The user's ID outside a user namespace with a single ID, in which every user would be root.
+fn login_uid() -> String {
+    let map = fs::read_to_string("/proc/self/uid_map").unwrap_or_default();
+    match map.split_whitespace().collect::<Vec<_>>()[..] {
+        [_, outer, "1"] => outer.into(),
+        _ => geteuid().as_raw().to_string(),
+    }
 }
 
 /// The places for private directories. /dev/shm is preferred, because a shadow is many times faster on tmpfs.

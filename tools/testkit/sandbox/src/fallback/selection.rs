@@ -33,7 +33,7 @@ pub struct Selection {
     /// The kind of fallback that this host needs.
     pub fallback: Fallback,
     /// Why the sandbox is not used, in a few words.
-    cause: &'static str,
+    cause: String,
 }
 
 #[derive(PartialEq, Eq)]
@@ -84,16 +84,23 @@ impl Selection {
         }
     }
 
-    /// Fails if a lab cannot have network namespaces, which the fallback does not replace. Only warns if the lab
-    /// can have them, but its commands can have no sandbox.
-    pub fn for_lab_with_network() -> Result<(), CommandError> {
-        let Some((problem, error)) = Self::network_problem()? else { return Ok(()) };
-        problem.excuse_for_lab(error)
+    /// Like [`for_lab`](Self::for_lab), for a lab with network namespaces. The fallback does not replace these, and is
+    /// used in them only on a kernel that is too old for the sandbox. If the lab's commands can have neither, this
+    /// only warns.
+    pub fn for_lab_with_network() -> Result<Option<Self>, CommandError> {
+        let Some((problem, error)) = Self::network_problem()? else { return Ok(None) };
+        if problem.can_trace_in_network(&policy()?) {
+            return Ok(Some(Self { fallback: Fallback::Mounted, cause: problem.cause }));
+        }
+        problem.excuse_for_lab(error).map(|()| None)
     }
 
-    /// Fails unless a lab can have network namespaces and sandboxes in them.
+    /// Fails unless a lab can have network namespaces, and commands in them.
     pub fn check_network_namespaces() -> Result<(), CommandError> {
-        Self::network_problem()?.map_or(Ok(()), |(_, error)| Err(error))
+        match Self::network_problem()? {
+            Some((problem, error)) if !problem.can_trace_in_network(&policy()?) => Err(error),
+            _ => Ok(()),
+        }
     }
 
     fn network_problem() -> Result<Option<(Problem, CommandError)>, CommandError> {
@@ -125,34 +132,36 @@ impl Selection {
 /// The reason why a command gets no sandbox.
 struct Problem {
     /// A few words for the announcement of the fallback.
-    cause: &'static str,
+    cause: String,
     /// The full text for an error, with the remedy.
     description: String,
     has_fuse: bool,
     /// Whether a lab can create its own namespaces and mounts, and only its commands are affected.
     spares_lab: bool,
+    is_old_kernel: bool,
 }
 
 impl Problem {
     fn find(policy: &Policy, needs: Needs) -> Option<Self> {
         if *policy == Policy::Force {
             return Some(Self {
-                cause: FORCED,
+                cause: FORCED.into(),
                 description: FORCED.into(),
                 has_fuse: false,
                 spares_lab: false,
+                is_old_kernel: false,
             });
         }
 
         let description = match (mountpoint::open_fuse(), probe::try_sandbox(needs)) {
             (Ok(_), Ok(())) => return None,
             (Ok(_), Err(denial)) => {
-                let cause = "namespaces are restricted";
                 return Some(Self {
-                    cause,
+                    cause: denial.cause(),
                     description: denial.explain(),
                     has_fuse: true,
                     spares_lab: !denial.is_early(),
+                    is_old_kernel: denial.is_missing_call(),
                 });
             }
             // The device alone would not help, so do not suggest it separately.
@@ -162,7 +171,13 @@ impl Problem {
             (Err(error), Err(denial)) => format!("{error}; uo2cb also {}", denial.explain()),
             (Err(error), Ok(())) => error.to_string(),
         };
-        Some(Self { cause: "/dev/fuse is not available", description, has_fuse: false, spares_lab: false })
+        Some(Self {
+            cause: "/dev/fuse is not available".into(),
+            description,
+            has_fuse: false,
+            spares_lab: false,
+            is_old_kernel: false,
+        })
     }
 
     /// Fails if the fallback is not allowed, or does not work on this host.
@@ -182,6 +197,10 @@ impl Problem {
         Err(CommandError::new(format!("{}; {obstacle}", self.description)))
     }
 
+    fn can_trace_in_network(&self, policy: &Policy) -> bool {
+        self.is_old_kernel && self.spares_lab && self.check_fallback(policy).is_ok()
+    }
+
     /// Turns `error` into a warning if the lab still works with `lab run --no-sandbox`.
     fn excuse_for_lab(&self, error: CommandError) -> Result<(), CommandError> {
         if !self.spares_lab {
@@ -195,7 +214,7 @@ impl Problem {
         let can_mount = self.has_fuse && try_mount().unwrap_or(false);
         Selection {
             fallback: if can_mount { Fallback::Mounted } else { Fallback::Shadow },
-            cause: self.cause,
+            cause: self.cause.clone(),
         }
     }
 }

@@ -2,7 +2,6 @@
 
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder};
-use std::os::fd::OwnedFd;
 use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -10,8 +9,6 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 use std::{env, io, thread};
 
-use rustix::event::{PollFd, PollFlags, poll};
-use rustix::io::retry_on_intr;
 use rustix::process::{
     Pid, Signal, WaitId, WaitIdOptions, WaitOptions, WaitStatus, getpid, kill_process, set_child_subreaper,
     set_parent_process_death_signal, wait, waitid,
@@ -21,6 +18,7 @@ use uo2cb_process::log_file::open_log;
 use uo2cb_process::{daemonize, parent_death, spawn};
 use uo2cb_sys::dir_tree::TempDir;
 use uo2cb_sys::error::{CommandError, ErrorKind};
+use uo2cb_sys::process_handle::ProcessHandle;
 use uo2cb_sys::{exec_error, which};
 use uo2cb_tracer::{Config, Tracer, Trees};
 
@@ -198,7 +196,7 @@ fn run_command(
     sandbox: &Sandbox,
     node: &Node,
     root: &Path,
-    shared_node: Option<OwnedFd>,
+    shared_node: Option<ProcessHandle>,
     parent: &ParentLink,
     argv: &[OsString],
 ) -> Result<(), CommandError> {
@@ -326,10 +324,10 @@ fn has_children() -> bool {
     waitid(WaitId::All, options).is_ok()
 }
 
-/// Kills this process, and thus all traced processes, when the process behind the pidfd `daemon` exits.
-fn die_with(daemon: OwnedFd) -> Result<(), CommandError> {
+/// Kills this process, and thus all traced processes, when `daemon` exits.
+fn die_with(daemon: ProcessHandle) -> Result<(), CommandError> {
     spawn("node-exit", move || {
-        let _ = retry_on_intr(|| poll(&mut [PollFd::new(&daemon, PollFlags::IN)], None));
+        daemon.wait();
         let _ = kill_process(getpid(), Signal::KILL);
     })
 }

@@ -19,6 +19,7 @@ use linux_raw_sys::loop_device::{
 use parking_lot::Mutex;
 use rustix::fs::{FileType, fstat, major, minor};
 use rustix::io::Errno;
+use uo2cb_sys::error::warn;
 
 use super::dev;
 use super::syscall_errno::{errno, last_errno};
@@ -40,7 +41,11 @@ pub(super) struct LoopDevices(Mutex<Vec<JoinHandle<()>>>);
 
 impl LoopDevices {
     pub(super) fn ioctl(&self, call: &Call, request: u32) -> Result<Outcome, Errno> {
-        let device = call.copy_descriptor(call.arguments[0] as i32)?;
+        let device = call.copy_descriptor(call.arguments[0] as i32).inspect_err(|errno| {
+            if matches!(*errno, Errno::NOSYS | Errno::PERM) {
+                warn(&format!("loop devices in the sandbox need pidfd_getfd(2), which fails: {errno}"));
+            }
+        })?;
         let found = fstat(&device)?;
         let number = (major(found.st_rdev), minor(found.st_rdev));
         let is_loop = FileType::from_raw_mode(found.st_mode).is_block_device() && number.0 == LOOP_MAJOR;

@@ -111,6 +111,11 @@ fn install(program: &[sock_filter]) -> Result<OwnedFd, Errno> {
     if supports_continue(&listener) { Ok(listener) } else { Err(Errno::NOSYS) }
 }
 
+/// Installs a filter that intercepts nothing, to find out whether [`on_spawn`] would work. Does not allocate.
+pub(crate) fn try_listener() -> Result<(), Errno> {
+    install(&[ret(libc::SECCOMP_RET_ALLOW)]).map(drop)
+}
+
 pub(crate) fn explain_error(errno: Errno) -> String {
     match errno {
         Errno::BUSY => {

@@ -512,7 +512,7 @@ impl<'a> Runner<'a> {
         let timeout =
             due.map_or(POLL_INTERVAL, |due| due.saturating_duration_since(Instant::now()).min(POLL_INTERVAL));
 
-        let stacks = self.nodes.values().filter_map(|node| node.stack.as_ref()?.pending_pidfd());
+        let stacks = self.nodes.values().filter_map(|node| node.stack.as_ref()?.pending_process());
         let mut fds: Vec<_> = stacks.map(|process| PollFd::new(process, PollFlags::IN)).collect();
         let helpers = self.nodes.values().filter_map(|node| node.mounts.helper.as_ref());
         fds.extend(helpers.map(|helper| PollFd::new(helper, PollFlags::IN)));

@@ -1,0 +1,152 @@
+//! Imitates old kernels and old seccomp profiles, by denying the system calls that are newer than Linux 4.18.
+
+use std::process::Command;
+
+use libc::{ENOSYS, EPERM, c_long};
+use uo2cb_test_support::port::reserve;
+use uo2cb_test_support::restriction::{deny_calls, deny_seccomp_listener};
+
+use crate::common::labs::{Labs, can_unshare};
+use crate::common::{PYTHON, TestEnv, User, assert_contains_all, has_file, ok, text};
+
+/// The calls newer than Linux 4.18 that uo2cb or its C library makes. docs/install.md lists them too.
+const NEW_CALLS: [(&str, c_long); 16] = [
+    ("pidfd_send_signal", libc::SYS_pidfd_send_signal),
+    ("io_uring_setup", libc::SYS_io_uring_setup),
+    ("io_uring_enter", libc::SYS_io_uring_enter),
+    ("io_uring_register", libc::SYS_io_uring_register),
+    ("open_tree", libc::SYS_open_tree),
+    ("move_mount", libc::SYS_move_mount),
+    ("fsopen", libc::SYS_fsopen),
+    ("fsconfig", libc::SYS_fsconfig),
+    ("fsmount", libc::SYS_fsmount),
+    ("pidfd_open", libc::SYS_pidfd_open),
+    ("clone3", libc::SYS_clone3),
+    ("close_range", libc::SYS_close_range),
+    ("openat2", libc::SYS_openat2),
+    ("pidfd_getfd", libc::SYS_pidfd_getfd),
+    ("faccessat2", libc::SYS_faccessat2),
+    ("mount_setattr", libc::SYS_mount_setattr),
+];
+/// A number above that of every call.
+const END_OF_CALLS: c_long = 512;
+
+/// Uses a mount, a node with a disk, and a lab with each kind of command.
+const TOUR: &str = r#"
+    c=/sys/kernel/config/cluster/c
+    if [ -n "$CAN_MOUNT" ]; then mkdir tree; uo2cb mount tree --die-with-parent >/dev/null; uo2cb umount tree; fi
+
+    uo2cb format disk >/dev/null
+    uo2cb run --fast-clock --nodes n1=127.0.0.1:$PORT --local n1 --device disk=sdx -- sh -ec "
+        uo2cb region start R /dev/sdx >/dev/null; stat -f -c %t $c; cd $c; cat node/n1/local; uo2cb reset"
+
+    uo2cb lab up --mode user --nodes 2 --die-with-parent >/dev/null
+    uo2cb lab run 1 -- sh -c "cd $c; mkdir heartbeat/R; ln -s /proc/self/cwd/node/n2 heartbeat/R; ls heartbeat/R | grep n2"
+    uo2cb lab run 2 --shared-namespaces -- sh -c 'touch ready; exec sleep 600' &
+    until [ -e ready ]; do kill -0 $!; sleep 0.05; done
+    uo2cb lab pause 2; uo2cb lab resume 2; uo2cb lab kill 2
+    wait $! || echo $?
+    uo2cb lab down >/dev/null"#;
+const TOUR_OUTPUT: &str = "62656570\n1\nn2\n137\n";
+
+#[derive(Clone, Copy)]
+enum Kernel {
+    Linux4_18,
+    Linux5_4,
+}
+
+fn script(env: &TestEnv, script: &str) -> Command {
+    let mut shell = env.external("timeout");
+    shell.args(["--kill-after=10", "600", "sh", "-ec", script]);
+    shell.env("PATH", env.search_path()).env("UO2CB_LAB", env.path("lab")).env("UO2CB_FALLBACK", "allow");
+    shell.env("PORT", reserve().to_string());
+    shell
+}
+
+/// A seccomp filter keeps fusermount3 from gaining privileges, so only root can mount under one.
+fn tour(env: &TestEnv) -> Command {
+    let can_mount = uo2cb::mountpoint::open_fuse().is_ok() && uo2cb::mountpoint::has_mount_right();
+    let mut tour = script(env, TOUR);
+    tour.env("CAN_MOUNT", if can_mount { "yes" } else { "" });
+    tour
+}
+
+fn imitate(kernel: Kernel, command: &mut Command) -> &mut Command {
+    let first_missing = match kernel {
+        Kernel::Linux4_18 => libc::SYS_pidfd_send_signal,
+        Kernel::Linux5_4 => libc::SYS_close_range,
+    };
+    deny_calls(deny_seccomp_listener(command), first_missing..END_OF_CALLS, ENOSYS)
+}
+
+#[test]
+fn nodes_and_labs_work_on_linux_4_18() {
+    let labs = Labs { env: TestEnv::new() };
+    assert_eq!(ok(imitate(Kernel::Linux4_18, &mut tour(&labs))), TOUR_OUTPUT);
+}
+
+#[test]
+fn nodes_and_labs_work_on_linux_5_4() {
+    let labs = Labs { env: TestEnv::new() };
+    assert_eq!(ok(imitate(Kernel::Linux5_4, &mut tour(&labs))), TOUR_OUTPUT);
+}
+
+#[test]
+fn the_error_without_the_fallback_names_the_call() {
+    let Some(env) = TestEnv::mountable().filter(|_| can_unshare(User::Current)) else { return };
+    let mut run = env.command("run -- true");
+    let output = imitate(Kernel::Linux4_18, run.env("UO2CB_FALLBACK", "never")).output().unwrap();
+    assert_eq!(output.status.code(), Some(125));
+    assert_contains_all(&text(&output.stderr), &["Function not implemented", "Linux 5."]);
+}
+
+#[test]
+#[ignore = "host tier: slow"]
+fn each_denied_call_is_replaced_or_named() {
+    for (name, call) in NEW_CALLS {
+        for errno in [ENOSYS, EPERM] {
+            let labs = Labs { env: TestEnv::new() };
+            let output = deny_calls(&mut tour(&labs), [call], errno).output().unwrap();
+            let errors = text(&output.stderr);
+
+            // Only the C library decides whether it can do without this call.
+            if (name, errno) == ("clone3", EPERM) && !output.status.success() {
+                assert!(errors.lines().count() == 1 && errors.contains("clone3(2)"), "{errors}");
+                continue;
+            }
+            assert!(output.status.success(), "{name}, errno {errno}: {errors}");
+            assert_eq!(text(&output.stdout), TOUR_OUTPUT, "{name}, errno {errno}: {errors}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "host tier: needs python3-pytest"]
+fn the_demos_and_the_checks_work_on_old_kernels() {
+    if !has_file(PYTHON, "the examples") || !can_unshare(User::Current) {
+        return;
+    }
+    let steps = format!(
+        "uo2cb demo; uo2cb demo --partition
+        for file in conftest.py tool.py test_tool.py; do uo2cb examples ci/$file >$file; done
+        {PYTHON} -m pytest test_tool.py
+        uo2cb fail-each -- sh -c 'mkdir /sys/kernel/config/cluster/c || exit 1'
+        uo2cb examples stack.py >stack.py
+        uo2cb lab check --runs 1 --faults partition -- {PYTHON} stack.py"
+    );
+    for kernel in [Kernel::Linux4_18, Kernel::Linux5_4] {
+        let labs = Labs { env: TestEnv::new() };
+        assert_contains_all(
+            &ok(imitate(kernel, &mut script(&labs, &steps))),
+            &["Demo complete", " passed", "PASS"],
+        );
+    }
+}
+
+#[test]
+fn the_manual_lists_the_calls() {
+    let page = include_str!("../../docs/install.md");
+    for (name, _) in NEW_CALLS {
+        assert!(page.contains(&format!("{name}(2)")), "{name}");
+    }
+}
