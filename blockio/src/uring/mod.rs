@@ -81,6 +81,13 @@ impl Uring {
             return Err(Errno::OPNOTSUPP);
         }
 
+        // A seccomp profile may allow the setup, but deny io_uring_enter(2).
+        if let Some(errno @ (Errno::NOSYS | Errno::PERM)) =
+            ring.submit().err().and_then(|error| Errno::from_io_error(&error))
+        {
+            return Err(errno);
+        }
+
         // The three `register_*` calls below are optional, and can fail on older kernels or at a resource
         // limit. Registering files and buffers makes I/O faster.
         let submitter = ring.submitter();
