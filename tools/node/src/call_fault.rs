@@ -9,6 +9,8 @@ use uo2cb_core::Errno;
 
 /// The calls that a rule can select.
 const CALLS: [&str; 6] = ["mkdir", "rmdir", "symlink", "unlink", "write", "read"];
+/// For the stack check, the calls on a symlink to the local node, or to another one.
+const LINK_CALLS: [&str; 4] = ["symlink-own", "symlink-peer", "unlink-own", "unlink-peer"];
 /// A request to the control socket must have room for a rule.
 const MAX_RULE_BYTES: usize = 1024;
 const MAX_ERRNO: i32 = 133;
@@ -218,7 +220,8 @@ fn parse_calls(text: &str) -> Result<Vec<&'static str>, CallFaultError> {
     // The log calls a write `store`, as configfs does.
     let find = |name: &str| {
         let wanted = if name == "store" { "write" } else { name };
-        CALLS.into_iter().find(|call| *call == wanted).ok_or_else(|| CallFaultError::Call(name.into()))
+        let mut known = CALLS.into_iter().chain(LINK_CALLS);
+        known.find(|call| *call == wanted).ok_or_else(|| CallFaultError::Call(name.into()))
     };
     text.split(',').map(str::trim).map(find).collect()
 }

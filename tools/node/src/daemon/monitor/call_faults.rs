@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::bounded;
 use parking_lot::Mutex;
-use uo2cb_core::tree::{Object, Op, TargetError};
-use uo2cb_core::{Caller, Errno, ItemId, Refusal, View, escape_bytes};
+use uo2cb_core::tree::{Items, Object, Op, TargetError};
+use uo2cb_core::{Caller, Errno, ItemId, Name, Refusal, View, escape_bytes};
 use uo2cb_fusefs::{Respond, Responder};
 use uo2cb_protocol::{CallFaultState, Details, LogFields, RecordedCall, make};
 use uo2cb_sys::fast_clock::unix_now;
@@ -189,6 +189,19 @@ impl OwnedOp {
     }
 }
 
+/// Names a call on a symlink by the symlink's target. `local` is the name of the local node.
+fn link_call(op: &Op<'_>, items: &Items, local: Option<&Name>) -> Option<&'static str> {
+    let (target, [own, peer]) = match *op {
+        Op::Symlink { target: Ok(Object::Dir(target)), .. } => (target, ["symlink-own", "symlink-peer"]),
+        Op::Unlink { dir, name } => {
+            let Object::Link(link) = items.child(dir, name)? else { return None };
+            (items.target(link)?, ["unlink-own", "unlink-peer"])
+        }
+        _ => return None,
+    };
+    Some(if local.is_some() && items.name(target) == local { own } else { peer })
+}
+
 fn injected(errno: Errno) -> Refusal {
     Refusal::Subsystem(errno, "injected fault")
 }
@@ -255,8 +268,10 @@ impl Monitor {
         call: &str,
         op: &Op<'_>,
     ) -> Option<(Effect, Arc<AtomicBool>)> {
-        let (logged_call, path, value) =
-            self.with_lock(|state| op.describe(state.engine.tree(view).items()))?;
+        let ((logged_call, path, value), link_call) = self.with_lock(|state| {
+            let items = state.engine.tree(view).items();
+            Some((op.describe(items)?, link_call(op, items, state.engine.local_node().node)))
+        })?;
         let mut rules = self.call_faults.rules.lock();
 
         if rules.is_empty() {
@@ -264,7 +279,10 @@ impl Monitor {
         }
 
         let mut selected = None;
-        for rule in rules.iter_mut().filter(|rule| rule.fault.matches(call, &path)) {
+        let matches = |rule: &Rule| {
+            [Some(call), link_call].into_iter().flatten().any(|call| rule.fault.matches(call, &path))
+        };
+        for rule in rules.iter_mut().filter(|rule| matches(rule)) {
             rule.state.matched += 1;
             if selected.is_none() && rule.fault.numbers.contains(&rule.state.matched) {
                 selected = Some(rule);
