@@ -1,6 +1,7 @@
 //! Tests of `uo2cb lab check` on cluster stacks. A correct stack passes, and stacks with a bug are detected.
 
 mod aborted_checks;
+mod actions;
 mod buggy_stacks;
 mod detection_rate;
 mod fencing;
@@ -79,6 +80,10 @@ fn assert_example_passes(user: User, options: &str) {
     let (untested, lines): (Vec<_>, Vec<_>) =
         output.lines().partition(|line| line.starts_with("not tested: "));
     assert!(untested.iter().any(|line| line.contains("Identify nodes by name")), "{output}");
+    assert!(
+        !output.contains("Monitor your own agent") && output.contains("; 20 runs try them all"),
+        "{output}"
+    );
     // On a busy host, a starved node may be fenced, which adds a warning before these lines.
     let [.., activity, detection_time, verdict] = lines[..] else { panic!("{output}") };
     assert!(verdict.starts_with("PASS  no violations in 2 runs ("), "{output}");

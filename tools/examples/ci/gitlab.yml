@@ -20,7 +20,7 @@ stack:
     - pip install "$wheels"/*.whl
   script:
     # Replace the example with your own stack. On a privileged runner, omit --faults to get network faults too.
-    - uo2cb lab check --faults kill,pause,kill-stack,hang-stack,slow-call,crash-at-call --junit stack.xml -- uo2cb/tools/examples/stack.py
+    - uo2cb lab check --faults kill,pause,kill-stack,hang-stack,slow-call,stall-at-call,crash-at-call,kill-stack-at-call --junit stack.xml -- uo2cb/tools/examples/stack.py
     - python3 -m pytest uo2cb/tools/examples/ci/test_tool.py
   artifacts:
     when: always

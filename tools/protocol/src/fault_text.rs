@@ -74,8 +74,9 @@ impl Fault {
     }
 
     fn describe_call(&self) -> String {
-        let TreeCall { after, name, own } = self.call.clone().unwrap_or_default();
+        let TreeCall { after, name, own, .. } = self.call.clone().unwrap_or_default();
         let object = match own {
+            None if name == "fence" => "a peer",
             None => "a region",
             Some(true) => "the local node",
             Some(false) => "a peer",
@@ -112,6 +113,16 @@ impl Fault {
                 format!("{subject} {} ms {}", self.ms.unwrap_or_default(), self.describe_call())
             }
             FaultKind::CrashAtCall => format!("{node} crashes {}", self.describe_call()),
+            FaultKind::KillStackAtCall => format!("stack on {node} killed {}", self.describe_call()),
+            FaultKind::StallAtCall => {
+                format!(
+                    "stack on {node} stalls for {} ms {}",
+                    self.ms.unwrap_or_default(),
+                    self.describe_call()
+                )
+            }
+            FaultKind::Renumber => "nodes numbered in reverse, from 0".into(),
+            FaultKind::Recover => "cluster recovers".into(),
             _ => format!("{} {}", self.order(), self.describe_ends(name)),
         };
         match self.by {

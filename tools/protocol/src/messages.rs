@@ -538,7 +538,7 @@ tables! {
         /// The nodes that the fault affects. For a fault on a single node, `cables.node` is that node.
         #[serde(flatten)]
         cables: LinkSet,
-        /// For `slow-call` and `crash-at-call`, the calls on the tree that the fault affects.
+        /// For a fault at an action, the calls on the tree or the fence requests that it affects.
         call: Option<TreeCall> | missing,
         /// For a partition into two groups, the nodes of one group. `cables` is then unused.
         group: Option<Vec<u8>> | missing,
@@ -597,6 +597,8 @@ tables! {
 
     /// The result of `uo2cb lab check`.
     CheckResult {
+        /// In the stack check, the combinations of action, side and effect.
+        actions: Option<ActionCoverage> | missing,
         broken: Vec<CheckViolation>,
         /// Why the check has no complete result. Either an error stopped the check before all runs had
         /// finished, or a run was inconclusive.
@@ -624,6 +626,12 @@ tables! {
         untested: Option<Vec<String>> | missing,
         verdict: Verdict,
         waited: usize,
+    }
+
+    /// Which faults at actions took effect. Each is named like `crash-at-call after fence`.
+    ActionCoverage {
+        exercised: usize,
+        not_exercised: Vec<String>,
     }
 
     /// How long the stack took to complete requests, including any repetitions.
@@ -686,8 +694,10 @@ tables! {
     TreeCall {
         /// Whether the fault hits after the call has taken effect.
         after: bool,
-        /// `mkdir`, `rmdir`, `symlink` or `unlink`.
+        /// `mkdir`, `rmdir`, `symlink`, `unlink` or `fence`.
         name: String,
+        /// Whether the fault hits only the first such action, on whichever of its nodes.
+        once: Option<bool> | missing,
         /// For a symlink, whether it is the one of the calling node itself.
         own: Option<bool>,
     }

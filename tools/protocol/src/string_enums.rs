@@ -131,6 +131,10 @@ string_enums! {
         FenceMisreports = "fence-misreports",
         UnfinishedJoin = "unfinished-join",
         UnfinishedLeave = "unfinished-leave",
+        KillStackAtCall = "kill-stack-at-call",
+        StallAtCall = "stall-at-call",
+        Renumber = "renumber",
+        Recover = "recover",
     }
 
     /// An extra request that the stack check makes while a region is in use, before it unmounts the region.

@@ -191,10 +191,16 @@ enum FaultArg {
     HangStack,
     /// Make a node's file system slow to acknowledge up/down events
     Slow,
-    /// Delay one kind of call on the tree, such as the unlink of a node's own symlink
+    /// Delay the caller just before or after an action: a call on the tree, or a fence request
     SlowCall,
-    /// Crash a node just before or after one of its calls on the tree
+    /// Crash a node just before or after one of its actions
     CrashAtCall,
+    /// Kill a stack just before or after one of its actions, and restart it
+    KillStackAtCall,
+    /// Pause a stack just before or after one of its actions, until a peer has rebooted
+    StallAtCall,
+    /// Give the nodes other numbers than their names suggest
+    Renumber,
     /// Make the fence device fail
     FenceFails,
     /// Make the fence device take seconds
@@ -277,6 +283,8 @@ impl Check {
                 replay: None,
                 fail_fast: self.fail_fast,
                 detection_time: self.detection_time,
+                timeout: None,
+                reboot_delay: None,
                 max_concurrent_faults: self.max_concurrent_faults,
                 ignored_rules: self.ignore_rule.iter().map(|key| key.as_str().into()).collect(),
                 minimize: !self.no_minimize,

@@ -122,6 +122,9 @@ pub(crate) struct Up {
     /// Node names to use instead of n1, n2, ...
     #[arg(long, hide = true, value_name = "NAMES", value_delimiter = ',')]
     names: Vec<String>,
+    /// Node numbers to use instead of 1, 2, ...
+    #[arg(long, hide = true, value_name = "NUMBERS", value_delimiter = ',')]
+    numbers: Vec<u8>,
     /// Disable the lab's checker of heartbeat symlinks, because the caller has its own checker
     #[arg(long, hide = true)]
     no_link_check: bool,
@@ -221,6 +224,7 @@ impl Up {
         LabConfig {
             nodes: self.nodes,
             node_names: self.names.clone(),
+            node_numbers: self.numbers.clone(),
             check_links: !self.no_link_check,
             heartbeat_mode: self.mode,
             network_mode: match self.net {

@@ -10,6 +10,8 @@ use std::{fs, thread};
 use parking_lot::Mutex;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
+/// A lab mostly waits, so this many get enough CPU time even on a busy host.
+const BUSY_LABS_PER_CPU: usize = 4;
 
 pub(crate) struct AdmissionControl {
     /// The number of labs that may run regardless of the load. Without this minimum, other programs could
@@ -22,11 +24,20 @@ pub(crate) struct AdmissionControl {
 }
 
 impl AdmissionControl {
+    /// If other programs already keep the CPUs busy, waiting for idle time would only serialize the labs.
+    pub(crate) fn for_stack_check() -> Self {
+        if has_spare_cpu() { Self::new() } else { Self::for_short_runs() }
+    }
+
     pub(crate) fn new() -> Self {
         Self::with_minimum(1)
     }
 
-    pub(crate) fn with_minimum(labs_per_cpu: usize) -> Self {
+    pub(crate) fn for_short_runs() -> Self {
+        Self::with_minimum(BUSY_LABS_PER_CPU)
+    }
+
+    fn with_minimum(labs_per_cpu: usize) -> Self {
         let min_labs = labs_per_cpu * thread::available_parallelism().map_or(1, usize::from);
         Self { min_labs, running: AtomicUsize::new(0), admission_lock: Mutex::new(()) }
     }

@@ -84,7 +84,8 @@ impl LabConfig {
 
         let name =
             |num: u8| self.node_names.get(usize::from(num) - 1).cloned().unwrap_or_else(|| format!("n{num}"));
-        let member = |num| Member { name: name(num), num, address: address(num) };
+        let number = |num: u8| self.node_numbers.get(usize::from(num) - 1).copied().unwrap_or(num);
+        let member = |num| Member { name: name(num), num: number(num), address: address(num) };
         let members = (1..=self.nodes).map(member).collect();
         let name = cluster.map_or(CLUSTER, |(name, _)| name).to_owned();
         let local = volume.is_some_and(|volume| volume.users != Users::Nobody) && !global;
@@ -215,8 +216,8 @@ impl LabLayout {
     }
 
     pub(crate) fn node_name(&self, node: u8) -> String {
-        let mut members = self.cluster.members.iter();
-        members.find(|member| member.num == node).map(|member| member.name.clone()).unwrap_or_default()
+        let member = usize::from(node).checked_sub(1).and_then(|index| self.cluster.members.get(index));
+        member.map(|member| member.name.clone()).unwrap_or_default()
     }
 
     pub(crate) fn uses_user_heartbeat(&self) -> bool {

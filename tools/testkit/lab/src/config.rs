@@ -17,6 +17,8 @@ pub struct LabConfig {
     pub nodes: u8,
     /// The nodes' names in the cluster. A node without an entry is named after its number, for example `n3`.
     pub node_names: Vec<String>,
+    /// The nodes' numbers in their trees, instead of 1, 2, ...
+    pub node_numbers: Vec<u8>,
     /// Whether to report violations in the symlinks that a cluster stack creates. Applies only to the user
     /// heartbeat.
     pub check_links: bool,

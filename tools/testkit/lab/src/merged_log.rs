@@ -91,7 +91,10 @@ fn describe_fault(line: &FaultLine) -> Option<String> {
     match (fault.kind, is_healed) {
         // The requests to join and leave are in the node's log.
         (FaultKind::Mount, _)
-        | (FaultKind::KillStack | FaultKind::TermStack | FaultKind::CrashAtCall, true) => None,
+        | (
+            FaultKind::KillStack | FaultKind::TermStack | FaultKind::CrashAtCall | FaultKind::KillStackAtCall,
+            true,
+        ) => None,
         (FaultKind::UnfinishedJoin | FaultKind::UnfinishedLeave, _) => Some(text),
         (_, true) => Some(format!("healed: {text}")),
         (_, false) if fault.by.is_some() => Some(format!("fence: {text}")),

@@ -82,6 +82,8 @@ pub enum LabRequest {
         /// The faults to add to the schedule.
         faults: Vec<ScheduledFault>,
     },
+    /// Ends the scheduled faults at actions.
+    EndActionFaults,
     /// Checks that a liveness goal is reached within a time limit.
     Expect {
         /// The liveness goal.
@@ -266,13 +268,24 @@ pub struct InjectedFault {
     /// Whether the supervisor has seen the fault take effect. Never set for a [delegated](is_delegated) fault.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub effective: bool,
+    /// For a fault at a fence request, each node whose request it has held, and when it first did.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hits: Vec<(u8, Time)>,
+}
+
+/// The name of a fence request in [`Fault::call`].
+pub const FENCE_ACTION: &str = "fence";
+
+/// How long a fault at an action holds its caller. A fault without a time kills the caller long before that.
+pub fn hold_time(fault: &Fault) -> Duration {
+    fault.ms.map_or(Duration::from_secs(20), Duration::from_millis)
 }
 
 /// Whether the supervisor only keeps the times of this scheduled fault. Its subscriber injects the fault, and
 /// records it in the journal if it has an effect.
 pub fn is_delegated(fault: &Fault) -> bool {
-    use FaultKind::{CrashAtCall, HangStack, KillStack, Mount, Slow, SlowCall, TermStack};
-    matches!(fault.kind, KillStack | TermStack | HangStack | Slow | SlowCall | CrashAtCall | Mount)
+    use FaultKind::{HangStack, KillStack, Mount, Renumber, Slow, TermStack};
+    fault.call.is_some() || matches!(fault.kind, KillStack | TermStack | HangStack | Slow | Mount | Renumber)
 }
 
 /// An action that changes a node's state.

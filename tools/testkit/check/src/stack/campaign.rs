@@ -12,6 +12,7 @@ use uo2cb_protocol::{CheckViolation, Reproducer, StackRule, Violation};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 
+use super::action_trials::selected_effects;
 use super::config::StackConfig;
 use super::context::StackContext;
 use super::coverage::Requested;
@@ -77,8 +78,8 @@ pub(crate) fn run(
     reporter: &Reporter,
     summary: &mut Summary,
 ) -> Result<(), CommandError> {
+    let mut report = Report::new(config.nodes);
     let mut campaign = Campaign { check: StackContext::new(common, config, cancel), reporter };
-    let mut report = Report::new();
     let result = campaign.run_and_report(&mut report);
     *summary = report.summary();
     result
@@ -118,6 +119,7 @@ impl Campaign<'_> {
             types,
             has_chosen_types: self.check.has_chosen_faults,
             has_workload: config.regions > 0,
+            effects: selected_effects(config),
         };
 
         self.run_seeds(first, if proceed { count } else { 0 }, report)
@@ -193,7 +195,7 @@ impl Campaign<'_> {
             let mut result = execute_runs(
                 &self.check,
                 &cancel,
-                &AdmissionControl::new(),
+                &AdmissionControl::for_stack_check(),
                 runs,
                 wait_for_minimizer,
                 |run, outcome| {
@@ -393,6 +395,9 @@ impl Campaign<'_> {
             seed: run.seed,
             detection_time: self.check.detection_time(),
             final_kill: run.final_kill,
+            timeout: self.check.config.timeout,
+            reboot_delay: self.check.config.reboot_delay,
+            ignored_rules: self.check.config.ignored_rules.clone(),
             steps: steps.to_vec(),
         };
         let path = run.dir.join(SCHEDULE_FILE);

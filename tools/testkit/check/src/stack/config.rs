@@ -12,6 +12,7 @@ use crate::owned_files::Layout;
 /// The region of which all nodes must be members.
 pub(super) const REGION: &str = "R";
 const DEFAULT_RUNS: u64 = 20;
+const MIN_BOOT_TIME: Duration = Duration::from_secs(4);
 /// The highest number of nodes.
 pub const MAX_NODES: u8 = 16;
 /// The highest number of regions in the workload.
@@ -46,6 +47,10 @@ pub struct StackConfig {
     pub fail_fast: bool,
     /// The failure detection time of the stack. If unset, a first run measures it.
     pub detection_time: Option<Duration>,
+    /// The time limit of a replayed schedule. The user's option overrides it.
+    pub timeout: Option<Duration>,
+    /// The reboot time of a replayed schedule. The user's option overrides it.
+    pub reboot_delay: Option<Duration>,
     /// The maximum number of simultaneous faults.
     pub max_concurrent_faults: Option<u64>,
     /// The rules to ignore.
@@ -67,6 +72,9 @@ impl StackConfig {
             regions: schedule.regions,
             seed: Some(schedule.seed),
             detection_time: Some(schedule.detection_time),
+            timeout: schedule.timeout,
+            reboot_delay: schedule.reboot_delay,
+            ignored_rules: [&self.ignored_rules[..], &schedule.ignored_rules].concat(),
             faults: schedule.steps.iter().filter_map(|step| FaultType::of(&step.fault)).collect(),
             replay: Some(schedule),
             ..self
@@ -81,6 +89,12 @@ impl StackConfig {
     /// The first seed and the number of runs.
     pub(super) fn seeds(&self) -> (u64, u64) {
         (self.seed.unwrap_or(1), self.runs.unwrap_or(if self.seed.is_some() { 1 } else { DEFAULT_RUNS }))
+    }
+
+    /// How long a fenced node takes to reboot. By default, the node stays down until its peers have had time
+    /// to detect the failure.
+    pub(super) fn boot_time(&self, detection_time: Duration) -> Duration {
+        self.reboot_delay.unwrap_or_else(|| MIN_BOOT_TIME.max(detection_time * 3 / 2))
     }
 
     pub(super) fn minimizes(&self) -> bool {

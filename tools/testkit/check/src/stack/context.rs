@@ -18,7 +18,6 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time limit for startup and recovery if the nodes are VMs. On a busy host, VMs need most of this time.
 const VM_TIMEOUT: Duration = Duration::from_secs(300);
-const MIN_BOOT_TIME: Duration = Duration::from_secs(4);
 /// The lower bound for the failure detection time. The check also uses this value until it has measured the
 /// time.
 const MIN_DETECTION_TIME: Duration = Duration::from_millis(1_500);
@@ -46,6 +45,8 @@ impl<'a> StackContext<'a> {
         if !has_chosen_faults && config.replay.is_none() {
             config.faults = FaultType::all(config.vm);
         }
+        config.timeout = common.timeout.or(config.timeout);
+        config.reboot_delay = common.reboot_delay.or(config.reboot_delay);
         Self { common, config, has_chosen_faults, progress: Progress::new(), cancel, loopback: false }
     }
 
@@ -59,11 +60,11 @@ impl<'a> StackContext<'a> {
         // Allow at least twice the failure detection time, because a rebooted node may be unable to join
         // until its peers have noticed the reboot.
         let limit = (self.detection_time() * 2).max(min_limit);
-        CrashLoops::new(self.config.nodes, limit, self.common.timeout.unwrap_or_default().max(limit))
+        CrashLoops::new(self.config.nodes, limit, self.config.timeout.unwrap_or_default().max(limit))
     }
 
     pub(super) fn timeout_for(&self, goal: Goal) -> Duration {
-        self.common.timeout.unwrap_or(match goal {
+        self.config.timeout.unwrap_or(match goal {
             _ if self.config.vm => VM_TIMEOUT,
             Goal::Start => STARTUP_TIMEOUT,
             Goal::Recovery | Goal::Dead(_) | Goal::Survivors(_) => {
@@ -76,9 +77,7 @@ impl<'a> StackContext<'a> {
         self.config.detection_time.unwrap_or_default().max(MIN_DETECTION_TIME)
     }
 
-    /// How long a fenced node takes to reboot. By default, the node stays down until its peers have had time
-    /// to detect the failure.
     pub(super) fn boot_time(&self) -> Duration {
-        self.common.reboot_delay.unwrap_or_else(|| MIN_BOOT_TIME.max(self.detection_time() * 3 / 2))
+        self.config.boot_time(self.detection_time())
     }
 }

@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_protocol::verdict::Evidence;
-use uo2cb_protocol::{FaultKind, Latency, MountProbe, make};
+use uo2cb_protocol::{ActionCoverage, FaultKind, Latency, MountProbe, make};
 
+use super::action_trials::SEEDS_PER_TABLE;
+use super::actions::{Action, Combination};
 use super::fault_type::FaultType;
 use super::outcome::{RequestKind, RunOutcome};
 use super::schedule::PERMANENT;
@@ -19,16 +21,13 @@ enum Needs {
     Faults(&'static [&'static [FaultType]]),
     BusyLeave,
     Survivors,
-    /// Every run tests the guideline.
-    Nothing,
-    /// The check cannot cause this.
-    Impossible(&'static str),
 }
 
-/// The design guidelines of docs/writing-a-stack.md.
-const GUIDELINES: [(&str, Needs); 14] = {
+/// The design guidelines of docs/writing-a-stack.md that depend on the options. The manual names those that the check
+/// cannot test.
+const GUIDELINES: [(&str, Needs); 11] = {
     use FaultType::*;
-    use Needs::{BusyLeave, Faults, Impossible, Nothing, Survivors};
+    use Needs::{BusyLeave, Faults, Survivors};
     [
         ("Remove a node only after it has left or been fenced", Faults(&[&[FenceFails], &[FenceSlow]])),
         ("Verify stop notifications", Faults(&[&[TermStack]])),
@@ -43,10 +42,7 @@ const GUIDELINES: [(&str, Needs); 14] = {
             Faults(&[&[Loss, Cut], &[FenceMisreports]]),
         ),
         ("Continue without a dead node", Survivors),
-        ("Monitor your own agent", Impossible("only the whole stack is paused")),
-        ("Fence the node if its tree disappears", Impossible("the tree exits only with its node")),
-        ("Use absolute symlink targets", Nothing),
-        ("Identify nodes by name", Impossible("the check does not renumber the nodes")),
+        ("Identify nodes by name", Faults(&[&[Renumber]])),
     ]
 };
 
@@ -60,14 +56,19 @@ pub(super) struct Requested {
     /// Whether the user has chosen `types`.
     pub(super) has_chosen_types: bool,
     pub(super) has_workload: bool,
+    /// The effects of the faults at actions that the seeds try.
+    pub(super) effects: Vec<FaultType>,
 }
 
 /// What took effect in at least one run.
 #[derive(Default)]
 pub(super) struct Exercised {
     types: BTreeSet<FaultType>,
+    combinations: BTreeSet<Combination>,
     /// The numbers of the faults.
     faults: BTreeSet<usize>,
+    /// The numbers of the network faults that later ones have replaced before their time.
+    replaced: BTreeSet<usize>,
     /// The requests that got the right answer or met a crash, each with the number of its step.
     answered: BTreeSet<(RequestKind, usize)>,
     /// The latency of each answered request, unless it was trivial.
@@ -76,8 +77,12 @@ pub(super) struct Exercised {
 }
 
 impl Exercised {
-    pub(super) fn add(&mut self, outcome: &RunOutcome) {
+    pub(super) fn add(&mut self, outcome: &RunOutcome, nodes: u8) {
         for step in outcome.real_faults() {
+            self.combinations.extend(Combination::of(&step.fault));
+            if step.fault.is_of_network() && outcome.actual_duration(step, nodes) < step.duration {
+                self.replaced.insert(step.number);
+            }
             self.types.extend(FaultType::of(&step.fault));
             self.faults.insert(step.number);
         }
@@ -103,9 +108,35 @@ impl Exercised {
         Some(make!(Latency { max_ms: *times.last()?, median_ms: times[times.len() / 2] }))
     }
 
+    /// Returns `None` if the seeds try no fault at an action.
+    pub(super) fn action_coverage(&self, requested: &Requested) -> Option<ActionCoverage> {
+        if requested.steps.is_some() || requested.effects.is_empty() {
+            return None;
+        }
+        let missing = Combination::all().into_iter().filter(|one| !self.combinations.contains(one));
+        let not_exercised = missing.map(|one| one.to_string()).collect();
+        Some(make!(ActionCoverage { exercised: self.combinations.len(), not_exercised }))
+    }
+
+    /// The line of the summary about the faults at actions.
+    pub(super) fn action_summary(&self, requested: &Requested, runs: usize) -> String {
+        let Some(coverage) = self.action_coverage(requested) else { return String::new() };
+        let total = coverage.exercised + coverage.not_exercised.len();
+        let mut text = format!("faults at actions: {} of {total} combinations exercised", coverage.exercised);
+
+        let is_unseen = |action: &Action| self.combinations.iter().all(|one| one.action != *action);
+        let unseen: Vec<_> = Action::all().filter(is_unseen).map(Action::name).collect();
+        if (runs as u64) < SEEDS_PER_TABLE {
+            text += &format!("; {SEEDS_PER_TABLE} runs try them all");
+        } else if !unseen.is_empty() {
+            text += &format!("; the stack's trials had no {}", unseen.join(", "));
+        }
+        text + "\n"
+    }
+
     fn has_completed(&self, step: &ScheduledFault) -> bool {
         if step.fault.kind != FaultKind::Mount {
-            return self.faults.contains(&step.number);
+            return step.fault.kind == FaultKind::Recover || self.faults.contains(&step.number);
         }
 
         let mut needed = vec![RequestKind::Join];
@@ -146,7 +177,13 @@ impl Exercised {
 
     /// Records the types of fault and the guidelines about which the result says nothing.
     pub(super) fn list_untested(&self, requested: &Requested, evidence: &mut Evidence) {
-        if requested.steps.is_some() {
+        if let Some(steps) = &requested.steps {
+            for step in steps.iter().filter(|step| self.replaced.contains(&step.number)) {
+                let step = format_step(step);
+                evidence.not_tested(format!(
+                    "the whole of `{step}`, because later steps replaced it on all its links"
+                ));
+            }
             if requested.has_workload && self.count(RequestKind::Leave) == 0 {
                 evidence.not_tested("leaves, because the schedule has none");
             }
@@ -175,8 +212,7 @@ impl Exercised {
                 Some("needs --regions, and a leave of a region in use".into())
             }
             Needs::Survivors if !self.has_checked_survivors => Some("the survivors were not checked".into()),
-            Needs::Impossible(why) => Some((*why).into()),
-            Needs::BusyLeave | Needs::Survivors | Needs::Nothing => None,
+            Needs::BusyLeave | Needs::Survivors => None,
         }
     }
 }
@@ -207,7 +243,13 @@ mod tests {
     fn the_guidelines_are_those_of_the_manual() {
         let manual = include_str!("../../../../../docs/writing-a-stack.md");
         let section = manual.split("\n## ").find(|section| section.starts_with("Design guidelines")).unwrap();
-        let headings: Vec<_> = section.lines().filter_map(|line| line.strip_prefix("### ")).collect();
+        let mut headings: Vec<_> = section.lines().filter_map(|line| line.strip_prefix("### ")).collect();
+        let always_or_never_tested = [
+            "Monitor your own agent",
+            "Fence the node if its tree disappears",
+            "Use absolute symlink targets",
+        ];
+        headings.retain(|heading| !always_or_never_tested.contains(heading));
         assert_eq!(headings, GUIDELINES.map(|(name, _)| name));
     }
 
@@ -217,7 +259,7 @@ mod tests {
             types: vec![FaultType::Kill],
             has_chosen_types: true,
             has_workload: true,
-            steps: None,
+            ..Requested::default()
         };
         let mut exercised = Exercised::default();
         exercised.latencies.push((RequestKind::Join, Duration::ZERO));
@@ -226,7 +268,7 @@ mod tests {
         exercised.latencies.push((RequestKind::Leave, Duration::ZERO));
         exercised.types.insert(FaultType::Kill);
         let verdict = verdict(&exercised, &requested);
-        assert_eq!((verdict.result(), verdict.untested().len()), (Outcome::Pass, GUIDELINES.len() - 1));
+        assert_eq!((verdict.result(), verdict.untested().len()), (Outcome::Pass, GUIDELINES.len()));
     }
 
     #[test]

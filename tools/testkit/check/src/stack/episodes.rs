@@ -38,7 +38,8 @@ pub(super) fn fence_episode(
 
 /// Returns faults that hold up a join by pausing the stack of the member `peer`, and meanwhile kill the joining stack.
 /// A join otherwise takes too little time for that. They hit the last join that `peer` must acknowledge, by when it
-/// may have been fenced and have returned.
+/// may have been fenced and have returned. Only `--only-faults` selects them, because the table of actions has
+/// replaced them.
 pub(super) fn interrupted_join(
     steps: &[ScheduledFault],
     peer: u8,

@@ -2,6 +2,8 @@
 
 use uo2cb_protocol::{Fault, FaultKind, LinkSet, Word, make};
 
+use super::actions::EFFECTS;
+
 /// The fault types that a user can select.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum FaultType {
@@ -35,9 +37,9 @@ pub enum FaultType {
     Clock,
     /// Split the nodes into two groups. Needs at least four nodes.
     CutGroups,
-    /// Delay one kind of call on the tree, on all nodes.
+    /// Delay the caller of an action.
     SlowCall,
-    /// Crash a node at one of its calls on the tree.
+    /// Crash a node at one of its actions.
     CrashAtCall,
     /// Send SIGTERM to the stack on a node without unmounting, and restart the stack.
     TermStack,
@@ -47,11 +49,17 @@ pub enum FaultType {
     FenceSlow,
     /// Make the fence device report failure although it has worked.
     FenceMisreports,
+    /// Kill a stack at one of its actions, and restart it.
+    KillStackAtCall,
+    /// Pause a stack at one of its actions, then resume it.
+    StallAtCall,
+    /// Number the nodes in reverse, from 0.
+    Renumber,
 }
 
 impl FaultType {
     /// All fault types. Changing their order changes the schedule that a seed generates.
-    pub(super) const ALL: [Self; 21] = [
+    pub(super) const ALL: [Self; 24] = [
         Self::Kill,
         Self::Stop,
         Self::Pause,
@@ -73,6 +81,9 @@ impl FaultType {
         Self::FenceFails,
         Self::FenceSlow,
         Self::FenceMisreports,
+        Self::KillStackAtCall,
+        Self::StallAtCall,
+        Self::Renumber,
     ];
     pub(super) const OF_FENCE_DEVICE: [Self; 3] = [Self::FenceFails, Self::FenceSlow, Self::FenceMisreports];
 
@@ -100,6 +111,9 @@ impl FaultType {
             Self::FenceFails => "fence-fails",
             Self::FenceSlow => "fence-slow",
             Self::FenceMisreports => "fence-misreports",
+            Self::KillStackAtCall => "kill-stack-at-call",
+            Self::StallAtCall => "stall-at-call",
+            Self::Renumber => "renumber",
         }
     }
 
@@ -108,7 +122,7 @@ impl FaultType {
         Self::ALL.into_iter().find(|kind| kind.name() == name)
     }
 
-    /// Returns the type of a step, or `None` for a mount.
+    /// Returns the type of a step, or `None` for a mount or a recovery.
     pub(super) fn of(fault: &Fault) -> Option<Self> {
         let LinkSet { node, other, one_way, .. } = fault.cables;
         match fault.kind {
@@ -129,8 +143,8 @@ impl FaultType {
     pub fn all(vm: bool) -> Vec<Self> {
         let is_supported = |kind: &Self| match kind {
             Self::Clock => vm,
-            Self::Stop | Self::Slow | Self::SlowCall | Self::CrashAtCall | Self::TermStack => !vm,
-            _ => true,
+            Self::Stop | Self::Slow | Self::TermStack | Self::Renumber => !vm,
+            _ => !vm || !EFFECTS.contains(kind),
         };
         Self::ALL.into_iter().filter(is_supported).collect()
     }
@@ -143,8 +157,7 @@ impl FaultType {
     /// Whether the generator draws faults of this type first. It adds the others afterwards, so that a seed keeps
     /// the faults and fault numbers that it had before those types existed.
     pub(super) fn is_basic(self) -> bool {
-        !matches!(self, Self::CutGroups | Self::SlowCall | Self::CrashAtCall | Self::TermStack)
-            && !Self::OF_FENCE_DEVICE.contains(&self)
+        self <= Self::Clock
     }
 
     /// Builds a fault of this type on `node`. `other` is the peer for a fault between two nodes. `delay_ms`
@@ -164,6 +177,9 @@ impl FaultType {
             Self::Slow => (FaultKind::Slow, all),
             Self::SlowCall => (FaultKind::SlowCall, all),
             Self::CrashAtCall => (FaultKind::CrashAtCall, all),
+            Self::KillStackAtCall => (FaultKind::KillStackAtCall, all),
+            Self::StallAtCall => (FaultKind::StallAtCall, all),
+            Self::Renumber => (FaultKind::Renumber, LinkSet::default()),
             Self::Cut | Self::CutGroups => (FaultKind::Cut, all),
             Self::CutOut => (FaultKind::Cut, make!(LinkSet { node: Some(node), one_way: true })),
             Self::CutIn => (FaultKind::Cut, make!(LinkSet { other: Some(node), one_way: true })),

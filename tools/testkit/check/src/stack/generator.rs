@@ -8,6 +8,8 @@ use uo2cb_protocol::{Fault, FaultKind, make};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::random::Random;
 
+use super::action_trials::{Trials, is_permanent_mount};
+use super::actions::is_repeated_delay;
 use super::config::StackConfig;
 use super::episodes::{fence_episode, interrupted_join, loss_during_last_change};
 use super::fault_type::FaultType;
@@ -70,13 +72,14 @@ pub(super) fn select(
     detection_time: Duration,
     numbers: &[usize],
 ) -> Result<Vec<ScheduledFault>, CommandError> {
-    let mut faults = plan(seed, config, detection_time);
+    let mut faults = random_steps(seed, config, detection_time);
+    faults.extend(Trials::new(seed, config, detection_time, &without_replaced(&faults)).steps());
     let mut known: Vec<_> = faults.iter().map(|fault| fault.number).collect();
     known.sort_unstable();
 
     if !config.vm {
         // The minimizer may have chosen any of the delays.
-        faults.retain(|planned| planned.fault.kind != FaultKind::SlowCall);
+        faults.retain(|planned| !is_repeated_delay(&planned.fault));
         faults.splice(..0, call_faults::all_delays(detection_time));
     }
     faults.extend(variants::all(&faults, config.nodes, detection_time));
@@ -96,6 +99,27 @@ pub(super) fn select(
 
 /// Returns the faults and mounts of a run, ordered by start time.
 pub(super) fn plan(seed: u64, config: &StackConfig, detection_time: Duration) -> Vec<ScheduledFault> {
+    let mut steps = without_replaced(&random_steps(seed, config, detection_time));
+    let trials = Trials::new(seed, config, detection_time, &steps).steps();
+
+    // If all nodes keep all regions mounted, one has to make room for a trial's join.
+    for ScheduledFault { fault, .. } in &trials {
+        if let (Some(node), Some(region)) = (fault.cables.node, &fault.region) {
+            steps.retain(|step| !is_permanent_mount(step, node, region));
+        }
+    }
+
+    steps.extend(trials);
+    steps.sort_by_key(|step| step.at);
+    steps
+}
+
+fn without_replaced(steps: &[ScheduledFault]) -> Vec<ScheduledFault> {
+    steps.iter().filter(|step| !fault_numbers::REPLACED.contains(&step.number)).cloned().collect()
+}
+
+/// Returns the steps that precede the trials. Users have recorded their numbers, so they must not change.
+fn random_steps(seed: u64, config: &StackConfig, detection_time: Duration) -> Vec<ScheduledFault> {
     let max_concurrent = config.max_concurrent_faults.unwrap_or(u64::MAX) as usize;
     let length = schedule_length(detection_time);
     let mut faults = schedule(seed, config.nodes, &config.faults, max_concurrent, detection_time);
@@ -135,6 +159,16 @@ pub(super) fn plan(seed: u64, config: &StackConfig, detection_time: Duration) ->
     }
     if is_selected(FaultType::SlowCall, true) {
         faults.push(call_faults::delay(seed, detection_time));
+    }
+
+    if is_selected(FaultType::Renumber, seed % 4 == 3) {
+        let fault = FaultType::Renumber.to_fault(0, 0, (0, 0));
+        faults.push(ScheduledFault {
+            number: fault_numbers::RENUMBER,
+            fault,
+            at: Duration::ZERO,
+            duration: PERMANENT,
+        });
     }
 
     let is_calm = has_workload && seed % 5 == 0;
@@ -290,7 +324,7 @@ mod tests {
             let config =
                 StackConfig { nodes: 3, regions, faults: FaultType::all(false), ..StackConfig::default() };
             let ends_so = |seed: &u64| {
-                let steps = plan(*seed, &config, DETECTION_TIME);
+                let steps = random_steps(*seed, &config, DETECTION_TIME);
                 let late: Vec<_> = steps.iter().filter(|step| step.at >= MIN_SCHEDULE_LENGTH).collect();
                 let is_cause = |step: &&ScheduledFault| {
                     step.number == fault_numbers::CAUSE_OF_FENCE && step.fault.concerns(final_kill(*seed, 3))
@@ -302,11 +336,11 @@ mod tests {
     }
 
     #[test]
-    fn several_default_seeds_kill_a_stack_during_its_join() {
+    fn released_seeds_still_have_their_interrupted_joins() {
         let config =
             StackConfig { nodes: 3, regions: 1, faults: FaultType::all(false), ..StackConfig::default() };
         let mut count = 0;
-        for steps in (1..=20).map(|seed| plan(seed, &config, DETECTION_TIME)) {
+        for steps in (1..=20).map(|seed| random_steps(seed, &config, DETECTION_TIME)) {
             let find = |number| steps.iter().find(|step| step.number == number);
             let Some(pause) = find(fault_numbers::PAUSE_DURING_JOIN) else { continue };
             let kill = find(fault_numbers::KILL_DURING_JOIN).unwrap();
@@ -327,7 +361,7 @@ mod tests {
         let config =
             StackConfig { nodes: 3, regions: 2, faults: FaultType::all(false), ..StackConfig::default() };
         for seed in (1..=20).filter(|seed| seed % 5 != 0) {
-            let steps = plan(seed, &config, DETECTION_TIME);
+            let steps = random_steps(seed, &config, DETECTION_TIME);
             let loss =
                 steps.iter().find(|step| step.number == fault_numbers::LOSS_DURING_LAST_CHANGE).unwrap();
 

@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use uo2cb_lab::rpc::{Fence, ScheduledFault};
-use uo2cb_protocol::{FaultKind, Violation};
+use uo2cb_lab::rpc::{Fence, ScheduledFault, affected_links};
+use uo2cb_protocol::{Fault, FaultKind, Violation};
 use uo2cb_sys::error::CommandError;
 use uo2cb_timeline::RecordedFault;
 
+use super::actions::is_repeated_delay;
 use super::crash_loop_detector::Exits;
+use super::schedule::is_fault;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Run {
@@ -29,6 +31,13 @@ pub(super) struct Run {
     /// Whether a failed run keeps its directory and gets a timeline. If this is false, a failed run leaves
     /// only its logs, and the caller must [`clear`](crate::owned_files::clear) them.
     pub(super) keep: bool,
+}
+
+impl Run {
+    /// The step that gives the nodes other numbers. It applies from the start, whatever its time.
+    pub(super) fn renumbering(&self) -> Option<&ScheduledFault> {
+        self.faults.iter().find(|step| step.fault.kind == FaultKind::Renumber)
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
@@ -108,7 +117,7 @@ pub(super) struct RunOutcome {
     /// The number of symlinks that the stack created. `unlinks` counts those that it removed.
     pub(super) links: usize,
     pub(super) unlinks: usize,
-    pub(super) fences: usize,
+    pub(super) fences: Vec<Fence>,
     pub(super) delayed_calls: usize,
     pub(super) requests: Vec<MountRequest>,
     /// Whether the survivors of the final kill were checked.
@@ -130,13 +139,42 @@ impl RunOutcome {
     pub(super) fn steps_before(&self, violation: &Violation) -> Vec<ScheduledFault> {
         let offset = violation.time.unix().saturating_sub(self.start_time);
         // The check learns of a delayed call a little late, possibly after the violation that the delay has exposed.
-        let earlier = self
-            .faults
-            .iter()
-            .filter(|(begin, step)| *begin <= offset || step.fault.kind == FaultKind::SlowCall);
+        let earlier =
+            self.faults.iter().filter(|(begin, step)| *begin <= offset || is_repeated_delay(&step.fault));
         let mut steps: Vec<_> = earlier.map(|(_, step)| step.clone()).collect();
         steps.sort_by_key(|step| step.at);
         steps
+    }
+
+    /// How long a fault lasted until later steps or a fence had cancelled it. `nodes` is the size of the cluster.
+    pub(super) fn actual_duration(&self, step: &ScheduledFault, nodes: u8) -> Duration {
+        let Some((begin, _)) = self.faults.iter().find(|(_, other)| other == step) else {
+            return Duration::ZERO;
+        };
+        let Fault { kind, cables, .. } = &step.fault;
+        let is_on_node = |other: &Fault| cables.node.is_some() && other.cables.node == cables.node;
+        let is_suspension = matches!(kind, FaultKind::Pause | FaultKind::HangStack);
+
+        let mut ends = vec![*begin + step.duration];
+        for fence in self.fences.iter().filter(|fence| is_suspension && Some(fence.node) == cables.node) {
+            ends.push(fence.time.unix().saturating_sub(self.start_time));
+        }
+
+        // On each link, the latest loss or delay replaces the earlier ones.
+        let mut links = affected_links(&step.fault, 1..=nodes);
+        for (at, later) in self.faults.iter().filter(|(at, _)| at > begin) {
+            let is_cancelled = match later.fault.kind {
+                FaultKind::Kill | FaultKind::CrashAtCall => is_suspension && is_on_node(&later.fault),
+                FaultKind::KillStack => *kind == FaultKind::HangStack && is_on_node(&later.fault),
+                FaultKind::Lose | FaultKind::Delay if later.fault.kind == *kind => {
+                    links = &links - &affected_links(&later.fault, 1..=nodes);
+                    links.is_empty()
+                }
+                _ => false,
+            };
+            ends.extend(is_cancelled.then_some(*at));
+        }
+        ends.iter().filter_map(|end| end.checked_sub(*begin)).min().unwrap_or_default()
     }
 
     /// The requests of this kind that got the right answer.
@@ -148,9 +186,6 @@ impl RunOutcome {
 
     /// The faults that had an effect, without the mounts.
     pub(super) fn real_faults(&self) -> impl Iterator<Item = &ScheduledFault> {
-        self.faults
-            .iter()
-            .map(|(_, planned)| planned)
-            .filter(|planned| planned.fault.kind != FaultKind::Mount)
+        self.faults.iter().map(|(_, planned)| planned).filter(|planned| is_fault(&planned.fault))
     }
 }

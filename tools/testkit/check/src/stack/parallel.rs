@@ -4,6 +4,7 @@ use uo2cb_protocol::FaultKind;
 use uo2cb_sys::error::CommandError;
 
 use super::context::StackContext;
+use super::fault_numbers::FIRST_TRIAL;
 use super::outcome::{Run, RunOutcome};
 use super::runner::execute_run;
 use crate::admission::AdmissionControl;
@@ -63,7 +64,9 @@ fn execute_with_retries(
     // A delayed call or a fault on another node may or may not explain a fence. A run without faults decides that.
     if outcome.has_suspicious_fence && outcome.violations.is_empty() && run.keep && !check.config.repeats() {
         let mut control = run.clone();
-        control.faults.retain(|step| step.fault.kind == FaultKind::Mount);
+        control.faults.retain(|step| {
+            step.number < FIRST_TRIAL && matches!(step.fault.kind, FaultKind::Mount | FaultKind::Renumber)
+        });
         let control_outcome = execute_run(check, &control, cancel)?;
         if !control_outcome.violations.is_empty() {
             return Ok((control, control_outcome));

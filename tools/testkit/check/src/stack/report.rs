@@ -12,7 +12,9 @@ use uo2cb_sys::escape::escape_path;
 use uo2cb_timeline::{RecordedFault, seconds_since};
 
 use super::coverage::{Exercised, Requested};
+use super::fence_loop::fence_loops;
 use super::outcome::{RequestKind, Run, RunOutcome};
+use super::schedule::PERMANENT;
 use super::shrink::Failure;
 use crate::artifact_paths::{MERGED_LOG_FILE, output_path};
 use crate::error_extraction::last_error_in;
@@ -26,6 +28,7 @@ const NETWORK_UNTESTED: &str = "network faults, because the nodes had no network
 
 pub(super) struct Report {
     start_time: Instant,
+    nodes: u8,
     faults: usize,
     /// The stack's failure detection time, if known. `long_faults` counts the faults that lasted longer.
     pub(super) detection_time: Option<Duration>,
@@ -51,8 +54,9 @@ pub(super) struct Report {
 }
 
 impl Report {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(nodes: u8) -> Self {
         Self {
+            nodes,
             start_time: Instant::now(),
             faults: 0,
             detection_time: None,
@@ -81,16 +85,16 @@ impl Report {
     ) -> Option<(String, CheckViolation)> {
         self.started |= outcome.started;
         self.faults += outcome.real_faults().count();
-        self.exercised.add(outcome);
+        self.exercised.add(outcome, self.nodes);
         self.longest_idle_time = self.longest_idle_time.max(outcome.longest_idle_time);
         self.regions.extend(outcome.regions.iter().cloned());
         let is_longer = |planned: &&ScheduledFault| {
-            planned.fault.call.is_none()
+            planned.duration != PERMANENT
                 && !planned.fault.is_of_fence_device()
-                && self.detection_time.is_some_and(|time| planned.duration > time)
+                && self.detection_time.is_some_and(|time| outcome.actual_duration(planned, self.nodes) > time)
         };
         self.long_faults += outcome.real_faults().filter(is_longer).count();
-        let activity = [outcome.links, outcome.unlinks, outcome.fences, outcome.delayed_calls];
+        let activity = [outcome.links, outcome.unlinks, outcome.fences.len(), outcome.delayed_calls];
         for (sum, new) in self.activity.iter_mut().zip(activity) {
             *sum += new;
         }
@@ -207,6 +211,7 @@ impl Report {
     fn json(&self) -> CheckResult {
         let [links, unlinks, fences, delayed_calls] = self.activity;
         make!(CheckResult {
+            actions: self.exercised.action_coverage(&self.requested),
             broken: self.violations.clone(),
             faults: self.faults,
             fences,
@@ -228,7 +233,10 @@ impl Report {
     }
 
     pub(super) fn summary(&self) -> Summary {
-        let notes = self.warning().unwrap_or_default() + &self.region_summary() + &self.activity_summary();
+        let notes = self.warning().unwrap_or_default()
+            + &self.region_summary()
+            + &self.exercised.action_summary(&self.requested, self.runs.len())
+            + &self.activity_summary();
         let mut evidence = Evidence::default();
         if self.lacks_network_faults {
             evidence.not_tested(NETWORK_UNTESTED);
@@ -273,9 +281,14 @@ pub(super) fn fault_lines(outcome: &RunOutcome, violation: &Violation) -> String
     lines
 }
 
-/// Describes how the stack exited on each node that `violation` names. Returns an empty list for rules whose
-/// violation a stack exit cannot explain.
+/// Describes the fence loops that precede `violation`. Without one, describes how the stack exited on each node that
+/// the violation names, if that can explain it.
 fn causes(violation: &Violation, run: &Run, outcome: &RunOutcome) -> Vec<String> {
+    let loops = fence_loops(outcome, violation);
+    if !loops.is_empty() {
+        return loops;
+    }
+
     let is_relevant = matches!(violation.stack_rule(), StackRule::Start | StackRule::Rest | StackRule::Ended);
     let exits =
         outcome.exits.iter().filter(|(node, _)| is_relevant && violation.nodes.contains(&format!("n{node}")));
@@ -293,7 +306,14 @@ fn last_output(run: &Run, nodes: impl IntoIterator<Item = u8>) -> String {
 
 /// Explains in one line why the cluster did not form.
 pub(super) fn startup_failure(violation: &Violation, run: &Run, outcome: &RunOutcome, nodes: u8) -> String {
-    let headline = headline(&violation.rule, &violation.text);
+    let mut headline = headline(&violation.rule, &violation.text);
+    if let Some(step) = run.renumbering() {
+        headline += &format!(" ({})", step.fault);
+    }
+    if let Some(fence_loop) = fence_loops(outcome, violation).first() {
+        return format!("{headline}; {fence_loop}");
+    }
+
     // Report the node whose stack exited most often. The other nodes are probably just waiting for it.
     match outcome.exits.iter().max_by_key(|(_, exits)| exits.count) {
         Some((node, exits)) => {
@@ -332,7 +352,7 @@ mod tests {
 
     #[test]
     fn junit_report_lists_passes_failures_and_errors() {
-        let mut report = Report::new();
+        let mut report = Report::new(3);
         let run = |seed| Run { seed, dir: "a&b".into(), ..Run::default() };
         let passed =
             RunOutcome { duration: Duration::from_millis(21_340), started: true, ..RunOutcome::default() };

@@ -5,7 +5,6 @@ use std::io;
 use std::path::Path;
 
 use uo2cb_lab::env_vars::exe_dir;
-use uo2cb_protocol::Word;
 use uo2cb_sys::escape::shell_quote;
 
 use super::config::REPLAY_DIR;
@@ -20,11 +19,6 @@ pub(super) fn replay_command(check: &StackContext<'_>, file: &Path, options: &[&
     words.push(file.into());
     words.extend(options.iter().map(Into::into));
 
-    for (option, time) in [("--timeout", check.common.timeout), ("--reboot-delay", check.common.reboot_delay)]
-    {
-        words.extend(time.map(|time| format!("{option}={}ms", time.as_millis()).into()));
-    }
-    words.extend(config.ignored_rules.iter().map(|rule| format!("--ignore-rule={}", rule.word()).into()));
     if let Some(helper) = &config.mount_helper {
         words.extend(["--mount-helper".into(), helper.clone()]);
     }

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use uo2cb_lab::rpc::ScheduledFault;
-use uo2cb_protocol::FaultKind;
+use uo2cb_protocol::{Fault, FaultKind, StackRule};
+
+use super::actions::{is_interruption, is_repeated_delay};
 
 /// The duration of a fault or mount that does not end.
 pub(super) const PERMANENT: Duration = Duration::from_secs(u32::MAX as u64);
@@ -20,7 +22,65 @@ pub struct Schedule {
     pub(super) detection_time: Duration,
     /// The node that the last phase kills permanently.
     pub(super) final_kill: u8,
+    pub(super) timeout: Option<Duration>,
+    pub(super) reboot_delay: Option<Duration>,
+    pub(super) ignored_rules: Vec<StackRule>,
     pub(super) steps: Vec<ScheduledFault>,
+}
+
+/// The steps between two `recover` steps. Their times count from the start of the stage.
+#[derive(Default)]
+pub(super) struct Stage {
+    /// The number of the `recover` step that precedes the stage.
+    pub(super) recovery: Option<usize>,
+    pub(super) steps: Vec<ScheduledFault>,
+}
+
+/// Splits steps that are ordered by time. There is at least one stage.
+pub(super) fn stages(steps: &[ScheduledFault]) -> Vec<Stage> {
+    let mut stages = Vec::new();
+    let mut stage = Stage::default();
+    let mut start = Duration::ZERO;
+    for step in steps {
+        if step.fault.kind == FaultKind::Recover {
+            stages.push(std::mem::replace(
+                &mut stage,
+                Stage { recovery: Some(step.number), steps: Vec::new() },
+            ));
+            start = step.at;
+        } else {
+            stage.steps.push(ScheduledFault { at: step.at.saturating_sub(start), ..step.clone() });
+        }
+    }
+    stages.push(stage);
+    stages
+}
+
+/// The time at which a step no longer affects the stack. For a permanent step, this is its start.
+pub(super) fn end_of(step: &ScheduledFault) -> Duration {
+    match step.fault.kind {
+        _ if step.duration == PERMANENT => step.at,
+        // A fence that starts at the last moment still takes the whole delay.
+        FaultKind::FenceSlow => {
+            step.at + step.duration + Duration::from_millis(step.fault.ms.unwrap_or_default())
+        }
+        _ => step.at + step.duration,
+    }
+}
+
+/// Whether a step is a fault. The others are the workload and the structure of the run.
+pub(super) fn is_fault(step: &Fault) -> bool {
+    !matches!(step.kind, FaultKind::Mount | FaultKind::Recover)
+}
+
+/// Whether a step can give a stack a reason to fence a node or to give up a region.
+pub(super) fn is_disturbance(step: &Fault) -> bool {
+    is_fault(step) && !is_repeated_delay(step) && step.kind != FaultKind::Renumber
+}
+
+/// Whether a step names `node`, or may hit it.
+pub(super) fn may_affect(step: &Fault, node: u8) -> bool {
+    step.concerns(node) || is_interruption(step) && step.cables.node.is_none()
 }
 
 /// The two nodes that end a run by leaving the regions that they have mounted, and joining the others. The first does
@@ -29,9 +89,10 @@ pub(super) fn last_requesters(final_kill: u8, nodes: u8) -> [u8; 2] {
     [1 + (final_kill + 1) % nodes, 1 + final_kill % nodes]
 }
 
-/// Removes the idle time before the first fault. A `slow-call` fault stays at the start.
+/// Removes the idle time before the first fault. The faults that apply to the whole run stay at the start.
 pub(super) fn shift_to_start(mut faults: Vec<ScheduledFault>) -> Vec<ScheduledFault> {
-    let is_timed = |fault: &ScheduledFault| fault.fault.kind != FaultKind::SlowCall;
+    let is_timed =
+        |fault: &ScheduledFault| !is_repeated_delay(&fault.fault) && fault.fault.kind != FaultKind::Renumber;
     let first = faults.iter().filter(|fault| is_timed(fault)).map(|fault| fault.at).min().unwrap_or_default();
     for fault in faults.iter_mut().filter(|fault| is_timed(fault)) {
         fault.at = fault.at - first + FIRST_FAULT_DELAY;

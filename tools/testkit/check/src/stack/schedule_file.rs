@@ -10,10 +10,12 @@ use std::time::Duration;
 
 use uo2cb_core::escape_control_chars;
 use uo2cb_lab::rpc::ScheduledFault;
-use uo2cb_protocol::{Fault, FaultKind, LinkSet, MountProbe, TreeCall, make};
+use uo2cb_protocol::violation_names::STACK;
+use uo2cb_protocol::{Fault, FaultKind, LinkSet, MountProbe, StackRule, TreeCall, Word, make};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::{escape_path, strip_errno};
 
+use super::actions::{Action, EFFECTS};
 use super::config::{MAX_NODES, MAX_REGIONS};
 use super::fault_type::FaultType;
 use super::mount_generator::region_name;
@@ -22,27 +24,23 @@ use super::schedule::{PERMANENT, Schedule};
 pub(crate) const MAGIC: &str = "uo2cb-schedule";
 const VERSION: u32 = 1;
 const SETTINGS: [&str; 5] = ["nodes", "regions", "seed", "detection-time", "final-kill"];
+const OPTIONAL_SETTINGS: [&str; 3] = ["timeout", "reboot-delay", "ignore-rule"];
 const MAX_FILE_BYTES: u64 = 1 << 20;
 const MAX_STEPS: usize = 1000;
 const MAX_TIME: Duration = Duration::from_secs(24 * 3600);
 const MAX_DELAY: Duration = Duration::from_secs(60);
 const MAX_QUOTED_CHARS: usize = 40;
 const PPM_PER_PERCENT: f64 = 10_000.0;
-/// Each call's name in the file, its system call, and whether its symlink is the node's own.
-const CALLS: [(&str, &str, Option<bool>); 6] = [
-    ("mkdir", "mkdir", None),
-    ("rmdir", "rmdir", None),
-    ("symlink-own", "symlink", Some(true)),
-    ("symlink-peer", "symlink", Some(false)),
-    ("unlink-own", "unlink", Some(true)),
-    ("unlink-peer", "unlink", Some(false)),
-];
 
 /// The duration of a step that cannot have one of its own.
 fn fixed_duration(kind: &FaultKind) -> Option<Duration> {
     match kind {
-        FaultKind::KillStack | FaultKind::TermStack => Some(Duration::ZERO),
-        FaultKind::SlowCall | FaultKind::CrashAtCall => Some(PERMANENT),
+        FaultKind::KillStack | FaultKind::TermStack | FaultKind::Recover => Some(Duration::ZERO),
+        FaultKind::SlowCall
+        | FaultKind::CrashAtCall
+        | FaultKind::KillStackAtCall
+        | FaultKind::StallAtCall
+        | FaultKind::Renumber => Some(PERMANENT),
         _ => None,
     }
 }
@@ -53,20 +51,23 @@ fn seconds(time: Duration) -> String {
 
 /// Formats a step as a line of the file.
 pub(super) fn format_step(ScheduledFault { fault, at, duration, .. }: &ScheduledFault) -> String {
-    let mut words = vec![seconds(*at), FaultType::of(fault).map_or("mount", FaultType::name).into()];
+    let mut words =
+        vec![seconds(*at), FaultType::of(fault).map_or(fault.kind.word(), |kind| kind.name()).into()];
     let name = |node: &u8| format!("n{node}");
 
     words.extend([fault.cables.node, fault.cables.other].iter().flatten().map(name));
     words.extend(fault.group.iter().map(|group| group.iter().map(name).collect::<Vec<_>>().join(",")));
     if let Some(call) = &fault.call {
         if fault.cables.node.is_none() {
-            words.push("all".into());
+            words.push(if call.once == Some(true) { "any" } else { "all" }.into());
         }
         words.push(if call.after { "after" } else { "before" }.into());
-        let known = CALLS.iter().find(|(_, name, own)| *name == call.name && *own == call.own);
-        words.extend(known.map(|(word, ..)| word.to_string()));
+        words.extend(Action::of(call).map(|action| action.name().into()));
     }
     words.extend(fault.ms.or(fault.jitter_ms).map(|ms| seconds(Duration::from_millis(ms))));
+    if fault.cables.node.is_some() && fault.call.as_ref().is_some_and(|call| call.once == Some(true)) {
+        words.push("once".into());
+    }
     words.extend(fault.ppm.map(|ppm| format!("{}%", f64::from(ppm) / PPM_PER_PERCENT)));
     words.extend(fault.seconds.map(|seconds| seconds.to_string()));
     words.extend(fault.region.clone());
@@ -80,11 +81,23 @@ pub(super) fn format_step(ScheduledFault { fault, at, duration, .. }: &Scheduled
 
 impl fmt::Display for Schedule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { nodes, regions, seed, detection_time, final_kill, steps } = self;
+        let Self { nodes, regions, seed, detection_time, final_kill, steps, .. } = self;
         writeln!(f, "{MAGIC} {VERSION}")?;
         writeln!(f, "# `uo2cb help schedule-files` describes this file.")?;
         writeln!(f, "nodes {nodes}\nregions {regions}\nseed {seed}")?;
-        writeln!(f, "detection-time {}\nfinal-kill n{final_kill}\n", seconds(*detection_time))?;
+        writeln!(f, "detection-time {}\nfinal-kill n{final_kill}", seconds(*detection_time))?;
+        for (setting, time) in [("timeout", self.timeout), ("reboot-delay", self.reboot_delay)] {
+            if let Some(time) = time {
+                writeln!(f, "{setting} {}", seconds(time.min(MAX_TIME)))?;
+            }
+        }
+        let ignored = STACK.iter().filter(|rule| self.ignored_rules.contains(&rule.key.into()));
+        let ignored: Vec<_> = ignored.map(|rule| rule.name).collect();
+        if !ignored.is_empty() {
+            writeln!(f, "ignore-rule {}", ignored.join(","))?;
+        }
+
+        writeln!(f)?;
         steps.iter().try_for_each(|step| writeln!(f, "{}", format_step(step)))
     }
 }
@@ -128,9 +141,15 @@ impl<'a> Words<'a> {
         let after = self.parse("`before` or `after`", |word| {
             ["before", "after"].contains(&word).then_some(word == "after")
         })?;
-        let expected = format!("one of {}", CALLS.map(|(word, ..)| word).join(", "));
-        let (_, name, own) = self.parse(&expected, |word| CALLS.into_iter().find(|call| call.0 == word))?;
-        Ok(make!(TreeCall { after, name: name.to_owned(), own }))
+        let names: Vec<_> = Action::all().map(Action::name).collect();
+        let expected = format!("one of {}", names.join(", "));
+        let action = self.parse(&expected, |word| Action::all().find(|action| action.name() == word))?;
+        Ok(action.to_call(after))
+    }
+
+    fn rules(&mut self) -> Result<Vec<StackRule>, String> {
+        let rule = |name| STACK.iter().find(|rule| rule.name == name).map(|rule| rule.key.into());
+        self.parse("names of rules, such as survivors-stopped", |word| word.split(',').map(rule).collect())
     }
 
     fn skip(&mut self, word: &str) -> bool {
@@ -205,8 +224,9 @@ impl Schedule {
             return self.parse_step(words, supported);
         }
 
-        let expected = format!("the start time of a step, or one of {}", SETTINGS.join(", "));
-        let setting = words.parse(&expected, |word| SETTINGS.into_iter().find(|setting| *setting == word))?;
+        let settings = [&SETTINGS[..], &OPTIONAL_SETTINGS].concat();
+        let expected = format!("the start time of a step, or one of {}", settings.join(", "));
+        let setting = words.parse(&expected, |word| settings.into_iter().find(|setting| *setting == word))?;
         if seen.contains(&setting) {
             return Err(format!("{setting} is set twice"));
         }
@@ -216,6 +236,9 @@ impl Schedule {
             "regions" => self.regions = words.number(0..=MAX_REGIONS)?,
             "seed" => self.seed = words.number(0..=u64::MAX)?,
             "detection-time" => self.detection_time = words.time(MAX_TIME)?,
+            "timeout" => self.timeout = Some(words.time(MAX_TIME)?),
+            "reboot-delay" => self.reboot_delay = Some(words.time(MAX_TIME)?),
+            "ignore-rule" => self.ignored_rules = words.rules()?,
             _ => self.final_kill = words.node(MAX_NODES)?,
         }
         Ok(())
@@ -229,13 +252,19 @@ impl Schedule {
 
         let fault = if words.skip("mount") {
             self.parse_mount(words)?
+        } else if words.skip("recover") {
+            make!(Fault { kind: FaultKind::Recover })
         } else {
             let names: Vec<_> = supported.iter().map(|kind| kind.name()).collect();
-            let expected = format!("one of mount, {}", names.join(", "));
+            let expected = format!("one of mount, {}, recover", names.join(", "));
             let kind = words.parse(&expected, |word| {
                 FaultType::from_name(word).filter(|kind| supported.contains(kind))
             })?;
-            self.parse_fault(kind, words)?
+            if EFFECTS.contains(&kind) {
+                self.parse_fault_at_action(kind, words)?
+            } else {
+                self.parse_fault(kind, words)?
+            }
         };
 
         let duration = match fixed_duration(&fault.kind) {
@@ -272,12 +301,31 @@ impl Schedule {
         Ok(make!(Fault { kind: FaultKind::Mount, cables, region: Some(region), probe }))
     }
 
+    fn parse_fault_at_action(&self, kind: FaultType, words: &mut Words<'_>) -> Result<Fault, String> {
+        let is_any = words.skip("any");
+        let node = if is_any || words.skip("all") { None } else { Some(words.node(self.nodes)?) };
+        let mut fault = kind.to_fault(0, 0, (0, 0));
+        fault.cables.node = node;
+
+        let mut call = words.call()?;
+        if is_any && Action::of(&call) != Some(Action::Fence) {
+            return Err("only a fence can be on `any` node; name a node, or use `all`".into());
+        }
+        if matches!(kind, FaultType::SlowCall | FaultType::StallAtCall) {
+            fault.ms = Some(words.time(MAX_TIME)?.as_millis() as u64);
+        }
+        if is_any || kind == FaultType::SlowCall && node.is_some() && words.skip("once") {
+            call.once = Some(true);
+        }
+
+        fault.call = Some(call);
+        Ok(fault)
+    }
+
     fn parse_fault(&self, kind: FaultType, words: &mut Words<'_>) -> Result<Fault, String> {
         let nodes = self.nodes;
-        let needs_node = match kind {
-            FaultType::SlowCall => !words.skip("all"),
-            _ => kind != FaultType::CutGroups && !FaultType::OF_FENCE_DEVICE.contains(&kind),
-        };
+        let needs_node = !matches!(kind, FaultType::CutGroups | FaultType::Renumber)
+            && !FaultType::OF_FENCE_DEVICE.contains(&kind);
         let node = if needs_node { words.node(nodes)? } else { 0 };
         let mut fault = kind.to_fault(node, 0, (0, 0));
         if !needs_node {
@@ -311,11 +359,6 @@ impl Schedule {
                 fault.ppm = Some((percent * PPM_PER_PERCENT).round() as u32);
             }
             FaultType::Clock => fault.seconds = Some(words.number(-86_400..=86_400)?),
-            FaultType::CrashAtCall => fault.call = Some(words.call()?),
-            FaultType::SlowCall => {
-                fault.call = Some(words.call()?);
-                fault.ms = Some(words.delay_ms()?);
-            }
             _ => {}
         }
         Ok(fault)
@@ -331,6 +374,7 @@ fn require_settings(seen: &[&str]) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::actions::is_repeated_delay;
     use super::super::config::StackConfig;
     use super::super::{generator, variants};
     use super::*;
@@ -350,9 +394,20 @@ mod tests {
 
         for seed in 0..200 {
             let mut steps = generator::plan(seed, &config, detection_time);
-            let delays: Vec<_> = steps.iter().filter(|step| step.fault.call.is_some()).cloned().collect();
+            let delays: Vec<_> =
+                steps.iter().filter(|step| is_repeated_delay(&step.fault)).cloned().collect();
             steps.splice(..0, variants::all(&delays, 5, detection_time));
-            let schedule = Schedule { nodes: 5, regions: 3, seed, detection_time, final_kill: 4, steps };
+            let schedule = Schedule {
+                nodes: 5,
+                regions: 3,
+                seed,
+                detection_time,
+                final_kill: 4,
+                steps,
+                timeout: (seed % 2 == 0).then_some(Duration::from_secs(90)),
+                reboot_delay: (seed % 3 == 0).then_some(Duration::from_millis(500)),
+                ignored_rules: vec![StackRule::Survivors; seed as usize % 2],
+            };
 
             let read = parse(&schedule.to_string()).unwrap();
             let essence =
@@ -406,7 +461,9 @@ mod tests {
             ("1s partition-pair n1 n1 for 1s", "expected another node"),
             ("1s partition-groups n1,n2,n3 for 1s", "expected some of the nodes"),
             ("1s loss n1 NaN% for 1s", "expected a loss rate"),
-            ("0s slow-call all before open 1s", "expected one of mkdir, "),
+            ("0s slow-call all before open 1s", "expected one of fence, "),
+            ("0s crash-at-call any before mkdir", "only a fence can be on `any` node"),
+            ("ignore-rule nothing", "expected names of rules"),
             ("1s mount n1 V2", "expected one of the regions"),
             ("1s mount n1 V1\n2s mount n1 V1 for 1s", "line 8: this mount overlaps `1s mount n1 V1`"),
             (&"1s kill-stack n1\n".repeat(MAX_STEPS + 1), "at most 1000 steps"),

@@ -5,11 +5,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use uo2cb_lab::rpc::{Goal, ScheduledFault};
-use uo2cb_protocol::{FaultKind, Reproducer, StackRule, Violation, make};
+use uo2cb_protocol::{Reproducer, StackRule, Violation, make};
 use uo2cb_sys::error::CommandError;
 
+use super::actions::{is_interruption, is_repeated_delay};
 use super::context::StackContext;
 use super::fault_type::FaultType;
+use super::fence_loop::fence_loops;
 use super::outcome::{LastPhase, Run, RunOutcome};
 use super::parallel::execute_runs;
 use super::report::startup_failure;
@@ -31,8 +33,6 @@ const SHRINK_TIME_FACTOR: u32 = 40;
 const MIN_SHRINK_TIME: Duration = Duration::from_secs(120);
 /// The part of the time limit in which smaller sets are tried. The rest is for making the result reliable.
 const REDUCTION_PERCENT: u32 = 70;
-/// Trials are small and have a time limit, so this many run even on a busy host.
-const MIN_TRIALS_PER_CPU: usize = 4;
 /// In the first round, this many subsets are tried before the whole schedule and the sets with other delays.
 const FIRST_SUBSETS: usize = 6;
 const IDLE_MARGIN: Duration = Duration::from_secs(1);
@@ -61,12 +61,13 @@ impl Failure {
         let faults = outcome.steps_before(violation);
         let rule = violation.stack_rule();
         let is_hang = outcome.hung_since.is_some()
+            || is_liveness_rule(&rule) && !fence_loops(outcome, violation).is_empty()
             || matches!(rule, StackRule::Rest | StackRule::Dead | StackRule::Survivors | StackRule::Left);
         let clues = clues_from(outcome, violation, detection_time);
 
         let last_phase = if outcome.killed_permanently {
             LastPhase::FinalKill
-        } else if is_hang {
+        } else if is_hang || faults.iter().any(|step| is_interruption(&step.fault)) {
             LastPhase::Recovery
         } else {
             LastPhase::Faults
@@ -153,6 +154,7 @@ impl<'a> Minimizer<'a> {
 
         let larger_set = self.reduce(&reduction)?;
         self.make_reliable(larger_set, &whole)?;
+        self.needs_full_deadline |= self.best.rule != self.failure.rule && is_liveness_rule(&self.best.rule);
         if self.needs_full_deadline && self.sample.is_some() {
             self.confirm_hang()?;
         }
@@ -276,7 +278,7 @@ impl<'a> Minimizer<'a> {
         let mut failed = Vec::new();
         self.short_trials(cancel).run(sets.iter().cloned(), |trial, outcome, violation| {
             // A delay of a call that the stack never makes would keep a replay from passing after the fix.
-            let has_delayed = outcome.faults.iter().any(|(_, step)| step.fault.kind == FaultKind::SlowCall);
+            let has_delayed = outcome.faults.iter().any(|(_, step)| is_repeated_delay(&step.fault));
             if let Some(violation) = violation.filter(|_| has_delayed) {
                 failed.push(Candidate::new(trial.faults.clone(), violation.stack_rule()));
             }
@@ -352,18 +354,25 @@ impl Trials<'_> {
             };
             result.and(clear(&run.dir))
         };
-        execute_runs(check, cancel, &AdmissionControl::with_minimum(MIN_TRIALS_PER_CPU), runs, || {}, collect)
+        execute_runs(check, cancel, &AdmissionControl::for_short_runs(), runs, || {}, collect)
     }
 }
 
 /// Whether a trial reproduces the original violation. The trial violated `found`, and the original run
 /// violated `rule`. Any rule against data loss also counts as a match, because one bug can violate several
-/// rules. A hung stack answers neither joins nor leaves, so those two rules match each other.
+/// rules. A stack that is stuck misses whichever deadline comes first, so those rules match each other.
 fn counts_as_reproduction(found: &StackRule, rule: &StackRule) -> bool {
-    let is_about_requests = |rule: &StackRule| matches!(rule, StackRule::Join | StackRule::Leave);
     found == rule
-        || is_about_requests(found) && is_about_requests(rule)
-        || matches!(found, StackRule::Alive | StackRule::Unknown | StackRule::FormerLife)
+        || is_liveness_rule(found) && is_liveness_rule(rule)
+        || matches!(
+            found,
+            StackRule::Alive | StackRule::Unknown | StackRule::FormerLife | StackRule::BusyLeave
+        )
+}
+
+fn is_liveness_rule(rule: &StackRule) -> bool {
+    use StackRule::{Dead, Join, Leave, Left, Rest, Survivors};
+    matches!(rule, Join | Leave | Rest | Dead | Survivors | Left)
 }
 
 /// Returns the violation of a trial in which the stack did not start. Such a trial injected no faults, so it
@@ -384,6 +393,7 @@ mod tests {
     fn any_rule_against_data_loss_counts_as_a_reproduction() {
         assert!(counts_as_reproduction(&StackRule::Rest, &StackRule::Rest));
         assert!(counts_as_reproduction(&StackRule::FormerLife, &StackRule::Rest));
+        assert!(counts_as_reproduction(&StackRule::Rest, &StackRule::Leave));
         assert!(!counts_as_reproduction(&StackRule::Rest, &StackRule::FormerLife));
     }
 

@@ -6,8 +6,9 @@ use std::time::Duration;
 use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_protocol::FaultKind;
 
+use super::actions::is_repeated_delay;
 use super::call_faults::{RACY_STEPS, all_delays};
-use super::schedule::shift_to_start;
+use super::schedule::{PERMANENT, shift_to_start};
 use super::variants::{on_one_node, staggered};
 
 /// On how many nodes a delay is tried separately.
@@ -65,7 +66,7 @@ pub(super) fn is_mount(planned: &ScheduledFault) -> bool {
 }
 
 fn is_delay(planned: &ScheduledFault) -> bool {
-    planned.fault.kind == FaultKind::SlowCall
+    is_repeated_delay(&planned.fault)
 }
 
 /// Returns the sets to try instead of `all`, the most promising first. `failed` are other sets that have failed.
@@ -92,7 +93,12 @@ pub(super) fn candidate_sets(all: &[ScheduledFault], clues: &Clues, failed: &[St
 
     // A busy host runs few trials in parallel, so begin with the large cuts that are likely to keep the cause.
     let near_faults = select(&faults, |step| clues.near.contains(&step.number));
+    let last_recovery = all.iter().rposition(|step| step.fault.kind == FaultKind::Recover);
+    let last_stage = &all[last_recovery.map_or(0, |index| index + 1)..];
     let mut likely = vec![
+        // A trial does not depend on the steps before it, except for the mounts that stay.
+        last_stage.to_vec(),
+        select(all, |step| last_stage.contains(step) || is_mount(step) && step.duration == PERMANENT),
         // If each of several steps can be omitted, all of them probably can.
         select(all, |step| failed.iter().all(|set| set.iter().any(|other| other.number == step.number))),
         with_delays(&likely_faults, &latest(&local_mounts, 3)),

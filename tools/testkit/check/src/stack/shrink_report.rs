@@ -63,7 +63,8 @@ impl MinimizedRun {
     pub(super) fn title(&self, original: &Run) -> String {
         let Reproducer { breaks, of, .. } = self.record;
         let count = |faults: &[ScheduledFault], is_mount: bool| {
-            faults.iter().filter(|planned| (planned.fault.kind == FaultKind::Mount) == is_mount).count()
+            let steps = faults.iter().filter(|planned| planned.fault.kind != FaultKind::Recover);
+            steps.filter(|planned| (planned.fault.kind == FaultKind::Mount) == is_mount).count()
         };
         let mut faults = match count(&self.faults, false) {
             0 => "no scheduled fault needed".to_owned(),

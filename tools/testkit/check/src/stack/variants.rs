@@ -46,7 +46,7 @@ mod tests {
 
     use uo2cb_sys::random::Random;
 
-    use super::super::{call_faults, mount_generator};
+    use super::super::{actions, call_faults, mount_generator};
     use super::*;
 
     const DETECTION_TIME: Duration = Duration::from_secs(2);
@@ -64,8 +64,8 @@ mod tests {
     #[test]
     fn a_delay_on_one_node_has_no_rules_for_the_others() {
         let delay = on_one_node(&call_faults::all_delays(DETECTION_TIME)[1], 2);
-        let counts = [1, 2, 3].map(|node| call_faults::rules(&delay.fault, node, 3).len());
-        assert_eq!(counts, [0, 2, 0]);
+        let armed = [1, 2, 3].map(|node| actions::rule(&delay.fault, node).is_some());
+        assert_eq!(armed, [false, true, false]);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use uo2cb_protocol::{Fault, FaultKind};
 use uo2cb_sys::fast_clock::unix_now;
 
-use crate::rpc::{InjectedFault, ScheduledFault, is_delegated};
+use crate::rpc::{FENCE_ACTION, InjectedFault, ScheduledFault, hold_time, is_delegated};
 
 #[derive(Debug, PartialEq)]
 pub(super) enum Step {
@@ -72,6 +72,7 @@ impl FaultSchedule {
                     healed: skipped,
                     skipped,
                     effective: false,
+                    hits: Vec::new(),
                 });
             }
             if skipped {
@@ -118,6 +119,42 @@ impl FaultSchedule {
         Some(scheduled.fault.clone())
     }
 
+    pub(super) fn has_fault_at_fence(&self, is_after: bool) -> bool {
+        self.active_faults().any(|fault| is_at_fence(fault, is_after))
+    }
+
+    /// Records that a fence request of the node `by` meets a fault, and returns how long that fault holds it.
+    pub(super) fn hit_fence(&mut self, by: u8, is_after: bool) -> Option<Duration> {
+        for (_, ScheduledFault { number, fault, .. }) in &self.active {
+            if !is_at_fence(fault, is_after) || fault.cables.node.is_some_and(|node| node != by) {
+                continue;
+            }
+            let hits = &mut self.injected.iter_mut().find(|injected| injected.number == *number)?.hits;
+            let has_hit_node = hits.iter().any(|(node, _)| *node == by);
+            let is_spent = match fault.call.as_ref().and_then(|call| call.once) {
+                Some(true) => !hits.is_empty(),
+                _ => has_hit_node && fault.kind != FaultKind::SlowCall,
+            };
+            if is_spent {
+                continue;
+            }
+
+            if !has_hit_node {
+                hits.push((by, unix_now(None).into()));
+            }
+            return Some(hold_time(fault));
+        }
+        None
+    }
+
+    pub(super) fn end_action_faults(&mut self, now: Instant) {
+        for (end, scheduled) in &mut self.active {
+            if scheduled.fault.call.is_some() {
+                *end = now;
+            }
+        }
+    }
+
     /// Returns the time until the next injection, heal or reboot, or zero if one is overdue. Ignores heals
     /// that wait for a node to exit, because the exit wakes the supervisor anyway.
     pub(super) fn due(&self, now: Instant, down: &BTreeSet<u8>) -> Option<Duration> {
@@ -152,6 +189,10 @@ impl FaultSchedule {
     fn keeps_down(&self, node: u8) -> bool {
         self.active_faults().any(|fault| downed_node(fault) == Some(node))
     }
+}
+
+fn is_at_fence(fault: &Fault, is_after: bool) -> bool {
+    fault.call.as_ref().is_some_and(|call| call.name == FENCE_ACTION && call.after == is_after)
 }
 
 /// Whether the fault does nothing, now or later, if its node is down when it starts.

@@ -8,6 +8,7 @@ mod call_faults;
 mod fast_clock;
 mod fault_schedule;
 mod faults;
+mod held_fences;
 mod journal;
 mod network;
 mod node;
@@ -38,6 +39,7 @@ use uo2cb_vm::Snapshot;
 use self::active_faults::ActiveFaults;
 use self::fast_clock::LabClock;
 use self::fault_schedule::FaultSchedule;
+use self::held_fences::HeldFence;
 use self::journal::Journal;
 use self::network::Network;
 use self::node::{Incarnation, Node, StateChange};
@@ -101,6 +103,7 @@ pub struct Supervisor {
     sender: Sender<Event>,
     /// The node actions in progress, each with its node and the client that waits for the reply.
     pending_actions: Vec<(NodeAction, u8, UnixStream)>,
+    held_fences: Vec<HeldFence>,
     /// The clients that requested the shutdown. They are sent an error for each guest kernel that crashes
     /// during the shutdown.
     shutdown_clients: Vec<UnixStream>,
@@ -164,7 +167,7 @@ impl Supervisor {
         let now = self.now();
         let scheduled =
             if self.shutdown_started.is_none() { self.schedule.due(now, &self.nodes_down()) } else { None };
-        let due = [until_kill, scheduled, until_check].into_iter().flatten().min();
+        let due = [until_kill, scheduled, until_check, self.next_fence_release()].into_iter().flatten().min();
 
         if let Some(clock) = &self.clock {
             clock.set_idle(&self.nodes, scheduled.map(|time| now + time));
@@ -198,6 +201,7 @@ impl Supervisor {
             Ok(Event::Observed | Event::WorkDone | Event::Due) | Err(_) => {}
         }
 
+        self.release_fences();
         self.run_schedule();
         self.log_healed_faults();
         self.reply_to_finished_actions();

@@ -124,7 +124,7 @@ impl Observer {
         nodes: &[Member],
         notify: impl Fn(Option<Violation>) + Send + Sync + 'static,
     ) -> Arc<Self> {
-        let numbers = nodes.iter().map(|node| (node.name.clone(), node.num)).collect();
+        let numbers = nodes.iter().map(|node| node.name.clone()).zip(1..=u8::MAX).collect();
         let started_unix = unix_now(None);
         let started = Instant::now();
         Arc::new(Self { numbers, started, started_unix, state: Mutex::default(), notify: Box::new(notify) })

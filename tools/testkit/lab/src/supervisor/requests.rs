@@ -12,6 +12,7 @@ use uo2cb_process::json_server::{error, reply};
 use uo2cb_protocol::{Fault, FaultKind, Lab, LabNodeState, LinkDelay, LinkLoss, LinkSet, make};
 use uo2cb_sys::process_tree;
 
+use super::held_fences::Stage;
 use super::network::is_between_nodes;
 use super::node::{self, Node};
 use super::observer::Observer;
@@ -55,12 +56,18 @@ impl Supervisor {
     /// The reply to a node action is deferred until the action completes.
     pub(super) fn handle_request(&mut self, request: LabRequest, client: UnixStream) {
         let answer = match request {
-            LabRequest::Node { request, node, after_ms } => {
-                match self.request_action(request, node, after_ms, &client) {
-                    Ok(None) => return self.pending_actions.push((request, node, client)),
-                    Ok(Some(answer)) => Ok(answer),
-                    Err(why) => Err(why),
+            LabRequest::Node { request: NodeAction::Kill, node, after_ms } => {
+                if let Some(client) = self.hold_fence(node, client, Stage::Request { node, after_ms }) {
+                    self.handle_action(NodeAction::Kill, node, after_ms, client);
                 }
+                return;
+            }
+            LabRequest::Node { request, node, after_ms } => {
+                return self.handle_action(request, node, after_ms, client);
+            }
+            LabRequest::EndActionFaults => {
+                self.schedule.end_action_faults(self.now());
+                Ok(LabAnswer::Done("ended".into()))
             }
             LabRequest::Status => {
                 for num in 1..=self.nodes.len() as u8 {
@@ -133,6 +140,19 @@ impl Supervisor {
         };
 
         reply(&client, &to_response(answer));
+    }
+
+    pub(super) fn handle_action(
+        &mut self,
+        action: NodeAction,
+        num: u8,
+        after_ms: Option<u64>,
+        client: UnixStream,
+    ) {
+        match self.request_action(action, num, after_ms, &client).transpose() {
+            None => self.pending_actions.push((action, num, client)),
+            Some(answer) => reply(&client, &to_response(answer)),
+        }
     }
 
     pub(super) fn reply_to_shutdown(&self, client: &UnixStream) {
@@ -228,7 +248,7 @@ impl Supervisor {
     }
 
     /// For a kill request, returns the node on which the requesting client runs.
-    fn fencing_node(&self, action: NodeAction, client: &UnixStream) -> Option<u8> {
+    pub(super) fn fencing_node(&self, action: NodeAction, client: &UnixStream) -> Option<u8> {
         if action != NodeAction::Kill {
             return None;
         }
@@ -239,11 +259,19 @@ impl Supervisor {
 
     /// Replies to each pending action whose node has reached the requested state or can no longer reach it.
     pub(super) fn reply_to_finished_actions(&mut self) {
-        let nodes = &self.nodes;
-        self.pending_actions.retain(|(action, num, client)| {
-            let Some(node) = nodes.iter().find(|node| node.num == *num) else { return false };
+        for (action, num, client) in std::mem::take(&mut self.pending_actions) {
+            let Some(node) = self.nodes.iter().find(|node| node.num == num) else { continue };
+            let is_pending = match action {
+                NodeAction::Start => node.state == LabNodeState::Starting,
+                NodeAction::Kill | NodeAction::Stop => !node.is_down(),
+                NodeAction::Pause | NodeAction::Resume => false,
+            };
+            if is_pending {
+                self.pending_actions.push((action, num, client));
+                continue;
+            }
+
             let done = match (action, &node.state) {
-                (NodeAction::Start, LabNodeState::Starting) => return true,
                 (NodeAction::Start, LabNodeState::Failed) => Err(format!("n{num}: {}", node.reason)),
                 (NodeAction::Start, state) if node.is_down() => {
                     Err(format!("n{num} was {state} during startup"))
@@ -252,7 +280,6 @@ impl Supervisor {
                     Some(error) => Err(error),
                     None => Ok(LabAnswer::done(&state.to_string(), node.boot_warnings())),
                 },
-                (NodeAction::Kill | NodeAction::Stop, _) if !node.is_down() => return true,
                 (NodeAction::Stop, state) if *state != LabNodeState::Stopped => {
                     Err(format!("n{num} did not shut down cleanly ({state}): {}", node.reason))
                 }
@@ -261,9 +288,15 @@ impl Supervisor {
                 (_, state) => Ok(LabAnswer::Done(state.to_string())),
             };
 
-            reply(client, &to_response(done));
-            false
-        });
+            let response = to_response(done);
+            let client = match action {
+                NodeAction::Kill => self.hold_fence(num, client, Stage::Reply(response.clone())),
+                _ => Some(client),
+            };
+            if let Some(client) = client {
+                reply(&client, &response);
+            }
+        }
     }
 
     fn attach_process(&mut self, client: &UnixStream, num: u8, plain: bool) -> Result<LabAnswer, String> {

@@ -191,6 +191,7 @@ impl Supervisor {
             events,
             sender,
             pending_actions: Vec::new(),
+            held_fences: Vec::new(),
             shutdown_clients: Vec::new(),
             shutdown_started: None,
             journal,

@@ -1,99 +1,222 @@
-//! Installs the `slow-call` and `crash-at-call` faults on the nodes, and notices when they hit.
+//! Installs the faults at [actions](crate::stack::actions), and applies their effects when they hit.
 //!
-//! A paused node does not answer, so each fault has a thread for each boot of a node.
+//! A node holds the caller of a call on its tree, and the lab supervisor holds a fence request. Either reports the hit
+//! while the caller waits. A paused node does not answer, so each fault has a thread for each boot of a node.
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
-use uo2cb_lab::client::send_request;
-use uo2cb_lab::rpc::{LabRequest, NodeAction};
+use uo2cb_lab::client::send_without_reply;
+use uo2cb_lab::rpc::{LabRequest, NodeAction, ScheduledFault, hold_time};
 use uo2cb_node::CallFault;
 use uo2cb_node::control::{Client, Failure};
 use uo2cb_process::spawn;
 use uo2cb_protocol::{FaultKind, Time};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::event_fd::EventFd;
+use uo2cb_sys::fast_clock::unix_now;
 
 use super::Runner;
-use crate::stack::call_faults::rules;
+use crate::journal_writer::{record_fault, record_heal};
+use crate::stack::actions::{is_interruption, rule};
 
-/// The caller stays blocked until the crash, so this interval does not move the crash away from its call.
-const CRASH_POLL_INTERVAL: Duration = Duration::from_millis(25);
+/// The caller is held meanwhile, so this interval does not move an effect away from its call.
+const INTERRUPTION_POLL_INTERVAL: Duration = Duration::from_millis(25);
 const DELAY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
+/// No message is ever sent. Dropping the sender is the signal.
+type Release = Sender<()>;
+
+/// A fault has begun to hold a caller.
+pub(super) struct Hit {
+    pub(super) number: usize,
+    pub(super) node: u8,
+    /// The PID of the node's process.
+    pub(super) incarnation: u32,
+    pub(super) time: Time,
+    /// Until this is dropped, the node keeps the fault's rule.
+    pub(super) keep_rule: Option<Release>,
+}
+
+/// A hit whose effect lasts.
+struct Hold {
+    hit: Hit,
+    /// The fault, with the node that it has hit.
+    step: ScheduledFault,
+    until: Instant,
+}
+
+/// The faults at actions of one stage of a run.
 pub(super) struct AimedFaults {
     /// The number of each installed fault, with the PID of the node.
     installed: BTreeSet<(usize, u32)>,
+    /// The number of each interruption that has hit, with the node.
+    spent: BTreeSet<(usize, u8)>,
+    holds: Vec<Hold>,
     /// `None` once the faults are being removed.
     armed: Option<Armed>,
-    /// The number of each fault that has hit, and the time. Disconnected once all threads have exited.
-    hits: Receiver<(usize, Time)>,
-    is_finished: bool,
+    /// Disconnected once all threads have exited.
+    hits: Receiver<Hit>,
+    /// Readable after a hit.
+    pub(super) wake: EventFd,
+    have_threads_exited: bool,
 }
 
 struct Armed {
-    hits: Sender<(usize, Time)>,
-    /// No message is ever sent. Dropping the sender tells the threads to remove their rules.
-    disarm: (Sender<()>, Receiver<()>),
+    hits: Sender<Hit>,
+    /// Dropping the sender tells the threads to remove their rules.
+    disarm: (Release, Receiver<()>),
 }
 
 impl AimedFaults {
-    pub(super) fn new() -> Self {
+    pub(super) fn new() -> Result<Self, CommandError> {
         let (sender, hits) = unbounded();
-        let armed = Some(Armed { hits: sender, disarm: unbounded() });
-        Self { installed: BTreeSet::new(), armed, hits, is_finished: false }
+        let wake = EventFd::new()
+            .map_err(|errno| CommandError::new(format!("cannot create an eventfd: {errno}")))?;
+        Ok(Self {
+            installed: BTreeSet::new(),
+            spent: BTreeSet::new(),
+            holds: Vec::new(),
+            armed: Some(Armed { hits: sender, disarm: unbounded() }),
+            hits,
+            wake,
+            have_threads_exited: false,
+        })
     }
 
-    /// Starts removing the faults from all nodes.
+    /// Starts removing the faults from all nodes. A hold runs to its end.
     pub(super) fn disarm(&mut self) {
         self.armed = None;
     }
 
     pub(super) fn is_disarming(&self) -> bool {
-        self.armed.is_none() && !self.is_finished
+        self.armed.is_none() && !self.have_threads_exited
+    }
+
+    /// When the next hold ends, if there is one.
+    pub(super) fn next_release(&self) -> Option<Instant> {
+        self.holds.iter().map(|hold| hold.until).min()
+    }
+
+    /// The number of interruptions that have hit and ended.
+    pub(super) fn finished_interruptions(&self) -> usize {
+        self.spent.len() - self.holds.len()
+    }
+
+    pub(super) fn is_stalling(&self, node: u8) -> bool {
+        self.holds.iter().any(|hold| hold.hit.node == node && hold.step.fault.kind == FaultKind::StallAtCall)
     }
 }
 
 impl Runner<'_> {
-    /// Records the faults that have hit, and installs the active ones on the nodes that lack them.
+    /// Handles the hits, ends the holds that are over, and installs the active faults on the nodes that lack them.
     pub(super) fn supervise_aimed_faults(&mut self) -> Result<(), CommandError> {
+        self.aimed.wake.clear();
         loop {
             match self.aimed.hits.try_recv() {
-                Ok((number, time)) => self.record_effect(number, time.unix())?,
+                Ok(hit) => self.handle_hit(hit)?,
                 Err(error) => {
-                    self.aimed.is_finished = error.is_disconnected();
+                    self.aimed.have_threads_exited = error.is_disconnected();
                     break;
                 }
             }
         }
+
+        self.end_holds()?;
+        self.install_aimed_faults()
+    }
+
+    pub(super) fn handle_hit(&mut self, hit: Hit) -> Result<(), CommandError> {
+        let Some(planned) = self.run.faults.iter().find(|planned| planned.number == hit.number) else {
+            return Ok(());
+        };
+        if !is_interruption(&planned.fault) {
+            return self.record_effect(hit.number, hit.time.unix());
+        }
+        let is_same_boot = self.snapshot.running.get(&hit.node) == Some(&hit.incarnation);
+        if !is_same_boot || !self.aimed.spent.insert((hit.number, hit.node)) {
+            return Ok(());
+        }
+
+        let mut step = planned.clone();
+        step.fault.cables.node = Some(hit.node);
+        self.count_effect(hit.number, hit.time.unix());
+        record_fault(&self.lab_dir, &step, hit.time.unix())?;
+
+        let node = self.nodes.entry(hit.node).or_default();
+        match (&step.fault.kind, node.stack.as_mut().filter(|stack| stack.is_running())) {
+            (FaultKind::CrashAtCall, _) => {
+                node.mounts.is_taken_down = true;
+                let kill = LabRequest::Node { request: NodeAction::Kill, node: hit.node, after_ms: None };
+                send_without_reply(&self.lab_dir, &kill);
+            }
+            (FaultKind::KillStackAtCall, Some(stack)) => stack.kill(),
+            (FaultKind::StallAtCall, Some(stack)) => stack.set_paused(true),
+            _ => {}
+        }
+
+        // The rule of a crash stays until the node is down, so that the caller cannot continue.
+        if step.fault.kind == FaultKind::KillStackAtCall {
+            return record_heal(&self.lab_dir, &step, hit.time.unix());
+        }
+        let elapsed = unix_now(None).saturating_sub(hit.time.unix());
+        let until = Instant::now() + hold_time(&step.fault).saturating_sub(elapsed);
+        self.aimed.holds.push(Hold { hit, step, until });
+        Ok(())
+    }
+
+    /// A hold ends when its time is up, or when its node goes down.
+    fn end_holds(&mut self) -> Result<(), CommandError> {
+        let now = Instant::now();
+        let is_same_boot = |hit: &Hit| self.snapshot.running.get(&hit.node) == Some(&hit.incarnation);
+        let holds = std::mem::take(&mut self.aimed.holds).into_iter();
+        let (lasting, ended) =
+            holds.partition::<Vec<_>, _>(|hold| hold.until > now && is_same_boot(&hold.hit));
+        self.aimed.holds = lasting;
+
+        for Hold { hit, step, .. } in ended {
+            record_heal(&self.lab_dir, &step, unix_now(None))?;
+            self.phase.restart_idle_time();
+            self.resume_stack(hit.node);
+            drop(hit.keep_rule);
+        }
+        Ok(())
+    }
+
+    fn install_aimed_faults(&mut self) -> Result<(), CommandError> {
         let Some(armed) = &self.aimed.armed else { return Ok(()) };
 
         for planned in self.active_faults() {
-            let is_crash = planned.fault.kind == FaultKind::CrashAtCall;
-            if planned.fault.call.is_none() || is_crash && self.has_had_effect(planned.number) {
-                continue;
-            }
-
-            for (&node, &pid) in &self.snapshot.running {
-                let rules = rules(&planned.fault, node, self.check.config.nodes);
-                if rules.is_empty() || !self.aimed.installed.insert((planned.number, pid)) {
+            for (&node, &incarnation) in &self.snapshot.running {
+                let number = planned.number;
+                let Some(rule) = rule(&planned.fault, node) else { continue };
+                if self.aimed.spent.contains(&(number, node))
+                    || !self.aimed.installed.insert((number, incarnation))
+                {
                     continue;
                 }
 
-                let lab_dir = self.lab_dir.clone();
+                let socket = self.lab_dir.control_socket(incarnation);
                 let disarm = armed.disarm.1.clone();
-                let sender = armed.hits.clone();
-                let number = planned.number;
+                let hits = armed.hits.clone();
+                let wake = self.aimed.wake.clone();
+                let interval = if is_interruption(&planned.fault) {
+                    INTERRUPTION_POLL_INTERVAL
+                } else {
+                    DELAY_POLL_INTERVAL
+                };
                 spawn("aimed-fault", move || {
+                    let report = |time| {
+                        let (keep_rule, released) = unbounded();
+                        let _ =
+                            hits.send(Hit { number, node, incarnation, time, keep_rule: Some(keep_rule) });
+                        wake.wake();
+                        let _ = released.recv();
+                    };
                     // An error means that the node has gone down.
-                    let _ = watch(&lab_dir.control_socket(pid), &rules, is_crash, &disarm, |time| {
-                        let _ = sender.send((number, time));
-                        if is_crash {
-                            let kill = LabRequest::Node { request: NodeAction::Kill, node, after_ms: None };
-                            let _ = send_request(&lab_dir, kill);
-                        }
-                    });
+                    let _ = watch(&socket, &rule, interval, &disarm, report);
                 })?;
             }
         }
@@ -101,35 +224,33 @@ impl Runner<'_> {
     }
 }
 
-/// Adds `rules` to a node, and calls `on_hit` when one of them first affects a call. Removes all of the node's
-/// rules once `disarm` is disconnected.
+/// Adds `rule` to a node, and calls `on_hit` when it first affects a call. Removes all of the node's rules once
+/// `disarm` is disconnected.
 fn watch(
     socket: &Path,
-    rules: &[CallFault],
-    is_crash: bool,
+    rule: &CallFault,
+    interval: Duration,
     disarm: &Receiver<()>,
     on_hit: impl FnOnce(Time),
 ) -> Result<(), Failure> {
     let mut client = Client::connect(socket)?;
     client.disable_timeout()?;
-    client.add_call_faults(rules)?;
-    let texts: Vec<_> = rules.iter().map(CallFault::to_string).collect();
+    client.add_call_faults(std::slice::from_ref(rule))?;
+    let text = rule.to_string();
 
-    let mut on_hit = Some(on_hit);
     loop {
-        let interval = if is_crash { CRASH_POLL_INTERVAL } else { DELAY_POLL_INTERVAL };
         let is_last_poll = disarm.recv_timeout(interval).is_err_and(|error| error.is_disconnected());
-
         let states = client.add_call_faults(&[])?;
-        let ours = states.iter().filter(|state| texts.contains(&state.rule));
-        if let Some(time) = ours.filter_map(|state| state.first_time).min() {
-            if let Some(on_hit) = on_hit.take() {
-                on_hit(time);
-            }
+        if let Some(time) = states.iter().find(|state| state.rule == text).and_then(|state| state.first_time)
+        {
+            on_hit(time);
+            break;
         }
-
         if is_last_poll {
-            return client.clear_call_faults().map(drop);
+            break;
         }
     }
+
+    let _ = disarm.recv();
+    client.clear_call_faults().map(drop)
 }

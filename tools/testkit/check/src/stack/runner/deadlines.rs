@@ -27,6 +27,10 @@ impl Phase {
     pub(super) fn new(name: &str, limit: Duration) -> Self {
         Self { name: name.into(), started: Instant::now(), limit, last_progress: Instant::now() }
     }
+
+    pub(super) fn restart_idle_time(&mut self) {
+        self.last_progress = Instant::now();
+    }
 }
 
 impl Runner<'_> {
@@ -51,22 +55,25 @@ impl Runner<'_> {
 
     /// Call this before `snapshot` shows the change.
     pub(super) fn record_progress(&mut self) {
-        if self.is_awaiting_stack && self.are_nodes_running() {
+        if self.is_awaiting_stack && self.can_make_progress() {
             self.outcome.longest_idle_time =
                 self.outcome.longest_idle_time.max(self.phase.last_progress.elapsed());
         }
-        self.phase.last_progress = Instant::now();
+        self.phase.restart_idle_time();
     }
 
-    fn are_nodes_running(&self) -> bool {
+    fn can_make_progress(&self) -> bool {
         let is_dead = |node: u8| self.outcome.killed_permanently && node == self.run.final_kill;
-        self.nodes.keys().all(|node| self.snapshot.running.contains_key(node) || is_dead(*node))
+        self.aimed.next_release().is_none()
+            && self.nodes.keys().all(|node| self.snapshot.running.contains_key(node) || is_dead(*node))
     }
 
     /// Whether the short deadline of a trial has expired.
     pub(super) fn has_exceeded_idle_limit(&self) -> bool {
         let Some(limit) = self.run.idle_limit.filter(|_| self.is_awaiting_stack) else { return false };
-        let is_idle = self.are_nodes_running() && self.phase.last_progress.elapsed() >= limit;
-        is_idle || self.phase.started.elapsed() >= limit * BUSY_HANG_FACTOR + self.check.boot_time()
+        let is_idle = self.can_make_progress() && self.phase.last_progress.elapsed() >= limit;
+        is_idle
+            || self.phase.started.elapsed()
+                >= limit * BUSY_HANG_FACTOR + self.check.boot_time() + self.extra_time
     }
 }

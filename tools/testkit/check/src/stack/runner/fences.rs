@@ -12,6 +12,7 @@ use uo2cb_sys::fast_clock::unix_now;
 use super::Runner;
 use crate::stack::config::REGION;
 use crate::stack::outcome::RunOutcome;
+use crate::stack::schedule::{is_disturbance, is_fault, may_affect};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 /// The host is starved if this many threads per CPU were runnable, on average.
@@ -111,8 +112,8 @@ enum Excuse {
 /// Whether the steps that have begun explain a fence.
 fn excuse<'a>(fence: &Fence, steps: impl Iterator<Item = &'a Fault>) -> Excuse {
     let mut excuse = Excuse::None;
-    for fault in steps.filter(|fault| fault.kind != FaultKind::Mount) {
-        if fault.kind != FaultKind::SlowCall && (fault.concerns(fence.node) || fault.concerns(fence.by)) {
+    for fault in steps.filter(|fault| is_fault(fault) && fault.kind != FaultKind::Renumber) {
+        if is_disturbance(fault) && (may_affect(fault, fence.node) || may_affect(fault, fence.by)) {
             return Excuse::Fault;
         }
         excuse = Excuse::Doubtful;
@@ -130,7 +131,7 @@ pub(super) fn unprovoked_fences(
     let offset_of = |fence: &Fence| fence.time.unix().saturating_sub(outcome.start_time);
     let is_unprovoked = |fence: &&Fence| {
         let time = offset_of(fence);
-        let is_cause = |fault: &Fault| fault.kind != FaultKind::Mount && fault.concerns(fence.node);
+        let is_cause = |fault: &Fault| is_fault(fault) && may_affect(fault, fence.node);
         let faults = outcome.faults.iter().filter(|(_, planned)| is_cause(&planned.fault));
         let earlier_fences =
             fences.iter().filter(|other| other.node == fence.node && other.time < fence.time);

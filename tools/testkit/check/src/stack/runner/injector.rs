@@ -52,8 +52,7 @@ impl<'a> Runner<'a> {
         }
 
         record_fault(&self.lab_dir, planned, time)?;
-        if matches!(planned.fault.kind, FaultKind::KillStack | FaultKind::TermStack | FaultKind::CrashAtCall)
-        {
+        if matches!(planned.fault.kind, FaultKind::KillStack | FaultKind::TermStack) {
             self.journaled.remove(&number);
             record_heal(&self.lab_dir, planned, time)?;
         }
@@ -88,6 +87,7 @@ impl<'a> Runner<'a> {
         let Some(num) = fault.cables.node else { return Ok(()) };
         let Some(node) = self.nodes.get_mut(&num) else { return Ok(()) };
         let now = unix_now(None);
+        node.mounts.is_taken_down |= matches!(fault.kind, FaultKind::Kill | FaultKind::Stop);
 
         match (&fault.kind, node.stack.as_mut().filter(|stack| stack.is_running())) {
             (FaultKind::Stop, stack) => {
@@ -134,16 +134,22 @@ impl<'a> Runner<'a> {
         };
         let Some(node) = self.nodes.get_mut(&num) else { return Ok(()) };
         match fault.kind {
-            FaultKind::HangStack => {
-                if let Some(stack) = &mut node.stack {
-                    stack.set_paused(false);
-                }
-            }
+            FaultKind::HangStack => self.resume_stack(num),
             FaultKind::Slow => node.slowness.is_slow.store(false, Ordering::Relaxed),
             FaultKind::Clock => self.set_clock(num, 0),
             _ => {}
         }
         Ok(())
+    }
+
+    /// Resumes the stack on a node, unless another fault keeps it paused.
+    pub(super) fn resume_stack(&mut self, num: u8) {
+        if self.has_active_fault(num, &FaultKind::HangStack) || self.aimed.is_stalling(num) {
+            return;
+        }
+        if let Some(stack) = self.nodes.get_mut(&num).and_then(|node| node.stack.as_mut()) {
+            stack.set_paused(false);
+        }
     }
 
     /// Sets a VM's clock to the current time plus `offset_secs`. A VM that is still booting is not affected

@@ -32,14 +32,15 @@ use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_timeline::recorded_faults;
 
-use self::aimed_faults::AimedFaults;
+use self::aimed_faults::{AimedFaults, Hit};
 use self::deadlines::Phase;
 use self::fences::{FenceWatch, unprovoked_fences};
 use self::mounts::NodeMounts;
+use super::actions::is_interruption;
 use super::context::StackContext;
 use super::crash_loop_detector::CrashLoops;
 use super::outcome::{LastPhase, Run, RunOutcome};
-use super::schedule::{PERMANENT, last_requesters};
+use super::schedule::{PERMANENT, end_of, last_requesters, stages};
 use super::simulated_mount::{Consumer, Slowness};
 use super::workload::Workload;
 use crate::artifact_paths::{LAB_SUBDIR, check_writable, output_path, volume_path, write_merged_log};
@@ -112,6 +113,10 @@ pub(super) fn execute_run(
     } else {
         up.extend(["--net", check.network()].map(Into::into));
     }
+    if run.renumbering().is_some() {
+        let numbers: Vec<_> = (0..check.config.nodes).rev().map(|number| number.to_string()).collect();
+        up.extend(["--numbers".into(), numbers.join(",").into()]);
+    }
     run_lab_command(&lab, &up)?;
 
     // Keep `_stacks` until the lab is down. Dropping it earlier would kill the stacks, and the checker would
@@ -147,18 +152,6 @@ fn clean_up(check: &StackContext<'_>, run: &Run, outcome: &mut RunOutcome) -> Re
     Ok(())
 }
 
-/// The time at which a step no longer affects the stack. For a permanent step, this is its start.
-fn end_of(step: &ScheduledFault) -> Duration {
-    match step.fault.kind {
-        _ if step.duration == PERMANENT => step.at,
-        // A fence that starts at the last moment still takes the whole delay.
-        FaultKind::FenceSlow => {
-            step.at + step.duration + Duration::from_millis(step.fault.ms.unwrap_or_default())
-        }
-        _ => step.at + step.duration,
-    }
-}
-
 struct Runner<'a> {
     check: &'a StackContext<'a>,
     run: &'a Run,
@@ -177,6 +170,8 @@ struct Runner<'a> {
     nodes: BTreeMap<u8, Node>,
     workload: Option<Workload>,
     aimed: AimedFaults,
+    /// How long the faults at actions may still disturb the cluster after a deadline has begun.
+    extra_time: Duration,
     /// The node that the last phase of the run has killed permanently.
     dead_node: Option<u8>,
     /// The nodes that must now be members of exactly the regions that the schedule has not mounted on them.
@@ -239,7 +234,8 @@ impl<'a> Runner<'a> {
             snapshot: LabSnapshot::default(),
             nodes: lab.nodes.iter().map(|node| (node.num, Node::default())).collect(),
             workload: if check.config.vm { Some(Workload::new(dir)) } else { None },
-            aimed: AimedFaults::new(),
+            aimed: AimedFaults::new()?,
+            extra_time: Duration::ZERO,
             dead_node: None,
             reversed_nodes: Vec::new(),
             journaled: BTreeSet::new(),
@@ -271,16 +267,21 @@ impl<'a> Runner<'a> {
     /// Returns `Err(None)` if a violation ended the run early.
     fn run(&mut self) -> Result<(), Option<CommandError>> {
         let Run { faults, last_phase, .. } = self.run;
+        if let Some(step) = self.run.renumbering() {
+            self.record_effect(step.number, unix_now(None))?;
+        }
         self.create_sandboxes()?;
         self.await_goal(Goal::Start)?;
         self.outcome.started = true;
-
-        let length = faults.iter().map(end_of).max().unwrap_or(self.run.idle_time);
-        let end = self.start_time.elapsed() + length;
-        self.start_phase("the faults to end", length);
         self.outcome.schedule_start = unix_now(None);
-        send_request(&self.lab_dir, LabRequest::Schedule { faults: faults.clone() })?;
-        self.run_until(|runner| runner.has_played_schedule() && runner.start_time.elapsed() >= end)?;
+
+        for stage in stages(faults) {
+            if let Some(number) = stage.recovery {
+                self.await_recovery()?;
+                self.count_effect(number, unix_now(None));
+            }
+            self.play(stage.steps)?;
+        }
 
         if *last_phase == LastPhase::Faults {
             self.start_phase("the last requests", TRIAL_MOUNT_TIME + TRIAL_TAIL_TIME);
@@ -290,15 +291,7 @@ impl<'a> Runner<'a> {
             return self.run_until(|runner| runner.start_time.elapsed() >= deadline);
         }
 
-        self.is_awaiting_stack = true;
-        // The aimed faults stay in place for the last joins and leaves, and for the rejoin after the last fault.
-        self.await_mounts(self.check.timeout_for(Goal::Recovery))?;
-        self.await_goal(Goal::Recovery)?;
-        if self.disarm_aimed_faults()? {
-            self.await_mounts(self.check.timeout_for(Goal::Recovery))?;
-            self.await_goal(Goal::Recovery)?;
-        }
-
+        self.await_recovery()?;
         if *last_phase == LastPhase::Recovery {
             return Ok(());
         }
@@ -334,26 +327,57 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    /// Whether all faults have started, and those that end have ended.
-    fn has_played_schedule(&self) -> bool {
-        let has_started =
-            |step: &ScheduledFault| self.snapshot.injected.iter().any(|one| one.number == step.number);
-        self.run.faults.iter().all(has_started)
-            && self.active_faults().iter().all(|one| one.duration == PERMANENT)
+    /// Runs until all `steps` have started, and those that end have ended.
+    fn play(&mut self, steps: Vec<ScheduledFault>) -> Result<(), Option<CommandError>> {
+        let idle_time = if self.run.faults.is_empty() { self.run.idle_time } else { Duration::ZERO };
+        let length = steps.iter().map(end_of).max().unwrap_or(idle_time);
+        let end = self.start_time.elapsed() + length;
+
+        // A node may be fenced at the end of a hold, and then has to reboot.
+        let outage = self.check.detection_time() + self.check.boot_time();
+        let interruptions = steps.iter().filter(|step| is_interruption(&step.fault));
+        self.extra_time =
+            interruptions.map(|step| Duration::from_millis(step.fault.ms.unwrap_or_default()) + outage).sum();
+
+        self.is_awaiting_stack = false;
+        self.start_phase("the faults to end", length);
+        send_request(&self.lab_dir, LabRequest::Schedule { faults: steps.clone() })?;
+        self.run_until(|runner| {
+            let has_started =
+                |step: &ScheduledFault| runner.snapshot.injected.iter().any(|one| one.number == step.number);
+            steps.iter().all(has_started)
+                && runner.active_faults().iter().all(|one| one.duration == PERMANENT)
+                && runner.start_time.elapsed() >= end
+        })
     }
 
-    /// Returns whether a node crashed at a call in the meantime.
-    fn disarm_aimed_faults(&mut self) -> Result<bool, Option<CommandError>> {
-        let earlier_faults = self.outcome.faults.len();
-        self.start_phase("the removal of the faults at calls", self.check.detection_time());
-        self.aimed.disarm();
-        self.run_until(|runner| !runner.aimed.is_disarming())?;
+    /// Waits for the requests and for the cluster, and removes the faults at actions. Those stay in place for the last
+    /// joins and leaves, and for the rejoin after the last fault.
+    fn await_recovery(&mut self) -> Result<(), Option<CommandError>> {
+        self.is_awaiting_stack = true;
+        self.await_mounts(self.timeout_for(Goal::Recovery))?;
+        let earlier_interruptions = self.aimed.finished_interruptions();
+        self.await_goal(Goal::Recovery)?;
 
-        for planned in self.active_faults().into_iter().filter(|planned| planned.fault.call.is_some()) {
-            self.record_end(planned.number)?;
+        self.start_phase("the end of the faults at actions", self.check.detection_time() + self.extra_time);
+        self.aimed.disarm();
+        send_request(&self.lab_dir, LabRequest::EndActionFaults)?;
+        self.run_until(|runner| {
+            let is_armed = runner.active_faults().iter().any(|step| step.fault.call.is_some());
+            !is_armed && !runner.aimed.is_disarming() && runner.aimed.next_release().is_none()
+        })?;
+
+        if self.aimed.finished_interruptions() > earlier_interruptions {
+            self.await_mounts(self.timeout_for(Goal::Recovery))?;
+            self.await_goal(Goal::Recovery)?;
         }
-        let later_faults = &self.outcome.faults[earlier_faults..];
-        Ok(later_faults.iter().any(|(_, planned)| planned.fault.kind == FaultKind::CrashAtCall))
+        self.aimed = AimedFaults::new()?;
+        self.extra_time = Duration::ZERO;
+        Ok(())
+    }
+
+    fn timeout_for(&self, goal: Goal) -> Duration {
+        self.check.timeout_for(goal).saturating_add(self.extra_time)
     }
 
     /// Returns the run's outcome, and the `Node` values that own the running stacks. Keep those values until
@@ -376,12 +400,12 @@ impl<'a> Runner<'a> {
         self.outcome.duration = self.start_time.elapsed();
         self.outcome.delayed_calls =
             self.nodes.values().map(|node| node.slowness.delayed_calls.load(Ordering::Relaxed)).sum();
-        (RunOutcome { links, unlinks, regions, fences: fences.len(), ..self.outcome }, self.nodes)
+        (RunOutcome { links, unlinks, regions, fences, ..self.outcome }, self.nodes)
     }
 
     /// Sets a deadline for the liveness goal and runs until the supervisor has decided whether it was met.
     fn await_goal(&mut self, goal: Goal) -> Result<(), Option<CommandError>> {
-        let timeout = self.check.timeout_for(goal);
+        let timeout = self.timeout_for(goal);
         let region = self.launcher.region.clone();
         let ms = timeout.as_millis() as u64;
         let name = match goal {
@@ -508,7 +532,7 @@ impl<'a> Runner<'a> {
             [node.start_at, node.shutdown_deadline, node.term_deadline, node.mounts.next_retry()]
         });
         let disarmed = self.aimed.is_disarming().then(|| Instant::now() + DISARM_POLL_INTERVAL);
-        let due = timers.chain([deadline, disarmed]).flatten().min();
+        let due = timers.chain([deadline, disarmed, self.aimed.next_release()]).flatten().min();
         let timeout =
             due.map_or(POLL_INTERVAL, |due| due.saturating_duration_since(Instant::now()).min(POLL_INTERVAL));
 
@@ -516,6 +540,7 @@ impl<'a> Runner<'a> {
         let mut fds: Vec<_> = stacks.map(|process| PollFd::new(process, PollFlags::IN)).collect();
         let helpers = self.nodes.values().filter_map(|node| node.mounts.helper.as_ref());
         fds.extend(helpers.map(|helper| PollFd::new(helper, PollFlags::IN)));
+        fds.push(PollFd::new(&self.aimed.wake, PollFlags::IN));
         fds.push(PollFd::new(&self.subscription_socket, PollFlags::IN));
         // `EINTR` is harmless because the caller polls again.
         let _ = poll(&mut fds, Timespec::try_from(timeout).ok().as_ref());
@@ -556,7 +581,8 @@ impl<'a> Runner<'a> {
         self.outcome.violations.sort_by_key(|violation| violation.time);
 
         let injected = self.snapshot.injected.clone();
-        for (index, InjectedFault { number, time, healed, skipped, effective }) in injected.iter().enumerate()
+        for (index, InjectedFault { number, time, healed, skipped, effective, hits }) in
+            injected.iter().enumerate()
         {
             let planned = self.run.faults.iter().find(|planned| planned.number == *number);
             let (Some(planned), false) = (planned, skipped) else { continue };
@@ -567,6 +593,11 @@ impl<'a> Runner<'a> {
             }
             if *effective {
                 self.record_effect(*number, time.unix())?;
+            }
+            for &(node, time) in &hits[known.map_or(0, |known| known.hits.len())..] {
+                if let Some(&incarnation) = self.snapshot.running.get(&node) {
+                    self.handle_hit(Hit { number: *number, node, incarnation, time, keep_rule: None })?;
+                }
             }
             if *healed && known.is_none_or(|known| !known.healed) {
                 self.heal(planned)?;

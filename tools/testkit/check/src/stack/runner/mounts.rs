@@ -18,25 +18,32 @@ use super::deadlines::MAX_EXTENSION;
 use crate::journal_writer::record_fault;
 use crate::stack::config::REGION;
 use crate::stack::coverage::probe_request;
+use crate::stack::fault_numbers::FIRST_TRIAL;
 use crate::stack::mount_generator::region_name;
 use crate::stack::mount_helper::{MountHelper, Reply};
 use crate::stack::outcome::{MountRequest, RequestKind};
-use crate::stack::schedule::PERMANENT;
+use crate::stack::schedule::{PERMANENT, is_disturbance};
 use crate::stack::simulated_mount::Consumer;
 
 /// The step number of the mounts at and after the final crash, which are not in the schedule.
 const UNSCHEDULED_MOUNT: usize = 0;
 const RETRY_DELAY: Duration = Duration::from_millis(300);
 const HOLD_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// A node that fences itself during this many attempts to leave will never leave.
+/// A node that goes down by itself during this many attempts to leave will never leave.
 const MAX_SELF_FENCES: usize = 3;
+/// If a node goes down by itself this soon after it has refused to leave, the request is repeated.
+const REFUSAL_WATCH_TIME: Duration = Duration::from_secs(1);
 
 /// The workload on one node.
 #[derive(Default)]
 pub(super) struct NodeMounts {
     /// The PID of the node's process.
     incarnation: Option<u32>,
+    /// When the check learned of that process, as Unix time.
+    boot_time: Duration,
     pub(super) helper: Option<MountHelper>,
+    /// Whether a fault of the check ends the node's current boot.
+    pub(super) is_taken_down: bool,
     regions: BTreeMap<String, Mount>,
 }
 
@@ -48,13 +55,17 @@ struct Step {
     probe: Option<RequestKind>,
     /// Whether the node must mount the region even if the step's time is over.
     needs_mount: bool,
-    /// How often the node has fenced itself while it was asked to leave.
+    /// How often the node has gone down by itself while it was asked to leave.
     self_fences: usize,
+    /// When the node last refused to leave the region while it was in use.
+    refused_at: Option<Instant>,
 }
 
 #[derive(Default)]
 struct Mount {
     step: Option<Step>,
+    /// The step that the last leave has ended.
+    finished: Option<Step>,
     /// Keeps the region in use after a successful join.
     consumer: Option<Consumer>,
     /// Whether a join has succeeded since the node booted.
@@ -149,9 +160,14 @@ impl Runner<'_> {
                 && self.snapshot.injected.iter().any(|one| one.number == step.number && one.healed)
                 && !self.has_had_effect(step.number)
         };
-        let missed =
-            self.run.faults.iter().find(is_missed).filter(|_| self.run.is_exact && mount.step.is_none());
+        let mut steps = self.run.faults.iter().filter(|step| self.is_exact(step.number));
+        let missed = steps.find(is_missed).filter(|_| mount.step.is_none());
         missed.map(|step| step.number).or_else(|| self.wanted_mount(node, region))
+    }
+
+    /// Whether a mount and its requests must take place, even late.
+    fn is_exact(&self, number: usize) -> bool {
+        self.run.is_exact || number >= FIRST_TRIAL
     }
 
     /// The nodes that must be members of each region of the workload.
@@ -192,6 +208,8 @@ impl Runner<'_> {
         if mounts.incarnation != incarnation {
             self.reset_mounts(num, mounts)?;
             mounts.incarnation = incarnation;
+            mounts.boot_time = unix_now(None);
+            mounts.is_taken_down &= incarnation.is_none();
         }
         let Some(pid) = incarnation else { return Ok(()) };
 
@@ -242,23 +260,36 @@ impl Runner<'_> {
     /// Forgets all but the steps of a node that has gone down.
     fn reset_mounts(&mut self, num: u8, mounts: &mut NodeMounts) -> Result<(), CommandError> {
         mounts.helper = None;
-        for (region, mount) in &mut mounts.regions {
-            let last_fence = self.snapshot.fences.iter().rfind(|fence| fence.node == num);
-            let is_ended_by_self_fence = |request: &&MountRequest| {
-                last_fence.is_some_and(|fence| fence.by == num && fence.time >= request.started.into())
-            };
-            let request = mount.request.map(|index| &self.outcome.requests[index]);
-            let kind = request.filter(is_ended_by_self_fence).map(|request| request.kind);
+        let is_by_check = mounts.is_taken_down || self.dead_node == Some(num);
+        let last_fence = self.snapshot.fences.iter().rfind(|fence| fence.node == num);
+        let fence = last_fence.filter(|fence| fence.time.unix() >= mounts.boot_time);
+        let is_by_itself = fence.map_or(!is_by_check, |fence| fence.by == num);
+        let how = if fence.is_some() { "fenced itself" } else { "crashed" };
 
+        for (region, mount) in &mut mounts.regions {
             let index = mount.request;
-            *mount = Mount { step: mount.step.take(), ..Mount::default() };
+            let mut kind = index.filter(|_| is_by_itself).map(|index| self.outcome.requests[index].kind);
+
+            let has_just_refused = |step: &Step| {
+                is_by_itself && step.refused_at.is_some_and(|at| at.elapsed() <= REFUSAL_WATCH_TIME)
+            };
+            let step = mount.step.take().or(mount.finished.take().filter(has_just_refused));
+            *mount = Mount { step, ..Mount::default() };
             let Some(step) = &mut mount.step else { continue };
             self.record_end(step.number)?;
 
+            if has_just_refused(step) {
+                kind = Some(RequestKind::BusyLeave);
+                step.probe = kind;
+                step.needs_mount = true;
+            }
+            step.refused_at = None;
+
+            let is_exact = self.is_exact(step.number);
             // Another join would hide a stale symlink. So it is only for a stack that has evaded the extra request.
             let request = index.map(|index| &mut self.outcome.requests[index]);
             if kind.is_none() && request.as_ref().is_none_or(|request| request.failure.is_none()) {
-                step.needs_mount &= self.run.is_exact;
+                step.needs_mount &= is_exact;
                 if let Some(probe) =
                     request.filter(|request| Some(request.kind) == step.probe && request.is_delivered)
                 {
@@ -273,8 +304,7 @@ impl Runner<'_> {
             if step.self_fences == MAX_SELF_FENCES {
                 let rule =
                     if kind == RequestKind::BusyLeave { StackRule::BusyLeave } else { StackRule::Leave };
-                let text =
-                    format!("n{num} fenced itself in each of {MAX_SELF_FENCES} attempts to `leave {region}`");
+                let text = format!("n{num} {how} in each of {MAX_SELF_FENCES} attempts to `leave {region}`");
                 self.report_violation(rule, num, region, text)?;
             }
         }
@@ -291,7 +321,13 @@ impl Runner<'_> {
             let number = wanted?;
             let probe =
                 self.count_effect(number, now).and_then(|step| step.fault.probe.as_ref().map(probe_request));
-            mount.step = Some(Step { number, probe, needs_mount: self.run.is_exact, self_fences: 0 });
+            mount.step = Some(Step {
+                number,
+                probe,
+                needs_mount: self.is_exact(number),
+                self_fences: 0,
+                refused_at: None,
+            });
         }
 
         let is_probe = matches!(kind, RequestKind::BusyLeave | RequestKind::RepeatedJoin);
@@ -378,10 +414,11 @@ impl Runner<'_> {
                 self.record_effect(step, started)
             }
             (RequestKind::Leave, _) | (_, None) => {
-                *mount = Mount::default();
+                *mount = Mount { finished: mount.step.take(), ..Mount::default() };
                 self.record_end(step)
             }
             (_, Some(state)) => {
+                state.refused_at = (kind == RequestKind::BusyLeave).then(Instant::now);
                 state.probe = None;
                 state.needs_mount = false;
                 Ok(())
@@ -454,8 +491,7 @@ impl Runner<'_> {
     fn may_have_lost_quorum(&self) -> bool {
         let since = self.start_time.elapsed().saturating_sub(self.check.detection_time() * 3);
         let is_recent = |(at, planned): &(Duration, ScheduledFault)| {
-            !matches!(planned.fault.kind, FaultKind::Mount | FaultKind::SlowCall)
-                && *at + planned.duration >= since
+            is_disturbance(&planned.fault) && *at + planned.duration >= since
         };
         let mut fences = self.snapshot.fences.iter();
         self.outcome.faults.iter().any(is_recent)

@@ -1,0 +1,207 @@
+//! Gives each combination of the [table](super::actions) a trial: its fault, and a situation in which its action
+//! occurs. The trials follow the random faults of a run. Each starts in a cluster that has recovered.
+
+use std::time::Duration;
+
+use uo2cb_lab::rpc::ScheduledFault;
+use uo2cb_protocol::{Fault, FaultKind, LinkSet, make};
+
+use super::actions::{Action, Combination, EFFECTS};
+use super::config::StackConfig;
+use super::fault_numbers::{FIRST_TRIAL, NUMBERS_PER_TRIAL};
+use super::fault_type::FaultType;
+use super::generator::final_kill;
+use super::mount_generator::region_name;
+use super::schedule::{PERMANENT, end_of};
+
+/// Any this many consecutive seeds cover the table.
+pub(super) const SEEDS_PER_TABLE: u64 = 20;
+/// The time in which the check installs a fault on the nodes.
+const ARMING_TIME: Duration = Duration::from_millis(200);
+/// A node that is down for this long returns before its peers notice.
+const QUICK_REBOOT: Duration = Duration::from_millis(100);
+const MOUNT_TIME: Duration = Duration::from_millis(600);
+const MARGIN: Duration = Duration::from_millis(500);
+
+/// The effects that the options select.
+pub(super) fn selected_effects(config: &StackConfig) -> Vec<FaultType> {
+    let has = |kind| config.faults.contains(&kind);
+    let is_mixed = config.faults.iter().any(|kind| kind.is_basic());
+    if is_mixed && config.max_concurrent_faults.is_some() {
+        return Vec::new();
+    }
+
+    // Each run also has a short delay, so `slow-call` is of use without the faults that its trials need.
+    let allows_long_delays = has(FaultType::Kill) && has(FaultType::Pause);
+    let is_selected =
+        |effect: &FaultType| has(*effect) && (*effect != FaultType::SlowCall || allows_long_delays);
+    EFFECTS.into_iter().filter(is_selected).collect()
+}
+
+/// The combinations that a seed tries, in their order.
+fn combinations(seed: u64, config: &StackConfig) -> Vec<Combination> {
+    let effects = selected_effects(config);
+    let mut table = Combination::all();
+    table.retain(|combination| effects.contains(&combination.effect));
+
+    // A table with fewer entries than seeds repeats.
+    let period = table.len().clamp(1, SEEDS_PER_TABLE as usize);
+    let first = (seed.wrapping_sub(1) % period as u64) as usize;
+    let mut chosen: Vec<_> = table.into_iter().skip(first).step_by(period).collect();
+    chosen.sort_by_key(|combination| EFFECTS.iter().position(|effect| *effect == combination.effect));
+    chosen
+}
+
+/// The trials of one run.
+pub(super) struct Trials<'a> {
+    seed: u64,
+    config: &'a StackConfig,
+    detection_time: Duration,
+    /// The random steps of the run.
+    earlier: &'a [ScheduledFault],
+}
+
+impl<'a> Trials<'a> {
+    pub(super) fn new(
+        seed: u64,
+        config: &'a StackConfig,
+        detection_time: Duration,
+        earlier: &'a [ScheduledFault],
+    ) -> Self {
+        Self { seed, config, detection_time, earlier }
+    }
+
+    pub(super) fn steps(&self) -> Vec<ScheduledFault> {
+        let mut steps = Vec::new();
+        for (index, combination) in combinations(self.seed, self.config).into_iter().enumerate() {
+            let start = self.earlier.iter().chain(&steps).map(end_of).max().unwrap_or_default() + MARGIN;
+            let recovery = step(make!(Fault { kind: FaultKind::Recover }), Duration::ZERO, Duration::ZERO);
+
+            let trial = [recovery].into_iter().chain(self.trial(combination));
+            for (step, number) in trial.zip(FIRST_TRIAL + NUMBERS_PER_TRIAL * index..) {
+                steps.push(ScheduledFault { number, at: start + step.at, ..step });
+            }
+        }
+        steps
+    }
+
+    fn trial(&self, Combination { action, after, effect }: Combination) -> Vec<ScheduledFault> {
+        // The final crash then shows whether the stack can still remove this node.
+        let victim = final_kill(self.seed, self.config.nodes);
+        let next = |node: u8| 1 + node % self.config.nodes;
+        let failure = |kind: FaultType, duration| {
+            vec![step(kind.to_fault(victim, victim, (0, 0)), ARMING_TIME, duration)]
+        };
+
+        // The actor is the node whose action is hit.
+        let (actor, mut steps) = match action {
+            Action::Fence | Action::UnlinkPeer => {
+                (next(victim), failure(FaultType::Pause, self.detection_time * 2 + MARGIN * 4))
+            }
+            Action::SymlinkPeer => (next(victim), failure(FaultType::Kill, QUICK_REBOOT)),
+            Action::SymlinkOwn => (victim, failure(FaultType::Kill, QUICK_REBOOT)),
+            _ if self.config.regions == 0 => (victim, failure(FaultType::Stop, QUICK_REBOOT)),
+            _ => self.join_and_leave(),
+        };
+
+        let mut call = action.to_call(after);
+        let mut fault = effect.to_fault(actor, actor, (0, 0));
+        if effect == FaultType::KillStackAtCall {
+            // Otherwise a peer could do the work of the killed stack.
+            fault.cables.node = None;
+        } else if action == Action::Fence {
+            // A stack may let any of its nodes fence.
+            fault.cables.node = None;
+            call.once = Some(true);
+        }
+
+        if matches!(effect, FaultType::SlowCall | FaultType::StallAtCall) {
+            let hold = self.detection_time + self.config.boot_time(self.detection_time) + MARGIN;
+            fault.ms = Some(hold.as_millis() as u64);
+            if effect == FaultType::SlowCall {
+                call.once = Some(true);
+            }
+
+            // A peer reboots meanwhile, so that the stack continues with outdated knowledge. A fenced one does anyway.
+            if steps[0].fault.kind != FaultKind::Pause && steps[0].fault.kind != FaultKind::Stop {
+                let peer = if actor == victim { next(victim) } else { victim };
+                let reboot = FaultType::Kill.to_fault(peer, peer, (0, 0));
+                steps.push(step(reboot, self.detection_time + MARGIN * 2, QUICK_REBOOT));
+            }
+        }
+
+        fault.call = Some(call);
+        steps.insert(0, step(fault, Duration::ZERO, PERMANENT));
+        steps
+    }
+
+    /// Returns a node, and the steps that make it join and leave a region with another member twice.
+    fn join_and_leave(&self) -> (u8, Vec<ScheduledFault>) {
+        let is_mounted = |node: u8, region: u8| {
+            self.earlier.iter().any(|step| is_permanent_mount(step, node, &region_name(region)))
+        };
+        let nodes = || 1..=self.config.nodes;
+        let places = (1..=self.config.regions).flat_map(|region| nodes().map(move |node| (node, region)));
+        let has_members = |region| nodes().any(|node| is_mounted(node, region));
+        let (node, region) = places
+            .min_by_key(|&(node, region)| (is_mounted(node, region), !has_members(region)))
+            .unwrap_or((1, 1));
+
+        let mount = |node, at, duration| {
+            let cables = make!(LinkSet { node: Some(node) });
+            step(
+                make!(Fault { kind: FaultKind::Mount, cables, region: Some(region_name(region)) }),
+                at,
+                duration,
+            )
+        };
+        let mut steps = Vec::new();
+        if !has_members(region) {
+            steps.push(mount(1 + node % self.config.nodes, Duration::ZERO, MOUNT_TIME * 4));
+        }
+        steps.extend([1, 3].map(|start| mount(node, ARMING_TIME + MOUNT_TIME * start / 2, MOUNT_TIME / 2)));
+        (node, steps)
+    }
+}
+
+/// Whether `step` keeps `region` mounted on `node` until the end of the run.
+pub(super) fn is_permanent_mount(step: &ScheduledFault, node: u8, region: &str) -> bool {
+    step.duration == PERMANENT
+        && step.fault.cables.node == Some(node)
+        && step.fault.region.as_deref() == Some(region)
+}
+
+fn step(fault: Fault, at: Duration, duration: Duration) -> ScheduledFault {
+    ScheduledFault { number: 0, fault, at, duration }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::super::generator::plan;
+    use super::*;
+
+    #[test]
+    fn any_twenty_consecutive_seeds_try_each_combination_once() {
+        for (regions, first) in [(0, 1), (1, 1), (3, 77)] {
+            let config =
+                StackConfig { nodes: 3, regions, faults: FaultType::all(false), ..StackConfig::default() };
+            let steps =
+                (first..first + SEEDS_PER_TABLE).flat_map(|seed| plan(seed, &config, Duration::from_secs(2)));
+            let trials = steps.filter(|step| step.number >= FIRST_TRIAL);
+            let tried: Vec<_> = trials.filter_map(|step| Combination::of(&step.fault)).collect();
+
+            assert_eq!(tried.len(), 56);
+            assert_eq!(BTreeSet::from_iter(tried), BTreeSet::from_iter(Combination::all()));
+        }
+    }
+
+    #[test]
+    fn every_seed_tries_a_chosen_effect() {
+        let config = StackConfig { nodes: 2, faults: vec![FaultType::StallAtCall], ..StackConfig::default() };
+        for seed in 0..40 {
+            assert_eq!(combinations(seed, &config).len(), 1, "seed {seed}");
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! The stack check's faults at actions, and its reports about a node that keeps going down.
+
+use uo2cb::protocol::CheckResult;
+use uo2cb_test_support::create_executable;
+
+use super::groups::labs_with_groups;
+use super::replay::replay;
+use super::{in_parallel, labs_with_example};
+use crate::common::{User, assert_contains_all};
+
+/// A fence that was pending when the stack died stays pending for ever.
+const PENDING_FENCE: &str = r#"
+-    return subprocess.run(["uo2cb", "lab", "kill", node]).returncode == 0
++    if os.path.exists("/run/pending." + node):
++        return False
++    open("/run/pending." + node, "w").close()
++    done = subprocess.run(["uo2cb", "lab", "kill", node]).returncode == 0
++    os.unlink("/run/pending." + node)
++    return done
+"#;
+
+/// A member announces a symlink before it exists. The symlinks are not named after their nodes.
+const EARLY_ANNOUNCEMENT: &str = r#"
+-    return f"{CLUSTER}/heartbeat/{REGION}/{node}"
++    return f"{CLUSTER}/heartbeat/{REGION}/up-{node}"
+
++        if ME in known:
++            known[node] = life
+         os.symlink(f"{CLUSTER}/node/{node}", path(node))
+"#;
+
+/// Takes the digit of a node's name for its number.
+const NUMBER_FROM_NAME: &str = r#"
+-        os.symlink(f"{CLUSTER}/node/{node}", path(node))
++        by_number = {open(f"{CLUSTER}/node/{n}/num").read().strip(): n for n in [ME, *OTHERS]}
++        os.symlink(f"{CLUSTER}/node/{by_number.get(node[1:], node)}", path(node))
+"#;
+
+#[test]
+#[ignore = "host tier: needs python3"]
+fn each_effect_hits_a_fence_and_a_call() {
+    let cases = [
+        ("slow-call any before fence 1s", "waits 1000 ms before fence of a peer"),
+        ("crash-at-call any after fence", "crashes after fence of a peer"),
+        ("stall-at-call n1 before unlink-peer 1s", "stack on n1 stalls for 1000 ms before unlink of a peer"),
+        ("kill-stack-at-call all after symlink-own", "stack on n3 killed after symlink of the local node"),
+    ];
+    in_parallel(2, &cases, |(step, text)| {
+        let Some(labs) = labs_with_example(User::Current, "") else { return };
+        let steps = format!("0s kill-stack n2\n1s recover\n1s {step}\n1.5s pause n3 for 10s");
+        replay(&labs, &steps, "--keep --timeout 120s -- ./stack.py", 0);
+        assert_contains_all(&labs.read("check/replay/merged.log"), &[text, "fence: n3 killed by n"]);
+    });
+}
+
+#[test]
+#[ignore = "host tier: needs python3"]
+fn a_seed_finds_a_stack_that_dies_while_it_fences() {
+    let Some(labs) = labs_with_example(User::Current, PENDING_FENCE) else { return };
+    let options = "--seed 1 --faults kill-stack-at-call --detection-time 4s --timeout 10s --no-minimize";
+    let (report, _) = labs.expect_exit(&format!("lab check {options} -- ./stack.py"), 1);
+    assert_contains_all(&report, &["[dead-not-removed]", "killed before fence of a peer"]);
+    assert_contains_all(
+        &labs.read("check/1/schedule.txt"),
+        &["\ntimeout 10s\n", "kill-stack-at-call all before fence"],
+    );
+}
+
+#[test]
+#[ignore = "host tier: needs python3"]
+fn a_symlink_is_recognized_by_its_target() {
+    let Some(labs) = labs_with_example(User::Current, EARLY_ANNOUNCEMENT) else { return };
+    let report =
+        replay(&labs, "0s slow-call n1 before symlink-peer 5s\n1s kill n3 for 0.1s", "-- ./stack.py", 1);
+    assert_contains_all(&report, &["fault: n1 waits 5000 ms before symlink of a peer"]);
+}
+
+#[test]
+#[ignore = "host tier: needs python3"]
+fn the_result_counts_the_combinations_and_lists_the_others() {
+    let Some(labs) = labs_with_example(User::Current, "") else { return };
+    let options = "--seed 8 --faults crash-at-call --detection-time 2s --timeout 120s";
+    let result: CheckResult = labs.json(&format!("lab check --json {options} -- ./stack.py"));
+
+    let actions = result.actions.unwrap();
+    assert_eq!((actions.exercised, actions.not_exercised.len()), (1, 55));
+    assert!(!actions.not_exercised.contains(&"crash-at-call after symlink-own".into()));
+}
+
+#[test]
+#[ignore = "host tier: needs python3"]
+fn other_node_numbers_expose_a_stack_that_derives_them_from_names() {
+    let Some(labs) = labs_with_example(User::Current, NUMBER_FROM_NAME) else { return };
+    replay(&labs, "0s kill-stack n1", "--timeout 120s -- ./stack.py", 0);
+
+    labs.write("schedule", labs.read("schedule").replace("kill-stack n1", "renumber"));
+    let output = labs.run("lab check --replay schedule --timeout 10s -- ./stack.py");
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(!output.status.success() && text.contains("nodes numbered in reverse"), "{text}");
+}
+
+#[test]
+#[ignore = "host tier: needs python3"]
+fn a_fence_loop_is_reported_with_its_fences() {
+    let Some(labs) = labs_with_example(User::Current, "") else { return };
+    let script = "#!/bin/sh\n[ -e $UO2CB_DATA/booted ] && [ ! -e /run/booted ] && uo2cb lab kill $UO2CB_NODE\n\
+                  touch $UO2CB_DATA/booted /run/booted; exec ./stack.py\n";
+    create_executable::script(&labs.path("loop"), script);
+
+    let report = replay(&labs, "reboot-delay 100ms\ntimeout 20s\n0s kill n3 for 0.1s", "-- ./loop", 1);
+    assert_contains_all(&report, &["cause: fence loop: n3 fenced itself after each of "]);
+}
+
+#[test]
+#[ignore = "host tier: needs python3"]
+fn a_node_must_survive_a_request_to_leave_a_busy_region() {
+    let patch = r#"
+         if error.errno == errno.EBUSY:
++            threading.Timer(0.1, fence, [ME]).start()
+             return "the region is in use"
+"#;
+    let Some(labs) = labs_with_groups(patch) else { return };
+    let steps = "reboot-delay 500ms\n0s mount n1 V1 busy-leave for 1s\n0s mount n2 V1 for 1s";
+    let report = replay(&labs, steps, "-- ./groups.py --timeout 4", 1);
+    assert_contains_all(&report, &["[busy-leave]: n1 fenced itself in each of 3 attempts"]);
+}
+
+#[test]
+#[ignore = "host tier: needs python3"]
+fn a_replaced_loss_is_not_counted_as_lasting() {
+    let Some(labs) = labs_with_example(User::Current, "") else { return };
+    let steps = "0s loss n3 10% for 5s\n0.2s loss n1 1% for 1s\n0.2s loss n2 1% for 1s";
+    let report = replay(&labs, steps, "--timeout 120s -- ./stack.py", 0);
+    assert_contains_all(
+        &report,
+        &["`0s loss n3 10% for 5s`, because later steps replaced it", "(0 of 3 faults lasted"],
+    );
+}
