@@ -242,7 +242,12 @@ impl Filesystem for TreeFilesystem {
                 // While a write to the configfs attribute `dev` is blocked, a second write has to fail
                 // immediately. `FOPEN_PARALLEL_DIRECT_WRITES` lets the second write reach this process.
                 // Kernels before 6.2 ignore this flag and delay the second write.
-                let flags = FopenFlags::FOPEN_DIRECT_IO | FopenFlags::FOPEN_PARALLEL_DIRECT_WRITES;
+                //
+                // The descriptor that is written to `dev` may refer to `dev` itself. Without `FOPEN_NOFLUSH`, the
+                // daemon's close(2) of its duplicate would wait for that write on Linux 6.1.
+                let flags = FopenFlags::FOPEN_DIRECT_IO
+                    | FopenFlags::FOPEN_PARALLEL_DIRECT_WRITES
+                    | FopenFlags::FOPEN_NOFLUSH;
                 reply.opened(FileHandle(state.handles.open_file(ino.0, page)), flags);
             }
             Err(refusal) => reply.error(errno(refusal)),
