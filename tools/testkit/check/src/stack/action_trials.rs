@@ -1,5 +1,5 @@
-//! Gives each combination of the [table](super::actions) a trial: its fault, and a situation in which its action
-//! occurs. The trials follow the random faults of a run. Each starts in a cluster that has recovered.
+//! Gives each combination of the [table](super::actions) a trial for each cause of its action. A trial consists of the
+//! fault and the cause. The trials follow the random faults of a run. Each starts in a cluster that has recovered.
 
 use std::time::Duration;
 
@@ -22,6 +22,25 @@ const ARMING_TIME: Duration = Duration::from_millis(200);
 const QUICK_REBOOT: Duration = Duration::from_millis(100);
 const MOUNT_TIME: Duration = Duration::from_millis(600);
 const MARGIN: Duration = Duration::from_millis(500);
+
+/// A situation in which a stack performs an action.
+#[derive(Clone, Copy, PartialEq)]
+enum Cause {
+    SilentPeer,
+    PeerReboot,
+    OwnReboot,
+    JoinAndLeave,
+}
+
+fn causes(action: Action) -> &'static [Cause] {
+    match action {
+        Action::Fence => &[Cause::SilentPeer],
+        Action::UnlinkPeer => &[Cause::PeerReboot, Cause::SilentPeer],
+        Action::SymlinkPeer => &[Cause::PeerReboot],
+        Action::SymlinkOwn => &[Cause::OwnReboot],
+        Action::Mkdir | Action::UnlinkOwn | Action::Rmdir => &[Cause::JoinAndLeave],
+    }
+}
 
 /// The effects that the options select.
 pub(super) fn selected_effects(config: &StackConfig) -> Vec<FaultType> {
@@ -72,12 +91,17 @@ impl<'a> Trials<'a> {
     }
 
     pub(super) fn steps(&self) -> Vec<ScheduledFault> {
+        let mut trials = Vec::new();
+        for combination in combinations(self.seed, self.config) {
+            trials.extend(causes(combination.action).iter().map(|cause| self.trial(combination, *cause)));
+        }
+
         let mut steps = Vec::new();
-        for (index, combination) in combinations(self.seed, self.config).into_iter().enumerate() {
+        for (index, trial) in trials.into_iter().enumerate() {
             let start = self.earlier.iter().chain(&steps).map(end_of).max().unwrap_or_default() + MARGIN;
             let recovery = step(make!(Fault { kind: FaultKind::Recover }), Duration::ZERO, Duration::ZERO);
 
-            let trial = [recovery].into_iter().chain(self.trial(combination));
+            let trial = [recovery].into_iter().chain(trial);
             for (step, number) in trial.zip(FIRST_TRIAL + NUMBERS_PER_TRIAL * index..) {
                 steps.push(ScheduledFault { number, at: start + step.at, ..step });
             }
@@ -85,7 +109,7 @@ impl<'a> Trials<'a> {
         steps
     }
 
-    fn trial(&self, Combination { action, after, effect }: Combination) -> Vec<ScheduledFault> {
+    fn trial(&self, Combination { action, after, effect }: Combination, cause: Cause) -> Vec<ScheduledFault> {
         // The final crash then shows whether the stack can still remove this node.
         let victim = final_kill(self.seed, self.config.nodes);
         let next = |node: u8| 1 + node % self.config.nodes;
@@ -94,14 +118,16 @@ impl<'a> Trials<'a> {
         };
 
         // The actor is the node whose action is hit.
-        let (actor, mut steps) = match action {
-            Action::Fence | Action::UnlinkPeer => {
+        let (actor, mut steps) = match cause {
+            Cause::SilentPeer => {
                 (next(victim), failure(FaultType::Pause, self.detection_time * 2 + MARGIN * 4))
             }
-            Action::SymlinkPeer => (next(victim), failure(FaultType::Kill, QUICK_REBOOT)),
-            Action::SymlinkOwn => (victim, failure(FaultType::Kill, QUICK_REBOOT)),
-            _ if self.config.regions == 0 => (victim, failure(FaultType::Stop, QUICK_REBOOT)),
-            _ => self.join_and_leave(),
+            Cause::PeerReboot => (next(victim), failure(FaultType::Kill, QUICK_REBOOT)),
+            Cause::OwnReboot => (victim, failure(FaultType::Kill, QUICK_REBOOT)),
+            Cause::JoinAndLeave if self.config.regions == 0 => {
+                (victim, failure(FaultType::Stop, QUICK_REBOOT))
+            }
+            Cause::JoinAndLeave => self.join_and_leave(),
         };
 
         let mut call = action.to_call(after);
@@ -183,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_twenty_consecutive_seeds_try_each_combination_once() {
+    fn any_twenty_consecutive_seeds_try_each_combination_with_each_cause() {
         for (regions, first) in [(0, 1), (1, 1), (3, 77)] {
             let config =
                 StackConfig { nodes: 3, regions, faults: FaultType::all(false), ..StackConfig::default() };
@@ -192,7 +218,8 @@ mod tests {
             let trials = steps.filter(|step| step.number >= FIRST_TRIAL);
             let tried: Vec<_> = trials.filter_map(|step| Combination::of(&step.fault)).collect();
 
-            assert_eq!(tried.len(), 56);
+            // The eight combinations of `unlink-peer` have two causes.
+            assert_eq!(tried.len(), 56 + 8);
             assert_eq!(BTreeSet::from_iter(tried), BTreeSet::from_iter(Combination::all()));
         }
     }
