@@ -28,7 +28,7 @@ const NEW_CALLS: [(&str, c_long); 16] = [
     ("faccessat2", libc::SYS_faccessat2),
     ("mount_setattr", libc::SYS_mount_setattr),
 ];
-/// A number above that of every call.
+/// Greater than every system call number.
 const END_OF_CALLS: c_long = 512;
 
 /// Uses a mount, a node with a disk, and a lab with each kind of command.

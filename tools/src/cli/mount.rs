@@ -552,7 +552,7 @@ fn handle_signals(
     log: Option<PathBuf>,
     is_attached: bool,
 ) -> Result<(), CommandError> {
-    // A service manager signals all processes at once, but the command of `uo2cb run` needs its node while it cleans
+    // A service manager signals all processes together, but the command of `uo2cb run` needs its node while it cleans
     // up. The sandbox stops the node afterwards, with SIGPWR.
     let discarded: &[_] = if is_attached { &[libc::SIGINT, libc::SIGQUIT, libc::SIGTERM] } else { &[] };
     let mut signaled = false;

@@ -17,6 +17,7 @@ use crate::stack::config::StackConfig;
 use crate::summary::{Reporter, Summary};
 
 /// The system under test.
+#[expect(clippy::large_enum_variant, reason = "a process has only one")]
 pub enum Target {
     /// A user's cluster stack.
     Stack(StackConfig),

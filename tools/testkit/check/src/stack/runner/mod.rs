@@ -280,7 +280,7 @@ impl<'a> Runner<'a> {
                 self.await_recovery()?;
                 self.count_effect(number, unix_now(None));
             }
-            self.play(stage.steps)?;
+            self.run_steps(stage.steps)?;
         }
 
         if *last_phase == LastPhase::Faults {
@@ -328,7 +328,7 @@ impl<'a> Runner<'a> {
     }
 
     /// Runs until all `steps` have started, and those that end have ended.
-    fn play(&mut self, steps: Vec<ScheduledFault>) -> Result<(), Option<CommandError>> {
+    fn run_steps(&mut self, steps: Vec<ScheduledFault>) -> Result<(), Option<CommandError>> {
         let idle_time = if self.run.faults.is_empty() { self.run.idle_time } else { Duration::ZERO };
         let length = steps.iter().map(end_of).max().unwrap_or(idle_time);
         let end = self.start_time.elapsed() + length;

@@ -64,7 +64,7 @@ struct Step {
 #[derive(Default)]
 struct Mount {
     step: Option<Step>,
-    /// The step that the last leave has ended.
+    /// The step of the last completed leave.
     finished: Option<Step>,
     /// Keeps the region in use after a successful join.
     consumer: Option<Consumer>,
