@@ -107,7 +107,7 @@ fn a_fence_loop_is_reported_with_its_fences() {
                   touch $UO2CB_DATA/booted /run/booted; exec ./stack.py\n";
     create_executable::script(&labs.path("loop"), script);
 
-    let report = replay(&labs, "reboot-delay 100ms\ntimeout 20s\n0s kill n3 for 0.1s", "-- ./loop", 1);
+    let report = replay(&labs, "reboot-delay 100ms\ntimeout 12s\n0s kill n3 for 0.1s", "-- ./loop", 1);
     assert_contains_all(&report, &["cause: fence loop: n3 fenced itself after each of "]);
 }
 
@@ -120,7 +120,8 @@ fn a_node_must_survive_a_request_to_leave_a_busy_region() {
              return "the region is in use"
 "#;
     let Some(labs) = labs_with_groups(patch) else { return };
-    let steps = "reboot-delay 500ms\n0s mount n1 V1 busy-leave for 1s\n0s mount n2 V1 for 1s";
+    // The second mount keeps the run going until the violation ends it.
+    let steps = "reboot-delay 500ms\nignore-rule needless-fence\n0s mount n1 V1 busy-leave for 1s\n0s mount n2 V1 for 200s";
     let report = replay(&labs, steps, "-- ./groups.py --timeout 4", 1);
     assert_contains_all(&report, &["[busy-leave]: n1 fenced itself in each of 3 attempts"]);
 }

@@ -129,7 +129,7 @@ impl Exercised {
         if (runs as u64) < SEEDS_PER_TABLE {
             text += &format!("; {SEEDS_PER_TABLE} runs try them all");
         } else if !unseen.is_empty() {
-            text += &format!("; the stack's trials had no {}", unseen.join(", "));
+            text += &format!("; none at {}", unseen.join(", "));
         }
         text + "\n"
     }

@@ -22,7 +22,12 @@ pub(super) fn fence_loops(outcome: &RunOutcome, violation: &Violation) -> Vec<St
         let is_in_loop = |fence: &&Fence| {
             fence.node == node && fence.time.unix() >= calm_since && fence.time <= violation.time
         };
-        let fences: Vec<_> = outcome.fences.iter().filter(is_in_loop).collect();
+        let mut fences: Vec<_> = outcome.fences.iter().filter(is_in_loop).collect();
+
+        // The peers may also fence such a node now and then, but they are not the cause.
+        if fences.iter().filter(|fence| fence.by == node).count() >= MIN_FENCES {
+            fences.retain(|fence| fence.by == node);
+        }
         if fences.len() >= MIN_FENCES {
             loops.push(describe(node, &fences, outcome.start_time));
         }

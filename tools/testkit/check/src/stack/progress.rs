@@ -51,7 +51,10 @@ impl Progress {
             return;
         };
         let seconds = since.elapsed().as_secs();
-        let line = format!("{}; {} has waited {seconds} s for {phase}", state.summary, escape_path(run));
+        let mut line = format!("{} has waited {seconds} s for {phase}", escape_path(run));
+        if !state.summary.is_empty() {
+            line = format!("{}; {line}", state.summary);
+        }
         if stderr().is_terminal() {
             set_progress_line(&line);
         } else {

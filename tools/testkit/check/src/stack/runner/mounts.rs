@@ -32,7 +32,7 @@ const HOLD_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A node that goes down by itself during this many attempts to leave will never leave.
 const MAX_SELF_FENCES: usize = 3;
 /// If a node goes down by itself this soon after it has refused to leave, the request is repeated.
-const REFUSAL_WATCH_TIME: Duration = Duration::from_secs(1);
+const REFUSAL_WATCH_TIME: Duration = Duration::from_secs(5);
 
 /// The workload on one node.
 #[derive(Default)]
