@@ -26,7 +26,8 @@ pub(super) fn attach(
     spec: MountSpec,
     options: &Options,
 ) -> io::Result<Option<(OwnedFd, Option<Id>)>> {
-    let fuse = open("/dev/fuse", OFlags::RDWR | OFlags::CLOEXEC, Mode::empty())?;
+    let connect = || open("/dev/fuse", OFlags::RDWR | OFlags::CLOEXEC, Mode::empty());
+    let fuse = connect()?;
     let values = required_options(dir, &fuse)?;
     let root = geteuid().is_root();
     match mount_with_fsmount(dir, spec, &values, options, root) {
@@ -35,6 +36,11 @@ pub(super) fn attach(
         Err(Errno::NOSYS | Errno::PERM) => {}
         Err(errno) => return Err(errno.into()),
     }
+
+    // If only the last call has failed, the kernel has already ended the first connection.
+    drop(fuse);
+    let fuse = connect()?;
+    let values = required_options(dir, &fuse)?;
     match mount_legacy(dir, spec, &values, options, root) {
         Ok(()) => Ok(Some((fuse, None))),
         Err(Errno::PERM) => Ok(None),
