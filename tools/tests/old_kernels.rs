@@ -103,6 +103,7 @@ fn the_error_without_the_fallback_names_the_call() {
 #[test]
 #[ignore = "host tier: slow"]
 fn each_denied_call_is_replaced_or_named() {
+    let mut failures = Vec::new();
     for (name, call) in NEW_CALLS {
         for errno in [ENOSYS, EPERM] {
             let labs = Labs { env: TestEnv::new() };
@@ -114,10 +115,12 @@ fn each_denied_call_is_replaced_or_named() {
                 assert!(errors.lines().count() == 1 && errors.contains("clone3(2)"), "{errors}");
                 continue;
             }
-            assert!(output.status.success(), "{name}, errno {errno}: {errors}");
-            assert_eq!(text(&output.stdout), TOUR_OUTPUT, "{name}, errno {errno}: {errors}");
+            if !output.status.success() || text(&output.stdout) != TOUR_OUTPUT {
+                failures.push(format!("{name}, errno {errno}: {}{errors}", text(&output.stdout)));
+            }
         }
     }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
 #[test]
@@ -126,20 +129,20 @@ fn the_demos_and_the_checks_work_on_old_kernels() {
     if !has_file(PYTHON, "the examples") || !can_unshare(User::Current) {
         return;
     }
+    // test_tool.py listens on a fixed address of the host. Other tests of the fallback take the same lock.
     let steps = format!(
         "uo2cb demo; uo2cb demo --partition
         for file in conftest.py tool.py test_tool.py; do uo2cb examples ci/$file >$file; done
-        {PYTHON} -m pytest test_tool.py
+        flock --close \"$LOCK\" {PYTHON} -m pytest test_tool.py
         uo2cb fail-each -- sh -c 'mkdir /sys/kernel/config/cluster/c || exit 1'
         uo2cb examples stack.py >stack.py
         uo2cb lab check --runs 1 --faults partition -- {PYTHON} stack.py"
     );
     for kernel in [Kernel::Linux4_18, Kernel::Linux5_4] {
         let labs = Labs { env: TestEnv::new() };
-        assert_contains_all(
-            &ok(imitate(kernel, &mut script(&labs, &steps))),
-            &["Demo complete", " passed", "PASS"],
-        );
+        let mut script = script(&labs, &steps);
+        script.env("LOCK", std::env::current_exe().unwrap());
+        assert_contains_all(&ok(imitate(kernel, &mut script)), &["Demo complete", " passed", "PASS"]);
     }
 }
 

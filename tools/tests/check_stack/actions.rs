@@ -8,6 +8,12 @@ use super::replay::replay;
 use super::{in_parallel, labs_with_example};
 use crate::common::{User, assert_contains_all};
 
+/// Keeps a busy host from causing other fences than the intended one.
+const LONG_SILENCE: &str = "
+-SILENT = 1.5  # seconds of silence after which a peer is fenced
++SILENT = 5
+";
+
 /// A fence that was pending when the stack died stays pending for ever.
 const PENDING_FENCE: &str = r#"
 -    return subprocess.run(["uo2cb", "lab", "kill", node]).returncode == 0
@@ -46,8 +52,8 @@ fn each_effect_hits_a_fence_and_a_call() {
         ("kill-stack-at-call all after symlink-own", "stack on n3 killed after symlink of the local node"),
     ];
     in_parallel(2, &cases, |(step, text)| {
-        let Some(labs) = labs_with_example(User::Current, "") else { return };
-        let steps = format!("0s kill-stack n2\n1s recover\n1s {step}\n1.5s pause n3 for 10s");
+        let Some(labs) = labs_with_example(User::Current, LONG_SILENCE) else { return };
+        let steps = format!("0s recover\n0s {step}\n1s pause n3 for 15s");
         replay(&labs, &steps, "--keep --timeout 120s -- ./stack.py", 0);
         assert_contains_all(&labs.read("check/replay/merged.log"), &[text, "fence: n3 killed by n"]);
     });
