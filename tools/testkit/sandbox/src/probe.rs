@@ -10,7 +10,8 @@ use std::{fmt, fs, io};
 use rustix::fs::CWD;
 use rustix::io::Errno;
 use rustix::mount::{
-    MountFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags, mount, move_mount, open_tree, unmount,
+    FsMountFlags, FsOpenFlags, MountAttrFlags, MountFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags,
+    fsconfig_create, fsmount, fsopen, mount, move_mount, open_tree, unmount,
 };
 use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::process::{PidfdFlags, getpid, pidfd_open, pivot_root};
@@ -111,6 +112,9 @@ pub(crate) enum Step {
     PivotRoot,
     OpenTree,
     MoveMount,
+    FsOpen,
+    FsConfig,
+    FsMount,
     Unmount,
     MountProc,
     Pidfd,
@@ -120,7 +124,7 @@ pub(crate) enum Step {
 }
 
 impl Step {
-    const ALL: [Self; 13] = [
+    const ALL: [Self; 16] = [
         Self::Unshare,
         Self::MapIds,
         Self::Mount,
@@ -128,6 +132,9 @@ impl Step {
         Self::PivotRoot,
         Self::OpenTree,
         Self::MoveMount,
+        Self::FsOpen,
+        Self::FsConfig,
+        Self::FsMount,
         Self::Unmount,
         Self::MountProc,
         Self::Pidfd,
@@ -145,6 +152,9 @@ impl Step {
             Self::PivotRoot => "pivot_root(2)",
             Self::OpenTree => "open_tree(2)",
             Self::MoveMount => "move_mount(2)",
+            Self::FsOpen => "fsopen(2)",
+            Self::FsConfig => "fsconfig(2)",
+            Self::FsMount => "fsmount(2)",
             Self::Unmount => "umount(2)",
             Self::Pidfd => "pidfd_open(2)",
             Self::Seccomp => "seccomp(2) with a listener",
@@ -319,6 +329,10 @@ pub(crate) fn check_mount_calls() -> Result<(), Denial> {
     refusal(Step::PivotRoot, pivot_root(c"/", c"/"))?;
     refusal(Step::OpenTree, open_tree(CWD, c"", OpenTreeFlags::empty()).map(drop))?;
     refusal(Step::MoveMount, move_mount(CWD, c"", CWD, c"", MoveMountFlags::empty()))?;
+    // This call is valid but has no effect. A surrounding sandbox refuses unknown types.
+    refusal(Step::FsOpen, fsopen(c"fuse", FsOpenFlags::FSOPEN_CLOEXEC).map(drop))?;
+    refusal(Step::FsConfig, fsconfig_create(CWD))?;
+    refusal(Step::FsMount, fsmount(CWD, FsMountFlags::empty(), MountAttrFlags::empty()).map(drop))?;
     refusal(Step::Unmount, unmount(c"", UnmountFlags::empty()))
 }
 
