@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::{can_run, create_disk};
 use crate::common::labs::Labs;
+use crate::common::processes;
 use crate::common::random_kill::{MarkedProcesses, kill_count_and_rng};
 use crate::common::{User, for_each_user, until};
 
@@ -28,12 +29,15 @@ fn sandbox_cleans_up_after_any_kill(user: User) {
         create_disk(&env, user, 1 << 20);
         let make = "touch /etc/ocfs2/x /run/x; mkdir /sys/kernel/config/cluster/c";
         command.arg(format!("ipcmk -S 1 -p 0{SEMAPHORE_MODE}; {make}; exec sleep 1000"));
-        // The short-lived process that probes for namespaces must not be mistaken for init.
         command.env("UO2CB_FALLBACK", "never");
         let mut started = MarkedProcesses::new(&env);
         let mut run = started.spawn(&mut command);
         thread::sleep(Duration::from_millis(rng.below(MAX_DELAY_MS)));
-        if round % SANDBOX_PROCESSES > 1 {
+        if round % SANDBOX_PROCESSES == 1 {
+            // The short-lived processes that probe for namespaces must not be mistaken for init.
+            let is_file_server = |pid| processes::cmdline(pid).starts_with("file-server");
+            until("init has started", || started.all().into_iter().any(is_file_server));
+        } else if round % SANDBOX_PROCESSES > 1 {
             // This round kills a process that init starts, so wait until all exist.
             until("all sandbox processes have started", || started.all().len() >= SANDBOX_PROCESSES);
         }
