@@ -389,6 +389,7 @@ const ERROR_CASES: &[(Section, &[(&str, &str)])] = &[
         SYSFS,
         &[
             ("fs/o2cb/logmask/SUBJECT", "write fs/o2cb/logmask/TCP other"),
+            ("o2cb/fence_method", "write o2cb/fence_method other"),
             ("fs/ocfs2/cluster_stack", "write fs/ocfs2/cluster_stack other"),
             ("fs/ocfs2/cluster_stack", "make-local; hold; write fs/ocfs2/cluster_stack pcmk"),
         ],
