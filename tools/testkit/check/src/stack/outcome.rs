@@ -107,6 +107,8 @@ pub(super) struct RunOutcome {
     pub(super) killed_permanently: bool,
     /// For each node, how often its stack exited by itself.
     pub(super) exits: BTreeMap<u8, Exits>,
+    /// After a violation, the last error in each stack's output. The lab's shutdown may add others to the files.
+    pub(super) last_errors: BTreeMap<u8, String>,
     /// An error that occurred after a violation. The violation still counts.
     pub(super) error: Option<CommandError>,
     /// The fences that targeted a healthy node, each with its time relative to the start of the run.

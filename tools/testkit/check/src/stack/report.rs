@@ -16,8 +16,7 @@ use super::fence_loop::fence_loops;
 use super::outcome::{RequestKind, Run, RunOutcome};
 use super::schedule::PERMANENT;
 use super::shrink::Failure;
-use crate::artifact_paths::{MERGED_LOG_FILE, output_path};
-use crate::error_extraction::last_error_in;
+use crate::artifact_paths::MERGED_LOG_FILE;
 use crate::junit::TestCase;
 use crate::summary::Summary;
 use crate::text_format::{INDENT, format_elapsed};
@@ -125,7 +124,7 @@ impl Report {
                 rule,
                 seed: run.seed,
                 text,
-                why: Some(causes(violation, run, outcome)).filter(|causes| !causes.is_empty()),
+                why: Some(causes(violation, outcome)).filter(|causes| !causes.is_empty()),
             });
             failure = Some((failure_text(violation, run, outcome, page), record));
         }
@@ -283,7 +282,7 @@ pub(super) fn fault_lines(outcome: &RunOutcome, violation: &Violation) -> String
 
 /// Describes the fence loops that precede `violation`. Without one, describes how the stack exited on each node that
 /// the violation names, if that can explain it.
-fn causes(violation: &Violation, run: &Run, outcome: &RunOutcome) -> Vec<String> {
+fn causes(violation: &Violation, outcome: &RunOutcome) -> Vec<String> {
     let loops = fence_loops(outcome, violation);
     if !loops.is_empty() {
         return loops;
@@ -293,13 +292,13 @@ fn causes(violation: &Violation, run: &Run, outcome: &RunOutcome) -> Vec<String>
     let exits =
         outcome.exits.iter().filter(|(node, _)| is_relevant && violation.nodes.contains(&format!("n{node}")));
     exits
-        .map(|(node, exits)| format!("the stack on n{node} {exits}; {}", last_output(run, [*node])))
+        .map(|(node, exits)| format!("the stack on n{node} {exits}; {}", last_output(outcome, [*node])))
         .collect()
 }
 
 /// Quotes the last error of the first node in `nodes` whose stack has printed anything.
-fn last_output(run: &Run, nodes: impl IntoIterator<Item = u8>) -> String {
-    let mut lines = nodes.into_iter().map(|node| last_error_in(&output_path(&run.dir, node)));
+fn last_output(outcome: &RunOutcome, nodes: impl IntoIterator<Item = u8>) -> String {
+    let mut lines = nodes.into_iter().filter_map(|node| outcome.last_errors.get(&node));
     let line = lines.find(|line| !line.is_empty());
     line.map_or_else(|| "the stack printed nothing".into(), |line| format!("stack output: {line}"))
 }
@@ -317,9 +316,9 @@ pub(super) fn startup_failure(violation: &Violation, run: &Run, outcome: &RunOut
     // Report the node whose stack exited most often. The other nodes are probably just waiting for it.
     match outcome.exits.iter().max_by_key(|(_, exits)| exits.count) {
         Some((node, exits)) => {
-            format!("the stack on n{node} {exits}; {headline}; {}", last_output(run, [*node]))
+            format!("the stack on n{node} {exits}; {headline}; {}", last_output(outcome, [*node]))
         }
-        None => format!("{headline}; {}", last_output(run, (1..=nodes).rev())),
+        None => format!("{headline}; {}", last_output(outcome, (1..=nodes).rev())),
     }
 }
 
@@ -333,7 +332,7 @@ fn failure_text(violation: &Violation, run: &Run, outcome: &RunOutcome, page: &s
     let at = seconds_since(outcome.start_time, violation.time.unix());
     let mut text =
         format!("FAIL  {}\n{INDENT}seed {}, at {at}\n", headline(&violation.rule, &violation.text), run.seed);
-    for cause in causes(violation, run, outcome) {
+    for cause in causes(violation, outcome) {
         text += &format!("{INDENT}cause: {cause}\n");
     }
     text += &fault_lines(outcome, violation);

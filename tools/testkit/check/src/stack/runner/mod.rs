@@ -45,6 +45,7 @@ use super::simulated_mount::{Consumer, Slowness};
 use super::workload::Workload;
 use crate::artifact_paths::{LAB_SUBDIR, check_writable, output_path, volume_path, write_merged_log};
 use crate::cancel::Cancel;
+use crate::error_extraction::last_error_in;
 use crate::journal_writer::record_run_start;
 use crate::lab_command::{check_logs, run_lab_command, stop_with_timeline};
 use crate::owned_files::{claim, clear};
@@ -385,6 +386,10 @@ impl<'a> Runner<'a> {
     /// exits.
     fn finish(mut self) -> (RunOutcome, BTreeMap<u8, Node>) {
         for (num, node) in &self.nodes {
+            if !self.outcome.violations.is_empty() {
+                self.outcome.last_errors.insert(*num, last_error_in(&output_path(&self.run.dir, *num)));
+            }
+
             let is_current = node.stack_incarnation == self.snapshot.running.get(num).copied();
             if is_current {
                 if let Some(status) = node.exit {
