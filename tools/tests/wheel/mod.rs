@@ -29,7 +29,7 @@ fn build_wheel(env: &TestEnv) -> PathBuf {
     let wheels: Vec<_> = files.filter(|path| path.extension().is_some_and(|end| end == "whl")).collect();
     assert_eq!(wheels.len(), 1, "{wheels:?}");
     // maturin gives this tag only to a program that needs no newer symbols of glibc.
-    assert_contains_all(&wheels[0].to_string_lossy(), &[".manylinux2014_"]);
+    assert_contains_all(&wheels[0].to_string_lossy(), &["manylinux2014_"]);
     wheels[0].clone()
 }
 
