@@ -199,7 +199,7 @@ const CATALOG: &str = r##"
 +            if links is not None:
 +                knows[node] = links
 
-## announces a death without the incarnation | alive, unknown | kill
+## announces a death without the incarnation | alive, unknown, busy-leave | kill
 +news = {}  # of deaths, which the others should not miss
  def beat() -> None:
 
