@@ -155,6 +155,12 @@ impl Peer {
         result
     }
 
+    /// Ends the connection with FIN. A plain close(2) would send RST if a keepalive request were still unread.
+    pub(crate) fn close(mut self) -> Result<(), Error> {
+        self.shutdown_write()?;
+        self.expect_close()
+    }
+
     /// Aborts the connection with RST.
     pub(crate) fn reset(self) -> Result<(), Error> {
         Ok(rustix::net::sockopt::set_socket_linger(&self.stream, Some(Duration::ZERO))?)

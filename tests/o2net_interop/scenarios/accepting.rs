@@ -57,7 +57,7 @@ fn live_node(env: &mut TestEnv) -> Result<(), Error> {
 fn decided_later(env: &mut TestEnv) -> Result<(), Error> {
     const DECISION: &str = "not fencing this node, heartbeating: 2, connected: 2, lowest: 5 (reachable)";
     for _ in 0..2 {
-        drop(env.establish(PEER)?);
+        env.establish(PEER)?.close()?;
         expect_disconnect(env, 8)?;
         env.wait_for_no_sockets()?;
     }
@@ -65,7 +65,7 @@ fn decided_later(env: &mut TestEnv) -> Result<(), Error> {
     // Wait for the quorum delay plus the slack of the kernel's timers. No log line marks the end of the
     // delay.
     peer.stay_open(Duration::from_secs(22))?;
-    drop(peer);
+    peer.close()?;
     expect_disconnect(env, 8)?;
     env.expect_no_line(DECISION)?;
     env.wait_for_no_sockets()?;

@@ -62,7 +62,7 @@ fn accepted(env: &mut TestEnv) -> Result<(), Error> {
         let mut peer = env.greet(PEER, &handshake.bytes())?;
         env.expect_line("o2net: Accepted connection from node n6 (num 6)")?;
         peer.ping()?;
-        drop(peer);
+        peer.close()?;
         expect_disconnect(env, 8)?;
         env.wait_for_no_sockets()?;
     }
