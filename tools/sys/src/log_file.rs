@@ -5,7 +5,8 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use rustix::fs::{CWD, OFlags, fcntl_setfl};
+use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, fcntl_setfl, openat2};
+use rustix::io::Errno;
 
 use crate::statx;
 
@@ -29,10 +30,26 @@ pub fn open(path: &Path) -> io::Result<File> {
 /// Returns `None` if the path is a magic link such as /dev/stdout, which cannot have been rotated. Opening it
 /// would be unsafe, because the descriptor behind the link may now refer to anything, even a shared disk.
 pub fn reopen(path: &Path) -> io::Result<Option<File>> {
-    if has_magic_link(path, &mut { MAX_SYMLINKS }) { Ok(None) } else { open(path).map(Some) }
+    let flags = OFlags::WRONLY | OFlags::APPEND | OFlags::CREATE | OFlags::CLOEXEC;
+    let flags = flags | OFlags::NONBLOCK | OFlags::NOCTTY;
+
+    match openat2(CWD, path, flags, Mode::from_raw_mode(MODE), ResolveFlags::NO_MAGICLINKS) {
+        Ok(file) => {
+            fcntl_setfl(&file, OFlags::APPEND)?;
+            Ok(Some(file.into()))
+        }
+        Err(Errno::LOOP) => Ok(None),
+        Err(Errno::NOSYS | Errno::PERM) => reopen_without_openat2(path),
+        Err(errno) => Err(errno.into()),
+    }
 }
 
-/// `RESOLVE_NO_MAGICLINKS` would do this, but openat2(2) needs Linux 5.6.
+/// For kernels before Linux 5.6, and for seccomp profiles that deny openat2(2).
+fn reopen_without_openat2(path: &Path) -> io::Result<Option<File>> {
+    let mut budget = MAX_SYMLINKS;
+    if has_magic_link(path, &mut budget) { Ok(None) } else { open(path).map(Some) }
+}
+
 fn has_magic_link(path: &Path, budget: &mut u32) -> bool {
     for link in path.ancestors() {
         let Ok(target) = fs::read_link(link) else { continue };
@@ -51,4 +68,30 @@ fn has_magic_link(path: &Path, budget: &mut u32) -> bool {
         }
     }
     false
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::fd::AsRawFd;
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+    use crate::dir_tree::TempDir;
+
+    #[test]
+    fn only_magic_links_are_not_reopened() {
+        let dir = TempDir::create(&std::env::temp_dir(), "uo2cb-test-").unwrap();
+        let path = |name| dir.path().join(name);
+        let log = open(&path("log")).unwrap();
+        let descriptor = format!("/proc/self/fd/{}", log.as_raw_fd());
+        symlink("log", path("plain")).unwrap();
+        symlink(&descriptor, path("magic")).unwrap();
+
+        for reopen in [reopen, reopen_without_openat2] {
+            assert!(reopen(&path("log")).unwrap().is_some());
+            assert!(reopen(&path("plain")).unwrap().is_some());
+            assert!(reopen(&path("magic")).unwrap().is_none());
+            assert!(reopen(Path::new(&descriptor)).unwrap().is_none());
+        }
+    }
 }
