@@ -266,6 +266,18 @@ fn nothing_outlives_the_next_command_after_any_kill() {
 }
 
 #[test]
+fn a_directory_without_a_marker_is_kept_whatever_it_contains() {
+    let env = TestEnv::new();
+    let parent = env.path(format!("uo2cb-fallback-{}", rustix::process::geteuid().as_raw()));
+    let lookalike = parent.join("aB3dE6/command/proc/sys/fs/ocfs2/nm");
+    fs::create_dir_all(&lookalike).unwrap();
+    fs::set_permissions(&parent, fs::Permissions::from_mode(0o700)).unwrap();
+
+    ok(forced(&env, "run -- true").env("TMPDIR", env.dir.path()));
+    assert!(lookalike.exists());
+}
+
+#[test]
 fn a_directory_that_others_can_enter_is_not_used() {
     let env = TestEnv::new();
     let planted = env.path(format!("uo2cb-fallback-{}", rustix::process::geteuid().as_raw()));

@@ -5,18 +5,17 @@
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, OpenOptionsExt, symlink};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FlockOperation, StatVfsMountFlags, flock, statvfs};
 use rustix::process::geteuid;
 use uo2cb_node::mountpoint;
-use uo2cb_sys::dir_tree::{self, MARKER_FILE, TempDir};
+use uo2cb_sys::dir_tree::TempDir;
 use uo2cb_sys::escape::escape_path;
-use uo2cb_sys::shadow_socket::{SOCKET, Tree};
+use uo2cb_sys::shadow_socket::Tree;
 use uo2cb_tracer::semaphores;
 
-use super::SHADOW_DIR;
 use crate::paths::dir_entries;
 
 /// The subdirectory that records a node's semaphores.
@@ -144,7 +143,7 @@ impl PrivateDir {
             let abandoned: Vec<_> =
                 TempDir::abandoned(&parent, "").map(|dir| Self { dir, files: None }).collect();
             for entry in dir_entries(&parent) {
-                let _ = remove_unmarked(&entry.path());
+                let _ = remove_if_empty(&entry.path());
             }
             let _ = fs::remove_dir(&parent);
 
@@ -183,22 +182,14 @@ fn release(dir: &Path) {
     semaphores::remove_all(&dir.join(SEMAPHORE_DIR));
 }
 
-/// Removes an abandoned directory that has no marker, because uo2cb 0.6.0 or earlier created it, or because its
-/// owner was killed before it wrote one.
-/// It must be empty, or hold a shadow or a command's emulated /proc.
-fn remove_unmarked(dir: &Path) -> io::Result<()> {
-    let lock = File::options().read(true).custom_flags(libc::O_DIRECTORY | libc::O_NOFOLLOW).open(dir)?;
-    if dir.file_name().is_none_or(|name| name.len() != RANDOM_NAME_LEN) || dir.join(MARKER_FILE).exists() {
+/// Removes the empty directory of a command that was killed before it wrote the marker. rmdir(2) loses no file.
+fn remove_if_empty(dir: &Path) -> io::Result<()> {
+    if dir.file_name().is_none_or(|name| name.len() != RANDOM_NAME_LEN) {
         return Ok(());
     }
-    flock(&lock, FlockOperation::NonBlockingLockExclusive)?;
 
-    let socket = dir.join(SHADOW_DIR).join(SOCKET).symlink_metadata();
-    let has_shadow = socket.is_ok_and(|found| found.file_type().is_socket());
-    let has_command = dir_entries(dir).any(|entry| entry.path().join("proc/sys/fs/ocfs2/nm").is_dir());
-    let has_tree = Tree::ALL.iter().any(|tree| mountpoint::ours(&dir.join(tree.name())));
-    if has_shadow || has_command || has_tree {
-        release(dir);
-    }
-    if has_shadow || has_command { dir_tree::remove(dir) } else { fs::remove_dir(dir) }
+    // A running command of an earlier release has locked its directory, but writes no marker.
+    let lock = File::options().read(true).custom_flags(libc::O_DIRECTORY | libc::O_NOFOLLOW).open(dir)?;
+    flock(&lock, FlockOperation::NonBlockingLockExclusive)?;
+    fs::remove_dir(dir)
 }
