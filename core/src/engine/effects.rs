@@ -1,6 +1,6 @@
 //! Executes the effects that the state machines request. This module alone determines their order.
 //!
-//! Effects run depth first: the effects that one effect causes are executed before the next one in the queue.
+//! Effects run depth first: the consequences of an effect are executed before the next effect in the queue.
 //! The quorum decision runs only after the queue is empty, so that it sees all changes of one instant.
 
 use alloc::collections::VecDeque;

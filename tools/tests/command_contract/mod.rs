@@ -1,5 +1,5 @@
 //! Tests the promises of docs/commands-on-a-node.md. Each test runs all [`cases`] through one [`Launcher`], and
-//! compares the results with those of a direct run.
+//! compares each result with a direct run.
 
 mod cases;
 mod launcher;

@@ -74,7 +74,7 @@ fn check(env: &TestEnv, variables: &str, arguments: &str) {
     env.write("counter.pl", SIGNAL_COUNTER);
     let run = format!("{variables} {} {arguments} --", env.quoted_program());
 
-    // With `-b`, the shell reports a stopped job at once.
+    // With `-b`, the shell reports a stopped job immediately.
     let mut terminal = Terminal::new(env, &format!("PS1='{PROMPT}' HISTFILE= exec bash --norc -b -i"));
     terminal.wait(PROMPT);
     ctrl_c_arrives_once(&mut terminal, &run);

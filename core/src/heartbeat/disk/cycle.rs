@@ -416,7 +416,7 @@ impl RunningRegion {
         let start = self.finish_cycle(counts_towards_steady);
 
         if heartbeat_succeeded {
-            // The heartbeat's time is that of the submission. Peers may have seen the block at any time
+            // The heartbeat counts from its submission. Peers may have seen the block at any time
             // between the submission and the completion.
             self.diagnostics.record_success(self.last_success.map(|last| submitted.since(last)));
             self.last_success = Some(submitted);

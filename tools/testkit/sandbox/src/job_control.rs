@@ -29,8 +29,8 @@ fn set_foreground_group(group: Pid) {
     let _ = mask.thread_set_mask();
 }
 
-/// Sends a stop signal to `target`, which includes this process. Returns when this process continues, or at once if
-/// the kernel discards the signal because the group is orphaned.
+/// Sends a stop signal to `target`, which includes this process. Returns when this process continues, or immediately
+/// if the kernel discards the signal because the group is orphaned.
 pub(super) fn stop(target: Pid, signal: Signal) {
     let _ = kill(target, signal);
     if let Ok(mask) = SigSet::from(signal).thread_swap_mask(SigmaskHow::SIG_UNBLOCK) {
