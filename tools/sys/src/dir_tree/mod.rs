@@ -15,7 +15,7 @@ use std::path::Path;
 
 use self::path_fd::PathFd;
 pub use self::saved_files::SavedFiles;
-pub use self::temp_dir::{MARKER_FILE, TempDir};
+pub use self::temp_dir::TempDir;
 
 /// Removes `path` with everything below it. If `path` is a symlink, only the link is removed. A missing path is not
 /// an error.

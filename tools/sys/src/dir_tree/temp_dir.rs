@@ -15,7 +15,7 @@ use super::removal::remove_entries;
 use crate::error::warn;
 
 /// The file that [`TempDir::create_marked`] puts into a directory.
-pub const MARKER_FILE: &str = ".uo2cb-temporary";
+const MARKER_FILE: &str = ".uo2cb-temporary";
 /// More than any marker has.
 const MAX_MARKER_BYTES: u64 = 1024;
 
