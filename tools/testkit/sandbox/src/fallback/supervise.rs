@@ -53,7 +53,8 @@ impl Sandbox {
             _ => None,
         };
         if let Some(option) = unsupported {
-            let why = "is not supported by the ptrace fallback; it needs /dev/fuse and namespaces";
+            let why =
+                "is not supported by the ptrace fallback; UO2CB_FALLBACK=never shows what the sandbox lacks";
             return Err(CommandError {
                 kind: ErrorKind::Unsupported,
                 ..CommandError::new(format!("run: {option} {why}"))
