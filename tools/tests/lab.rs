@@ -26,10 +26,12 @@ use std::time::{Duration, Instant};
 use crate::common::labs::Labs;
 use crate::common::terminal::Terminal;
 use crate::common::{
-    User, assert_contains_all, for_each_user, has_terminated, kill, ok, processes, send_request, text, until,
+    PYTHON, User, assert_contains_all, for_each_user, has_file, has_terminated, kill, ok, processes,
+    send_request, text, until,
 };
 use serde_json::json;
 use uo2cb::protocol::LabNodeState;
+use uo2cb_sys::procfs::state_and_parent;
 use uo2cb_test_support::poll::until_some;
 use uo2cb_test_support::port::reserve;
 
@@ -271,6 +273,39 @@ fn pausing_a_node_pauses_its_commands() {
     for command in &mut commands {
         command.wait().unwrap();
     }
+}
+
+#[test]
+#[ignore = "host tier: needs python3"]
+fn a_pause_stops_all_threads_while_one_waits_for_the_tree() {
+    let Some(labs) = Labs::with_namespaces(User::Current).filter(|_| has_file(PYTHON, "threads")) else {
+        return;
+    };
+    let program = r#"
+import os, threading, time
+threading.Thread(target=time.sleep, args=[600], daemon=True).start()
+os.mkdir("/sys/kernel/config/cluster/c/heartbeat/V")"#;
+
+    labs.ok("lab up --mode user --nodes 2");
+    labs.ok("lab call-fault 1 mkdir:heartbeat/V=delay:600s");
+    let mut command = labs.command("lab run 1 --").args([PYTHON, "-c", program]).spawn().unwrap();
+    let pid = until_some("the call is held", || {
+        let log = labs.read("lab/n1.log");
+        let mut lines = log.lines().flat_map(serde_json::from_str::<serde_json::Value>);
+        lines.find(|line| line["injected"].is_string())?["pid"].as_u64()
+    });
+    let has_stopped_thread = || {
+        let mut threads = fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
+        threads.any(|thread| state_and_parent(thread.path()).is_some_and(|(state, _)| state == 'T'))
+    };
+
+    labs.ok("lab pause 1");
+    until("the second thread is stopped", has_stopped_thread);
+    labs.ok("lab resume 1");
+    until("the second thread resumes", || !has_stopped_thread());
+
+    labs.ok("lab down");
+    command.wait().unwrap();
 }
 
 /// Each fault is healed before any node has to self-fence.

@@ -105,8 +105,26 @@ pub fn stop(list: impl Fn() -> HashSet<Pid>) -> Stopped {
         }
         for pid in new {
             let process = ProcessHandle::open(pid).ok().flatten();
-            let _ = process.as_ref().map(|process| process.signal(Signal::STOP));
+            if let Some(process) = &process {
+                stop_all_threads(process);
+            }
             stopped.insert(pid, process);
+        }
+    }
+}
+
+/// The kernel gives a signal for a process to only one thread. If that thread waits for a FUSE request, it cannot act
+/// on SIGSTOP, and the other threads keep running. So each thread gets the signal too. SIGCONT discards all copies.
+fn stop_all_threads(process: &ProcessHandle) {
+    if process.signal(Signal::STOP).is_err() {
+        return;
+    }
+
+    let pid = process.pid().as_raw_pid();
+    for entry in fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten() {
+        if let Ok(thread) = entry.file_name().to_string_lossy().parse::<libc::pid_t>() {
+            // SAFETY: tgkill(2) takes no pointers. It fails if the thread has exited.
+            unsafe { libc::syscall(libc::SYS_tgkill, pid, thread, libc::SIGSTOP) };
         }
     }
 }
