@@ -22,6 +22,8 @@ done
 region=${UO2CB_REGION:-R}
 cd /sys/kernel/config/cluster/c/node
 nodes=$(echo *)
+# o2cb's node numbers can start at 0, which Corosync rejects.
+nodeid() { echo $(($(cat "$1/num") + 1)); }
 
 # Give Corosync private directories, so that the host's files are not touched.
 for dir in /dev/shm /etc/corosync /var/lib/corosync; do
@@ -58,7 +60,7 @@ quorum {
 nodelist {
 $(for node in $nodes; do
     printf '    node {\n        name: %s\n        nodeid: %s\n        ring0_addr: %s\n    }\n' \
-        "$node" "$(cat "$node/num")" "$(cat "$node/ipv4_address")"
+        "$node" "$(nodeid "$node")" "$(cat "$node/ipv4_address")"
 done)
 }
 END

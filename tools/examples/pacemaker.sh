@@ -10,6 +10,8 @@ UO2CB_LAB=$(realpath "${UO2CB_LAB:-lab}")
 export UO2CB_LAB
 cd /sys/kernel/config/cluster/c/node
 nodes=$(echo *)
+# o2cb's node numbers can start at 0, which Corosync rejects.
+nodeid() { echo $(($(cat "$1/num") + 1)); }
 
 # Give Corosync and Pacemaker private directories, so that the host's files are not touched.
 for dir in /dev/shm /etc/corosync /var/lib/corosync /var/lib/pacemaker /usr/lib/ocf/resource.d; do
@@ -51,7 +53,7 @@ quorum {
 nodelist {
 $(for node in $nodes; do
     printf '    node {\n        name: %s\n        nodeid: %s\n        ring0_addr: %s\n    }\n' \
-        "$node" "$(cat "$node/num")" "$(cat "$node/ipv4_address")"
+        "$node" "$(nodeid "$node")" "$(cat "$node/ipv4_address")"
 done)
 }
 END
@@ -88,7 +90,7 @@ cat >/var/lib/pacemaker/cib/cib.xml <<END
     </crm_config>
     <!-- List all nodes, so that Pacemaker fences any that are missing at startup. -->
     <nodes>
-$(for node in $nodes; do echo "      <node id=\"$(cat "$node/num")\" uname=\"$node\"/>"; done)
+$(for node in $nodes; do echo "      <node id=\"$(nodeid "$node")\" uname=\"$node\"/>"; done)
     </nodes>
     <resources>
       <primitive id="power" class="stonith" type="fence_lab">

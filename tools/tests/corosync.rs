@@ -250,8 +250,9 @@ fn bridge_example_passes_the_stack_check() {
     let Some(labs) = Labs::of(User::Current).filter(|_| cluster::can_run(User::Current)) else { return };
     // `wait=6s` is safe only if no node is paused for longer than 6 s. A fault lasts up to about three times
     // the `--detection-time` time. With `--detection-time 1500ms`, a pause therefore ends within about 4.5 s.
+    // Seed 3 numbers the nodes from 0.
     for (options, fence) in
-        [("", "confirm"), ("--regions 2", "confirm"), ("--detection-time 1500ms", "wait=6s")]
+        [("--seed 3", "confirm"), ("--regions 2", "confirm"), ("--detection-time 1500ms", "wait=6s")]
     {
         let check = format!(
             "lab check --runs 1 --timeout 120s --no-minimize {options} -- {EXAMPLE} --fence-policy {fence}"

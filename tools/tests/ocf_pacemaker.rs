@@ -377,5 +377,7 @@ fn maintenance_mode_with_a_bridge() {
 #[ignore = "cluster tier: needs Pacemaker"]
 fn pacemaker_example_passes_the_stack_check() {
     let Some(labs) = pacemaker_labs() else { return };
-    labs.ok(&format!("lab check --runs 2 --timeout 120s --faults kill,kill-stack -- {EXAMPLE}"));
+    labs.ok(&format!(
+        "lab check --seed 2 --runs 2 --timeout 120s --faults kill,kill-stack,renumber -- {EXAMPLE}"
+    ));
 }
