@@ -2,7 +2,7 @@
 
 use clap::Args;
 use uo2cb::control::Client;
-use uo2cb_sandbox::reset::InitialState;
+use uo2cb_sandbox::reset::{InitialState, own_node};
 use uo2cb_sys::error::{CommandError, warn};
 
 use crate::cli::common_args::NodeSelector;
@@ -29,7 +29,11 @@ pub(crate) struct Reset {
 
 impl Reset {
     pub(crate) fn run(self) -> Result<(), CommandError> {
-        let node = self.selector.find()?;
+        // A test suite resets its sandbox for each test, and the general search reads the mount table five times.
+        let node = match self.selector.mount_point().and_then(own_node) {
+            Some(node) => node,
+            None => self.selector.find()?,
+        };
         let sandbox = InitialState::of(&node)?;
         let name = node.name();
 
