@@ -59,6 +59,22 @@ fn each_effect_hits_a_fence_and_a_call() {
     });
 }
 
+/// The stack hangs during its node's shutdown, so its peers fence the node. The reboot is then already due.
+#[test]
+#[ignore = "host tier: needs python3"]
+fn a_fence_completes_although_its_victim_reboots_immediately() {
+    let patch = r#"
++import signal
+ import os
++signal.signal(signal.SIGTERM, lambda *_: os.kill(os.getpid(), signal.SIGSTOP))
+"#;
+    let Some(labs) = labs_with_example(User::Current, patch) else { return };
+    replay(&labs, "0s stop n3 for 0.1s", "--keep --timeout 60s -- ./stack.py", 0);
+    for output in ["n1.out", "n2.out"].map(|name| labs.read(&format!("check/replay/{name}"))) {
+        assert!(!output.contains("did not finish"), "{output}");
+    }
+}
+
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_seed_finds_a_stack_that_dies_while_it_fences() {

@@ -202,6 +202,8 @@ impl Supervisor {
         }
 
         self.release_fences();
+        // The schedule may reboot a node that has just gone down. A pending kill would then wait for its next crash.
+        self.reply_to_finished_actions();
         self.run_schedule();
         self.log_healed_faults();
         self.reply_to_finished_actions();
