@@ -126,10 +126,14 @@ fn faults_on_a_node_that_is_off_are_not_counted() {
     let options = "--seed 5 --max-concurrent-faults 99 --detection-time 2s --timeout 120s --keep";
     let result: CheckResult = labs.json(&format!("lab check --json {options} -- ./stack.py"));
 
+    // The check and the supervisor both append to the journal, so its lines are not always in order.
+    let journal = labs.read("check/5/lab/faults.log");
+    let mut lines: Vec<FaultLine> = journal.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    lines.sort_by_key(|line| line.time);
+
     let mut off = Vec::new();
     let mut recorded = 0;
-    for line in labs.read("check/5/lab/faults.log").lines() {
-        let line: FaultLine = serde_json::from_str(line).unwrap();
+    for line in lines {
         let Some(fault) = line.details.filter(|_| line.fault_number.is_some()) else { continue };
         if line.healed.is_some() {
             off.retain(|node| fault.kind != FaultKind::Kill || *node != fault.cables.node);

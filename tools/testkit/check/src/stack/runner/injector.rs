@@ -85,11 +85,13 @@ impl<'a> Runner<'a> {
     pub(super) fn inject(&mut self, planned: &ScheduledFault) -> Result<(), CommandError> {
         let fault = &planned.fault;
         let Some(num) = fault.cables.node else { return Ok(()) };
+        // On a busy host, the supervisor may already have carried out a later kill.
+        let is_killed = self.has_active_fault(num, &FaultKind::Kill);
         let Some(node) = self.nodes.get_mut(&num) else { return Ok(()) };
         let now = unix_now(None);
         node.mounts.is_taken_down |= matches!(fault.kind, FaultKind::Kill | FaultKind::Stop);
 
-        match (&fault.kind, node.stack.as_mut().filter(|stack| stack.is_running())) {
+        match (&fault.kind, node.stack.as_mut().filter(|stack| !is_killed && stack.is_running())) {
             (FaultKind::Stop, stack) => {
                 node.shutdown_deadline = Some(Instant::now() + SHUTDOWN_TIMEOUT);
                 for consumer in node.consumer.iter().chain(node.mounts.consumers()) {
