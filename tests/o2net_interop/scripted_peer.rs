@@ -9,6 +9,10 @@ use uo2cb_tests::o2net_wire::{HANDSHAKE, HEADER, Handshake, Header, KEEP_REQUEST
 
 use crate::o2net_interop::test_env::WAIT_TIMEOUT;
 
+/// How many requests [`Peer::pipeline`] sends ahead of their responses. The peer is silent while it reads the
+/// last responses. On a busy host, reading full socket buffers takes longer than the subject's idle timeout.
+const MAX_UNANSWERED: usize = 5000;
+
 pub(crate) struct Peer {
     stream: TcpStream,
     /// The local port.
@@ -139,6 +143,13 @@ impl Peer {
     /// Sends all requests while concurrently reading their responses, which must all have the system status
     /// `sys`.
     pub(crate) fn pipeline(&mut self, requests: &[Vec<u8>], sys: u32) -> Result<(), Error> {
+        for batch in requests.chunks(MAX_UNANSWERED) {
+            self.pipeline_batch(batch, sys)?;
+        }
+        Ok(())
+    }
+
+    fn pipeline_batch(&mut self, requests: &[Vec<u8>], sys: u32) -> Result<(), Error> {
         let mut writer = self.stream.try_clone()?;
         self.mute = true;
         let result = std::thread::scope(|scope| {
