@@ -146,7 +146,10 @@ fn differs(env: &mut TestEnv) -> Result<(), Error> {
 
 /// An established connection that is lost is retried after the idle timeout, not after the reconnect delay.
 fn lost(env: &mut TestEnv) -> Result<(), Error> {
-    let _listener = accept_twice(env, [&Handshake::VALID.bytes(); 2], |mut peer| peer.ping())?;
+    let _listener = accept_twice(env, [&Handshake::VALID.bytes(); 2], |mut peer| {
+        peer.ping()?;
+        peer.close()
+    })?;
     logged_twice(env, CONNECTED)?;
     env.expect_line(STATE_8)?;
     env.expect_line(NO_CONNECTION)?;

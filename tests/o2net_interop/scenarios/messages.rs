@@ -149,7 +149,7 @@ fn interrupted(env: &mut TestEnv) -> Result<(), Error> {
             if reset {
                 peer.reset()?;
             } else {
-                drop(peer);
+                peer.close()?;
             }
             expect_disconnect(env, if reset { 7 } else { 8 })?;
             env.wait_for_no_sockets()?;
