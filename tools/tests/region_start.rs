@@ -1,7 +1,8 @@
 //! Tests of `uo2cb region start`, which starts a disk heartbeat region on a device.
 
 use std::ffi::OsStr;
-use std::fs;
+use std::fs::{self, File};
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::ExitStatusExt;
 use std::process::Stdio;
@@ -51,6 +52,23 @@ fn start_shows_progress_and_returns_when_steady() {
     assert_eq!(env.status().regions, []);
 }
 
+/// stat(2) shows an attribute as a regular file of 4096 bytes, which would be large enough for this region.
+#[test]
+fn an_attribute_is_not_a_disk() {
+    let Some(env) = mount_node(1) else { return };
+    let region = env.path("config/cluster/c/heartbeat/R");
+    fs::create_dir(&region).unwrap();
+    for (name, value) in [("block_bytes", "512"), ("start_block", "1"), ("blocks", "2")] {
+        fs::write(region.join(name), value).unwrap();
+    }
+
+    for name in ["dev", "blocks"] {
+        let attribute = File::options().read(true).write(true).open(region.join(name)).unwrap();
+        let error = fs::write(region.join("dev"), attribute.as_raw_fd().to_string()).unwrap_err();
+        assert_eq!(error.raw_os_error(), Some(libc::EINVAL), "{name}");
+    }
+}
+
 /// Two regions of one node must not use the same slots. They would overwrite each other until the node
 /// self-fences. The overlap must be detected even if the regions use different names for the file.
 #[test]
@@ -81,7 +99,7 @@ fn overlapping_regions_are_rejected() {
     );
     ok(&mut mount(&[&region(b"R")]));
     // Enlarge the file, so that it would have room for a second region.
-    fs::File::options().write(true).open(at(odd)).unwrap().set_len(64 << 10).unwrap();
+    File::options().write(true).open(at(odd)).unwrap().set_len(64 << 10).unwrap();
     for path in [odd, "again".as_ref()] {
         let (_, message) = expect_exit(env.command("region start S").arg(path), 1);
         assert_eq!(message, format!("{TAKEN}{ON} (EBUSY)\n"));

@@ -243,8 +243,7 @@ impl Filesystem for TreeFilesystem {
                 // immediately. `FOPEN_PARALLEL_DIRECT_WRITES` lets the second write reach this process.
                 // Kernels before 6.2 ignore this flag and delay the second write.
                 //
-                // The descriptor that is written to `dev` may refer to `dev` itself. Without `FOPEN_NOFLUSH`, the
-                // daemon's close(2) of its duplicate would wait for that write on Linux 6.1.
+                // Without `FOPEN_NOFLUSH`, close(2) of `dev` would also wait for that write on Linux 6.1.
                 let flags = FopenFlags::FOPEN_DIRECT_IO
                     | FopenFlags::FOPEN_PARALLEL_DIRECT_WRITES
                     | FopenFlags::FOPEN_NOFLUSH;

@@ -4,11 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustix::fs::{Mode, OFlags, open};
 use rustix::rand::{GetRandomFlags, getrandom};
 use uo2cb_blockio::{Device, DirectFile, Holder, Info, Kind, OpenError, read_any};
 use uo2cb_core::heartbeat::disk::{DiskInfo, OpenRequest};
 use uo2cb_core::ocfs2::{AreaError, Uuid, volume_uuid};
 use uo2cb_core::{Errno, Name, Refusal, escape_bytes};
+use uo2cb_sys::mountinfo::{Id, Mounts};
 use uo2cb_sys::procfs::proc_is_own;
 
 use super::super::log::Log;
@@ -53,6 +55,10 @@ pub(super) fn device(
         return Err(refused(Refusal::System(Errno::EBUSY), &why));
     };
 
+    if is_in_tree(caller.pid, descriptor) {
+        return Err(refused(Refusal::NotABlockDevice, &"it refers to a file of the tree, not to a disk"));
+    }
+
     let holder = Holder { thread: caller.pid, uid: caller.uid };
     let file = DirectFile::open_descriptor(holder, descriptor, strict).map_err(|why| {
         let refusal = match why.error {
@@ -72,6 +78,17 @@ pub(super) fn device(
         ));
     }
     Ok((Arc::new(file), permit))
+}
+
+/// Whether a descriptor of `thread` refers to a file of a uo2cb tree, as after `echo 1 > dev`.
+///
+/// This must be known before the file is opened or the descriptor is duplicated. Before Linux 5.16, close(2) of a
+/// FUSE file waits for the writes to that file, so closing `dev` would deadlock with the write that is being served.
+fn is_in_tree(thread: u32, descriptor: i32) -> bool {
+    let link = format!("/proc/{thread}/fd/{descriptor}");
+    let Ok(file) = open(link, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()) else { return false };
+    let (Ok(id), Ok(mounts)) = (Id::of(file), Mounts::of_process(thread)) else { return false };
+    mounts.get(id).is_some_and(|mount| mount.ours)
 }
 
 /// The name of a device in messages, in the status and in the configfs attribute `dev`. It is escaped,
