@@ -210,6 +210,22 @@ fn second_lab_on_a_disk_is_rejected() {
     labs.ok("lab --dir two up --nodes 1 --disk disk");
 }
 
+#[test]
+fn the_timeline_does_not_overwrite_a_disk_of_the_lab() {
+    let Some(labs) = Labs::of(User::Current) else { return };
+    labs.ok("format disk");
+    labs.ok("lab up --nodes 1 --disk disk");
+    let refusal = "--timeline would write to the input ";
+
+    fails(&mut labs.command("lab down --timeline disk"), 2, refusal);
+    labs.ok("lab down --keep");
+    fs::create_dir(labs.path("elsewhere")).unwrap();
+    let mut stopped = labs.command("lab --dir ../lab down --timeline ../disk");
+    fails(stopped.current_dir(labs.path("elsewhere")), 2, refusal);
+
+    labs.ok("dump disk");
+}
+
 /// A lab and QEMU use the same file lock.
 #[test]
 #[ignore = "vm tier: needs QEMU"]

@@ -9,6 +9,7 @@ use uo2cb::control::escape_path;
 use uo2cb_lab::LabDir;
 use uo2cb_lab::teardown::{logs, remove, remove_runtime_files, stop, would_remove};
 use uo2cb_process::Progress;
+use uo2cb_sys::atomic_file::check_not_input;
 use uo2cb_sys::error::CommandError;
 use uo2cb_timeline::{Subject, Timeline};
 
@@ -44,6 +45,7 @@ impl Down {
                 let why = "this file would be removed with the lab; choose a path outside the lab directory";
                 return Err(CommandError::usage(format!("{}: {why}", escape_path(page))));
             }
+            check_not_input("--timeline", Some(page), lab_dir.disks())?;
             Timeline::check_output(page).and_then(|()| check_log_format(&lab_dir))?;
         }
         let wants_logs = self.keep || self.timeline.is_some();

@@ -1,6 +1,7 @@
 //! The layout of a lab's state directory, and the lock that is held while any process of the lab is running.
 
 use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::fd::AsFd;
@@ -29,6 +30,7 @@ const TEMP_DESCRIPTION_PREFIX: &str = "lab.json.new";
 /// The key in `lab.json` that holds the directory's original permissions.
 const MODE_KEY: &str = "mode";
 const FILES_KEY: &str = "files";
+const DISKS_KEY: &str = "disks";
 const STOP_REASON_KEY: &str = "stop_reason";
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -299,6 +301,19 @@ impl LabDir {
         self.set(FILES_KEY, json!(files))
     }
 
+    /// Records the absolute paths of the lab's disks, so that `lab down` does not overwrite one.
+    pub(crate) fn set_disks(&self, disks: &[PathBuf]) -> Result<(), CommandError> {
+        self.set(DISKS_KEY, disks.iter().map(|disk| json!(disk.as_os_str())).collect())
+    }
+
+    /// The lab's disks. An older uo2cb did not record them.
+    pub fn disks(&self) -> Vec<OsString> {
+        match self.read::<Description>() {
+            Ok(Ok(description)) => description.disks,
+            _ => Vec::new(),
+        }
+    }
+
     /// Records why the lab stops, for commands that run after the supervisor has exited.
     pub(crate) fn set_stop_reason(&self, why: &str) -> Result<(), CommandError> {
         self.set(STOP_REASON_KEY, why.into())
@@ -360,4 +375,6 @@ struct Description {
     mode: Option<u32>,
     /// The entries that the lab has created or may create.
     files: Option<FileNames>,
+    #[serde(default)]
+    disks: Vec<OsString>,
 }

@@ -162,6 +162,7 @@ impl Supervisor {
             Network::new(config.network_mode, lab_dir.path(), config.nodes, journal.clock.as_ref())?;
         let layout = config.create_layout(lab_dir, disks, |node| network.address(node))?;
         lab_dir.write_description(created, &config.files(), Some(layout.describe()))?;
+        lab_dir.set_disks(&layout.disks())?;
         fs::write(lab_dir.cluster_conf(), layout.cluster.to_conf()).map_err(failed)?;
 
         let observer_sender = sender.clone();
