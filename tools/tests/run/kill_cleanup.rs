@@ -33,15 +33,16 @@ fn sandbox_cleans_up_after_any_kill(user: User) {
         let mut started = MarkedProcesses::new(&env);
         let mut run = started.spawn(&mut command);
         thread::sleep(Duration::from_millis(rng.below(MAX_DELAY_MS)));
-        if round % SANDBOX_PROCESSES == 1 {
+        let target = round % SANDBOX_PROCESSES;
+        if target == 1 {
             // The short-lived processes that probe for namespaces must not be mistaken for init.
             let is_file_server = |pid| processes::cmdline(pid).starts_with("file-server");
             until("init has started", || started.all().into_iter().any(is_file_server));
-        } else if round % SANDBOX_PROCESSES > 1 {
+        } else if target > 1 {
             // This round kills a process that init starts, so wait until all exist.
             until("all sandbox processes have started", || started.all().len() >= SANDBOX_PROCESSES);
         }
-        started.kill(round, SANDBOX_PROCESSES);
+        started.kill(target, SANDBOX_PROCESSES);
         let what = started.killed.clone();
         until(&format!("{what}: the sandbox exits"), || run.try_wait().unwrap().is_some());
         started.assert_cleaned_up();
