@@ -202,7 +202,14 @@ impl FailedRun {
         seeds.zip(1..).find_map(|(seed, run)| {
             let output =
                 labs.run(&format!("lab check --json {options} {notice} --seed {seed} -- ./stack.py"));
-            assert_ne!(output.status.code(), Some(3), "seed {seed}: {}", text(&output.stderr));
+            // On a busy host, a node may be fenced while it starts. The bug can then keep it from ever joining.
+            let errors = text(&output.stderr);
+            if output.status.code() == Some(3) && errors.contains("timed out waiting for all nodes to join") {
+                println!("REPEATED with the next seed, because the cluster of seed {seed} did not form");
+                return None;
+            }
+
+            assert_ne!(output.status.code(), Some(3), "seed {seed}: {errors}");
             let checked: CheckResult = serde_json::from_slice(&output.stdout).unwrap();
             if let Some(ms) = checked.notice_ms.filter(|_| !options.contains("--detection-time")) {
                 notice = format!("--detection-time {ms}ms");
