@@ -18,6 +18,8 @@ use uo2cb_sys::statx::{self, FileId, Kind, Link};
 use super::TypedTree;
 
 const NAME_MAX: usize = 255;
+/// A lookup with `RESOLVE_CACHED` also fails with EAGAIN if any mount on the host changes during the call.
+const CACHED_LOOKUP_ATTEMPTS: usize = 16;
 
 #[derive(Debug)]
 pub(super) enum Target {
@@ -199,9 +201,7 @@ impl Walk<'_> {
             Position::Outside(dir) => self.position_of(Arc::new(statx::open(&dir, c"..", OFlags::empty())?)),
             Position::Inside(tree, Entrance::Object(fd), 0) => {
                 self.crossed_tree = true;
-                // Use only the dentry cache, so that the daemon is not contacted.
-                let flags = OFlags::PATH | OFlags::CLOEXEC;
-                if let Ok(up) = openat2(&fd, c"..", flags, Mode::empty(), ResolveFlags::CACHED) {
+                if let Ok(up) = open_cached_parent(&fd) {
                     return self.position_of(Arc::new(up));
                 }
 
@@ -235,6 +235,18 @@ impl Walk<'_> {
         }
         None
     }
+}
+
+/// Opens `..` with only the dentry cache, so that the daemon is not contacted.
+fn open_cached_parent(dir: &OwnedFd) -> io::Result<OwnedFd> {
+    let flags = OFlags::PATH | OFlags::CLOEXEC;
+    for _ in 0..CACHED_LOOKUP_ATTEMPTS {
+        match openat2(dir, c"..", flags, Mode::empty(), ResolveFlags::CACHED) {
+            Err(Errno::AGAIN) => {}
+            result => return result,
+        }
+    }
+    Err(Errno::AGAIN)
 }
 
 impl Walker for Walk<'_> {
