@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::fs::{Mode, OFlags, open};
+use rustix::fs::{CWD, OFlags};
 use rustix::rand::{GetRandomFlags, getrandom};
 use uo2cb_blockio::{Device, DirectFile, Holder, Info, Kind, OpenError, read_any};
 use uo2cb_core::heartbeat::disk::{DiskInfo, OpenRequest};
@@ -12,6 +12,7 @@ use uo2cb_core::ocfs2::{AreaError, Uuid, volume_uuid};
 use uo2cb_core::{Errno, Name, Refusal, escape_bytes};
 use uo2cb_sys::mountinfo::{Id, Mounts};
 use uo2cb_sys::procfs::proc_is_own;
+use uo2cb_sys::statx;
 
 use super::super::log::Log;
 use super::open_queue::{OpenPermit, OpenQueue};
@@ -86,7 +87,7 @@ pub(super) fn device(
 /// FUSE file waits for the writes to that file, so closing `dev` would deadlock with the write that is being served.
 fn is_in_tree(thread: u32, descriptor: i32) -> bool {
     let link = format!("/proc/{thread}/fd/{descriptor}");
-    let Ok(file) = open(link, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()) else { return false };
+    let Ok(file) = statx::open(CWD, link, OFlags::empty()) else { return false };
     let (Ok(id), Ok(mounts)) = (Id::of(file), Mounts::of_process(thread)) else { return false };
     mounts.get(id).is_some_and(|mount| mount.ours)
 }
