@@ -42,7 +42,7 @@ pub struct Received {
     pub number: i32,
     /// Whether a terminal has sent the signal, which then went to the whole process group. For a signal from kill(2),
     /// the kernel does not tell whether it went to the group.
-    pub is_from_terminal: bool,
+    pub was_sent_to_group: bool,
 }
 
 /// The signal mask that this process has inherited.
@@ -72,7 +72,7 @@ impl SignalQueue {
             libc::SIGHUP => getsid(None) != Ok(getpid()),
             _ => false,
         };
-        Some(Received { number, is_from_terminal: is_terminal_signal && info.ssi_code == libc::SI_KERNEL })
+        Some(Received { number, was_sent_to_group: is_terminal_signal && info.ssi_code == libc::SI_KERNEL })
     }
 
     /// Like [`take`](Self::take), but waits for a signal.

@@ -180,7 +180,7 @@ fn forward_early_signals(queue: &SignalQueue, started: &[Running]) -> Option<i32
     while let Some(signal) = queue.take() {
         forward(earlier, signal);
         // The last child may have joined the group too late for a signal from the terminal.
-        forward(last, Received { is_from_terminal: false, ..signal });
+        forward(last, Received { was_sent_to_group: false, ..signal });
         if queue.caller_mask().is_fatal_at_start(signal.number) {
             fatal = Some(signal.number);
         }
@@ -311,7 +311,7 @@ fn forward(all: &[Running], received: Received) {
     for running in all.iter().filter(|running| running.status.is_none()) {
         let pid = Pid::from_child(&running.child);
         // The first call fails if the child is still in this process's group.
-        if kill_process_group(pid, signal).is_err() && !received.is_from_terminal {
+        if kill_process_group(pid, signal).is_err() && !received.was_sent_to_group {
             let _ = kill_process(pid, signal);
         }
     }

@@ -71,7 +71,7 @@ pub(super) enum CommandGroup {
 
 /// How the parent process reports a signal that it has received.
 pub(super) fn encode_signal(signal: Received) -> [u8; 2] {
-    [signal.number as u8, signal.is_from_terminal.into()]
+    [signal.number as u8, signal.was_sent_to_group.into()]
 }
 
 /// The signals with which a terminal stops a process group.
@@ -135,9 +135,9 @@ impl ParentLink {
         spawn("signals", move || {
             let mut report = [0; 2];
             while socket.read_exact(&mut report).is_ok() {
-                let [number, is_from_terminal] = report;
+                let [number, was_sent_to_group] = report;
                 if let Some(signal) = signals::from_number(number.into()) {
-                    recipient.send(signal, is_from_terminal != 0);
+                    recipient.send(signal, was_sent_to_group != 0);
                 }
             }
             recipient.kill();
@@ -177,7 +177,7 @@ struct Recipient {
 }
 
 impl Recipient {
-    fn send(&self, signal: Signal, is_from_terminal: bool) {
+    fn send(&self, signal: Signal, was_sent_to_group: bool) {
         // The background processes of a command that has exited may stay.
         if self.process.has_exited(Duration::ZERO) {
             return;
@@ -190,7 +190,7 @@ impl Recipient {
         let pid = nix::unistd::Pid::from_raw(self.process.pid().as_raw_pid());
         let group = getpgid(Some(pid));
         let has_received =
-            group == Ok(self.first_group) && (self.group == CommandGroup::Own || is_from_terminal);
+            group == Ok(self.first_group) && (self.group == CommandGroup::Own || was_sent_to_group);
         if group == Ok(pid) {
             // The command has started a group of its own, as timeout(1) does.
             let _ = kill_process_group(self.process.pid(), signal);

@@ -163,7 +163,7 @@ impl Session {
             self.read_messages();
             while let Some(mut signal) = self.parent.signals.take() {
                 // A signal that arrives together with the news of the start may be older than the command's process.
-                signal.is_from_terminal &= had_started;
+                signal.was_sent_to_group &= had_started;
                 self.read_messages();
                 is_killed |= self.handle_signal(signal);
             }
@@ -275,7 +275,7 @@ impl Session {
     }
 
     fn send(&mut self, number: i32) {
-        self.forward(Received { number, is_from_terminal: false });
+        self.forward(Received { number, was_sent_to_group: false });
     }
 
     fn forward(&mut self, signal: Received) {
