@@ -42,7 +42,7 @@
 //! - [`Status`] and the types in it, such as [`ClusterStatus`], [`RegionStatus`] and [`DiskPhase`];
 //! - [`heartbeat::Event`] and the types in it, which describe an up or down event;
 //! - [`heartbeat::Method`], [`heartbeat::Context`] and the types in their signatures, for implementing a custom
-//!   heartbeat method;
+//!   heartbeat method, except for [`Note`] and [`FenceReason`];
 //! - [`View`], [`Name`], [`NodeNum`], [`NodeSet`], [`Instant`] and [`tree::Attr`], which the types above
 //!   share;
 //! - the modules [`ocfs2`] and [`membership`].

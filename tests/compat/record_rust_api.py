@@ -20,8 +20,8 @@ Listing = dict[str, set[str]]
 
 # Enums that are documented as extensible, although they lack #[non_exhaustive].
 EXTENSIBLE = {"Refusal"}
-# Core types that are meant only for drivers, although they are passed to heartbeat methods.
-DRIVER_TYPES = {"Effects", "NodeManager"}
+# Core types that are meant only for drivers, although they are passed to heartbeat methods. They may grow.
+DRIVER_TYPES = {"Effects", "FenceReason", "NodeManager", "Note"}
 # The traits that programs rely on without naming them. Each set gets one line. rust_api.rs has the same list.
 COMMON_TRAITS = set("Clone Copy Debug Default Display Eq Error Hash Ord PartialEq PartialOrd".split())
 AUTO_TRAITS = set("RefUnwindSafe Send Sync Unpin UnwindSafe".split())
