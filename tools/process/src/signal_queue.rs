@@ -1,14 +1,16 @@
 //! Receives the signals of a process that represents a command to its caller, such as `uo2cb run`.
 
-use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
+use std::time::{Duration, Instant};
+use std::{fs, io};
 
 use nix::sys::signal::{SigSet, SigmaskHow, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
-use nix::unistd::{getpid, getsid};
-use rustix::event::{PollFd, PollFlags, poll};
+use nix::unistd::{getpgrp, getpid, getsid};
+use parking_lot::Mutex;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::signals;
 
@@ -29,10 +31,26 @@ const OWN_SIGNALS: [Signal; 13] = [
     Signal::SIGTTOU,
 ];
 
+/// A supervisor often sends SIGTERM to its child, and then to the child's group. The kernel usually merges the two, but
+/// not if they are forwarded one by one. So the queue merges those that one sender sends within this time.
+const MERGE_PERIOD: Duration = Duration::from_millis(100);
+/// The same for timeout(1), which is known to send each signal twice, and can be starved of CPU in between.
+const TIMEOUT_MERGE_PERIOD: Duration = Duration::from_secs(5);
+
 /// The blocked signals that are meant for a command. Its descriptor is readable while one is pending.
 pub struct SignalQueue {
     fd: SignalFd,
     caller_mask: CallerMask,
+    /// The process ID of a timeout(1) that sends each signal to this process's whole group.
+    timeout_pid: Option<u32>,
+    /// The last signal with which a repetition would be merged.
+    last_mergeable: Mutex<Option<Delivery>>,
+}
+
+struct Delivery {
+    number: i32,
+    sender: u32,
+    time: Instant,
 }
 
 /// A signal that has been taken from the queue.
@@ -40,9 +58,18 @@ pub struct SignalQueue {
 pub struct Received {
     /// The signal's number.
     pub number: i32,
-    /// Whether a terminal has sent the signal, which then went to the whole process group. For a signal from kill(2),
-    /// the kernel does not tell whether it went to the group.
+    /// Whether the signal is known to have gone to the whole process group, because a terminal or timeout(1) has sent
+    /// it. For a signal from kill(2), the kernel does not tell.
     pub was_sent_to_group: bool,
+}
+
+impl Received {
+    /// Whether the command's children must get the signal too. Other signals, such as SIGUSR1, are usually requests to
+    /// one program, and would kill its children.
+    pub fn is_for_whole_job(self) -> bool {
+        use libc::{SIGCONT, SIGINT, SIGQUIT, SIGTERM, SIGTSTP};
+        self.was_sent_to_group || matches!(self.number, SIGTERM | SIGINT | SIGQUIT | SIGTSTP | SIGCONT)
+    }
 }
 
 /// The signal mask that this process has inherited.
@@ -59,20 +86,53 @@ impl SignalQueue {
         }
 
         let fd = SignalFd::with_flags(&set, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
-        Ok(Self { fd, caller_mask: CallerMask(set.thread_swap_mask(SigmaskHow::SIG_BLOCK)?) })
+        let caller_mask = CallerMask(set.thread_swap_mask(SigmaskHow::SIG_BLOCK)?);
+        Ok(Self { fd, caller_mask, timeout_pid: timeout_of_group(), last_mergeable: Mutex::new(None) })
     }
 
     /// Removes a pending signal from the queue.
     pub fn take(&self) -> Option<Received> {
-        let info = self.fd.read_signal().ok()??;
-        let number = info.ssi_signo.try_into().ok()?;
-        let is_terminal_signal = match number {
-            libc::SIGINT | libc::SIGQUIT | libc::SIGWINCH => true,
-            // At a hangup, only the session leader gets this signal. The group gets it when the leader exits.
-            libc::SIGHUP => getsid(None) != Ok(getpid()),
-            _ => false,
+        loop {
+            let info = self.fd.read_signal().ok()??;
+            let number = info.ssi_signo.try_into().ok()?;
+            if self.merge(number, info.ssi_pid) {
+                continue;
+            }
+
+            let is_terminal_signal = match number {
+                libc::SIGINT | libc::SIGQUIT | libc::SIGWINCH => true,
+                // At a hangup, only the session leader gets this signal. The group gets it when the leader exits.
+                libc::SIGHUP => getsid(None) != Ok(getpid()),
+                _ => false,
+            };
+            let is_from_terminal = is_terminal_signal && info.ssi_code == libc::SI_KERNEL;
+            let was_sent_to_group = is_from_terminal || Some(info.ssi_pid) == self.timeout_pid;
+            return Some(Received { number, was_sent_to_group });
+        }
+    }
+
+    /// Returns true if the signal only repeats the previous one.
+    fn merge(&self, number: i32, sender: u32) -> bool {
+        let period = match number {
+            libc::SIGCONT => return false,
+            _ if Some(sender) == self.timeout_pid => TIMEOUT_MERGE_PERIOD,
+            libc::SIGTERM => MERGE_PERIOD,
+            _ => return false,
         };
-        Some(Received { number, was_sent_to_group: is_terminal_signal && info.ssi_code == libc::SI_KERNEL })
+
+        let mut last = self.last_mergeable.lock();
+        let is_repeated = last.take().is_some_and(|last| {
+            last.number == number && last.sender == sender && last.time.elapsed() < period
+        });
+        if !is_repeated {
+            *last = Some(Delivery { number, sender, time: Instant::now() });
+        }
+        is_repeated
+    }
+
+    /// Waits for the copy of a signal that a supervisor may be about to send to the group, without removing it.
+    pub fn wait_for_group_signal(&self) {
+        let _ = poll(&mut [PollFd::new(self, PollFlags::IN)], Timespec::try_from(MERGE_PERIOD).ok().as_ref());
     }
 
     /// Like [`take`](Self::take), but waits for a signal.
@@ -94,6 +154,29 @@ impl SignalQueue {
     pub fn caller_mask(&self) -> CallerMask {
         self.caller_mask
     }
+}
+
+/// Returns the leader of this process's group if it is timeout(1). With `--foreground`, timeout(1) signals only its
+/// child, and does not count.
+fn timeout_of_group() -> Option<u32> {
+    let leader = getpgrp();
+    if fs::read(format!("/proc/{leader}/comm")).ok()? != b"timeout\n" {
+        return None;
+    }
+
+    let command_line = fs::read(format!("/proc/{leader}/cmdline")).ok()?;
+    let mut may_be_value = false;
+    for argument in command_line.split(|byte| *byte == 0).skip(1) {
+        match argument {
+            [b'-', b'-', b'f', ..] => return None,
+            [b'-', b'-', ..] => may_be_value = true,
+            [b'-', letters @ ..] if letters.contains(&b'f') => return None,
+            [b'-', ..] => may_be_value = true,
+            _ if may_be_value => may_be_value = false,
+            _ => break,
+        }
+    }
+    leader.as_raw().try_into().ok()
 }
 
 impl AsFd for SignalQueue {

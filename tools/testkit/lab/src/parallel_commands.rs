@@ -179,7 +179,7 @@ fn forward_early_signals(queue: &SignalQueue, started: &[Running]) -> Option<i32
     let mut fatal = None;
     while let Some(signal) = queue.take() {
         forward(earlier, signal);
-        // The last child may have joined the group too late for a signal from the terminal.
+        // The last child may have joined the group too late for a signal to the group.
         forward(last, Received { was_sent_to_group: false, ..signal });
         if queue.caller_mask().is_fatal_at_start(signal.number) {
             fatal = Some(signal.number);
@@ -310,8 +310,9 @@ fn forward(all: &[Running], received: Received) {
     // A child without a status has not been reaped, so its PID cannot have been reused.
     for running in all.iter().filter(|running| running.status.is_none()) {
         let pid = Pid::from_child(&running.child);
-        // The first call fails if the child is still in this process's group.
-        if kill_process_group(pid, signal).is_err() && !received.was_sent_to_group {
+        // kill_process_group fails if the child is still in this process's group.
+        let is_delivered = received.is_for_whole_job() && kill_process_group(pid, signal).is_ok();
+        if !is_delivered && !received.was_sent_to_group {
             let _ = kill_process(pid, signal);
         }
     }

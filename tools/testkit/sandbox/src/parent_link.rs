@@ -62,10 +62,10 @@ impl ExitReason {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum CommandGroup {
     /// The caller's group, which is in the foreground of a terminal. Signals are forwarded to the command alone,
-    /// unless the terminal has sent them.
+    /// unless they were sent to the group.
     Callers,
-    /// A new group, to which all signals are forwarded. The supervisor leads it, because a leader could not call
-    /// setsid(2).
+    /// A new group, which gets the signals that are meant for a whole job. The supervisor leads it, because a leader
+    /// could not call setsid(2).
     Own,
 }
 
@@ -136,9 +136,7 @@ impl ParentLink {
             let mut report = [0; 2];
             while socket.read_exact(&mut report).is_ok() {
                 let [number, was_sent_to_group] = report;
-                if let Some(signal) = signals::from_number(number.into()) {
-                    recipient.send(signal, was_sent_to_group != 0);
-                }
+                recipient.send(Received { number: number.into(), was_sent_to_group: was_sent_to_group != 0 });
             }
             recipient.kill();
         })
@@ -177,11 +175,17 @@ struct Recipient {
 }
 
 impl Recipient {
-    fn send(&self, signal: Signal, was_sent_to_group: bool) {
+    fn send(&self, received: Received) {
+        let Some(signal) = signals::from_number(received.number) else { return };
         // The background processes of a command that has exited may stay.
         if self.process.has_exited(Duration::ZERO) {
             return;
         }
+        if !received.is_for_whole_job() {
+            let _ = self.process.signal(signal);
+            return;
+        }
+
         if self.group == CommandGroup::Own {
             let _ = kill_current_process_group(signal);
         }
@@ -190,7 +194,7 @@ impl Recipient {
         let pid = nix::unistd::Pid::from_raw(self.process.pid().as_raw_pid());
         let group = getpgid(Some(pid));
         let has_received =
-            group == Ok(self.first_group) && (self.group == CommandGroup::Own || was_sent_to_group);
+            group == Ok(self.first_group) && (self.group == CommandGroup::Own || received.was_sent_to_group);
         if group == Ok(pid) {
             // The command has started a group of its own, as timeout(1) does.
             let _ = kill_process_group(self.process.pid(), signal);

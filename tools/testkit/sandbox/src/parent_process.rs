@@ -78,6 +78,7 @@ impl Parent {
             parent: self,
             supervisor,
             has_started: false,
+            has_received_sigterm: false,
             stop_signal: None,
             exit_reason: None,
             is_signaled_after_exit: false,
@@ -139,6 +140,7 @@ struct Session {
     parent: Parent,
     supervisor: Supervisor,
     has_started: bool,
+    has_received_sigterm: bool,
     has_had_terminal: bool,
     /// A stop signal that the command's group has received, and that has yet to be handled.
     stop_signal: Option<nix::sys::signal::Signal>,
@@ -159,11 +161,16 @@ impl Session {
             let has_caller_exited = !is_killed && self.parent.caller.as_ref().is_some_and(is_gone);
             let has_node_exited = self.parent.lab_node.as_ref().is_some_and(is_gone);
 
+            if has_caller_exited && !self.has_received_sigterm {
+                self.parent.signals.wait_for_group_signal();
+            }
+
             let had_started = self.has_started;
             self.read_messages();
             while let Some(mut signal) = self.parent.signals.take() {
                 // A signal that arrives together with the news of the start may be older than the command's process.
                 signal.was_sent_to_group &= had_started;
+                self.has_received_sigterm |= signal.number == libc::SIGTERM;
                 self.read_messages();
                 is_killed |= self.handle_signal(signal);
             }
@@ -182,7 +189,10 @@ impl Session {
                 }
             }
             if has_caller_exited {
-                self.send(libc::SIGTERM);
+                // The caller may have died of a SIGTERM to the group. A second one would cut the cleanup short.
+                if !self.has_received_sigterm {
+                    self.send(libc::SIGTERM);
+                }
                 self.parent.caller = None;
                 self.deadline = Some(Instant::now() + EXIT_GRACE_PERIOD);
             }
