@@ -5,7 +5,7 @@ use std::fs;
 use uo2cb::protocol::FailEachResult;
 
 use crate::common::labs::Labs;
-use crate::common::{User, ok};
+use crate::common::{User, expect_error, ok};
 
 /// A program that crashes with the argument `crash`, and otherwise logs a handled error and exits with 1.
 struct Runtime {
@@ -85,13 +85,13 @@ const RUNTIMES: [Runtime; 14] = [
         run: "./c MODE", noticed_despite: Hidden::Stderr },
     Runtime { name: "ASan", file: "t.c", source: C,
         build: "gcc -o asan -fsanitize=address '-DBUG=char *p = malloc(1); p[1] = 0' t.c",
-        run: "./asan MODE", noticed_despite: Hidden::Both },
+        run: "./asan MODE", noticed_despite: Hidden::Status },
     Runtime { name: "UBSan", file: "t.c", source: C,
         build: "gcc -o ubsan -fsanitize=undefined '-DBUG=argc += 0x7fffffff' t.c",
-        run: "./ubsan MODE", noticed_despite: Hidden::Both },
+        run: "./ubsan MODE", noticed_despite: Hidden::Status },
     Runtime { name: "valgrind", file: "t.c", source: C,
         build: "gcc -o overflow '-DBUG=char *p = malloc(1); p[1] = 0' t.c",
-        run: "valgrind -q --read-inline-info=no ./overflow MODE", noticed_despite: Hidden::Both },
+        run: "valgrind -q --read-inline-info=no ./overflow MODE", noticed_despite: Hidden::Status },
     Runtime { name: "Go", file: "t.go", source: GO, build: "GOCACHE=$PWD/cache CGO_ENABLED=0 go build -o go t.go",
         run: "./go MODE", noticed_despite: Hidden::Stderr },
     Runtime { name: "Rust", file: "t.rs", source: RUST, build: "rustc -o rust t.rs",
@@ -206,4 +206,50 @@ fn the_users_own_settings_and_handlers_work() {
     ];
     let scripts = cases.map(|(script, _)| format!("{script}; exit 1"));
     assert_eq!(crashes(&labs, &variables, &scripts), cases.map(|(_, must_crash)| must_crash));
+}
+
+/// The oracle is the exit status of valgrind or the sanitizer without uo2cb.
+#[test]
+#[ignore = "host tier: needs gcc and valgrind"]
+fn memory_checkers_decide_as_in_a_direct_run() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    labs.write("t.c", C);
+    ok(&mut labs.shell(
+        "leak='-DBUG=while (argc++ < 99) malloc(8)'
+        gcc -o leak \"$leak\" t.c && gcc -o asan -fsanitize=address \"$leak\" t.c &&
+        gcc -o freed '-DBUG=char *p = calloc(1, 1); free(p); remove(p)' t.c",
+    ));
+
+    let valgrind = "valgrind --read-inline-info=no --error-exitcode=99";
+    let scripts = [
+        format!("{valgrind} ${{VALGRIND_OPTS:---leak-check=full}} ./leak crash"),
+        format!("{valgrind} --leak-check=full --errors-for-leak-kinds=none ./leak crash"),
+        format!("{valgrind} --time-stamp=yes ./freed crash"),
+        "ASAN_OPTIONS=${ASAN_OPTIONS:-detect_leaks=0}:exitcode=99 ./asan crash".into(),
+    ];
+    let direct =
+        scripts.each_ref().map(|script| labs.shell(script).output().unwrap().status.code() == Some(99));
+    assert!(direct.contains(&true) && direct.contains(&false));
+    assert_eq!(crashes(&labs, &[], &scripts.map(|script| script + "; exit 1")), direct);
+
+    let mut traced = labs.command("fail-each --timeout 2m -- ./asan handle");
+    expect_error(traced.env("UO2CB_FALLBACK", "force"), 3, "LeakSanitizer");
+}
+
+#[test]
+fn a_wrappers_default_takes_effect() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    for (wrapper, is_limited) in [
+        (r#"[ "${PYTHONPATH:-lib}" = lib ] || exit 127; mkdir c"#, true),
+        (r#"mkdir "$(basename -- "${NODE_OPTIONS:-c}")""#, true),
+        ("mkdir c", false),
+    ] {
+        let mut command = labs.command("fail-each --json --timeout 2m -- sh -c");
+        command.arg(format!("cd /sys/kernel/config/cluster; {wrapper}"));
+        let output = ok(command.env_remove("PYTHONPATH").env_remove("NODE_OPTIONS"));
+
+        let result: FailEachResult = serde_json::from_str(&output).unwrap();
+        assert_eq!(result.runs[0].call, "mkdir cluster/c");
+        assert_eq!(output.contains("whose standard error is hidden"), is_limited, "{output}");
+    }
 }

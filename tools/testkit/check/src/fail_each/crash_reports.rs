@@ -20,13 +20,8 @@ const RUNTIME_LINES: &[&str] = &[
     "*WARNING: %Sanitizer: *",
     "*.%:#:#: runtime error: *",
     "WARNING: DATA RACE",
-    // valgrind, which prints no summary with -q
-    "*==#== Invalid % of size #",
-    "*==#== % free() / delete*",
-    "*==#== *uninitialised *",
-    "*==#== * are definitely lost in loss record *",
-    "*==#== Source and destination overlap in *",
-    "*==#== Process terminating with default action of signal *",
+    // valgrind does not count this as an error
+    "*==*#== Process terminating with default action of signal *",
     // glibc and libstdc++
     "*:#: *: Assertion `*' failed.",
     "free(): invalid *",
@@ -65,6 +60,18 @@ const RUNTIME_LINES: &[&str] = &[
     "*:#: command not found: *",
     "*:#: bad substitution",
 ];
+/// What follows `==PID== ` in valgrind's errors. They describe a finding, and decide if `-q` omits the error count.
+const VALGRIND_MESSAGES: &[&str] = &[
+    "Invalid % of size #",
+    "% free() / delete*",
+    "*uninitialised *",
+    "* are definitely lost in loss record *",
+    "Source and destination overlap in *",
+];
+/// The kind of valgrind's error count. It sorts after the messages, which say more.
+const VALGRIND_SUMMARY: &str = "valgrind";
+/// valgrind stops counting at this number of different errors.
+const MAX_VALGRIND_ERRORS: usize = 1000;
 /// What follows `SCRIPT: line N: ` in bash and BusyBox, `SCRIPT: N: ` in dash, or `SCRIPT:N: ` in zsh.
 const SHELL_MESSAGES: &[&str] = &[
     "*: command not found",
@@ -110,7 +117,9 @@ pub(super) fn find(trial: &Trial) -> Reports<'_> {
         for (index, line) in lines.iter().enumerate() {
             let is_hooked = |file: &str| trial.hooked_python_files.contains(file);
             if let Some(kind) = classify(line, &lines[index + 1..], is_hooked) {
-                reports.entry(kind).or_default().push(line);
+                // A summary stands for each of its errors, so that one in the control runs hides no other.
+                let count = valgrind_summary(line).map_or(1, |(_, errors)| errors.min(MAX_VALGRIND_ERRORS));
+                reports.entry(kind).or_default().extend(std::iter::repeat_n(line, count));
             }
         }
     }
@@ -146,9 +155,31 @@ fn classify(line: &str, following: &[&str], is_hooked: impl Fn(&str) -> bool) ->
     if let Some(pattern) = RUNTIME_LINES.iter().copied().find(|pattern| matches(pattern, line)) {
         return Some(pattern);
     }
+    if let Some((_, errors)) = valgrind_summary(line) {
+        return (errors > 0).then_some(VALGRIND_SUMMARY);
+    }
+    if let Some((pid, message)) = valgrind_message(line) {
+        let pattern = VALGRIND_MESSAGES.iter().copied().find(|pattern| matches(pattern, message))?;
+        let has_no_errors = following.iter().any(|line| valgrind_summary(line) == Some((pid, 0)));
+        return (!has_no_errors).then_some(pattern);
+    }
 
     let message = shell_message(line)?;
     SHELL_MESSAGES.iter().copied().find(|pattern| matches(pattern, message))
+}
+
+/// Splits `==PID== MESSAGE`. With `--time-stamp=yes`, the time precedes the process ID.
+fn valgrind_message(line: &str) -> Option<(u32, &str)> {
+    let (prefix, message) = line.split_once("== ")?;
+    let (_, source) = prefix.rsplit_once("==")?;
+    Some((source.rsplit(' ').next()?.parse().ok()?, message))
+}
+
+/// Returns the process ID and the number of different errors, which valgrind calls contexts.
+fn valgrind_summary(line: &str) -> Option<(u32, usize)> {
+    let (pid, message) = valgrind_message(line)?;
+    let (_, contexts) = message.strip_prefix("ERROR SUMMARY: ")?.split_once(" errors from ")?;
+    Some((pid, contexts.split(' ').next()?.parse().ok()?))
 }
 
 /// A traceback starts at the frame that caught the exception. An uncaught one looks the same as one that was caught
@@ -247,6 +278,10 @@ mod tests {
             "WARNING: ThreadSanitizer: data race (pid=7)",
             "t.c:3:5: runtime error: signed integer overflow",
             "==12== Invalid read of size 1",
+            "==00:00:00:01.250 12== Invalid read of size 1",
+            "==12== Invalid read of size 1\n==13== ERROR SUMMARY: 0 errors from 0 contexts",
+            "==12== ERROR SUMMARY: 3 errors from 1 contexts (suppressed: 0 from 0)",
+            "==00:00:00:01.250 12== ERROR SUMMARY: 1 errors from 1 contexts (suppressed: 0 from 0)",
             "==12== Mismatched free() / delete / delete []",
             "==12== Conditional jump or move depends on uninitialised value(s)",
             "==12== 8 bytes in 1 blocks are definitely lost in loss record 1 of 1",
@@ -306,6 +341,7 @@ mod tests {
             "malloc(): Cannot allocate memory",
             "Aborted",
             "==12== ERROR SUMMARY: 0 errors from 0 contexts",
+            "==12== 8 bytes are definitely lost in loss record 1\n==12== ERROR SUMMARY: 0 errors from 0 contexts",
             "panic: recovered\ngoroutine 1 [running]:\nmain.main()",
             "panic: recovered\n\ngoroutine 1 [running]:\nruntime/debug.Stack()",
             "Traceback (most recent call last):\n  File \"tool.py\", line 1, in main",

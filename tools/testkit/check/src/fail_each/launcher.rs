@@ -32,6 +32,8 @@ pub(super) struct Launcher<'a> {
     piped_conf: Option<Vec<u8>>,
     image_times: Vec<Option<SystemTime>>,
     started_runs: AtomicUsize,
+    /// Whether the next runs get the [`runtime_hooks`](super::runtime_hooks).
+    pub(super) uses_hooks: bool,
 }
 
 impl<'a> Launcher<'a> {
@@ -58,7 +60,7 @@ impl<'a> Launcher<'a> {
             let read = File::open(path).and_then(|file| file.take(MAX_CONF_BYTES).read_to_end(conf));
             read.map_err(|error| CommandError::at(path, error))?;
         }
-        Ok(Self { config, cancel, dir, piped_conf, image_times, started_runs: 0.into() })
+        Ok(Self { config, cancel, dir, piped_conf, image_times, started_runs: 0.into(), uses_hooks: false })
     }
 
     pub(super) fn started_runs(&self) -> usize {
@@ -88,6 +90,7 @@ impl<'a> Launcher<'a> {
                 .into_iter()
                 .chain(sandbox.call_faults.iter().map(ToString::to_string))
                 .collect(),
+            uses_hooks: self.uses_hooks,
         };
         dir.write(Plan::FILE, &plan)?;
 

@@ -84,12 +84,11 @@ fn run_all(
     summary: &mut Summary<FailEachResult>,
 ) -> Result<(), CommandError> {
     let selection = fault::selection(&config.calls, &config.errno)?;
-    let launcher = Launcher::new(config, cancel)?;
-    let first = control_run(&launcher)?;
-    // Start in another second, so that names and values with the time of day differ.
-    let now = UNIX_EPOCH.elapsed().unwrap_or_default();
-    thread::sleep(Duration::from_secs(now.as_secs() + 1) - now);
-    let controls = vec![first, control_run(&launcher)?];
+    let mut launcher = Launcher::new(config, cancel)?;
+    let controls = first_control_runs(config, &mut launcher)?;
+    if !launcher.uses_hooks {
+        summary.evidence.not_tested(runtime_hooks::LIMIT);
+    }
     let baseline = Baseline::new(&controls, &config.commands.command);
 
     let mut targets = Target::list(&controls, &baseline, &selection, &config.errno)?;
@@ -144,6 +143,29 @@ fn run_all(
             .request(false, || format!("the call fault {rule} was never injected; correct or remove it"));
     }
     Ok(())
+}
+
+/// Returns two control runs. Leaves the runtime hooks enabled only if the command behaves the same without them.
+fn first_control_runs(config: &Config, launcher: &mut Launcher<'_>) -> Result<Vec<Trial>, CommandError> {
+    let first = control_run(launcher)?;
+
+    // Start in another second, so that names and values with the time of day differ.
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+    thread::sleep(Duration::from_secs(now.as_secs() + 1) - now);
+
+    launcher.uses_hooks = true;
+    let with_hooks = control_run(launcher);
+    launcher.uses_hooks = false;
+    let mut controls = vec![first, control_run(launcher)?];
+
+    let baseline = Baseline::new(&controls, &config.commands.command);
+    if let Some(trial) = with_hooks.ok().filter(|trial| rules::has_usual_result(&baseline, trial)) {
+        launcher.uses_hooks = true;
+        // The baseline must have the reports that the hooks add to a run without a fault, and only those.
+        controls[0].hooked_python_files.clone_from(&trial.hooked_python_files);
+        controls[1] = trial;
+    }
+    Ok(controls)
 }
 
 fn control_run(launcher: &Launcher<'_>) -> Result<Trial, CommandError> {

@@ -129,6 +129,11 @@ fn judge_result(baseline: &Baseline, fault: &Fault, trial: &Trial) -> Vec<Findin
     findings
 }
 
+/// Whether a successful run has the state and the output of the control runs.
+pub(super) fn has_usual_result(baseline: &Baseline, trial: &Trial) -> bool {
+    state_differences(baseline, trial).is_empty() && output_differences(baseline, &trial.command).is_empty()
+}
+
 pub(super) fn list(details: &[String], separator: &str) -> String {
     let listed = details[..details.len().min(MAX_LISTED)].join(separator);
     match details.len().saturating_sub(MAX_LISTED) {

@@ -1,4 +1,7 @@
 //! Asks runtimes to report crashes where a parent process cannot hide them: in files, and in the wait status.
+//!
+//! A variable that uo2cb sets disables a wrapper's default, as in `${PYTHONPATH:-lib}`, so a control run must show that
+//! the hooks are harmless. No control run would show a lost default of valgrind or a sanitizer, so they have no hook.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -24,15 +27,16 @@ const FILES: [(&str, &str, u32); 5] = [
     ("reports/python", "", 0o666),
     ("reports/node", "", 0o666),
 ];
-const SANITIZER_VARIABLES: [&str; 5] =
-    ["ASAN_OPTIONS", "LSAN_OPTIONS", "MSAN_OPTIONS", "TSAN_OPTIONS", "UBSAN_OPTIONS"];
+/// What a check without the hooks can miss.
+pub(super) const LIMIT: &str = "crashes of Python, Node.js and Go whose standard error is hidden, because the command \
+    behaves differently if PYTHONPATH, NODE_OPTIONS and GOTRACEBACK are set";
 
 /// Creates the hooks, and disables core files for the children of this process.
 pub(super) fn install() -> io::Result<()> {
     let dir = Path::new(DIR);
-    for (path, mode) in [(dir.to_owned(), 0o755), (dir.join(REPORTS), 0o1777)] {
-        fs::create_dir(&path)?;
-        fs::set_permissions(&path, Permissions::from_mode(mode))?;
+    for path in [dir, &dir.join(REPORTS)] {
+        fs::create_dir(path)?;
+        fs::set_permissions(path, Permissions::from_mode(0o755))?;
     }
     for (name, text, mode) in FILES {
         fs::write(dir.join(name), text)?;
@@ -43,26 +47,12 @@ pub(super) fn install() -> io::Result<()> {
     Ok(())
 }
 
-/// Adds the hooks to the environment of `command`. The user's own settings take precedence.
+/// Adds the hooks to the environment of `command`. The caller's own values are kept.
 pub(super) fn enable(command: &mut Command) {
     prepend(command, "PYTHONPATH", DIR, ":");
     prepend(command, "NODE_OPTIONS", &format!("--require={DIR}/monitor.cjs"), " ");
-    prepend(command, "VALGRIND_OPTS", &format!("--log-file={DIR}/{REPORTS}/valgrind.%p.%n"), " ");
     if env::var_os("GOTRACEBACK").is_none_or(|value| value.is_empty()) {
         command.env("GOTRACEBACK", "crash");
-    }
-
-    // A program reads several of these variables, so an option in one could override the user's in another.
-    let user_options = SANITIZER_VARIABLES.map(|name| env::var(name).unwrap_or_default()).join(":");
-    let mut options = Vec::new();
-    if !user_options.contains("log_path=") {
-        options.push(format!("log_path={DIR}/{REPORTS}/sanitizer"));
-    }
-    if !user_options.contains("exitcode=") {
-        options.push("abort_on_error=1".into());
-    }
-    for name in SANITIZER_VARIABLES {
-        prepend(command, name, &options.join(":"), ":");
     }
 }
 

@@ -72,6 +72,7 @@ pub(super) struct Plan {
     pub(super) disks: Vec<Disk>,
     pub(super) fault: Option<String>,
     pub(super) other_faults: Vec<String>,
+    pub(super) uses_hooks: bool,
 }
 
 impl Plan {
@@ -150,7 +151,9 @@ fn perform(dir: &RunDir, plan: &Plan) -> Result<Trial, CommandError> {
     let hooks_failed = |error| CommandError::at(Path::new(runtime_hooks::DIR), error);
     let mut tested = program(&command[0]);
     runtime_hooks::install().map_err(hooks_failed)?;
-    runtime_hooks::enable(&mut tested);
+    if plan.uses_hooks {
+        runtime_hooks::enable(&mut tested);
+    }
     let mut command = execute(tested.args(&command[1..]), *timeout)?;
     runtime_hooks::collect_reports(&mut command).map_err(hooks_failed)?;
     let hooked_python_files = runtime_hooks::hooked_python_files().map_err(hooks_failed)?;
