@@ -20,7 +20,7 @@ const RANDOM_SIGNALS: usize = 6;
 
 type Case = fn(&Launcher<'_>) -> String;
 
-pub(super) const ALL: [(&str, Case); 30] = [
+pub(super) const ALL: [(&str, Case); 32] = [
     ("script on standard input", |on| shell(on, r#"echo 'echo ran; exit 7' | "$@" sh"#)),
     ("large input", |on| shell(on, r#"seq 100000 | "$@" cksum"#)),
     ("input from a file", |on| shell(on, r#"seq 3 >in; { read first; "$@" cat; echo rest; cat; } <in"#)),
@@ -53,6 +53,10 @@ pub(super) const ALL: [(&str, Case); 30] = [
     ("signal to the process", |on| count_signals(on, &[], Target::Process, libc::SIGTERM, "")),
     ("signal to the group", |on| count_signals(on, &[], Target::Group, libc::SIGINT, "")),
     ("signal that children must get", |on| count_signals(on, &[], Target::Group, libc::SIGTERM, "child")),
+    ("SIGTERM to a process with a child", |on| {
+        count_signals(on, &[], Target::Process, libc::SIGTERM, "child")
+    }),
+    ("reload signal", |on| count_signals(on, &[], Target::Process, libc::SIGUSR1, "child")),
     ("new session", |on| shell(on, r#""$@" perl -MPOSIX -e 'print setsid > 0 ? "ok\n" : "$!\n"'"#)),
     ("signal to a group leader", |on| count_signals(on, &[], Target::Group, libc::SIGTERM, "leave-group")),
     ("signal that the caller ignores", |on| count_signals(on, &["nohup"], Target::Process, libc::SIGHUP, "")),

@@ -2,9 +2,12 @@
 //! compares each result with a direct run.
 
 mod cases;
+mod differences;
 mod launcher;
 mod terminal;
+mod wrappers;
 
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
@@ -16,29 +19,29 @@ use self::launcher::Launcher;
 use crate::common::labs::{Labs, can_unshare};
 use crate::common::{TestEnv, User, has_file, kernel, nobody_can_mount, ok, until};
 
-/// Fails unless exactly the cases in `exceptions` differ. The manual must explain each of them.
-fn compare(launcher: &Launcher<'_>, exceptions: &[&str]) {
+/// Fails unless exactly the cases differ that `differences.txt` lists for these kinds of launcher.
+fn compare(launcher: &Launcher<'_>, kinds: &[&str]) {
     if !has_file(cases::PERL, "the contract of commands") {
         return;
     }
     let env = TestEnv::new();
     let direct = Launcher::direct(&env);
 
-    let mut differing = Vec::new();
+    let mut differing = BTreeSet::new();
     for (name, case) in cases::ALL {
         let (expected, found) = (case(&direct), case(launcher));
         if expected == found {
             println!("same     {name}: {expected:?}");
         } else {
             println!("DIFFERS  {name}: directly {expected:?}, but on a node {found:?}");
-            differing.push(name);
+            differing.insert(name);
         }
     }
-    assert_eq!(differing, exceptions);
+    assert_eq!(differing, differences::cases(kinds));
 }
 
-/// The statuses of several commands are combined into one number.
-const SEVERAL_NODES: &[&str] = &["death by a signal"];
+const RELAY: &[&str] = &["relay"];
+const SEVERAL_NODES: &[&str] = &["relay", "several-nodes"];
 
 fn lab() -> Option<Labs> {
     let labs = Labs::with_namespaces(User::Current)?;
@@ -46,30 +49,30 @@ fn lab() -> Option<Labs> {
     Some(labs)
 }
 
-fn compare_lab_run(arguments: &str, exceptions: &[&str]) {
+fn compare_lab_run(arguments: &str, kinds: &[&str]) {
     let Some(labs) = lab() else { return };
-    compare(&Launcher::new(&labs, &format!("lab run {arguments}")), exceptions);
+    compare(&Launcher::new(&labs, &format!("lab run {arguments}")), kinds);
 }
 
 #[test]
 fn run() {
     let Some(env) = TestEnv::mountable().filter(|_| can_unshare(User::Current)) else { return };
-    compare(&Launcher::new(&env, "run"), &[]);
+    compare(&Launcher::new(&env, "run"), RELAY);
 }
 
 #[test]
 fn lab_run() {
-    compare_lab_run("1", &[]);
+    compare_lab_run("1", RELAY);
 }
 
 #[test]
 fn lab_run_with_log() {
-    compare_lab_run("1 --log", &[]);
+    compare_lab_run("1 --log", RELAY);
 }
 
 #[test]
 fn lab_run_with_shared_namespaces() {
-    compare_lab_run("1 --shared-namespaces", &[]);
+    compare_lab_run("1 --shared-namespaces", RELAY);
 }
 
 #[test]
@@ -92,12 +95,12 @@ fn rust_lab() {
     let lab = builder.up("--mode user --nodes 1").unwrap();
 
     let command = lab.command(1, "env");
-    compare(&Launcher::like(&env, &command), &[]);
+    compare(&Launcher::like(&env, &command), RELAY);
 }
 
 #[test]
 fn run_in_the_shadow_fallback() {
-    compare(&Launcher::new(&TestEnv::new(), "run").with_variable("UO2CB_FALLBACK", "force"), &[]);
+    compare(&Launcher::new(&TestEnv::new(), "run").with_variable("UO2CB_FALLBACK", "force"), RELAY);
 }
 
 #[test]
@@ -106,7 +109,7 @@ fn lab_run_in_the_shadow_fallback() {
     let mut up = labs.command("lab up --mode user --nodes 2");
     ok(up.env("UO2CB_FALLBACK", "force"));
 
-    compare(&Launcher::new(&labs, "lab run 1 --shared-namespaces"), &[]);
+    compare(&Launcher::new(&labs, "lab run 1 --shared-namespaces"), RELAY);
     compare(&Launcher::new(&labs, "lab run all"), SEVERAL_NODES);
 }
 
@@ -115,7 +118,7 @@ fn lab_run_in_the_shadow_fallback() {
 fn run_in_the_mounted_fallback() {
     if nobody_can_mount("the mounted fallback") {
         let env = TestEnv::owned_by_nobody();
-        compare(&Launcher::restricted(&env, "run", Restriction::NoUserNamespaces), &[]);
+        compare(&Launcher::restricted(&env, "run", Restriction::NoUserNamespaces), RELAY);
     }
 }
 
@@ -124,15 +127,10 @@ fn run_in_the_mounted_fallback() {
 fn lab_run_in_a_guest() {
     let Some(kernel) = kernel() else { return };
     let labs = Labs { env: TestEnv::new() };
-    labs.ok(&format!("lab up --vm --mode user --nodes 2 --kernel-image {}", kernel.display()));
+    ok(labs.command("lab up --vm --mode user --nodes 2 --kernel-image").arg(kernel));
 
-    let exceptions =
-        ["partly read input", "merged output", "more descriptors", "new session", "real-time signal"];
-    compare(&Launcher::new(&labs, "lab run 1"), &exceptions);
-    compare(
-        &Launcher::new(&labs, "lab run all"),
-        &[&exceptions[..3], SEVERAL_NODES, &exceptions[3..]].concat(),
-    );
+    compare(&Launcher::new(&labs, "lab run 1"), &["relay", "guest"]);
+    compare(&Launcher::new(&labs, "lab run all"), &["relay", "guest", "several-nodes"]);
 }
 
 /// The supervisor, `lab run` and its helpers must not leave the killed processes to PID 1.

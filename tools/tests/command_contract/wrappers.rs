@@ -1,0 +1,138 @@
+//! Compares a command with a direct run under the usual wrappers: timeout(1), make and a shell's background job.
+
+use std::fs;
+
+use super::cases::{PERL, SIGNAL_COUNTER};
+use super::differences::assert_same_environment;
+use super::lab;
+use super::launcher::Launcher;
+use crate::common::labs::Labs;
+use crate::common::terminal::Terminal;
+use crate::common::{TestEnv, User, has_file, kill, ok, until};
+
+/// In each script, `"$@"` is the command.
+const SHELL_WRAPPERS: [&str; 2] = [r#"timeout 600 "$@""#, r#""$@" & wait $!"#];
+const MAKE: &str = r#"printf 'all:\n\t@' >Makefile; printf "'%s' " "$@" >>Makefile; make"#;
+/// Appends what the caller cannot see to files, because `fail-each` runs it several times.
+const PROBE: &str = r#"
+env -0 >>environment
+{ umask; pwd; cat; } >>state
+trap 'echo cleanup >>state' EXIT
+echo output
+echo error >&2
+exit "$1""#;
+
+fn take(env: &TestEnv, name: &str) -> String {
+    let text = env.read(name);
+    fs::remove_file(env.path(name)).unwrap();
+    text
+}
+
+fn compare_runs(labs: &Labs, wrapper: &str) {
+    labs.write("probe", PROBE);
+    let observe = |launcher: Launcher<'_>| {
+        let output = launcher.command(&["sh", "-c", wrapper, "sh"], &["sh", "probe", "7"]).output().unwrap();
+        ((output, take(labs, "state")), take(labs, "environment"))
+    };
+
+    let (expected, direct_environment) = observe(Launcher::direct(labs));
+    for arguments in ["run", "lab run 1", "lab run 1 --shared-namespaces --log"] {
+        let (found, environment) = observe(Launcher::new(labs, arguments));
+        assert_eq!(found, expected, "{arguments} in {wrapper}");
+        assert_same_environment(&[], &direct_environment, &environment);
+    }
+}
+
+/// `fail-each` captures the streams, so the wrapper and the redirections are part of its command.
+fn compare_control_runs(labs: &Labs, wrapper: &str) {
+    let script = format!("{{ {wrapper}; echo $?; }} >>state 2>&1");
+    let observe = |launcher: Launcher<'_>| {
+        launcher.command(&[], &["sh", "-c", &script, "sh", "sh", "probe", "7"]).output().unwrap();
+        (take(labs, "state"), take(labs, "environment"))
+    };
+
+    let (expected, direct_environment) = observe(Launcher::direct(labs));
+    // The command makes no call on the tree, so the check ends after its control runs.
+    let (found, environment) = observe(Launcher::new(labs, "fail-each --timeout 2m"));
+    assert_same_environment(&["fail-each"], &direct_environment, &environment);
+    assert_eq!(found, expected.repeat(3), "{wrapper}");
+}
+
+#[test]
+fn timeout_and_a_shell_job() {
+    let Some(labs) = lab() else { return };
+    for wrapper in SHELL_WRAPPERS {
+        compare_runs(&labs, wrapper);
+        compare_control_runs(&labs, wrapper);
+    }
+}
+
+#[test]
+#[ignore = "host tier: needs make"]
+fn make() {
+    let Some(labs) = lab() else { return };
+    compare_runs(&labs, MAKE);
+    compare_control_runs(&labs, MAKE);
+}
+
+/// Runs a command that reads a line, lets the timeout expire, and returns how many signals the command has received.
+fn signals_from_timeout(env: &TestEnv, session: &str, options: &str, signal: i32, run: &str) -> usize {
+    env.write("counter.pl", SIGNAL_COUNTER);
+    env.write("job", format!("read line; echo \"read: $line\"; exec {PERL} counter.pl {signal} linger"));
+    env.write("start", format!("echo $$ >pid; exec timeout -s {signal} {options} 600 {run} sh job -f"));
+
+    // With job control, timeout(1) leads the foreground group, as in an interactive shell.
+    let mut terminal = Terminal::new(env, &format!("exec sh -mc '{session} sh start; echo status $?'"));
+    terminal.press("one\n");
+    terminal.wait("read: one");
+    terminal.wait("ready");
+
+    kill(take(env, "pid").trim().parse().unwrap(), libc::SIGALRM);
+    terminal.wait("status 124");
+    terminal.output().matches("got").count()
+}
+
+/// A second signal would cut the command's cleanup short.
+#[test]
+fn an_expired_timeout_signals_once() {
+    let Some(labs) = lab() else { return };
+    if !has_file("/usr/bin/script", "commands on a terminal") || !has_file(PERL, "commands on a terminal") {
+        return;
+    }
+
+    for (session, options, signal) in [
+        ("", "--kill-after 600", libc::SIGTERM),
+        ("", "--foreground", libc::SIGTERM),
+        ("setsid --wait", "", libc::SIGINT),
+    ] {
+        // Without `--foreground`, a direct run depends on whether the kernel merges the two signals of timeout(1).
+        let expected = signals_from_timeout(&labs, session, "--foreground", signal, "");
+        for arguments in ["run", "lab run 1 --log"] {
+            let run = format!("{} {arguments} --", labs.quoted_program());
+            let found = signals_from_timeout(&labs, session, options, signal, &run);
+            assert_eq!(found, expected, "{session} timeout {options} uo2cb {arguments}");
+        }
+    }
+}
+
+#[test]
+fn a_script_that_dies_of_a_signal_to_its_group_adds_no_signal() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    if !has_file(PERL, "signals to a script") {
+        return;
+    }
+
+    // cat(1) ends when the command has exited.
+    let wrapper = r#"setsid sh -c 'echo $$ >pid; "$@"; exit' sh "$@" | cat >output"#;
+    let observe = |launcher: Launcher<'_>| {
+        let counter = [PERL, "-e", SIGNAL_COUNTER, &libc::SIGTERM.to_string(), "linger"];
+        let mut command = launcher.command(&["sh", "-c", wrapper, "sh"], &counter);
+        std::thread::scope(|scope| {
+            scope.spawn(|| ok(&mut command));
+            until("the command is ready", || labs.read_or_empty("output").contains("ready"));
+            kill(-take(&labs, "pid").trim().parse::<i32>().unwrap(), libc::SIGTERM);
+        });
+        take(&labs, "output")
+    };
+    assert_eq!(observe(Launcher::new(&labs, "run")), observe(Launcher::direct(&labs)));
+}
