@@ -254,10 +254,8 @@ fn bridge_example_passes_the_stack_check() {
     for (options, fence) in
         [("--seed 3", "confirm"), ("--regions 2", "confirm"), ("--detection-time 1500ms", "wait=6s")]
     {
-        let check = format!(
-            "lab check --runs 1 --timeout 120s --no-minimize {options} -- {EXAMPLE} --fence-policy {fence}"
-        );
-        let output = labs.command(&check).output().unwrap();
+        let check = format!("lab check --runs 1 --timeout 120s --no-minimize {options} --");
+        let output = labs.command(&check).args([EXAMPLE, "--fence-policy", fence]).output().unwrap();
         // The verdict does not give the cause, so show the output of the nodes.
         let why = || {
             let logs = (1..=3).map(|node| labs.path(format!("check/1/n{node}.out")));

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::common::labs::Labs;
-use crate::common::{User, has_file, is_root};
+use crate::common::{User, has_file, is_root, ok};
 use uo2cb::protocol::Line;
 use uo2cb_test_support::poll::until_every;
 
@@ -377,7 +377,7 @@ fn maintenance_mode_with_a_bridge() {
 #[ignore = "cluster tier: needs Pacemaker"]
 fn pacemaker_example_passes_the_stack_check() {
     let Some(labs) = pacemaker_labs() else { return };
-    labs.ok(&format!(
-        "lab check --seed 2 --runs 2 --timeout 120s --faults kill,kill-stack,renumber -- {EXAMPLE}"
-    ));
+    let mut check =
+        labs.command("lab check --seed 2 --runs 2 --timeout 120s --faults kill,kill-stack,renumber --");
+    ok(check.arg(EXAMPLE));
 }

@@ -46,8 +46,16 @@ fn copy_library_under_another_name(env: &TestEnv) {
     symlink("libgcc_s-14.so.1", env.path("lib/libgcc_s.so.1")).unwrap();
 }
 
+/// Builds the command `uo2cb ARGUMENTS --kernel-image KERNEL`. The kernel's path may contain spaces.
+fn with_kernel(env: &TestEnv, arguments: &str, kernel: &Path) -> std::process::Command {
+    let mut command = env.command(arguments);
+    command.arg("--kernel-image").arg(kernel);
+    command
+}
+
 fn start(env: &TestEnv, kernel: &Path, script: &str) -> Child {
-    let mut command = env.command(&format!("run --vm --kernel-image {} -- sh -c", kernel.display()));
+    let mut command = with_kernel(env, "run --vm", kernel);
+    command.args(["--", "sh", "-c"]);
     command.arg(script);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
 }
@@ -100,7 +108,7 @@ fn vm_options_take_effect() {
     fs::write(env.path("disk"), vec![0; 1 << 20]).unwrap();
     std::os::unix::fs::chown(env.path("disk"), Some(65534), Some(65534)).unwrap();
     let options = "--cpus 2 --memory 300M --append one=1 --append two --disk disk --cache";
-    let mut command = env.command(&format!("run --vm --kernel-image {} {options}", kernel.display()));
+    let mut command = with_kernel(&env, &format!("run --vm {options}"), &kernel);
     command.args(["--qemu", "-name n%n", "--", "sh", "-c"]).arg(
         "nproc; grep -o 'one=1 two' /proc/cmdline; free -m | awk '/Mem/ { print ($2 < 300) }'; \
          blockdev --getsize64 /dev/vda; echo kept > kept; sh online.sh && perl probe.pl > dlmfs.txt",
@@ -187,8 +195,8 @@ fn lab_cleans_up_after_any_kill() {
     for _ in 0..kills {
         let Some(labs) = Labs::of(User::Nobody) else { return };
         let mut started = MarkedProcesses::new(&labs.env);
-        let up = format!("lab up --vm {NO_ASLR} --nodes 2 --kernel-image {}", kernel.display());
-        let mut up = started.spawn(&mut labs.command(&up));
+        let up = format!("lab up --vm {NO_ASLR} --nodes 2");
+        let mut up = started.spawn(&mut with_kernel(&labs, &up, &kernel));
         std::thread::sleep(Duration::from_millis(rng.below(MAX_DELAY_MS)));
         started.kill(rng.below(100) as usize, usize::MAX);
         let down = labs.run("lab down");
@@ -208,8 +216,8 @@ fn vm_lab_runs_commands_and_survives_faults() {
     let inner = labs.path("inner");
     fs::create_dir(&inner).unwrap();
     std::os::unix::fs::chown(&inner, Some(65534), Some(65534)).unwrap();
-    let up = format!("lab --dir ../lab up --vm {NO_ASLR} --nodes 3 --kernel-image {}", kernel.display());
-    ok(labs.command(&up).current_dir(&inner));
+    let up = format!("lab --dir ../lab up --vm {NO_ASLR} --nodes 3");
+    ok(with_kernel(&labs, &up, &kernel).current_dir(&inner));
     until_every(POLL_INTERVAL, "every node sees all nodes as up", || {
         (1..=3).all(|node| labs.node(node) == ("up".into(), vec!["n1".into(), "n2".into(), "n3".into()]))
     });
