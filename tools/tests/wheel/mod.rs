@@ -1,4 +1,4 @@
-//! Builds the wheel, installs it, and runs the examples and the Python tests of this directory with it.
+//! Installs the wheel that `tests/run` has built, and runs the examples and the Python tests of this directory with it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -22,10 +22,10 @@ fn venv_command(env: &TestEnv, name: &str) -> Command {
     command
 }
 
-fn build_wheel(env: &TestEnv) -> PathBuf {
-    let mut build = env.external(Path::new(TOOLS).join("packages/wheel"));
-    ok(build.env("PATH", packaging_path()).env("BUILD_PROFILE", "dev").env("CARGO_PROFILE_DEV_DEBUG", "0"));
-    let files = fs::read_dir(env.path("")).unwrap().map(|entry| entry.unwrap().path());
+fn built_wheel() -> PathBuf {
+    let dir = fs::read_dir(concat!(env!("CARGO_TARGET_TMPDIR"), "/wheel"));
+    let files =
+        dir.expect("run this test with `tests/run host -- wheel::`").map(|entry| entry.unwrap().path());
     let wheels: Vec<_> = files.filter(|path| path.extension().is_some_and(|end| end == "whl")).collect();
     assert_eq!(wheels.len(), 1, "{wheels:?}");
     // maturin gives this tag only to a program that needs no newer symbols of glibc.
@@ -59,12 +59,7 @@ print(steps[0]['run'], steps[-1]['run'])";
     assert_contains_all(&ok(&mut bash), &["\nstart_node"]);
 }
 
-/// A `PATH` with cargo and rustc, and with the Python of the distribution.
-fn packaging_path() -> String {
-    format!("{}:/usr/bin:/bin", Path::new(env!("CARGO")).parent().unwrap().display())
-}
-
-/// This is a single test, because packaging and installing take most of its time.
+/// This is a single test, because installing takes much of its time.
 #[test]
 #[ignore = "host tier: needs python3-venv and PyPI"]
 fn installed_wheel_runs_the_examples_and_the_plugin_tests() {
@@ -72,7 +67,7 @@ fn installed_wheel_runs_the_examples_and_the_plugin_tests() {
     if !has_file(PYTHON, "the wheel") || !can_unshare(User::Current) {
         return;
     }
-    let wheel = build_wheel(&env);
+    let wheel = built_wheel();
     assert_action_installs_the_plugin(&env, &wheel);
 
     install_wheel(&env, &wheel);
