@@ -71,7 +71,10 @@ class _LocalNode(Node):
         __tracebackhide__ = True
         if self._is_closed:
             raise self._exit_error()
+        return self._send(**request)
 
+    def _send(self, **request: object) -> Any:
+        __tracebackhide__ = True
         with contextlib.ExitStack() as cleanup, contextlib.suppress(ConnectionError, FileNotFoundError):
             # The socket's own path may be too long for an address.
             directory = os.open(self._socket.parent, os.O_PATH)

@@ -192,9 +192,11 @@ class SurroundingNode(_LocalNode):
             self.add_call_fault(*rules)
 
     def _configuration(self) -> object:
-        """Return the part of the status that describes the tree."""
-        status = self.status()
-        regions = [(region["name"], region["up"]) for region in status["regions"]]
+        """Return the part of the status that heartbeats cannot change. This also works after `close`."""
+        status = self._send(request="status")["status"]
+        for member in status["cluster"]["nodes"] if status["cluster"] else []:
+            del member["up"]
+        regions = [(region["name"], bool(region["disk"]) or region["up"]) for region in status["regions"]]
         return status["heartbeat_mode"], status["cluster"], regions
 
     def close(self) -> None:
