@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 import shlex
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from pathlib import Path
 from typing import Any, TypeVar, Union, cast
 
@@ -34,10 +34,9 @@ _STARTED = pytest.StashKey["list[Node | Lab]"]()
 _SHARED: pytest.StashKey[dict[str, tuple[list[str] | None, Node | Lab]]] = pytest.StashKey()
 # Unset if the project has an unrelated fixture with the name `start_node`.
 _USES_START_NODE = pytest.StashKey[bool]()
-# The surrounding node, from its reset until a fixture of the test takes it.
-_RESET_NODE = pytest.StashKey["SurroundingNode | None"]()
-# The definitions of the wider-scoped fixtures that have changed the surrounding node.
-_CHANGED_NODE = pytest.StashKey["set[object]"]()
+# The surrounding node after its reset, or the reason why there was no reset. None once a fixture has taken the node.
+_RESET_NODE: pytest.StashKey[SurroundingNode | BaseException | None] = pytest.StashKey()
+_RESETTER: pytest.StashKey[_Resetter] = pytest.StashKey()
 # The key in an xdist worker's input that tells whether the controller runs in `uo2cb run`.
 _CONTROLLER_HAS_NODE = "uo2cb_controller_has_node"
 
@@ -69,26 +68,44 @@ def _manage(request: pytest.FixtureRequest, start: Callable[[], _T]) -> _T:
     return started
 
 
-def _new_node(request: pytest.FixtureRequest, directory: Path, options: list[str]) -> Node:
-    __tracebackhide__ = True
-    reset_node: SurroundingNode | None = request.node.stash.get(_RESET_NODE, None)
-    if reset_node is not None:
-        reset_node._apply_options(options)
-        request.node.stash[_RESET_NODE] = None
-        return reset_node
+def _no_directory_if_surrounded(fixture: Callable[..., Any]) -> Callable[..., Any]:
+    """Keep the surrounding node from moving `tmp_path` forward. pytest ignores a parameter that has a default."""
+    if _surrounding_runtime_dir() is not None:
+        fixture.__kwdefaults__ = {"tmp_path": None, "tmp_path_factory": None}
+    return fixture
 
-    folder = next(path for number in itertools.count(1) if not (path := directory / f"node{number}").exists())
-    if _surrounding_runtime_dir() is None:
+
+def _new_node(request: pytest.FixtureRequest, directory: Path | None, options: list[str]) -> Node:
+    __tracebackhide__ = True
+    if directory is not None:
+        folder = next(path for number in itertools.count(1) if not (path := directory / f"node{number}").exists())
         return _manage(request, lambda: Node([*options, "--share", directory], folder))
 
-    worker = getattr(request.config, "workerinput", {})
+    reset_node: SurroundingNode | BaseException | None = request.node.stash.get(_RESET_NODE, None)
+    if isinstance(reset_node, BaseException):
+        raise reset_node
+    if reset_node is None:
+        return _manage(request, lambda: _reset_node(request.config, options))
+
+    reset_node._apply_options(options)
+    request.node.stash[_RESET_NODE] = None
+    if request.scope != "function":
+        request.addfinalizer(reset_node.close)
+        request.addfinalizer(lambda: _check(reset_node))
+    return reset_node
+
+
+def _reset_node(config: Any, options: list[str]) -> SurroundingNode:
+    __tracebackhide__ = True
+    worker = getattr(config, "workerinput", {})
     if worker.get(_CONTROLLER_HAS_NODE) and worker["workercount"] > 1:
         raise UsageError(
             "the xdist workers would share the only node of this `uo2cb run`; omit -n, or give each worker a node "
             "with `pytest -d --tx '4*popen//python=uo2cb run -- python3'`",
             2,
         )
-    return _manage(request, lambda: SurroundingNode(options, folder))
+    # The only public way to this factory is a fixture, and requesting one would change the order of fixtures.
+    return SurroundingNode(options, config._tmp_path_factory.mktemp("uo2cb") / "node1")
 
 
 def _new_lab(request: pytest.FixtureRequest, directory: Path, options: list[str] | None) -> Lab:
@@ -108,7 +125,7 @@ def _shared(request: pytest.FixtureRequest, kind: str, start: Callable[[list[str
     return cast(_T, shared[kind][1])
 
 
-def _test_node(request: pytest.FixtureRequest, directory: Path) -> Node:
+def _test_node(request: pytest.FixtureRequest, directory: Path | None) -> Node:
     __tracebackhide__ = True
     return _shared(request, "node", lambda options: _new_node(request, directory, options or []))
 
@@ -124,7 +141,11 @@ def _test_mount(request: pytest.FixtureRequest, directory: Path) -> MountedNode:
     return _shared(request, "mount", lambda options: _manage(request, lambda: MountedNode(options or [], folder)))
 
 
-def _node_starter(request: pytest.FixtureRequest, directory: Path) -> Callable[..., Node]:
+def _node_starter(request: pytest.FixtureRequest, directory: Path | None) -> Callable[..., Node]:
+    __tracebackhide__ = True
+    if isinstance(error := request.node.stash.get(_RESET_NODE, None), BaseException):
+        raise error
+
     def start(options: Words = "") -> Node:
         __tracebackhide__ = True
         # If the test also has the fixture `node`, the markers describe that node.
@@ -138,7 +159,7 @@ def _node_starter(request: pytest.FixtureRequest, directory: Path) -> Callable[.
     return start
 
 
-def _fixture_definitions(item: pytest.Item) -> list[Any]:
+def _fixture_definitions(item: pytest.Item | None) -> list[Any]:
     """Return the definitions of the fixtures that a test uses. pytest has no public interface for this."""
     used = []
     info = getattr(item, "_fixtureinfo", None)
@@ -151,47 +172,69 @@ def _fixture_definitions(item: pytest.Item) -> list[Any]:
     return used
 
 
-def _order_reset_first(item: pytest.Item) -> None:
-    """Move the fixture that resets the surrounding node before the test's other fixtures."""
-    used = {one.argname for one in _fixture_definitions(item) if one.func.__module__ == __name__}
-    if "uo2cb_module_node" in used:
-        first = "uo2cb_module_node"
-    elif used & {"uo2cb_node", "uo2cb_start_node", "node", "start_node"}:
-        first = "_uo2cb_reset"
-    else:
-        return
+class _Resetter:
+    """Resets the surrounding node before the first fixture that pytest sets up for a test.
 
-    names = cast(pytest.Function, item).fixturenames
-    names[:] = [first, *(name for name in names if name != first)]
+    This is a separate plugin, because a conftest.py below the root directory gets no hook calls for session fixtures.
+    """
+
+    def __init__(self) -> None:
+        self.item: pytest.Item | None = None
+        self._last_node: SurroundingNode | None = None
+        # The active fixtures of a wider scope that have changed the tree.
+        self._changed: list[Any] = []
+
+    def pytest_runtest_teardown(self) -> None:
+        self.item = None
+
+    @pytest.hookimpl(hookwrapper=True)
+    def pytest_fixture_setup(self, fixturedef: Any, request: pytest.FixtureRequest) -> Generator[None, Any, None]:
+        used = _fixture_definitions(self.item)
+        own = {one.argname for one in used if getattr(one.func, "__module__", None) == __name__}
+        observer = None
+        if self.item and "uo2cb_module_node" in own:
+            self._reset_once(self.item.getparent(pytest.Module), [])
+        elif self.item and own & {"uo2cb_node", "uo2cb_start_node", "node", "start_node"}:
+            # Before pytest 9, `used` lacks the fixtures that only an overridden fixture requests.
+            unlisted = set(request.fixturenames) - {one.argname for one in used}
+            needed = [one.argname for one in self._changed if one in used or one.argname in unlisted]
+            # pytest may still tear down a needed fixture, to give it its next parameter.
+            if not needed or request.scope == "function":
+                self._reset_once(self.item, needed)
+            if request.scope != "function":
+                observer = self._last_node
+
+        before = observer and observer._configuration()
+        outcome = yield
+        if observer and not outcome.excinfo and observer._configuration() != before:
+            self._changed.append(fixturedef)
+            request.addfinalizer(lambda: self._changed.remove(fixturedef))
+
+    def _reset_once(self, holder: Any, needed: list[str]) -> None:
+        """Reset the node for a test or module. The node's fixture raises any error, because a hook must not."""
+        __tracebackhide__ = True
+        if _RESET_NODE in holder.stash:
+            return
+
+        holder.addfinalizer(lambda: holder.stash.__delitem__(_RESET_NODE))
+        holder.stash[_RESET_NODE] = None
+        try:
+            if needed:
+                raise UsageError(
+                    f"the reset before this test would erase what the fixture {needed[0]} has set up; "
+                    "give that fixture function scope, or use uo2cb_module_node",
+                    2,
+                )
+            holder.stash[_RESET_NODE] = self._last_node = _reset_node(holder.config, [])
+            holder.stash.setdefault(_STARTED, []).append(self._last_node)
+            holder.addfinalizer(self._last_node.close)
+        except (Exception, pytest.fail.Exception) as error:
+            holder.stash[_RESET_NODE] = error
 
 
 @pytest.fixture
-def _uo2cb_reset(request: pytest.FixtureRequest, tmp_path: Path) -> None:
-    """Reset the surrounding node. Fail if that would erase the work of a fixture with a wider scope."""
-    __tracebackhide__ = True
-    wider = [one for one in _fixture_definitions(request.node) if one.scope != "function"]
-    changed = request.config.stash.setdefault(_CHANGED_NODE, set())
-    for fixture in wider:
-        if fixture in changed and fixture.cached_result is not None:
-            raise UsageError(
-                f"the reset before this test would erase what the fixture {fixture.argname} has set up; "
-                "give that fixture function scope, or use uo2cb_module_node",
-                2,
-            )
-
-    reset_node = cast(SurroundingNode, _new_node(request, tmp_path, []))
-    request.node.stash[_RESET_NODE] = reset_node
-
-    for fixture in wider:
-        if fixture.cached_result is None:
-            before = reset_node._configuration()
-            request.getfixturevalue(fixture.argname)
-            if reset_node._configuration() != before:
-                changed.add(fixture)
-
-
-@pytest.fixture
-def uo2cb_node(request: pytest.FixtureRequest, tmp_path: Path) -> Node:
+@_no_directory_if_surrounded
+def uo2cb_node(request: pytest.FixtureRequest, *, tmp_path: Path | None) -> Node:
     """An empty node. The test fails if one of its call faults was never injected.
 
     The node has its own sandbox. Under `uo2cb run -- pytest`, it is instead the surrounding node, after a reset.
@@ -201,7 +244,8 @@ def uo2cb_node(request: pytest.FixtureRequest, tmp_path: Path) -> Node:
 
 
 @pytest.fixture
-def uo2cb_start_node(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[..., Node]:
+@_no_directory_if_surrounded
+def uo2cb_start_node(request: pytest.FixtureRequest, *, tmp_path: Path | None) -> Callable[..., Node]:
     """A function that starts a node with options of `uo2cb run`. Use it for options that the test has to compute."""
     __tracebackhide__ = True
     return _node_starter(request, tmp_path)
@@ -229,10 +273,12 @@ def uo2cb_tree(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
 
 
 @pytest.fixture(scope="module")
-def uo2cb_module_node(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Node:
+@_no_directory_if_surrounded
+def uo2cb_module_node(request: pytest.FixtureRequest, *, tmp_path_factory: pytest.TempPathFactory | None) -> Node:
     """A node for all tests of a module. Its call faults are checked after the last one."""
     __tracebackhide__ = True
-    return _new_node(request, tmp_path_factory.mktemp("uo2cb"), _requested_options(request, "node") or [])
+    directory = tmp_path_factory.mktemp("uo2cb") if tmp_path_factory else None
+    return _new_node(request, directory, _requested_options(request, "node") or [])
 
 
 @pytest.fixture(scope="module")
@@ -243,7 +289,8 @@ def uo2cb_module_lab(request: pytest.FixtureRequest, tmp_path_factory: pytest.Te
 
 
 @pytest.fixture
-def node(request: pytest.FixtureRequest, tmp_path: Path, start_node: Callable[[str], Node]) -> Node:
+@_no_directory_if_surrounded
+def node(request: pytest.FixtureRequest, *, tmp_path: Path | None, start_node: Callable[[str], Node]) -> Node:
     """The same as `uo2cb_node`, but a project can change its options by wrapping the fixture `start_node`."""
     __tracebackhide__ = True
     if not request.node.stash.get(_USES_START_NODE, False):
@@ -252,7 +299,8 @@ def node(request: pytest.FixtureRequest, tmp_path: Path, start_node: Callable[[s
 
 
 @pytest.fixture
-def start_node(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[..., Node]:
+@_no_directory_if_surrounded
+def start_node(request: pytest.FixtureRequest, *, tmp_path: Path | None) -> Callable[..., Node]:
     """The same as `uo2cb_start_node`."""
     __tracebackhide__ = True
     request.node.stash[_USES_START_NODE] = True

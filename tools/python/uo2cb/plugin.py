@@ -31,11 +31,11 @@ from ._errors import (
 from ._fixtures import (
     _CONTROLLER_HAS_NODE,
     _RESET_NODE,
+    _RESETTER,
     _SHARED,
     _STARTED,
     _check,
-    _order_reset_first,
-    _uo2cb_reset,
+    _Resetter,
     lab,
     node,
     start_node,
@@ -89,7 +89,6 @@ __all__ = [
     "UsageError",
     "ViolationError",
     "WaitTimeoutError",
-    "_uo2cb_reset",
     "find_program",
     "lab",
     "node",
@@ -127,8 +126,11 @@ def pytest_configure_node(node: Any) -> None:
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    if _surrounding_runtime_dir() is not None:
-        _order_reset_first(item)
+    if _surrounding_runtime_dir() is not None and not item.config.getoption("setupplan", False):
+        resetter = item.config.stash.setdefault(_RESETTER, _Resetter())
+        resetter.item = item
+        if not item.config.pluginmanager.is_registered(resetter):
+            item.config.pluginmanager.register(resetter)
 
 
 @pytest.hookimpl(trylast=True)
@@ -167,6 +169,8 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     report: pytest.TestReport = outcome.get_result()
     if report.failed:
         for holder in item.listchain():
+            if isinstance(error := holder.stash.get(_RESET_NODE, None), BaseException):
+                report.sections.append(("uo2cb did not reset the node", str(error)))
             for started in holder.stash.get(_STARTED, []):
                 report.sections.append((f"uo2cb log of {started.folder.name}", _log_section(started)))
         # pytest 7 has no summary of a failure without a traceback, so --tb=line would print only "None".
@@ -176,7 +180,6 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
         # Another plugin may run the test again.
         item.stash[_STARTED] = []
         item.stash[_SHARED] = {}
-        item.stash[_RESET_NODE] = None
 
 
 def _log_section(started: Node | Lab) -> str:
