@@ -212,6 +212,32 @@ fn violation_fails_a_pytest_test() {
     assert!(stdout.contains("= 1 failed in "), "{stdout}");
 }
 
+/// Runs generated pytest suites directly and under `uo2cb run`, and compares their order and outcomes.
+fn compare_fixture_graphs(env: &TestEnv, first_seed: u32, count: u32, options: &str) {
+    let mut compare = env.external(PYTHON);
+    compare.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixture_graphs.py"));
+    compare
+        .args(format!("{first_seed} {count} --nodes n1=127.0.0.1 --local n1 {options}").split_whitespace());
+    expect_exit(compare.env("PATH", env.search_path()), 0);
+}
+
+#[test]
+#[ignore = "host tier: needs pytest"]
+fn fixture_graphs_match_a_direct_run() {
+    let env = TestEnv::mountable().filter(|_| has_pytest() && can_unshare(User::Current));
+    let Some(env) = env else { return };
+    compare_fixture_graphs(&env, 0, 25, "");
+}
+
+#[test]
+#[ignore = "host tier: needs pytest"]
+fn fixture_graphs_match_a_direct_run_with_a_disk_region() {
+    let env = TestEnv::mountable().filter(|_| has_pytest() && can_unshare(User::Current));
+    let Some(env) = env else { return };
+    env.ok("format disk");
+    compare_fixture_graphs(&env, 25, 5, "--fast-clock --region R=disk");
+}
+
 /// Doctests and test items from plugins have no fixtures, and must still work.
 #[test]
 #[ignore = "host tier: needs pytest"]

@@ -167,7 +167,7 @@ def test_xdist_workers_never_read_a_shared_log(pytester):
 CLUSTER_FIXTURE = """
 import os, pytest
 
-@pytest.fixture(scope="{scope}", autouse={autouse})
+@pytest.fixture(scope="{scope}")
 def cluster():
     os.mkdir("/sys/kernel/config/cluster/c")
 
@@ -175,47 +175,9 @@ def exists():
     return os.path.exists("/sys/kernel/config/cluster/c")
 """
 
-TESTS_AFTER_A_FIXTURE = """
-def test_node(cluster, uo2cb_node):
-    assert exists()
-
-@pytest.mark.node("--call-fault mkdir:x=EIO")
-def test_short_name(cluster, node):
-    with pytest.raises(OSError, match="Input/output"):
-        os.mkdir("/sys/kernel/config/cluster/c/node/x")
-
-def test_started_later(cluster, start_node):
-    start_node()
-    assert exists()
-
-class TestOverride:
-    @pytest.fixture
-    def node(self, cluster, node):
-        return node
-
-    def test_wrapped(self, node):
-        assert exists()
-
-class TestUnrelatedName:
-    @pytest.fixture
-    def cluster(self): pass
-
-    @pytest.fixture
-    def node(self): pass
-
-    def test_no_reset(self, node):
-        assert exists()
-"""
-
-
-@pytest.mark.parametrize("autouse", [False, True])
-def test_the_reset_precedes_other_fixtures(pytester, autouse):
-    pytester.makepyfile(CLUSTER_FIXTURE.format(scope="function", autouse=autouse) + TESTS_AFTER_A_FIXTURE)
-    run_inside(pytester, "run", "-W", "error").assert_outcomes(passed=5)
-
 
 def test_a_reset_never_erases_a_module_fixture(pytester):
-    module = CLUSTER_FIXTURE.format(scope="module", autouse=False)
+    module = CLUSTER_FIXTURE.format(scope="module")
     module += "@pytest.mark.parametrize('repeat', [1, 2])\n"
     module += "def test_cluster(cluster, NODE, repeat): assert exists()\n"
     pytester.makepyfile(
@@ -225,6 +187,20 @@ def test_a_reset_never_erases_a_module_fixture(pytester):
     result = run_inside(pytester, "run")
     result.assert_outcomes(passed=3, errors=1)
     result.stdout.fnmatch_lines(["*would erase what the fixture cluster has set up*"])
+
+
+def test_a_copy_in_a_subdirectory_sees_session_fixtures(pytester):
+    module = CLUSTER_FIXTURE.format(scope="session")
+    module += "@pytest.fixture\n"
+    module += "def member(cluster): os.mkdir('/sys/kernel/config/cluster/c/node/n')\n"
+    module += "@pytest.mark.parametrize('repeat', [1, 2])\n"
+    module += "def test_cluster(member, node, repeat): assert exists()\n"
+    plugin = subprocess.check_output([uo2cb.find_program(), "examples", "ci/conftest.py"], text=True)
+    pytester.makepyfile(**{"below/conftest": plugin, "below/test_session": module})
+
+    result = run_inside(pytester, "run")
+    result.assert_outcomes(passed=1, errors=1)
+    result.stdout.fnmatch_lines(["*did not reset*", "*would erase what the fixture cluster has set up*"])
 
 
 @pytest.mark.lab("--nodes 1 --mode user")
