@@ -62,11 +62,7 @@ impl Registers {
             return None;
         }
 
-        // The kernel still has the first argument, but shows it only while the thread has a call number.
-        transfer_number(libc::PTRACE_SETREGSET, tracee, number)?;
-        let call = tracee.sleeping_call();
-        transfer_number(libc::PTRACE_SETREGSET, tracee, NO_CALL)?;
-        call.map(|(_, args)| Self { general, number, first_arg: args[0] })
+        Some(Self { general, number, first_arg: saved_first_arg(tracee)? })
     }
 
     pub(crate) fn set_at_signal_stop(&self, tracee: Tracee) {
@@ -114,6 +110,26 @@ impl Registers {
         // Without a number, the kernel does not take the first argument for a result.
         self.with_number(NO_CALL)
     }
+}
+
+/// At a signal stop, reads the kernel's copy of the last call's first argument. Returns `None` before Linux 5.3.
+///
+/// `PTRACE_GET_SYSCALL_INFO` shows the copy only at a stop whose `si_code` denotes a call. /proc/PID/syscall is no
+/// alternative: it needs a call number, and current kernels overwrite the copy with x0 when the tracer sets one.
+fn saved_first_arg(tracee: Tracee) -> Option<u64> {
+    let signal = tracee.signal_info()?;
+    let mut seccomp_stop = signal;
+    seccomp_stop.si_code = libc::SIGTRAP | (libc::PTRACE_EVENT_SECCOMP << 8);
+
+    tracee.set_signal_info(&seccomp_stop);
+    // SAFETY: the structure and its union hold only integers, and the kernel writes at most the given size.
+    let first_arg = unsafe {
+        let mut call: libc::ptrace_syscall_info = std::mem::zeroed();
+        libc::ptrace(libc::PTRACE_GET_SYSCALL_INFO, tracee.0, size_of_val(&call), &raw mut call);
+        (call.op == libc::PTRACE_SYSCALL_INFO_SECCOMP).then_some(call.u.seccomp.args[0])
+    };
+    tracee.set_signal_info(&signal);
+    first_arg
 }
 
 /// Reads or writes the number of the current call, and returns it.
