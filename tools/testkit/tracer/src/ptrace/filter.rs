@@ -66,15 +66,15 @@ pub(super) fn compile(has_shadow: bool) -> Vec<sock_filter> {
 pub(super) fn install(program: &[sock_filter]) -> io::Result<()> {
     rustix::thread::set_no_new_privs(true)?;
     let program = libc::sock_fprog { len: program.len() as u16, filter: program.as_ptr().cast_mut() };
-    // Without the flag, older kernels would slow the command down with a mitigation for speculative execution.
-    let flags = libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW;
-    // SAFETY: the kernel only reads `program`, whose length matches the slice.
-    if unsafe { libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, &raw const program) }
-        != 0
-    {
-        return Err(io::Error::last_os_error());
+
+    // The flag is optional. Without it, older kernels slow the command down with a mitigation for speculative execution.
+    for flags in [libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW, 0] {
+        // SAFETY: the kernel only reads `program`, whose length matches the slice.
+        if unsafe { libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, &program) } == 0 {
+            return Ok(());
+        }
     }
-    Ok(())
+    Err(io::Error::last_os_error())
 }
 
 fn load(offset: u32) -> sock_filter {
