@@ -276,7 +276,7 @@ impl Resolver {
                 return Ok(PathState::Uncacheable);
             }
 
-            if !ident.mount_root && !sysfs {
+            if ident.mount == current.mount && !sysfs {
                 let renamed = WatchFlags::MOVE_SELF | WatchFlags::DELETE_SELF;
                 if watch.add(&next, renamed).is_err() {
                     return Ok(PathState::Uncacheable);

@@ -57,7 +57,7 @@ impl Id {
     }
 }
 
-fn from_fdinfo(fd: impl AsFd) -> io::Result<u64> {
+pub(crate) fn from_fdinfo(fd: impl AsFd) -> io::Result<u64> {
     let text = fs::read_to_string(format!("/proc/self/fdinfo/{}", fd.as_fd().as_raw_fd()))?;
     field(&text, "mnt_id")
         .and_then(|id| id.parse().ok())

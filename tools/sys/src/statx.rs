@@ -6,6 +6,7 @@ use rustix::fs::{AtFlags, FileType, Mode, OFlags, Statx, StatxAttributes, StatxF
 use rustix::io::{self, Errno};
 use rustix::path::Arg;
 
+use crate::mountinfo::from_fdinfo;
 use crate::procfs::is_proc;
 
 /// `STATX_MNT_ID_UNIQUE` (Linux 6.8) requests a mount ID that is never reused.
@@ -32,11 +33,11 @@ pub struct FileId {
     pub dev: (u32, u32),
     /// The inode number.
     pub ino: u64,
-    /// The mount id as in mountinfo; 0 on kernels before 5.8, which do not report it.
+    /// The mount ID as in mountinfo. Before Linux 5.8, it is 0 if this thread cannot read /proc/self/fdinfo.
     pub mount: u64,
     /// The type of the object.
     pub kind: Kind,
-    /// Whether the object is the root of its mount.
+    /// Whether the object is the root of its mount. Always false before Linux 5.8.
     pub mount_root: bool,
     /// Whether the object is an automount point, which triggers a mount when it is entered.
     pub(crate) automount: bool,
@@ -48,18 +49,25 @@ impl FileId {
     /// # Errors
     /// ENOENT if the object is on a FUSE mount that has lost its server.
     pub fn of(fd: impl AsFd) -> io::Result<Self> {
-        statx_cached(fd, c"", AtFlags::EMPTY_PATH, StatxFlags::MNT_ID).map(Self::from)
+        let mut id = Self::from(statx_cached(&fd, c"", AtFlags::EMPTY_PATH, StatxFlags::MNT_ID)?);
+        if id.mount == 0 {
+            id.mount = from_fdinfo(fd).unwrap_or(0);
+        }
+        Ok(id)
     }
 
     /// Identifies the object that `path` leads to; a symbolic link at its end is followed.
     pub fn at(dir: impl AsFd, path: impl Arg) -> io::Result<Self> {
-        statx_cached(dir, path, AtFlags::empty(), StatxFlags::MNT_ID).map(Self::from)
+        path.into_with_c_str(|path| {
+            let id = Self::from(statx_cached(&dir, path, AtFlags::empty(), StatxFlags::MNT_ID)?);
+            if id.mount == 0 { Self::of(open(&dir, path, OFlags::empty())?) } else { Ok(id) }
+        })
     }
 
-    /// Returns whether `self` and `other` refer to the same object through the same mount.
+    /// Returns whether `self` and `other` refer to the same object through the same mount. An unknown mount matches any.
     #[must_use]
     pub fn same(&self, other: &Self) -> bool {
-        self.same_object(other) && self.mount == other.mount
+        self.same_object(other) && (self.mount == other.mount || self.mount == 0 || other.mount == 0)
     }
 
     /// Returns whether `self` and `other` refer to the same object, regardless of the mount.
