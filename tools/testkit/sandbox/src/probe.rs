@@ -20,6 +20,7 @@ use rustix::thread::{
     CapabilitySet, ThreadNameSpaceType, UnshareFlags, capabilities, move_into_thread_name_spaces,
 };
 
+use crate::isolation::host_mount_table::HostMountTable;
 use crate::isolation::{self, run_in_child};
 use crate::mount_helpers::stop_mount_propagation;
 use crate::namespaces::{IdMaps, started_by_root, unshare};
@@ -187,15 +188,16 @@ impl Denial {
         matches!(self.step, Step::Unshare | Step::MapIds | Step::Mount)
     }
 
-    /// Whether the kernel is too old, so that no setting would help.
+    /// Whether the kernel is too old or the seccomp listener is taken, so that no additional right would help.
     pub(crate) fn is_missing_call(&self) -> bool {
-        self.errno == Errno::NOSYS
+        matches!((self.errno, self.step), (Errno::NOSYS, _) | (Errno::BUSY, Step::Seccomp))
     }
 
     /// A few words for the announcement of the fallback.
     pub(crate) fn cause(&self) -> String {
         match (self.errno, self.step) {
             (Errno::NOSYS, step) => format!("this kernel lacks {}", step.name()),
+            (Errno::BUSY, Step::Seccomp) => "a seccomp listener is already installed".into(),
             (_, step @ (Step::Pidfd | Step::Seccomp)) => format!("{} is denied", step.name()),
             _ => "namespaces are restricted".into(),
         }
@@ -203,6 +205,9 @@ impl Denial {
 
     /// Describes the denial and its remedy.
     pub(crate) fn explain(&self) -> String {
+        if (self.errno, self.step) == (Errno::BUSY, Step::Seccomp) {
+            return format!("cannot create a sandbox ({}); run uo2cb without that listener", self.cause());
+        }
         if self.is_missing_call() {
             return format!(
                 "cannot create a sandbox ({self}); it needs Linux 5.11, and no seccomp filter that hides this call"
@@ -266,6 +271,8 @@ pub(crate) fn try_sandbox(needs: Needs) -> Result<(), Denial> {
     let mut number = [u8::MAX];
     let _ = rustix::io::read(&failed_step, &mut number);
     match Step::ALL.into_iter().find(|step| *step as u8 == number[0]) {
+        // Sandboxes cannot be nested, and the fallback does not replace the inner one.
+        Some(Step::Seccomp) if errno == Errno::BUSY && HostMountTable::is_installed() => Ok(()),
         Some(step) if !matches!(errno, Errno::AGAIN | Errno::NOMEM) => Err(Denial { step, errno, missing }),
         _ => Ok(()),
     }
@@ -313,7 +320,12 @@ fn use_namespaces(needs: Needs) -> Result<(), Denial> {
             result => refusal(Step::Join, result)?,
         }
     }
-    refusal(Step::Seccomp, statfs::try_listener())
+
+    match statfs::try_listener() {
+        // A process can have only one listener, and this process has inherited one.
+        Err(Errno::BUSY) => Err(Step::Seccomp.denied(Errno::BUSY)),
+        result => refusal(Step::Seccomp, result),
+    }
 }
 
 /// Checks that seccomp permits these flags, without creating the namespaces.

@@ -85,8 +85,8 @@ impl Selection {
     }
 
     /// Like [`for_lab`](Self::for_lab), for a lab with network namespaces. The fallback does not replace these, and is
-    /// used in them only on a kernel that is too old for the sandbox. If the lab's commands can have neither, this
-    /// only warns.
+    /// used in them only on a kernel that is too old for the sandbox, or under another seccomp listener. If the lab's
+    /// commands can have neither, this only warns.
     pub fn for_lab_with_network() -> Result<Option<Self>, CommandError> {
         let Some((problem, error)) = Self::network_problem()? else { return Ok(None) };
         if problem.can_trace_in_network(&policy()?) {

@@ -28,6 +28,11 @@ impl HostMountTable {
         open_tree(CWD, &file, CLONE_TREE).map(Self).map_err(with_path(&file))
     }
 
+    /// Whether this process is inside a sandbox.
+    pub(crate) fn is_installed() -> bool {
+        path().exists()
+    }
+
     /// Makes the table available to [`has_file_system`]. Must be called after pivot_root(2).
     pub(crate) fn install(self) -> io::Result<()> {
         create_mount_point(&path(), false)?;
