@@ -176,7 +176,7 @@ impl Disk {
         if sector_bytes > 512 {
             warn_verbatim(&format!(
                 "{} is on a file system with {sector_bytes}-byte sectors, where ocfs2-tools cannot use /dev/{} as a \
-                 regular file; put the image on another file system, such as /dev/shm",
+                 regular file; put the image on another file system",
                 escape_path(&self.source),
                 self.name
             ));
