@@ -4,10 +4,12 @@ use std::process::Command;
 
 use libc::{ENOSYS, EPERM, c_long};
 use uo2cb_test_support::port::reserve;
-use uo2cb_test_support::restriction::{deny_calls, deny_seccomp_listener};
+use uo2cb_test_support::restriction::{
+    add_seccomp_listener, deny_calls, deny_seccomp_flags, deny_seccomp_listener,
+};
 
 use crate::common::labs::{Labs, can_unshare};
-use crate::common::{PYTHON, TestEnv, User, assert_contains_all, has_file, ok, text};
+use crate::common::{PYTHON, TestEnv, User, assert_contains_all, expect_error, has_file, ok, text};
 
 /// The calls newer than Linux 4.18 that uo2cb or its C library makes. docs/install.md lists them too.
 const NEW_CALLS: [(&str, c_long); 16] = [
@@ -98,6 +100,63 @@ fn the_error_without_the_fallback_names_the_call() {
     let output = imitate(Kernel::Linux4_18, run.env("UO2CB_FALLBACK", "never")).output().unwrap();
     assert_eq!(output.status.code(), Some(125));
     assert_contains_all(&text(&output.stderr), &["Function not implemented", "Linux 5."]);
+}
+
+#[test]
+fn the_fallback_needs_no_seccomp_flag() {
+    let env = TestEnv::new();
+    assert_eq!(ok(deny_seccomp_flags(&mut script(&env, "uo2cb run -- ls /sys/kernel/config"))), "cluster\n");
+}
+
+#[test]
+fn an_inherited_seccomp_listener_selects_the_fallback() {
+    let Some(env) = TestEnv::mountable().filter(|_| can_unshare(User::Current)) else { return };
+    let labs = Labs { env };
+    assert_eq!(ok(add_seccomp_listener(&mut tour(&labs))), TOUR_OUTPUT);
+
+    let mut refused = script(&labs, "UO2CB_FALLBACK=never uo2cb run -- true");
+    expect_error(add_seccomp_listener(&mut refused), 125, "a seccomp listener is already installed");
+}
+
+#[test]
+#[ignore = "host tier: slow"]
+fn a_lab_has_network_namespaces_under_an_inherited_seccomp_listener() {
+    let Some(env) = TestEnv::mountable().filter(|_| can_unshare(User::Current)) else { return };
+    let labs = Labs { env };
+    let steps = "uo2cb lab up --mode user --nodes 2 --net namespaces --die-with-parent >/dev/null
+        uo2cb lab run 1 -- ls /sys/kernel/config; uo2cb lab down >/dev/null";
+    assert_eq!(ok(add_seccomp_listener(&mut script(&labs, steps))), "cluster\n");
+}
+
+/// Before Linux 5.8, statx(2) reports neither the mount ID nor whether a file is the root of its mount.
+#[test]
+#[ignore = "host tier: needs strace"]
+fn symlink_targets_resolve_without_the_mount_id_of_statx() {
+    let Some(env) = TestEnv::mountable().filter(|_| can_unshare(User::Current)) else { return };
+    if !has_file("/usr/bin/strace", "an old statx(2)") {
+        return;
+    }
+    env.write(
+        "links",
+        r#"top=$PWD; c=tree/cluster/c; mkdir tree bound private
+        uo2cb mount tree --heartbeat-mode user --nodes n1=127.0.0.1:$PORT,n2=127.0.0.2:$PORT --local n1 \
+            --die-with-parent >/dev/null
+        mkdir $c/heartbeat/R; mount --bind $c/heartbeat bound
+        link() { (cd $1; ln -s "$2" .; readlink n2; rm n2); }
+
+        link $c/heartbeat/R "$top/$c/node/n2"
+        link $c/heartbeat/R ../../node/n2
+        link $c/heartbeat/R ../../../../../$c/node/n2
+        link bound/R ../../$c/node/n2
+        unshare -m sh -ec 'mount --bind $0 private; ln -s "$PWD/private/node/n2" bound/R; readlink bound/R/n2' $c
+        umount bound; uo2cb umount tree"#,
+    );
+
+    // Sets stx_mask to STATX_BASIC_STATS, stx_blksize to 4096 and stx_attributes to 0.
+    let old_statx = "strace -f -o /dev/null -e trace=statx \
+                     -e inject=statx:poke_exit=@arg5=ff070000001000000000000000000000";
+    let links = ok(&mut script(&env, &format!("unshare -Urm {old_statx} sh -e links")));
+    assert_eq!(links.matches("/node/n2\n").count(), 5, "{links}");
 }
 
 #[test]

@@ -125,6 +125,25 @@ pub fn deny_seccomp_listener(command: &mut Command) -> &mut Command {
     restrict_calls(command, deny(libc::SYS_seccomp, Some((1, flag)), libc::EINVAL))
 }
 
+/// Makes seccomp(2) reject every flag.
+pub fn deny_seccomp_flags(command: &mut Command) -> &mut Command {
+    restrict_calls(command, deny(libc::SYS_seccomp, Some((1, !0)), libc::EINVAL))
+}
+
+/// Gives `command` a seccomp listener that intercepts nothing. It lasts while `command` keeps the inherited descriptor.
+pub fn add_seccomp_listener(command: &mut Command) -> &mut Command {
+    let listen = || {
+        thread::set_no_new_privs(true)?;
+        let filter = [statement(libc::BPF_RET, libc::SECCOMP_RET_ALLOW)];
+        let listener = install_with_flags(&filter, libc::SECCOMP_FILTER_FLAG_NEW_LISTENER)?;
+        // SAFETY: the call takes no pointers.
+        unsafe { libc::fcntl(listener as i32, libc::F_SETFD, 0) };
+        Ok(())
+    };
+    // SAFETY: between fork and exec, the closure only makes system calls.
+    unsafe { command.pre_exec(listen) }
+}
+
 fn restrict_calls(command: &mut Command, mut filter: Vec<sock_filter>) -> &mut Command {
     filter.push(statement(libc::BPF_RET, libc::SECCOMP_RET_ALLOW));
     let restrict = move || {
@@ -159,15 +178,16 @@ fn deny(call: c_long, flags: Option<(u32, i32)>, errno: i32) -> Vec<sock_filter>
 }
 
 fn install(filter: &[sock_filter]) -> io::Result<()> {
+    install_with_flags(filter, libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW).map(drop)
+}
+
+fn install_with_flags(filter: &[sock_filter], flags: libc::c_ulong) -> io::Result<c_long> {
     let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_ptr().cast_mut() };
-    let flags = libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW;
     // SAFETY: the kernel only reads `program`, whose length matches the slice.
-    if unsafe { libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, &raw const program) }
-        != 0
-    {
-        return Err(io::Error::last_os_error());
+    match unsafe { libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, &program) } {
+        -1 => Err(io::Error::last_os_error()),
+        result => Ok(result),
     }
-    Ok(())
 }
 
 /// Enters a new mount namespace, whose /dev has only a container's devices.
