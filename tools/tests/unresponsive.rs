@@ -353,3 +353,35 @@ fn mount_does_not_wait_for_a_fusermount_that_dies_or_hangs() {
         kill(started.all()[1], libc::SIGKILL);
     });
 }
+
+/// An attribute of a stopped node serves as an image on a hung FUSE file system.
+#[test]
+fn a_hung_image_on_fuse_delays_no_other_disk() {
+    use uo2cb_blockio::{BufferSizes, DirectFile, select_queue};
+
+    let Some(env) = TestEnv::mountable() else { return };
+    let server = env.mount();
+    env.write("healthy", [1; 4096]);
+    let paths = [env.at("cluster/heartbeat_mode"), env.path("healthy")];
+    let devices = paths.map(|path| std::sync::Arc::new(DirectFile::open_to_read(&path).unwrap()));
+
+    kill(server, libc::SIGSTOP);
+    let (send, completions) = crossbeam_channel::unbounded();
+    let reader = thread::spawn(move || {
+        let mut queue = select_queue().unwrap().queue;
+        for (tag, device) in (0..).zip(devices) {
+            let disk = queue.add(device, BufferSizes { read: 4096, write: 4096 }).unwrap();
+            queue.read(disk, tag, 0, 4096).unwrap();
+        }
+
+        let mut pending = 2;
+        while pending > 0 {
+            pending -= queue.complete(None, &mut |done| send.send((done.tag, done.result)).unwrap()).unwrap();
+        }
+    });
+    let first = completions.recv_timeout(Duration::from_secs(60));
+
+    kill(server, libc::SIGCONT);
+    reader.join().unwrap();
+    assert_eq!(first, Ok((1, Ok(4096))));
+}

@@ -17,6 +17,7 @@
 //! A poll request on the [`Waker`] turns a wakeup into a completion, which ends the wait. The next call to
 //! `complete` renews the poll request.
 
+use std::io::IoSliceMut;
 use std::mem::ManuallyDrop;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 use std::sync::Arc;
@@ -25,11 +26,11 @@ use std::time::{Duration, Instant};
 use io_uring::types::{SubmitArgs, Timespec};
 use io_uring::{IoUring, opcode, squeue, types};
 use rustix::event::{PollFd, PollFlags, poll};
-use rustix::io::Errno;
+use rustix::io::{Errno, ReadWriteFlags, preadv2};
 use rustix::process::{Resource, geteuid, getrlimit};
 
 use crate::aligned_buffer::AlignedBuf;
-use crate::device::Device;
+use crate::device::{Device, Kind};
 use crate::queue::{BufferSizes, Completion, DiskKey, DiskTable, Op, Queue, Refused};
 use crate::waker::Waker;
 
@@ -314,7 +315,9 @@ impl Queue for Uring {
         self.register_buffer(&mut write, RequestId { disk_index: index, op: Op::Write });
         self.register_buffer(&mut read, RequestId { disk_index: index, op: Op::Read });
 
-        let disk = Disk { _device: device, descriptor, fixed_file, removed: false, read, write };
+        let flags =
+            if may_block_submission(&*device) { squeue::Flags::ASYNC } else { squeue::Flags::empty() };
+        let disk = Disk { _device: device, descriptor, flags, fixed_file, removed: false, read, write };
         Ok(self.disks.insert(index, disk))
     }
 
@@ -365,6 +368,19 @@ impl std::fmt::Debug for Uring {
     }
 }
 
+/// Whether `device` is a file whose file system has no nonblocking I/O, such as FUSE or overlayfs. Without
+/// `IOSQE_ASYNC`, the kernel may start its requests in the submitting thread, where a hang would stop all disks.
+///
+/// Unlike fstatfs(2), this test cannot hang, because the kernel rejects the flag without calling the file system.
+fn may_block_submission(device: &dyn Device) -> bool {
+    let info = device.info();
+    let (Kind::File, Some(file)) = (info.kind, device.descriptor()) else { return false };
+
+    // A read at the end of the file causes no I/O.
+    preadv2(file, &mut [IoSliceMut::new(&mut [0])], info.bytes, ReadWriteFlags::NOWAIT)
+        == Err(Errno::OPNOTSUPP)
+}
+
 /// The disk's index in the queue is also its index in the ring's table of registered files. An index is
 /// reused only after the disk's last request has completed.
 #[derive(Debug)]
@@ -372,6 +388,7 @@ struct Disk {
     /// Keeps the descriptor open.
     _device: Arc<dyn Device>,
     descriptor: RawFd,
+    flags: squeue::Flags,
     /// Whether the descriptor is in the table of registered files.
     fixed_file: bool,
     removed: bool,
@@ -424,7 +441,7 @@ impl Disk {
         } else {
             entry!(types::Fd(self.descriptor))
         };
-        entry.user_data(id.number().into())
+        entry.flags(self.flags).user_data(id.number().into())
     }
 }
 
