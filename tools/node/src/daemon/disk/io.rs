@@ -170,15 +170,22 @@ impl OpenDisks {
         let (key, extent) = self.disks.get(&disk).ok_or(Errno::EIO)?;
         let key = (*key)?;
         let bytes = extent.block_bytes as usize;
-        let offset = |slot| extent.offset(slot).ok_or(Errno::EIO);
+        let offset = |first: u32, count: u32| {
+            // The blocks after the region hold other data.
+            if first.saturating_add(count) > extent.blocks {
+                return Err(Errno::EIO);
+            }
+            extent.offset(first).ok_or(Errno::EIO)
+        };
+
         let submitted = match access {
             Access::Read { first, count } => {
-                self.queue.read(key, op.0, offset(first)?, count as usize * bytes)
+                self.queue.read(key, op.0, offset(first, count)?, count as usize * bytes)
             }
             Access::Write { slot, block } => {
                 let bytes = self.block.get_mut(..bytes).ok_or(Errno::EIO)?;
                 block.encode(bytes);
-                self.queue.write(key, op.0, offset(slot)?, bytes)
+                self.queue.write(key, op.0, offset(slot, 1)?, bytes)
             }
         };
         submitted.map_err(|_| Errno::EIO)
@@ -189,6 +196,40 @@ impl OpenDisks {
         if let Some((Ok(key), _)) = self.disks.remove(&disk) {
             self.regions.remove(&key);
             self.queue.remove(key);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use uo2cb_blockio::MemDisk;
+    use uo2cb_core::heartbeat::disk::Block;
+
+    use super::*;
+
+    #[test]
+    fn slots_outside_the_region_are_neither_written_nor_read() {
+        let start = |access| {
+            let mut open = OpenDisks {
+                queue: select_queue().unwrap().queue,
+                disks: BTreeMap::new(),
+                regions: BTreeMap::new(),
+                block: Box::new([0; MAX_SLOT_BYTES]),
+                tasks: BTreeMap::new(),
+                priority: IoPriority::current(),
+                priorities_changed: false,
+            };
+            let extent = Extent { block_bytes: 512, start_block: 1, blocks: 8 };
+            let device = Arc::new(MemDisk::new("disk", 512, 64 * 512));
+            open.start(ItemId::ROOT, DiskJob::Add(extent, device, 0)).unwrap();
+            open.access(ItemId::ROOT, OpId(1), access)
+        };
+
+        for (slot, result) in [(7, Ok(())), (8, Err(Errno::EIO)), (u32::MAX, Err(Errno::EIO))] {
+            assert_eq!(start(Access::Write { slot, block: Block::default() }), result, "{slot}");
+            assert_eq!(start(Access::Read { first: slot - 1, count: 2 }), result, "{slot}");
         }
     }
 }
