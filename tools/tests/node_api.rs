@@ -1,5 +1,8 @@
 //! Tests the in-process `Node` API: tree access by path, callbacks, pins and shutdown.
 
+#[path = "../../core/tests/methods/observer.rs"]
+mod observer;
+
 use std::any::Any;
 use std::fmt::Debug;
 use std::fs;
@@ -19,9 +22,11 @@ use uo2cb::control::Client;
 use uo2cb::core::Errno;
 use uo2cb::protocol::{Edge, Event, Request};
 use uo2cb::setup::Cluster;
-use uo2cb::{Builder, Error, Node, Subscription};
+use uo2cb::{Builder, Error, FastClock, Node, Subscription};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
+const FAST_CLOCK_TIMEOUT: Duration = Duration::from_secs(600);
+const REGION: &str = "cluster/c/heartbeat/R";
 
 fn start_node() -> Node {
     start_node_with(Node::builder())
@@ -280,19 +285,24 @@ fn errors_name_the_failed_call_and_the_reason() {
     }
     let node = Node::builder().start().unwrap();
     let debug_text = |path| format!("{:?}", call(&node, path).unwrap_err());
-    assert_eq!(debug_text("cluster/c/x/y"), "mkdir cluster/c/x/y: no such entry (ENOENT)");
-    let first = call(&node, "cluster/heartbeat_mode").unwrap_err();
-    thread::scope(|scope| scope.spawn(|| call(&node, "cluster").unwrap_err()).join().unwrap());
-    assert_eq!(first.to_string(), "mkdir cluster/heartbeat_mode: the name already exists (EEXIST)");
-    call(&node, "cluster").unwrap_err();
     assert_eq!(
-        first.to_string(),
-        "the name already exists (EEXIST); last operation with this error: mkdir cluster"
+        debug_text("cluster/c/x/y"),
+        "no such entry (ENOENT); last operation with this error: mkdir cluster/c/x/y"
     );
+    // This thread's call must not be presented as the cause of another thread's error.
+    let foreign = thread::scope(|scope| scope.spawn(|| call(&node, "cluster").unwrap_err()).join().unwrap());
+    assert_eq!(foreign.to_string(), "the name already exists (EEXIST)");
+    for path in ["cluster/heartbeat_mode", "cluster"] {
+        call(&node, path).unwrap_err();
+        let text = format!("the name already exists (EEXIST); last operation with this error: mkdir {path}");
+        assert_eq!(foreign.to_string(), text);
+    }
     fn assert_error<T: Debug>(result: Result<T, impl Debug>, why: &str) {
         assert_eq!(format!("{:?}", result.unwrap_err()), why);
     }
     assert_error(node.rmdir("cluster"), "a default group can only be removed with its parent (EPERM)");
+    let misuse = "disk faults can be changed only on a node that was started with changeable_faults(true)";
+    assert_error(node.set_faults("hang".parse().unwrap()), misuse);
     let device = node.start_region("cluster/c/heartbeat/R", "/nowhere/disk");
     assert_error(device, "cannot open the device: /nowhere/disk: No such file or directory");
     let socket = Node::builder().control("/nowhere/socket").start();
@@ -353,4 +363,57 @@ fn control_sockets_with_similar_names_do_not_collide() {
     drop(nodes);
     assert_eq!(fs::read_to_string(unrelated_file).unwrap(), "not ours");
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
+}
+
+/// Starts a node whose disk region lacks only its device, and creates a file for that region.
+fn start_disk_node(clock: &FastClock) -> (Node, tempfile::NamedTempFile) {
+    let node = Node::builder().clock(clock).stop_on_fence(true).start().unwrap();
+    let nodes = format!("n2:2=127.0.0.1:{}", uo2cb_test_support::port::reserve());
+    nodes.parse::<Cluster>().unwrap().apply(&node, "n2").unwrap();
+    node.mkdir(REGION).unwrap();
+    for (attribute, value) in [("block_bytes", "512"), ("start_block", "1"), ("blocks", "8")] {
+        node.write(format!("{REGION}/{attribute}"), value).unwrap();
+    }
+
+    let disk = tempfile::NamedTempFile::new().unwrap();
+    disk.as_file().set_len(9 * 512).unwrap();
+    (node, disk)
+}
+
+#[test]
+fn every_wait_for_a_starting_region_returns_the_same_result() {
+    let (node, disk) = start_disk_node(&FastClock::new().unwrap());
+    let not_a_disk = Err(uo2cb::Refusal::NotABlockDevice);
+
+    for (device, result) in [(Path::new("/dev/null"), not_a_disk), (disk.path(), Ok(()))] {
+        let starting = node.begin_region(REGION, device).unwrap();
+        thread::scope(|scope| {
+            for _ in 0..2 {
+                scope.spawn(|| assert_eq!(starting.wait(FAST_CLOCK_TIMEOUT), Some(result)));
+            }
+        });
+        assert_eq!(starting.wait(Duration::ZERO), Some(result));
+    }
+}
+
+#[test]
+fn the_example_method_follows_the_heartbeat_of_another_node() {
+    let clock = FastClock::new().unwrap();
+    let (peer, disk) = start_disk_node(&clock);
+    peer.start_region(REGION, disk.path()).unwrap();
+
+    let builder = Node::builder().clock(&clock).stop_on_fence(true);
+    let node =
+        builder.method(Box::<observer::Observer>::default()).heartbeat_mode("observer").start().unwrap();
+    let nodes = format!("n1=127.0.0.1:{},n2=127.0.0.2", uo2cb_test_support::port::reserve());
+    nodes.parse::<Cluster>().unwrap().apply(&node, "n1").unwrap();
+    node.mkdir(REGION).unwrap();
+    node.start_region(REGION, disk.path()).unwrap();
+
+    let members = || node.state().regions.remove(0).up.into_iter().map(|up| up.name).collect::<Vec<_>>();
+    assert!(clock.wait_until(FAST_CLOCK_TIMEOUT, || members() == ["n2"]));
+
+    peer.rmdir(REGION).unwrap();
+    assert!(clock.wait_until(FAST_CLOCK_TIMEOUT, || members().is_empty()));
+    node.rmdir(REGION).unwrap();
 }

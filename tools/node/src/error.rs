@@ -110,8 +110,8 @@ pub enum Error {
     /// A device cannot be opened.
     #[error("cannot open the device: {}", strip_errno(.0))]
     Device(#[source] io::Error),
-    /// A thread, a descriptor or memory could not be allocated.
-    #[error("system call failed: {}", strip_errno(.0))]
+    /// A thread, a descriptor or memory could not be allocated, or the node cannot perform the request.
+    #[error(fmt = describe_system_error)]
     System(#[source] io::Error),
 }
 
@@ -125,6 +125,11 @@ fn describe_setup(step: &str, refusal: &Refusal, f: &mut fmt::Formatter<'_>) -> 
         return write!(f, "{step} ({errno:?})");
     }
     write!(f, "{step}: {refusal}")
+}
+
+fn describe_system_error(error: &io::Error, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    let prefix = if error.raw_os_error().is_some() { "system call failed: " } else { "" };
+    write!(f, "{prefix}{}", strip_errno(error))
 }
 
 fn describe_fuse_denial(error: &io::Error, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -12,9 +12,6 @@ use uo2cb_core::{Refusal, escape_bytes};
 struct FailedCall {
     refusal: Refusal,
     text: String,
-    /// Whether this is the only call that has failed with `refusal`. If so, the error certainly came from
-    /// this call.
-    unique: bool,
 }
 
 thread_local! {
@@ -28,23 +25,18 @@ pub(crate) fn record<T>(call: &str, path: &Path, result: Result<T, Refusal>) -> 
     if let Err(refusal) = &result {
         let text = format!("{call} {}", escape_bytes(path.as_os_str().as_bytes()));
         LAST_FAILURES.with_borrow_mut(|last| match last.iter_mut().find(|call| call.refusal == *refusal) {
-            Some(call) => {
-                call.unique &= call.text == text;
-                call.text = text;
-            }
-            None => last.push(FailedCall { refusal: *refusal, text, unique: true }),
+            Some(call) => call.text = text,
+            None => last.push(FailedCall { refusal: *refusal, text }),
         });
     }
     result
 }
 
-/// Formats the error together with the call that caused it, if that is known.
+/// Formats the error together with this thread's last call that failed in the same way. The message must not
+/// present that call as the cause, because the error may come from an earlier call or from another thread.
 pub(crate) fn describe(refusal: Refusal, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     LAST_FAILURES.with_borrow(|last| match last.iter().find(|call| call.refusal == refusal) {
-        Some(FailedCall { text, unique: true, .. }) => write!(f, "{text}: {refusal}"),
-        Some(FailedCall { text, unique: false, .. }) => {
-            write!(f, "{refusal}; last operation with this error: {text}")
-        }
+        Some(FailedCall { text, .. }) => write!(f, "{refusal}; last operation with this error: {text}"),
         None => write!(f, "{refusal}"),
     })
 }

@@ -9,12 +9,12 @@ use std::fs::File;
 use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 use std::{fmt, io};
 
-use crossbeam_channel::{Receiver, RecvTimeoutError};
+use crossbeam_channel::{Receiver, Select};
 use uo2cb_blockio::Script;
 use uo2cb_core::heartbeat::Event;
 use uo2cb_core::tree::Answer;
@@ -287,7 +287,8 @@ impl Node {
         // write to `dev` has been answered.
         let answer = self.config().begin_write(&region, number, Some(device));
         let clock = self.monitor.fast_clock().cloned();
-        Ok(Starting { answer: last_failed_call::record("write", &region, answer)?, region, clock })
+        let answer = last_failed_call::record("write", &region, answer)?;
+        Ok(Starting { answer, result: OnceLock::new(), region, clock })
     }
 
     /// Like [`begin_region`](Self::begin_region), but returns only when the region is steady, after some seconds.
@@ -489,6 +490,8 @@ impl Node {
 #[derive(Debug)]
 pub struct Starting {
     answer: Receiver<Result<Answer, Refusal>>,
+    /// Keeps the only message of `answer` for later waits.
+    result: OnceLock<Result<(), Refusal>>,
     /// The path of the region's `dev` attribute.
     region: PathBuf,
     clock: Option<FastClock>,
@@ -496,17 +499,26 @@ pub struct Starting {
 
 impl Starting {
     /// Waits up to `timeout` on the node's clock for the result. Returns `None` if the region is still starting.
+    /// Once there is a result, every call returns it immediately.
     pub fn wait(&self, mut timeout: Duration) -> Option<Result<(), Refusal>> {
         if let Some(clock) = &self.clock {
             if !timeout.is_zero() {
-                let _ = clock.wait_until(std::mem::take(&mut timeout), || !self.answer.is_empty());
+                let _ = clock.wait_until(std::mem::take(&mut timeout), || self.has_result(Duration::ZERO));
             }
         }
-        match self.answer.recv_timeout(timeout) {
-            Ok(result) => Some(last_failed_call::record("write", &self.region, result.map(drop))),
-            Err(RecvTimeoutError::Timeout) => None,
-            Err(RecvTimeoutError::Disconnected) => Some(Err(Refusal::ShuttingDown)),
+        if !self.has_result(timeout) {
+            return None;
         }
+
+        let receive = || self.answer.recv().unwrap_or(Err(Refusal::ShuttingDown)).map(drop);
+        Some(last_failed_call::record("write", &self.region, *self.result.get_or_init(receive)))
+    }
+
+    /// Waits without consuming the message, because several threads may be waiting for it.
+    fn has_result(&self, timeout: Duration) -> bool {
+        let mut select = Select::new();
+        select.recv(&self.answer);
+        self.result.get().is_some() || select.ready_timeout(timeout).is_ok()
     }
 }
 
