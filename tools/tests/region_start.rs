@@ -52,6 +52,16 @@ fn start_shows_progress_and_returns_when_steady() {
     assert_eq!(env.status().regions, []);
 }
 
+#[test]
+fn a_rejected_name_is_not_mistaken_for_an_existing_region() {
+    let Some(env) = mount_node(1) else { return };
+    env.write("config/cluster/c/heartbeat/mode", "global");
+    env.create_dirs(&["config/cluster/c/heartbeat/A", "config/cluster/c/heartbeat/B"]);
+
+    env.fails("region start C shared", 1, "message key collides with another region");
+    env.fails("region start mode shared", 1, "exists");
+}
+
 /// stat(2) shows an attribute as a regular file of 4096 bytes, which would be large enough for this region.
 #[test]
 fn an_attribute_is_not_a_disk() {

@@ -97,7 +97,8 @@ impl Start {
         let device = options.read(true).write(true).custom_flags(libc::O_NONBLOCK).open(&self.device);
         let device = device.map_err(|error| CommandError::at(&self.device, error))?;
         let created = match std::fs::create_dir(&dir) {
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
+            // EEXIST also means that the name belongs to an attribute, or that its o2net message key is taken.
+            Err(error) if error.kind() != io::ErrorKind::AlreadyExists || !dir.is_dir() => {
                 return Err(node.explain(&dir, error));
             }
             created => created.is_ok(),

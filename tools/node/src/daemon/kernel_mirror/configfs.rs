@@ -327,7 +327,7 @@ fn open(path: &str) -> io::Result<OwnedFd> {
 fn ensure_dir(dir: &Path) -> io::Result<bool> {
     match fs::create_dir(dir) {
         Ok(()) => Ok(true),
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists && dir.is_dir() => Ok(false),
         Err(error) => Err(with_context(format!("mkdir {}", short_path(dir)), &error)),
     }
 }
