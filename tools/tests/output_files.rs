@@ -117,3 +117,54 @@ fn an_output_that_names_an_input_of_the_command_is_refused() {
         assert_eq!(env.read("input"), "kept", "{command}");
     }
 }
+
+#[test]
+fn an_output_with_the_contents_of_an_input_is_refused() {
+    const SCHEDULE: &str = "uo2cb-schedule 1\nnodes 3\nregions 0\nseed 3\ndetection-time 1s\nfinal-kill n2\n";
+    const CONF: &str = "cluster:\n\tname = c\n\tnode_count = 0\n";
+    let env = with_log();
+    symlink("input", env.path("link")).unwrap();
+    env.ok("format disk");
+    let disk = env.read("disk");
+
+    for (command, contents) in [
+        ("timeline -o link log", include_str!("timeline/alpha.json")),
+        ("timeline -o input log", include_str!("timeline/faults.json")),
+        ("lab check --junit input --replay missing -- true", SCHEDULE),
+        ("lab check --junit input --pacemaker missing", include_str!("../examples/cib.xml")),
+        ("lab check-pacemaker --junit link missing", include_str!("../examples/cib.xml")),
+        ("lab check-pacemaker --junit input missing", include_str!("../examples/corosync.conf")),
+        ("lab check-pacemaker --junit input missing", "node 1: a\nprimitive ip IPaddr2\n"),
+        ("fail-each --junit input --cluster-conf missing -- true", CONF),
+        ("fail-each --junit input -- true", &disk),
+        ("run --log input -- true", CONF),
+        ("mount missing --log input", &disk),
+    ] {
+        env.write("input", contents);
+        env.fails(command, 2, "input is a ");
+        assert_eq!(env.read("input"), contents, "{command}");
+    }
+}
+
+#[test]
+fn an_output_with_other_contents_is_overwritten() {
+    let env = with_log();
+    for (command, output) in [
+        ("timeline log -o file", "</html>"),
+        ("lab check --junit file --replay missing -- true", "<testsuite"),
+    ] {
+        for old in ["", "# note\n", "node n1: failed\n", "{\"a\":1}", "<?xml version=\"1.0\"?>\n<other/>"] {
+            env.write("file", old);
+            env.run(command);
+            assert!(env.read("file").contains(output), "{command}: {old}");
+        }
+
+        env.write("file", env.read("file") + "<!-- earlier output -->");
+        env.run(command);
+        assert!(!env.read("file").contains("earlier output"), "{command}");
+
+        // Reading a FIFO to examine its contents would block.
+        let script = format!("rm file; mkfifo file; \"$0\" {command} >/dev/null & cat file; wait; rm file");
+        assert!(ok(&mut env.shell(&script)).contains(output), "{command}");
+    }
+}

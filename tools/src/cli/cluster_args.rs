@@ -20,6 +20,7 @@ use uo2cb_blockio::DirectFile;
 use uo2cb_node::device::in_use::Slots;
 use uo2cb_node::device::slot_layout::{self, SlotArea, SlotHints};
 use uo2cb_sandbox::{ClusterFiles, o2cb_defaults};
+use uo2cb_sys::atomic_file::check_contents_not_input;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::{FastClock, Waiter};
 
@@ -84,6 +85,22 @@ impl ClusterArgs {
     /// The cluster.conf and the regions' disks.
     pub(crate) fn input_files(&self) -> impl Iterator<Item = &PathBuf> {
         self.regions.iter().filter_map(|region| region.device.as_ref()).chain(&self.cluster_conf)
+    }
+
+    /// Fails if `output` is a cluster.conf or a heartbeat disk, even one that no option names.
+    pub(crate) fn check_output_contents(&self, output: Option<&Path>) -> Result<(), CommandError> {
+        check_contents_not_input(output, "a cluster.conf", |path| {
+            let mut bytes = Vec::new();
+            let read = File::open(path).and_then(|file| file.take(MAX_CONF_BYTES).read_to_end(&mut bytes));
+            read.is_ok() && Conf::read(&bytes, self.cluster.as_deref()).is_ok()
+        })?;
+
+        check_contents_not_input(output, "a heartbeat disk", |path| {
+            // After a crash, a log can consist of zeros, as a new disk does.
+            let has_whole_sectors = path.metadata().is_ok_and(|file| file.len() % 512 == 0);
+            has_whole_sectors
+                && slot_layout::open(path).is_ok_and(|disk| SlotHints::default().find(&disk).is_ok())
+        })
     }
 
     /// Validates the options, and prints warnings to standard error. Returns `None` if the options define no

@@ -303,6 +303,7 @@ impl Mount {
             check_log(self.log.as_deref(), 0..=RawFd::MAX)?;
         }
         check_not_input("--log", self.log.as_deref(), self.setup.input_files())?;
+        self.setup.check_output_contents(self.log.as_deref())?;
         self.setup.resolve(self.report.is_some())
     }
 

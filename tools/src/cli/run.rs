@@ -176,7 +176,9 @@ impl Run {
     pub(super) fn check_outputs(&self, junit: Option<&Path>) -> Result<(), CommandError> {
         let inputs = || self.device.iter().map(|device| &device.path).chain(self.setup.input_files());
         check_not_input("--log", self.log.as_deref(), inputs())?;
-        check_not_input("--junit", junit, inputs())
+        check_not_input("--junit", junit, inputs())?;
+        self.setup.check_output_contents(self.log.as_deref())?;
+        self.setup.check_output_contents(junit)
     }
 
     /// The options that `fail-each` must know to give each run the same start.

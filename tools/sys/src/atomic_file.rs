@@ -125,6 +125,21 @@ pub fn check_not_input(
     Ok(())
 }
 
+/// Fails if `output` has the contents of an input, as happens if the user swaps or omits an argument. `kind` names
+/// that input in the message. `is_input` is called only for a nonempty regular file, and never for a stream.
+pub fn check_contents_not_input(
+    output: Option<&Path>,
+    kind: &str,
+    is_input: impl FnOnce(&Path) -> bool,
+) -> Result<(), CommandError> {
+    let Some(Ok(Destination::File(path))) = output.map(Destination::of) else { return Ok(()) };
+    if fs::metadata(&path).is_ok_and(|file| file.len() > 0) && is_input(&path) {
+        let path = escape_path(&path);
+        return Err(CommandError::usage(format!("the output file {path} is {kind}; name another file")));
+    }
+    Ok(())
+}
+
 fn create(path: &Path, text: &str, mode: Option<u32>) -> io::Result<()> {
     let new = create_temporary(path, 0o666)?;
     if let Some(mode) = mode {

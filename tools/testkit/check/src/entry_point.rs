@@ -3,7 +3,9 @@
 
 use std::path::{self, Path};
 
+use uo2cb_pacemaker::ClusterFiles;
 use uo2cb_protocol::CheckResult;
+use uo2cb_sys::atomic_file::check_contents_not_input;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::as_operand;
 
@@ -14,6 +16,8 @@ use crate::pacemaker;
 use crate::pacemaker::config::PacemakerConfig;
 use crate::stack::campaign;
 use crate::stack::config::StackConfig;
+use crate::stack::fault_type::FaultType;
+use crate::stack::schedule::Schedule;
 use crate::summary::{Reporter, Summary};
 
 /// The system under test.
@@ -35,6 +39,11 @@ pub fn run_check(
     usage_error: Option<CommandError>,
     cancel: &Cancel,
 ) -> Result<(), CommandError> {
+    // `lab check` has the options of both checks, so the inputs of both are protected.
+    let junit = common.junit.as_deref();
+    check_contents_not_input(junit, "a schedule", |path| Schedule::read(path, &FaultType::ALL).is_ok())?;
+    check_contents_not_input(junit, "a cluster configuration", ClusterFiles::is_cluster_file)?;
+
     // Paths in the output directory are passed to child commands and printed for the user to copy, so they
     // must not look like options.
     common.output = as_operand(&common.output);

@@ -60,6 +60,19 @@ impl ClusterFiles {
         Ok(Self { crmsh_text: Some(text), ..Self::from_text(corosync, &conf, cib, &xml)? })
     }
 
+    /// Whether `path` holds a CIB or a corosync.conf. Needs none of Pacemaker's tools, so the output of `crm configure
+    /// show` is recognized by a `primitive` or `property` statement.
+    pub fn is_cluster_file(path: &Path) -> bool {
+        let Ok(text) = read_text(path) else { return false };
+        if let Ok(xml) = extract_cib(&text, path) {
+            return Cib::parse(&xml).is_ok_and(|cib| cib.root().has_tag_name("cib"));
+        }
+
+        let is_corosync = |conf: Section| conf.sections("totem").chain(conf.sections("nodelist")).count() > 0;
+        let is_crmsh = |line: &str| line.starts_with("primitive ") || line.starts_with("property ");
+        Section::parse(&text).is_ok_and(is_corosync) || text.lines().any(is_crmsh)
+    }
+
     pub(crate) fn with_cib(&self, cib: String) -> Self {
         Self { cib, ..self.clone() }
     }

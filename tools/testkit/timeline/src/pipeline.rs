@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use uo2cb_core::escape_control_chars;
 use uo2cb_protocol::journal::TimeZero;
-use uo2cb_sys::atomic_file::{Destination, check_output, write_atomically};
+use uo2cb_sys::atomic_file::{Destination, check_contents_not_input, check_output, write_atomically};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 
@@ -43,8 +43,13 @@ impl Timeline {
         Self { link: Some(link), ..self }
     }
 
-    /// Fails if a timeline cannot be written to `output`.
+    /// Fails if a timeline cannot be written to `output`, or would replace a log.
     pub fn check_output(output: &Path) -> Result<(), CommandError> {
+        Self::check_writable(output)?;
+        check_not_log(output)
+    }
+
+    fn check_writable(output: &Path) -> Result<(), CommandError> {
         if output == Path::new("-") {
             return Ok(());
         }
@@ -53,11 +58,13 @@ impl Timeline {
 
     /// Renders the timeline into its output file. If the output is `-`, returns the text for the caller to print.
     pub fn write(self) -> Result<Option<String>, CommandError> {
-        Self::check_output(&self.output)?;
+        Self::check_writable(&self.output)?;
         let text = self.generate().inspect_err(|_| self.remove_stale_output())?;
         if self.output == Path::new("-") {
             return Ok(Some(text));
         }
+
+        check_not_log(&self.output)?;
         write_atomically(&self.output, &text, None).map_err(|error| CommandError::at(&self.output, error))?;
         Ok(None)
     }
@@ -180,6 +187,13 @@ fn is_timeline(path: &Path) -> bool {
     let head = String::from_utf8_lossy(&head);
     read && (head.starts_with("<!doctype html>") && head.contains("<title>uo2cb: ")
         || head.starts_with("<svg ") && head.contains(" class=\"timeline\" viewBox=\"-8 -4 "))
+}
+
+/// Fails if `output` is a usable log. An earlier timeline is not, even if it quotes a log entry.
+fn check_not_log(output: &Path) -> Result<(), CommandError> {
+    let read = |file| log_reader::read("", Subject::Nodes, BufReader::new(file));
+    let is_log = |path: &Path| !is_timeline(path) && matches!(File::open(path).and_then(read), Ok(Ok(_)));
+    check_contents_not_input((output != Path::new("-")).then_some(output), "a log", is_log)
 }
 
 /// Reads the faults in a lab's journal. Their times are the same as in the lab's timeline.

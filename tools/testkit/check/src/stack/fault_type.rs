@@ -59,7 +59,7 @@ pub enum FaultType {
 
 impl FaultType {
     /// All fault types. Changing their order changes the schedule that a seed generates.
-    pub(super) const ALL: [Self; 24] = [
+    pub(crate) const ALL: [Self; 24] = [
         Self::Kill,
         Self::Stop,
         Self::Pause,
