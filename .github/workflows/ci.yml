@@ -1,4 +1,4 @@
-# The scripts of .ci/run, in parallel jobs (see docs/testing.md).
+# The scripts of .ci/run, in parallel jobs (see docs/dev/testing.md).
 name: ci
 on: [push, pull_request]
 

@@ -155,11 +155,11 @@ fn json_keys_are_unchanged() {
     }
 }
 
-/// Every key that a release documented must still be in `docs/control-socket.md` or `docs/json-output.md`, in
+/// Every key that a release documented must still be in `docs/reference/control-socket.md` or `docs/reference/json-output.md`, in
 /// the first column of a table. Another test compares the second page with the actual output.
 #[test]
 fn documented_keys_are_still_documented() {
-    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference");
     let mut now = BTreeSet::new();
     let mut title = "";
     let socket = fs::read_to_string(docs.join("control-socket.md")).unwrap();

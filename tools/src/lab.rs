@@ -16,7 +16,7 @@
 //! ```
 //!
 //! The common commands have typed methods. [`Lab::call`] takes any other arguments of the `uo2cb lab` command,
-//! which are stable and documented in docs/labs.md. With the disk heartbeat, the option `--fast-clock` makes all waits
+//! which are stable and documented in docs/stacks/labs.md. With the disk heartbeat, the option `--fast-clock` makes all waits
 //! skip idle time.
 
 use std::ffi::OsStr;
@@ -261,7 +261,7 @@ impl Lab {
     }
 
     /// Checks that the stack has not violated any rule since the lab started. The rules are listed in
-    /// docs/writing-a-stack.md and apply to labs with `--mode user`.
+    /// docs/stacks/writing-a-stack.md and apply to labs with `--mode user`.
     ///
     /// # Errors
     /// - [`ErrorKind::Violation`]: a rule was violated. The message names the rule, the region and the nodes.

@@ -58,29 +58,31 @@ macro_rules! pages {
 }
 
 pages! {
-    running_a_node "docs/running-a-node.md",
-    writing_a_stack "docs/writing-a-stack.md",
-    call_faults "docs/call-faults.md",
-    labs "docs/labs.md",
-    fast_clock "docs/fast-clock.md",
+    running_a_node "docs/node/running-a-node.md",
+    writing_a_stack "docs/stacks/writing-a-stack.md",
+    call_faults "docs/reference/call-faults.md",
+    labs "docs/stacks/labs.md",
+    fast_clock "docs/stacks/fast-clock.md",
     #[ignore = "host tier: needs ocfs2-tools"]
-    unmodified_tools "docs/unmodified-tools.md",
-    configfs_tree "docs/configfs-tree.md",
-    disk_heartbeat "docs/disk-heartbeat.md",
-    network_and_quorum "docs/network-and-quorum.md",
-    fencing "docs/fencing.md",
-    ci "docs/ci.md",
+    unmodified_tools "docs/tools/unmodified-tools.md",
+    configfs_tree "docs/reference/configfs-tree.md",
+    disk_heartbeat "docs/node/disk-heartbeat.md",
+    network_and_quorum "docs/node/network-and-quorum.md",
+    fencing "docs/node/fencing.md",
+    ci "docs/start/ci.md",
 }
 
 const README: &str = "README.md";
-const TUTORIAL: &str = "docs/tutorial.md";
-const COROSYNC: &str = "docs/corosync.md";
+const TUTORIAL: &str = "docs/start/tutorial.md";
+const COROSYNC: &str = "docs/integrations/corosync.md";
 
 #[test]
 fn every_page_with_commands_has_a_test() {
-    let files = fs::read_dir(repository("docs")).unwrap().map(|entry| entry.unwrap().file_name());
-    let pages =
-        files.map(|name| format!("docs/{}", name.to_str().unwrap())).filter(|page| page.ends_with(".md"));
+    let list = |dir: String| {
+        let entries = fs::read_dir(repository(&dir)).into_iter().flatten();
+        entries.map(move |entry| format!("{dir}/{}", entry.unwrap().file_name().to_str().unwrap()))
+    };
+    let pages = list("docs".into()).flat_map(list).filter(|page| page.ends_with(".md"));
     let with_commands: BTreeSet<_> = pages.filter(|page| !sections(page).is_empty()).collect();
     let tested = PLAIN_PAGES.iter().chain(&[TUTORIAL, COROSYNC]);
     assert_eq!(with_commands, tested.map(|page| (*page).to_owned()).collect());

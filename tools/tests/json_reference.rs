@@ -1,4 +1,4 @@
-//! Compares docs/json-output.md with what the programs print: every printed key must be documented, and
+//! Compares docs/reference/json-output.md with what the programs print: every printed key must be documented, and
 //! every documented key must be printed.
 
 use std::collections::BTreeMap;

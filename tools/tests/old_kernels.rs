@@ -11,7 +11,7 @@ use uo2cb_test_support::restriction::{
 use crate::common::labs::{Labs, can_unshare};
 use crate::common::{PYTHON, TestEnv, User, assert_contains_all, expect_error, has_file, ok, text};
 
-/// The calls newer than Linux 4.18 that uo2cb or its C library makes. docs/install.md lists them too.
+/// The calls newer than Linux 4.18 that uo2cb or its C library makes. docs/start/install.md lists them too.
 const NEW_CALLS: [(&str, c_long); 16] = [
     ("pidfd_send_signal", libc::SYS_pidfd_send_signal),
     ("io_uring_setup", libc::SYS_io_uring_setup),
@@ -207,7 +207,7 @@ fn the_demos_and_the_checks_work_on_old_kernels() {
 
 #[test]
 fn the_manual_lists_the_calls() {
-    let page = include_str!("../../docs/install.md");
+    let page = include_str!("../../docs/start/install.md");
     for (name, _) in NEW_CALLS {
         assert!(page.contains(&format!("{name}(2)")), "{name}");
     }

@@ -1,12 +1,12 @@
-//! Runs each released name that docs/renamed.md lists or refers to.
+//! Runs each released name that docs/reference/renamed.md lists or refers to.
 
 use std::collections::BTreeSet;
 
 use crate::common::labs::Labs;
 use crate::common::{User, assert_contains_all, expect_exit, text};
 
-const PAGE: &str = include_str!("../docs/renamed.md");
-const JSON_REFERENCE: &str = include_str!("../docs/json-output.md");
+const PAGE: &str = include_str!("../docs/reference/renamed.md");
+const JSON_REFERENCE: &str = include_str!("../docs/reference/json-output.md");
 
 /// Command lines that run in this order, each with its exit status and a part of its output. The status 2
 /// would also result from an unknown name, so those lines check the message.

@@ -1,4 +1,4 @@
-//! Compares docs/configfs-tree.md with a mounted tree: the set of attributes, their modes, defaults and accepted
+//! Compares docs/reference/configfs-tree.md with a mounted tree: the set of attributes, their modes, defaults and accepted
 //! values, and the errno of each documented error.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +13,7 @@ use crate::common::{Subscriber, TestEnv, can_mount, collapse_whitespace, until};
 use uo2cb::core::Errno;
 use uo2cb_test_support::port::reserve;
 
-const PAGE: &str = include_str!("../docs/configfs-tree.md");
+const PAGE: &str = include_str!("../docs/reference/configfs-tree.md");
 
 /// A section of the page, and the directory that it describes.
 struct Section {

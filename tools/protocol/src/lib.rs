@@ -1,7 +1,7 @@
 //! The Rust types for uo2cb's JSON: control socket messages, log lines and `--json` output.
 //!
 //! This crate is one of the lowest layers of uo2cb and contains no transport code. It has one type for each
-//! table in docs/json-output.md. The daemon and the commands share these types, so each key is
+//! table in docs/reference/json-output.md. The daemon and the commands share these types, so each key is
 //! defined in one place. The main types are [`Request`], [`Line`] and [`Status`]. A client sends a `Request`,
 //! and a node sends a `Line`.
 //!

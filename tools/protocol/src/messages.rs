@@ -1,4 +1,4 @@
-//! The message types. Each type corresponds to a table in docs/json-output.md, and that table
+//! The message types. Each type corresponds to a table in docs/reference/json-output.md, and that table
 //! describes the keys. Fields are declared in output order.
 
 use std::borrow::Cow;
@@ -19,7 +19,7 @@ macro_rules! tables {
         #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
         #[serde(default)]
         #[non_exhaustive]
-        #[allow(missing_docs, reason = "docs/json-output.md describes the keys")]
+        #[allow(missing_docs, reason = "docs/reference/json-output.md describes the keys")]
         $(#[$about])*
         pub struct $name $(<$of = $default>)? {$(
             $(#[$key])*
@@ -41,7 +41,7 @@ macro_rules! tables {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(tag = "request", rename_all = "lowercase")]
 #[non_exhaustive]
-#[allow(missing_docs, reason = "docs/control-socket.md describes the requests")]
+#[allow(missing_docs, reason = "docs/reference/control-socket.md describes the requests")]
 pub enum Request<'a> {
     Node,
     Status,
@@ -451,7 +451,7 @@ tables! {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
-#[allow(missing_docs, reason = "docs/json-output.md describes the keys")]
+#[allow(missing_docs, reason = "docs/reference/json-output.md describes the keys")]
 pub struct Member {
     pub name: String,
     pub num: u8,

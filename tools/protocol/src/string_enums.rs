@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::Broken;
 
 /// Defines string enums. An unknown value from a newer version becomes `Other`.
-/// docs/json-output.md describes the values.
+/// docs/reference/json-output.md describes the values.
 macro_rules! string_enums {
     ($($(#[$about:meta])* $name:ident { $($variant:ident = $word:literal,)+ })+) => {$(
         $(#[$about])*

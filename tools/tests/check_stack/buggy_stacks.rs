@@ -1,11 +1,11 @@
 //! Buggy cluster stacks. Each is the example stack with a plausible mistake that violates one rule of
-//! docs/writing-a-stack.md.
+//! docs/stacks/writing-a-stack.md.
 
 /// A variant of the example stack with one bug.
 #[derive(Debug)]
 pub(crate) struct BuggyStack {
     pub name: &'static str,
-    /// The guideline that the stack ignores, as worded in docs/writing-a-stack.md.
+    /// The guideline that the stack ignores, as worded in docs/stacks/writing-a-stack.md.
     pub guideline: &'static str,
     /// The checker rules that the stack may violate. The test also accepts the rules `rest` and `dead`, which
     /// most bugs can violate.

@@ -1,4 +1,4 @@
-//! Tests the promises of docs/commands-on-a-node.md. Each test runs all [`cases`] through one [`Launcher`], and
+//! Tests the promises of docs/reference/commands-on-a-node.md. Each test runs all [`cases`] through one [`Launcher`], and
 //! compares each result with a direct run.
 
 mod cases;

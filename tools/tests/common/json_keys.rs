@@ -1,4 +1,4 @@
-//! Collects JSON keys, both from the tables in docs/json-output.md and from actual output.
+//! Collects JSON keys, both from the tables in docs/reference/json-output.md and from actual output.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,7 +8,7 @@ use serde_json::Value;
 pub type Keys = BTreeSet<String>;
 
 pub fn section(title: &str) -> String {
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/json-output.md");
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/json-output.md");
     let text = fs::read_to_string(page).unwrap();
     let mut sections = text.split("\n## ");
     sections.find(|section| section.lines().next().unwrap().contains(title)).unwrap().to_owned()

@@ -4,7 +4,7 @@ use super::ALLOW_FALLBACK;
 use super::runc::{Container, Engine};
 use crate::common::{assert_contains_all, collapse_whitespace, expect_error, ok, stderr_of};
 
-const INSTALL: &str = include_str!("../../../docs/install.md");
+const INSTALL: &str = include_str!("../../../docs/start/install.md");
 const CONTAINERFILE: &str = include_str!("../../packages/Containerfile");
 
 const NEEDS_EVERYTHING: &str = "export UO2CB_FALLBACK=never

@@ -58,7 +58,7 @@ fn data_directory_survives_a_node_restart() {
     assert_eq!(sh("", "ls $UO2CB_DATA"), "", "a new lab has new disks");
 }
 
-/// If a cluster stack runs under `lab check`, it can also be started manually. docs/checking-a-stack.md
+/// If a cluster stack runs under `lab check`, it can also be started manually. docs/stacks/checking-a-stack.md
 /// promises this.
 #[test]
 #[ignore = "host tier: needs python3"]

@@ -99,7 +99,7 @@ pub enum Violation {
 
 /// The rules, named as in the documentation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-#[allow(missing_docs, reason = "docs/writing-a-stack.md explains them")]
+#[allow(missing_docs, reason = "docs/stacks/writing-a-stack.md explains them")]
 pub enum Rule {
     Alive,
     Unknown,

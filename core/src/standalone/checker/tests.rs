@@ -1,4 +1,4 @@
-//! Compares the checker with a naive reference implementation of the rules in docs/writing-a-stack.md, on
+//! Compares the checker with a naive reference implementation of the rules in docs/stacks/writing-a-stack.md, on
 //! random histories.
 
 use alloc::collections::BTreeSet;

@@ -1,7 +1,7 @@
 //! The client of the control socket, and the code that it shares with the server in the daemon.
 //!
 //! Each node has a Unix socket with mode 0600, which carries JSON lines in both directions.
-//! `docs/control-socket.md` describes the requests and the location of the sockets.
+//! `docs/reference/control-socket.md` describes the requests and the location of the sockets.
 
 mod client;
 mod discovery;
@@ -35,7 +35,7 @@ pub use socket_file::{listen, peer_pid};
 pub use stop_record::{clear_stop_records, record_stop};
 pub use uo2cb_sys::escape::escape_path;
 
-/// Version of the control protocol and of all JSON output; see `docs/json-output.md`. It is
+/// Version of the control protocol and of all JSON output; see `docs/reference/json-output.md`. It is
 /// incremented only for incompatible changes.
 pub const PROTOCOL: u32 = 1;
 /// The longest line that the daemon accepts.

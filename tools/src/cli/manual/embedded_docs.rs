@@ -2,6 +2,8 @@
 
 /// A page of the manual. No command has the same name as a page, because `uo2cb help` accepts both.
 pub(in crate::cli) struct Page {
+    /// The subdirectory of docs/.
+    directory: &'static str,
     /// The file name without `.md`.
     pub(super) name: &'static str,
     /// The names that this page had in earlier releases.
@@ -10,59 +12,79 @@ pub(in crate::cli) struct Page {
 }
 
 macro_rules! pages {
-    ($($name:literal $($alias:literal)*,)+) => {
+    ($directory:literal: $($name:literal $($alias:literal)*,)+) => {
         &[$(Page {
+            directory: $directory,
             name: $name,
             aliases: &[$($alias),*],
             // tools/docs is a symlink, so that `cargo package` includes the pages.
-            markdown: include_str!(concat!("../../../docs/", $name, ".md")),
+            markdown: include_str!(concat!("../../../docs/", $directory, "/", $name, ".md")),
         }),+]
     };
 }
 
 /// The parts of the manual, each with its pages.
-pub(super) const PARTS: [(&str, &[Page]); 4] = [
+pub(super) const PARTS: [(&str, &[Page]); 7] = [
     (
         "Start",
         pages! {
+            "start":
             "install" "INSTALL",
             "tutorial",
             "concepts",
+            "ci" "CI",
+            "troubleshooting",
         },
     ),
     (
-        "Guides",
+        "Node",
         pages! {
+            "node":
             "running-a-node" "node" "NODE",
+            "disk-heartbeat" "disks" "DISKS",
+            "network-and-quorum" "network" "NETWORK",
+            "fencing" "fence" "FENCE",
+            "operations",
+        },
+    ),
+    (
+        "Tools",
+        pages! {
+            "tools":
             "testing-a-tool",
             "testing-a-library",
+            "unmodified-tools" "tools" "RUN",
             "error-paths",
+            "rust-library",
+        },
+    ),
+    (
+        "Stacks",
+        pages! {
+            "stacks":
             "writing-a-stack" "stacks" "STACKS",
-            "checking-a-stack" "check" "CHECK",
             "labs" "LAB",
             "fast-clock",
+            "checking-a-stack" "check" "CHECK",
             "timelines",
-            "ci" "CI",
-            "without-privileges",
-            "unmodified-tools" "tools" "RUN",
-            "sandbox-isolation",
-            "rust-library",
+        },
+    ),
+    (
+        "Integrations",
+        pages! {
+            "integrations":
             "corosync" "COROSYNC",
             "pacemaker-agent" "pacemaker" "PACEMAKER",
             "checking-pacemaker" "cluster" "CLUSTER",
             "ocfs2-volumes" "filesystems" "FILESYSTEMS",
             "virtual-machines" "kernels" "KERNELS",
-            "operations",
-            "troubleshooting",
         },
     ),
     (
         "Reference",
         pages! {
+            "reference":
             "configfs-tree",
-            "disk-heartbeat" "disks" "DISKS",
-            "network-and-quorum" "network" "NETWORK",
-            "fencing" "fence" "FENCE",
             "control-socket" "protocol" "PROTOCOL",
             "json-output" "control-socket-and-json",
             "call-faults",
@@ -70,15 +92,18 @@ pub(super) const PARTS: [(&str, &[Page]); 4] = [
             "schedule-files",
             "commands-on-a-node",
             "environment-and-exit-status",
-            "renamed",
-            "kernel-differences",
+            "without-privileges",
             "fallback-differences",
+            "sandbox-isolation",
+            "kernel-differences",
             "performance",
+            "renamed",
         },
     ),
     (
         "Contributors",
         pages! {
+            "dev":
             "architecture",
             "contributing",
             "testing",
@@ -90,11 +115,14 @@ fn all() -> impl Iterator<Item = &'static Page> {
     PARTS.iter().flat_map(|(_, pages)| *pages)
 }
 
-/// The page with this name or alias, which may be written as a file name: `labs`, `labs.md` or `docs/labs.md`.
+/// The page with this name or alias, which may be written as a file name: `labs`, `labs.md` or `docs/stacks/labs.md`.
 pub(super) fn find(name: &str) -> Option<&'static Page> {
     let name = name.strip_prefix("docs/").unwrap_or(name);
     let name = name.strip_suffix(".md").unwrap_or(name);
-    all().find(|page| page.name == name || page.aliases.contains(&name))
+    let (directory, name) = name.split_once('/').unwrap_or(("", name));
+
+    let page = all().find(|page| page.name == name || page.aliases.contains(&name))?;
+    (directory.is_empty() || directory == page.directory).then_some(page)
 }
 
 /// Converts the target of a Markdown link into a URL or a uo2cb command, for readers who do not have the
@@ -103,7 +131,8 @@ pub(super) fn reference(target: &str) -> Option<String> {
     if target.contains("://") {
         return Some(target.to_owned());
     }
-    if let Some(example) = target.strip_prefix("../tools/examples") {
+    let target = target.trim_start_matches("../");
+    if let Some(example) = target.strip_prefix("tools/examples") {
         let is_file = example.contains('.');
         let name = if is_file { example.replacen('/', " ", 1) } else { String::new() };
         return Some(format!("uo2cb examples{name}"));
@@ -135,7 +164,7 @@ mod tests {
 
     /// The repository-relative path and the text of each page, the index, the README and the changelog.
     fn documents() -> Vec<(String, String)> {
-        let paths = all().map(|page| format!("docs/{}.md", page.name));
+        let paths = all().map(|page| format!("docs/{}/{}.md", page.directory, page.name));
         let paths = paths.chain([INDEX, "README.md", "CHANGELOG.md"].map(String::from));
         paths.map(|path| (path.clone(), fs::read_to_string(Path::new(ROOT).join(path)).unwrap())).collect()
     }
@@ -154,10 +183,18 @@ mod tests {
 
     #[test]
     fn every_file_in_docs_is_a_page_and_is_linked_from_the_index() {
-        let files = fs::read_dir(Path::new(ROOT).join("docs")).unwrap();
-        let files = files.map(|entry| entry.unwrap().file_name().into_string().unwrap());
-        let files: BTreeSet<_> = files.filter(|name| name.ends_with(".md") && name != "README.md").collect();
-        assert_eq!(files, all().map(|page| format!("{}.md", page.name)).collect());
+        let docs = Path::new(ROOT).join("docs");
+        let mut files = BTreeSet::new();
+        let mut pending = vec![docs.clone()];
+        while let Some(path) = pending.pop() {
+            if path.is_dir() {
+                pending.extend(fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
+            }
+            files.insert(path.strip_prefix(&docs).unwrap().display().to_string());
+        }
+        files.retain(|name| name.ends_with(".md") && name != "README.md");
+
+        assert_eq!(files, all().map(|page| format!("{}/{}.md", page.directory, page.name)).collect());
         let index = fs::read_to_string(Path::new(ROOT).join(INDEX)).unwrap();
         for file in files {
             assert!(index.contains(&format!("]({file})")), "{file}");

@@ -1,5 +1,5 @@
 //! Generates the man pages. Each command gets a page in section 1, made from its `--help` text.
-//! uo2cb-configfs(5) is made from docs/configfs-tree.md.
+//! uo2cb-configfs(5) is made from docs/reference/configfs-tree.md.
 
 use std::fs;
 use std::path::PathBuf;

@@ -23,7 +23,7 @@ enum Needs {
     Survivors,
 }
 
-/// The design guidelines of docs/writing-a-stack.md that depend on the options. The manual names those that the check
+/// The design guidelines of docs/stacks/writing-a-stack.md that depend on the options. The manual names those that the check
 /// cannot test.
 const GUIDELINES: [(&str, Needs); 11] = {
     use FaultType::*;
@@ -241,7 +241,7 @@ mod tests {
 
     #[test]
     fn the_guidelines_are_those_of_the_manual() {
-        let manual = include_str!("../../../../../docs/writing-a-stack.md");
+        let manual = include_str!("../../../../../docs/stacks/writing-a-stack.md");
         let section = manual.split("\n## ").find(|section| section.starts_with("Design guidelines")).unwrap();
         let mut headings: Vec<_> = section.lines().filter_map(|line| line.strip_prefix("### ")).collect();
         let always_or_never_tested = [

@@ -1,4 +1,4 @@
-//! The text form of a [`Schedule`], which users edit and replay. docs/schedule-files.md describes it.
+//! The text form of a [`Schedule`], which users edit and replay. docs/reference/schedule-files.md describes it.
 
 use std::fmt;
 use std::fs::File;
