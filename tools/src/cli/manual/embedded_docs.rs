@@ -40,11 +40,10 @@ pub(super) const PARTS: [(&str, &[Page]); 7] = [
         "Node",
         pages! {
             "node":
-            "running-a-node" "node" "NODE",
+            "running-a-node" "node" "NODE" "operations",
             "disk-heartbeat" "disks" "DISKS",
             "network-and-quorum" "network" "NETWORK",
             "fencing" "fence" "FENCE",
-            "operations",
         },
     ),
     (
@@ -92,8 +91,7 @@ pub(super) const PARTS: [(&str, &[Page]); 7] = [
             "schedule-files",
             "commands-on-a-node",
             "environment-and-exit-status",
-            "without-privileges",
-            "fallback-differences",
+            "platforms" "without-privileges" "fallback-differences",
             "sandbox-isolation",
             "kernel-differences",
             "performance",
