@@ -11,7 +11,18 @@ use uo2cb_test_support::restriction::{
 use crate::common::labs::{Labs, can_unshare};
 use crate::common::{PYTHON, TestEnv, User, assert_contains_all, expect_error, has_file, ok, text};
 
-/// The calls newer than Linux 4.18 that uo2cb or its C library makes. docs/start/install.md lists them too.
+/// The calls newer than Linux 4.18 that uo2cb or its C library makes. Each may fail with ENOSYS or EPERM.
+///
+/// | Calls | Without them |
+/// |---|---|
+/// | `open_tree`, `move_mount`, `pidfd_open`, a seccomp listener | The fallback replaces the sandbox. |
+/// | `setns` on a pidfd | The same, but only in labs. |
+/// | `pidfd_open`, `pidfd_send_signal` | uo2cb polls /proc, and uses kill(2). |
+/// | `io_uring_*` | Threads do the disk I/O. |
+/// | `fsopen`, `fsconfig`, `fsmount` | The fallback replaces the sandbox, and mounts use mount(2). |
+/// | `mount_setattr`, `close_range`, `openat2`, `faccessat2` | uo2cb uses older calls. |
+/// | `pidfd_getfd` | `losetup` fails in the sandbox, and a node opens a region's disk through /proc. |
+/// | `clone3` | ENOSYS is harmless. After EPERM, a current glibc cannot start threads, and uo2cb says so. |
 const NEW_CALLS: [(&str, c_long); 16] = [
     ("pidfd_send_signal", libc::SYS_pidfd_send_signal),
     ("io_uring_setup", libc::SYS_io_uring_setup),
@@ -202,13 +213,5 @@ fn the_demos_and_the_checks_work_on_old_kernels() {
         let mut script = script(&labs, &steps);
         script.env("LOCK", std::env::current_exe().unwrap());
         assert_contains_all(&ok(imitate(kernel, &mut script)), &["Demo complete", " passed", "PASS"]);
-    }
-}
-
-#[test]
-fn the_manual_lists_the_calls() {
-    let page = include_str!("../../docs/start/install.md");
-    for (name, _) in NEW_CALLS {
-        assert!(page.contains(&format!("{name}(2)")), "{name}");
     }
 }
