@@ -67,13 +67,13 @@ pages! {
     unmodified_tools "docs/tools/unmodified-tools.md",
     configfs_tree "docs/reference/configfs-tree.md",
     disk_heartbeat "docs/node/disk-heartbeat.md",
-    network_and_quorum "docs/node/network-and-quorum.md",
     fencing "docs/node/fencing.md",
     ci "docs/start/ci.md",
 }
 
 const README: &str = "README.md";
 const TUTORIAL: &str = "docs/start/tutorial.md";
+const USER_HEARTBEAT: &str = "docs/node/user-heartbeat.md";
 const COROSYNC: &str = "docs/integrations/corosync.md";
 
 #[test]
@@ -84,7 +84,7 @@ fn every_page_with_commands_has_a_test() {
     };
     let pages = list("docs".into()).flat_map(list).filter(|page| page.ends_with(".md"));
     let with_commands: BTreeSet<_> = pages.filter(|page| !sections(page).is_empty()).collect();
-    let tested = PLAIN_PAGES.iter().chain(&[TUTORIAL, COROSYNC]);
+    let tested = PLAIN_PAGES.iter().chain(&[TUTORIAL, USER_HEARTBEAT, COROSYNC]);
     assert_eq!(with_commands, tested.map(|page| (*page).to_owned()).collect());
 }
 
@@ -102,6 +102,73 @@ fn first_session(user: User) {
     run_whole_page(&env, README, user.prefix());
 }
 for_each_user!(first_session);
+
+fn user_heartbeat(user: User) {
+    let sections = sections(USER_HEARTBEAT);
+    assert!(!sections.is_empty(), "{USER_HEARTBEAT} has commands");
+
+    for (title, commands) in sections {
+        if !commands.contains("--net namespaces") || can_unshare(user) {
+            compare_output(user, USER_HEARTBEAT, &title, &commands);
+        }
+    }
+}
+for_each_user!(user_heartbeat);
+
+#[test]
+fn tutorial_prints_its_first_events() {
+    let (title, commands) = &sections(TUTORIAL)[0];
+    compare_output(User::Current, TUTORIAL, title, commands);
+}
+
+/// Runs the commands of a section. Apart from startup messages, they must print the section's `text` blocks.
+fn compare_output(user: User, page: &str, title: &str, commands: &str) {
+    const STARTUP_MESSAGES: [&str; 3] = ["mounted on ", "logging to ", "2 nodes are up; "];
+
+    let Some(env) = TestEnv::for_user(user) else { return };
+    let port = uo2cb_test_support::port::reserve().to_string();
+    let mut shell = env.external("env");
+    shell.args(user.prefix()).arg("bash");
+    let output = run(&env, shell, &commands.replace("7777", &port), title);
+    let mut printed: Vec<_> = output.lines().collect();
+    printed.retain(|line| !STARTUP_MESSAGES.iter().any(|message| line.starts_with(message)));
+
+    let page = fs::read_to_string(repository(page)).unwrap();
+    let section = page.split("\n## ").find(|section| section.lines().next() == Some(title)).unwrap();
+    let blocks = section.split("```text\n").skip(1);
+    let shown: Vec<_> = blocks.flat_map(|block| block.split_once("```").unwrap().0.lines()).collect();
+
+    assert_eq!(printed.len(), shown.len(), "{title}: the page shows {shown:#?}, but got:\n{output}");
+    for (shown, printed) in shown.into_iter().zip(printed) {
+        assert!(line_matches(shown, printed), "{title}: the page shows {shown:?}, but got:\n{output}");
+    }
+}
+
+/// Compares two lines word by word. On the page, a timestamp stands for any timestamp, a number above 999 for any
+/// process ID, and `...` for the rest of the line.
+fn line_matches(shown: &str, printed: &str) -> bool {
+    let is_timestamp = |word: &str| word.starts_with("20") && word.ends_with('Z');
+    let mut words = printed.split_whitespace();
+
+    for expected in shown.split_whitespace() {
+        let Some(word) = words.next() else { return false };
+        if expected == "..." {
+            return true;
+        }
+
+        let matches = if is_timestamp(expected) {
+            is_timestamp(word)
+        } else if expected.parse::<u32>().is_ok_and(|number| number > 999) {
+            word.parse::<u32>().is_ok()
+        } else {
+            word == expected
+        };
+        if !matches {
+            return false;
+        }
+    }
+    words.next().is_none()
+}
 
 #[test]
 #[ignore = "host tier: needs pytest"]
