@@ -58,6 +58,18 @@ fn waits_for_nodes_to_go_up_and_down() {
 }
 
 #[test]
+fn a_second_node_is_not_taken_for_a_missing_region() {
+    let Some(env) = TestEnv::mounted("") else { return };
+    env.link("n2");
+    env.fails("wait down n2 n1", 1, "with commas: n2,n1");
+    env.fails("wait down n2, 1", 1, "with commas: n2,1");
+    env.fails("wait up n2 n1 --timeout 0", 1, "with commas: n2,n1");
+
+    std::fs::create_dir(env.path("config/cluster/c/heartbeat/n1")).unwrap();
+    env.ok("wait down n2 n1");
+}
+
+#[test]
 fn long_wait_shows_progress() {
     let Some(env) = TestEnv::mounted("") else { return };
     let mut terminal = Terminal::new(&env, &format!("'{}' wait up n2 R", program().display()));

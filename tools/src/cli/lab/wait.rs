@@ -330,5 +330,6 @@ fn validate_names(
         return Ok(());
     };
     let regions: Vec<_> = regions.into_iter().collect();
-    Err(CommandError::new(format!("unknown region {name}; the lab has: {}", regions.join(", "))))
+    let advice = if split_nodes(name).all(is_in_lab) { "; separate several nodes with commas" } else { "" };
+    Err(CommandError::new(format!("unknown region {name}; the lab has: {}{advice}", regions.join(", "))))
 }

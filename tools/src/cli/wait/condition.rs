@@ -24,7 +24,7 @@ Examples:
     /// Wait until a node is down in the given region, or in every region
     ///
     /// The node must be configured in the cluster. Every node counts as down in a region that does not exist;
-    /// the command then succeeds with a warning.
+    /// the command then succeeds with a warning. It fails if that name belongs to a node, as in `down n1 n2`.
     #[command(after_help = "\
 Examples:
   uo2cb wait down n2 R --timeout 90s
@@ -208,6 +208,24 @@ impl Condition {
         let Self::Down(NodeInRegion { node, region: Some(region) }) = self else { return None };
         let unknown = find_region(status, region).err()?;
         Some(format!("{unknown}, so {} counts as down", display_name(node)))
+    }
+
+    /// Whether the condition names a region that exists.
+    pub(super) fn has_region(&self, status: &Status) -> bool {
+        self.names().1.is_some_and(|name| find_region(status, name).is_ok())
+    }
+
+    /// Returns the correct form if the region argument names nodes, as in `down n1 n2`.
+    pub(super) fn node_list_advice(&self, status: &Status) -> Option<String> {
+        let (Some(first), Some(second)) = self.names() else { return None };
+        let nodes = &status.cluster.as_ref()?.nodes;
+        let is_node = |wanted: &str| nodes.iter().any(|node| matches_node(&node.name, node.num, wanted));
+        if !split_nodes(second).all(is_node) {
+            return None;
+        }
+
+        let (first, second) = (display_name(first.trim_end_matches(',')), display_name(second));
+        Some(format!("{second} is not a region; separate several nodes with commas: {first},{second}"))
     }
 
     /// Returns a description of the current state, as `Ok` if the condition is true and as `Err` otherwise.

@@ -165,6 +165,7 @@ impl Wait {
     ) -> Result<Satisfied, CommandError> {
         let (mut watcher, mut next_poll) = (self.connect(waiter, on_progress)?, Instant::now());
         let mut options = self.options.clone();
+        let mut has_seen_region = false;
         loop {
             let line = watcher.next(next_poll).map_err(|failure| stream_error(failure, &watcher.client))?;
             if let Some(why) = &line.ended {
@@ -194,7 +195,17 @@ impl Wait {
                     }
                 }
                 let deadline = options.deadline(waiter);
-                match self.condition.evaluate(&status) {
+
+                // A region may have the name of a node, and may be created or removed during the wait.
+                has_seen_region |= self.condition.has_region(&status);
+                let advice = if has_seen_region { None } else { self.condition.node_list_advice(&status) };
+                let result = match (self.condition.evaluate(&status), advice) {
+                    (Ok(_), Some(advice)) => return Err(CommandError::new(advice)),
+                    (Err(_), Some(advice)) => Err(advice),
+                    (result, None) => result,
+                };
+
+                match result {
                     Ok(text) => {
                         return Ok(Satisfied { text, event: None, warning: self.condition.warning(&status) });
                     }
