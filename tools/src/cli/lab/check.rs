@@ -157,6 +157,8 @@ fn rule_parser() -> impl TypedValueParser<Value = String> {
 /// A value of `--faults`.
 #[derive(Clone, Copy, ValueEnum)]
 enum FaultArg {
+    /// Every fault that this host can inject
+    Available,
     /// Crash a node and boot it again later
     Kill,
     /// Shut a node down cleanly and boot it again later
@@ -260,6 +262,7 @@ impl Check {
         self.common.protect_inputs(files.into_iter().chain(words))?;
         let mut usage_error = self.validate_faults().err();
 
+        let available_faults = self.faults.iter().any(|fault| matches!(fault, FaultArg::Available));
         let faults = self.faults.into_iter();
         let mut target = match self.pacemaker {
             Some(cib) => Target::Pacemaker(PacemakerConfig {
@@ -279,6 +282,7 @@ impl Check {
                 mount_helper: self.mount_helper,
                 seed: self.seed,
                 faults: faults.filter_map(FaultArg::fault_type).collect(),
+                available_faults,
                 only: self.only_faults,
                 replay: None,
                 fail_fast: self.fail_fast,
@@ -334,6 +338,7 @@ impl Check {
             return fault.scenario().is_none().then_some("cannot be used with --pacemaker");
         }
         match fault.fault_type() {
+            None if matches!(fault, FaultArg::Available) => None,
             None => Some("is a scenario of `uo2cb lab check-pacemaker`"),
             Some(FaultType::CutGroups) if self.nodes < 4 => Some("requires --nodes 4 or more"),
             Some(kind) if FaultType::all(self.vm).contains(&kind) => None,

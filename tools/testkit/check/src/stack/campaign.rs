@@ -247,7 +247,7 @@ impl Campaign<'_> {
             "the violation did not recur within the time limit; it depends on timing, or the host was overloaded"
         };
         let replay = replay_line(&self.check, run);
-        let rerun = rerun_line(run.seed, None, self.check.config.detection_time);
+        let rerun = rerun_line(&self.check, run.seed, None, self.check.config.detection_time);
         self.reporter.print(&format!("no reproducer for seed {}: {why}\n{replay}{rerun}", run.seed));
         None
     }
@@ -323,6 +323,9 @@ impl Campaign<'_> {
         // If a loopback lab fails as well, the problem is unrelated to network namespaces.
         probe_lab(&self.check.common.output, "loopback")?;
         self.check.loopback = true;
+        if self.check.may_skip_network_faults {
+            self.check.config.faults.retain(|kind| !kind.is_network_fault());
+        }
         if !self.check.config.faults.iter().any(|kind| kind.is_network_fault()) {
             return Ok(());
         }
@@ -332,12 +335,9 @@ impl Campaign<'_> {
                 error.message
             )));
         }
-        let supported = FaultType::all(false).into_iter().filter(|kind| !kind.is_network_fault());
-        let supported: Vec<_> = supported.map(FaultType::name).collect();
         let why = error.message;
-        let supported = supported.join(",");
         Err(CommandError::new(format!(
-            "cannot inject network faults: {why}; to skip them, use --faults {supported}"
+            "cannot inject network faults: {why}; to skip them, use --faults available"
         )))
     }
 

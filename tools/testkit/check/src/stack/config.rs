@@ -39,6 +39,8 @@ pub struct StackConfig {
     pub seed: Option<u64>,
     /// The fault types to inject, from those in [`FaultType::all`]. An empty list selects all of them.
     pub faults: Vec<FaultType>,
+    /// Whether to inject every fault type that this host supports, in addition to `faults`.
+    pub available_faults: bool,
     /// The numbers of the faults to inject, from the schedule of `seed`.
     pub only: Option<Vec<usize>>,
     /// The schedule of all runs, instead of generated ones. Set it with [`with_replay`](Self::with_replay).

@@ -33,6 +33,8 @@ pub(super) struct StackContext<'a> {
     pub(super) config: StackConfig,
     /// Whether the user has chosen the types of fault.
     pub(super) has_chosen_faults: bool,
+    /// Whether the check continues without network faults on a host that cannot inject them.
+    pub(super) may_skip_network_faults: bool,
     pub(super) progress: Progress,
     pub(super) cancel: &'a Cancel,
     /// The nodes share the host's network because network namespaces are unavailable.
@@ -42,12 +44,22 @@ pub(super) struct StackContext<'a> {
 impl<'a> StackContext<'a> {
     pub(super) fn new(common: &'a CommonConfig, mut config: StackConfig, cancel: &'a Cancel) -> Self {
         let has_chosen_faults = !config.faults.is_empty();
-        if !has_chosen_faults && config.replay.is_none() {
+        let may_skip_network_faults =
+            config.available_faults && !config.faults.iter().any(|kind| kind.is_network_fault());
+        if config.available_faults || !has_chosen_faults && config.replay.is_none() {
             config.faults = FaultType::all(config.vm);
         }
         config.timeout = common.timeout.or(config.timeout);
         config.reboot_delay = common.reboot_delay.or(config.reboot_delay);
-        Self { common, config, has_chosen_faults, progress: Progress::new(), cancel, loopback: false }
+        Self {
+            common,
+            config,
+            has_chosen_faults,
+            may_skip_network_faults,
+            progress: Progress::new(),
+            cancel,
+            loopback: false,
+        }
     }
 
     /// The value of `lab up --net`.
