@@ -47,6 +47,7 @@ mod timeline;
 mod top;
 mod tree_reference;
 mod unresponsive;
+mod usage_tips;
 mod user_files;
 mod vm;
 mod wait;

@@ -84,6 +84,7 @@ fn an_attribute_is_not_a_disk() {
 #[test]
 fn overlapping_regions_are_rejected() {
     const TAKEN: &str = "uo2cb: region S: the slots overlap another region on this node: R";
+    const REMEDY: &str = "use another file, or enlarge this one and use `uo2cb region start --start-block`";
     const ON: &str = " on disk\\n\u{fffd}";
     let Some(env) = TestEnv::mountable() else { return };
     let at = |name: &OsStr| env.path(name);
@@ -104,7 +105,7 @@ fn overlapping_regions_are_rejected() {
     let r_lost = "uo2cb: region R: the slots overlap another region on this node: S";
     let expected = [(TAKEN, ""), (TAKEN, ON), (r_lost, ""), (r_lost, " on again")];
     assert!(
-        expected.iter().any(|(cause, device)| message == format!("{cause}{device} (EBUSY)\n")),
+        expected.iter().any(|(cause, device)| message == format!("{cause}{device} (EBUSY); {REMEDY}\n")),
         "{message}"
     );
     ok(&mut mount(&[&region(b"R")]));
@@ -112,7 +113,7 @@ fn overlapping_regions_are_rejected() {
     File::options().write(true).open(at(odd)).unwrap().set_len(64 << 10).unwrap();
     for path in [odd, "again".as_ref()] {
         let (_, message) = expect_exit(env.command("region start S").arg(path), 1);
-        assert_eq!(message, format!("{TAKEN}{ON} (EBUSY)\n"));
+        assert_eq!(message, format!("{TAKEN}{ON} (EBUSY); {REMEDY}\n"));
         assert!(!env.at("cluster/c/heartbeat/S").exists());
     }
 }

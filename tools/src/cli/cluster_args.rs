@@ -417,11 +417,15 @@ fn start_all(
     Ok(())
 }
 
+pub(super) const OVERLAP_REMEDY: &str =
+    "use another file, or enlarge this one and use `uo2cb region start --start-block`";
+
 /// Formats an error. If another region uses the same slots, the message names that region.
 fn explain(node: &Node, error: Refusal) -> String {
     let Refusal::SlotsTaken(_) = error else { return error.to_string() };
     let last = node.state().refusals.pop();
-    last.and_then(|last| last.why).unwrap_or_else(|| error.to_string())
+    let why = last.and_then(|last| last.why).unwrap_or_else(|| error.to_string());
+    format!("{why}; {OVERLAP_REMEDY}")
 }
 
 /// Writes the disk's layout to the region's attributes and starts the region, without waiting until it is

@@ -30,6 +30,7 @@ mod systemctl;
 mod timeline;
 mod top;
 mod umount;
+mod usage_tips;
 mod vm;
 mod wait;
 mod watch;
@@ -49,7 +50,7 @@ use manual::embedded_docs;
 
 const MAX_HELP_WIDTH: usize = 100;
 
-/// Run o2cb, the OCFS2 cluster stack, as an ordinary process
+/// Run o2cb, OCFS2's node manager and heartbeat, as an ordinary process
 ///
 /// uo2cb serves the kernel's configfs tree (/sys/kernel/config/cluster) through FUSE. Use it to develop and test
 /// cluster tools and cluster stacks on one host, without kernel modules and without root.
@@ -242,7 +243,10 @@ fn parse(mut args: Vec<OsString>) -> Result<Cli, clap::Error> {
 
     let first = args.get(1).and_then(|first| first.to_str());
     let mut command = first.and_then(partial_command).unwrap_or_else(Cli::command);
-    let matches = command.try_get_matches_from_mut(args)?;
+    let matches = match command.try_get_matches_from_mut(&args) {
+        Err(error) if error.use_stderr() => return Err(usage_tips::add(error, &Cli::command(), &args)),
+        result => result?,
+    };
     for warning in missing_units::warnings(&command, &matches) {
         warn(&warning);
     }

@@ -210,6 +210,18 @@ pub(super) enum LogFormatArg {
     Json,
 }
 
+/// Adds the alternative to an error that means that FUSE is not available.
+fn suggest_run(error: uo2cb::Error) -> CommandError {
+    use uo2cb::Error::{FuseDenied, NoFuse, NoFusermount};
+
+    let cannot_mount = matches!(error, NoFuse | FuseDenied(_) | NoFusermount);
+    let mut error = CommandError::from(error);
+    if cannot_mount {
+        error.message += "; or use `uo2cb run`, which also works without FUSE";
+    }
+    error
+}
+
 impl Mount {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         if self.report.is_some() || self.foreground {
@@ -241,7 +253,7 @@ impl Mount {
             let identities = dirs.map(|dir| mountpoint::identity(dir)).collect::<Result<Vec<_>, _>>()?;
             // A host that cannot mount at all is no fault of the options, so the pytest plugin skips the test.
             mountpoint::may_mount(false)
-                .map_err(|error| CommandError { kind: ErrorKind::Unsupported, ..error.into() })?;
+                .map_err(|error| CommandError { kind: ErrorKind::Unsupported, ..suggest_run(error) })?;
             mountpoint::may_mount(self.allow_other)?;
             let owner = self.owner.find()?;
             let input = setup.as_ref().map_or_else(|| Ok(Stdio::null()), ClusterSetup::to_stdin);
@@ -405,7 +417,7 @@ impl Mount {
     ) -> Result<Node, CommandError> {
         let shutdown = builder.shutdown_handle();
         let waiter = Waiter::new(clock);
-        let node = builder.start()?;
+        let node = builder.start().map_err(suggest_run)?;
         let is_cancelled = || shutdown.is_requested() || self.report.is_some() && !daemonize::is_awaited();
         // With `--kernel`, the node may already have restored the cluster of an earlier daemon.
         let setup = setup.filter(|_| !self.kernel || node.state().cluster.is_none());

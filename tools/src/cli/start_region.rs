@@ -18,6 +18,7 @@ use uo2cb_process::{Progress, json_line, print_text, spawn};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escaped_names;
 
+use super::cluster_args::OVERLAP_REMEDY;
 use super::region::heartbeat_dir;
 use super::status_text;
 use crate::cli::common_args::{self, NodeSelector, SlotArgs};
@@ -244,6 +245,10 @@ impl NodeConnection {
         };
         match uo2cb::control::refusal_code(refusal).and_then(advice) {
             Some(advice) => CommandError::new(format!("{why}; {advice}")),
+            // This rejection has no code.
+            None if why.starts_with("the slots overlap") => {
+                CommandError::new(format!("{why}; {OVERLAP_REMEDY}"))
+            }
             None => CommandError::new(why),
         }
     }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, ValueHint};
 use uo2cb_process::print_text;
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::escape::escape_path;
 use uo2cb_timeline::Subject;
 
 /// Create an HTML timeline from the logs of one or more nodes
@@ -36,6 +37,11 @@ pub(crate) struct Timeline {
 
 impl Timeline {
     pub(crate) fn run(self) -> Result<(), CommandError> {
+        if let Some(lab) = self.logs.iter().find(|path| path.join("lab.log").exists()) {
+            let logs = escape_path(&lab.join("*.log"));
+            return Err(CommandError::at(lab, format!("Is a directory; pass the lab's logs: {logs}")));
+        }
+
         write(uo2cb_timeline::Timeline::new(self.logs, self.output, None, Subject::Nodes))
     }
 }

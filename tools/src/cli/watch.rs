@@ -96,6 +96,10 @@ impl Hold {
                 message += &format!("; regions: {regions}");
             }
         }
+        if end.error_code == Some(ErrorCode::NoLocalNode) {
+            message +=
+                "; write 1 to a node's `local` attribute, or use `uo2cb watch`, which needs no local node";
+        }
         Err(CommandError { message, ..error })
     }
 

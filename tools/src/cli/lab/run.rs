@@ -123,11 +123,25 @@ impl Run {
         result
     }
 
+    /// The stray arguments are further nodes, the command, or both.
+    fn misplaced_error(&self) -> CommandError {
+        let mut nodes = self.nodes.to_string();
+        let mut advice = "put `--` before the command";
+        let mut words = self.misplaced.iter().chain(&self.command).peekable();
+        while let Some(more) = words.peek().and_then(|word| parse_nodes(word.to_str()?).ok()) {
+            nodes += &format!(",{more}");
+            advice = "separate the nodes with commas";
+            words.next();
+        }
+        words.next_if(|word| *word == "--");
+
+        let command = if words.peek().is_some() { shell_quote(words) } else { "COMMAND".into() };
+        CommandError::usage(format!("{advice}: uo2cb lab run {} -- {command}", nodes.replace('n', "")))
+    }
+
     fn run_on_node(self, dir: &Path) -> Result<(), CommandError> {
         if !self.misplaced.is_empty() {
-            let nodes = self.nodes.to_string().replace('n', "");
-            let line = format!("uo2cb lab run {nodes} -- {}", shell_quote(&self.misplaced));
-            return Err(CommandError::usage(format!("put `--` before the command: {line}")));
+            return Err(self.misplaced_error());
         }
         if self.no_sandbox && self.command.is_empty() {
             let line = format!("uo2cb lab run {} --no-sandbox -- COMMAND", self.node);

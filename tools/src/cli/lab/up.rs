@@ -32,7 +32,7 @@ const VM_BOOT_TIMEOUT: Duration = Duration::from_secs(900);
 ///
 /// The nodes run in a user namespace if they cannot mount otherwise, as without fusermount3, or if an
 /// unprivileged user passes --net namespaces. Their trees are then accessible only through `uo2cb lab run`. For
-/// hosts without namespaces or /dev/fuse, see `uo2cb help without-privileges`.
+/// hosts without namespaces or /dev/fuse, see `uo2cb help platforms`.
 #[derive(Args)]
 #[command(after_help = "\
 Timeouts (shorter than o2cb's defaults):
@@ -76,7 +76,8 @@ pub(crate) struct Up {
     /// and the lab does not use them.
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     disk: Vec<PathBuf>,
-    /// Number of disks to create in the lab directory, each with its own region (R, R2, R3, ...)
+    /// Number of disks to create in the lab directory, each with its own region (R, R2, R3, ...). With --mode
+    /// user, the number of regions
     #[arg(long, value_name = "K", default_value_t = 1, conflicts_with = "disk",
           value_parser = clap::value_parser!(u8).range(1..=32))]
     disks: u8,

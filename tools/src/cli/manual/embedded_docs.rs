@@ -41,6 +41,7 @@ pub(super) const PARTS: [(&str, &[Page]); 7] = [
         pages! {
             "node":
             "running-a-node" "node" "NODE" "operations",
+            "user-heartbeat",
             "disk-heartbeat" "disks" "DISKS",
             "network-and-quorum" "network" "NETWORK",
             "fencing" "fence" "FENCE",
@@ -86,6 +87,7 @@ pub(super) const PARTS: [(&str, &[Page]); 7] = [
             "configfs-tree",
             "control-socket" "protocol" "PROTOCOL",
             "json-output" "control-socket-and-json",
+            "pytest",
             "call-faults",
             "resetting-a-node",
             "schedule-files",
@@ -121,6 +123,24 @@ pub(super) fn find(name: &str) -> Option<&'static Page> {
 
     let page = all().find(|page| page.name == name || page.aliases.contains(&name))?;
     (directory.is_empty() || directory == page.directory).then_some(page)
+}
+
+/// The names of the pages that best match `word`: first those with it in their name, then those that use it most.
+pub(in crate::cli) fn search(word: &str) -> Vec<&'static str> {
+    const MAX_RESULTS: usize = 3;
+
+    let word = word.to_lowercase();
+    let mut found = Vec::new();
+    for page in all() {
+        let is_in_name = page.name.contains(&word);
+        let count = page.markdown.to_lowercase().matches(&word).count();
+        if is_in_name || count > 0 {
+            found.push((is_in_name, count, page.name));
+        }
+    }
+
+    found.sort_unstable();
+    found.into_iter().rev().take(MAX_RESULTS).map(|(.., name)| name).collect()
 }
 
 /// Converts the target of a Markdown link into a URL or a uo2cb command, for readers who do not have the
@@ -216,7 +236,7 @@ mod tests {
     fn page_names_of_released_versions_still_work() {
         let names = "node stacks check cluster labs ci tools disks network fence kernels filesystems corosync pacemaker \
                      install protocol NODE STACKS CHECK CLUSTER LAB CI RUN DISKS NETWORK FENCE KERNELS FILESYSTEMS COROSYNC \
-                     PACEMAKER INSTALL PROTOCOL control-socket-and-json";
+                     PACEMAKER INSTALL PROTOCOL control-socket-and-json operations without-privileges fallback-differences";
         let missing: Vec<_> = names.split(' ').filter(|name| find(name).is_none()).collect();
         assert_eq!(missing, [""; 0]);
     }

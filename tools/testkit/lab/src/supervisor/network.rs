@@ -80,7 +80,7 @@ impl Network {
     /// Replaces the switch's impairments with `table`, which heals every network link that is not listed.
     pub(super) fn set_link_table(&self, table: LinkTable) -> Result<(), String> {
         let why = "cannot inject or heal faults on the host's loopback network; \
-                   start the lab with --net namespaces";
+                   start the lab with --net namespaces, or with --vm if this host uses the ptrace fallback";
         self.switch().ok_or(why)?.rewire(table);
         Ok(())
     }

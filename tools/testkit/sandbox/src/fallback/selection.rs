@@ -123,7 +123,7 @@ impl Selection {
     pub fn announce(&self) {
         let _ = writeln!(
             io::stderr(),
-            "uo2cb: {}; using the ptrace fallback, which does not isolate the host (uo2cb help without-privileges)",
+            "uo2cb: {}; using the ptrace fallback, which does not isolate the host (uo2cb help platforms)",
             self.cause
         );
     }
