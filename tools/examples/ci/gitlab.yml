@@ -19,8 +19,8 @@ stack:
     - ls "$wheels"/*.whl || { rm -rf .uo2cb-wheels && pip wheel --no-deps --wheel-dir "$wheels" ./uo2cb/tools; }
     - pip install "$wheels"/*.whl
   script:
-    # Replace the example with your own stack. On a privileged runner, omit --faults to get network faults too.
-    - uo2cb lab check --faults kill,pause,kill-stack,hang-stack,slow-call,stall-at-call,crash-at-call,kill-stack-at-call --junit stack.xml -- uo2cb/tools/examples/stack.py
+    # Replace the example with your own stack. Network faults are available only on a privileged runner.
+    - uo2cb lab check --faults available --junit stack.xml -- uo2cb/tools/examples/stack.py
     - python3 -m pytest uo2cb/tools/examples/ci/test_tool.py
   artifacts:
     when: always

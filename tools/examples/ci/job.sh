@@ -1,17 +1,18 @@
 #!/bin/sh
-# A CI job that tests a cluster stack without root. Replace the function `agent` with your stack. Save uo2cb.log as a
-# job artifact.
+# A CI job that tests a cluster stack without root or /dev/fuse. Replace the function `agent` with your stack. Save
+# uo2cb.log as a job artifact.
 set -eu
 
-# The mount and the control socket are in one temporary directory. Jobs that run in parallel on one host need different
-# values of JOB_NET, the first three bytes of the node addresses.
-job=$(mktemp -d)
-net=${JOB_NET:-127.0.1}
-export UO2CB_RUNTIME_DIR="$job/run" UO2CB_MOUNT="$job/o2cb"
-mkdir "$UO2CB_MOUNT"
-trap 'uo2cb umount "$UO2CB_MOUNT" || :; rm -r --one-file-system "$job"' EXIT
-uo2cb mount "$UO2CB_MOUNT" --die-with-parent --heartbeat-mode user --log uo2cb.log --log-format json \
-    --nodes "n1=$net.1,n2=$net.2" --local n1 --region R
+# Start a node, and run this script again on it. The node stops when the script exits.
+if [ "${1-}" != on-node ]; then
+    # Root in an unprivileged container must allow the ptrace fallback. It uses the host's network, so parallel jobs
+    # then need different values of JOB_NET, the first three bytes of the node addresses.
+    export UO2CB_FALLBACK="${UO2CB_FALLBACK:-allow}"
+    net=${JOB_NET:-127.0.1}
+    exec uo2cb run --heartbeat-mode user --log uo2cb.log --log-format json \
+        --nodes "n1=$net.1,n2=$net.2" --local n1 --region R -- sh "$0" on-node
+fi
+
 cluster=$UO2CB_MOUNT/cluster/c
 
 agent() {

@@ -1,5 +1,5 @@
 //! Tests a cluster stack against one mounted node from Rust. Copy this file to `tests/stack.rs` in your project, and
-//! add uo2cb to its dev-dependencies.
+//! add uo2cb to its dev-dependencies. Mounting needs /dev/fuse; in a container without it, start from lab.rs.
 
 use std::error::Error;
 use std::net::TcpListener;

@@ -12,16 +12,17 @@ import tempfile
 import unittest
 from typing import Any
 
+CLUSTER = "/sys/kernel/config/cluster/c"
+
 
 class Watch:
     """A control socket connection that receives the node's events."""
 
-    def __init__(self, folder: pathlib.Path) -> None:
-        (path,) = folder.glob("*.sock")
+    def __init__(self, path: pathlib.Path) -> None:
         self.socket = socket.socket(socket.AF_UNIX)
-        self.socket.settimeout(10)
+        self.socket.settimeout(60)
         # A socket path is limited to 107 bytes. The directory's path may be longer, so connect through /proc.
-        opened = os.open(folder, os.O_PATH)
+        opened = os.open(path.parent, os.O_PATH)
         self.socket.connect(f"/proc/self/fd/{opened}/{path.name}")
         os.close(opened)
         self.lines = self.socket.makefile(encoding="utf-8")
@@ -53,31 +54,30 @@ class Stack(unittest.TestCase):
     def setUp(self) -> None:
         temporary = tempfile.TemporaryDirectory()
         self.addCleanup(temporary.cleanup)
-        folder = pathlib.Path(temporary.name)
-        os.environ["UO2CB_RUNTIME_DIR"] = str(folder / "run")
-        mount = folder / "o2cb"
-        mount.mkdir()
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            port = free.getsockname()[1]
-        nodes = f"n1=127.0.0.1:{port},n2=127.0.0.2:{port}"
-        options = ["--heartbeat-mode", "user", "--nodes", nodes, "--local", "n1", "--region", "R"]
-        subprocess.run(["uo2cb", "mount", mount, "--die-with-parent", *options], check=True)
-        self.addCleanup(subprocess.check_call, ["uo2cb", "umount", str(mount)])
-        self.cluster = mount / "cluster" / "c"
-        self.watch = Watch(folder / "run")
+        # Root in an unprivileged container must allow the ptrace fallback.
+        os.environ.setdefault("UO2CB_FALLBACK", "allow")
+
+        folder = pathlib.Path(temporary.name) / "lab"
+        lab = ["uo2cb", "lab", "--dir", str(folder)]
+        subprocess.run([*lab, "up", "--nodes", "2", "--mode", "user", "--die-with-parent"], check=True)
+        self.addCleanup(subprocess.check_call, [*lab, "down"])
+        self.on_n1 = [*lab, "run", "n1", "--"]
+
+        n1 = json.loads(subprocess.check_output([*lab, "status", "--json"]))["nodes"][0]
+        self.watch = Watch(folder / "run" / f"{n1['pid']}.sock")
         self.addCleanup(self.watch.close)
 
     def test_a_node_comes_and_goes(self) -> None:
-        link = self.cluster / "heartbeat" / "R" / "n2"
+        link = f"{CLUSTER}/heartbeat/R/n2"
         self.assertEqual(self.watch.up, [])
         # Here `ln` and `rm` act as the stack under test, which must be a separate process.
-        with subprocess.Popen(["ln", "-s", self.cluster / "node" / "n2", link]) as stack:
+        with subprocess.Popen([*self.on_n1, "ln", "-s", f"{CLUSTER}/node/n2", link]) as stack:
             self.assertEqual(self.watch.event(), ("up", "n2", "R"))
         self.assertEqual(stack.returncode, 0)
         self.watch.send(request="status")
         (region,) = self.watch.next("status")["regions"]
         self.assertEqual([node["name"] for node in region["up"]], ["n2"])
-        with subprocess.Popen(["rm", link]):
+        with subprocess.Popen([*self.on_n1, "rm", link]):
             self.assertEqual(self.watch.event(), ("down", "n2", "R"))
 
 

@@ -15,7 +15,7 @@ jobs:
         uses: ./uo2cb/.github/actions/install
       - name: Run the stack check
         # Replace the example with your own stack.
-        run: uo2cb lab check --junit stack.xml -- uo2cb/tools/examples/stack.py
+        run: uo2cb lab check --faults available --junit stack.xml -- uo2cb/tools/examples/stack.py
       - name: Test with a shell job
         run: uo2cb/tools/examples/ci/job.sh
       - name: Test through the control socket

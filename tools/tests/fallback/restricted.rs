@@ -103,6 +103,43 @@ fn the_pytest_examples_pass(job: &Job) {
 }
 for_each_restriction!(the_pytest_examples_pass);
 
+/// The examples allow the fallback by themselves.
+fn the_script_examples_pass(job: &Job) {
+    chown(copy_examples(&job.env), Some(NOBODY), Some(NOBODY)).unwrap();
+    let port = reserve();
+    let [high, low] = port.to_be_bytes();
+    let page = include_str!("../../docs/start/ci.md").replace("7777", &port.to_string());
+    let block: Vec<_> = page.lines().filter_map(|line| line.strip_prefix("    ")).collect();
+
+    for (script, expected) in [
+        (format!("JOB_NET=127.{high}.{low} ci/job.sh"), "passed\n"),
+        (format!("{PYTHON} ci/test_stack.py 2>&1"), "\nOK\n"),
+        (block.join("\n"), r#""name":"n2""#),
+    ] {
+        assert_contains_all(&ok(job.shell(&script).env_remove("UO2CB_FALLBACK")), &[expected]);
+    }
+}
+for_each_restriction!(the_script_examples_pass);
+
+#[test]
+#[ignore = "host tier: needs root, ocfs2-tools and python3"]
+fn the_gitlab_job_catches_a_stack_that_ignores_a_failed_fence() {
+    let Some(job) = Job::new(Restriction::ContainerRoot) else { return };
+    let stack = patched_example("").replace(".returncode == 0", ".returncode is not None");
+    create_executable::script(&job.env.path("buggy.py"), &stack);
+
+    let (_, rest) = include_str!("../../examples/ci/gitlab.yml").split_once("- uo2cb lab check ").unwrap();
+    let (options, _) = rest.split_once(" -- ").unwrap();
+    // Of the job's 20 runs, keep only one failure of the fence device.
+    let check =
+        format!("uo2cb lab check {options} --seed 6 --only-faults 62,63 --detection-time 4s --timeout 120s");
+    let (report, _) = expect_exit(&mut job.shell(&format!("{check} -- ./buggy.py")), 1);
+    assert_contains_all(&report, &["[live-eviction]", "\nnot tested: network faults"]);
+
+    let required = format!("{check} --faults partition -- ./buggy.py");
+    expect_error(&mut job.shell(&required), 3, "cannot inject network faults");
+}
+
 fn the_check_tells_a_stack_that_never_fences(job: &Job) {
     create_executable::script(&job.env.path("stack.py"), &patched_example(""));
     create_executable::script(&job.env.path("buggy.py"), &patched_example(NO_FENCING));
@@ -132,6 +169,16 @@ fn each_refusal_names_the_missing_facility(job: &Job) {
     assert_contains_all(&refusal, &["--vm"]);
     expect_error(&mut job.shell("UO2CB_FALLBACK=never uo2cb run -- true"), 125, "cannot create namespaces");
     assert!(!job.env.path("lab").exists());
+
+    if job.restriction != Restriction::NoUserNamespaces {
+        for option in ["", "--foreground"] {
+            expect_error(
+                &mut job.shell(&format!("mkdir -p o2cb; uo2cb mount o2cb {option}")),
+                1,
+                "use `uo2cb run`",
+            );
+        }
+    }
 
     if job.restriction == Restriction::ContainerRoot {
         for (command, status) in [("uo2cb run -- true", 125), ("uo2cb lab up", 1)] {
