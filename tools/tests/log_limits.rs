@@ -82,3 +82,46 @@ fn a_trace_has_every_rejected_call() {
         assert_eq!(log.lines().filter(|line| line.contains(call)).count(), CALLS, "{call}");
     }
 }
+
+#[test]
+fn text_log_limits_the_events_of_each_node() {
+    let Some(env) = TestEnv::mountable() else { return };
+    env.ok("mount config --heartbeat-mode user --log log");
+    env.create_cluster();
+    for _ in 0..CALLS {
+        env.link("n2");
+        env.unlink("n2");
+    }
+    env.link("n1");
+    env.ok("umount config");
+
+    let log = env.read("log");
+    let lines: Vec<_> = log.lines().filter(|line| line.contains("o2hb: node n2 (2) ")).collect();
+    let mut total = 0;
+    for line in &lines {
+        let summary = line.split_once("suppressed ").and_then(|(_, rest)| rest.split(' ').next());
+        total += summary.map_or(1, |count| count.parse::<usize>().unwrap());
+    }
+    assert!(lines.len() < CALLS / 3 && total == 2 * CALLS, "{total} in {log}");
+    assert_eq!(log.matches("INFO  o2hb: node n1 (1) up in region R").count(), 1, "{log}");
+    assert!(!log.contains("DEBUG"), "{log}");
+}
+
+#[test]
+fn text_log_has_an_event_once_unless_the_mask_denies_it() {
+    let Some(env) = TestEnv::mountable() else { return };
+    fs::create_dir_all(env.path("sys")).unwrap();
+    env.ok("mount config --sysfs sys --heartbeat-mode user --log log");
+    env.create_cluster();
+    for mask in ["allow", "deny", "off"] {
+        fs::write(env.path("sys/fs/o2cb/logmask/HEARTBEAT"), mask).unwrap();
+        env.link("n2");
+        env.unlink("n2");
+    }
+    env.ok("umount config");
+
+    let log = env.read("log");
+    let events = log.lines().filter(|line| line.contains("o2hb: node n2 (2) down"));
+    let levels: Vec<_> = events.filter_map(|line| line.split(' ').nth(1)).collect();
+    assert_eq!(levels, ["DEBUG", "INFO"], "{log}");
+}

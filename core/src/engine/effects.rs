@@ -218,6 +218,12 @@ impl Engine {
         }
     }
 
+    /// Whether `logmask` allows the record's subject, so that it is logged even without `log_watched`.
+    #[doc(hidden)]
+    pub fn logmask_allows(&self, note: &Note) -> bool {
+        self.machines.logmask.allows(note.subject())
+    }
+
     /// Whether to log a record with this subject. `watched` is true if the record is also sent to watchers.
     fn should_log(&self, subject: Subject, watched: bool) -> bool {
         let mask = &self.machines.logmask;

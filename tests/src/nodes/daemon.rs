@@ -198,7 +198,11 @@ impl Node for DaemonNode {
 
     fn lines(&self) -> Vec<Line> {
         let text = |line: Line| Line { at: line.at, text: log_lines::daemon_message(&line.text).to_owned() };
-        log_lines::expand_repeats(self.timed(&self.log).into_iter().map(text).collect())
+        // These lines must meet the same expectations as a kernel's, which has up and down events only if the log
+        // mask allows them. The daemon then logs them at the level DEBUG.
+        let mut lines = self.timed(&self.log);
+        lines.retain(|line| !line.text.contains(" INFO  o2hb: node n"));
+        log_lines::expand_repeats(lines.into_iter().map(text).collect())
     }
 
     fn try_wait(&mut self) -> Result<Option<NodeExit>, Error> {

@@ -26,6 +26,7 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 use parking_lot::Mutex;
 use rustix::stdio::{stderr, stdout};
 use rustix::thread::gettid;
+use uo2cb_core::heartbeat::{Cause, Event};
 use uo2cb_core::{Level, LocalNode, Note, escape_bytes};
 use uo2cb_protocol as protocol;
 use uo2cb_protocol::{Details, LogLine, make};
@@ -35,7 +36,7 @@ use uo2cb_sys::fast_clock::{FastClock, unix_now};
 pub(crate) use self::embedder_sink::LogCallback;
 pub(crate) use self::fields::{cause, edge, fields};
 use self::fields::{daemon_event_details, details};
-use self::rate_limit::Limit;
+use self::rate_limit::{Limit, summary};
 use self::recent_errors::{RecentErrors, with_caller};
 pub use self::writer::LogFormat;
 use self::writer::{Job, Line, Output, WriterState, format_line, write_lines};
@@ -184,6 +185,20 @@ impl Log {
             self.record(note, own, Limit::Exempt, |_| String::new());
         } else {
             self.engine_record(note, own);
+        }
+    }
+
+    /// Takes a record that is sent to watchers, and that `logmask` neither allows nor denies. A log that only has
+    /// text output gets the up and down events. Any other log gets all of these records.
+    pub(crate) fn watched_record(&self, note: Note, own: LocalNode<'_>) {
+        let Some(queues) = &self.queues else { return };
+        match &queues.all[..] {
+            [queue] if queue.format == LogFormat::Text => {
+                if let Note::Event(event) = note {
+                    queue.node_event(event);
+                }
+            }
+            _ => self.engine_record(&note, own),
         }
     }
 
@@ -353,6 +368,41 @@ impl Queue {
         Ok(queue)
     }
 
+    /// Queues an up or down event for a text log.
+    fn node_event(&self, event: Event) {
+        let admitted = match event.cause {
+            Cause::Linked(_) | Cause::Unlinked(_) => self.admit_link_event(event),
+            Cause::Beats | Cause::Silent | Cause::Restarted | Cause::Stopped => Some(event),
+        };
+        if let Some(event) = admitted {
+            self.line(Level::Info, Limit::Exempt, "", Note::Event(event).to_string(), Details::default);
+        }
+    }
+
+    /// Returns `None` if the rate limit suppresses the event.
+    fn admit_link_event(&self, event: Event) -> Option<Event> {
+        let now = self.state.now();
+        let mut limiter = self.state.link_events.lock();
+        let old_timeout = limiter.next_timeout();
+        let expired = limiter.take_expired(now);
+        let admitted = limiter.admit(now, event.node.num, event);
+        let has_new_timeout = limiter.next_timeout() != old_timeout;
+        drop(limiter);
+
+        self.summarize_link_events(expired);
+        if has_new_timeout {
+            // The writer sets its timer after every job, so a full queue needs no further job.
+            let _ = self.jobs.try_send(Job::Summarize);
+        }
+        admitted
+    }
+
+    fn summarize_link_events(&self, suppressed: Vec<(u64, Event)>) {
+        for (count, last) in suppressed {
+            self.line(Level::Info, Limit::Exempt, "", summary(count, &Note::Event(last)), Details::default);
+        }
+    }
+
     /// Queues a line without blocking. If the queue is full, the line is dropped and counted.
     ///
     /// Lines with the same `tag` count as repetitions. If `tag` is empty, the message is compared instead.
@@ -364,6 +414,12 @@ impl Queue {
         message: String,
         details: impl FnOnce() -> Details,
     ) {
+        if limit == Limit::Last {
+            // A self-fence must not wait for the lock. If the lock is busy, the next flush writes the summaries.
+            let suppressed = self.state.link_events.try_lock().map(|mut limiter| limiter.take_all());
+            self.summarize_link_events(suppressed.unwrap_or_default());
+        }
+
         // If the fast clock has jumped between two identical lines, both are written, so that each keeps its
         // timestamp.
         let skipped = self.state.clock.as_ref().map(FastClock::skipped);

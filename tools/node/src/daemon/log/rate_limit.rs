@@ -1,7 +1,9 @@
 //! Decides which log lines are rate-limited, so that no caller can fill the disk or bury other lines.
 //!
 //! The limit is applied in the writer thread. The node's status therefore still sees every failed call.
+//! Only the symlink events of a text log are limited earlier; see `WriterState::link_events`.
 
+use std::fmt::Display;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::mem::discriminant;
 use std::panic::Location;
@@ -9,6 +11,7 @@ use std::panic::Location;
 use uo2cb_core::Note;
 use uo2cb_core::heartbeat::disk::DiskNote;
 use uo2cb_core::net::NetNote;
+use uo2cb_core::ratelimit::WINDOW;
 
 /// How the rate limit treats a line.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,4 +56,9 @@ impl Limit {
             _ => Self::by(discriminant(record)),
         }
     }
+}
+
+/// The message that stands for `count` suppressed messages.
+pub(super) fn summary(count: u64, last: &impl Display) -> String {
+    format!("suppressed {count} similar messages in {} s; the last was: {last}", WINDOW.as_secs())
 }

@@ -15,14 +15,15 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 use parking_lot::Mutex;
 use serde_json::json;
-use uo2cb_core::ratelimit::{Limiter, WINDOW};
-use uo2cb_core::{Level, escape_control_chars, escape_control_chars_json};
+use uo2cb_core::heartbeat::Event;
+use uo2cb_core::ratelimit::Limiter;
+use uo2cb_core::{Level, NodeNum, Note, escape_control_chars, escape_control_chars_json};
 use uo2cb_protocol::{LogLine, make, utc};
 use uo2cb_sys::escape::{escape_path, strip_errno};
 use uo2cb_sys::fast_clock::{FastClock, unix_now};
 
 use super::file;
-use super::rate_limit::Limit;
+use super::rate_limit::{Limit, summary};
 use crate::daemon::failpoint;
 
 /// The format of log lines.
@@ -51,7 +52,7 @@ pub(super) enum Job {
     Line(Box<Line>),
     /// The previous line was repeated this many times.
     Count(Level, u64),
-    /// The summary of some suppressed lines is due.
+    /// The summary of some suppressed lines is due, or its due time has changed.
     Summarize,
     Flush(Sender<()>),
     Reopen(PathBuf),
@@ -86,6 +87,9 @@ pub(super) struct WriterState {
     /// The writer's thread ID, which a self-fence uses to raise the writer's priority. It is 0 until the
     /// thread has started. It stays 0 if the thread runs a logger of the embedding program.
     pub(super) tid: AtomicI32,
+    /// Limits each node's symlink events in a text log. The thread that logs applies this limit, because formatting
+    /// a line and waking the writer would slow down every symlink(2) and unlink(2). The lock is never held during I/O.
+    pub(super) link_events: Mutex<Limiter<NodeNum, Event>>,
 }
 
 impl WriterState {
@@ -159,8 +163,12 @@ pub(super) fn write_lines(jobs: &Receiver<Job>, out: Output, format: LogFormat, 
                 writer.write_line(*line);
             }
             Job::Count(level, repeats) => writer.write_repeats(level, repeats),
-            Job::Summarize => writer.summarize_expired(state.now()),
+            Job::Summarize => {
+                writer.summarize_expired(state.now());
+                writer.summarize_link_events(|limiter| limiter.take_expired(state.now()));
+            }
             Job::Flush(done) => {
+                writer.summarize_link_events(Limiter::take_all);
                 writer.summarize_all();
                 writer.report_dropped();
                 if let Some(text) = newest.take() {
@@ -176,8 +184,12 @@ pub(super) fn write_lines(jobs: &Receiver<Job>, out: Output, format: LogFormat, 
         if let Some(path) = deferred_reopen {
             writer.reopen(&path);
         }
-        jobs.summary_due = writer.limiter.next_timeout().map(|due| Instant::now() + due.since(state.now()));
+
+        let timeouts = [writer.limiter.next_timeout(), state.link_events.lock().next_timeout()];
+        let earliest = timeouts.into_iter().flatten().min();
+        jobs.summary_due = earliest.map(|due| Instant::now() + due.since(state.now()));
     }
+    writer.summarize_link_events(Limiter::take_all);
     writer.summarize_all();
 }
 
@@ -233,21 +245,31 @@ impl Writer<'_> {
         self.write_summaries(suppressed);
     }
 
+    fn summarize_link_events(
+        &mut self,
+        take: impl FnOnce(&mut Limiter<NodeNum, Event>) -> Vec<(u64, Event)>,
+    ) {
+        let suppressed = take(&mut self.state.link_events.lock());
+        for (count, last) in suppressed {
+            self.state.unwritten.fetch_add(count, Ordering::Relaxed);
+            self.write_summary(count, Level::Info, make!(LogLine { message: Note::Event(last).to_string() }));
+        }
+    }
+
     fn write_summaries(&mut self, suppressed: Vec<(u64, Line)>) {
         self.suppressing = None;
-        for (count, Line { level, mut fields, .. }) in suppressed {
-            if self.state.skip_backlog.load(Ordering::Relaxed) {
-                self.count_dropped(count);
-                continue;
-            }
-
-            let within = WINDOW.as_secs();
-            fields.message = format!(
-                "suppressed {count} similar messages in {within} s; the last was: {}",
-                fields.message
-            );
-            self.write(&format_line(self.format, self.state.clock.as_ref(), level, &mut fields), count);
+        for (count, last) in suppressed {
+            self.write_summary(count, last.level, last.fields);
         }
+    }
+
+    fn write_summary(&mut self, count: u64, level: Level, mut last: LogLine) {
+        if self.state.skip_backlog.load(Ordering::Relaxed) {
+            return self.count_dropped(count);
+        }
+
+        last.message = summary(count, &last.message);
+        self.write(&format_line(self.format, self.state.clock.as_ref(), level, &mut last), count);
     }
 
     fn count_dropped(&self, messages: u64) {
@@ -405,6 +427,8 @@ impl Iterator for Deduplicator<'_> {
             if let Job::Line(line) = &job {
                 self.last = Some((line.key, line.level));
                 self.last_arrival = Instant::now();
+            } else if matches!(job, Job::Summarize) {
+                self.last = None;
             }
             if count.is_some() {
                 self.held = Some(job);

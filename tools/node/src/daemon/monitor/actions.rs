@@ -3,7 +3,7 @@
 use uo2cb_core::heartbeat::NodeName;
 use uo2cb_core::heartbeat::disk::DiskResult;
 use uo2cb_core::tree::{Answer, Change};
-use uo2cb_core::{Action, Input, Refusal, Reply, RequestId, View};
+use uo2cb_core::{Action, Input, Note, Refusal, Reply, RequestId, View};
 
 use super::super::net;
 use super::{CloseReason, CurrentCall, InitialState, LockedState, Monitor, PendingRequest, UpIn};
@@ -126,6 +126,10 @@ impl LockedState {
             // Ignore `method`. A self-fence can also start outside the engine, so the fence action always
             // reads the method from `NodeIdentity`.
             Action::Fence { method: _, reason } => monitor.fence(&reason),
+            // A fence is logged regardless of `logmask`.
+            Action::Note(note) if !matches!(note, Note::Fence(_)) && !self.engine.logmask_allows(&note) => {
+                monitor.log.watched_record(note, self.engine.local_node());
+            }
             Action::Note(note) if monitor.traces => {
                 monitor.log.traced_engine_record(&note, self.engine.local_node())
             }

@@ -371,7 +371,7 @@ impl Builder {
             fatal_signals::install_handlers(threads::spawn_urgent).map_err(Error::System)?;
         }
 
-        let log_watched = self.format == LogFormat::Json || !self.log_callbacks.is_empty();
+        let log_watched = !matches!(self.log, LogTarget::Discard) || !self.log_callbacks.is_empty();
         let log = Log::open(self.log, self.format, self.log_callbacks, self.monitor.clock.clone())
             .map_err(Error::System)?;
         self.stop.set_log(&log);
