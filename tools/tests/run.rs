@@ -3,6 +3,7 @@
 mod ansible;
 mod die_with_parent;
 mod dlm;
+mod exit_messages;
 mod heartbeat_task;
 mod isolation;
 mod kernel_modules;

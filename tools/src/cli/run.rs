@@ -23,7 +23,7 @@ use crate::cli::common_args::ShareOption;
 /// Starts a private node and runs COMMAND, or a shell, in new namespaces. The node's trees are mounted at
 /// their usual paths under /sys, so unmodified tools such as ocfs2-tools work, even without root. When the
 /// command exits, the node and all other processes in the sandbox are stopped. See `uo2cb help
-/// unmodified-tools`, and `uo2cb help without-privileges` for hosts without namespaces or /dev/fuse.
+/// unmodified-tools`, and `uo2cb help platforms` for hosts without namespaces or /dev/fuse.
 #[derive(Args)]
 #[command(after_help = "\
 Exit status:
@@ -213,7 +213,7 @@ impl Run {
     /// Starts the sandbox for one run of `fail-each`, with the copies in `dir` in place of the user's files.
     pub(super) fn run_trial(mut self, dir: &RunDir) -> Result<(), CommandError> {
         for (index, device) in self.device.iter_mut().enumerate() {
-            device.path = dir.disk(index);
+            device.use_copy(dir.disk(index));
         }
         let mut loop_devices = Vec::new();
         let regions = self.setup.regions.iter_mut().filter_map(|region| region.device.as_mut());

@@ -1,14 +1,16 @@
-//! Starts the sandbox's daemon, and reports its exit.
+//! Starts the sandbox's daemon, and reports its exit and the last call that it rejected.
 
 use std::ffi::OsString;
+use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 use std::process::Command;
 
 use rustix::process::{Pid, WaitStatus};
-use uo2cb_node::control::Fenced;
+use uo2cb_node::control::{Client, Fenced, sockets_in};
 use uo2cb_node::{CRASH_STATUS, mountpoint};
 use uo2cb_process::{daemonize, parent_death};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::procfs::state_and_parent;
 
 use super::configfs_passthrough;
 use super::paths::{CONFIG, DEBUGFS, RUNTIME_DIR_ENV, SYSFS};
@@ -38,6 +40,29 @@ pub(super) fn start(program: &Path, options: &[OsString], log: &Path) -> Result<
     configfs_passthrough::bind_subsystems(&others, Path::new(CONFIG))
         .map_err(|error| sandbox_error("cannot mount the host's other configfs subsystems", error))?;
     Ok(Pid::from_child(&child))
+}
+
+/// If the command has failed, prints the last rejected call, because `uo2cb status` cannot show it once the daemon
+/// is gone. Prints only to a terminal, so that captured output is the command's own.
+pub(super) fn explain_failure(daemon: Pid, command_status: WaitStatus, runtime: &Path) {
+    if command_status.exit_status() == Some(0) || !io::stderr().is_terminal() {
+        return;
+    }
+
+    // A paused daemon would not answer.
+    let pid = daemon.as_raw_nonzero().get().unsigned_abs();
+    if state_and_parent(format!("/proc/{pid}")).is_some_and(|(state, _)| state == 'T') {
+        return;
+    }
+
+    // The command may have started other nodes.
+    let mut clients = sockets_in(runtime).into_iter().filter_map(|socket| Client::connect(&socket).ok());
+    let Some(mut client) = clients.find(|client| client.pid() == Some(pid)) else { return };
+
+    let Ok(status) = client.state() else { return };
+    if let Some(rejected) = status.refusals.last() {
+        let _ = writeln!(io::stderr(), "uo2cb: last rejected call: {}", rejected.line);
+    }
 }
 
 /// `runtime` is the directory in which the daemon records a fence.

@@ -101,6 +101,7 @@ pub(super) fn supervise(
     parent.send(&Message::Ended(reason));
 
     if let Some(daemon) = daemon {
+        daemon_process::explain_failure(daemon, status, Path::new(paths::RUNTIME_DIR));
         if let Some(status) = stop(daemon) {
             if status.exit_status() == Some(CRASH_STATUS) {
                 // The daemon has self-fenced and its trees are gone, which probably made the command fail.

@@ -65,12 +65,14 @@ impl Sandbox {
         // If the tracer is killed, this process must reap its children.
         set_child_subreaper(Some(getpid())).map_err(|errno| failed(errno.into()))?;
 
+        let sizes = disk_images::ImageSizes::of(&self);
         let end =
             Parent::new(daemon)?.supervise(|link| supervise(self, fallback, lab_node, link, command))?;
         if end.was_killed {
             reap_children();
             PrivateDir::remove_abandoned();
         }
+        sizes.warn_of_changes();
         end.reason.reproduce()
     }
 }
@@ -216,7 +218,7 @@ fn run_command(
         TreeSource::Start { options, .. } => Some(node.start_daemon(sandbox, options, root)?),
         TreeSource::Mounted { .. } | TreeSource::Joined => None,
     };
-    let mut session = Session { parent, daemon, is_shared, syslog: None };
+    let mut session = Session { parent, daemon, runtime: &node.runtime, is_shared, syslog: None };
     let saved = match daemon {
         Some(_) => InitialState::save_fallback(root, &config, &node.runtime).map_err(failed),
         None => Ok(()),
@@ -285,6 +287,8 @@ fn exec(mut command: Command) -> u8 {
 struct Session<'a> {
     parent: &'a ParentLink,
     daemon: Option<Pid>,
+    /// The directory of the node's control socket.
+    runtime: &'a Path,
     is_shared: bool,
     syslog: Option<syslog::Forwarder>,
 }
@@ -309,6 +313,9 @@ impl Session<'_> {
             }
 
             self.parent.send(&Message::Ended(ExitReason::of(status)));
+            if let Some(daemon) = self.daemon {
+                daemon_process::explain_failure(daemon, status, self.runtime);
+            }
             if !self.is_shared || !has_children() {
                 break;
             }

@@ -1,0 +1,58 @@
+//! What `uo2cb run` prints after its command has exited, in a sandbox and in the fallback.
+
+use uo2cb_sys::escape::shell_quote;
+
+use super::{can_run, create_disk};
+use crate::common::terminal::Terminal;
+use crate::common::{TestEnv, User, has_file, program, text};
+
+const FALLBACK_MODES: [&str; 2] = ["never", "force"];
+
+#[test]
+fn only_a_failure_on_a_terminal_shows_the_last_rejected_call() {
+    if !can_run(User::Current) || !has_file("/usr/bin/script", "run on a terminal") {
+        return;
+    }
+    let env = TestEnv::new();
+    env.write(
+        "job",
+        "cd /sys/kernel/config/cluster; mkdir c second c/node/n; echo 1 > c/node/n/num; exit $1",
+    );
+
+    for mode in FALLBACK_MODES {
+        let run = format!("UO2CB_FALLBACK={mode} {} run --", shell_quote([program()]));
+        let script =
+            format!("{run} sh job 0; {run} false; {run} sh job 3 2>&1 | cat; {run} sh job 3; echo status $?");
+        let mut terminal = Terminal::new(&env, &script);
+        terminal.wait("status 3");
+
+        let output = terminal.output();
+        assert_eq!(output.matches("last rejected call").count(), 1, "{mode}: {output}");
+        let line = output.lines().nth_back(1).unwrap();
+        assert!(
+            line.starts_with("uo2cb: last rejected call: store cluster/c/node/n/num"),
+            "{mode}: {output}"
+        );
+    }
+}
+
+#[test]
+fn a_resized_image_gets_a_warning() {
+    if !can_run(User::Current) {
+        return;
+    }
+    let env = TestEnv::new();
+
+    for mode in FALLBACK_MODES {
+        for size in [4096, 8192, 16384] {
+            create_disk(&env, User::Current, 8192);
+            let mut run = env.command(&format!("run --device disk=sdx -- truncate -s {size} disk"));
+            let output = run.env("UO2CB_FALLBACK", mode).output().unwrap();
+            assert!(output.status.success(), "{mode}: {output:?}");
+
+            let warning = format!("the size of disk changed from 8192 to {size} bytes");
+            let count = text(&output.stderr).matches(&warning).count();
+            assert_eq!(count, usize::from(size != 8192), "{mode}: {output:?}");
+        }
+    }
+}
