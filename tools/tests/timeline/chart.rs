@@ -317,3 +317,50 @@ fn labels_do_not_overlap_in_a_browser() {
     let count = |start: &str| report.texts.iter().filter(|text| text.starts_with(start)).count();
     assert_eq!((count("lose 20% "), count("live node evicted [live-eviction] at ")), (20, 3));
 }
+
+/// Renders the chart of a lab that is not a check. n2 is killed at 2 s, boots at 5 s, and is steady at 9 s. The last
+/// event is that n2 sees n1 go down.
+fn chart_of_a_restart() -> String {
+    let dir = logs(&[fault("n2 killed", 2_000), healed("n2 killed", 9_000)]);
+    let boot = |at| json!({"level": "INFO", "about": "daemon", "what": "started", "time": time(at)});
+    let event = |edge, cause, at| {
+        json!({"level": "INFO", "about": "node", "node": "n2", "node_num": 2, "peer": "n1", "peer_num": 1,
+            "edge": edge, "cause": cause, "time": time(at)})
+    };
+    let log = [boot(0), boot(5_000), event("up", "beats", 7_000), event("down", "silent", 20_000)];
+    fs::write(dir.path().join("n2.log"), log.map(|entry| entry.to_string()).join("\n")).unwrap();
+
+    ok(&mut timeline(dir.path(), &[&LAB[..], &["-o", "chart.svg"]].concat()));
+    fs::read_to_string(dir.path().join("chart.svg")).unwrap()
+}
+
+#[test]
+fn a_crash_ends_at_the_boot() {
+    let bars = elements(&chart_of_a_restart(), "fault");
+    assert_contains_all(&bars[0].text, &[&format!("{} to {}", time(2_000), time(5_000))]);
+}
+
+#[test]
+fn a_down_event_at_the_very_end_is_labeled() {
+    assert_contains_all(&chart_of_a_restart(), &[">heartbeat missed<"]);
+}
+
+/// librsvg has no CSS variables.
+#[test]
+fn colors_are_literal() {
+    let chart = chart_of_a_restart();
+    assert!(!chart.contains("var("), "{chart}");
+    assert_contains_all(&chart, &[".paper { fill: #fff; }", ".paper { fill: #0d1117; }"]);
+}
+
+#[test]
+fn html_under_the_name_of_an_image_gets_a_warning() {
+    let dir = logs(&[]);
+    for (name, warns) in
+        [("t.png", true), ("t.JPG", true), ("t.SVG", true), ("t.svg", false), ("t.html", false)]
+    {
+        let output = timeline(dir.path(), &["n1.log", "-o", name]).output().unwrap();
+        assert!(output.status.success() && dir.path().join(name).exists(), "{output:?}");
+        assert_eq!(String::from_utf8_lossy(&output.stderr).contains("contains HTML"), warns, "{name}");
+    }
+}

@@ -128,11 +128,15 @@ pub(super) fn faults(logs: &[History]) -> (Vec<Fault>, Vec<String>) {
     // `active` tracks the faults that are not yet healed. It maps a fault number and name to indexes into
     // `faults`. A heal entry ends the latest fault with the same number and name.
     let mut active = HashMap::<_, Vec<usize>>::new();
+    let mut outages = Vec::new();
     for event in events {
-        let EntryKind::Fault { healed, details, number, .. } = &event.kind else { continue };
+        let EntryKind::Fault { healed, details, names, number } = &event.kind else { continue };
         let same = active.entry((*number, normalize_name(&event.text).collect::<String>())).or_default();
         let text = event.text.clone();
         if !healed {
+            if let Effect::Off(node) = effect(&event.text, details.as_deref(), names.as_ref()) {
+                outages.push((faults.len(), node));
+            }
             same.push(faults.len());
             faults.push(Fault { text, from: event.at, to: None, details: details.as_deref().cloned() });
         } else if let Some(index) = same.pop() {
@@ -141,7 +145,23 @@ pub(super) fn faults(logs: &[History]) -> (Vec<Fault>, Vec<String>) {
             unmatched.push(text);
         }
     }
+
+    // The timeline of a check keeps the journal's times, because the check has printed them.
+    if logs.iter().all(|log| log.time_zero.is_none()) {
+        for (index, node) in outages {
+            end_at_boot(&mut faults[index], node, logs);
+        }
+    }
     (faults, unmatched)
+}
+
+/// Ends the outage of `node` at its boot. A lab writes the heal entry only when the node's regions are steady, and
+/// other nodes see the node as up before that.
+fn end_at_boot(outage: &mut Fault, node: &str, logs: &[History]) {
+    let events = logs.iter().filter(|log| log.is_written_by(node)).flat_map(|log| &log.events);
+    let boots = events.filter(|event| event.kind == EntryKind::DaemonStarted).map(|event| event.at);
+    let last_boot = boots.filter(|at| *at > outage.from && outage.to.is_none_or(|to| *at < to)).max();
+    outage.to = last_boot.or(outage.to);
 }
 
 /// Keeps only letters and digits, and converts them to lower case. Hand-written entries for the same fault

@@ -21,6 +21,10 @@ use crate::terminology::Subject;
 use crate::violations::Violation;
 use crate::{clock_skew, log_reader, violations};
 
+/// A user who gives the output one of these extensions does not expect HTML.
+const IMAGE_EXTENSIONS: [&str; 13] =
+    ["avif", "bmp", "eps", "gif", "jpeg", "jpg", "pdf", "png", "svg", "svgz", "tif", "tiff", "webp"];
+
 /// A timeline that is to be rendered from logs.
 pub struct Timeline {
     logs: Vec<PathBuf>,
@@ -66,7 +70,18 @@ impl Timeline {
 
         check_not_log(&self.output)?;
         write_atomically(&self.output, &text, None).map_err(|error| CommandError::at(&self.output, error))?;
+        self.warn_of_image_extension();
         Ok(None)
+    }
+
+    fn warn_of_image_extension(&self) {
+        let extension = self.output.extension().unwrap_or_default();
+        if extension != "svg" && IMAGE_EXTENSIONS.iter().any(|image| extension.eq_ignore_ascii_case(image)) {
+            let output = escape_path(&self.output);
+            print_warning(&format!(
+                "warning: {output} contains HTML; for an image, use a name that ends in .svg"
+            ));
+        }
     }
 
     /// Deletes an earlier timeline at the output path, so that it is not mistaken for the timeline of these

@@ -23,13 +23,31 @@ use super::node_history::{Event, History, RowKey, RowState, Span, subject};
 use super::terminology::Subject;
 use super::violations::Violation;
 
-/// Colors and fonts for light screens, dark screens and print.
+/// The style rules, which refer to [`COLORS`] as `var(--NAME)`.
 const STYLE: &str = include_str!("svg.css");
+/// Each color's name, its value for light screens and print, and its value for dark screens.
+const COLORS: [(&str, &str, &str); 14] = [
+    ("paper", "#fff", "#0d1117"),
+    ("ink", "#1f2328", "#e6edf3"),
+    ("soft", "#59636e", "#9198a1"),
+    ("grid", "#e4e8ec", "#262c35"),
+    ("fault", "#ffdfa8", "#573400"),
+    ("up", "#2da44e", "#3fb950"),
+    ("connected", "#54a0e8", "#4493f8"),
+    ("silent", "#e9c04f", "#e9c46a"),
+    ("held", "#dc4f00", "#f0602c"),
+    ("late", "#dc4f00", "#f0602c"),
+    ("bad", "#cf222e", "#f85149"),
+    ("good", "#6e56cf", "#a48bf5"),
+    ("fault-edge", "#b35c00", "#f0a040"),
+    ("fence", "#e0d8fb", "#352a63"),
+];
 
 // All lengths are in pixels at full size.
-const WIDTH: f64 = 1200.0;
+const WIDTH: f64 = 1320.0;
 /// The left end of the time axis. Row names are drawn to the left of it.
 const LEFT: f64 = 190.0;
+/// The right end of the time axis. The margin has room for the label of a down event at the very end.
 const RIGHT: f64 = 1184.0;
 const FONT_SIZE: f64 = 12.0;
 const LINE_HEIGHT: f64 = 16.0;
@@ -50,9 +68,10 @@ pub(super) fn render(
     description: &str,
 ) -> String {
     let (shapes, height) = shapes(logs, faults, violations, axis);
+    let style = style_sheet();
     let mut out = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" class=\"timeline\" viewBox=\"-8 -4 {} {:.0}\" role=\"img\" \
-         aria-label=\"{}\">\n<style>\n{STYLE}</style>\n<rect class=\"paper\" x=\"-8\" y=\"-4\" width=\"100%\" height=\"100%\"/>\n",
+         aria-label=\"{}\">\n<style>\n{style}</style>\n<rect class=\"paper\" x=\"-8\" y=\"-4\" width=\"100%\" height=\"100%\"/>\n",
         WIDTH + 16.0,
         height + 8.0,
         escape_xml(description)
@@ -62,6 +81,18 @@ pub(super) fn render(
         let _ = shape.write(&mut out);
     }
     out + "</svg>\n"
+}
+
+/// Returns the style rules with literal colors. librsvg has no CSS variables, and would paint everything black.
+fn style_sheet() -> String {
+    let mut light = STYLE.to_owned();
+    let mut dark = STYLE.to_owned();
+    for (name, light_color, dark_color) in COLORS {
+        let variable = format!("var(--{name})");
+        light = light.replace(&variable, light_color);
+        dark = dark.replace(&variable, dark_color);
+    }
+    format!("{light}@media screen and (prefers-color-scheme: dark) {{\n{dark}}}\n")
 }
 
 /// Returns the chart's shapes and its height.
