@@ -62,7 +62,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The commits that count as releases, oldest first.
-const RELEASED: [&str; 7] = ["541cf0a", "5d85687", "6a0bab8", "9f5bc3a", "40476f5", "b2185e8", "6bc3b2f"];
+const RELEASED: [&str; 8] =
+    ["541cf0a", "5d85687", "6a0bab8", "9f5bc3a", "40476f5", "b2185e8", "6bc3b2f", "71314a9"];
 
 fn recorded(release: &str, name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("compat").join(release).join(name)

@@ -82,7 +82,8 @@ class Inspector:
 
     def pytest_collection_finish(self, session: Any) -> None:
         for name, definitions in session._fixturemanager._arg2fixturedefs.items():
-            self.lines.add(f"fixture {name} (scope {definitions[-1].scope})")
+            if not name.startswith("_"):
+                self.lines.add(f"fixture {name} (scope {definitions[-1].scope})")
         self.lines.update(f"marker {line.split(':')[0]}" for line in session.config.getini("markers"))
 
         parser = session.config._parser
