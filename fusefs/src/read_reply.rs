@@ -10,6 +10,9 @@
 //! back to read(2). The kernel sends no request if the inode's size is 0, so no file may report that size.
 //!
 //! A private mapping also reads through the page cache. It must be served, because an error raises SIGBUS.
+//!
+//! A process whose `/proc/PID/maps` the daemon cannot read gets SIGBUS from a mapping. While a file is mapped,
+//! sendfile(2) and splice(2) may return the mapping's text.
 
 use std::time::Duration;
 

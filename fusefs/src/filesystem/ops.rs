@@ -1,5 +1,12 @@
 //! The FUSE request handlers. Each translates a request into a tree operation and leaves all decisions to the
 //! tree.
+//!
+//! FUSE does not report lseek(2) on a directory, so readdir differs from configfs in two cases:
+//!
+//! - An entry is removed, and a process seeks to where it stopped reading. The kernel counts the remaining
+//!   entries from the start. uo2cb continues after the last entry that it returned.
+//! - A process seeks past the end, and an entry is created before its next readdir. Kernels since 6.13 return
+//!   the new entry, but uo2cb does not.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;

@@ -3,6 +3,12 @@
 //! A directory in the root is a lock domain, a file in a domain is a lock, and the file's content is the lock value
 //! block (LVB). Opening a file takes the lock, and closing it releases the lock. DLM locks belong to nodes, not to
 //! processes, so on a single node every open is granted immediately. A held lock only prevents unlink(2).
+//!
+//! These corner cases differ from the kernel:
+//!
+//! - An unlinked lock's value is discarded immediately. The kernel keeps it for a few seconds.
+//! - writev(2) writes the segments as one value. The kernel writes each to the start of the value.
+//! - After an `O_APPEND` write, the offset is 64 plus the length. The kernel ignores `O_APPEND`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ffi::{OsStr, OsString};

@@ -8,6 +8,9 @@
 //!   after the command has returned. If the shell starts or waits for anything else, fails, or is killed, it
 //!   is the owner. If it just exits, its parent takes its place.
 //! - Any other ancestor is the owner.
+//!
+//! If a subshell continues for only a few milliseconds, either it or its parent may become the owner. Before
+//! Linux 6.15, the same applies if it fails or is killed in that time.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;

@@ -1,4 +1,4 @@
-"""Test cluster tools and cluster stacks against uo2cb. See `uo2cb help testing-a-tool`.
+"""Test cluster tools and cluster stacks against uo2cb. See `uo2cb help pytest`.
 
 pytest loads the fixtures, such as `uo2cb_node` and `uo2cb_lab`, by itself. Import the types and errors from here.
 """

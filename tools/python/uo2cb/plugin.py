@@ -1,4 +1,4 @@
-"""The pytest fixtures of uo2cb. See `uo2cb help testing-a-tool` and `uo2cb help testing-a-library`.
+"""The pytest fixtures of uo2cb. See `uo2cb help pytest`.
 
 `uo2cb_node` is an empty node, for testing a tool or a library. `uo2cb_lab` is a cluster of three nodes, for testing a
 cluster stack. Both also exist without the prefix. A marker of the same name passes options to `uo2cb run` or

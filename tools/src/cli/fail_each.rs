@@ -17,7 +17,7 @@ use super::vm::VmOptions;
 
 /// Test a tool's error paths by failing each of its calls on the tree in turn
 ///
-/// Runs COMMAND twice without a fault. Then fails each of its calls once, and again lastingly if COMMAND repeats
+/// Runs COMMAND three times without a fault. Then fails each of its calls once, and again lastingly if COMMAND repeats
 /// the call. Each run has a new sandbox with the options of `uo2cb run`, and its own copy of the disks. The report
 /// lists the runs in which COMMAND crashed, hung, succeeded with another state or output, or failed without undoing
 /// its changes. See `uo2cb help error-paths`.

@@ -14,6 +14,10 @@ const NEEDS_EVERYTHING: &str = "export UO2CB_FALLBACK=never
 const MOUNT: &str = "mkdir -p tree; uo2cb mount tree; mkdir tree/cluster/c; uo2cb umount tree";
 
 /// The options that the manual lists under the comment `purpose`.
+///
+/// A private network needs `NET_ADMIN`, and a lab's switch needs `NET_RAW`, which Podman does not grant by default.
+/// Docker's seccomp profile denies `pivot_root`, and Podman's denies `sethostname` without `SYS_ADMIN`. In a user
+/// namespace, a new /proc can be mounted only if the container masks no part of its own.
 fn options_for(purpose: &str) -> String {
     let lines = INSTALL.lines().skip_while(|line| *line != format!("# {purpose}")).skip(1);
     let lines = lines.take_while(|line| line.trim_start().starts_with("--"));

@@ -32,6 +32,23 @@
 //! fences the node. In global mode, all consumers share up to 32 regions. A steady region in which all live
 //! nodes heartbeat becomes a quorum region. The node self-fences only when half of the quorum regions have
 //! timed out. Consumers pin all regions, unless there are more than three quorum regions (`context.rs`).
+//!
+//! These corner cases differ from the kernel:
+//!
+//! - The write timeout, `elapsed_time_in_ms` and logged times count from the start of the last successful
+//!   write. The kernel counts from its end.
+//! - A write that takes the whole write timeout counts as successful in the kernel. uo2cb does not count it,
+//!   because the node may have been declared dead meanwhile.
+//! - Setting `local` to 0 stops all regions immediately. The kernel checks only at the next heartbeat, so it
+//!   can miss a brief 0.
+//! - Removing a starting region blocks until the start ends. Meanwhile, uo2cb allows reads of its attributes,
+//!   and rejects writes with ENOENT. In the kernel, both block and then fail with ENOENT.
+//! - Removing a failed global region clears it from `failed_regions`. Linux 6.1 keeps it there, where it still
+//!   counts towards a self-fence.
+//! - Removing a region on the lowest-numbered node while all disks hang. uo2cb keeps granting extensions until
+//!   the disk responds. The kernel stops, and the other nodes self-fence.
+//! - After a failed start, the kernel's debugfs keeps listing the nodes that were up during the attempt.
+//! - With a `dead_threshold` of 3, the kernel reports every heartbeat write as hung. uo2cb waits 1 s.
 
 mod attributes;
 mod context;

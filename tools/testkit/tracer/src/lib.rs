@@ -10,6 +10,9 @@
 //!
 //! The kernel keeps all descriptors and working directories, so fork(2), execve(2) and descriptor passing need no
 //! bookkeeping. The tracer is not a security boundary: it does not defend against a program that tries to evade it.
+//!
+//! The tracer does not see the calls that an inherited seccomp listener intercepts. A relative path fails with
+//! ENAMETOOLONG if its absolute form exceeds `PATH_MAX`.
 
 #[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
 mod ptrace;

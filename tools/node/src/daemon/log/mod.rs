@@ -4,6 +4,8 @@
 //! queue overflows, lines are dropped and their number is logged. Consecutive identical lines are collapsed
 //! into a repeat count, and similar lines are rate-limited. Each logger of the embedding program has its own queue and thread, so that the
 //! outputs do not delay each other.
+//!
+//! At exit, `uo2cb mount` gives up on a reader of the log that stalls for 2 s, or for 30 s with `--trace`.
 
 mod embedder_sink;
 pub(crate) mod error_hook;

@@ -1,4 +1,6 @@
 //! The faults at [actions](super::actions) that overlap the random faults of a run.
+//!
+//! With `slow-call`, one kind of call waits a quarter of the detection time throughout the run, which widens races.
 
 use std::time::Duration;
 

@@ -1,5 +1,8 @@
 //! Generates a fault schedule from a seed. Each fault heals independently, so any fault can be omitted from a
 //! schedule.
+//!
+//! Each seed uses a subset of the fault types, because unrelated faults can hide a rare bug. A third of the faults
+//! last less than 0.7 s, and the rest 0.5 to 3.3 times the failure detection time.
 
 use std::time::Duration;
 

@@ -4,6 +4,9 @@
 //! The isolation protects against accidents and is not a security boundary. `docs/reference/sandbox-isolation.md` lists
 //! what is isolated and what is shared. /proc and /sys are isolated in `proc_and_sys.rs`, and /etc in
 //! `etc_overlay.rs`.
+//!
+//! Without user namespaces, or in a chroot, proc and sysfs mounts can be remounted writable. In a chroot whose root is
+//! not a mount point, no file system can be remounted or frozen.
 
 mod calling_thread;
 pub(super) mod capabilities;

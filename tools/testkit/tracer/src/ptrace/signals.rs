@@ -5,6 +5,10 @@
 //! during each [`Wait`]. The other calls are too frequent for that. They are restarted after the first interruption,
 //! and only then are the ignored signals blocked, so that a timeout starts again at most once.
 //!
+//! Some effects remain. writev(2), sendmsg(2), recvmsg(2), sendfile(2) and splice(2) can return a short count. SIGCONT
+//! to a running process can double a timeout, and a second one during a socket's timeout causes EINTR. On AArch64
+//! before Linux 5.3, the tracer cannot restart a call.
+//!
 //! The kernel also prefers the main thread for a signal to the process, but not while that thread is stopped for the
 //! tracer. The tracer moves such a signal to the main thread, where it can end a blocked call.
 

@@ -3,6 +3,9 @@
 //! The limits that drivers report are unreliable. Some drivers reject their advertised minimum, some accept
 //! only a few values and round all others up, and some do not count in real seconds. Every usable timeout is
 //! therefore tried.
+//!
+//! Killing the daemon pings the watchdog once more. The timeout is therefore at most half of the write timeout,
+//! and is shortened while a heartbeat is overdue.
 
 use std::time::Duration;
 
