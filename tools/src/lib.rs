@@ -1,4 +1,4 @@
-//! The OCFS2 cluster stack (o2cb) as a library.
+//! The OCFS2 cluster layer (o2cb) as a library.
 //!
 //! A [`Node`] runs one o2cb node in your process: the node manager, the heartbeat, and the tree that the kernel
 //! provides under /sys/kernel/config. Without a mount, it needs neither privileges nor /dev/fuse.
