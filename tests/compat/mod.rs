@@ -13,7 +13,7 @@
 //! | Behavior of the Rust library | `library_541cf0a.rs`, `library_5d85687.rs` | 541cf0a and 5d85687 |
 //! | Rust types with their fields, variants, traits and functions | The compiler. `rust_api.rs` generates the code from `rust-api.txt` | All |
 //! | Python names and signatures, and pytest fixtures, markers and options | `python_api.rs` (host tier), from `python-api.txt` | Since b2185e8 |
-//! | Hidden old names of commands, options, variables and rules | `tools/tests/old_names.rs` | 40476f5 |
+//! | Hidden old names of commands, options, variables and rules | `tools/tests/interface/old_names.rs` | 40476f5 |
 //! | Rust paths in `core` and `uo2cb-fusefs` that `rust-api.txt` lacks | `library_paths.rs` | Since 9f5bc3a |
 //! | Implementations of `Method` | `core/tests/methods/released_methods.rs` | 6bc3b2f |
 //! | Nodes that are running or were killed when the command is upgraded | `upgrade.rs` | 541cf0a. Later nodes are discovered like current ones |

@@ -218,7 +218,7 @@ fn the_timeline_does_not_overwrite_a_disk_of_the_lab() {
     let refusal = "--timeline would write to the input ";
 
     fails(&mut labs.command("lab down --timeline disk"), 2, refusal);
-    labs.write("saved", include_str!("../timeline/alpha.json"));
+    labs.write("saved", include_str!("timeline/alpha.json"));
     fails(&mut labs.command("lab down --timeline saved"), 2, "the output file saved is a log");
     labs.ok("lab down --keep");
     fs::create_dir(labs.path("elsewhere")).unwrap();

@@ -1,0 +1,456 @@
+//! Tests of `uo2cb lab check-pacemaker`, which runs a user's Pacemaker configuration through faults.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::thread;
+
+use crate::common::labs::Labs;
+use crate::common::{User, assert_contains_all, expect_exit, fails, has_file, ok, stderr_of, text};
+use uo2cb::protocol::{CheckResult, CheckViolation, CheckedScenario};
+use uo2cb_test_support::{create_executable, poll};
+
+/// The example cluster: two nodes with one service, and a fence device for each node.
+const CIB: &str = include_str!("../../../examples/cib.xml");
+const CONF: &str = include_str!("../../../examples/corosync.conf");
+
+/// Runs the check and returns its exit status, stdout and stderr. The output directory deliberately has a
+/// space in its name.
+fn check(labs: &Labs, [conf, cib]: [&str; 2], options: &str) -> (Option<i32>, String, String) {
+    labs.write("corosync.conf", conf);
+    labs.write("cib.xml", cib);
+    let args = format!("lab check-pacemaker cib.xml --corosync corosync.conf {options}");
+    // Cluster administrators may have these variables set. They must not affect the check.
+    let variables = [("HOSTNAME", "desk"), ("CIB_file", "/nowhere"), ("CIB_shadow", "draft")];
+    let output = labs.command(&args).args(["--output", "my check"]).envs(variables).output().unwrap();
+    (output.status.code(), text(&output.stdout), text(&output.stderr))
+}
+
+fn cib_without_fencing() -> String {
+    let cib = CIB.replace(r#""stonith-enabled" value="true""#, r#""stonith-enabled" value="false""#);
+    assert_ne!(cib, CIB);
+    cib
+}
+
+fn pacemaker_labs(user: User) -> Option<Labs> {
+    let labs = Labs::with_namespaces(user)?;
+    let all = has_file("/usr/sbin/pacemakerd", "Pacemaker") && has_file("/usr/sbin/corosync", "Corosync");
+    all.then_some(labs)
+}
+
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn detects_a_fencing_race_without_a_fencing_delay() {
+    let Some(labs) = pacemaker_labs(User::Current) else { return };
+    let (status, output, errors) =
+        check(&labs, [CONF, CIB], "--scenarios partition,kill --junit tests.xml --json");
+    assert_eq!(status, Some(1), "{output}{errors}");
+    let checked: CheckResult = serde_json::from_str(&output).unwrap();
+    assert_eq!(rules(&checked), ["cut all-dead"; 2], "{output}");
+    assert_eq!(checked.broken.iter().filter(|broken| broken.proved == Some(true)).count(), 1, "{output}");
+    assert_eq!(checked.broken[0].why.as_deref(), Some(&["no fence device has a delay".to_owned()][..]));
+    let page = labs.read("my check/cut/timeline.html");
+    assert_contains_all(
+        &page,
+        &["nord fenced sued", "<p>network partition (nord isolated): 20", ">node nord<", ">shop-web<"],
+    );
+    assert_contains_all(&page, &["FAIL: fencing race [fencing-race]", "time since fault"]);
+    assert_contains_all(&page, &["<td>nord</td><td>shop-web started</td>", "<td>sued fenced by nord</td>"]);
+    for word in ["region", "linked", "heartbeat", "o2hb", "the daemon", "mounted on", "Blind faith"] {
+        let page = page.replace(&*labs.path("").to_string_lossy(), "");
+        let line = page.lines().find(|line| line.contains(word));
+        assert_eq!(line, None, "the page mentions `{word}`, which is internal to the lab");
+    }
+    assert!(!page.contains("clock jumped back"), "a late verdict must not look like a clock jump");
+    let tests = labs.read("tests.xml");
+    assert!(tests.contains("tests=\"4\" failures=\"2\"") && tests.contains("node crash on nord"), "{tests}");
+    assert!(tests.contains("cause: no fence device has a delay"), "{tests}");
+}
+
+/// The configuration in `grown.xml` and `grown.conf` is full of features that need special handling. A
+/// mistake in any of them can cause a false violation or run something on the host.
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn complex_cluster_passes_and_does_not_affect_the_host() {
+    let Some(labs) = pacemaker_labs(User::Current) else { return };
+    let (alert, ran) = (labs.path("alert"), tempfile::NamedTempFile::new_in("/var/tmp").unwrap());
+    fs::write(&alert, format!("#!/bin/sh\necho ran >>{}\n", ran.path().display())).unwrap();
+    for (path, mode) in [(&*alert, 0o755), (ran.path(), 0o666), (&labs.path(""), 0o755)] {
+        fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
+    }
+    let cib = include_str!("grown.xml").replace("/usr/local/bin/alert", alert.to_str().unwrap());
+    let (status, output, errors) =
+        check(&labs, [include_str!("grown.conf"), &cib], "--scenarios partition --keep");
+    assert_eq!(status, Some(0), "{output}{errors}");
+    assert_contains_all(
+        &output,
+        &[
+            "n2, n1.example.org: shop (3 resources), 3 fence devices\nPASS  network partition (",
+            "      warning: the random fencing delays leave a 25 % chance of a fencing race\n",
+            "not tested: kdump fencing (dump was simulated as failing)\n",
+            "not tested: shop-cache and shop-web, which never started because target-role=Stopped (cib.xml:14) is set\n",
+        ],
+    );
+    assert_eq!(fs::read_to_string(ran.path()).unwrap(), "", "no real agent runs");
+    let (secrets, _) = expect_exit(labs.external("grep").args(["-r", "top-secret", "my check"]), 1);
+    assert_eq!(secrets, "", "passwords are not copied to the output directory");
+}
+
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn run_is_repeated_if_the_lab_itself_fails() {
+    let Some(labs) = pacemaker_labs(User::Current) else { return };
+    let read = |name: &str| labs.read_or_empty(&format!("my check/power/{name}"));
+    let marker = labs.path("my check/power/notes");
+    let (status, output, errors) = thread::scope(|scope| {
+        let checked = scope.spawn(|| check(&labs, [CONF, CIB], "--scenarios kill --no-verify-fixes --keep"));
+        // Partition the network, to simulate a switch that is starved of CPU. The partition must come well
+        // before the check's own fault, so do not wait for Pacemaker to start the resources.
+        poll::until("Corosync has formed a ring", || {
+            checked.is_finished() || read("n1.out").contains("Members[2]: 1 2")
+        });
+        assert!(!checked.is_finished(), "{:?}", checked.join());
+        fs::write(&marker, "").unwrap();
+        ok(labs.command("lab partition 1").args(["--dir", "my check/power/lab"]));
+        checked.join().unwrap()
+    });
+    assert_eq!(status, Some(0), "{output}{errors}");
+    assert_contains_all(&output, &["\nPASS  node crash on ", "\nPASS  no violations in 2 scenarios ("]);
+    assert!(marker.exists(), "the user's file was removed with the first run");
+    let modified = |path| fs::metadata(path).and_then(|found| found.modified()).unwrap();
+    assert!(
+        modified(labs.path("my check/power/node.sh")) > modified(marker),
+        "the first run was not discarded"
+    );
+    // The directory must hold the second run. That run had the node crash, but not the partition that this
+    // test injected.
+    let journal = read("lab/faults.log");
+    assert!(journal.contains("killed") && !journal.contains("cut"), "{journal}");
+}
+
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn detects_split_brain_without_fencing_as_an_ordinary_user() {
+    let Some(labs) = pacemaker_labs(User::Nobody) else { return };
+    let off = cib_without_fencing();
+    let (status, output, errors) = check(&labs, [CONF, &off], "--scenarios partition --no-verify-fixes");
+    assert_eq!(status, Some(1), "{output}{errors}");
+    assert!(output.starts_with("nord, sued: shop (2 resources), 2 fence devices\n"), "{output}");
+    assert_contains_all(
+        &output,
+        &[
+            "\nFAIL  split brain [split-brain]: shop was active on nord and sued for ",
+            " s (risk of data corruption)\n      scenario: network partition (",
+            " isolated): no node was fenced; shop moved to sued\n      cause: fencing is disabled: stonith-enabled=false (cib.xml:6)\n",
+        ],
+    );
+    let end = "not tested: even splits, and any other partition than one isolated node\n\
+               not tested: dependencies between resources, such as a missing order or colocation constraint\n\
+               not tested: the real fence devices, resource agents and disks\n";
+    assert!(output.ends_with(end), "{output}");
+}
+
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn quorum_without_fencing_does_not_prevent_split_brain() {
+    let Some(labs) = pacemaker_labs(User::Current) else { return };
+    let off = cib_without_fencing();
+    // The node that runs the service loses quorum, and is still stopping the service when the other node
+    // starts it.
+    let conf = CONF.replace("two_node: 1", "auto_tie_breaker: 1\nauto_tie_breaker_node: highest");
+    assert_ne!(conf, CONF);
+    let options = "--scenarios partition --jobs 1 --no-verify-fixes --json --junit tests.xml";
+    let (status, output, errors) = thread::scope(|scope| {
+        let checked = scope.spawn(|| check(&labs, [&conf, &off], options));
+        // Create a file that prevents the second scenario from starting. The resulting error must not hide
+        // the result of the first scenario.
+        poll::until("the first scenario has started", || {
+            checked.is_finished() || labs.path("my check/cut").exists()
+        });
+        labs.write("my check/cut-2", "mine");
+        checked.join().unwrap()
+    });
+    assert_eq!(status, Some(1), "{output}{errors}");
+    let checked: CheckResult = serde_json::from_str(&output).unwrap();
+    // The mock agent must delay its stop on the isolated node, so the split brain must last at least 4 s.
+    // Without that delay, the two resources would stop in a second each.
+    assert!(checked.broken[0].rule == "twice" && checked.broken[0].seconds >= Some(4), "{output}");
+    assert!(
+        checked.runs == 1 && checked.error.is_some_and(|why| why.starts_with("my check/cut-2: ")),
+        "{output}"
+    );
+    assert_contains_all(
+        &labs.read("tests.xml"),
+        &["tests=\"2\" failures=\"1\" errors=\"1\"", "<failure type=\"twice\""],
+    );
+}
+
+/// Runs the check with `--json`. Returns the exit status, the result, and one line for each run.
+fn check_json(labs: &Labs, files: [&str; 2], options: &str) -> (Option<i32>, CheckResult, Vec<String>) {
+    let (status, output, errors) = check(labs, files, &format!("--no-verify-fixes --json {options}"));
+    let checked: CheckResult = serde_json::from_str(&output).unwrap_or_else(|_| panic!("{output}{errors}"));
+    let line = |run: &CheckedScenario| format!("{} {} {}: {}", run.result, run.fault, run.node, run.text);
+    let lines = checked.scenarios.iter().flatten().map(line).collect();
+    (status, checked, lines)
+}
+
+fn rules(checked: &CheckResult) -> Vec<String> {
+    let rule = |broken: &CheckViolation| format!("{} {}", broken.fault.as_deref().unwrap(), broken.rule);
+    checked.broken.iter().map(rule).collect()
+}
+
+/// Inserts `xml` before the end tag of `parent`.
+fn cib_with(cib: &str, parent: &str, xml: &str) -> String {
+    let end = format!("</{parent}>");
+    let cib = cib.replace(&format!("<{parent}/>"), &format!("<{parent}>{end}"));
+    assert!(cib.contains(&end));
+    cib.replacen(&end, &format!("{xml}{end}"), 1)
+}
+
+/// Uses the example cluster with resource stickiness and a corosync.conf for Corosync 2.
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn safe_cluster_passes_hang_corosync_crash_stop_failure_and_cold_start() {
+    let Some(labs) = pacemaker_labs(User::Current) else { return };
+    let sticky = "<rsc_defaults><meta_attributes id='d'><nvpair id='s' name='resource-stickiness' value='1'/></meta_attributes></rsc_defaults>";
+    let files = [&*CONF.replace("knet", "udpu"), &cib_with(CIB, "configuration", sticky)];
+    let (status, checked, runs) =
+        check_json(&labs, files, "--scenarios pause,kill-corosync,stop-failure,partitioned-start --jobs 3");
+    let failover = "nord: sued fenced nord with power-nord; shop moved to sued";
+    let idle = "sued: nord fenced sued with power-sued; shop kept running";
+    let cold = "no node was fenced; nothing started until the partition was healed";
+    let expected = [
+        format!("pass pause {failover}"),
+        format!("pass pause {idle}"),
+        format!("pass daemon {failover}"),
+        format!("pass daemon {idle}"),
+        format!("pass stop {failover}"),
+        format!("pass cold nord: {cold}"),
+        format!("pass cold sued: {cold}"),
+    ];
+    assert_eq!((status, &runs[..]), (Some(0), &expected[..]), "{checked:?}");
+    let transport = "the Corosync transport as configured (the lab used no encryption)";
+    assert!(checked.untested.unwrap().contains(&transport.into()));
+    assert!(checked.hints[0].text.starts_with("if nord or sued loses power, so does its BMC"));
+}
+
+/// The configuration is in crmsh syntax.
+#[test]
+#[ignore = "cluster tier: needs Pacemaker and crmsh"]
+fn cluster_without_fencing_fails_corosync_crash_stop_failure_and_cold_start() {
+    let Some(labs) = pacemaker_labs(User::Current).filter(|_| has_file("/usr/sbin/crm", "crmsh")) else {
+        return;
+    };
+    let cib = "node 1: nord\nnode 2: sued\nprimitive ip IPaddr2 \\\n\tparams ip=192.0.2.9\nprimitive old Dummy\n\
+               location a old -inf: nord\nlocation b old -inf: sued\n\
+               property cib-bootstrap-options: \\\n\tstonith-enabled=false \\\n\tno-quorum-policy=ignore\n";
+    let (status, checked, _) = check_json(
+        &labs,
+        [CONF, cib],
+        "--scenarios kill-corosync,stop-failure,partitioned-start --jobs 3 --junit tests.xml",
+    );
+    let expected = [
+        "daemon twice",
+        "cold twice",
+        "cold twice",
+        "stop nobody",
+        "daemon start",
+        "daemon start",
+        "stop start",
+        "cold start",
+        "cold start",
+    ];
+    assert_eq!((status, rules(&checked)), (Some(1), expected.map(String::from).to_vec()), "{checked:?}");
+    assert_eq!(
+        checked.broken[0].why,
+        Some(vec!["fencing is disabled: stonith-enabled=false (cib.xml:9)".into()])
+    );
+    assert_eq!(checked.broken[3].text, "ip failed and was not recovered on any node");
+    assert_contains_all(
+        &labs.read("tests.xml"),
+        &["failures=\"5\"", "<failure type=\"twice\"", "[start-failure]: old did not start"],
+    );
+}
+
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn faults_target_every_node_that_runs_a_resource() {
+    let Some(labs) = pacemaker_labs(User::Current) else { return };
+    let resources = ["scratch", "ledger"]
+        .map(|id| format!("<primitive id='{id}' class='ocf' provider='heartbeat' type='Dummy'/>"));
+    let constraints = "<rsc_location id='a' rsc='shop' node='nord' score='50'/>
+        <rsc_location id='b' rsc='scratch' node='sued' score='-INFINITY' resource-discovery='never'/>
+        <rsc_location id='cli-ban-ledger' rsc='ledger' node='nord' score='-INFINITY'/>";
+    let cib = cib_with(&cib_with(CIB, "resources", &resources.concat()), "constraints", constraints);
+    let (status, checked, runs) = check_json(&labs, [CONF, &cib], "--scenarios kill --may-stop scratch");
+    assert_eq!((status, rules(&checked)), (Some(1), vec!["power nobody".into()]), "{checked:?}");
+    assert_eq!(
+        runs[0],
+        "pass power nord: sued fenced nord with power-nord; shop moved to sued; scratch stopped because --may-stop allows it"
+    );
+    assert!(runs[1].starts_with("fail power sued: nord fenced sued with power-sued"), "{runs:?}");
+    assert!(
+        checked.broken[0].why.as_ref().unwrap()[0].ends_with("constraint cli-ban-ledger (cib.xml:34)"),
+        "{checked:?}"
+    );
+}
+
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn idle_node_is_crashed_and_must_be_fenced() {
+    let Some(labs) = pacemaker_labs(User::Current) else { return };
+    let cib = CIB.replace(r#"name="hostname" value="sued""#, r#"name="hostname" value="other""#);
+    let (status, checked, runs) = check_json(&labs, [CONF, &cib], "--scenarios kill");
+    assert_eq!(status, Some(3), "{checked:?}");
+    assert!(runs[0].starts_with("pass power nord: "), "{runs:?}");
+    assert_eq!(runs[1], "inconclusive power sued: sued stayed unclean; shop kept running");
+}
+
+/// The example cluster with watchdog fencing instead of its fence devices.
+fn diskless_sbd_cib() -> String {
+    let (start, end) = (CIB.find("<primitive id=\"power-nord\"").unwrap(), CIB.find("</resources>").unwrap());
+    let timeout = "<nvpair id='watchdog' name='stonith-watchdog-timeout' value='10s'/>";
+    cib_with(&[&CIB[..start], &CIB[end..]].concat(), "cluster_property_set", timeout)
+}
+
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn diskless_sbd_needs_more_than_two_nodes() {
+    let Some(labs) = pacemaker_labs(User::Current) else { return };
+    let (status, checked, _) = check_json(&labs, [CONF, &diskless_sbd_cib()], "--scenarios kill");
+    assert_eq!((status, rules(&checked)), (Some(1), vec!["power nobody".into(); 2]), "{checked:?}");
+    assert_eq!(checked.broken[0].text, "sued reset itself, so shop did not run on any node");
+
+    let third = "nodelist {\nnode {\nname: west\nnodeid: 3\nring0_addr: 10.61.0.3\n}";
+    let conf = CONF.replace("two_node: 1", "").replace("nodelist {", third);
+    // Beside other tests, three parallel labs of three nodes starve Corosync of CPU.
+    let (status, checked, runs) =
+        check_json(&labs, [&conf, &diskless_sbd_cib()], "--scenarios pause --jobs 1");
+    assert_eq!(status, Some(0), "{checked:?}");
+    assert_eq!(runs.len(), 3, "the idle nodes are paused too: {runs:?}");
+    let failover = "pass pause nord: nord was reset by its watchdog; shop moved to sued";
+    assert!(runs.iter().any(|run| run.starts_with(failover)), "{runs:?}");
+}
+
+/// Gives the mock sbd the answers of an overloaded host. As soon as Corosync has quorum, one query times out, and
+/// Pacemaker then seems to start slowly. After the fault, every query times out.
+const SLOW_CRM_MON: &str = r#"#!/bin/sh
+case $* in *--include=dc,nodes*)
+    if grep -q ' fault ' "$LAB_RUN/events"; then exit 124; fi
+    corosync-quorumtool -s | grep -q 'Quorate: *Yes' || exit 102
+    echo >>/run/queries
+    case $(wc -l </run/queries) in 1) exit 124 ;; ? | 1[0-2]) exit 102 ;; esac
+    /usr/sbin/crm_mon "$@" | tee /run/answer
+    if grep -q 'with_quorum="true"' /run/answer; then : >"$UO2CB_DATA/armed"; fi
+    exit
+esac
+# Fail the driver's queries, which holds back the fault, until both watchdogs are armed.
+if [ -e /run/anchor ]; then
+    for node in n1 n2; do [ -e "$UO2CB_LAB/$node.data/armed" ] || exit 102; done
+fi
+exec /usr/sbin/crm_mon "$@"
+"#;
+
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn slow_queries_neither_cause_nor_prevent_a_watchdog_reset() {
+    let Some(labs) = pacemaker_labs(User::Current) else { return };
+    labs.write("corosync.conf", CONF);
+    labs.write("cib.xml", diskless_sbd_cib());
+    create_executable::script(&labs.path("crm_mon"), SLOW_CRM_MON);
+
+    let mut check = labs.command("lab check-pacemaker cib.xml --corosync corosync.conf --scenarios kill");
+    check.env("PATH", format!("{}:/usr/sbin:/usr/bin:/sbin:/bin", labs.path("").display()));
+    let (output, _) = expect_exit(&mut check, 1);
+    assert_contains_all(&output, &["sued reset itself, so shop", "nord reset itself, so shop"]);
+
+    let events = labs.read("check/power/events");
+    let (before_fault, _) = events.split_once(" fault ").unwrap();
+    assert!(!before_fault.contains("resets"), "{events}");
+    assert_contains_all(&labs.read("check/power/n2.out"), &["crm_mon reported: nothing"]);
+}
+
+/// A node crashes, and the cluster survives thanks to the quorum device's vote. The result is still
+/// inconclusive, because the check does not know the fence agent.
+#[test]
+#[ignore = "cluster tier: needs Pacemaker and a quorum device"]
+fn unknown_fence_agent_makes_a_scenario_inconclusive() {
+    let has_qnetd = |_: &Labs| has_file("/usr/bin/corosync-qnetd", "a quorum device");
+    let Some(labs) = pacemaker_labs(User::Current).filter(has_qnetd) else { return };
+    let conf = CONF.replace(
+        "two_node: 1",
+        "device {\nmodel: net\nvotes: 1\nnet {\nhost: 192.0.2.9\nalgorithm: ffsplit\n}\n}",
+    );
+    let cib = CIB.replace("fence_ipmilan", "fence_homemade");
+    let (status, checked, runs) = check_json(&labs, [&conf, &cib], "--scenarios kill --junit tests.xml");
+    let expected = "inconclusive power nord: sued fenced nord with power-nord; shop moved to sued";
+    assert_eq!((status, &*runs[0]), (Some(3), expected), "{checked:?}");
+    let reason = "the check does not know what fence_homemade does";
+    assert!(checked.broken.is_empty() && checked.error.is_some_and(|error| error.ends_with(reason)));
+    assert_contains_all(&labs.read("tests.xml"), &["failures=\"0\" errors=\"1\"", reason]);
+}
+
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn storage_fencing_leaves_the_node_running() {
+    let Some(labs) = pacemaker_labs(User::Current) else { return };
+    let cib = CIB
+        .replace("fence_ipmilan", "fence_scsi")
+        .replace("external/ipmi", "fence_scsi")
+        .replace("\"hostname\"", "\"pcmk_host_list\"");
+    let (status, checked, runs) = check_json(&labs, [CONF, &cib], "--scenarios pause");
+    assert_eq!((status, &*checked.broken[0].rule), (Some(1), "twice"), "{checked:?}");
+    assert!(checked.broken[0].text.starts_with("shop-web was active on nord and sued"), "{checked:?}");
+    assert!(
+        runs[0].contains("sued cut nord off from storage with power-nord, and nord kept running"),
+        "{runs:?}"
+    );
+}
+
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn unusable_configurations_are_rejected_early() {
+    let Some(labs) = pacemaker_labs(User::Current) else { return };
+    labs.write("corosync.conf", CONF);
+    labs.write("cib.xml", "node 1: nord\nprimitive x Dummy\nlocation l x top-secret passwd=top-secret\n");
+    for (args, why) in [
+        ("check-pacemaker cib.xml --corosync corosync.conf", "cib.xml: crmsh cannot convert this text: "),
+        ("check-pacemaker none.xml --corosync corosync.conf", "none.xml: No such file or directory"),
+        (
+            "check --pacemaker cib.xml --corosync corosync.conf --faults kill",
+            "--faults kill cannot be used with --pacemaker",
+        ),
+    ] {
+        labs.fails(&format!("lab {args}"), why);
+    }
+    let errors = stderr_of(&mut labs.command("lab check-pacemaker cib.xml --corosync corosync.conf"));
+    assert!(!errors.contains("top-secret"));
+    let token = CONF.replace("version: 2", "token: 5s");
+    let maintenance = CIB.replace("stonith-enabled", "maintenance-mode");
+    let invalid = CIB.replace("<group id", "<group colour=\"red\" id");
+    for (files, why) in [
+        (
+            [&*token, CIB],
+            "the cluster did not start in the lab: Value of key \"totem.token\" is expected to be integer",
+        ),
+        (
+            [CONF, &maintenance],
+            "nothing can be tested: shop would not run because maintenance-mode=true (cib.xml:6) is set",
+        ),
+        ([CONF, &invalid], "cib.xml: Pacemaker rejected the CIB: line 11: "),
+    ] {
+        let (status, _, errors) = check(&labs, files, "--scenarios partitioned-start");
+        assert!(
+            status == Some(3) && errors.contains(why) && errors.lines().count() == 1,
+            "{status:?}: {errors}"
+        );
+    }
+    // Make the boot script of each node fail.
+    labs.write("cib.xml", CIB);
+    fs::create_dir(labs.path("bin")).unwrap();
+    create_executable::script(&labs.path("bin/setpriv"), "#!/bin/sh\necho setpriv failed; exit 5\n");
+    let path = format!("{}:{}", labs.path("bin").display(), std::env::var("PATH").unwrap());
+    let mut broken = labs.command(
+        "lab check-pacemaker cib.xml --corosync corosync.conf --scenarios partitioned-start --timeout 60m --jobs 1",
+    );
+    fails(broken.env("PATH", path), 3, " exited with status 5: setpriv failed; see check/cold/n");
+}

@@ -1,0 +1,178 @@
+//! The stack check with several regions, and with the workload of `--regions`.
+
+use std::fs;
+
+use uo2cb::protocol::CheckResult;
+use uo2cb_test_support::create_executable;
+
+use super::buggy_stacks::apply_patch;
+use super::{in_parallel, labs_with_example, labs_with_shell_stack};
+use crate::common::labs::Labs;
+use crate::common::{User, assert_contains_all, text};
+
+const EXAMPLE: &str = include_str!("../../../examples/groups.py");
+/// Each `##` heading is a bug, followed by its patch.
+const BUGS: &str = include_str!("buggy_groups.txt");
+
+/// Withdraws the ticket, and lets the heartbeat thread say so, just before the node's own symlink is removed.
+const EARLY_LEAVE: &str = r#"
+     if os.path.isdir(path(region)):
++        state["tickets"].pop(region, None)
++        announce()
+         for node in [ME, *OTHERS]:
+"#;
+
+pub(super) fn labs_with_groups(patch: &str) -> Option<Labs> {
+    let labs = labs_with_example(User::Current, "")?;
+    create_executable::script(&labs.path("groups.py"), &apply_patch(EXAMPLE.into(), patch));
+    Some(labs)
+}
+
+fn bugs() -> Vec<(&'static str, &'static str)> {
+    BUGS.split("\n## ").skip(1).map(|bug| bug.split_once('\n').unwrap()).collect()
+}
+
+#[test]
+fn all_bug_patches_apply_to_the_example() {
+    assert_eq!(bugs().len(), 12);
+    for (name, patch) in bugs().into_iter().chain([("early leave", EARLY_LEAVE)]) {
+        assert_ne!(apply_patch(EXAMPLE.into(), patch), EXAMPLE, "{name}");
+    }
+}
+
+#[test]
+#[ignore = "host tier: needs python3"]
+fn group_example_stack_passes() {
+    let Some(labs) = labs_with_groups("") else { return };
+    let result: CheckResult =
+        labs.json("lab check --json --regions 2 --runs 3 --jobs 2 --timeout 120s -- ./groups.py");
+    assert_eq!(Vec::from_iter(result.regions.unwrap()), ["R", "V1", "V2"]);
+    assert!(result.leave_latency.is_some_and(|latency| latency.median_ms <= latency.max_ms));
+    assert!(
+        result.joins > result.leaves && result.leaves > Some(0),
+        "{:?} {:?}",
+        result.joins,
+        result.leaves
+    );
+}
+
+/// Seed 15 delays the removal of each node's own symlink.
+#[test]
+#[ignore = "host tier: needs python3"]
+fn a_race_is_minimized_and_recurs() {
+    let Some(labs) = labs_with_groups(EARLY_LEAVE) else { return };
+    let check = "lab check --regions 1 --seed 15 --detection-time 4s";
+    let (report, _) = labs.expect_exit(&format!("{check} -- ./groups.py --timeout 4"), 1);
+    assert_contains_all(
+        &report,
+        &["FAIL  live node evicted", "fault: all nodes wait 1000 ms before unlink of the local node"],
+    );
+
+    let log = labs.read("check/15/minimal/merged.log");
+    assert_contains_all(
+        &log,
+        &["booted", "mkdir cluster/c/heartbeat/V1", "| check: leave V1: started", " s  lab  FAIL  live"],
+    );
+    assert_contains_all(
+        &labs.read("check/15/faults.sh"),
+        &[&labs.read("check/15/schedule.txt"), "s mount n", "\n0s slow-call "],
+    );
+
+    let rerun = report.split_once("re-run: same command with ").unwrap().1.lines().next().unwrap();
+    let (_, verdict) = labs.expect_exit(&format!("{check} {rerun} --repeat 2 -- ./groups.py --timeout 4"), 1);
+    assert_contains_all(&verdict, &["2 of 2 runs"]);
+}
+
+#[test]
+#[ignore = "host tier: needs python3"]
+fn wrong_answers_and_leftovers_are_detected() {
+    let cases = [
+        ("busy-leave", "-            return \"the region is in use\"\n+            return \"ok\""),
+        (
+            "leave-failure",
+            "-            reply(client, leave(region) if action == \"leave\" else \"unknown request\")\n+            reply(client, \"never\")",
+        ),
+        (
+            "join-failure",
+            "-            joining.append((region, client))\n+            joining.append((region, client)) if region != \"V2\" else reply(client, \"no\")",
+        ),
+        (
+            "left-not-removed",
+            "-        else:\n-            unlink(region, node)\n+        elif peer[\"dead\"]:\n+            unlink(region, node)",
+        ),
+    ];
+    in_parallel(2, &cases, |(rule, patch)| {
+        let Some(labs) = labs_with_groups(patch) else { return };
+        // With seed 5, no former member is left over in a region that still has members.
+        let seed = if *rule == "left-not-removed" { 1 } else { 5 };
+        let options = "--regions 2 --faults slow-call --detection-time 2s --timeout 10s --no-minimize";
+        let output = labs.run(&format!("lab check --seed {seed} {options} -- ./groups.py --timeout 20"));
+        assert_contains_all(&text(&output.stdout), &[&format!(" [{rule}]: ")]);
+    });
+}
+
+#[test]
+#[ignore = "host tier: needs python3"]
+fn a_dead_node_must_be_removed_from_a_second_region() {
+    let Some(labs) = labs_with_example(User::Current, "") else { return };
+    let second = labs.read("stack.py").replace("PORT = 7000", "PORT = 7001").replace("stack.json", "a.json");
+    fs::write(
+        labs.path("a.py"),
+        apply_patch(second, "             dead.add(node)\n-            unlink(node)"),
+    )
+    .unwrap();
+    create_executable::script(
+        &labs.path("both"),
+        "#!/bin/sh\nUO2CB_REGION=A /usr/bin/python3 a.py & exec ./stack.py\n",
+    );
+
+    let (report, _) = labs.expect_exit("lab check --seed 1 --no-minimize --timeout 10s -- ./both", 1);
+    assert_contains_all(&report, &["[dead-not-removed]", " in region A", "regions checked: A, R\n"]);
+}
+
+#[test]
+#[ignore = "host tier: slow"]
+fn a_helper_that_always_fails_is_inconclusive() {
+    let stack = r#"c=/sys/kernel/config/cluster/c
+for n in $UO2CB_NODES; do [ $n = $UO2CB_NODE ] || ln -s $c/node/$n $c/heartbeat/R/$n; done
+touch $UO2CB_NODE.$UO2CB_SEED
+until [ -e n1.5 ] && [ -e n2.5 ]; do sleep 0.1; done
+ln -s $c/node/$UO2CB_NODE $c/heartbeat/R/$UO2CB_NODE
+exec sleep 999"#;
+    let Some(labs) = labs_with_shell_stack(stack) else { return };
+    let options =
+        "--nodes 2 --regions 1 --seed 5 --faults kill --detection-time 2s --timeout 10s --mount-helper false";
+    labs.expect_error(&format!("lab check {options} -- ./stack.sh"), 3, "(last exit status: 1)");
+}
+
+/// Prints a line for each bug, with the result of a default check and how often its reproducer fails.
+#[test]
+#[ignore = "manual: a measurement that takes a quarter of an hour"]
+fn detection_table() {
+    for (name, patch) in bugs() {
+        let Some(labs) = labs_with_groups(patch) else { return };
+        let check = |options: &str| -> CheckResult {
+            serde_json::from_slice(
+                &labs.run(&format!("lab check --json --regions 3 {options} -- ./groups.py")).stdout,
+            )
+            .unwrap()
+        };
+
+        let result = check("");
+        let minimized =
+            result.broken.iter().find_map(|violation| Some((violation.seed, violation.enough.as_ref()?)));
+        let recurrences = minimized.map(|(seed, reproducer)| {
+            let numbers: Vec<_> = reproducer.faults.iter().map(usize::to_string).collect();
+            let numbers = if numbers.is_empty() { "none".into() } else { numbers.join(",") };
+            let time = result.notice_ms.unwrap_or(2_000);
+            check(&format!("--seed {seed} --only-faults {numbers} --detection-time {time}ms --repeat 10"))
+                .broken
+                .len()
+        });
+        println!(
+            "{name}: {} of {} runs failed, {recurrences:?} of 10 re-runs",
+            result.broken.len(),
+            result.runs
+        );
+    }
+}

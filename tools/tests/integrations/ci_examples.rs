@@ -1,0 +1,327 @@
+//! Runs the CI examples unchanged, in two environments. One is an ordinary user with fusermount3. The other
+//! is a simulated container, with no setuid helpers and a read-only root file system.
+
+use std::error::Error;
+use std::fs;
+use std::os::unix::fs::{chown, symlink};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::common::labs::can_unshare;
+use crate::common::{
+    AS_NOBODY, PYTHON, TestEnv, User, assert_contains_all, can_mount, expect_exit, has_file, mounts_below,
+    nobody_can_mount, program, skip, stdout_of, succeeds,
+};
+use uo2cb::lab::{ErrorKind, Lab};
+use uo2cb::protocol::LabNodeState;
+use uo2cb_test_support::create_executable::{copy, script};
+
+const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/ci");
+const STACK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/stack.py");
+
+// Each Rust example is itself a `#[test]` function, but must run only if its preconditions are met. The next
+// two tests therefore declare an example inside their body, where the test harness does not register it, and
+// call it themselves.
+
+#[test]
+fn single_node_rust_example_passes() -> Result<(), Box<dyn Error>> {
+    #[allow(unnameable_test_items, unreachable_pub)]
+    #[path = "../../examples/ci/stack.rs"]
+    mod example;
+    if can_mount() { example::a_node_comes_and_goes() } else { Ok(()) }
+}
+
+/// This example needs `uo2cb` in `PATH` and stack.py in the current directory.
+#[test]
+#[ignore = "subprocess: run by jobs_pass_as_an_ordinary_user and jobs_pass_in_a_container"]
+fn lab_rust_example_passes() -> Result<(), Box<dyn Error>> {
+    #[allow(unnameable_test_items, unreachable_pub)]
+    #[path = "../../examples/ci/lab.rs"]
+    mod example;
+    example::a_node_dies_and_returns()
+}
+
+fn plugin_as_one_file() -> String {
+    expect_exit(Command::new(program()).args(["examples", "ci/conftest.py"]), 0).0
+}
+
+pub(crate) fn copy_examples(env: &TestEnv) -> PathBuf {
+    let job_dir = env.path("ci");
+    fs::create_dir(&job_dir).unwrap();
+    for example in fs::read_dir(EXAMPLES).unwrap() {
+        let path = example.unwrap().path();
+        if path.is_file() {
+            fs::copy(&path, job_dir.join(path.file_name().unwrap())).unwrap();
+        }
+    }
+    fs::write(job_dir.join("conftest.py"), plugin_as_one_file()).unwrap();
+
+    // Raise the stack's timeout, because on a busy host it would mistake a slow node for a dead one.
+    let stack = fs::read_to_string(STACK).unwrap();
+    let tolerant = stack.replace("SILENT = 1.5", "SILENT = 10");
+    assert_ne!(stack, tolerant);
+    fs::remove_file(job_dir.join("stack.py")).unwrap();
+    script(&job_dir.join("stack.py"), &tolerant);
+    job_dir
+}
+
+/// Runs a CI job as the user `nobody`. `wrapper` is a command prefix that sets up the environment.
+fn run_job(wrapper: &[&str], job: &[&str]) {
+    let env = TestEnv::owned_by_nobody();
+    let job_dir = &copy_examples(&env);
+    // The path of a CI job's directory can be too long for a Unix socket address.
+    let deep = job_dir.join("d".repeat(100));
+    fs::create_dir(&deep).unwrap();
+    for dir in [job_dir, &deep] {
+        chown(dir, Some(65534), Some(65534)).unwrap();
+    }
+    if job[0] == "./tests" {
+        // The Rust examples are compiled into this test executable.
+        copy(&std::env::current_exe().unwrap(), &job_dir.join("tests"));
+    }
+    let mut command = Command::new(AS_NOBODY[0]);
+    command.args(&AS_NOBODY[1..]).args(wrapper).args(job);
+    // The job's loopback subnet is derived from a reserved port. No other job on this host can reserve the
+    // same port, so the subnet is unique.
+    let [high, low] = uo2cb_test_support::port::reserve().to_be_bytes();
+    let net = format!("127.{high}.{low}");
+    let path = env.search_path();
+    let environment = [("PATH", path.as_str()), ("JOB_NET", &net), ("TMPDIR", deep.to_str().unwrap())];
+    let (out, err) = expect_exit(command.current_dir(job_dir).env_clear().envs(environment), 0);
+    let printed = out + &err;
+    assert!(printed.contains("passed") || printed.contains("\nOK\n"), "{job:?}: {printed}");
+    assert!(!printed.contains(" 0 passed") && !printed.contains("skipped"), "{job:?}: {printed}");
+    assert_eq!(mounts_below(job_dir), Vec::<PathBuf>::new());
+}
+
+const PYTEST: [&str; 3] = [PYTHON, "-m", "pytest"];
+
+pub(crate) fn has_pytest() -> bool {
+    let has = succeeds(&[&PYTEST[..], &["--version"]].concat());
+    if !has {
+        skip("the example for pytest: there is no python3-pytest");
+    }
+    has
+}
+
+fn run_all_jobs(wrapper: &[&str]) {
+    run_job(wrapper, &["./job.sh"]);
+    if !has_file(PYTHON, "the examples with a stack in Python") {
+        return;
+    }
+    run_job(wrapper, &[PYTHON, "test_stack.py"]);
+    run_job(
+        wrapper,
+        &["./tests", "--ignored", "--exact", "integrations::ci_examples::lab_rust_example_passes"],
+    );
+    if has_pytest() {
+        run_job(wrapper, &[&PYTEST[..], &["test_lab.py", "test_fencing.py", "test_tool.py"]].concat());
+    }
+}
+
+/// Makes n1 declare n2 down although n2 is alive.
+const EVICT_LIVE_NODE: &str = "run 1 -- rm /sys/kernel/config/cluster/c/heartbeat/R/n2";
+/// A script that makes the local node declare all nodes up.
+const LINK_ALL: &str = "cd /sys/kernel/config/cluster/c; for n in $UO2CB_NODES; do ln -s $PWD/node/$n heartbeat/$UO2CB_REGION/$n; done";
+
+#[test]
+fn lab_can_be_controlled_from_rust() {
+    let Some(env) = TestEnv::mountable().filter(|_| can_unshare(User::Current)) else { return };
+    let dir = env.path("lab");
+    let lab = Lab::builder().program(program()).dir(&dir).up("--nodes 2 --mode user").unwrap();
+    for node in [1, 2] {
+        assert!(lab.command(node, "sh").args(["-ec", LINK_ALL]).status().unwrap().success());
+    }
+    lab.call("wait agreed R").unwrap();
+    lab.check_rules().unwrap();
+    lab.call(EVICT_LIVE_NODE).unwrap();
+    let error = lab.check_rules().unwrap_err().to_string();
+    assert!(
+        error.starts_with("FAIL  live node evicted [live-eviction]: n1 removed n2 from region R while n2 was still a live member (at 20"),
+        "{error}"
+    );
+    let error = lab.call("wait agreed R --timeout 0").unwrap_err().to_string();
+    assert_eq!(
+        error,
+        "lab wait agreed R --timeout 0: n1 sees n1 as up in region R; the running nodes are: n1 n2"
+    );
+    // A stack can fence by running `uo2cb`, wherever the binary is installed.
+    assert!(lab.command(1, "uo2cb").args(["lab", "kill", "n2"]).status().unwrap().success());
+    lab.call("wait agreed R --on 1").unwrap();
+    assert_eq!(lab.status().unwrap().nodes[1].state, LabNodeState::Killed);
+    drop(lab);
+    assert!(!dir.join("keeper").exists(), "the lab has stopped");
+    assert!(dir.join("n1.log").exists(), "the lab's logs are kept");
+
+    let lab = Lab::builder().program(program()).up("--nodes 1 --mode user").unwrap();
+    let temporary = lab.dir().parent().unwrap().to_owned();
+    assert!(temporary.exists());
+    drop(lab);
+    assert!(!temporary.exists());
+    let missing = Lab::builder().program("/nowhere/uo2cb").up("").unwrap_err();
+    assert_eq!(missing.to_string(), "/nowhere/uo2cb: No such file or directory");
+}
+
+#[test]
+fn lab_errors_have_a_kind() {
+    let missing = Lab::builder().program("/nowhere/uo2cb").up("").unwrap_err();
+    assert_eq!(missing.kind(), ErrorKind::Io);
+    let cause = missing.source().unwrap().downcast_ref::<std::io::Error>().unwrap();
+    assert_eq!(cause.kind(), std::io::ErrorKind::NotFound);
+
+    let Some(env) = TestEnv::mountable().filter(|_| can_unshare(User::Current)) else { return };
+    let lab = Lab::builder().program(program()).dir(env.path("lab")).up("--nodes 2 --mode user").unwrap();
+    for (command, kind) in [
+        ("wait agreed R --timeout 0", ErrorKind::Timeout),
+        ("wait up n1 --timeout 10ms", ErrorKind::Timeout),
+        ("wait fenced n2 --timeout 10ms", ErrorKind::Timeout),
+        ("wait up n9", ErrorKind::CommandFailed),
+        ("wait --no-such-option", ErrorKind::CommandFailed),
+        // The timeout of a command on a node is not a timeout of the lab.
+        ("run 1 -- uo2cb wait up n2 --timeout 0", ErrorKind::CommandFailed),
+    ] {
+        let error = lab.call(command).unwrap_err();
+        assert_eq!(error.kind(), kind, "{error}");
+        assert!(!error.to_string().contains("uo2cb_error"), "{error}");
+    }
+
+    for node in [1, 2] {
+        assert!(lab.command(node, "sh").args(["-ec", LINK_ALL]).status().unwrap().success());
+    }
+    lab.wait_agreed("R").unwrap();
+    lab.call(EVICT_LIVE_NODE).unwrap();
+    assert_eq!(lab.check_rules().unwrap_err().kind(), ErrorKind::Violation);
+}
+
+/// The `lab` fixture must fail the pytest test, even though the test function itself passes.
+#[test]
+#[ignore = "host tier: needs pytest"]
+fn violation_fails_a_pytest_test() {
+    let Some(env) = TestEnv::mountable().filter(|_| has_pytest()) else { return };
+    let dir = copy_examples(&env);
+    let test = format!(
+        "import pytest, subprocess\n\n@pytest.mark.lab('--nodes 2 --mode user')\ndef test_wrong(lab):\n    \
+         for node in 1, 2:\n        subprocess.run(lab.command(node, 'sh', '-ec', '{LINK_ALL}'), check=True)\n    \
+         lab.call('{EVICT_LIVE_NODE}')\n"
+    );
+    fs::write(dir.join("test_wrong.py"), test).unwrap();
+    let mut pytest = env.external(PYTHON);
+    pytest.args(&PYTEST[1..]).arg("test_wrong.py").current_dir(&dir).env("PATH", env.search_path());
+    let stdout = stdout_of(pytest.env("TMPDIR", &dir));
+    assert!(
+        stdout.contains("\nFAIL  live node evicted [live-eviction]: n1 removed n2 from region R"),
+        "{stdout}"
+    );
+    assert!(stdout.contains("= 1 failed in "), "{stdout}");
+}
+
+/// Runs generated pytest suites directly and under `uo2cb run`, and compares their order and outcomes.
+fn compare_fixture_graphs(env: &TestEnv, first_seed: u32, count: u32, options: &str) {
+    let mut compare = env.external(PYTHON);
+    compare.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/integrations/fixture_graphs.py"));
+    compare
+        .args(format!("{first_seed} {count} --nodes n1=127.0.0.1 --local n1 {options}").split_whitespace());
+    expect_exit(compare.env("PATH", env.search_path()), 0);
+}
+
+#[test]
+#[ignore = "host tier: needs pytest"]
+fn fixture_graphs_match_a_direct_run() {
+    let env = TestEnv::mountable().filter(|_| has_pytest() && can_unshare(User::Current));
+    let Some(env) = env else { return };
+    compare_fixture_graphs(&env, 0, 25, "");
+}
+
+#[test]
+#[ignore = "host tier: needs pytest"]
+fn fixture_graphs_match_a_direct_run_with_a_disk_region() {
+    let env = TestEnv::mountable().filter(|_| has_pytest() && can_unshare(User::Current));
+    let Some(env) = env else { return };
+    env.ok("format disk");
+    compare_fixture_graphs(&env, 25, 5, "--fast-clock --region R=disk");
+}
+
+/// Doctests and test items from plugins have no fixtures, and must still work.
+#[test]
+#[ignore = "host tier: needs pytest"]
+fn conftest_ignores_pytest_items_without_fixtures() {
+    if !has_pytest() {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let plugin = "import pytest\nclass Item(pytest.Item):\n    def runtest(self): pass\nclass File(pytest.File):\n    \
+                  def collect(self): yield Item.from_parent(self, name='own')\n\
+                  def pytest_collect_file(parent, file_path):\n    \
+                  if file_path.suffix == '.own': return File.from_parent(parent, path=file_path)\n";
+    for (name, text) in [("plugin.py", plugin), ("x.own", ""), ("doc.py", "\"\"\"\n>>> 1 + 1\n2\n\"\"\"\n")] {
+        fs::write(dir.path().join(name), text).unwrap();
+    }
+    fs::write(dir.path().join("conftest.py"), plugin_as_one_file()).unwrap();
+    let mut pytest = Command::new(PYTHON);
+    pytest.args(&PYTEST[1..]).args(["-p", "plugin", "--doctest-modules"]).current_dir(dir.path());
+    let stdout = stdout_of(pytest.env("PYTHONDONTWRITEBYTECODE", "1"));
+    assert!(stdout.contains("= 2 passed in "), "{stdout}");
+}
+
+/// The directory has only the two pytest files from `uo2cb examples`, as the documentation describes, and no
+/// stack.
+#[test]
+#[ignore = "host tier: needs pytest"]
+fn missing_stack_fails_its_test_immediately() {
+    let Some(env) = TestEnv::mountable().filter(|_| has_pytest()) else { return };
+    for name in ["conftest.py", "test_lab.py"] {
+        env.write(name, env.ok(&format!("examples ci/{name}")));
+    }
+    let stdout = stdout_of(env.external(PYTHON).args(&PYTEST[1..]).env("PATH", env.search_path()));
+    assert_contains_all(&stdout, &["the stack is missing or not executable", "= 1 failed in "]);
+}
+
+/// Runs the `lab check` command lines of the GitHub and GitLab jobs, which expect uo2cb in a subdirectory of
+/// the project.
+#[test]
+#[ignore = "host tier: needs python3"]
+fn lab_check_commands_of_the_ci_jobs_pass() {
+    let env =
+        TestEnv::mountable().filter(|_| has_file(PYTHON, "a stack in Python") && can_unshare(User::Current));
+    let Some(env) = env else { return };
+    symlink(Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap(), env.path("uo2cb")).unwrap();
+    for name in ["workflow.yml", "gitlab.yml"] {
+        let job = fs::read_to_string(Path::new(EXAMPLES).join(name)).unwrap();
+        let check = job.lines().find_map(|line| line.split_once("uo2cb lab check ")).unwrap().1;
+        env.ok(&format!("lab check --seed 1 --only-faults none {check}"));
+        let tests = env.read("stack.xml");
+        assert!(tests.contains("failures=\"0\" errors=\"0\""), "{tests}");
+    }
+}
+
+#[test]
+#[ignore = "host tier: needs root and pytest"]
+fn jobs_pass_as_an_ordinary_user() {
+    if nobody_can_mount("the examples for CI") {
+        run_all_jobs(&[]);
+    }
+}
+
+/// Only the job's directory is writable, and the user is root only inside a user namespace.
+#[test]
+#[ignore = "host tier: needs root and pytest"]
+fn jobs_pass_in_a_container() {
+    if !nobody_can_mount("the examples for CI in a container") {
+        return;
+    }
+    let container = ["setpriv", "--no-new-privs", "unshare", "--user", "--map-root-user", "--mount"];
+    if !succeeds(&[&AS_NOBODY[..], &container, &["true"]].concat()) {
+        return skip("the examples for CI in a container: the user nobody cannot create a user namespace");
+    }
+    let script = "set -e; mount --bind . .; cd \"$PWD\"; mount -o remount,bind,ro /; if touch /var/tmp/x; then exit 9; fi; exec \"$@\"";
+    run_all_jobs(&[&container[..], &["sh", "-c", script, "sh"]].concat());
+}
+
+#[test]
+fn files_named_by_the_workflow_exist() {
+    let workflow = fs::read_to_string(Path::new(EXAMPLES).join("workflow.yml")).unwrap();
+    let named = workflow.split_whitespace().filter_map(|word| word.strip_prefix("uo2cb/tools/examples/ci/"));
+    let named: Vec<_> = named.collect();
+    assert_eq!(named, ["job.sh", "test_stack.py", "test_lab.py", "test_tool.py"]);
+    assert!(named.iter().all(|name| Path::new(EXAMPLES).join(name).exists()));
+}

@@ -1,0 +1,9 @@
+//! Other software that drives or installs uo2cb: Corosync, Pacemaker, systemd, pytest and the packages.
+
+pub(crate) mod ci_examples;
+mod corosync;
+mod ocf;
+mod ocf_pacemaker;
+mod package;
+mod systemd;
+mod wheel;

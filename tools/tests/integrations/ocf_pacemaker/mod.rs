@@ -1,0 +1,383 @@
+//! Tests the OCF resource agent with real Pacemaker and Corosync on a three-node lab. Fencing kills the lab
+//! node. On each node, a mock file system resource depends on the agent's resource and holds the region, as a
+//! mounted volume would.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Child, ChildStdout, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crate::common::labs::Labs;
+use crate::common::{User, has_file, is_root, ok};
+use uo2cb::protocol::Line;
+use uo2cb_test_support::poll::until_every;
+
+const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/integrations/ocf_pacemaker");
+const AGENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/ocf/group");
+const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/pacemaker.sh");
+
+/// Polling reads the FUSE trees or starts Pacemaker's tools, which is too expensive to do every 10 ms.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// A shell on one node of the Pacemaker cluster.
+struct NodeShell {
+    child: Child,
+    stdout: BufReader<ChildStdout>,
+}
+
+impl NodeShell {
+    fn new(labs: &Labs, num: usize, mode: &str) -> Self {
+        let dir = labs.dir.path().display();
+        let mut command = labs.command(&format!("lab run {num} -- sh {dir}/machine {dir} {mode}"));
+        let program = crate::common::program();
+        let path = format!("{}:/usr/sbin:/usr/bin:/sbin:/bin", program.parent().unwrap().display());
+        command.env("PATH", path).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = command.spawn().unwrap();
+        let stdout = BufReader::new(child.stdout.take().unwrap());
+        Self { child, stdout }
+    }
+
+    #[track_caller]
+    fn run(&mut self, command: &str) -> String {
+        writeln!(self.child.stdin.as_mut().unwrap(), "{command}").unwrap();
+        let mut output = String::new();
+        loop {
+            let mut line = String::new();
+            let length = self.stdout.read_line(&mut line).unwrap();
+            assert_ne!(length, 0, "{command}: the node has exited: {output}");
+            match line.strip_prefix("status ") {
+                Some(status) => {
+                    assert_eq!(status, "0\n", "{command}: {output}");
+                    return output;
+                }
+                None => output += &line,
+            }
+        }
+    }
+}
+
+struct Cluster {
+    /// The component that manages the links: the agent (`notify`) or a bridge (`cpg`).
+    mode: &'static str,
+    shells: Vec<NodeShell>,
+    /// For each node, the number of file system events that have already been checked.
+    checked_events: [usize; 3],
+    labs: Labs,
+    begin: Instant,
+}
+
+impl Cluster {
+    fn start(labs: Labs, mode: &'static str) -> Self {
+        for file in fs::read_dir(FILES).unwrap() {
+            let path = file.unwrap().path();
+            let dir = labs.dir.path().to_str().unwrap();
+            let content = fs::read_to_string(&path).unwrap().replace("FOLDER", dir).replace("MODE", mode);
+            fs::write(labs.path(path.file_name().unwrap().to_str().unwrap()), content).unwrap();
+        }
+        fs::copy(AGENT, labs.path("group")).unwrap();
+        labs.ok("lab up --mode user --net namespaces");
+        let shells = (1..=3).map(|num| NodeShell::new(&labs, num, mode)).collect();
+        Self { mode, shells, checked_events: [0; 3], labs, begin: Instant::now() }
+    }
+
+    fn boot(&mut self, num: usize) {
+        self.labs.ok(&format!("lab start {num}"));
+        self.shells[num - 1] = NodeShell::new(&self.labs, num, self.mode);
+    }
+
+    fn on(&mut self, num: usize, command: &str) -> String {
+        self.shells[num - 1].run(command)
+    }
+
+    /// Waits until Pacemaker sees all nodes online and has nothing left to do.
+    fn wait_until_all_are_online(&mut self) {
+        until_every(POLL_INTERVAL, "all nodes are online", || {
+            self.on(1, "crm_mon --one-shot || true").contains("Online: [ n1 n2 n3 ]")
+        });
+        self.on(1, "crm_resource --wait");
+    }
+
+    fn links(&self, num: usize) -> String {
+        let region = self.labs.path(format!("lab/n{num}/cluster/c/heartbeat/R"));
+        let entries = fs::read_dir(region).into_iter().flatten().flatten();
+        let mut names: Vec<_> = entries.map(|entry| entry.file_name().into_string().unwrap()).collect();
+        names.sort();
+        names.join(" ")
+    }
+
+    /// Makes the fence agent block until the file `delay` is removed.
+    fn delay_fences(&self) {
+        let _ = fs::remove_file(self.labs.path("delay.asked"));
+        self.labs.write("delay", "");
+    }
+
+    /// Checks the state of all nodes while the fence agent is blocked, and then lets the fencing proceed.
+    #[track_caller]
+    fn expect_before_fence(&mut self, what: &str, nodes: [Expected; 3]) {
+        until_every(POLL_INTERVAL, &format!("{what}: a fence"), || self.labs.path("delay.asked").exists());
+        self.expect_state(what, nodes);
+        fs::remove_file(self.labs.path("delay")).unwrap();
+    }
+
+    /// The events that a node's mock file system has received since the last check.
+    fn new_events(&self, num: usize) -> Vec<String> {
+        let recorded = self.labs.read_or_empty(&format!("n{num}.told"));
+        let lines = recorded.lines().filter_map(|line| serde_json::from_str::<Line>(line).ok());
+        lines.filter_map(summarize).skip(self.checked_events[num - 1]).collect()
+    }
+
+    /// Waits until each node has the expected heartbeat symlinks and has received exactly the expected
+    /// events.
+    #[track_caller]
+    fn expect_state(&mut self, what: &str, nodes: [Expected; 3]) {
+        for (num, (links, expected)) in (1..).zip(nodes) {
+            until_every(POLL_INTERVAL, &format!("{what}: n{num} receives {expected:?}"), || {
+                let events = self.new_events(num);
+                let events: Vec<_> = events.iter().map(String::as_str).collect();
+                assert!(expected.starts_with(&events), "{what}: n{num}: {events:?}");
+                events.len() == expected.len()
+            });
+            until_every(POLL_INTERVAL, &format!("{what}: n{num} has the links {links}"), || {
+                self.links(num) == links
+            });
+            self.checked_events[num - 1] += expected.len();
+        }
+        eprintln!("{:5.1} s {what}", self.begin.elapsed().as_secs_f32());
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        if thread::panicking() {
+            let patterns = ["notice:", "warning:", "error:", "notify", "group(group)", " R: ", "uo2cb: "];
+            for log in ["n1.pacemaker", "n2.pacemaker", "n3.pacemaker", "n1.bridge", "n2.bridge", "n3.bridge"]
+            {
+                let lines = self.labs.read_or_empty(log);
+                let lines = lines.lines().filter(|line| patterns.iter().any(|kind| line.contains(kind)));
+                lines.for_each(|line| eprintln!("{log}: {line}"));
+            }
+        }
+        // The shells exit with their nodes.
+        self.labs.run("lab down");
+        for shell in &mut self.shells {
+            let _ = shell.child.wait();
+        }
+    }
+}
+
+fn summarize(line: Line) -> Option<String> {
+    if let Some(holding) = line.holding {
+        let names: Vec<_> = holding.up.into_iter().map(|up| up.node.name).collect();
+        Some(format!("mounted with {}", names.join(" ")))
+    } else if let Some(event) = line.event {
+        Some(format!("{} {}", event.node.name, event.edge))
+    } else {
+        // Only the exit reason `released` counts as an unmount. `uo2cb hold` may print another reason while
+        // its node is being killed.
+        (line.ended? == "released").then(|| "unmounted".into())
+    }
+}
+
+fn pacemaker_labs() -> Option<Labs> {
+    let what = "the resource agent under Pacemaker";
+    if !has_file("/usr/sbin/pacemakerd", what) || !has_file("/usr/sbin/corosync", what) || !is_root(what) {
+        return None;
+    }
+    Labs::with_namespaces(User::Current)
+}
+
+fn start_cluster(mode: &'static str) -> Option<Cluster> {
+    let mut cluster = Cluster::start(pacemaker_labs()?, mode);
+    cluster.wait_until_all_are_online();
+    for property in ["startup-fencing", "stop-all-resources"] {
+        cluster.on(1, &format!("crm_attribute --type crm_config --name {property} --delete"));
+    }
+    cluster.expect_state("all start", [ALL, ALL, ALL]);
+    Some(cluster)
+}
+
+/// The expected state of a node: its heartbeat symlinks, and the events that its file system must receive.
+type Expected = (&'static str, &'static [&'static str]);
+const ALL: Expected = ("n1 n2 n3", &["mounted with n1 n2 n3"]);
+const UNCHANGED: Expected = ("n1 n2 n3", &[]);
+const N3_JOINED: Expected = ("n1 n2 n3", &["n3 up"]);
+const N3_LEFT: Expected = ("n1 n2", &["n3 down"]);
+const STOPPED: Expected = ("", &["unmounted"]);
+const DEAD: Expected = ("", &[]);
+
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn nodes_leave_and_rejoin() {
+    let Some(mut cluster) = start_cluster("notify") else { return };
+    let (ban, clear) =
+        ("crm_resource --ban --resource groups --node n3", "crm_resource --clear --resource groups");
+    cluster.on(1, ban);
+    cluster.expect_state("n3 is banned", [N3_LEFT, N3_LEFT, STOPPED]);
+    cluster.on(1, clear);
+    cluster.expect_state("n3 is allowed again", [N3_JOINED, N3_JOINED, ALL]);
+
+    cluster.on(3, "stop_pacemaker");
+    cluster.expect_state("Pacemaker stops on n3", [N3_LEFT, N3_LEFT, STOPPED]);
+    cluster.on(3, "start_pacemaker");
+    cluster.expect_state("Pacemaker starts on n3", [N3_JOINED, N3_JOINED, ALL]);
+
+    // Make the agent's notify action fail on n1. Pacemaker continues anyway, so the next monitor action on n1
+    // must correct the heartbeat symlinks. n3 may mount only after that correction.
+    cluster.on(1, "cd /usr/lib/ocf/resource.d/uo2cb; mv group agent");
+    cluster.on(
+        1,
+        r#"printf '#!/bin/sh\n[ "$1" != notify ] && exec "${0%%/*}/agent" "$@"\n' >group; chmod +x group"#,
+    );
+    cluster.on(2, ban);
+    cluster.expect_state("n3 is banned, and n1 not notified", [N3_LEFT, N3_LEFT, STOPPED]);
+    cluster.on(2, clear);
+    cluster.expect_state("n3 is allowed again, and n1 not notified", [N3_JOINED, N3_JOINED, ALL]);
+    cluster.on(1, "mv agent group");
+
+    // Kill pacemaker-controld on the DC (Designated Controller). Any other node would be fenced by the DC,
+    // unless its controller restarted immediately.
+    cluster.on(1, "crm_resource --wait");
+    let dc = cluster.on(1, "crmadmin --dc_lookup --quiet");
+    let dc = (1..=3).find(|num| dc.contains(&format!("n{num}"))).unwrap();
+    cluster.on(dc, "kill -9 $(pidof pacemaker-controld)");
+    until_every(POLL_INTERVAL, "the controller has restarted", || {
+        !cluster.on(dc, "pidof pacemaker-controld || true").is_empty()
+    });
+    cluster.on(1, "crm_resource --wait");
+    cluster.expect_state("a controller was killed", [UNCHANGED, UNCHANGED, UNCHANGED]);
+    cluster.on(1, ban);
+    cluster.expect_state("n3 is banned once more", [N3_LEFT, N3_LEFT, STOPPED]);
+    cluster.on(1, r#"cibadmin --modify --xml-text '<rsc_location id="cli-ban-groups-on-n3" node="n2"/>'"#);
+    let change = ("n1 n3", &["n2 down", "n3 up"][..]);
+    cluster.expect_state("n3 takes the place of n2", [change, STOPPED, ("n1 n3", &["mounted with n1 n3"])]);
+
+    cluster.on(1, "crm_attribute --type crm_config --name stonith-enabled --update Off");
+    cluster.on(1, clear);
+    until_every(POLL_INTERVAL, "the agent refuses to start", || {
+        cluster.on(1, "crm_mon --one-shot").contains("fencing is disabled")
+    });
+    let failed = ("n1 n3", &["n2 up", "n2 down"][..]);
+    cluster.expect_state("n2 does not start without fencing", [failed, DEAD, failed]);
+    cluster.on(1, r#"cibadmin --delete --xml-text '<nvpair id="groups-notify"/>'"#);
+    cluster.on(1, "crm_attribute --type crm_config --name stonith-enabled --update true");
+    cluster.on(1, "crm_resource --cleanup --resource groups --node n2");
+    until_every(POLL_INTERVAL, "the agent refuses to start", || {
+        cluster.on(1, "crm_mon --one-shot").contains("this resource must be a clone with notify=true")
+    });
+    cluster.on(1, "crm_resource --wait");
+    // Do not expect exact events. The other nodes may get no event for n2's failed start, because their
+    // monitor actions can miss it.
+    assert!(!cluster.new_events(1).contains(&"unmounted".into()), "the other nodes keep their mounts");
+}
+
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn failed_nodes_are_unlinked_only_after_fencing() {
+    let Some(mut cluster) = start_cluster("notify") else { return };
+    // The other nodes use this attribute to distinguish incarnations of n3.
+    let query_incarnation = "attrd_updater --name uo2cb-R --node n3 --query";
+    let before = cluster.on(1, query_incarnation);
+    assert!(before.contains(r#"host="n3" value=""#), "{before}");
+    cluster.delay_fences();
+    cluster.labs.ok("lab kill 3");
+    cluster.expect_before_fence("n3 has died", [UNCHANGED, UNCHANGED, DEAD]);
+    cluster.expect_state("n3 is fenced", [N3_LEFT, N3_LEFT, DEAD]);
+    cluster.boot(3);
+    cluster.expect_state("n3 is back", [N3_JOINED, N3_JOINED, ALL]);
+    let after = cluster.on(1, query_incarnation);
+    assert!(after.contains(r#"host="n3" value=""#) && after != before, "{before} {after}");
+
+    // A process unknown to Pacemaker holds the region on n3, so the resource cannot stop.
+    cluster.delay_fences();
+    cluster.on(3, "uo2cb hold R >/run/held & until [ -s /run/held ]; do sleep 0.1; done");
+    cluster.on(1, "crm_resource --ban --resource groups --node n3");
+    cluster.expect_before_fence("n3 cannot stop", [UNCHANGED, UNCHANGED, ("n1 n2 n3", &["unmounted"])]);
+    cluster.expect_state("n3 could not stop, and is fenced", [N3_LEFT, N3_LEFT, DEAD]);
+    cluster.on(1, "crm_resource --clear --resource groups");
+    cluster.boot(3);
+    cluster.expect_state("n3 is back again", [N3_JOINED, N3_JOINED, ALL]);
+
+    // An isolated node stops its resources without declaring any peer down. The others wait until it is
+    // fenced.
+    cluster.delay_fences();
+    cluster.labs.ok("lab partition 3");
+    cluster.expect_before_fence("n3 is isolated", [UNCHANGED, UNCHANGED, STOPPED]);
+    cluster.expect_state("n3 is fenced, too", [N3_LEFT, N3_LEFT, DEAD]);
+}
+
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn bridge_manages_the_links() {
+    let Some(mut cluster) = start_cluster("cpg") else { return };
+    cluster.on(1, "crm_resource --ban --resource groups --node n3");
+    cluster.expect_state("n3 is banned", [N3_LEFT, N3_LEFT, STOPPED]);
+    cluster.on(1, "crm_resource --clear --resource groups");
+    cluster.expect_state("n3 is allowed again", [N3_JOINED, N3_JOINED, ALL]);
+
+    cluster.delay_fences();
+    cluster.labs.ok("lab kill 3");
+    cluster.expect_before_fence("n3 has died", [UNCHANGED, UNCHANGED, DEAD]);
+    cluster.expect_state("n3 is fenced", [N3_LEFT, N3_LEFT, DEAD]);
+    cluster.boot(3);
+    cluster.expect_state("n3 is back", [N3_JOINED, N3_JOINED, ALL]);
+
+    // Kill the bridge on n3. The file system on n3 gets the event `n3 down` immediately, but the other nodes
+    // wait until n3 is fenced. Pacemaker must therefore fence n3, and not treat its resource as cleanly
+    // stopped.
+    cluster.on(3, "pkill -KILL -f 'bridge corosync'");
+    cluster.expect_state("the bridge of n3 was killed", [N3_LEFT, N3_LEFT, ("", &["n3 down", "unmounted"])]);
+    cluster.boot(3);
+    cluster.expect_state("n3 is back again", [N3_JOINED, N3_JOINED, ALL]);
+
+    // Unlike in `notify` mode, the file system on the isolated node gets its down event immediately.
+    cluster.delay_fences();
+    cluster.labs.ok("lab partition 3");
+    cluster
+        .expect_before_fence("n3 is isolated", [UNCHANGED, UNCHANGED, ("n1 n2", &["n3 down", "unmounted"])]);
+    cluster.expect_state("n3 is fenced, too", [N3_LEFT, N3_LEFT, DEAD]);
+}
+
+/// In `maintenance-mode`, Pacemaker can be upgraded while file systems stay mounted. Pacemaker does not fence
+/// in that mode.
+fn check_maintenance_mode(mode: &'static str) {
+    let Some(mut cluster) = start_cluster(mode) else { return };
+    cluster.on(1, "crm_attribute --type crm_config --name maintenance-mode --update true");
+    for command in ["stop_pacemaker", "start_pacemaker"] {
+        (1..=3).for_each(|num| _ = cluster.on(num, command));
+    }
+    cluster.wait_until_all_are_online();
+    cluster.expect_state("Pacemaker was replaced", [UNCHANGED, UNCHANGED, UNCHANGED]);
+    cluster.labs.ok("lab kill 3");
+    cluster.on(1, "until crm_mon --one-shot | grep -q 'n3: UNCLEAN'; do sleep 0.5; done");
+    cluster.expect_state("n3 has died", [UNCHANGED, UNCHANGED, DEAD]);
+    cluster.boot(3);
+    cluster.wait_until_all_are_online();
+    cluster.expect_state("n3 is back, and not started", [UNCHANGED, UNCHANGED, DEAD]);
+    cluster.on(1, "crm_attribute --type crm_config --name maintenance-mode --update false");
+    let back = ("n1 n2 n3", &["n3 down", "n3 up"][..]);
+    cluster.expect_state("maintenance mode is off", [back, back, ALL]);
+}
+
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn maintenance_mode_with_notifications() {
+    check_maintenance_mode("notify");
+}
+
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn maintenance_mode_with_a_bridge() {
+    check_maintenance_mode("cpg");
+}
+
+/// The fault `kill-stack` kills and restarts Pacemaker's daemons on a node that stays alive. That node must
+/// not be declared dead.
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn pacemaker_example_passes_the_stack_check() {
+    let Some(labs) = pacemaker_labs() else { return };
+    let mut check =
+        labs.command("lab check --seed 2 --runs 2 --timeout 120s --faults kill,kill-stack,renumber --");
+    ok(check.arg(EXAMPLE));
+}

@@ -1,0 +1,261 @@
+//! Runs the commands of README.md and of the pages in docs/ as a reader would type them. Commands are the
+//! lines that are indented by four spaces; fenced code blocks are not run, except for the README's pytest
+//! test.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::ErrorKind;
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::common::labs::can_unshare;
+use crate::common::{
+    AS_NOBODY, PYTHON, TestEnv, User, assert_contains_all, can_mount, expect_exit, for_each_user, has_file,
+    is_root,
+};
+use crate::integrations::ci_examples::has_pytest;
+
+fn repository(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
+}
+
+/// The title and the commands of each section of `page`. Sections without commands are omitted.
+fn sections(page: &str) -> Vec<(String, String)> {
+    let page = fs::read_to_string(repository(page)).unwrap();
+    let mut sections = vec![(String::new(), String::new())];
+    let mut fenced = false;
+    for line in page.lines() {
+        fenced ^= line.starts_with("```");
+        if fenced {
+            continue;
+        }
+        if let Some(title) = line.strip_prefix("## ") {
+            sections.push((title.to_owned(), String::new()));
+        } else if let Some(command) = line.strip_prefix("    ") {
+            let section = sections.last_mut().unwrap();
+            section.1 += &match command.strip_prefix("! ") {
+                // `bash -e` ignores the status of a negated command.
+                Some(failing) => format!("if {failing}\nthen false; fi\n"),
+                None => format!("{command}\n"),
+            };
+        }
+    }
+    sections.retain(|(_, commands)| !commands.is_empty());
+    sections
+}
+
+/// Defines one test for each page, so that the pages run in parallel.
+macro_rules! pages {
+    ($($(#[$tier:meta])? $test:ident $page:literal,)+) => {
+        const PLAIN_PAGES: &[&str] = &[$($page),+];
+        $(#[test]
+        $(#[$tier])?
+        fn $test() {
+            run_sections($page, &[]);
+        })+
+    };
+}
+
+pages! {
+    running_a_node "docs/node/running-a-node.md",
+    writing_a_stack "docs/stacks/writing-a-stack.md",
+    call_faults "docs/reference/call-faults.md",
+    labs "docs/stacks/labs.md",
+    fast_clock "docs/stacks/fast-clock.md",
+    #[ignore = "host tier: needs ocfs2-tools"]
+    unmodified_tools "docs/tools/unmodified-tools.md",
+    configfs_tree "docs/reference/configfs-tree.md",
+    disk_heartbeat "docs/node/disk-heartbeat.md",
+    fencing "docs/node/fencing.md",
+    ci "docs/start/ci.md",
+}
+
+const README: &str = "README.md";
+const TUTORIAL: &str = "docs/start/tutorial.md";
+const USER_HEARTBEAT: &str = "docs/node/user-heartbeat.md";
+const COROSYNC: &str = "docs/integrations/corosync.md";
+
+#[test]
+fn every_page_with_commands_has_a_test() {
+    let list = |dir: String| {
+        let entries = fs::read_dir(repository(&dir)).into_iter().flatten();
+        entries.map(move |entry| format!("{dir}/{}", entry.unwrap().file_name().to_str().unwrap()))
+    };
+    let pages = list("docs".into()).flat_map(list).filter(|page| page.ends_with(".md"));
+    let with_commands: BTreeSet<_> = pages.filter(|page| !sections(page).is_empty()).collect();
+    let tested = PLAIN_PAGES.iter().chain(&[TUTORIAL, USER_HEARTBEAT, COROSYNC]);
+    assert_eq!(with_commands, tested.map(|page| (*page).to_owned()).collect());
+}
+
+#[test]
+#[ignore = "cluster tier: needs Corosync"]
+fn corosync() {
+    let what = format!("the commands of {COROSYNC}");
+    if has_file("/usr/sbin/corosync", &what) && is_root(&what) {
+        run_sections(COROSYNC, &["tools/examples/corosync.sh"]);
+    }
+}
+
+fn first_session(user: User) {
+    let Some(env) = TestEnv::for_user(user) else { return };
+    run_whole_page(&env, README, user.prefix());
+}
+for_each_user!(first_session);
+
+fn user_heartbeat(user: User) {
+    let sections = sections(USER_HEARTBEAT);
+    assert!(!sections.is_empty(), "{USER_HEARTBEAT} has commands");
+
+    for (title, commands) in sections {
+        if !commands.contains("--net namespaces") || can_unshare(user) {
+            compare_output(user, USER_HEARTBEAT, &title, &commands);
+        }
+    }
+}
+for_each_user!(user_heartbeat);
+
+#[test]
+fn tutorial_prints_its_first_events() {
+    let (title, commands) = &sections(TUTORIAL)[0];
+    compare_output(User::Current, TUTORIAL, title, commands);
+}
+
+/// Runs the commands of a section. Apart from startup messages, they must print the section's `text` blocks.
+fn compare_output(user: User, page: &str, title: &str, commands: &str) {
+    const STARTUP_MESSAGES: [&str; 3] = ["mounted on ", "logging to ", "2 nodes are up; "];
+
+    let Some(env) = TestEnv::for_user(user) else { return };
+    let port = uo2cb_test_support::port::reserve().to_string();
+    let mut shell = env.external("env");
+    shell.args(user.prefix()).arg("bash");
+    let output = run(&env, shell, &commands.replace("7777", &port), title);
+    let mut printed: Vec<_> = output.lines().collect();
+    printed.retain(|line| !STARTUP_MESSAGES.iter().any(|message| line.starts_with(message)));
+
+    let page = fs::read_to_string(repository(page)).unwrap();
+    let section = page.split("\n## ").find(|section| section.lines().next() == Some(title)).unwrap();
+    let blocks = section.split("```text\n").skip(1);
+    let shown: Vec<_> = blocks.flat_map(|block| block.split_once("```").unwrap().0.lines()).collect();
+
+    assert_eq!(printed.len(), shown.len(), "{title}: the page shows {shown:#?}, but got:\n{output}");
+    for (shown, printed) in shown.into_iter().zip(printed) {
+        assert!(line_matches(shown, printed), "{title}: the page shows {shown:?}, but got:\n{output}");
+    }
+}
+
+/// Compares two lines word by word. On the page, a timestamp stands for any timestamp, a number above 999 for any
+/// process ID, and `...` for the rest of the line.
+fn line_matches(shown: &str, printed: &str) -> bool {
+    let is_timestamp = |word: &str| word.starts_with("20") && word.ends_with('Z');
+    let mut words = printed.split_whitespace();
+
+    for expected in shown.split_whitespace() {
+        let Some(word) = words.next() else { return false };
+        if expected == "..." {
+            return true;
+        }
+
+        let matches = if is_timestamp(expected) {
+            is_timestamp(word)
+        } else if expected.parse::<u32>().is_ok_and(|number| number > 999) {
+            word.parse::<u32>().is_ok()
+        } else {
+            word == expected
+        };
+        if !matches {
+            return false;
+        }
+    }
+    words.next().is_none()
+}
+
+#[test]
+#[ignore = "host tier: needs pytest"]
+fn first_pytest_test() {
+    let Some(env) = TestEnv::mountable().filter(|_| can_unshare(User::Current) && has_pytest()) else {
+        return;
+    };
+    let readme = fs::read_to_string(repository(README)).unwrap();
+    let (_, rest) = readme.split_once("```python\n").unwrap();
+    let (test, _) = rest.split_once("```").unwrap();
+
+    // This conftest.py is a copy of the plugin that the wheel installs.
+    let commands = format!(
+        "uo2cb examples ci/conftest.py > conftest.py\ncat > test_first.py <<'END'\n{test}END\n{PYTHON} -m pytest"
+    );
+    let output = run(&env, env.external("bash"), &commands, README);
+    assert_contains_all(&output, &[" 1 passed in "]);
+}
+
+#[test]
+#[ignore = "host tier: needs root and pytest"]
+fn tutorial() {
+    let Some(env) = TestEnv::for_nobody(TUTORIAL).filter(|_| has_file(PYTHON, TUTORIAL)) else { return };
+    // Use real-time scheduling, so that a busy host cannot starve a healthy node of CPU. The tutorial's
+    // cluster stack would fence such a node after 1.5 s. All processes of the session inherit the scheduling
+    // policy.
+    let mut real_time: &[&str] = &["chrt", "--rr", "1"];
+    if !env.external(real_time[0]).args(&real_time[1..]).arg("true").status().unwrap().success() {
+        println!("real-time scheduling is not permitted here, so this test needs an idle host");
+        real_time = &[];
+    }
+    let output = run_whole_page(&env, TUTORIAL, &[real_time, &AS_NOBODY].concat());
+    assert_contains_all(
+        &output,
+        &["PASS", "FAIL  live node evicted [live-eviction]", "exit status 1", " passed in "],
+    );
+}
+
+/// Runs all sections of a page in one shell, which is started through the command `prefix`.
+///
+/// These pages are the first that a new user tries, so they must work unchanged while another program uses
+/// o2net's port.
+fn run_whole_page(env: &TestEnv, page: &str, prefix: &[&str]) -> String {
+    let listener = TcpListener::bind("127.0.0.1:7777");
+    assert!(listener.as_ref().err().is_none_or(|error| error.kind() == ErrorKind::AddrInUse), "{listener:?}");
+    let commands: String = sections(page).into_iter().map(|(_, commands)| commands).collect();
+    assert!(!commands.is_empty(), "{page} has commands");
+    let mut shell = env.external("env");
+    shell.args(prefix).arg("bash");
+    run(env, shell, &commands, page)
+}
+
+/// Runs each section of a page in a new directory that contains copies of `files`.
+fn run_sections(page: &str, files: &[&str]) {
+    if !can_mount() {
+        return;
+    }
+    let port = uo2cb_test_support::port::reserve().to_string();
+    let sections = sections(page);
+    assert!(!sections.is_empty(), "{page} has commands");
+    for (title, commands) in sections {
+        let pairs =
+            [("uo2cb mount ", "uo2cb umount "), ("uo2cb lab up", "uo2cb lab down"), ("uo2cb run ", "")];
+        let is_self_contained =
+            pairs.iter().any(|(begin, end)| commands.contains(begin) && commands.contains(end));
+        assert!(is_self_contained, "{title}: must start and stop its own node");
+        if commands.contains("mkfs.ocfs2") && !has_file("/sbin/mkfs.ocfs2", &format!("{page}, {title}")) {
+            continue;
+        }
+        let needs_namespaces = commands.contains("uo2cb lab run") || commands.contains("--net namespaces");
+        if needs_namespaces && !can_unshare(User::Current) {
+            continue;
+        }
+        let env = TestEnv::new();
+        let copies: String =
+            files.iter().map(|file| format!("cp '{}' .\n", repository(file).display())).collect();
+        run(&env, env.external("bash"), &(copies + &commands.replace("7777", &port)), &title);
+    }
+}
+
+/// All commands must succeed and leave nothing mounted.
+fn run(env: &TestEnv, mut shell: Command, commands: &str, title: &str) -> String {
+    let path = format!("{}:/usr/sbin:/sbin", env.search_path());
+    shell.args(["-euxc", &format!("mkdir work; cd work\n{commands}")]).env("PATH", path);
+    let (out, err) = expect_exit(&mut shell, 0);
+    // Commands in the background may have failed without any effect on the exit status.
+    assert!(!err.contains("rror") && !err.contains("denied"), "{title}: {out}{err}");
+    assert!(!env.has_mounts(), "{title}: left mounted");
+    out
+}

@@ -1,0 +1,12 @@
+//! What all commands have in common: usage, output, the safety of users' files, and the manual.
+
+mod cli_basics;
+mod completions;
+mod doc_commands;
+mod escaping;
+mod json_reference;
+mod old_names;
+mod output_files;
+mod tree_reference;
+mod usage_tips;
+mod user_files;

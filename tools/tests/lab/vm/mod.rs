@@ -1,0 +1,387 @@
+//! Tests `uo2cb run --vm` and `uo2cb lab up --vm` as an ordinary user. They run the host's programs on
+//! unmodified kernels.
+
+mod kernel;
+mod mock_qemu;
+mod ssh_replacement;
+
+use std::fs;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::Path;
+use std::process::{Child, Stdio};
+use std::time::Duration;
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::process::{Pid, PidfdFlags, pidfd_open};
+use uo2cb_test_support::create_executable;
+use uo2cb_test_support::poll::until_every;
+
+use crate::common::labs::Labs;
+use crate::common::random_kill::{MarkedProcesses, kill_count_and_rng};
+use crate::common::{
+    TestEnv, User, assert_contains_all, expect_exit, has_file, has_terminated, kernel, kill, ok,
+    stdout_lines, text, until,
+};
+
+/// A shell command that panics a guest's kernel. It checks the boot ID first, so that it can never panic the
+/// host.
+fn panic_command() -> String {
+    let here = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap();
+    format!("grep -q {} /proc/sys/kernel/random/boot_id || echo c >/proc/sysrq-trigger", here.trim())
+}
+
+/// Removes the progress lines that a boot prints on a very busy host.
+fn without_boot_notices(stderr: &str) -> String {
+    stderr.split_inclusive('\n').skip_while(|line| line.starts_with("booting Linux ")).collect()
+}
+
+/// Installs libgcc_s in the directory `lib` as Fedora does, with `libgcc_s.so.1` as a symlink to the real
+/// file.
+fn copy_library_under_another_name(env: &TestEnv) {
+    let maps = fs::read_to_string("/proc/self/maps").unwrap();
+    let library = maps.split_whitespace().find(|word| word.contains("/libgcc_s")).unwrap();
+    fs::create_dir(env.path("lib")).unwrap();
+    fs::copy(library, env.path("lib/libgcc_s-14.so.1")).unwrap();
+    symlink("libgcc_s-14.so.1", env.path("lib/libgcc_s.so.1")).unwrap();
+}
+
+/// Builds the command `uo2cb ARGUMENTS --kernel-image KERNEL`. The kernel's path may contain spaces.
+fn with_kernel(env: &TestEnv, arguments: &str, kernel: &Path) -> std::process::Command {
+    let mut command = env.command(arguments);
+    command.arg("--kernel-image").arg(kernel);
+    command
+}
+
+fn start(env: &TestEnv, kernel: &Path, script: &str) -> Child {
+    let mut command = with_kernel(env, "run --vm", kernel);
+    command.args(["--", "sh", "-c"]);
+    command.arg(script);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+}
+
+#[test]
+#[ignore = "vm tier: needs QEMU"]
+fn uo2cb_runs_in_the_shared_directory_of_a_guest() {
+    let Some(kernel) = kernel() else { return };
+    let env = TestEnv::owned_by_nobody();
+    let script = "set -e; unset UO2CB_RUNTIME_DIR; ./uo2cb run -- ls /sys/kernel/config
+                  ./uo2cb lab up --nodes 1 --mode user >&2; ls lab/n1; ./uo2cb lab down";
+    let mut vm = start(&env, &kernel, script);
+    drop(vm.stdin.take());
+    let output = vm.wait_with_output().unwrap();
+
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(text(&output.stdout), "cluster\ncluster\n");
+    assert!(!env.path("lab").exists());
+}
+
+#[test]
+#[ignore = "vm tier: needs QEMU"]
+fn command_sees_host_files_on_the_guest_kernel() {
+    let Some(kernel) = kernel() else { return };
+    let env = TestEnv::owned_by_nobody();
+    let script = "uname -r >&2; echo made there > made; mkdir tree; mount -t configfs none tree && ls -d tree >&2; \
+                  /lib64/ld-linux-x86-64.so.2 --help | grep -o 'x86-64-v2 (supported' >&2; cat; exit 7";
+    let mut vm = start(&env, &kernel, script);
+    let sent: Vec<u8> = (0..1_000_000_u32).map(|at| (at.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
+    let mut input = vm.stdin.take().unwrap();
+    let output = std::thread::scope(|scope| {
+        scope.spawn(|| std::io::Write::write_all(&mut input, &sent).map(|()| drop(input)));
+        vm.wait_with_output().unwrap()
+    });
+    let release = uo2cb::vm::Kernel::below(&kernel).unwrap().release().to_owned();
+    let stderr = without_boot_notices(&text(&output.stderr));
+    assert_eq!(stderr, format!("{release}\ntree\nx86-64-v2 (supported\n"));
+    assert!(output.stdout == sent, "{} bytes came back", output.stdout.len());
+    assert_eq!(output.status.code(), Some(7));
+    assert_eq!(env.read("made"), "made there\n");
+}
+
+#[test]
+#[ignore = "vm tier: needs QEMU"]
+fn vm_options_take_effect() {
+    let Some(kernel) = kernel() else { return };
+    let env = TestEnv::owned_by_nobody();
+    env.write("online.sh", include_str!("../../sandbox/run/dlm/online.sh"));
+    env.write("probe.pl", include_str!("../../sandbox/run/dlm/probe.pl"));
+    fs::write(env.path("disk"), vec![0; 1 << 20]).unwrap();
+    std::os::unix::fs::chown(env.path("disk"), Some(65534), Some(65534)).unwrap();
+    let options = "--cpus 2 --memory 300M --append one=1 --append two --disk disk --cache";
+    let mut command = with_kernel(&env, &format!("run --vm {options}"), &kernel);
+    command.args(["--qemu", "-name n%n", "--", "sh", "-c"]).arg(
+        "nproc; grep -o 'one=1 two' /proc/cmdline; free -m | awk '/Mem/ { print ($2 < 300) }'; \
+         blockdev --getsize64 /dev/vda; echo kept > kept; sh online.sh && perl probe.pl > dlmfs.txt",
+    );
+    copy_library_under_another_name(&env);
+    command.env("LD_LIBRARY_PATH", env.path("lib"));
+    assert_eq!(ok(&mut command), "2\none=1 two\n1\n1048576\n");
+    assert_eq!(env.read("kept"), "kept\n");
+    // Check that the recorded output of the kernel's dlmfs is still current. Other tests compare the emulated
+    // dlmfs with that recording.
+    assert_eq!(env.read("dlmfs.txt"), include_str!("../../sandbox/run/dlm/kernel.txt"));
+    if has_file("/sbin/modprobe", "modules in a VM") {
+        // Create a variant of the kernel that has a second copy of the module nbd in updates/.
+        let rebuilt = r#"set -e; cd "$1"/lib/modules/*; stock=$PWD; new=$2/lib/modules/${stock##*/}
+            mkdir -p "$new/updates"; ln -s "$1/boot" "$2"; ln -s "$stock"/* "$new"
+            cp kernel/drivers/block/nbd.ko* "$new/updates""#;
+        ok(env.shell(rebuilt).arg(&kernel).arg(env.path("rebuilt")));
+        let script = "modprobe nbd && lsmod | grep -o ^nbd && modinfo -n nbd | grep -o updates/";
+        let output = start(&env, &env.path("rebuilt"), script).wait_with_output().unwrap();
+        assert!(output.status.success() && output.stdout == b"nbd\nupdates/\n", "{output:?}");
+    }
+}
+
+#[test]
+#[ignore = "vm tier: needs QEMU"]
+fn signals_reach_the_command_and_nothing_outlives_its_caller() {
+    let Some(kernel) = kernel() else { return };
+    let env = TestEnv::owned_by_nobody();
+    let script = "trap 'echo got it' USR1; echo up; while :; do sleep 0.1; done";
+    let mut vm = start(&env, &kernel, script);
+    let mut lines = stdout_lines(&mut vm);
+    assert_eq!(lines.next().unwrap(), "up");
+    let pid = i32::try_from(vm.id()).unwrap();
+    kill(pid, libc::SIGUSR1);
+    assert_eq!(lines.next().unwrap(), "got it");
+    let children = fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
+    let children = children.map(|task| fs::read_to_string(task.path().join("children")).unwrap());
+    let qemu: i32 = children.collect::<String>().trim().parse().unwrap();
+    kill(pid, libc::SIGKILL);
+    vm.wait().unwrap();
+    until("QEMU has exited", || has_terminated(qemu));
+}
+
+#[test]
+fn a_missing_kernel_is_reported_in_one_line() {
+    let env = TestEnv::new();
+    let why = "no kernel found in .; download one with `uo2cb vm kernel`";
+    env.fails("run --vm --kernel-image . -- true", 125, why);
+}
+
+#[test]
+#[ignore = "vm tier: needs QEMU"]
+fn a_kernel_panic_is_reported_in_one_line() {
+    let Some(kernel) = kernel() else { return };
+    let env = TestEnv::owned_by_nobody();
+    let output = start(&env, &kernel, &format!("{}; sleep 60", panic_command())).wait_with_output().unwrap();
+    let panicked = "Kernel panic - not syncing: sysrq triggered crash";
+    let expected =
+        format!("uo2cb: run --vm: the VM exited: {panicked}; the console output is in vm.console\n");
+    assert_eq!((output.status.code(), without_boot_notices(&text(&output.stderr))), (Some(125), expected));
+    assert!(env.read("vm.console").contains(panicked));
+}
+
+const KILLS: usize = 2;
+/// The longest delay before a kill. A kill may come while the VMs boot, or afterwards.
+const MAX_DELAY_MS: u64 = 25_000;
+
+/// Disables address space randomization in the guest. With randomization, QEMU must translate the code of a
+/// program and its libraries again each time the program starts, which is slow.
+const NO_ASLR: &str = "--append norandmaps";
+
+/// Each `lab status` queries every guest, which is expensive under emulation.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Serializes the tests with VM labs, which use a lot of CPU.
+static VM_LAB_LOCK: std::sync::Mutex<()> = std::sync::Mutex::new(());
+
+#[test]
+#[ignore = "vm tier: needs QEMU"]
+fn lab_cleans_up_after_any_kill() {
+    let Some(kernel) = kernel() else { return };
+    let _guard = VM_LAB_LOCK.lock();
+    let (kills, mut rng) = kill_count_and_rng(KILLS);
+    for _ in 0..kills {
+        let Some(labs) = Labs::of(User::Nobody) else { return };
+        let mut started = MarkedProcesses::new(&labs.env);
+        let up = format!("lab up --vm {NO_ASLR} --nodes 2");
+        let mut up = started.spawn(&mut with_kernel(&labs, &up, &kernel));
+        std::thread::sleep(Duration::from_millis(rng.below(MAX_DELAY_MS)));
+        started.kill(rng.below(100) as usize, usize::MAX);
+        let down = labs.run("lab down");
+        up.wait().unwrap();
+        // If the kill prevented the lab from starting, there is no lab to shut down.
+        assert!(down.status.success() || text(&down.stderr).contains("no lab found"), "{down:?}");
+        started.assert_cleaned_up();
+    }
+}
+
+#[test]
+#[ignore = "vm tier: needs QEMU"]
+fn vm_lab_runs_commands_and_survives_faults() {
+    let Some(kernel) = kernel() else { return };
+    let Some(labs) = Labs::of(User::Nobody) else { return };
+    let _guard = VM_LAB_LOCK.lock();
+    let inner = labs.path("inner");
+    fs::create_dir(&inner).unwrap();
+    std::os::unix::fs::chown(&inner, Some(65534), Some(65534)).unwrap();
+    let up = format!("lab --dir ../lab up --vm {NO_ASLR} --nodes 3");
+    ok(with_kernel(&labs, &up, &kernel).current_dir(&inner));
+    until_every(POLL_INTERVAL, "every node sees all nodes as up", || {
+        (1..=3).all(|node| labs.node(node) == ("up".into(), vec!["n1".into(), "n2".into(), "n3".into()]))
+    });
+    let vms = qemu_pidfds(&labs);
+    assert_eq!(vms.len(), 3);
+
+    let printed =
+        labs.ok("lab run 2 -- cat /proc/sys/kernel/hostname /sys/kernel/config/cluster/c/heartbeat/R/dev");
+    assert_eq!(printed, "n2\nvda\n");
+    working_directory_is_shared(&labs, &inner);
+    let mut all: Vec<_> = labs.ok("lab run all -- hostname").lines().map(str::to_owned).collect();
+    all.sort();
+    assert_eq!(all, ["n1: n1", "n2: n2", "n3: n3"]);
+    let mut command = labs.command("lab run 1 -- sh -c");
+    let output = command.arg("ssh -o Some=thing root@n3 'hostname; exit 7'; echo $?").output().unwrap();
+    assert_eq!(text(&output.stdout), "n3\n7\n", "{output:?}");
+    ssh_and_scp_reach_other_nodes(&labs);
+    the_data_directory_supports_shared_mappings(&labs);
+    changed_programs_are_not_served_from_cache(&labs);
+    labs.fails("lab run 2 -- ./uo2cb bridge corosync --region R", "use --fence-policy confirm");
+    let job = labs.command("lab run 3 -- sleep 1000").spawn().unwrap();
+    labs.ok("lab run 1 -- ./uo2cb lab kill 3");
+    assert!(has_exited(&vms[2]));
+    assert_contains_all(&labs.read("lab/faults.log"), &[r#""by":1"#]);
+    assert_eq!(job.wait_with_output().unwrap().status.to_string(), "signal: 9 (SIGKILL)");
+    labs.ok("lab wait down n3");
+
+    labs.ok("lab partition 2");
+    until_every(POLL_INTERVAL, "n2 is fenced", || labs.node(2).0 == "fenced");
+    let why = &labs.status("lab").nodes[1].lab.why;
+    assert!(why.contains("doesn't include the lowest active node 1"), "{why}");
+    labs.ok("lab heal");
+    labs.ok("lab start 2, 3");
+    until_every(POLL_INTERVAL, "n2 and n3 have rejoined", || labs.node(1).1.len() == 3);
+
+    ok(labs.command("lab run 1 --shared-namespaces -- sh -c").arg("sleep 1000 >/dev/null 2>&1 &"));
+    labs.ok("lab run 1 -- pgrep -x sleep");
+    labs.ok("lab stop 1");
+    labs.ok("lab wait down n1 --on 2,3");
+    assert!(labs.read("lab/n2.console").contains("sysrq: Resetting"));
+    let script = format!("{}; sleep 60", panic_command());
+    let (_, printed) = expect_exit(labs.command("lab run 2 -- sh -c").arg(script), 137);
+    let crash = "kernel crashed: Kernel panic - not syncing: sysrq triggered crash; see ";
+    assert_contains_all(&printed, &[crash, "n2.console"]);
+    let status = labs.status("lab");
+    assert!(status.nodes[1].lab.why.starts_with(crash), "{status:?}");
+    let broken = status.broken;
+    assert!(matches!(&broken[..], [one] if one.rule == "kernel" && one.nodes == ["n2"]), "{broken:?}");
+    // The VM keeps running when its daemon is killed.
+    let _ = labs.command("lab run 3 -- sh -c").arg("kill -9 $(pgrep -of 'mount --report')").output().unwrap();
+    until_every(POLL_INTERVAL, "a daemon's death is noticed", || labs.node(3).0 == "failed");
+    a_crash_during_a_shutdown_is_reported(&labs);
+    labs.ok("lab down");
+    assert!(vms.iter().all(has_exited));
+}
+
+/// Uses pidfds, because a PID could be reused during a test of several minutes.
+fn qemu_pidfds(labs: &Labs) -> Vec<OwnedFd> {
+    let pids = labs.status("lab").nodes.into_iter().filter_map(|node| Pid::from_raw(node.lab.pid? as i32));
+    pids.map(|pid| pidfd_open(pid, PidfdFlags::empty()).unwrap()).collect()
+}
+
+fn has_exited(pidfd: &OwnedFd) -> bool {
+    poll(&mut [PollFd::new(pidfd, PollFlags::IN)], Some(&Timespec::default())).unwrap() == 1
+}
+
+fn ssh_and_scp_reach_other_nodes(labs: &Labs) {
+    let script = "mkdir /run/a; echo copied >/run/a/file; scp -rp /run/a n2:/run/b; \
+                  echo unread | { ssh n2 -l root -n cat - /run/b/file; cat; }";
+    assert_eq!(labs.sh(1, script), "copied\nunread\n");
+}
+
+fn the_data_directory_supports_shared_mappings(labs: &Labs) {
+    let program = "import mmap, os, sqlite3\n\
+        os.chdir(os.environ['UO2CB_DATA'])\n\
+        db = sqlite3.connect('db'); print(*db.execute('pragma journal_mode=wal')); db.execute('create table t(n)')\n\
+        file = open('mapped', 'w+b', 0); file.write(b'old'); mmap.mmap(file.fileno(), 3)[:] = b'new'";
+    assert_eq!(ok(labs.command("lab run 1 -- /usr/bin/python3 -Sc").arg(program)), "('wal',)\n");
+    assert_eq!(labs.read("lab/n1.data/mapped"), "new");
+}
+
+/// Restarts n1 and n3, and makes their kernels panic when a shutdown unmounts the volumes.
+fn a_crash_during_a_shutdown_is_reported(labs: &Labs) {
+    labs.ok("lab start 1,3");
+    create_executable::script(&labs.path("umount"), &format!("#!/bin/sh\n{}\n", panic_command()));
+    labs.ok("lab run 1,3 -- mount --bind umount /usr/bin/umount");
+    labs.fails("lab stop 1", "kernel crashed: Kernel panic");
+    let broken = labs.status("lab").broken;
+    assert!(matches!(&broken[..], [_, last] if last.rule == "kernel" && last.nodes == ["n1"]), "{broken:?}");
+    labs.fails("lab down", "n3 failed: kernel crashed: Kernel panic");
+    assert!(labs.read("lab/n3.console").contains("Kernel panic"));
+}
+
+/// Outside the shared directories, a guest caches the host's files. If the host changes such a file, the
+/// guest must still see the change.
+fn changed_programs_are_not_served_from_cache(labs: &Labs) {
+    let outside = tempfile::tempdir_in("/var/tmp").unwrap();
+    std::os::unix::fs::chown(outside.path(), Some(65534), Some(65534)).unwrap();
+    let program = outside.path().join("program");
+    let run =
+        || labs.command("lab run 1 -- sh -c").arg(format!("{} 2>&1", program.display())).output().unwrap();
+    assert!(!run().status.success());
+    for word in ["there", "changed, and longer", "new"] {
+        if word == "new" {
+            fs::remove_file(&program).unwrap();
+        }
+        fs::write(&program, format!("#!/bin/sh\necho {word}\n")).unwrap();
+        fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
+        assert_eq!(text(&run().stdout), format!("{word}\n"));
+    }
+}
+
+/// `inner` is the directory in which the lab was started.
+fn working_directory_is_shared(labs: &Labs, inner: &Path) {
+    // A working directory in /dev/shm is a special case, because guests have their own /dev.
+    let in_memory = tempfile::tempdir_in("/dev/shm").unwrap();
+    let (outer, lab) = (labs.env.dir.path(), fs::canonicalize(labs.path("lab")).unwrap());
+    let later = labs.path("later");
+    fs::create_dir(&later).unwrap();
+    for dir in [&later, in_memory.path()] {
+        std::os::unix::fs::chown(dir, Some(65534), Some(65534)).unwrap();
+    }
+
+    // A guest passes its shared working directory on to the next guest.
+    let nested =
+        format!("lab --dir {0} run 1 -- ../uo2cb lab --dir {0} run 3 -- touch nested", lab.display());
+    ok(labs.command(&nested).current_dir(&later));
+    assert!(later.join("nested").exists());
+
+    // `outer`, the test directory, is a special case because it contains the lab's directory. Sharing it must
+    // not hide the node's tree, `$UO2CB_MOUNT`.
+    for dir in [inner, &later, in_memory.path(), outer] {
+        let mut command = labs.command(&format!("lab --dir {} run 2 -- sh -c", lab.display()));
+        let output = ok(command.arg("echo $UO2CB_NODE >made; ls $UO2CB_MOUNT").current_dir(dir));
+        assert_eq!(output, "cluster\n");
+        assert_eq!(fs::read_to_string(dir.join("made")).unwrap(), "n2\n");
+    }
+}
+
+/// Each node declares the other dead, and both keep writing (split brain).
+#[test]
+#[ignore = "vm tier: needs QEMU"]
+fn a_stack_that_does_not_fence_loses_files() {
+    let Some(kernel) = kernel() else { return };
+    let Some(labs) = Labs::of(User::Nobody) else { return };
+    let _guard = VM_LAB_LOCK.lock();
+    let mut stack = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/stack.py")).unwrap();
+    for (from, to) in [
+        (r#"return subprocess.run(["uo2cb", "lab", "kill", node]).returncode == 0"#, "return True"),
+        ("if not majority and (len(OTHERS) > 1 or ME not in known):", "if not all(lives.values()):"),
+        ("SILENT = 1.5", "SILENT = 3"),
+    ] {
+        assert_eq!(stack.matches(from).count(), 1, "{from}");
+        stack = stack.replace(from, to);
+    }
+    labs.write("stack.py", stack);
+    let mut check = labs.command(&format!(
+        "lab check --vm {NO_ASLR} --nodes 2 --seed 2 --detection-time 4s --faults partition --only-faults 6"
+    ));
+    // The check copies the files out of the volume to find lost data. That must also work if the output
+    // directory has a space in its name.
+    check.args(["--output", "my check", "--", "python3", "stack.py"]);
+    let output = check.env("UO2CB_KERNEL_IMAGE", kernel).output().unwrap();
+    let printed = text(&output.stdout);
+    assert!(printed.starts_with("FAIL  live node evicted [live-eviction]: "), "{output:?}");
+    assert_contains_all(&printed, &["\n      seed 2, at ", "\n      data loss [data-loss]: synced file n"]);
+}

@@ -1,0 +1,120 @@
+//! The guest's ssh and scp, with a mock `uo2cb lab run` that runs the command on the host.
+
+use std::io::Write as _;
+use std::process::{Command, Stdio};
+
+use uo2cb_test_support::create_executable::script;
+
+use crate::common::{TestEnv, expect_error, ok, text};
+
+/// Arguments: `lab run NODE -- COMMAND...`. Each node is a directory.
+const LAB_RUN: &str = r#"#!/bin/sh
+cd "$UO2CB_LAB/$3" 2>/dev/null || { echo "unknown node $3" >&2; exit 125; }
+export UO2CB_NODE="$3"
+shift 4
+exec "$@"
+"#;
+
+fn mock_lab() -> TestEnv {
+    let env = TestEnv::new();
+    env.create_dirs(&["bin", "n1", "n2"]);
+    script(&env.path("bin/lab-run"), LAB_RUN);
+    let ssh = include_str!("../../../testkit/lab/src/ssh.sh").replace("@UO2CB@", "lab-run");
+    script(&env.path("bin/ssh"), &ssh.replace("@LAB@", &format!("'{}'", env.path("").display())));
+    // 192.0.2.2 is the address of n2, and `alias` is another name for it.
+    let getent = "#!/bin/sh\ncase $2 in alias | 192.0.2.2) echo '192.0.2.2  n2 alias' ;; esac\n";
+    script(&env.path("bin/getent"), getent);
+    env
+}
+
+fn shell(env: &TestEnv, script: &str) -> Command {
+    env.shell(&format!(r#"PATH=$PWD/bin:$PATH; umask 022; scp() {{ "$0" vm scp -- "$@"; }}; {script}"#))
+}
+
+#[test]
+fn ssh_parses_its_arguments_like_openssh() {
+    let env = mock_lab();
+    // Runs ssh with `input` on stdin. The output shows what the remote command printed, then the exit status
+    // of ssh in brackets, and then the input that ssh left unread.
+    let run = |arguments: &str| {
+        let mut command = shell(&env, &format!("ssh {arguments}; echo \"[$?]\"; cat"));
+        let mut child =
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        child.stdin.take().unwrap().write_all(b"input\n").unwrap();
+        let output = child.wait_with_output().unwrap();
+        (text(&output.stdout).replace('\n', " "), text(&output.stderr))
+    };
+    let command = "echo '$UO2CB_NODE' -n -- '$(cat)'";
+    for arguments in [
+        "n2",
+        "root@n2",
+        "n2 -l root",
+        "-- n2",
+        "n2 --",
+        "-q n2 -lroot --",
+        "-xTl root -p22 -i -n -oBatchMode=yes -o 'StdinNull no' me@example.org@n2 -4Co User=root",
+        "-l -- n2 -tt",
+        "ssh://root@n2:22",
+        "alias",
+        "root@192.0.2.2",
+        "-o HostName=n2 other",
+    ] {
+        let (output, errors) = run(&format!("{arguments} {command}"));
+        assert_eq!((&*output, &*errors), ("n2 -n -- input [0] ", ""), "{arguments}");
+    }
+    for arguments in ["-n n2", "n2 -n", "-qnl root n2", "n2 -l root -xn", "-o stdinnull=Yes n2"] {
+        assert_eq!(run(&format!("{arguments} {command}")).0, "n2 -n -- [0] input ", "{arguments}");
+    }
+    assert_eq!(run("-n n2 exit 7").0, "[7] input ");
+    // After `--`, an option is part of the command.
+    assert_eq!(run("-- n2 -n").0, "[2] input ");
+    for (arguments, error) in [
+        ("", "no host given"),
+        ("-Z n2 true", "unknown option -Z"),
+        ("n2 -l", "option -l requires a value"),
+        ("-O check n2", "option -O is not supported"),
+        ("-f n2", "option -f requires a command"),
+        ("-f n3 true", "unknown node n3"),
+        ("elsewhere true", "could not resolve hostname elsewhere"),
+    ] {
+        let (output, errors) = run(arguments);
+        assert!(output == "[255] input " && errors.contains(error), "{arguments}: {output} {errors}");
+    }
+    // The remote command cannot finish until ssh has returned.
+    let background = "mkfifo n2/fifo; echo input | ssh -f n2 cat - fifo; echo returned >n2/fifo";
+    assert_eq!(ok(&mut shell(&env, background)), "returned\n");
+}
+
+#[test]
+fn scp_copies_files_and_directories_in_all_directions() {
+    let env = mock_lab();
+    let script = r#"set -e
+        mkdir -p tree/empty 'tree/a b' back
+        seq 50000 >tree/large; echo odd >"tree/a b/it's \$x"; ln -s large tree/link; seq 9 >n2/longer
+        chmod 776 tree/large; chmod 750 'tree/a b'; touch -d @1000000000 tree/large 'tree/a b'
+        attributes() { stat -c '%a %Y' "$@" | sed 's/ 1000000000$/ old/; s/ [0-9]*$/ new/'; }
+
+        scp tree/large root@n2:; cmp tree/large n2/large; attributes n2/large
+        scp -qrp -P 22 -oBatchMode=yes tree n2:copy; diff -r tree n2/copy; attributes n2/copy/link 'n2/copy/a b'
+        scp -r n2:copy back; diff -r tree back/copy; attributes back/copy/large
+        scp -p -- 'n2:copy/a b/it*' 'n2:copy/l[a]rge' back; attributes back/large; cat back/it*
+        scp "n2:copy/a b/it's \$x" 'scp://n1:22/new name'; cat 'n1/new name'
+        scp 'n1:new name' n2:longer; cat n2/longer
+        scp -r tree/. n1:; cmp tree/large n1/large
+        scp n2/large n2:large; cmp tree/large n2/large
+    "#;
+    assert_eq!(ok(&mut shell(&env, script)), "754 new\n776 old\n750 old\n754 new\n776 old\nodd\nodd\nodd\n");
+    for (arguments, error) in [
+        ("missing tree/link n2:", "missing: No such file"),
+        ("n2:missing .", "missing: No such file"),
+        ("tree n2:", "pass -r"),
+        ("tree/large n2:/dev/full", "No space left"),
+        ("tree/large n2:missing/", "missing/: "),
+        ("'n2:copy/l*' file", "must be an existing directory"),
+        ("tree/large n3:", "unknown node n3"),
+        ("-Z a n2:", "unknown option -Z"),
+    ] {
+        expect_error(&mut shell(&env, &format!("scp {arguments}")), 1, error);
+    }
+    assert!(env.path("n2/link").is_file(), "an error must not stop the copy of other sources");
+}

@@ -1,0 +1,20 @@
+//! One node: its mount, tree, heartbeat, control socket, log and library interface.
+
+mod call_faults;
+mod cluster_setup;
+mod consumers;
+mod custom_logger;
+mod disk;
+mod dump;
+mod log_limits;
+mod memory_limits;
+pub(crate) mod mount_points;
+mod node_api;
+mod read_calls;
+mod region_start;
+mod reset;
+pub(crate) mod self_fencing;
+mod signals;
+mod top;
+mod unresponsive;
+mod wait;

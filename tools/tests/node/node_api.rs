@@ -1,0 +1,419 @@
+//! Tests the in-process `Node` API: tree access by path, callbacks, pins and shutdown.
+
+#[path = "../../../core/tests/methods/observer.rs"]
+mod observer;
+
+use std::any::Any;
+use std::fmt::Debug;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crate::common::{can_mount, until};
+use crossbeam_channel::{Receiver, unbounded};
+use parking_lot::Mutex;
+use serde_json::json;
+use uo2cb::control::Client;
+use uo2cb::core::Errno;
+use uo2cb::protocol::{Edge, Event, Request};
+use uo2cb::setup::Cluster;
+use uo2cb::{Builder, Error, FastClock, Node, Subscription};
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+const FAST_CLOCK_TIMEOUT: Duration = Duration::from_secs(600);
+const REGION: &str = "cluster/c/heartbeat/R";
+
+fn start_node() -> Node {
+    start_node_with(Node::builder())
+}
+
+/// Starts n1 of a two-node cluster with user heartbeat and the region R.
+fn start_node_with(builder: Builder) -> Node {
+    let node = builder.user_heartbeat().start().unwrap();
+    let nodes = format!("n1=127.0.0.1:{},n2=127.0.0.2", uo2cb_test_support::port::reserve());
+    nodes.parse::<Cluster>().unwrap().apply(&node, "n1").unwrap();
+    node.mkdir("cluster/c/heartbeat/R").unwrap();
+    node
+}
+
+fn link(node: &Node, name: &str) {
+    node.symlink(format!("cluster/c/node/{name}"), format!("cluster/c/heartbeat/R/{name}")).unwrap();
+}
+
+fn errno<T: Debug>(result: Result<T, uo2cb::core::Refusal>) -> Errno {
+    result.unwrap_err().errno()
+}
+
+#[test]
+fn paths_resolve_as_on_a_mount() {
+    let node = start_node();
+    node.symlink("/cluster/c/node/n1", "cluster/c/heartbeat/R/one").unwrap();
+    assert_eq!(node.read("/cluster/c/heartbeat/R/one/num").unwrap(), "1\n");
+    assert_eq!(node.read("cluster//c/./node/../node/n2/num").unwrap(), "2\n");
+    assert_eq!(node.config().readlink("cluster/c/heartbeat/R/one").unwrap(), "../../../../cluster/c/node/n1");
+    let names = |path| node.list(path).unwrap().into_iter().map(|entry| entry.name).collect::<Vec<_>>();
+    assert_eq!(names("cluster/c/node"), ["n2", "n1"]);
+    assert_eq!(names("cluster/c/heartbeat/R"), ["one"]);
+    assert_eq!(node.debugfs().read("o2hb/livenodes").unwrap(), "1 \n");
+    assert!(!node.sysfs().list("").unwrap().is_empty());
+
+    assert_eq!(errno(node.read("cluster/none")), Errno::ENOENT);
+    assert_eq!(errno(node.read("cluster")), Errno::EISDIR);
+    assert_eq!(errno(node.mkdir("cluster/c/node/n1/num/x")), Errno::ENOTDIR);
+    assert_eq!(errno(node.mkdir("")), Errno::ENOENT);
+    assert_eq!(errno(node.write("cluster/heartbeat_available_modes", "x")), Errno::EACCES);
+    assert_eq!(errno(node.symlink("none", "cluster/c/heartbeat/R/two")), Errno::ENOENT);
+    assert_eq!(errno(node.symlink("cluster/c/node/n1/num", "cluster/c/heartbeat/R/two")), Errno::ENOTDIR);
+    assert_eq!(errno(node.symlink("cluster/c/node/n1", "cluster/c/heartbeat/R/two")), Errno::EEXIST);
+    assert_eq!(errno(node.rmdir("cluster/c/heartbeat/R")), Errno::ENOTEMPTY);
+    assert_eq!(node.waiting(), 0);
+}
+
+#[test]
+fn a_callback_has_run_before_the_call_returns() {
+    let node = start_node();
+    let received = Arc::new(Mutex::new(Vec::new()));
+    let (first, second) = (Arc::clone(&received), Arc::clone(&received));
+    let _late = node.watch(move |event| second.lock().push(format!("late {event}"))).unwrap();
+    let _early = node
+        .hold("R", -1, move |event| {
+            thread::sleep(Duration::from_millis(20));
+            first.lock().push(format!("early {event}"));
+        })
+        .unwrap();
+    link(&node, "n2");
+    let lines = std::mem::take(&mut *received.lock());
+    assert_eq!(lines.len(), 2);
+    assert!(lines[0].starts_with("early node n2 (2) up in region R, linked by pid "), "{lines:?}");
+    assert!(lines[1].starts_with("late node n2 (2) up in region R"), "{lines:?}");
+    node.unlink("cluster/c/heartbeat/R/n2").unwrap();
+    assert_eq!(received.lock().len(), 2);
+}
+
+#[test]
+fn a_subscription_pins_its_region_and_the_local_node() {
+    let node = start_node();
+    let hold = node.hold("R", 0, |_| {}).unwrap();
+    assert_eq!(errno(node.rmdir("cluster/c/heartbeat/R")), Errno::EBUSY);
+    assert_eq!(errno(node.rmdir("cluster/c/node/n1")), Errno::EBUSY);
+    assert_eq!(node.state().regions[0].holds, 1);
+    drop(hold);
+    node.rmdir("cluster/c/heartbeat/R").unwrap();
+    let none = node.hold("R", 0, |_| {});
+    assert!(matches!(none, Err(Error::Refused(why)) if why.errno() == Errno::ENOENT));
+    let watch = node.watch(|_| {}).unwrap();
+    drop(node);
+    assert!(watch.present().is_empty(), "a subscription may outlive its node");
+}
+
+#[test]
+fn library_and_control_socket_report_the_same() {
+    let dir = tempfile::tempdir().unwrap();
+    let socket = dir.path().join("socket");
+    let node = start_node_with(Node::builder().control(&socket));
+    link(&node, "n1");
+    errno(node.rmdir("cluster/c/heartbeat/R"));
+    let (send, received) = unbounded();
+    let watch = node.watch(move |event| send.send(event.clone()).unwrap()).unwrap();
+    let mut client = Client::connect(&socket).unwrap();
+    client.request(&Request::Watch).unwrap();
+    let watching = client.receive_line().unwrap().watching.unwrap();
+    assert_eq!(watch.present(), watching.up);
+    let linked = thread::scope(|scope| {
+        let linked = scope.spawn(|| link(&node, "n2"));
+        let event = client.receive_line().unwrap().event.unwrap();
+        client.send(&json!({"delivered": event.number})).unwrap();
+        linked.join().unwrap();
+        event
+    });
+    assert_eq!(received.recv().unwrap(), linked);
+    assert_eq!(serde_json::to_value(node.state()).unwrap(), client.status().unwrap());
+    assert_eq!(node.state(), client.state().unwrap());
+}
+
+#[test]
+fn panicking_callback_is_unsubscribed_and_the_call_completes() {
+    let node = start_node();
+    let broken = node.watch(|_| panic!("on purpose")).unwrap();
+    let (send, received) = unbounded();
+    let _other = node.watch(move |event| send.send(event.number).unwrap()).unwrap();
+    for _ in 0..2 {
+        link(&node, "n1");
+        node.unlink("cluster/c/heartbeat/R/n1").unwrap();
+    }
+    assert_eq!(received.try_iter().collect::<Vec<_>>(), [0, 1, 2, 3]);
+    assert_eq!(node.state().consumers, 1);
+    assert_eq!(catch_panic(|| drop(broken)).as_deref(), Some("on purpose"), "the panic reaches the program");
+}
+
+#[test]
+fn callback_may_read_state_and_unsubscribe_itself() {
+    let node = Arc::new(start_node());
+    let own = Arc::new(Mutex::new(None));
+    let (theirs, reader) = (Arc::clone(&own), Arc::downgrade(&node));
+    let (send, received): (_, Receiver<usize>) = unbounded();
+    let subscription = node
+        .watch(move |_| {
+            let up = reader.upgrade().map(|node| node.state().regions[0].up.len());
+            send.send(up.unwrap_or(99)).unwrap();
+            drop(theirs.lock().take());
+        })
+        .unwrap();
+    *own.lock() = Some(subscription);
+    link(&node, "n1");
+    link(&node, "n2");
+    assert_eq!(received.recv_timeout(TIMEOUT), Ok(1));
+    assert_eq!(received.try_recv().ok(), None);
+    assert_eq!(node.state().consumers, 0);
+}
+
+fn catch_panic(body: impl FnOnce()) -> Option<String> {
+    catch_unwind(AssertUnwindSafe(body)).err().map(panic_message)
+}
+
+fn panic_message(payload: Box<dyn Any + Send>) -> String {
+    payload.downcast().map_or_else(|text| (*text.downcast::<&str>().unwrap()).to_owned(), |text| *text)
+}
+
+const CALLBACK_FAILURE: &str = "n1 must not be up";
+
+fn assert_down(event: &Event) {
+    assert!(event.edge == Edge::Down, "{CALLBACK_FAILURE}");
+}
+
+#[test]
+fn callback_panic_propagates_to_the_test() {
+    type Body = fn(Node, Subscription);
+    let cases: [(&str, Body, Option<&str>); 5] = [
+        ("both are dropped on return", |node, _watch| link(&node, "n1"), Some(CALLBACK_FAILURE)),
+        (
+            "the node is dropped first",
+            |node, _watch| {
+                link(&node, "n1");
+                drop(node);
+            },
+            Some(CALLBACK_FAILURE),
+        ),
+        (
+            "the subscription is never dropped",
+            |node, watch| {
+                std::mem::forget(watch);
+                link(&node, "n1");
+            },
+            Some(CALLBACK_FAILURE),
+        ),
+        ("nothing happens", |_, _| {}, None),
+        (
+            "the test itself panics",
+            |node, _watch| {
+                link(&node, "n1");
+                panic!("its own reason");
+            },
+            Some("its own reason"),
+        ),
+    ];
+    for (what, body, why) in cases {
+        let node = start_node();
+        let watch = node.watch(assert_down).unwrap();
+        assert_eq!(catch_panic(|| body(node, watch)).as_deref(), why, "{what}");
+    }
+}
+
+#[test]
+fn wait_and_finish_propagate_a_callback_panic() {
+    let node = Arc::new(start_node());
+    let watch = node.watch(assert_down).unwrap();
+    let theirs = Arc::clone(&node);
+    let waiting = thread::spawn(move || theirs.wait());
+    link(&node, "n1");
+    assert_eq!(panic_message(waiting.join().unwrap_err()), CALLBACK_FAILURE);
+    // The panic is propagated only once, and the node keeps running.
+    assert_eq!(catch_panic(|| drop(watch)), None);
+    node.shutdown_handle().stop("enough");
+    assert_eq!(node.wait(), "enough");
+    assert_eq!(catch_panic(|| drop(node)), None);
+
+    let node = start_node();
+    let watch = node.watch(assert_down).unwrap();
+    link(&node, "n1");
+    assert_eq!(catch_panic(|| node.finish()).as_deref(), Some(CALLBACK_FAILURE));
+    assert_eq!(catch_panic(|| drop(watch)), None);
+}
+
+#[test]
+fn two_mounts_of_one_tree_stay_coherent() {
+    if !can_mount() {
+        return;
+    }
+    let temp_dir = tempfile::tempdir().unwrap();
+    let [a, b] = ["a", "b"].map(|name| temp_dir.path().join(name));
+    for dir in [&a, &b] {
+        fs::create_dir(dir).unwrap();
+    }
+    let node = Node::builder().user_heartbeat().mount(&a).mount(&b).start().unwrap();
+    for (one, other) in [(&a, &b), (&b, &a)] {
+        let cluster = |dir: &Path| dir.join("cluster/c");
+        assert!(!cluster(other).exists());
+        fs::create_dir(cluster(one)).unwrap();
+        until("the other mount shows the cluster", || cluster(other).is_dir());
+        let links = fs::metadata(other.join("cluster/c/node")).unwrap().nlink();
+        fs::create_dir(cluster(one).join("node/n1")).unwrap();
+        until("the other mount has the new link count", || {
+            fs::metadata(other.join("cluster/c/node")).unwrap().nlink() == links + 1
+        });
+        node.write("cluster/c/idle_timeout_ms", "5000").unwrap();
+        assert_eq!(fs::read_to_string(cluster(other).join("idle_timeout_ms")).unwrap(), "5000\n");
+        fs::remove_dir(cluster(one).join("node/n1")).unwrap();
+        until("the node is gone from the other mount", || !cluster(other).join("node/n1").exists());
+        fs::remove_dir(cluster(one)).unwrap();
+        until("the cluster is gone from the other mount", || !cluster(other).exists());
+    }
+    drop(node);
+    assert!(!a.join("cluster").exists() && !b.join("cluster").exists());
+}
+
+/// An error's `Debug` output must be readable, because Rust prints that form when `main` returns the error.
+#[test]
+fn errors_name_the_failed_call_and_the_reason() {
+    fn call(node: &Node, path: &str) -> Result<(), Error> {
+        Ok(node.mkdir(path)?)
+    }
+    let node = Node::builder().start().unwrap();
+    let debug_text = |path| format!("{:?}", call(&node, path).unwrap_err());
+    assert_eq!(
+        debug_text("cluster/c/x/y"),
+        "no such entry (ENOENT); last operation with this error: mkdir cluster/c/x/y"
+    );
+    // This thread's call must not be presented as the cause of another thread's error.
+    let foreign = thread::scope(|scope| scope.spawn(|| call(&node, "cluster").unwrap_err()).join().unwrap());
+    assert_eq!(foreign.to_string(), "the name already exists (EEXIST)");
+    for path in ["cluster/heartbeat_mode", "cluster"] {
+        call(&node, path).unwrap_err();
+        let text = format!("the name already exists (EEXIST); last operation with this error: mkdir {path}");
+        assert_eq!(foreign.to_string(), text);
+    }
+    fn assert_error<T: Debug>(result: Result<T, impl Debug>, why: &str) {
+        assert_eq!(format!("{:?}", result.unwrap_err()), why);
+    }
+    assert_error(node.rmdir("cluster"), "a default group can only be removed with its parent (EPERM)");
+    let misuse = "disk faults can be changed only on a node that was started with changeable_faults(true)";
+    assert_error(node.set_faults("hang".parse().unwrap()), misuse);
+    let device = node.start_region("cluster/c/heartbeat/R", "/nowhere/disk");
+    assert_error(device, "cannot open the device: /nowhere/disk: No such file or directory");
+    let socket = Node::builder().control("/nowhere/socket").start();
+    assert_error(socket, "cannot create the control socket: /nowhere/socket: No such file or directory");
+    let client = Client::connect(Path::new("/nowhere/socket"));
+    assert_error(client, "cannot reach the daemon: /nowhere/socket: No such file or directory");
+    let node = Node::builder().mainline().start().unwrap();
+    assert!(node.list("cluster").unwrap().is_empty(), "mainline has no files for user heartbeat");
+    for (kernel, value) in [("6.13", Err("expected a decimal number (EINVAL)".to_owned())), ("6.14", Ok(2))] {
+        let node = Node::builder().kernel_version(kernel.parse().unwrap()).start().unwrap();
+        node.mkdir("cluster/c").unwrap();
+        let written = node.write("cluster/c/heartbeat/dead_threshold", "+9");
+        assert_eq!(written.map_err(|error| error.to_string()), value, "{kernel}");
+    }
+    assert!(matches!(Node::builder().mainline().user_heartbeat().start(), Err(Error::Refused(_))));
+}
+
+/// If connect(2) on a control socket is refused, the client assumes that the node was killed and removes the
+/// socket. The socket of a starting node must therefore never refuse a connection.
+#[test]
+fn connecting_to_a_starting_node_does_not_remove_its_socket() {
+    let dir = tempfile::tempdir().unwrap();
+    let socket = dir.path().join("node.sock");
+    let (stop, connections) = (AtomicBool::new(false), AtomicUsize::new(0));
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            while !stop.load(Ordering::Relaxed) {
+                connections.fetch_add(Client::connect(&socket).is_ok().into(), Ordering::Relaxed);
+            }
+        });
+        let start = || Node::builder().control(&socket).start();
+        let started = (0..300).try_for_each(|_| start().map(drop));
+        // Prove that the other thread does connect: start one more node, and keep it running until a
+        // connection has succeeded.
+        let last = start();
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while last.is_ok() && connections.load(Ordering::Relaxed) == 0 && Instant::now() < deadline {
+            thread::yield_now();
+        }
+        stop.store(true, Ordering::Relaxed);
+        assert!(started.is_ok() && last.is_ok(), "{started:?}, {last:?}");
+    });
+    assert_ne!(connections.into_inner(), 0);
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+}
+
+#[test]
+fn control_sockets_with_similar_names_do_not_collide() {
+    let dir = tempfile::tempdir().unwrap();
+    let unrelated_file = dir.path().join("node.new");
+    fs::write(&unrelated_file, "not ours").unwrap();
+    let nodes: Vec<_> = ["node.a", "node.b", "node"]
+        .map(|name| (dir.path().join(name), Node::builder().control(dir.path().join(name)).start()))
+        .into();
+    for (socket, node) in &nodes {
+        assert!(node.is_ok() && Client::connect(socket).is_ok(), "{socket:?}: {node:?}");
+    }
+    drop(nodes);
+    assert_eq!(fs::read_to_string(unrelated_file).unwrap(), "not ours");
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
+}
+
+/// Starts a node whose disk region lacks only its device, and creates a file for that region.
+fn start_disk_node(clock: &FastClock) -> (Node, tempfile::NamedTempFile) {
+    let node = Node::builder().clock(clock).stop_on_fence(true).start().unwrap();
+    let nodes = format!("n2:2=127.0.0.1:{}", uo2cb_test_support::port::reserve());
+    nodes.parse::<Cluster>().unwrap().apply(&node, "n2").unwrap();
+    node.mkdir(REGION).unwrap();
+    for (attribute, value) in [("block_bytes", "512"), ("start_block", "1"), ("blocks", "8")] {
+        node.write(format!("{REGION}/{attribute}"), value).unwrap();
+    }
+
+    let disk = tempfile::NamedTempFile::new().unwrap();
+    disk.as_file().set_len(9 * 512).unwrap();
+    (node, disk)
+}
+
+#[test]
+fn every_wait_for_a_starting_region_returns_the_same_result() {
+    let (node, disk) = start_disk_node(&FastClock::new().unwrap());
+    let not_a_disk = Err(uo2cb::Refusal::NotABlockDevice);
+
+    for (device, result) in [(Path::new("/dev/null"), not_a_disk), (disk.path(), Ok(()))] {
+        let starting = node.begin_region(REGION, device).unwrap();
+        thread::scope(|scope| {
+            for _ in 0..2 {
+                scope.spawn(|| assert_eq!(starting.wait(FAST_CLOCK_TIMEOUT), Some(result)));
+            }
+        });
+        assert_eq!(starting.wait(Duration::ZERO), Some(result));
+    }
+}
+
+#[test]
+fn the_example_method_follows_the_heartbeat_of_another_node() {
+    let clock = FastClock::new().unwrap();
+    let (peer, disk) = start_disk_node(&clock);
+    peer.start_region(REGION, disk.path()).unwrap();
+
+    let builder = Node::builder().clock(&clock).stop_on_fence(true);
+    let node =
+        builder.method(Box::<observer::Observer>::default()).heartbeat_mode("observer").start().unwrap();
+    let nodes = format!("n1=127.0.0.1:{},n2=127.0.0.2", uo2cb_test_support::port::reserve());
+    nodes.parse::<Cluster>().unwrap().apply(&node, "n1").unwrap();
+    node.mkdir(REGION).unwrap();
+    node.start_region(REGION, disk.path()).unwrap();
+
+    let members = || node.state().regions.remove(0).up.into_iter().map(|up| up.name).collect::<Vec<_>>();
+    assert!(clock.wait_until(FAST_CLOCK_TIMEOUT, || members() == ["n2"]));
+
+    peer.rmdir(REGION).unwrap();
+    assert!(clock.wait_until(FAST_CLOCK_TIMEOUT, || members().is_empty()));
+    node.rmdir(REGION).unwrap();
+}

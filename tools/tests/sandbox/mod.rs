@@ -1,0 +1,8 @@
+//! Commands on a node: `uo2cb run`, the ptrace fallback, and the hosts that need it.
+
+mod command_contract;
+mod containers;
+mod fallback;
+mod old_kernels;
+mod run;
+mod statfs;
