@@ -31,7 +31,11 @@ pub(super) fn add(mut error: Error, root: &Command, args: &[OsString]) -> Error 
     let mut tips = Vec::new();
     match error.kind() {
         ErrorKind::InvalidSubcommand => {
-            tips.extend(for_subcommand(root, &path, &rejected));
+            if let Some(tip) = for_subcommand(root, &path, &rejected) {
+                // A name that is only spelled similarly would mislead.
+                error.remove(ContextKind::SuggestedSubcommand);
+                tips.push(tip);
+            }
             if path.is_empty() && args.get(1).is_some_and(|first| first == "help") {
                 tips.push(for_help_topic(&rejected));
             }
@@ -46,9 +50,10 @@ pub(super) fn add(mut error: Error, root: &Command, args: &[OsString]) -> Error 
     error
 }
 
-/// The tip for a subcommand that exists only for labs, or only outside them.
+/// The tip for a subcommand that has another name, or exists only for labs or only outside them.
 fn for_subcommand(root: &Command, path: &[&str], name: &str) -> Option<String> {
     let other = match (path, name) {
+        ([], "events") => return Some("`uo2cb watch` prints the events".into()),
         (["lab"], "watch" | "hold" | "metrics" | "region") => {
             return Some(format!("run it on a node: uo2cb lab run 1 -- uo2cb {name}"));
         }
