@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{CString, OsStr};
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Read, Write};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{MetadataExt, chown, symlink};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, chown, fchown, symlink};
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
@@ -149,10 +149,11 @@ pub(super) fn copy_tree(from: &Path, to: &Path, follow: bool) -> io::Result<()> 
         let source = entry.path();
         let destination = to.join(entry.file_name());
         let kind = entry.file_type()?;
-        let found = fs::metadata(&source);
-        let is_file = found.as_ref().is_ok_and(fs::Metadata::is_file);
+        // Most entries of /etc are symlinks, so resolve one only if its target matters. A device can be mounted on a
+        // regular file.
+        let is_file = !kind.is_dir() && (follow || !kind.is_symlink()) && source.is_file();
 
-        if kind.is_symlink() && !(follow && is_file) {
+        if kind.is_symlink() && !is_file {
             symlink(fs::read_link(&source)?, &destination)?;
         } else if kind.is_dir() {
             copy_tree(&source, &destination, follow)?;
@@ -164,8 +165,17 @@ pub(super) fn copy_tree(from: &Path, to: &Path, follow: bool) -> io::Result<()> 
 }
 
 pub(super) fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
-    fs::copy(from, to)?;
-    copy_owner_and_mode(from, to)
+    let mut source = File::open(from)?;
+    let found = source.metadata()?;
+    let mut copy = File::options().write(true).create(true).truncate(true).mode(0o600).open(to)?;
+    // For these small files, the probes of `fs::copy` for a faster method cost more than the copy.
+    let mut buffer = [0; 16 << 10];
+    while let count @ 1.. = source.read(&mut buffer)? {
+        copy.write_all(&buffer[..count])?;
+    }
+
+    let _ = fchown(&copy, Some(found.uid()), Some(found.gid()));
+    copy.set_permissions(found.permissions())
 }
 
 /// Copies the mode of the file `from` to the file `to`. Also copies the owner if the caller is root.
