@@ -5,10 +5,8 @@
 mod compat;
 #[path = "conformance/daemon_comparison.rs"]
 mod conformance;
-mod devices;
 #[path = "fuzz/replay.rs"]
 mod fuzz;
-mod integration;
 mod mapped_root;
 mod model;
 mod simulation;

@@ -21,8 +21,6 @@ use uo2cb::{
     Subscription, Tree, mountpoint, utc,
 };
 
-use crate::compat::test_env::can_mount;
-
 fn cluster(node: &Node) -> Result<(), Error> {
     let port = uo2cb_tests::port::reserve().to_string();
     node.mkdir("cluster/c")?;
@@ -40,8 +38,8 @@ fn cluster(node: &Node) -> Result<(), Error> {
 
 #[test]
 fn programs_work() {
-    if !can_mount() {
-        return;
+    if let Err(why) = mountpoint::may_mount(false) {
+        return uo2cb_tests::skip(&format!("compat: {why}"));
     }
     for name in ["a_node_with_all_it_can_have", "running_nodes"] {
         let dir = tempfile::tempdir().unwrap();

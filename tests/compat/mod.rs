@@ -1,4 +1,5 @@
-//! Backward compatibility tests. `RELEASED` lists the commits that count as releases.
+//! Backward compatibility tests. The tests of the Rust and Python APIs are here. Those that run the command
+//! are in `tools/tests/interface/compat`, where `RELEASED` lists the commits that count as releases.
 //!
 //! The output of each release is stored in a directory named after its commit, created by
 //! `tests/compat/record COMMIT`. The same script updates `rust-api.txt` and `python-api.txt`, which cover all
@@ -39,65 +40,14 @@
 //! | Empty standard error for a duration without a unit | `lab delay 100` silently meant seconds, so commands now warn |
 //! | Human-readable text | It may change |
 
-mod command_options;
-mod command_output;
-mod file_formats;
-mod json_keys;
 mod library_541cf0a;
 mod library_5d85687;
 mod library_paths;
 mod python_api;
 mod rust_api;
-mod test_env;
-mod upgrade;
 
 /// This module only has to compile.
 #[allow(warnings, clippy::all)]
 mod released_rust_api {
     include!(concat!(env!("OUT_DIR"), "/rust-api.txt.rs"));
-}
-
-use std::collections::BTreeSet;
-use std::fs;
-use std::path::{Path, PathBuf};
-
-/// The commits that count as releases, oldest first.
-const RELEASED: [&str; 8] =
-    ["541cf0a", "5d85687", "6a0bab8", "9f5bc3a", "40476f5", "b2185e8", "6bc3b2f", "71314a9"];
-
-fn recorded(release: &str, name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("compat").join(release).join(name)
-}
-
-fn lines(path: &Path) -> BTreeSet<String> {
-    fs::read_to_string(path).unwrap().lines().map(str::to_owned).collect()
-}
-
-/// Returns the JSON keys and types that a release printed. This build must print them too. The exception is a
-/// build made without git, in which `commit` is null instead of a string.
-fn expected_keys(release: &str, name: &str) -> BTreeSet<String> {
-    let has_commit = uo2cb::version() != env!("CARGO_PKG_VERSION");
-    let adjust = |line: String| if has_commit { line } else { line.replace("commit string", "commit null") };
-    lines(&recorded(release, name)).into_iter().map(adjust).collect()
-}
-
-/// Records the output of the binary named by `UO2CB`.
-#[test]
-#[ignore = "manual: tests/compat/record runs it"]
-fn record() {
-    let release = std::env::var("UO2CB_RECORD").expect("see tests/compat/record");
-    let write = |name: &str, lines: BTreeSet<String>| {
-        let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
-        fs::write(recorded(&release, name), text).unwrap();
-    };
-    write("options.txt", command_options::options());
-    let (keys, log, disk) = json_keys::run_session();
-    write("keys.txt", keys);
-    fs::write(recorded(&release, "disk.txt"), file_formats::rows(&disk)).unwrap();
-    // The first release logged no events and wrote no fence records.
-    if release != RELEASED[0] {
-        write("answers.txt", command_output::run_all());
-        fs::write(recorded(&release, "log.json"), log).unwrap();
-        fs::write(recorded(&release, "fence.json"), file_formats::fence()).unwrap();
-    }
 }

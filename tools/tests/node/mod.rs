@@ -1,9 +1,11 @@
 //! One node: its mount, tree, heartbeat, control socket, log and library interface.
 
 mod call_faults;
+mod callers;
 mod cluster_setup;
 mod consumers;
 mod custom_logger;
+mod devices;
 mod disk;
 mod dump;
 mod log_limits;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::integration::event_checker::Watcher;
-use crate::integration::stress_workers::Workers;
-use crate::integration::test_env::TestEnv;
+use crate::node::callers::event_checker::Watcher;
+use crate::node::callers::stress_workers::Workers;
+use crate::node::callers::test_env::TestEnv;
 
 #[test]
 fn killing_the_daemon_unblocks_callers_and_a_new_daemon_starts_empty() {

@@ -7,9 +7,9 @@ use std::os::unix::fs::symlink;
 
 use serde_json::Value;
 
-use crate::compat::json_keys::add;
-use crate::compat::test_env::{TestDir, can_mount};
-use crate::compat::{RELEASED, expected_keys};
+use crate::interface::compat::json_keys::add;
+use crate::interface::compat::test_env::{TestDir, can_mount};
+use crate::interface::compat::{RELEASED, expected_keys};
 
 /// Command lines that run in order in one directory. `PORT` is replaced with a free port.
 const LINES: &str = "\
@@ -155,7 +155,8 @@ pub(crate) fn run_all() -> BTreeSet<String> {
     results
 }
 
-/// Recorded results that the current build intentionally no longer gives. `mod.rs` has the reason for each.
+/// Recorded results that the current build intentionally no longer gives. `tests/compat/mod.rs` has the
+/// reason for each.
 const CHANGED: [&str; 1] = ["032 wait down n1 X --timeout 0: 0"];
 
 #[test]

@@ -9,15 +9,16 @@ use std::time::Duration;
 use uo2cb_tests::poll::until;
 use uo2cb_tests::stress::{SHARED, SHARED_NODE};
 
-use crate::integration::event_checker::{Member, Watcher, member};
-use crate::integration::stress_workers::Workers;
-use crate::integration::test_env::TestEnv;
+use crate::node::callers::event_checker::{Member, Watcher, member};
+use crate::node::callers::stress_workers::Workers;
+use crate::node::callers::test_env::TestEnv;
 
 const PROCESSES: usize = 8;
 
 #[test]
 fn tree_events_and_status_agree_after_many_processes() {
-    stress(Duration::from_secs(crate::env_number("UO2CB_STRESS_SECONDS", 5)), 1);
+    let seconds = std::env::var("UO2CB_STRESS_SECONDS").map_or(5, |value| value.parse().unwrap());
+    stress(Duration::from_secs(seconds), 1);
 }
 
 /// A small leak needs many calls before it exceeds the limit on memory growth, so this test runs for a

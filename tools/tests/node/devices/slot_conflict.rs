@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use uo2cb_tests::poll::until;
 use uo2cb_tests::starvation_monitor::{Monitor, repeat_if_starved};
 
-use crate::devices::loop_device::{Device, Layout};
-use crate::devices::test_daemon::Daemon;
+use crate::node::devices::loop_device::{Device, Layout};
+use crate::node::devices::test_daemon::Daemon;
 
 const LAYOUT: Layout = Layout { start_block: 2, block_bytes: 512, blocks: 8 };
 

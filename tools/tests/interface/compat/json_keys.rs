@@ -10,8 +10,8 @@ use std::process::{Child, Stdio};
 use serde_json::Value;
 use uo2cb_tests::poll::until;
 
-use crate::compat::test_env::{TestDir, can_mount};
-use crate::compat::{RELEASED, expected_keys, lines, recorded};
+use crate::interface::compat::test_env::{TestDir, can_mount};
+use crate::interface::compat::{RELEASED, expected_keys, lines, recorded};
 
 /// The requests of a client written for the first release. `delivered` is omitted because it has no response.
 const REQUESTS: [&str; 10] = [

@@ -6,8 +6,8 @@ use std::process::Command;
 
 use uo2cb_tests::loop_device::LoopDevice;
 
-use crate::devices::loop_device::{Device, Layout, output};
-use crate::devices::test_daemon::Daemon;
+use crate::node::devices::loop_device::{Device, Layout, output};
+use crate::node::devices::test_daemon::Daemon;
 
 const LAYOUT: Layout = Layout { start_block: 64, block_bytes: 512, blocks: 8 };
 

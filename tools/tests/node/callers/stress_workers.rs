@@ -11,7 +11,7 @@ use uo2cb_tests::poll::TIMEOUT;
 use uo2cb_tests::rng::Rng;
 use uo2cb_tests::stress::is_below;
 
-use crate::integration::event_checker::{Member, Watcher, member};
+use crate::node::callers::event_checker::{Member, Watcher, member};
 
 /// The longest time that a worker's call may take. It is generous, because the host may be busy.
 const MAX_CALL_TIME: Duration = Duration::from_secs(20);
@@ -74,7 +74,7 @@ impl Workers {
     }
 
     fn spawn(&mut self, number: usize, objects: BTreeSet<String>, in_flight: Option<String>) -> Worker {
-        let mut child = Command::new(env!("CARGO_BIN_EXE_stress"))
+        let mut child = Command::new(uo2cb_tests::host_programs::test_binary("stress").unwrap())
             .arg(&self.root)
             .args([number.to_string(), self.rng.number().to_string()])
             .stdin(Stdio::piped())

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use crate::devices::loop_device::{Device, Layout};
-use crate::devices::test_daemon::Daemon;
+use crate::node::devices::loop_device::{Device, Layout};
+use crate::node::devices::test_daemon::Daemon;
 
 fn slots(sector: u32, own: u8) {
     let device = Device::new(1 << 20, sector);

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use uo2cb_tests::stress::SHARED;
 
-use crate::integration::test_env::{TestEnv, can_mount_as_root, stderr_of};
+use crate::node::callers::test_env::{TestEnv, can_mount_as_root, stderr_of};
 
 const UID: u32 = 54_321;
 

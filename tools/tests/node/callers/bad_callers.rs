@@ -12,7 +12,7 @@ use serde_json::json;
 use uo2cb_tests::poll::{until, until_some};
 use uo2cb_tests::stress::{SHARED, SHARED_NODE as NODE};
 
-use crate::integration::test_env::{TestEnv, ln};
+use crate::node::callers::test_env::{TestEnv, ln};
 
 #[track_caller]
 fn wait_for_exit(what: &str, child: &mut Child) -> ExitStatus {

@@ -11,7 +11,7 @@ use uo2cb_tests::fuse_server::Mount;
 use uo2cb_tests::poll::{until, until_some};
 use uo2cb_tests::{configfs_setup, host_programs, port};
 
-use crate::devices::loop_device::Layout;
+use crate::node::devices::loop_device::Layout;
 
 const REGION: &str = "cluster/c/heartbeat/R";
 

@@ -6,8 +6,8 @@ use std::thread;
 use serde_json::Value;
 use uo2cb_tests::poll::{until, until_some};
 
-use crate::devices::loop_device::{Device, Layout, output};
-use crate::devices::test_daemon::{Daemon, program};
+use crate::node::devices::loop_device::{Device, Layout, output};
+use crate::node::devices::test_daemon::{Daemon, program};
 
 /// The columns of `debugfs.ocfs2 -R hb`: slot, node, seq, generation, checksum, dead_ms.
 type Row = (u64, u64, u64, u64, u64, u64);

@@ -18,7 +18,7 @@ use uo2cb_test_support::poll::until;
 use uo2cb_test_support::skip;
 use uo2cb_tests::stress::{SHARED, SHARED_NODE};
 
-use crate::integration::test_env::{TestEnv, can_mount, ln};
+use crate::node::callers::test_env::{TestEnv, can_mount, ln};
 
 fn timed_ln(cwd: &Path, target: &Path, link: &Path) -> (String, Duration) {
     let begin = Instant::now();

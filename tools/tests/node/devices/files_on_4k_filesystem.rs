@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::devices::loop_device::{Device, output};
+use crate::node::devices::loop_device::{Device, output};
 
 /// Runs in its own mount namespace, so that it leaves no mounts behind.
 const SCRIPT: &str = r#"
@@ -21,7 +21,7 @@ pub(crate) fn large_sectors() {
     let dir = tempfile::tempdir().unwrap();
     let mut shell = Command::new("unshare");
     shell.args(["--mount", "--propagation", "slave", "sh", "-exc", SCRIPT, "sh"]);
-    shell.arg(device.path()).arg(dir.path()).arg(crate::devices::test_daemon::program());
+    shell.arg(device.path()).arg(dir.path()).arg(crate::node::devices::test_daemon::program());
     shell.arg(uo2cb_tests::port::reserve().to_string());
     let stdout = output(shell.env("UO2CB_RUNTIME_DIR", dir.path().join("run")));
     for part in [

@@ -6,8 +6,8 @@ use std::time::Instant;
 
 use uo2cb_tests::poll::until;
 
-use crate::devices::loop_device::{Device, Layout, output};
-use crate::devices::test_daemon::Daemon;
+use crate::node::devices::loop_device::{Device, Layout, output};
+use crate::node::devices::test_daemon::Daemon;
 
 const LAYOUT: Layout = Layout { start_block: 64, block_bytes: 512, blocks: 8 };
 const DEAD_THRESHOLD: u32 = 4;

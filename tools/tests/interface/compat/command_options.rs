@@ -8,8 +8,8 @@ use std::thread;
 
 use uo2cb_tests::{host_programs, skip};
 
-use crate::compat::test_env::can_mount;
-use crate::compat::{RELEASED, lines, recorded};
+use crate::interface::compat::test_env::can_mount;
+use crate::interface::compat::{RELEASED, lines, recorded};
 
 /// Returns `None` if the command does not exist.
 fn help(args: &[&str]) -> Option<String> {

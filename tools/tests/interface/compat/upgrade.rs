@@ -16,9 +16,9 @@ use rustix::mount::{MountFlags, mount};
 use serde_json::{Value, json};
 use uo2cb_tests::poll::until;
 
-use crate::compat::test_env::TestDir;
-use crate::compat::{lines, recorded};
-use crate::mapped_root::run_as_mapped_root;
+use super::mapped_root::run_as_mapped_root;
+use crate::interface::compat::test_env::TestDir;
+use crate::interface::compat::{lines, recorded};
 
 fn serve(client: UnixStream, node: &Path) {
     let node = UnixStream::connect(node).unwrap();
@@ -67,7 +67,7 @@ fn start_old_node() -> TestDir {
 
 #[test]
 fn nodes_of_the_first_state_are_found_and_ended() {
-    run_as_mapped_root("compat::upgrade::nodes_of_the_first_state_are_found_and_ended", || {
+    run_as_mapped_root("interface::compat::upgrade::nodes_of_the_first_state_are_found_and_ended", || {
         hide_other_trees();
         find_and_end_old_nodes();
     });

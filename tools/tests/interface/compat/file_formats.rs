@@ -8,8 +8,8 @@ use std::thread;
 use serde_json::Value;
 use uo2cb_tests::poll::until;
 
-use crate::compat::test_env::{TestDir, can_mount};
-use crate::compat::{RELEASED, recorded};
+use crate::interface::compat::test_env::{TestDir, can_mount};
+use crate::interface::compat::{RELEASED, recorded};
 
 const SECTOR: usize = 512;
 

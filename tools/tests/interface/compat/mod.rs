@@ -1,0 +1,56 @@
+//! Compares the command with the records of earlier releases in `tests/compat`. `tests/compat/mod.rs` lists
+//! what is checked, and the intentional changes.
+
+mod command_options;
+mod command_output;
+mod file_formats;
+mod json_keys;
+#[path = "../../../../tests/mapped_root.rs"]
+mod mapped_root;
+mod test_env;
+mod upgrade;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// The commits that count as releases, oldest first.
+const RELEASED: [&str; 8] =
+    ["541cf0a", "5d85687", "6a0bab8", "9f5bc3a", "40476f5", "b2185e8", "6bc3b2f", "71314a9"];
+
+fn recorded(release: &str, name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/compat").join(release).join(name)
+}
+
+fn lines(path: &Path) -> BTreeSet<String> {
+    fs::read_to_string(path).unwrap().lines().map(str::to_owned).collect()
+}
+
+/// Returns the JSON keys and types that a release printed. This build must print them too. The exception is a
+/// build made without git, in which `commit` is null instead of a string.
+fn expected_keys(release: &str, name: &str) -> BTreeSet<String> {
+    let has_commit = uo2cb::version() != env!("CARGO_PKG_VERSION");
+    let adjust = |line: String| if has_commit { line } else { line.replace("commit string", "commit null") };
+    lines(&recorded(release, name)).into_iter().map(adjust).collect()
+}
+
+/// Records the output of the binary named by `UO2CB`.
+#[test]
+#[ignore = "manual: tests/compat/record runs it"]
+fn record() {
+    let release = std::env::var("UO2CB_RECORD").expect("see tests/compat/record");
+    let write = |name: &str, lines: BTreeSet<String>| {
+        let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
+        fs::write(recorded(&release, name), text).unwrap();
+    };
+    write("options.txt", command_options::options());
+    let (keys, log, disk) = json_keys::run_session();
+    write("keys.txt", keys);
+    fs::write(recorded(&release, "disk.txt"), file_formats::rows(&disk)).unwrap();
+    // The first release logged no events and wrote no fence records.
+    if release != RELEASED[0] {
+        write("answers.txt", command_output::run_all());
+        fs::write(recorded(&release, "log.json"), log).unwrap();
+        fs::write(recorded(&release, "fence.json"), file_formats::fence()).unwrap();
+    }
+}
