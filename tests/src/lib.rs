@@ -8,8 +8,7 @@
 //!   For [`partition`] tests, every node is attached to one [`switch`].
 //! - A [`scenario`] is a script that lists commands to run on nodes, with their expected results.
 //! - Tests that check timing use the [`disk_latency_monitor`] to allow for delays of the host's disk.
-//! - [`sim`] simulates whole clusters in virtual time, and [`stress`] loads a mount from many processes.
-//!   Neither needs a guest.
+//! - [`sim`] simulates whole clusters in virtual time. It needs no guest.
 #![allow(missing_docs, reason = "an unpublished crate, in which many names need no explanation")]
 
 pub mod conformance;
@@ -37,8 +36,6 @@ pub mod result_diff;
 pub mod scenario;
 pub mod sim;
 pub mod slot_monitor;
-pub mod starvation_monitor;
-pub mod stress;
 pub mod switch;
 
-pub use uo2cb_test_support::{configfs_setup, loop_device, poll, port, rng, shrink, skip};
+pub use uo2cb_test_support::{configfs_setup, loop_device, poll, port, rng, shrink, skip, starvation_monitor};

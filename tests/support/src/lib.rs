@@ -6,6 +6,7 @@ pub mod configfs_setup;
 pub mod create_executable;
 pub mod heartbeat_peer;
 pub mod loop_device;
+pub mod mapped_root;
 pub mod periodic_job;
 pub mod poll;
 pub mod port;
@@ -13,5 +14,6 @@ pub mod restriction;
 pub mod rng;
 pub mod shrink;
 mod skip;
+pub mod starvation_monitor;
 
 pub use skip::{can_unshare_descriptors, skip};

@@ -10,9 +10,9 @@ use std::process::{Child, Command, ExitStatus};
 
 use serde_json::json;
 use uo2cb_tests::poll::{until, until_some};
-use uo2cb_tests::stress::{SHARED, SHARED_NODE as NODE};
 
 use crate::node::callers::test_env::{TestEnv, ln};
+use crate::node::callers::worker::{SHARED, SHARED_NODE as NODE};
 
 #[track_caller]
 fn wait_for_exit(what: &str, child: &mut Child) -> ExitStatus {

@@ -16,9 +16,9 @@ use parking_lot::Mutex;
 use rustix::mount::{UnmountFlags, unmount};
 use uo2cb_test_support::poll::until;
 use uo2cb_test_support::skip;
-use uo2cb_tests::stress::{SHARED, SHARED_NODE};
 
 use crate::node::callers::test_env::{TestEnv, can_mount, ln};
+use crate::node::callers::worker::{SHARED, SHARED_NODE};
 
 fn timed_ln(cwd: &Path, target: &Path, link: &Path) -> (String, Duration) {
     let begin = Instant::now();

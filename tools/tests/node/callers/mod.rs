@@ -9,3 +9,4 @@ mod permissions;
 mod stress;
 mod stress_workers;
 mod test_env;
+mod worker;

@@ -5,9 +5,8 @@ use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::Path;
 use std::process::Command;
 
-use uo2cb_tests::stress::SHARED;
-
 use crate::node::callers::test_env::{TestEnv, can_mount_as_root, stderr_of};
+use crate::node::callers::worker::SHARED;
 
 const UID: u32 = 54_321;
 

@@ -7,11 +7,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use uo2cb_tests::poll::until;
-use uo2cb_tests::stress::{SHARED, SHARED_NODE};
 
 use crate::node::callers::event_checker::{Member, Watcher, member};
 use crate::node::callers::stress_workers::Workers;
 use crate::node::callers::test_env::TestEnv;
+use crate::node::callers::worker::{SHARED, SHARED_NODE};
 
 const PROCESSES: usize = 8;
 

@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
-use std::process::{Child, ChildStdin, Command, Stdio};
+use std::process::{Child, ChildStdin, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
 use uo2cb_tests::poll::TIMEOUT;
 use uo2cb_tests::rng::Rng;
-use uo2cb_tests::stress::is_below;
 
 use crate::node::callers::event_checker::{Member, Watcher, member};
+use crate::node::callers::worker::{self, is_below};
 
 /// The longest time that a worker's call may take. It is generous, because the host may be busy.
 const MAX_CALL_TIME: Duration = Duration::from_secs(20);
@@ -74,9 +74,7 @@ impl Workers {
     }
 
     fn spawn(&mut self, number: usize, objects: BTreeSet<String>, in_flight: Option<String>) -> Worker {
-        let mut child = Command::new(uo2cb_tests::host_programs::test_binary("stress").unwrap())
-            .arg(&self.root)
-            .args([number.to_string(), self.rng.number().to_string()])
+        let mut child = worker::command(&self.root, number, self.rng.number())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
@@ -84,7 +82,9 @@ impl Workers {
         let input = child.stdin.take();
         let (output, sender) = (BufReader::new(child.stdout.take().unwrap()), self.sender.clone());
         std::thread::spawn(move || {
-            for line in output.lines().map_while(Result::ok) {
+            for line in
+                output.lines().map_while(Result::ok).skip_while(|line| worker::is_harness_header(line))
+            {
                 let _ = sender.send((number, Some(line)));
             }
             let _ = sender.send((number, None));

@@ -9,8 +9,9 @@ use rustix::process::{Signal, geteuid};
 use tempfile::TempDir;
 use uo2cb::control::Client;
 use uo2cb_tests::poll::{TIMEOUT, until, until_some};
-use uo2cb_tests::stress::{SHARED, SHARED_NODE};
 use uo2cb_tests::{configfs_setup, host_programs, port, skip};
+
+use crate::node::callers::worker::{SHARED, SHARED_NODE};
 
 pub(crate) struct TestEnv {
     dir: TempDir,

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use uo2cb_test_support::periodic_job::PeriodicJob;
 
-use crate::guest::Error;
+use crate::periodic_job::PeriodicJob;
+
+type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// The time between two samples. A thread's run queue delay is summed over two intervals. Together, the two
 /// intervals last one heartbeat period.

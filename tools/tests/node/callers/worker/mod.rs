@@ -18,20 +18,19 @@ mod calls;
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
-use std::path::PathBuf;
-use std::process::ExitCode;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use rustix::io::Errno;
-
-use crate::rng::Rng;
+use uo2cb_test_support::rng::Rng;
 
 /// The region that all workers share. Each worker creates and removes the symlink to [`SHARED_NODE`] in it.
-pub const SHARED: &str = "cluster/c/heartbeat/shared";
+pub(crate) const SHARED: &str = "cluster/c/heartbeat/shared";
 /// The node to which the shared symlink in the region `SHARED` points.
-pub const SHARED_NODE: &str = "cluster/c/node/s1";
+pub(crate) const SHARED_NODE: &str = "cluster/c/node/s1";
 
 /// Why a worker exits early.
 enum Stop {
@@ -54,14 +53,28 @@ struct Worker {
     slowest: Duration,
 }
 
-/// The entry point of the `stress` program.
-pub fn main(mut args: impl Iterator<Item = String>) -> ExitCode {
-    let mut arg = || args.next().unwrap_or_default();
-    let (root, number, seed) = (PathBuf::from(arg()), arg().parse(), arg().parse());
-    let (Ok(number), Ok(seed)) = (number, seed) else {
-        eprintln!("usage: stress ROOT NUMBER SEED");
-        return ExitCode::from(2);
-    };
+/// Builds the command for a worker. It starts the test executable again, to run only [`run_worker`].
+pub(crate) fn command(root: &Path, number: usize, seed: u64) -> Command {
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command.args(["--ignored", "--quiet", "--nocapture", "--exact", "node::callers::worker::run_worker"]);
+    command.env("STRESS_ROOT", root);
+    command.env("STRESS_NUMBER", number.to_string()).env("STRESS_SEED", seed.to_string());
+    command
+}
+
+/// Whether the test harness prints this line before the worker starts.
+pub(crate) fn is_harness_header(line: &str) -> bool {
+    matches!(line, "" | "running 1 test")
+}
+
+#[test]
+#[ignore = "subprocess: run by the stress tests"]
+fn run_worker() {
+    let variable = |name: &str| std::env::var(name).expect(name);
+    let root = PathBuf::from(variable("STRESS_ROOT"));
+    let number = variable("STRESS_NUMBER").parse().unwrap();
+    let seed = variable("STRESS_SEED").parse().unwrap();
+
     let (rng, objects, slowest) = (Rng::new(seed), BTreeSet::new(), Duration::ZERO);
     let mut worker = Worker { root, number, rng, objects, slowest };
     match worker.run() {
@@ -69,10 +82,12 @@ pub fn main(mut args: impl Iterator<Item = String>) -> ExitCode {
         Err(Stop::Gone) => report("gone"),
         Err(Stop::Wrong(text)) => {
             report(&format!("wrong {text}; there: {:?}", worker.objects));
-            return ExitCode::FAILURE;
+            std::process::exit(1);
         }
     }
-    ExitCode::SUCCESS
+
+    // Exit before the test harness prints its summary.
+    std::process::exit(0);
 }
 
 /// Prints a line with a single write, so that a killed worker never leaves a partial line.
@@ -115,6 +130,6 @@ impl Worker {
 
 /// Whether removing the object `above` also removes the object `name`. Removing an object removes the object
 /// itself. Removing a node also removes its number, which is tracked as the object `NODE#`.
-pub fn is_below(name: &str, above: &str) -> bool {
+pub(crate) fn is_below(name: &str, above: &str) -> bool {
     matches!(name.strip_prefix(above), Some("" | "#"))
 }
