@@ -3,18 +3,17 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::thread;
 
-use uo2cb_tests::{host_programs, skip};
+use uo2cb_test_support::skip;
 
-use crate::interface::compat::test_env::can_mount;
+use crate::common::{TestEnv, can_mount, program};
 use crate::interface::compat::{RELEASED, lines, recorded};
 
 /// Returns `None` if the command does not exist.
 fn help(args: &[&str]) -> Option<String> {
-    let output =
-        Command::new(host_programs::uo2cb().unwrap()).args(args).arg("--help").env("COLUMNS", "100").output();
+    let output = Command::new(program()).args(args).arg("--help").env("COLUMNS", "100").output();
     let output = output.unwrap();
     output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
 }
@@ -66,7 +65,7 @@ pub(crate) fn options() -> BTreeSet<String> {
 
 /// Whether a command or option that the help does not show still exists. `line` is a line of `options.txt`.
 fn is_accepted(line: &str) -> bool {
-    let mut command = Command::new(host_programs::uo2cb().unwrap());
+    let mut command = Command::new(program());
     let output = command.args(line.replace(" VALUE", "=1").split(' ')).arg("--help").output().unwrap();
     // The value 1 does not suit every option.
     output.status.success() || output.stderr.starts_with(b"error: invalid value '1'")
@@ -131,7 +130,7 @@ fn commands_of_the_readme_work() {
 #[test]
 #[ignore = "host tier: needs ocfs2-tools"]
 fn sandbox_commands_of_the_readme_work() {
-    if let Err(why) = host_programs::output(Command::new("mkfs.ocfs2").arg("-V")) {
+    if let Err(why) = Command::new("mkfs.ocfs2").arg("-V").output() {
         return skip(&format!("package ocfs2-tools: {why}"));
     }
     let readme = readme("5d85687");
@@ -144,25 +143,22 @@ fn run_sections(sections: &[String]) {
     if !can_mount() {
         return;
     }
-    let program = host_programs::uo2cb().unwrap();
+    let program = program();
     let path = format!("{}:/usr/bin:/bin:/usr/sbin:/sbin", program.parent().unwrap().display());
     let run = |section: &str| {
         let (title, commands) = section.split_once('\n').unwrap();
-        let port = uo2cb_tests::port::reserve().to_string();
-        let dir = tempfile::tempdir().unwrap();
-        let mut shell = Command::new("bash");
+        let port = uo2cb_test_support::port::reserve().to_string();
+        let env = TestEnv::new();
+        let mut shell = env.external("bash");
         // Redirect paths in /tmp to the test's directory. The README of the first release mounts at
         // /tmp/o2cb, and that directory may already exist on this host.
         let commands =
-            commands.replace("7777", &port).replace("/tmp/", &format!("{}/", dir.path().display()));
+            commands.replace("7777", &port).replace("/tmp/", &format!("{}/", env.dir.path().display()));
         shell.args(["-euxc", &format!("umask 077; mkdir run work; cd work\n{commands}")]);
-        shell.env("PATH", &path).env("UO2CB_RUNTIME_DIR", dir.path().join("run")).env_remove("UO2CB_MOUNT");
-        let output = shell.current_dir(dir.path()).stdin(Stdio::null()).output().unwrap();
+        let output = shell.env("PATH", &path).output().unwrap();
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{title}: {stderr}");
-        // Other processes may have mounts whose paths are not valid UTF-8.
-        let mounts = fs::read("/proc/self/mountinfo").unwrap();
-        assert!(!String::from_utf8_lossy(&mounts).contains(dir.path().to_str().unwrap()), "{title}");
+        assert!(!env.has_mounts(), "{title}");
     };
     let run = &run;
     thread::scope(|scope| {

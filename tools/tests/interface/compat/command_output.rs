@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{DirBuilderExt, symlink};
 
 use serde_json::Value;
 
+use crate::common::{TestEnv, can_mount};
 use crate::interface::compat::json_keys::add;
-use crate::interface::compat::test_env::{TestDir, can_mount};
 use crate::interface::compat::{RELEASED, expected_keys};
 
 /// Command lines that run in order in one directory. `PORT` is replaced with a free port.
@@ -122,20 +122,21 @@ bridge corosync --fence frob
 /// Runs the commands in `LINES`. For each command, the result has the exit status, the output streams that
 /// were used, and the JSON keys.
 pub(crate) fn run_all() -> BTreeSet<String> {
-    let dir = TestDir::new();
-    let port = uo2cb_tests::port::reserve().to_string();
-    ["o2", "full"].iter().for_each(|name| fs::create_dir(dir.at(name)).unwrap());
-    fs::write(dir.at("full/x"), "x").unwrap();
+    let env = TestEnv::new();
+    let port = uo2cb_test_support::port::reserve().to_string();
+    env.create_dirs(&["o", "o2", "full"]);
+    fs::DirBuilder::new().mode(0o700).create(env.run_dir()).unwrap();
+    fs::write(env.path("full/x"), "x").unwrap();
     let mut results = BTreeSet::new();
     for (number, line) in LINES.lines().enumerate() {
         let args = line.replace("PORT", &port);
         let args: Vec<_> = args.split(' ').collect();
         if let ["link", node] = args[..] {
-            let cluster = dir.at("o/cluster/c");
+            let cluster = env.path("o/cluster/c");
             symlink(cluster.join("node").join(node), cluster.join("heartbeat/R").join(node)).unwrap();
             continue;
         }
-        let mut output = dir.run(&args);
+        let mut output = env.command("").args(&args).output().unwrap();
         // On a host without user namespaces, the releases had no fallback to announce.
         let lines = output.stderr.split_inclusive(|byte| *byte == b'\n');
         let is_notice = |line: &&[u8]| String::from_utf8_lossy(line).contains("using the ptrace fallback");

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::thread;
 
 use serde_json::Value;
-use uo2cb_tests::poll::until;
+use uo2cb_test_support::poll::until;
 
-use crate::interface::compat::test_env::{TestDir, can_mount};
-use crate::interface::compat::{RELEASED, recorded};
+use crate::common::{TestEnv, can_mount};
+use crate::interface::compat::{RELEASED, recorded, start_region};
 
 const SECTOR: usize = 512;
 
@@ -23,19 +23,19 @@ pub(crate) fn rows(disk: &[u8]) -> String {
 
 /// Makes a node self-fence because of disk write errors, and returns its fence record.
 pub(crate) fn fence() -> String {
-    let dir = TestDir::new();
-    let node = dir.command(&["mount", "o", "--foreground", "--fault", "eio=write@15s.."]).spawn();
+    let env = TestEnv::new();
+    let node = env.command("mount config --foreground --fault eio=write@15s..").spawn();
     let mut node = node.unwrap();
-    until("it is mounted", || dir.at("o/cluster").exists());
-    dir.cluster();
+    until("it is mounted", || env.at("cluster").exists());
+    env.create_cluster();
     // `dead_threshold` can be changed only while no region exists.
-    fs::remove_dir(dir.at("o/cluster/c/heartbeat/R")).unwrap();
-    fs::write(dir.at("o/cluster/c/heartbeat/dead_threshold"), "4").unwrap();
-    fs::create_dir(dir.at("o/cluster/c/heartbeat/R")).unwrap();
-    dir.ok(&["format", "shared"]);
-    dir.start(&dir.at("shared"));
+    fs::remove_dir(env.at("cluster/c/heartbeat/R")).unwrap();
+    fs::write(env.at("cluster/c/heartbeat/dead_threshold"), "4").unwrap();
+    fs::create_dir(env.at("cluster/c/heartbeat/R")).unwrap();
+    env.ok("format shared");
+    start_region(&env);
     assert_eq!(node.wait().unwrap().code(), Some(86));
-    fs::read_to_string(record_in(&dir.at("run")).unwrap()).unwrap()
+    fs::read_to_string(record_in(&env.path("run")).unwrap()).unwrap()
 }
 
 fn record_in(dir: &Path) -> Option<PathBuf> {
@@ -50,8 +50,8 @@ fn disks_are_read_and_used() {
         return;
     }
     let check = |release: &str| {
-        let dir = TestDir::new();
-        let disk = fs::OpenOptions::new().create_new(true).write(true).open(dir.at("shared")).unwrap();
+        let env = TestEnv::new();
+        let disk = fs::OpenOptions::new().create_new(true).write(true).open(env.path("shared")).unwrap();
         disk.set_len(256 * SECTOR as u64).unwrap();
         for row in fs::read_to_string(recorded(release, "disk.txt")).unwrap().lines() {
             let (number, hex) = row.split_once(' ').unwrap();
@@ -60,14 +60,14 @@ fn disks_are_read_and_used() {
                 digits.chunks(2).map(|pair| pair[0] * 16 + pair.get(1).unwrap_or(&0)).collect();
             disk.write_all_at(&bytes, number.parse::<u64>().unwrap() * SECTOR as u64).unwrap();
         }
-        let dump: Value = serde_json::from_str(&dir.ok(&["dump", "shared", "--once", "--json"])).unwrap();
+        let dump: Value = serde_json::from_str(&env.ok("dump shared --once --json")).unwrap();
         assert_eq!((&dump["start_block"], &dump["blocks"]), (&1.into(), &255.into()), "{release}: {dump}");
         let slots = dump["slots"].as_array().unwrap();
         assert!(slots.iter().any(|slot| slot["node"] == 1), "{release}: {dump}");
-        dir.ok(&["mount", "o"]);
-        dir.cluster();
-        dir.start(&dir.at("shared"));
-        assert_eq!(dir.status()["regions"][0]["up"][0]["name"], "n1", "{release}");
+        env.ok("mount config");
+        env.create_cluster();
+        start_region(&env);
+        assert_eq!(env.json::<Value>("status --json")["regions"][0]["up"][0]["name"], "n1", "{release}");
     };
     // Each region takes eight seconds to become steady, so wait for all of them at the same time.
     thread::scope(|scope| {
@@ -81,10 +81,10 @@ fn disks_are_read_and_used() {
 #[test]
 fn json_logs_make_a_timeline() {
     for release in &RELEASED[1..] {
-        let dir = TestDir::new();
-        fs::copy(recorded(release, "log.json"), dir.at("log")).unwrap();
-        dir.ok(&["timeline", "log", "-o", "page.html"]);
-        let page = fs::read_to_string(dir.at("page.html")).unwrap();
+        let env = TestEnv::new();
+        fs::copy(recorded(release, "log.json"), env.path("log")).unwrap();
+        env.ok("timeline log -o page.html");
+        let page = fs::read_to_string(env.path("page.html")).unwrap();
         assert!(page.contains("n1") && page.contains("n2"), "{release}");
     }
 }
@@ -95,18 +95,18 @@ fn old_fence_records_are_reported() {
         return;
     }
     for release in &RELEASED[1..] {
-        let dir = TestDir::new();
+        let env = TestEnv::new();
         let record = fs::read_to_string(recorded(release, "fence.json")).unwrap();
         let mut record: Value = serde_json::from_str(record.lines().next().unwrap()).unwrap();
-        record["place"] = fs::canonicalize(dir.at("o")).unwrap().to_str().unwrap().into();
+        record["place"] = fs::canonicalize(env.path("config")).unwrap().to_str().unwrap().into();
         // The name of the fence record file depends on the mount point. To learn the name, start a node and
         // see which file it creates.
-        dir.ok(&["mount", "o"]);
-        let file = record_in(&dir.at("run")).unwrap();
-        dir.ok(&["umount", "o"]);
+        env.ok("mount config");
+        let file = record_in(&env.path("run")).unwrap();
+        env.ok("umount config");
         fs::write(file, format!("{record}\n")).unwrap();
-        dir.ok(&["mount", "o"]);
-        let last = &dir.status()["last_fence"];
+        env.ok("mount config");
+        let last = &env.json::<Value>("status --json")["last_fence"];
         assert_eq!(
             (&last["why"], &last["time"], &last["pid"]),
             (&record["why"], &record["time"], &record["pid"])

@@ -4,14 +4,15 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
+use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::{Child, Stdio};
 
 use serde_json::Value;
-use uo2cb_tests::poll::until;
+use uo2cb_test_support::poll::until;
 
-use crate::interface::compat::test_env::{TestDir, can_mount};
-use crate::interface::compat::{RELEASED, expected_keys, lines, recorded};
+use crate::common::{TestEnv, can_mount};
+use crate::interface::compat::{RELEASED, expected_keys, lines, recorded, start_region};
 
 /// The requests of a client written for the first release. `delivered` is omitted because it has no response.
 const REQUESTS: [&str; 10] = [
@@ -84,9 +85,9 @@ fn add_lines(keys: &mut BTreeSet<String>, at: &str, lines: &str) {
 }
 
 /// Starts a long-running command with its output redirected to a file, and waits for the first output.
-fn spawn_logged(dir: &TestDir, arguments: &[&str]) -> Child {
-    let file = dir.at(arguments[0]);
-    let child = dir.command(arguments).stdout(File::create(&file).unwrap()).stderr(Stdio::null()).spawn();
+fn spawn_logged(env: &TestEnv, arguments: &str) -> Child {
+    let file = env.path(arguments.split(' ').next().unwrap());
+    let child = env.command(arguments).stdout(File::create(&file).unwrap()).stderr(Stdio::null()).spawn();
     until("it follows", || !fs::read_to_string(&file).unwrap().is_empty());
     child.unwrap()
 }
@@ -96,30 +97,30 @@ fn spawn_logged(dir: &TestDir, arguments: &[&str]) -> Child {
 pub(crate) fn run_session() -> (BTreeSet<String>, String, Vec<u8>) {
     let (mut keys, mut log, mut disk) = (BTreeSet::new(), String::new(), Vec::new());
     for mode in ["user", "disk"] {
-        let dir = TestDir::new();
-        dir.ok(&["mount", "o", "--heartbeat-mode", mode, "--log", "log", "--log-format", "json"]);
-        dir.cluster();
+        let env = TestEnv::new();
+        env.ok(&format!("mount config --heartbeat-mode {mode} --log log --log-format json"));
+        env.create_cluster();
         if mode == "user" {
-            dir.link("n1");
+            env.link("n1");
         } else {
-            dir.ok(&["format", "shared"]);
-            dir.start(&dir.at("shared"));
+            env.ok("format shared");
+            start_region(&env);
         }
-        let mut watch = spawn_logged(&dir, &["watch", "--json"]);
-        let mut hold = spawn_logged(&dir, &["hold", "R", "--json"]);
-        add(&mut keys, &format!("{mode} status "), &dir.status());
+        let mut watch = spawn_logged(&env, "watch --json");
+        let mut hold = spawn_logged(&env, "hold R --json");
+        add(&mut keys, &format!("{mode} status "), &env.json::<Value>("status --json"));
         if mode == "user" {
-            dir.link("n2");
-            fs::remove_file(dir.at("o/cluster/c/heartbeat/R/n2")).unwrap();
+            env.link("n2");
+            fs::remove_file(env.at("cluster/c/heartbeat/R/n2")).unwrap();
         } else {
-            add_lines(&mut keys, "disk dump", &dir.ok(&["dump", "shared", "--json"]));
-            disk = fs::read(dir.at("shared")).unwrap();
+            add_lines(&mut keys, "disk dump", &env.ok("dump shared --json"));
+            disk = fs::read(env.path("shared")).unwrap();
         }
-        fs::write(dir.at("o/cluster/c/idle_timeout_ms"), "soon").unwrap_err();
+        fs::write(env.at("cluster/c/idle_timeout_ms"), "soon").unwrap_err();
         let pid = rustix::process::Pid::from_child(&hold);
         rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
         keys.insert(format!("{mode} hold ends with {}", hold.wait().unwrap().code().unwrap()));
-        let mut socket = dir.connect();
+        let mut socket = UnixStream::connect(env.socket().unwrap()).unwrap();
         let mut responses = BufReader::new(socket.try_clone().unwrap());
         for request in REQUESTS {
             writeln!(socket, "{request}").unwrap();
@@ -130,9 +131,9 @@ pub(crate) fn run_session() -> (BTreeSet<String>, String, Vec<u8>) {
         until("the connection ends with the node", || responses.read_line(&mut String::new()).unwrap() == 0);
         keys.insert(format!("{mode} watch ends with {}", watch.wait().unwrap().code().unwrap()));
         for name in ["watch", "hold"] {
-            add_lines(&mut keys, &format!("{mode} {name}"), &fs::read_to_string(dir.at(name)).unwrap());
+            add_lines(&mut keys, &format!("{mode} {name}"), &fs::read_to_string(env.path(name)).unwrap());
         }
-        let written = fs::read_to_string(dir.at("log")).unwrap();
+        let written = fs::read_to_string(env.path("log")).unwrap();
         add_lines(&mut keys, &format!("{mode} log"), &written);
         if mode == "user" {
             log = written;

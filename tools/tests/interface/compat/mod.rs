@@ -5,14 +5,14 @@ mod command_options;
 mod command_output;
 mod file_formats;
 mod json_keys;
-#[path = "../../../../tests/mapped_root.rs"]
-mod mapped_root;
-mod test_env;
 mod upgrade;
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
+
+use crate::common::TestEnv;
 
 /// The commits that count as releases, oldest first.
 const RELEASED: [&str; 8] =
@@ -32,6 +32,17 @@ fn expected_keys(release: &str, name: &str) -> BTreeSet<String> {
     let has_commit = uo2cb::version() != env!("CARGO_PKG_VERSION");
     let adjust = |line: String| if has_commit { line } else { line.replace("commit string", "commit null") };
     lines(&recorded(release, name)).into_iter().map(adjust).collect()
+}
+
+/// Starts region `R` on the disk `shared`, with the layout that `uo2cb format` creates.
+fn start_region(env: &TestEnv) {
+    let region = env.at("cluster/c/heartbeat/R");
+    for (file, value) in [("block_bytes", "512"), ("start_block", "1"), ("blocks", "255")] {
+        fs::write(region.join(file), value).unwrap();
+    }
+
+    let disk = fs::File::options().read(true).write(true).open(env.path("shared")).unwrap();
+    fs::write(region.join("dev"), disk.as_raw_fd().to_string()).unwrap();
 }
 
 /// Records the output of the binary named by `UO2CB`.

@@ -14,10 +14,10 @@ use std::thread;
 
 use rustix::mount::{MountFlags, mount};
 use serde_json::{Value, json};
-use uo2cb_tests::poll::until;
+use uo2cb_test_support::mapped_root;
+use uo2cb_test_support::poll::until;
 
-use super::mapped_root::run_as_mapped_root;
-use crate::interface::compat::test_env::TestDir;
+use crate::common::{TestEnv, can_mount, program};
 use crate::interface::compat::{lines, recorded};
 
 fn serve(client: UnixStream, node: &Path) {
@@ -49,10 +49,10 @@ fn serve(client: UnixStream, node: &Path) {
     responses.join().unwrap();
 }
 
-fn start_old_node() -> TestDir {
-    let dir = TestDir::new();
-    dir.ok(&["mount", "o", "--heartbeat-mode", "user"]);
-    let (socket, real_socket) = (dir.socket(), dir.at("behind"));
+fn start_old_node() -> TestEnv {
+    let env = TestEnv::new();
+    env.ok("mount config --heartbeat-mode user");
+    let (socket, real_socket) = (env.socket().unwrap(), env.path("behind"));
     fs::rename(&socket, &real_socket).unwrap();
     fs::remove_file(format!("{}.mounts", socket.display())).unwrap();
     let listener = UnixListener::bind(&socket).unwrap();
@@ -62,14 +62,17 @@ fn start_old_node() -> TestDir {
             thread::spawn(move || serve(client, &real_socket));
         }
     });
-    dir
+    env
 }
 
 #[test]
 fn nodes_of_the_first_state_are_found_and_ended() {
-    run_as_mapped_root("interface::compat::upgrade::nodes_of_the_first_state_are_found_and_ended", || {
-        hide_other_trees();
-        find_and_end_old_nodes();
+    let name = "interface::compat::upgrade::nodes_of_the_first_state_are_found_and_ended";
+    mapped_root::run(name, &program(), || {
+        if can_mount() {
+            hide_other_trees();
+            find_and_end_old_nodes();
+        }
     });
 }
 
@@ -85,19 +88,20 @@ fn hide_other_trees() {
 
 fn find_and_end_old_nodes() {
     for all in [false, true] {
-        let dir = start_old_node();
-        let mounted =
-            || fs::read_to_string("/proc/self/mountinfo").unwrap().contains(dir.at("o").to_str().unwrap());
-        for which in [&["status"][..], &["status", "--mount", "o"], &["status", "--mount", "o/cluster"]] {
-            assert!(dir.ok(which).contains("heartbeat  user"), "{which:?}");
+        let env = start_old_node();
+        let mounted = || {
+            fs::read_to_string("/proc/self/mountinfo").unwrap().contains(env.path("config").to_str().unwrap())
+        };
+        for which in ["status", "status --mount config", "status --mount config/cluster"] {
+            assert!(env.ok(which).contains("heartbeat  user"), "{which:?}");
         }
-        let again = dir.run(&["mount", "o"]);
+        let again = env.run("mount config");
         assert!(String::from_utf8_lossy(&again.stderr).contains("already mounted there (pid"), "{again:?}");
         assert!(mounted());
         if all {
-            dir.ok(&["umount", "--all"]);
+            env.ok("umount --all");
         } else {
-            dir.ok(&["umount", "o"]);
+            env.ok("umount config");
         }
         until("the mount is gone", || !mounted());
     }

@@ -9,9 +9,9 @@ use std::path::Path;
 use std::process::{Child, Command, ExitStatus};
 
 use serde_json::json;
-use uo2cb_tests::poll::{until, until_some};
+use uo2cb_test_support::poll::{until, until_some};
 
-use crate::node::callers::test_env::{TestEnv, ln};
+use crate::node::callers::running_node::{RunningNode, ln};
 use crate::node::callers::worker::{SHARED, SHARED_NODE as NODE};
 
 #[track_caller]
@@ -26,11 +26,11 @@ fn errno<T: std::fmt::Debug>(result: std::io::Result<T>) -> i32 {
 
 #[test]
 fn a_target_may_lead_through_the_locked_parent_directory() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let Some(env) = RunningNode::mountable() else { return };
     let (link, region) = (env.at(SHARED).join("s1"), env.at(SHARED));
     let absolute = format!("{}/../../node/s1", region.display());
     let around = format!("{}/s0/../../../node/s1", region.display());
-    let cwds = [Path::new("/"), &env.root(), &region, &env.at(NODE), env.outside()];
+    let cwds = [Path::new("/"), &env.mount, &region, &env.at(NODE), env.dir.path()];
     let ln = |cwd: &Path, target: &str| ln(cwd, target, &link).is_empty();
     for cwd in cwds {
         assert!(ln(cwd, &absolute), "{}", cwd.display());
@@ -40,20 +40,20 @@ fn a_target_may_lead_through_the_locked_parent_directory() {
     }
     assert!(ln(&region, "../../node/s1"));
     fs::remove_file(&link).unwrap();
-    assert!(!ln(env.outside(), "../../node/s1"));
+    assert!(!ln(env.dir.path(), "../../node/s1"));
 }
 
 #[test]
 fn targets_other_than_nodes_are_rejected() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let Some(env) = RunningNode::mountable() else { return };
     let link = env.at(SHARED).join("link");
-    let file = env.outside().join("file");
+    let file = env.path("file");
     fs::write(&file, "").unwrap();
     fs::create_dir(env.at("cluster/c/node/unnumbered")).unwrap();
     for (target, expected) in [
-        (env.outside().to_owned(), libc::EPERM),
+        (env.dir.path().to_owned(), libc::EPERM),
         // The kernel also returns ENOENT if the target is the root of the tree.
-        (env.root(), libc::ENOENT),
+        (env.mount.clone(), libc::ENOENT),
         (env.at("cluster"), libc::EPERM),
         (env.at("cluster/c"), libc::EPERM),
         (env.at("cluster/c/node"), libc::EPERM),
@@ -78,12 +78,13 @@ fn targets_other_than_nodes_are_rejected() {
 
 #[test]
 fn names_may_contain_arbitrary_bytes() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let Some(env) = RunningNode::mountable() else { return };
     let names: [&[u8]; 4] = [b"a\nb\n", b"\xff\xfe\x80", b"tab\t esc\x1b[31m", b" \\ \"'"];
     for (number, name) in (0..).zip(names) {
         let name = OsStr::from_bytes(name);
         let (node, region) = (env.at("cluster/c/node").join(name), env.at("cluster/c/heartbeat").join(name));
-        uo2cb_tests::configfs_setup::node(&node, number, &format!("10.0.2.{number}"), 7777, false).unwrap();
+        uo2cb_test_support::configfs_setup::node(&node, number, &format!("10.0.2.{number}"), 7777, false)
+            .unwrap();
         fs::create_dir(&region).unwrap();
         symlink(&node, region.join(name)).unwrap();
         let entries: Vec<_> =
@@ -98,7 +99,7 @@ fn names_may_contain_arbitrary_bytes() {
     assert_eq!(errno(fs::create_dir(env.at("cluster/c/node").join("n".repeat(256)))), libc::ENAMETOOLONG);
     assert_eq!(env.client().status().unwrap()["regions"].as_array().unwrap().len(), 1 + names.len());
     let log = until_some("in the log", || {
-        let log = fs::read(env.outside().join("log")).unwrap();
+        let log = fs::read(env.path("log")).unwrap();
         let lines = String::from_utf8(log).unwrap();
         (lines.matches("EBUSY").count() >= names.len()).then_some(lines)
     });
@@ -110,7 +111,7 @@ fn names_may_contain_arbitrary_bytes() {
 
 #[test]
 fn long_writes_are_truncated_to_4095_bytes() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let Some(env) = RunningNode::mountable() else { return };
     let path = env.at("cluster/c/idle_timeout_ms");
     for (length, taken) in [(4094, 4094), (4095, 4095), (4096, 4095), (100_000, 4095), (1 << 20, 4095)] {
         // The data is a run of `0` digits, but its first `taken` bytes end in `40000`. As in the kernel, the
@@ -130,7 +131,7 @@ fn long_writes_are_truncated_to_4095_bytes() {
 
 #[test]
 fn a_call_completes_after_its_caller_is_killed() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let Some(env) = RunningNode::mountable() else { return };
     let link = env.at(SHARED).join("s1");
     // Register a consumer that never acknowledges events, so that the symlink(2) call below blocks.
     let mut consumer = env.client();
@@ -152,9 +153,9 @@ fn a_call_completes_after_its_caller_is_killed() {
 #[test]
 #[ignore = "host tier: needs root"]
 fn absolute_targets_work_from_other_mount_namespaces() {
-    let Some(env) = TestEnv::mountable_as_root("other namespaces") else { return };
+    let Some(env) = RunningNode::mountable_as_root("other namespaces") else { return };
     let (link, target) = (env.at(SHARED).join("s1"), env.at(NODE));
-    let new_root = env.outside().join("root");
+    let new_root = env.path("root");
     fs::create_dir(&new_root).unwrap();
     for script in [
         r#"mount -t tmpfs none /mnt; ln -sT "$T" "$L""#,
@@ -165,7 +166,7 @@ fn absolute_targets_work_from_other_mount_namespaces() {
     ] {
         let mut child = Command::new("unshare")
             .args(["-m", "--propagation", "private", "sh", "-ec", script])
-            .envs([("T", &target), ("L", &link), ("R", &new_root), ("M", &env.root())])
+            .envs([("T", &target), ("L", &link), ("R", &new_root), ("M", &env.mount)])
             .spawn()
             .unwrap();
         assert!(wait_for_exit(script, &mut child).success(), "{script}");

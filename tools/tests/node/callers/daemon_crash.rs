@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use crate::node::callers::event_checker::Watcher;
+use crate::node::callers::running_node::RunningNode;
 use crate::node::callers::stress_workers::Workers;
-use crate::node::callers::test_env::TestEnv;
 
 #[test]
 fn killing_the_daemon_unblocks_callers_and_a_new_daemon_starts_empty() {
-    let Some(mut env) = TestEnv::mountable() else { return };
+    let Some(mut env) = RunningNode::mountable() else { return };
     for seed in 0..3 {
         let watcher = Watcher::start(env.client());
-        let mut workers = Workers::start(env.root(), 8, seed);
+        let mut workers = Workers::start(env.mount.clone(), 8, seed);
         workers.work(Duration::from_secs(1), &watcher);
         env.kill();
         workers.wait(None);
@@ -20,6 +20,6 @@ fn killing_the_daemon_unblocks_callers_and_a_new_daemon_starts_empty() {
         let names: Vec<_> =
             std::fs::read_dir(env.at("cluster")).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         assert_eq!(names, ["heartbeat_available_modes", "heartbeat_mode"]);
-        env.create_cluster();
+        env.create_shared_region();
     }
 }

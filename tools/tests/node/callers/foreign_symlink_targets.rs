@@ -17,7 +17,8 @@ use rustix::mount::{UnmountFlags, unmount};
 use uo2cb_test_support::poll::until;
 use uo2cb_test_support::skip;
 
-use crate::node::callers::test_env::{TestEnv, can_mount, ln};
+use crate::common::can_mount;
+use crate::node::callers::running_node::{RunningNode, ln};
 use crate::node::callers::worker::{SHARED, SHARED_NODE};
 
 fn timed_ln(cwd: &Path, target: &Path, link: &Path) -> (String, Duration) {
@@ -25,7 +26,7 @@ fn timed_ln(cwd: &Path, target: &Path, link: &Path) -> (String, Duration) {
     (ln(cwd, target, link), begin.elapsed())
 }
 
-fn assert_responsive(env: &TestEnv) {
+fn assert_responsive(env: &RunningNode) {
     let dir = env.at("cluster/c/node/beside");
     fs::create_dir(&dir).unwrap();
     assert_eq!(fs::read_to_string(dir.join("num")).unwrap(), "0\n");
@@ -111,7 +112,7 @@ fn two_trees_link_into_each_other() {
     if !can_mount() {
         return;
     }
-    let envs = [TestEnv::new(), TestEnv::new()];
+    let envs = [RunningNode::new(), RunningNode::new()];
     let tree = |n: usize, path: &str| envs[n].at(path);
     std::thread::scope(|scope| {
         for (n, other) in [(0, 1), (1, 0)] {
@@ -144,10 +145,10 @@ fn two_trees_link_into_each_other() {
 
 #[test]
 fn a_target_on_a_hung_file_system_times_out() {
-    let Some(env) = TestEnv::mountable() else { return };
-    let hung = HungMount::new(&env.outside().join("silent"));
+    let Some(env) = RunningNode::mountable() else { return };
+    let hung = HungMount::new(&env.path("silent"));
     let link = env.at(SHARED).join("x");
-    let target = env.outside().join("silent/x");
+    let target = env.path("silent/x");
     // symlink(2) calls in the same directory wait for each other, so create each symlink in its own region
     // directory.
     let regions: Vec<_> = (0..9).map(|n| env.at(&format!("cluster/c/heartbeat/r{n}"))).collect();
@@ -171,7 +172,7 @@ fn a_target_on_a_hung_file_system_times_out() {
     );
     // While the earlier lookups are stuck, a target in another file system must fail immediately. Targets
     // inside the tree must still work.
-    let stderr = ln(Path::new("/"), env.outside().join("log"), &link);
+    let stderr = ln(Path::new("/"), env.path("log"), &link);
     assert!(stderr.ends_with("Resource temporarily unavailable"), "{stderr}");
     env.until_line("too many lookups are waiting for unresponsive file systems (EAGAIN)");
     assert_responsive(&env);
@@ -181,15 +182,15 @@ fn a_target_on_a_hung_file_system_times_out() {
     }
     hung.release();
     until("the hung lookups have finished", || {
-        let stderr = ln(Path::new("/"), env.outside().join("log"), &link);
+        let stderr = ln(Path::new("/"), env.path("log"), &link);
         stderr.ends_with("Not a directory")
     });
 }
 
 #[test]
 fn a_hung_working_directory_affects_only_relative_targets() {
-    let Some(env) = TestEnv::mountable() else { return };
-    let cwd = env.outside().join("silent");
+    let Some(env) = RunningNode::mountable() else { return };
+    let cwd = env.path("silent");
     let _hung = HungMount::new(&cwd);
     let link = env.at(SHARED).join("x");
     assert_eq!(ln(&cwd, env.at(SHARED_NODE), &link), "");
@@ -204,17 +205,17 @@ fn a_hung_working_directory_affects_only_relative_targets() {
 #[test]
 #[ignore = "host tier: needs root"]
 fn a_target_in_an_overlay_of_the_tree_does_not_deadlock() {
-    let Some(env) = TestEnv::mountable_as_root("overlays") else { return };
+    let Some(env) = RunningNode::mountable_as_root("overlays") else { return };
     let name = |name: &str| {
-        let dir = env.outside().join(name);
+        let dir = env.path(name);
         fs::create_dir(&dir).unwrap();
         dir
     };
     let (over, lower) = (name("over"), name("lower"));
-    let layers = format!("lowerdir={}:{}", env.root().display(), lower.display());
+    let layers = format!("lowerdir={}:{}", env.mount.display(), lower.display());
     let mounted = Command::new("mount").args(["-t", "overlay", "none", "-o", &layers]).arg(&over).status();
     if !mounted.unwrap().success() {
-        skip("integration: overlays above the tree: the kernel cannot mount overlayfs");
+        skip("overlays above the tree: the kernel cannot mount overlayfs");
         return;
     }
     let link = env.at(SHARED).join("x");

@@ -6,7 +6,7 @@ mod daemon_crash;
 mod event_checker;
 mod foreign_symlink_targets;
 mod permissions;
+mod running_node;
 mod stress;
 mod stress_workers;
-mod test_env;
 mod worker;

@@ -5,13 +5,14 @@ use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::Path;
 use std::process::Command;
 
-use crate::node::callers::test_env::{TestEnv, can_mount_as_root, stderr_of};
+use crate::common::{can_mount, is_root};
+use crate::node::callers::running_node::{RunningNode, stderr_with_timeout};
 use crate::node::callers::worker::SHARED;
 
 const UID: u32 = 54_321;
 
 fn can_switch_user() -> bool {
-    can_mount_as_root("callers of other users and namespaces")
+    is_root("callers of other users and namespaces") && can_mount()
 }
 
 fn chmod(path: &Path, mode: u32) {
@@ -20,14 +21,14 @@ fn chmod(path: &Path, mode: u32) {
 
 /// Runs a script as another user, and returns its standard error. In the script, `$M` is the mount point and
 /// `$O` is the mount point's parent directory.
-fn as_other_user(env: &TestEnv, script: &str) -> String {
+fn as_other_user(env: &RunningNode, script: &str) -> String {
     stderr_under(env, &["setpriv", "--reuid=54321", "--regid=54321", "--clear-groups"], script)
 }
 
-fn stderr_under(env: &TestEnv, wrapper: &[&str], script: &str) -> String {
+fn stderr_under(env: &RunningNode, wrapper: &[&str], script: &str) -> String {
     let mut command = Command::new(wrapper[0]);
     command.args(&wrapper[1..]).args(["sh", "-c", script]).current_dir("/");
-    stderr_of(command.envs([("M", env.root()), ("O", env.outside().to_owned())]))
+    stderr_with_timeout(command.envs([("M", env.mount.clone()), ("O", env.dir.path().to_owned())]))
 }
 
 #[test]
@@ -36,9 +37,9 @@ fn targets_are_resolved_with_the_callers_permissions() {
     if !can_switch_user() {
         return;
     }
-    let env = TestEnv::new();
+    let env = RunningNode::new();
     // Let all users enter the tree and create symlinks in the region.
-    chmod(env.outside(), 0o755);
+    chmod(env.dir.path(), 0o755);
     chmod(&env.at(SHARED), 0o777);
     let ln = |target: &str| as_other_user(&env, &format!(r#"ln -sT {target} "$M/{SHARED}/x""#));
     let unlink = || fs::remove_file(env.at(SHARED).join("x")).unwrap();
@@ -46,7 +47,7 @@ fn targets_are_resolved_with_the_callers_permissions() {
     assert_eq!(ln(node), "");
     unlink();
     // For an inaccessible target outside the tree, the error must not reveal whether it exists.
-    let closed = env.outside().join("closed");
+    let closed = env.path("closed");
     fs::create_dir_all(closed.join("directory")).unwrap();
     fs::write(closed.join("file"), "").unwrap();
     chmod(&closed, 0o700);
@@ -78,11 +79,11 @@ fn dev_requires_a_read_write_descriptor_from_other_users() {
     if !can_switch_user() {
         return;
     }
-    let env = TestEnv::disk();
-    chmod(env.outside(), 0o755);
+    let env = RunningNode::disk();
+    chmod(env.dir.path(), 0o755);
     let region = env.at("cluster/c/heartbeat/R");
     chmod(&region.join("dev"), 0o666);
-    let (owned, readable) = (env.outside().join("his"), env.outside().join("readable"));
+    let (owned, readable) = (env.path("his"), env.path("readable"));
     for file in [&owned, &readable] {
         fs::write(file, vec![0; 1 << 17]).unwrap();
     }
@@ -115,8 +116,8 @@ fn relative_targets_fail_if_proc_is_from_another_pid_namespace() {
     if !can_switch_user() {
         return;
     }
-    let env = TestEnv::start("user", &["unshare", "--pid", "--fork", "--kill-child"], Some(1));
-    env.create_cluster();
+    let env = RunningNode::start("user", &["unshare", "--pid", "--fork", "--kill-child"], Some(1));
+    env.create_shared_region();
     // The daemon cannot find the caller's working directory, because /proc belongs to another PID namespace.
     let link = r#""$M/cluster/c/heartbeat/shared/x""#;
     let stderr = stderr_under(&env, &["env"], &format!(r#"cd "$M/cluster/c/node"; ln -sT s1 {link}"#));
@@ -135,7 +136,7 @@ fn relative_targets_fail_from_outside_the_daemons_pid_namespace() {
         return;
     }
     let wrapper = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc"];
-    let env = TestEnv::start("user", &wrapper, Some(1));
+    let env = RunningNode::start("user", &wrapper, Some(1));
     // The daemon also has its own mount namespace, and the tree is mounted only there.
     let target = format!("--target={}", env.host_pid());
     let enter = ["nsenter", &target, "--mount"];

@@ -6,11 +6,11 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use uo2cb_tests::poll::until;
+use uo2cb_test_support::poll::until;
 
 use crate::node::callers::event_checker::{Member, Watcher, member};
+use crate::node::callers::running_node::RunningNode;
 use crate::node::callers::stress_workers::Workers;
-use crate::node::callers::test_env::TestEnv;
 use crate::node::callers::worker::{SHARED, SHARED_NODE};
 
 const PROCESSES: usize = 8;
@@ -30,9 +30,9 @@ fn the_daemon_does_not_grow_under_sustained_load() {
 }
 
 fn stress(time: Duration, seed: u64) {
-    let Some(env) = TestEnv::mountable() else { return };
+    let Some(env) = RunningNode::mountable() else { return };
     let watcher = Watcher::start(env.client());
-    let mut workers = Workers::start(env.root(), PROCESSES, seed);
+    let mut workers = Workers::start(env.mount.clone(), PROCESSES, seed);
     // Warm up before measuring memory, because buffers and caches still grow at the start.
     workers.work(time / 4, &watcher);
     let start = env.resident_kib();
@@ -43,7 +43,7 @@ fn stress(time: Duration, seed: u64) {
     watcher.check();
 
     let mut tree = BTreeSet::new();
-    walk(&env.root(), &env.root(), &mut tree);
+    walk(&env.mount, &env.mount, &mut tree);
     let links: BTreeSet<Member> = tree.iter().filter_map(|name| member(name)).collect();
     let mut expected = workers.names();
     expected

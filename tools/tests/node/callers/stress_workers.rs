@@ -7,8 +7,8 @@ use std::process::{Child, ChildStdin, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
-use uo2cb_tests::poll::TIMEOUT;
-use uo2cb_tests::rng::Rng;
+use uo2cb_test_support::poll::TIMEOUT;
+use uo2cb_test_support::rng::Rng;
 
 use crate::node::callers::event_checker::{Member, Watcher, member};
 use crate::node::callers::worker::{self, is_below};

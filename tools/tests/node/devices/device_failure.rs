@@ -4,10 +4,11 @@
 use std::process::Command;
 use std::time::Instant;
 
-use uo2cb_tests::poll::until;
+use uo2cb_test_support::poll::until;
 
-use crate::node::devices::loop_device::{Device, Layout, output};
-use crate::node::devices::test_daemon::Daemon;
+use crate::common::ok;
+use crate::node::devices::device_node::DeviceNode;
+use crate::node::devices::loop_device::{Device, Layout};
 
 const LAYOUT: Layout = Layout { start_block: 64, block_bytes: 512, blocks: 8 };
 const DEAD_THRESHOLD: u32 = 4;
@@ -23,7 +24,7 @@ const EXIT_GRACE_MS: u32 = 6000;
 /// polls the slot for that heartbeat. The measurement starts at the last poll that found the slot unchanged.
 fn check_self_fence(what: &str, break_device: fn(&Device)) {
     let device = Device::new(1 << 20, 512);
-    let mut daemon = Daemon::new(1, DEAD_THRESHOLD);
+    let mut daemon = DeviceNode::new(1, DEAD_THRESHOLD);
     assert_eq!(daemon.start(LAYOUT, &device.open()), Ok(()));
     let before = device.slot(LAYOUT, 1);
     let mut last_good = Instant::now();
@@ -59,15 +60,25 @@ fn check_self_fence(what: &str, break_device: fn(&Device)) {
     assert!(!uo2cb::mountpoint::ours(&daemon.at("")));
 }
 
-pub(crate) fn shrunk() {
+#[test]
+#[ignore = "host tier: needs root and loop devices"]
+fn shrunk() {
+    if !super::has_loop_devices() {
+        return;
+    }
     check_self_fence("a device that shrinks", |device| {
         device.file.as_file().set_len(4096).unwrap();
-        output(Command::new("losetup").arg("--set-capacity").arg(device.path()));
+        ok(Command::new("losetup").arg("--set-capacity").arg(device.path()));
     });
 }
 
-pub(crate) fn read_only() {
+#[test]
+#[ignore = "host tier: needs root and loop devices"]
+fn read_only() {
+    if !super::has_loop_devices() {
+        return;
+    }
     check_self_fence("a device that becomes read-only", |device| {
-        output(Command::new("blockdev").arg("--setro").arg(device.path()));
+        ok(Command::new("blockdev").arg("--setro").arg(device.path()));
     });
 }

@@ -1,8 +1,7 @@
 //! Tests heartbeat files on a file system whose direct I/O requires 4096-byte units.
 
-use std::process::Command;
-
-use crate::node::devices::loop_device::{Device, output};
+use crate::common::{TestEnv, ok};
+use crate::node::devices::loop_device::Device;
 
 /// Runs in its own mount namespace, so that it leaves no mounts behind.
 const SCRIPT: &str = r#"
@@ -16,14 +15,19 @@ UO2CB_FALLBACK=force "$3" run --device sparse=sdx -- true 2>&1
 "$3" lab up --nodes 2 --dir lab
 "#;
 
-pub(crate) fn large_sectors() {
+#[test]
+#[ignore = "host tier: needs root, loop devices and e2fsprogs"]
+fn large_sectors() {
+    if !super::has_loop_devices() {
+        return;
+    }
     let device = Device::new(64 << 20, 4096);
-    let dir = tempfile::tempdir().unwrap();
-    let mut shell = Command::new("unshare");
+    let env = TestEnv::new();
+    let mut shell = env.external("unshare");
     shell.args(["--mount", "--propagation", "slave", "sh", "-exc", SCRIPT, "sh"]);
-    shell.arg(device.path()).arg(dir.path()).arg(crate::node::devices::test_daemon::program());
-    shell.arg(uo2cb_tests::port::reserve().to_string());
-    let stdout = output(shell.env("UO2CB_RUNTIME_DIR", dir.path().join("run")));
+    shell.arg(device.path()).arg(env.dir.path()).arg(env.program());
+    shell.arg(uo2cb_test_support::port::reserve().to_string());
+    let stdout = ok(&mut shell);
     for part in [
         "block_bytes 4096\nstart_block 1\nblocks 255\n",
         "small: this file system requires writes of at least 4096 bytes; use --block-bytes 4096\n",

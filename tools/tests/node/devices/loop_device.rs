@@ -3,13 +3,13 @@
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::process::Command;
 
 use tempfile::NamedTempFile;
 use uo2cb::core::heartbeat::disk::{Block, DecodedBlock};
 use uo2cb_test_support::heartbeat_peer::FakePeer;
-use uo2cb_tests::loop_device::LoopDevice;
-use uo2cb_tests::slot_monitor::fake_peer;
+use uo2cb_test_support::loop_device::LoopDevice;
+
+use crate::common::encode_slot;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Layout {
@@ -60,11 +60,8 @@ impl Device {
 
     /// The peer heartbeats until it is dropped. Requires 512-byte slots.
     pub(crate) fn fake_peer(&self, layout: Layout, node: u8, dead_threshold: u32) -> FakePeer {
-        fake_peer(self.file.path(), layout.start_block + u64::from(node), node, dead_threshold).unwrap()
+        let block =
+            move |seq| encode_slot(Block { seq, node, generation: 1, dead_ms: dead_threshold * 2000 });
+        FakePeer::on([self.file.path()], layout.start_block as usize + usize::from(node), block).unwrap()
     }
-}
-
-#[track_caller]
-pub(crate) fn output(command: &mut Command) -> String {
-    uo2cb_tests::host_programs::output(command).unwrap()
 }

@@ -4,27 +4,28 @@ use std::process::Command;
 use std::thread;
 
 use serde_json::Value;
-use uo2cb_tests::poll::{until, until_some};
+use uo2cb_test_support::poll::{until, until_some};
 
-use crate::node::devices::loop_device::{Device, Layout, output};
-use crate::node::devices::test_daemon::{Daemon, program};
+use crate::common::{ok, program};
+use crate::node::devices::device_node::DeviceNode;
+use crate::node::devices::loop_device::{Device, Layout};
 
 /// The columns of `debugfs.ocfs2 -R hb`: slot, node, seq, generation, checksum, dead_ms.
 type Row = (u64, u64, u64, u64, u64, u64);
 
 fn debugfs(device: &Device, request: &str) -> String {
     let mut debugfs = Command::new("debugfs.ocfs2");
-    output(debugfs.args(["-n", "-R", request]).arg(device.path()).env("PAGER", "cat"))
+    ok(debugfs.args(["-n", "-R", request]).arg(device.path()).env("PAGER", "cat"))
 }
 
 fn mkfs(device: &Device, options: &[&str]) {
     let mut mkfs = Command::new("mkfs.ocfs2");
     // Do not prompt, and skip the check of the cluster's state, because no cluster is online.
-    output(mkfs.args(["-q", "-x", "-F", "-J", "size=4M"]).args(options).arg(device.path()));
+    ok(mkfs.args(["-q", "-x", "-F", "-J", "size=4M"]).args(options).arg(device.path()));
 }
 
 fn dump(device: &Device, options: &[&str]) -> String {
-    output(Command::new(program()).arg("dump").arg(device.path()).args(options))
+    ok(Command::new(program()).arg("dump").arg(device.path()).args(options))
 }
 
 fn json(device: &Device, options: &[&str]) -> Value {
@@ -70,11 +71,16 @@ fn debugfs_row(line: &str) -> Option<Row> {
 }
 
 /// Runs two daemons on one volume. They must heartbeat in the slots that ocfs2's own tools would use.
-pub(crate) fn two_nodes() {
+#[test]
+#[ignore = "host tier: needs root, loop devices and ocfs2-tools"]
+fn two_nodes() {
+    if !super::has_loop_devices() || !super::has_ocfs2_tools() {
+        return;
+    }
     let device = Device::new(64 << 20, 512);
     mkfs(&device, &["-M", "local", "-b", "4096", "-C", "4096", "-N", "2"]);
     let layout = layout_of(&json(&device, &[]));
-    let daemons = [Daemon::new(0, 7), Daemon::new(3, 7)];
+    let daemons = [DeviceNode::new(0, 7), DeviceNode::new(3, 7)];
     thread::scope(|scope| {
         for daemon in &daemons {
             scope.spawn(|| assert_eq!(daemon.start(layout, &device.open()), Ok(())));
@@ -100,11 +106,16 @@ pub(crate) fn two_nodes() {
     assert_eq!(ours, theirs);
     assert!(ours.len() == 2 && ours.iter().all(|row| row.3 == 0), "both have left: {ours:?}");
     // The file system must be undamaged.
-    output(Command::new("fsck.ocfs2").args(["-n", "-f"]).arg(device.path()));
+    ok(Command::new("fsck.ocfs2").args(["-n", "-f"]).arg(device.path()));
 }
 
 /// Checks that `uo2cb dump` finds the heartbeat area at the same location as ocfs2-tools.
-pub(crate) fn all_kinds() {
+#[test]
+#[ignore = "host tier: needs root, loop devices and ocfs2-tools"]
+fn all_kinds() {
+    if !super::has_loop_devices() || !super::has_ocfs2_tools() {
+        return;
+    }
     let check = |sector: u32, megabytes: u64, options: &[&str]| {
         let device = Device::new(megabytes << 20, sector);
         mkfs(&device, options);

@@ -2,12 +2,12 @@
 
 use std::fs;
 
+use crate::node::devices::device_node::DeviceNode;
 use crate::node::devices::loop_device::{Device, Layout};
-use crate::node::devices::test_daemon::Daemon;
 
 fn slots(sector: u32, own: u8) {
     let device = Device::new(1 << 20, sector);
-    let daemon = Daemon::new(own, 3);
+    let daemon = DeviceNode::new(own, 3);
     let layout = Layout { start_block: 7, block_bytes: sector, blocks: 9 };
     assert_eq!(daemon.start(layout, &device.open()), Ok(()));
     assert_eq!(fs::read_to_string(daemon.file("dev")).unwrap(), format!("{}\n", device.name()));
@@ -25,10 +25,20 @@ fn slots(sector: u32, own: u8) {
     assert!(device.slot(layout, own.into())[28..].iter().all(|byte| *byte == 0));
 }
 
-pub(crate) fn small() {
+#[test]
+#[ignore = "host tier: needs root and loop devices"]
+fn small() {
+    if !super::has_loop_devices() {
+        return;
+    }
     slots(512, 3);
 }
 
-pub(crate) fn large() {
+#[test]
+#[ignore = "host tier: needs root and loop devices"]
+fn large() {
+    if !super::has_loop_devices() {
+        return;
+    }
     slots(4096, 2);
 }

@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use uo2cb_tests::poll::until;
-use uo2cb_tests::starvation_monitor::{Monitor, repeat_if_starved};
+use uo2cb_test_support::poll::until;
+use uo2cb_test_support::starvation_monitor::{Monitor, repeat_if_starved};
 
+use crate::node::devices::device_node::DeviceNode;
 use crate::node::devices::loop_device::{Device, Layout};
-use crate::node::devices::test_daemon::Daemon;
 
 const LAYOUT: Layout = Layout { start_block: 2, block_bytes: 512, blocks: 8 };
 
@@ -17,9 +17,14 @@ const HALF_PERIOD: Duration = Duration::from_secs(1);
 ///
 /// A fake peer heartbeats in another slot. Without that peer, the first daemon would be the only live node
 /// and would keep extending its own write timeout, as kernels do.
-pub(crate) fn duplicate_node_number() {
+#[test]
+#[ignore = "host tier: needs root and loop devices"]
+fn duplicate_node_number() {
+    if !super::has_loop_devices() {
+        return;
+    }
     let device = Device::new(1 << 16, 512);
-    let (mut first, mut second) = (Daemon::new(1, 5), Daemon::new(1, 5));
+    let (mut first, mut second) = (DeviceNode::new(1, 5), DeviceNode::new(1, 5));
     let _peer = device.fake_peer(LAYOUT, 0, 5);
     assert_eq!(first.start(LAYOUT, &device.open()), Ok(()));
     // Start the second daemon half a heartbeat period after the first daemon has written its slot. If both

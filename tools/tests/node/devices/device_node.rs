@@ -3,37 +3,23 @@
 use std::fs::{self, File};
 use std::os::fd::AsRawFd;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
 
-use tempfile::TempDir;
-use uo2cb::control::Client;
-use uo2cb_tests::fuse_server::Mount;
-use uo2cb_tests::poll::{until, until_some};
-use uo2cb_tests::{configfs_setup, host_programs, port};
+use uo2cb_test_support::poll::until;
+use uo2cb_test_support::{configfs_setup, port};
 
+use crate::common::{Daemon, TestEnv};
 use crate::node::devices::loop_device::Layout;
 
 const REGION: &str = "cluster/c/heartbeat/R";
 
-pub(crate) fn program() -> PathBuf {
-    host_programs::uo2cb().unwrap()
-}
+/// A daemon with the nodes n0 to n3 that accepts only block devices.
+pub(crate) struct DeviceNode(Daemon);
 
-/// A daemon with the nodes n0 to n3 that accepts only block devices. The daemon is terminated when the thread
-/// that started it exits. This also releases the loop device that the daemon has open.
-pub(crate) struct Daemon {
-    mount: Mount,
-    dir: TempDir,
-}
-
-impl Daemon {
+impl DeviceNode {
     pub(crate) fn new(own: u8, dead_threshold: u32) -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        let mut server = Command::new(program());
-        server.arg("mount").env("UO2CB_RUNTIME_DIR", dir.path().join("run")).stderr(Stdio::null());
-        let log = dir.path().join("log");
-        let options = ["--foreground", "--block-devices-only", "--log", log.to_str().unwrap()];
-        let daemon = Self { mount: Mount::start(server, &options).unwrap(), dir };
+        let mut daemon = Self(Daemon::spawn(TestEnv::new(), "--block-devices-only --log log", |_| {}));
+        daemon.0.wait_until_ready();
+
         fs::create_dir(daemon.at("cluster/c")).unwrap();
         let port = port::reserve();
         for num in 0..4 {
@@ -47,11 +33,11 @@ impl Daemon {
     }
 
     pub(crate) fn pid(&self) -> u32 {
-        self.mount.pid()
+        self.0.child.id()
     }
 
     pub(crate) fn at(&self, path: &str) -> PathBuf {
-        self.mount.root().join(path)
+        self.0.env.at(path)
     }
 
     pub(crate) fn file(&self, name: &str) -> PathBuf {
@@ -68,8 +54,7 @@ impl Daemon {
     }
 
     pub(crate) fn up(&self) -> Vec<u8> {
-        let socket = self.dir.path().join(format!("run/{}.sock", self.pid()));
-        let status = Client::connect(&socket).unwrap().state().unwrap();
+        let status = self.0.env.client().state().unwrap();
         status.regions[0].up.iter().map(|node| node.num).collect()
     }
 
@@ -79,7 +64,7 @@ impl Daemon {
     }
 
     pub(crate) fn log(&self) -> String {
-        fs::read_to_string(self.dir.path().join("log")).unwrap()
+        self.0.log()
     }
 
     pub(crate) fn lines(&self, with: &str) -> usize {
@@ -92,10 +77,10 @@ impl Daemon {
     }
 
     pub(crate) fn is_running(&mut self) -> bool {
-        self.mount.try_wait().unwrap().is_none()
+        self.0.child.try_wait().unwrap().is_none()
     }
 
     pub(crate) fn exit_status(&mut self) -> Option<i32> {
-        until_some("the process has exited", || self.mount.try_wait().unwrap()).code()
+        self.0.wait_for_exit().code()
     }
 }
