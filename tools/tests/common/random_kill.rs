@@ -5,7 +5,6 @@ use std::ffi::OsString;
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
 use std::process::{Child, Command, Stdio};
-use std::time::SystemTime;
 
 use uo2cb_test_support::poll::{until, until_some};
 use uo2cb_test_support::rng::Rng;
@@ -15,11 +14,42 @@ use super::{TestEnv, processes};
 /// The environment variable that marks all processes of one test.
 pub const MARKER_VAR: &str = "UO2CB_TEST_KILLED";
 
+/// `UO2CB_TEST_KILLS` overrides `kills`, and `UO2CB_TEST_KILL_SEED` sets the seed.
 pub fn kill_count_and_rng(kills: usize) -> (usize, Rng) {
-    let from_env = std::env::var("UO2CB_TEST_KILLS").ok().and_then(|kills| kills.parse().ok());
-    let seed = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs();
-    eprintln!("seed {seed}");
-    (from_env.unwrap_or(kills), Rng::new(seed))
+    let number = |name| std::env::var(name).ok().map(|value| value.parse::<u64>().expect(name));
+    let seed = number("UO2CB_TEST_KILL_SEED").unwrap_or(1);
+    eprintln!("UO2CB_TEST_KILL_SEED={seed}");
+    (number("UO2CB_TEST_KILLS").map_or(kills, |kills| kills as usize), Rng::new(seed))
+}
+
+/// The job of a process in a sandbox or a lab.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub enum Role {
+    /// The process that the test has spawned.
+    Parent,
+    /// The sandbox's init, or the fallback's tracer.
+    Supervisor,
+    FileServer,
+    Daemon,
+    /// `sleep 1000`, or a shell script that ends with it.
+    Command,
+    Keeper,
+    Qemu,
+}
+
+impl Role {
+    /// Recognizes the roles that have a command line of their own.
+    fn of(pid: i32) -> Option<Self> {
+        let line = processes::cmdline(pid);
+        match line.split(' ').next()? {
+            "file-server" => Some(Self::FileServer),
+            "sh" | "sleep" if line.ends_with("sleep 1000 ") => Some(Self::Command),
+            program if program.contains("qemu-system") => Some(Self::Qemu),
+            _ if line.contains(" mount --report ") => Some(Self::Daemon),
+            _ if line.contains(" lab --report keeper ") => Some(Self::Keeper),
+            _ => None,
+        }
+    }
 }
 
 /// The processes that a test has started, identified by a marker in their environment.
@@ -48,15 +78,25 @@ impl<'a> MarkedProcesses<'a> {
         processes::marked(&self.marker)
     }
 
-    /// Kills one of the oldest marked processes. `oldest` is how many of them are candidates. Successive
-    /// values of `round` cycle through the candidates.
-    pub fn kill(&mut self, round: usize, oldest: usize) {
-        // Retry, because a process has no environment while it is in execve(2).
-        let all = until_some("a process to kill", || Some(self.all()).filter(|all| !all.is_empty()));
-        let target = all[round % all.len().min(oldest)];
-        self.killed = format!("{} killed", processes::cmdline(target));
-        eprintln!("{}", self.killed);
-        self.namespaces = Namespaces::of(&all);
+    /// Waits until a process has `role`, and returns the oldest such process.
+    pub fn wait_for(&self, role: Role, parent: &Child) -> i32 {
+        let parent = parent.id() as i32;
+        until_some(&format!("a process with the role {role:?}"), || match role {
+            Role::Parent => Some(parent),
+            // The probes for namespaces are forks of the parent too, but their children have no role.
+            Role::Supervisor => {
+                let with_role = self.all().into_iter().filter(|pid| Role::of(*pid).is_some());
+                with_role.filter_map(parent_of).find(|pid| parent_of(*pid) == Some(parent))
+            }
+            _ => self.all().into_iter().find(|pid| Role::of(*pid) == Some(role)),
+        })
+    }
+
+    pub fn kill(&mut self, role: Role, parent: &Child) {
+        let target = self.wait_for(role, parent);
+        self.killed = format!("{role:?} killed");
+        eprintln!("{}: {}", self.killed, processes::cmdline(target));
+        self.namespaces = Namespaces::of(&self.all());
         processes::kill_if_running(target);
     }
 
@@ -106,6 +146,11 @@ impl Namespaces {
         self.mount_users.iter().all(|(pid, inode)| namespace(*pid, "mnt") != Some(*inode))
             && !processes::all().any(|pid| Self::HELD_KINDS.iter().any(|kind| is_held(pid, kind)))
     }
+}
+
+fn parent_of(pid: i32) -> Option<i32> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    status.lines().find_map(|line| line.strip_prefix("PPid:"))?.trim().parse().ok()
 }
 
 fn namespace(pid: i32, kind: &str) -> Option<u64> {

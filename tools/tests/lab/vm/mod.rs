@@ -18,7 +18,7 @@ use uo2cb_test_support::create_executable;
 use uo2cb_test_support::poll::until_every;
 
 use crate::common::labs::Labs;
-use crate::common::random_kill::{MarkedProcesses, kill_count_and_rng};
+use crate::common::random_kill::{MarkedProcesses, Role, kill_count_and_rng};
 use crate::common::{
     TestEnv, User, assert_contains_all, expect_exit, has_file, has_terminated, kernel, kill, ok,
     stdout_lines, text, until,
@@ -192,13 +192,13 @@ fn lab_cleans_up_after_any_kill() {
     let Some(kernel) = kernel() else { return };
     let _guard = VM_LAB_LOCK.lock();
     let (kills, mut rng) = kill_count_and_rng(KILLS);
-    for _ in 0..kills {
+    for role in [Role::Keeper, Role::Qemu, Role::Parent].into_iter().cycle().take(kills) {
         let Some(labs) = Labs::of(User::Nobody) else { return };
         let mut started = MarkedProcesses::new(&labs.env);
         let up = format!("lab up --vm {NO_ASLR} --nodes 2");
         let mut up = started.spawn(&mut with_kernel(&labs, &up, &kernel));
         std::thread::sleep(Duration::from_millis(rng.below(MAX_DELAY_MS)));
-        started.kill(rng.below(100) as usize, usize::MAX);
+        started.kill(role, &up);
         let down = labs.run("lab down");
         up.wait().unwrap();
         // If the kill prevented the lab from starting, there is no lab to shut down.

@@ -16,7 +16,7 @@ use uo2cb_test_support::port::reserve;
 use uo2cb_test_support::restriction::deny_call;
 
 use crate::common::labs::Labs;
-use crate::common::random_kill::{MarkedProcesses, kill_count_and_rng};
+use crate::common::random_kill::{MarkedProcesses, Role, kill_count_and_rng};
 use crate::common::{
     KillOnDrop, TestEnv, expect_error, expect_exit, kill, ok, processes, stdout_lines, until, wait_for_exit,
     wait_for_termination,
@@ -245,8 +245,11 @@ fn nothing_outlives_the_next_command_after_any_kill() {
             started.spawn(&mut script(&labs, CLUSTER, &steps))
         };
         thread::sleep(Duration::from_millis(rng.below(300)));
+        let roles = [Role::Keeper, Role::Parent, Role::Supervisor, Role::Daemon, Role::Command];
+        let role = if has_lab { roles[round % 5] } else { roles[1 + round % 4] };
+        started.wait_for(role, &run);
         let dirs = open_private_dirs(&started);
-        started.kill(rng.below(100) as usize, usize::MAX);
+        started.kill(role, &run);
 
         // The command survives the death of some of its processes, so end it in any case.
         if has_lab {

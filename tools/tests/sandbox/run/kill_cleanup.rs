@@ -6,16 +6,17 @@ use std::time::Duration;
 
 use super::{can_run, create_disk};
 use crate::common::labs::Labs;
-use crate::common::processes;
-use crate::common::random_kill::{MarkedProcesses, kill_count_and_rng};
+use crate::common::random_kill::{MarkedProcesses, Role, kill_count_and_rng};
 use crate::common::{User, for_each_user, until};
 
 /// The number of kills per user. `UO2CB_TEST_KILLS` overrides it.
 const KILLS: usize = 6;
 /// The longest delay before a kill, which is well above a sandbox's normal startup time.
 const MAX_DELAY_MS: u64 = 500;
-/// The processes of a sandbox: parent, init, file server, daemon and command.
-const SANDBOX_PROCESSES: usize = 5;
+const SANDBOX_ROLES: [Role; 5] =
+    [Role::Parent, Role::Supervisor, Role::FileServer, Role::Daemon, Role::Command];
+const LAB_ROLES: [Role; 6] =
+    [Role::Keeper, Role::Parent, Role::Daemon, Role::Supervisor, Role::Command, Role::FileServer];
 /// An unusual mode that identifies this test's semaphore.
 const SEMAPHORE_MODE: &str = "421";
 
@@ -33,16 +34,11 @@ fn sandbox_cleans_up_after_any_kill(user: User) {
         let mut started = MarkedProcesses::new(&env);
         let mut run = started.spawn(&mut command);
         thread::sleep(Duration::from_millis(rng.below(MAX_DELAY_MS)));
-        let target = round % SANDBOX_PROCESSES;
-        if target == 1 {
-            // The short-lived processes that probe for namespaces must not be mistaken for init.
-            let is_file_server = |pid| processes::cmdline(pid).starts_with("file-server");
-            until("init has started", || started.all().into_iter().any(is_file_server));
-        } else if target > 1 {
-            // This round kills a process that init starts, so wait until all exist.
-            until("all sandbox processes have started", || started.all().len() >= SANDBOX_PROCESSES);
+        let role = SANDBOX_ROLES[round % SANDBOX_ROLES.len()];
+        if matches!(role, Role::FileServer | Role::Daemon) {
+            started.wait_for(Role::Command, &run);
         }
-        started.kill(target, SANDBOX_PROCESSES);
+        started.kill(role, &run);
         let what = started.killed.clone();
         until(&format!("{what}: the sandbox exits"), || run.try_wait().unwrap().is_some());
         started.assert_cleaned_up();
@@ -63,14 +59,15 @@ fn lab_cleans_up_after_any_kill(user: User) {
     for round in 0..kills {
         let Some(labs) = Labs::with_namespaces(user) else { return };
         let mut started = MarkedProcesses::new(&labs.env);
-        // Every third lab has disks and network namespaces, which take longer to set up.
-        let with_disks = round % 3 == 2;
+        // Every third lab has disks and network namespaces, which take longer to set up. The offset gives
+        // each role its turn in a long run.
+        let with_disks = (round + round / LAB_ROLES.len()) % 3 == 2;
         let up =
             if with_disks { "lab up --nodes 2 --net namespaces" } else { "lab up --nodes 2 --mode user" };
         assert!(started.spawn(&mut labs.command(up)).wait().unwrap().success());
         let mut running = started.spawn(&mut labs.command("lab run 1 -- sleep 1000"));
         thread::sleep(Duration::from_millis(rng.below(MAX_DELAY_MS)));
-        started.kill(round, usize::MAX);
+        started.kill(LAB_ROLES[round % LAB_ROLES.len()], &running);
         labs.ok("lab down");
         running.wait().unwrap();
         started.assert_cleaned_up();
