@@ -16,6 +16,8 @@ use crate::common::labs::can_unshare;
 use crate::common::{TestEnv, User, for_each_user, ok};
 
 const CHUNK: usize = 8192;
+/// Is set for `in_the_sandbox`, which would otherwise change the settings of the host.
+const IN_SANDBOX_VAR: &str = "UO2CB_TEST_IN_SANDBOX";
 
 #[derive(Clone, Copy, Debug)]
 enum Call {
@@ -172,7 +174,7 @@ fn files_of_a_sandbox(user: User) {
     env.ok("format disk");
     // The user may be unable to reach this executable by its path.
     let mut run = env.command("run --nodes n1=127.0.0.1 --local n1 --device disk=sdx -- /proc/self/fd/0");
-    run.args(["--ignored", "--exact", "node::read_calls::in_the_sandbox"]);
+    run.args(["--ignored", "--exact", "node::read_calls::in_the_sandbox"]).env(IN_SANDBOX_VAR, "1");
     let output = ok(run.stdin(File::open(env::current_exe().unwrap()).unwrap()));
     assert!(output.contains("1 passed"), "{output}");
 }
@@ -181,6 +183,8 @@ for_each_user!(files_of_a_sandbox);
 #[test]
 #[ignore = "subprocess: of files_of_a_sandbox"]
 fn in_the_sandbox() {
+    assert!(env::var_os(IN_SANDBOX_VAR).is_some(), "only files_of_a_sandbox may run this test");
+
     fs::create_dir("/dlm/domain").unwrap();
     fs::write("/dlm/domain/lock", "value").unwrap();
     fs::write("/proc/sys/vm/swappiness", "17").unwrap();
