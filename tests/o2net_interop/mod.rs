@@ -14,7 +14,7 @@ mod traffic_comparison;
 use std::path::Path;
 use std::time::Instant;
 
-use scenarios::{PEER, Scenario};
+use scenarios::{IDLE_TIMEOUT_SCENARIOS, PEER, Scenario};
 use test_env::TestEnv;
 use uo2cb_tests::guest::Error;
 use uo2cb_tests::nodes::{self, Kind};
@@ -52,17 +52,35 @@ fn run_chosen(kind: Kind, uo2cb: &Path) -> bool {
     let chosen = |name: &str| filters.is_empty() || filters.iter().any(|filter| name.contains(filter));
     let scenarios: Vec<_> = scenarios::all().into_iter().filter(|(name, _)| chosen(name)).collect();
     let share = if scenarios.len() > SHARDING_THRESHOLD { MAX_SUBJECTS } else { 1 };
-    let jobs = (0..share.min(scenarios.len())).map(|part| {
-        let all: Vec<_> = scenarios.iter().skip(part).step_by(share).copied().collect();
-        (format!("{} {part}", kind.letter()), move || run_on_subject(kind, uo2cb, &all))
+
+    let mut groups = vec![Vec::new(); share + 1];
+    for (index, scenario) in scenarios.into_iter().enumerate() {
+        // The daemon with short timers is an additional subject.
+        let is_separate = kind == Kind::Daemon && needs_short_timers(&scenario);
+        groups[if is_separate { share } else { index % share }].push(scenario);
+    }
+    groups.retain(|group| !group.is_empty());
+
+    let jobs = groups.into_iter().enumerate().map(|(part, group)| {
+        (format!("{} {part}", kind.letter()), move || run_on_subject(kind, uo2cb, &group))
     });
     parallel::run_scenarios("o2net_interop", &[], jobs)
+}
+
+fn needs_short_timers((name, _): &Scenario) -> bool {
+    IDLE_TIMEOUT_SCENARIOS.contains(name)
 }
 
 fn run_on_subject(kind: Kind, uo2cb: &Path, scenarios: &[Scenario]) -> Result<(), Error> {
     let letter = kind.letter();
     let mut env = TestEnv::new(kind, uo2cb)?;
+    // A running timer keeps its old value, so a subject has one setting for all its scenarios. Kernels keep the short
+    // timers, because an additional subject would cost a VM.
+    if kind == Kind::Daemon && !scenarios.iter().any(needs_short_timers) {
+        env.use_long_timers()?;
+    }
     env.up(PEER)?;
+
     let mut failed = 0;
     for (name, scenario) in scenarios {
         env.mark();

@@ -33,6 +33,19 @@ pub(crate) fn all() -> Vec<Scenario> {
     .concat()
 }
 
+/// The scenarios that wait for the idle timeout.
+pub(crate) const IDLE_TIMEOUT_SCENARIOS: [&str; 9] = [
+    "no handshake comes",
+    "a peer is silent",
+    "half a message, and nothing more",
+    "a message comes byte by byte",
+    "a peer that does not listen",
+    "its peer is silent",
+    "its peer's handshake differs",
+    "its connection is lost",
+    "its peer sends what is no message",
+];
+
 /// The node that is alive in all scenarios.
 pub(crate) const PEER: u8 = 6;
 

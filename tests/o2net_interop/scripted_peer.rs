@@ -9,12 +9,9 @@ use uo2cb_tests::o2net_wire::{HANDSHAKE, HEADER, Handshake, Header, KEEP_REQUEST
 
 use crate::o2net_interop::test_env::WAIT_TIMEOUT;
 
-/// How many requests [`Peer::pipeline`] sends ahead of their responses. The peer is silent while it reads the
-/// last responses. On a busy host, reading full socket buffers takes longer than the subject's idle timeout.
-const MAX_UNANSWERED: usize = 5000;
-
 pub(crate) struct Peer {
     stream: TcpStream,
+    expected_handshake: Handshake,
     /// The local port.
     pub(crate) port: u16,
     /// Whether to ignore keepalive requests. Set while a message is partly sent or another thread is sending.
@@ -29,12 +26,12 @@ pub(crate) enum Received {
 }
 
 impl Peer {
-    pub(crate) fn new(stream: TcpStream) -> Result<Self, Error> {
+    pub(crate) fn new(stream: TcpStream, expected_handshake: Handshake) -> Result<Self, Error> {
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
         stream.set_write_timeout(Some(WAIT_TIMEOUT))?;
         let port = stream.local_addr()?.port();
-        Ok(Self { stream, port, mute: false })
+        Ok(Self { stream, expected_handshake, port, mute: false })
     }
 
     /// Ignores errors, because the next read detects a closed connection.
@@ -46,7 +43,7 @@ impl Peer {
     pub(crate) fn expect_handshake(&mut self) -> Result<(), Error> {
         let mut bytes = [0; HANDSHAKE];
         self.stream.read_exact(&mut bytes).map_err(|error| format!("no handshake: {error}"))?;
-        if bytes[..] != Handshake::VALID.bytes() {
+        if bytes[..] != self.expected_handshake.bytes() {
             return Err(format!("its handshake is {bytes:02x?}").into());
         }
         Ok(())
@@ -143,13 +140,6 @@ impl Peer {
     /// Sends all requests while concurrently reading their responses, which must all have the system status
     /// `sys`.
     pub(crate) fn pipeline(&mut self, requests: &[Vec<u8>], sys: u32) -> Result<(), Error> {
-        for batch in requests.chunks(MAX_UNANSWERED) {
-            self.pipeline_batch(batch, sys)?;
-        }
-        Ok(())
-    }
-
-    fn pipeline_batch(&mut self, requests: &[Vec<u8>], sys: u32) -> Result<(), Error> {
         let mut writer = self.stream.try_clone()?;
         self.mute = true;
         let result = std::thread::scope(|scope| {

@@ -38,6 +38,8 @@ pub(crate) fn wait(what: &str, condition: impl FnMut() -> Result<bool, Error>) -
 pub(crate) struct TestEnv {
     pub(crate) kind: Kind,
     pub(crate) subject: Box<dyn Node>,
+    /// The handshake that the subject sends and accepts.
+    pub(crate) handshake: Handshake,
     pub(crate) beats: PeerHeartbeats,
     pub(crate) blocks: SlotMonitor,
     netns: NetNamespace,
@@ -65,7 +67,27 @@ impl TestEnv {
         let (beats, blocks) =
             (PeerHeartbeats::start(&cluster.image())?, SlotMonitor::watch(&cluster.image())?);
         let now = Instant::now();
-        Ok(Self { kind, subject, beats, blocks, netns, begin: now, mark: now, marks: 0, _cluster: cluster })
+        Ok(Self {
+            kind,
+            subject,
+            handshake: Handshake::VALID,
+            beats,
+            blocks,
+            netns,
+            begin: now,
+            mark: now,
+            marks: 0,
+            _cluster: cluster,
+        })
+    }
+
+    /// Sets an idle timeout and a keepalive delay that outlast the test. No peer may have been alive yet.
+    pub(crate) fn use_long_timers(&mut self) -> Result<(), Error> {
+        let (idle, keepalive) = (3_600_000, 1_200_000);
+        self.handshake = Handshake { idle, keepalive, ..self.handshake };
+
+        let timers = [("idle_timeout_ms", idle), ("keepalive_delay_ms", keepalive)];
+        self.subject.call(&timers.map(|(name, ms)| Call::Write(format!("cluster/c/{name}"), ms.to_string())))
     }
 
     /// Makes later checks ignore everything that has been logged so far.
@@ -91,12 +113,9 @@ impl TestEnv {
         self.mark = Instant::now();
     }
 
-    /// Returns the lines logged since the last call of `mark`. Omits the daemon's warning that a peer has
-    /// been silent for half of the idle timeout. The kernel has no such warning, and on a busy host any peer
-    /// can trigger one.
+    /// Returns the lines logged since the last call of `mark`.
     pub(crate) fn lines(&self) -> Vec<Line> {
-        let counts = |line: &Line| line.at >= self.mark && !line.text.contains("half of the idle timeout");
-        self.subject.lines().into_iter().filter(counts).collect()
+        self.subject.lines().into_iter().filter(|line| line.at >= self.mark).collect()
     }
 
     pub(crate) fn count(&self, text: &str) -> usize {
@@ -122,7 +141,7 @@ impl TestEnv {
     /// Connects from a node's address, without sending anything.
     pub(crate) fn connect(&self, from: u8) -> Result<Peer, Error> {
         let stream = self.netns.run(move || connect(from))?;
-        Peer::new(stream.map_err(|error| format!("node {from} cannot connect: {error}"))?)
+        Peer::new(stream.map_err(|error| format!("node {from} cannot connect: {error}"))?, self.handshake)
     }
 
     /// Opens and immediately closes `count` connections. Returns their source ports.
@@ -144,7 +163,7 @@ impl TestEnv {
     /// Establishes a connection from a live node, including both handshakes.
     pub(crate) fn establish(&mut self, from: u8) -> Result<Peer, Error> {
         self.mark();
-        let mut peer = self.greet(from, &Handshake::VALID.bytes())?;
+        let mut peer = self.greet(from, &self.handshake.bytes())?;
         self.expect_line(&format!(
             "o2net: Accepted connection from node n{from} (num {from}) at 10.9.0.{from}:7777"
         ))?;

@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use uo2cb_tests::guest::Error;
-use uo2cb_tests::o2net_wire::Handshake;
 
 use super::{PEER, Scenario, expect_closed_by_subject, expect_disconnect};
 use crate::o2net_interop::test_env::TestEnv;
@@ -18,7 +17,7 @@ pub(super) const ALL: &[Scenario] = &[
 
 fn lower_node(env: &mut TestEnv) -> Result<(), Error> {
     let mut peer = env.connect(2)?;
-    peer.send(&Handshake::VALID.bytes());
+    peer.send(&env.handshake.bytes());
     peer.expect_close_without_data()?;
     let message =
         "o2net: Unexpected connect attempt seen at node 'n5' (5, 10.9.0.5:7777) from node 'n2' (2, 10.9.0.2:";
@@ -32,7 +31,7 @@ fn not_beating(env: &mut TestEnv) -> Result<(), Error> {
     let mut peer = env.connect(7)?;
     peer.expect_close_without_data()?;
     let mut peer = env.connect(7)?;
-    peer.send(&Handshake::VALID.bytes());
+    peer.send(&env.handshake.bytes());
     peer.expect_close_without_data()?;
     env.expect_no_line("Accepted")
 }
@@ -43,7 +42,7 @@ fn live_node(env: &mut TestEnv) -> Result<(), Error> {
     // The subject sends its handshake without waiting for the peer's.
     peer.expect_handshake()?;
     env.expect_no_line("Accepted")?;
-    peer.send(&Handshake::VALID.bytes());
+    peer.send(&env.handshake.bytes());
     env.expect_line("o2net: Accepted connection from node n6 (num 6) at 10.9.0.6:7777")?;
     peer.ping()
 }
@@ -70,7 +69,7 @@ fn decided_later(env: &mut TestEnv) -> Result<(), Error> {
     env.expect_no_line(DECISION)?;
     env.wait_for_no_sockets()?;
     let begin = Instant::now();
-    let _peer = env.greet(PEER, &Handshake::VALID.bytes())?;
+    let _peer = env.greet(PEER, &env.handshake.bytes())?;
     env.expect_line(DECISION)?;
     if begin.elapsed() > Duration::from_secs(10) {
         return Err("the decision did not come with the connection".into());

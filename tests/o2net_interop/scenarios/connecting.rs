@@ -33,7 +33,7 @@ const NO_CONNECTION: &str = "o2net: No connection established with node 2 after 
 const STATE_7: &str = "o2net: Connection to node n2 (num 2) at 10.9.0.2:7777 shutdown, state 7";
 const STATE_8: &str = "o2net: Connection to node n2 (num 2) at 10.9.0.2:7777 shutdown, state 8";
 
-fn accept(listener: &TcpListener) -> Result<Peer, Error> {
+fn accept(env: &TestEnv, listener: &TcpListener) -> Result<Peer, Error> {
     let socket = listener.try_clone()?;
     let (sender, accepted) = std::sync::mpsc::channel();
     // `accept` has no timeout, so run it in a thread. If the wait below times out, the thread stays blocked
@@ -42,7 +42,7 @@ fn accept(listener: &TcpListener) -> Result<Peer, Error> {
         let _ = sender.send(socket.accept());
     });
     let accepted = accepted.recv_timeout(WAIT_TIMEOUT).map_err(|_| "it does not connect")?;
-    Peer::new(accepted?.0)
+    Peer::new(accepted?.0, env.handshake)
 }
 
 fn logged_twice(env: &TestEnv, text: &str) -> Result<(), Error> {
@@ -61,7 +61,7 @@ fn accept_twice(
     env.up(LOWER)?;
     let mut begun = Vec::new();
     for bytes in payloads {
-        let mut peer = accept(&listener)?;
+        let mut peer = accept(env, &listener)?;
         begun.push(Instant::now());
         peer.expect_handshake()?;
         peer.send(bytes);
@@ -74,11 +74,11 @@ fn accept_twice(
 fn connect_and_leave(env: &mut TestEnv) -> Result<(), Error> {
     let listener = env.listen(LOWER)?;
     env.up(LOWER)?;
-    let mut peer = accept(&listener)?;
+    let mut peer = accept(env, &listener)?;
     // The subject sends its handshake without waiting for the peer's.
     peer.expect_handshake()?;
     env.expect_no_line("Connected to")?;
-    peer.send(&Handshake::VALID.bytes());
+    peer.send(&env.handshake.bytes());
     env.expect_line(CONNECTED)?;
     peer.ping()?;
     env.beats.leave(LOWER);
@@ -101,9 +101,9 @@ fn refused(env: &mut TestEnv) -> Result<(), Error> {
     }
     env.expect_line(NO_CONNECTION)?;
     let listener = env.listen(LOWER)?;
-    let mut peer = accept(&listener)?;
+    let mut peer = accept(env, &listener)?;
     peer.expect_handshake()?;
-    peer.send(&Handshake::VALID.bytes());
+    peer.send(&env.handshake.bytes());
     env.expect_line(CONNECTED)?;
     env.leave(LOWER)
 }
@@ -111,14 +111,14 @@ fn refused(env: &mut TestEnv) -> Result<(), Error> {
 fn closed(env: &mut TestEnv) -> Result<(), Error> {
     let listener = env.listen(LOWER)?;
     env.up(LOWER)?;
-    drop(accept(&listener)?);
+    drop(accept(env, &listener)?);
     // The subject sees either a FIN or an RST. The peer's closed socket sends the RST in response to the
     // subject's handshake.
     wait("a line of the shutdown", || Ok(env.count(STATE_7) + env.count(STATE_8) > 0))?;
     // The subject tries again after the reconnect delay.
-    let mut peer = accept(&listener)?;
+    let mut peer = accept(env, &listener)?;
     peer.expect_handshake()?;
-    peer.send(&Handshake::VALID.bytes());
+    peer.send(&env.handshake.bytes());
     env.expect_line(CONNECTED)?;
     env.expect_no_line(LOST)?;
     env.leave(LOWER)
@@ -127,8 +127,8 @@ fn closed(env: &mut TestEnv) -> Result<(), Error> {
 /// The peer never completes its handshake. After the idle timeout, the subject closes the connection and
 /// connects again.
 fn silent(env: &mut TestEnv) -> Result<(), Error> {
-    let listener = accept_twice(env, [&Handshake::VALID.bytes()[..20], &[]], |mut peer| peer.expect_close())?;
-    accept(&listener)?.expect_handshake()?;
+    let listener = accept_twice(env, [&env.handshake.bytes()[..20], &[]], |mut peer| peer.expect_close())?;
+    accept(env, &listener)?.expect_handshake()?;
     logged_twice(env, NO_CONNECTION)?;
     env.leave(LOWER)
 }
@@ -137,7 +137,7 @@ fn silent(env: &mut TestEnv) -> Result<(), Error> {
 fn differs(env: &mut TestEnv) -> Result<(), Error> {
     let message =
         "o2net: node n2 (num 2) at 10.9.0.2:7777 Advertised net protocol version 12 but 11 is required.";
-    let other = Handshake { version: 12, ..Handshake::VALID }.bytes();
+    let other = Handshake { version: 12, ..env.handshake }.bytes();
     let _listener = accept_twice(env, [&other; 2], |mut peer| peer.expect_close())?;
     logged_twice(env, message)?;
     env.expect_line(NO_CONNECTION)?;
@@ -146,7 +146,7 @@ fn differs(env: &mut TestEnv) -> Result<(), Error> {
 
 /// An established connection that is lost is retried after the idle timeout, not after the reconnect delay.
 fn lost(env: &mut TestEnv) -> Result<(), Error> {
-    let _listener = accept_twice(env, [&Handshake::VALID.bytes(); 2], |mut peer| {
+    let _listener = accept_twice(env, [&env.handshake.bytes(); 2], |mut peer| {
         peer.ping()?;
         peer.close()
     })?;
@@ -159,7 +159,7 @@ fn lost(env: &mut TestEnv) -> Result<(), Error> {
 /// The peer sends an invalid message. The subject closes the connection and waits for the idle timeout before
 /// it connects again.
 fn garbage(env: &mut TestEnv) -> Result<(), Error> {
-    let garbage = [Handshake::VALID.bytes(), vec![0x5a; 24]].concat();
+    let garbage = [env.handshake.bytes(), vec![0x5a; 24]].concat();
     let _listener = accept_twice(env, [&garbage; 2], |mut peer| peer.expect_close())?;
     logged_twice(env, CONNECTED)?;
     env.expect_line(LOST)?;

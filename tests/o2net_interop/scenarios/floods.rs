@@ -124,9 +124,12 @@ fn expect_logged(env: &TestEnv, of: &str, count: usize) -> Result<(), Error> {
         }
         total
     };
-    // Allow one missing line for each connect timeout. At such a timeout, the subject may drop a
+    // Allow one missing line for each connect timeout. At such a timeout, a kernel may drop a
     // half-established connection without logging it.
-    let least = || count.saturating_sub(env.count("No connection established with node"));
+    let least = || match env.kind {
+        Kind::Kernel => count.saturating_sub(env.count("No connection established with node")),
+        Kind::Daemon => count,
+    };
     wait(&format!("{count} times {of:?}, logged or suppressed"), || Ok(total() >= least()))?;
     let (logged, total) = (env.count(of), total());
     // Allow twice as many lines from a kernel. It may check and log the same handshake a second time before
@@ -177,7 +180,7 @@ fn short_connections(env: &mut TestEnv) -> Result<(), Error> {
     let count = flood_size(env, 2000);
     run_flood(env, |env| {
         for turn in 0..count {
-            let mut peer = env.greet(PEER, &Handshake::VALID.bytes())?;
+            let mut peer = env.greet(PEER, &env.handshake.bytes())?;
             peer.ping()?;
             peer.shutdown_write()?;
             peer.expect_close().map_err(|error| format!("{turn}: {error}"))?;
@@ -193,18 +196,19 @@ fn mismatches(env: &mut TestEnv) -> Result<(), Error> {
     let count = flood_size(env, 2000);
     run_flood(env, |env| {
         for _ in 0..count {
-            let mut peer = env.greet(PEER, &Handshake { idle: 6000, ..Handshake::VALID }.bytes())?;
+            let mut peer = env.greet(PEER, &Handshake { idle: 6000, ..env.handshake }.bytes())?;
             peer.expect_close()?;
         }
         Ok(count)
     })?;
-    let line = "uses a network idle timeout of 6000 ms, but we use 5000 ms locally. Disconnecting.";
-    expect_logged(env, line, count)?;
+    let idle = env.handshake.idle;
+    let line =
+        format!("uses a network idle timeout of 6000 ms, but we use {idle} ms locally. Disconnecting.");
+    expect_logged(env, &line, count)?;
     env.establish(PEER).map(drop)
 }
 
 fn requests(env: &mut TestEnv) -> Result<(), Error> {
-    // Encode the requests before connecting. On a busy host, encoding takes as long as the idle timeout.
     let request = |number| Header { number, ..UNHANDLED }.with(&[7; 40]);
     let count = if env.kind == Kind::Kernel { 5000 } else { 200_000 };
     let requests: Vec<_> = (0..count).map(request).collect();
@@ -295,7 +299,7 @@ fn out_of_descriptors(env: &mut TestEnv) -> Result<(), Error> {
     let free = (0..8).find(|number| !open(number)).unwrap_or(8);
     let before = limit(Rlimit { current: Some(free), maximum: getrlimit(Resource::Nofile).maximum })?;
     let mut other = env.connect(7)?;
-    other.send(&Handshake::VALID.bytes());
+    other.send(&env.handshake.bytes());
     while_flooding(&mut all, || {
         std::thread::sleep(Duration::from_millis(500));
         let refused = env.expect_no_line("Accepted");

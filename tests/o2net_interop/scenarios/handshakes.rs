@@ -19,10 +19,10 @@ pub(super) const ALL: &[Scenario] = &[
 /// The subject logs only the first mismatch in a handshake. It checks the fields in this order: version, idle
 /// timeout, keepalive delay, heartbeat timeout.
 fn refused(env: &mut TestEnv) -> Result<(), Error> {
-    let valid = Handshake::VALID;
+    let valid = env.handshake;
     let version = "Advertised net protocol version 12 but 11 is required";
-    let idle = "uses a network idle timeout of 6000 ms, but we use 5000 ms locally";
-    let keepalive = "uses a keepalive delay of 900 ms, but we use 1000 ms locally";
+    let idle = &*format!("uses a network idle timeout of 6000 ms, but we use {} ms locally", valid.idle);
+    let keepalive = &*format!("uses a keepalive delay of 900 ms, but we use {} ms locally", valid.keepalive);
     let heartbeat = "uses a heartbeat timeout of 10000 ms, but we use 12000 ms locally";
     let none = "uses a heartbeat timeout of 0 ms, but we use 12000 ms locally";
     for (handshake, reason) in [
@@ -52,7 +52,7 @@ fn expect_rejected(env: &mut TestEnv, bytes: &[u8], reason: &str) -> Result<(), 
 }
 
 fn accepted(env: &mut TestEnv) -> Result<(), Error> {
-    let valid = Handshake::VALID;
+    let valid = env.handshake;
     for handshake in [
         Handshake { connector: 0, ..valid },
         Handshake { connector: 2, ..valid },
@@ -71,12 +71,12 @@ fn accepted(env: &mut TestEnv) -> Result<(), Error> {
 
 fn duplicate(env: &mut TestEnv) -> Result<(), Error> {
     env.mark();
-    let mut peer = env.greet(PEER, &[Handshake::VALID.bytes(), Handshake::VALID.bytes()].concat())?;
+    let mut peer = env.greet(PEER, &[env.handshake.bytes(), env.handshake.bytes()].concat())?;
     peer.expect_close()?;
     env.expect_line(LOST)?;
     env.wait_for_no_sockets()?;
     let mut peer = env.establish(PEER)?;
-    peer.send(&Handshake::VALID.bytes());
+    peer.send(&env.handshake.bytes());
     peer.expect_close()?;
     env.expect_line(LOST)?;
     env.expect_no_line("shutdown, state")
@@ -86,7 +86,7 @@ fn with_message(env: &mut TestEnv) -> Result<(), Error> {
     env.mark();
     let mut peer = env.connect(PEER)?;
     let request = Header { key: 1, number: 3, ..UNHANDLED };
-    peer.send(&[Handshake::VALID.bytes(), keepalive(KEEP_REQUEST), request.bytes()].concat());
+    peer.send(&[env.handshake.bytes(), keepalive(KEEP_REQUEST), request.bytes()].concat());
     peer.expect_handshake()?;
     env.expect_line("o2net: Accepted connection from node n6 (num 6)")?;
     super::messages::expect_status(&mut peer, request, 1)
@@ -112,7 +112,7 @@ fn garbage(env: &mut TestEnv) -> Result<(), Error> {
 /// The peer sends fewer bytes than a full handshake. Whatever those bytes are, the subject waits for the rest
 /// until the idle timeout expires.
 fn incomplete(env: &mut TestEnv) -> Result<(), Error> {
-    let half = Handshake::VALID.bytes()[..31].to_vec();
+    let half = env.handshake.bytes()[..31].to_vec();
     for bytes in [half, keepalive(KEEP_REQUEST), Vec::new()] {
         env.mark();
         let mut peer = env.greet(PEER, &bytes)?;
@@ -129,11 +129,11 @@ fn interrupted(env: &mut TestEnv) -> Result<(), Error> {
     for length in [0, 16] {
         env.mark();
         let mut peer = env.connect(PEER)?;
-        peer.send(&Handshake::VALID.bytes()[..length]);
+        peer.send(&env.handshake.bytes()[..length]);
         drop(peer);
         env.wait_for_no_sockets()?;
         let mut peer = env.connect(PEER)?;
-        peer.send(&Handshake::VALID.bytes()[..length]);
+        peer.send(&env.handshake.bytes()[..length]);
         peer.reset()?;
         env.wait_for_no_sockets()?;
         env.expect_no_line(LOST)?;

@@ -2,7 +2,6 @@
 
 use uo2cb_tests::guest::Error;
 use uo2cb_tests::nodes::cluster::{Call, make_node};
-use uo2cb_tests::o2net_wire::Handshake;
 use uo2cb_tests::switch::frame;
 
 use super::{LOST, PEER, Scenario};
@@ -36,9 +35,10 @@ fn recreate(node: u8, address: u8) -> Vec<Call> {
 
 fn timeouts(env: &mut TestEnv) -> Result<(), Error> {
     let peer = env.establish(PEER)?;
+    let (idle, keepalive) = (env.handshake.idle, env.handshake.keepalive);
     for (attribute, name, other, same) in [
-        ("idle_timeout_ms", "idle timeout", 6000, 5000),
-        ("keepalive_delay_ms", "keepalive delay", 900, 1000),
+        ("idle_timeout_ms", "idle timeout", idle + 1000, idle),
+        ("keepalive_delay_ms", "keepalive delay", 900, keepalive),
     ] {
         env.expect_errno(write(attribute, other), EINVAL)?;
         let refusal = "after the first peer has agreed to it.  1 connected peers";
@@ -48,7 +48,7 @@ fn timeouts(env: &mut TestEnv) -> Result<(), Error> {
     env.subject.call(&[1500, 1000].map(|delay| write("reconnect_delay_ms", delay)))?;
     drop(peer);
     env.wait_for_no_sockets()?;
-    env.subject.call(&[6000, 5000].map(|idle| write("idle_timeout_ms", idle)))
+    env.subject.call(&[idle + 1000, idle].map(|idle| write("idle_timeout_ms", idle)))
 }
 
 fn nodes(env: &mut TestEnv) -> Result<(), Error> {
@@ -95,7 +95,7 @@ fn moved(env: &mut TestEnv) -> Result<(), Error> {
     let mut old = env.connect(PEER)?;
     old.expect_close_without_data()?;
     env.expect_line(&format!("o2net: Attempt to connect from unknown node at 10.9.0.6:{}", old.port))?;
-    let mut new = env.greet(UNKNOWN_NODE, &Handshake::VALID.bytes())?;
+    let mut new = env.greet(UNKNOWN_NODE, &env.handshake.bytes())?;
     env.expect_line("o2net: Accepted connection from node n6 (num 6) at 10.9.0.99:7777")?;
     new.ping()?;
     env.expect_errno(rmdir(PEER), EBUSY)?;
