@@ -35,5 +35,7 @@ mod shrink;
 mod shrink_candidates;
 mod shrink_report;
 mod simulated_mount;
+#[cfg(test)]
+mod test_history;
 mod variants;
 mod workload;

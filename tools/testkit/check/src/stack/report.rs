@@ -346,8 +346,12 @@ fn failure_text(violation: &Violation, run: &Run, outcome: &RunOutcome, page: &s
 
 #[cfg(test)]
 mod tests {
+    use uo2cb_protocol::verdict::Outcome;
+
     use super::*;
     use crate::artifact_paths::TIMELINE_FILE;
+    use crate::stack::fault_type::FaultType;
+    use crate::stack::test_history::{fence, history, ms, steps, violation};
 
     #[test]
     fn junit_report_lists_passes_failures_and_errors() {
@@ -379,5 +383,85 @@ mod tests {
         assert!(junit.contains("tests=\"3\" failures=\"1\" errors=\"1\""), "{junit}");
         assert!(junit.contains("<error message=\"no &lt;lab&gt;\"/>"), "{junit}");
         assert_eq!(report.json().broken[0].nodes, ["n2"]);
+    }
+
+    fn summary_of(requested: Requested, outcome: &RunOutcome) -> Summary {
+        let mut report = Report { requested, detection_time: Some(ms(2_000)), ..Report::new(3) };
+        report.add(&Run::default(), outcome, TIMELINE_FILE);
+        report.summary()
+    }
+
+    #[test]
+    fn a_step_without_effect_does_not_pass() {
+        let steps = steps("0s fence-fails for 1ms");
+        for (effective, expected) in [(&steps[..], Outcome::Pass), (&[], Outcome::Inconclusive)] {
+            let requested = Requested { steps: Some(steps.clone()), ..Requested::default() };
+            let mut evidence = summary_of(requested, &history(effective)).evidence;
+            evidence.observe("runs");
+            assert_eq!(evidence.verdict("").result(), expected);
+        }
+    }
+
+    #[test]
+    fn a_replaced_loss_is_not_counted_as_lasting() {
+        for (last_step, longer, is_replaced) in
+            [("2s loss n2", 0, true), ("2.001s loss n2", 1, true), ("2s loss n1", 1, false)]
+        {
+            let steps =
+                steps(&format!("0s loss n3 10% for 5s\n0.2s loss n1 1% for 1s\n{last_step} 1% for 1s"));
+            let summary = summary_of(
+                Requested { steps: Some(steps.clone()), ..Requested::default() },
+                &history(&steps),
+            );
+            assert!(summary.notes.contains(&format!("({longer} of 3 faults lasted")), "{}", summary.notes);
+
+            let untested = summary.evidence.verdict("").untested().join("\n");
+            assert_eq!(
+                untested.contains("`0s loss n3 10% for 5s`, because later steps replaced it"),
+                is_replaced
+            );
+        }
+    }
+
+    #[test]
+    fn the_result_counts_the_combinations_and_lists_the_others() {
+        let requested = Requested { effects: vec![FaultType::CrashAtCall], ..Requested::default() };
+        let outcome = history(&steps("0s crash-at-call n1 after symlink-own"));
+        let actions = summary_of(requested, &outcome).json.actions.unwrap();
+        assert_eq!((actions.exercised, actions.not_exercised.len()), (1, 55));
+        assert!(!actions.not_exercised.contains(&"crash-at-call after symlink-own".into()));
+    }
+
+    #[test]
+    fn a_fence_of_a_healthy_node_causes_a_warning() {
+        let outcome =
+            RunOutcome { unprovoked_fences: vec![(ms(2_000), fence(1, 2, 2_000)); 3], ..history(&[]) };
+        let notes = summary_of(Requested::default(), &outcome).notes;
+        assert!(
+            notes.starts_with("warning: n1 fenced healthy node n2 (seed 0, at 2.0 s; 2 similar cases)\n"),
+            "{notes}"
+        );
+    }
+
+    #[test]
+    fn a_fence_loop_is_reported_with_its_fences() {
+        let cause = |fences: &[(u8, u64)]| {
+            let mut outcome = history(&steps("0s mount n3 V1 for 9s\n0s pause n1 for 9s\n1s kill n3 for 2s"));
+            outcome.fences =
+                fences.iter().map(|&(by, at)| fence(by, 3, at)).chain([fence(1, 2, 5_000)]).collect();
+            let text = failure_text(&violation(&StackRule::Rest, 9_000), &Run::default(), &outcome, "");
+            String::from_iter(text.lines().filter_map(|line| line.trim().strip_prefix("cause: fence loop: ")))
+        };
+
+        assert_eq!(cause(&[(3, 2_999), (3, 4_000), (3, 5_000), (3, 9_001)]), "");
+        assert_eq!(
+            cause(&[(3, 3_000), (1, 4_000), (3, 5_000), (3, 9_000)]),
+            "n3 fenced itself after each of 3 boots, at 3.0 s, 5.0 s, 9.0 s"
+        );
+        assert_eq!(
+            cause(&[(3, 3_000), (1, 4_000), (3, 5_000)]),
+            "n3 was fenced after each of 3 boots, at 3.0 s by n3, 4.0 s by n1, 5.0 s by n3"
+        );
+        assert!(cause(&[(3, 4_000); 6]).ends_with(" s") && cause(&[(3, 4_000); 7]).ends_with(" s, ..."));
     }
 }

@@ -183,7 +183,7 @@ impl Schedule {
         Self::parse(&String::from_utf8_lossy(&bytes), supported).map_err(invalid)
     }
 
-    fn parse(text: &str, supported: &[FaultType]) -> Result<Self, String> {
+    pub(super) fn parse(text: &str, supported: &[FaultType]) -> Result<Self, String> {
         let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
         let lines = text.split(['\n', '\r']).map(|line| line.split('#').next().unwrap_or_default()).zip(1..);
         let mut schedule = Self::default();

@@ -88,13 +88,74 @@ fn clues_from(outcome: &RunOutcome, violation: &Violation, detection_time: Durat
     Clues::new(&outcome.steps_before(violation), &violation.region, onset, detection_time)
 }
 
+/// The minimizer's access to labs, files and the clock.
+trait TrialRunner {
+    /// Returns a token that is cancelled after `time`, or together with the check.
+    fn budget(&self, time: Duration) -> Cancel;
+
+    /// Calls `on_result` for each of `runs` that finishes within `budget`.
+    fn execute(
+        &self,
+        budget: &Cancel,
+        runs: impl Iterator<Item = Run> + Send,
+        on_result: impl FnMut(&Run, &RunOutcome) -> Result<(), CommandError>,
+    ) -> Result<(), CommandError>;
+
+    /// Keeps the logs of a failed trial, and returns its console lines.
+    fn save_sample(
+        &self,
+        trial: &Run,
+        outcome: &RunOutcome,
+        violation: &Violation,
+    ) -> Result<String, CommandError>;
+}
+
+struct LabTrials<'a> {
+    check: &'a StackContext<'a>,
+    original: &'a Run,
+}
+
+impl TrialRunner for LabTrials<'_> {
+    fn budget(&self, time: Duration) -> Cancel {
+        self.check.cancel.child(Instant::now().checked_add(time))
+    }
+
+    fn execute(
+        &self,
+        budget: &Cancel,
+        runs: impl Iterator<Item = Run> + Send,
+        mut on_result: impl FnMut(&Run, &RunOutcome) -> Result<(), CommandError>,
+    ) -> Result<(), CommandError> {
+        let collect = |run: Run, outcome: RunOutcome| on_result(&run, &outcome).and(clear(&run.dir));
+        execute_runs(self.check, budget, &AdmissionControl::for_short_runs(), runs, || {}, collect)
+    }
+
+    fn save_sample(
+        &self,
+        trial: &Run,
+        outcome: &RunOutcome,
+        violation: &Violation,
+    ) -> Result<String, CommandError> {
+        save_sample(self.check, self.original, trial, outcome, violation)
+    }
+}
+
 /// Re-runs a failed run with fewer and fewer steps. Returns the best result so far, even after an error or a signal.
 /// There is none if the violation did not recur.
 pub(super) fn shrink(
     check: &StackContext<'_>,
     failure: &Failure,
 ) -> (Option<MinimizedRun>, Option<CommandError>) {
+    shrink_with(&LabTrials { check, original: &failure.run }, check, failure)
+}
+
+fn shrink_with(
+    runner: &impl TrialRunner,
+    check: &StackContext<'_>,
+    failure: &Failure,
+) -> (Option<MinimizedRun>, Option<CommandError>) {
     let mut minimizer = Minimizer {
+        runner,
         check,
         failure,
         best: Candidate::new(shift_to_start(failure.run.faults.clone()), failure.rule.clone()),
@@ -132,7 +193,8 @@ impl Candidate {
     }
 }
 
-struct Minimizer<'a> {
+struct Minimizer<'a, R> {
+    runner: &'a R,
     check: &'a StackContext<'a>,
     failure: &'a Failure,
     best: Candidate,
@@ -144,13 +206,11 @@ struct Minimizer<'a> {
     needs_full_deadline: bool,
 }
 
-impl<'a> Minimizer<'a> {
+impl<'a, R: TrialRunner> Minimizer<'a, R> {
     fn search(&mut self) -> Result<(), CommandError> {
-        let started = Instant::now();
         let limit = MIN_SHRINK_TIME.max(self.check.detection_time() * SHRINK_TIME_FACTOR);
-        let within = |time| self.check.cancel.child(Some(started + time));
-        let reduction = within(limit * REDUCTION_PERCENT / 100);
-        let whole = within(limit);
+        let reduction = self.runner.budget(limit * REDUCTION_PERCENT / 100);
+        let whole = self.runner.budget(limit);
 
         let larger_set = self.reduce(&reduction)?;
         self.make_reliable(larger_set, &whole)?;
@@ -162,10 +222,16 @@ impl<'a> Minimizer<'a> {
     }
 
     /// Trials with a deadline that is derived from how long the stack has been seen idle.
-    fn short_trials(&self, cancel: &Cancel) -> Trials<'a> {
+    fn short_trials(&self, cancel: &Cancel) -> Trials<'a, R> {
         let idle_limit = self.failure.longest_idle_time.max(self.check.detection_time()) * 2 + IDLE_MARGIN;
         let template = Run { idle_limit: Some(idle_limit), keep: false, ..self.failure.run.clone() };
-        Trials { check: self.check, template, rule: self.best.rule.clone(), cancel: cancel.clone() }
+        Trials {
+            runner: self.runner,
+            check: self.check,
+            template,
+            rule: self.best.rule.clone(),
+            cancel: cancel.clone(),
+        }
     }
 
     fn show(&self, activity: &str) {
@@ -218,8 +284,7 @@ impl<'a> Minimizer<'a> {
                 }
                 if steps.len() < self.best.faults.len() {
                     clues = clues_from(outcome, violation, detection_time);
-                    self.sample =
-                        Some(save_sample(self.check, &self.failure.run, trial, outcome, violation)?);
+                    self.sample = Some(self.runner.save_sample(trial, outcome, violation)?);
                     self.best = Candidate::new(steps, violation.stack_rule());
                     replaced = Some(before.clone());
                 }
@@ -257,7 +322,7 @@ impl<'a> Minimizer<'a> {
             if let Some(violation) =
                 violation.filter(|_| if is_best { self.sample.is_none() } else { is_better })
             {
-                self.sample = Some(save_sample(self.check, &self.failure.run, trial, outcome, violation)?);
+                self.sample = Some(self.runner.save_sample(trial, outcome, violation)?);
             }
             if is_best || is_better {
                 self.best = candidate.clone();
@@ -298,7 +363,7 @@ impl<'a> Minimizer<'a> {
             .timeout_for(Goal::Recovery)
             .saturating_mul(2)
             .saturating_add(self.check.detection_time() * 10);
-        let cancel = self.check.cancel.child(Instant::now().checked_add(limit));
+        let cancel = self.runner.budget(limit);
         let mut trials = self.short_trials(&cancel);
         trials.template.idle_limit = None;
 
@@ -308,7 +373,7 @@ impl<'a> Minimizer<'a> {
             passes += usize::from(violation.is_none());
             if let Some(violation) = violation.filter(|_| self.needs_full_deadline) {
                 cancel.request();
-                self.sample = Some(save_sample(self.check, &self.failure.run, trial, outcome, violation)?);
+                self.sample = Some(self.runner.save_sample(trial, outcome, violation)?);
                 self.needs_full_deadline = false;
             }
             Ok(())
@@ -322,39 +387,38 @@ impl<'a> Minimizer<'a> {
 }
 
 /// Runs that look for a violation of `rule`.
-struct Trials<'a> {
+struct Trials<'a, R> {
+    runner: &'a R,
     check: &'a StackContext<'a>,
     template: Run,
     rule: StackRule,
     cancel: Cancel,
 }
 
-impl Trials<'_> {
+impl<R: TrialRunner> Trials<'_, R> {
     /// Calls `on_result` for each run that finishes in time, with the violation if it has recurred.
     fn run(
         &self,
         sets: impl Iterator<Item = Vec<ScheduledFault>> + Send,
         mut on_result: impl FnMut(&Run, &RunOutcome, Option<&Violation>) -> Result<(), CommandError>,
     ) -> Result<(), CommandError> {
-        let Self { check, template, rule, cancel } = self;
+        let Self { runner, check, template, rule, cancel } = self;
         let runs = sets.zip(0..).map(|(faults, number)| {
             let dir = check.common.output.join(format!("{}-{number}", template.seed));
             Run { faults, dir, ..template.clone() }
         });
 
-        let collect = |run: Run, outcome: RunOutcome| {
+        runner.execute(cancel, runs, |run, outcome| {
             let recurred =
                 outcome.violations.iter().find(|found| counts_as_reproduction(&found.stack_rule(), rule));
-            let result = match unrelated_startup_failure(&outcome, rule) {
+            match unrelated_startup_failure(outcome, rule) {
                 Some(violation) => {
-                    let reason = startup_failure(violation, &run, &outcome, check.config.nodes);
+                    let reason = startup_failure(violation, run, outcome, check.config.nodes);
                     Err(CommandError::new(format!("the stack no longer starts: {reason}")))
                 }
-                None => on_result(&run, &outcome, recurred),
-            };
-            result.and(clear(&run.dir))
-        };
-        execute_runs(check, cancel, &AdmissionControl::for_short_runs(), runs, || {}, collect)
+                None => on_result(run, outcome, recurred),
+            }
+        })
     }
 }
 
@@ -384,6 +448,9 @@ fn unrelated_startup_failure<'a>(outcome: &'a RunOutcome, rule: &StackRule) -> O
     let is_startup = matches!(found, StackRule::Start | StackRule::Ended);
     (!outcome.started && found != *rule && is_startup).then_some(first)
 }
+
+#[cfg(test)]
+mod search_tests;
 
 #[cfg(test)]
 mod tests {

@@ -178,7 +178,7 @@ impl Runner<'_> {
 
         for Hold { hit, step, .. } in ended {
             record_heal(&self.lab_dir, &step, unix_now(None))?;
-            self.phase.restart_idle_time();
+            self.phase.restart_idle_time(Instant::now());
             self.resume_stack(hit.node);
             drop(hit.keep_rule);
         }

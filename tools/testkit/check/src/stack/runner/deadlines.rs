@@ -9,7 +9,7 @@ use uo2cb_sys::escape::escape_path;
 use super::Runner;
 
 /// A shortage of CPU time extends a deadline by up to this factor.
-pub(super) const MAX_EXTENSION: u32 = 10;
+const MAX_EXTENSION: u32 = 10;
 const PHASE_MARGIN: Duration = Duration::from_secs(60);
 /// A trial that is never idle, for example because the stack keeps retrying, may take this many idle limits.
 const BUSY_HANG_FACTOR: u32 = 4;
@@ -24,19 +24,42 @@ pub(super) struct Phase {
 }
 
 impl Phase {
-    pub(super) fn new(name: &str, limit: Duration) -> Self {
-        Self { name: name.into(), started: Instant::now(), limit, last_progress: Instant::now() }
+    /// `expected` is the longest time that the phase takes on an idle host.
+    pub(super) fn new(name: &str, expected: Duration, now: Instant) -> Self {
+        let limit = expected.saturating_mul(MAX_EXTENSION).saturating_add(PHASE_MARGIN);
+        Self { name: name.into(), started: now, limit, last_progress: now }
     }
 
-    pub(super) fn restart_idle_time(&mut self) {
-        self.last_progress = Instant::now();
+    pub(super) fn restart_idle_time(&mut self, now: Instant) {
+        self.last_progress = now;
     }
+
+    fn is_overdue(&self, now: Instant) -> bool {
+        now - self.started > self.limit
+    }
+
+    /// Whether a trial has been idle or busy for too long. `outage` is the time that reboots and holds may take.
+    fn is_stuck(
+        &self,
+        idle_limit: Duration,
+        outage: Duration,
+        can_make_progress: bool,
+        now: Instant,
+    ) -> bool {
+        let is_idle = can_make_progress && now - self.last_progress >= idle_limit;
+        is_idle || now - self.started >= idle_limit * BUSY_HANG_FACTOR + outage
+    }
+}
+
+/// Whether `timeout` has expired. `stalled` is the part of `elapsed` that was spent waiting for a CPU.
+pub(super) fn has_expired(timeout: Duration, elapsed: Duration, stalled: Duration) -> bool {
+    elapsed.saturating_sub(stalled).max(elapsed / MAX_EXTENSION) >= timeout
 }
 
 impl Runner<'_> {
     /// `expected` is the longest time that the phase takes on an idle host.
     pub(super) fn start_phase(&mut self, name: &str, expected: Duration) {
-        self.phase = Phase::new(name, expected.saturating_mul(MAX_EXTENSION).saturating_add(PHASE_MARGIN));
+        self.phase = Phase::new(name, expected, Instant::now());
         self.check.progress.start_phase(&self.run.dir, name);
     }
 
@@ -45,8 +68,8 @@ impl Runner<'_> {
         self.cancel.check()?;
         self.check.progress.tick();
 
-        let Phase { name, started, limit, .. } = &self.phase;
-        if started.elapsed() <= *limit {
+        let Phase { name, limit, .. } = &self.phase;
+        if !self.phase.is_overdue(Instant::now()) {
             return Ok(());
         }
         let why = format!("waited {} s for {name}; the host may be overloaded", limit.as_secs());
@@ -59,7 +82,7 @@ impl Runner<'_> {
             self.outcome.longest_idle_time =
                 self.outcome.longest_idle_time.max(self.phase.last_progress.elapsed());
         }
-        self.phase.restart_idle_time();
+        self.phase.restart_idle_time(Instant::now());
     }
 
     fn can_make_progress(&self) -> bool {
@@ -71,9 +94,42 @@ impl Runner<'_> {
     /// Whether the short deadline of a trial has expired.
     pub(super) fn has_exceeded_idle_limit(&self) -> bool {
         let Some(limit) = self.run.idle_limit.filter(|_| self.is_awaiting_stack) else { return false };
-        let is_idle = self.can_make_progress() && self.phase.last_progress.elapsed() >= limit;
-        is_idle
-            || self.phase.started.elapsed()
-                >= limit * BUSY_HANG_FACTOR + self.check.boot_time() + self.extra_time
+        let outage = self.check.boot_time() + self.extra_time;
+        self.phase.is_stuck(limit, outage, self.can_make_progress(), Instant::now())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::stack::test_history::ms;
+
+    #[test]
+    fn a_phase_outlasts_the_longest_extension_of_its_deadline() {
+        let start = Instant::now();
+        let phase = Phase::new("", ms(3_000), start);
+        assert_eq!([0, 90_000, 90_001].map(|at| phase.is_overdue(start + ms(at))), [false, false, true]);
+    }
+
+    #[test]
+    fn a_trial_is_stuck_when_it_is_idle_or_busy_for_too_long() {
+        let start = Instant::now();
+        let mut phase = Phase::new("", Duration::MAX, start);
+        phase.restart_idle_time(start + ms(1_000));
+
+        for (can_make_progress, limit) in [(true, 4_000), (false, 17_000)] {
+            let is_stuck = |at| phase.is_stuck(ms(3_000), ms(5_000), can_make_progress, start + ms(at));
+            assert_eq!([limit - 1, limit].map(is_stuck), [false, true]);
+        }
+    }
+
+    #[test]
+    fn cpu_stalls_extend_a_deadline_up_to_a_limit() {
+        for (stalled, limit) in [(0, 2_000), (500, 2_500), (99_000, 20_000)] {
+            assert_eq!(
+                [limit - 1, limit].map(|at| has_expired(ms(2_000), ms(at), ms(stalled))),
+                [false, true]
+            );
+        }
     }
 }

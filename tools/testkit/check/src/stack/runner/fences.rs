@@ -56,8 +56,22 @@ impl FenceWatch {
         });
     }
 
-    fn was_starved_within(&self, period: Duration) -> bool {
-        let recent: Vec<_> = self.samples.iter().filter(|sample| sample.at.elapsed() <= period).collect();
+    /// Whether the start of the cluster or a starved host explains a fence that occurred `age` before `now`.
+    fn explains(
+        &self,
+        fence: &Fence,
+        outcome: &RunOutcome,
+        detection_time: Duration,
+        age: Duration,
+        now: Instant,
+    ) -> bool {
+        !outcome.started
+            || fence.time.unix() < outcome.schedule_start
+            || self.was_starved_within(detection_time * 2 + age, now)
+    }
+
+    fn was_starved_within(&self, period: Duration, now: Instant) -> bool {
+        let recent: Vec<_> = self.samples.iter().filter(|sample| now - sample.at <= period).collect();
         let cpus = thread::available_parallelism().map_or(1, usize::from);
         let runnable: usize = recent.iter().map(|sample| sample.runnable_threads).sum();
         runnable >= recent.len() * cpus * STARVING_THREADS_PER_CPU
@@ -75,10 +89,8 @@ impl Runner<'_> {
 
         let Some(fence) = self.snapshot.fences.first().cloned() else { return Ok(()) };
         self.fence_watch.end();
-        let period = self.check.detection_time() * 2 + unix_now(None).saturating_sub(fence.time.unix());
-        if !self.outcome.started
-            || fence.time.unix() < self.outcome.schedule_start
-            || self.fence_watch.was_starved_within(period)
+        let age = unix_now(None).saturating_sub(fence.time.unix());
+        if self.fence_watch.explains(&fence, &self.outcome, self.check.detection_time(), age, Instant::now())
         {
             return Ok(());
         }
@@ -147,6 +159,7 @@ mod tests {
     use uo2cb_protocol::{LinkSet, make};
 
     use super::*;
+    use crate::stack::test_history::{START, fence, history, ms, steps};
 
     #[test]
     fn only_a_fault_on_one_of_its_nodes_excuses_a_fence() {
@@ -154,7 +167,7 @@ mod tests {
         let on = |kind, node| make!(Fault { kind, cables: make!(LinkSet { node: Some(node) }) });
         for (steps, expected) in [
             (vec![], Excuse::None),
-            (vec![on(FaultKind::Mount, 2)], Excuse::None),
+            (vec![on(FaultKind::Mount, 2), on(FaultKind::Renumber, 2)], Excuse::None),
             (vec![on(FaultKind::SlowCall, 2), on(FaultKind::Pause, 3)], Excuse::Doubtful),
             (vec![on(FaultKind::Pause, 3), on(FaultKind::Pause, 2)], Excuse::Fault),
             (vec![on(FaultKind::Pause, 1)], Excuse::Fault),
@@ -173,12 +186,50 @@ mod tests {
                 runnable_threads: per_cpu * cpus,
             };
             FenceWatch { is_over: false, samples: samples.iter().map(sample).collect() }
-                .was_starved_within(Duration::MAX)
+                .was_starved_within(Duration::MAX, Instant::now())
         };
 
         assert!(!is_starved(&[(1, 300), (8, 300), (1, 300)]));
         assert!(is_starved(&[(8, 300), (8, 300), (1, 300)]));
-        assert!(is_starved(&[(1, 300), (1, 900)]));
+        assert!(is_starved(&[(1, 300), (1, 800)]) && !is_starved(&[(1, 799)]));
+        assert!(is_starved(&[(4, 300); 3]) && !is_starved(&[(4, 300), (4, 300), (3, 300)]));
         assert!(is_starved(&[]));
+    }
+
+    #[test]
+    fn the_start_and_recent_starvation_explain_a_fence() {
+        let start = Instant::now();
+        let sample = |at, pause| Sample { at: start + ms(at), pause: ms(pause), runnable_threads: 0 };
+        let watch = FenceWatch { is_over: false, samples: vec![sample(0, 900), sample(6_000, 200)] };
+
+        for (started, at, now, expected) in [
+            (true, 100, 6_501, false),
+            (true, 100, 6_500, true),
+            (true, 99, 6_501, true),
+            (false, 100, 6_501, true),
+        ] {
+            let outcome = RunOutcome { started, schedule_start: START + ms(100), ..history(&[]) };
+            assert_eq!(
+                watch.explains(&fence(1, 2, at), &outcome, ms(3_000), ms(500), start + ms(now)),
+                expected
+            );
+        }
+    }
+
+    #[test]
+    fn a_fault_or_fence_of_the_victim_provokes_fences_for_the_grace_period() {
+        let outcome = history(&steps("0s mount n2 V1\n0s pause n1 for 60s\n2s pause n2 for 3s"));
+        let unprovoked = |fences: &[Fence]| {
+            Vec::from_iter(
+                unprovoked_fences(&outcome, fences, ms(10_000)).iter().map(|(at, _)| at.as_millis()),
+            )
+        };
+        assert_eq!(
+            [1_999, 2_000, 14_999, 15_000].map(|at| unprovoked(&[fence(1, 2, at)]).len()),
+            [1, 0, 0, 1]
+        );
+
+        let fences = [fence(1, 3, 20_000), fence(1, 2, 21_000), fence(1, 3, 29_999), fence(1, 2, 31_000)];
+        assert_eq!(unprovoked(&fences), [20_000, 21_000, 31_000]);
     }
 }

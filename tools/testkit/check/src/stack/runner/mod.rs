@@ -224,7 +224,7 @@ impl<'a> Runner<'a> {
             check,
             run,
             cancel,
-            phase: Phase::new("", Duration::MAX),
+            phase: Phase::new("", Duration::MAX, Instant::now()),
             is_awaiting_stack: false,
             fence_watch: FenceWatch::default(),
             goal: None,

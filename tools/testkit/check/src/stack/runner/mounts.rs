@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use uo2cb_lab::client::send_request;
-use uo2cb_lab::rpc::{LabAnswer, LabRequest, Membership, ScheduledFault};
+use uo2cb_lab::rpc::{Fence, LabAnswer, LabRequest, Membership, ScheduledFault};
 use uo2cb_node::control::Client;
 use uo2cb_protocol::{Fault, FaultKind, LinkSet, StackRule, Violation, make};
 use uo2cb_sys::error::CommandError;
@@ -14,14 +14,14 @@ use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_sys::psi::cpu_stall_time;
 
 use super::Runner;
-use super::deadlines::MAX_EXTENSION;
+use super::deadlines::has_expired;
 use crate::journal_writer::record_fault;
 use crate::stack::config::REGION;
 use crate::stack::coverage::probe_request;
 use crate::stack::fault_numbers::FIRST_TRIAL;
 use crate::stack::mount_generator::region_name;
 use crate::stack::mount_helper::{MountHelper, Reply};
-use crate::stack::outcome::{MountRequest, RequestKind};
+use crate::stack::outcome::{MountRequest, RequestKind, RunOutcome};
 use crate::stack::schedule::{PERMANENT, is_disturbance};
 use crate::stack::simulated_mount::Consumer;
 
@@ -97,6 +97,50 @@ impl Mount {
         })
     }
 
+    /// Forgets all but the step, because the node has gone down. Returns the violated rule if the node has now evaded
+    /// a leave too often.
+    fn reset(
+        &mut self,
+        requests: &mut [MountRequest],
+        is_by_itself: bool,
+        is_exact: bool,
+        now: Instant,
+    ) -> Option<StackRule> {
+        let index = self.request;
+        let mut kind = index.filter(|_| is_by_itself).map(|index| requests[index].kind);
+
+        let has_just_refused =
+            |step: &Step| is_by_itself && step.refused_at.is_some_and(|at| now - at <= REFUSAL_WATCH_TIME);
+        let step = self.step.take().or(self.finished.take().filter(has_just_refused));
+        *self = Self { step, ..Self::default() };
+        let step = self.step.as_mut()?;
+
+        if has_just_refused(step) {
+            kind = Some(RequestKind::BusyLeave);
+            step.probe = kind;
+            step.needs_mount = true;
+        }
+        step.refused_at = None;
+
+        // Another join would hide a stale symlink. So it is only for a stack that has evaded the extra request.
+        let request = index.map(|index| &mut requests[index]);
+        if kind.is_none() && request.as_ref().is_none_or(|request| request.failure.is_none()) {
+            step.needs_mount &= is_exact;
+            if let Some(probe) =
+                request.filter(|request| Some(request.kind) == step.probe && request.is_delivered)
+            {
+                probe.is_interrupted = true;
+                step.probe = None;
+                step.needs_mount = false;
+            }
+        }
+
+        let kind = kind.filter(|kind| !kind.is_join())?;
+        step.self_fences += 1;
+        let rule = if kind == RequestKind::BusyLeave { StackRule::BusyLeave } else { StackRule::Leave };
+        (step.self_fences == MAX_SELF_FENCES).then_some(rule)
+    }
+
     fn is_due(&self) -> bool {
         self.attempt.is_none() && self.retry_at.is_none_or(|at| at <= Instant::now())
     }
@@ -107,6 +151,16 @@ impl Mount {
 }
 
 impl NodeMounts {
+    /// Describes how the node went down. Returns `None` if the check or a peer took it down.
+    fn own_exit(&self, num: u8, fences: &[Fence], dead_node: Option<u8>) -> Option<&'static str> {
+        let last_fence = fences.iter().rfind(|fence| fence.node == num);
+        match last_fence.filter(|fence| fence.time.unix() >= self.boot_time) {
+            Some(fence) => (fence.by == num).then_some("fenced itself"),
+            None if self.is_taken_down || dead_node == Some(num) => None,
+            None => Some("crashed"),
+        }
+    }
+
     /// Kills the running helpers. Their requests are repeated.
     pub(super) fn abort_requests(&mut self) {
         self.helper = None;
@@ -260,50 +314,18 @@ impl Runner<'_> {
     /// Forgets all but the steps of a node that has gone down.
     fn reset_mounts(&mut self, num: u8, mounts: &mut NodeMounts) -> Result<(), CommandError> {
         mounts.helper = None;
-        let is_by_check = mounts.is_taken_down || self.dead_node == Some(num);
-        let last_fence = self.snapshot.fences.iter().rfind(|fence| fence.node == num);
-        let fence = last_fence.filter(|fence| fence.time.unix() >= mounts.boot_time);
-        let is_by_itself = fence.map_or(!is_by_check, |fence| fence.by == num);
-        let how = if fence.is_some() { "fenced itself" } else { "crashed" };
+        let own_exit = mounts.own_exit(num, &self.snapshot.fences, self.dead_node);
 
         for (region, mount) in &mut mounts.regions {
-            let index = mount.request;
-            let mut kind = index.filter(|_| is_by_itself).map(|index| self.outcome.requests[index].kind);
-
-            let has_just_refused = |step: &Step| {
-                is_by_itself && step.refused_at.is_some_and(|at| at.elapsed() <= REFUSAL_WATCH_TIME)
-            };
-            let step = mount.step.take().or(mount.finished.take().filter(has_just_refused));
-            *mount = Mount { step, ..Mount::default() };
-            let Some(step) = &mut mount.step else { continue };
-            self.record_end(step.number)?;
-
-            if has_just_refused(step) {
-                kind = Some(RequestKind::BusyLeave);
-                step.probe = kind;
-                step.needs_mount = true;
-            }
-            step.refused_at = None;
-
-            let is_exact = self.is_exact(step.number);
-            // Another join would hide a stale symlink. So it is only for a stack that has evaded the extra request.
-            let request = index.map(|index| &mut self.outcome.requests[index]);
-            if kind.is_none() && request.as_ref().is_none_or(|request| request.failure.is_none()) {
-                step.needs_mount &= is_exact;
-                if let Some(probe) =
-                    request.filter(|request| Some(request.kind) == step.probe && request.is_delivered)
-                {
-                    probe.is_interrupted = true;
-                    step.probe = None;
-                    step.needs_mount = false;
-                }
+            let last_step = mount.step.as_ref().or(mount.finished.as_ref());
+            let is_exact = last_step.is_some_and(|step| self.is_exact(step.number));
+            let violated =
+                mount.reset(&mut self.outcome.requests, own_exit.is_some(), is_exact, Instant::now());
+            if let Some(step) = &mount.step {
+                self.record_end(step.number)?;
             }
 
-            let Some(kind) = kind.filter(|kind| !kind.is_join()) else { continue };
-            step.self_fences += 1;
-            if step.self_fences == MAX_SELF_FENCES {
-                let rule =
-                    if kind == RequestKind::BusyLeave { StackRule::BusyLeave } else { StackRule::Leave };
+            if let (Some(rule), Some(how)) = (violated, own_exit) {
                 let text = format!("n{num} {how} in each of {MAX_SELF_FENCES} attempts to `leave {region}`");
                 self.report_violation(rule, num, region, text)?;
             }
@@ -436,12 +458,8 @@ impl Runner<'_> {
     ) -> Result<(), CommandError> {
         let membership = self.membership(num, region)?;
         let is_join = kind.is_join();
-        let has_joined_and_left = is_join && membership.left.is_some_and(|left| left >= attempt.into());
         // The observer may lag behind the node, so confirm a wrong state there.
-        if membership.is_member == is_join
-            || has_joined_and_left
-            || self.is_member(pid, num, region) != Some(!is_join)
-        {
+        if confirms_success(membership, kind, attempt) || self.is_member(pid, num, region) != Some(!is_join) {
             return Ok(());
         }
 
@@ -458,9 +476,15 @@ impl Runner<'_> {
         has_lost_membership: bool,
         status: i32,
     ) -> Result<(), CommandError> {
+        let is_excused = may_have_lost_quorum(
+            &self.outcome,
+            &self.snapshot.fences,
+            self.check.detection_time(),
+            self.start_time.elapsed(),
+        );
         let text = if status == 0 {
             format!("`leave {region}` succeeded on n{num} while the region was in use")
-        } else if has_lost_membership && !self.may_have_lost_quorum() {
+        } else if has_lost_membership && !is_excused {
             format!(
                 "`leave {region}` failed on n{num}, but removed the node's symlink while the region was in use"
             )
@@ -485,17 +509,6 @@ impl Runner<'_> {
             self.report_violation(StackRule::BusyLeave, num, &region, text)?;
         }
         Ok(())
-    }
-
-    /// Whether a recent fault or fence gives a stack a reason to give up its regions.
-    fn may_have_lost_quorum(&self) -> bool {
-        let since = self.start_time.elapsed().saturating_sub(self.check.detection_time() * 3);
-        let is_recent = |(at, planned): &(Duration, ScheduledFault)| {
-            is_disturbance(&planned.fault) && *at + planned.duration >= since
-        };
-        let mut fences = self.snapshot.fences.iter();
-        self.outcome.faults.iter().any(is_recent)
-            || fences.any(|fence| fence.time.unix() >= self.outcome.start_time + since)
     }
 
     fn membership(&self, node: u8, region: &str) -> Result<Membership, CommandError> {
@@ -555,11 +568,8 @@ impl Runner<'_> {
         self.start_phase("joins and leaves", timeout);
         let started = Instant::now();
         let earlier_stalls = cpu_stall_time();
-        let is_late = || {
-            let elapsed = started.elapsed();
-            let stalled = cpu_stall_time().saturating_sub(earlier_stalls);
-            elapsed.saturating_sub(stalled).max(elapsed / MAX_EXTENSION) >= timeout
-        };
+        let is_late =
+            || has_expired(timeout, started.elapsed(), cpu_stall_time().saturating_sub(earlier_stalls));
         let is_stuck = |runner: &Self| {
             runner.has_exceeded_idle_limit()
                 && runner.pending_mounts().iter().any(|one| one.delivered.is_some())
@@ -619,3 +629,27 @@ impl Runner<'_> {
         }))
     }
 }
+
+/// Whether `membership` agrees with the success of a request that was made at `attempt`, as Unix time.
+fn confirms_success(membership: Membership, kind: RequestKind, attempt: Duration) -> bool {
+    let has_joined_and_left = kind.is_join() && membership.left.is_some_and(|left| left >= attempt.into());
+    membership.is_member == kind.is_join() || has_joined_and_left
+}
+
+/// Whether a recent fault or fence gives a stack a reason to give up its regions. `now` counts from the run's start.
+fn may_have_lost_quorum(
+    outcome: &RunOutcome,
+    fences: &[Fence],
+    detection_time: Duration,
+    now: Duration,
+) -> bool {
+    let since = now.saturating_sub(detection_time * 3);
+    let is_recent = |(at, planned): &(Duration, ScheduledFault)| {
+        is_disturbance(&planned.fault) && *at + planned.duration >= since
+    };
+    outcome.faults.iter().any(is_recent)
+        || fences.iter().any(|fence| fence.time.unix() >= outcome.start_time + since)
+}
+
+#[cfg(test)]
+mod tests;
