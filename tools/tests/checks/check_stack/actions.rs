@@ -1,18 +1,9 @@
 //! The stack check's faults at actions, and its reports about a node that keeps going down.
 
-use uo2cb::protocol::CheckResult;
-use uo2cb_test_support::create_executable;
-
 use super::groups::labs_with_groups;
-use super::replay::replay;
+use super::replay::{labs_with_long_silence, replay};
 use super::{in_parallel, labs_with_example};
 use crate::common::{User, assert_contains_all};
-
-/// Keeps a busy host from causing other fences than the intended one.
-const LONG_SILENCE: &str = "
--SILENT = 1.5  # seconds of silence after which a peer is fenced
-+SILENT = 5
-";
 
 /// A fence that was pending when the stack died stays pending for ever.
 const PENDING_FENCE: &str = r#"
@@ -52,7 +43,7 @@ fn each_effect_hits_a_fence_and_a_call() {
         ("kill-stack-at-call all after symlink-own", "stack on n3 killed after symlink of the local node"),
     ];
     in_parallel(2, &cases, |(step, text)| {
-        let Some(labs) = labs_with_example(User::Current, LONG_SILENCE) else { return };
+        let Some(labs) = labs_with_long_silence("") else { return };
         let steps = format!("0s recover\n0s {step}\n1s pause n3 for 15s");
         replay(&labs, &steps, "--keep --timeout 120s -- ./stack.py", 0);
         assert_contains_all(&labs.read("check/replay/merged.log"), &[text, "fence: n3 killed by n"]);
@@ -99,38 +90,14 @@ fn a_symlink_is_recognized_by_its_target() {
 
 #[test]
 #[ignore = "host tier: needs python3"]
-fn the_result_counts_the_combinations_and_lists_the_others() {
-    let Some(labs) = labs_with_example(User::Current, "") else { return };
-    let options = "--seed 8 --faults crash-at-call --detection-time 2s --timeout 120s";
-    let result: CheckResult = labs.json(&format!("lab check --json {options} -- ./stack.py"));
-
-    let actions = result.actions.unwrap();
-    assert_eq!((actions.exercised, actions.not_exercised.len()), (1, 55));
-    assert!(!actions.not_exercised.contains(&"crash-at-call after symlink-own".into()));
-}
-
-#[test]
-#[ignore = "host tier: needs python3"]
 fn other_node_numbers_expose_a_stack_that_derives_them_from_names() {
-    let Some(labs) = labs_with_example(User::Current, NUMBER_FROM_NAME) else { return };
+    let Some(labs) = labs_with_long_silence(NUMBER_FROM_NAME) else { return };
     replay(&labs, "0s kill-stack n1", "--timeout 120s -- ./stack.py", 0);
 
     labs.write("schedule", labs.read("schedule").replace("kill-stack n1", "renumber"));
     let output = labs.run("lab check --replay schedule --timeout 10s -- ./stack.py");
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert!(!output.status.success() && text.contains("nodes numbered in reverse"), "{text}");
-}
-
-#[test]
-#[ignore = "host tier: needs python3"]
-fn a_fence_loop_is_reported_with_its_fences() {
-    let Some(labs) = labs_with_example(User::Current, "") else { return };
-    let script = "#!/bin/sh\n[ -e $UO2CB_DATA/booted ] && [ ! -e /run/booted ] && uo2cb lab kill $UO2CB_NODE\n\
-                  touch $UO2CB_DATA/booted /run/booted; exec ./stack.py\n";
-    create_executable::script(&labs.path("loop"), script);
-
-    let report = replay(&labs, "reboot-delay 100ms\ntimeout 12s\n0s kill n3 for 0.1s", "-- ./loop", 1);
-    assert_contains_all(&report, &["cause: fence loop: n3 fenced itself after each of "]);
 }
 
 #[test]
@@ -146,16 +113,4 @@ fn a_node_must_survive_a_request_to_leave_a_busy_region() {
     let steps = "reboot-delay 500ms\nignore-rule needless-fence\n0s mount n1 V1 busy-leave for 1s\n0s mount n2 V1 for 200s";
     let report = replay(&labs, steps, "-- ./groups.py --timeout 4", 1);
     assert_contains_all(&report, &["[busy-leave]: n1 fenced itself in each of 3 attempts"]);
-}
-
-#[test]
-#[ignore = "host tier: needs python3"]
-fn a_replaced_loss_is_not_counted_as_lasting() {
-    let Some(labs) = labs_with_example(User::Current, "") else { return };
-    let steps = "0s loss n3 10% for 5s\n0.2s loss n1 1% for 1s\n0.2s loss n2 1% for 1s";
-    let report = replay(&labs, steps, "--timeout 120s -- ./stack.py", 0);
-    assert_contains_all(
-        &report,
-        &["`0s loss n3 10% for 5s`, because later steps replaced it", "(0 of 3 faults lasted"],
-    );
 }

@@ -3,13 +3,13 @@
 use uo2cb::protocol::CheckResult;
 use uo2cb_test_support::create_executable;
 
-use super::replay::replay;
-use super::{in_parallel, labs_with_example};
-use crate::common::{User, assert_contains_all};
+use super::in_parallel;
+use super::replay::{labs_with_long_silence, replay};
+use crate::common::assert_contains_all;
 
 const FENCE: &str = r#"-    return subprocess.run(["uo2cb", "lab", "kill", node]).returncode == 0"#;
 /// n2 stays paused for long enough that its peers fence it even on a busy host.
-const PAUSE: &str = "0s pause n2 for 10s";
+const PAUSE: &str = "0s pause n2 for 15s";
 
 #[test]
 #[ignore = "host tier: needs python3"]
@@ -20,12 +20,12 @@ fn each_fault_of_the_fence_device_tells_a_broken_stack_from_a_correct_one() {
         ("fence-misreports", "return subprocess.run(KILL, check=True).returncode == 0", "[stack-exit]"),
     ];
     in_parallel(3, &cases, |(fault, bug, rule)| {
-        let steps = format!("0s {fault} for 10s\n{PAUSE}");
+        let steps = format!("0s {fault} for 15s\n{PAUSE}");
         let patch = format!("{FENCE}\n+    {}", bug.replace("KILL", r#"["uo2cb", "lab", "kill", node]"#));
-        let Some(broken) = labs_with_example(User::Current, &patch) else { return };
+        let Some(broken) = labs_with_long_silence(&patch) else { return };
         assert_contains_all(&replay(&broken, &steps, "-- ./stack.py", 1), &[rule, "fault: fence device "]);
 
-        let Some(correct) = labs_with_example(User::Current, "") else { return };
+        let Some(correct) = labs_with_long_silence("") else { return };
         replay(&correct, &steps, "-- ./stack.py", 0);
     });
 }
@@ -36,7 +36,7 @@ fn a_stack_may_use_a_delayed_kill() {
     let patch = format!(
         "{FENCE}\n+    return subprocess.run([\"uo2cb\", \"lab\", \"kill\", node, \"--after\", \"300ms\"]).returncode == 0"
     );
-    let Some(labs) = labs_with_example(User::Current, &patch) else { return };
+    let Some(labs) = labs_with_long_silence(&patch) else { return };
     replay(&labs, PAUSE, "-- ./stack.py", 0);
 }
 
@@ -59,10 +59,9 @@ fn a_node_that_leaves_under_a_mount_must_be_fenced() {
     in_parallel(3, &cases, |(on_sigterm, status, expected)| {
         let patch = format!(
             "+import signal\n+def on_sigterm(*_):\n+    {on_sigterm}; os._exit(0)\n+signal.signal(signal.SIGTERM, on_sigterm)\n \
-             known = linked()\n threading.Thread(target=beat, daemon=True).start()\n\n\
-             -SILENT = 1.5  # seconds of silence after which a peer is fenced\n+SILENT = 5"
+             known = linked()\n threading.Thread(target=beat, daemon=True).start()"
         );
-        let Some(labs) = labs_with_example(User::Current, &patch) else { return };
+        let Some(labs) = labs_with_long_silence(&patch) else { return };
         let report = replay(&labs, "2s term-stack n2", "-- ./stack.py", *status);
         assert_contains_all(&report, &[expected]);
     });
@@ -78,7 +77,7 @@ fn a_fence_without_a_fault_is_reported() {
 +            open("done", "w").close()
 +            fence("n2")
 "#;
-    let Some(labs) = labs_with_example(User::Current, patch) else { return };
+    let Some(labs) = labs_with_long_silence(patch) else { return };
     // The helper never answers, so the run lasts until the deadline.
     create_executable::script(
         &labs.path("helper"),

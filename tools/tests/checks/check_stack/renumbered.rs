@@ -2,10 +2,11 @@
 
 use uo2cb_test_support::create_executable;
 
+use super::NO_FENCING;
 use super::groups::labs_with_groups;
-use super::{NO_FENCING, labs_with_example};
+use super::replay::labs_with_long_silence;
+use crate::common::assert_contains_all;
 use crate::common::labs::Labs;
-use crate::common::{User, assert_contains_all};
 
 /// `renumber FIRST COMMAND...` numbers the nodes from FIRST, once per boot, and then runs the stack.
 const RENUMBER: &str = r#"#!/bin/sh -e
@@ -41,13 +42,13 @@ fn replay(labs: &Labs, steps: &str, command: &str, status: i32) -> String {
 fn a_correct_stack_passes() {
     let Some(labs) = labs_with_groups("") else { return };
     let steps = "regions 1\n0s mount n1 V1 busy-leave for 2s\n0s mount n3 V1 for 1s\n";
-    replay(&labs, steps, "--mount-helper ./groups.py -- ./renumber 0 ./groups.py", 0);
+    replay(&labs, steps, "--mount-helper ./groups.py -- ./renumber 0 ./groups.py --timeout 5", 0);
 }
 
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_live_eviction_names_the_evicted_node() {
-    let Some(labs) = labs_with_example(User::Current, NO_FENCING) else { return };
-    let report = replay(&labs, "regions 0\n0s pause n3 for 10s\n", "-- ./renumber 11 ./stack.py", 1);
+    let Some(labs) = labs_with_long_silence(NO_FENCING) else { return };
+    let report = replay(&labs, "regions 0\n0s pause n3 for 15s\n", "-- ./renumber 11 ./stack.py", 1);
     assert_contains_all(&report, &["[live-eviction]", "removed n3 from region R"]);
 }

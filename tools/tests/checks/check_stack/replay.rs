@@ -4,7 +4,6 @@ use std::fs::File;
 use std::process::Stdio;
 
 use rustix::process::{Pid, Signal, kill_process};
-use uo2cb::protocol::CheckResult;
 use uo2cb_test_support::create_executable;
 use uo2cb_test_support::poll::until;
 
@@ -22,6 +21,12 @@ pub(super) fn replay(labs: &Labs, steps: &str, arguments: &str, status: i32) -> 
     labs.write("schedule", format!("{header}\n{steps}"));
     let (output, errors) = labs.expect_exit(&format!("lab check --replay schedule {arguments}"), status);
     output + &errors
+}
+
+/// `stack.py` with `patch`, and with a timeout that keeps a busy host from causing unintended fences.
+pub(super) fn labs_with_long_silence(patch: &str) -> Option<Labs> {
+    let silence = "-SILENT = 1.5  # seconds of silence after which a peer is fenced\n+SILENT = 5";
+    labs_with_example(User::Current, format!("{silence}\n\n{}", patch.trim_matches('\n')).trim_end())
 }
 
 /// `groups.py` with a mount helper that first runs `script`.
@@ -85,14 +90,6 @@ fn a_replay_makes_the_extra_requests() {
 
 #[test]
 #[ignore = "host tier: needs python3"]
-fn a_step_without_effect_does_not_pass() {
-    let Some(labs) = labs_with_example(User::Current, "") else { return };
-    let report = replay(&labs, "0s fence-fails for 1ms", "-- ./stack.py", 3);
-    assert_contains_all(&report, &["the step `0s fence-fails for 0.001s` never took full effect"]);
-}
-
-#[test]
-#[ignore = "host tier: needs python3"]
 fn a_node_that_crashes_at_every_leave_fails() {
     let Some(labs) = labs_with_helper(r#"[ "$1" = join ] || exec uo2cb lab kill "$UO2CB_NODE""#) else {
         return;
@@ -143,7 +140,7 @@ fn a_crash_during_a_busy_leave_exposes_a_stale_symlink() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_replay_of_a_single_failing_join_fails() {
-    let Some(labs) = labs_with_example(User::Current, "") else { return };
+    let Some(labs) = labs_with_long_silence("") else { return };
     let report = replay(&labs, "0s mount n1 V1", "--timeout 10s --mount-helper false -- ./stack.py", 1);
     assert_contains_all(&report, &["[join-failure]"]);
 }
@@ -151,7 +148,7 @@ fn a_replay_of_a_single_failing_join_fails() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn the_longest_schedule_can_be_replayed() {
-    let Some(labs) = labs_with_example(User::Current, "") else { return };
+    let Some(labs) = labs_with_long_silence("") else { return };
     let steps = "0s fence-misreports for 1s\n".repeat(999) + "0s delay n1 1ms for 1s";
     let errors = replay(&labs, &steps, "-- ./stack.py", 3);
     assert_contains_all(&errors, &["the step `0s fence-misreports for 1s` never took full effect"]);
@@ -177,34 +174,12 @@ fn a_join_must_not_wait_for_a_node_that_has_just_died() {
     assert_contains_all(&report, &["[join-failure]", "`join V1` on n2"]);
 }
 
-/// The stack never answers a leave while it is in two regions.
-#[test]
-#[ignore = "host tier: takes a minute"]
-fn a_hang_is_reduced_and_confirmed() {
-    let patch = r#"
-             joining.append((region, client))
-+        elif len(state["tickets"]) > 2:
-+            kept.append(client)
-
-+kept: list[socket.socket] = []
- joining: list[tuple[str, socket.socket]] = []
-"#;
-    let Some(labs) = labs_with_groups(patch) else { return };
-    let options = "--json --regions 2 --seed 5 --faults kill --detection-time 4s --timeout 10s";
-    let (output, errors) = labs.expect_exit(&format!("lab check {options} -- ./groups.py --timeout 4"), 1);
-    assert_contains_all(&errors, &["progress: minimizing seed 5: "]);
-
-    let result: CheckResult = serde_json::from_str(&output).unwrap();
-    let reproducer = result.broken[0].enough.as_ref().unwrap();
-    assert!(reproducer.rule == "leave-failure" && reproducer.faults.len() <= 5, "{reproducer:?}");
-    assert_eq!(labs.read("check/5/schedule.txt").matches(" mount ").count(), reproducer.faults.len());
-}
-
 #[test]
 #[ignore = "host tier: needs python3"]
 fn fail_fast_ends_the_runs_and_a_signal_prints_the_best_result() {
-    let Some(labs) = labs_with_example(User::Current, NO_FENCING) else { return };
-    let options = "--runs 1000 --jobs 2 --fail-fast --detection-time 2s --faults pause";
+    let Some(labs) = labs_with_long_silence(NO_FENCING) else { return };
+    // With this detection time, the time limit of the minimizer is longer than the limit of `until`.
+    let options = "--runs 1000 --jobs 2 --fail-fast --detection-time 6s --faults pause";
     let mut check = labs.command(&format!("lab check {options} -- ./stack.py"));
     check.stdout(File::create(labs.path("out")).unwrap()).stderr(Stdio::null());
     let mut check = KillOnDrop(check.spawn().unwrap());

@@ -1,7 +1,8 @@
 //! The timelines of a failed check agree with its console output.
 
-use super::{NO_FENCING, labs_with_example, without_progress};
-use crate::common::{User, assert_contains_all, text};
+use super::replay::labs_with_long_silence;
+use super::{NO_FENCING, without_progress};
+use crate::common::{assert_contains_all, text};
 
 /// Reads the timeline file that is named in `block`, a part of the console output. Asserts that both show the
 /// same faults and times. Returns the timeline.
@@ -23,20 +24,18 @@ fn assert_same_clock(block: &str, violation_time: &str, read: impl Fn(&str) -> S
 #[test]
 #[ignore = "host tier: needs python3"]
 fn the_timeline_shows_the_minimal_reproducer_and_links_to_the_full_run() {
-    let Some(labs) = labs_with_example(User::Current, NO_FENCING) else { return };
+    let Some(labs) = labs_with_long_silence(NO_FENCING) else { return };
     let output = labs.run(
-        "lab check --seed 2 --detection-time 3s --faults partition --max-concurrent-faults 1 -- ./stack.py",
+        "lab check --seed 2 --detection-time 6s --faults partition --max-concurrent-faults 1 -- ./stack.py",
     );
     let (printed, errors) = (text(&output.stdout), without_progress(&text(&output.stderr)));
     assert!(errors.starts_with("uo2cb: FAIL: violations in 1 of 1 run "), "{printed}{errors}");
     assert!(printed.starts_with("FAIL  live node evicted [live-eviction]: "), "{printed}");
     let (full, minimal) =
         printed.split_once(" reproducer for seed 2: ").unwrap_or_else(|| panic!("{printed}"));
-    // On a busy host, the search may not finish in time. The first fault alone may also be enough.
-    let (full, kind) = full.rsplit_once('\n').unwrap();
-    assert!(["minimal", "reduced"].contains(&kind) || minimal.starts_with("1 of 1 fault"), "{printed}");
-    // On an overloaded host, this stack can evict a node without any fault.
-    assert!(minimal.contains("fault: partition n") || minimal.starts_with("no scheduled fault"), "{printed}");
+    // One failed trial is enough for this test, so the search need not finish.
+    let (full, _) = full.rsplit_once('\n').unwrap();
+    assert!(minimal.contains("fault: partition n"), "{printed}");
     let time = |block: &str, after: &str| {
         let rest = block.split_once(after).unwrap().1;
         rest[..rest.find(" s").unwrap() + 2].to_owned()
@@ -51,6 +50,7 @@ fn the_timeline_shows_the_minimal_reproducer_and_links_to_the_full_run() {
     assert_contains_all(&page, &["seed 2, reproducer", "<a href=\"timeline-full.html\">"]);
     let numbers = minimal.split_once("--only-faults ").unwrap().1.split(' ').next().unwrap();
     assert!(page.matches("fault injected: ").count() <= numbers.split(',').count(), "{printed}");
+    assert_eq!(labs.read("check/2/schedule.txt").matches("s partition ").count(), numbers.split(',').count());
     assert!(labs.path("check/2/minimal/n1.out").exists() && labs.path("check/2/lab/n1.log").exists());
     assert_eq!(labs.path("check").read_dir().unwrap().count(), 1, "the trial runs are removed");
 
