@@ -66,7 +66,10 @@ impl TempDir {
     fn mark(&mut self) -> io::Result<()> {
         // Lock first, because a directory with a marker and no lock is abandoned.
         self.lock = Some(lock(&self.dir)?);
+        self.write_marker()
+    }
 
+    fn write_marker(&self) -> io::Result<()> {
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL;
         self.dir.open_file(MARKER_FILE.as_ref(), flags)?.write_all(marker_text(&self.dir).as_bytes())
     }
@@ -128,8 +131,19 @@ impl TempDir {
         let mut names = self.dir.names()?;
         names.retain(|name| name != MARKER_FILE);
         remove_entries(&self.dir, names)?;
+        self.remove_emptied()
+    }
+
+    /// Removes the marker and the directory. If that fails, for example because another process has just created an
+    /// entry, a marked directory gets its marker back.
+    pub(super) fn remove_emptied(&self) -> io::Result<()> {
         self.dir.unlink(MARKER_FILE.as_ref(), AtFlags::empty())?;
-        self.parent.unlink(name, AtFlags::REMOVEDIR)
+
+        let result = self.parent.unlink(self.dir.path.file_name().unwrap_or_default(), AtFlags::REMOVEDIR);
+        if result.is_err() && self.lock.is_some() {
+            let _ = self.write_marker();
+        }
+        result
     }
 
     /// Removes the directory now, as dropping it would.

@@ -1,4 +1,4 @@
-//! The cases with mounts are in tools/tests/user_files.
+//! The cases with mounts are in tools/tests/interface/user_files.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -79,6 +79,20 @@ fn older_directory_that_was_moved_in_is_kept() {
 
     assert!(dir.remove().unwrap_err().to_string().contains("own/project: this directory was moved here"));
     assert!(own.join("project/notes").exists() && !own.join("notes").exists());
+}
+
+#[test]
+fn directory_that_gains_an_entry_during_its_removal_keeps_its_marker() {
+    let parent = tempfile::tempdir().unwrap();
+    for create in [TempDir::create_marked, TempDir::create] {
+        let dir = create(parent.path(), "").unwrap();
+        let read_marker = || fs::read_to_string(dir.path().join(".uo2cb-temporary")).ok();
+        let marker = read_marker();
+        fs::create_dir(dir.path().join("runtime")).unwrap();
+
+        assert!(dir.remove_emptied().is_err());
+        assert_eq!(read_marker(), marker);
+    }
 }
 
 #[test]
