@@ -81,13 +81,11 @@ macro_rules! broken_and_correct {
     )+};
 }
 
+// One pair for each rule and each kind of observation. The unit tests of the rules have the other cases.
 broken_and_correct! {
     a_shell_error_is_a_crash: "crash", "", ":",
         "mkdir c || { undo; exit 1; }",
         "mkdir c || { echo 'c: not found' >&2; exit 1; }";
-    a_crashed_child_is_a_crash: "crash", "", ":",
-        "mkdir c || { sh -c 'kill -SEGV $$'; exit 1; }",
-        "mkdir c || { echo '15:56:34 Segmentation fault avoided, c: not found' >&2; exit 1; }";
     an_ignored_write_to_sysfs_is_found: "wrong-state", "", ":",
         "echo pcmk >/sys/fs/ocfs2/cluster_stack; true",
         "echo pcmk >/sys/fs/ocfs2/cluster_stack";
@@ -97,18 +95,6 @@ broken_and_correct! {
     a_wrong_answer_is_found: "wrong-output", "", ":",
         "echo pid $$ mode $(cat heartbeat_mode)",
         "mode=$(cat heartbeat_mode || cat heartbeat_mode) && echo pid $$ mode $mode";
-    an_answer_in_place_of_an_error_is_found: "wrong-output", "", ":",
-        "cat heartbeat_mode 2>/dev/null || { echo offline; exit 3; }",
-        "cat heartbeat_mode 2>/dev/null || { echo cannot read the mode; exit 3; }";
-    the_name_of_a_cluster_is_no_error_message: "wrong-output", "", "mkdir failover",
-        "cat */fence_method 2>/dev/null || { echo failover: offline; exit 3; }",
-        "cat */fence_method 2>/dev/null || { echo failover: read failed; exit 3; }";
-    a_cluster_can_be_called_error: "wrong-output", "", "mkdir error",
-        "cat */fence_method 2>/dev/null || { echo error: offline; exit 3; }",
-        "cat */fence_method 2>/dev/null || { echo error: error: ENOMEM; exit 3; }";
-    the_name_of_a_cluster_is_no_duration: "wrong-output", "", "mkdir elapsed",
-        "echo elapsed: $(cat */fence_method)",
-        "cat */fence_method && echo took 1 s || { cat */fence_method && echo took 2 s; }";
     a_symlink_keeps_its_target_whatever_its_name: "leftovers",
         "--heartbeat-mode user --nodes n1=127.0.0.1 --local n1 --region R --calls unlink:*", ":",
         "cd c; mkdir node/x; ln -s $PWD/node/n1 heartbeat/R/x; rm heartbeat/R/x && rmdir node/x",
@@ -116,33 +102,18 @@ broken_and_correct! {
     a_rollback_must_keep_what_existed: "destruction", "--calls mkdir:*", "mkdir c c/node/old",
         "rmdir c/node/old; mkdir c/node/old",
         "rmdir c/node/old; mkdir c/node/old || { mkdir c/node/old; exit 1; }";
-    the_failed_cleanup_call_is_no_leftover: "leftovers", "--calls rmdir:a", "mkdir c",
-        "mkdir c/node/a c/node/b; rmdir c/node/a && rmdir c/node/b",
-        "mkdir c/node/a c/node/b; rmdir c/node/a c/node/b";
     a_lock_file_is_a_leftover: "leftovers", "", ":",
         "touch /var/lock/tool; mkdir c && rm /var/lock/tool",
         "flock /var/lock/tool mkdir c";
     a_process_is_a_leftover: "leftovers", "", ":",
         "sleep 1000 & mkdir c && kill $!",
         "sleep 1000 & trap \"kill $!\" EXIT; mkdir c";
-    a_changed_attribute_must_be_restored: "partial-change", "--calls mkdir:*", "mkdir c",
-        "echo panic >c/fence_method; mkdir c/node/n",
-        "echo panic >c/fence_method; mkdir c/node/n || { echo reset >c/fence_method; exit 1; }";
     a_rollback_must_write_the_old_value: "partial-change", "", "mkdir c; echo 40 >c/heartbeat/dead_threshold",
         "cd c/heartbeat; echo 50 >dead_threshold || { echo 31 >dead_threshold; exit 1; }",
         "cd c/heartbeat; echo 50 >dead_threshold || { echo 50 >dead_threshold; exit 1; }";
-    a_state_file_must_be_restored: "partial-change", "", "echo 1 >/run/refs",
-        "echo 0 >/run/refs; mkdir c",
-        "echo 0 >/run/refs; mkdir c || { echo 1 >/run/refs; exit 1; }";
     a_state_file_with_a_process_id_must_be_restored: "partial-change", "", "echo up $$ >/run/state",
         "echo down $$ >/run/state; mkdir c",
         "echo down $$ >/run/state; mkdir c || { echo up $$ >/run/state; exit 1; }";
-    a_state_file_that_success_removes_must_be_restored: "partial-change", "", "echo 1 >/run/refs",
-        "echo 0 >/run/refs; mkdir c && rm /run/refs",
-        "mkdir c && rm /run/refs";
-    a_new_state_file_is_a_leftover: "leftovers", "", ":",
-        "echo 1 >/run/refs; mkdir c",
-        "echo $$ >/run/pid; mkdir c && echo 1 >/run/refs";
     cluster_conf_must_be_restored: "partial-change", "--nodes n1=127.0.0.1 --local n1", ":",
         "echo '# n' >>/etc/ocfs2/cluster.conf; mkdir c/node/n",
         "mkdir c/node/n && echo '# n' >>/etc/ocfs2/cluster.conf";
@@ -157,16 +128,9 @@ fn the_check_command_decides_too() {
 }
 
 #[test]
-fn a_report_in_the_control_runs_hides_no_other_report() {
+fn a_report_in_the_control_runs_is_listed_as_untested() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
     let report = "t.c:3:5: runtime error: load of null pointer";
-    for script in [
-        format!("echo '{report}' >&2; mkdir c || ! echo '{report}' >&2"),
-        format!("mkdir c && echo '{report}' >&2 || ! echo ==1==ERROR: AddressSanitizer: y >&2"),
-    ] {
-        assert_findings(&check(&labs, "", ":", &script), &["crash"]);
-    }
-
     let result = check(&labs, "", ":", &format!("echo '{report}' >&2; mkdir c"));
     assert_findings(&result, &[]);
     assert_contains_all(&result.verdict.untested().join("\n"), &["also appears without a fault"]);
@@ -463,16 +427,4 @@ fn a_rollback_that_needs_an_ignored_read_is_found() {
     let failed = result.runs.iter().find(|run| !run.findings.is_empty()).unwrap();
     let (output, _) = expect_exit(labs.external("sh").args(["-c", &failed.repeat]), 1);
     assert_contains_all(&output, &["(after the failed read in call 1): partial-change"]);
-}
-
-#[test]
-fn a_rollback_that_writes_the_new_value_is_found() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
-    let script = |restored| {
-        format!(
-            "echo panic >c/fence_method || {{ cat heartbeat_mode >&2; echo {restored} >c/fence_method; exit 1; }}"
-        )
-    };
-    assert_findings(&check(&labs, "", "mkdir c", &script("panic")), &["partial-change"]);
-    assert_findings(&check(&labs, "", "mkdir c", &script("reset")), &[]);
 }

@@ -20,6 +20,8 @@ mod report;
 mod rules;
 mod runtime_hooks;
 mod state;
+#[cfg(test)]
+mod tests;
 mod trial;
 
 use std::thread;
