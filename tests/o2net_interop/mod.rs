@@ -8,14 +8,14 @@
 mod peer_heartbeats;
 mod scenarios;
 mod scripted_peer;
-mod test_env;
+mod testbed;
 mod traffic_comparison;
 
 use std::path::Path;
 use std::time::Instant;
 
 use scenarios::{IDLE_TIMEOUT_SCENARIOS, PEER, Scenario};
-use test_env::TestEnv;
+use testbed::Testbed;
 use uo2cb_tests::guest::Error;
 use uo2cb_tests::nodes::{self, Kind};
 use uo2cb_tests::parallel;
@@ -73,7 +73,7 @@ fn needs_short_timers((name, _): &Scenario) -> bool {
 
 fn run_on_subject(kind: Kind, uo2cb: &Path, scenarios: &[Scenario]) -> Result<(), Error> {
     let letter = kind.letter();
-    let mut env = TestEnv::new(kind, uo2cb)?;
+    let mut env = Testbed::new(kind, uo2cb)?;
     // A running timer keeps its old value, so a subject has one setting for all its scenarios. Kernels keep the short
     // timers, because an additional subject would cost a VM.
     if kind == Kind::Daemon && !scenarios.iter().any(needs_short_timers) {
@@ -103,7 +103,7 @@ fn run_on_subject(kind: Kind, uo2cb: &Path, scenarios: &[Scenario]) -> Result<()
 }
 
 /// Brings the subject back to the state in which every scenario begins.
-fn reset(env: &mut TestEnv) -> Result<(), Error> {
+fn reset(env: &mut Testbed) -> Result<(), Error> {
     if let Some(end) = env.subject.try_wait()? {
         return Err(format!("the subject has exited: {end:?}").into());
     }

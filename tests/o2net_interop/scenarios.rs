@@ -13,11 +13,11 @@ use uo2cb_tests::guest::Error;
 use uo2cb_tests::o2net_wire::{Header, REQUEST};
 
 use crate::o2net_interop::scripted_peer::Peer;
-use crate::o2net_interop::test_env::TestEnv;
+use crate::o2net_interop::testbed::Testbed;
 
 /// A scenario's name and the function that runs it. Before and after each scenario, the subject has no
 /// connection, and node 6 is the only live peer.
-pub(crate) type Scenario = (&'static str, fn(&mut TestEnv) -> Result<(), Error>);
+pub(crate) type Scenario = (&'static str, fn(&mut Testbed) -> Result<(), Error>);
 
 pub(crate) fn all() -> Vec<Scenario> {
     [
@@ -57,13 +57,13 @@ const UNHANDLED: Header =
     Header { magic: REQUEST, length: 0, kind: 9, pad: 0, sys: 0, status: 0, key: 0, number: 0 };
 
 /// Waits for the two log lines about a connection that the peer closed with FIN (state 8) or RST (state 7).
-fn expect_disconnect(env: &TestEnv, state: u8) -> Result<(), Error> {
+fn expect_disconnect(env: &Testbed, state: u8) -> Result<(), Error> {
     env.expect_line(&format!("{SHUTDOWN}{state}"))?;
     env.expect_line(LOST).map(drop)
 }
 
 /// Waits until the subject itself closes the connection. The subject must log `LOST`, but not `SHUTDOWN`.
-fn expect_closed_by_subject(env: &TestEnv, peer: &mut Peer) -> Result<(), Error> {
+fn expect_closed_by_subject(env: &Testbed, peer: &mut Peer) -> Result<(), Error> {
     peer.expect_close()?;
     env.expect_line(LOST)?;
     env.expect_no_line(SHUTDOWN)

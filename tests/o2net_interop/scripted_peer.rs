@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use uo2cb_tests::guest::Error;
 use uo2cb_tests::o2net_wire::{HANDSHAKE, HEADER, Handshake, Header, KEEP_REQUEST, KEEP_RESPONSE, keepalive};
 
-use crate::o2net_interop::test_env::WAIT_TIMEOUT;
+use crate::o2net_interop::testbed::WAIT_TIMEOUT;
 
 pub(crate) struct Peer {
     stream: TcpStream,

@@ -11,7 +11,7 @@ use uo2cb_tests::nodes::{DaemonNode, Node as _, numbers};
 use uo2cb_tests::o2net_wire::{Capture, CapturedMessage, Handshake, KEEP_REQUEST, KEEP_RESPONSE, keepalive};
 use uo2cb_tests::parallel;
 
-use crate::o2net_interop::test_env::wait;
+use crate::o2net_interop::testbed::wait;
 
 const KERNEL_CAPTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/o2net_interop/two-kernels.pcap");
 /// How many messages to capture before a node leaves.

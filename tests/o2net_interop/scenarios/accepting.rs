@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use uo2cb_tests::guest::Error;
 
 use super::{PEER, Scenario, expect_closed_by_subject, expect_disconnect};
-use crate::o2net_interop::test_env::TestEnv;
+use crate::o2net_interop::testbed::Testbed;
 
 pub(super) const ALL: &[Scenario] = &[
     ("a lower number connects", lower_node),
@@ -15,7 +15,7 @@ pub(super) const ALL: &[Scenario] = &[
     ("the subject leaves and comes back", rejoin),
 ];
 
-fn lower_node(env: &mut TestEnv) -> Result<(), Error> {
+fn lower_node(env: &mut Testbed) -> Result<(), Error> {
     let mut peer = env.connect(2)?;
     peer.send(&env.handshake.bytes());
     peer.expect_close_without_data()?;
@@ -27,7 +27,7 @@ fn lower_node(env: &mut TestEnv) -> Result<(), Error> {
 
 /// The subject rejects a node that is not heartbeating. No log line is expected, because the kernel logs none
 /// by default.
-fn not_beating(env: &mut TestEnv) -> Result<(), Error> {
+fn not_beating(env: &mut Testbed) -> Result<(), Error> {
     let mut peer = env.connect(7)?;
     peer.expect_close_without_data()?;
     let mut peer = env.connect(7)?;
@@ -36,7 +36,7 @@ fn not_beating(env: &mut TestEnv) -> Result<(), Error> {
     env.expect_no_line("Accepted")
 }
 
-fn live_node(env: &mut TestEnv) -> Result<(), Error> {
+fn live_node(env: &mut Testbed) -> Result<(), Error> {
     env.mark();
     let mut peer = env.connect(PEER)?;
     // The subject sends its handshake without waiting for the peer's.
@@ -53,7 +53,7 @@ fn live_node(env: &mut TestEnv) -> Result<(), Error> {
 /// 2. The peer reconnects, which releases the hold. The delay keeps running.
 /// 3. The delay expires and requests a decision. No hold is released at this point, so the decision waits.
 /// 4. The peer disconnects and reconnects again. This sets and releases a hold, which triggers the decision.
-fn decided_later(env: &mut TestEnv) -> Result<(), Error> {
+fn decided_later(env: &mut Testbed) -> Result<(), Error> {
     const DECISION: &str = "not fencing this node, heartbeating: 2, connected: 2, lowest: 5 (reachable)";
     for _ in 0..2 {
         env.establish(PEER)?.close()?;
@@ -78,7 +78,7 @@ fn decided_later(env: &mut TestEnv) -> Result<(), Error> {
 }
 
 /// A subject that leaves closes its connections without logging their shutdown.
-fn rejoin(env: &mut TestEnv) -> Result<(), Error> {
+fn rejoin(env: &mut Testbed) -> Result<(), Error> {
     let mut peer = env.establish(PEER)?;
     env.subject.leave()?;
     expect_closed_by_subject(env, &mut peer)?;

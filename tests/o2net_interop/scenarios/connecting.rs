@@ -9,7 +9,7 @@ use uo2cb_tests::o2net_wire::Handshake;
 
 use super::Scenario;
 use crate::o2net_interop::scripted_peer::Peer;
-use crate::o2net_interop::test_env::{TestEnv, WAIT_TIMEOUT, wait};
+use crate::o2net_interop::testbed::{Testbed, WAIT_TIMEOUT, wait};
 
 pub(super) const ALL: &[Scenario] = &[
     ("it connects to a lower number, which leaves", connect_and_leave),
@@ -33,7 +33,7 @@ const NO_CONNECTION: &str = "o2net: No connection established with node 2 after 
 const STATE_7: &str = "o2net: Connection to node n2 (num 2) at 10.9.0.2:7777 shutdown, state 7";
 const STATE_8: &str = "o2net: Connection to node n2 (num 2) at 10.9.0.2:7777 shutdown, state 8";
 
-fn accept(env: &TestEnv, listener: &TcpListener) -> Result<Peer, Error> {
+fn accept(env: &Testbed, listener: &TcpListener) -> Result<Peer, Error> {
     let socket = listener.try_clone()?;
     let (sender, accepted) = std::sync::mpsc::channel();
     // `accept` has no timeout, so run it in a thread. If the wait below times out, the thread stays blocked
@@ -45,7 +45,7 @@ fn accept(env: &TestEnv, listener: &TcpListener) -> Result<Peer, Error> {
     Peer::new(accepted?.0, env.handshake)
 }
 
-fn logged_twice(env: &TestEnv, text: &str) -> Result<(), Error> {
+fn logged_twice(env: &Testbed, text: &str) -> Result<(), Error> {
     wait(&format!("two lines {text}"), || Ok(env.count(text) > 1))
 }
 
@@ -53,7 +53,7 @@ fn logged_twice(env: &TestEnv, text: &str) -> Result<(), Error> {
 /// calls `finish`. The second connection must come at least [`MIN_RETRY_SECS`] after the first. The interval
 /// is measured at the listener, because the subject's log may lag.
 fn accept_twice(
-    env: &mut TestEnv,
+    env: &mut Testbed,
     payloads: [&[u8]; 2],
     finish: fn(Peer) -> Result<(), Error>,
 ) -> Result<TcpListener, Error> {
@@ -71,7 +71,7 @@ fn accept_twice(
     if interval < MIN_RETRY_SECS { Err(format!("again after {interval:.2} s").into()) } else { Ok(listener) }
 }
 
-fn connect_and_leave(env: &mut TestEnv) -> Result<(), Error> {
+fn connect_and_leave(env: &mut Testbed) -> Result<(), Error> {
     let listener = env.listen(LOWER)?;
     env.up(LOWER)?;
     let mut peer = accept(env, &listener)?;
@@ -90,7 +90,7 @@ fn connect_and_leave(env: &mut TestEnv) -> Result<(), Error> {
 
 /// If the peer refuses connections, the subject retries every second (the reconnect delay) and logs each
 /// failure. Nine attempts should span 8 s. The test requires only 4 s, because log lines may arrive late.
-fn refused(env: &mut TestEnv) -> Result<(), Error> {
+fn refused(env: &mut Testbed) -> Result<(), Error> {
     env.up(LOWER)?;
     wait("nine attempts", || Ok(env.count(STATE_7) > 8))?;
     let lines = env.lines();
@@ -108,7 +108,7 @@ fn refused(env: &mut TestEnv) -> Result<(), Error> {
     env.leave(LOWER)
 }
 
-fn closed(env: &mut TestEnv) -> Result<(), Error> {
+fn closed(env: &mut Testbed) -> Result<(), Error> {
     let listener = env.listen(LOWER)?;
     env.up(LOWER)?;
     drop(accept(env, &listener)?);
@@ -126,7 +126,7 @@ fn closed(env: &mut TestEnv) -> Result<(), Error> {
 
 /// The peer never completes its handshake. After the idle timeout, the subject closes the connection and
 /// connects again.
-fn silent(env: &mut TestEnv) -> Result<(), Error> {
+fn silent(env: &mut Testbed) -> Result<(), Error> {
     let listener = accept_twice(env, [&env.handshake.bytes()[..20], &[]], |mut peer| peer.expect_close())?;
     accept(env, &listener)?.expect_handshake()?;
     logged_twice(env, NO_CONNECTION)?;
@@ -134,7 +134,7 @@ fn silent(env: &mut TestEnv) -> Result<(), Error> {
 }
 
 /// After a handshake mismatch, the subject must wait for the idle timeout before it connects again.
-fn differs(env: &mut TestEnv) -> Result<(), Error> {
+fn differs(env: &mut Testbed) -> Result<(), Error> {
     let message =
         "o2net: node n2 (num 2) at 10.9.0.2:7777 Advertised net protocol version 12 but 11 is required.";
     let other = Handshake { version: 12, ..env.handshake }.bytes();
@@ -145,7 +145,7 @@ fn differs(env: &mut TestEnv) -> Result<(), Error> {
 }
 
 /// An established connection that is lost is retried after the idle timeout, not after the reconnect delay.
-fn lost(env: &mut TestEnv) -> Result<(), Error> {
+fn lost(env: &mut Testbed) -> Result<(), Error> {
     let _listener = accept_twice(env, [&env.handshake.bytes(); 2], |mut peer| {
         peer.ping()?;
         peer.close()
@@ -158,7 +158,7 @@ fn lost(env: &mut TestEnv) -> Result<(), Error> {
 
 /// The peer sends an invalid message. The subject closes the connection and waits for the idle timeout before
 /// it connects again.
-fn garbage(env: &mut TestEnv) -> Result<(), Error> {
+fn garbage(env: &mut Testbed) -> Result<(), Error> {
     let garbage = [env.handshake.bytes(), vec![0x5a; 24]].concat();
     let _listener = accept_twice(env, [&garbage; 2], |mut peer| peer.expect_close())?;
     logged_twice(env, CONNECTED)?;

@@ -18,7 +18,7 @@ use uo2cb_tests::{host_programs, parallel};
 use super::messages::{KEY, TIMEOUT};
 use super::{LOST, PEER, Scenario, UNHANDLED};
 use crate::o2net_interop::scripted_peer::Peer;
-use crate::o2net_interop::test_env::{SUBJECT, TestEnv, UNKNOWN_NODE, wait};
+use crate::o2net_interop::testbed::{SUBJECT, Testbed, UNKNOWN_NODE, wait};
 
 pub(super) const ALL: &[Scenario] = &[
     ("a flood of strangers from changing ports", unknown_nodes),
@@ -47,7 +47,7 @@ struct Usage {
 }
 
 impl Usage {
-    fn of(env: &TestEnv) -> Result<Option<Self>, Error> {
+    fn of(env: &Testbed) -> Result<Option<Self>, Error> {
         let Some(pid) = env.subject.pid() else { return Ok(None) };
         let resident = host_programs::resident_kib(pid)?;
         let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
@@ -66,8 +66,8 @@ impl Usage {
 /// Runs `flood`, then checks the subject's heartbeat and resource usage. `flood` returns the number of
 /// operations that it performed.
 pub(super) fn run_flood(
-    env: &mut TestEnv,
-    flood: impl FnOnce(&mut TestEnv) -> Result<usize, Error>,
+    env: &mut Testbed,
+    flood: impl FnOnce(&mut Testbed) -> Result<usize, Error>,
 ) -> Result<(), Error> {
     let (before, begin) = (Usage::of(env)?, Instant::now());
     let done = flood(env);
@@ -109,7 +109,7 @@ pub(super) fn run_flood(
 
 /// Checks that the subject logged a message `count` times. Suppressed repetitions count too. `of` is a part
 /// of the message's text.
-fn expect_logged(env: &TestEnv, of: &str, count: usize) -> Result<(), Error> {
+fn expect_logged(env: &Testbed, of: &str, count: usize) -> Result<(), Error> {
     let total = || -> usize {
         let number = |text: &str, before: &str| text.strip_prefix(before)?.split(' ').next()?.parse().ok();
         let (mut total, mut last) = (0, false);
@@ -143,22 +143,22 @@ fn expect_logged(env: &TestEnv, of: &str, count: usize) -> Result<(), Error> {
 }
 
 /// The flood is smaller for a kernel, which logs every occurrence to its console.
-fn flood_size(env: &TestEnv, for_daemon: usize) -> usize {
+fn flood_size(env: &Testbed, for_daemon: usize) -> usize {
     if env.kind == Kind::Kernel { 60 } else { for_daemon }
 }
 
-fn unknown_nodes(env: &mut TestEnv) -> Result<(), Error> {
+fn unknown_nodes(env: &mut Testbed) -> Result<(), Error> {
     connections(env, UNKNOWN_NODE, "o2net: Attempt to connect from unknown node at 10.9.0.99:", "")
 }
 
-fn duplicates(env: &mut TestEnv) -> Result<(), Error> {
+fn duplicates(env: &mut Testbed) -> Result<(), Error> {
     let prefix = "o2net: Attempt to connect from node 'n6' at 10.9.0.6:";
     connections(env, PEER, prefix, " but it already has an open connection")
 }
 
 /// Floods the subject with connections that it must reject. The log line for a rejection consists of
 /// `prefix`, the port and `suffix`. An established connection must keep working.
-fn connections(env: &mut TestEnv, from: u8, prefix: &str, suffix: &str) -> Result<(), Error> {
+fn connections(env: &mut Testbed, from: u8, prefix: &str, suffix: &str) -> Result<(), Error> {
     let mut peer = env.establish(PEER)?;
     let (count, mut ports) = (flood_size(env, 3000), Vec::new());
     run_flood(env, |env| {
@@ -176,7 +176,7 @@ fn connections(env: &mut TestEnv, from: u8, prefix: &str, suffix: &str) -> Resul
     env.expect_no_line(LOST)
 }
 
-fn short_connections(env: &mut TestEnv) -> Result<(), Error> {
+fn short_connections(env: &mut Testbed) -> Result<(), Error> {
     let count = flood_size(env, 2000);
     run_flood(env, |env| {
         for turn in 0..count {
@@ -192,7 +192,7 @@ fn short_connections(env: &mut TestEnv) -> Result<(), Error> {
     env.establish(PEER).map(drop)
 }
 
-fn mismatches(env: &mut TestEnv) -> Result<(), Error> {
+fn mismatches(env: &mut Testbed) -> Result<(), Error> {
     let count = flood_size(env, 2000);
     run_flood(env, |env| {
         for _ in 0..count {
@@ -208,7 +208,7 @@ fn mismatches(env: &mut TestEnv) -> Result<(), Error> {
     env.establish(PEER).map(drop)
 }
 
-fn requests(env: &mut TestEnv) -> Result<(), Error> {
+fn requests(env: &mut Testbed) -> Result<(), Error> {
     let request = |number| Header { number, ..UNHANDLED }.with(&[7; 40]);
     let count = if env.kind == Kind::Kernel { 5000 } else { 200_000 };
     let requests: Vec<_> = (0..count).map(request).collect();
@@ -219,7 +219,7 @@ fn requests(env: &mut TestEnv) -> Result<(), Error> {
     env.expect_no_line("o2net:")
 }
 
-fn negotiation(env: &mut TestEnv) -> Result<(), Error> {
+fn negotiation(env: &mut Testbed) -> Result<(), Error> {
     let count = flood_size(env, 100_000);
     let request = Header { magic: REQUEST, kind: TIMEOUT, key: KEY, ..Header::default() };
     let requests: Vec<_> = (0..count).map(|number| request.with(&[[6, 7, 8][number % 3]])).collect();
@@ -259,7 +259,7 @@ fn while_flooding<T>(
 
 /// Three peers send requests while an unknown node keeps connecting. The flood lasts four heartbeat periods
 /// against a daemon, and one second against a kernel.
-fn all_sides(env: &mut TestEnv) -> Result<(), Error> {
+fn all_sides(env: &mut Testbed) -> Result<(), Error> {
     let peers = [PEER, 7, 8];
     peers[1..].iter().try_for_each(|node| env.up(*node))?;
     let mut all = peers.iter().map(|node| env.establish(*node)).collect::<Result<Vec<_>, _>>()?;
@@ -285,7 +285,7 @@ fn all_sides(env: &mut TestEnv) -> Result<(), Error> {
 
 /// If the daemon is out of file descriptors, a new connection waits. The daemon accepts it as soon as a
 /// descriptor is available, even if the other connections are busy.
-fn out_of_descriptors(env: &mut TestEnv) -> Result<(), Error> {
+fn out_of_descriptors(env: &mut Testbed) -> Result<(), Error> {
     let Some(pid) = env.subject.pid().and_then(to_pid) else {
         println!("    skipped: the kernel has no such limit");
         return Ok(());

@@ -4,7 +4,7 @@ use uo2cb_tests::guest::Error;
 use uo2cb_tests::o2net_wire::{Handshake, Header, KEEP_REQUEST, keepalive};
 
 use super::{LOST, PEER, Scenario, UNHANDLED, expect_disconnect};
-use crate::o2net_interop::test_env::TestEnv;
+use crate::o2net_interop::testbed::Testbed;
 
 pub(super) const ALL: &[Scenario] = &[
     ("a handshake differs", refused),
@@ -18,7 +18,7 @@ pub(super) const ALL: &[Scenario] = &[
 
 /// The subject logs only the first mismatch in a handshake. It checks the fields in this order: version, idle
 /// timeout, keepalive delay, heartbeat timeout.
-fn refused(env: &mut TestEnv) -> Result<(), Error> {
+fn refused(env: &mut Testbed) -> Result<(), Error> {
     let valid = env.handshake;
     let version = "Advertised net protocol version 12 but 11 is required";
     let idle = &*format!("uses a network idle timeout of 6000 ms, but we use {} ms locally", valid.idle);
@@ -44,14 +44,14 @@ fn refused(env: &mut TestEnv) -> Result<(), Error> {
     env.establish(PEER).map(drop)
 }
 
-fn expect_rejected(env: &mut TestEnv, bytes: &[u8], reason: &str) -> Result<(), Error> {
+fn expect_rejected(env: &mut Testbed, bytes: &[u8], reason: &str) -> Result<(), Error> {
     env.mark();
     env.greet(PEER, bytes)?.expect_close()?;
     env.expect_line(&format!("o2net: node n6 (num 6) at 10.9.0.6:7777 {reason}. Disconnecting."))?;
     env.expect_no_line("Accepted")
 }
 
-fn accepted(env: &mut TestEnv) -> Result<(), Error> {
+fn accepted(env: &mut Testbed) -> Result<(), Error> {
     let valid = env.handshake;
     for handshake in [
         Handshake { connector: 0, ..valid },
@@ -69,7 +69,7 @@ fn accepted(env: &mut TestEnv) -> Result<(), Error> {
     Ok(())
 }
 
-fn duplicate(env: &mut TestEnv) -> Result<(), Error> {
+fn duplicate(env: &mut Testbed) -> Result<(), Error> {
     env.mark();
     let mut peer = env.greet(PEER, &[env.handshake.bytes(), env.handshake.bytes()].concat())?;
     peer.expect_close()?;
@@ -82,7 +82,7 @@ fn duplicate(env: &mut TestEnv) -> Result<(), Error> {
     env.expect_no_line("shutdown, state")
 }
 
-fn with_message(env: &mut TestEnv) -> Result<(), Error> {
+fn with_message(env: &mut Testbed) -> Result<(), Error> {
     env.mark();
     let mut peer = env.connect(PEER)?;
     let request = Header { key: 1, number: 3, ..UNHANDLED };
@@ -94,7 +94,7 @@ fn with_message(env: &mut TestEnv) -> Result<(), Error> {
 
 /// The subject parses the first 32 bytes as a handshake and rejects its protocol version. It ignores the
 /// remaining bytes.
-fn garbage(env: &mut TestEnv) -> Result<(), Error> {
+fn garbage(env: &mut Testbed) -> Result<(), Error> {
     for bytes in [
         vec![0xff; 32],
         vec![0; 32],
@@ -111,7 +111,7 @@ fn garbage(env: &mut TestEnv) -> Result<(), Error> {
 
 /// The peer sends fewer bytes than a full handshake. Whatever those bytes are, the subject waits for the rest
 /// until the idle timeout expires.
-fn incomplete(env: &mut TestEnv) -> Result<(), Error> {
+fn incomplete(env: &mut Testbed) -> Result<(), Error> {
     let half = env.handshake.bytes()[..31].to_vec();
     for bytes in [half, keepalive(KEEP_REQUEST), Vec::new()] {
         env.mark();
@@ -125,7 +125,7 @@ fn incomplete(env: &mut TestEnv) -> Result<(), Error> {
     Ok(())
 }
 
-fn interrupted(env: &mut TestEnv) -> Result<(), Error> {
+fn interrupted(env: &mut Testbed) -> Result<(), Error> {
     for length in [0, 16] {
         env.mark();
         let mut peer = env.connect(PEER)?;

@@ -8,7 +8,7 @@ use uo2cb_tests::o2net_wire::{
 
 use super::{LOST, PEER, SHUTDOWN, Scenario, UNHANDLED, expect_disconnect};
 use crate::o2net_interop::scripted_peer::{Peer, Received};
-use crate::o2net_interop::test_env::TestEnv;
+use crate::o2net_interop::testbed::Testbed;
 
 pub(super) const ALL: &[Scenario] = &[
     ("a message is none", invalid),
@@ -36,7 +36,7 @@ pub(super) fn expect_status(peer: &mut Peer, request: Header, sys: u32) -> Resul
     }
 }
 
-fn invalid(env: &mut TestEnv) -> Result<(), Error> {
+fn invalid(env: &mut Testbed) -> Result<(), Error> {
     let long = u16::try_from(PAYLOAD_MAX + 1).unwrap_or(u16::MAX);
     for bytes in [
         Header { magic: 0x1234, ..Header::default() }.bytes(),
@@ -65,7 +65,7 @@ fn invalid(env: &mut TestEnv) -> Result<(), Error> {
     Ok(())
 }
 
-fn unhandled(env: &mut TestEnv) -> Result<(), Error> {
+fn unhandled(env: &mut Testbed) -> Result<(), Error> {
     let mut peer = env.establish(PEER)?;
     let request = Header { magic: REQUEST, ..Header::default() };
     for (request, data) in [
@@ -87,7 +87,7 @@ fn unhandled(env: &mut TestEnv) -> Result<(), Error> {
     requests.into_iter().try_for_each(|request| expect_status(&mut peer, request, 1))
 }
 
-fn too_long(env: &mut TestEnv) -> Result<(), Error> {
+fn too_long(env: &mut Testbed) -> Result<(), Error> {
     let mut peer = env.establish(PEER)?;
     for (kind, length) in [(TIMEOUT, 2), (APPROVAL, 2), (TIMEOUT, 5), (TIMEOUT, PAYLOAD_MAX)] {
         let request = Header { magic: REQUEST, kind, key: KEY, number: 9, ..Header::default() };
@@ -97,7 +97,7 @@ fn too_long(env: &mut TestEnv) -> Result<(), Error> {
     env.expect_no_line("o2hb:")
 }
 
-fn ignored(env: &mut TestEnv) -> Result<(), Error> {
+fn ignored(env: &mut Testbed) -> Result<(), Error> {
     let mut peer = env.establish(PEER)?;
     let status = Header { magic: STATUS, kind: TIMEOUT, key: KEY, number: 5, ..Header::default() };
     for bytes in [
@@ -123,7 +123,7 @@ fn ignored(env: &mut TestEnv) -> Result<(), Error> {
 }
 
 /// The subject does not check the node number in the payload against the actual sender.
-fn negotiation(env: &mut TestEnv) -> Result<(), Error> {
+fn negotiation(env: &mut Testbed) -> Result<(), Error> {
     let mut peer = env.establish(PEER)?;
     let request = Header { magic: REQUEST, key: KEY, number: 9, ..Header::default() };
     for (kind, sender, expected) in [
@@ -140,7 +140,7 @@ fn negotiation(env: &mut TestEnv) -> Result<(), Error> {
     peer.ping()
 }
 
-fn interrupted(env: &mut TestEnv) -> Result<(), Error> {
+fn interrupted(env: &mut Testbed) -> Result<(), Error> {
     let long = Header { length: 100, ..UNHANDLED };
     for bytes in [keepalive(KEEP_REQUEST)[..10].to_vec(), long.bytes()] {
         for reset in [false, true] {
@@ -158,7 +158,7 @@ fn interrupted(env: &mut TestEnv) -> Result<(), Error> {
     env.establish(PEER).map(drop)
 }
 
-fn flood(env: &mut TestEnv) -> Result<(), Error> {
+fn flood(env: &mut Testbed) -> Result<(), Error> {
     let mut peer = env.establish(PEER)?;
     for _ in 0..20 {
         peer.send(&keepalive(KEEP_REQUEST).repeat(500));
@@ -172,7 +172,7 @@ fn flood(env: &mut TestEnv) -> Result<(), Error> {
 
 /// The peer sends requests but does not read the responses. The subject must keep working, and must buffer
 /// only a bounded amount of data.
-fn never_reads(env: &mut TestEnv) -> Result<(), Error> {
+fn never_reads(env: &mut Testbed) -> Result<(), Error> {
     let mut peer = env.establish(PEER)?;
     let request = UNHANDLED.bytes().repeat(1000);
     let mut sent = 0;

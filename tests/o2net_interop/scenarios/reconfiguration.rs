@@ -5,7 +5,7 @@ use uo2cb_tests::nodes::cluster::{Call, make_node};
 use uo2cb_tests::switch::frame;
 
 use super::{LOST, PEER, Scenario};
-use crate::o2net_interop::test_env::{TestEnv, UNKNOWN_NODE};
+use crate::o2net_interop::testbed::{Testbed, UNKNOWN_NODE};
 
 pub(super) const ALL: &[Scenario] = &[
     ("timeouts change while connected", timeouts),
@@ -33,7 +33,7 @@ fn recreate(node: u8, address: u8) -> Vec<Call> {
     [vec![rmdir(node)], make_node(node, frame::address(address))].concat()
 }
 
-fn timeouts(env: &mut TestEnv) -> Result<(), Error> {
+fn timeouts(env: &mut Testbed) -> Result<(), Error> {
     let peer = env.establish(PEER)?;
     let (idle, keepalive) = (env.handshake.idle, env.handshake.keepalive);
     for (attribute, name, other, same) in [
@@ -51,7 +51,7 @@ fn timeouts(env: &mut TestEnv) -> Result<(), Error> {
     env.subject.call(&[idle + 1000, idle].map(|idle| write("idle_timeout_ms", idle)))
 }
 
-fn nodes(env: &mut TestEnv) -> Result<(), Error> {
+fn nodes(env: &mut Testbed) -> Result<(), Error> {
     let mut peer = env.establish(PEER)?;
     env.expect_errno(rmdir(PEER), EBUSY)?;
     env.expect_errno(write("node/n6/local", 1), EBUSY)?;
@@ -75,7 +75,7 @@ fn nodes(env: &mut TestEnv) -> Result<(), Error> {
     env.establish(PEER).map(drop)
 }
 
-fn renumbered(env: &mut TestEnv) -> Result<(), Error> {
+fn renumbered(env: &mut Testbed) -> Result<(), Error> {
     let mut peer = env.establish(PEER)?;
     for (attribute, value) in [("num", "9"), ("num", "200"), ("num", "6"), ("ipv4_port", "7778")] {
         let call = Call::Write(format!("cluster/c/node/n6/{attribute}"), value.to_owned());
@@ -89,7 +89,7 @@ fn renumbered(env: &mut TestEnv) -> Result<(), Error> {
     env.expect_no_line(LOST)
 }
 
-fn moved(env: &mut TestEnv) -> Result<(), Error> {
+fn moved(env: &mut Testbed) -> Result<(), Error> {
     env.subject.call(&recreate(PEER, UNKNOWN_NODE))?;
     env.mark();
     let mut old = env.connect(PEER)?;
@@ -107,7 +107,7 @@ fn moved(env: &mut TestEnv) -> Result<(), Error> {
 
 /// The handler key of the negotiation messages is derived only from the region's name, so two regions whose
 /// keys collide cannot coexist.
-fn keys(env: &mut TestEnv) -> Result<(), Error> {
+fn keys(env: &mut Testbed) -> Result<(), Error> {
     let [one, other] = ["uejgtcuo", "iiwucoup"].map(|name| format!("cluster/c/heartbeat/{name}"));
     for (one, other) in [(&one, &other), (&other, &one)] {
         env.subject.call(&[Call::Mkdir(one.clone())])?;
@@ -134,9 +134,9 @@ const SOCKET: [&str; 13] = [
     "  func type:       0",
 ];
 
-fn debug(env: &mut TestEnv) -> Result<(), Error> {
+fn debug(env: &mut Testbed) -> Result<(), Error> {
     let files = ["connected_nodes", "stats", "sock_containers", "send_tracking"];
-    let read = |env: &mut TestEnv, file: &str| -> Result<String, Error> {
+    let read = |env: &mut Testbed, file: &str| -> Result<String, Error> {
         Ok(env.subject.debug(&format!("o2net/{file}"))?.trim_end_matches('\n').to_owned())
     };
     for file in files {

@@ -6,7 +6,7 @@ use uo2cb_tests::guest::Error;
 use uo2cb_tests::o2net_wire::Header;
 
 use super::{LOST, PEER, SHUTDOWN, Scenario, UNHANDLED, expect_closed_by_subject};
-use crate::o2net_interop::test_env::TestEnv;
+use crate::o2net_interop::testbed::Testbed;
 
 pub(super) const ALL: &[Scenario] = &[
     ("a peer is silent", silent),
@@ -22,7 +22,7 @@ const IDLE_MESSAGE: &str = "o2net: Connection to node n6 (num 6) at 10.9.0.6:777
 const MIN_IDLE_SECS: f64 = 4.9;
 const MAX_IDLE_SECS: f64 = 10.0;
 
-fn expect_idle(env: &TestEnv) -> Result<(), Error> {
+fn expect_idle(env: &Testbed) -> Result<(), Error> {
     let at = env.expect_line(IDLE_MESSAGE)?;
     if !(MIN_IDLE_SECS..MAX_IDLE_SECS).contains(&at) {
         return Err(format!("idle after {at:.2} s").into());
@@ -30,7 +30,7 @@ fn expect_idle(env: &TestEnv) -> Result<(), Error> {
     Ok(())
 }
 
-fn silent(env: &mut TestEnv) -> Result<(), Error> {
+fn silent(env: &mut Testbed) -> Result<(), Error> {
     let mut peer = env.establish(PEER)?;
     expect_idle(env)?;
     env.expect_no_line(LOST)?;
@@ -38,7 +38,7 @@ fn silent(env: &mut TestEnv) -> Result<(), Error> {
     peer.ping()
 }
 
-fn half(env: &mut TestEnv) -> Result<(), Error> {
+fn half(env: &mut Testbed) -> Result<(), Error> {
     let mut peer = env.establish(PEER)?;
     let request = Header { number: 5, ..UNHANDLED };
     peer.send(&request.bytes()[..10]);
@@ -49,7 +49,7 @@ fn half(env: &mut TestEnv) -> Result<(), Error> {
 }
 
 /// Only complete messages reset the idle timer. Single bytes do not.
-fn slow(env: &mut TestEnv) -> Result<(), Error> {
+fn slow(env: &mut Testbed) -> Result<(), Error> {
     let mut peer = env.establish(PEER)?;
     let request = Header { number: 5, ..UNHANDLED };
     let message = request.with(&[0; 60]);
@@ -69,7 +69,7 @@ fn slow(env: &mut TestEnv) -> Result<(), Error> {
 }
 
 /// When a peer stops heartbeating, the subject closes the connection.
-fn dies(env: &mut TestEnv) -> Result<(), Error> {
+fn dies(env: &mut Testbed) -> Result<(), Error> {
     let mut peer = env.establish(PEER)?;
     env.beats.silence(PEER);
     expect_closed_by_subject(env, &mut peer)?;
@@ -81,7 +81,7 @@ fn dies(env: &mut TestEnv) -> Result<(), Error> {
 /// A peer restarts while its old connection is still open. The subject sees the peer's new generation in its
 /// next heartbeat cycle and closes that connection. Until then, it would reject a new connection from the
 /// peer.
-fn restarts(env: &mut TestEnv) -> Result<(), Error> {
+fn restarts(env: &mut Testbed) -> Result<(), Error> {
     let mut old = env.establish(PEER)?;
     env.beats.up(PEER);
     expect_closed_by_subject(env, &mut old)?;

@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 use uo2cb_tests::guest::Error;
 
 use super::{PEER, Scenario};
-use crate::o2net_interop::test_env::{SUBJECT, TestEnv, WAIT_TIMEOUT};
+use crate::o2net_interop::testbed::{SUBJECT, Testbed, WAIT_TIMEOUT};
 
 pub(super) const ALL: &[Scenario] = &[("another writer has its slot while it is alone", second_writer)];
 
 /// The subject is the only live node, and a second writer corrupts its slot. The subject must not self-fence.
 /// It treats its failed heartbeats as a hung write. No other node has to agree, so it keeps extending its own
 /// write timeout.
-fn second_writer(env: &mut TestEnv) -> Result<(), Error> {
+fn second_writer(env: &mut Testbed) -> Result<(), Error> {
     env.leave(PEER)?;
     env.mark();
     let lines = [

@@ -35,7 +35,7 @@ pub(crate) fn wait(what: &str, condition: impl FnMut() -> Result<bool, Error>) -
     nodes::wait(what, WAIT_TIMEOUT, condition)
 }
 
-pub(crate) struct TestEnv {
+pub(crate) struct Testbed {
     pub(crate) kind: Kind,
     pub(crate) subject: Box<dyn Node>,
     /// The handshake that the subject sends and accepts.
@@ -50,7 +50,7 @@ pub(crate) struct TestEnv {
     _cluster: Cluster,
 }
 
-impl TestEnv {
+impl Testbed {
     /// Starts a subject with a steady region and no live peers.
     pub(crate) fn new(kind: Kind, uo2cb: &Path) -> Result<Self, Error> {
         let cluster = Cluster::new(uo2cb, 1..=NODES)?;
