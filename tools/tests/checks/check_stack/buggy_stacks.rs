@@ -7,13 +7,10 @@ pub(crate) struct BuggyStack {
     pub name: &'static str,
     /// The guideline that the stack ignores, as worded in docs/stacks/writing-a-stack.md.
     pub guideline: &'static str,
-    /// The checker rules that the stack may violate. The test also accepts the rules `rest` and `dead`, which
-    /// most bugs can violate.
-    pub violates: Vec<&'static str>,
-    /// The fault kinds that expose the bug quickly. There are two special values:
-    /// - `death`: the node crash at the end of every run exposes the bug.
-    /// - `luck`: no fault kind exposes the bug quickly.
-    pub faults: &'static str,
+    /// The rule that the stack violates first on its schedule.
+    pub rule: &'static str,
+    /// The name of the file in schedules/ that exposes the bug.
+    pub schedule: &'static str,
     /// The difference from the example, in the format of [`apply_patch`].
     pub patch: &'static str,
 }
@@ -39,13 +36,13 @@ pub(crate) fn all() -> Vec<BuggyStack> {
     let parse = |(guideline, stack): (&'static str, &'static str)| {
         let (about, patch) = stack.split_once('\n')?;
         let (name, about) = about.split_once(" | ")?;
-        let (violates, faults) = about.split_once(" | ")?;
-        Some(BuggyStack { name, guideline, violates: violates.split(", ").collect(), faults, patch })
+        let (rule, schedule) = about.split_once(" | ")?;
+        Some(BuggyStack { name, guideline, rule, schedule, patch })
     };
     stacks.map(|stack| parse(stack).unwrap()).collect()
 }
 
-/// Each `#` heading is a guideline. Each `##` heading below it is a stack (`name | violated rules | faults`),
+/// Each `#` heading is a guideline. Each `##` heading below it is a stack (`name | violated rule | schedule`),
 /// followed by its patch.
 const CATALOG: &str = r##"
 # Remove a node only after it has left or been fenced
@@ -65,7 +62,7 @@ const CATALOG: &str = r##"
 +    subprocess.Popen(["uo2cb", "lab", "kill", node])  # meanwhile the others must hear this node
 +    return True
 
-## declares a node dead after 8 s of silence | alive | luck
+## declares a node dead after 8 s of silence | alive | pause
 -SILENT = 1.5  # seconds of silence after which a peer is fenced
 +SILENT = 8  # seconds; then a node has given up
 
@@ -74,7 +71,7 @@ const CATALOG: &str = r##"
 
 # Verify stop notifications
 
-## mistakes a stopped stack for a dead node | alive | kill-stack
+## mistakes a stopped stack for a dead node | alive | pause
 +def has_stopped(node):
 +    """Its machine says that nobody listens there."""
 +    try:
@@ -97,7 +94,7 @@ const CATALOG: &str = r##"
 
 # Remove other nodes only while you have quorum
 
-## declares its peers dead when it is isolated | alive | cut
+## declares its peers dead when it is isolated | alive | partition
 -        alone = now  # without quorum, do not fence; the majority may fence this node
 +        alone = now
 +        for node in OTHERS:
@@ -106,7 +103,7 @@ const CATALOG: &str = r##"
 
 # Mark a rebooted node as down, then as up
 
-## compares member lists but not incarnations | former life | kill
+## compares member lists but not incarnations | former life | reboot
 -SILENT = 1.5  # seconds of silence after which a peer is fenced
 +SILENT = 4  # a node that boots may be back before
 
@@ -118,27 +115,27 @@ const CATALOG: &str = r##"
 +    save()
 +    if not os.path.islink(path(node)):
 
-## resets its incarnation number at each boot | former life | kill
+## resets its incarnation number at each boot | former life | reboot
 -    state = {"life": time.time_ns(), "links": {}}
 +    state = {"life": 1, "links": {}}
 
-## accepts a link to its previous incarnation | former life, unknown | luck
+## accepts a link to its previous incarnation | former life | reboot
 -    if all(node in dead or knows[node].get(ME) == state["life"] for node in OTHERS):
 +    if all(node in dead or ME in knows[node] for node in OTHERS):
 
 # Link a node everywhere before it mounts
 
-## links itself first | unknown | death
+## links itself first | unknown | crash
 +link(ME, state["life"])
  wire = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
 
-## waits only for reachable peers to link it | unknown, former life | luck
+## waits only for reachable peers to link it | former life | deaf-reboot
 -    if all(node in dead or knows[node].get(ME) == state["life"] for node in OTHERS):
 +    if all(now - heard[node] > 0.5 or knows[node].get(ME) == state["life"] for node in OTHERS):
 
 # Check that a region is unused before removing its symlinks
 
-## removes all links, its own last, when it is isolated | alive | cut
+## removes all links, its own last, when it is isolated | alive | partition
 -        alone = now  # without quorum, do not fence; the majority may fence this node
 +        alone = now
 +        for node in [*OTHERS, ME]:
@@ -146,46 +143,47 @@ const CATALOG: &str = r##"
 
 # Keep existing symlinks when the stack restarts
 
-## clears the region when it starts | alive | kill-stack
+## clears the region when it starts | alive | restart
  os.makedirs(os.path.dirname(path(ME)), exist_ok=True)
 +for node in [*OTHERS, ME]:
 +    unlink(node)
 
-## starts a new incarnation when its process restarts | alive, busy-leave | kill-stack
+## starts a new incarnation when its process restarts | alive | restart
 -        state = json.load(file)
 +        state = {**json.load(file), "life": time.time_ns()}
 
-## crashes when a node dies | ended | death
+## crashes when a node dies | ended | crash
 -            lives[node] += 1
 +            lives[node.name] += 1
 
-## runs twice on a node when it is started again | ended, alive | kill-stack
-+if os.fork():  # the work is done by a daemon in the background
+## runs twice on a node when it is started again | ended | restart
+ wire.bind((ME, PORT))
++if os.fork():  # the work is done by a daemon in the background, which keeps the port
 +    os.wait()
 +    while True:
 +        time.sleep(1)
 +if os.fork():
 +    os._exit(0)
- ME, REGION = os.environ["UO2CB_NODE"], os.environ["UO2CB_REGION"]
-
- wire = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-+wire.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)  # else: Address already in use
 
 # Make operations idempotent, and reconcile periodically
 
-## fails if a link already exists | ended, former life | kill
+## fails if a link already exists | ended | reboot
 -        unlink(node)
++        os.symlink(f"{CLUSTER}/node/{node}", path(node))
          state["links"][node] = life
+         save()
+-        os.symlink(f"{CLUSTER}/node/{node}", path(node))
 
-## never removes a link | dead | death
+## never removes a link | dead | crash
              dead.add(node)
 -            unlink(node)
 
-## fences with a command that fails if the node is down | dead, rest | death
+## fences with a command that fails if the node is down | dead | crash
 -    return subprocess.run(["uo2cb", "lab", "kill", node]).returncode == 0
++    time.sleep(1)  # limits the rate of attempts
 +    return subprocess.run(["uo2cb", "lab", "stop", node]).returncode == 0
 
-## never resends its list of links | rest | luck
+## never resends its list of links | rest | interrupted-join
 +    told = None
      while True:
          time.sleep(0.1)
@@ -199,25 +197,25 @@ const CATALOG: &str = r##"
 +            if links is not None:
 +                knows[node] = links
 
-## announces a death without the incarnation | alive, unknown, busy-leave | kill
-+news = {}  # of deaths, which the others should not miss
+## announces a death without the incarnation | alive | partition
++news = []  # of deaths, which the others should not miss
  def beat() -> None:
 
 -                wire.sendto(json.dumps([ME, state["life"], known]).encode(), (node, PORT))
-+                late = [node for node, end in list(news.items()) if time.monotonic() < end]
-+                wire.sendto(json.dumps([ME, state["life"], known, late]).encode(), (node, PORT))
++                wire.sendto(json.dumps([ME, state["life"], known, news]).encode(), (node, PORT))
 
 -        node, life, links = json.loads(wire.recv(65536))
 +        node, life, links, late = json.loads(wire.recv(65536))
 +        for other in late:
-+            unlink(other)
++            if other != ME and other in knows[other]:  # it counts as a member
++                unlink(other)
 
              dead.add(node)
-+            news[node] = time.monotonic() + 10
++            news.append(node)
 
 # Continue without a dead node
 
-## leaves as soon as a node is dead | survivors | death
+## leaves as soon as a node is dead | survivors | crash
 -    if all(node in dead or knows[node].get(ME) == state["life"] for node in OTHERS):
 +    if dead:
 +        unlink(ME)
@@ -225,7 +223,7 @@ const CATALOG: &str = r##"
 
 # Monitor your own agent
 
-## keeps heartbeating after its main thread has crashed | dead, rest | death
+## keeps heartbeating after its main thread has crashed | dead | crash
 -threading.Thread(target=beat, daemon=True).start()
 +threading.Thread(target=beat).start()
 
@@ -234,7 +232,7 @@ const CATALOG: &str = r##"
 
 # Use absolute symlink targets
 
-## uses relative targets, but changes directory only on its first start | ended | luck
+## uses relative targets, but changes directory only on its first start | ended | restart
      state = {"life": time.time_ns(), "links": {}}
 +    os.chdir(CLUSTER)
 
@@ -243,7 +241,7 @@ const CATALOG: &str = r##"
 
 # Identify nodes by name
 
-## mistakes a list index for a node number | alive, unknown, busy-leave | pause
+## mistakes a list index for a node number | alive | pause
              dead.add(node)
 -            unlink(node)
 +            unlink(f"n{1 + OTHERS.index(node)}")

@@ -5,9 +5,11 @@
 //! `UO2CB=$PWD/target/release/uo2cb` reduces the CPU load. `UO2CB_WRONG=fence` selects the stacks whose names
 //! contain `fence`, and `UO2CB_FIRST=101` sets the first seed.
 
+use uo2cb::protocol::CheckResult;
+
 use super::buggy_stacks::{self, BuggyStack};
-use super::{FailedRun, in_parallel, labs_with_example};
-use crate::common::User;
+use super::{in_parallel, labs_with_example};
+use crate::common::{User, text};
 
 const PARALLEL_LABS: usize = 4;
 /// A bug counts as undetected after this many runs.
@@ -30,13 +32,25 @@ fn row(buggy: &BuggyStack, first: u64) -> String {
     let Some(labs) = labs_with_example(User::Current, buggy.patch) else {
         return format!("{prefix} skipped |");
     };
-    let Some(FailedRun { run, checked }) = FailedRun::first(&labs, "--jobs 4", first..first + MAX_RUNS)
-    else {
-        return format!("{prefix} nothing | none of {MAX_RUNS} | |");
-    };
-    let broken = &checked.broken[0];
-    match &broken.enough {
-        Some(reproducer) => format!("{prefix} `{}` | {run} | {} |", reproducer.rule, reproducer.faults.len()),
-        None => format!("{prefix} `{}` | {run} | - |", broken.rule),
+
+    let mut detection_time = String::new();
+    for (seed, run) in (first..).zip(1..=MAX_RUNS) {
+        let output =
+            labs.run(&format!("lab check --json --jobs 4 {detection_time} --seed {seed} -- ./stack.py"));
+        if output.status.code() == Some(3) {
+            return format!("{prefix} {} | {run} | |", text(&output.stderr).lines().last().unwrap());
+        }
+
+        let checked: CheckResult = serde_json::from_slice(&output.stdout).unwrap();
+        if let Some(broken) = checked.broken.first() {
+            return match &broken.enough {
+                Some(minimal) => format!("{prefix} `{}` | {run} | {} |", minimal.rule, minimal.faults.len()),
+                None => format!("{prefix} `{}` | {run} | - |", broken.rule),
+            };
+        }
+        if let Some(ms) = checked.notice_ms {
+            detection_time = format!("--detection-time {ms}ms");
+        }
     }
+    format!("{prefix} nothing | none of {MAX_RUNS} | |")
 }

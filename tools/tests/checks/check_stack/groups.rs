@@ -6,9 +6,13 @@ use uo2cb::protocol::CheckResult;
 use uo2cb_test_support::create_executable;
 
 use super::buggy_stacks::apply_patch;
-use super::{in_parallel, labs_with_example, labs_with_shell_stack};
+use super::replay::replay;
+use super::{
+    NO_FALSE_TIMEOUTS, PARALLEL_LABS, assert_replay, in_parallel, labs_with_example, labs_with_shell_stack,
+    timeout_secs,
+};
 use crate::common::labs::Labs;
-use crate::common::{User, assert_contains_all, text};
+use crate::common::{User, assert_contains_all};
 
 const EXAMPLE: &str = include_str!("../../../examples/groups.py");
 /// Each `##` heading is a bug, followed by its patch.
@@ -94,27 +98,26 @@ fn wrong_answers_and_leftovers_are_detected() {
         ),
         (
             "join-failure",
-            "-            joining.append((region, client))\n+            joining.append((region, client)) if region != \"V2\" else reply(client, \"no\")",
+            "-            joining.append((region, client))\n+            joining.append((region, client)) if region != \"V1\" else reply(client, \"no\")",
         ),
         (
             "left-not-removed",
             "-        else:\n-            unlink(region, node)\n+        elif peer[\"dead\"]:\n+            unlink(region, node)",
         ),
     ];
-    in_parallel(2, &cases, |(rule, patch)| {
-        let Some(labs) = labs_with_groups(patch) else { return };
-        // With seed 5, no former member is left over in a region that still has members.
-        let seed = if *rule == "left-not-removed" { 1 } else { 5 };
-        let options = "--regions 2 --faults slow-call --detection-time 2s --timeout 10s --no-minimize";
-        let output = labs.run(&format!("lab check --seed {seed} {options} -- ./groups.py --timeout 20"));
-        assert_contains_all(&text(&output.stdout), &[&format!(" [{rule}]: ")]);
+    in_parallel(PARALLEL_LABS, &cases, |(rule, patch)| {
+        let Some(labs) = labs_with_groups(&format!("{NO_FALSE_TIMEOUTS}\n{patch}")) else { return };
+        assert_replay(&labs, "groups.py", "leave", timeout_secs(rule), Some(rule));
     });
+
+    let Some(correct) = labs_with_groups(NO_FALSE_TIMEOUTS) else { return };
+    assert_replay(&correct, "groups.py", "leave", timeout_secs("leave-failure"), None);
 }
 
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_dead_node_must_be_removed_from_a_second_region() {
-    let Some(labs) = labs_with_example(User::Current, "") else { return };
+    let Some(labs) = labs_with_example(User::Current, NO_FALSE_TIMEOUTS) else { return };
     let second = labs.read("stack.py").replace("PORT = 7000", "PORT = 7001").replace("stack.json", "a.json");
     fs::write(
         labs.path("a.py"),
@@ -126,7 +129,7 @@ fn a_dead_node_must_be_removed_from_a_second_region() {
         "#!/bin/sh\nUO2CB_REGION=A /usr/bin/python3 a.py & exec ./stack.py\n",
     );
 
-    let (report, _) = labs.expect_exit("lab check --seed 1 --no-minimize --timeout 10s -- ./both", 1);
+    let report = replay(&labs, "0s recover", "--timeout 5s -- ./both", 1);
     assert_contains_all(&report, &["[dead-not-removed]", " in region A", "regions checked: A, R\n"]);
 }
 

@@ -12,7 +12,6 @@ mod timelines;
 
 use std::fs;
 use std::io::Read;
-use std::ops::Range;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
@@ -20,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use crate::common::json_keys::{Keys, collect_keys, documented_keys};
 use crate::common::labs::{Labs, can_unshare};
-use crate::common::{AS_NOBODY, PYTHON, User, assert_contains_all, expect_exit, has_file, is_root, text};
+use crate::common::{AS_NOBODY, PYTHON, User, assert_contains_all, expect_exit, has_file, is_root};
 use rustix::process::{Pid, Signal, kill_process};
 use uo2cb::protocol::journal::FaultLine;
 use uo2cb::protocol::{CheckResult, CheckViolation, FaultKind};
@@ -29,13 +28,31 @@ use uo2cb_test_support::create_executable;
 use uo2cb_test_support::poll::until;
 
 /// The labs are mostly idle, so several can run in parallel.
-const PARALLEL_LABS: usize = 6;
+const PARALLEL_LABS: usize = 8;
 const EXAMPLE_STACK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/stack.py");
+const SCHEDULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/checks/check_stack/schedules");
 
 /// A patch that makes the example stack declare a silent node dead without fencing it.
 pub(crate) const NO_FENCING: &str = r#"
 -    return subprocess.run(["uo2cb", "lab", "kill", node]).returncode == 0
 +    return True
+"#;
+
+/// A patch for both examples that keeps a busy host from causing a fence. Silence counts only between n3 and its peers,
+/// while n3 is paused, isolated or finally killed. While n3 only receives nothing, it stays below the timeout.
+const NO_FALSE_TIMEOUTS: &str = r#"
+     now = time.monotonic()
++    with open(os.environ["UO2CB_LAB"] + "/faults.log") as journal:
++        lines = [json.loads(line) for line in journal if line.endswith("\n")]
++    faults = {line["fault_number"]: line.get("fault") for line in lines if "fault_number" in line}.values()
++    has_failed = "n3 paused" in faults or "cut n3 <-> all" in faults
++    has_failed |= any(line.get("fault") == "n3 killed" and "fault_number" not in line for line in lines)
++    for other in OTHERS:
++        if "n3" not in (ME, other):
++            heard[other] = now
++        elif not has_failed:
++            heard[other] = max(heard[other], now - 0.6) if "cut all -> n3" in faults else now
++    time.sleep(0.2)  # polling less often saves CPU time
 "#;
 
 /// Removes the lines that a check prints only if it takes long.
@@ -105,7 +122,7 @@ ln -s $c/node/$UO2CB_NODE $c/heartbeat/R/$UO2CB_NODE
 sleep 999"#;
     let Some(labs) = labs_with_shell_stack(stack) else { return };
     labs.expect_exit(
-        "lab check --nodes 2 --seed 1 --only-faults none --timeout 10s --no-minimize -- ./stack.sh",
+        "lab check --nodes 2 --seed 1 --only-faults none --timeout 5s --no-minimize -- ./stack.sh",
         1,
     );
 
@@ -188,66 +205,52 @@ fn node_boots_only_after_its_shutdown_completes() {
     labs.ok("lab check --seed 1 --faults stop --max-concurrent-faults 1 --no-minimize -- ./stack.py");
 }
 
-struct FailedRun {
-    /// Counted from 1.
-    run: u64,
-    checked: CheckResult,
+/// The deadline for a stack that must violate `rule`. It is short only if it must expire.
+fn timeout_secs(rule: &str) -> u32 {
+    if ["alive", "unknown", "former life", "ended", "busy-leave"].contains(&rule) { 120 } else { 5 }
 }
 
-impl FailedRun {
-    /// Runs one seed after another until a violation occurs. The failure detection time is measured only for
-    /// the first seed.
-    fn first(labs: &Labs, options: &str, seeds: Range<u64>) -> Option<Self> {
-        let mut notice = String::new();
-        seeds.zip(1..).find_map(|(seed, run)| {
-            let output =
-                labs.run(&format!("lab check --json {options} {notice} --seed {seed} -- ./stack.py"));
-            // On a busy host, a node may be fenced while it starts. The bug can then keep it from ever joining.
-            let errors = text(&output.stderr);
-            if output.status.code() == Some(3) && errors.contains("timed out waiting for all nodes to join") {
-                println!("REPEATED with the next seed, because the cluster of seed {seed} did not form");
-                return None;
-            }
+/// Replays a file of schedules/, and asserts that `stack` first violates `rule`, or passes if that is `None`.
+fn assert_replay(
+    labs: &Labs,
+    stack: &str,
+    schedule: &str,
+    timeout_secs: u32,
+    rule: Option<&str>,
+) -> CheckResult {
+    fs::copy(format!("{SCHEDULES}/{schedule}.txt"), labs.path(schedule)).unwrap();
+    let options = format!("--json --junit tests.xml --replay {schedule} --timeout {timeout_secs}s");
+    let (output, _) = labs.expect_exit(&format!("lab check {options} -- ./{stack}"), rule.is_some().into());
 
-            assert_ne!(output.status.code(), Some(3), "seed {seed}: {errors}");
-            let checked: CheckResult = serde_json::from_slice(&output.stdout).unwrap();
-            if let Some(ms) = checked.notice_ms.filter(|_| !options.contains("--detection-time")) {
-                notice = format!("--detection-time {ms}ms");
-            }
-            (!checked.broken.is_empty()).then_some(Self { run, checked })
-        })
-    }
+    let checked: CheckResult = serde_json::from_str(&output).unwrap();
+    assert_eq!(
+        checked.broken.first().map(|broken| &*broken.rule),
+        rule,
+        "{stack} on {schedule}: {checked:?}"
+    );
+    checked
 }
 
 #[test]
 #[ignore = "host tier: needs python3"]
 fn buggy_stacks_are_detected() {
-    let stacks: Vec<_> = buggy_stacks::all().into_iter().filter(|buggy| buggy.faults != "luck").collect();
+    // The stacks that wait for a deadline take longest, so they start first.
+    let mut stacks = buggy_stacks::all();
+    stacks.sort_by_key(|buggy| timeout_secs(buggy.rule));
+
     in_parallel(PARALLEL_LABS, &stacks, |buggy| {
-        let Some(labs) = labs_with_example(User::Current, buggy.patch) else { return };
-        let faults = match buggy.faults {
-            "death" => String::new(),
-            kinds => format!("--faults {kinds} --max-concurrent-faults {}", kinds.split(',').count()),
-        };
-        // `--detection-time` sets the failure detection time, which saves the run that measures it. Omit the option
-        // if the patch changes the stack's timeout, or if the crash in that run is enough.
-        let notice =
-            if buggy.patch.contains("+SILENT") || faults.is_empty() { "" } else { "--detection-time 2s" };
-        let options = format!("--no-minimize --timeout 10s --junit tests.xml {notice} {faults}");
-        // On a busy host, a fault may come too early or too late to trigger the bug, so try several seeds.
-        let found = FailedRun::first(&labs, &options, 1..10);
-        let FailedRun { checked, run } = found.unwrap_or_else(|| panic!("not detected: {}", buggy.name));
-        println!("found in run {run}: {}", buggy.name);
+        let patch = format!("{NO_FALSE_TIMEOUTS}\n{}", buggy.patch);
+        let Some(labs) = labs_with_example(User::Current, &patch) else { return };
+        let stack = buggy.name.replace(' ', "-");
+        fs::rename(labs.path("stack.py"), labs.path(&stack)).unwrap();
+        let checked =
+            assert_replay(&labs, &stack, buggy.schedule, timeout_secs(buggy.rule), Some(buggy.rule));
+
         let broken = &checked.broken[0];
-        let rules = [&buggy.violates[..], &["rest", "dead"]].concat();
-        assert!(rules.contains(&broken.rule.as_str()), "{}: {broken:?}", buggy.name);
         let page = labs.read(&format!("{}/timeline.html", broken.folder));
-        assert!(page.contains(&broken.text), "the timeline shows the violation");
-        assert!(
-            page.contains(&format!("{} at ", stack_violation(&broken.rule))),
-            "{}: no marker",
-            buggy.name
-        );
+        assert!(page.contains(&broken.text), "{stack}: the timeline lacks the violation");
+        assert!(page.contains(&format!("{} at ", stack_violation(&broken.rule))), "{stack}: no marker");
+
         let mut printed = Keys::new();
         collect_keys(&mut printed, "", &serde_json::to_value(&checked).unwrap());
         assert!(printed.is_subset(&documented_keys("lab check --json")), "{printed:?}");
@@ -255,11 +258,26 @@ fn buggy_stacks_are_detected() {
     });
 }
 
+/// Each schedule has the shortest deadline that a buggy stack gets on it.
+#[test]
+#[ignore = "host tier: needs python3"]
+fn correct_stack_passes_the_schedules_of_the_buggy_stacks() {
+    let mut cases: Vec<_> =
+        buggy_stacks::all().iter().map(|buggy| (buggy.schedule, timeout_secs(buggy.rule))).collect();
+    cases.sort_unstable();
+    cases.dedup_by_key(|(schedule, _)| *schedule);
+
+    in_parallel(PARALLEL_LABS, &cases, |(schedule, timeout)| {
+        let Some(labs) = labs_with_example(User::Current, NO_FALSE_TIMEOUTS) else { return };
+        assert_replay(&labs, "stack.py", schedule, *timeout, None);
+    });
+}
+
 /// `apply_patch` panics if a patch no longer matches. This test is in the default tier, so an incompatible
 /// edit of the example is noticed early.
 #[test]
 fn all_bug_patches_apply_to_the_example() {
-    let stack = fs::read_to_string(EXAMPLE_STACK).unwrap();
+    let stack = patched_example(NO_FALSE_TIMEOUTS);
     for buggy in buggy_stacks::all() {
         assert_ne!(buggy_stacks::apply_patch(stack.clone(), buggy.patch), stack, "{}", buggy.name);
     }
@@ -354,10 +372,10 @@ fn verdict_is_written_before_shrinking() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn keep_option_retains_run_directories() {
-    let Some(labs) = labs_with_example(User::Current, "") else { return };
-    labs.ok("lab check --seed 1 --only-faults none --timeout 60s --keep -- ./stack.py");
-    let page = labs.read("check/1/timeline.html");
-    assert!(page.contains("killed") && labs.path("check/1/n1.out").exists());
+    let Some(labs) = labs_with_example(User::Current, NO_FALSE_TIMEOUTS) else { return };
+    replay::replay(&labs, "0s recover", "--timeout 120s --keep -- ./stack.py", 0);
+    let page = labs.read("check/replay/timeline.html");
+    assert!(page.contains("killed") && labs.path("check/replay/n1.out").exists());
 }
 
 /// A minority that fences the majority is safe but reduces availability, so it causes only a warning.
@@ -365,12 +383,15 @@ fn keep_option_retains_run_directories() {
 #[ignore = "host tier: needs python3"]
 fn warns_if_a_minority_fences_the_majority() {
     let patch = r#"
+-SILENT = 1.5  # seconds of silence after which a peer is fenced
++SILENT = 5
+
 -    if not majority and (len(OTHERS) > 1 or ME not in known):
 +    if False:
 "#;
     let Some(labs) = labs_with_example(User::Current, patch) else { return };
-    let checked: CheckResult =
-        labs.json("lab check --json --runs 4 --faults partition-in --max-concurrent-faults 1 -- ./stack.py");
+    let report = replay::replay(&labs, "0s partition-in n3 for 10s", "--json -- ./stack.py", 0);
+    let checked: CheckResult = serde_json::from_str(report.lines().next().unwrap()).unwrap();
     assert!(checked.hints.iter().any(|hint| hint.text.contains(" fenced healthy node n")), "{checked:?}");
 }
 
@@ -391,7 +412,7 @@ fn stack_that_does_not_start_is_inconclusive() {
 /// result.
 #[test]
 fn inconclusive_check_replaces_stale_results() {
-    let Some(labs) = labs_with_shell_stack("") else { return };
+    let Some(labs) = labs_with_shell_stack("touch started") else { return };
     labs.write("file", "");
     for (command, why) in [
         ("-- ./nothing", "run: ./nothing: No such file or directory"),
@@ -403,20 +424,18 @@ fn inconclusive_check_replaces_stale_results() {
         labs.write("tests.xml", "<testsuite tests=\"1\" failures=\"0\"/>");
         fs::create_dir_all(labs.path("check/1")).unwrap();
         labs.write("check/1/timeline.html", "<title>uo2cb: lab check, seed 1");
-        let started_at = Instant::now();
         let status = if command.starts_with("--faults") { 2 } else { 3 };
         let (_, printed) =
             labs.expect_exit(&format!("lab check --seed 1 --junit tests.xml {command}"), status);
         assert!(printed.trim_end().ends_with(why) && printed.lines().count() == 1, "{printed}");
-        assert!(started_at.elapsed() < Duration::from_secs(10), "no lab must be started");
+        assert!(!labs.path("check/1/lab").exists(), "no lab must be started");
         let tests = labs.read("tests.xml");
         assert!(tests.contains("errors=\"1\"") && tests.contains(why), "{tests}");
         let still_exists = labs.path("check/1/timeline.html").exists();
         assert_eq!(still_exists, command.starts_with("--output"), "{command}");
     }
-    let started_at = Instant::now();
     labs.fails("lab check --junit none/tests.xml -- ./stack.sh", "none/tests.xml: No such file or directory");
-    assert!(started_at.elapsed() < Duration::from_secs(10), "the error is reported before the runs");
+    assert!(!labs.path("started").exists(), "the error is reported before the runs");
     let help = labs.ok("lab check --help");
     assert!(!help.contains("--dir "), "each run has its own directory: {help}");
 }

@@ -321,6 +321,23 @@ mod tests {
         }
     }
 
+    /// The tests of the buggy stacks replay such faults from files.
+    #[test]
+    fn the_default_seeds_have_the_faults_that_expose_the_buggy_stacks() {
+        let config = StackConfig { nodes: 3, faults: FaultType::all(false), ..StackConfig::default() };
+        let steps: Vec<_> = (1..=20).flat_map(|seed| plan(seed, &config, DETECTION_TIME)).collect();
+        for (kind, is_long) in [
+            (FaultType::Pause, true),
+            (FaultType::Cut, true),
+            (FaultType::CutIn, true),
+            (FaultType::Kill, false),
+            (FaultType::KillStack, false),
+        ] {
+            let mut of_kind = steps.iter().filter(|step| FaultType::of(&step.fault) == Some(kind));
+            assert!(of_kind.any(|step| (step.duration > DETECTION_TIME) == is_long), "{kind:?}");
+        }
+    }
+
     #[test]
     fn some_default_seeds_end_with_a_failed_fence_of_the_last_victim() {
         for regions in [0, 3] {
