@@ -54,6 +54,7 @@ pub(super) fn add(mut error: Error, root: &Command, args: &[OsString]) -> Error 
 fn for_subcommand(root: &Command, path: &[&str], name: &str) -> Option<String> {
     let other = match (path, name) {
         ([], "events") => return Some("`uo2cb watch` prints the events".into()),
+        (["lab"], "crash") => return Some("`uo2cb lab kill NODE` crashes a node".into()),
         (["lab"], "watch" | "hold" | "metrics" | "region") => {
             return Some(format!("run it on a node: uo2cb lab run 1 -- uo2cb {name}"));
         }

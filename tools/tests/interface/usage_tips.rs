@@ -24,6 +24,7 @@ fn usage_errors_name_the_working_form() {
         ("partition 2", "uo2cb lab partition"),
         ("disk-fault 1 hang", "uo2cb lab disk-fault"),
         ("events", "uo2cb watch"),
+        ("lab crash 3", "uo2cb lab kill"),
         ("logs", "uo2cb lab logs"),
         ("wait fenced", "uo2cb lab wait fenced"),
         ("wait down n1 n2 n3", "n1,n2"),
