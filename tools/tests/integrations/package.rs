@@ -21,7 +21,11 @@ fn links_in_the_installed_documents_lead_to_installed_files() {
     let env = stage();
     let doc = env.path("usr/share/doc/uo2cb");
     let mut links_to_examples = 0;
-    let documents = [files(&doc), files(&doc.join("docs"))].concat();
+    let mut documents = [files(&doc), files(&doc.join("docs"))].concat();
+    for part in files(&doc.join("docs")).iter().filter(|entry| entry.is_dir()) {
+        documents.extend(files(part));
+    }
+
     for document in documents.iter().filter(|file| file.extension().is_some_and(|end| end == "md")) {
         for link in fs::read_to_string(document).unwrap().split("](").skip(1) {
             let target = link.split([')', '#']).next().unwrap();
