@@ -28,7 +28,7 @@ jobs:
       fail-fast: false
       matrix:
         runner: [ubuntu-latest, ubuntu-24.04-arm]
-    timeout-minutes: 30
+    timeout-minutes: 45
     steps:
       - uses: actions/checkout@v6
       - run: sudo apt-get update && sudo apt-get install --yes fuse3
@@ -38,7 +38,11 @@ jobs:
       - uses: Swatinem/rust-cache@v2
         with:
           cache-directories: /var/tmp/login/source archive/target
-      - run: tests/as-user /var/tmp/login
+      - run: cargo fetch --locked
+      # Only root can run the restricted passes.
+      - run: sudo --preserve-env env PATH="$PATH" HOME="$HOME" tests/as-user /var/tmp/login
+      - name: Let the cache read the build
+        run: sudo chown -R "$USER" /var/tmp/login
 
   # These tiers need root on Debian 12. tests/run installs their packages.
   root-tiers:
