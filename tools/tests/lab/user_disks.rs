@@ -101,7 +101,7 @@ fn unsuitable_volumes_are_rejected_by_their_superblock() {
 #[ignore = "host tier: needs root, loop devices and e2fsprogs"]
 fn a_mounted_disk_is_refused() {
     let Some(labs) = Labs::for_root("a disk that is mounted") else { return };
-    let mount = "mkdir m; mkfs.ext4 -q ext && mount -o loop ext m || exit 77; $0 lab up --disk ext";
+    let mount = "mkdir m; mkfs.ext4 -q ext && mount -o loop ext m || exit 77; \"$0\" lab up --disk ext";
     File::create(labs.path("ext")).unwrap().set_len(8 << 20).unwrap();
     let mut unshare = labs.external("unshare");
     let output = unshare.args(["-m", "sh", "-c", mount]).arg(program()).output().unwrap();

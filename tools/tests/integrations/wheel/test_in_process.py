@@ -133,7 +133,7 @@ def test_xdist_workers_never_share_a_node(pytester):
     result.assert_outcomes(errors=4)
     result.stdout.fnmatch_lines(["*workers would share*"])
 
-    workers = f"2*popen//python={uo2cb.find_program()} run -- {sys.executable}"
+    workers = f"2*popen//python={shlex.quote(str(uo2cb.find_program()))} run -- {shlex.quote(sys.executable)}"
     pytester.runpytest_subprocess("-d", "--tx", workers).assert_outcomes(passed=4)
 
 
@@ -153,8 +153,8 @@ def test_xdist_workers_never_read_a_shared_log(pytester):
     def run_workers(*logs):
         for marker in pytester.path.glob("*.ready"):
             marker.unlink()
-        run = f"{uo2cb.find_program()} run --trace --log-format json --log"
-        workers = [f"--tx=popen//python={run} {log} -- {sys.executable}" for log in logs]
+        run = f"{shlex.quote(str(uo2cb.find_program()))} run --trace --log-format json --log"
+        workers = [f"--tx=popen//python={run} {log} -- {shlex.quote(sys.executable)}" for log in logs]
         return pytester.runpytest_subprocess("--dist=each", *workers)
 
     run_workers("1.json", "2.json").assert_outcomes(passed=2)
