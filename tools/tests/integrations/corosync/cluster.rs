@@ -121,10 +121,9 @@ cat corosync.conf >/etc/corosync/corosync.conf"#,
 
     /// Starts `uo2cb COMMAND --json` as the node's consumer, and waits until it has subscribed.
     pub(crate) fn start_consumer(&mut self, node: usize, command: &str) {
-        let program = self.labs.program();
+        let program = self.labs.quoted_program();
         let command = format!(
-            "rm -f hold$(hostname); {} {command} --json </dev/null >hold$(hostname) 2>&1 & HOLDER=$!",
-            program.display()
+            "rm -f hold$(hostname); {program} {command} --json </dev/null >hold$(hostname) 2>&1 & HOLDER=$!",
         );
         self.on(node, &command);
         until_every(POLL_INTERVAL, "the consumer has subscribed", || {
