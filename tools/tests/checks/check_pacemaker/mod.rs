@@ -46,7 +46,10 @@ fn detects_a_fencing_race_without_a_fencing_delay() {
     assert_eq!(status, Some(1), "{output}{errors}");
     let checked: CheckResult = serde_json::from_str(&output).unwrap();
     assert_eq!(rules(&checked), ["cut all-dead"; 2], "{output}");
-    assert_eq!(checked.broken.iter().filter(|broken| broken.proved == Some(true)).count(), 1, "{output}");
+    // The JSON does not say why a re-run with the suggested fix has failed.
+    let reruns = ["cut", "cut-2"].map(|run| labs.read_or_empty(&format!("my check/{run}-again-1/events")));
+    let proved = checked.broken.iter().filter(|broken| broken.proved == Some(true));
+    assert_eq!(proved.count(), 1, "{reruns:?}\n{output}");
     assert_eq!(checked.broken[0].why.as_deref(), Some(&["no fence device has a delay".to_owned()][..]));
     let page = labs.read("my check/cut/timeline.html");
     assert_contains_all(
