@@ -32,7 +32,7 @@ const OWN_SIGNALS: [Signal; 13] = [
 ];
 
 /// A supervisor often sends SIGTERM to its child, and then to the child's group. The kernel usually merges the two, but
-/// not if they are forwarded one by one. So the queue merges those that one sender sends within this time.
+/// not if they are forwarded one by one. So the queue merges two from the same sender within this time.
 const MERGE_PERIOD: Duration = Duration::from_millis(100);
 /// The same for timeout(1), which is known to send each signal twice, and can be starved of CPU in between.
 const TIMEOUT_MERGE_PERIOD: Duration = Duration::from_secs(5);

@@ -117,7 +117,7 @@ pub(super) fn find(trial: &Trial) -> Reports<'_> {
         for (index, line) in lines.iter().enumerate() {
             let is_hooked = |file: &str| trial.hooked_python_files.contains(file);
             if let Some(kind) = classify(line, &lines[index + 1..], is_hooked) {
-                // A summary stands for each of its errors, so that one in the control runs hides no other.
+                // Count each error of a summary. Otherwise an error in the control runs would hide a new error.
                 let count = valgrind_summary(line).map_or(1, |(_, errors)| errors.min(MAX_VALGRIND_ERRORS));
                 reports.entry(kind).or_default().extend(std::iter::repeat_n(line, count));
             }
