@@ -71,11 +71,11 @@ const CATALOG: &str = r##"
 
 # Verify stop notifications
 
-## mistakes a stopped stack for a dead node | alive | pause
+## mistakes a stopped stack for a dead node | alive | stopped-stack
 +def has_stopped(node):
-+    """Its machine says that nobody listens there."""
++    """Whether the node refuses a connection."""
 +    try:
-+        socket.create_connection((node, PORT), 0.1).close()
++        socket.create_connection((node, PORT), 1).close()
 +    except ConnectionRefusedError:
 +        return True
 +    except OSError:
@@ -85,10 +85,12 @@ const CATALOG: &str = r##"
 +
  def fence(node: str) -> bool:
 
-+ears = socket.create_server((ME, PORT))
++if ME in linked():
++    time.sleep(10)  # a restart is slow
++listener = socket.create_server((ME, PORT), backlog=4096)
  wire = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
 
-+        if now - heard[node] > 0.3 and has_stopped(node):
++        if node in known and has_stopped(node):
 +            unlink(node)
          if now - max(heard[node], alone) > SILENT and node not in dead and fence(node):
 
