@@ -415,6 +415,36 @@ mod tests {
         }
     }
 
+    /// The checksum is from 71314a94.
+    #[test]
+    fn released_numbers_select_the_same_steps() {
+        let mut checksum = 0u64;
+        for (nodes, regions) in [(3, 0), (5, 2)] {
+            for faults in [FaultType::all(false), vec![FaultType::FenceSlow, FaultType::StallAtCall]] {
+                let config = StackConfig { nodes, regions, faults, ..StackConfig::default() };
+                for seed in 0..60 {
+                    let mut released = random_steps(seed, &config, DETECTION_TIME);
+                    released.extend(
+                        Trials::new(seed, &config, DETECTION_TIME, &without_replaced(&released)).steps(),
+                    );
+                    let numbers: Vec<_> = released.iter().map(|step| step.number).collect();
+                    let mut steps = select(seed, &config, DETECTION_TIME, &numbers).unwrap();
+                    steps.sort_by_key(|step| step.number);
+
+                    for step in steps {
+                        for byte in
+                            format!("{} {}", step.number, super::super::schedule_file::format_step(&step))
+                                .bytes()
+                        {
+                            checksum = checksum.wrapping_mul(31).wrapping_add(byte.into());
+                        }
+                    }
+                }
+            }
+        }
+        assert_eq!(checksum, 7_201_803_653_754_819_537);
+    }
+
     #[test]
     fn fault_durations_straddle_the_detection_time() {
         for detection_time in [2, 30].map(Duration::from_secs) {
