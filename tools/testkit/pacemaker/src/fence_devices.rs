@@ -102,13 +102,29 @@ impl FenceDevice {
     /// The names that the agent prints for its `list` action. `on` is the node that runs the agent. A device
     /// with ports is assumed to know each node by its name or by its entry in `pcmk_host_map`.
     pub(crate) fn listed_names<'a>(&'a self, on: usize, nodes: &'a [String]) -> Vec<&'a str> {
-        match self.first_parameter(on, &PLUGIN_HOST_LISTS).filter(|_| self.agent.is_plugin()) {
-            Some(list) => entries(list).into_iter().map(|(name, _)| name).collect(),
+        match self.plugin_hosts(on) {
+            Some(hosts) => hosts.into_iter().map(|(name, _)| name).collect(),
             None if self.agent.actions().contains("list") => {
                 nodes.iter().flat_map(|node| self.ports(on, node)).collect()
             }
             None => Vec::new(),
         }
+    }
+
+    /// The names in a plugin's host list, each with its machine. An entry is `NAME`, `NAME:MACHINE` or `NAME=MACHINE`.
+    fn plugin_hosts(&self, on: usize) -> Option<Vec<(&str, &str)>> {
+        let list = self.first_parameter(on, &PLUGIN_HOST_LISTS).filter(|_| self.agent.is_plugin())?;
+        // In vCenter's list, the name of a machine can contain spaces.
+        let separators: &[char] = if list.contains('=') { &[';'] } else { &[' ', '\t', '\n', ';', ','] };
+        let hosts = list.split(separators).map(str::trim).filter(|host| !host.is_empty());
+        Some(hosts.map(|host| host.split_once([':', '=']).unwrap_or((host, host))).collect())
+    }
+
+    /// The machine that a plugin's host list assigns to `port`, or else `port`.
+    fn machine<'a>(&'a self, on: usize, port: &'a str) -> &'a str {
+        let mut hosts = self.plugin_hosts(on).into_iter().flatten();
+        let host = hosts.find(|(name, machine)| name.eq_ignore_ascii_case(port) && !machine.is_empty());
+        host.map_or(port, |(_, machine)| machine)
     }
 
     /// The names under which Pacemaker passes `node` to the agent.
@@ -149,7 +165,7 @@ impl FenceDevice {
     }
 
     fn address(&self, on: usize) -> Option<&str> {
-        self.first_parameter(on, &["ip", "ipaddr"])
+        self.first_parameter(on, &["ip", "ipaddr", "hypervisor_uri", "VI_SERVER"])
     }
 
     /// The ports that the device switches to fence `node`. `on` is the node that runs the agent.
@@ -165,7 +181,7 @@ impl FenceDevice {
             // A BMC has no ports. The exception is an agent without an address parameter: it takes the BMC's
             // address from the port in `pcmk_host_map`. The next arm handles that case.
             (FenceKind::Bmc, None) if address.is_some() || !is_mapped => vec![""],
-            (_, None) => self.ports(on, node),
+            (_, None) => self.ports(on, node).into_iter().map(|port| self.machine(on, port)).collect(),
         }
     }
 
@@ -293,6 +309,11 @@ mod tests {
             ("fence_ipmilan", "ip=x pcmk_host_check=dynamic-list", ""),
             ("external/ipmi", "hostname=B ipaddr=x", "b"),
             ("external/vcenter", "HOSTLIST=a=vm1;c=vm3", "ac"),
+            ("external/vcenter", "HOSTLIST=a=b;b=a;c", "a!b!c"),
+            ("external/libvirt", "hostlist=a:vm1,b:vm1,c:vm3", "a!b!c"),
+            ("external/libvirt", "hostlist=a:vm1,b,c", "abc"),
+            ("external/libvirt", "hostlist=a:vm-b,b:vm-a", "a?b?"),
+            ("external/libvirt", "hostlist=x:vm1,y:vm1 pcmk_host_map=a:x;b:y", "a!b!"),
             ("fence_apc", "pcmk_host_map=a:1,4;b:2,4;c:3", "a!b!c"),
             ("fence_apc", "plug=3 pcmk_host_list=a,b", "a!b!"),
             ("fence_virsh", "pcmk_host_list=vm-a,c pcmk_host_map=a:vm-a", "ac"),
@@ -330,5 +351,14 @@ mod tests {
         let only_on_b =
             FenceDevice { allowed_on: [1].into(), ..device("d", "fence_ipmilan", "pcmk_host_list=a,b") };
         assert_eq!(targets(vec![only_on_b], ""), ["a"]);
+    }
+
+    #[test]
+    fn plugins_with_the_same_hypervisor_share_its_machines() {
+        for (uri, expected) in [("x", ["a!", "b!"]), ("y", ["a", "b"])] {
+            let first = device("d", "external/libvirt", "hypervisor_uri=x hostlist=a:vm1");
+            let second = device("e", "external/libvirt", &format!("hypervisor_uri={uri} hostlist=b:vm1"));
+            assert_eq!(targets(vec![first, second], ""), expected);
+        }
     }
 }

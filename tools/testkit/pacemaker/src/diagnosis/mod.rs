@@ -274,8 +274,9 @@ impl<'a> Diagnoser<'a> {
             let setting = names.iter().find_map(|key| self.device_setting(device, on, key))?;
             Some(self.files.quote(setting))
         };
+        let port_settings = ["plug", "port", "pcmk_host_map", "hostlist", "HOSTLIST"];
         if let Some(port) = &device.targets[&node].foreign_port {
-            let setting = quote(&["plug", "port", "pcmk_host_map"])?;
+            let setting = quote(&port_settings)?;
             return without_fix(format!(
                 "to fence {}, {name} switches {port}: {setting}",
                 self.nodes()[node]
@@ -294,10 +295,7 @@ impl<'a> Diagnoser<'a> {
                     "{name} is a BMC that switches one machine, but Pacemaker may use it for {nodes}: {list}"
                 )
             }
-            (true, _) => format!(
-                "{name} switches the same port for {nodes}: {}",
-                quote(&["plug", "port", "pcmk_host_map"])?
-            ),
+            (true, _) => format!("{name} switches the same port for {nodes}: {}", quote(&port_settings)?),
         })
     }
 
