@@ -57,15 +57,17 @@ pub(super) fn format_step(ScheduledFault { fault, at, duration, .. }: &Scheduled
 
     words.extend([fault.cables.node, fault.cables.other].iter().flatten().map(name));
     words.extend(fault.group.iter().map(|group| group.iter().map(name).collect::<Vec<_>>().join(",")));
+    let once = fault.call.as_ref().filter(|call| call.once == Some(true));
+    let is_any = fault.cables.node.is_none() && once.and_then(Action::of) == Some(Action::Fence);
     if let Some(call) = &fault.call {
         if fault.cables.node.is_none() {
-            words.push(if call.once == Some(true) { "any" } else { "all" }.into());
+            words.push(if is_any { "any" } else { "all" }.into());
         }
         words.push(if call.after { "after" } else { "before" }.into());
         words.extend(Action::of(call).map(|action| action.name().into()));
     }
     words.extend(fault.ms.or(fault.jitter_ms).map(|ms| seconds(Duration::from_millis(ms))));
-    if fault.cables.node.is_some() && fault.call.as_ref().is_some_and(|call| call.once == Some(true)) {
+    if once.is_some() && !is_any {
         words.push("once".into());
     }
     words.extend(fault.ppm.map(|ppm| format!("{}%", f64::from(ppm) / PPM_PER_PERCENT)));
@@ -314,7 +316,8 @@ impl Schedule {
         if matches!(kind, FaultType::SlowCall | FaultType::StallAtCall) {
             fault.ms = Some(words.time(MAX_TIME)?.as_millis() as u64);
         }
-        if is_any || kind == FaultType::SlowCall && node.is_some() && words.skip("once") {
+        let is_once = kind == FaultType::SlowCall && words.skip("once");
+        if is_once || is_any {
             call.once = Some(true);
         }
 
@@ -470,6 +473,19 @@ mod tests {
         ] {
             let error = parse(&format!("{HEADER}{step}")).unwrap_err();
             assert!(error.starts_with("line ") && error.contains(message), "{error}");
+        }
+    }
+
+    #[test]
+    fn once_may_follow_any_choice_of_nodes() {
+        for (step, saved) in [
+            ("n1 after fence 1s once", "n1 after fence 1s once"),
+            ("any after fence 1s once", "any after fence 1s"),
+            ("all after fence 1s once", "any after fence 1s"),
+            ("all after mkdir 1s once", "all after mkdir 1s once"),
+        ] {
+            let schedule = parse(&format!("{HEADER}0s slow-call {step}")).unwrap();
+            assert_eq!(format_step(&schedule.steps[0]), format!("0s slow-call {saved}"));
         }
     }
 }
