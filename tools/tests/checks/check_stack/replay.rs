@@ -96,7 +96,10 @@ fn a_node_that_crashes_at_every_leave_fails() {
     };
     let options = format!("--ignore-rule needless-fence --reboot-delay 100ms {WITH_HELPER}");
     let report = replay(&labs, "0s mount n1 V1 busy-leave for 1s", &options, 1);
-    assert_contains_all(&report, &["[busy-leave]: n1 fenced itself in each of 3 attempts to `leave V1`"]);
+    assert_contains_all(
+        &report,
+        &["[busy-leave]: n1 fenced itself in each of 3 attempts to `leave V1`", "  fence: n1 killed by n1, "],
+    );
 }
 
 /// The node is down when its mount ends, and then joins the region again by itself.

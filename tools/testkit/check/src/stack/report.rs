@@ -254,18 +254,18 @@ pub(super) fn headline(rule: &str, details: &str) -> String {
     format!("{}: {details}", stack_violation(rule))
 }
 
-/// Lists all faults that took effect before `violation`, because even the oldest can be its cause. Adds the
-/// latest mounts of its region. Fences are omitted, because the stack requested them.
+/// Lists all faults and fences that took effect before `violation`, because even the oldest can be its cause.
+/// Adds the latest mounts of its region.
 ///
 /// Each line has the same text as the label of its bar in the timeline.
 pub(super) fn fault_lines(outcome: &RunOutcome, violation: &Violation) -> String {
-    let is_earlier = |fault: &&RecordedFault| fault.from <= violation.time.unix() && !fault.is_fence();
+    let is_earlier = |fault: &&RecordedFault| fault.from <= violation.time.unix();
     let earlier = || outcome.recorded.iter().filter(is_earlier);
     let line = |kind, fault: &RecordedFault| format!("{INDENT}{kind}: {}\n", fault.label(outcome.start_time));
 
     let mut lines = String::new();
     for fault in earlier().filter(|fault| fault.mounted_region().is_none()) {
-        lines += &line("fault", fault);
+        lines += &line(if fault.is_fence() { "fence" } else { "fault" }, fault);
     }
 
     let mounts: Vec<_> =
