@@ -92,6 +92,7 @@ pub(crate) fn format_junit(
     suite: Suite,
     tests: &[TestCase],
     duration: Duration,
+    untested: &[String],
     error: Option<&str>,
 ) -> String {
     let Suite { name, class } = suite;
@@ -101,6 +102,13 @@ pub(crate) fn format_junit(
         cases += &format!(
             "<testcase classname=\"{class}\" name=\"check\"><error message=\"{error}\"/></testcase>\n"
         );
+    }
+    if !untested.is_empty() {
+        cases += "<system-out>";
+        for subject in untested {
+            cases += &format!("not tested: {}\n", escape_xml(subject));
+        }
+        cases += "</system-out>\n";
     }
 
     let total = tests.len() + usize::from(error.is_some());

@@ -57,7 +57,7 @@ pub(crate) struct Summary<J = CheckResult> {
 
 impl<J: JsonResult> Summary<J> {
     pub(crate) fn junit(&self, error: Option<&str>) -> String {
-        format_junit(J::SUITE, &self.tests, self.json.duration(), error)
+        format_junit(J::SUITE, &self.tests, self.json.duration(), self.verdict(None).untested(), error)
     }
 
     /// `error` is the reason why the check stopped early.

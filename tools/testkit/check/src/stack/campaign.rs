@@ -79,6 +79,9 @@ pub(crate) fn run(
     summary: &mut Summary,
 ) -> Result<(), CommandError> {
     let mut report = Report::new(config.nodes);
+    report.ignored_rules.clone_from(&config.ignored_rules);
+    report.keeps_all_logs = common.keep;
+
     let mut campaign = Campaign { check: StackContext::new(common, config, cancel), reporter };
     let result = campaign.run_and_report(&mut report);
     *summary = report.summary();

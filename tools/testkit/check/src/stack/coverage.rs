@@ -196,17 +196,19 @@ impl Exercised {
             evidence.not_tested(format!("faults that had no effect: {}", names(&unused, ", ")));
         }
         for (guideline, needs) in &GUIDELINES {
-            if let Some(why) = self.lack(needs) {
+            if let Some(why) = self.lack(needs, &requested.types) {
                 evidence.not_tested(format!("guideline \"{guideline}\" ({why})"));
             }
         }
     }
 
-    fn lack(&self, needs: &Needs) -> Option<String> {
+    fn lack(&self, needs: &Needs, selected: &[FaultType]) -> Option<String> {
         match needs {
             Needs::Faults(lists) => {
                 let missing = lists.iter().find(|list| !list.iter().any(|kind| self.types.contains(kind)))?;
-                Some(format!("needs the fault {}", names(missing, " or ")))
+                let is_selected = missing.iter().any(|kind| selected.contains(kind));
+                let effect = if is_selected { " to take effect" } else { "" };
+                Some(format!("needs the fault {}{effect}", names(missing, " or ")))
             }
             Needs::BusyLeave if self.count(RequestKind::BusyLeave) == 0 => {
                 Some("needs --regions, and a leave of a region in use".into())

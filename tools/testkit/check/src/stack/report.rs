@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use uo2cb_lab::rpc::{Fence, ScheduledFault};
 use uo2cb_process::plural;
 use uo2cb_protocol::verdict::Evidence;
-use uo2cb_protocol::violation_names::stack_violation;
+use uo2cb_protocol::violation_names::{STACK, stack_violation};
 use uo2cb_protocol::{CheckResult, CheckViolation, Hint, Latency, Reproducer, StackRule, Violation, make};
 use uo2cb_sys::escape::escape_path;
 use uo2cb_timeline::{RecordedFault, seconds_since};
@@ -49,6 +49,9 @@ pub(super) struct Report {
     pub(super) started: bool,
     /// Whether this host could not inject network faults.
     pub(super) lacks_network_faults: bool,
+    pub(super) ignored_rules: Vec<StackRule>,
+    /// Whether the runs that pass keep their logs.
+    pub(super) keeps_all_logs: bool,
     pub(super) first_failure: Option<Failure>,
 }
 
@@ -70,6 +73,8 @@ impl Report {
             hints: Vec::new(),
             started: false,
             lacks_network_faults: false,
+            ignored_rules: Vec::new(),
+            keeps_all_logs: false,
             first_failure: None,
         }
     }
@@ -133,7 +138,8 @@ impl Report {
         let violations: Vec<_> = failure.iter().map(|(_, record)| record.clone()).collect();
         let mut evidence = Evidence::default();
         if outcome.started {
-            evidence.observe("the safety and liveness rules of membership");
+            let limit = if self.ignored_rules.is_empty() { "" } else { ", except the ignored ones" };
+            evidence.observe(format!("the safety and liveness rules of membership{limit}"));
         }
         if outcome.completed(RequestKind::Leave).next().is_some() {
             evidence.observe("joins and leaves");
@@ -204,7 +210,24 @@ impl Report {
             0 => String::new(),
             more => format!("; {}", plural(more, "similar case")),
         };
-        Some(format!("warning: {} (seed {}, at {at}{more})\n", first.text, first.seed))
+        let place = if self.keeps_all_logs {
+            format!("seed {}, at {at}", first.seed)
+        } else {
+            "use --keep to keep the logs of such runs".into()
+        };
+        Some(format!("warning: {} ({place}{more})\n", first.text))
+    }
+
+    /// What the host or the user has excluded from the check.
+    fn exclusions(&self) -> Vec<String> {
+        let mut exclusions = Vec::new();
+        if self.lacks_network_faults {
+            exclusions.push(NETWORK_UNTESTED.into());
+        }
+        for rule in STACK.iter().filter(|rule| self.ignored_rules.contains(&rule.key.into())) {
+            exclusions.push(format!("the rule {}, which was ignored", rule.name));
+        }
+        exclusions
     }
 
     fn json(&self) -> CheckResult {
@@ -226,7 +249,7 @@ impl Report {
             regions: Some(self.regions.clone()),
             runs: self.runs.len(),
             unlinks,
-            untested: self.lacks_network_faults.then(|| vec![NETWORK_UNTESTED.into()]),
+            untested: Some(self.exclusions()).filter(|exclusions| !exclusions.is_empty()),
             waited: delayed_calls,
         })
     }
@@ -237,8 +260,8 @@ impl Report {
             + &self.exercised.action_summary(&self.requested, self.runs.len())
             + &self.activity_summary();
         let mut evidence = Evidence::default();
-        if self.lacks_network_faults {
-            evidence.not_tested(NETWORK_UNTESTED);
+        for exclusion in self.exclusions() {
+            evidence.not_tested(exclusion);
         }
         // A violation ends its run early, and is a result by itself.
         if self.violations.is_empty() && !self.runs.is_empty() {
@@ -436,11 +459,30 @@ mod tests {
     fn a_fence_of_a_healthy_node_causes_a_warning() {
         let outcome =
             RunOutcome { unprovoked_fences: vec![(ms(2_000), fence(1, 2, 2_000)); 3], ..history(&[]) };
-        let notes = summary_of(Requested::default(), &outcome).notes;
-        assert!(
-            notes.starts_with("warning: n1 fenced healthy node n2 (seed 0, at 2.0 s; 2 similar cases)\n"),
-            "{notes}"
-        );
+        for (keeps_all_logs, place) in
+            [(true, "seed 0, at 2.0 s"), (false, "use --keep to keep the logs of such runs")]
+        {
+            let mut report = Report { keeps_all_logs, ..Report::new(3) };
+            report.add(&Run::default(), &outcome, TIMELINE_FILE);
+            let notes = report.summary().notes;
+            assert!(
+                notes
+                    .starts_with(&format!("warning: n1 fenced healthy node n2 ({place}; 2 similar cases)\n")),
+                "{notes}"
+            );
+        }
+    }
+
+    #[test]
+    fn each_format_names_the_ignored_rules() {
+        let mut report = Report { ignored_rules: vec![StackRule::Alive; 2], ..Report::new(3) };
+        report.add(&Run::default(), &history(&[]), TIMELINE_FILE);
+        let summary = report.summary();
+
+        let text = "the rule live-eviction, which was ignored";
+        assert!(summary.junit(None).contains(&format!("<system-out>not tested: {text}\n")));
+        assert_eq!(summary.json.untested.unwrap(), [text]);
+        assert_eq!(summary.evidence.verdict("").untested()[0], text);
     }
 
     #[test]
