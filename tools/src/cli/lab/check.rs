@@ -83,7 +83,7 @@ pub(crate) struct Check {
     /// Number of runs, each with the next seed [default: 20, or 1 with --seed]
     #[arg(long, value_name = "M", value_parser = clap::value_parser!(u64).range(1..))]
     runs: Option<u64>,
-    /// Seed of the first run. The same seed and the same --detection-time produce the same faults
+    /// Seed of the first run. A release may change its faults, so use --replay to reproduce a failure
     #[arg(long, value_name = "S", group = "one_schedule")]
     seed: Option<u64>,
     /// Replay the faults and mounts in FILE, such as the schedule.txt of a failed run

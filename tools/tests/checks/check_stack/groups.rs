@@ -82,8 +82,8 @@ fn a_race_is_minimized_and_recurs() {
         &[&labs.read("check/15/schedule.txt"), "s mount n", "\n0s slow-call "],
     );
 
-    let rerun = report.split_once("re-run: same command with ").unwrap().1.lines().next().unwrap();
-    let (_, verdict) = labs.expect_exit(&format!("{check} {rerun} --repeat 2 -- ./groups.py --timeout 4"), 1);
+    let (_, verdict) =
+        labs.expect_exit("lab check --replay check/15/schedule.txt --repeat 2 -- ./groups.py --timeout 4", 1);
     assert_contains_all(&verdict, &["2 of 2 runs"]);
 }
 
@@ -155,22 +155,14 @@ fn detection_table() {
     for (name, patch) in bugs() {
         let Some(labs) = labs_with_groups(patch) else { return };
         let check = |options: &str| -> CheckResult {
-            serde_json::from_slice(
-                &labs.run(&format!("lab check --json --regions 3 {options} -- ./groups.py")).stdout,
-            )
-            .unwrap()
+            serde_json::from_slice(&labs.run(&format!("lab check --json {options} -- ./groups.py")).stdout)
+                .unwrap()
         };
 
-        let result = check("");
-        let minimized =
-            result.broken.iter().find_map(|violation| Some((violation.seed, violation.enough.as_ref()?)));
-        let recurrences = minimized.map(|(seed, reproducer)| {
-            let numbers: Vec<_> = reproducer.faults.iter().map(usize::to_string).collect();
-            let numbers = if numbers.is_empty() { "none".into() } else { numbers.join(",") };
-            let time = result.notice_ms.unwrap_or(2_000);
-            check(&format!("--seed {seed} --only-faults {numbers} --detection-time {time}ms --repeat 10"))
-                .broken
-                .len()
+        let result = check("--regions 3");
+        let minimized = result.broken.iter().find(|violation| violation.enough.is_some());
+        let recurrences = minimized.map(|violation| {
+            check(&format!("--replay {}/schedule.txt --repeat 10", violation.folder)).broken.len()
         });
         println!(
             "{name}: {} of {} runs failed, {recurrences:?} of 10 re-runs",

@@ -48,9 +48,9 @@ fn the_timeline_shows_the_minimal_reproducer_and_links_to_the_full_run() {
     assert!(minimal.contains("timeline: check/2/timeline.html\n"), "{printed}");
     let page = assert_same_clock(minimal, &time(minimal, "violation at "), |path| labs.read(path));
     assert_contains_all(&page, &["seed 2, reproducer", "<a href=\"timeline-full.html\">"]);
-    let numbers = minimal.split_once("--only-faults ").unwrap().1.split(' ').next().unwrap();
-    assert!(page.matches("fault injected: ").count() <= numbers.split(',').count(), "{printed}");
-    assert_eq!(labs.read("check/2/schedule.txt").matches("s partition ").count(), numbers.split(',').count());
+    let faults: usize = minimal.split_once(" of ").unwrap().0.parse().unwrap();
+    assert!(page.matches("fault injected: ").count() <= faults, "{printed}");
+    assert_eq!(labs.read("check/2/schedule.txt").matches("s partition ").count(), faults);
     assert!(labs.path("check/2/minimal/n1.out").exists() && labs.path("check/2/lab/n1.log").exists());
     assert_eq!(labs.path("check").read_dir().unwrap().count(), 1, "the trial runs are removed");
 

@@ -24,7 +24,7 @@ use super::report::{Report, headline, pass_line, startup_failure};
 use super::repro_script::script;
 use super::schedule::Schedule;
 use super::shrink::{Failure, shrink};
-use super::shrink_report::{MinimizedRun, replay_line, rerun_line, write_timelines};
+use super::shrink_report::{MinimizedRun, replay_line, write_timelines};
 use crate::admission::AdmissionControl;
 use crate::artifact_paths::{
     FULL_TIMELINE_FILE, MINIMAL_DIR, REPRO_SCRIPT_FILE, SCHEDULE_FILE, TIMELINE_FILE, VIOLATION_FILE,
@@ -250,8 +250,7 @@ impl Campaign<'_> {
             "the violation did not recur within the time limit; it depends on timing, or the host was overloaded"
         };
         let replay = replay_line(&self.check, run);
-        let rerun = rerun_line(&self.check, run.seed, None, self.check.config.detection_time);
-        self.reporter.print(&format!("no reproducer for seed {}: {why}\n{replay}{rerun}", run.seed));
+        self.reporter.print(&format!("no reproducer for seed {}: {why}\n{replay}", run.seed));
         None
     }
 

@@ -1,7 +1,6 @@
 //! The result of minimizing a failed run: its console text, its logs and its timeline.
 
 use std::fs;
-use std::time::Duration;
 
 use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_process::plural;
@@ -90,44 +89,16 @@ impl MinimizedRun {
     }
 
     pub(super) fn text(&self, check: &StackContext<'_>, original: &Run) -> String {
-        let detection_time = check.config.detection_time;
-        let numbers: Vec<_> = self.record.faults.iter().map(usize::to_string).collect();
-        let rerun = if numbers.is_empty() {
-            rerun_line(check, original.seed, Some("none"), None)
-        } else {
-            rerun_line(check, original.seed, Some(&numbers.join(",")), detection_time)
-        };
         let title = self.title(original);
         let page = escape_path(&original.dir.join(TIMELINE_FILE));
         let log = escape_path(&original.dir.join(MINIMAL_DIR).join(MERGED_LOG_FILE));
         let replay = replay_line(check, original);
-        format!("{title}\n{}{INDENT}log: {log}\n{INDENT}timeline: {page}\n{replay}{rerun}", self.sample)
+        format!("{title}\n{}{INDENT}log: {log}\n{INDENT}timeline: {page}\n{replay}", self.sample)
     }
 }
 
 pub(super) fn replay_line(check: &StackContext<'_>, run: &Run) -> String {
     format!("{INDENT}replay: {}\n", replay_command(check, &run.dir.join(SCHEDULE_FILE), &[]))
-}
-
-pub(super) fn rerun_line(
-    check: &StackContext<'_>,
-    seed: u64,
-    only: Option<&str>,
-    detection_time: Option<Duration>,
-) -> String {
-    let only = only.map(|only| format!(" --only-faults {only}")).unwrap_or_default();
-    let detection_time =
-        detection_time.map(|time| format!(" --detection-time {}ms", time.as_millis())).unwrap_or_default();
-    let mut text = format!("{INDENT}re-run: same command with --seed {seed}{only}{detection_time}\n");
-
-    // The schedule of a seed depends on the fault types, and the available types depend on the host.
-    if check.may_skip_network_faults && check.loopback {
-        let names: Vec<_> = check.config.faults.iter().map(|kind| kind.name()).collect();
-        text += &format!("{INDENT}on another host, also replace `available` with {}\n", names.join(","));
-    } else if check.may_skip_network_faults {
-        text += &format!("{INDENT}on another host, also omit --faults\n");
-    }
-    text
 }
 
 /// Writes the timelines of the minimal reproducer and of the original run, each with a link to the other.
