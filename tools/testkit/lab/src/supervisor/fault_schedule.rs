@@ -42,8 +42,10 @@ impl FaultSchedule {
     pub(super) fn next(&mut self, now: Instant, down: &BTreeSet<u8>) -> Option<Step> {
         self.mark_effective(down);
 
-        let is_over =
-            |(end, scheduled): &(Instant, ScheduledFault)| *end <= now && can_heal(&scheduled.fault, down);
+        let is_over = |(end, ScheduledFault { fault, .. }): &(Instant, ScheduledFault)| {
+            let is_pause = matches!(fault.kind, FaultKind::Pause | FaultKind::HangStack);
+            *end <= now && can_heal(fault, down) || is_pause && is_down(fault, down)
+        };
         if let Some(at) = self.active.iter().position(is_over) {
             let ScheduledFault { number, fault, duration, .. } = self.active.remove(at).1;
             for injected in self.injected.iter_mut().filter(|injected| injected.number == number) {
@@ -295,5 +297,24 @@ mod tests {
         // The node is killed outside the schedule, so the reboot delay applies.
         assert_eq!((schedule.next(at(300), &down), schedule.next(at(339), &down)), (None, None));
         assert_eq!(schedule.next(at(340), &down), Some(Step::Boot(2)));
+    }
+
+    #[test]
+    fn a_pause_ends_when_its_node_goes_down() {
+        for (kind, ends) in [(FaultKind::Pause, true), (FaultKind::HangStack, true), (FaultKind::Cut, false)]
+        {
+            let mut schedule = FaultSchedule::default();
+            let now = Instant::now();
+            let fault = make!(Fault { kind, cables: make!(LinkSet { node: Some(2) }) });
+            let duration = Duration::from_secs(9);
+            schedule.add(
+                now,
+                vec![ScheduledFault { number: 1, fault: fault.clone(), at: Duration::ZERO, duration }],
+            );
+
+            assert_eq!(schedule.next(now, &BTreeSet::new()), Some(Step::Inject(fault.clone())));
+            assert_eq!(schedule.next(now, &BTreeSet::from([1])), None);
+            assert_eq!(schedule.next(now, &BTreeSet::from([2])), ends.then_some(Step::Heal(fault)));
+        }
     }
 }
