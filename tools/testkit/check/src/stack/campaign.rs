@@ -17,7 +17,6 @@ use super::config::StackConfig;
 use super::context::StackContext;
 use super::coverage::Requested;
 use super::fault_type::FaultType;
-use super::generator;
 use super::outcome::{RequestKind, Run, RunOutcome};
 use super::parallel::execute_runs;
 use super::report::{Report, headline, pass_line, startup_failure};
@@ -25,6 +24,7 @@ use super::repro_script::script;
 use super::schedule::Schedule;
 use super::shrink::{Failure, shrink};
 use super::shrink_report::{MinimizedRun, replay_line, write_timelines};
+use super::{generator, numbered_steps};
 use crate::admission::AdmissionControl;
 use crate::artifact_paths::{
     FULL_TIMELINE_FILE, MINIMAL_DIR, REPRO_SCRIPT_FILE, SCHEDULE_FILE, TIMELINE_FILE, VIOLATION_FILE,
@@ -111,7 +111,7 @@ impl Campaign<'_> {
         let steps = match (&config.replay, &config.only) {
             (Some(schedule), _) => Some(schedule.steps.clone()),
             (None, Some(numbers)) => {
-                Some(generator::select(first, config, self.check.detection_time(), numbers)?)
+                Some(numbered_steps::select(first, config, self.check.detection_time(), numbers)?)
             }
             (None, None) => None,
         };

@@ -8,16 +8,14 @@ use std::time::Duration;
 
 use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_protocol::{Fault, FaultKind, make};
-use uo2cb_sys::error::CommandError;
 use uo2cb_sys::random::Random;
 
 use super::action_trials::{Trials, is_permanent_mount};
-use super::actions::is_repeated_delay;
 use super::config::StackConfig;
 use super::episodes::{fence_episode, interrupted_join, loss_during_last_change};
 use super::fault_type::FaultType;
-use super::schedule::{PERMANENT, last_requesters, shift_to_start};
-use super::{call_faults, fault_numbers, mount_generator, variants};
+use super::schedule::{PERMANENT, last_requesters};
+use super::{call_faults, fault_numbers, mount_generator};
 
 /// The minimum length of the period in which faults are injected.
 const MIN_SCHEDULE_LENGTH: Duration = Duration::from_secs(12);
@@ -68,38 +66,6 @@ pub(super) fn final_kill(seed: u64, nodes: u8) -> u8 {
     1 + Random(seed).below(nodes.into()) as u8
 }
 
-/// Returns the steps of a seed that have these numbers. Fails if a number selects nothing.
-pub(super) fn select(
-    seed: u64,
-    config: &StackConfig,
-    detection_time: Duration,
-    numbers: &[usize],
-) -> Result<Vec<ScheduledFault>, CommandError> {
-    let mut faults = random_steps(seed, config, detection_time);
-    faults.extend(Trials::new(seed, config, detection_time, &without_replaced(&faults)).steps());
-    let mut known: Vec<_> = faults.iter().map(|fault| fault.number).collect();
-    known.sort_unstable();
-
-    if !config.vm {
-        // The minimizer may have chosen any of the delays.
-        faults.retain(|planned| !is_repeated_delay(&planned.fault));
-        faults.splice(..0, call_faults::all_delays(detection_time));
-    }
-    faults.extend(variants::all(&faults, config.nodes, detection_time));
-    faults.retain(|fault| numbers.contains(&fault.number));
-
-    if let Some(unknown) = numbers.iter().find(|number| faults.iter().all(|fault| fault.number != **number)) {
-        let known: Vec<_> = known.iter().map(usize::to_string).collect();
-        return Err(CommandError::usage(format!(
-            "--only-faults: seed {seed} has no fault {unknown}, but {}; pass the same --regions, --nodes, --faults and \
-             --max-concurrent-faults as in the check that printed the number",
-            if known.is_empty() { "none".into() } else { known.join(",") }
-        )));
-    }
-    faults.sort_by_key(|fault| fault.at);
-    Ok(shift_to_start(faults))
-}
-
 /// Returns the faults and mounts of a run, ordered by start time.
 pub(super) fn plan(seed: u64, config: &StackConfig, detection_time: Duration) -> Vec<ScheduledFault> {
     let mut steps = without_replaced(&random_steps(seed, config, detection_time));
@@ -117,12 +83,12 @@ pub(super) fn plan(seed: u64, config: &StackConfig, detection_time: Duration) ->
     steps
 }
 
-fn without_replaced(steps: &[ScheduledFault]) -> Vec<ScheduledFault> {
+pub(super) fn without_replaced(steps: &[ScheduledFault]) -> Vec<ScheduledFault> {
     steps.iter().filter(|step| !fault_numbers::REPLACED.contains(&step.number)).cloned().collect()
 }
 
 /// Returns the steps that precede the trials. Users have recorded their numbers, so they must not change.
-fn random_steps(seed: u64, config: &StackConfig, detection_time: Duration) -> Vec<ScheduledFault> {
+pub(super) fn random_steps(seed: u64, config: &StackConfig, detection_time: Duration) -> Vec<ScheduledFault> {
     let max_concurrent = config.max_concurrent_faults.unwrap_or(u64::MAX) as usize;
     let length = schedule_length(detection_time);
     let mut faults = schedule(seed, config.nodes, &config.faults, max_concurrent, detection_time);
@@ -356,27 +322,6 @@ mod tests {
     }
 
     #[test]
-    fn released_seeds_still_have_their_interrupted_joins() {
-        let config =
-            StackConfig { nodes: 3, regions: 1, faults: FaultType::all(false), ..StackConfig::default() };
-        let mut count = 0;
-        for steps in (1..=20).map(|seed| random_steps(seed, &config, DETECTION_TIME)) {
-            let find = |number| steps.iter().find(|step| step.number == number);
-            let Some(pause) = find(fault_numbers::PAUSE_DURING_JOIN) else { continue };
-            let kill = find(fault_numbers::KILL_DURING_JOIN).unwrap();
-
-            let is_interrupted = |step: &ScheduledFault| {
-                step.fault.kind == FaultKind::Mount
-                    && step.fault.cables == kill.fault.cables
-                    && (pause.at..kill.at).contains(&step.at)
-            };
-            assert!(steps.iter().any(is_interrupted) && kill.at < pause.at + pause.duration, "{steps:?}");
-            count += 1;
-        }
-        assert!(count >= 4, "{count}");
-    }
-
-    #[test]
     fn no_change_of_membership_follows_the_last_packet_loss() {
         let config =
             StackConfig { nodes: 3, regions: 2, faults: FaultType::all(false), ..StackConfig::default() };
@@ -396,53 +341,6 @@ mod tests {
             }
             assert_eq!(changes.into_iter().max(), Some((loss.at, loss.fault.cables.node)), "seed {seed}");
         }
-    }
-
-    #[test]
-    fn a_number_selects_its_step_or_is_an_error() {
-        let config = StackConfig { nodes: 3, faults: FaultType::all(false), ..StackConfig::default() };
-        let select = |numbers: &[usize]| select(7, &config, DETECTION_TIME, numbers);
-
-        let texts: Vec<_> = select(&[5, 20_082]).unwrap().iter().map(|step| step.fault.to_string()).collect();
-        assert_eq!(texts, ["n2 waits 500 ms before symlink of a peer", "stack on n1 hung"]);
-        for unknown in [55, 101, 40_082] {
-            assert!(
-                select(&[5, unknown])
-                    .unwrap_err()
-                    .message
-                    .contains(&format!("has no fault {unknown}, but 1,2,"))
-            );
-        }
-    }
-
-    /// The checksum is from 71314a94.
-    #[test]
-    fn released_numbers_select_the_same_steps() {
-        let mut checksum = 0u64;
-        for (nodes, regions) in [(3, 0), (5, 2)] {
-            for faults in [FaultType::all(false), vec![FaultType::FenceSlow, FaultType::StallAtCall]] {
-                let config = StackConfig { nodes, regions, faults, ..StackConfig::default() };
-                for seed in 0..60 {
-                    let mut released = random_steps(seed, &config, DETECTION_TIME);
-                    released.extend(
-                        Trials::new(seed, &config, DETECTION_TIME, &without_replaced(&released)).steps(),
-                    );
-                    let numbers: Vec<_> = released.iter().map(|step| step.number).collect();
-                    let mut steps = select(seed, &config, DETECTION_TIME, &numbers).unwrap();
-                    steps.sort_by_key(|step| step.number);
-
-                    for step in steps {
-                        for byte in
-                            format!("{} {}", step.number, super::super::schedule_file::format_step(&step))
-                                .bytes()
-                        {
-                            checksum = checksum.wrapping_mul(31).wrapping_add(byte.into());
-                        }
-                    }
-                }
-            }
-        }
-        assert_eq!(checksum, 7_201_803_653_754_819_537);
     }
 
     #[test]

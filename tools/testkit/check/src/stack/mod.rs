@@ -23,6 +23,7 @@ mod fence_loop;
 mod generator;
 mod mount_generator;
 mod mount_helper;
+mod numbered_steps;
 mod outcome;
 mod parallel;
 mod progress;

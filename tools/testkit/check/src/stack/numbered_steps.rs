@@ -1,0 +1,122 @@
+//! Selects the steps of a seed by their numbers, for `--only-faults`.
+
+use std::time::Duration;
+
+use uo2cb_lab::rpc::ScheduledFault;
+use uo2cb_sys::error::CommandError;
+
+use super::action_trials::Trials;
+use super::actions::is_repeated_delay;
+use super::config::StackConfig;
+use super::generator::{random_steps, without_replaced};
+use super::schedule::shift_to_start;
+use super::{call_faults, variants};
+
+/// Returns the steps of a seed that have these numbers. Fails if a number selects nothing.
+pub(super) fn select(
+    seed: u64,
+    config: &StackConfig,
+    detection_time: Duration,
+    numbers: &[usize],
+) -> Result<Vec<ScheduledFault>, CommandError> {
+    let mut faults = random_steps(seed, config, detection_time);
+    faults.extend(Trials::new(seed, config, detection_time, &without_replaced(&faults)).steps());
+    let mut known: Vec<_> = faults.iter().map(|fault| fault.number).collect();
+    known.sort_unstable();
+
+    if !config.vm {
+        // The minimizer may have chosen any of the delays.
+        faults.retain(|planned| !is_repeated_delay(&planned.fault));
+        faults.splice(..0, call_faults::all_delays(detection_time));
+    }
+    faults.extend(variants::all(&faults, config.nodes, detection_time));
+    faults.retain(|fault| numbers.contains(&fault.number));
+
+    if let Some(unknown) = numbers.iter().find(|number| faults.iter().all(|fault| fault.number != **number)) {
+        let known: Vec<_> = known.iter().map(usize::to_string).collect();
+        return Err(CommandError::usage(format!(
+            "--only-faults: seed {seed} has no fault {unknown}, but {}; pass the same --regions, --nodes, --faults and \
+             --max-concurrent-faults as in the check that printed the number",
+            if known.is_empty() { "none".into() } else { known.join(",") }
+        )));
+    }
+    faults.sort_by_key(|fault| fault.at);
+    Ok(shift_to_start(faults))
+}
+
+#[cfg(test)]
+mod tests {
+    use uo2cb_protocol::FaultKind;
+
+    use super::super::schedule_file::format_step;
+    use super::*;
+    use crate::stack::fault_numbers;
+    use crate::stack::fault_type::FaultType;
+
+    const DETECTION_TIME: Duration = Duration::from_secs(2);
+
+    #[test]
+    fn released_seeds_still_have_their_interrupted_joins() {
+        let config =
+            StackConfig { nodes: 3, regions: 1, faults: FaultType::all(false), ..StackConfig::default() };
+        let mut count = 0;
+        for steps in (1..=20).map(|seed| random_steps(seed, &config, DETECTION_TIME)) {
+            let find = |number| steps.iter().find(|step| step.number == number);
+            let Some(pause) = find(fault_numbers::PAUSE_DURING_JOIN) else { continue };
+            let kill = find(fault_numbers::KILL_DURING_JOIN).unwrap();
+
+            let is_interrupted = |step: &ScheduledFault| {
+                step.fault.kind == FaultKind::Mount
+                    && step.fault.cables == kill.fault.cables
+                    && (pause.at..kill.at).contains(&step.at)
+            };
+            assert!(steps.iter().any(is_interrupted) && kill.at < pause.at + pause.duration, "{steps:?}");
+            count += 1;
+        }
+        assert!(count >= 4, "{count}");
+    }
+
+    #[test]
+    fn a_number_selects_its_step_or_is_an_error() {
+        let config = StackConfig { nodes: 3, faults: FaultType::all(false), ..StackConfig::default() };
+        let select = |numbers: &[usize]| select(7, &config, DETECTION_TIME, numbers);
+
+        let texts: Vec<_> = select(&[5, 20_082]).unwrap().iter().map(|step| step.fault.to_string()).collect();
+        assert_eq!(texts, ["n2 waits 500 ms before symlink of a peer", "stack on n1 hung"]);
+        for unknown in [55, 101, 40_082] {
+            assert!(
+                select(&[5, unknown])
+                    .unwrap_err()
+                    .message
+                    .contains(&format!("has no fault {unknown}, but 1,2,"))
+            );
+        }
+    }
+
+    /// The checksum is from 71314a94.
+    #[test]
+    fn released_numbers_select_the_same_steps() {
+        let mut checksum = 0u64;
+        for (nodes, regions) in [(3, 0), (5, 2)] {
+            for faults in [FaultType::all(false), vec![FaultType::FenceSlow, FaultType::StallAtCall]] {
+                let config = StackConfig { nodes, regions, faults, ..StackConfig::default() };
+                for seed in 0..60 {
+                    let mut released = random_steps(seed, &config, DETECTION_TIME);
+                    released.extend(
+                        Trials::new(seed, &config, DETECTION_TIME, &without_replaced(&released)).steps(),
+                    );
+                    let numbers: Vec<_> = released.iter().map(|step| step.number).collect();
+                    let mut steps = select(seed, &config, DETECTION_TIME, &numbers).unwrap();
+                    steps.sort_by_key(|step| step.number);
+
+                    for step in steps {
+                        for byte in format!("{} {}", step.number, format_step(&step)).bytes() {
+                            checksum = checksum.wrapping_mul(31).wrapping_add(byte.into());
+                        }
+                    }
+                }
+            }
+        }
+        assert_eq!(checksum, 7_201_803_653_754_819_537);
+    }
+}
