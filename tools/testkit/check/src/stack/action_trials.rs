@@ -8,7 +8,7 @@ use uo2cb_protocol::{Fault, FaultKind, LinkSet, make};
 
 use super::actions::{Action, Combination, EFFECTS};
 use super::config::StackConfig;
-use super::fault_numbers::{FIRST_TRIAL, NUMBERS_PER_TRIAL};
+use super::fault_numbers::{FIRST_TIMED_TRIAL, FIRST_TRIAL, NUMBERS_PER_TRIAL};
 use super::fault_type::FaultType;
 use super::generator::final_kill;
 use super::mount_generator::region_name;
@@ -45,15 +45,12 @@ fn causes(action: Action) -> &'static [Cause] {
 /// The effects that the options select.
 pub(super) fn selected_effects(config: &StackConfig) -> Vec<FaultType> {
     let has = |kind| config.faults.contains(&kind);
-    let is_mixed = config.faults.iter().any(|kind| kind.is_basic());
-    if is_mixed && config.max_concurrent_faults.is_some() {
-        return Vec::new();
-    }
 
     // Each run also has a short delay, so `slow-call` is of use without the faults that its trials need.
     let allows_long_delays = has(FaultType::Kill) && has(FaultType::Pause);
-    let is_selected =
-        |effect: &FaultType| has(*effect) && (*effect != FaultType::SlowCall || allows_long_delays);
+    let is_selected = |effect: &FaultType| {
+        config.adds(*effect, true) && (*effect != FaultType::SlowCall || allows_long_delays)
+    };
     EFFECTS.into_iter().filter(is_selected).collect()
 }
 
@@ -91,22 +88,36 @@ impl<'a> Trials<'a> {
     }
 
     pub(super) fn steps(&self) -> Vec<ScheduledFault> {
+        self.arrange(self.action_trials(), FIRST_TIMED_TRIAL).concat()
+    }
+
+    /// The trials of 0.7.0, whose times are fixed.
+    pub(super) fn released_steps(&self) -> Vec<ScheduledFault> {
+        self.arrange(self.action_trials(), FIRST_TRIAL).concat()
+    }
+
+    fn action_trials(&self) -> Vec<Vec<ScheduledFault>> {
         let mut trials = Vec::new();
         for combination in combinations(self.seed, self.config) {
             trials.extend(causes(combination.action).iter().map(|cause| self.trial(combination, *cause)));
         }
+        trials
+    }
 
-        let mut steps = Vec::new();
-        for (index, trial) in trials.into_iter().enumerate() {
-            let start = self.earlier.iter().chain(&steps).map(end_of).max().unwrap_or_default() + MARGIN;
-            let recovery = step(make!(Fault { kind: FaultKind::Recover }), Duration::ZERO, Duration::ZERO);
+    /// Puts a recovery before each trial, and gives the steps their numbers and start times.
+    fn arrange(&self, mut trials: Vec<Vec<ScheduledFault>>, first_number: usize) -> Vec<Vec<ScheduledFault>> {
+        let mut end = self.earlier.iter().map(end_of).max().unwrap_or_default();
+        for (index, trial) in trials.iter_mut().enumerate() {
+            let start = end + MARGIN;
+            trial.insert(0, step(make!(Fault { kind: FaultKind::Recover }), Duration::ZERO, Duration::ZERO));
 
-            let trial = [recovery].into_iter().chain(trial);
-            for (step, number) in trial.zip(FIRST_TRIAL + NUMBERS_PER_TRIAL * index..) {
-                steps.push(ScheduledFault { number, at: start + step.at, ..step });
+            for (step, number) in trial.iter_mut().zip(first_number + NUMBERS_PER_TRIAL * index..) {
+                step.number = number;
+                step.at += start;
+                end = end.max(end_of(step));
             }
         }
-        steps
+        trials
     }
 
     fn trial(&self, Combination { action, after, effect }: Combination, cause: Cause) -> Vec<ScheduledFault> {

@@ -99,6 +99,13 @@ impl StackConfig {
         self.reboot_delay.unwrap_or_else(|| MIN_BOOT_TIME.max(detection_time * 3 / 2))
     }
 
+    /// Whether a run gets a fault that can overlap any other. A limit on concurrent faults excludes it. Without basic
+    /// faults, every run gets it.
+    pub(super) fn adds(&self, kind: FaultType, is_drawn: bool) -> bool {
+        let is_alone = !self.faults.iter().any(|kind| kind.is_basic());
+        self.faults.contains(&kind) && (is_alone || self.max_concurrent_faults.is_none() && is_drawn)
+    }
+
     pub(super) fn minimizes(&self) -> bool {
         self.minimize && !self.vm && !self.repeats()
     }

@@ -20,6 +20,7 @@ const LAST_CHANGE_LOSS_PPM: u32 = 400_000;
 /// Returns a fault of the fence device, and a fault that makes the stack use the device on `node` while it is alive.
 pub(super) fn fence_episode(
     random: &mut Random,
+    [cause_number, device_number]: [usize; 2],
     device: FaultType,
     node: u8,
     at: Duration,
@@ -30,7 +31,7 @@ pub(super) fn fence_episode(
     let cause = if is_partition { FaultType::Cut } else { FaultType::Pause };
     let delay_ms = detection_time.clamp(MIN_FENCE_DELAY, MAX_FENCE_DELAY).as_millis() as u64;
 
-    [(fault_numbers::CAUSE_OF_FENCE, cause), (fault_numbers::FENCE_DEVICE, device)].map(|(number, kind)| {
+    [(cause_number, cause), (device_number, device)].map(|(number, kind)| {
         let fault = kind.to_fault(node, node, (delay_ms, 0));
         ScheduledFault { number, fault, at, duration: detection_time * 2 + MIN_FENCE_DELAY }
     })

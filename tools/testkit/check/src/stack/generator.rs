@@ -12,7 +12,7 @@ use uo2cb_sys::random::Random;
 
 use super::action_trials::{Trials, is_permanent_mount};
 use super::config::StackConfig;
-use super::episodes::{fence_episode, interrupted_join, loss_during_last_change};
+use super::episodes::{fence_episode, loss_during_last_change};
 use super::fault_type::FaultType;
 use super::schedule::{PERMANENT, last_requesters};
 use super::{call_faults, fault_numbers, mount_generator};
@@ -68,7 +68,7 @@ pub(super) fn final_kill(seed: u64, nodes: u8) -> u8 {
 
 /// Returns the faults and mounts of a run, ordered by start time.
 pub(super) fn plan(seed: u64, config: &StackConfig, detection_time: Duration) -> Vec<ScheduledFault> {
-    let mut steps = without_replaced(&random_steps(seed, config, detection_time));
+    let mut steps = random_steps(seed, config, detection_time, &Extras::draw(seed, config));
     let trials = Trials::new(seed, config, detection_time, &steps).steps();
 
     // If all nodes keep all regions mounted, one has to make room for a trial's join.
@@ -83,21 +83,60 @@ pub(super) fn plan(seed: u64, config: &StackConfig, detection_time: Duration) ->
     steps
 }
 
-pub(super) fn without_replaced(steps: &[ScheduledFault]) -> Vec<ScheduledFault> {
-    steps.iter().filter(|step| !fault_numbers::REPLACED.contains(&step.number)).cloned().collect()
+/// A separate random sequence for each part of a schedule keeps it independent of the others.
+pub(super) fn sequence(seed: u64, part: u64) -> Random {
+    Random(seed ^ part << 56)
 }
 
-/// Returns the steps that precede the trials. Users have recorded their numbers, so they must not change.
-pub(super) fn random_steps(seed: u64, config: &StackConfig, detection_time: Duration) -> Vec<ScheduledFault> {
+/// Whether the run has a workload and no basic faults.
+pub(super) fn is_calm(seed: u64, config: &StackConfig) -> bool {
+    config.regions > 0 && seed % 5 == 0
+}
+
+/// The faults that a seed adds to the basic ones, if the options allow them.
+pub(super) struct Extras {
+    pub(super) has_group_partition: bool,
+    pub(super) has_renumbering: bool,
+    pub(super) has_term_stack: bool,
+    pub(super) has_early_device_fault: bool,
+    /// Chooses among the selected faults of the fence device, modulo their number.
+    pub(super) device_index: u64,
+    pub(super) has_late_fence_failure: bool,
+    /// The fault numbers of the reason for the fence and of the device's fault.
+    pub(super) fence_numbers: [usize; 2],
+}
+
+impl Extras {
+    /// The draws are independent, so that any two faults can meet.
+    fn draw(seed: u64, config: &StackConfig) -> Self {
+        let one_in = |count, part| sequence(seed, part).below(count) == 0;
+        Self {
+            has_group_partition: one_in(3, 6),
+            has_term_stack: one_in(2, 7) && !is_calm(seed, config),
+            has_early_device_fault: one_in(2, 8) && !is_calm(seed, config),
+            device_index: sequence(seed, 9).below(u64::MAX),
+            has_late_fence_failure: one_in(3, 10),
+            has_renumbering: one_in(4, 11),
+            fence_numbers: fault_numbers::FENCE_EPISODE,
+        }
+    }
+}
+
+/// Returns the steps that precede the trials. Users have recorded their numbers, so the step with a given number must
+/// not change.
+pub(super) fn random_steps(
+    seed: u64,
+    config: &StackConfig,
+    detection_time: Duration,
+    extras: &Extras,
+) -> Vec<ScheduledFault> {
     let max_concurrent = config.max_concurrent_faults.unwrap_or(u64::MAX) as usize;
     let length = schedule_length(detection_time);
     let mut faults = schedule(seed, config.nodes, &config.faults, max_concurrent, detection_time);
-    // A separate random sequence for each part keeps it independent of the options that select the others.
-    let random = |part: u64| Random(seed ^ part << 56);
+    let random = |part| sequence(seed, part);
 
     // Joins and leaves make progress only in a cluster that works, so most runs with them get fewer faults.
-    let has_workload = config.regions > 0;
-    if has_workload {
+    if config.regions > 0 {
         let stride = [usize::MAX, 3, 2, 3, 1][(seed % 5) as usize];
         faults = faults.into_iter().skip(stride - 1).step_by(stride).collect();
         faults.extend(mount_generator::mounts(&mut random(1), config.nodes, config.regions, length, &faults));
@@ -112,25 +151,14 @@ pub(super) fn random_steps(seed: u64, config: &StackConfig, detection_time: Dura
         }
     }
 
-    // The remaining faults can overlap any other, so a limit on concurrent faults excludes them.
-    let is_alone = !config.faults.iter().any(|kind| kind.is_basic());
-    let is_selected = |kind, for_this_seed: bool| {
-        config.faults.contains(&kind) && (is_alone || config.max_concurrent_faults.is_none() && for_this_seed)
-    };
-    if is_selected(FaultType::CutGroups, seed % 3 == 1) && config.nodes >= 4 {
+    if config.adds(FaultType::CutGroups, extras.has_group_partition) && config.nodes >= 4 {
         faults.push(group_partition(&mut random(2), config.nodes, length, detection_time));
     }
-    if is_selected(
-        FaultType::CrashAtCall,
-        if has_workload { matches!(seed % 5, 1 | 2) } else { seed % 5 == 2 },
-    ) {
-        faults.extend(call_faults::crashes(&mut random(3), config.nodes, length));
-    }
-    if is_selected(FaultType::SlowCall, true) {
+    if config.adds(FaultType::SlowCall, true) {
         faults.push(call_faults::delay(seed, detection_time));
     }
 
-    if is_selected(FaultType::Renumber, seed % 4 == 3) {
+    if config.adds(FaultType::Renumber, extras.has_renumbering) {
         let fault = FaultType::Renumber.to_fault(0, 0, (0, 0));
         faults.push(ScheduledFault {
             number: fault_numbers::RENUMBER,
@@ -140,33 +168,25 @@ pub(super) fn random_steps(seed: u64, config: &StackConfig, detection_time: Dura
         });
     }
 
-    let is_calm = has_workload && seed % 5 == 0;
-    if is_selected(FaultType::TermStack, seed % 2 == 1 && !is_calm) {
+    if config.adds(FaultType::TermStack, extras.has_term_stack) {
         faults.push(term_stack(&mut random(4), config.nodes, length));
     }
     // The fence is for the node of the final crash, which shows whether the stack still fences it after a failure.
     let episode = |device, start| {
-        fence_episode(&mut random(5), device, final_kill(seed, config.nodes), start, config, detection_time)
+        let node = final_kill(seed, config.nodes);
+        fence_episode(&mut random(5), extras.fence_numbers, device, node, start, config, detection_time)
     };
     let mut devices = FaultType::OF_FENCE_DEVICE.to_vec();
-    devices.retain(|kind| is_selected(*kind, seed % 2 == 0 && !is_calm));
+    devices.retain(|kind| config.adds(*kind, extras.has_early_device_fault));
     if !devices.is_empty() {
         // An early episode precedes the faults that cost the cluster its quorum.
-        faults.extend(episode(devices[(seed / 2 % devices.len() as u64) as usize], length / 20));
-    } else if is_selected(FaultType::FenceFails, seed % 3 == 0) {
+        faults.extend(episode(devices[(extras.device_index % devices.len() as u64) as usize], length / 20));
+    } else if config.adds(FaultType::FenceFails, extras.has_late_fence_failure) {
         // After a late one, no restart clears what the failure has left in the stack. In a calm run, no earlier fault
         // can keep the node down either.
         faults.extend(episode(FaultType::FenceFails, length));
     }
-    if [FaultType::HangStack, FaultType::KillStack]
-        .iter()
-        .all(|kind| is_selected(*kind, seed % 2 == 0 && !is_calm))
-    {
-        faults.extend(
-            interrupted_join(&faults, final_kill(seed, config.nodes), detection_time).into_iter().flatten(),
-        );
-    }
-    if is_selected(FaultType::Loss, !is_calm) {
+    if config.adds(FaultType::Loss, !is_calm(seed, config)) {
         faults.extend(loss_during_last_change(&faults, detection_time));
     }
 
@@ -250,6 +270,9 @@ pub(super) fn schedule(
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
+    use super::super::actions::{Combination, EFFECTS};
     use super::*;
     use uo2cb_lab::rpc::selected_links;
     use uo2cb_protocol::LinkSet;
@@ -262,7 +285,7 @@ mod tests {
         let faults = |seed| schedule(seed, 3, all, usize::MAX, DETECTION_TIME);
         assert_eq!(faults(7), faults(7));
         assert_ne!(faults(8), faults(7));
-        // Users record seeds, so a seed must generate the same schedule in every version.
+        // Users have recorded the numbers of these faults.
         assert_eq!(faults(7)[4].fault.to_string(), "stack on n1 hung");
         for planned in (0..200).flat_map(faults) {
             let LinkSet { node, other, .. } = planned.fault.cables;
@@ -310,10 +333,11 @@ mod tests {
             let config =
                 StackConfig { nodes: 3, regions, faults: FaultType::all(false), ..StackConfig::default() };
             let ends_so = |seed: &u64| {
-                let steps = random_steps(*seed, &config, DETECTION_TIME);
+                let steps = random_steps(*seed, &config, DETECTION_TIME, &Extras::draw(*seed, &config));
                 let late: Vec<_> = steps.iter().filter(|step| step.at >= MIN_SCHEDULE_LENGTH).collect();
                 let is_cause = |step: &&ScheduledFault| {
-                    step.number == fault_numbers::CAUSE_OF_FENCE && step.fault.concerns(final_kill(*seed, 3))
+                    step.number == fault_numbers::FENCE_EPISODE[0]
+                        && step.fault.concerns(final_kill(*seed, 3))
                 };
                 late.iter().any(is_cause) && late.iter().any(|step| step.fault.kind == FaultKind::FenceFails)
             };
@@ -326,7 +350,7 @@ mod tests {
         let config =
             StackConfig { nodes: 3, regions: 2, faults: FaultType::all(false), ..StackConfig::default() };
         for seed in (1..=20).filter(|seed| seed % 5 != 0) {
-            let steps = random_steps(seed, &config, DETECTION_TIME);
+            let steps = random_steps(seed, &config, DETECTION_TIME, &Extras::draw(seed, &config));
             let loss =
                 steps.iter().find(|step| step.number == fault_numbers::LOSS_DURING_LAST_CHANGE).unwrap();
 
@@ -359,7 +383,7 @@ mod tests {
         let kinds = |seed| {
             let faults = schedule(seed, 3, &FaultType::all(false), usize::MAX, DETECTION_TIME);
             let names = faults.iter().map(|planned| planned.fault.kind.to_string());
-            names.collect::<std::collections::BTreeSet<_>>().len()
+            names.collect::<BTreeSet<_>>().len()
         };
         let counts: Vec<_> = (0..20).map(kinds).collect();
         assert!(counts.contains(&2) && counts.iter().any(|count| *count > 5), "{counts:?}");
@@ -388,5 +412,48 @@ mod tests {
             let is_over = |one: &ScheduledFault, next: &ScheduledFault| one.at + one.duration <= next.at;
             assert!(faults.len() > 1 && faults.is_sorted_by(is_over), "{faults:?}");
         }
+    }
+
+    /// Only the random steps count, because trials do not overlap them. The device has one fault at a time, and a run
+    /// delays one kind of call.
+    #[test]
+    fn all_kinds_that_may_overlap_share_a_run_within_2000_seeds() {
+        for regions in [0, 3] {
+            let config =
+                StackConfig { nodes: 4, regions, faults: FaultType::all(false), ..StackConfig::default() };
+            let mut pairs = BTreeSet::new();
+            for seed in 1..=2_000 {
+                let steps = random_steps(seed, &config, DETECTION_TIME, &Extras::draw(seed, &config));
+                let kind =
+                    |step: &ScheduledFault| Some((FaultType::of(&step.fault)?, Combination::of(&step.fault)));
+                let kinds: BTreeSet<_> = steps.iter().filter_map(kind).collect();
+                for one in &kinds {
+                    pairs.extend(kinds.iter().map(|other| (*one, *other)));
+                }
+            }
+
+            let types = config.faults.iter().filter(|kind| !EFFECTS.contains(kind));
+            let mut kinds: Vec<_> = types.map(|kind| (*kind, None)).collect();
+            for delay in call_faults::all_delays(DETECTION_TIME) {
+                kinds.push((FaultType::SlowCall, Combination::of(&delay.fault)));
+            }
+            for &one in &kinds {
+                for &other in &kinds {
+                    let are_devices =
+                        [one.0, other.0].iter().all(|kind| FaultType::OF_FENCE_DEVICE.contains(kind));
+                    let may_overlap = one.0 != other.0 && !are_devices;
+                    assert!(
+                        !may_overlap || pairs.contains(&(one, other)),
+                        "{one:?}, {other:?}, {regions} regions"
+                    );
+                }
+            }
+        }
+    }
+
+    /// The live tests of the example stacks rely on this.
+    #[test]
+    fn seed_3_is_the_first_to_renumber_the_nodes() {
+        assert_eq!((1..).find(|seed| Extras::draw(*seed, &StackConfig::default()).has_renumbering), Some(3));
     }
 }

@@ -1,4 +1,5 @@
-//! Selects the steps of a seed by their numbers, for `--only-faults`.
+//! Selects the steps of a seed by their numbers, for `--only-faults`. Releases up to 0.7.0 printed such commands, so
+//! their steps remain available even where the generator no longer uses them.
 
 use std::time::Duration;
 
@@ -8,9 +9,11 @@ use uo2cb_sys::error::CommandError;
 use super::action_trials::Trials;
 use super::actions::is_repeated_delay;
 use super::config::StackConfig;
-use super::generator::{random_steps, without_replaced};
+use super::episodes::interrupted_join;
+use super::fault_type::FaultType;
+use super::generator::{Extras, final_kill, is_calm, plan, random_steps, schedule_length, sequence};
 use super::schedule::shift_to_start;
-use super::{call_faults, variants};
+use super::{call_faults, fault_numbers, variants};
 
 /// Returns the steps of a seed that have these numbers. Fails if a number selects nothing.
 pub(super) fn select(
@@ -19,8 +22,11 @@ pub(super) fn select(
     detection_time: Duration,
     numbers: &[usize],
 ) -> Result<Vec<ScheduledFault>, CommandError> {
-    let mut faults = random_steps(seed, config, detection_time);
-    faults.extend(Trials::new(seed, config, detection_time, &without_replaced(&faults)).steps());
+    let mut faults = released_steps(seed, config, detection_time);
+    let mut current = plan(seed, config, detection_time);
+    current.retain(|step| faults.iter().all(|released| released.number != step.number));
+    faults.extend(current);
+
     let mut known: Vec<_> = faults.iter().map(|fault| fault.number).collect();
     known.sort_unstable();
 
@@ -44,14 +50,43 @@ pub(super) fn select(
     Ok(shift_to_start(faults))
 }
 
+/// All steps that had a number in 0.7.0.
+fn released_steps(seed: u64, config: &StackConfig, detection_time: Duration) -> Vec<ScheduledFault> {
+    let is_even = seed % 2 == 0 && !is_calm(seed, config);
+    let extras = Extras {
+        has_group_partition: seed % 3 == 1,
+        has_renumbering: seed % 4 == 3,
+        has_term_stack: seed % 2 == 1 && !is_calm(seed, config),
+        has_early_device_fault: is_even,
+        device_index: seed / 2,
+        has_late_fence_failure: seed % 3 == 0,
+        fence_numbers: fault_numbers::RELEASED_FENCE_EPISODE,
+    };
+    let mut steps = random_steps(seed, config, detection_time, &extras);
+    let trials = Trials::new(seed, config, detection_time, &steps).released_steps();
+
+    if config.adds(FaultType::CrashAtCall, seed % 5 == 2 || config.regions > 0 && seed % 5 == 1) {
+        steps.extend(call_faults::crashes(
+            &mut sequence(seed, 3),
+            config.nodes,
+            schedule_length(detection_time),
+        ));
+    }
+    if config.adds(FaultType::HangStack, is_even) && config.adds(FaultType::KillStack, is_even) {
+        steps.extend(
+            interrupted_join(&steps, final_kill(seed, config.nodes), detection_time).into_iter().flatten(),
+        );
+    }
+    steps.extend(trials);
+    steps
+}
+
 #[cfg(test)]
 mod tests {
     use uo2cb_protocol::FaultKind;
 
     use super::super::schedule_file::format_step;
     use super::*;
-    use crate::stack::fault_numbers;
-    use crate::stack::fault_type::FaultType;
 
     const DETECTION_TIME: Duration = Duration::from_secs(2);
 
@@ -60,7 +95,7 @@ mod tests {
         let config =
             StackConfig { nodes: 3, regions: 1, faults: FaultType::all(false), ..StackConfig::default() };
         let mut count = 0;
-        for steps in (1..=20).map(|seed| random_steps(seed, &config, DETECTION_TIME)) {
+        for steps in (1..=20).map(|seed| released_steps(seed, &config, DETECTION_TIME)) {
             let find = |number| steps.iter().find(|step| step.number == number);
             let Some(pause) = find(fault_numbers::PAUSE_DURING_JOIN) else { continue };
             let kill = find(fault_numbers::KILL_DURING_JOIN).unwrap();
@@ -101,10 +136,7 @@ mod tests {
             for faults in [FaultType::all(false), vec![FaultType::FenceSlow, FaultType::StallAtCall]] {
                 let config = StackConfig { nodes, regions, faults, ..StackConfig::default() };
                 for seed in 0..60 {
-                    let mut released = random_steps(seed, &config, DETECTION_TIME);
-                    released.extend(
-                        Trials::new(seed, &config, DETECTION_TIME, &without_replaced(&released)).steps(),
-                    );
+                    let released = released_steps(seed, &config, DETECTION_TIME);
                     let numbers: Vec<_> = released.iter().map(|step| step.number).collect();
                     let mut steps = select(seed, &config, DETECTION_TIME, &numbers).unwrap();
                     steps.sort_by_key(|step| step.number);
@@ -118,5 +150,20 @@ mod tests {
             }
         }
         assert_eq!(checksum, 7_201_803_653_754_819_537);
+    }
+
+    #[test]
+    fn the_numbers_of_a_generated_schedule_select_its_steps() {
+        let config =
+            StackConfig { nodes: 16, regions: 2, faults: FaultType::all(false), ..StackConfig::default() };
+        for seed in 1..=20 {
+            let mut planned = shift_to_start(plan(seed, &config, DETECTION_TIME));
+            let numbers: Vec<_> = planned.iter().map(|step| step.number).collect();
+            let mut selected = select(seed, &config, DETECTION_TIME, &numbers).unwrap();
+
+            planned.sort_by_key(|step| step.number);
+            selected.sort_by_key(|step| step.number);
+            assert_eq!(selected, planned);
+        }
     }
 }
