@@ -116,7 +116,7 @@ pub(crate) struct Check {
     /// Maximum number of simultaneous faults
     #[arg(long, alias = "at-most", value_name = "K", value_parser = clap::value_parser!(u64).range(1..), help_heading = "Faults")]
     max_concurrent_faults: Option<u64>,
-    /// Failure detection time of the stack. Faults last up to about three times as long [default: measured]
+    /// Failure detection time of the stack. Random faults last up to about three times as long [default: measured]
     #[arg(long, alias = "notice", value_name = "TIME", value_parser = common_args::time, help_heading = "Timing")]
     detection_time: Option<Duration>,
     #[command(flatten)]

@@ -84,6 +84,11 @@ pub enum LabRequest {
     },
     /// Ends the scheduled faults at actions.
     EndActionFaults,
+    /// Ends a scheduled fault that has started, and releases the fence requests that it holds.
+    EndFault {
+        /// The fault's number in the schedule.
+        number: usize,
+    },
     /// Checks that a liveness goal is reached within a time limit.
     Expect {
         /// The liveness goal.

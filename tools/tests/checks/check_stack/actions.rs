@@ -114,3 +114,43 @@ fn a_node_must_survive_a_request_to_leave_a_busy_region() {
     let report = replay(&labs, steps, "-- ./groups.py --timeout 4", 1);
     assert_contains_all(&report, &["[busy-leave]: n1 fenced itself in each of 3 attempts"]);
 }
+
+/// Seed 2 holds the first fencer after its fence. The planned 3.6 s end before the victim's stack has started.
+#[test]
+#[ignore = "host tier: needs python3"]
+fn a_wait_at_an_action_outlasts_a_slow_rejoin() {
+    let patch = r#"
++time.sleep(8)
+ os.makedirs(os.path.dirname(path(ME)), exist_ok=True)
+
++def fence_and_unlink(node):
++    fence(node)
++    if ME in knows[node]:
++        unlink(node)
++
++
+ def beat() -> None:
+
+-        if now - max(heard[node], alone) > SILENT and node not in dead and fence(node):
+-            lives[node] += 1
+-            dead.add(node)
+-            unlink(node)
++        if now - heard[node] > 0.5 and node not in fenced and f"{node} paused" in open(JOURNAL).read():
++            fenced.add(node)
++            knows[node] = {}
++            threading.Thread(target=fence_and_unlink, args=[node]).start()
+
++JOURNAL, fenced = os.environ["UO2CB_LAB"] + "/faults.log", set()
+ dead: set[str] = set()
+"#;
+    let Some(labs) = labs_with_example(User::Current, patch) else { return };
+    let options = "--seed 2 --only-faults 2002,2003 --detection-time 3s --reboot-delay 100ms --timeout 120s";
+    let (report, _) = labs.expect_exit(&format!("lab check {options} -- ./stack.py"), 1);
+    assert_contains_all(&report, &["[live-eviction]"]);
+
+    let schedule = labs.read("check/2/schedule.txt");
+    let hold = schedule.split_once("slow-call any after fence ").unwrap().1;
+    let seconds: f64 = hold.split_once('s').unwrap().0.parse().unwrap();
+    assert!(seconds > 8.0, "{schedule}");
+    assert_contains_all(&report, &[&format!("waits {:.0} ms after fence", seconds * 1000.0)]);
+}

@@ -13,6 +13,7 @@ use super::fault_type::FaultType;
 use super::generator::final_kill;
 use super::mount_generator::region_name;
 use super::schedule::{PERMANENT, end_of};
+use super::trial_timing::{MARGIN, Timing, Timings};
 
 /// Any this many consecutive seeds cover the table.
 pub(super) const SEEDS_PER_TABLE: u64 = 20;
@@ -21,7 +22,9 @@ const ARMING_TIME: Duration = Duration::from_millis(200);
 /// A node that is down for this long returns before its peers notice.
 const QUICK_REBOOT: Duration = Duration::from_millis(100);
 const MOUNT_TIME: Duration = Duration::from_millis(600);
-const MARGIN: Duration = Duration::from_millis(500);
+
+/// The steps of a trial, beginning with its subject. A step without a timing has fixed times.
+pub(super) type Trial = Vec<(ScheduledFault, Option<Timing>)>;
 
 /// A situation in which a stack performs an action.
 #[derive(Clone, Copy, PartialEq)]
@@ -87,16 +90,16 @@ impl<'a> Trials<'a> {
         Self { seed, config, detection_time, earlier }
     }
 
-    pub(super) fn steps(&self) -> Vec<ScheduledFault> {
-        self.arrange(self.action_trials(), FIRST_TIMED_TRIAL).concat()
+    pub(super) fn steps(&self) -> (Vec<ScheduledFault>, Timings) {
+        self.arrange(self.action_trials(), FIRST_TIMED_TRIAL)
     }
 
     /// The trials of 0.7.0, whose times are fixed.
     pub(super) fn released_steps(&self) -> Vec<ScheduledFault> {
-        self.arrange(self.action_trials(), FIRST_TRIAL).concat()
+        self.arrange(self.action_trials(), FIRST_TRIAL).0
     }
 
-    fn action_trials(&self) -> Vec<Vec<ScheduledFault>> {
+    fn action_trials(&self) -> Vec<Trial> {
         let mut trials = Vec::new();
         for combination in combinations(self.seed, self.config) {
             trials.extend(causes(combination.action).iter().map(|cause| self.trial(combination, *cause)));
@@ -105,22 +108,26 @@ impl<'a> Trials<'a> {
     }
 
     /// Puts a recovery before each trial, and gives the steps their numbers and start times.
-    fn arrange(&self, mut trials: Vec<Vec<ScheduledFault>>, first_number: usize) -> Vec<Vec<ScheduledFault>> {
-        let mut end = self.earlier.iter().map(end_of).max().unwrap_or_default();
-        for (index, trial) in trials.iter_mut().enumerate() {
-            let start = end + MARGIN;
-            trial.insert(0, step(make!(Fault { kind: FaultKind::Recover }), Duration::ZERO, Duration::ZERO));
+    fn arrange(&self, trials: Vec<Trial>, first_number: usize) -> (Vec<ScheduledFault>, Timings) {
+        let mut steps = Vec::new();
+        let mut timings = Timings::new();
+        for (trial, number) in trials.into_iter().zip((first_number..).step_by(NUMBERS_PER_TRIAL)) {
+            let start = self.earlier.iter().chain(&steps).map(end_of).max().unwrap_or_default() + MARGIN;
+            let recovery = step(make!(Fault { kind: FaultKind::Recover }), start, Duration::ZERO);
+            steps.push(ScheduledFault { number, ..recovery });
 
-            for (step, number) in trial.iter_mut().zip(first_number + NUMBERS_PER_TRIAL * index..) {
-                step.number = number;
-                step.at += start;
-                end = end.max(end_of(step));
+            let subject = number + 1;
+            for ((step, timing), number) in trial.into_iter().zip(subject..) {
+                steps.push(ScheduledFault { number, at: start + step.at, ..step });
+                if let Some(timing) = timing {
+                    timings.insert(number, (subject, timing));
+                }
             }
         }
-        trials
+        (steps, timings)
     }
 
-    fn trial(&self, Combination { action, after, effect }: Combination, cause: Cause) -> Vec<ScheduledFault> {
+    fn trial(&self, Combination { action, after, effect }: Combination, cause: Cause) -> Trial {
         // The final crash then shows whether the stack can still remove this node.
         let victim = final_kill(self.seed, self.config.nodes);
         let next = |node: u8| 1 + node % self.config.nodes;
@@ -129,7 +136,7 @@ impl<'a> Trials<'a> {
         };
 
         // The actor is the node whose action is hit.
-        let (actor, mut steps) = match cause {
+        let (actor, causes) = match cause {
             Cause::SilentPeer => {
                 (next(victim), failure(FaultType::Pause, self.detection_time * 2 + MARGIN * 4))
             }
@@ -140,6 +147,17 @@ impl<'a> Trials<'a> {
             }
             Cause::JoinAndLeave => self.join_and_leave(),
         };
+
+        let is_hold = matches!(effect, FaultType::SlowCall | FaultType::StallAtCall);
+        let reaction_time = self.detection_time + MARGIN * 4;
+        let timing = match cause {
+            // The peer returns while the caller is still held.
+            Cause::SilentPeer if is_hold => Some(Timing::EndsAfterHit(reaction_time)),
+            Cause::SilentPeer => Some(Timing::EndsAfterRestart(reaction_time)),
+            _ => None,
+        };
+        let needs_reboot = !matches!(causes[0].fault.kind, FaultKind::Pause | FaultKind::Stop);
+        let mut steps: Trial = causes.into_iter().map(|step| (step, timing)).collect();
 
         let mut call = action.to_call(after);
         let mut fault = effect.to_fault(actor, actor, (0, 0));
@@ -152,7 +170,7 @@ impl<'a> Trials<'a> {
             call.once = Some(true);
         }
 
-        if matches!(effect, FaultType::SlowCall | FaultType::StallAtCall) {
+        if is_hold {
             let hold = self.detection_time + self.config.boot_time(self.detection_time) + MARGIN;
             fault.ms = Some(hold.as_millis() as u64);
             if effect == FaultType::SlowCall {
@@ -160,15 +178,17 @@ impl<'a> Trials<'a> {
             }
 
             // A peer reboots meanwhile, so that the stack continues with outdated knowledge. A fenced one does anyway.
-            if steps[0].fault.kind != FaultKind::Pause && steps[0].fault.kind != FaultKind::Stop {
+            if needs_reboot {
                 let peer = if actor == victim { next(victim) } else { victim };
                 let reboot = FaultType::Kill.to_fault(peer, peer, (0, 0));
-                steps.push(step(reboot, self.detection_time + MARGIN * 2, QUICK_REBOOT));
+                let reboot = step(reboot, self.detection_time + MARGIN * 2, QUICK_REBOOT);
+                steps.push((reboot, Some(Timing::StartsAfterHit)));
             }
         }
 
         fault.call = Some(call);
-        steps.insert(0, step(fault, Duration::ZERO, PERMANENT));
+        steps
+            .insert(0, (step(fault, Duration::ZERO, PERMANENT), is_hold.then_some(Timing::HoldsUntilRejoin)));
         steps
     }
 

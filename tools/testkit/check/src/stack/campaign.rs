@@ -24,6 +24,7 @@ use super::repro_script::script;
 use super::schedule::Schedule;
 use super::shrink::{Failure, shrink};
 use super::shrink_report::{MinimizedRun, replay_line, write_timelines};
+use super::trial_timing::Timings;
 use super::{generator, numbered_steps};
 use crate::admission::AdmissionControl;
 use crate::artifact_paths::{
@@ -352,9 +353,12 @@ impl Campaign<'_> {
             Some(steps) => steps.to_vec(),
             None => generator::plan(seed, config, self.check.detection_time()),
         };
-        let final_kill = match &config.replay {
-            Some(schedule) => schedule.final_kill,
-            None => generator::final_kill(seed, config.nodes),
+        let (final_kill, timings) = match &config.replay {
+            Some(schedule) => (schedule.final_kill, Timings::new()),
+            None => (
+                generator::final_kill(seed, config.nodes),
+                generator::timings(seed, config, self.check.detection_time()),
+            ),
         };
 
         let name = config.run_name(seed);
@@ -362,6 +366,7 @@ impl Campaign<'_> {
         Run {
             seed,
             faults,
+            timings,
             final_kill,
             dir: self.check.common.output.join(dir),
             is_exact: steps.is_some(),

@@ -33,6 +33,7 @@ pub(super) struct StackContext<'a> {
     pub(super) config: StackConfig,
     /// Whether the user has chosen the types of fault.
     pub(super) has_chosen_faults: bool,
+    pub(super) has_chosen_detection_time: bool,
     /// Whether the check continues without network faults on a host that cannot inject them.
     pub(super) may_skip_network_faults: bool,
     pub(super) progress: Progress,
@@ -53,6 +54,7 @@ impl<'a> StackContext<'a> {
         config.reboot_delay = common.reboot_delay.or(config.reboot_delay);
         Self {
             common,
+            has_chosen_detection_time: config.detection_time.is_some(),
             config,
             has_chosen_faults,
             may_skip_network_faults,

@@ -15,6 +15,7 @@ use super::config::StackConfig;
 use super::episodes::{fence_episode, loss_during_last_change};
 use super::fault_type::FaultType;
 use super::schedule::{PERMANENT, last_requesters};
+use super::trial_timing::Timings;
 use super::{call_faults, fault_numbers, mount_generator};
 
 /// The minimum length of the period in which faults are injected.
@@ -69,7 +70,7 @@ pub(super) fn final_kill(seed: u64, nodes: u8) -> u8 {
 /// Returns the faults and mounts of a run, ordered by start time.
 pub(super) fn plan(seed: u64, config: &StackConfig, detection_time: Duration) -> Vec<ScheduledFault> {
     let mut steps = random_steps(seed, config, detection_time, &Extras::draw(seed, config));
-    let trials = Trials::new(seed, config, detection_time, &steps).steps();
+    let (trials, _) = Trials::new(seed, config, detection_time, &steps).steps();
 
     // If all nodes keep all regions mounted, one has to make room for a trial's join.
     for ScheduledFault { fault, .. } in &trials {
@@ -81,6 +82,12 @@ pub(super) fn plan(seed: u64, config: &StackConfig, detection_time: Duration) ->
     steps.extend(trials);
     steps.sort_by_key(|step| step.at);
     steps
+}
+
+/// Returns the timings of the steps in [`plan`].
+pub(super) fn timings(seed: u64, config: &StackConfig, detection_time: Duration) -> Timings {
+    let steps = random_steps(seed, config, detection_time, &Extras::draw(seed, config));
+    Trials::new(seed, config, detection_time, &steps).steps().1
 }
 
 /// A separate random sequence for each part of a schedule keeps it independent of the others.

@@ -38,5 +38,6 @@ mod shrink_report;
 mod simulated_mount;
 #[cfg(test)]
 mod test_history;
+mod trial_timing;
 mod variants;
 mod workload;

@@ -12,11 +12,14 @@ use uo2cb_timeline::RecordedFault;
 use super::actions::is_repeated_delay;
 use super::crash_loop_detector::Exits;
 use super::schedule::is_fault;
+use super::trial_timing::Timings;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Run {
     pub(super) seed: u64,
     pub(super) faults: Vec<ScheduledFault>,
+    /// Empty in a replay and in the minimizer, whose steps have the times that occurred.
+    pub(super) timings: Timings,
     /// The node that the last phase of a full run kills permanently.
     pub(super) final_kill: u8,
     pub(super) dir: PathBuf,
@@ -137,6 +140,11 @@ pub(super) struct RunOutcome {
 }
 
 impl RunOutcome {
+    /// The record of a step, if it has taken effect.
+    pub(super) fn step_mut(&mut self, number: usize) -> Option<&mut ScheduledFault> {
+        self.faults.iter_mut().map(|(_, step)| step).find(|step| step.number == number)
+    }
+
     /// The steps that took effect before `violation`, in the order of the schedule.
     pub(super) fn steps_before(&self, violation: &Violation) -> Vec<ScheduledFault> {
         let offset = violation.time.unix().saturating_sub(self.start_time);

@@ -18,6 +18,7 @@ use super::report::startup_failure;
 use super::schedule::shift_to_start;
 use super::shrink_candidates::{Clues, candidate_sets, delayed_sets, is_mount, race_sets};
 use super::shrink_report::{MinimizedRun, save_sample};
+use super::trial_timing::Timings;
 use crate::admission::AdmissionControl;
 use crate::cancel::Cancel;
 use crate::owned_files::clear;
@@ -74,7 +75,14 @@ impl Failure {
         };
         let idle_time = if rule == StackRule::NeedlessFence { run.idle_time } else { Duration::ZERO };
         Self {
-            run: Run { faults, last_phase, is_exact: true, idle_time, ..run.clone() },
+            run: Run {
+                faults,
+                timings: Timings::new(),
+                last_phase,
+                is_exact: true,
+                idle_time,
+                ..run.clone()
+            },
             rule,
             is_hang,
             longest_idle_time,

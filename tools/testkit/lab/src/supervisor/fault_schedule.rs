@@ -125,8 +125,8 @@ impl FaultSchedule {
         self.active_faults().any(|fault| is_at_fence(fault, is_after))
     }
 
-    /// Records that a fence request of the node `by` meets a fault, and returns how long that fault holds it.
-    pub(super) fn hit_fence(&mut self, by: u8, is_after: bool) -> Option<Duration> {
+    /// Records that a fence request of the node `by` meets a fault, and returns that fault's number and hold time.
+    pub(super) fn hit_fence(&mut self, by: u8, is_after: bool) -> Option<(usize, Duration)> {
         for (_, ScheduledFault { number, fault, .. }) in &self.active {
             if !is_at_fence(fault, is_after) || fault.cables.node.is_some_and(|node| node != by) {
                 continue;
@@ -144,14 +144,14 @@ impl FaultSchedule {
             if !has_hit_node {
                 hits.push((by, unix_now(None).into()));
             }
-            return Some(hold_time(fault));
+            return Some((*number, hold_time(fault)));
         }
         None
     }
 
-    pub(super) fn end_action_faults(&mut self, now: Instant) {
+    pub(super) fn end_faults(&mut self, now: Instant, is_selected: impl Fn(&ScheduledFault) -> bool) {
         for (end, scheduled) in &mut self.active {
-            if scheduled.fault.call.is_some() {
+            if is_selected(scheduled) {
                 *end = now;
             }
         }

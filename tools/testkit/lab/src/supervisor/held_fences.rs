@@ -11,6 +11,7 @@ use super::Supervisor;
 use crate::rpc::NodeAction;
 
 pub(super) struct HeldFence {
+    fault_number: usize,
     until: Instant,
     client: UnixStream,
     stage: Stage,
@@ -35,9 +36,17 @@ impl Supervisor {
 
         // A node's own reset is not an action, because nothing can come between it and its effect.
         let by = self.fencing_node(NodeAction::Kill, &client).filter(|by| *by != victim);
-        let Some(time) = by.and_then(|by| self.schedule.hit_fence(by, is_after)) else { return Some(client) };
-        self.held_fences.push(HeldFence { until: Instant::now() + time, client, stage });
+        let Some((fault_number, time)) = by.and_then(|by| self.schedule.hit_fence(by, is_after)) else {
+            return Some(client);
+        };
+        self.held_fences.push(HeldFence { fault_number, until: Instant::now() + time, client, stage });
         None
+    }
+
+    pub(super) fn end_fence_holds(&mut self, fault_number: usize) {
+        for held in self.held_fences.iter_mut().filter(|held| held.fault_number == fault_number) {
+            held.until = Instant::now();
+        }
     }
 
     pub(super) fn next_fence_release(&self) -> Option<Duration> {

@@ -66,7 +66,12 @@ impl Supervisor {
                 return self.handle_action(request, node, after_ms, client);
             }
             LabRequest::EndActionFaults => {
-                self.schedule.end_action_faults(self.now());
+                self.schedule.end_faults(self.now(), |scheduled| scheduled.fault.call.is_some());
+                Ok(LabAnswer::Done("ended".into()))
+            }
+            LabRequest::EndFault { number } => {
+                self.schedule.end_faults(self.now(), |scheduled| scheduled.number == number);
+                self.end_fence_holds(number);
                 Ok(LabAnswer::Done("ended".into()))
             }
             LabRequest::Status => {

@@ -3,12 +3,12 @@
 //! A node holds the caller of a call on its tree, and the lab supervisor holds a fence request. Either reports the hit
 //! while the caller waits. A paused node does not answer, so each fault has a thread for each boot of a node.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
-use uo2cb_lab::client::send_without_reply;
+use uo2cb_lab::client::{send_request, send_without_reply};
 use uo2cb_lab::rpc::{LabRequest, NodeAction, ScheduledFault, hold_time};
 use uo2cb_node::CallFault;
 use uo2cb_node::control::{Client, Failure};
@@ -46,6 +46,8 @@ struct Hold {
     /// The fault, with the node that it has hit.
     step: ScheduledFault,
     until: Instant,
+    /// The planned end of an extended hold. From then on, it only waits for the peers to rejoin.
+    earliest_end: Option<Instant>,
 }
 
 /// The faults at actions of one stage of a run.
@@ -55,6 +57,8 @@ pub(super) struct AimedFaults {
     /// The number of each interruption that has hit, with the node.
     spent: BTreeSet<(usize, u8)>,
     holds: Vec<Hold>,
+    /// By how much a fault may hold its caller longer than planned, by number.
+    pub(super) extensions: BTreeMap<usize, Duration>,
     /// `None` once the faults are being removed.
     armed: Option<Armed>,
     /// Disconnected once all threads have exited.
@@ -79,11 +83,21 @@ impl AimedFaults {
             installed: BTreeSet::new(),
             spent: BTreeSet::new(),
             holds: Vec::new(),
+            extensions: BTreeMap::new(),
             armed: Some(Armed { hits: sender, disarm: unbounded() }),
             hits,
             wake,
             have_threads_exited: false,
         })
+    }
+
+    /// The step with the longest hold that it can have.
+    pub(super) fn extended(&self, step: &ScheduledFault) -> ScheduledFault {
+        let mut step = step.clone();
+        if let (Some(ms), Some(extension)) = (&mut step.fault.ms, self.extensions.get(&step.number)) {
+            *ms += extension.as_millis() as u64;
+        }
+        step
     }
 
     /// Starts removing the faults from all nodes. A hold runs to its end.
@@ -143,7 +157,10 @@ impl Runner<'_> {
         let mut step = planned.clone();
         step.fault.cables.node = Some(hit.node);
         self.count_effect(hit.number, hit.time.unix());
-        record_fault(&self.lab_dir, &step, hit.time.unix())?;
+        let extension = self.aimed.extensions.get(&hit.number).copied();
+        if extension.is_none() {
+            record_fault(&self.lab_dir, &step, hit.time.unix())?;
+        }
 
         let node = self.nodes.entry(hit.node).or_default();
         match (&step.fault.kind, node.stack.as_mut().filter(|stack| stack.is_running())) {
@@ -162,21 +179,53 @@ impl Runner<'_> {
             return record_heal(&self.lab_dir, &step, hit.time.unix());
         }
         let elapsed = unix_now(None).saturating_sub(hit.time.unix());
-        let until = Instant::now() + hold_time(&step.fault).saturating_sub(elapsed);
-        self.aimed.holds.push(Hold { hit, step, until });
+        let end = Instant::now() + hold_time(&step.fault).saturating_sub(elapsed);
+        let until = end + extension.unwrap_or_default();
+        self.aimed.holds.push(Hold { hit, step, until, earliest_end: extension.map(|_| end) });
         Ok(())
     }
 
-    /// A hold ends when its time is up, or when its node goes down.
+    fn is_over(&self, Hold { hit, until, earliest_end, .. }: &Hold, now: Instant) -> bool {
+        if now >= *until || self.snapshot.running.get(&hit.node) != Some(&hit.incarnation) {
+            return true;
+        }
+        let mut peers = self.nodes.keys().filter(|node| **node != hit.node);
+        earliest_end.is_some_and(|end| now >= end)
+            && peers.all(|peer| self.joins.has_had_chance_to_join(*peer, now))
+    }
+
+    /// Adds an extended hold to the journal. Its entry includes its length, which is known only at its end.
+    fn record_extended_hold(&mut self, hit: &Hit, step: &mut ScheduledFault) -> Result<(), CommandError> {
+        let elapsed = unix_now(None).saturating_sub(hit.time.unix());
+        step.fault.ms = step.fault.ms.max(Some(elapsed.as_millis() as u64));
+        if let Some(recorded) = self.outcome.step_mut(step.number) {
+            recorded.fault.ms = step.fault.ms;
+        }
+        record_fault(&self.lab_dir, step, hit.time.unix())
+    }
+
+    pub(super) fn record_unfinished_holds(&mut self) -> Result<(), CommandError> {
+        for Hold { hit, mut step, earliest_end, .. } in std::mem::take(&mut self.aimed.holds) {
+            if earliest_end.is_some() {
+                self.record_extended_hold(&hit, &mut step)?;
+            }
+        }
+        Ok(())
+    }
+
     fn end_holds(&mut self) -> Result<(), CommandError> {
         let now = Instant::now();
-        let is_same_boot = |hit: &Hit| self.snapshot.running.get(&hit.node) == Some(&hit.incarnation);
         let holds = std::mem::take(&mut self.aimed.holds).into_iter();
-        let (lasting, ended) =
-            holds.partition::<Vec<_>, _>(|hold| hold.until > now && is_same_boot(&hold.hit));
+        let (ended, lasting) = holds.partition::<Vec<_>, _>(|hold| self.is_over(hold, now));
         self.aimed.holds = lasting;
 
-        for Hold { hit, step, .. } in ended {
+        for Hold { hit, mut step, earliest_end, .. } in ended {
+            if earliest_end.is_some() {
+                self.record_extended_hold(&hit, &mut step)?;
+                // The node or the supervisor would hold the caller for the whole extension.
+                self.aimed.disarm();
+                send_request(&self.lab_dir, LabRequest::EndFault { number: step.number })?;
+            }
             record_heal(&self.lab_dir, &step, unix_now(None))?;
             self.phase.restart_idle_time(Instant::now());
             self.resume_stack(hit.node);
@@ -191,7 +240,7 @@ impl Runner<'_> {
         for planned in self.active_faults() {
             for (&node, &incarnation) in &self.snapshot.running {
                 let number = planned.number;
-                let Some(rule) = rule(&planned.fault, node) else { continue };
+                let Some(rule) = rule(&self.aimed.extended(planned).fault, node) else { continue };
                 if self.aimed.spent.contains(&(number, node))
                     || !self.aimed.installed.insert((number, incarnation))
                 {

@@ -39,7 +39,8 @@ impl<'a> Runner<'a> {
     pub(super) fn count_effect(&mut self, number: usize, time: Duration) -> Option<&'a ScheduledFault> {
         let planned = self.run.faults.iter().find(|planned| planned.number == number)?;
         if !self.has_had_effect(number) {
-            self.outcome.faults.push((time.saturating_sub(self.outcome.start_time), planned.clone()));
+            let step = ScheduledFault { at: self.saved_start(planned), ..planned.clone() };
+            self.outcome.faults.push((time.saturating_sub(self.outcome.start_time), step));
         }
         Some(planned)
     }

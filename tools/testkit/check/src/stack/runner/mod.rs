@@ -10,6 +10,7 @@ mod fences;
 mod injector;
 mod mounts;
 mod service_manager;
+mod timed_steps;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -36,12 +37,14 @@ use self::aimed_faults::{AimedFaults, Hit};
 use self::deadlines::Phase;
 use self::fences::{FenceWatch, unprovoked_fences};
 use self::mounts::NodeMounts;
+use self::timed_steps::StageProgress;
 use super::actions::is_interruption;
 use super::context::StackContext;
 use super::crash_loop_detector::CrashLoops;
 use super::outcome::{LastPhase, Run, RunOutcome};
 use super::schedule::{PERMANENT, end_of, last_requesters, stages};
 use super::simulated_mount::{Consumer, Slowness};
+use super::trial_timing::JoinWatch;
 use super::workload::Workload;
 use crate::artifact_paths::{LAB_SUBDIR, check_writable, output_path, volume_path, write_merged_log};
 use crate::cancel::Cancel;
@@ -171,6 +174,8 @@ struct Runner<'a> {
     nodes: BTreeMap<u8, Node>,
     workload: Option<Workload>,
     aimed: AimedFaults,
+    stage: StageProgress,
+    joins: JoinWatch,
     /// How long the faults at actions may still disturb the cluster after a deadline has begun.
     extra_time: Duration,
     /// The node that the last phase of the run has killed permanently.
@@ -236,6 +241,8 @@ impl<'a> Runner<'a> {
             nodes: lab.nodes.iter().map(|node| (node.num, Node::default())).collect(),
             workload: if check.config.vm { Some(Workload::new(dir)) } else { None },
             aimed: AimedFaults::new()?,
+            stage: StageProgress::default(),
+            joins: JoinWatch::default(),
             extra_time: Duration::ZERO,
             dead_node: None,
             reversed_nodes: Vec::new(),
@@ -249,9 +256,12 @@ impl<'a> Runner<'a> {
     }
 
     fn run_and_verify(&mut self) -> Result<(), CommandError> {
-        if let Err(Some(error)) = self.run() {
+        let result = self.run();
+        let recorded = self.record_unfinished_holds();
+        if let Err(Some(error)) = result {
             return Err(error);
         }
+        recorded?;
         self.record_unfinished_requests()?;
 
         let verified = self.verify_volume();
@@ -332,24 +342,20 @@ impl<'a> Runner<'a> {
     fn run_steps(&mut self, steps: Vec<ScheduledFault>) -> Result<(), Option<CommandError>> {
         let idle_time = if self.run.faults.is_empty() { self.run.idle_time } else { Duration::ZERO };
         let length = steps.iter().map(end_of).max().unwrap_or(idle_time);
-        let end = self.start_time.elapsed() + length;
+        self.start_stage(steps.clone(), idle_time)?;
 
         // A node may be fenced at the end of a hold, and then has to reboot.
         let outage = self.check.detection_time() + self.check.boot_time();
         let interruptions = steps.iter().filter(|step| is_interruption(&step.fault));
-        self.extra_time =
-            interruptions.map(|step| Duration::from_millis(step.fault.ms.unwrap_or_default()) + outage).sum();
+        self.extra_time = interruptions
+            .map(|step| {
+                Duration::from_millis(self.aimed.extended(step).fault.ms.unwrap_or_default()) + outage
+            })
+            .sum();
 
         self.is_awaiting_stack = false;
-        self.start_phase("the faults to end", length);
-        send_request(&self.lab_dir, LabRequest::Schedule { faults: steps.clone() })?;
-        self.run_until(|runner| {
-            let has_started =
-                |step: &ScheduledFault| runner.snapshot.injected.iter().any(|one| one.number == step.number);
-            steps.iter().all(has_started)
-                && runner.active_faults().iter().all(|one| one.duration == PERMANENT)
-                && runner.start_time.elapsed() >= end
-        })
+        self.start_phase("the faults to end", length + self.joins.join_limit());
+        self.run_until(Self::have_steps_ended)
     }
 
     /// Waits for the requests and for the cluster, and removes the faults at actions. Those stay in place for the last
@@ -365,7 +371,10 @@ impl<'a> Runner<'a> {
         send_request(&self.lab_dir, LabRequest::EndActionFaults)?;
         self.run_until(|runner| {
             let is_armed = runner.active_faults().iter().any(|step| step.fault.call.is_some());
-            !is_armed && !runner.aimed.is_disarming() && runner.aimed.next_release().is_none()
+            !is_armed
+                && !runner.aimed.is_disarming()
+                && runner.aimed.next_release().is_none()
+                && runner.have_steps_ended()
         })?;
 
         if self.aimed.finished_interruptions() > earlier_interruptions {
@@ -374,6 +383,7 @@ impl<'a> Runner<'a> {
         }
         self.aimed = AimedFaults::new()?;
         self.extra_time = Duration::ZERO;
+        self.end_stage();
         Ok(())
     }
 
@@ -492,7 +502,9 @@ impl<'a> Runner<'a> {
         let mut deadline = None;
         loop {
             self.check_phase()?;
+            self.watch_joins();
             self.supervise_aimed_faults()?;
+            self.supervise_timed_steps()?;
             self.supervise_stacks()?;
             self.supervise_mounts()?;
             self.record_slow_faults()?;
