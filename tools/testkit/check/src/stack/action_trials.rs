@@ -8,6 +8,7 @@ use uo2cb_protocol::{Fault, FaultKind, LinkSet, make};
 
 use super::actions::{Action, Combination, EFFECTS};
 use super::config::StackConfig;
+use super::device_trials::device_trial;
 use super::fault_numbers::{FIRST_TIMED_TRIAL, FIRST_TRIAL, NUMBERS_PER_TRIAL};
 use super::fault_type::FaultType;
 use super::generator::final_kill;
@@ -18,9 +19,9 @@ use super::trial_timing::{MARGIN, Timing, Timings};
 /// Any this many consecutive seeds cover the table.
 pub(super) const SEEDS_PER_TABLE: u64 = 20;
 /// The time in which the check installs a fault on the nodes.
-const ARMING_TIME: Duration = Duration::from_millis(200);
+pub(super) const ARMING_TIME: Duration = Duration::from_millis(200);
 /// A node that is down for this long returns before its peers notice.
-const QUICK_REBOOT: Duration = Duration::from_millis(100);
+pub(super) const QUICK_REBOOT: Duration = Duration::from_millis(100);
 const MOUNT_TIME: Duration = Duration::from_millis(600);
 
 /// The steps of a trial, beginning with its subject. A step without a timing has fixed times.
@@ -91,7 +92,10 @@ impl<'a> Trials<'a> {
     }
 
     pub(super) fn steps(&self) -> (Vec<ScheduledFault>, Timings) {
-        self.arrange(self.action_trials(), FIRST_TIMED_TRIAL)
+        let mut trials = self.action_trials();
+        // This one is last, because it can need more than its share of numbers.
+        trials.extend(device_trial(self.seed, self.config, self.detection_time));
+        self.arrange(trials, FIRST_TIMED_TRIAL)
     }
 
     /// The trials of 0.7.0, whose times are fixed.
@@ -228,7 +232,7 @@ pub(super) fn is_permanent_mount(step: &ScheduledFault, node: u8, region: &str) 
         && step.fault.region.as_deref() == Some(region)
 }
 
-fn step(fault: Fault, at: Duration, duration: Duration) -> ScheduledFault {
+pub(super) fn step(fault: Fault, at: Duration, duration: Duration) -> ScheduledFault {
     ScheduledFault { number: 0, fault, at, duration }
 }
 

@@ -17,6 +17,10 @@ const MAX_FENCE_DELAY: Duration = Duration::from_secs(30);
 /// The packet loss during the last change of a run. Most requests still complete, and few nodes are suspected.
 const LAST_CHANGE_LOSS_PPM: u32 = 400_000;
 
+pub(super) fn fence_delay(detection_time: Duration) -> Duration {
+    detection_time.clamp(MIN_FENCE_DELAY, MAX_FENCE_DELAY)
+}
+
 /// Returns a fault of the fence device, and a fault that makes the stack use the device on `node` while it is alive.
 pub(super) fn fence_episode(
     random: &mut Random,
@@ -29,7 +33,7 @@ pub(super) fn fence_episode(
 ) -> [ScheduledFault; 2] {
     let is_partition = random.below(2) == 0 && config.faults.contains(&FaultType::Cut);
     let cause = if is_partition { FaultType::Cut } else { FaultType::Pause };
-    let delay_ms = detection_time.clamp(MIN_FENCE_DELAY, MAX_FENCE_DELAY).as_millis() as u64;
+    let delay_ms = fence_delay(detection_time).as_millis() as u64;
 
     [(cause_number, cause), (device_number, device)].map(|(number, kind)| {
         let fault = kind.to_fault(node, node, (delay_ms, 0));

@@ -2,7 +2,7 @@
 //!
 //! [`campaign`] has the phases of the check, and [`generator`] generates the faults of each run from a seed,
 //! with the help of [`call_faults`] and [`mount_generator`]. [`action_trials`] adds a part of the table of
-//! [`actions`]. A replay reads the steps from a [`schedule_file`] instead.
+//! [`actions`], and one of the [`device_trials`]. A replay reads the steps from a [`schedule_file`] instead.
 //!
 //! In a run, the lab supervisor injects most faults and checks the rules, while [`runner`] starts the stack
 //! on each node and follows the supervisor's observations. [`shrink`] reduces a failed run to the faults that
@@ -16,6 +16,7 @@ pub(crate) mod config;
 mod context;
 mod coverage;
 mod crash_loop_detector;
+mod device_trials;
 mod episodes;
 mod fault_numbers;
 pub(crate) mod fault_type;
