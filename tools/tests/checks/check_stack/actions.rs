@@ -109,10 +109,12 @@ fn a_node_must_survive_a_request_to_leave_a_busy_region() {
              return "the region is in use"
 "#;
     let Some(labs) = labs_with_groups(patch) else { return };
-    // The second mount keeps the run going until the violation ends it.
-    let steps = "reboot-delay 500ms\nignore-rule needless-fence\n0s mount n1 V1 busy-leave for 1s\n0s mount n2 V1 for 200s";
-    let report = replay(&labs, steps, "-- ./groups.py --timeout 4", 1);
-    assert_contains_all(&report, &["[busy-leave]: n1 fenced itself in each of 3 attempts"]);
+    // These are the steps of the seed's trial of a busy leave.
+    let trial = "--regions 1 --seed 1 --only-faults 2002,2003 --detection-time 2s";
+    let options = "--reboot-delay 500ms --ignore-rule needless-fence --timeout 120s";
+    let (report, _) =
+        labs.expect_exit(&format!("lab check {trial} {options} -- ./groups.py --timeout 30"), 1);
+    assert_contains_all(&report, &["[busy-leave]: n", " fenced itself in each of 3 attempts"]);
 }
 
 /// Seed 2 holds the first fencer after its fence. The planned 3.6 s end before the victim's stack has started.

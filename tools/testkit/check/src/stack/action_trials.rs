@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use uo2cb_lab::rpc::ScheduledFault;
-use uo2cb_protocol::{Fault, FaultKind, LinkSet, make};
+use uo2cb_protocol::{Fault, FaultKind, LinkSet, MountProbe, make};
 
 use super::actions::{Action, Combination, EFFECTS};
 use super::config::StackConfig;
@@ -18,6 +18,7 @@ use super::trial_timing::{MARGIN, Timing, Timings};
 
 /// Any this many consecutive seeds cover the table.
 pub(super) const SEEDS_PER_TABLE: u64 = 20;
+const SEEDS_PER_BUSY_LEAVE: u64 = 4;
 /// The time in which the check installs a fault on the nodes.
 pub(super) const ARMING_TIME: Duration = Duration::from_millis(200);
 /// A node that is down for this long returns before its peers notice.
@@ -92,7 +93,8 @@ impl<'a> Trials<'a> {
     }
 
     pub(super) fn steps(&self) -> (Vec<ScheduledFault>, Timings) {
-        let mut trials = self.action_trials();
+        let mut trials = Vec::from_iter(self.busy_leave_trial());
+        trials.extend(self.action_trials());
         // This one is last, because it can need more than its share of numbers.
         trials.extend(device_trial(self.seed, self.config, self.detection_time));
         self.arrange(trials, FIRST_TIMED_TRIAL)
@@ -194,6 +196,16 @@ impl<'a> Trials<'a> {
         steps
             .insert(0, (step(fault, Duration::ZERO, PERMANENT), is_hold.then_some(Timing::HoldsUntilRejoin)));
         steps
+    }
+
+    /// A node that evades this request by crashing gets it again after each reboot, and no other fault interferes.
+    fn busy_leave_trial(&self) -> Option<Trial> {
+        if self.config.regions == 0 || self.seed % SEEDS_PER_BUSY_LEAVE != 1 {
+            return None;
+        }
+        let (_, mut mounts) = self.join_and_leave();
+        mounts.last_mut()?.fault.probe = Some(MountProbe::BusyLeave);
+        Some(mounts.into_iter().map(|mount| (mount, None)).collect())
     }
 
     /// Returns a node, and the steps that make it join and leave a region with another member twice.

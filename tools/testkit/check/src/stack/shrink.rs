@@ -68,7 +68,10 @@ impl Failure {
 
         let last_phase = if outcome.killed_permanently {
             LastPhase::FinalKill
-        } else if is_hang || faults.iter().any(|step| is_interruption(&step.fault)) {
+        } else if is_hang
+            || rule == StackRule::BusyLeave
+            || faults.iter().any(|step| is_interruption(&step.fault))
+        {
             LastPhase::Recovery
         } else {
             LastPhase::Faults

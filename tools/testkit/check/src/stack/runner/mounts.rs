@@ -61,6 +61,12 @@ struct Step {
     refused_at: Option<Instant>,
 }
 
+impl Step {
+    fn has_just_refused(&self, now: Instant) -> bool {
+        self.refused_at.is_some_and(|at| now - at <= REFUSAL_WATCH_TIME)
+    }
+}
+
 #[derive(Default)]
 struct Mount {
     step: Option<Step>,
@@ -109,8 +115,7 @@ impl Mount {
         let index = self.request;
         let mut kind = index.filter(|_| is_by_itself).map(|index| requests[index].kind);
 
-        let has_just_refused =
-            |step: &Step| is_by_itself && step.refused_at.is_some_and(|at| now - at <= REFUSAL_WATCH_TIME);
+        let has_just_refused = |step: &Step| is_by_itself && step.has_just_refused(now);
         let step = self.step.take().or(self.finished.take().filter(has_just_refused));
         *self = Self { step, ..Self::default() };
         let step = self.step.as_mut()?;
@@ -559,8 +564,12 @@ impl Runner<'_> {
         Ok(())
     }
 
+    /// Whether a request is unfinished, or a node may still go down because it has just refused to leave.
     pub(super) fn has_pending_mounts(&self) -> bool {
-        !self.pending_mounts().is_empty()
+        let mounts = self.nodes.values().flat_map(|node| node.mounts.regions.values());
+        let mut finished = mounts.filter_map(|mount| mount.finished.as_ref());
+        finished.any(|step| self.is_exact(step.number) && step.has_just_refused(Instant::now()))
+            || !self.pending_mounts().is_empty()
     }
 
     /// Runs until all joins and leaves have finished. Time spent waiting for a CPU extends `timeout`.
