@@ -1,5 +1,6 @@
 //! Starts and ends the steps that [wait for states](crate::stack::trial_timing), and records the times that occurred.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use uo2cb_lab::client::send_request;
@@ -18,7 +19,8 @@ pub(super) struct StageProgress {
     start: Duration,
     /// The earliest end of the stage.
     end: Duration,
-    hit: Option<Duration>,
+    /// When each subject has hit, by number.
+    hits: BTreeMap<usize, Duration>,
     /// The steps that the check has yet to start or end.
     waiting: Vec<ScheduledFault>,
     /// The numbers of the steps that the supervisor has received.
@@ -87,7 +89,6 @@ impl Runner<'_> {
     pub(super) fn have_steps_ended(&self) -> bool {
         let has_started = |number: &usize| self.snapshot.injected.iter().any(|one| one.number == *number);
         self.stage.sent.iter().all(has_started)
-            && (self.stage.hit.is_none() || self.stage.waiting.is_empty())
             && self.active_faults().iter().all(|one| one.duration == PERMANENT)
             && self.start_time.elapsed() >= self.stage.start + self.stage.end
     }
@@ -112,10 +113,11 @@ impl Runner<'_> {
         for step in std::mem::take(&mut self.stage.waiting) {
             let Some((subject, timing)) = self.timing(&step) else { continue };
             if self.has_had_effect(subject) {
-                self.stage.hit.get_or_insert(now);
+                self.stage.hits.entry(subject).or_insert(now);
             }
+            let hit = self.stage.hits.get(&subject).copied();
 
-            let is_done = match timing.due(&step, self.stage.hit, self.joins.join_time, extension) {
+            let is_done = match timing.due(&step, hit, self.joins.join_time, extension) {
                 Some(due) if timing == Timing::StartsAfterHit => {
                     self.stage.delay = due - step.at;
                     self.send_steps(
