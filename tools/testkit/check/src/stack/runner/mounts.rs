@@ -158,8 +158,8 @@ impl Mount {
 impl NodeMounts {
     /// Describes how the node went down. Returns `None` if the check or a peer took it down.
     fn own_exit(&self, num: u8, fences: &[Fence], dead_node: Option<u8>) -> Option<&'static str> {
-        let last_fence = fences.iter().rfind(|fence| fence.node == num);
-        match last_fence.filter(|fence| fence.time.unix() >= self.boot_time) {
+        // On a busy host, a peer may fence a node that is already exiting.
+        match fences.iter().find(|fence| fence.node == num && fence.time.unix() >= self.boot_time) {
             Some(fence) => (fence.by == num).then_some("fenced itself"),
             None if self.is_taken_down || dead_node == Some(num) => None,
             None => Some("crashed"),

@@ -82,11 +82,12 @@ fn a_node_joins_again_only_for_an_extra_request_that_it_has_evaded_or_missed() {
 }
 
 #[test]
-fn the_last_fence_of_a_boot_tells_who_took_the_node_down() {
+fn the_first_fence_of_a_boot_is_the_cause_of_its_end() {
     for (fences, is_taken_down, dead_node, expected) in [
         (vec![fence(2, 1, 99), fence(1, 2, 100)], false, Some(2), Some("crashed")),
         (vec![fence(2, 1, 99), fence(1, 1, 100)], true, None, Some("fenced itself")),
         (vec![fence(2, 1, 100)], false, None, None),
+        (vec![fence(1, 1, 100), fence(2, 1, 101)], false, None, Some("fenced itself")),
         (vec![], true, None, None),
         (vec![], false, Some(1), None),
     ] {
