@@ -2,7 +2,7 @@
 
 use super::groups::labs_with_groups;
 use super::replay::{labs_with_long_silence, replay};
-use super::{in_parallel, labs_with_example};
+use super::{NO_FALSE_TIMEOUTS, in_parallel, labs_with_example};
 use crate::common::{User, assert_contains_all};
 
 /// A fence that was pending when the stack died stays pending for ever.
@@ -69,7 +69,8 @@ fn a_fence_completes_although_its_victim_reboots_immediately() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_seed_finds_a_stack_that_dies_while_it_fences() {
-    let Some(labs) = labs_with_example(User::Current, PENDING_FENCE) else { return };
+    let patch = format!("{NO_FALSE_TIMEOUTS}{PENDING_FENCE}");
+    let Some(labs) = labs_with_example(User::Current, &patch) else { return };
     let options = "--seed 1 --faults kill-stack-at-call --detection-time 4s --timeout 10s --no-minimize";
     let (report, _) = labs.expect_exit(&format!("lab check {options} -- ./stack.py"), 1);
     assert_contains_all(&report, &["[dead-not-removed]", "killed before fence of a peer"]);
@@ -82,7 +83,8 @@ fn a_seed_finds_a_stack_that_dies_while_it_fences() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_symlink_is_recognized_by_its_target() {
-    let Some(labs) = labs_with_example(User::Current, EARLY_ANNOUNCEMENT) else { return };
+    let patch = format!("{NO_FALSE_TIMEOUTS}{EARLY_ANNOUNCEMENT}");
+    let Some(labs) = labs_with_example(User::Current, &patch) else { return };
     let report =
         replay(&labs, "0s slow-call n1 before symlink-peer 5s\n1s kill n3 for 0.1s", "-- ./stack.py", 1);
     assert_contains_all(&report, &["fault: n1 waits 5000 ms before symlink of a peer"]);

@@ -3,9 +3,9 @@
 use uo2cb::protocol::CheckResult;
 use uo2cb_test_support::create_executable;
 
-use super::in_parallel;
 use super::replay::{labs_with_long_silence, replay};
-use crate::common::assert_contains_all;
+use super::{NO_FALSE_TIMEOUTS, in_parallel, labs_with_example};
+use crate::common::{User, assert_contains_all};
 
 const FENCE: &str = r#"-    return subprocess.run(["uo2cb", "lab", "kill", node]).returncode == 0"#;
 /// n2 stays paused for long enough that its peers fence it even on a busy host.
@@ -54,14 +54,16 @@ fn a_node_that_leaves_under_a_mount_must_be_fenced() {
             1,
             "[busy-leave]: n2 left region R with its file system mounted, and rejoined without a fence",
         ),
-        ("unlink(ME); fence(ME)", 0, "PASS  no violations"),
+        // The fence may take longer than a stack has after SIGTERM, so the restarted stack repeats it.
+        ("os.mkdir('/run/fence'); unlink(ME); fence(ME)", 0, "PASS  no violations"),
     ];
     in_parallel(3, &cases, |(on_sigterm, status, expected)| {
         let patch = format!(
-            "+import signal\n+def on_sigterm(*_):\n+    {on_sigterm}; os._exit(0)\n+signal.signal(signal.SIGTERM, on_sigterm)\n \
+            "{NO_FALSE_TIMEOUTS}\n+if os.path.exists('/run/fence'): fence(ME)\n\
+             +import signal\n+def on_sigterm(*_):\n+    {on_sigterm}; os._exit(0)\n+signal.signal(signal.SIGTERM, on_sigterm)\n \
              known = linked()\n threading.Thread(target=beat, daemon=True).start()"
         );
-        let Some(labs) = labs_with_long_silence(&patch) else { return };
+        let Some(labs) = labs_with_example(User::Current, &patch) else { return };
         let report = replay(&labs, "2s term-stack n2", "-- ./stack.py", *status);
         assert_contains_all(&report, &[expected]);
     });

@@ -309,17 +309,20 @@ exec sleep 1000"#;
 fn some_faults_outlast_the_failure_detection_time() {
     let patch = r#"
 -SILENT = 1.5  # seconds of silence after which a peer is fenced
-+SILENT = 4  # seconds; then a node has given up
++SILENT = 6  # counts from the last heartbeat, which precedes the crash
 
 -    return subprocess.run(["uo2cb", "lab", "kill", node]).returncode == 0
-+    return True
++    return ME in known
 "#;
     let Some(labs) = labs_with_example(User::Current, patch) else { return };
     let options = "--json --runs 6 --no-minimize --faults partition,pause";
     let output = labs.run(&format!("lab check {options} -- ./stack.py"));
     let checked: CheckResult = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(checked.broken.first().map(|broken| &*broken.rule), Some("alive"), "{checked:?}");
-    assert!(checked.notice_ms > Some(4_000) && checked.longer > 0 && checked.longer < checked.faults);
+    assert!(
+        checked.notice_ms > Some(4_000) && checked.longer > 0 && checked.longer < checked.faults,
+        "{checked:?}"
+    );
 }
 
 /// Status 125 usually means that a wrapper, such as `uo2cb lab run`, docker or timeout(1), has failed. If the
@@ -331,7 +334,7 @@ fn stack_exit_with_status_125_is_a_violation() {
 -            lives[node] += 1
 +            os._exit(125)
 "#;
-    let Some(labs) = labs_with_example(User::Current, patch) else { return };
+    let Some(labs) = labs_with_example(User::Current, &format!("{NO_FALSE_TIMEOUTS}{patch}")) else { return };
     let output = labs.run("lab check --json --runs 1 -- ./stack.py");
     let checked: CheckResult = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(checked.broken.first().map(|broken| &*broken.rule), Some("ended"), "{checked:?}");
@@ -344,7 +347,9 @@ fn stack_exit_with_status_125_is_a_violation() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn verdict_is_written_before_shrinking() {
-    let Some(labs) = labs_with_example(User::Current, NO_FENCING) else { return };
+    // A timeout during a slow start would violate another rule.
+    let patch = NO_FENCING.replace("return True", "return ME in known");
+    let Some(labs) = labs_with_example(User::Current, &patch) else { return };
     let mut check = labs.command(
         "lab check --json --runs 4 --detection-time 2s --faults partition --junit tests.xml -- ./stack.py",
     );
