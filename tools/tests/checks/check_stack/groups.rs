@@ -18,11 +18,14 @@ const EXAMPLE: &str = include_str!("../../../examples/groups.py");
 /// Each `##` heading is a bug, followed by its patch.
 const BUGS: &str = include_str!("buggy_groups.txt");
 
-/// Withdraws the ticket, and lets the heartbeat thread say so, just before the node's own symlink is removed.
-const EARLY_LEAVE: &str = r#"
+/// Evicts a peer if the removal of the node's own symlink is slow. Unlike a race between nodes, this fails whatever the
+/// load.
+const SLOW_LEAVE: &str = r#"
      if os.path.isdir(path(region)):
-+        state["tickets"].pop(region, None)
-+        announce()
++        started = time.monotonic()
++        unlink(region, ME)
++        if time.monotonic() - started > 1.9:
++            unlink("R", OTHERS[0])
          for node in [ME, *OTHERS]:
 "#;
 
@@ -39,7 +42,7 @@ fn bugs() -> Vec<(&'static str, &'static str)> {
 #[test]
 fn all_bug_patches_apply_to_the_example() {
     assert_eq!(bugs().len(), 12);
-    for (name, patch) in bugs().into_iter().chain([("early leave", EARLY_LEAVE)]) {
+    for (name, patch) in bugs().into_iter().chain([("slow leave", SLOW_LEAVE)]) {
         assert_ne!(apply_patch(EXAMPLE.into(), patch), EXAMPLE, "{name}");
     }
 }
@@ -63,13 +66,13 @@ fn group_example_stack_passes() {
 /// Seed 15 delays the removal of each node's own symlink.
 #[test]
 #[ignore = "host tier: needs python3"]
-fn a_race_is_minimized_and_recurs() {
-    let Some(labs) = labs_with_groups(EARLY_LEAVE) else { return };
-    let check = "lab check --regions 1 --seed 15 --detection-time 4s";
-    let (report, _) = labs.expect_exit(&format!("{check} -- ./groups.py --timeout 4"), 1);
+fn a_delayed_leave_is_minimized_and_recurs() {
+    let Some(labs) = labs_with_groups(SLOW_LEAVE) else { return };
+    let check = "lab check --regions 1 --seed 15 --detection-time 8s";
+    let (report, _) = labs.expect_exit(&format!("{check} -- ./groups.py --timeout 10"), 1);
     assert_contains_all(
         &report,
-        &["FAIL  live node evicted", "fault: all nodes wait 1000 ms before unlink of the local node"],
+        &["FAIL  live node evicted", "fault: all nodes wait 2000 ms before unlink of the local node"],
     );
 
     let log = labs.read("check/15/minimal/merged.log");
@@ -82,8 +85,8 @@ fn a_race_is_minimized_and_recurs() {
         &[&labs.read("check/15/schedule.txt"), "s mount n", "\n0s slow-call "],
     );
 
-    let (_, verdict) =
-        labs.expect_exit("lab check --replay check/15/schedule.txt --repeat 2 -- ./groups.py --timeout 4", 1);
+    let (_, verdict) = labs
+        .expect_exit("lab check --replay check/15/schedule.txt --repeat 2 -- ./groups.py --timeout 10", 1);
     assert_contains_all(&verdict, &["2 of 2 runs"]);
 }
 
