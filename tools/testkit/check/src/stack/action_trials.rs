@@ -272,6 +272,19 @@ mod tests {
     }
 
     #[test]
+    fn every_fourth_seed_with_regions_tries_a_busy_leave() {
+        for (regions, expected) in [(0, vec![]), (3, vec![1, 5, 9])] {
+            let config = StackConfig { nodes: 3, regions, ..StackConfig::default() };
+            let has_trial = |seed: &u64| {
+                let steps = plan(*seed, &config, Duration::from_secs(2));
+                let mut trials = steps.iter().skip_while(|step| step.fault.kind != FaultKind::Recover);
+                trials.any(|step| step.fault.probe == Some(MountProbe::BusyLeave))
+            };
+            assert_eq!(Vec::from_iter((1..=9).filter(has_trial)), expected);
+        }
+    }
+
+    #[test]
     fn every_seed_tries_a_chosen_effect() {
         let config = StackConfig { nodes: 2, faults: vec![FaultType::StallAtCall], ..StackConfig::default() };
         for seed in 0..40 {

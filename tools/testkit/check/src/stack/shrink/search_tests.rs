@@ -320,6 +320,7 @@ fn a_trial_has_only_the_steps_and_phases_that_the_failure_needed() {
     for (outcome, rule, phase) in [
         (&plain, Leave, LastPhase::Faults),
         (&plain, Rest, LastPhase::Recovery),
+        (&plain, StackRule::BusyLeave, LastPhase::Recovery),
         (&looping, Leave, LastPhase::Recovery),
         (&looping, Alive, LastPhase::Faults),
         (&history(&steps("0s crash-at-call any after fence")), Alive, LastPhase::Recovery),
