@@ -40,7 +40,8 @@ impl Runner<'_> {
 
     /// A stack that waits instead of fencing relies on `--detection-time` to limit how long a live node is silent.
     fn may_extend_silence(&self) -> bool {
-        !self.check.has_chosen_detection_time || !self.snapshot.fences.is_empty()
+        !self.check.has_chosen_detection_time
+            || self.snapshot.fences.iter().any(|fence| fence.by != fence.node)
     }
 
     /// By how much a fault at an action may hold its caller longer than planned.
