@@ -115,7 +115,8 @@ impl FenceDevice {
     fn plugin_hosts(&self, on: usize) -> Option<Vec<(&str, &str)>> {
         let list = self.first_parameter(on, &PLUGIN_HOST_LISTS).filter(|_| self.agent.is_plugin())?;
         // In vCenter's list, the name of a machine can contain spaces.
-        let separators: &[char] = if list.contains('=') { &[';'] } else { &[' ', '\t', '\n', ';', ','] };
+        let is_vcenter_map = self.parameter(on, "HOSTLIST").contains('=');
+        let separators: &[char] = if is_vcenter_map { &[';'] } else { &[' ', '\t', '\n', ';', ','] };
         let hosts = list.split(separators).map(str::trim).filter(|host| !host.is_empty());
         Some(hosts.map(|host| host.split_once([':', '=']).unwrap_or((host, host))).collect())
     }
@@ -312,6 +313,7 @@ mod tests {
             ("external/vcenter", "HOSTLIST=a=b;b=a;c", "a!b!c"),
             ("external/libvirt", "hostlist=a:vm1,b:vm1,c:vm3", "a!b!c"),
             ("external/libvirt", "hostlist=a:vm1,b,c", "abc"),
+            ("external/libvirt", "hostlist=a=vm1,b=vm2", "ab"),
             ("external/libvirt", "hostlist=a:vm-b,b:vm-a", "a?b?"),
             ("external/libvirt", "hostlist=x:vm1,y:vm1 pcmk_host_map=a:x;b:y", "a!b!"),
             ("fence_apc", "pcmk_host_map=a:1,4;b:2,4;c:3", "a!b!c"),
