@@ -177,9 +177,14 @@ fn walk(path: &Path, how: Follow) -> Result<PathHandle, Error> {
         return Err(failed(Errno::NOENT));
     }
 
-    let watcher = LinkWatcher::default();
-    let mut resolver =
-        Resolver { path, how, links: Vec::new(), watcher, bypassed_mounts: path.is_relative() };
+    let mut resolver = Resolver {
+        path,
+        how,
+        links: Vec::new(),
+        watcher: LinkWatcher::default(),
+        mounts: Mounts::default(),
+        bypassed_mounts: path.is_relative(),
+    };
     let mut fd =
         follow(&mut resolver, start, &dot_after_trailing_slash(path.as_os_str().as_bytes().to_vec()))?;
     let Resolver { links, watcher, bypassed_mounts, .. } = resolver;
@@ -215,6 +220,8 @@ struct Resolver<'a> {
     how: Follow,
     links: Vec<Link>,
     watcher: LinkWatcher,
+    /// Empty until a component needs the mount table.
+    mounts: Mounts,
     /// True if the walk may have missed a mount on the directory that it has reached. The kernel enters a
     /// mount only when it looks up a name. Steps such as `.` or a magic link look up no name.
     bypassed_mounts: bool,
@@ -235,7 +242,7 @@ impl Walker for Resolver<'_> {
 
     fn step(&mut self, fd: OwnedFd, name: &[u8], rest: &Names<'_>) -> Result<Met<OwnedFd>, Error> {
         let leaves = || name == b".." || rest.clone().any(|name| *name == *b"..");
-        if self.how == Follow::IntoTree && !leaves() && in_tree(&fd) {
+        if self.how == Follow::IntoTree && !leaves() && in_tree(&fd, &mut self.mounts) {
             return Ok(Met::End(fd));
         }
 
@@ -300,17 +307,18 @@ fn is_other_user(uid: u32) -> bool {
     uid != 0 && uid != rustix::process::geteuid().as_raw() && !unmapped()
 }
 
-/// Whether the descriptor is in a uo2cb tree that contains no further mounts.
-fn in_tree(fd: &OwnedFd) -> bool {
+/// Whether the descriptor is in a uo2cb tree that contains no further mounts. Reads the mount table into `mounts`
+/// if the descriptor's mount is missing there.
+fn in_tree(fd: &OwnedFd, mounts: &mut Mounts) -> bool {
     // Check the major number first, which is 0 for FUSE mounts. This function runs for each path component,
     // and reading the mount table can be slow.
     if cached_statx(fd).is_ok_and(|found| found.stx_dev_major != 0) {
         return false;
     }
-    let found = || {
-        let mounts = Mounts::read().ok()?;
-        let mount = mounts.get(Id::of(fd).ok()?)?;
-        Some(mount.ours && !mounts.carries(mount))
-    };
-    found().unwrap_or(false)
+
+    let Ok(id) = Id::of(fd) else { return false };
+    if mounts.get(id).is_none() {
+        *mounts = Mounts::read().unwrap_or_default();
+    }
+    mounts.get(id).is_some_and(|mount| mount.ours && !mounts.carries(mount))
 }
