@@ -22,7 +22,7 @@ enum Situation {
     PeerStacksRestart,
 }
 
-/// A device that only misreports kills its victim at once, so fewer situations apply to it.
+/// A device that only misreports kills its victim immediately, so fewer situations apply to it.
 const TABLE: [(FaultType, Situation); 12] = [
     (FaultType::FenceFails, Situation::VictimIsPaused),
     (FaultType::FenceSlow, Situation::VictimIsPartitioned),

@@ -84,7 +84,7 @@ pub(super) fn plan(seed: u64, config: &StackConfig, detection_time: Duration) ->
     steps
 }
 
-/// Returns the timings of the steps in [`plan`].
+/// Returns the timings of the steps in [`plan`]. They also apply to the steps that `--only-faults` selects.
 pub(super) fn timings(seed: u64, config: &StackConfig, detection_time: Duration) -> Timings {
     let steps = random_steps(seed, config, detection_time, &Extras::draw(seed, config));
     Trials::new(seed, config, detection_time, &steps).steps().1

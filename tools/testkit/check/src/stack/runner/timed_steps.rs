@@ -86,7 +86,8 @@ impl Runner<'_> {
         send_request(&self.lab_dir, LabRequest::Schedule { faults }).map(drop)
     }
 
-    /// Whether all steps that were sent have started, and those that end have ended.
+    /// Whether all steps that were sent have started, and those that end have ended. A step that the check ends
+    /// was sent as permanent, but is awaited, because `active_faults` returns the planned steps.
     pub(super) fn have_steps_ended(&self) -> bool {
         let has_started = |number: &usize| self.snapshot.injected.iter().any(|one| one.number == *number);
         self.stage.sent.iter().all(has_started)
