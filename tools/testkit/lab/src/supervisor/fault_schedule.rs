@@ -88,6 +88,9 @@ impl FaultSchedule {
         }
 
         let delay = self.reboot_delay?;
+        // A delayed fence reports success as soon as its node is down, so it must not hit the next boot.
+        self.pending.retain(|(_, ScheduledFault { fault, .. })| fault.by.is_none() || !is_down(fault, down));
+
         self.reboot_times.retain(|node, _| down.contains(node));
         for node in down {
             self.reboot_times.entry(*node).or_insert(now + delay);
@@ -315,6 +318,25 @@ mod tests {
             assert_eq!(schedule.next(now, &BTreeSet::new()), Some(Step::Inject(fault.clone())));
             assert_eq!(schedule.next(now, &BTreeSet::from([1])), None);
             assert_eq!(schedule.next(now, &BTreeSet::from([2])), ends.then_some(Step::Heal(fault)));
+        }
+    }
+
+    #[test]
+    fn a_completed_fence_does_not_kill_the_rebooted_node() {
+        // A kill that no node has requested is a step of the schedule.
+        for (by, rebooted, is_killed) in [(Some(1), 2, false), (Some(1), 1, true), (None, 2, true)] {
+            let mut schedule = FaultSchedule::default();
+            schedule.set_reboot_delay(Some(Duration::ZERO));
+            let now = Instant::now();
+            let at = Duration::from_secs(9);
+            let fault = make!(Fault { kind: FaultKind::Kill, by, cables: make!(LinkSet { node: Some(2) }) });
+            schedule.add(
+                now,
+                vec![ScheduledFault { number: 0, fault: fault.clone(), at, duration: Duration::ZERO }],
+            );
+
+            assert_eq!(schedule.next(now, &BTreeSet::from([rebooted])), Some(Step::Boot(rebooted)));
+            assert_eq!(schedule.next(now + at, &BTreeSet::new()), is_killed.then_some(Step::Inject(fault)));
         }
     }
 }
