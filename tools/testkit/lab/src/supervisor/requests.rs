@@ -183,6 +183,10 @@ impl Supervisor {
         let by = self.fencing_node(action, client);
         let needs_device = by.is_some_and(|by| by != num) && !find_node(&mut self.nodes, num)?.is_down();
         let fault = if needs_device { self.schedule.use_fence_device() } else { None }.unwrap_or_default();
+        if fault.is_of_fence_device() {
+            // A report lists only the faults that precede its violation, which may immediately follow the reply.
+            self.journal.record_schedule(&self.schedule);
+        }
 
         if fault.kind == FaultKind::FenceSlow {
             after_ms = Some(after_ms.unwrap_or_default().saturating_add(fault.ms.unwrap_or_default()));
