@@ -131,7 +131,7 @@ const CATALOG: &str = r##"
 +link(ME, state["life"])
  wire = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
 
-## waits only for reachable peers to link it | former life | deaf-reboot
+## waits only for reachable peers to link it | former life | stalled-peers
 -    if all(node in dead or knows[node].get(ME) == state["life"] for node in OTHERS):
 +    if all(now - heard[node] > 0.5 or knows[node].get(ME) == state["life"] for node in OTHERS):
 

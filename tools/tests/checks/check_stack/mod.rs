@@ -39,7 +39,7 @@ pub(crate) const NO_FENCING: &str = r#"
 "#;
 
 /// A patch for both examples that keeps a busy host from causing a fence. Silence counts only between n3 and its peers,
-/// while n3 is paused, isolated or finally killed. While n3 only receives nothing, it stays below the timeout.
+/// while n3 is paused, isolated or finally killed. While a stack stalls at a call, it stays below the timeout.
 const NO_FALSE_TIMEOUTS: &str = r#"
      now = time.monotonic()
 +    with open(os.environ["UO2CB_LAB"] + "/faults.log") as journal:
@@ -47,11 +47,12 @@ const NO_FALSE_TIMEOUTS: &str = r#"
 +    faults = {line["fault_number"]: line.get("fault") for line in lines if "fault_number" in line}.values()
 +    has_failed = "n3 paused" in faults or "cut n3 <-> all" in faults
 +    has_failed |= any(line.get("fault") == "n3 killed" and "fault_number" not in line for line in lines)
++    is_stalled = any("stalls" in fault for fault in faults if fault)
 +    for other in OTHERS:
 +        if "n3" not in (ME, other):
 +            heard[other] = now
 +        elif not has_failed:
-+            heard[other] = max(heard[other], now - 0.6) if "cut all -> n3" in faults else now
++            heard[other] = max(heard[other], now - 0.6) if is_stalled else now
 +    time.sleep(0.2)  # polling less often saves CPU time
 "#;
 
