@@ -57,13 +57,13 @@ struct Step {
     needs_mount: bool,
     /// How often the node has gone down by itself while it was asked to leave.
     self_fences: usize,
-    /// When the node last refused to leave the region while it was in use.
-    refused_at: Option<Instant>,
+    /// When the node last refused to leave the region while it was in use, as Unix time.
+    refused_at: Option<Duration>,
 }
 
 impl Step {
-    fn has_just_refused(&self, now: Instant) -> bool {
-        self.refused_at.is_some_and(|at| now - at <= REFUSAL_WATCH_TIME)
+    fn has_just_refused(&self, time: Duration) -> bool {
+        self.refused_at.is_some_and(|at| time <= at + REFUSAL_WATCH_TIME)
     }
 }
 
@@ -110,12 +110,12 @@ impl Mount {
         requests: &mut [MountRequest],
         is_by_itself: bool,
         is_exact: bool,
-        now: Instant,
+        down_at: Duration,
     ) -> Option<StackRule> {
         let index = self.request;
         let mut kind = index.filter(|_| is_by_itself).map(|index| requests[index].kind);
 
-        let has_just_refused = |step: &Step| is_by_itself && step.has_just_refused(now);
+        let has_just_refused = |step: &Step| is_by_itself && step.has_just_refused(down_at);
         let step = self.step.take().or(self.finished.take().filter(has_just_refused));
         *self = Self { step, ..Self::default() };
         let step = self.step.as_mut()?;
@@ -156,10 +156,20 @@ impl Mount {
 }
 
 impl NodeMounts {
+    /// The fence that ends the node's current boot. On a busy host, a peer may also fence a node that is already exiting.
+    fn first_fence<'a>(&self, num: u8, fences: &'a [Fence]) -> Option<&'a Fence> {
+        fences.iter().find(|fence| fence.node == num && fence.time.unix() >= self.boot_time)
+    }
+
+    /// When the node's current boot ended, as Unix time, or `now` if no fence says so. On a busy host, the check sees
+    /// the exit seconds after the fence.
+    fn down_at(&self, num: u8, fences: &[Fence], now: Duration) -> Duration {
+        self.first_fence(num, fences).map_or(now, |fence| fence.time.unix())
+    }
+
     /// Describes how the node went down. Returns `None` if the check or a peer took it down.
     fn own_exit(&self, num: u8, fences: &[Fence], dead_node: Option<u8>) -> Option<&'static str> {
-        // On a busy host, a peer may fence a node that is already exiting.
-        match fences.iter().find(|fence| fence.node == num && fence.time.unix() >= self.boot_time) {
+        match self.first_fence(num, fences) {
             Some(fence) => (fence.by == num).then_some("fenced itself"),
             None if self.is_taken_down || dead_node == Some(num) => None,
             None => Some("crashed"),
@@ -318,14 +328,14 @@ impl Runner<'_> {
 
     /// Forgets all but the steps of a node that has gone down.
     fn reset_mounts(&mut self, num: u8, mounts: &mut NodeMounts) -> Result<(), CommandError> {
-        mounts.helper = None;
+        let down_at = mounts.down_at(num, &self.snapshot.fences, unix_now(None));
         let own_exit = mounts.own_exit(num, &self.snapshot.fences, self.dead_node);
+        mounts.helper = None;
 
         for (region, mount) in &mut mounts.regions {
             let last_step = mount.step.as_ref().or(mount.finished.as_ref());
             let is_exact = last_step.is_some_and(|step| self.is_exact(step.number));
-            let violated =
-                mount.reset(&mut self.outcome.requests, own_exit.is_some(), is_exact, Instant::now());
+            let violated = mount.reset(&mut self.outcome.requests, own_exit.is_some(), is_exact, down_at);
             if let Some(step) = &mount.step {
                 self.record_end(step.number)?;
             }
@@ -445,7 +455,7 @@ impl Runner<'_> {
                 self.record_end(step)
             }
             (_, Some(state)) => {
-                state.refused_at = (kind == RequestKind::BusyLeave).then(Instant::now);
+                state.refused_at = (kind == RequestKind::BusyLeave).then(|| unix_now(None));
                 state.probe = None;
                 state.needs_mount = false;
                 Ok(())
@@ -566,10 +576,15 @@ impl Runner<'_> {
 
     /// Whether a request is unfinished, or a node may still go down because it has just refused to leave.
     pub(super) fn has_pending_mounts(&self) -> bool {
-        let mounts = self.nodes.values().flat_map(|node| node.mounts.regions.values());
-        let mut finished = mounts.filter_map(|mount| mount.finished.as_ref());
-        finished.any(|step| self.is_exact(step.number) && step.has_just_refused(Instant::now()))
-            || !self.pending_mounts().is_empty()
+        for (num, node) in &self.nodes {
+            let down_at = node.mounts.down_at(*num, &self.snapshot.fences, unix_now(None));
+            let mut finished = node.mounts.regions.values().filter_map(|mount| mount.finished.as_ref());
+            if finished.any(|step| self.is_exact(step.number) && step.has_just_refused(down_at)) {
+                return true;
+            }
+        }
+
+        !self.pending_mounts().is_empty()
     }
 
     /// Runs until all joins and leaves have finished. Time spent waiting for a CPU extends `timeout`.

@@ -42,14 +42,14 @@ fn the_third_own_exit_during_a_leave_is_a_violation() {
         let mut mount = Mount { step: Some(step(None)), ..Mount::default() };
         for expected in [None, None, rule, None] {
             mount.request = Some(0);
-            assert_eq!(mount.reset(&mut [request(kind)], is_by_itself, false, Instant::now()), expected);
+            assert_eq!(mount.reset(&mut [request(kind)], is_by_itself, false, START), expected);
         }
     }
 }
 
 #[test]
 fn an_own_exit_soon_after_a_refusal_repeats_the_request() {
-    let refused = Instant::now();
+    let refused = START;
     for (delay, is_by_itself, is_repeated) in [(5_000, true, true), (5_001, true, false), (0, false, false)] {
         let mut mount =
             Mount { finished: Some(Step { refused_at: Some(refused), ..step(None) }), ..Mount::default() };
@@ -58,6 +58,25 @@ fn an_own_exit_soon_after_a_refusal_repeats_the_request() {
         assert_eq!(
             mount.step.map(|step| (step.probe, step.self_fences)),
             is_repeated.then_some((Some(BusyLeave), 1))
+        );
+    }
+}
+
+#[test]
+fn a_fence_soon_after_a_refusal_counts_however_late_the_exit_is_seen() {
+    let step = Step { refused_at: Some(START + ms(1_000)), ..step(None) };
+    let mounts = NodeMounts { boot_time: START + ms(100), ..NodeMounts::default() };
+    for (fences, now, expected) in [
+        (vec![fence(1, 1, 6_000), fence(2, 1, 7_000)], 9_000, true),
+        (vec![fence(1, 1, 900)], 9_000, true),
+        (vec![fence(1, 1, 6_001)], 9_000, false),
+        (vec![fence(1, 1, 99), fence(1, 2, 2_000)], 9_000, false),
+        (vec![], 6_000, true),
+    ] {
+        assert_eq!(
+            step.has_just_refused(mounts.down_at(1, &fences, START + ms(now))),
+            expected,
+            "{fences:?}"
         );
     }
 }
@@ -76,7 +95,7 @@ fn a_node_joins_again_only_for_an_extra_request_that_it_has_evaded_or_missed() {
     ] {
         let mut mount = Mount { step: Some(step(Some(RepeatedJoin))), request: Some(0), ..Mount::default() };
         let mut requests = [request];
-        mount.reset(&mut requests, is_by_itself, is_exact, Instant::now());
+        mount.reset(&mut requests, is_by_itself, is_exact, START);
         assert_eq!((mount.next_request(None), requests[0].is_interrupted), (Some(next), is_interrupted));
     }
 }
