@@ -22,7 +22,7 @@ use crate::common::labs::{Labs, can_unshare};
 use crate::common::{AS_NOBODY, PYTHON, User, assert_contains_all, expect_exit, has_file, is_root};
 use rustix::process::{Pid, Signal, kill_process};
 use uo2cb::protocol::journal::FaultLine;
-use uo2cb::protocol::{CheckResult, CheckViolation, FaultKind};
+use uo2cb::protocol::{CheckResult, CheckViolation};
 use uo2cb_protocol::violation_names::stack_violation;
 use uo2cb_test_support::create_executable;
 use uo2cb_test_support::poll::until;
@@ -135,35 +135,26 @@ sleep 999"#;
     assert!(labs.path("by-hand.html").exists() && labs.path("by-hand").symlink_metadata().is_err());
 }
 
-/// Seed 5 schedules faults on a node that an earlier fault has powered off.
 #[test]
 #[ignore = "host tier: needs python3"]
 fn faults_on_a_node_that_is_off_are_not_counted() {
-    let Some(labs) = labs_with_example(User::Current, "") else { return };
-    // The limit omits the packet loss that is aimed at a reboot, and may begin while the node is still exiting.
-    let options = "--seed 5 --max-concurrent-faults 99 --detection-time 2s --timeout 120s --keep";
-    let result: CheckResult = labs.json(&format!("lab check --json {options} -- ./stack.py"));
+    let Some(labs) = labs_with_example(User::Current, NO_FALSE_TIMEOUTS) else { return };
+    // A killed node is not off until its process has exited, which can take seconds on a busy host.
+    let steps = "0s kill n2 for 20s
+        10s kill n2 for 1s
+        10s stop n2 for 1s
+        10s pause n2 for 1s
+        10s kill-stack n2
+        10s partition n2 for 1s";
+    let report = replay::replay(&labs, steps, "--json --timeout 120s --keep -- ./stack.py", 3);
+    let result: CheckResult = serde_json::from_str(report.lines().next().unwrap()).unwrap();
+    assert_eq!(result.faults, 1, "{report}");
+    assert_contains_all(&report, &["the step `10s kill n2 for 1s` never took full effect"]);
 
-    // The check and the supervisor both append to the journal, so its lines are not always in order.
-    let journal = labs.read("check/5/lab/faults.log");
-    let mut lines: Vec<FaultLine> = journal.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    lines.sort_by_key(|line| line.time);
-
-    let mut off = Vec::new();
-    let mut recorded = 0;
-    for line in lines {
-        let Some(fault) = line.details.filter(|_| line.fault_number.is_some()) else { continue };
-        if line.healed.is_some() {
-            off.retain(|node| fault.kind != FaultKind::Kill || *node != fault.cables.node);
-            continue;
-        }
-        assert!(!off.contains(&fault.cables.node), "{fault}");
-        recorded += 1;
-        if fault.kind == FaultKind::Kill {
-            off.push(fault.cables.node);
-        }
-    }
-    assert!(recorded > 0 && recorded == result.faults, "{recorded} {}", result.faults);
+    let journal = labs.read("check/replay/lab/faults.log");
+    let lines = journal.lines().map(|line| serde_json::from_str::<FaultLine>(line).unwrap());
+    let numbers: Vec<_> = lines.filter_map(|line| line.fault_number).collect();
+    assert_eq!(numbers, [1, 1], "only the first kill starts and heals: {journal}");
 }
 
 #[test]
