@@ -31,12 +31,12 @@ mod worker_pool;
 pub use crate::old_names::root::*;
 #[doc(hidden)]
 pub use inode::number as inode_number;
-#[doc(hidden)]
-pub use mount::mount_and_unmount;
 pub use mount::{
     End, Mounted, Options, fusermount, has_lost_its_server, mount, mount_and_notify, mount_on,
     receive_descriptor, unmount,
 };
+#[doc(hidden)]
+pub use mount::{MountHandle, mount_and_unmount};
 #[doc(hidden)]
 pub use sandbox::dlmfs;
 pub use sandbox::{generated_file, sysctl_overlay};

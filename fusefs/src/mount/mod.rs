@@ -2,6 +2,7 @@
 //! differently at any time.
 
 mod fusermount;
+mod handle;
 pub(crate) mod syscall;
 
 use std::io;
@@ -9,7 +10,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::channel;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -29,6 +30,7 @@ use crate::resolve::{MountId, Resolver};
 use crate::service_trait::Service;
 
 pub use fusermount::{fusermount, receive_descriptor};
+pub use handle::MountHandle;
 
 /// How a view is mounted.
 #[derive(Clone, Debug, Default)]
@@ -40,13 +42,10 @@ pub struct Options {
 /// A mounted view. Dropping it unmounts.
 pub struct Mounted {
     path: PathBuf,
-    id: Id,
-    device: Device,
+    handle: MountHandle,
     view: View,
     invalidator: Invalidator,
     state: Arc<MountState>,
-    /// Set once the FUSE connection has closed. From then on, the mount ID and device number may be reused.
-    disconnected: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -64,12 +63,12 @@ impl Mounted {
 
     /// The mount ID.
     pub fn id(&self) -> Id {
-        self.id
+        self.handle.id
     }
 
     /// The device number. Its minor number is the name of the FUSE connection.
     pub fn device(&self) -> Device {
-        self.device
+        self.handle.device
     }
 
     /// How many kernel requests this mount has served, not counting FORGET.
@@ -98,12 +97,7 @@ impl Mounted {
     /// # Errors
     /// `EBUSY` while another mount covers it, and the errors of umount(2) and fusermount3.
     pub fn unmount(&self) -> io::Result<()> {
-        // If the FUSE connection is closed, check whether the mount still exists. After an unmount by another
-        // process, the mount ID may belong to a different mount, which must be left alone. After an abort of
-        // the connection, the stale mount remains and must be unmounted.
-        let is_gone = self.disconnected.load(Ordering::Acquire)
-            && Mounts::read()?.get(self.id).is_none_or(|mount| mount.device != self.device);
-        if is_gone { Ok(()) } else { unmount(self.id) }
+        self.handle.unmount()
     }
 }
 
@@ -119,24 +113,31 @@ impl Drop for Mounted {
     }
 }
 
-/// Unmounts the mount with this id, and no other; see [`Mounted::unmount`].
+/// Unmounts the mount with this ID; see [`Mounted::unmount`]. Before Linux 6.8, an ID is reused as soon as its mount is
+/// gone, so keep a descriptor of the mount open until this function returns.
 ///
 /// # Errors
 /// `EBUSY` while another mount covers it, and the errors of umount(2) and fusermount3.
 pub fn unmount(id: Id) -> io::Result<()> {
     let mounts = Mounts::read()?;
     let Some(mount) = mounts.get(id) else { return Ok(()) };
-
-    // Fail if another mount covers this one. umount(2) would remove the topmost mount, even when given a
-    // descriptor's path.
-    if mounts.cover(mount).is_some() {
-        return Err(Errno::BUSY.into());
-    }
-    let (root, found) = mount.open()?;
+    let (root, found) = open_topmost(&mounts, mount)?;
     if found != id {
         return Err(Errno::BUSY.into());
     }
+    detach(root, mount)
+}
 
+/// Fails if another mount covers this one. umount(2) would remove the topmost mount, even when given a descriptor's
+/// path.
+fn open_topmost(mounts: &Mounts, mount: &Mount) -> io::Result<(OwnedFd, Id)> {
+    if mounts.cover(mount).is_some() {
+        return Err(Errno::BUSY.into());
+    }
+    mount.open()
+}
+
+fn detach(root: OwnedFd, mount: &Mount) -> io::Result<()> {
     match syscall::detach(&root) {
         Ok(()) => Ok(()),
         Err(Errno::PERM) => {
@@ -176,7 +177,7 @@ pub fn mount_on(
     options: &Options,
     on_exit: Box<dyn FnOnce(End) + Send>,
 ) -> io::Result<Mounted> {
-    mount_and_notify(dir, view, service, options, |_, _| {}, on_exit)
+    mount_and_notify(dir, view, service, options, |_| {}, on_exit)
 }
 
 /// Like [`mount_on`], but calls `attached` as soon as the mount exists, before anything is allocated to serve it.
@@ -189,18 +190,22 @@ pub fn mount_and_notify(
     view: View,
     service: Arc<dyn Service>,
     options: &Options,
-    attached: impl FnOnce(Id, Device),
+    attached: impl FnOnce(&MountHandle),
     on_exit: Box<dyn FnOnce(End) + Send>,
 ) -> io::Result<Mounted> {
     let (fuse, id, mount) = attach(dir, mount_spec(view), options)?;
-    attached(id, mount.device);
+    let fuse = Arc::new(fuse);
+    let handle = MountHandle { id, device: mount.device, fuse: Arc::downgrade(&fuse) };
+    attached(&handle);
 
+    // This descriptor reserves the mount ID for the cleanup below.
+    let _root = mount.open();
     let serve = || -> io::Result<Mounted> {
         let filesystem = TreeFilesystem::new(view, service.clone());
         let state = filesystem.state.clone();
         let targets = filesystem.targets.clone();
         let acl = if options.allow_other { SessionACL::All } else { SessionACL::Owner };
-        let session = Session::from_fd(filesystem, fuse, acl, fuser::Config::default())?;
+        let session = Session::from_fd(filesystem, fuse.try_clone()?, acl, fuser::Config::default())?;
         let invalidator = Invalidator::start(state.known.clone(), session.notifier(), &*service)?;
 
         // Until the serving thread starts, no step below may send a request to the mount.
@@ -212,19 +217,16 @@ pub fn mount_and_notify(
         // This succeeds, because the cell is new.
         let _ = targets.resolver.set(Resolver::new(mount_id)?);
 
-        let disconnected = Arc::new(AtomicBool::new(false));
-        let done = disconnected.clone();
         let run = move || {
             let result = session.run();
-            done.store(true, Ordering::Release);
             // ECONNABORTED only means that the kernel closed the connection, for example after an unmount.
             on_exit(result.err().filter(|error| error.raw_os_error() != Some(libc::ECONNABORTED)));
+            // `on_exit` may self-fence, which needs the connection to recognize the mount.
+            drop(fuse);
         };
         let thread = service.spawn_thread(&format!("fuse-{view:?}").to_lowercase(), Box::new(run))?;
         let path = mount.point.clone();
-        let device = mount.device;
-        let mounted =
-            Mounted { path, id, device, view, invalidator, state, disconnected, thread: Some(thread) };
+        let mounted = Mounted { path, handle, view, invalidator, state, thread: Some(thread) };
 
         // Send a first request. The reply proves that the serving thread is running and has allocated its
         // memory. If the request fails, dropping `mounted` unmounts the view.
@@ -245,7 +247,9 @@ pub fn mount_and_notify(
 /// The errors of [`mount_on`] and [`unmount`].
 pub fn mount_and_unmount(dir: &Path) -> io::Result<()> {
     let dir = statx::open(CWD, dir, OFlags::DIRECTORY)?;
-    let (fuse, id, _) = attach(dir.as_fd(), mount_spec(View::Config), &Options::default())?;
+    let (fuse, id, mount) = attach(dir.as_fd(), mount_spec(View::Config), &Options::default())?;
+    // This descriptor reserves the mount ID.
+    let _root = mount.open();
     // Close the connection first, so that no request waits for a server.
     drop(fuse);
     unmount(id)
@@ -334,8 +338,8 @@ fn detach_new(before: &Mounts) {
     let new = new_mounts(before, &after);
     // Probe in parallel, because some of the new mounts may belong to other daemons that do not respond.
     let dead =
-        parallel_map(new.cloned(), |mount| run_with_timeout(PROBE_TIMEOUT, move || id_if_stale(&mount)));
-    for id in dead.into_iter().flatten().flatten() {
+        parallel_map(new.cloned(), |mount| run_with_timeout(PROBE_TIMEOUT, move || open_if_stale(&mount)));
+    for (_root, id) in dead.into_iter().flatten().flatten() {
         let _ = unmount(id);
     }
 }
@@ -358,9 +362,9 @@ fn find_new_mount(
     Some((mount.open().ok()?.1, mount.clone()))
 }
 
-fn id_if_stale(mount: &Mount) -> Option<Id> {
+fn open_if_stale(mount: &Mount) -> Option<(OwnedFd, Id)> {
     let (root, id) = mount.open().ok()?;
-    has_lost_its_server(root.as_fd()).then_some(id)
+    has_lost_its_server(root.as_fd()).then_some((root, id))
 }
 
 /// Returns whether the FUSE mount that `root` belongs to has lost its server. This sends a request, so it

@@ -477,3 +477,17 @@ fn mounts_on_an_unreadable_directory() {
     env.ok("umount config");
     assert!(env.mounts().is_empty());
 }
+
+#[test]
+#[ignore = "host tier: needs root"]
+fn stopping_node_unmounts_after_an_abort_of_its_connection() {
+    let Some(env) = TestEnv::for_root("an aborted FUSE connection") else { return };
+    let pid = env.mount();
+
+    // MNT_FORCE aborts the connection, but leaves a mount that is in use.
+    let _in_use = fs::File::open(&env.mount).unwrap();
+    assert_eq!(unmount(&env.mount, UnmountFlags::FORCE), Err(rustix::io::Errno::BUSY));
+    wait_for_termination(pid);
+
+    assert!(!env.has_mounts());
+}

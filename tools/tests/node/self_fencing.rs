@@ -279,14 +279,16 @@ fn break_fuse_connection(dir: &Path) {
     let _node = uo2cb::Node::builder().mount(dir).start().unwrap();
     let null = File::open("/dev/null").unwrap();
     let is_fuse = |fd: &PathBuf| fs::read_link(fd).is_ok_and(|file| file == Path::new("/dev/fuse"));
-    let mut open = fs::read_dir("/proc/self/fd").unwrap().map(|entry| entry.unwrap().path());
-    let fuse = open.find(is_fuse).unwrap();
-    let fuse: i32 = fuse.file_name().unwrap().to_str().unwrap().parse().unwrap();
+    let open = fs::read_dir("/proc/self/fd").unwrap().map(|entry| entry.unwrap().path());
+    let numbers =
+        open.filter(is_fuse).map(|fd| fd.file_name().unwrap().to_str().unwrap().parse::<i32>().unwrap());
+    // The server reads from a copy of the first descriptor.
+    let fuse = numbers.max().unwrap();
     // SAFETY: both descriptors are open, and the node's threads tolerate any file in place of the FUSE
     // descriptor.
     assert_eq!(unsafe { libc::dup2(null.as_raw_fd(), fuse) }, fuse);
     // The reply to this request is lost, and the next request cannot be read.
-    let _ = fs::metadata(dir.join("cluster"));
+    let _ = Command::new("stat").arg(dir.join("cluster")).output();
     std::thread::sleep(FENCE_TIMEOUT);
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 use parking_lot::Mutex;
-use uo2cb_sys::mountinfo::Id;
+use uo2cb_fusefs::MountHandle;
 
 use super::log::{Log, WeakLog};
 use crate::mountpoint;
@@ -18,7 +18,7 @@ use crate::mountpoint;
 pub struct ShutdownHandle {
     sender: Sender<String>,
     requests: Receiver<String>,
-    mounts: Arc<Mutex<Vec<Id>>>,
+    mounts: Arc<Mutex<Vec<MountHandle>>>,
     deferred: Arc<AtomicBool>,
     log: Arc<OnceLock<WeakLog>>,
 }
@@ -56,8 +56,8 @@ impl ShutdownHandle {
         let Some(mounts) = self.mounts.try_lock_for(timeout).map(|mounts| mounts.clone()) else { return };
         // Ignore failures, because the process is about to exit.
         let _ = mountpoint::run_with_timeout(timeout, move || {
-            for id in mounts {
-                let _ = uo2cb_fusefs::unmount(id);
+            for mount in mounts {
+                let _ = mount.unmount();
             }
         });
     }
@@ -74,8 +74,8 @@ impl ShutdownHandle {
         let _ = self.log.set(log.downgrade());
     }
 
-    pub(super) fn add_mount(&self, id: Id) {
-        self.mounts.lock().push(id);
+    pub(super) fn add_mount(&self, mount: MountHandle) {
+        self.mounts.lock().push(mount);
     }
 
     /// The channel that receives the reason of each shutdown request. It is never closed, because `self` also

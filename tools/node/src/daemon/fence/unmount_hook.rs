@@ -4,6 +4,7 @@ use std::fs::{File, OpenOptions};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -12,7 +13,8 @@ use parking_lot::Mutex;
 use rustix::fs::{CWD, OFlags};
 use rustix::io::Errno;
 use rustix::mount::{UnmountFlags, unmount};
-use uo2cb_sys::mountinfo::{Device, Id, Mounts};
+use uo2cb_fusefs::MountHandle;
+use uo2cb_sys::mountinfo::{Id, Mounts};
 use uo2cb_sys::statx::{self, FileId};
 
 use crate::daemon::fence::exit::{FenceHook, block_if_fencing, register};
@@ -44,9 +46,9 @@ enum Removal {
 
 #[derive(Debug)]
 struct Connection {
-    /// Stays the same when a directory above the mount point is renamed.
-    id: Id,
-    device: Device,
+    mount: MountHandle,
+    /// Set if the tree of another node may have had the same mount ID and device number when the fence began.
+    is_ambiguous: AtomicBool,
     /// The connection's `abort` file in fusectl, or `None` if it cannot be opened.
     abort: Option<File>,
 }
@@ -70,17 +72,17 @@ impl MountGuard {
     }
 
     /// Call this as soon as the mount exists.
-    pub(crate) fn mounted(&self, id: Id, device: Device) {
-        let file = format!("/sys/fs/fuse/connections/{}/abort", device.minor);
+    pub(crate) fn mounted(&self, mount: MountHandle) {
+        let file = format!("/sys/fs/fuse/connections/{}/abort", mount.device.minor);
         let abort = OpenOptions::new().write(true).open(file).ok();
-        let _ = self.connection.set(Connection { id, device, abort });
+        let _ = self.connection.set(Connection { mount, is_ambiguous: AtomicBool::new(false), abort });
     }
 
     /// Returns the root and the path of the mount, if it is still the topmost mount at its original path.
     /// Does not read the mount table, which on an overloaded host can take longer than the fence deadline
     /// allows.
     fn open_in_place(&self) -> Option<(OwnedFd, PathBuf)> {
-        let known = self.connection.get()?;
+        let known = &self.connection.get()?.mount;
         let root = statx::open(CWD, &self.dir, OFlags::NOFOLLOW).ok()?;
         let device = (known.device.major, known.device.minor);
         let is_same = Id::of(&root).ok()? == known.id && FileId::of(&root).ok()?.dev == device;
@@ -92,13 +94,13 @@ impl MountGuard {
     fn open_from_table(&self) -> Option<(OwnedFd, PathBuf)> {
         let mounts = Mounts::read().ok()?;
         let mount = match self.connection.get() {
-            Some(known) => mounts.get(known.id).filter(|mount| mount.device == known.device),
+            Some(known) => known.mount.find(&mounts),
             None => mounts.top(&self.dir),
         };
         let mount = mount.filter(|mount| mount.ours && mounts.cover(mount).is_none())?;
         let (root, id) = mount.open().ok()?;
         // Another mount may have covered this one since the table was read.
-        if self.connection.get().is_some_and(|known| known.id != id) {
+        if self.connection.get().is_some_and(|known| known.mount.id != id) {
             return None;
         }
         Some((root, mount.point.clone()))
@@ -106,6 +108,10 @@ impl MountGuard {
 
     /// Detaches the mount, or starts fusermount3 to do so. Returns `None` if the mount was not found.
     fn detach(&self) -> Option<Removal> {
+        if self.connection.get().is_some_and(|known| known.is_ambiguous.load(Ordering::Relaxed)) {
+            return Some(Removal::Finished);
+        }
+
         let (root, point) = self.open_in_place().or_else(|| self.open_from_table())?;
         let detached = unmount(mountpoint::fd_path(&root), UnmountFlags::DETACH);
         drop(root);
@@ -130,7 +136,9 @@ impl FenceHook for MountGuard {
     /// Aborts the FUSE connection, which fails all current and future calls on the mount. Process exit has
     /// the same effect, but only after the last thread has exited, which a hung disk can delay.
     fn cut_off(&self) {
-        if let Some(Connection { abort: Some(abort), .. }) = self.connection.get() {
+        let Some(connection) = self.connection.get() else { return };
+        connection.is_ambiguous.store(!connection.mount.is_unambiguous(), Ordering::Relaxed);
+        if let Some(abort) = &connection.abort {
             let _ = rustix::io::write(abort, b"1");
         }
     }

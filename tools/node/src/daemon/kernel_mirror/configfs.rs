@@ -163,7 +163,7 @@ impl KernelStack {
     }
 
     pub(super) fn uncover(&self) -> io::Result<()> {
-        if statfs(KERNEL_CLUSTER_DIR).is_ok_and(|stat| stat.f_type != CONFIGFS_MAGIC) {
+        if crate::mountpoint::ours(Path::new(KERNEL_CLUSTER_DIR)) {
             unmount(KERNEL_CLUSTER_DIR, UnmountFlags::DETACH)?;
         }
         Ok(())
