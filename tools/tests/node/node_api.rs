@@ -367,7 +367,11 @@ fn control_sockets_with_similar_names_do_not_collide() {
 
 /// Starts a node whose disk region lacks only its device, and creates a file for that region.
 fn start_disk_node(clock: &FastClock) -> (Node, tempfile::NamedTempFile) {
-    let node = Node::builder().clock(clock).stop_on_fence(true).start().unwrap();
+    start_disk_node_with(Node::builder().clock(clock))
+}
+
+fn start_disk_node_with(builder: Builder) -> (Node, tempfile::NamedTempFile) {
+    let node = builder.stop_on_fence(true).start().unwrap();
     let nodes = format!("n2:2=127.0.0.1:{}", uo2cb_test_support::port::reserve());
     nodes.parse::<Cluster>().unwrap().apply(&node, "n2").unwrap();
     node.mkdir(REGION).unwrap();
@@ -378,6 +382,32 @@ fn start_disk_node(clock: &FastClock) -> (Node, tempfile::NamedTempFile) {
     let disk = tempfile::NamedTempFile::new().unwrap();
     disk.as_file().set_len(9 * 512).unwrap();
     (node, disk)
+}
+
+#[test]
+fn a_dropped_node_releases_a_disk_that_a_fault_blocks() {
+    for fault in ["hang", "delay=1000s"] {
+        let clock = FastClock::new().unwrap();
+        let (node, disk) = start_disk_node_with(Node::builder().clock(&clock).changeable_faults(true));
+        node.start_region(REGION, disk.path()).unwrap();
+        let region_thread =
+            Path::new("/proc/self/task").join(node.read(format!("{REGION}/pid")).unwrap().trim());
+        let _watch = node.watch(|_| {}).unwrap();
+        node.set_faults(fault.parse().unwrap()).unwrap();
+        clock.sleep(Duration::from_secs(4));
+        let contents = fs::read(disk.path()).unwrap();
+
+        drop(node);
+
+        until("the region's thread has exited", || !region_thread.exists());
+        let disk = disk.into_temp_path();
+        until("the disk is closed", || {
+            let mut descriptors = fs::read_dir("/proc/self/fd").unwrap().flatten();
+            !descriptors
+                .any(|fd| fs::read_link(fd.path()).is_ok_and(|file| file.file_name() == disk.file_name()))
+        });
+        assert!(fs::read(&disk).unwrap() == contents, "{fault}: a blocked write has reached the disk");
+    }
 }
 
 #[test]

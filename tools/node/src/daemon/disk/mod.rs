@@ -279,8 +279,7 @@ impl Disks {
         self.disk_faults.for_each(Faulty::clock_jumped);
     }
 
-    /// Stops all further I/O, including requests that an injected fault has blocked. Used by a fence that
-    /// leaves the process running. Does not wait.
+    /// Stops all further I/O, including requests that an injected fault has blocked. Does not wait.
     pub(crate) fn cut_off(&self) {
         self.jobs.close();
         self.disk_faults.for_each(Faulty::disconnect);
@@ -315,7 +314,9 @@ impl Disks {
 
     /// No further I/O reaches a disk, except for requests that are already in flight.
     pub(crate) fn stop(&self) {
-        self.jobs.close();
+        self.cut_off();
+        // The engine has not closed a region whose final write is blocked, so its thread still runs.
+        self.devices.lock().clear();
         if let Some(running) = self.running.lock().take() {
             // Do not join the thread. If a disk hangs, the kernel may block the exit of a thread that has
             // used io_uring.
