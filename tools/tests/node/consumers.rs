@@ -289,3 +289,46 @@ fn tie_accepts_only_valid_link_paths() {
         assert_eq!(send_request(&mut client, json!({"request": "tie", "link": link}))["error"], why);
     }
 }
+
+#[test]
+fn requests_are_carried_out_after_the_client_has_closed() {
+    let Some(env) = TestEnv::mounted("") else { return };
+    let daemon = env.pid();
+    let request = |name, node| json!({"request": name, "link": format!("cluster/c/heartbeat/R/{node}")});
+    let is_up = |node| env.at("cluster/c/heartbeat/R").join(node).is_symlink();
+    env.link("n1");
+
+    for (earlier, count) in [("status", 1), ("status", 500), ("watch", 1)] {
+        env.link("n2");
+        let mut client = env.client();
+        for node in ["n1", "n2"] {
+            send_request(&mut client, request("tie", node));
+        }
+        let input =
+            format!("{}\n", json!({"request": earlier})).repeat(count) + &request("untie", "n1").to_string();
+
+        kill(daemon, libc::SIGSTOP);
+        client.sender().unwrap().write_all(input.as_bytes()).unwrap();
+        drop(client);
+        kill(daemon, libc::SIGCONT);
+
+        until("the link that is still tied has been removed", || !is_up("n2"));
+        assert!(is_up("n1"), "the untie after {count} {earlier} requests was lost");
+    }
+}
+
+#[test]
+fn a_request_is_carried_out_although_many_clients_follow() {
+    let Some(env) = TestEnv::mounted("") else { return };
+    let daemon = env.pid();
+    env.link("n1");
+
+    kill(daemon, libc::SIGSTOP);
+    env.client().send(&json!({"request": "tie", "link": "cluster/c/heartbeat/R/n1"})).unwrap();
+    for _ in 0..100 {
+        env.client();
+    }
+    kill(daemon, libc::SIGCONT);
+
+    until("the tied link has been removed", || !env.at("cluster/c/heartbeat/R/n1").is_symlink());
+}

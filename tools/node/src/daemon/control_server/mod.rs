@@ -175,16 +175,19 @@ fn serve(listener: UnixListener, node: &Backend, state: &State) {
     }
 }
 
+/// Accepts only one client, so that its requests are read before a crowd of later clients can evict it.
 fn accept(listener: &UnixListener, sessions: &mut Sessions, node: &Backend, waker: &Waker) -> io::Result<()> {
-    loop {
-        let stream = match listener.accept() {
-            Ok((stream, _)) => stream,
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
-            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => continue,
-            Err(error) => return Err(error),
-        };
-        failpoint::hit("control");
-        stream.set_nonblocking(true)?;
-        sessions.add(Session::new(stream, waker.clone()), node);
-    }
+    let stream = match listener.accept() {
+        Ok((stream, _)) => stream,
+        Err(error)
+            if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::ConnectionAborted) =>
+        {
+            return Ok(());
+        }
+        Err(error) => return Err(error),
+    };
+    failpoint::hit("control");
+    stream.set_nonblocking(true)?;
+    sessions.add(Session::new(stream, waker.clone()), node);
+    Ok(())
 }

@@ -40,9 +40,14 @@ impl Queue {
         }
     }
 
+    /// Discards all further output. The requests that have already arrived can still be read, and are followed by EOF.
+    fn break_off(&mut self, stream: &UnixStream) {
+        *self = Self { broken: true, ..Self::default() };
+        let _ = stream.shutdown(Shutdown::Read);
+    }
+
     fn write(&mut self, mut stream: &UnixStream) {
-        while !self.broken {
-            let Some(line) = self.lines.front() else { return };
+        while let Some(line) = self.lines.front() {
             match stream.write(&line[self.written..]) {
                 Ok(count) if self.written + count == line.len() => {
                     self.lines.pop_front();
@@ -54,7 +59,7 @@ impl Queue {
                 Ok(count) => self.written += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
-                Err(_) => self.broken = true,
+                Err(_) => self.break_off(stream),
             }
         }
     }
@@ -87,8 +92,8 @@ impl Outgoing {
     pub(super) fn send_raw(&self, line: Vec<u8>) {
         let mut queue = self.queue.lock();
         if queue.lines.len() >= MAX_QUEUED_LINES {
-            queue.broken = true;
-        } else {
+            queue.break_off(&self.stream);
+        } else if !queue.broken {
             queue.queue_deferred();
             queue.lines.push_back(line);
             queue.write(&self.stream);
@@ -104,10 +109,6 @@ impl Outgoing {
 
     pub(super) fn has_pending(&self) -> bool {
         !self.queue.lock().lines.is_empty()
-    }
-
-    pub(super) fn is_broken(&self) -> bool {
-        self.queue.lock().broken
     }
 
     /// Shuts the socket down for reading. Queued lines are still sent.

@@ -157,19 +157,14 @@ impl Session {
     /// Handles a poll event on the socket. `has_room` is true if the limit on persistent clients has not been
     /// reached.
     pub(super) fn serve(&mut self, event: PollFlags, node: &Backend, has_room: bool) {
-        if event.contains(PollFlags::OUT) {
+        // If the client is gone, the flush discards its lines, so that its remaining requests can be processed.
+        if event.intersects(PollFlags::OUT | PollFlags::HUP | PollFlags::ERR) {
             self.out.flush();
         }
-        let gone = event.intersects(PollFlags::HUP | PollFlags::ERR);
         if event.contains(PollFlags::IN) && !self.finished {
             self.last_input = Instant::now();
             self.overdue_since = None;
             self.read(node, has_room);
-        } else if gone {
-            // The client is gone. If lines are still queued, the flush fails, and that failure closes the
-            // session.
-            self.finish(node);
-            self.out.flush();
         }
     }
 
@@ -190,6 +185,8 @@ impl Session {
                 self.process_input(node, has_room);
             }
             Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {}
+            // The client has closed with unread replies. The next read reports the end of the input.
+            Err(error) if error.kind() == io::ErrorKind::ConnectionReset => {}
             Err(_) => self.finish(node),
         }
     }
@@ -386,7 +383,7 @@ impl Session {
     }
 
     pub(super) fn is_closed(&self) -> bool {
-        self.out.is_broken() || self.finished && !self.out.has_pending()
+        self.finished && !self.out.has_pending()
     }
 
     pub(super) fn clean_up(&mut self, node: &Backend) {
