@@ -485,6 +485,7 @@ fn hung_fence_program_blocks_nothing_and_inherits_no_descriptors() {
         open == ["0", "1", "2", "3"]
     });
     assert!(!daemon.result_file().exists());
+    assert_contains_all(&daemon.log(), &["the fence program has not started in time"]);
     drop(leased);
     daemon.fence_program_output();
 }

@@ -1,7 +1,7 @@
 //! The `exec` fence action, which starts a program. Everything is prepared at node startup: the program is
 //! looked up and opened, its environment is collected, and a thread waits for the fence reason.
 //!
-//! The program cannot delay the node's exit. Starting it copies no memory and takes no locks, and it inherits
+//! The program cannot extend the fence's deadline. Starting it copies no memory and takes no locks, and it inherits
 //! none of the daemon's descriptors.
 
 use std::ffi::{CString, c_char, c_int, c_void};
@@ -21,7 +21,7 @@ use uo2cb_sys::which;
 
 use crate::control::fence_record::reason;
 use crate::daemon::fence::exit::worker::Worker;
-use crate::daemon::fence::exit::{FenceHook, register};
+use crate::daemon::fence::exit::{FenceHook, register, remaining_time};
 use crate::daemon::fence::identity::NodeIdentity;
 use crate::daemon::log::Log;
 use crate::daemon::threads;
@@ -29,8 +29,8 @@ use crate::error::Error;
 use crate::mountpoint;
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a fence waits until the program has been started.
-const START_TIMEOUT: Duration = Duration::from_millis(150);
+/// A fence stops waiting for the program's start this long before its deadline, so that the log can still be written.
+const LOG_RESERVE: Duration = Duration::from_millis(120);
 /// The descriptor number of the program's file in the child. A script's interpreter reads the script through
 /// it.
 const PROGRAM_FD: c_int = 3;
@@ -43,6 +43,7 @@ const VARIABLE_PREFIX: &[u8] = b"UO2CB_FENCE_";
 #[derive(Debug)]
 pub(crate) struct Exec {
     worker: Worker,
+    log: Log,
 }
 
 impl Exec {
@@ -58,10 +59,10 @@ impl Exec {
         let mut launcher = Launcher::new(program, opened.map_err(failed)?).map_err(failed)?;
 
         let identity = Arc::clone(identity);
-        let log = log.clone();
+        let worker_log = log.clone();
         let start = move |why: String| {
             if let Err(error) = launcher.start(&identity, &why) {
-                log.warn(&format!("cannot start the fence program: {}", strip_errno(&error)));
+                worker_log.warn(&format!("cannot start the fence program: {}", strip_errno(&error)));
             }
             // Report success even if the program did not start, because the fence has nothing more to wait
             // for.
@@ -69,7 +70,7 @@ impl Exec {
         };
 
         let worker = Worker::start("fence-exec", threads::spawn_urgent, start).map_err(Error::System)?;
-        let exec = Arc::new(Self { worker });
+        let exec = Arc::new(Self { worker, log: log.clone() });
         register(&exec);
         Ok(exec)
     }
@@ -81,7 +82,11 @@ impl FenceHook for Exec {
     }
 
     fn finish(&self) {
-        self.worker.wait(START_TIMEOUT);
+        if !self.worker.wait(remaining_time().saturating_sub(LOG_RESERVE)) {
+            self.log.warn(
+                "the fence program has not started in time and might not run; check that it has done its work",
+            );
+        }
     }
 }
 

@@ -19,7 +19,7 @@ use std::ptr;
 use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous, munmap};
@@ -40,6 +40,7 @@ const FAILED_REBOOT_DEADLINE: Duration = Duration::from_secs(5);
 /// Whether a fence has stopped all external effects of the process.
 static IS_CUT_OFF: AtomicBool = AtomicBool::new(false);
 static ARMED: AtomicU32 = AtomicU32::new(0);
+static ARMED_AT: OnceLock<Instant> = OnceLock::new();
 
 /// Untouched address space that is released when a fence begins. A fence needs memory, for example to read
 /// the mount table. The reserve provides that memory even if a failed allocation caused the fence.
@@ -188,6 +189,8 @@ pub(super) fn is_volume_in_use() -> bool {
 /// handler. A second call does not restart the countdown.
 pub(crate) fn arm_exit_deadline() {
     if ARMED.swap(1, Ordering::SeqCst) == 0 {
+        // Only one thread gets here, so this does not block.
+        let _ = ARMED_AT.set(Instant::now());
         // This wakeup cannot be lost. If the deadline thread is not waiting yet, it sees that `ARMED` is set
         // and does not wait.
         let _ = futex::wake(&ARMED, futex::Flags::PRIVATE, 1);
@@ -197,6 +200,11 @@ pub(crate) fn arm_exit_deadline() {
         // SAFETY: nothing refers to this mapping, and the swap hands it to one thread only.
         let _ = unsafe { munmap(reserve, RESERVE_BYTES) };
     }
+}
+
+/// The part of [`FENCE_DEADLINE`] that has not passed yet.
+pub(super) fn remaining_time() -> Duration {
+    FENCE_DEADLINE.saturating_sub(ARMED_AT.get().map(Instant::elapsed).unwrap_or_default())
 }
 
 fn enforce_deadline() {
