@@ -4,7 +4,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::time::{Duration, Instant};
-use std::{fs, io};
+use std::{fs, io, ptr, thread};
 
 use nix::sys::signal::{SigSet, SigmaskHow, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
@@ -32,9 +32,13 @@ const OWN_SIGNALS: [Signal; 13] = [
 ];
 
 /// A supervisor often sends SIGTERM to its child, and then to the child's group. The kernel usually merges the two, but
-/// not if they are forwarded one by one. So the queue merges two from the same sender within this time.
-const MERGE_PERIOD: Duration = Duration::from_millis(100);
-/// The same for timeout(1), which is known to send each signal twice, and can be starved of CPU in between.
+/// not if they are forwarded one by one. So the queue holds a SIGTERM back for this long, and merges those that follow.
+/// It merges none later, because a later SIGTERM may be the answer to the command's reaction.
+const SIGTERM_DELAY: Duration = Duration::from_millis(20);
+/// How long a supervisor may take between the signal to its child and the signal to the group.
+const GROUP_SIGNAL_TIMEOUT: Duration = Duration::from_millis(100);
+/// Equal signals from timeout(1) are merged within this time. It is known to send each signal twice, and can be
+/// starved of CPU in between.
 const TIMEOUT_MERGE_PERIOD: Duration = Duration::from_secs(5);
 
 /// The blocked signals that are meant for a command. Its descriptor is readable while one is pending.
@@ -43,13 +47,12 @@ pub struct SignalQueue {
     caller_mask: CallerMask,
     /// The process ID of a timeout(1) that sends each signal to this process's whole group.
     timeout_pid: Option<u32>,
-    /// The last signal with which a repetition would be merged.
+    /// The last signal from timeout(1), until its copy has arrived.
     last_mergeable: Mutex<Option<Delivery>>,
 }
 
 struct Delivery {
     number: i32,
-    sender: u32,
     time: Instant,
 }
 
@@ -95,8 +98,12 @@ impl SignalQueue {
         loop {
             let info = self.fd.read_signal().ok()??;
             let number = info.ssi_signo.try_into().ok()?;
-            if self.merge(number, info.ssi_pid) {
+            let is_from_timeout = Some(info.ssi_pid) == self.timeout_pid;
+            if is_from_timeout && self.is_copy_from_timeout(number) {
                 continue;
+            }
+            if number == libc::SIGTERM && !is_from_timeout {
+                merge_following_sigterms();
             }
 
             let is_terminal_signal = match number {
@@ -106,33 +113,33 @@ impl SignalQueue {
                 _ => false,
             };
             let is_from_terminal = is_terminal_signal && info.ssi_code == libc::SI_KERNEL;
-            let was_sent_to_group = is_from_terminal || Some(info.ssi_pid) == self.timeout_pid;
+            let was_sent_to_group = is_from_terminal || is_from_timeout;
             return Some(Received { number, was_sent_to_group });
         }
     }
 
-    /// Returns true if the signal only repeats the previous one.
-    fn merge(&self, number: i32, sender: u32) -> bool {
-        let period = match number {
-            libc::SIGCONT => return false,
-            _ if Some(sender) == self.timeout_pid => TIMEOUT_MERGE_PERIOD,
-            libc::SIGTERM => MERGE_PERIOD,
-            _ => return false,
-        };
+    /// Returns true if this signal from timeout(1) only repeats the previous one.
+    fn is_copy_from_timeout(&self, number: i32) -> bool {
+        if number == libc::SIGCONT {
+            return false;
+        }
 
         let mut last = self.last_mergeable.lock();
-        let is_repeated = last.take().is_some_and(|last| {
-            last.number == number && last.sender == sender && last.time.elapsed() < period
-        });
+        let is_repeated = last
+            .take()
+            .is_some_and(|last| last.number == number && last.time.elapsed() < TIMEOUT_MERGE_PERIOD);
         if !is_repeated {
-            *last = Some(Delivery { number, sender, time: Instant::now() });
+            *last = Some(Delivery { number, time: Instant::now() });
         }
         is_repeated
     }
 
     /// Waits for the copy of a signal that a supervisor may be about to send to the group, without removing it.
     pub fn wait_for_group_signal(&self) {
-        let _ = poll(&mut [PollFd::new(self, PollFlags::IN)], Timespec::try_from(MERGE_PERIOD).ok().as_ref());
+        let _ = poll(
+            &mut [PollFd::new(self, PollFlags::IN)],
+            Timespec::try_from(GROUP_SIGNAL_TIMEOUT).ok().as_ref(),
+        );
     }
 
     /// Like [`take`](Self::take), but waits for a signal.
@@ -154,6 +161,14 @@ impl SignalQueue {
     pub fn caller_mask(&self) -> CallerMask {
         self.caller_mask
     }
+}
+
+fn merge_following_sigterms() {
+    thread::sleep(SIGTERM_DELAY);
+
+    let no_wait = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the set and the timeout are valid, and the pointer for the signal's details may be null.
+    unsafe { libc::sigtimedwait(SigSet::from(Signal::SIGTERM).as_ref(), ptr::null_mut(), &no_wait) };
 }
 
 /// Returns the leader of this process's group if it is timeout(1). With `--foreground`, timeout(1) signals only its

@@ -11,7 +11,7 @@ use uo2cb_sys::{process_tree, procfs};
 use uo2cb_test_support::rng::Rng;
 
 use super::launcher::Launcher;
-use crate::common::{kill, ok, processes, text, until, wait_for_exit};
+use crate::common::{kill, ok, processes, stdout_lines, text, until, wait_for_exit};
 
 pub(super) const PERL: &str = "/usr/bin/perl";
 pub(super) const SIGNAL_COUNTER: &str = include_str!("signal_counter.pl");
@@ -20,7 +20,7 @@ const RANDOM_SIGNALS: usize = 6;
 
 type Case = fn(&Launcher<'_>) -> String;
 
-pub(super) const ALL: [(&str, Case); 32] = [
+pub(super) const ALL: [(&str, Case); 33] = [
     ("script on standard input", |on| shell(on, r#"echo 'echo ran; exit 7' | "$@" sh"#)),
     ("large input", |on| shell(on, r#"seq 100000 | "$@" cksum"#)),
     ("input from a file", |on| shell(on, r#"seq 3 >in; { read first; "$@" cat; echo rest; cat; } <in"#)),
@@ -56,6 +56,7 @@ pub(super) const ALL: [(&str, Case); 32] = [
     ("SIGTERM to a process with a child", |on| {
         count_signals(on, &[], Target::Process, libc::SIGTERM, "child")
     }),
+    ("SIGTERM in answer to the output", answer_with_sigterm),
     ("reload signal", |on| count_signals(on, &[], Target::Process, libc::SIGUSR1, "child")),
     ("new session", |on| shell(on, r#""$@" perl -MPOSIX -e 'print setsid > 0 ? "ok\n" : "$!\n"'"#)),
     ("signal to a group leader", |on| count_signals(on, &[], Target::Group, libc::SIGTERM, "leave-group")),
@@ -181,6 +182,17 @@ fn count_signals(launcher: &Launcher<'_>, outer: &[&str], target: Target, signal
     let mut lines: Vec<_> = output.split_inclusive('\n').collect();
     lines.sort_unstable();
     format!("{}, {}", describe(status), launcher.normalize(lines.concat().as_bytes()))
+}
+
+/// Sends a second SIGTERM as soon as the command has reported the first.
+fn answer_with_sigterm(launcher: &Launcher<'_>) -> String {
+    let mut child = signal_counter(launcher, &[], libc::SIGTERM, "").spawn().unwrap();
+    let mut lines = stdout_lines(&mut child);
+    for signal in [libc::SIGTERM, libc::SIGTERM, libc::SIGUSR2] {
+        lines.nth(launcher.nodes - 1);
+        Target::Process.send(&child, signal);
+    }
+    describe(wait_for_exit(&mut child))
 }
 
 /// Depending on the moment, the command must die of the signal or handle it once.
