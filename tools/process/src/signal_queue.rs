@@ -2,7 +2,7 @@
 
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::process::CommandExt;
-use std::process::Command;
+use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 use std::{fs, io, ptr, thread};
 
@@ -40,6 +40,8 @@ const GROUP_SIGNAL_TIMEOUT: Duration = Duration::from_millis(100);
 /// Equal signals from timeout(1) are merged within this time. It is known to send each signal twice, and can be
 /// starved of CPU in between.
 const TIMEOUT_MERGE_PERIOD: Duration = Duration::from_secs(5);
+/// The sigqueue(3) value with which one uo2cb process tells another that a signal went to a whole group.
+const GROUP_SIGNAL_VALUE: usize = u32::from_be_bytes(*b"o2cb") as usize;
 
 /// The blocked signals that are meant for a command. Its descriptor is readable while one is pending.
 pub struct SignalQueue {
@@ -113,7 +115,8 @@ impl SignalQueue {
                 _ => false,
             };
             let is_from_terminal = is_terminal_signal && info.ssi_code == libc::SI_KERNEL;
-            let was_sent_to_group = is_from_terminal || is_from_timeout;
+            let is_relayed = info.ssi_code == libc::SI_QUEUE && info.ssi_ptr == GROUP_SIGNAL_VALUE as u64;
+            let was_sent_to_group = is_from_terminal || is_from_timeout || is_relayed;
             return Some(Received { number, was_sent_to_group });
         }
     }
@@ -161,6 +164,14 @@ impl SignalQueue {
     pub fn caller_mask(&self) -> CallerMask {
         self.caller_mask
     }
+}
+
+/// Sends a signal that the [`SignalQueue`] of `child` reports as sent to the whole group.
+#[doc(hidden)]
+pub fn relay_group_signal(child: &Child, number: i32) {
+    let value = libc::sigval { sival_ptr: ptr::without_provenance_mut(GROUP_SIGNAL_VALUE) };
+    // SAFETY: sigqueue(3) only copies the value.
+    unsafe { libc::sigqueue(child.id() as libc::pid_t, number, value) };
 }
 
 fn merge_following_sigterms() {

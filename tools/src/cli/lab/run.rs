@@ -15,7 +15,7 @@ use rustix::fs::{CWD, Mode, OFlags, openat};
 use uo2cb::protocol::LabNodeState;
 use uo2cb::vm::{Agent, KillScope};
 use uo2cb_lab::client::{self, query_status, send_request};
-use uo2cb_lab::parallel_commands::{OutputOptions, run_all};
+use uo2cb_lab::parallel_commands::{OutputOptions, run_all, run_relays};
 use uo2cb_lab::rpc::{LabAnswer, LabRequest, NodeEntry};
 use uo2cb_lab::{LabDir, env_vars, etc_files, node_namespaces};
 use uo2cb_process::signals::reraise_signal;
@@ -325,7 +325,10 @@ impl Run {
         let commands = nodes.into_iter().map(command_for).collect::<io::Result<_>>();
         let commands = commands.map_err(|error| CommandError::new(error.to_string()))?;
         let log = if self.log { Some(LabDir::open(dir)?) } else { None };
-        std::process::exit(run_all(commands, &OutputOptions { prefix: self.nodes.single().is_none(), log })?)
+        let output = OutputOptions { prefix: self.nodes.single().is_none(), log };
+        let status =
+            if self.no_sandbox { run_all(commands, &output)? } else { run_relays(commands, &output)? };
+        std::process::exit(status)
     }
 
     /// `is_joined` is set if this process has entered the namespaces of an existing sandbox.

@@ -16,7 +16,7 @@ use rustix::fs::fstat;
 use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group, set_parent_process_death_signal};
 use rustix::stdio::{stderr, stdout};
-use uo2cb_process::signal_queue::{CallerMask, Received, SignalQueue};
+use uo2cb_process::signal_queue::{CallerMask, Received, SignalQueue, relay_group_signal};
 use uo2cb_process::signals::{self, reraise_signal};
 use uo2cb_process::spawn;
 use uo2cb_sys::error::CommandError;
@@ -51,6 +51,8 @@ enum Event {
 struct Running {
     node: u8,
     child: Child,
+    /// Whether the child is a uo2cb process that forwards signals, and is outside this process's group.
+    is_detached_relay: bool,
     status: Option<ExitStatus>,
     open_streams: usize,
     /// The read ends of the output pipes, which belong to the threads that copy from them.
@@ -75,6 +77,16 @@ impl Running {
 ///
 /// Must be called before other threads exist, because each thread has its own signal mask.
 pub fn run_all(commands: Vec<(u8, Command)>, output: &OutputOptions) -> Result<i32, CommandError> {
+    run(commands, output, false)
+}
+
+/// Like [`run_all`], for uo2cb processes that forward their signals to a command in another process group.
+#[doc(hidden)]
+pub fn run_relays(commands: Vec<(u8, Command)>, output: &OutputOptions) -> Result<i32, CommandError> {
+    run(commands, output, true)
+}
+
+fn run(commands: Vec<(u8, Command)>, output: &OutputOptions, are_relays: bool) -> Result<i32, CommandError> {
     let failed = |error| CommandError::new(format!("cannot prepare the commands: {error}"));
     // On a terminal, the children stay in this process group for job control. Otherwise each gets a group of its own,
     // so that a signal to this group reaches it only once.
@@ -93,7 +105,7 @@ pub fn run_all(commands: Vec<(u8, Command)>, output: &OutputOptions) -> Result<i
         if !has_terminal {
             command.process_group(0);
         }
-        all.push(start(node, command, output, caller_mask, &sender)?);
+        all.push(start(node, command, are_relays && !has_terminal, output, caller_mask, &sender)?);
         last_signal = forward_early_signals(&queue, &all);
         if last_signal.is_some() {
             break;
@@ -191,6 +203,7 @@ fn forward_early_signals(queue: &SignalQueue, started: &[Running]) -> Option<i32
 fn start(
     node: u8,
     mut command: Command,
+    is_detached_relay: bool,
     options: &OutputOptions,
     caller_mask: CallerMask,
     events: &Sender<Event>,
@@ -216,7 +229,15 @@ fn start(
         if is_merged { output.try_clone().map_err(failed)? } else { copy_to(Box::new(io::stderr()))? };
 
     let child = command.stdout(Stdio::from(output)).stderr(Stdio::from(errors)).spawn().map_err(failed)?;
-    Ok(Running { node, child, status: None, open_streams: pipes.len(), pipes, write_error: None })
+    Ok(Running {
+        node,
+        child,
+        is_detached_relay,
+        status: None,
+        open_streams: pipes.len(),
+        pipes,
+        write_error: None,
+    })
 }
 
 fn is_same_file(one: impl AsFd, other: impl AsFd) -> bool {
@@ -309,6 +330,11 @@ fn forward(all: &[Running], received: Received) {
     };
     // A child without a status has not been reaped, so its PID cannot have been reused.
     for running in all.iter().filter(|running| running.status.is_none()) {
+        if received.was_sent_to_group && running.is_detached_relay {
+            relay_group_signal(&running.child, received.number);
+            continue;
+        }
+
         let pid = Pid::from_child(&running.child);
         // kill_process_group fails if the child is still in this process's group.
         let is_delivered = received.is_for_whole_job() && kill_process_group(pid, signal).is_ok();

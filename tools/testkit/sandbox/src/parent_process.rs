@@ -169,7 +169,9 @@ impl Session {
             self.read_messages();
             while let Some(mut signal) = self.parent.signals.take() {
                 // A signal that arrives together with the news of the start may be older than the command's process.
-                signal.was_sent_to_group &= had_started;
+                if self.parent.group == CommandGroup::Callers {
+                    signal.was_sent_to_group &= had_started;
+                }
                 self.has_received_sigterm |= signal.number == libc::SIGTERM;
                 self.read_messages();
                 is_killed |= self.handle_signal(signal);

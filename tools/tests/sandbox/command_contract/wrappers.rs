@@ -1,6 +1,7 @@
 //! Compares a command with a direct run under the usual wrappers: timeout(1), make and a shell's background job.
 
 use std::fs;
+use std::process::Stdio;
 
 use super::cases::{PERL, SIGNAL_COUNTER};
 use super::differences::assert_same_environment;
@@ -8,7 +9,7 @@ use super::lab;
 use super::launcher::Launcher;
 use crate::common::labs::Labs;
 use crate::common::terminal::Terminal;
-use crate::common::{TestEnv, User, has_file, kill, ok, until};
+use crate::common::{TestEnv, User, has_file, kill, ok, stdout_lines, until, wait_for_exit};
 
 /// In each script, `"$@"` is the command.
 const SHELL_WRAPPERS: [&str; 2] = [r#"timeout 600 "$@""#, r#""$@" & wait $!"#];
@@ -135,4 +136,24 @@ fn a_script_that_dies_of_a_signal_to_its_group_adds_no_signal() {
         take(&labs, "output")
     };
     assert_eq!(observe(Launcher::new(&labs, "run")), observe(Launcher::direct(&labs)));
+}
+
+#[test]
+fn a_signal_from_timeout_reaches_the_children_of_the_command() {
+    let Some(labs) = lab() else { return };
+    // The shell runs its trap only after its child has exited.
+    let job = "trap 'echo cleanup; exit' HUP; sh -c 'echo ready; exec sleep 600'";
+
+    for arguments in ["run", "lab run all", "lab run 1 --log", "lab run all --no-sandbox"] {
+        let launcher = Launcher::new(&labs, arguments);
+        let mut command = launcher.command(&["setsid", "timeout", "-s", "HUP", "600"], &["sh", "-c", job]);
+        let mut timeout = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+        let mut lines = stdout_lines(&mut timeout);
+        lines.nth(launcher.nodes - 1).unwrap();
+
+        kill(timeout.id() as i32, libc::SIGALRM);
+
+        wait_for_exit(&mut timeout);
+        assert_eq!(lines.filter(|line| line.ends_with("cleanup")).count(), launcher.nodes, "{arguments}");
+    }
 }
