@@ -243,6 +243,7 @@ fn a_wrappers_default_takes_effect() {
         (r#"[ "${PYTHONPATH:-lib}" = lib ] || exit 127; mkdir c"#, true),
         (r#"mkdir "$(basename -- "${NODE_OPTIONS:-c}")""#, true),
         ("mkdir c", false),
+        ("env; mkdir c", false),
     ] {
         let mut command = labs.command("fail-each --json --timeout 2m -- sh -c");
         command.arg(format!("cd /sys/kernel/config/cluster; {wrapper}"));

@@ -147,7 +147,7 @@ fn run_all(
     Ok(())
 }
 
-/// Returns two control runs. Leaves the runtime hooks enabled only if the command behaves the same without them.
+/// Returns two control runs. Leaves the runtime hooks enabled only if the command leaves the same state without them.
 fn first_control_runs(config: &Config, launcher: &mut Launcher<'_>) -> Result<Vec<Trial>, CommandError> {
     let first = control_run(launcher)?;
 

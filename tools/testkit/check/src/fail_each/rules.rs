@@ -129,9 +129,10 @@ fn judge_result(baseline: &Baseline, fault: &Fault, trial: &Trial) -> Vec<Findin
     findings
 }
 
-/// Whether a successful run has the state and the output of the control runs.
+/// Whether a successful run leaves the state of the control runs. Its output is not compared, because it may show
+/// the environment or vary by chance.
 pub(super) fn has_usual_result(baseline: &Baseline, trial: &Trial) -> bool {
-    state_differences(baseline, trial).is_empty() && output_differences(baseline, &trial.command).is_empty()
+    state_differences(baseline, trial).is_empty()
 }
 
 pub(super) fn list(details: &[String], separator: &str) -> String {

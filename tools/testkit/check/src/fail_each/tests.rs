@@ -166,10 +166,10 @@ fn suspicious_output_is_noted_unless_it_is_usual_or_a_crash_is_proven() {
 }
 
 #[test]
-fn the_usual_result_needs_both_state_and_output() {
+fn the_usual_result_depends_only_on_the_state() {
     let tool = Tool("", "item c; out ok");
     let is_usual = |record| has_usual_result(&tool.baseline(), &tool.trial(record, 3));
-    assert_eq!(["item c; out ok", "item c", "out ok"].map(is_usual), [true, false, false]);
+    assert_eq!(["item c; out ok", "item c", "out ok"].map(is_usual), [true, true, false]);
 }
 
 #[test]
