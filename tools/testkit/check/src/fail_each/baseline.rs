@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 
-use super::crash_reports;
+use super::crash_reports::{self, without_valgrind};
 use super::expected_text::ExpectedText;
 use super::output_lines::Names;
 use super::state::{Kind, State};
@@ -52,8 +52,12 @@ impl Baseline {
         let mut baseline = Self {
             fixed_names: BTreeMap::new(),
             expected: BTreeMap::new(),
-            stdout: ExpectedText::learn(&commands.iter().map(|run| &run.stdout).collect::<Vec<_>>()),
-            stderr: ExpectedText::learn(&commands.iter().map(|run| &run.stderr).collect::<Vec<_>>()),
+            stdout: ExpectedText::learn(
+                &commands.iter().map(|run| without_valgrind(&run.stdout)).collect::<Vec<_>>(),
+            ),
+            stderr: ExpectedText::learn(
+                &commands.iter().map(|run| without_valgrind(&run.stderr)).collect::<Vec<_>>(),
+            ),
             is_stdout_truncated: commands.iter().any(|run| run.is_truncated),
             names: Names::new(controls, command),
             crash_reports: most_lines(controls.iter().flat_map(crash_reports::find)),

@@ -3,7 +3,7 @@
 //! They reveal the crash of a child whose exit status the command has dropped, and the crash of a program which the
 //! `runtime_hooks` have not reached. A word alone never decides, because an error message can contain any word.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::trial::Trial;
 
@@ -168,11 +168,35 @@ fn classify(line: &str, following: &[&str], is_hooked: impl Fn(&str) -> bool) ->
     SHELL_MESSAGES.iter().copied().find(|pattern| matches(pattern, message))
 }
 
-/// Splits `==PID== MESSAGE`. With `--time-stamp=yes`, the time precedes the process ID.
+/// Splits `PREFIX==PID== MESSAGE`, where `delimiter` is `==`. With `--time-stamp=yes`, the time precedes the process ID.
+fn split_valgrind_line<'a>(line: &'a str, delimiter: &str) -> Option<(&'a str, u32, &'a str)> {
+    line.match_indices(' ').find_map(|(space, _)| {
+        let before = line[..space].strip_suffix(delimiter)?;
+        let start = before.trim_end_matches(|char: char| char.is_ascii_digit() || ":. ".contains(char));
+        let source = before[start.len()..].split_once(' ').filter(|(time, _)| time.contains(':'));
+        let pid = source.map_or(&before[start.len()..], |(_, pid)| pid).parse().ok()?;
+        Some((start.strip_suffix(delimiter)?, pid, &line[space + 1..]))
+    })
+}
+
 fn valgrind_message(line: &str) -> Option<(u32, &str)> {
-    let (prefix, message) = line.split_once("== ")?;
-    let (_, source) = prefix.rsplit_once("==")?;
-    Some((source.rsplit(' ').next()?.parse().ok()?, message))
+    split_valgrind_line(line, "==").map(|(_, pid, message)| (pid, message))
+}
+
+/// Returns the part of `output` that the command itself has printed.
+pub(super) fn without_valgrind(output: &str) -> String {
+    let pids: BTreeSet<_> = output.lines().filter_map(valgrind_message).map(|(pid, _)| pid).collect();
+    let mut own = String::new();
+    for line in output.lines() {
+        let verbose = split_valgrind_line(line, "--").filter(|(_, pid, _)| pids.contains(pid));
+        match split_valgrind_line(line, "==").or(verbose) {
+            None => own.extend([line, "\n"]),
+            // valgrind's summary starts with an empty message, which continues the command's unterminated last line.
+            Some((prefix, _, "")) if !prefix.is_empty() => own.extend([prefix, "\n"]),
+            Some(_) => {}
+        }
+    }
+    own
 }
 
 /// Returns the process ID and the number of different errors, which valgrind calls contexts.
@@ -278,6 +302,7 @@ mod tests {
             "WARNING: ThreadSanitizer: data race (pid=7)",
             "t.c:3:5: runtime error: signed integer overflow",
             "==12== Invalid read of size 1",
+            "== tool == ==12== Invalid read of size 1",
             "==00:00:00:01.250 12== Invalid read of size 1",
             "==12== Invalid read of size 1\n==13== ERROR SUMMARY: 0 errors from 0 contexts",
             "==12== ERROR SUMMARY: 3 errors from 1 contexts (suppressed: 0 from 0)",

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::baseline::Baseline;
-use super::crash_reports::{self, Reports};
+use super::crash_reports::{self, Reports, without_valgrind};
 use super::execution::{Execution, Exit, shorten};
 use super::expected_text::{Difference, ExpectedText};
 use super::fault::{Fault, Persistence};
@@ -206,7 +206,7 @@ fn output_differences(baseline: &Baseline, command: &Execution) -> Vec<String> {
     if baseline.is_stdout_truncated {
         return Vec::new();
     }
-    let mut difference = baseline.stdout.compare(&command.stdout);
+    let mut difference = baseline.stdout.compare(&without_valgrind(&command.stdout));
     difference.missing.retain(|line| !baseline.names.is_timing(line));
     difference.extra.retain(|line| !baseline.names.is_timing(line));
     if difference.missing.is_empty() {
@@ -217,8 +217,8 @@ fn output_differences(baseline: &Baseline, command: &Execution) -> Vec<String> {
 
 /// Finds a status command that takes a failed read for an answer such as "offline", with that answer's exit status.
 fn answer_without_error(baseline: &Baseline, command: &Execution) -> Vec<String> {
-    let difference = baseline.stdout.compare(&command.stdout);
-    let reports_error = !baseline.stderr.compare(&command.stderr).extra.is_empty()
+    let difference = baseline.stdout.compare(&without_valgrind(&command.stdout));
+    let reports_error = !baseline.stderr.compare(&without_valgrind(&command.stderr)).extra.is_empty()
         || difference.extra.iter().any(|line| baseline.names.is_diagnostic(line, &difference.missing));
     if reports_error
         || difference.extra.is_empty()

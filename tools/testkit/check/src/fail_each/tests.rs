@@ -298,3 +298,13 @@ fn a_rollback_must_write_the_old_value() {
         .fails("write a=3; !write a=2; attr a=3; item new", "leftovers: new")
         .fails("!write a=1; item new", "leftovers: new");
 }
+
+#[test]
+fn lines_of_valgrind_are_not_output() {
+    Tool("", "out online==$$== ; out ==$$== total heap usage: 1 allocs")
+        .expect("out online==$$== ; out ==$$== total heap usage: 2 allocs; out --$$-- REDIR: free", "")
+        .expect("out offline==$$== ", "wrong-output: 'offline' instead of 'online'");
+    Tool("", "out --1-- up").expect("out --1-- down", "wrong-output: '--1-- down' instead of '--1-- up'");
+    Tool("", "out ==node 1== up")
+        .expect("out ==node 1== down", "wrong-output: '==node 1== down' instead of '==node 1== up'");
+}
