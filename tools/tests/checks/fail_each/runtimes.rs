@@ -254,3 +254,37 @@ fn a_wrappers_default_takes_effect() {
         assert_eq!(output.contains("whose standard error is hidden"), is_limited, "{output}");
     }
 }
+
+#[test]
+#[ignore = "host tier: needs gcc"]
+fn a_sanitizer_exits_like_a_crash_unless_the_caller_has_chosen_a_status() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    labs.write("t.c", C);
+    ok(&mut labs.shell("gcc -o asan -fsanitize=address '-DBUG=char *p = malloc(1); p[1] = 0' t.c"));
+    let scripts = ["exec ./asan crash".into(), "exec ./asan handle".into()];
+
+    assert_eq!(crashes(&labs, &[("ASAN_OPTIONS", "log_path=asan")], &scripts), [true, false]);
+
+    let variables = [("ASAN_OPTIONS", "log_path=asan:exitcode=99"), ("LSAN_OPTIONS", "max_leaks=1")];
+    crashes(&labs, &variables, &["./asan crash; echo $? >status; exit 1".into()]);
+    assert_eq!(labs.read("status"), "99\n");
+
+    let wrapper = "ASAN_OPTIONS=$ASAN_OPTIONS:exitcode=98 ./asan crash; echo $? >status; exit 1";
+    crashes(&labs, &[("ASAN_OPTIONS", "log_path=asan")], &[wrapper.into()]);
+    assert_eq!(labs.read("status"), "98\n");
+}
+
+#[test]
+fn a_pass_says_that_reports_may_be_hidden() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    for (redirection, options, may_be_hidden) in
+        [("", "", false), ("2>>tool.log", "", true), ("", "exitcode=99:log_path=asan", true)]
+    {
+        let mut command = labs.command("fail-each --timeout 2m -- sh -c");
+        command.arg(format!("mkdir /sys/kernel/config/cluster/c {redirection}"));
+
+        let output = ok(command.env("ASAN_OPTIONS", options));
+
+        assert_eq!(output.contains("sanitizer"), may_be_hidden, "{redirection}{options}: {output}");
+    }
+}

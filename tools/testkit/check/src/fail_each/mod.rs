@@ -139,6 +139,7 @@ fn run_all(
         }
     }
 
+    report::add_memory_checker_limits(summary);
     for rule in unused_faults.iter().filter(|_| config.only.is_none()) {
         summary
             .evidence

@@ -15,6 +15,7 @@ use super::config::Config;
 use super::execution::{Exit, shorten};
 use super::fault::{Fault, Persistence, rule_after};
 use super::rules::{Finding, Rule, list, quote};
+use super::runtime_hooks::has_sanitizer_log;
 use super::trial::Trial;
 use crate::junit::{Suite, TestCase};
 use crate::summary::{JsonResult, Summary};
@@ -54,6 +55,17 @@ pub(super) fn add_limits(summary: &mut Summary<FailEachResult>, config: &Config,
     }
     if baseline.is_stdout_truncated {
         summary.evidence.not_tested("standard output, which is too long to compare");
+    }
+}
+
+/// Records that a memory checker may have reported an error where the check does not look. Call this after the runs.
+pub(super) fn add_memory_checker_limits(summary: &mut Summary<FailEachResult>) {
+    if summary.json.runs.iter().all(|run| run.stderr.is_empty()) {
+        summary.evidence.not_tested(
+            "reports of sanitizers and valgrind, if any, could not be seen: no run with a fault wrote to standard error",
+        );
+    } else if has_sanitizer_log() {
+        summary.evidence.not_tested("reports that a sanitizer writes to its log_path");
     }
 }
 

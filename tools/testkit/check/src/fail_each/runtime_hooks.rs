@@ -1,7 +1,8 @@
 //! Asks runtimes to report crashes where a parent process cannot hide them: in files, and in the wait status.
 //!
 //! A variable that uo2cb sets disables a wrapper's default, as in `${PYTHONPATH:-lib}`, so a control run must show that
-//! the hooks are harmless. No control run would show a lost default of valgrind or a sanitizer, so they have no hook.
+//! the hooks are harmless. No control run would show a lost default of valgrind or a sanitizer. So valgrind has no
+//! hook, and a sanitizer's variable is extended only if the caller has set it.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -27,6 +28,8 @@ const FILES: [(&str, &str, u32); 5] = [
     ("reports/python", "", 0o666),
     ("reports/node", "", 0o666),
 ];
+const SANITIZER_VARIABLES: [&str; 5] =
+    ["ASAN_OPTIONS", "LSAN_OPTIONS", "MSAN_OPTIONS", "TSAN_OPTIONS", "UBSAN_OPTIONS"];
 /// What a check without the hooks can miss.
 pub(super) const LIMIT: &str = "crashes of Python, Node.js and Go whose standard error is hidden, because the command \
     behaves differently if PYTHONPATH, NODE_OPTIONS and GOTRACEBACK are set";
@@ -51,9 +54,35 @@ pub(super) fn install() -> io::Result<()> {
 pub(super) fn enable(command: &mut Command) {
     prepend(command, "PYTHONPATH", DIR, ":");
     prepend(command, "NODE_OPTIONS", &format!("--require={DIR}/monitor.cjs"), " ");
-    if env::var_os("GOTRACEBACK").is_none_or(|value| value.is_empty()) {
+    if !is_set("GOTRACEBACK") {
         command.env("GOTRACEBACK", "crash");
     }
+
+    // A program reads several of these variables, so an option in one could override the caller's in another.
+    if sanitizer_option("exitcode").is_none() {
+        for name in SANITIZER_VARIABLES.into_iter().filter(|name| is_set(name)) {
+            // This status counts as a crash. Unlike `abort_on_error`, it yields to an `exitcode` that a wrapper appends.
+            prepend(command, name, "exitcode=134", ":");
+        }
+    }
+}
+
+fn is_set(variable: &str) -> bool {
+    env::var_os(variable).is_some_and(|value| !value.is_empty())
+}
+
+/// The value that the caller has given to an option of any sanitizer.
+fn sanitizer_option(name: &str) -> Option<String> {
+    SANITIZER_VARIABLES.into_iter().filter_map(env::var_os).find_map(|options| {
+        let options = options.to_string_lossy();
+        let mut options = options.rsplit([':', ',', ' ', '\t', '\n']);
+        options.find_map(|option| option.strip_prefix(name)?.strip_prefix('=')).map(str::to_owned)
+    })
+}
+
+/// Whether the caller has told a sanitizer to write its reports to a file.
+pub(super) fn has_sanitizer_log() -> bool {
+    sanitizer_option("log_path").is_some_and(|path| path != "stderr" && path != "stdout")
 }
 
 fn prepend(command: &mut Command, name: &str, ours: &str, separator: &str) {
