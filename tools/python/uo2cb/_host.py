@@ -151,8 +151,8 @@ class _Host:
         for process in self._processes:
             with contextlib.suppress(NodeExitedError):
                 process.poll()
-        return [process._describe("has not exited") for process in self._processes if process.returncode is None]
+        return [process._describe("has not exited") for process in self._processes if not process._is_exit_logged]
 
     def _close_processes(self) -> None:
         for process in self._processes:
-            process._channel.close()
+            process._close()

@@ -76,6 +76,7 @@ class Process:
         __tracebackhide__ = True
         self.args = args
         self.returncode: int | None = None
+        self._is_exit_logged = False
         self._node = node
         self._agent = node._connect()
         self._number = next(node._process_numbers)
@@ -129,7 +130,17 @@ class Process:
             self._channel.close()
             self._wait_for_output(min(deadline, time.monotonic() + OUTPUT_GRACE_PERIOD))
             self._node._mark_log(self._describe(f"exit status {self.returncode}"))
+            self._is_exit_logged = True
         return self.returncode
+
+    def _close(self) -> None:
+        """Record the final status. The node is being closed, which kills a command that still runs."""
+        if self.returncode is None:
+            self.returncode = -signal.SIGKILL.value
+            with contextlib.suppress(NodeExitedError):
+                if self._channel.has_reply(0):
+                    self.returncode = int(self._channel.receive())
+        self._channel.close()
 
     def _wait_for_output(self, deadline: float) -> None:
         """Wait for a process such as the `tee` of `exec > >(tee log)`, but not for a daemon, which leaves the group."""

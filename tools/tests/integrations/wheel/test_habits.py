@@ -1,6 +1,7 @@
 """Tests that a node follows the habits of subprocess and pathlib."""
 
 import os
+import signal
 from pathlib import Path
 
 import pytest
@@ -80,3 +81,18 @@ def test_second_node_joins_the_network(shared, uo2cb_start_node):
     other = uo2cb_start_node(f"--net {shared.pid} --local n2")
     command = ["readlink", "/proc/self/ns/net"]
     assert other.run(command, check=True).stdout == shared.run(command).stdout
+
+
+def test_processes_of_a_closed_node_have_finished(uo2cb_start_node):
+    node = uo2cb_start_node("")
+    exited = node.start("false")
+    exited.wait()
+    running = node.start("sleep", "1000")
+
+    node.close()
+
+    for process, status in (exited, 1), (running, -signal.SIGKILL):
+        process.terminate()
+        process.kill()
+        assert process.wait() == process.poll() == status
+    assert "has not exited" in node.log()
