@@ -131,6 +131,7 @@ def _agent() -> None:
 
     def serve(channel_fd: int, *fds: int) -> None:
         streams = list(fds)
+        os.set_blocking(channel_fd, True)
         with socket.socket(fileno=channel_fd) as channel, channel.makefile("rb") as lines:
             try:
                 name, *args = json.loads(lines.readline())
@@ -147,6 +148,8 @@ def _agent() -> None:
     if is_local:
         fork_below_reaper()
 
+    # The test creates non-blocking sockets if it has set a default timeout or uses gevent.
+    os.set_blocking(0, True)
     requests = socket.socket(fileno=0)
     while True:
         _, fds, _, _ = socket.recv_fds(requests, 1, 4)
@@ -174,6 +177,7 @@ class _Agent:
         # If this process is killed, the socket closes and the agent exits. The new session keeps Ctrl-C from ending
         # it before the test's cleanup has run.
         self.requests, theirs = socket.socketpair()
+        self.requests.settimeout(None)
         with theirs, stderr.open("wb") as output:
             self.process = subprocess.Popen(
                 command, stdin=theirs.fileno(), stdout=output, stderr=output, env=env, start_new_session=True
@@ -216,6 +220,7 @@ class _Channel:
         self._name = request[0]
         self._received = b""
         self._socket, theirs = socket.socketpair()
+        self._socket.settimeout(None)
         # If the agent is gone, `receive` reports why.
         with theirs, contextlib.suppress(ConnectionError):
             if not agent.is_closed():

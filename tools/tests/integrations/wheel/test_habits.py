@@ -2,6 +2,7 @@
 
 import os
 import signal
+import socket
 from pathlib import Path
 
 import pytest
@@ -96,3 +97,15 @@ def test_processes_of_a_closed_node_have_finished(uo2cb_start_node):
         process.kill()
         assert process.wait() == process.poll() == status
     assert "has not exited" in node.log()
+
+
+@pytest.mark.parametrize("timeout", [0, 30])
+def test_default_socket_timeout_has_no_effect(uo2cb_start_node, request, timeout):
+    request.addfinalizer(lambda: socket.setdefaulttimeout(None))
+    socket.setdefaulttimeout(timeout)
+    file = uo2cb_start_node("").tree / "/run/file"
+    text = "x" * (1 << 20)
+
+    file.write_text(text)
+
+    assert file.read_text() == text
