@@ -207,7 +207,7 @@ impl FenceDevice {
             {
                 target.confused_with.insert(index);
                 target.foreign_port = Some((*port).to_owned());
-            } else if ports.iter().chain(&bmc).any(|name| mentions(name, other) && !mentions(name, node)) {
+            } else if ports.iter().chain(&bmc).any(|name| mentions(name, other) && !may_denote(name, node)) {
                 target.may_be_confused = true;
             }
         }
@@ -227,6 +227,13 @@ fn mentions(name: &str, node: &str) -> bool {
     let words =
         |text: &str| format!("-{}-", text.to_lowercase().replace(|c: char| !c.is_alphanumeric(), "-"));
     words(name).contains(&words(short_name(node)))
+}
+
+/// Like [`mentions`], but also accepts a separator before the node's number, as in `db-2` for `db2`.
+fn may_denote(name: &str, node: &str) -> bool {
+    let node = short_name(node);
+    let (stem, number) = node.split_at(node.trim_end_matches(|c: char| c.is_ascii_digit()).len());
+    mentions(name, node) || mentions(name, &format!("{stem}-{number}"))
 }
 
 pub(crate) fn assign_targets(devices: &mut [FenceDevice], cib: &Cib<'_>, nodes: &[String]) {
@@ -328,6 +335,18 @@ mod tests {
             ("fence_kdump", "", "abc"),
         ] {
             assert_eq!(targets(vec![device("d", agent, parameters)], ""), [expected], "{agent} {parameters}");
+        }
+    }
+
+    #[test]
+    fn a_machine_may_have_a_separator_before_the_number_of_its_node() {
+        let nodes = ["db".to_owned(), "db2".to_owned()];
+        for (machine, is_suspicious) in [("db-2", false), ("vm_db_2", false), ("db-1", true), ("db-22", true)]
+        {
+            let device = device("d", "external/libvirt", &format!("hostlist=db2:{machine}"));
+            let mut target = Target::default();
+            device.check_names(0, "db2", &nodes, &mut target);
+            assert_eq!(target.may_be_confused, is_suspicious, "{machine}");
         }
     }
 
