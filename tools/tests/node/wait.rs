@@ -64,6 +64,7 @@ fn a_second_node_is_not_taken_for_a_missing_region() {
     env.fails("wait down n2 n1", 1, "with commas: n2,n1");
     env.fails("wait down n2, 1", 1, "with commas: n2,1");
     env.fails("wait up n2 n1 --timeout 0", 1, "with commas: n2,n1");
+    env.ok("wait down n2 00000000000000000000000000000001");
 
     std::fs::create_dir(env.path("config/cluster/c/heartbeat/n1")).unwrap();
     env.ok("wait down n2 n1");

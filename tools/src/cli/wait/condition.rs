@@ -219,7 +219,14 @@ impl Condition {
     pub(super) fn node_list_advice(&self, status: &Status) -> Option<String> {
         let (Some(first), Some(second)) = self.names() else { return None };
         let nodes = &status.cluster.as_ref()?.nodes;
-        let is_node = |wanted: &str| nodes.iter().any(|node| matches_node(&node.name, node.num, wanted));
+        let is_node = |wanted: &str| {
+            // A node number has at most three digits. A longer number may be the UUID of a removed region.
+            let may_be_number = wanted.len() <= 3;
+            nodes.iter().any(|node| {
+                name_matches(&node.name, wanted)
+                    || may_be_number && matches_node(&node.name, node.num, wanted)
+            })
+        };
         if !split_nodes(second).all(is_node) {
             return None;
         }
