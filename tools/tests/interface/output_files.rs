@@ -168,3 +168,17 @@ fn an_output_with_other_contents_is_overwritten() {
         assert!(ok(&mut env.shell(&script)).contains(output), "{command}");
     }
 }
+
+#[test]
+fn only_the_start_of_an_existing_output_is_inspected() {
+    let env = with_log();
+    env.write("page", "");
+    env.write("other-log", env.read("log") + "\n");
+    for name in ["page", "other-log"] {
+        fs::File::options().write(true).open(env.path(name)).unwrap().set_len(1 << 40).unwrap();
+    }
+    let timeline = |output| env.shell(&format!("ulimit -t 60; exec \"$0\" timeline log -o {output}"));
+
+    ok(&mut timeline("page"));
+    fails(&mut timeline("other-log"), 2, "a log");
+}

@@ -204,9 +204,10 @@ fn is_timeline(path: &Path) -> bool {
         || head.starts_with("<svg ") && head.contains(" class=\"timeline\" viewBox=\"-8 -4 "))
 }
 
-/// Fails if `output` is a usable log. An earlier timeline is not, even if it quotes a log entry.
+/// Fails if `output` starts with a usable log. An earlier timeline is not, even if it quotes a log entry.
 fn check_not_log(output: &Path) -> Result<(), CommandError> {
-    let read = |file| log_reader::read("", Subject::Nodes, BufReader::new(file));
+    const INSPECTED_BYTES: u64 = 1 << 20;
+    let read = |file: File| log_reader::read("", Subject::Nodes, BufReader::new(file.take(INSPECTED_BYTES)));
     let is_log = |path: &Path| !is_timeline(path) && matches!(File::open(path).and_then(read), Ok(Ok(_)));
     check_contents_not_input((output != Path::new("-")).then_some(output), "a log", is_log)
 }
