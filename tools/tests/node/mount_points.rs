@@ -22,6 +22,7 @@ use rustix::mount::{MountFlags, UnmountFlags, mount, mount_remount, unmount};
 use uo2cb::mountpoint;
 use uo2cb::protocol::{Status, View};
 use uo2cb_test_support::create_executable;
+use uo2cb_test_support::restriction::Restriction;
 
 const ATTEMPTS: usize = 150;
 
@@ -443,6 +444,34 @@ fn mount_that_apparmor_denies_suggests_another_directory() {
     // A lab works without fusermount3, so it must also work with one that fails.
     for args in ["lab up --nodes 1 --mode user --die-with-parent", "lab run 1 -- true", "lab down"] {
         ok(env.command(args).env("FUSERMOUNT_PATH", &mock));
+    }
+}
+
+#[test]
+#[ignore = "host tier: needs root, to switch to another user"]
+fn lab_works_in_a_directory_that_apparmor_denies() {
+    let Some(env) = TestEnv::for_nobody("mounts that AppArmor denies") else { return };
+    let mock = env.path("mock");
+    let script = "#!/bin/sh\ncase $(pwd -P) in */denied/*) exit 1 ;; esac\nexec fusermount3 \"$@\"\n";
+    create_executable::script(&mock, script);
+
+    for has_user_namespaces in [true, false] {
+        for dir in ["allowed", "denied"] {
+            let lab = |args: &str| {
+                let args = format!("lab --dir {dir} {args}");
+                let mut command = env.command(&args);
+                if !has_user_namespaces {
+                    command = env.external(env.program());
+                    Restriction::NoUserNamespaces.apply(command.args(args.split(' ')), (65534, 65534));
+                }
+                ok(command.env("FUSERMOUNT_PATH", &mock))
+            };
+
+            let message = lab("up --nodes 1 --mode user --die-with-parent");
+            assert_eq!(message.contains("logs and trees are in"), dir == "allowed", "{message}");
+            lab("run 1 -- test -d /sys/kernel/config/cluster/c");
+            lab("down");
+        }
     }
 }
 

@@ -13,7 +13,7 @@ use uo2cb_node::mountpoint;
 use uo2cb_process::daemonize::{self, Ready};
 use uo2cb_process::{json_server, parent_death, signals, spawn};
 use uo2cb_protocol::{LabNodeState, Violation};
-use uo2cb_sandbox::fallback::{Fallback, try_mount};
+use uo2cb_sandbox::fallback::{Fallback, try_mount_on};
 use uo2cb_sandbox::{Needs, namespaces};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
@@ -53,8 +53,9 @@ impl Supervisor {
         let files = getrlimit(Resource::Nofile);
         let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
 
-        let needs_no_namespace = config.fallback.is_some() && config.network_mode == NetworkMode::Loopback;
-        let in_user_namespace = !needs_no_namespace && needs_user_namespace(config.network_mode)?;
+        if config.network_mode == NetworkMode::Loopback && config.fallback.is_none() {
+            mountpoint::open_fuse()?;
+        }
         let (lab_dir, is_new) = LabDir::create(dir)?;
         let lock = teardown::take_over(&lab_dir)?;
         let created = is_new || lab_dir.was_created_by_lab();
@@ -82,7 +83,7 @@ impl Supervisor {
         teardown::remove_files(&lab_dir, lab_dir.files()?.as_ref(), teardown::Removal::Everything)?;
         lab_dir.write_description(created, &config.files(), None)?;
 
-        let mut supervisor = match Self::prepare(&lab_dir, created, in_user_namespace, config, disks) {
+        let mut supervisor = match Self::prepare(&lab_dir, created, config, disks) {
             Ok(supervisor) => supervisor,
             Err(error) => {
                 discard_lab(&lab_dir);
@@ -105,7 +106,6 @@ impl Supervisor {
     fn prepare(
         lab_dir: &LabDir,
         created: bool,
-        in_user_namespace: bool,
         config: &LabConfig,
         disks: ReservedDisks,
     ) -> Result<Self, CommandError> {
@@ -113,6 +113,8 @@ impl Supervisor {
         DirBuilder::new().mode(0o700).create(lab_dir.runtime_dir()).map_err(failed)?;
         let mut journal = Journal::new(lab_dir, config.node_names.clone()).map_err(failed)?;
 
+        let in_user_namespace = needs_user_namespace(lab_dir, config);
+        let fallback = usable_fallback(lab_dir, config);
         if in_user_namespace {
             // unshare(2) can create a user namespace only in a single-threaded process. Threads that
             // inspected the mounts of an earlier lab may still be running.
@@ -202,7 +204,7 @@ impl Supervisor {
             schedule: FaultSchedule::default(),
             subscribers: Vec::new(),
             in_user_namespace,
-            fallback: config.fallback,
+            fallback,
             vm_snapshot: None,
         })
     }
@@ -320,16 +322,33 @@ impl Supervisor {
 }
 
 /// Whether the nodes must run in a user namespace to be able to mount and unmount their trees.
-fn needs_user_namespace(net: NetworkMode) -> Result<bool, CommandError> {
-    match net {
-        NetworkMode::Vms => Ok(false),
-        NetworkMode::Namespaces => Ok(Needs::LAB_WITH_NETWORK.user_namespace()),
-        NetworkMode::Loopback => {
-            mountpoint::open_fuse()?;
-            // If the mount cannot be tried, the nodes report any error themselves.
-            Ok(!try_mount().unwrap_or(true))
-        }
+fn needs_user_namespace(lab_dir: &LabDir, config: &LabConfig) -> bool {
+    match config.network_mode {
+        NetworkMode::Vms => false,
+        NetworkMode::Namespaces => Needs::LAB_WITH_NETWORK.user_namespace(),
+        NetworkMode::Loopback => config.fallback.is_none() && !can_mount_in(lab_dir),
     }
+}
+
+/// The fallback was selected before the lab directory existed, and FUSE may not work there.
+fn usable_fallback(lab_dir: &LabDir, config: &LabConfig) -> Option<Fallback> {
+    match (config.fallback, config.network_mode) {
+        (Some(Fallback::Mounted), NetworkMode::Loopback) if !can_mount_in(lab_dir) => Some(Fallback::Shadow),
+        (fallback, _) => fallback,
+    }
+}
+
+/// Tries the first node's mount point, which the lab's cleanup covers if this process is killed meanwhile.
+fn can_mount_in(lab_dir: &LabDir) -> bool {
+    let point = lab_dir.mount_point(1);
+    // If the mount cannot be tried, the node reports any error itself.
+    if DirBuilder::new().mode(0o700).create(&point).is_err() {
+        return true;
+    }
+
+    let can_mount = try_mount_on(&point);
+    let _ = fs::remove_dir(&point);
+    can_mount
 }
 
 /// Checks that the lab would overwrite none of the user's files, and then locks the lab's disks.

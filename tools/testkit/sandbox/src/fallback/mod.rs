@@ -20,7 +20,7 @@ use uo2cb_sys::process_handle::ProcessHandle;
 
 pub use private_dir::PrivateDir;
 pub(crate) use private_dir::files_dir;
-pub use selection::{FALLBACK_VAR, Fallback, Selection, try_mount};
+pub use selection::{FALLBACK_VAR, Fallback, Selection, try_mount, try_mount_on};
 
 /// The subdirectory of a node's [`PrivateDir`] that holds its shadow.
 pub const SHADOW_DIR: &str = "shadow";

@@ -4,6 +4,7 @@
 //! have been tried, so that giving a container more rights never selects a mode that fails.
 
 use std::io::{self, Write};
+use std::path::Path;
 
 use rustix::process::geteuid;
 use serde::{Deserialize, Serialize};
@@ -222,9 +223,19 @@ impl Problem {
 /// Whether this process can mount and unmount a tree without a new namespace, by itself or through fusermount3.
 /// Fails if there is no temporary directory in which to try it.
 pub fn try_mount() -> io::Result<bool> {
-    if mountpoint::may_mount(false).is_err() || !mountpoint::may_unmount() {
+    if !may_mount_and_unmount() {
         return Ok(false);
     }
     let (_dir, [point, ..]) = PrivateDir::with_mount_points()?;
-    Ok(uo2cb_fusefs::mount_and_unmount(&point).is_ok())
+    Ok(try_mount_on(&point))
+}
+
+/// Like [`try_mount`], on a given empty directory. AppArmor can allow fusermount3 to mount only below some paths.
+#[doc(hidden)]
+pub fn try_mount_on(point: &Path) -> bool {
+    may_mount_and_unmount() && uo2cb_fusefs::mount_and_unmount(point).is_ok()
+}
+
+fn may_mount_and_unmount() -> bool {
+    mountpoint::may_mount(false).is_ok() && mountpoint::may_unmount()
 }
