@@ -1,6 +1,7 @@
 //! Well-known paths inside the sandbox, and helpers for paths and directories.
 
 use std::fs::{self, DirEntry};
+use std::io;
 use std::path::{Path, PathBuf};
 
 pub(super) const CONFIG: &str = "/sys/kernel/config";
@@ -57,4 +58,20 @@ pub(super) fn subdirectories(dir: &Path) -> impl Iterator<Item = PathBuf> + use<
     dir_entries(dir)
         .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
         .map(|entry| entry.path())
+}
+
+/// Where Fedora and Arch mount additional disks. It is shared with the host, as /media is.
+pub(crate) const RUN_MEDIA: &str = "/run/media";
+/// On NixOS and Guix, `PATH` and `SHELL` lead through this symlink.
+const CURRENT_SYSTEM: &str = "/run/current-system";
+
+/// If the host has the symlink [`CURRENT_SYSTEM`], creates it below `root` too.
+pub(crate) fn link_current_system(root: &Path) -> io::Result<()> {
+    let target = fs::canonicalize(CURRENT_SYSTEM).ok().filter(|target| !target.starts_with("/run"));
+    let Some(target) = target else { return Ok(()) };
+    match std::os::unix::fs::symlink(target, in_root(root, CURRENT_SYSTEM)) {
+        // The commands of a lab's node can share their /run.
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        other => other,
+    }
 }

@@ -20,7 +20,9 @@ use super::isolation::{dev, session_socket_masking, system_dir_overlay};
 use super::mount_helpers::{
     bind, copy_file, create_mount_point, mount_tmpfs, stop_mount_propagation, switch_root, with_path,
 };
-use super::paths::{CONFIG, DEBUGFS, DLM, PERSISTENT_ETC, RUNTIME_DIR, SYSFS, backup_mount, in_root};
+use super::paths::{
+    CONFIG, DEBUGFS, DLM, PERSISTENT_ETC, RUNTIME_DIR, SYSFS, backup_mount, in_root, link_current_system,
+};
 use super::{
     Sandbox, TreeSource, configfs_passthrough, etc_overlay, host_identity, kernel_modules, proc_and_sys,
     proc_files,
@@ -177,6 +179,8 @@ fn create_run_dir(root: &Path) -> io::Result<()> {
         fs::create_dir_all(run_dir.join(dir))?;
     }
     fs::set_permissions(run_dir.join("uo2cb"), std::os::unix::fs::PermissionsExt::from_mode(0o700))?;
+    link_current_system(root)?;
+
     let resolv_conf = fs::canonicalize("/etc/resolv.conf").unwrap_or_default();
     if resolv_conf.starts_with("/run") {
         let copy = in_root(root, &resolv_conf);

@@ -14,11 +14,11 @@ use crate::disk_images::{self, Disk};
 use crate::etc_overlay::{HOSTNAME, HOSTS, MACHINE_ID};
 use crate::host_identity::FALLBACK_ADDRESS;
 use crate::mount_helpers::with_path;
-use crate::paths::{CONFIG, DEBUGFS, dir_entries, in_root};
+use crate::paths::{CONFIG, DEBUGFS, RUN_MEDIA, dir_entries, in_root, link_current_system};
 use crate::{Sandbox, TreeSource, etc_hosts, kernel_modules, syslog};
 
-/// The parts of the host's /run that stay visible. Sessions keep their sockets there, and containers their secrets.
-const HOST_RUN_DIRS: [&str; 2] = ["/run/user", "/run/secrets"];
+/// The parts of the host's /run that stay visible: the sessions' sockets, a container's secrets and mounted disks.
+const HOST_RUN_DIRS: [&str; 3] = ["/run/user", "/run/secrets", RUN_MEDIA];
 
 /// Collects the redirections for the tracer.
 pub(super) struct FileView<'a> {
@@ -38,7 +38,7 @@ impl<'a> FileView<'a> {
         shares_run: bool,
     ) -> io::Result<Vec<(PathBuf, PathBuf)>> {
         let mut view = Self { root, redirections: Vec::new() };
-        view.add_run(sandbox, &if shares_run { files_dir(node_dir) } else { root.into() }.join("run"))?;
+        view.add_run(sandbox, &if shares_run { files_dir(node_dir) } else { root.into() })?;
         view.add_dev(&node_dir.join("shm"))?;
         view.add_disks(sandbox)?;
         match &sandbox.persistent_etc {
@@ -112,9 +112,11 @@ impl<'a> FileView<'a> {
         self.redirect(path.clone(), path);
     }
 
-    fn add_run(&mut self, sandbox: &Sandbox, run: &Path) -> io::Result<()> {
+    fn add_run(&mut self, sandbox: &Sandbox, root: &Path) -> io::Result<()> {
+        let run = root.join("run");
         fs::create_dir_all(run.join("lock"))?;
-        self.redirect("/run", run.into());
+        link_current_system(root)?;
+        self.redirect("/run", run.clone());
 
         if let TreeSource::Mounted { data: (real, visible), .. } = &sandbox.trees {
             match symlink(real, run.join(visible.file_name().unwrap_or_default())) {

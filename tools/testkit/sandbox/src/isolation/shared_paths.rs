@@ -22,7 +22,7 @@ use super::system_dir_overlay::is_system;
 use crate::etc_overlay::PRIVATE_DIRS;
 use crate::mount_helpers::{create_mount_point, stop_mount_propagation, with_path};
 use crate::namespaces::unshare;
-use crate::paths::{CONFIG, DLM, INTERNAL_DIR, RUNTIME_DIR, dir_entries};
+use crate::paths::{CONFIG, DLM, INTERNAL_DIR, RUN_MEDIA, RUNTIME_DIR, dir_entries};
 
 /// The names of system directories. A path stays private if all of its components are in this list, as in
 /// /usr/local/bin. That holds even for the working or home directory. A leading /var is ignored, so /var/lib
@@ -70,7 +70,8 @@ pub(crate) fn paths(named: &[PathBuf]) -> Vec<PathBuf> {
     let links =
         dir_entries(Path::new("/")).filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_symlink()));
     let links = links.map(|entry| entry.path()).filter(|link| !is_system(link) && link.is_dir());
-    let data = variables.chain(links).chain([VAR_TMP.into()]).filter(|path| path.is_absolute());
+    let data =
+        variables.chain(links).chain([VAR_TMP.into(), RUN_MEDIA.into()]).filter(|path| path.is_absolute());
     let data = data.filter_map(|path| fs::canonicalize(path).ok()).chain(env::current_dir());
     let mut paths: Vec<_> = data.filter(|path| can_be_data(path)).chain(named.iter().cloned()).collect();
     paths.retain(|path| is_private(path));

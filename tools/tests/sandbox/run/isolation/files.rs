@@ -136,3 +136,23 @@ fn submounts_are_read_only_without_mount_setattr() {
     };
     check_table(host, "for dir in /usr/games/a*; do test -w \"$dir\"; echo $?; done => 1 1");
 }
+
+#[test]
+fn disks_and_programs_below_run_stay_usable() {
+    if !can_run(User::Current) {
+        return;
+    }
+    let setup = "
+        mkdir -p store/bin disk; printf '#!/bin/sh\necho found\n' >store/bin/packaged; chmod +x store/bin/packaged
+        mount -t tmpfs none /run; ln -s $PWD/store /run/current-system; PATH=/run/current-system/bin:$PATH
+        mkdir -p /run/media/user/disk; mount --bind disk /run/media/user/disk";
+    let steps = "
+        uo -- packaged 2>/dev/null => found
+        uo -- sh -c 'uo2cb reset >&2 && packaged' 2>/dev/null => found
+        uo -- sh -c 'echo kept >/run/media/user/disk/file; uo2cb reset >&2' 2>/dev/null; cat disk/file => kept";
+
+    for fallback in ["never", "force"] {
+        let (_env, mut command) = User::Current.command(&[]);
+        super::check_on_host(setup, command.env("UO2CB_FALLBACK", fallback), steps);
+    }
+}
