@@ -4,7 +4,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
-use std::{fs, io, ptr, thread};
+use std::{fs, io, ptr};
 
 use nix::sys::signal::{SigSet, SigmaskHow, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
@@ -32,8 +32,8 @@ const OWN_SIGNALS: [Signal; 13] = [
 ];
 
 /// A supervisor often sends SIGTERM to its child, and then to the child's group. The kernel usually merges the two, but
-/// not if they are forwarded one by one. So the queue holds a SIGTERM back for this long, and merges those that follow.
-/// It merges none later, because a later SIGTERM may be the answer to the command's reaction.
+/// not if they are forwarded one by one. So the queue holds a SIGTERM back for this long, and merges a second one.
+/// It merges none later, because the sender may then be answering the command's output.
 const SIGTERM_DELAY: Duration = Duration::from_millis(20);
 /// How long a supervisor may take between the signal to its child and the signal to the group.
 const GROUP_SIGNAL_TIMEOUT: Duration = Duration::from_millis(100);
@@ -50,7 +50,7 @@ pub struct SignalQueue {
     /// The process ID of a timeout(1) that sends each signal to this process's whole group.
     timeout_pid: Option<u32>,
     /// The last signal from timeout(1), until its copy has arrived.
-    last_mergeable: Mutex<Option<Delivery>>,
+    last_from_timeout: Mutex<Option<Delivery>>,
 }
 
 struct Delivery {
@@ -92,7 +92,7 @@ impl SignalQueue {
 
         let fd = SignalFd::with_flags(&set, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
         let caller_mask = CallerMask(set.thread_swap_mask(SigmaskHow::SIG_BLOCK)?);
-        Ok(Self { fd, caller_mask, timeout_pid: timeout_of_group(), last_mergeable: Mutex::new(None) })
+        Ok(Self { fd, caller_mask, timeout_pid: timeout_of_group(), last_from_timeout: Mutex::new(None) })
     }
 
     /// Removes a pending signal from the queue.
@@ -101,11 +101,12 @@ impl SignalQueue {
             let info = self.fd.read_signal().ok()??;
             let number = info.ssi_signo.try_into().ok()?;
             let is_from_timeout = Some(info.ssi_pid) == self.timeout_pid;
-            if is_from_timeout && self.is_copy_from_timeout(number) {
+            if is_from_timeout && self.merge_copy_from_timeout(number) {
                 continue;
             }
-            if number == libc::SIGTERM && !is_from_timeout {
-                merge_following_sigterms();
+            let is_relayed = info.ssi_code == libc::SI_QUEUE && info.ssi_ptr == GROUP_SIGNAL_VALUE as u64;
+            if number == libc::SIGTERM && !is_from_timeout && !is_relayed {
+                self.merge_next_sigterm();
             }
 
             let is_terminal_signal = match number {
@@ -115,19 +116,29 @@ impl SignalQueue {
                 _ => false,
             };
             let is_from_terminal = is_terminal_signal && info.ssi_code == libc::SI_KERNEL;
-            let is_relayed = info.ssi_code == libc::SI_QUEUE && info.ssi_ptr == GROUP_SIGNAL_VALUE as u64;
             let was_sent_to_group = is_from_terminal || is_from_timeout || is_relayed;
             return Some(Received { number, was_sent_to_group });
         }
     }
 
+    /// Waits for a second SIGTERM, and discards it. Any other signal cuts the wait short, so that the signals
+    /// are forwarded in the order of their arrival.
+    fn merge_next_sigterm(&self) {
+        let _ =
+            poll(&mut [PollFd::new(self, PollFlags::IN)], Timespec::try_from(SIGTERM_DELAY).ok().as_ref());
+
+        let no_wait = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+        // SAFETY: the set and the timeout are valid, and the pointer for the signal's details may be null.
+        unsafe { libc::sigtimedwait(SigSet::from(Signal::SIGTERM).as_ref(), ptr::null_mut(), &no_wait) };
+    }
+
     /// Returns true if this signal from timeout(1) only repeats the previous one.
-    fn is_copy_from_timeout(&self, number: i32) -> bool {
+    fn merge_copy_from_timeout(&self, number: i32) -> bool {
         if number == libc::SIGCONT {
             return false;
         }
 
-        let mut last = self.last_mergeable.lock();
+        let mut last = self.last_from_timeout.lock();
         let is_repeated = last
             .take()
             .is_some_and(|last| last.number == number && last.time.elapsed() < TIMEOUT_MERGE_PERIOD);
@@ -172,14 +183,6 @@ pub fn relay_group_signal(child: &Child, number: i32) {
     let value = libc::sigval { sival_ptr: ptr::without_provenance_mut(GROUP_SIGNAL_VALUE) };
     // SAFETY: sigqueue(3) only copies the value.
     unsafe { libc::sigqueue(child.id() as libc::pid_t, number, value) };
-}
-
-fn merge_following_sigterms() {
-    thread::sleep(SIGTERM_DELAY);
-
-    let no_wait = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: the set and the timeout are valid, and the pointer for the signal's details may be null.
-    unsafe { libc::sigtimedwait(SigSet::from(Signal::SIGTERM).as_ref(), ptr::null_mut(), &no_wait) };
 }
 
 /// Returns the leader of this process's group if it is timeout(1). With `--foreground`, timeout(1) signals only its

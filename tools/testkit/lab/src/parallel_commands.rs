@@ -330,7 +330,7 @@ fn forward(all: &[Running], received: Received) {
     };
     // A child without a status has not been reaped, so its PID cannot have been reused.
     for running in all.iter().filter(|running| running.status.is_none()) {
-        if received.was_sent_to_group && running.is_detached_relay {
+        if received.is_for_whole_job() && running.is_detached_relay {
             relay_group_signal(&running.child, received.number);
             continue;
         }
