@@ -252,6 +252,7 @@ fn a_wrappers_default_takes_effect() {
         let result: FailEachResult = serde_json::from_str(&output).unwrap();
         assert_eq!(result.runs[0].call, "mkdir cluster/c");
         assert_eq!(output.contains("whose standard error is hidden"), is_limited, "{output}");
+        assert_eq!(output.contains("a wrapper's defaults"), wrapper.starts_with("env"), "{output}");
     }
 }
 

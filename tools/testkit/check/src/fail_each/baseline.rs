@@ -36,6 +36,8 @@ pub(super) struct Baseline {
     fixed_names: BTreeMap<String, BTreeSet<String>>,
     /// Also has the entries that a successful run removes, with a count of 0.
     pub(super) expected: BTreeMap<String, Expected>,
+    /// The [calls](Self::calls) that every control run makes.
+    pub(super) common_calls: BTreeSet<(String, String)>,
     pub(super) stdout: ExpectedText,
     pub(super) stderr: ExpectedText,
     pub(super) is_stdout_truncated: bool,
@@ -52,6 +54,7 @@ impl Baseline {
         let mut baseline = Self {
             fixed_names: BTreeMap::new(),
             expected: BTreeMap::new(),
+            common_calls: BTreeSet::new(),
             stdout: ExpectedText::learn(
                 &commands.iter().map(|run| without_valgrind(&run.stdout)).collect::<Vec<_>>(),
             ),
@@ -65,7 +68,15 @@ impl Baseline {
         };
         baseline.learn_names(controls);
         baseline.learn_states(controls);
+
+        let calls = controls.iter().map(|control| baseline.calls(control));
+        baseline.common_calls = calls.reduce(|common, calls| &common & &calls).unwrap_or_default();
         baseline
+    }
+
+    /// The name and the generic path of each call of a run.
+    pub(super) fn calls(&self, trial: &Trial) -> BTreeSet<(String, String)> {
+        trial.calls.iter().map(|call| (call.call.clone(), self.generic(&call.path))).collect()
     }
 
     /// Works from the root down, because a directory's generic path depends on the levels above it.

@@ -30,6 +30,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use parking_lot::Mutex;
 use uo2cb_process::plural;
 use uo2cb_protocol::FailEachResult;
+use uo2cb_protocol::verdict::Evidence;
 use uo2cb_sys::error::CommandError;
 
 use self::baseline::Baseline;
@@ -87,10 +88,7 @@ fn run_all(
 ) -> Result<(), CommandError> {
     let selection = fault::selection(&config.calls, &config.errno)?;
     let mut launcher = Launcher::new(config, cancel)?;
-    let controls = first_control_runs(config, &mut launcher)?;
-    if !launcher.uses_hooks {
-        summary.evidence.not_tested(runtime_hooks::LIMIT);
-    }
+    let controls = first_control_runs(config, &mut launcher, &mut summary.evidence)?;
     let baseline = Baseline::new(&controls, &config.commands.command);
 
     let mut targets = Target::list(&controls, &baseline, &selection, &config.errno)?;
@@ -148,8 +146,12 @@ fn run_all(
     Ok(())
 }
 
-/// Returns two control runs. Leaves the runtime hooks enabled only if the command leaves the same state without them.
-fn first_control_runs(config: &Config, launcher: &mut Launcher<'_>) -> Result<Vec<Trial>, CommandError> {
+/// Returns two control runs. Leaves the runtime hooks enabled only if the command has the same result without them.
+fn first_control_runs(
+    config: &Config,
+    launcher: &mut Launcher<'_>,
+    evidence: &mut Evidence,
+) -> Result<Vec<Trial>, CommandError> {
     let first = control_run(launcher)?;
 
     // Start in another second, so that names and values with the time of day differ.
@@ -164,9 +166,14 @@ fn first_control_runs(config: &Config, launcher: &mut Launcher<'_>) -> Result<Ve
     let baseline = Baseline::new(&controls, &config.commands.command);
     if let Some(trial) = with_hooks.ok().filter(|trial| rules::has_usual_result(&baseline, trial)) {
         launcher.uses_hooks = true;
+        if !rules::has_usual_output(&baseline, &trial) {
+            evidence.not_tested(runtime_hooks::LOST_DEFAULTS);
+        }
         // The baseline must have the reports that the hooks add to a run without a fault, and only those.
         controls[0].hooked_python_files.clone_from(&trial.hooked_python_files);
         controls[1] = trial;
+    } else {
+        evidence.not_tested(runtime_hooks::LIMIT);
     }
     Ok(controls)
 }

@@ -129,10 +129,14 @@ fn judge_result(baseline: &Baseline, fault: &Fault, trial: &Trial) -> Vec<Findin
     findings
 }
 
-/// Whether a successful run leaves the state of the control runs. Its output is not compared, because it may show
-/// the environment or vary by chance.
+/// Whether a successful run makes the calls and leaves the state of the control runs. Its output may differ, because
+/// it can show the environment or vary by chance.
 pub(super) fn has_usual_result(baseline: &Baseline, trial: &Trial) -> bool {
-    state_differences(baseline, trial).is_empty()
+    state_differences(baseline, trial).is_empty() && baseline.common_calls.is_subset(&baseline.calls(trial))
+}
+
+pub(super) fn has_usual_output(baseline: &Baseline, trial: &Trial) -> bool {
+    output_differences(baseline, &trial.command).is_empty()
 }
 
 pub(super) fn list(details: &[String], separator: &str) -> String {

@@ -33,6 +33,9 @@ const SANITIZER_VARIABLES: [&str; 5] =
 /// What a check without the hooks can miss.
 pub(super) const LIMIT: &str = "crashes of Python, Node.js and Go whose standard error is hidden, because the command \
     behaves differently if PYTHONPATH, NODE_OPTIONS and GOTRACEBACK are set";
+/// What a check with the hooks can miss if they may have changed the command's output.
+pub(super) const LOST_DEFAULTS: &str = "a wrapper's defaults for the variables that the check sets (uo2cb help \
+    error-paths); the control run with these variables had other output";
 
 /// Creates the hooks, and disables core files for the children of this process.
 pub(super) fn install() -> io::Result<()> {

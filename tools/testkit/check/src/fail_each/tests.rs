@@ -166,10 +166,14 @@ fn suspicious_output_is_noted_unless_it_is_usual_or_a_crash_is_proven() {
 }
 
 #[test]
-fn the_usual_result_depends_only_on_the_state() {
-    let tool = Tool("", "item c; out ok");
+fn the_usual_result_needs_the_state_and_the_calls() {
+    let tool = Tool("", "item c; read c/a; out ok");
     let is_usual = |record| has_usual_result(&tool.baseline(), &tool.trial(record, 3));
-    assert_eq!(["item c; out ok", "item c", "out ok"].map(is_usual), [true, true, false]);
+
+    assert!(is_usual("item c; read c/a; out ok"));
+    assert!(is_usual("item c; read c/a"));
+    assert!(!is_usual("item c; out ok"));
+    assert!(!is_usual("read c/a; out ok"));
 }
 
 #[test]
