@@ -246,7 +246,7 @@ fn demo_succeeds_and_cleans_up() {
     let out = ok(&mut demo(&env, ""));
     assert_contains_all(
         &out,
-        &["n3 (3) up, linked", "File exists", "n2 (2) down", "n3 (3) down", "released", "Demo complete"],
+        &["n3 (3) up, linked", " exists\n", "n2 (2) down", "n3 (3) down", "released", "Demo complete"],
     );
     assert!(!out.contains("FAIL"), "the demo violates a rule: {out}");
     assert_no_files(&env);

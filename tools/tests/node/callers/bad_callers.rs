@@ -31,7 +31,7 @@ fn a_target_may_lead_through_the_locked_parent_directory() {
     let absolute = format!("{}/../../node/s1", region.display());
     let around = format!("{}/s0/../../../node/s1", region.display());
     let cwds = [Path::new("/"), &env.mount, &region, &env.at(NODE), env.dir.path()];
-    let ln = |cwd: &Path, target: &str| ln(cwd, target, &link).is_empty();
+    let ln = |cwd: &Path, target: &str| ln(cwd, target, &link).is_ok();
     for cwd in cwds {
         assert!(ln(cwd, &absolute), "{}", cwd.display());
         assert_eq!(fs::read_link(&link).unwrap(), Path::new("../../../../cluster/c/node/s1"));

@@ -9,10 +9,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use fuser::{
-    BackgroundSession, Config, Errno, FileAttr, FileHandle, FileType, Filesystem, INodeNo, MountOption,
-    ReplyAttr, ReplyEntry, Request,
+    BackgroundSession, Config, FileAttr, FileHandle, FileType, Filesystem, INodeNo, MountOption, ReplyAttr,
+    ReplyEntry, Request,
 };
 use parking_lot::Mutex;
+use rustix::io::Errno;
 use rustix::mount::{UnmountFlags, unmount};
 use uo2cb_test_support::poll::until;
 use uo2cb_test_support::skip;
@@ -21,7 +22,7 @@ use crate::common::can_mount;
 use crate::node::callers::running_node::{RunningNode, ln};
 use crate::node::callers::worker::{SHARED, SHARED_NODE};
 
-fn timed_ln(cwd: &Path, target: &Path, link: &Path) -> (String, Duration) {
+fn timed_ln(cwd: &Path, target: &Path, link: &Path) -> (Result<(), Errno>, Duration) {
     let begin = Instant::now();
     (ln(cwd, target, link), begin.elapsed())
 }
@@ -43,7 +44,7 @@ impl Filesystem for HungFs {
     fn lookup(&self, _: &Request, _: INodeNo, _: &OsStr, reply: ReplyEntry) {
         match &mut *self.0.lock() {
             Some(waiting) => waiting.push(reply),
-            None => reply.error(Errno::ENOENT),
+            None => reply.error(fuser::Errno::ENOENT),
         }
     }
 
@@ -89,7 +90,7 @@ impl HungMount {
 
     fn release(&self) {
         let waiting = self.waiting.lock().take();
-        waiting.into_iter().flatten().for_each(|reply| reply.error(Errno::ENOENT));
+        waiting.into_iter().flatten().for_each(|reply| reply.error(fuser::Errno::ENOENT));
     }
 
     fn has_pending_lookup(&self) -> bool {
@@ -119,8 +120,8 @@ fn two_trees_link_into_each_other() {
             scope.spawn(move || {
                 for _ in 0..100 {
                     let link = tree(n, SHARED).join("x");
-                    let stderr = ln(Path::new("/"), tree(other, SHARED_NODE), &link);
-                    assert!(stderr.ends_with("Operation not permitted"), "{stderr}");
+                    let result = ln(Path::new("/"), tree(other, SHARED_NODE), &link);
+                    assert_eq!(result, Err(Errno::PERM));
                 }
             });
         }
@@ -133,9 +134,8 @@ fn two_trees_link_into_each_other() {
             scope.spawn(move || {
                 for _ in 0..4 {
                     let link = tree(n, SHARED).join("x");
-                    let stderr = ln(Path::new("/"), tree(other, SHARED).join("none"), &link);
-                    let ends = ["No such file or directory", "Connection timed out"];
-                    assert!(ends.iter().any(|end| stderr.ends_with(end)), "{stderr}");
+                    let result = ln(Path::new("/"), tree(other, SHARED).join("none"), &link);
+                    assert!(matches!(result, Err(Errno::NOENT | Errno::TIMEDOUT)), "{result:?}");
                 }
             });
         }
@@ -153,7 +153,7 @@ fn a_target_on_a_hung_file_system_times_out() {
     // directory.
     let regions: Vec<_> = (0..9).map(|n| env.at(&format!("cluster/c/heartbeat/r{n}"))).collect();
     regions.iter().for_each(|region| fs::create_dir(region).unwrap());
-    let stderr: Vec<_> = std::thread::scope(|scope| {
+    let results: Vec<_> = std::thread::scope(|scope| {
         let links = regions.iter().map(|region| || timed_ln(Path::new("/"), &target, &region.join("x")));
         let threads: Vec<_> = links.map(|link| scope.spawn(link)).collect();
         until("a lookup waits", || hung.has_pending_lookup());
@@ -161,10 +161,9 @@ fn a_target_on_a_hung_file_system_times_out() {
         assert!(threads.iter().any(|thread| !thread.is_finished()), "the tree responds while lookups hang");
         threads.into_iter().map(|thread| thread.join().unwrap()).collect()
     });
-    let late = stderr.iter().filter(|(stderr, _)| stderr.ends_with("Connection timed out"));
-    assert_eq!(late.clone().count(), 9, "{stderr:?}");
-    for (_, took) in late {
-        assert!(*took >= Duration::from_millis(4900), "{took:?}");
+    for (result, took) in results {
+        assert_eq!(result, Err(Errno::TIMEDOUT));
+        assert!(took >= Duration::from_millis(4900), "{took:?}");
     }
     env.until_line(&format!("symlink cluster/c/heartbeat/r0/x: target \"{}\"", target.display()));
     env.until_line(
@@ -172,18 +171,17 @@ fn a_target_on_a_hung_file_system_times_out() {
     );
     // While the earlier lookups are stuck, a target in another file system must fail immediately. Targets
     // inside the tree must still work.
-    let stderr = ln(Path::new("/"), env.path("log"), &link);
-    assert!(stderr.ends_with("Resource temporarily unavailable"), "{stderr}");
+    let result = ln(Path::new("/"), env.path("log"), &link);
+    assert_eq!(result, Err(Errno::AGAIN));
     env.until_line("too many lookups are waiting for unresponsive file systems (EAGAIN)");
     assert_responsive(&env);
     for target in [env.at("cluster/c/node/s1"), "../../node/s1".into()] {
-        assert_eq!(ln(&env.at(SHARED), target, &link), "");
+        assert_eq!(ln(&env.at(SHARED), target, &link), Ok(()));
         fs::remove_file(&link).unwrap();
     }
     hung.release();
     until("the hung lookups have finished", || {
-        let stderr = ln(Path::new("/"), env.path("log"), &link);
-        stderr.ends_with("Not a directory")
+        ln(Path::new("/"), env.path("log"), &link) == Err(Errno::NOTDIR)
     });
 }
 
@@ -193,10 +191,10 @@ fn a_hung_working_directory_affects_only_relative_targets() {
     let cwd = env.path("silent");
     let _hung = HungMount::new(&cwd);
     let link = env.at(SHARED).join("x");
-    assert_eq!(ln(&cwd, env.at(SHARED_NODE), &link), "");
+    assert_eq!(ln(&cwd, env.at(SHARED_NODE), &link), Ok(()));
     fs::remove_file(&link).unwrap();
-    let (stderr, took) = timed_ln(&cwd, Path::new("x"), &link);
-    assert!(stderr.ends_with("Connection timed out"), "{stderr}");
+    let (result, took) = timed_ln(&cwd, Path::new("x"), &link);
+    assert_eq!(result, Err(Errno::TIMEDOUT));
     assert!(took >= Duration::from_millis(4900), "{took:?}");
     env.until_line(&format!("relative to the caller's working directory {}", cwd.display()));
 }
@@ -220,13 +218,12 @@ fn a_target_in_an_overlay_of_the_tree_does_not_deadlock() {
     }
     let link = env.at(SHARED).join("x");
     let tries = ["cluster/c/node/s1", "cluster/c/heartbeat/shared/none", "cluster/c/heartbeat/shared/x/y"];
-    let stderr: Vec<_> = tries.iter().map(|path| ln(Path::new("/"), over.join(path), &link)).collect();
+    let results: Vec<_> = tries.iter().map(|path| ln(Path::new("/"), over.join(path), &link)).collect();
     // Retry the unmount, because a lookup that has timed out may still keep the overlay busy. That lookup
     // completes once the link's directory is unlocked.
     until("the overlay is unmounted", || Command::new("umount").arg(&over).status().unwrap().success());
-    for stderr in &stderr {
-        let ends = ["Operation not permitted", "No such file or directory", "Connection timed out"];
-        assert!(ends.iter().any(|end| stderr.ends_with(end)), "{stderr}");
+    for result in results {
+        assert!(matches!(result, Err(Errno::PERM | Errno::NOENT | Errno::TIMEDOUT)), "{result:?}");
     }
     assert_responsive(&env);
 }

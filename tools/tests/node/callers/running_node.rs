@@ -5,6 +5,7 @@ use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use rustix::io::Errno;
 use rustix::process::geteuid;
 use uo2cb::control::Client;
 use uo2cb_test_support::configfs_setup;
@@ -27,10 +28,16 @@ pub(crate) fn stderr_with_timeout(command: &mut Command) -> String {
     String::from_utf8_lossy(&child.wait_with_output().unwrap().stderr).trim().to_owned()
 }
 
-/// Returns the standard error of `ln -s TARGET LINK`, which is empty on success.
+/// Calls symlink(2) in another process. ln(1) would not reveal the errno.
 #[track_caller]
-pub(crate) fn ln(cwd: &Path, target: impl AsRef<Path>, link: &Path) -> String {
-    stderr_with_timeout(Command::new("ln").args(["-sT", "--"]).args([target.as_ref(), link]).current_dir(cwd))
+pub(crate) fn ln(cwd: &Path, target: impl AsRef<Path>, link: &Path) -> Result<(), Errno> {
+    let mut perl = Command::new("perl");
+    perl.args(["-e", "symlink $ARGV[0], $ARGV[1] or print STDERR $! + 0", "--"])
+        .args([target.as_ref(), link]);
+    match stderr_with_timeout(perl.current_dir(cwd)).as_str() {
+        "" => Ok(()),
+        errno => Err(Errno::from_raw_os_error(errno.parse().expect(errno))),
+    }
 }
 
 impl RunningNode {
