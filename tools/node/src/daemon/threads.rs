@@ -256,21 +256,24 @@ mod tests {
         assert!(!IS_NODE_THREAD.get());
     }
 
+    fn stack_size() -> usize {
+        let mut attributes = std::mem::MaybeUninit::uninit();
+        let mut size = 0;
+        // SAFETY: the first call initializes the attributes, and the last call releases them.
+        unsafe {
+            assert_eq!(libc::pthread_getattr_np(libc::pthread_self(), attributes.as_mut_ptr()), 0);
+            libc::pthread_attr_getstacksize(attributes.as_ptr(), &mut size);
+            libc::pthread_attr_destroy(attributes.as_mut_ptr());
+        }
+        size
+    }
+
     #[test]
     fn stacks_are_small_and_suffice() {
         let size = |kind| {
             let inspect = || {
                 let name = std::fs::read_to_string("/proc/thread-self/comm").unwrap();
-                // Find the mapping that contains this stack variable.
-                let here = std::ptr::from_ref(&name).addr();
-                let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
-                let map = maps.lines().find_map(|line| {
-                    let (from, to) = line.split(' ').next()?.split_once('-')?;
-                    let bound = |text| usize::from_str_radix(text, 16).ok();
-                    let (from, to) = (bound(from)?, bound(to)?);
-                    (from..to).contains(&here).then_some(to - from)
-                });
-                (name.trim().to_owned(), map.unwrap())
+                (name.trim().to_owned(), stack_size())
             };
             spawn("a-name", kind, inspect).unwrap().join().unwrap()
         };
