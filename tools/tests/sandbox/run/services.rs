@@ -4,8 +4,9 @@ use super::{can_run, check_table};
 use crate::common::labs::Labs;
 use crate::common::{TestEnv, User, collapse_whitespace, for_each_user, has_file, is_root, ok};
 
-/// Installs mock init scripts. Like the real script, the mock `o2cb` always exits with 0.
+/// Hides the host's units, and installs mock init scripts. Like the real script, the mock `o2cb` always exits with 0.
 const MOCK_SCRIPTS: &str = r#"
+for dir in /etc /usr/local/lib /usr/lib /lib; do [ ! -d $dir/systemd/system ] || mount -t tmpfs none $dir/systemd/system; done
 mkdir -p /etc/init.d; rm -f /etc/init.d/o2cb /etc/init.d/ocfs2 /etc/rc?.d/???o2cb /etc/sysconfig/o2cb; : >/etc/fstab
 cat >/etc/init.d/o2cb <<'END'
 #!/bin/sh
