@@ -26,6 +26,7 @@ const SESSION: &[(&str, i32, &str)] = &[
     ("bridge corosync --fence sometimes", 2, "invalid value 'sometimes' for '--fence-policy"),
     ("umount config", 0, ""),
     ("run --net own --fast --like 7.3 --strict --fault eio -- hostname", 0, ""),
+    #[cfg(target_arch = "x86_64")]
     ("run --vm --kernel-from no-kernel -- true", 125, "no-kernel"),
     ("lab up --vm --mount --kernel-from no-kernel", 1, ""),
     ("demo --mount --kernel-from no-kernel", 1, "demo-mount.sh"),
@@ -74,8 +75,13 @@ fn old_variables_work() {
     let mut mount = labs.command("mount config");
     mount.env_remove("UO2CB_CONSUMER_TIMEOUT").env("UO2CB_PATIENCE", "0s");
     assert_contains_all(&expect_exit(&mut mount, 2).1, &["UO2CB_PATIENCE: must be greater than 0"]);
+}
 
-    let mut run = labs.command("run --vm -- true");
+#[test]
+#[cfg(target_arch = "x86_64")]
+fn old_variable_for_the_kernel_works() {
+    let env = crate::common::TestEnv::new();
+    let mut run = env.command("run --vm -- true");
     run.env_remove("UO2CB_KERNEL_IMAGE").env("UO2CB_KERNEL_FROM", "no-kernel");
     assert_contains_all(&expect_exit(&mut run, 125).1, &["no-kernel"]);
 }

@@ -19,6 +19,7 @@ mod several_nodes;
 mod stack_support;
 mod timeline;
 mod user_disks;
+#[cfg(target_arch = "x86_64")]
 mod vm;
 
 use std::fs::{self, Permissions};
