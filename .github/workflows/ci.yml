@@ -1,4 +1,4 @@
-# The scripts of .ci/run, in parallel jobs (see docs/dev/testing.md).
+# The scripts of .ci/run, in parallel jobs (see docs/dev/testing.md). This workflow has not run on GitHub yet.
 name: ci
 on: [push, pull_request]
 
@@ -12,9 +12,13 @@ env:
 
 jobs:
   lints:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v6
+      - name: Select the Rust version, because each release adds lints
+        run: |
+          rustup toolchain install --profile minimal --component clippy,rustfmt --no-self-update 1.95
+          rustup default 1.95
       - uses: taiki-e/install-action@v2
         with:
           tool: cargo-deny
@@ -27,7 +31,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        runner: [ubuntu-latest, ubuntu-24.04-arm]
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
     timeout-minutes: 45
     steps:
       - uses: actions/checkout@v6
@@ -36,18 +40,14 @@ jobs:
         # Ubuntu 24.04 restricts them, and labs and `uo2cb run` need them.
         run: sudo sysctl --ignore --write kernel.apparmor_restrict_unprivileged_userns=0
       - uses: Swatinem/rust-cache@v2
-        with:
-          cache-directories: /var/tmp/login/source archive/target
       - run: cargo fetch --locked
       # Only root can run the restricted passes.
-      - run: sudo --preserve-env env PATH="$PATH" HOME="$HOME" tests/as-user /var/tmp/login
-      - name: Let the cache read the build
-        run: sudo chown -R "$USER" /var/tmp/login
+      - run: sudo --preserve-env=UO2CB_TEST_STRICT env PATH="$PATH" HOME="$HOME" tests/as-user
 
   # These tiers need root on Debian 12. tests/run installs their packages.
   root-tiers:
     name: ${{ matrix.tier }} tier
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 45
     strategy:
       fail-fast: false
