@@ -9,6 +9,9 @@ use uo2cb::protocol::{Lab, LabNode, Status};
 
 use super::{TestEnv, User, has_file, is_root, ok, processes, skip, succeeds, text, until};
 
+/// An option of `lab up`. With the lab's own timeouts, a host that stalls for 12 s would fence a healthy node.
+pub const O2CB_TIMEOUTS: &str = "--set dead_threshold=31,idle_timeout_ms=30000,keepalive_delay_ms=2000";
+
 /// `status` is `None` unless the node is running.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -41,6 +44,12 @@ impl Labs {
     /// Labs of the current user, if `file` exists.
     pub fn requiring(file: &str, what: &str) -> Option<Self> {
         Self::of(User::Current).filter(|_| has_file(file, what))
+    }
+
+    /// Starts a lab with disk heartbeat on the fast clock, with o2cb's default timeouts.
+    #[track_caller]
+    pub fn up_fast(&self, options: &str) {
+        self.ok(&format!("lab up --fast-clock {O2CB_TIMEOUTS} {options}"));
     }
 
     /// Runs a shell script on a node, in the cluster's configfs directory, and returns its stdout.

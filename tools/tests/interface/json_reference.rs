@@ -241,7 +241,7 @@ fn keys_of_a_lab_match_the_documentation() {
     for node in [1, 2] {
         labs.sh(node, "ln -s $PWD/node/$(hostname) heartbeat/R");
     }
-    labs.ok("lab --dir fast up --fast-clock --nodes 2");
+    labs.ok("lab --dir fast up --fast-clock --nodes 2 --set dead_threshold=31");
     labs.ok("lab --dir fast run 1 -- uo2cb lab kill 2");
     for dir in ["lab", "fast"] {
         let mut lab: Value = labs.json(&format!("lab --dir {dir} status --json"));

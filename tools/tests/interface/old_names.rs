@@ -31,7 +31,7 @@ const SESSION: &[(&str, i32, &str)] = &[
     ("lab up --vm --mount --kernel-from no-kernel", 1, ""),
     ("demo --mount --kernel-from no-kernel", 1, "demo-mount.sh"),
     ("demo --cut --disk", 2, "'--partition' cannot be used with '--disk'"),
-    ("lab up --fast --like 7.3 --net namespaces", 0, ""),
+    ("lab up --fast --like 7.3 --net namespaces --set dead_threshold=31", 0, ""),
     ("lab run 1 --join -- touch /run/mark", 0, ""),
     ("lab run 1 --shared-namespaces -- ls /run/mark", 0, "/run/mark"),
     ("lab run 2 --plain -- printenv UO2CB_MOUNT", 0, "/lab/n2"),

@@ -6,7 +6,9 @@ use crate::common::{TestEnv, User, assert_contains_all, expect_exit, for_each_us
 /// Prints the node's configuration, or nothing if it has no cluster.
 const SHOW: &str = "cd /sys/kernel/config/cluster; for c in */; do [ -d $c ] || continue; cd $c
     echo $c node/* heartbeat/*/ $(cat idle_timeout_ms keepalive_delay_ms heartbeat/dead_threshold heartbeat/mode); done";
-const UNEDITED: &str = "c/ node/n1 node/n2 heartbeat/R/ 5000 1000 7 local\n";
+/// Each timeout differs from o2cb's default, so that a test can tell whether a node has read its files.
+const UP: &str = "lab up --nodes 2 --fast-clock --set dead_threshold=32";
+const UNEDITED: &str = "c/ node/n1 node/n2 heartbeat/R/ 5000 1000 32 local\n";
 
 /// Runs a script on n2, in which `$conf` and `$defaults` are the files that the init script reads.
 fn sh(labs: &Labs, script: &str) -> String {
@@ -24,7 +26,7 @@ fn restart(labs: &Labs, status: i32) -> String {
 
 fn a_rolling_timeout_change_splits_the_cluster(user: User) {
     let Some(labs) = Labs::of(user) else { return };
-    labs.ok("lab up --nodes 2 --fast-clock");
+    labs.ok(UP);
     labs.ok("lab wait connected n1 --on 2");
     assert_eq!(sh(&labs, SHOW), UNEDITED);
     assert_eq!(restart(&labs, 0), "");
@@ -64,21 +66,21 @@ fn edits_are_applied(labs: &Labs) {
 #[test]
 fn edits_are_applied_in_a_sandbox() {
     let Some(labs) = Labs::of(User::Current) else { return };
-    labs.ok("lab up --nodes 2 --fast-clock");
+    labs.ok(UP);
     edits_are_applied(&labs);
 }
 
 #[test]
 fn edits_are_applied_in_the_fallback() {
     let labs = Labs { env: TestEnv::new() };
-    expect_exit(labs.command("lab up --nodes 2 --fast-clock").env("UO2CB_FALLBACK", "force"), 0);
+    expect_exit(labs.command(UP).env("UO2CB_FALLBACK", "force"), 0);
     edits_are_applied(&labs);
 }
 
 #[test]
 fn global_heartbeat_starts_only_the_listed_regions() {
     let Some(labs) = Labs::of(User::Current) else { return };
-    labs.ok("lab up --nodes 2 --disks 2 --fast-clock --set mode=global");
+    labs.ok(&format!("{UP},mode=global --disks 2"));
     labs.ok("lab stop 1");
     let regions = || sh(&labs, "cd /sys/kernel/config/cluster/c/heartbeat; echo */");
     assert_eq!(regions(), "R/ R2/\n");
@@ -96,7 +98,7 @@ fn global_heartbeat_starts_only_the_listed_regions() {
 #[test]
 fn a_bad_file_is_reported_and_can_be_repaired() {
     let Some(labs) = Labs::of(User::Current) else { return };
-    labs.ok("lab up --nodes 2 --fast-clock");
+    labs.ok(UP);
     labs.ok("lab stop 1");
     sh(&labs, "cp $conf $defaults $UO2CB_DATA");
     for (edit, error) in [
@@ -122,4 +124,11 @@ fn a_bad_file_is_reported_and_can_be_repaired() {
     }
     assert_eq!(restart(&labs, 0), "");
     assert_eq!(sh(&labs, SHOW), UNEDITED);
+}
+
+#[test]
+fn a_lab_has_short_timeouts_by_default() {
+    let Some(labs) = Labs::of(User::Current) else { return };
+    labs.ok("lab up --nodes 2 --fast-clock");
+    assert_eq!(sh(&labs, SHOW), "c/ node/n1 node/n2 heartbeat/R/ 5000 1000 7 local\n");
 }

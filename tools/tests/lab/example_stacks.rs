@@ -54,7 +54,7 @@ fn ocfs2_hb_ctl_starts_a_disk_heartbeat() {
     }
     let Some(labs) = Labs::of(User::Current) else { return };
     fs::File::create(labs.path("volume")).unwrap().set_len(64 << 20).unwrap();
-    labs.ok("lab up --set dead_threshold=4");
+    labs.ok("lab up --set dead_threshold=11");
     let run = |node: u8| format!("lab run {node} --device volume=sdx -- ");
     labs.ok(&(run(1)
         + "mkfs.ocfs2 -q -x -F -J size=4M -b 4096 -C 4096 -N 4 --cluster-stack=o2cb --cluster-name=c /dev/sdx"));

@@ -28,7 +28,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::common::labs::Labs;
+use crate::common::labs::{Labs, O2CB_TIMEOUTS};
 use crate::common::terminal::Terminal;
 use crate::common::{
     PYTHON, User, assert_contains_all, for_each_user, has_file, has_terminated, kill, ok, processes,
@@ -43,17 +43,18 @@ use uo2cb_test_support::port::reserve;
 fn wait_until_n2_is_fenced(labs: &Labs) {
     // n2 cannot reach the lowest-numbered node, so it self-fences. n1 declares it dead when its heartbeats
     // stop.
-    labs.ok("lab wait down n2 --on 1");
+    labs.ok("lab wait down n2 --on 1 --timeout 300s");
     until("n2 is reported as fenced", || labs.node(2).0 == "fenced");
     let why = &labs.status("lab").nodes[1].lab.why;
     assert!(why.contains("doesn't include the lowest active node 1"), "{why}");
     assert_eq!(labs.node(1), ("up".into(), vec!["n1".into()]));
 }
 
+/// This test covers a partition and a death in real time. Its write timeout is 20 s.
 #[test]
 fn the_higher_of_two_partitioned_nodes_is_fenced() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
-    labs.ok("lab up --nodes 2 --net namespaces --set dead_threshold=4,idle_timeout_ms=3000");
+    labs.ok("lab up --nodes 2 --net namespaces --set dead_threshold=11,idle_timeout_ms=3000");
     labs.ok("lab wait connected n2 --on 1");
     labs.ok("lab wait connected n1 --on 2");
     labs.ok("lab partition 2");
@@ -64,7 +65,7 @@ fn the_higher_of_two_partitioned_nodes_is_fenced() {
 #[ignore = "host tier: needs root, to switch to another user"]
 fn one_node_is_killed_and_another_is_isolated() {
     let Some(labs) = Labs::of(User::Nobody) else { return };
-    labs.ok("lab up --fast-clock --net namespaces --set dead_threshold=4,idle_timeout_ms=3000");
+    labs.up_fast("--net namespaces");
     // Each node is up when `lab up` returns, but its peers may notice only at their next heartbeat.
     labs.ok("lab wait agreed R");
     assert_eq!(labs.node(2), ("up".into(), vec!["n1".into(), "n2".into(), "n3".into()]));
@@ -236,7 +237,7 @@ fn lab_stops_when_its_directory_is_removed() {
 #[test]
 fn injected_disk_hang_fences_only_that_node() {
     let Some(labs) = Labs::of(User::Current) else { return };
-    labs.ok("lab up --nodes 2 --set dead_threshold=4");
+    labs.up_fast("--nodes 2");
     labs.expect_exit("lab disk-fault 2 hanging", 2);
     labs.ok("lab disk-fault 2 delay=1ms");
     labs.ok("lab disk-fault 2 none");
@@ -317,7 +318,7 @@ os.mkdir("/sys/kernel/config/cluster/c/heartbeat/V")"#;
 #[test]
 fn faults_can_be_injected_and_healed() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
-    labs.ok("lab up --nodes 2 --net namespaces --disks 2 --set dead_threshold=31,idle_timeout_ms=3000");
+    labs.up_fast("--nodes 2 --net namespaces --disks 2");
     let status = labs.status("lab").nodes.swap_remove(0).status.unwrap();
     assert!(status.regions.iter().map(|region| &*region.name).eq(["R", "R2"]));
     labs.ok("lab wait connected n2 --on 1");
@@ -335,7 +336,7 @@ fn faults_can_be_injected_and_healed() {
     assert_eq!([1, 2].map(|num| labs.node(num).0), ["up", "up"]);
     labs.ok("lab down");
     labs.ok("format shared");
-    labs.ok("lab up --nodes 1 --disk shared");
+    labs.ok(&format!("lab up --nodes 1 --disk shared {O2CB_TIMEOUTS}"));
     assert!(labs.ok("dump shared --once").contains("\n1     written"));
 }
 
@@ -380,7 +381,7 @@ fn errors_are_reported_in_one_line() {
     assert_eq!(labs.node(1).0, "up");
     labs.ok("lab down --keep");
     labs.fails("lab status", "the lab supervisor has exited");
-    labs.ok("lab up --fast-clock");
+    labs.up_fast("");
     labs.fails("lab start 1", "n1 is already running");
     labs.fails("lab wait up n1 --on 9", "unknown node n9; the lab has nodes n1 to n3");
     for condition in ["up n9", "down 9 R", "event up n9", "connected n9"] {
@@ -442,7 +443,7 @@ fn commands_on_a_node_share_its_state() {
     labs.ok("lab run 1 -- ipcmk -S 1");
     assert_eq!(semaphores(), 1);
     let defaults = labs.ok("lab run 1 -- cat /etc/default/o2cb");
-    assert!(defaults.contains("O2CB_IDLE_TIMEOUT_MS=7000\n"), "{defaults}");
+    assert_contains_all(&defaults, &["O2CB_IDLE_TIMEOUT_MS=7000\n"]);
     let names =
         |out: String| out.lines().filter(|name| *name != "o2cb").map(str::to_owned).collect::<Vec<_>>();
     let mut outside = names(ok(Command::new("ls").arg("/etc/default")));
@@ -460,6 +461,6 @@ fn commands_on_a_node_share_its_state() {
     let mut stops = [0; 2].map(|_| labs.command("lab stop 1").spawn().unwrap());
     assert!(stops.iter_mut().any(|stop| stop.wait().unwrap().success()));
     assert_eq!(labs.node(1).0, "stopped");
-    labs.ok("lab --dir global up --nodes 1 --set mode=global");
+    labs.ok(&format!("lab --dir global up --nodes 1 --fast-clock {O2CB_TIMEOUTS},mode=global"));
     assert!(labs.read("global/cluster.conf").contains("heartbeat_mode = global"));
 }

@@ -79,7 +79,7 @@ for_each_user!(interface_behaves_like_a_real_one, ignore = "host tier: needs ipr
 #[ignore = "host tier: needs iproute2"]
 fn arp_entries_do_not_count_against_the_limit_of_the_host() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
-    labs.ok("lab up --fast-clock --net namespaces");
+    labs.up_fast("--net namespaces");
     labs.ok("lab kill 2");
     labs.ok("lab wait down n2");
     labs.ok("lab start 2");

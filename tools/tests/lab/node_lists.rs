@@ -31,7 +31,7 @@ fn network_faults_accept_groups() {
 #[test]
 fn node_commands_accept_lists_and_all() {
     let Some(labs) = Labs::of(User::Current) else { return };
-    labs.ok("lab up --fast-clock --nodes 4");
+    labs.up_fast("--nodes 4");
     let states = || -> Vec<_> { (1..=4).map(|num| labs.node(num).0).collect() };
     labs.ok("lab wait up all R --on all");
     labs.ok("lab wait connected all");

@@ -46,7 +46,7 @@ fn a_violation_is_in_the_merged_log_and_the_exit_status() {
     assert_contains_all(&log, &parts);
     assert!(parts.map(|part| log.find(part)).is_sorted(), "{log}");
 
-    labs.ok("lab up --nodes 1 --fast-clock");
+    labs.up_fast("--nodes 1");
     labs.expect_error("lab status --check", 3, "only a lab with --mode user");
 }
 

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use uo2cb::core::ocfs2::{Superblock, Users, superblock};
 use uo2cb_test_support::port::reserve;
 
-use crate::common::labs::Labs;
+use crate::common::labs::{Labs, O2CB_TIMEOUTS};
 use crate::common::{User, assert_contains_all, fails, kill_and_wait, ok, program, skip, text};
 
 fn create_volume(labs: &Labs, name: &str, options: &str) -> bool {
@@ -125,9 +125,7 @@ fn ocfs2_tools_are_found_outside_path() {
 
 fn mount_command(labs: &Labs, dir: &str, nodes: &str, local: &str) -> Command {
     fs::create_dir_all(labs.path(dir)).unwrap();
-    labs.command(&format!(
-        "mount {dir} --nodes {nodes} --local {local} --region R=disk --set dead_threshold=7"
-    ))
+    labs.command(&format!("mount {dir} --nodes {nodes} --local {local} --region R=disk"))
 }
 
 /// The `--nodes` arguments of two different clusters.
@@ -198,7 +196,7 @@ fn one_of_two_nodes_that_start_in_the_same_slot_is_refused() {
 fn second_lab_on_a_disk_is_rejected() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.ok("format disk");
-    labs.ok("lab --dir one up --nodes 1 --disk disk");
+    labs.ok(&format!("lab --dir one up --nodes 1 --disk disk {O2CB_TIMEOUTS}"));
     let dir = fs::canonicalize(labs.path("one")).unwrap();
     let why = format!("disk: disk is in use by the lab in {};", dir.display());
     labs.fails("lab --dir two up --nodes 1 --disk disk", &why);
@@ -207,14 +205,14 @@ fn second_lab_on_a_disk_is_rejected() {
     labs.ok("lab --dir one kill 1");
     labs.ok("lab --dir one start 1");
     labs.ok("lab --dir one down");
-    labs.ok("lab --dir two up --nodes 1 --disk disk");
+    labs.ok(&format!("lab --dir two up --nodes 1 --disk disk {O2CB_TIMEOUTS}"));
 }
 
 #[test]
 fn the_timeline_does_not_overwrite_a_disk_of_the_lab() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.ok("format disk");
-    labs.ok("lab up --nodes 1 --disk disk");
+    labs.ok(&format!("lab up --nodes 1 --disk disk {O2CB_TIMEOUTS}"));
     let refusal = "--timeline would write to the input ";
 
     fails(&mut labs.command("lab down --timeline disk"), 2, refusal);
@@ -253,7 +251,7 @@ fn lab_and_qemu_exclude_each_other_from_a_disk() {
     let refused = text(&labs.run("lab up --vm --kernel-image /none --disk disk").stderr);
     assert_contains_all(&refused, &["disk is in use by pid ", "(qemu-system-x86);"]);
     running.kill().and_then(|()| running.wait()).unwrap();
-    labs.ok("lab up --nodes 1 --disk disk");
+    labs.ok(&format!("lab up --nodes 1 --disk disk {O2CB_TIMEOUTS}"));
     fails(&mut guest(), 1, "Failed to lock byte");
     labs.ok("lab down");
 }

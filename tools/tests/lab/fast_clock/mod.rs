@@ -16,19 +16,18 @@ use uo2cb::{FastClock, FenceAction, Node};
 use uo2cb_test_support::heartbeat_peer::FakePeer;
 use uo2cb_test_support::port::reserve;
 
-use crate::common::labs::{Labs, can_unshare};
+use crate::common::labs::{Labs, O2CB_TIMEOUTS, can_unshare};
 use crate::common::{
     TestEnv, User, assert_contains_all, can_mount, encode_slot, for_each_user, has_file, kill, ok, program,
     until,
 };
 
-const O2CB_TIMEOUTS: &str = "--set dead_threshold=31,idle_timeout_ms=30000,keepalive_delay_ms=2000";
 const OTHER_CLOCK: &str = "in use by a node on another clock";
 
 /// Starts three connected nodes.
 fn start_lab(user: User) -> Option<Labs> {
     let labs = Labs::with_namespaces(user)?;
-    labs.ok(&format!("lab up --fast-clock --net namespaces {O2CB_TIMEOUTS}"));
+    labs.up_fast("--net namespaces");
     for node in 1..=3 {
         labs.ok(&format!("lab wait connected {node}"));
     }
@@ -99,7 +98,7 @@ fn a_delayed_kill_skips_only_while_its_client_waits() {
 fn watch_and_hold_end_on_the_lab_clock() {
     // With `--net namespaces`, an ordinary user could not reach the node from outside the lab.
     let Some(labs) = Labs::of(User::Current) else { return };
-    labs.ok("lab up --fast-clock");
+    labs.up_fast("");
     for command in ["watch", "hold R"] {
         let mut subscriber = labs.subscribe(&format!("{command} --json --mount lab/n1"));
         labs.ok("lab sleep 100s");
@@ -182,7 +181,7 @@ fn a_flapping_link_fences_the_same_nodes_as_in_real_time() {
         [(35, 10, 3, "up fenced"), (30, 10, 3, "up fenced"), (25, 10, 4, "up up")]
     {
         let Some(labs) = Labs::with_namespaces(User::Current) else { return };
-        labs.ok(&format!("lab up --fast-clock --net namespaces --nodes 2 {O2CB_TIMEOUTS}"));
+        labs.up_fast("--net namespaces --nodes 2");
         labs.ok("lab wait connected 2");
 
         let mut warned = Vec::new();

@@ -54,7 +54,7 @@ for_each_user!(a_domain_pins_regions);
 #[test]
 fn a_domain_on_a_lab_node_acknowledges_events_and_ends_with_its_sandbox() {
     let Some(labs) = Labs::of(User::Current) else { return };
-    labs.ok("lab up --fast-clock");
+    labs.up_fast("");
     labs.ok("lab wait agreed R");
     let script = "mkdir /dlm/R; uo2cb lab kill 3 >&2; uo2cb wait down n3 >&2; busy R";
     assert_eq!(labs.sh(2, &format!("{BUSY}; {script}")), "busy\n");

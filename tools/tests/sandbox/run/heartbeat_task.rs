@@ -22,12 +22,12 @@ fn the_task_is_named_after_the_region_and_exits_with_it() {
     let options = ["--nodes", "n1=127.0.0.1", "--local", "n1", "--region", "a-long-region-name=disk"];
     let (env, mut command) = user.command(&options);
     create_disk(&env, user, 1 << 20);
-    assert_eq!(ok(command.args(["--", "sh", "-ec", &script])), "o2hb-a-long-reg\n");
+    assert_eq!(ok(command.args(["--fast-clock", "--", "sh", "-ec", &script])), "o2hb-a-long-reg\n");
 }
 
 fn commands_on_a_lab_node_see_the_task_and_set_the_heartbeats_priority(user: User) {
     let Some(labs) = Labs::of(user) else { return };
-    labs.ok("lab up --nodes 1 --disks 2");
+    labs.up_fast("--nodes 1 --disks 2");
     let run = |options: &str, script: &str| {
         let script = format!("cd {REGIONS}; {script}");
         ok(labs.command(&format!("lab run 1 {options} -- sh -ec")).arg(script))

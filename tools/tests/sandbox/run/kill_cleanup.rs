@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use super::{can_run, create_disk};
-use crate::common::labs::Labs;
+use crate::common::labs::{Labs, O2CB_TIMEOUTS};
 use crate::common::random_kill::{MarkedProcesses, Role, kill_count_and_rng};
 use crate::common::{User, for_each_user, until};
 
@@ -62,8 +62,11 @@ fn lab_cleans_up_after_any_kill(user: User) {
         // Every third lab has disks and network namespaces, which take longer to set up. The offset gives
         // each role its turn in a long run.
         let with_disks = (round + round / LAB_ROLES.len()) % 3 == 2;
-        let up =
-            if with_disks { "lab up --nodes 2 --net namespaces" } else { "lab up --nodes 2 --mode user" };
+        let up = if with_disks {
+            &format!("lab up --nodes 2 --net namespaces --fast-clock {O2CB_TIMEOUTS}")
+        } else {
+            "lab up --nodes 2 --mode user"
+        };
         assert!(started.spawn(&mut labs.command(up)).wait().unwrap().success());
         let mut running = started.spawn(&mut labs.command("lab run 1 -- sleep 1000"));
         thread::sleep(Duration::from_millis(rng.below(MAX_DELAY_MS)));

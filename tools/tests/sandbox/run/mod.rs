@@ -399,8 +399,17 @@ fn node_leaves_cleanly_if_its_command_does_not_exist() {
     if !can_run(user) {
         return;
     }
-    let (env, mut command) =
-        user.command(&["--nodes", "n1=127.0.0.1", "--local", "n1", "--region", "R=shared", "--", "typo"]);
+    let (env, mut command) = user.command(&[
+        "--nodes",
+        "n1=127.0.0.1",
+        "--local",
+        "n1",
+        "--region",
+        "R=shared",
+        "--fast-clock",
+        "--",
+        "typo",
+    ]);
     env.ok("format shared");
     expect_exit(&mut command, 127);
     let dump: Dump = env.json("dump --once --json shared");

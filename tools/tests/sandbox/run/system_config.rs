@@ -97,7 +97,7 @@ for_each_user!(
 #[ignore = "host tier: needs root and systemd"]
 fn node_settings_persist_across_commands() {
     let Some(labs) = Labs::of(User::Current).filter(|_| root_can_run()) else { return };
-    labs.ok("lab up --fast-clock --nodes 1");
+    labs.up_fast("--nodes 1");
     let script = MOCK_HOST.replace("MOUNTS", "").replace("WHERE", ".");
     let run = |line: &str| ok(&mut wrap_in_shell(&script, labs.command("lab run 1 -- sh -c").arg(line)));
     let settings = run("cat /etc/sysconfig/o2cb; echo O2CB_STACK=o2cb >>/etc/sysconfig/o2cb");
