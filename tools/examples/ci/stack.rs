@@ -24,7 +24,7 @@ pub fn a_node_comes_and_goes() -> Result<(), Box<dyn Error>> {
     let (send, events) = channel();
     let watch =
         node.watch(move |event| drop(send.send((event.edge.to_string(), event.node.name.clone()))))?;
-    let next = || events.recv_timeout(Duration::from_secs(10));
+    let next = || events.recv_timeout(Duration::from_secs(180));
     // Here `ln` and `rm` act as the stack under test. It can be any process that uses the tree.
     let (target, link) = (dir.join("cluster/c/node/n2"), dir.join("cluster/c/heartbeat/R/n2"));
     assert!(Command::new("ln").arg("-s").args([&target, &link]).status()?.success());

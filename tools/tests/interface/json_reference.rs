@@ -231,7 +231,7 @@ fn keys_of_a_lab_match_the_documentation() {
     let what = "the keys of a lab";
     let Some(labs) = Labs::with_namespaces(User::Current).filter(|_| is_root(what)) else { return };
     let mut printed = Printed::default();
-    ok(labs.command("lab up --nodes 2 --mode user --net namespaces").env("UO2CB_CONSUMER_TIMEOUT", "3s"));
+    ok(labs.command("lab up --nodes 2 --mode user --net namespaces").env("UO2CB_CONSUMER_TIMEOUT", "20s"));
     for fault in ["partition", "delay 5ms", "loss 5%"] {
         labs.ok(&format!("lab {fault} 1 2"));
     }

@@ -64,13 +64,13 @@ fn hold_pins_the_region_until_it_exits_or_is_killed() {
 
 #[test]
 fn stopped_watcher_delays_one_event_and_is_evicted() {
-    let Some(env) = TestEnv::mounted("--consumer-timeout 4s") else { return };
+    let Some(env) = TestEnv::mounted("--consumer-timeout 20s") else { return };
     let mut stopped = env.subscribe("watch --json");
     let other = env.subscribe("watch");
     stopped.signal(libc::SIGSTOP);
     let start = Instant::now();
     env.link("n1");
-    assert!(start.elapsed() >= Duration::from_millis(3900), "{:?}", start.elapsed());
+    assert!(start.elapsed() >= Duration::from_millis(19_900), "{:?}", start.elapsed());
     assert_eq!(other.lines().len(), 2);
     until("the timeout is logged", || env.log(env.pid()).contains("timed out on event 0"));
     // The node has evicted the stopped watcher, so the next event is not delayed.
@@ -82,7 +82,7 @@ fn stopped_watcher_delays_one_event_and_is_evicted() {
     let messages = stopped.messages();
     assert_eq!(messages[1].event.as_ref().map(|event| event.number), Some(0));
     let last = &messages[2];
-    let why = "expelled: disconnected for not acknowledging an event within 4s";
+    let why = "expelled: disconnected for not acknowledging an event within 20s";
     assert_eq!(last.ended.as_deref(), Some(why));
     assert_eq!(last.what.as_deref(), Some("expelled"));
 }

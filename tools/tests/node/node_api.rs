@@ -23,8 +23,8 @@ use uo2cb::core::Errno;
 use uo2cb::protocol::{Edge, Event, Request};
 use uo2cb::setup::Cluster;
 use uo2cb::{Builder, Error, FastClock, Node, Subscription};
+use uo2cb_test_support::poll::TIMEOUT;
 
-const TIMEOUT: Duration = Duration::from_secs(10);
 const FAST_CLOCK_TIMEOUT: Duration = Duration::from_secs(600);
 const REGION: &str = "cluster/c/heartbeat/R";
 

@@ -124,6 +124,7 @@ const EARLIEST_EXPIRY: Duration = Duration::from_nanos(1);
 #[cfg(test)]
 mod tests {
     use rustix::time::{ClockId, clock_gettime};
+    use uo2cb_test_support::poll::TIMEOUT;
 
     use super::*;
 
@@ -137,10 +138,10 @@ mod tests {
             let due = clock.now().mono.after(Duration::from_millis(20));
             timer.set(Some(due.after(Duration::from_secs(3600))));
             timer.set(Some(due));
-            assert!(called.recv_timeout(Duration::from_secs(10)).is_ok_and(|at| at >= due));
+            assert!(called.recv_timeout(TIMEOUT).is_ok_and(|at| at >= due));
             // A deadline that has already fired can be set again, and then fires again.
             timer.set(Some(due));
-            assert!(called.recv_timeout(Duration::from_secs(10)).is_ok());
+            assert!(called.recv_timeout(TIMEOUT).is_ok());
             timer.set(Some(clock.now().mono.after(Duration::from_secs(3600))));
             timer.set(None);
             assert!(called.recv_timeout(Duration::from_millis(200)).is_err());

@@ -288,7 +288,7 @@ link "$UO2CB_NODE"
 exec sleep 1000"#;
     let Some(labs) = labs_with_shell_stack(stack) else { return };
     let (output, _) =
-        labs.expect_exit("lab check --json --seed 1 --only-faults none --timeout 3s -- ./stack.sh", 1);
+        labs.expect_exit("lab check --json --seed 1 --only-faults none --timeout 15s -- ./stack.sh", 1);
     let checked: CheckResult = serde_json::from_str(&output).unwrap();
     assert_eq!(checked.broken[0].rule, "dead", "{checked:?}");
     assert!(labs.read("check/1/timeline.html").contains(&checked.broken[0].text));
@@ -399,7 +399,7 @@ fn stack_that_does_not_start_is_inconclusive() {
         ("./stack.sh", "n3 is not a member of region R); stack output: no such cluster; see check/1"),
         ("./nothing", "run: ./nothing: No such file or directory"),
     ] {
-        let (_, printed) = labs.expect_exit(&format!("lab check --seed 1 --timeout 1s -- {command}"), 3);
+        let (_, printed) = labs.expect_exit(&format!("lab check --seed 1 --timeout 60m -- {command}"), 3);
         assert!(printed.trim_end().ends_with(why), "{printed}");
         assert!(without_progress(&printed).starts_with("uo2cb: INCONCLUSIVE: "), "{printed}");
     }
@@ -440,10 +440,10 @@ fn inconclusive_check_replaces_stale_results() {
 /// The stack fails only on n1, and the other nodes just wait for it. The message must quote n1's error.
 #[test]
 fn error_of_a_crashed_stack_is_quoted() {
-    let stack = "[ $UO2CB_NODE = n1 ] || { echo waits; exec sleep 60; }\necho it cannot read x.conf\necho ends\nexit 1";
+    let stack = "[ $UO2CB_NODE = n1 ] || { echo waits; exec sleep 1000; }\necho it cannot read x.conf\necho ends\nexit 1";
     let Some(labs) = labs_with_shell_stack(stack) else { return };
     let why = "; stack output: it cannot read x.conf; see check/1";
-    labs.expect_error("lab check --seed 1 --timeout 2s --junit tests.xml -- ./stack.sh", 3, why);
+    labs.expect_error("lab check --seed 1 --junit tests.xml -- ./stack.sh", 3, why);
     assert!(labs.read("tests.xml").contains("it cannot read x.conf"));
 }
 

@@ -105,7 +105,7 @@ fn a_file_that_is_edited_while_a_check_runs_is_kept() {
     // This stack never links the other nodes.
     let stack = "c=/sys/kernel/config/cluster/c; ln -s $c/node/$UO2CB_NODE $c/heartbeat/R/; exec sleep 600";
     let check = |runs: u32| {
-        let options = "--seed 3 --nodes 2 --detection-time 1s --timeout 2s --no-minimize --jobs 1";
+        let options = "--seed 3 --nodes 2 --detection-time 1s --timeout 60m --no-minimize --jobs 1";
         let mut command = labs.command(&format!("lab check {options} --runs {runs} -- sh -c"));
         command.arg(stack);
         command

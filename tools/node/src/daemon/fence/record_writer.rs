@@ -226,11 +226,13 @@ impl FenceHook for FenceRecordFile {
 
 #[cfg(test)]
 mod tests {
+    use uo2cb_test_support::poll::TIMEOUT;
+
     use super::*;
 
     fn fenced(record: &Arc<FenceRecordFile>, why: &str) {
         record.report_reason(why);
-        assert!(record.writer.wait(Duration::from_secs(20)));
+        assert!(record.writer.wait(TIMEOUT));
     }
 
     #[test]

@@ -7,12 +7,12 @@ use std::time::Instant;
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use uo2cb_core::ConnectionId;
 use uo2cb_core::net::CloseCause;
+use uo2cb_test_support::poll::TIMEOUT;
 use uo2cb_test_support::port::reserve;
 
 use super::*;
 
 const LOOPBACK: Address = Address([127, 0, 0, 1]);
-const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, PartialEq, Eq)]
 enum Recorded {

@@ -49,10 +49,10 @@ impl Worker {
 
 #[cfg(test)]
 mod tests {
+    use uo2cb_test_support::poll::TIMEOUT;
+
     use super::*;
     use crate::daemon::threads::spawn_urgent;
-
-    const TIMEOUT: Duration = Duration::from_secs(20);
 
     #[test]
     fn wait_reports_only_success() {
