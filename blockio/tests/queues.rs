@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::common::{Gate, file_disk, queues, run, run_all, submit};
 use uo2cb_blockio::{BufferSizes, Device, DirectFile, DiskKey, Errno, Info, MemDisk, Op, Refused};
+use uo2cb_test_support::poll::TIMEOUT;
 
 const BUFFER_SIZES: BufferSizes = BufferSizes { read: 255 * 512, write: 512 };
 
@@ -156,19 +157,19 @@ fn wakes_and_deadlines() {
         let waker = queue.waker();
         waker.wake();
         waker.wake();
-        assert_eq!(queue.complete(Some(deadline_in_secs(60)), &mut nothing), Ok(0), "a wake before the wait");
+        let limit = Instant::now() + TIMEOUT;
+        assert_eq!(queue.complete(Some(limit), &mut nothing), Ok(0));
+        assert!(Instant::now() < limit, "a wake before the wait is lost");
 
-        let started = Instant::now();
-        let until = started + Duration::from_millis(30);
+        let until = Instant::now() + Duration::from_millis(30);
         while Instant::now() < until {
             assert_eq!(queue.complete(Some(until), &mut nothing), Ok(0));
         }
-        assert!(started.elapsed() < Duration::from_secs(10));
+        assert!(Instant::now() < limit, "the wait outlasts its deadline");
 
         let other = thread::spawn(move || waker.wake());
-        let started = Instant::now();
-        queue.complete(Some(deadline_in_secs(60)), &mut nothing).unwrap();
-        assert!(started.elapsed() < Duration::from_secs(30), "woken from another thread");
+        queue.complete(Some(limit), &mut nothing).unwrap();
+        assert!(Instant::now() < limit, "a wake from another thread is lost");
         other.join().unwrap();
     }
 }
@@ -184,7 +185,7 @@ fn wakes_are_never_lost() {
                 waker.wake();
             }
         });
-        let limit = deadline_in_secs(60);
+        let limit = Instant::now() + TIMEOUT;
         let mut next = 0;
         while next < 20_000 {
             queue.complete(Some(limit), &mut |_| ()).unwrap();

@@ -285,11 +285,11 @@ mod tests {
     fn hang_times_out_and_panic_returns_immediately() {
         let (go, hangs) = channel::<()>();
         assert_eq!(run_with_timeout(TIMEOUT, move || hangs.recv().is_ok()), None);
-        let begin = Instant::now();
         let work = || panic!("as expected by this test");
-        assert_eq!(run_with_timeout::<()>(Duration::from_secs(100), work), None);
-        assert!(begin.elapsed() < Duration::from_secs(50));
-        let stopped = std::process::Command::new("sleep").arg("100").spawn().map(|mut child| {
+        let waiter = thread::spawn(move || run_with_timeout::<()>(Duration::from_secs(3600), work));
+        uo2cb_test_support::poll::until("the panic ends the wait", || waiter.is_finished());
+        assert_eq!(waiter.join().unwrap(), None);
+        let stopped = std::process::Command::new("sleep").arg("1000").spawn().map(|mut child| {
             let given_up = wait(TIMEOUT, &WaitTarget::Process(child.id()), |time| {
                 thread::sleep(time);
                 child.try_wait().ok().flatten()

@@ -6,7 +6,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::common::{TestEnv, kill, receive_response, send_request, stdout_lines, until};
+use crate::common::{TestEnv, kill, receive_response, send_request, stdout_lines, until, wait_for_exit};
 use serde_json::{Value, json};
 use uo2cb::control::Failure;
 use uo2cb::protocol::{Edge, Word};
@@ -127,10 +127,10 @@ fn invalid_requests_do_not_disturb_the_node() {
         let _ = (0..200).all(|_| stream.write_all(b"{\"request\":\"status\"}\n").is_ok());
     }
     env.create_cluster();
-    // These clients must not delay a symlink.
-    let start = Instant::now();
-    env.link("n1");
-    assert!(start.elapsed() < Duration::from_secs(30), "{:?}", start.elapsed());
+    // These clients must not block a symlink.
+    let mut ln =
+        env.shell("ln -s $PWD/config/cluster/c/node/n1 config/cluster/c/heartbeat/R/").spawn().unwrap();
+    assert!(wait_for_exit(&mut ln).success());
     drop(clients);
     until("the node responds again", || env.run("status").status.success());
     env.ok("umount config");

@@ -4,22 +4,22 @@
 mod example;
 
 use std::env;
-use std::io::{Read, Seek};
+use std::fs;
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use serde_json::Value;
 use slog::{Drain, Logger, Never, OwnedKVList, Record, o};
 use uo2cb::{LogFormat, LogTarget, Node};
+use uo2cb_test_support::poll::TIMEOUT;
 
-use crate::common::{expect_exit, ok};
+use crate::common::{expect_exit, ok, until};
 
 /// Set in the child process of a test.
 const CHILD_VAR: &str = "UO2CB_TEST_INSIDE";
-const TIMEOUT: Duration = Duration::from_secs(10);
 
 fn rerun_in_child(test: &str) -> Command {
     let mut command = Command::new(env::current_exe().unwrap());
@@ -79,23 +79,24 @@ fn wait_for_line(lines: &Receiver<String>, text: &str) -> String {
 fn hung_logger_does_not_block_the_node() {
     let (hang, hangs): (Sender<()>, _) = channel();
     let hangs = Mutex::new(hangs);
-    let mut file = tempfile::tempfile().unwrap();
-    let target = LogTarget::File(file.try_clone().unwrap());
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let target = LogTarget::File(file.reopen().unwrap());
     let node = Node::builder().user_heartbeat().log(target, LogFormat::Text);
     let node =
         node.logger(logger(move |_| hangs.lock().unwrap().recv().unwrap_or_default())).start().unwrap();
-    let started_at = Instant::now();
-    for name in 0..100 {
-        node.mkdir("cluster/c").unwrap();
-        node.mkdir(format!("cluster/c/{name}")).unwrap_err();
-        node.rmdir("cluster/c").unwrap();
-    }
-    assert!(started_at.elapsed() < TIMEOUT);
-    drop(node);
-    let mut log = String::new();
-    file.rewind().unwrap();
-    file.read_to_string(&mut log).unwrap();
-    assert!(log.contains("mkdir cluster/c/99"), "the other log continues: {log}");
+    let worker = thread::spawn(move || {
+        for name in 0..100 {
+            node.mkdir("cluster/c").unwrap();
+            node.mkdir(format!("cluster/c/{name}")).unwrap_err();
+            node.rmdir("cluster/c").unwrap();
+        }
+    });
+
+    until("the node has answered and stopped", || worker.is_finished());
+    worker.join().unwrap();
+    until("the other log is complete", || {
+        fs::read_to_string(file.path()).unwrap().contains("mkdir cluster/c/99")
+    });
     drop(hang);
 }
 
@@ -124,7 +125,8 @@ fn a_fence_does_not_wait_for_a_logger() {
         let node = Node::builder().user_heartbeat().logger(logger(|line| {
             eprintln!("told: {line}");
             if line.contains("on purpose") {
-                thread::sleep(Duration::from_secs(60));
+                thread::sleep(TIMEOUT);
+                eprintln!("the logger has returned");
             }
         }));
         uo2cb::dedicate_process();
@@ -133,9 +135,8 @@ fn a_fence_does_not_wait_for_a_logger() {
         node.finish();
         unreachable!("the node has terminated the process");
     }
-    let started_at = Instant::now();
     let mut child = rerun_in_child("a_fence_does_not_wait_for_a_logger");
     let (_, stderr) = expect_exit(&mut child, uo2cb::CRASH_STATUS);
     assert!(stderr.lines().any(|line| line.starts_with("told: ") && line.contains("on purpose")), "{stderr}");
-    assert!(started_at.elapsed() < TIMEOUT, "{:?}", started_at.elapsed());
+    assert!(!stderr.contains("the logger has returned"), "{stderr}");
 }

@@ -18,15 +18,12 @@ use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, socket
 use serde_json::json;
 use uo2cb::control::Client;
 use uo2cb::{Error, Node};
-use uo2cb_test_support::create_executable;
+use uo2cb_test_support::{create_executable, poll};
 
-/// An upper bound for any command here. Each unresponsive node costs a few seconds.
-const TIMEOUT: Duration = Duration::from_secs(30);
-
-fn fails_soon(env: &TestEnv, args: &str, with: &str) {
-    let start = Instant::now();
-    env.fails(args, 1, with);
-    assert!(start.elapsed() < TIMEOUT, "{args}: {:?}", start.elapsed());
+/// Runs a command that must give up while its node stays unresponsive.
+fn gives_up(env: &TestEnv, args: &str, with: &str) {
+    let seconds = poll::TIMEOUT.as_secs();
+    fails(&mut env.shell(&format!("exec timeout {seconds} \"$0\" {args}")), 1, with);
 }
 
 #[test]
@@ -56,7 +53,7 @@ fn stopped_node_times_out_and_does_not_delay_other_nodes() {
         for args in ["status --mount a", "umount a", "watch --mount a/cluster"] {
             for part in [&message, &hint] {
                 let env = &env;
-                scope.spawn(move || fails_soon(env, args, part));
+                scope.spawn(move || gives_up(env, args, part));
             }
         }
         scope.spawn(|| env.fails("mount a", 1, &format!("already mounted there (pid {})", stopped[0])));
@@ -65,9 +62,7 @@ fn stopped_node_times_out_and_does_not_delay_other_nodes() {
         assert!(text(&there.stderr).contains(&message), "{}", text(&there.stderr));
     });
     // `umount --all` stops every responsive node and names each of the others.
-    let start = Instant::now();
     let all = text(&umount_all(&env).stderr);
-    assert!(start.elapsed() < TIMEOUT, "{:?}", start.elapsed());
     assert!(stopped.iter().all(|pid| all.contains(&format!("(pid {pid}) did not respond"))), "{all}");
     assert_eq!(env.mounts().len(), 3);
     for pid in &stopped {
@@ -96,7 +91,7 @@ fn hung_node_with_a_full_backlog_is_still_found() {
     thread::scope(|scope| {
         for args in ["status", "umount config", "hold R"] {
             let (env, message) = (&env, &message);
-            scope.spawn(move || fails_soon(env, args, message));
+            scope.spawn(move || gives_up(env, args, message));
         }
         scope.spawn(|| assert!(text(&umount_all(&env).stderr).contains(&message)));
         let metrics = env.run("metrics");
@@ -107,6 +102,13 @@ fn hung_node_with_a_full_backlog_is_still_found() {
     env.ok("umount config");
 }
 
+fn count_threads(pid: u32, name: &str) -> usize {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    threads
+        .filter(|thread| fs::read_to_string(thread.path().join("comm")).is_ok_and(|comm| comm.trim() == name))
+        .count()
+}
+
 #[test]
 fn unresponsive_mounts_are_probed_in_parallel() {
     let Some(env) = TestEnv::mountable() else { return };
@@ -115,9 +117,22 @@ fn unresponsive_mounts_are_probed_in_parallel() {
         kill(*pid, libc::SIGSTOP);
         fs::remove_file(env.run_dir().join(format!("{pid}.sock"))).unwrap();
     }
-    let start = Instant::now();
-    let status = env.run("status");
-    let took = start.elapsed();
+
+    // A probe lasts only 3 s, so this thread may miss the probes of one command.
+    let deadline = Instant::now() + poll::TIMEOUT;
+    let mut most_probes = 0;
+    let status = loop {
+        let mut status = env.command("status").stderr(Stdio::piped()).spawn().unwrap();
+        until("status has given up", || {
+            most_probes = most_probes.max(count_threads(status.id(), "parallel-map"));
+            status.try_wait().unwrap().is_some()
+        });
+        let output = status.wait_with_output().unwrap();
+        if most_probes >= stopped.len() || Instant::now() > deadline {
+            break output;
+        }
+    };
+
     // Terminate the daemons before an assertion can fail. The test's cleanup cannot find them without their
     // sockets.
     for pid in &stopped {
@@ -125,8 +140,7 @@ fn unresponsive_mounts_are_probed_in_parallel() {
         kill_and_wait(*pid, libc::SIGTERM);
     }
     assert!(text(&status.stderr).contains("no uo2cb node is running"), "{}", text(&status.stderr));
-    // Each probe takes 3 s, so five sequential probes would exceed this limit.
-    assert!(took < Duration::from_secs(12), "{took:?}");
+    assert!(most_probes >= stopped.len(), "only {most_probes} probes ran at the same time");
     assert!(env.mounts().is_empty());
 }
 
@@ -153,7 +167,8 @@ fn hung_directory_times_out_on_a_busy_host() {
         stop.store(true, Ordering::Relaxed);
         let stderr = text(&output.stderr);
         assert!(stderr.contains("a file system in this path is not responding"), "{took:?}: {stderr}");
-        assert!(took < TIMEOUT, "{took:?}");
+        // The load must not earn the hung lookup the extension for a starved thread, which is up to 60 s.
+        assert!(took < Duration::from_secs(30), "{took:?}");
     });
     kill(stopped, libc::SIGCONT);
     other.ok("umount config");
@@ -170,15 +185,12 @@ fn stop_times_out_if_the_daemon_never_exits() {
             let (mut stream, _) = listener.accept().unwrap();
             stream.write_all(b"{\"stopping\":true}\n").unwrap();
             // Keep writing until the client gives up. A trickle of bytes must not extend its timeout.
-            while stream.write_all(b" ").is_ok() {
-                thread::sleep(Duration::from_millis(200));
-            }
+            poll::until_every(Duration::from_millis(200), "the client has given up", || {
+                stream.write_all(b" ").is_err()
+            });
         });
-        let start = Instant::now();
         let error = Client::connect(&path).unwrap().stop().unwrap_err();
         assert!(error.to_string().contains("did not respond"), "{error}");
-        // The client waits for 15 s, or longer on a busy host.
-        assert!(start.elapsed() < 3 * TIMEOUT);
         silent.join().unwrap();
     });
 }
@@ -329,7 +341,7 @@ fn mount_does_not_wait_for_a_fusermount_that_dies_or_hangs() {
         let mut command = env.command("mount config");
         command.env("FUSERMOUNT_PATH", &helper).stderr(fs::File::create(env.path("told")).unwrap());
         let mut child = command.spawn().unwrap();
-        until(what, || child.try_wait().unwrap().is_some() || start.elapsed() > TIMEOUT);
+        until(what, || child.try_wait().unwrap().is_some() || start.elapsed() > poll::TIMEOUT / 2);
         let code = child.try_wait().unwrap().and_then(|status| status.code());
         let stderr = env.read("told");
         let leftover = fs::read_to_string(env.path("left"));
@@ -379,7 +391,7 @@ fn a_hung_image_on_fuse_delays_no_other_disk() {
             pending -= queue.complete(None, &mut |done| send.send((done.tag, done.result)).unwrap()).unwrap();
         }
     });
-    let first = completions.recv_timeout(Duration::from_secs(60));
+    let first = completions.recv_timeout(poll::TIMEOUT);
 
     kill(server, libc::SIGCONT);
     reader.join().unwrap();

@@ -1,7 +1,5 @@
 //! Boot failures, kernel crashes and the choice of accelerator, with a script in place of QEMU.
 
-use std::time::{Duration, Instant};
-
 use uo2cb_test_support::create_executable::script;
 
 use crate::common::labs::can_unshare;
@@ -15,7 +13,7 @@ const QEMU: &str = r#"#!/bin/bash
 [[ $* =~ -gdb ]] && echo "$2 -gdb" >>starts || echo "$2" >>starts
 send() { printf "$1" >&"$agent"; }
 receive() { set -- $(head -c 9 <&"$agent" | od -An -tu1); head -c $(($6 + ($7 << 8) + ($8 << 16))) <&"$agent"; }
-hang() { exec sleep 600; }
+hang() { exec perl -e 'sleep 300; mkdir "hang-ended"'; }
 boot() { send '\0\0\0\0B\0\0\0\0\0\0\0\0B\0\0\0\0'; receive; send '\0\0\0\0H\0\0\0\0'; receive; }
 succeed() { send '\1\0\0\0D\2\0\0\0\1x\1\0\0\0E\4\0\0\0\0\0\0\0'; hang; }
 eval "${!2}"
@@ -56,9 +54,8 @@ fn a_failed_boot_is_reported_while_kvm_hangs() {
         (format!("echo '{panic}' >&2; echo '---[ end {panic} ]---' >&2; hang"), &crash),
         ("echo 'qemu: invalid option' >&2".into(), "the VM exited: qemu: invalid option"),
     ] {
-        let start = Instant::now();
         assert_eq!(run(&env, "", "hang", &tcg), (125, format!("uo2cb: run --vm: {expected}\n")));
-        assert!(start.elapsed() < Duration::from_secs(60));
+        assert!(!env.path("hang-ended").exists(), "uo2cb has waited for a hung QEMU");
     }
     assert!(env.read("vm.console").contains(panic));
 }

@@ -20,7 +20,7 @@ fn shows_a_hung_disk() {
         return;
     }
     let disk = disk();
-    let daemon = Daemon::new(31, "--disk-fault hang=write@7..");
+    let mut daemon = Daemon::new(31, "--disk-fault hang=write@7..");
     assert_eq!(daemon.env.status().regions[0].phase, Some(RegionPhase::NoDevice));
     assert!(daemon.env.ok("status").contains("not started (dev is not set)"));
     thread::scope(|scope| {
@@ -38,9 +38,11 @@ fn shows_a_hung_disk() {
     assert!(text.contains(", silent for ") && text.contains(" ms (write timeout 60000 ms)"), "{text}");
     // Shutdown waits for the final heartbeat write, but only for a limited time.
     let begin = Instant::now();
-    drop(daemon);
+    crate::common::kill(daemon.pid(), libc::SIGTERM);
+    daemon.wait_for_exit();
     let took = begin.elapsed().as_secs_f64();
-    assert!((2.7..3.0 + TOLERANCE_SECS).contains(&took), "{took} s");
+    assert!(took >= 2.7, "{took} s");
+    assert!(daemon.log().contains("timed out writing the final heartbeat"), "{}", daemon.log());
 }
 
 #[test]

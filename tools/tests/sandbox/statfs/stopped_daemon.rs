@@ -1,6 +1,6 @@
 //! statfs while the node's daemon is stopped.
 
-use std::time::{Duration, Instant};
+use uo2cb_test_support::poll::TIMEOUT;
 
 use super::Fixture;
 use crate::common::kill;
@@ -25,10 +25,9 @@ impl Drop for Stopped {
 fn check_while_stopped(fixture: &Fixture, rows: &[(&str, &str)]) {
     let _stopped = Stopped::new(fixture);
     for &(line, expected) in rows {
-        let start = Instant::now();
-        assert_eq!(fixture.sh(&format!("timeout -s KILL 50 {line}")), expected, "{line}");
-        // A call that accessed the tree would block until `timeout` killed it.
-        assert!(start.elapsed() < Duration::from_secs(45), "{line}");
+        // A call that accessed the tree would block until `timeout` killed it, and the output would be incomplete.
+        let output = fixture.sh(&format!("timeout -s KILL {} {line}", TIMEOUT.as_secs()));
+        assert_eq!(output, expected, "{line}");
     }
 }
 

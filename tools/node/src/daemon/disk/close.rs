@@ -87,11 +87,9 @@ impl Device for DeferredClose {
 mod tests {
     use super::*;
     use std::sync::atomic::{AtomicUsize, Ordering};
-    use std::time::{Duration, Instant};
 
     use uo2cb_blockio::{BufferSizes, MemDisk, select_queue};
-
-    const TIMEOUT: Duration = Duration::from_secs(20);
+    use uo2cb_test_support::poll::{TIMEOUT, until};
 
     /// A device whose close hangs until the test allows it.
     #[derive(Debug)]
@@ -143,25 +141,18 @@ mod tests {
             };
             let mut queue = select_queue().unwrap().queue;
             let key = queue.add(device(&allowed), BufferSizes { read: 512, write: 512 }).unwrap();
-            let begin = Instant::now();
             queue.remove(key);
             // Neither dropping an unused device nor dropping a queue that contains a device may block.
             drop(device(&allowed));
             queue.add(device(&allowed), BufferSizes { read: 512, write: 512 }).unwrap();
             drop(queue);
-            assert!(begin.elapsed() < TIMEOUT, "{:?}", begin.elapsed());
             assert_eq!(closed.load(Ordering::SeqCst), 0);
             // While close(2) hangs on the three devices above, a fourth device can still be closed.
             let (allow_other, other) = unbounded();
             allow_other.send(()).unwrap();
             drop(device(&other));
-            let wait_for_closed = |count| {
-                let deadline = Instant::now() + TIMEOUT;
-                while closed.load(Ordering::SeqCst) < count {
-                    assert!(Instant::now() < deadline, "{count} closed");
-                    std::thread::sleep(Duration::from_millis(1));
-                }
-            };
+            let wait_for_closed =
+                |count| until("the devices are closed", || closed.load(Ordering::SeqCst) == count);
             wait_for_closed(1);
             for _ in 0..3 {
                 allow.send(()).unwrap();
