@@ -10,6 +10,7 @@ pub mod json_keys;
 pub mod labs;
 pub mod processes;
 pub mod random_kill;
+pub mod small_pipe;
 pub mod terminal;
 mod user;
 

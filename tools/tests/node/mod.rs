@@ -1,5 +1,6 @@
 //! One node: its mount, tree, heartbeat, control socket, log and library interface.
 
+mod blocked_log;
 mod call_faults;
 mod callers;
 mod cluster_setup;

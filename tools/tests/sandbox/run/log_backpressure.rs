@@ -1,24 +1,12 @@
 //! With a slow reader or a full disk, the log either delivers every line or reports how many it dropped.
 
-use std::fs::{self, File};
 use std::io;
-use std::os::fd::OwnedFd;
 use std::thread;
 use std::time::Duration;
 
-use rustix::pipe::{PipeFlags, fcntl_setpipe_size, pipe_with};
-
 use super::can_run;
-use crate::common::{Daemon, TestEnv, User, assert_contains_all, text, until};
-
-/// Enough log lines to fill a [`small_pipe`] several times.
-const CALLS: usize = 200;
-
-fn small_pipe() -> (File, OwnedFd) {
-    let (reader, writer) = pipe_with(PipeFlags::CLOEXEC).unwrap();
-    fcntl_setpipe_size(&writer, 4096).unwrap();
-    (reader.into(), writer)
-}
+use crate::common::small_pipe::{CALLS, small_pipe};
+use crate::common::{User, assert_contains_all, text, until};
 
 /// Checks that the trace is complete if its reader starts only `delay` after the command has exited.
 fn trace_is_complete_after(delay: Duration) {
@@ -54,26 +42,6 @@ fn run_delivers_the_whole_trace_to_a_slow_reader() {
 #[ignore = "host tier: needs 17 seconds"]
 fn run_does_not_kill_a_daemon_that_waits_for_the_reader() {
     trace_is_complete_after(Duration::from_secs(17));
-}
-
-#[test]
-fn mount_stops_despite_a_blocked_log_and_counts_the_dropped_lines() {
-    let Some(env) = TestEnv::mountable() else { return };
-    let (reader, writer) = small_pipe();
-    let mut daemon = Daemon::spawn(env, "--trace", |command| _ = command.stderr(writer));
-    daemon.wait_until_ready();
-    for call in 0..CALLS {
-        fs::metadata(daemon.env.at(&format!("missing-{call}"))).unwrap_err();
-    }
-    daemon.env.ok("umount config");
-    assert!(daemon.wait_for_exit().success());
-    let log = io::read_to_string(reader).unwrap();
-    let count =
-        |line: &str| line.split_once(" messages were dropped")?.0.rsplit(' ').next()?.parse::<usize>().ok();
-    let dropped: usize = log.lines().filter_map(count).sum();
-    // The `+ 1` is the log message `stopping`, which is also dropped.
-    assert_eq!(log.matches("lookup missing-").count() + dropped, CALLS + 1, "{log}");
-    assert!(log.ends_with(" stopped\n"), "{log}");
 }
 
 #[test]
