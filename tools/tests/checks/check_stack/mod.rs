@@ -27,8 +27,8 @@ use uo2cb_protocol::violation_names::stack_violation;
 use uo2cb_test_support::create_executable;
 use uo2cb_test_support::poll::until;
 
-/// The labs are mostly idle, so several can run in parallel.
-const PARALLEL_LABS: usize = 8;
+/// The number of labs that a test with many cases runs in parallel. .config/nextest.toml has the same number.
+const PARALLEL_LABS: usize = 4;
 const EXAMPLE_STACK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/stack.py");
 const SCHEDULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/checks/check_stack/schedules");
 
@@ -307,7 +307,7 @@ fn some_faults_outlast_the_failure_detection_time() {
 +    return ME in known
 "#;
     let Some(labs) = labs_with_example(User::Current, patch) else { return };
-    let options = "--json --runs 6 --no-minimize --faults partition,pause";
+    let options = "--json --runs 6 --jobs 4 --no-minimize --faults partition,pause";
     let output = labs.run(&format!("lab check {options} -- ./stack.py"));
     let checked: CheckResult = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(checked.broken.first().map(|broken| &*broken.rule), Some("alive"), "{checked:?}");
