@@ -1,7 +1,10 @@
 //! Extracts the last error message from a program's output.
 
-use std::fs;
+use std::fs::File;
+use std::io::Read;
 use std::path::Path;
+
+use rustix::fs::{FlockOperation, flock};
 
 const ERROR_KEYWORDS: [&str; 10] =
     ["error", "panic", "exception", "fatal", "fail", "cannot", "denied", "not found", "no such", "refused"];
@@ -11,7 +14,13 @@ const MAX_CHARS: usize = 300;
 
 /// Returns the last error message in this file, or its last line if it contains no error.
 pub(crate) fn last_error_in(path: &Path) -> String {
-    find_last_error(&String::from_utf8_lossy(&fs::read(path).unwrap_or_default()))
+    let mut output = Vec::new();
+    if let Ok(mut file) = File::open(path) {
+        // While a `TailFile` drops its old lines, it holds this lock and is briefly empty.
+        let _ = flock(&file, FlockOperation::LockShared);
+        let _ = file.read_to_end(&mut output);
+    }
+    find_last_error(&String::from_utf8_lossy(&output))
 }
 
 /// Finds the last error message in `text`. Many programs print a backtrace or a hint after the error. Such

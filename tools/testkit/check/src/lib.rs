@@ -28,6 +28,7 @@ mod owned_files;
 mod pacemaker;
 mod parallel;
 mod stack;
+mod stack_output;
 mod stack_process;
 mod summary;
 mod text_format;

@@ -10,19 +10,16 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use rustix::fd::OwnedFd;
-use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::process::{Pid, Signal};
+use uo2cb_lab::client;
 use uo2cb_lab::env_vars::exe_dir;
-use uo2cb_lab::output_log::LoggedOutput;
-use uo2cb_lab::tail_file::TailFile;
-use uo2cb_lab::{LabDir, client};
-use uo2cb_process::spawn;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::process_handle::ProcessHandle;
 use uo2cb_sys::process_tree::{self, Stopped};
 use uo2cb_sys::{exec_error, which};
 
 use crate::artifact_paths::{failure_path, output_path};
+use crate::stack_output::OutputPipes;
 
 /// The exit statuses of `lab run` for a command that is not executable or was not found.
 const EXEC_FAILURE_STATUSES: [i32; 2] = [126, 127];
@@ -47,6 +44,7 @@ pub(crate) struct StackLauncher {
     pub(crate) shared_dirs: Vec<PathBuf>,
     /// The seed of a run of the stack check. If set, the output also goes to the nodes' logs.
     pub(crate) seed: Option<u64>,
+    pub(crate) output: OutputPipes,
 }
 
 impl StackLauncher {
@@ -103,15 +101,7 @@ impl StackLauncher {
         if self.seed.is_none() {
             return Ok(File::options().append(true).open(path)?.into());
         }
-
-        let mut file = TailFile::open(&path)?;
-        let (reader, writer) = pipe_with(PipeFlags::CLOEXEC)?;
-        let failed = |error: CommandError| io::Error::other(error.message);
-        let lab_dir = LabDir::open(&self.lab).map_err(failed)?;
-        let mut output = LoggedOutput::new(File::from(reader), &lab_dir, node).map_err(failed)?;
-        // On a full disk, keep reading, so that the stack does not get SIGPIPE.
-        spawn("output", move || while io::copy(&mut output, &mut file).is_err() {}).map_err(failed)?;
-        Ok(writer)
+        self.output.open(&self.lab, node, &path)
     }
 
     /// Builds a `lab run` command that runs `args` on a node. The processes that it starts and the contents

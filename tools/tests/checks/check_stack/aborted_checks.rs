@@ -4,9 +4,10 @@
 use std::fs::{self, File};
 use std::process::Stdio;
 
+use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, Signal, kill_process};
 use uo2cb::protocol::CheckResult;
-use uo2cb_test_support::poll::until;
+use uo2cb_test_support::poll::{until, until_some};
 
 use super::{labs_with_shell_stack, without_progress};
 use crate::common::{KillOnDrop, assert_contains_all, expect_exit, is_root};
@@ -178,4 +179,32 @@ fn a_run_whose_logs_or_report_cannot_be_written_does_not_pass() {
         assert!(!output.contains("PASS  no violations"), "{script}");
     }
     assert_contains_all(&labs.read("tests.xml"), &["errors=\"1\""]);
+}
+
+/// A lock on the output file stalls the thread that copies the output, as a busy host can.
+#[test]
+fn output_that_is_still_in_the_pipe_is_kept() {
+    let stack = r#"[ $UO2CB_NODE = n1 ] || exec sleep 1000
+until [ -e locked ]; do sleep 0.1; done
+echo stalled
+until grep -q stalled "$UO2CB_LAB/n1.log"; do sleep 0.1; done
+echo 'fatal: why'
+touch printed
+exec sleep 1000"#;
+    let Some(labs) = labs_with_shell_stack(stack) else { return };
+    let mut check = labs.command("lab check --nodes 2 --seed 1 --timeout 60m -- ./stack.sh");
+    let mut check = KillOnDrop(check.stderr(Stdio::null()).spawn().unwrap());
+    let output = until_some("the output file exists", || File::open(labs.path("check/1/n1.out")).ok());
+    flock(&output, FlockOperation::LockExclusive).unwrap();
+    labs.write("locked", "");
+    until("the stack has printed its error", || labs.path("printed").exists());
+
+    kill_process(Pid::from_child(&check.0), Signal::TERM).unwrap();
+    // Give a check that does not wait for the output time to exit.
+    std::thread::sleep(std::time::Duration::from_secs(5));
+    flock(&output, FlockOperation::Unlock).unwrap();
+
+    assert_eq!(check.0.wait().unwrap().code(), Some(3));
+    assert_eq!(labs.read("check/1/n1.out"), "stalled\nfatal: why\n");
+    assert_contains_all(&labs.read("check/1/merged.log"), &["| fatal: why\n"]);
 }

@@ -27,6 +27,7 @@ use super::outcome::{ScenarioOutcome, ScenarioRun};
 use crate::artifact_paths::output_path;
 use crate::journal_writer::record_scenario;
 use crate::lab_command::check_logs;
+use crate::stack_output::OutputPipes;
 use crate::stack_process::{StackLauncher, StackProcess};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -88,6 +89,7 @@ impl<'a> Driver<'a> {
                 vm: false,
                 shared_dirs,
                 seed: None,
+                output: OutputPipes::default(),
             },
             snapshot: LabSnapshot::default(),
             stacks: BTreeMap::new(),

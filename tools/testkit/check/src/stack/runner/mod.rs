@@ -52,6 +52,7 @@ use crate::error_extraction::last_error_in;
 use crate::journal_writer::record_run_start;
 use crate::lab_command::{check_logs, run_lab_command, stop_with_timeline};
 use crate::owned_files::{claim, clear};
+use crate::stack_output::OutputPipes;
 use crate::stack_process::{StackLauncher, StackProcess};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -96,6 +97,21 @@ struct Node {
     exit: Option<ExitStatus>,
 }
 
+/// The stacks of a finished run. Keep them until the lab is down. Dropping them earlier would kill the stacks, and the
+/// checker would report their exits.
+#[derive(Default)]
+struct Stacks {
+    nodes: BTreeMap<u8, Node>,
+    output: OutputPipes,
+}
+
+impl Drop for Stacks {
+    fn drop(&mut self) {
+        self.nodes.clear();
+        self.output.flush();
+    }
+}
+
 /// Executes one run in a new lab. An error means that the run is inconclusive.
 pub(super) fn execute_run(
     check: &StackContext<'_>,
@@ -123,29 +139,33 @@ pub(super) fn execute_run(
     }
     run_lab_command(&lab, &up)?;
 
-    // Keep `_stacks` until the lab is down. Dropping it earlier would kill the stacks, and the checker would
-    // report their exits.
-    let (mut outcome, _stacks) = match Runner::new(check, &lab, run, cancel) {
+    let (mut outcome, stacks) = match Runner::new(check, &lab, run, cancel) {
         Ok(mut runner) => {
             runner.outcome.error = runner.run_and_verify().err();
             runner.finish()
         }
-        Err(error) => (RunOutcome { error: Some(error), ..RunOutcome::default() }, BTreeMap::new()),
+        Err(error) => (RunOutcome { error: Some(error), ..RunOutcome::default() }, Stacks::default()),
     };
 
     check.progress.end_run(dir);
-    let cleaned = clean_up(check, run, &mut outcome);
+    let cleaned = clean_up(check, run, &mut outcome, stacks);
     match outcome.error.take().or(cleaned.err()) {
         Some(error) if outcome.violations.is_empty() => Err(error),
         error => Ok(RunOutcome { error, ..outcome }),
     }
 }
 
-fn clean_up(check: &StackContext<'_>, run: &Run, outcome: &mut RunOutcome) -> Result<(), CommandError> {
+fn clean_up(
+    check: &StackContext<'_>,
+    run: &Run,
+    outcome: &mut RunOutcome,
+    stacks: Stacks,
+) -> Result<(), CommandError> {
     let lab = run.dir.join(LAB_SUBDIR);
     let failed = !outcome.violations.is_empty();
     if run.keep && (check.common.keep || failed || outcome.error.is_some()) {
         stop_with_timeline(&run.dir, &format!("lab check, seed {}", run.seed), &[])?;
+        drop(stacks);
         write_merged_log(&lab, &run.dir)?;
     } else if failed {
         run_lab_command(&lab, &["down", "--keep"])?;
@@ -214,6 +234,7 @@ impl<'a> Runner<'a> {
             vm: check.config.vm,
             shared_dirs: Vec::new(),
             seed: Some(run.seed),
+            output: OutputPipes::default(),
         };
 
         for node in &lab.nodes {
@@ -391,10 +412,8 @@ impl<'a> Runner<'a> {
         self.check.timeout_for(goal).saturating_add(self.extra_time)
     }
 
-    /// Returns the run's outcome, and the `Node` values that own the running stacks. Keep those values until
-    /// the lab is down. Dropping them earlier would kill the stacks, and the checker would report their
-    /// exits.
-    fn finish(mut self) -> (RunOutcome, BTreeMap<u8, Node>) {
+    fn finish(mut self) -> (RunOutcome, Stacks) {
+        self.launcher.output.flush();
         for (num, node) in &self.nodes {
             if !self.outcome.violations.is_empty() {
                 self.outcome.last_errors.insert(*num, last_error_in(&output_path(&self.run.dir, *num)));
@@ -415,7 +434,10 @@ impl<'a> Runner<'a> {
         self.outcome.duration = self.start_time.elapsed();
         self.outcome.delayed_calls =
             self.nodes.values().map(|node| node.slowness.delayed_calls.load(Ordering::Relaxed)).sum();
-        (RunOutcome { links, unlinks, regions, fences, ..self.outcome }, self.nodes)
+        (
+            RunOutcome { links, unlinks, regions, fences, ..self.outcome },
+            Stacks { nodes: self.nodes, output: self.launcher.output },
+        )
     }
 
     /// Sets a deadline for the liveness goal and runs until the supervisor has decided whether it was met.
