@@ -208,3 +208,14 @@ exec sleep 1000"#;
     assert_eq!(labs.read("check/1/n1.out"), "stalled\nfatal: why\n");
     assert_contains_all(&labs.read("check/1/merged.log"), &["| fatal: why\n"]);
 }
+
+#[test]
+fn the_error_before_a_repeated_run_is_reported() {
+    let stack = format!("if mkdir first 2>/dev/null; then exec uo2cb lab down --keep; fi\n{STACK}");
+    let Some(labs) = labs_with_shell_stack(&stack) else { return };
+
+    let (_, errors) =
+        labs.expect_exit("lab check --nodes 2 --seed 1 --only-faults none --timeout 60m -- ./stack.sh", 0);
+
+    assert_contains_all(&errors, &["warning: the run in check/1 was repeated after an error: "]);
+}

@@ -1,7 +1,8 @@
 //! Executes the runs of a stack check in parallel.
 
 use uo2cb_protocol::FaultKind;
-use uo2cb_sys::error::CommandError;
+use uo2cb_sys::error::{CommandError, warn};
+use uo2cb_sys::escape::escape_path;
 
 use super::context::StackContext;
 use super::fault_numbers::FIRST_TRIAL;
@@ -58,8 +59,7 @@ fn execute_with_retries(
     run: Run,
     cancel: &Cancel,
 ) -> Result<(Run, RunOutcome), CommandError> {
-    // Retry once, because an overloaded host may have caused the check to miss events.
-    let outcome = execute_run(check, &run, cancel).or_else(|_| execute_run(check, &run, cancel))?;
+    let outcome = execute_or_repeat(check, &run, cancel)?;
 
     // A delayed call or a fault on another node may or may not explain a fence. A run without faults decides that.
     if outcome.has_suspicious_fence && outcome.violations.is_empty() && run.keep && !check.config.repeats() {
@@ -73,4 +73,28 @@ fn execute_with_retries(
         }
     }
     Ok((run, outcome))
+}
+
+/// Repeats a run once after an error, because an overloaded host may have caused the check to miss events.
+fn execute_or_repeat(
+    check: &StackContext<'_>,
+    run: &Run,
+    cancel: &Cancel,
+) -> Result<RunOutcome, CommandError> {
+    let first_error = match execute_run(check, run, cancel) {
+        Ok(outcome) => return Ok(outcome),
+        Err(error) => error,
+    };
+    cancel.check()?;
+
+    let result = execute_run(check, run, cancel);
+    let is_same_error = result.as_ref().is_err_and(|error| error.message == first_error.message);
+    if !is_same_error {
+        warn(&format!(
+            "the run in {} was repeated after an error: {}",
+            escape_path(&run.dir),
+            first_error.message
+        ));
+    }
+    result
 }
