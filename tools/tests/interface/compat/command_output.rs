@@ -129,7 +129,8 @@ pub(crate) fn run_all() -> BTreeSet<String> {
     fs::write(env.path("full/x"), "x").unwrap();
     let mut results = BTreeSet::new();
     for (number, line) in LINES.lines().enumerate() {
-        let args = line.replace("PORT", &port);
+        // The releases were refused the network of PID 1. Root may join it on some hosts, so name a missing process.
+        let args = line.replace("PORT", &port).replace("--net 1 ", "--net 4194304 ");
         let args: Vec<_> = args.split(' ').collect();
         if let ["link", node] = args[..] {
             let cluster = env.path("o/cluster/c");

@@ -5,14 +5,14 @@ use std::process::Command;
 use uo2cb_test_support::restriction::deny_call;
 
 use crate::common::labs::can_unshare;
-use crate::common::{PYTHON, TestEnv, User, expect_error, for_each_user, has_file, ok};
+use crate::common::{TestEnv, User, expect_error, for_each_user, ok};
 
 const CLUSTER: &str = "--heartbeat-mode user --nodes n1=192.0.2.1,n2=192.0.2.2 --local n1 --region R";
 
 /// Changes the tree, the private files and a semaphore. `state` must be the same after each reset.
 const COMMON: &str = r#"
     c=/sys/kernel/config/cluster/c
-    semget() { /usr/bin/python3 -c "import ctypes; print(ctypes.CDLL(None).semget(77, 1, $1) >= 0)"; }
+    semget() { perl -le "print defined(semget(77, 1, $1)) ? 'True' : 'False'"; }
     state() {
         find /sys/kernel/config/ /etc/ocfs2 /etc/default/o2cb -printf '%p %m %y\n' | sort
         cat /etc/ocfs2/cluster.conf /etc/default/o2cb /sys/fs/ocfs2/cluster_stack /proc/sys/fs/ocfs2/nm/hb_ctl_path
@@ -29,7 +29,7 @@ const COMMON: &str = r#"
         rm /etc/default/o2cb
         echo pcmk > /sys/fs/ocfs2/cluster_stack
         echo /bin/true > /proc/sys/fs/ocfs2/nm/hb_ctl_path
-        test "$(semget 0o1600)" = True
+        test "$(semget 01600)" = True
         uo2cb reset
         test "$(state)" = "$before" || { echo "$before"; state; exit 1; } >&2
     done
@@ -47,18 +47,15 @@ fn sandbox_env(user: User) -> Option<TestEnv> {
 }
 
 fn the_sandbox_restores_its_files(user: User) {
-    let Some(env) = sandbox_env(user).filter(|_| has_file(PYTHON, "semaphores")) else { return };
+    let Some(env) = sandbox_env(user) else { return };
     ok(&mut script(&env, CLUSTER, COMMON));
 }
 
 #[test]
-#[ignore = "host tier: needs root and python3"]
+#[ignore = "host tier: needs root"]
 fn the_mounted_fallback_restores_its_files() {
     // The filter sets `no_new_privs`, so an ordinary user could not mount through fusermount3.
     let Some(env) = TestEnv::for_root("mounting under a seccomp filter") else { return };
-    if !has_file(PYTHON, "semaphores") {
-        return;
-    }
     let mut command = script(&env, CLUSTER, COMMON);
     let status = ok(deny_call(&mut command, libc::SYS_pivot_root).env("UO2CB_FALLBACK", "allow"));
     assert!(status.contains("uo2cb-fallback") && !status.contains("/shadow/"), "{status}");
@@ -66,9 +63,6 @@ fn the_mounted_fallback_restores_its_files() {
 
 #[test]
 fn the_shadow_fallback_restores_its_files() {
-    if !has_file(PYTHON, "semaphores") {
-        return;
-    }
     let env = TestEnv::new();
     let status = ok(script(&env, CLUSTER, COMMON).env("UO2CB_FALLBACK", "force"));
     assert!(status.contains("/shadow/"), "{status}");

@@ -450,8 +450,8 @@ fn stopped_daemon_blocks_only_its_tree(user: User) {
     // The daemon is the only process that has `mount` as an argument. The brackets keep grep from finding itself.
     let script = "daemon=$(grep -slzx 'moun[t]' /proc/[0-9]*/cmdline | cut -d/ -f3); kill -STOP $daemon || exit; \
                   until grep -q '^State:.T' /proc/$daemon/status; do sleep 0.01; done; \
-                  stat -f -c %t / /sys/kernel/config; df / | wc -l; \
-                  cat /proc/mounts >/dev/null; cat /sys/kernel/config/cluster/heartbeat_mode & sleep 0.2; exit 4";
+                  stat -f -c %t / /sys/kernel/config; \
+                  cat /proc/mounts /proc/self/mountinfo >/dev/null; cat /sys/kernel/config/cluster/heartbeat_mode & sleep 0.2; exit 4";
     let output = user.run(&["--", "sh", "-c", script]);
     assert_eq!(output.status.code(), Some(4), "{user:?} {}", text(&output.stderr));
     assert_eq!(text(&output.stdout).lines().nth(1), Some("62656570"), "{user:?}");

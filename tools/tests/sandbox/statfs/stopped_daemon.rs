@@ -38,19 +38,20 @@ fn stopped_daemon_does_not_block_statfs() {
         ("stat -f -c %t config", "62656570\n"),
         ("stat -f / config/new/../.. >/dev/null && echo done", "done\n"),
         ("stat -f -c %t sysfs debugfs debugfs/o2hb/x/y", "62656572\n64626720\n64626720\n"),
-        ("df / >/dev/null && echo done", "done\n"),
     ];
     check_while_stopped(&fixture, &rows);
 }
 
 #[test]
-#[ignore = "host tier: needs python3"]
+#[ignore = "host tier: needs python3 and GNU df"]
 fn stopped_daemon_does_not_block_direct_calls() {
     let Some(fixture) = Fixture::new() else { return };
     let rows = [
         ("./ask path config config/cluster config/cluster/c/node/n1/num", "62656570\n62656570\n62656570\n"),
         ("./ask path config/new/x config/cluster/../../config", "62656570\n62656570\n"),
         ("./ask path /proc config/cluster/new/../../../ask/x", "9fa0\nENOTDIR\n"),
+        // The df of uutils would block, because it calls stat(2) on each mount point.
+        ("df / >/dev/null && echo done", "done\n"),
         ("./ask descriptor config", "62656570\n"),
     ];
     check_while_stopped(&fixture, &rows);
