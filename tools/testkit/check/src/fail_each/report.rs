@@ -62,7 +62,8 @@ pub(super) fn add_limits(summary: &mut Summary<FailEachResult>, config: &Config,
 pub(super) fn add_memory_checker_limits(summary: &mut Summary<FailEachResult>) {
     if summary.json.runs.iter().all(|run| run.stderr.is_empty()) {
         summary.evidence.not_tested(
-            "reports of sanitizers and valgrind, if any, could not be seen: no run with a fault wrote to standard error",
+            "reports of sanitizers and valgrind, if any, could not be seen: no run with a fault wrote to standard \
+             error; if they go to a file, test it with --check-command",
         );
     } else if has_sanitizer_log() {
         summary.evidence.not_tested("reports that a sanitizer writes to its log_path");
