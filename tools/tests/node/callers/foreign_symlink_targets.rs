@@ -150,8 +150,8 @@ fn a_target_on_a_hung_file_system_times_out() {
     let link = env.at(SHARED).join("x");
     let target = env.path("silent/x");
     // symlink(2) calls in the same directory wait for each other, so create each symlink in its own region
-    // directory.
-    let regions: Vec<_> = (0..9).map(|n| env.at(&format!("cluster/c/heartbeat/r{n}"))).collect();
+    // directory. Eight lookups exhaust the limit of one user.
+    let regions: Vec<_> = (0..8).map(|n| env.at(&format!("cluster/c/heartbeat/r{n}"))).collect();
     regions.iter().for_each(|region| fs::create_dir(region).unwrap());
     let results: Vec<_> = std::thread::scope(|scope| {
         let links = regions.iter().map(|region| || timed_ln(Path::new("/"), &target, &region.join("x")));
@@ -161,10 +161,11 @@ fn a_target_on_a_hung_file_system_times_out() {
         assert!(threads.iter().any(|thread| !thread.is_finished()), "the tree responds while lookups hang");
         threads.into_iter().map(|thread| thread.join().unwrap()).collect()
     });
-    for (result, took) in results {
-        assert_eq!(result, Err(Errno::TIMEDOUT));
-        assert!(took >= Duration::from_millis(4900), "{took:?}");
+    for (result, _) in &results {
+        assert_eq!(*result, Err(Errno::TIMEDOUT));
     }
+    // A lookup that starts after another has timed out gets less time.
+    assert!(results.iter().any(|(_, took)| *took >= Duration::from_millis(4900)), "{results:?}");
     env.until_line(&format!("symlink cluster/c/heartbeat/r0/x: target \"{}\"", target.display()));
     env.until_line(
         "a file system in the path did not respond within 5 seconds (less if other lookups are hung) (ETIMEDOUT)",
