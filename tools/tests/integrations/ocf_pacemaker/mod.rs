@@ -330,11 +330,14 @@ fn bridge_manages_the_links() {
     cluster.boot(3);
     cluster.expect_state("n3 is back again", [N3_JOINED, N3_JOINED, ALL]);
 
-    // Unlike in `notify` mode, the file system on the isolated node gets its down event immediately.
+    // Unlike in `notify` mode, the file system on the isolated node gets its down event immediately. The node
+    // keeps the links to its peers until Pacemaker stops its resources.
     cluster.delay_fences();
+    cluster.labs.write("delay-unmount", "");
     cluster.labs.ok("lab partition 3");
-    cluster
-        .expect_before_fence("n3 is isolated", [UNCHANGED, UNCHANGED, ("n1 n2", &["n3 down", "unmounted"])]);
+    cluster.expect_state("n3 is isolated", [UNCHANGED, UNCHANGED, ("n1 n2", &["n3 down"])]);
+    fs::remove_file(cluster.labs.path("delay-unmount")).unwrap();
+    cluster.expect_before_fence("n3 has stopped", [UNCHANGED, UNCHANGED, STOPPED]);
     cluster.expect_state("n3 is fenced, too", [N3_LEFT, N3_LEFT, DEAD]);
 }
 
