@@ -124,8 +124,7 @@ impl SignalQueue {
     /// Waits for a second SIGTERM, and discards it. Any other signal cuts the wait short, so that the signals
     /// are forwarded in the order of their arrival.
     fn merge_next_sigterm(&self) {
-        let _ =
-            poll(&mut [PollFd::new(self, PollFlags::IN)], Timespec::try_from(SIGTERM_DELAY).ok().as_ref());
+        self.poll(Some(SIGTERM_DELAY));
 
         let no_wait = libc::timespec { tv_sec: 0, tv_nsec: 0 };
         // SAFETY: the set and the timeout are valid, and the pointer for the signal's details may be null.
@@ -150,10 +149,7 @@ impl SignalQueue {
 
     /// Waits for the copy of a signal that a supervisor may be about to send to the group, without removing it.
     pub fn wait_for_group_signal(&self) {
-        let _ = poll(
-            &mut [PollFd::new(self, PollFlags::IN)],
-            Timespec::try_from(GROUP_SIGNAL_TIMEOUT).ok().as_ref(),
-        );
+        self.poll(Some(GROUP_SIGNAL_TIMEOUT));
     }
 
     /// Like [`take`](Self::take), but waits for a signal.
@@ -168,7 +164,12 @@ impl SignalQueue {
 
     /// Waits for a signal without removing it. May return early, for example after EINTR.
     pub fn wait_until_pending(&self) {
-        let _ = poll(&mut [PollFd::new(self, PollFlags::IN)], None);
+        self.poll(None);
+    }
+
+    fn poll(&self, timeout: Option<Duration>) {
+        let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
+        let _ = poll(&mut [PollFd::new(self, PollFlags::IN)], timeout.as_ref());
     }
 
     /// The mask from before [`open`](Self::open).
