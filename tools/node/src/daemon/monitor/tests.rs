@@ -6,8 +6,7 @@ use std::time::Duration;
 use crossbeam_channel::{Sender, unbounded};
 use uo2cb_core::heartbeat::{Event, methods};
 use uo2cb_core::tree::Object;
-use uo2cb_test_support::poll::TIMEOUT;
-use uo2cb_test_support::poll::until;
+use uo2cb_test_support::poll::{TIMEOUT, until};
 use uo2cb_test_support::port::reserve;
 
 use super::*;
