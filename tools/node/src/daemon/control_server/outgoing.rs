@@ -111,6 +111,11 @@ impl Outgoing {
         !self.queue.lock().lines.is_empty()
     }
 
+    /// Whether all further lines are discarded.
+    pub(super) fn is_broken(&self) -> bool {
+        self.queue.lock().broken
+    }
+
     /// Shuts the socket down for reading. Queued lines are still sent.
     pub(super) fn stop_reading(&self) {
         let _ = self.stream.shutdown(Shutdown::Read);

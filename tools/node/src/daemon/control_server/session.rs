@@ -232,6 +232,8 @@ impl Session {
             return Some(usage_error(line.get("request")));
         };
         match request {
+            // These requests only build a response. That reads the mount table, which is slow on a busy host.
+            Request::Node | Request::Status | Request::Snapshot if self.out.is_broken() => None,
             Request::Node => {
                 Some(protocol_conversion::value(make!(Line { node: Some(node.info.to_protocol()) })))
             }
