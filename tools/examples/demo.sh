@@ -8,6 +8,7 @@ uo2cb lab run 1 -- grep -r . $c/node/n1
 # A heartbeat region tracks which nodes are up. On n1, `hold` keeps region R in
 # use, as a mounted file system would, and prints every up/down event.
 uo2cb lab run 1 -- uo2cb hold R &
+for _ in $(seq 999); do uo2cb lab status --json | grep -qv '"holds":1' || break; sleep 0.1; done
 # With the user heartbeat, a cluster stack reports that a node is up by creating
 # a symlink to it in the region. It does so on every node. `ln` returns after
 # the local consumers, such as `hold`, have received the event.

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Runs the commands on standard input and prints each one as if it were typed at a prompt. Exits at the first
 # unexpected exit status; a command prefixed with `!` is expected to fail. Pauses before each heading, which
-# gives the user time to read and background jobs time to start.
+# gives the user time to read.
 exec 2>&1
 # This script runs in a background process group, which gets SIGTTOU on terminal writes if TOSTOP is set.
 trap '' TTOU
