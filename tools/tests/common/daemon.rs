@@ -7,6 +7,7 @@ use uo2cb::mountpoint;
 use uo2cb_test_support::poll::until;
 
 use super::TestEnv;
+use super::processes::start_in_new_session;
 
 pub struct Daemon {
     pub env: TestEnv,
@@ -18,6 +19,7 @@ impl Daemon {
     pub fn spawn(env: TestEnv, options: &str, configure: impl FnOnce(&mut Command)) -> Self {
         let mut command = env.command(&format!("mount config --foreground {options}"));
         configure(command.stderr(File::create(env.path("err")).unwrap()));
+        start_in_new_session(&mut command);
         let child = command.spawn().unwrap();
         Self { env, child }
     }

@@ -2,7 +2,8 @@
 
 use std::cmp::Reverse;
 use std::fs;
-use std::process::{Child, ExitStatus};
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, ExitStatus};
 
 use uo2cb_test_support::poll::{until, until_some};
 
@@ -14,6 +15,13 @@ impl Drop for KillOnDrop {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
+}
+
+/// Gives a foreground daemon the share of the CPU that a background daemon has (autogroup in sched(7)). In the session
+/// of the tests, it would compete with all of them for one share, and could miss the deadline of its fence.
+pub fn start_in_new_session(command: &mut Command) {
+    // SAFETY: between fork and exec, the closure only makes one system call.
+    unsafe { command.pre_exec(|| Ok(rustix::process::setsid().map(drop)?)) };
 }
 
 /// Like [`Child::wait`], but with a timeout.

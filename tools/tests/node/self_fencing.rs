@@ -174,6 +174,7 @@ fn a_fence_unmounts_a_mount_that_has_moved() {
     let (deep, renamed) = (env.path("deep"), env.path("renamed"));
     fs::create_dir_all(deep.join("config")).unwrap();
     let mut command = env.command("mount deep/config --foreground --log log --panic-at main");
+    processes::start_in_new_session(&mut command);
     let mut child = command.stderr(Stdio::null()).spawn().unwrap();
     let (before, after) = (deep.join("config"), renamed.join("config"));
     until("mounted", || mountpoint::ours(&before) && env.socket().is_some());
@@ -255,7 +256,7 @@ fn a_fence_unmounts_when_the_mount_table_hangs() {
     let Some(env) = TestEnv::mountable().filter(|_| can_unshare(User::Current)) else { return };
     let script = r#"
         mkfifo fifo
-        "$0" mount config --foreground --log log --panic-at main &
+        setsid "$0" mount config --foreground --log log --panic-at main &
         trap 'kill -KILL $! 2>/dev/null || true' EXIT
         until "$0" status --mount config >/dev/null 2>&1; do kill -0 $!; sleep 0.1; done
         mount --bind fifo /proc/$!/mountinfo
