@@ -20,6 +20,9 @@ fn on_host(script: &str, command: &Command) -> Command {
     let user_namespace = if User::Current.is_root() { "" } else { "--map-root-user" };
     let unshare =
         format!("exec unshare {user_namespace} --mount --net --ipc sh -ec \"$HOST_SCRIPT\" sh \"$@\"");
+    // In the real /dev/shm, uo2cb would remove another test's abandoned directory, but could not reach its semaphores.
+    let script = format!("mount -n -t tmpfs none /dev/shm\n{script}");
+
     let mut host = wrap_in_shell(&unshare, command);
     host.env("HOST_SCRIPT", script).env("PATH", "/usr/bin:/bin:/usr/sbin:/sbin");
     host
