@@ -11,6 +11,7 @@ pub mod labs;
 pub mod processes;
 pub mod random_kill;
 pub mod small_pipe;
+pub mod table;
 pub mod terminal;
 mod user;
 

@@ -24,6 +24,7 @@ use std::process::{Command, Output, Stdio};
 
 use crate::common::labs::can_unshare;
 use crate::common::processes::{KillOnDrop, wait_for_exit};
+use crate::common::table::{SEPARATOR, assert_outputs, check_rows, check_table, parse_table, run_scripts};
 use crate::common::{
     TestEnv, User, collapse_whitespace, expect_error, expect_exit, for_each_user, has_file, is_root, kill,
     nobody_can_mount, ok, stdout_lines, text, until, wait_for_termination,
@@ -72,27 +73,6 @@ impl User {
     }
 }
 
-/// The ASCII record separator. It follows the output of each script and precedes its exit status.
-const SEPARATOR: char = '\u{1e}';
-
-/// Runs shell scripts in sequence in one sandbox. Returns the output of each, and whether it succeeded.
-#[track_caller]
-fn run_scripts<'a>(mut command: Command, scripts: impl Iterator<Item = &'a str>) -> Vec<(String, bool)> {
-    let scripts: Vec<_> = scripts.map(|script| format!("( {script}\n)\nprintf '\\036%d\\n' $?\n")).collect();
-    let script = format!("exec 2>&1 </dev/null\n{}", scripts.concat());
-    let (out, err) = expect_exit(command.args(["--", "sh", "-c", &script]), 0);
-    let mut rest = out.as_str();
-    let mut results = Vec::new();
-    while let Some((printed, (status, next))) =
-        rest.split_once(SEPARATOR).and_then(|(printed, behind)| Some((printed, behind.split_once('\n')?)))
-    {
-        results.push((printed.to_owned(), status == "0"));
-        rest = next;
-    }
-    assert_eq!(results.len(), scripts.len(), "{out}{err}");
-    results
-}
-
 /// `SCRIPT => OUTPUT` rows that check the kernel paths in the sandbox.
 const KERNEL_PATHS: &str = r#"
 cat /sys/fs/o2cb/interface_revision /sys/o2cb/interface_revision => 5 5
@@ -123,31 +103,6 @@ sysctl -n fs.ocfs2.nm.hb_ctl_path; echo /x >/proc/sys/fs/ocfs2/nm/hb_ctl_path; s
 sysctl -n fs.file-max | grep -c [0-9]; sysctl -a 2>/dev/null | grep -c ^fs.inotify.max_user_watches => 1 1
 ps -e -o comm= | grep -v -E '^(ps|grep|sort|sh)$' | sort => file-server uo2cb uo2cb
 "#;
-
-/// Splits `SCRIPT => OUTPUT` rows.
-fn parse_table(table: &str) -> Vec<(&str, &str)> {
-    table.lines().filter_map(|row| row.split_once(" => ")).collect()
-}
-
-/// Compares the output of each row's script with the expected one, ignoring white space.
-#[track_caller]
-fn assert_outputs(rows: &[(&str, &str)], outputs: impl Iterator<Item = impl AsRef<str>>) {
-    for ((script, expected), output) in rows.iter().zip(outputs) {
-        assert_eq!(collapse_whitespace(output.as_ref()), *expected, "{script}");
-    }
-}
-
-/// Runs the script of each row in one sandbox, and checks its output.
-#[track_caller]
-fn check_rows(command: Command, rows: &[(&str, &str)]) {
-    let results = run_scripts(command, rows.iter().map(|(script, _)| *script));
-    assert_outputs(rows, results.iter().map(|(output, _)| output));
-}
-
-#[track_caller]
-fn check_table(command: Command, table: &str) {
-    check_rows(command, &parse_table(table));
-}
 
 fn procps_sees_the_sandbox(user: User) {
     if can_run(user) && has_file("/bin/ps", "procps in the sandbox") {
