@@ -13,21 +13,30 @@ pub fn run_scripts<'a>(mut command: Command, scripts: impl Iterator<Item = &'a s
     let scripts: Vec<_> = scripts.map(|script| format!("( {script}\n)\nprintf '\\036%d\\n' $?\n")).collect();
     let script = format!("exec 2>&1 </dev/null\n{}", scripts.concat());
     let (out, err) = expect_exit(command.args(["--", "sh", "-c", &script]), 0);
+
     let mut rest = out.as_str();
     let mut results = Vec::new();
-    while let Some((printed, (status, next))) =
-        rest.split_once(SEPARATOR).and_then(|(printed, behind)| Some((printed, behind.split_once('\n')?)))
-    {
+    while let Some((printed, after_separator)) = rest.split_once(SEPARATOR) {
+        let (status, next) = after_separator.split_once('\n').unwrap();
         results.push((printed.to_owned(), status == "0"));
         rest = next;
     }
+
     assert_eq!(results.len(), scripts.len(), "{out}{err}");
     results
 }
 
-/// Splits `SCRIPT => OUTPUT` rows.
+/// Splits `SCRIPT => OUTPUT` rows. Panics on any other line that is not blank.
+#[track_caller]
 pub fn parse_table(table: &str) -> Vec<(&str, &str)> {
-    table.lines().filter_map(|row| row.split_once(" => ")).collect()
+    let mut rows = Vec::new();
+    for line in table.lines().filter(|line| !line.trim().is_empty()) {
+        let Some(row) = line.split_once(" => ") else {
+            panic!("this row is not `SCRIPT => OUTPUT`: {line}");
+        };
+        rows.push(row);
+    }
+    rows
 }
 
 /// Compares the output of each row's script with the expected one, ignoring white space.
@@ -48,4 +57,10 @@ pub fn check_rows(command: Command, rows: &[(&str, &str)]) {
 #[track_caller]
 pub fn check_table(command: Command, table: &str) {
     check_rows(command, &parse_table(table));
+}
+
+#[test]
+#[should_panic = "this row is not `SCRIPT => OUTPUT`: id -u =>0"]
+fn a_malformed_row_is_rejected() {
+    parse_table("\nhostname => n1\nid -u =>0\n");
 }
