@@ -29,21 +29,23 @@ pub struct Labs {
 impl Labs {
     /// Returns `None` and reports a skip if `user` cannot mount or cannot create namespaces.
     pub fn of(user: User) -> Option<Self> {
-        TestEnv::for_user(user).filter(|_| user.is_root() || can_unshare(user)).map(|env| Self { env })
+        let env = TestEnv::for_user(user)?;
+        if user.is_root() || can_unshare(user) { Some(Self { env }) } else { None }
     }
 
     /// Like [`Self::of`], but also skips if root cannot create namespaces.
     pub fn with_namespaces(user: User) -> Option<Self> {
-        Self::of(user).filter(|_| can_unshare(user))
+        let labs = Self::of(user)?;
+        if can_unshare(user) { Some(labs) } else { None }
     }
 
     pub fn for_root(what: &str) -> Option<Self> {
-        Self::of(User::Current).filter(|_| is_root(what))
+        if is_root(what) { Self::of(User::Current) } else { None }
     }
 
     /// Labs of the current user, if `file` exists.
     pub fn requiring(file: &str, what: &str) -> Option<Self> {
-        Self::of(User::Current).filter(|_| has_file(file, what))
+        if has_file(file, what) { Self::of(User::Current) } else { None }
     }
 
     /// Starts a lab with disk heartbeat on the fast clock, with o2cb's default timeouts.
@@ -63,8 +65,10 @@ impl Labs {
     pub fn fails(&self, arguments: &str, with: &str) {
         let output = self.run(arguments);
         let err = text(&output.stderr);
-        let refused = !output.status.success() && err.lines().count() == 1 && err.contains(with);
-        assert!(refused, "{arguments}: {err}");
+
+        assert!(!output.status.success(), "`{arguments}` succeeded: {err}");
+        assert_eq!(err.lines().count(), 1, "number of error lines of `{arguments}`: {err}");
+        assert!(err.contains(with), "no {with:?} in the stderr of `{arguments}`: {err}");
     }
 
     #[track_caller]
@@ -91,9 +95,11 @@ impl Labs {
     pub fn cause_observation_gap(&self) {
         let supervisor = self.supervisor_pid();
         processes::kill(supervisor, libc::SIGSTOP);
+
         // `lab run` needs the supervisor, so access the tree directly.
         let tree = self.path("lab/n1/cluster/c");
         symlink(tree.join("node/n2"), tree.join("heartbeat/R/n2")).unwrap();
+
         processes::kill(supervisor, libc::SIGCONT);
         until(
             "the checker is active again",

@@ -52,12 +52,16 @@ pub fn can_mount() -> bool {
 /// Whether the test can switch to the user `nobody` and mount as that user.
 pub fn nobody_can_mount(what: &str) -> bool {
     let mode = fs::metadata("/dev/fuse").map_or(0, |fuse| fuse.permissions().mode());
-    let missing = match () {
-        () if !rustix::process::geteuid().is_root() => "becoming that user needs root",
-        () if mode & 0o006 != 0o006 => "/dev/fuse is not open to everybody",
-        () if Command::new("fusermount3").arg("-V").output().is_err() => "there is no fusermount3",
-        () => return true,
+    let missing = if !rustix::process::geteuid().is_root() {
+        "becoming that user needs root"
+    } else if mode & 0o006 != 0o006 {
+        "/dev/fuse is not open to everybody"
+    } else if Command::new("fusermount3").arg("-V").output().is_err() {
+        "there is no fusermount3"
+    } else {
+        return true;
     };
+
     skip(&format!("{what} as an ordinary user: {missing}"));
     false
 }
@@ -89,14 +93,17 @@ pub fn kernel() -> Option<PathBuf> {
     let target = Path::new(env!("CARGO_BIN_EXE_uo2cb"));
     let target = target.ancestors().find(|dir| dir.join(".rustc_info.json").is_file());
     let kernel = target.map(|target| target.join("guest-kernel")).filter(|kernel| kernel.is_dir());
-    let missing = match &kernel {
-        _ if !rustix::process::geteuid().is_root() => "becoming an ordinary user needs root",
-        _ if Command::new("qemu-system-x86_64").arg("-version").output().is_err() => "no qemu-system-x86_64",
-        None => {
-            "no kernel yet: run `tests/run vm`, or `cargo test --test kernels -- --ignored fetch_kernels` first"
-        }
-        Some(_) => return kernel,
+
+    let missing = if !rustix::process::geteuid().is_root() {
+        "becoming an ordinary user needs root"
+    } else if Command::new("qemu-system-x86_64").arg("-version").output().is_err() {
+        "no qemu-system-x86_64"
+    } else if kernel.is_none() {
+        "no kernel yet: run `tests/run vm`, or `cargo test --test kernels -- --ignored fetch_kernels` first"
+    } else {
+        return kernel;
     };
+
     skip(&format!("virtual machines: {missing}"));
     None
 }
@@ -110,8 +117,10 @@ pub fn succeeds(command: &[&str]) -> bool {
 #[track_caller]
 pub fn expect_exit(command: &mut Command, status: i32) -> (String, String) {
     let output = command.output().unwrap();
-    let (out, err) = (text(&output.stdout), text(&output.stderr));
-    assert_eq!(output.status.code(), Some(status), "{command:?}: {}: {out}{err}", output.status);
+    let out = text(&output.stdout);
+    let err = text(&output.stderr);
+
+    assert_eq!(output.status.code(), Some(status), "status of {command:?}: {}: {out}{err}", output.status);
     (out, err)
 }
 
@@ -124,7 +133,7 @@ pub fn ok(command: &mut Command) -> String {
 #[track_caller]
 pub fn expect_error(command: &mut Command, status: i32, with: &str) -> String {
     let (_, err) = expect_exit(command, status);
-    assert!(err.contains(with), "{command:?}: {err}");
+    assert!(err.contains(with), "no {with:?} in the stderr of {command:?}: {err}");
     err
 }
 
@@ -132,7 +141,7 @@ pub fn expect_error(command: &mut Command, status: i32, with: &str) -> String {
 #[track_caller]
 pub fn fails(command: &mut Command, status: i32, with: &str) {
     let err = expect_error(command, status, with);
-    assert_eq!(err.lines().count(), 1, "{command:?}: {err}");
+    assert_eq!(err.lines().count(), 1, "number of error lines of {command:?}: {err}");
 }
 
 /// Runs the command and ignores its exit status.
@@ -171,7 +180,7 @@ impl TestEnv {
     }
 
     pub fn for_root(what: &str) -> Option<Self> {
-        Self::mountable().filter(|_| is_root(what))
+        if is_root(what) { Self::mountable() } else { None }
     }
 
     pub fn for_nobody(what: &str) -> Option<Self> {
@@ -233,6 +242,7 @@ impl TestEnv {
     #[track_caller]
     pub fn create_file_system(&self, name: &str, mkfs: &str) -> bool {
         fs::File::create(self.path(name)).unwrap().set_len(64 << 20).unwrap();
+
         let mut words = mkfs.split_whitespace();
         let program = words.next().unwrap();
         let mut mkfs = self.external(program);
@@ -241,6 +251,7 @@ impl TestEnv {
             skip(&format!("tests with an existing file system: there is no {program}"));
             return false;
         }
+
         let output = result.unwrap();
         assert!(output.status.success(), "{output:?}");
         true

@@ -49,9 +49,12 @@ pub fn has_variable(pid: i32, variable: &str) -> bool {
 /// The processes that have `marker` in their environment, in the order in which they started.
 pub fn marked(marker: &str) -> Vec<i32> {
     let mut marked: Vec<_> = all().filter(|pid| has_variable(*pid, marker)).collect();
+
     let read = |name: &str| fs::read_to_string(format!("/proc/{name}")).unwrap();
     let last_number = |text: String| text.split_whitespace().last().unwrap().parse::<i32>().unwrap();
-    let (newest, pid_max) = (last_number(read("loadavg")), last_number(read("sys/kernel/pid_max")));
+    let newest = last_number(read("loadavg"));
+    let pid_max = last_number(read("sys/kernel/pid_max"));
+
     marked.sort_by_cached_key(|pid| start_order(start_time(*pid), *pid, newest, pid_max));
     marked
 }

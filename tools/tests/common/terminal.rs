@@ -23,7 +23,9 @@ impl Terminal {
         let mut script = env.external("env");
         script.args(["--default-signal=HUP", "script", "-qec", command, "/dev/null"]).env("TERM", "xterm");
         let mut child = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let (keys, mut screen) = (child.stdin.take().unwrap(), child.stdout.take().unwrap());
+        let keys = child.stdin.take().unwrap();
+        let mut screen = child.stdout.take().unwrap();
+
         let output = Arc::<Mutex<Vec<u8>>>::default();
         let all = Arc::clone(&output);
         thread::spawn(move || {
@@ -32,6 +34,7 @@ impl Terminal {
                 all.lock().unwrap().extend_from_slice(&buffer[..count]);
             }
         });
+
         Self { child: KillOnDrop(child), keys, output, matched: 0 }
     }
 
