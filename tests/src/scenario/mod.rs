@@ -264,7 +264,7 @@ impl Runner<'_> {
     }
 
     fn execute(&mut self, step: &Step<'_>) -> Result<(), Error> {
-        let (one, now) = (step.targets[0], Instant::now());
+        let (target, now) = (step.targets[0], Instant::now());
         match step.verb[..] {
             [] => {
                 self.last_action = now;
@@ -286,18 +286,18 @@ impl Runner<'_> {
             }
             ["is", "killed"] => {
                 self.last_action = now;
-                self.node(one)?.kill()
+                self.node(target)?.kill()
             }
             ["dies"] => {
                 if !step.body.is_empty() {
                     self.last_action = now;
                     // The node may go down before its shell responds.
-                    let _ = self.node(one)?.run(step.body);
+                    let _ = self.node(target)?.run(step.body);
                 }
-                let node = self.node(one)?;
+                let node = self.node(target)?;
                 wait_for("the node self-fences", COMMAND_TIMEOUT, || Ok(node.is_fenced()?.then_some(())))?;
                 let (end, log) = (Instant::now(), node.log());
-                self.exits.insert(one.to_owned(), end);
+                self.exits.insert(target.to_owned(), end);
                 let expected = step.expected.unwrap_or_default();
                 if !expected.is_empty() && !log.iter().any(|line| line.text.contains(expected)) {
                     return Err(format!("{MISSING_LAST_MESSAGE} {expected:?}").into());
@@ -310,7 +310,7 @@ impl Runner<'_> {
                 let describe = |of: Header| {
                     format!("{:x}:{}:{:x}+{}:{}:{}", of.magic, of.kind, of.key, of.length, of.sys, of.status)
                 };
-                let capture = self.captured(one)?;
+                let capture = self.captured(target)?;
                 let messages: Vec<_> = capture
                     .requests_and_statuses()
                     .filter_map(|message| message.header.map(describe))
@@ -318,17 +318,17 @@ impl Runner<'_> {
                 let messages = messages.join(" ");
                 if messages == step.body { Ok(()) } else { Err(mismatch(&messages, step.body)) }
             }
-            ["hears", "keepalives"] => self.check_keepalives(one),
+            ["hears", "keepalives"] => self.check_keepalives(target),
             ["keeps", "writing"] => {
-                let log = self.node(one)?.log();
+                let log = self.node(target)?.log();
                 check_writes(&log, |from, to| self.latency.delay_between(from, to))
             }
             ["is", "silent"] => {
                 let min = step.limits.as_ref().map_or(0.0, |limits| limits.min);
                 loop {
-                    let last = self.blocks.as_ref().and_then(|blocks| blocks.last(number(one).ok()?));
+                    let last = self.blocks.as_ref().and_then(|blocks| blocks.last(number(target).ok()?));
                     let last = last.ok_or("it has written no block")?.before;
-                    let end = self.exits.get(one).copied();
+                    let end = self.exits.get(target).copied();
                     if end.is_some() || seconds(last, Instant::now()) >= min {
                         self.last_event = last;
                         return self.check_limits(step, end.unwrap_or_else(Instant::now));
