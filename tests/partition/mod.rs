@@ -60,13 +60,16 @@ fn on_the_fast_clock() {
         let print_lines = selectors.iter().any(|selector| selector == "lines");
         let is_selected = |scenario: &&Scenario| selectors.iter().any(|selector| selector == scenario.name);
         let is_all = !scenarios::all().any(|scenario| is_selected(&scenario));
-        let passed = scenarios::all()
-            .filter(|scenario| is_all && scenario.name != HOST_DEPENDENT || is_selected(scenario))
-            .map(|scenario| {
+
+        let mut all_passed = true;
+        for scenario in scenarios::all() {
+            if is_all && scenario.name != HOST_DEPENDENT || is_selected(&scenario) {
                 let case = Case { scenario, kinds: vec![Kind::Daemon; scenario.nodes.into()] };
-                report(&case, runner::run_scenario(scenario, &case.kinds, true, uo2cb), print_lines)
-            });
-        Ok(passed.filter(|passed| !passed).count() == 0)
+                all_passed &=
+                    report(&case, runner::run_scenario(scenario, &case.kinds, true, uo2cb), print_lines);
+            }
+        }
+        Ok(all_passed)
     });
 }
 
@@ -85,23 +88,31 @@ fn run_chosen(uo2cb: &Path, with_kernel: bool) -> Result<bool, Error> {
     selectors.retain(|selector| selector != "lines");
     let mut cases = select_cases(selectors)?;
     cases.retain(|case| case.kinds.contains(&Kind::Kernel) == with_kernel);
-    let (mut failed, mut rest) = (0, cases.as_slice());
+
+    let mut failed = 0;
+    let mut rest = cases.as_slice();
     while !rest.is_empty() {
-        let mut cost = 0;
-        let fits = rest.iter().take_while(|case| {
-            let costs = case.kinds.iter().map(|kind| if *kind == Kind::Kernel { GUEST_COST } else { 1 });
-            cost += costs.sum::<usize>();
-            cost <= MAX_COST
-        });
-        let (now, later) = rest.split_at(fits.count().max(1));
+        let (now, later) = rest.split_at(batch_size(rest));
         let jobs = now.iter().map(|case| || runner::run_scenario(case.scenario, &case.kinds, false, uo2cb));
         for (case, result) in now.iter().zip(parallel::all(jobs)) {
             failed += usize::from(!report(case, result, print_lines));
         }
         rest = later;
     }
+
     println!("partition: {failed} of {} failed, {:.0} s", cases.len(), begin.elapsed().as_secs_f64());
     Ok(failed == 0)
+}
+
+/// Returns how many of the first cases can run at the same time, which is at least one.
+fn batch_size(cases: &[Case]) -> usize {
+    let mut cost = 0;
+    let fits = cases.iter().take_while(|case| {
+        let costs = case.kinds.iter().map(|kind| if *kind == Kind::Kernel { GUEST_COST } else { 1 });
+        cost += costs.sum::<usize>();
+        cost <= MAX_COST
+    });
+    fits.count().max(1)
 }
 
 fn kinds(letters: &str) -> Option<Vec<Kind>> {
@@ -114,16 +125,19 @@ fn select_cases(selectors: Vec<String>) -> Result<Vec<Case>, Error> {
     };
     let (letters, names): (Vec<_>, Vec<_>) =
         selectors.into_iter().partition(|selector| kinds(selector).is_some());
+
     let mut cases = Vec::new();
     if names.is_empty() && letters.is_empty() {
         for (name, letters) in DEFAULT_CASES {
             cases.push(Case { scenario: find(name)?, kinds: kinds(letters).unwrap_or_default() });
         }
     }
+
     let mut chosen = Vec::new();
     for name in &names {
         if name == "all" { chosen.extend(scenarios::all()) } else { chosen.push(find(name)?) }
     }
+
     for scenario in chosen {
         let only = if scenario.is_daemon_only() { Kind::Daemon } else { Kind::Kernel };
         let mut clusters: Vec<_> = letters.iter().filter_map(|selector| kinds(selector)).collect();
@@ -136,6 +150,7 @@ fn select_cases(selectors: Vec<String>) -> Result<Vec<Case>, Error> {
         });
         cases.extend(clusters.into_iter().map(|kinds| Case { scenario, kinds }));
     }
+
     if cases.is_empty() {
         return Err("no selected scenario can run on the given clusters".into());
     }
@@ -147,6 +162,7 @@ fn report(case: &Case, result: Result<History, Error>, print_lines: bool) -> boo
     let letters: String = case.kinds.iter().map(|kind| kind.letter()).collect();
     let Scenario { name, description, .. } = case.scenario;
     println!("\npartition: {name} {letters}: {description}");
+
     let history = match result {
         Ok(history) => history,
         Err(error) => {
@@ -154,17 +170,20 @@ fn report(case: &Case, result: Result<History, Error>, print_lines: bool) -> boo
             return false;
         }
     };
+
     let verdicts = check(case.scenario, &history);
     for Verdict { what, kernel, observed, passed } in &verdicts {
         let verdict = if *passed { "" } else { "  <-- FAIL" };
         println!("  {what:<100.100} | {kernel:<44} | {observed}{verdict}");
     }
+
     let all_passed = verdicts.iter().all(|verdict| verdict.passed);
     if print_lines || !all_passed {
         for (at, node, line) in history.lines.iter().filter(|(at, ..)| *at > -30.0) {
             println!("  {at:>8.2}  {node}  {line}");
         }
     }
+
     match verdicts.iter().find(|verdict| !verdict.passed) {
         None => println!("partition: {name} {letters}: good"),
         Some(Verdict { what, kernel, observed, .. }) => {

@@ -52,28 +52,18 @@ pub(crate) fn run_scenario(
     for step in scenario.before {
         runner.apply(*step)?;
     }
+
     let begin = runner.waiter.now();
     runner.start_regions(scenario)?;
-    let zero = if scenario.before.is_empty() {
-        runner.wait_until_connected()?;
-        let planned = begin + Duration::from_secs_f64(WARMUP_SECS);
-        if runner.daemons.iter().any(|node| scenario.fault(*node, WARMUP_SECS).is_some()) {
-            if runner.waiter.now() > planned {
-                return Err(format!("not connected within {WARMUP_SECS} s").into());
-            }
-            planned
-        } else {
-            runner.waiter.now()
-        }
-    } else {
-        begin
-    };
+    let zero = if scenario.before.is_empty() { runner.warm_up(scenario, begin)? } else { begin };
+
     let mut exits = Vec::new();
     for (at, step) in scenario.steps {
         runner.watch_exits(zero + Duration::from_secs_f64(*at), zero, &mut exits)?;
         runner.apply(*step)?;
     }
     runner.watch_exits(zero + Duration::from_secs_f64(scenario.until), zero, &mut exits)?;
+
     runner.collect_history(zero, exits)
 }
 
@@ -83,8 +73,9 @@ impl Runner {
         if fast {
             cluster.use_fast_clock()?;
         }
-        let (waiter, cluster) = (Waiter::new(cluster.clock.as_ref()), cluster);
+        let waiter = Waiter::new(cluster.clock.as_ref());
         let blocks = SlotMonitor::watch_on(&cluster.image(), waiter.clock())?;
+
         let make = |node: u8, kind: Kind| -> Result<Box<dyn Node>, Error> {
             if kind == Kind::Kernel {
                 let mut kernel = KernelNode::boot(&cluster, node, DEAD_THRESHOLD, Guest::builder())?;
@@ -99,10 +90,12 @@ impl Runner {
             let options = [fault, user].into_iter().flatten().flatten().collect::<Vec<_>>();
             Ok(Box::new(DaemonNode::start(&cluster, node, DEAD_THRESHOLD, &options)?))
         };
-        let (make, members) = (&make, (1..).zip(kinds));
+        let make = &make;
+        let members = (1..).zip(kinds);
         let nodes = parallel::all(members.clone().map(|(node, kind)| move || make(node, *kind)));
         let nodes = nodes.into_iter().collect::<Result<_, _>>()?;
         let daemons = members.filter(|(_, kind)| **kind == Kind::Daemon).map(|(node, _)| node).collect();
+
         let latency = (!fast).then(|| DiskLatency::measure(cluster.dir())).transpose()?;
         let mut runner = Self { nodes, blocks, daemons, holders: Vec::new(), latency, waiter, cluster };
         runner.nodes.iter_mut().try_for_each(|node| node.enable_log_mask("QUORUM"))?;
@@ -117,7 +110,8 @@ impl Runner {
     /// Starts the region on all nodes at the same time.
     fn start_regions(&mut self, scenario: &Scenario) -> Result<(), Error> {
         let Self { nodes, blocks, waiter, cluster, .. } = self;
-        let (clock_guard, count) = (std::mem::replace(waiter, Waiter::new(None)), scenario.nodes);
+        let clock_guard = std::mem::replace(waiter, Waiter::new(None));
+        let count = scenario.nodes;
         let started = thread::scope(|scope| {
             // Keep a fast clock from skipping time until every node has begun to heartbeat. Without this
             // guard, the clock would skip time while `start` is blocked in its write to `dev`.
@@ -130,6 +124,7 @@ impl Runner {
             });
             parallel::all(nodes.iter_mut().map(|node| || node.start()))
         });
+
         *waiter = Waiter::new(cluster.clock.as_ref());
         started.into_iter().collect()
     }
@@ -140,6 +135,22 @@ impl Runner {
         let result = call(&mut **self.node(node)?);
         self.waiter = Waiter::new(self.cluster.clock.as_ref());
         result
+    }
+
+    /// Waits until the nodes have connected, and returns the scenario's time 0.
+    /// The regions started at `begin`.
+    fn warm_up(&mut self, scenario: &Scenario, begin: Instant) -> Result<Instant, Error> {
+        self.wait_until_connected()?;
+        if self.daemons.iter().all(|node| scenario.fault(*node, WARMUP_SECS).is_none()) {
+            return Ok(self.waiter.now());
+        }
+
+        // The daemons' disk faults were scheduled in advance.
+        let planned = begin + Duration::from_secs_f64(WARMUP_SECS);
+        if self.waiter.now() > planned {
+            return Err(format!("not connected within {WARMUP_SECS} s").into());
+        }
+        Ok(planned)
     }
 
     fn wait_until_connected(&mut self) -> Result<(), Error> {
@@ -175,10 +186,13 @@ impl Runner {
                 let exit = node.try_wait()?;
                 // Register the node's process with the fast clock. If the process exits, the clock skips no
                 // time until this loop has noticed the exit.
-                let pid = node.pid().filter(|_| exit.is_none());
-                self.waiter.clock().inspect(|clock| clock.supervise(number, pid, false));
+                let pid = if exit.is_none() { node.pid() } else { None };
+                if let Some(clock) = self.waiter.clock() {
+                    clock.supervise(number, pid, false);
+                }
                 exits.extend(exit.map(|exit| (seconds(zero, self.waiter.now()), number, exit)));
             }
+
             let now = self.waiter.now();
             if now >= until {
                 return Ok(());
@@ -227,8 +241,10 @@ impl Runner {
     }
 
     fn collect_history(&mut self, zero: Instant, exits: Vec<(f64, u8, NodeExit)>) -> Result<History, Error> {
-        let (daemons, holders) = (self.daemons.clone(), self.holders.clone());
+        let daemons = self.daemons.clone();
+        let holders = self.holders.clone();
         let mut history = History { exits, daemons, holders, ..History::default() };
+
         for (node, number) in self.nodes.iter_mut().zip(1..) {
             if node.try_wait()?.is_none() {
                 let [live, connected] =
@@ -243,15 +259,24 @@ impl Runner {
             history.notifications.extend(node.notifications().into_iter().map(timed));
         }
         history.lines.sort_by(|one, other| one.0.total_cmp(&other.0));
+
         let blocks = self.blocks.writes().into_iter();
         history.block_reads =
             blocks.clone().map(|write| (seconds(zero, write.before), seconds(zero, write.at))).collect();
         history.blocks = blocks.map(|BlockWrite { at, node, .. }| (seconds(zero, at), node)).collect();
         let writes = self.latency.as_ref().map(DiskLatency::writes).unwrap_or_default();
         history.writes = writes.iter().map(|(due, end)| (seconds(zero, *due), seconds(zero, *end))).collect();
+
+        self.add_captured_traffic(zero, &mut history)?;
+        Ok(history)
+    }
+
+    /// Adds the connection attempts and o2net messages that the switch has captured.
+    fn add_captured_traffic(&self, zero: Instant, history: &mut History) -> Result<(), Error> {
         // Captures have wall-clock timestamps.
         let zero = unix_now(self.waiter.clock()).as_secs_f64() - seconds(zero, self.waiter.now());
         let relative = |at: Duration| at.as_secs_f64() - zero;
+
         for delivered in [true, false] {
             let capture = Capture::read(&self.cluster.switch.capture(!delivered))?;
             let syns = capture.control_segments.iter().filter(|(.., flags)| *flags == frame::SYN);
@@ -270,6 +295,6 @@ impl Runner {
                 history.messages = capture.requests_and_statuses().map(message).collect();
             }
         }
-        Ok(history)
+        Ok(())
     }
 }

@@ -64,18 +64,20 @@ fn check_exits(scenario: &Scenario, history: &History) -> Verdict {
 
 /// Returns one verdict for each node that the expectation applies to.
 fn check_expectation(scenario: &Scenario, expect: &Expect, history: &History) -> Vec<Verdict> {
-    let one = match *expect {
+    match *expect {
         Expect::Survives(nodes, text) => {
             let one = |node: &u8| {
-                let (found, what) = (times_of(&history.lines, *node, text), format!("{node}: {text}"));
+                let found = times_of(&history.lines, *node, text);
+                let what = format!("{node}: {text}");
                 let verdict = check_timing(history, &found, &what, (Since::Begin, DECISION_WINDOW, (1, 1)));
                 allow_delayed_decision(verdict, history, *node, NOT_FENCING, DECISION_WINDOW)
             };
-            return nodes.iter().map(one).collect();
+            nodes.iter().map(one).collect()
         }
         Expect::Fence { nodes, why, since, window } => {
             let one = |node: &u8| {
-                let (found, what) = (times_of(&history.lines, *node, why), format!("{node} fences: {why}"));
+                let found = times_of(&history.lines, *node, why);
+                let what = format!("{node} fences: {why}");
                 let since = if since == Since::OwnBlock { Since::Block(*node) } else { since };
                 let verdict = check_timing(history, &found, &what, (since, window, (1, 1)));
                 if why.starts_with(FENCING) {
@@ -84,20 +86,20 @@ fn check_expectation(scenario: &Scenario, expect: &Expect, history: &History) ->
                     verdict
                 }
             };
-            return nodes.iter().map(one).collect();
+            nodes.iter().map(one).collect()
         }
         Expect::Down(nodes, peers) => {
             let pairs = nodes.iter().flat_map(|node| peers.iter().map(move |peer| (*node, *peer)));
-            return pairs.map(|(node, peer)| check_down(history, node, peer)).collect();
+            pairs.map(|(node, peer)| check_down(history, node, peer)).collect()
         }
         Expect::Members(nodes) => {
             let others = |own: u8| nodes.iter().copied().filter(|node| *node != own).collect::<Vec<_>>();
             let one = |node: &u8| check_node_lists(history, *node, nodes, &others(*node));
-            return nodes.iter().map(one).collect();
+            nodes.iter().map(one).collect()
         }
         Expect::Line { node, text, since, window, count } => {
             let found = times_of(&history.lines, node, text);
-            check_timing(history, &found, &format!("{node}: {text}"), (since, window, count))
+            vec![check_timing(history, &found, &format!("{node}: {text}"), (since, window, count))]
         }
         Expect::Event { node, text, since, window, count } => {
             let what = format!("{node}: the consumer receives: {text}");
@@ -105,71 +107,80 @@ fn check_expectation(scenario: &Scenario, expect: &Expect, history: &History) ->
                 return vec![Verdict { what, kernel: "-".into(), observed: "not held".into(), passed: true }];
             }
             let found = times_of(&history.notifications, node, text);
-            check_timing(history, &found, &what, (since, window, count))
+            vec![check_timing(history, &found, &what, (since, window, count))]
         }
-        Expect::Order { node, texts } => {
-            let mut rest = texts.iter().peekable();
-            for (_, of, line) in lines_since_start(history) {
-                if *of == node && rest.peek().is_some_and(|text| contains(line, text)) {
-                    rest.next();
-                }
-            }
-            let missing = rest.next();
-            Verdict {
-                what: format!("{node} in this order: {}", texts.join("; ")),
-                kernel: "all".into(),
-                observed: missing.map_or("all".into(), |text| format!("missing or too early: {text}")),
-                passed: missing.is_none(),
-            }
+        Expect::Order { node, texts } => vec![check_order(history, node, texts)],
+        Expect::Messages { round, count } => vec![check_messages(history, round, count)],
+        Expect::Never { nodes, text } => vec![check_never_logged(history, nodes, text)],
+        Expect::Lists { node, live, connected } => vec![check_node_lists(history, node, live, connected)],
+        Expect::NoSyn => vec![check_no_syn(history)],
+        Expect::Attempts { to, count } => vec![check_attempts(scenario, history, to, count)],
+    }
+}
+
+fn check_order(history: &History, node: u8, texts: &[&str]) -> Verdict {
+    let mut rest = texts.iter().peekable();
+    for (_, of, line) in lines_since_start(history) {
+        if *of == node && rest.peek().is_some_and(|text| contains(line, text)) {
+            rest.next();
         }
-        Expect::Messages { round, count } => check_messages(history, round, count),
-        Expect::Never { nodes, text } => {
-            // Use a plain substring search, so that the forbidden text `fencing this node` also matches `not
-            // fencing this node`. This module's `contains` function would ignore that match.
-            let found = lines_since_start(history)
-                .filter(|(_, node, line)| nodes.contains(node) && line.contains(text))
-                .map(|(at, node, line)| format!("{at:.2} {node}: {line}"));
-            let found: Vec<_> = found.collect();
-            Verdict {
-                what: format!("{nodes:?} never: {text}"),
-                kernel: "never".into(),
-                passed: found.is_empty(),
-                observed: found.first().cloned().unwrap_or_else(|| "never".into()),
-            }
-        }
-        Expect::Lists { node, live, connected } => check_node_lists(history, node, live, connected),
-        Expect::NoSyn => {
-            // Ignore SYNs sent to a daemon that has exited. The exit closes the daemon's connections, so its
-            // peers try to reconnect. `NoSyn` describes kernels, and a dead kernel leaves its connections
-            // open.
-            let gone = |syn: &&Syn| {
-                history.exits.iter().any(|(at, node, _)| {
-                    *node == syn.to && *at < syn.at + EARLY_TOLERANCE && history.daemons.contains(node)
-                })
-            };
-            let found = history.syns.iter().filter(|syn| syn.at > 0.0 && !gone(syn)).count();
-            Verdict {
-                what: "new TCP connections are tried".into(),
-                kernel: "none".into(),
-                observed: if found == 0 { "none".into() } else { found.to_string() },
-                passed: found == 0,
-            }
-        }
-        Expect::Attempts { to, count } => {
-            let opened =
-                scenario.steps.iter().find(|(_, step)| matches!(step, Step::Open(node) if *node == to));
-            let until = opened.map_or(scenario.until, |(at, _)| *at);
-            let found = history.syns.iter().filter(|syn| syn.to == to && !syn.delivered && syn.at < until);
-            let found = found.map(|syn| syn.port).collect::<BTreeSet<_>>().len();
-            Verdict {
-                what: format!("attempts to connect to {to} while it is closed"),
-                kernel: format!("{} to {}", count.0, count.1),
-                observed: found.to_string(),
-                passed: count_in_range(found, count),
-            }
-        }
+    }
+
+    let missing = rest.next();
+    Verdict {
+        what: format!("{node} in this order: {}", texts.join("; ")),
+        kernel: "all".into(),
+        observed: missing.map_or("all".into(), |text| format!("missing or too early: {text}")),
+        passed: missing.is_none(),
+    }
+}
+
+fn check_never_logged(history: &History, nodes: &[u8], text: &str) -> Verdict {
+    // Use a plain substring search, so that the forbidden text `fencing this node` also matches `not
+    // fencing this node`. This module's `contains` function would ignore that match.
+    let found = lines_since_start(history)
+        .filter(|(_, node, line)| nodes.contains(node) && line.contains(text))
+        .map(|(at, node, line)| format!("{at:.2} {node}: {line}"));
+    let found: Vec<_> = found.collect();
+    Verdict {
+        what: format!("{nodes:?} never: {text}"),
+        kernel: "never".into(),
+        passed: found.is_empty(),
+        observed: found.first().cloned().unwrap_or_else(|| "never".into()),
+    }
+}
+
+fn check_no_syn(history: &History) -> Verdict {
+    // Ignore SYNs sent to a daemon that has exited. The exit closes the daemon's connections, so its
+    // peers try to reconnect. `NoSyn` describes kernels, and a dead kernel leaves its connections
+    // open.
+    let gone = |syn: &&Syn| {
+        history.exits.iter().any(|(at, node, _)| {
+            *node == syn.to && *at < syn.at + EARLY_TOLERANCE && history.daemons.contains(node)
+        })
     };
-    vec![one]
+    let found = history.syns.iter().filter(|syn| syn.at > 0.0 && !gone(syn)).count();
+
+    Verdict {
+        what: "new TCP connections are tried".into(),
+        kernel: "none".into(),
+        observed: if found == 0 { "none".into() } else { found.to_string() },
+        passed: found == 0,
+    }
+}
+
+fn check_attempts(scenario: &Scenario, history: &History, to: u8, count: (usize, usize)) -> Verdict {
+    let opened = scenario.steps.iter().find(|(_, step)| matches!(step, Step::Open(node) if *node == to));
+    let until = opened.map_or(scenario.until, |(at, _)| *at);
+    let found = history.syns.iter().filter(|syn| syn.to == to && !syn.delivered && syn.at < until);
+    let found = found.map(|syn| syn.port).collect::<BTreeSet<_>>().len();
+
+    Verdict {
+        what: format!("attempts to connect to {to} while it is closed"),
+        kernel: format!("{} to {}", count.0, count.1),
+        observed: found.to_string(),
+        passed: count_in_range(found, count),
+    }
 }
 
 fn check_down(history: &History, node: u8, peer: u8) -> Verdict {
@@ -222,6 +233,7 @@ fn allow_delayed_decision(
     if verdict.passed {
         return verdict;
     }
+
     let limit = window.1 + LATE_TOLERANCE + history.disk_delay(0.0, window.1 + LATE_TOLERANCE);
     let decided = times_of(&history.lines, node, decision);
     let exited =
@@ -231,6 +243,7 @@ fn allow_delayed_decision(
             |what: &str| times_of(&history.lines, node, &format!("{what} node {exited}, ")).first().copied();
         (at("o2quo_set_hold")? < limit).then_some((*exited, at("o2quo_hb_down")?))
     });
+
     match (until.next(), decided.as_slice()) {
         (Some((by, down)), [at])
             if (down - EARLY_TOLERANCE..=down + LATE_TOLERANCE + history.disk_delay(down, *at))
@@ -266,12 +279,14 @@ fn check_timing(
             blocks.map(|(written, _)| *written).next_back()
         }
     };
+
     let since = match since {
         Since::Begin | Since::OwnBlock => String::new(),
         Since::Block(of) => format!(" after the last block of {of}"),
     };
     let count = if times == (1, 1) { String::new() } else { format!(", {} to {} times", times.0, times.1) };
     let kernel = format!("{:.1} to {:.1}{since}{count}", window.0, window.1);
+
     let first = found.first().map(|at| (*at, from(*at)));
     let (text, in_time) = match first {
         None => ("not seen".into(), times.0 == 0),
@@ -284,6 +299,7 @@ fn check_timing(
             (format!("{time:.2}{counted}"), (window.0 - early..=window.1 + late).contains(&time))
         }
     };
+
     let exact = times.1 == 1;
     let count_ok =
         if exact { (times.0..=times.1).contains(&found.len()) } else { count_in_range(found.len(), times) };
@@ -338,6 +354,20 @@ mod tests {
         check(&spec, &history()).into_iter().map(|verdict| verdict.passed).collect()
     }
 
+    /// Checks that each expectation passes or fails as its row says. Returns whether the exits were accepted.
+    #[track_caller]
+    fn assert_verdicts(rows: &[(Expect, bool)]) -> bool {
+        let expectations: Vec<_> = rows.iter().map(|(expect, _)| *expect).collect();
+        let mut verdicts = passed(&expectations);
+        let exits_passed = verdicts.pop().expect("a verdict on the exits");
+
+        assert_eq!(verdicts.len(), rows.len(), "the number of verdicts");
+        for ((expect, passes), verdict) in rows.iter().zip(verdicts) {
+            assert_eq!(verdict, *passes, "whether {expect:?} passes");
+        }
+        exits_passed
+    }
+
     #[test]
     fn a_block_that_was_read_late_does_not_make_an_event_early() {
         for (previous_read, passes) in [(2.0, true), (2.98, false)] {
@@ -351,46 +381,43 @@ mod tests {
     #[test]
     fn late_early_missing_or_extra_events_fail() {
         let line = |text, since, window, count| Expect::Line { node: 1, text, since, window, count };
-        let verdicts = passed(&[
-            line("up", Since::Begin, (9.2, 9.3), (1, 1)),
-            line("up", Since::Block(2), (1.0, 1.0), (1, 1)),
-            line("up", Since::Begin, (9.6, 9.7), (1, 1)),
-            line("up", Since::Begin, (4.0, 4.9), (1, 1)),
-            line("up", Since::Begin, (9.0, 9.0), (3, 4)),
-            line("down", Since::Begin, (0.0, 9.0), (1, 1)),
-            line("fencing this node", Since::Begin, (4.0, 4.0), (1, 1)),
-            line("not fencing", Since::Begin, (4.0, 4.0), (1, 1)),
-            Expect::Fence { nodes: &[2], why: "x", since: Since::Begin, window: (0.0, 9.0) },
-            Expect::Lists { node: 1, live: &[1], connected: &[2] },
-            Expect::Lists { node: 2, live: &[1], connected: &[] },
-            Expect::NoSyn,
-            Expect::Attempts { to: 1, count: (2, 2) },
-            Expect::Attempts { to: 1, count: (3, 3) },
+
+        let exits_passed = assert_verdicts(&[
+            (line("up", Since::Begin, (9.2, 9.3), (1, 1)), true),
+            (line("up", Since::Block(2), (1.0, 1.0), (1, 1)), true),
+            (line("up", Since::Begin, (9.6, 9.7), (1, 1)), false),
+            (line("up", Since::Begin, (4.0, 4.9), (1, 1)), false),
+            (line("up", Since::Begin, (9.0, 9.0), (3, 4)), false),
+            (line("down", Since::Begin, (0.0, 9.0), (1, 1)), false),
+            (line("fencing this node", Since::Begin, (4.0, 4.0), (1, 1)), false),
+            (line("not fencing", Since::Begin, (4.0, 4.0), (1, 1)), true),
+            (Expect::Fence { nodes: &[2], why: "x", since: Since::Begin, window: (0.0, 9.0) }, false),
+            (Expect::Lists { node: 1, live: &[1], connected: &[2] }, false),
+            (Expect::Lists { node: 2, live: &[1], connected: &[] }, false),
+            (Expect::NoSyn, false),
+            (Expect::Attempts { to: 1, count: (2, 2) }, true),
+            (Expect::Attempts { to: 1, count: (3, 3) }, false),
         ]);
-        let expected = [
-            true, true, false, false, false, false, false, true, false, false, false, false, true, false,
-            true,
-        ];
-        assert_eq!(verdicts, expected);
+        assert!(exits_passed, "the expected self-fence of node 2 was rejected");
     }
 
     #[test]
     fn notifications_messages_and_ordering_are_checked() {
         let notified =
             |node, window, count| Expect::Event { node, text: "n2 down", since: Since::Begin, window, count };
-        let verdicts = passed(&[
-            notified(1, (4.0, 4.0), (1, 1)),
-            notified(1, (5.0, 5.0), (1, 1)),
-            notified(1, (4.0, 4.0), (3, 3)),
-            notified(2, (5.0, 5.0), (1, 1)),
-            Expect::Order { node: 1, texts: &["not fencing", "up"] },
-            Expect::Order { node: 1, texts: &["up", "not fencing"] },
-            Expect::Messages { round: &[(1, 2, "fa 55"), (2, 1, "fa56")], count: (1, 1) },
-            Expect::Messages { round: &[(1, 2, "fa55"), (2, 1, "fa56")], count: (2, 2) },
-            Expect::Messages { round: &[(1, 2, "fa55")], count: (2, 2) },
-            Expect::Down(&[1], &[2]),
+
+        assert_verdicts(&[
+            (notified(1, (4.0, 4.0), (1, 1)), true),
+            (notified(1, (5.0, 5.0), (1, 1)), false),
+            (notified(1, (4.0, 4.0), (3, 3)), false),
+            (notified(2, (5.0, 5.0), (1, 1)), true),
+            (Expect::Order { node: 1, texts: &["not fencing", "up"] }, true),
+            (Expect::Order { node: 1, texts: &["up", "not fencing"] }, false),
+            (Expect::Messages { round: &[(1, 2, "fa 55"), (2, 1, "fa56")], count: (1, 1) }, true),
+            (Expect::Messages { round: &[(1, 2, "fa55"), (2, 1, "fa56")], count: (2, 2) }, false),
+            (Expect::Messages { round: &[(1, 2, "fa55")], count: (2, 2) }, false),
+            (Expect::Down(&[1], &[2]), false),
         ]);
-        assert_eq!(verdicts[..10], [true, false, false, true, true, false, true, false, false, false]);
     }
 
     #[test]
