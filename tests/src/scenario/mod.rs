@@ -127,26 +127,34 @@ pub fn run_script(
         last_action: Instant::now(),
         last_event: Instant::now(),
     };
+
     let first = runner.sections.get("").cloned().unwrap_or_default();
     let mut steps = first.iter().map(String::as_str).chain(steps.lines());
     let result = steps.try_for_each(|line| runner.step(line));
+
     if result.is_err() {
         for (node, target) in &mut runner.nodes {
             println!("== {name}: {node}\n{}", target.diagnostics());
         }
     }
-    for (step, mut times) in runner.timings {
+    print_timings(name, runner.timings);
+    result
+}
+
+/// Prints the range and the median of the durations of each step that ran at least three times.
+fn print_timings(name: &str, timings: BTreeMap<String, Vec<f64>>) {
+    for (step, mut times) in timings {
         times.sort_by(f64::total_cmp);
         if let [least, _, .., most] = times[..] {
             println!("{name}: {step}: {least:.1} to {most:.1} s, median {:.1} s", times[times.len() / 2]);
         }
     }
-    result
 }
 
 /// Splits a script into sections of steps. The preamble has the empty name.
 fn sections(text: &str) -> BTreeMap<&str, Vec<String>> {
-    let (mut by_name, mut name) = (BTreeMap::<_, Vec<String>>::new(), "");
+    let mut by_name = BTreeMap::<_, Vec<String>>::new();
+    let mut name = "";
     for line in text.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('#')) {
         match (line.strip_prefix("== "), by_name.entry(name).or_default().last_mut()) {
             (Some(next), _) => name = next,
@@ -207,12 +215,15 @@ impl<'a> Step<'a> {
         let (line, expected) =
             line.rsplit_once(" =>").map_or((line, None), |(line, expected)| (line, Some(expected.trim())));
         let (head, body) = line.split_once(':').unwrap_or((line, ""));
+
         let mut tokens = head.split_whitespace().peekable();
-        let (mut targets, mut any) = (vec![tokens.next()?], false);
+        let mut targets = vec![tokens.next()?];
+        let mut any = false;
         while let Some(and) = tokens.next_if(|token| ["&", "|"].contains(token)) {
             any |= and == "|";
             targets.push(tokens.next()?);
         }
+
         let mut verb: Vec<_> = tokens.collect();
         let at = verb.iter().position(|token| ["in", "then", "for"].contains(token));
         let limits = match at.map(|at| verb.split_off(at)).as_deref() {
@@ -220,11 +231,13 @@ impl<'a> Step<'a> {
             Some([since, range, unit @ ("beats" | "s")]) => {
                 let (min, max) = range.split_once("..")?;
                 let number = |text: &str, or: f64| if text.is_empty() { Some(or) } else { text.parse().ok() };
-                let (min, max) = (number(min, f64::MIN)?, number(max, f64::MAX)?);
+                let min = number(min, f64::MIN)?;
+                let max = number(max, f64::MAX)?;
                 Some(Limits { since, min, max, beats: *unit == "beats" })
             }
             Some(_) => return None,
         };
+
         Some(Self { raw, short, targets, any, verb, limits, body: body.trim(), expected })
     }
 }
@@ -242,11 +255,14 @@ impl Runner<'_> {
             self.variables.insert(name.to_owned(), value);
             return Ok(());
         }
-        let (mut full, mut last) = (line.to_owned(), String::new());
+
+        let mut full = line.to_owned();
+        let mut last = String::new();
         while full != last {
             last = full;
             full = self.variables.iter().fold(last.clone(), replace);
         }
+
         if let Some(what) = full.strip_prefix("* ") {
             println!("{}, {:.0} s: {what}", self.name, self.start.elapsed().as_secs_f64());
         } else if let Some(part) = full.strip_prefix("play ") {
@@ -264,85 +280,32 @@ impl Runner<'_> {
     }
 
     fn execute(&mut self, step: &Step<'_>) -> Result<(), Error> {
-        let (target, now) = (step.targets[0], Instant::now());
+        let target = step.targets[0];
+        let now = Instant::now();
         match step.verb[..] {
             [] => {
                 self.last_action = now;
                 self.run(step)?;
                 self.check_limits(step, Instant::now())
             }
-            ["boots" | "boot"] => {
-                for name in &step.targets {
-                    self.nodes.remove(*name);
-                    self.exits.remove(*name);
-                    self.consumed.retain(|(reader, _), _| reader != name);
-                }
-                let boot = self.boot;
-                let booted = parallel::all(step.targets.iter().map(|name| move || boot(name, step.body)));
-                for (name, target) in step.targets.iter().zip(booted) {
-                    self.nodes.insert((*name).to_owned(), target?);
-                }
-                Ok(())
-            }
+            ["boots" | "boot"] => self.boot_targets(step),
             ["is", "killed"] => {
                 self.last_action = now;
                 self.node(target)?.kill()
             }
-            ["dies"] => {
-                if !step.body.is_empty() {
-                    self.last_action = now;
-                    // The node may go down before its shell responds.
-                    let _ = self.node(target)?.run(step.body);
-                }
-                let node = self.node(target)?;
-                wait_for("the node self-fences", COMMAND_TIMEOUT, || Ok(node.is_fenced()?.then_some(())))?;
-                let (end, log) = (Instant::now(), node.log());
-                self.exits.insert(target.to_owned(), end);
-                let expected = step.expected.unwrap_or_default();
-                if !expected.is_empty() && !log.iter().any(|line| line.text.contains(expected)) {
-                    return Err(format!("{MISSING_LAST_MESSAGE} {expected:?}").into());
-                }
-                self.check_limits(step, end)
-            }
+            ["dies"] => self.expect_self_fence(step, target, now),
             ["sees", other] => self.expect_events(step, Topic::Node(number(other)?)),
             ["says"] => self.expect_events(step, Topic::Connections),
-            ["hears"] => {
-                let describe = |of: Header| {
-                    format!("{:x}:{}:{:x}+{}:{}:{}", of.magic, of.kind, of.key, of.length, of.sys, of.status)
-                };
-                let capture = self.captured(target)?;
-                let messages: Vec<_> = capture
-                    .requests_and_statuses()
-                    .filter_map(|message| message.header.map(describe))
-                    .collect();
-                let messages = messages.join(" ");
-                if messages == step.body { Ok(()) } else { Err(mismatch(&messages, step.body)) }
-            }
+            ["hears"] => self.check_messages(step, target),
             ["hears", "keepalives"] => self.check_keepalives(target),
             ["keeps", "writing"] => {
                 let log = self.node(target)?.log();
                 check_writes(&log, |from, to| self.latency.delay_between(from, to))
             }
-            ["is", "silent"] => {
-                let min = step.limits.as_ref().map_or(0.0, |limits| limits.min);
-                loop {
-                    let last = self.blocks.as_ref().and_then(|blocks| blocks.last(number(target).ok()?));
-                    let last = last.ok_or("it has written no block")?.before;
-                    let end = self.exits.get(target).copied();
-                    if end.is_some() || seconds(last, Instant::now()) >= min {
-                        self.last_event = last;
-                        return self.check_limits(step, end.unwrap_or_else(Instant::now));
-                    }
-                    sleep(Duration::from_millis(10));
-                }
-            }
+            ["is", "silent"] => self.check_silence(step, target),
             ["part"] => {
                 self.last_action = now;
-                let ports = step.targets.iter().map(|name| number(name).map(port));
-                let ports = ports.collect::<Result<Vec<_>, _>>()?;
-                let pairs = ports.iter().flat_map(|from| ports.iter().map(|to| (*from, *to)));
-                self.cluster.switch.drop_traffic(pairs.filter(|(from, to)| from != to));
-                Ok(())
+                self.partition_targets(step)
             }
             ["meet"] => {
                 self.cluster.switch.heal_all();
@@ -350,6 +313,75 @@ impl Runner<'_> {
             }
             _ => Err("no such step".into()),
         }
+    }
+
+    fn boot_targets(&mut self, step: &Step<'_>) -> Result<(), Error> {
+        for name in &step.targets {
+            self.nodes.remove(*name);
+            self.exits.remove(*name);
+            self.consumed.retain(|(reader, _), _| reader != name);
+        }
+
+        let boot = self.boot;
+        let booted = parallel::all(step.targets.iter().map(|name| move || boot(name, step.body)));
+        for (name, target) in step.targets.iter().zip(booted) {
+            self.nodes.insert((*name).to_owned(), target?);
+        }
+        Ok(())
+    }
+
+    fn expect_self_fence(&mut self, step: &Step<'_>, target: &str, now: Instant) -> Result<(), Error> {
+        if !step.body.is_empty() {
+            self.last_action = now;
+            // The node may go down before its shell responds.
+            let _ = self.node(target)?.run(step.body);
+        }
+
+        let node = self.node(target)?;
+        wait_for("the node self-fences", COMMAND_TIMEOUT, || Ok(node.is_fenced()?.then_some(())))?;
+        let end = Instant::now();
+        let log = node.log();
+        self.exits.insert(target.to_owned(), end);
+
+        let expected = step.expected.unwrap_or_default();
+        if !expected.is_empty() && !log.iter().any(|line| line.text.contains(expected)) {
+            return Err(format!("{MISSING_LAST_MESSAGE} {expected:?}").into());
+        }
+        self.check_limits(step, end)
+    }
+
+    fn check_messages(&self, step: &Step<'_>, target: &str) -> Result<(), Error> {
+        let describe = |of: Header| {
+            format!("{:x}:{}:{:x}+{}:{}:{}", of.magic, of.kind, of.key, of.length, of.sys, of.status)
+        };
+        let capture = self.captured(target)?;
+        let messages: Vec<_> =
+            capture.requests_and_statuses().filter_map(|message| message.header.map(describe)).collect();
+
+        let messages = messages.join(" ");
+        if messages == step.body { Ok(()) } else { Err(mismatch(&messages, step.body)) }
+    }
+
+    fn check_silence(&mut self, step: &Step<'_>, target: &str) -> Result<(), Error> {
+        let min = step.limits.as_ref().map_or(0.0, |limits| limits.min);
+        loop {
+            let last = self.blocks.as_ref().and_then(|blocks| blocks.last(number(target).ok()?));
+            let last = last.ok_or("it has written no block")?.before;
+            let end = self.exits.get(target).copied();
+            if end.is_some() || seconds(last, Instant::now()) >= min {
+                self.last_event = last;
+                return self.check_limits(step, end.unwrap_or_else(Instant::now));
+            }
+            sleep(Duration::from_millis(10));
+        }
+    }
+
+    fn partition_targets(&self, step: &Step<'_>) -> Result<(), Error> {
+        let ports = step.targets.iter().map(|name| number(name).map(port));
+        let ports = ports.collect::<Result<Vec<_>, _>>()?;
+        let pairs = ports.iter().flat_map(|from| ports.iter().map(|to| (*from, *to)));
+        self.cluster.switch.drop_traffic(pairs.filter(|(from, to)| from != to));
+        Ok(())
     }
 
     fn node(&mut self, name: &str) -> Result<&mut Box<dyn Target>, Error> {
@@ -362,6 +394,7 @@ impl Runner<'_> {
                 std::fs::write(self.cluster.dir().join(name), log_lines::join(&target.log()))?;
             }
         }
+
         // If the output is checked, ignore the exit status.
         let command = if step.expected.is_some() { &format!("{}\ntrue", step.body) } else { step.body };
         let chosen = self.nodes.iter_mut().filter(|(name, _)| step.targets.contains(&name.as_str()));
@@ -372,6 +405,7 @@ impl Runner<'_> {
         if outputs.len() != step.targets.len() {
             return Err("not all of them have booted".into());
         }
+
         self.variables.insert("it".into(), outputs[0].clone());
         let Some(expected) = step.expected else { return Ok(()) };
         let matching = outputs.iter().filter(|output| matches(expected, output)).count();
@@ -384,7 +418,8 @@ impl Runner<'_> {
 
     /// Waits until the next events in a node's log match a pattern.
     fn expect_events(&mut self, step: &Step<'_>, topic: Topic) -> Result<(), Error> {
-        let (key, until) = ((step.targets[0].to_owned(), topic), Instant::now() + EVENT_TIMEOUT);
+        let key = (step.targets[0].to_owned(), topic);
+        let until = Instant::now() + EVENT_TIMEOUT;
         let items: Vec<_> = step.body.split_whitespace().collect();
         loop {
             let log = self.node(step.targets[0])?.log();
@@ -415,8 +450,10 @@ impl Runner<'_> {
     }
 
     fn check_keepalives(&self, name: &str) -> Result<(), Error> {
-        let (capture, now) = (self.captured(name)?, SystemTime::UNIX_EPOCH.elapsed()?);
+        let capture = self.captured(name)?;
+        let now = SystemTime::UNIX_EPOCH.elapsed()?;
         let own = address(number(name)?);
+
         // Returns a pair for each message with this magic number: whether the node `name` sent it, and its
         // time in seconds.
         let times = |magic| {
@@ -424,25 +461,33 @@ impl Runner<'_> {
             let fits = messages.filter(|message| message.header.is_some_and(|header| header.magic == magic));
             fits.map(|message| (message.from.0 == own, message.at.as_secs_f64())).collect::<Vec<_>>()
         };
-        let (requests, responses) = (times(KEEP_REQUEST), times(KEEP_RESPONSE));
-        let (end, time) = (now.as_secs_f64(), self.last_action.elapsed().as_secs_f64());
+        let requests = times(KEEP_REQUEST);
+        let responses = times(KEEP_RESPONSE);
+        let end = now.as_secs_f64();
+        let time = self.last_action.elapsed().as_secs_f64();
+
         // Measure the gaps between keepalive requests from any node, because one node may send none. A node
         // sends a request only if it has received nothing for the keepalive delay. Each request from its peer
         // restarts that delay.
         let asked = requests.iter().map(|(_, at)| *at);
         let asked: Vec<_> = [end - time].into_iter().chain(asked).chain([end]).collect();
         let longest = asked.windows(2).map(|pair| pair[1] - pair[0]).fold(0.0, f64::max);
+
         // The capture may start or end between a request and its response. Their counts may therefore differ
         // by one per connection and direction.
         let count = |message: &[(bool, f64)], own| message.iter().filter(|(by, _)| *by == own).count();
         let open = [true, false].map(|own| count(&requests, own).abs_diff(count(&responses, !own)));
-        let (requests, responses) = (requests.len(), responses.len());
-        let (edges, others) = (capture.control_segments.len(), capture.requests_and_statuses().count());
+
+        let requests = requests.len();
+        let responses = responses.len();
+        let edges = capture.control_segments.len();
+        let others = capture.requests_and_statuses().count();
         let message = format!(
-            "in {time:.0} s {requests} keepalive requests, at most {longest:.2} s apart, {responses} answers, {others} other messages, \
-             {edges} SYN, FIN or RST segments"
+            "in {time:.0} s {requests} keepalive requests, at most {longest:.2} s apart, \
+             {responses} answers, {others} other messages, {edges} SYN, FIN or RST segments"
         );
         println!("{}: {message}", self.name);
+
         let answered = open.iter().all(|open| *open < self.cluster.nodes.len());
         let ok = edges + others == 0 && answered && longest < IDLE_SECS;
         if ok && requests as f64 >= (time / MAX_KEEPALIVE_SECS).floor() {
@@ -464,6 +509,7 @@ impl Runner<'_> {
             max *= PERIOD_SECS + LATE_PER_PERIOD;
         }
         max += LATE_TOLERANCE + self.latency.delay_between(from, at).as_secs_f64();
+
         let time = seconds(from, at);
         let message =
             format!("{time:.2} s, not {min:.1} to {max:.1} s").replace(&format!("{:.1}", f64::MAX), "any");
@@ -485,11 +531,13 @@ fn check_writes(log: &[Line], disk_delay: impl Fn(Instant, Instant) -> Duration)
     };
     let since_mark = log.rsplit(|line| line.text.ends_with("] mark")).next().unwrap_or_default();
     let writes: Vec<_> = since_mark.iter().filter_map(write).collect();
+
     if writes.len() <= 3 {
         return Err(format!("only {} writes", writes.len()).into());
     }
     for ((before, from), (after, to)) in writes.iter().zip(&writes[1..]) {
-        let (pause, delay) = (after - before, disk_delay(*from, *to).as_secs_f64());
+        let pause = after - before;
+        let delay = disk_delay(*from, *to).as_secs_f64();
         if pause >= MAX_WRITE_PAUSE + delay {
             return Err(format!("a pause of {pause:.1} s, in which the disk was {delay:.1} s late").into());
         }
@@ -567,10 +615,13 @@ mod tests {
         let late_at = |seconds| {
             move |from, to| Duration::from_secs(if (from..to).contains(&at(seconds)) { 3 } else { 0 })
         };
+
         assert!(check_writes(&log, late_at(5)).is_ok());
         assert!(check_writes(&log, late_at(1)).is_err());
+
         log.extend([line(16, "mark"), line(17, "8"), line(18, "9"), line(19, "10")]);
         assert!(check_writes(&log, late_at(5)).is_err());
+
         log.push(line(20, "11"));
         assert!(check_writes(&log, late_at(1)).is_ok());
     }
@@ -581,6 +632,7 @@ mod tests {
         let parsed = sections(text);
         assert_eq!(parsed[""], ["* first"]);
         assert_eq!(parsed["a"], ["n1: one &&\n    two", "n2 boots"]);
+
         let step = Step::parse("", "n1 | n2 sees n3 in 1..2.5 beats: a: b => c *").unwrap();
         assert_eq!((step.targets, step.any, step.verb), (vec!["n1", "n2"], true, vec!["sees", "n3"]));
         assert_eq!((step.body, step.expected), ("a: b", Some("c *")));
