@@ -29,29 +29,41 @@ fn check(config: SimConfig) -> Counters {
     event_loop::run(&config).unwrap_or_else(|failure| panic!("{}", report(config, &failure)))
 }
 
-#[test]
-fn seeds() {
-    let (first, count) = (env_number("UO2CB_SIM_FIRST", 0), env_number("UO2CB_SIM_SEEDS", 48));
-    let began = std::time::Instant::now();
+/// Simulates `count` seeds on all CPUs, and returns each seed with its result.
+fn run_seeds(first: u64, count: u64) -> Vec<(u64, Result<Counters, String>)> {
     let threads = std::thread::available_parallelism().map_or(1, |threads| threads.get() as u64);
     let run = |seed| (seed, event_loop::run(&SimConfig::from_seed(seed)));
-    let results: Vec<_> = std::thread::scope(|scope| {
+
+    std::thread::scope(|scope| {
         let part = |from| (from..first + count).step_by(threads as usize);
         let part = |from| scope.spawn(move || part(from).map(run).collect::<Vec<_>>());
         let parts: Vec<_> = (first..first + threads).map(part).collect();
         parts.into_iter().flat_map(|part| part.join().expect("seeds that have run")).collect()
-    });
-    let (mut all, mut failed) = (Counters::new(), Vec::new());
+    })
+}
+
+#[test]
+fn seeds() {
+    let first = env_number("UO2CB_SIM_FIRST", 0);
+    let count = env_number("UO2CB_SIM_SEEDS", 48);
+    let began = std::time::Instant::now();
+    let results = run_seeds(first, count);
+
+    let mut all = Counters::new();
+    let mut failed = Vec::new();
     for (seed, result) in results {
         match result {
             Ok(counters) => {
-                counters.into_iter().for_each(|(what, times)| *all.entry(what).or_default() += times)
+                for (what, times) in counters {
+                    *all.entry(what).or_default() += times;
+                }
             }
             Err(failure) => failed.push((seed, failure)),
         }
     }
     failed.sort_by_key(|(seed, _)| *seed);
     println!("{count} seeds, {} virtual hours, {:?}: {all:?}", count / 6, began.elapsed());
+
     let Some((seed, failure)) = failed.first() else { return };
     let lines: String = failed.iter().map(|(seed, failure)| format!("{seed}: {failure}\n")).collect();
     panic!(
@@ -66,12 +78,14 @@ fn equal_seeds_make_equal_traces() {
     let text = |seed| {
         Simulation::try_run(&SimConfig::from_seed(seed), true, Simulation::run).0.trace.unwrap_or_default()
     };
-    let texts = [0, 3, 7, 12, 41].map(|seed| {
-        let texts = [text(seed), text(seed)];
-        assert!(texts[0].len() > 10_000 && texts[0] == texts[1], "seed {seed} has two traces");
-        texts
+
+    let [_, trace_3, _, trace_12, _] = [0, 3, 7, 12, 41].map(|seed| {
+        let trace = text(seed);
+        assert!(trace.len() > 10_000, "the trace of seed {seed} has only {} bytes", trace.len());
+        assert!(trace == text(seed), "seed {seed} has two traces");
+        trace
     });
-    assert!(texts[1] != texts[3]);
+    assert!(trace_3 != trace_12, "seeds 3 and 12 have the same trace");
 }
 
 #[test]

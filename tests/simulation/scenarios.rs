@@ -43,22 +43,33 @@ impl Run {
         assert!(self.fences.iter().all(|(at, _)| times.contains(at)), "{:?}", self.fences);
     }
 
+    /// Checks that a node logs no line with `text` after the start of the fault.
+    #[track_caller]
+    fn assert_never(&self, node: usize, text: &str) {
+        let found = self.times(node, text);
+        assert!(found.is_empty(), "node {node} logs {text:?} at {found:?}");
+    }
+
     /// Checks that a node logs `text` exactly once, within this time range. Returns the time.
     #[track_caller]
     fn assert_once(&self, node: usize, text: &str, times: std::ops::Range<f64>) -> f64 {
         let found = self.times(node, text);
-        assert!(found.len() == 1 && times.contains(&found[0]), "{text}: {found:?}, not once in {times:?}");
+        assert_eq!(found.len(), 1, "node {node} logs {text:?} at {found:?}");
+        assert!(times.contains(&found[0]), "node {node} logs {text:?} at {found:?}, not in {times:?}");
         found[0]
     }
 }
 
 fn simulate(nodes: u8, seconds: Us, faults: &[Fault], check: impl Fn(&Run)) {
     for seed in 0..SEEDS {
-        let (length, faults) = (FAULT_START + seconds * SEC, faults.to_vec());
+        let length = FAULT_START + seconds * SEC;
+        let faults = faults.to_vec();
         let config = SimConfig { start_spread: MS, timeouts: [5000, 1000, 1000], ..SimConfig::default() };
         let config = SimConfig { seed, nodes, length, faults, ..config };
+
         let (sim, result) = Simulation::try_run(&config, true, Simulation::run_to_end);
         assert!(result.is_ok(), "seed {seed}: {result:?}\n{}", sim.tail(40));
+
         let since = |at: Us| (at as f64 - FAULT_START as f64) / SEC as f64;
         let log = sim.log.iter().map(|(at, n, line)| (since(*at), *n, line.clone())).collect();
         check(&Run { log, fences: sim.fences.iter().map(|(at, n)| (since(*at), *n)).collect() });
@@ -92,7 +103,8 @@ fn scenario_2a_all_three_nodes_survive_one_broken_link() {
             run.assert_once(node, "not fencing this node, heartbeating: 3, connected: 2", DECISION);
             let idle = run.times(node, "has been idle for 5.0 secs.");
             let regular = idle.windows(2).all(|two| (two[1] - two[0] - 5.0).abs() < 0.01);
-            assert!(idle.len() >= 9 && regular, "{idle:?}");
+            assert!(idle.len() >= 9, "too few idle lines: {idle:?}");
+            assert!(regular, "the idle lines are not 5 s apart: {idle:?}");
             // The quorum delay expires a second time, but that causes no second decision.
             assert_eq!(run.times(node, "o2quo_hb_still_up").len(), 2);
         }
@@ -106,7 +118,7 @@ fn scenario_2d_a_connection_survives_a_partition_of_40_s() {
         run.assert_fenced(&[], DECISION);
         for node in [0, 1] {
             run.assert_once(node, "o2quo_conn_up", 40.0..56.0);
-            assert!(run.times(node, "onnected to").is_empty(), "the same connection, no line");
+            run.assert_never(node, "onnected to");
         }
     });
 }
@@ -119,15 +131,24 @@ fn scenario_8a_8b_a_flapping_link_fences_no_node() {
             Fault { at, end: at + length * SEC, ..partition(1) }
         };
         let faults: Vec<_> = (0..flaps).map(flap).collect();
+
         simulate(2, flaps * (length + 6) + 20, &faults, |run| {
             run.assert_fenced(&[], DECISION);
             for node in 0..2 {
                 let idle = run.times(node, "has been idle").len() as Us;
-                assert!(idle <= 2 * flaps && (idle >= flaps || length < 5), "{idle} idle lines");
-                assert!(run.times(node, "onnected to").is_empty() && run.times(node, "still_up").is_empty());
+                assert!(idle <= 2 * flaps, "{idle} idle lines for {flaps} flaps");
+                run.assert_never(node, "onnected to");
+                run.assert_never(node, "still_up");
+
                 let back = run.times(node, "o2quo_conn_up");
                 let count = back.len() as Us;
-                assert!(count <= flaps && (length < 5 || count == flaps), "{back:?}");
+                assert!(count <= flaps, "more recoveries than the {flaps} flaps: {back:?}");
+
+                // Every outage that reaches the idle timeout must be noticed.
+                if length >= 5 {
+                    assert!(idle >= flaps, "only {idle} idle lines for {flaps} flaps");
+                    assert_eq!(count, flaps, "recoveries at {back:?}");
+                }
             }
         });
     }
@@ -143,6 +164,7 @@ fn scenario_9_a_filtered_port_is_retried_at_the_kernels_rate() {
         let filtered = Fault { at: 0, ..fault(0, 120, Kind::Filtered(filter)) };
         simulate(2, 130, &[filtered], |run| {
             run.assert_fenced(&[], DECISION);
+
             let message = match filter {
                 Filter::Drop => "No connection established with node 0 after 5.0 seconds",
                 Filter::Refuse => "Connection to node n0 (num 0) at 10.0.0.0:7777 shutdown, state 7",
@@ -152,9 +174,11 @@ fn scenario_9_a_filtered_port_is_retried_at_the_kernels_rate() {
             };
             let times = run.times(1, message).into_iter().filter(|at| (65.0..115.0).contains(at)).count();
             assert!((lines - 2..=lines + 2).contains(&times), "{filter:?}: {times} lines");
+
             let reached = run.assert_once(1, "Connected to node n0 (num 0)", 120.0..120.0 + interval + 0.1);
             run.assert_once(0, "Accepted connection from node n1 (num 1)", reached - 0.1..reached + 0.1);
-            assert!(run.times(0, "fencing").is_empty() && run.times(1, "fencing").is_empty());
+            run.assert_never(0, "fencing");
+            run.assert_never(1, "fencing");
         });
     }
 }
@@ -167,7 +191,7 @@ fn scenario_10_a_clean_leave_of_the_lower_node_saves_the_higher_one_only_before_
             assert_eq!(run.fenced(), fenced);
             if fenced.is_empty() {
                 run.assert_once(1, "o2quo_hb_down node 0, 1 total", 8.0..10.2);
-                assert!(run.times(1, "fencing this node").is_empty());
+                run.assert_never(1, "fencing this node");
             }
         });
     }
@@ -179,14 +203,17 @@ fn scenario_1a_1d_no_node_fences_when_all_writes_hang() {
         let faults: Vec<_> = (0..nodes).map(|node| hang(node, 50)).collect();
         simulate(nodes, 60, &faults, |run| {
             run.assert_fenced(&[], DECISION);
+
             let extensions = run.times(0, "all nodes hb write hung, maybe region R0 (sd0) is down.");
             assert!(approvals.contains(&extensions.len()), "{extensions:?}");
+
             // The 6 s in this message are measured from the last good heartbeat, which was up to 2 s before
             // the fault began.
             let first = run.times(0, "node 0 hb write hung for 6s on region R0 (sd0).")[0];
             assert!((3.9..6.2).contains(&first), "{first}");
             let regular = extensions.windows(2).all(|two| (5.9..7.3).contains(&(two[1] - two[0])));
             assert!(regular, "{extensions:?}");
+
             for node in 1..usize::from(nodes) {
                 let asked = run
                     .times(node, "hb write hung for 6s on region R0 (sd0), negotiate timeout with node 0.");
@@ -195,6 +222,7 @@ fn scenario_1a_1d_no_node_fences_when_all_writes_hang() {
                 assert_eq!(approved.len(), extensions.len());
                 assert!(asked.len() - approved.len() <= 1, "{asked:?} {approved:?}");
             }
+
             let last = run.log.iter().map(|(at, ..)| *at).fold(0.0, f64::max);
             assert!(last < 50.1, "recovery prints nothing, but something at {last}");
         });
@@ -209,8 +237,8 @@ fn scenario_1b_1c_1d2_hung_nodes_fence_if_another_node_is_healthy() {
             let fenced: Vec<_> = hangs.iter().map(|node| usize::from(*node)).collect();
             run.assert_fenced(&fenced, 9.9..12.2);
             for node in 0..usize::from(nodes) {
-                assert!(run.times(node, "all nodes hb write hung").is_empty());
-                assert!(run.times(node, "approved").is_empty());
+                run.assert_never(node, "all nodes hb write hung");
+                run.assert_never(node, "approved");
                 let asks = usize::from(fenced.contains(&node));
                 assert_eq!(run.times(node, "hb write hung for 6s").len(), asks);
             }

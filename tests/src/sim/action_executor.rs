@@ -45,8 +45,10 @@ impl Simulation {
             Action::Stopped => {
                 let node = &mut self.nodes[n];
                 let written = node.last_blocks.values().all(|(_, last_block)| *last_block == LastBlock::Done);
-                assert!(written && node.stopping, "a stopped region wrote its last block: node {n} stops");
+                assert!(written, "a stopped region wrote its last block: node {n} stops");
+                assert!(node.stopping, "only a shutdown stops the engine: node {n} stops");
                 assert!(node.requests.is_empty(), "one answer to a request: node {n} has not answered all");
+
                 node.halt();
                 self.drop_sockets(n, true);
             }
@@ -85,7 +87,8 @@ impl Simulation {
             };
             let early = now < due && !active.steady;
             let late = now > due && !delayed;
-            assert!(!early && !late, "beats are two seconds apart: node {n} region {region}, due at {due}");
+            assert!(!early, "beats are two seconds apart: node {n} region {region} is early, due at {due}");
+            assert!(!late, "beats are two seconds apart: node {n} region {region} is late, due at {due}");
             active.beats += 1;
         }
         active.began = now;
@@ -104,11 +107,13 @@ impl Simulation {
             }
             (None, None) => panic!("a stopped region writes nothing: node {n} writes {block:?}"),
         };
+
         let dead_ms = node.dead_threshold * 2000;
         let expected = Block { seq: block.seq, node: node.own, generation, dead_ms };
         assert!(slot == u32::from(node.own), "a node writes only its own slot: node {n} writes {slot}");
         assert!(block == expected, "a block has the right fields: node {n}: {block:?}, not {expected:?}");
         self.check_seq(n, index, &block);
+
         let visible = self.submit_io(n, disk, IoKind::Slots(op, Access::Write { slot, block }));
         let issued = self.now;
         if let Some(active) = region.and_then(|region| self.nodes[n].regions[region].active.as_mut()) {
@@ -127,8 +132,19 @@ impl Simulation {
             assert!(node.stopping, "no request to a closed disk: node {n} {kind:?}");
             return true;
         };
+
         let incarnation = node.incarnation;
-        let (found, stale, persists, fails) = (None, false, SLOT, false);
-        self.submit(n, Io { incarnation, item, session, region, kind, found, stale, persists, fails })
+        let io = Io {
+            incarnation,
+            item,
+            session,
+            region,
+            kind,
+            found: None,
+            stale: false,
+            persists: SLOT,
+            fails: false,
+        };
+        self.submit(n, io)
     }
 }

@@ -26,6 +26,7 @@ impl Simulation {
                 ClockFault::Reads(seconds) => reads = Some(Duration::from_secs(seconds)),
             }
         }
+
         let running = || {
             let start = u64::try_from(EPOCH + node.wall_offset).unwrap_or(0);
             Duration::from_secs(start) + Duration::from_micros(wall)
@@ -48,10 +49,12 @@ impl Simulation {
     pub(super) fn check_seq(&mut self, n: usize, region: usize, block: &Block) {
         let clock = self.clocks(n).unix.as_secs();
         let last = &mut self.nodes[n].regions[region].seq;
-        let (seq, before) = (block.seq, *last);
+        let seq = block.seq;
+        let before = *last;
         let rises = seq > before && seq < SEQ_LIMIT;
         assert!(rises, "seq rises whatever the clock does: node {n} writes {seq} after {before}");
         *last = seq;
+
         // The engine ignores a wall clock that is more than a thousand years ahead.
         let follows = seq == clock.max(before + 1) || clock >= SEQ_LIMIT / 2;
         assert!(follows, "seq follows an advancing wall clock: node {n}: {seq} after {before} at {clock}");

@@ -29,10 +29,10 @@ impl Simulation {
     pub(super) fn subscribe(&mut self, n: usize, consumer: ConsumerId, region: Option<&str>, priority: i32) {
         let request = self.nodes[n].request(Purpose::Call);
         let region = region.map(str::as_bytes);
-        let (edge, each_region, timeout) = (None, false, None);
         let subscribe =
-            Subscribe { request, consumer, region, edge, each_region, priority, patience: timeout };
+            Subscribe { request, consumer, region, edge: None, each_region: false, priority, patience: None };
         self.input(n, Input::Subscribe(subscribe), Completion::None);
+
         let node = &mut self.nodes[n];
         if node.engine.is_none() {
             return;
@@ -48,7 +48,8 @@ impl Simulation {
     /// Schedules the holding consumer to register on a random region after a random delay.
     pub(super) fn schedule_hold(&mut self, n: usize) {
         let regions = u64::from(self.config.regions);
-        let (wait, region) = (self.rngs[n].below(40 * SEC), self.rngs[n].below(regions) as usize);
+        let wait = self.rngs[n].below(40 * SEC);
+        let region = self.rngs[n].below(regions) as usize;
         self.notify_after(wait, n, move |sim| sim.hold(n, region));
     }
 
@@ -61,12 +62,14 @@ impl Simulation {
         if !exists || node.stopping || node.consumers.contains_key(&HOLDER) {
             return self.schedule_hold(n);
         }
+
         let name = format!("R{region}");
         let priority = if self.rngs[n].chance(50) { 1 } else { -1 };
         self.subscribe(n, HOLDER, Some(&name), priority);
         if self.nodes[n].engine.is_none() {
             return;
         }
+
         let wait = self.rngs[n].below(60 * SEC);
         self.notify_after(wait, n, move |sim| sim.release(n));
     }
@@ -82,7 +85,9 @@ impl Simulation {
     /// Delivers an event to a consumer, which acknowledges it after a random delay.
     pub(super) fn deliver(&mut self, n: usize, id: ConsumerId, event: &Event) {
         let node = &mut self.nodes[n];
-        let (edge, num) = (event.edge, event.node.num.get());
+        let edge = event.edge;
+        let num = event.node.num.get();
+
         let mut valid = true;
         if id == WATCHER {
             let next = (node.expected.pop_front(), node.next_event);
@@ -90,6 +95,7 @@ impl Simulation {
             node.next_event += 1;
             *self.counters.entry("events").or_default() += 1;
         }
+
         let consumer = node.consumers.get_mut(&id);
         let consumer =
             consumer.unwrap_or_else(|| panic!("only consumers receive events: node {n}, {id:?}: {event:?}"));
@@ -101,10 +107,13 @@ impl Simulation {
         assert!(valid, "each event once and in order: node {n}, consumer {id:?}: {event:?}");
         let ok = edge == Edge::Up || !self.config.faults.is_empty();
         assert!(ok, "without faults nothing fails: node {n}: {event}");
-        let (wait, event) = (MS / 10 + self.rngs[n].below(20 * MS), event.number);
+
+        let wait = MS / 10 + self.rngs[n].below(20 * MS);
+        let event = event.number;
         self.notify_after(wait, n, move |sim| {
-            let consumer = sim.nodes[n].consumers.get_mut(&id);
-            consumer.into_iter().for_each(|consumer| consumer.delivering = false);
+            if let Some(consumer) = sim.nodes[n].consumers.get_mut(&id) {
+                consumer.delivering = false;
+            }
             sim.input(n, Input::Delivered { consumer: id, event }, Completion::None);
         });
     }

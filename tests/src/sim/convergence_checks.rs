@@ -27,12 +27,14 @@ impl Simulation {
         if !node.requests.is_empty() || engine.pending_requests() > 0 {
             return Some(format!("node {n} waits for {:?}", node.requests));
         }
+
         if self.config.user {
             // This node must have one symlink for each node of the cluster. Network faults do not affect
             // symlinks.
             let all = node.live.equals(&(0..self.config.nodes).collect());
             return (!all).then(|| format!("node {n} has links to {:?}", node.live));
         }
+
         node.regions.iter().enumerate().find_map(|(at, region)| {
             let Some(active) = region.active.as_ref().filter(|active| active.steady) else {
                 return Some(format!("node {n} region {at} is not steady"));
@@ -45,13 +47,15 @@ impl Simulation {
 
     /// Whether the configurations of two nodes allow them to connect.
     fn compatible(&self, a: usize, b: usize) -> bool {
-        let (one, other) = (&self.nodes[a], &self.nodes[b]);
+        let one = &self.nodes[a];
+        let other = &self.nodes[b];
         let wrong_address = |fault: &Fault| match fault.kind {
             Kind::Config(Misconfiguration::Address(of)) => {
                 [(a, b), (b, a)].contains(&(fault.node.into(), of.into()))
             }
             _ => false,
         };
+
         one.dead_threshold == other.dead_threshold
             && !one.timeouts_differ
             && !other.timeouts_differ

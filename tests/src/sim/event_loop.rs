@@ -98,6 +98,7 @@ impl Simulation {
             trace: traced.then(String::new),
             ..Self::default()
         };
+
         for own in 0..config.nodes {
             let mut rng = Rng::new(config.seed ^ (u64::from(own) + 1).wrapping_mul(0x9e6c_63d0_876a_68ee));
             let wall_offset = rng.below(7) as i64 - 3;
@@ -105,6 +106,7 @@ impl Simulation {
             sim.nodes.push(Node { own, wall_offset, ..Node::default() });
             sim.rngs.push(rng);
         }
+
         for (number, fault) in config.faults.iter().enumerate() {
             let node = if fault.node == ALL { 0 } else { fault.node };
             // A shrunk configuration may still have faults for nodes that were removed.
@@ -169,9 +171,11 @@ impl Simulation {
         else {
             return false;
         };
+
         self.steps_now = if at > self.now { 0 } else { self.steps_now + 1 };
         let livelock = self.steps_now > MAX_STEPS_PER_INSTANT;
         assert!(!livelock, "virtual time advances: node {n} is in a livelock");
+
         self.now = self.now.max(at);
         if queued != Some((at, n)) {
             self.run_timers(n);
@@ -229,6 +233,6 @@ impl Simulation {
         let node = &mut self.nodes[n];
         let due = node.engine.as_ref().and_then(|engine| engine.poll_timeout());
         node.due = due.map(|due| node.virtual_time(due));
-        node.wake = node.due.filter(|_| self.now >= node.paused_until).map(|due| due + delay);
+        node.wake = if self.now >= node.paused_until { node.due.map(|due| due + delay) } else { None };
     }
 }

@@ -49,7 +49,8 @@ impl Simulation {
     /// Handles the write timeouts of node `n` that have expired. Returns whether the node's engine must
     /// self-fence in the current call.
     pub(super) fn expire_write_timeouts(&mut self, n: usize) -> bool {
-        let (now, global) = (self.now, self.config.global);
+        let now = self.now;
+        let global = self.config.global;
         let mut expired = false;
         let regions = &mut self.nodes[n].regions;
         for region in regions.iter_mut() {
@@ -60,6 +61,7 @@ impl Simulation {
                 expired = true;
             }
         }
+
         let quorum = regions.iter().filter(|region| region.quorum).count();
         let failed = regions
             .iter()
@@ -76,7 +78,8 @@ impl Simulation {
     /// The node that writes to this slot, if there is exactly one.
     fn sole_writer(&self, num: u8) -> Option<&Node> {
         let mut writers = self.nodes.iter().filter(|node| node.own == num);
-        writers.next().filter(|_| writers.next().is_none())
+        let first = writers.next();
+        if writers.next().is_none() { first } else { None }
     }
 
     /// Whether the protocol guarantees that `observer` sees `writer` as live. The module comment lists the

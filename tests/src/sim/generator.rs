@@ -8,6 +8,9 @@ const FIRST_FAULT: Us = 30 * SEC;
 /// The fault-free time at the end of a run, in which the cluster can recover.
 const RECOVERY: Us = 170 * SEC;
 
+/// Fault kinds below this number affect a node or its disks. The others affect the network.
+const FIRST_NETWORK_FAULT: u64 = 27;
+
 impl SimConfig {
     /// Generates the configuration for a seed. The run has 2 to 16 nodes and lasts ten minutes of virtual
     /// time.
@@ -24,44 +27,56 @@ impl SimConfig {
             exits: rng.chance(50),
             ..Self::default()
         };
+
         match seed % 8 {
             // This run has no faults. Boot its nodes at nearly the same time, because a region may fail to
             // become steady while nodes keep joining.
             7 => config.start_spread = 2 * SEC,
             3 => config.add_long_partition(&mut rng),
             5 => config.use_user_heartbeat(&mut rng),
-            _ => {
-                let count = 1 + rng.below(10);
-                // Use only a few kinds in each run, so that faults of the same kind overlap.
-                let kinds = [0; 3].map(|_| rng.below(40));
-                for _ in 0..count {
-                    let kind = kinds[rng.below(3) as usize];
-                    if kind < 27 {
-                        config.add_node_fault(&mut rng, kind)
-                    } else {
-                        config.add_network_fault(&mut rng, kind)
-                    }
-                }
-            }
+            _ => config.add_mixed_faults(&mut rng),
         }
         config
+    }
+
+    fn add_mixed_faults(&mut self, rng: &mut Rng) {
+        let count = 1 + rng.below(10);
+        // Use only a few kinds in each run, so that faults of the same kind overlap.
+        let kinds = [0; 3].map(|_| rng.below(40));
+        for _ in 0..count {
+            let kind = kinds[rng.below(3) as usize];
+            if kind < FIRST_NETWORK_FAULT {
+                self.add_node_fault(rng, kind);
+            } else {
+                self.add_network_fault(rng, kind);
+            }
+        }
     }
 
     fn add_long_partition(&mut self, rng: &mut Rng) {
         let at = 100 * SEC + rng.below(60 * SEC);
         let end = at + self.decision_delay() + 5 * SEC + rng.below(30 * SEC);
-        let (nodes, group) = (u64::from(self.nodes), rng.number() as u32);
+        let nodes = u64::from(self.nodes);
+        let group = rng.number() as u32;
         let mut add = |node, kind| self.faults.push(Fault { node, at, end, kind });
         match rng.below(4) {
             0 | 1 => add(ALL, Kind::Partition(group)),
-            2 => [group, rng.number() as u32].into_iter().for_each(|group| add(ALL, Kind::Partition(group))),
-            _ => (0..=rng.below(4))
-                .for_each(|_| add(rng.below(nodes) as u8, Kind::Blackhole(rng.below(nodes) as u8))),
+            2 => {
+                add(ALL, Kind::Partition(group));
+                add(ALL, Kind::Partition(rng.number() as u32));
+            }
+            _ => {
+                for _ in 0..=rng.below(4) {
+                    add(rng.below(nodes) as u8, Kind::Blackhole(rng.below(nodes) as u8));
+                }
+            }
         }
     }
 
     fn use_user_heartbeat(&mut self, rng: &mut Rng) {
-        (self.user, self.regions, self.global) = (true, 1, false);
+        self.user = true;
+        self.regions = 1;
+        self.global = false;
         for _ in 0..1 + rng.below(8) {
             match rng.below(4) {
                 0 => {
@@ -75,7 +90,7 @@ impl SimConfig {
                     self.faults.push(Fault { node, at, end, kind: Kind::Leave(other) });
                 }
                 _ => {
-                    let kind = 27 + rng.below(13);
+                    let kind = FIRST_NETWORK_FAULT + rng.below(13);
                     self.add_network_fault(rng, kind);
                 }
             }
@@ -93,6 +108,7 @@ impl SimConfig {
         let at = self.random_start(rng);
         let dead = Us::from(self.dead_threshold) * 2 * SEC;
         let longest = (self.length - RECOVERY - at).max(1);
+
         // Prefer fault durations close to the time after which a silent node is declared dead, because small
         // differences change the outcome there.
         let length = if rng.chance(60) {
@@ -101,10 +117,12 @@ impl SimConfig {
             10 * MS + rng.below(60 * SEC)
         };
         let end = at + length.min(longest);
+
         let down = if rng.chance(50) { 5 * SEC } else { 60 * SEC };
         let restart = at + 100 * MS + rng.below(down);
         let affected = if rng.chance(70) { node } else { ALL };
         let disk = |kind| (affected, at, end, Kind::Disk(region, kind));
+
         let (node, at, end, kind) = match kind {
             0..=2 => (node, at, restart, Kind::Crash),
             3 => (node, at, restart, Kind::Shutdown),
@@ -130,24 +148,27 @@ impl SimConfig {
                 let reads = [0, 1, rng.below(1 << 31), 1 << 34, u64::MAX][rng.below(5) as usize];
                 (node, at, end, Kind::Clock(ClockFault::Reads(reads)))
             }
-            _ => {
-                let error = match rng.below(5) {
-                    0 => Misconfiguration::DeadThreshold(3 + rng.below(10) as u32),
-                    1 => Misconfiguration::Number(rng.below(nodes) as u8),
-                    2 => Misconfiguration::Blocks(1 + rng.below(nodes) as u32),
-                    3 => Misconfiguration::IdleTimeout(self.timeouts[0] + 1),
-                    _ => Misconfiguration::Address(rng.below(nodes) as u8),
-                };
-                (node, 0, Us::MAX, Kind::Config(error))
-            }
+            _ => (node, 0, Us::MAX, Kind::Config(self.random_misconfiguration(rng))),
         };
         self.faults.push(Fault { node, at, end, kind });
+    }
+
+    fn random_misconfiguration(&self, rng: &mut Rng) -> Misconfiguration {
+        let nodes = u64::from(self.nodes);
+        match rng.below(5) {
+            0 => Misconfiguration::DeadThreshold(3 + rng.below(10) as u32),
+            1 => Misconfiguration::Number(rng.below(nodes) as u8),
+            2 => Misconfiguration::Blocks(1 + rng.below(nodes) as u32),
+            3 => Misconfiguration::IdleTimeout(self.timeouts[0] + 1),
+            _ => Misconfiguration::Address(rng.below(nodes) as u8),
+        }
     }
 
     fn add_network_fault(&mut self, rng: &mut Rng, kind: u64) {
         let [a, b] = [0; 2].map(|_: u8| rng.below(self.nodes.into()) as u8);
         let at = self.random_start(rng);
         let longest = (self.length - RECOVERY - at).max(1);
+
         // Prefer fault durations close to the delay of the quorum decision, because small differences change
         // the outcome there.
         let length = match rng.below(10) {
@@ -156,17 +177,25 @@ impl SimConfig {
             _ => self.decision_delay() + 15 * SEC + rng.below(40 * SEC),
         };
         let end = at + length.min(longest);
+
         let group = rng.number() as u32;
         let mut add = |node, kind| self.faults.push(Fault { node, at, end, kind });
         match kind {
             27..=29 => add(ALL, Kind::Partition(group)),
-            30 => [group, rng.number() as u32].into_iter().for_each(|group| add(ALL, Kind::Partition(group))),
+            30 => {
+                add(ALL, Kind::Partition(group));
+                add(ALL, Kind::Partition(rng.number() as u32));
+            }
             31 => add(ALL, Kind::Partition(1 << a)),
             32..=33 => add(a, Kind::Blackhole(b)),
-            34 => [(a, b), (b, a)].into_iter().for_each(|(from, to)| add(from, Kind::Blackhole(to))),
+            34 => {
+                add(a, Kind::Blackhole(b));
+                add(b, Kind::Blackhole(a));
+            }
             35 => {
-                let (mut at, outage, pause) =
-                    (at, 100 * MS + rng.below(9 * SEC), 100 * MS + rng.below(9 * SEC));
+                let mut at = at;
+                let outage = 100 * MS + rng.below(9 * SEC);
+                let pause = 100 * MS + rng.below(9 * SEC);
                 while at + outage < end && self.faults.len() < 40 {
                     let kind = Kind::Partition(1 << a);
                     self.faults.push(Fault { node: ALL, at, end: at + outage, kind });
@@ -175,7 +204,8 @@ impl SimConfig {
             }
             36 => {
                 let delay = MS + rng.below(2 * SEC);
-                [(a, b), (b, a)].into_iter().for_each(|(from, to)| add(from, Kind::Delay(to, delay)));
+                add(a, Kind::Delay(b, delay));
+                add(b, Kind::Delay(a, delay));
             }
             37..=38 => self.faults.push(Fault { node: a, at, end: Us::MAX, kind: Kind::Break(b) }),
             _ => {

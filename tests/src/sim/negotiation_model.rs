@@ -18,12 +18,16 @@ impl Simulation {
     /// Checks a region's log record if it belongs to a negotiation.
     pub(super) fn check_negotiation(&mut self, n: usize, note: &Note) {
         let Note::Disk { region, note, .. } = note else { return };
-        let (now, delayed) = (self.now, self.may_be_delayed(n));
+        let now = self.now;
+        let delayed = self.may_be_delayed(n);
         let node = &mut self.nodes[n];
-        let (own, timeout) = (node.own, write_timeout(node.dead_threshold));
+        let own = node.own;
+        let timeout = write_timeout(node.dead_threshold);
+
         let number = region.to_string().strip_prefix('R').and_then(|number| number.parse::<usize>().ok());
         let region = number.and_then(|number| node.regions.get_mut(number));
         let Some(active) = region.and_then(|region| region.active.as_mut()) else { return };
+
         match note {
             DiskNote::TimeAsked { said: other, .. } => {
                 active.requesters.insert(*other);
@@ -40,6 +44,7 @@ impl Simulation {
                     && (failed
                         || due.is_some_and(|due| now == due || (now > due && (delayed || active.polling))))
                     && master.map_or(Some(own), |master| Some(master.get())) == lowest;
+
                 active.polling = master.is_none();
                 if master.is_none() {
                     active.requesters.insert(own);
@@ -51,7 +56,8 @@ impl Simulation {
             }
             DiskNote::AllHung => {
                 let asked = core::mem::take(&mut active.requesters);
-                let (all, live) = (node.live.equals(&asked), &node.live);
+                let all = node.live.equals(&asked);
+                let live = &node.live;
                 assert!(all, "an extension needs all live nodes: node {n}: {asked:?} of {live:?}");
                 active.extend(timeout, now);
                 self.count("extensions");

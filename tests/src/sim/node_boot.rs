@@ -26,11 +26,16 @@ impl Simulation {
             }
             return;
         }
+
         node.incarnation += 1;
         node.powered = true;
         node.started_at = self.now;
-        (node.dead_threshold, node.blocks, node.own) = (config.dead_threshold, config.nodes.into(), n as u8);
-        let (mut timeouts, mut wrong_address) = (config.timeouts, None);
+        node.dead_threshold = config.dead_threshold;
+        node.blocks = config.nodes.into();
+        node.own = n as u8;
+
+        let mut timeouts = config.timeouts;
+        let mut wrong_address = None;
         for fault in config.faults.iter().filter(|fault| usize::from(fault.node) == n) {
             let Kind::Config(error) = fault.kind else { continue };
             match error {
@@ -43,12 +48,18 @@ impl Simulation {
             }
         }
         node.timeouts_differ = timeouts != config.timeouts;
-        let (own, threshold, nodes) = (node.own, node.dead_threshold, config.nodes);
-        let (global, user, start_spread) = (config.global, config.user, config.start_spread.min(12 * SEC));
+
+        let own = node.own;
+        let threshold = node.dead_threshold;
+        let nodes = config.nodes;
+        let global = config.global;
+        let user = config.user;
+        let start_spread = config.start_spread.min(12 * SEC);
         node.regions = (0..config.regions).map(|_| Region::default()).collect();
         let clocks = self.clocks(n);
         self.nodes[n].engine = Some(Engine::new(&Config::default(), methods(), clocks));
         self.trace(n, format_args!("boots"));
+
         self.call(n, View::Sysfs, "o2cb/logmask/QUORUM", Some("allow"));
         if user {
             self.call(n, View::Config, "cluster/heartbeat_mode", Some("user"));
@@ -62,11 +73,18 @@ impl Simulation {
         if global {
             self.call(n, View::Config, &format!("{HEARTBEAT}/mode"), Some("global"));
         }
+
         self.subscribe(n, WATCHER, None, 0);
         self.schedule_hold(n);
         if user {
-            return self.boot_user(n);
+            self.boot_user(n);
+        } else {
+            self.boot_disk_regions(n, start_spread);
         }
+    }
+
+    /// Creates a region for each disk, and schedules its start.
+    fn boot_disk_regions(&mut self, n: usize, start_spread: Us) {
         let simultaneous = self.rngs[n].chance(50);
         for region in 0..self.disks.len() {
             self.create_region(n, region);

@@ -15,7 +15,9 @@ impl Simulation {
     pub(super) fn begin_fault(&mut self, number: usize) {
         let fault = self.config.faults[number];
         self.trace(0, format_args!("fault {number}: {fault:?}"));
-        let (n, end) = (usize::from(fault.node), fault.end);
+
+        let n = usize::from(fault.node);
+        let end = fault.end;
         match fault.kind {
             Kind::Crash => {
                 self.nodes[n].halt();
@@ -30,7 +32,9 @@ impl Simulation {
             }
             Kind::ClockJump(seconds) => self.nodes[n].wall_offset += seconds,
             Kind::Disk(disk, DiskFault::StaleRead) => {
-                self.disks.get_mut(usize::from(disk)).into_iter().for_each(|disk| disk.snapshot(number));
+                if let Some(disk) = self.disks.get_mut(usize::from(disk)) {
+                    disk.snapshot(number);
+                }
             }
             Kind::Recreate(region) if usize::from(region) < self.disks.len() => {
                 let wait = end - fault.at;
@@ -124,9 +128,11 @@ impl Simulation {
         if node.open.get(&disk) != Some(&session) {
             return;
         }
+
         match kind {
             IoKind::Open(generation) => {
-                let (name, pid) = (format!("sd{region}"), 1000 + region as u32);
+                let name = format!("sd{region}");
+                let pid = 1000 + region as u32;
                 let info = DiskInfo { name, sector_bytes: 512, regular_file: false, generation, pid };
                 let result = if fails { Err(Refusal::System(Errno::EIO)) } else { Ok(info) };
                 let completion = Completion::Opened(region, (!fails).then_some(generation));
@@ -146,6 +152,7 @@ impl Simulation {
                     }
                     (Access::Write { .. }, None) => Completion::Written(region, !fails),
                 };
+
                 let result = bytes.as_deref().ok_or(Errno::EIO);
                 self.input(n, Input::Disk(disk, DiskResult::Done(op, result)), completion)
             }

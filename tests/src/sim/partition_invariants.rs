@@ -48,6 +48,7 @@ impl Simulation {
         let at = self.now;
         let decision = at + self.config.decision_delay();
         let until = decision + keepalive + LATENCY;
+
         let lasts = |fault: &Fault| {
             matches!(fault.kind, Kind::Blackhole(_) | Kind::Partition(_))
                 && fault.at == at
@@ -60,6 +61,7 @@ impl Simulation {
         if !isolated || checked || in_flight || !self.is_healthy(at, at.saturating_sub(keepalive + LATENCY)) {
             return;
         }
+
         let nodes = self.nodes.len();
         let reaches = |a: usize, b: usize| a == b || (self.can_reach(a, b) && self.can_reach(b, a));
         let must_fence = |n: &usize| {
@@ -68,6 +70,7 @@ impl Simulation {
         };
         let window = (decision - keepalive - LATENCY, until);
         let must_fence = (0..nodes).filter(must_fence).collect();
+
         self.checked_partition = Some(at);
         self.schedule(until + 1, 0, move |sim| sim.check_partition(at, must_fence, window));
     }

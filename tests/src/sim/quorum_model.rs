@@ -97,7 +97,8 @@ impl QuorumModel {
     }
 
     fn must_fence(&self, own: u8) -> bool {
-        let (all, connected) = (self.heartbeating.len(), self.connected.len());
+        let all = self.heartbeating.len();
+        let connected = self.connected.len();
         if all <= 1 || !self.heartbeating.contains(&own) {
             return false;
         }
@@ -125,6 +126,7 @@ impl Simulation {
         let stream = self.nodes[n].quorum.streams.entry(connection).or_default();
         stream.peer = peer;
         stream.partial.extend_from_slice(bytes);
+
         loop {
             let length = match stream.partial.get(2..4) {
                 _ if !stream.handshake_done => 32,
@@ -137,13 +139,15 @@ impl Simulation {
                 break;
             }
             stream.partial.drain(..length);
-            (stream.handshake_done, stream.idle_since) = (true, now);
+            stream.handshake_done = true;
+            stream.idle_since = now;
         }
     }
 
     /// Checks that a node waits for the idle timeout before it reconnects after losing a connection.
     pub(super) fn check_attempt(&self, n: usize, peer: u8) {
-        let (node, idle) = (&self.nodes[n], self.config.idle_timeout());
+        let node = &self.nodes[n];
+        let idle = self.config.idle_timeout();
         let lost = node.quorum.peers.get(&peer).and_then(|state| state.lost);
         let early = lost.is_some_and(|lost| self.now < lost + idle);
         let allowed = !early || node.timeouts_differ || self.config.user;
@@ -174,9 +178,11 @@ impl Simulation {
                 Action::Note(Note::Quorum(QuorumNote::Decided(decision))) => {
                     self.count("decisions");
                     let node = &mut self.nodes[n];
-                    let (ok, model) = (node.quorum.check_decision(node.own, decision), &mut node.quorum);
+                    let ok = node.quorum.check_decision(node.own, decision);
+                    let model = &mut node.quorum;
                     assert!(ok, "{QUORUM_RULE}: node {n}: {decision}, with {model:?}");
-                    (model.released, model.pending) = (false, false);
+                    model.released = false;
+                    model.pending = false;
                     fenced = Some(decision.must_fence());
                 }
                 Action::Fence { reason: FenceReason::Quorum(_), .. } => {
@@ -186,6 +192,7 @@ impl Simulation {
                 _ => {}
             }
         }
+
         let model = &mut self.nodes[n].quorum;
         let decides = model.must_decide();
         model.released = false;
@@ -193,8 +200,11 @@ impl Simulation {
     }
 
     fn check_net_record(&mut self, n: usize, note: &NetNote) {
-        let (now, idle, delayed) = (self.now, self.config.idle_timeout(), self.may_be_delayed(n));
+        let now = self.now;
+        let idle = self.config.idle_timeout();
+        let delayed = self.may_be_delayed(n);
         let node = &mut self.nodes[n];
+
         match note {
             NetNote::Idle(address, _) => {
                 let peer = address.num.get();
@@ -219,12 +229,14 @@ impl Simulation {
     }
 
     fn check_quorum_input(&mut self, n: usize, function: &str, peer: u8) {
-        let (now, delayed) = (self.now, self.may_be_delayed(n));
+        let now = self.now;
+        let delayed = self.may_be_delayed(n);
         let times = |n: usize| (self.nodes[n].dead_threshold, self.nodes[n].timeouts_differ);
         let mut others = (0..self.nodes.len()).filter(|other| self.nodes[*other].own == peer && *other != n);
         let compatible = peer == self.nodes[n].own
             || others.next().is_none_or(|other| times(other) == times(n))
             || others.next().is_some();
+
         let node = &mut self.nodes[n];
         let delay = quorum_delay(node.dead_threshold);
         let model = &mut node.quorum;
@@ -286,10 +298,12 @@ impl Simulation {
         if node.stopping || self.may_be_delayed(n) || node.timeouts_differ {
             return;
         }
+
         let idle = self.config.idle_timeout();
         let mut streams = node.quorum.streams.values().filter(|stream| stream.handshake_done);
         let silent = streams.find(|stream| stream.idle_since + idle <= self.now);
         assert!(silent.is_none(), "{IDLE_RULE}: node {n}: {silent:?}");
+
         let model = &node.quorum;
         let heard = |peer: &u8| {
             let stream = model.streams.values().find(|stream| stream.peer == *peer && stream.handshake_done);
@@ -298,6 +312,7 @@ impl Simulation {
         };
         let all_heard = model.connected.iter().all(heard);
         assert!(all_heard, "quorum tracks the connected nodes: node {n}: {model:?}");
+
         let undecided = model.peers.iter().find(|(_, peer)| peer.due.is_some_and(|due| due <= self.now));
         assert!(undecided.is_none(), "{DELAY_RULE}: node {n}: {undecided:?}");
     }

@@ -12,9 +12,11 @@ pub fn shrink(mut config: SimConfig, failure: &str) -> SimConfig {
     let rule = failure.split(':').next();
     let fails =
         |config: &SimConfig| event_loop::run(config).is_err_and(|other| other.split(':').next() == rule);
+
     // Silence the panic hook. Every failing attempt panics, but the failure has already been reported.
     let hook = take_hook();
     set_hook(Box::new(|_| {}));
+
     loop {
         let before = config.clone();
         config.faults = shrink::shrink(config.faults.clone(), |faults| {
@@ -28,6 +30,7 @@ pub fn shrink(mut config: SimConfig, failure: &str) -> SimConfig {
                 config = smaller;
             }
         }
+
         if config == before {
             set_hook(hook);
             return config;

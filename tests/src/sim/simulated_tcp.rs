@@ -119,11 +119,13 @@ impl Simulation {
         let number = self.last_connection;
         let new = node.sockets.insert(id, (number, 0)).is_none();
         assert!(new, "connection IDs are unique: node {n}: {id:?}");
+
         let end = Endpoint { node: n, ..Endpoint::default() };
         let ends = [Endpoint { incarnation: node.incarnation, id: Some(id), open: true, ..end.clone() }, end];
         let flows = Default::default();
         let tcp = Tcp { ends, flows, established: false, to, port, from, breaks: false };
         self.connections.insert(number, tcp);
+
         if self.connect_filter(n, to) == Some(Filter::NoRoute) {
             return self.schedule_arrival(number, 0, NO_ROUTE, self.now);
         }
@@ -135,7 +137,9 @@ impl Simulation {
         else {
             return;
         };
-        let (n, to, port) = (tcp.ends[0].node, tcp.to, tcp.port);
+        let n = tcp.ends[0].node;
+        let to = tcp.to;
+        let port = tcp.port;
         // Find the node that listens on the destination address. This is normally the node whose index is the
         // last octet. Search the other nodes too, because a misconfigured node may have taken the address.
         let listens = |node: &super::node::Node| node.listens == Some((to, port));
@@ -143,32 +147,45 @@ impl Simulation {
         let target = usual
             .filter(|usual| listens(&self.nodes[*usual]))
             .or_else(|| self.nodes.iter().position(listens));
-        let host = target.or(usual.filter(|_| to[2] == 0));
+        let host = if to[2] == 0 { target.or(usual) } else { target };
         let reached = host.filter(|other| {
             self.nodes[*other].powered && self.can_reach(n, *other) && self.can_reach(*other, n)
         });
+
         let filter = self.connect_filter(n, to);
-        let Some(other) = reached.filter(|_| filter != Some(Filter::Drop)) else {
-            if retries == 0 && filter.is_none() && self.rngs[n].chance(30) {
-                self.schedule(self.now + ARP_TIMEOUT, n, move |sim| sim.on_arrival(number, 0, UNREACHABLE));
-            } else if retries < SYN_RETRIES {
-                self.schedule(self.now + (SEC << retries), n, move |sim| sim.syn(number, retries + 1));
-            }
-            return;
+        let other = match reached {
+            Some(other) if filter != Some(Filter::Drop) => other,
+            _ => return self.on_syn_lost(n, number, retries, filter),
         };
-        let (forward, back) = (self.latency(n, other), self.latency(other, n));
+
+        let forward = self.latency(n, other);
+        let back = self.latency(other, n);
         if target != Some(other) || filter.is_some() {
             return self.schedule_arrival(number, 0, REFUSED, self.now + forward + back);
         }
+
         let incarnation = self.nodes[other].incarnation;
-        let (known, accepted) = (self.now + forward + back, self.now + forward + back + forward);
+        let known = self.now + forward + back;
+        let accepted = self.now + forward + back + forward;
         if let Some(tcp) = self.connections.get_mut(&number) {
             tcp.established = true;
-            (tcp.ends[1].node, tcp.ends[1].incarnation, tcp.ends[1].open) = (other, incarnation, true);
-            (tcp.flows[0].arrival, tcp.flows[1].arrival) = (accepted, known);
+            tcp.ends[1].node = other;
+            tcp.ends[1].incarnation = incarnation;
+            tcp.ends[1].open = true;
+            tcp.flows[0].arrival = accepted;
+            tcp.flows[1].arrival = known;
         }
         self.schedule_arrival(number, 0, SocketEvent::Connected, known);
         self.schedule_arrival(number, 1, SocketEvent::Accepted, accepted)
+    }
+
+    /// Retransmits an unanswered SYN, or lets ARP resolution fail.
+    fn on_syn_lost(&mut self, n: usize, number: u64, retries: usize, filter: Option<Filter>) {
+        if retries == 0 && filter.is_none() && self.rngs[n].chance(30) {
+            self.schedule(self.now + ARP_TIMEOUT, n, move |sim| sim.on_arrival(number, 0, UNREACHABLE));
+        } else if retries < SYN_RETRIES {
+            self.schedule(self.now + (SEC << retries), n, move |sim| sim.syn(number, retries + 1));
+        }
     }
 
     pub(super) fn schedule_arrival(&mut self, number: u64, side: usize, event: SocketEvent, at: Us) {
@@ -179,11 +196,14 @@ impl Simulation {
 
     fn on_arrival(&mut self, number: u64, side: usize, event: SocketEvent) {
         let Some(tcp) = self.connections.get_mut(&number) else { return };
-        let (end, other) = (&tcp.ends[side], &tcp.ends[1 - side]);
-        let (n, from) = (end.node, other.node);
+        let end = &tcp.ends[side];
+        let other = &tcp.ends[1 - side];
+        let n = end.node;
+        let from = other.node;
         if tcp.established && !self.nodes[n].powered {
             return;
         }
+
         if !end.open {
             // The process has closed this endpoint, so incoming data is answered with RST.
             if other.open && matches!(event, SocketEvent::Bytes(_)) && self.can_reach(n, from) {
@@ -192,6 +212,7 @@ impl Simulation {
             }
             return self.forget_if_closed(number);
         }
+
         let pieces = match event {
             SocketEvent::Bytes(bytes) if bytes.len() > 1 && self.rngs[n].chance(20) => {
                 let at = 1 + self.rngs[n].below(bytes.len() as u64 - 1) as usize;
@@ -200,6 +221,7 @@ impl Simulation {
             }
             event => vec![event],
         };
+
         for event in pieces {
             let Some(end) = self.connections.get_mut(&number).map(|tcp| &mut tcp.ends[side]) else { break };
             end.inbox.push_back(event);
@@ -213,7 +235,11 @@ impl Simulation {
         let from = tcp.from;
         let peer = self.nodes[tcp.ends[1 - side].node].own;
         let end = &mut tcp.ends[side];
-        let Some(next) = end.inbox.pop_front().filter(|_| end.open) else { return };
+        let Some(next) = end.inbox.pop_front() else { return };
+        if !end.open {
+            return;
+        }
+
         let port = 32_768 + (number % 28_000) as u16;
         let event = match (&next, end.id) {
             (SocketEvent::Accepted, _) => {
@@ -236,8 +262,10 @@ impl Simulation {
                 NetEvent::Closed(connection, *closing)
             }
         };
+
         self.input(n, Input::Net(event), Completion::None);
         self.nodes[n].closing = None;
+
         // Update the reference model last. The engine runs its due timers before it handles the event, so it
         // may report the connection as idle. That report must be checked against the old state.
         match event {

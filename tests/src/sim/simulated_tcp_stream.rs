@@ -19,6 +19,7 @@ impl Simulation {
         if tcp.ends[side].full {
             return;
         }
+
         if core::mem::take(&mut tcp.breaks) {
             bytes.truncate(bytes.len() / 2);
             tcp.flows[side].bytes.append(&mut bytes);
@@ -30,6 +31,7 @@ impl Simulation {
             }
             return;
         }
+
         let flow = &mut tcp.flows[side];
         if flow.bytes.len() + bytes.len() > self.config.buffer {
             tcp.ends[side].full = true;
@@ -44,14 +46,17 @@ impl Simulation {
     /// Closes an endpoint. The peer receives RST if this endpoint has unread data, and FIN otherwise.
     pub(super) fn close(&mut self, number: u64, side: usize) {
         let Some(tcp) = self.connections.get_mut(&number) else { return };
-        let (established, end) = (tcp.established, &mut tcp.ends[side]);
+        let established = tcp.established;
+        let end = &mut tcp.ends[side];
         end.open = false;
         let unread = end.inbox.iter().any(|event| matches!(event, SocketEvent::Bytes(_)));
-        let (n, id) = (end.node, end.id);
+        let n = end.node;
+        let id = end.id;
         if let Some(id) = id {
             self.nodes[n].sockets.remove(&id);
             self.forget_stream(n, id);
         }
+
         if !established {
             self.connections.remove(&number);
         } else if unread {
@@ -72,7 +77,9 @@ impl Simulation {
 
     fn send_reset(&mut self, number: u64, side: usize) {
         let Some(tcp) = self.connections.get(&number) else { return };
-        let (n, other, earliest) = (tcp.ends[side].node, tcp.ends[1 - side].node, tcp.flows[side].arrival);
+        let n = tcp.ends[side].node;
+        let other = tcp.ends[1 - side].node;
+        let earliest = tcp.flows[side].arrival;
         if self.can_reach(n, other) {
             let at = (self.now + self.latency(n, other)).max(earliest);
             self.schedule_arrival(number, 1 - side, RESET, at);
@@ -88,16 +95,19 @@ impl Simulation {
     /// Transmits the unacknowledged data of one direction.
     fn transmit(&mut self, number: u64, side: usize) {
         let Some(tcp) = self.connections.get(&number) else { return };
-        let (n, other) = (tcp.ends[side].node, tcp.ends[1 - side].node);
+        let n = tcp.ends[side].node;
+        let other = tcp.ends[1 - side].node;
         let forward = self.nodes[n].powered && self.nodes[other].powered && self.can_reach(n, other);
         let back = self.can_reach(other, n);
         let latency = self.latency(n, other);
+
         let Some(tcp) = self.connections.get_mut(&number) else { return };
         let flow = &mut tcp.flows[side];
         if flow.bytes.is_empty() && !flow.fin {
             flow.lost = None;
             return;
         }
+
         let mut arrivals = Vec::new();
         if forward {
             // If ACKs cannot get back to the sender, deliver only the first batch of data. Later data has to
@@ -112,9 +122,12 @@ impl Simulation {
             }
             flow.arrival = flow.arrival.max(self.now + latency);
         }
+
         let at = flow.arrival;
         if forward && back {
-            (flow.arrived, flow.lost, flow.fin) = (0, None, false);
+            flow.arrived = 0;
+            flow.lost = None;
+            flow.fin = false;
             flow.bytes.clear();
         } else {
             let (since, times) = flow.lost.unwrap_or((self.now, 0));
@@ -124,6 +137,7 @@ impl Simulation {
                 self.schedule(at, n, move |sim| sim.transmit(number, side));
             }
         }
+
         for event in arrivals {
             self.schedule_arrival(number, 1 - side, event, at);
         }
@@ -137,6 +151,7 @@ impl Simulation {
         let mine = |tcp: &Tcp| (0..2).find(|side| tcp.ends[*side].node == n && tcp.ends[*side].open);
         let all: Vec<_> =
             self.connections.iter().filter_map(|(number, tcp)| Some((*number, mine(tcp)?))).collect();
+
         for (number, side) in all {
             let Some(tcp) = self.connections.get_mut(&number) else { continue };
             tcp.ends[side].open = false;

@@ -33,11 +33,12 @@ impl Slot {
     /// `counts` is true. Pass true if a full heartbeat period has passed since the last sample that counted.
     pub(super) fn judge(&mut self, found: &DecodedBlock, dead_threshold: u32, counts: bool) -> SlotVerdict {
         let Block { seq, generation, .. } = found.block;
-        let (changed, restarted) =
-            (found.good && seq != self.last.0, found.good && generation != self.last.1);
+        let changed = found.good && seq != self.last.0;
+        let restarted = found.good && generation != self.last.1;
         if !(changed || restarted || (counts && (found.good || self.live))) {
             return SlotVerdict::Same;
         }
+
         self.changed += u32::from(changed);
         self.equal = if restarted { 0 } else { self.equal + u32::from(!changed) };
         // A new sequence number clears `stale` only if the slot's node is live. If stale data has made the
@@ -47,13 +48,9 @@ impl Slot {
         if found.good {
             self.last = (seq, generation);
         }
-        let verdict = match self.live {
-            false if self.changed >= 2 => SlotVerdict::Joined,
-            true if restarted && generation == 0 => SlotVerdict::Left(LeaveReason::Clean),
-            true if restarted => SlotVerdict::Left(LeaveReason::Restarted),
-            true if self.equal >= dead_threshold => SlotVerdict::Left(LeaveReason::Silent),
-            _ => SlotVerdict::Same,
-        };
+
+        let verdict = self.verdict(restarted, generation, dead_threshold);
+
         match verdict {
             SlotVerdict::Joined => {
                 *self = Self { live: true, was_live: true, equal: 0, stale: false, ..*self }
@@ -64,6 +61,22 @@ impl Slot {
             SlotVerdict::Same => {}
         }
         verdict
+    }
+
+    fn verdict(&self, restarted: bool, generation: u64, dead_threshold: u32) -> SlotVerdict {
+        if !self.live {
+            return if self.changed >= 2 { SlotVerdict::Joined } else { SlotVerdict::Same };
+        }
+
+        if restarted && generation == 0 {
+            SlotVerdict::Left(LeaveReason::Clean)
+        } else if restarted {
+            SlotVerdict::Left(LeaveReason::Restarted)
+        } else if self.equal >= dead_threshold {
+            SlotVerdict::Left(LeaveReason::Silent)
+        } else {
+            SlotVerdict::Same
+        }
     }
 }
 

@@ -51,6 +51,7 @@ pub(super) fn cluster(
 ) -> Vec<(String, Option<String>)> {
     let [idle, keepalive, reconnect] = timeouts;
     let mut calls = vec![("cluster/c".to_owned(), None)];
+
     // Raise the idle timeout first, and set its final value after the keepalive delay. The idle timeout must
     // exceed the keepalive delay after every write.
     for (file, ms) in [
@@ -61,6 +62,7 @@ pub(super) fn cluster(
     ] {
         calls.push((format!("cluster/c/{file}_ms"), Some(ms.to_string())));
     }
+
     for num in 0..nodes {
         let dir = format!("cluster/c/node/n{num}");
         let address = format!("10.0.{}.{num}", u8::from(wrong_address == Some(num)));
@@ -71,6 +73,7 @@ pub(super) fn cluster(
             calls.push((format!("{dir}/{file}"), Some(text)));
         }
     }
+
     calls.push((format!("cluster/c/node/n{own}/local"), Some("1".to_owned())));
     calls
 }
