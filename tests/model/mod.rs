@@ -35,28 +35,33 @@ fn list(seed: u64) -> Vec<Op> {
 
 #[test]
 fn the_engine_matches_the_reference_model() {
-    let (first, count) = (env_number("UO2CB_MODEL_SEED", 0), env_number("UO2CB_MODEL_SEQUENCES", 2000));
-    let (began, mut calls) = (std::time::Instant::now(), 0);
+    let first = env_number("UO2CB_MODEL_SEED", 0);
+    let count = env_number("UO2CB_MODEL_SEQUENCES", 2000);
+
+    let began = std::time::Instant::now();
+    let mut calls = 0;
     for seed in first..first + count {
         match catch_unwind(|| run(&list(seed))) {
             Ok(done) => calls += done,
-            Err(_) => {
-                // Every shrinking step may panic again. Silence the panic hook, because the failure has
-                // already been reported.
-                let hook = std::panic::take_hook();
-                std::panic::set_hook(Box::new(|_| {}));
-                let short = shrink(list(seed), |ops| catch_unwind(|| run(ops)).is_err());
-                std::panic::set_hook(hook);
-                let lines: String = short.iter().map(|op| format!("        {op:?},\n")).collect();
-                println!(
-                    "list {seed} (after {} others), shortened:\n\n    run(&[\n{lines}    ]);\n",
-                    seed - first
-                );
-                run(&short);
-                panic!("the shortened list does not fail again");
-            }
+            Err(_) => shrink_and_fail(seed, first),
         }
     }
+
     let seconds = began.elapsed().as_secs_f64();
     println!("{count} lists, {calls} calls compared in {seconds:.1} s");
+}
+
+/// Prints a shortened form of the failing sequence of `seed`, and runs it again to show its failure.
+fn shrink_and_fail(seed: u64, first: u64) -> ! {
+    // Every shrinking step may panic again. Silence the panic hook, because the failure has
+    // already been reported.
+    let hook = std::panic::take_hook();
+    std::panic::set_hook(Box::new(|_| {}));
+    let short = shrink(list(seed), |ops| catch_unwind(|| run(ops)).is_err());
+    std::panic::set_hook(hook);
+
+    let lines: String = short.iter().map(|op| format!("        {op:?},\n")).collect();
+    println!("list {seed} (after {} others), shortened:\n\n    run(&[\n{lines}    ]);\n", seed - first);
+    run(&short);
+    panic!("the shortened list does not fail again");
 }

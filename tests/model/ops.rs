@@ -79,8 +79,9 @@ fn pick<T: Clone>(all: &[T], index: impl Into<usize>) -> Option<T> {
 
 impl Op {
     pub(crate) fn random(rng: &mut Rng) -> Self {
-        let (a, b, c, d) = (rng.byte(), rng.byte(), rng.byte(), rng.byte());
+        let [a, b, c, d] = std::array::from_fn(|_| rng.byte());
         let wide = u16::from(a) << 8 | u16::from(b);
+
         match rng.below(100) {
             0..2 => Cluster(a),
             2..8 => Node(a),
@@ -130,6 +131,7 @@ impl Op {
         use TreeCall::{Mkdir as Make, Rmdir as Remove, Symlink, Unlink as Delete};
         let nodes = || model.all(&[Kind::Node]);
         let group = |name| model.cluster().map(|cluster| join(&cluster, name));
+
         let (path, call) = match self {
             Cluster(n) => (format!("cluster/c{}", n % 2), Make),
             Node(n) => (join(&group("node")?, &format!("n{}", n % 5)), Make),
@@ -146,7 +148,9 @@ impl Op {
                     240..250 => 2,
                     250.. => 1,
                 };
-                let (dir, n) = (pick(&nodes(), node)?, n % 5);
+
+                let dir = pick(&nodes(), node)?;
+                let n = n % 5;
                 let address = format!("10.0.0.{n}\n");
                 let values =
                     [("ipv4_port", "7777\n"), ("ipv4_address", &address), ("num", &format!("{n}\n"))];
@@ -202,6 +206,7 @@ impl Op {
             ListRemoved(n) => (String::new(), TreeCall::ListRemoved(n.into())),
             _ => return None,
         };
+
         Some(vec![(path, call)])
     }
 

@@ -21,7 +21,10 @@ use crate::model::shared_inputs::{Attr, Call, Resolution, TreeCall, WALL_CLOCK_S
 /// Returns the number of calls. Panics at the first difference between the engine and the model.
 pub(crate) fn run(ops: &[Op]) -> u64 {
     let mut run = Run::new();
-    ops.iter().chain([&Op::Shutdown]).for_each(|op| run.step(*op));
+    for op in ops {
+        run.step(*op);
+    }
+    run.step(Op::Shutdown);
     assert_eq!(run.engine.pending_requests(), 0, "a request is still waiting");
     run.calls
 }
@@ -99,22 +102,7 @@ impl Run {
         let now = self.now();
         match call {
             Call::Tree(request, path, call) => self.tree_call(*request, path, call),
-            Call::Resolve(request, resolution) => {
-                let request = RequestId(*request);
-                let input = match resolution {
-                    Resolution::Cancel => Input::Cancel(request),
-                    Resolution::Listening(errno) => {
-                        Input::Listening { request, result: errno.map_or(Ok(()), Err) }
-                    }
-                    Resolution::Device(errno) => {
-                        let disk = self.opening.get(&request.0).copied().unwrap_or(ItemId(u64::MAX));
-                        let result =
-                            errno.map_or_else(|| Ok(unusable_disk()), |errno| Err(Refusal::System(errno)));
-                        Input::Disk(disk, DiskResult::Opened(result))
-                    }
-                };
-                self.engine.handle(now, input);
-            }
+            Call::Resolve(request, resolution) => self.resolve(RequestId(*request), resolution),
             Call::Subscribe(request, consumer, subscription) => {
                 let subscribe = Subscribe {
                     request: RequestId(*request),
@@ -136,12 +124,27 @@ impl Run {
         }
     }
 
+    fn resolve(&mut self, request: RequestId, resolution: &Resolution) {
+        let input = match resolution {
+            Resolution::Cancel => Input::Cancel(request),
+            Resolution::Listening(errno) => Input::Listening { request, result: errno.map_or(Ok(()), Err) },
+            Resolution::Device(errno) => {
+                let disk = self.opening.get(&request.0).copied().unwrap_or(ItemId(u64::MAX));
+                let result = errno.map_or_else(|| Ok(unusable_disk()), |errno| Err(Refusal::System(errno)));
+                Input::Disk(disk, DiskResult::Opened(result))
+            }
+        };
+        self.engine.handle(self.now(), input);
+    }
+
     fn tree_call(&mut self, request: u64, path: &str, call: &TreeCall) {
-        let (dir, name) = (self.dir(parent(path)), leaf(path).as_bytes());
+        let dir = self.dir(parent(path));
+        let name = leaf(path).as_bytes();
         let (item, attribute) = match self.object(path) {
             Object::Attribute(id, number) => (id, number),
             Object::Dir(id) | Object::Link(id) => (id, u8::MAX),
         };
+
         let op = match call {
             TreeCall::Mkdir => TreeOp::Mkdir { dir, name },
             TreeCall::Rmdir => TreeOp::Rmdir { dir, name },
@@ -161,6 +164,7 @@ impl Run {
                 TreeOp::List(item.unwrap_or(ItemId(u64::MAX)))
             }
         };
+
         let caller = Caller { pid: request as u32, uid: 0, gid: 0 };
         let request = RequestId(request);
         self.engine.handle(self.now(), Input::Tree { request, caller, view: View::Config, op });
@@ -191,14 +195,7 @@ impl Run {
                     request.0,
                     &result.map(|reply| self.format_reply(reply)).map_err(Refusal::errno),
                 )),
-                Action::Deliver { consumer, event } => {
-                    let Event { number, edge, node, region, cause, at, .. } = event;
-                    // Only symlinks cause events here, because no disk heartbeat runs.
-                    let (Cause::Linked(pid) | Cause::Unlinked(pid)) = cause else { panic!("{cause:?}") };
-                    let region = region.map(|region| text(region.name.as_bytes())).unwrap_or_default();
-                    let (consumer, num, node) = (consumer.0, node.num, text(node.name.as_bytes()));
-                    Some(format!("{consumer} receives: {number} {edge} {num} {node} {region} {pid} {at:?}"))
-                }
+                Action::Deliver { consumer, event } => Some(format_event(consumer, event)),
                 Action::Expelled { consumer } => Some(format!("{} is evicted", consumer.0)),
                 Action::Changed { view: View::Config, change, .. } => {
                     self.update_cache(change);
@@ -266,6 +263,17 @@ impl Run {
             }
         }
     }
+}
+
+fn format_event(consumer: ConsumerId, event: Event) -> String {
+    let Event { number, edge, node, region, cause, at, .. } = event;
+    // Only symlinks cause events here, because no disk heartbeat runs.
+    let (Cause::Linked(pid) | Cause::Unlinked(pid)) = cause else { panic!("{cause:?}") };
+    let region = region.map(|region| text(region.name.as_bytes())).unwrap_or_default();
+    let consumer = consumer.0;
+    let num = node.num;
+    let node = text(node.name.as_bytes());
+    format!("{consumer} receives: {number} {edge} {num} {node} {region} {pid} {at:?}")
 }
 
 /// A device whose sectors are too large for any region. This keeps regions from starting, because heartbeats

@@ -10,7 +10,8 @@ use crate::model::shared_inputs::{Subscription, WALL_CLOCK_START};
 
 impl Reference {
     pub(super) fn event(&mut self, now: Duration, request: u64, edge: Edge, node: &str, region: &str) {
-        let (num, at) = (self.number(node, "num"), now + WALL_CLOCK_START);
+        let num = self.number(node, "num");
+        let at = now + WALL_CLOCK_START;
         let text = format!("{edge} {num} {} {} {request} {at:?}", leaf(node), leaf(region));
         self.queue.push(Event { number: self.next_event, edge, region: region.to_owned(), text });
         self.next_event += 1;
@@ -18,10 +19,12 @@ impl Reference {
 
     /// Returns the nodes that are up.
     pub(super) fn subscribe(&mut self, consumer: u64, subscription: &Subscription) -> Res<String> {
-        let (mut pins, mut region) = (Vec::new(), None);
         if self.stopped {
             return Err(Errno::EIO);
         }
+
+        let mut pins = Vec::new();
+        let mut region = None;
         if let Some(name) = &subscription.region {
             let path = self.regions().into_iter().find(|path| leaf(path) == name).ok_or(Errno::ENOENT)?;
             let local = self.local.clone().ok_or(Errno::EINVAL)?;
@@ -37,10 +40,13 @@ impl Reference {
                 pins = vec![path, local];
             }
         }
+
         let mut up = self.up();
         up.retain(|(in_region, ..)| region.as_ref().is_none_or(|region| region == in_region));
         up.iter_mut().for_each(|(region, ..)| *region = leaf(region).to_owned());
-        let (order, from) = (self.next_order, self.next_event);
+
+        let order = self.next_order;
+        let from = self.next_event;
         self.next_order += 1;
         self.consumers.push(Consumer { id: consumer, order, subscription: subscription.clone(), from, pins });
         Ok(format!("{up:?}"))
@@ -65,7 +71,9 @@ impl Reference {
 
     pub(super) fn unsubscribe(&mut self, consumer: u64) {
         let removed = self.consumers.iter().find(|other| other.id == consumer).cloned();
-        removed.iter().for_each(|removed| self.release(removed));
+        if let Some(removed) = removed {
+            self.release(&removed);
+        }
         self.consumers.retain(|other| other.id != consumer);
         self.acknowledge(consumer);
     }
@@ -107,9 +115,11 @@ impl Reference {
         // while the daemon was paused and could not read the acknowledgment.
         for (.., deadline, extended) in self.unacked.iter_mut().filter(|delivery| !delivery.3) {
             if deadline.is_some_and(|at| at + Duration::from_millis(50) < now) {
-                (*deadline, *extended) = (Some(now + Duration::from_secs(1)), true);
+                *deadline = Some(now + Duration::from_secs(1));
+                *extended = true;
             }
         }
+
         while let Some(event) = self.queue.first().cloned() {
             let late = self.unacked.iter().find(|(.., deadline, _)| deadline.is_some_and(|at| at <= now));
             if let Some(consumer) = late.map(|late| late.0) {
@@ -117,6 +127,7 @@ impl Reference {
                 self.out.push(format!("{consumer} is evicted"));
                 continue;
             }
+
             self.slow.take_if(|slow| *slow <= now);
             if !self.unacked.is_empty() && (self.slow.is_some() || !self.next_may_join()) {
                 break;
@@ -126,6 +137,7 @@ impl Reference {
                 self.notified.clear();
                 continue;
             };
+
             let (consumer, Subscription { priority, timeout, .. }) = (next.id, next.subscription.clone());
             if self.unacked.is_empty() {
                 self.slow = timeout.map(|timeout| now + timeout / 16);
@@ -134,6 +146,7 @@ impl Reference {
             self.notified.push(consumer);
             self.out.push(format!("{consumer} receives: {} {}", event.number, event.text));
         }
+
         let delivered = self.queue.first().map_or(self.next_event, |event| event.number);
         while self.deferred_replies.first().is_some_and(|(until, ..)| *until <= delivered) {
             let (_, request, result) = self.deferred_replies.remove(0);
@@ -145,12 +158,14 @@ impl Reference {
         if self.stopped {
             return;
         }
+
         self.stopped = true;
         self.consumers.clear();
         self.users = 0;
         self.unacked.clear();
         self.slow = None;
         self.pinned.clear();
+
         for (_, request, result) in std::mem::take(&mut self.deferred_replies) {
             self.reply(request, result);
         }

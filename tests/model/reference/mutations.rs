@@ -49,6 +49,7 @@ impl Reference {
                 } else {
                     self.tree_call(now, *request, path, tree_call).transpose()
                 };
+
                 if let Some(result) = result {
                     if let (Err(errno), Some((call, value))) = (&result, log_fields(tree_call)) {
                         self.out.push(refused(call, path, value, *errno));
@@ -89,6 +90,7 @@ impl Reference {
             Call::Tick => {}
             Call::Shutdown => self.shut_down(),
         }
+
         self.deliver_events(now);
         std::mem::take(&mut self.out)
     }
@@ -99,10 +101,12 @@ impl Reference {
 
     /// Returns the reply, or `None` if the request stays pending.
     fn tree_call(&mut self, now: Duration, request: u64, path: &str, call: &TreeCall) -> Res<Option<String>> {
-        let (dir, name) = (parent(path), leaf(path));
+        let dir = parent(path);
+        let name = leaf(path);
         if name.len() > 255 {
             return Err(Errno::ENAMETOOLONG);
         }
+
         let dots = name == "." || name == "..";
         let exists = dots || self.entries.contains_key(path) || self.attribute(dir, name).is_some();
         match call {
@@ -126,7 +130,8 @@ impl Reference {
                 if self.store(request, dir, attribute, value)? {
                     return Ok(Some(format!("stored {}", value.len())));
                 }
-                let (dir, value) = (dir.to_owned(), value.to_vec());
+                let dir = dir.to_owned();
+                let value = value.to_vec();
                 self.pending.push(Pending { request, dir, attribute, value });
                 return Ok(None);
             }
@@ -149,6 +154,7 @@ impl Reference {
             }
             TreeCall::ListRemoved(_) => return Err(Errno::ENOENT),
         }
+
         let created = self.snapshot().into_iter().find(|(other, ..)| other == path);
         created.map(|(_, attr, _)| Some(format!("{attr:?}"))).ok_or(Errno::ENOENT)
     }
@@ -192,6 +198,7 @@ impl Reference {
         if self.holds(path) > 0 || self.is_link_target(path) {
             return Err(Errno::EBUSY);
         }
+
         let below = format!("{path}/");
         let stays = |(other, entry): (&String, &Entry)| {
             other.starts_with(&below) && !matches!(entry.content, Content::Dir(kind) if kind.is_default())
@@ -199,6 +206,7 @@ impl Reference {
         if self.entries.iter().any(stays) {
             return Err(Errno::ENOTEMPTY);
         }
+
         if self.pending.iter().any(|pending| pending.dir == path) {
             self.pending_rmdirs.push((path.to_owned(), request));
             return Ok(false);
@@ -212,6 +220,7 @@ impl Reference {
         if self.kind(dir) != Some(Kind::UserRegion) {
             return Err(Errno::EPERM);
         }
+
         let target = to.as_ref().map_err(|errno| *errno)?;
         if target.is_empty() {
             return Err(Errno::ENOENT);
@@ -226,11 +235,13 @@ impl Reference {
         if self.written(target, "num").is_none() {
             return Err(Errno::EINVAL);
         }
+
         let same =
             |entry: &Entry| matches!(&entry.content, Content::Link { target: other, .. } if other == target);
         if self.children(dir).iter().any(|(_, entry)| same(entry)) {
             return Err(Errno::EEXIST);
         }
+
         self.insert(path, Content::Link { target: target.clone(), since: now + WALL_CLOCK_START });
         self.event(now, request, Edge::Up, target, dir);
         Ok(())
@@ -243,12 +254,14 @@ impl Reference {
         if let Some(errno) = errno {
             self.out.push(refused("store", &join(&dir, attribute), Some(&value), errno));
         }
+
         let rmdir = self.pending_rmdirs.iter().position(|(path, _)| *path == dir);
-        let rmdir = rmdir.filter(|_| !self.pending.iter().any(|pending| pending.dir == dir));
-        let removed = rmdir.map(|at| self.pending_rmdirs.remove(at));
+        let is_busy = self.pending.iter().any(|pending| pending.dir == dir);
+        let removed = if is_busy { None } else { rmdir.map(|at| self.pending_rmdirs.remove(at)) };
         if removed.is_some() {
             self.remove(&dir);
         }
+
         self.reply(request, errno.map_or(Ok(format!("stored {}", value.len())), Err));
         if let Some((_, rmdir)) = removed {
             self.reply(rmdir, Ok("done".to_owned()));
@@ -273,7 +286,9 @@ impl Reference {
         let mut waiting: Vec<_> =
             self.opening.iter().filter_map(|opening| Some((serial(opening)?, opening.request))).collect();
         waiting.sort_unstable();
-        waiting.iter().for_each(|(_, request)| self.finish(*request, Some(Errno::EIO)));
+        for (_, request) in waiting {
+            self.finish(request, Some(Errno::EIO));
+        }
     }
 
     /// In global mode all regions are pinned as long as any consumer holds one.

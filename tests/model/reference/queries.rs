@@ -62,7 +62,7 @@ impl Reference {
     }
 
     pub(crate) fn deadline(&self) -> Option<Duration> {
-        let slow = self.slow.filter(|_| self.next_may_join());
+        let slow = if self.next_may_join() { self.slow } else { None };
         self.unacked.iter().filter_map(|(.., deadline, _)| *deadline).chain(slow).min()
     }
 
@@ -125,7 +125,10 @@ impl Reference {
             }
         };
         all.push(item);
-        children.iter().for_each(|(child, _)| self.walk(child, all));
+
+        for (child, _) in &children {
+            self.walk(child, all);
+        }
         for (name, mode, _) in self.kind(path).map_or(&[][..], Kind::attributes).iter().rev() {
             let file = join(path, name);
             let attr = ('f', self.mode(&file, *mode), 1, 4096);

@@ -12,8 +12,10 @@ use crate::model::shared_inputs::SnapshotEntry;
 
 impl Run {
     fn query(&mut self, op: TreeOp<'_>) -> Answer {
-        let (request, caller) = (RequestId(u64::MAX), Caller::default());
+        let request = RequestId(u64::MAX);
+        let caller = Caller::default();
         self.engine.handle(self.now(), Input::Tree { request, caller, view: View::Config, op });
+
         // The call may also run connection timers. Ignore their actions.
         let about_connections = |action: &Action| {
             matches!(action, Action::Net(_) | Action::Watched(..) | Action::Note(Note::Net(_)))
@@ -47,6 +49,7 @@ impl Run {
             other => panic!("{path}: {other:?}"),
         });
         all.push((path.to_owned(), attr_of(&attr), body));
+
         if let Object::Dir(id) = object {
             let Answer::Entries(entries) = self.query(TreeOp::List(id)) else {
                 panic!("no entries of {path}")
@@ -61,10 +64,13 @@ impl Run {
         if self.model.stopped() {
             return;
         }
-        let (listed, expected) = (self.listing(), self.model.snapshot());
+
+        let listed = self.listing();
+        let expected = self.model.snapshot();
         let first = listed.iter().zip(&expected).find(|(got, expected)| got != expected);
         assert!(first.is_none(), "first difference of the trees (got, expected): {first:?}");
         assert_eq!(listed.len(), expected.len(), "entries");
+
         let entry = |(path, object): (&String, &Object)| {
             let cached = !path.is_empty() && !matches!(object, Object::Attribute(..));
             cached.then(|| (self.dir(parent(path)), leaf(path).as_bytes().to_vec()))
@@ -86,12 +92,15 @@ impl Run {
         }
         let expected = self.model.up();
         assert_eq!(up, expected, "up in each region");
+
         let all: BTreeSet<_> = expected.iter().map(|(_, num, ..)| *num).collect();
         let union = status.cluster.map(|cluster| cluster.up).unwrap_or_default();
         assert!(union.iter().map(|num| u64::from(num.get())).eq(all), "up in all: {union}");
-        let counts = (self.engine.pending_requests(), status.consumers, status.method);
-        let expected = (self.model.waiting(), self.model.consumers().len(), Some(self.model.method));
-        assert_eq!(counts, expected, "waiting requests, consumers, method");
+
+        assert_eq!(self.engine.pending_requests(), self.model.waiting(), "waiting requests");
+        assert_eq!(status.consumers, self.model.consumers().len(), "consumers");
+        assert_eq!(status.method, Some(self.model.method), "method");
+
         let deadline = self.engine.poll_timeout().map(Instant::since_start);
         let expected = self.model.deadline();
         let others = self.listens && !self.model.up().is_empty();
