@@ -66,27 +66,15 @@ struct Harness {
 
 pub fn fuzz_heartbeat(input: &[u8]) {
     let mut input = Bytes::new(input);
-    let fixture = Fixture::new(0, NODES, [30_000, 2000, 2000], &REGIONS, SLOTS as u32);
-    let disks =
-        REGIONS.map(|region| tree_setup::dir(&fixture.engine, &format!("cluster/c/heartbeat/{region}")));
-    let mut harness = Harness {
-        fixture,
-        bytes: [[0; SLOT * SLOTS]; 2],
-        disks,
-        regions: Default::default(),
-        live_map: LiveMap::default(),
-        expected: Vec::new(),
-        delivered: Vec::new(),
-        own_slot_warnings: [0; 2],
-        requests: Vec::new(),
-        next_event: None,
-        opened: 0,
-        fenced: false,
-    };
+    let mut harness = Harness::new();
+
     if input.below(2) == 1 {
         harness.start(0);
-        (0..6).for_each(|_| harness.beat());
+        for _ in 0..6 {
+            harness.beat();
+        }
     }
+
     while let (false, Some(op)) = (harness.fenced, input.op()) {
         match op % 16 {
             0..4 => harness.beat(),
@@ -95,7 +83,8 @@ pub fn fuzz_heartbeat(input: &[u8]) {
             6 => harness.complete(input.byte().into(), IoOutcome::Failed),
             7 => harness.complete(input.byte().into(), IoOutcome::SilentlyFailed),
             8..12 => {
-                let (region, num) = (input.below(2), input.below(SLOTS));
+                let region = input.below(2);
+                let num = input.below(SLOTS);
                 corrupt(&mut harness.bytes[region][num * SLOT..][..SLOT], num as u8, &mut input);
             }
             12 => harness.start(input.below(2)),
@@ -116,6 +105,26 @@ pub fn fuzz_heartbeat(input: &[u8]) {
 }
 
 impl Harness {
+    fn new() -> Self {
+        let fixture = Fixture::new(0, NODES, [30_000, 2000, 2000], &REGIONS, SLOTS as u32);
+        let disks =
+            REGIONS.map(|region| tree_setup::dir(&fixture.engine, &format!("cluster/c/heartbeat/{region}")));
+        Self {
+            fixture,
+            bytes: [[0; SLOT * SLOTS]; 2],
+            disks,
+            regions: Default::default(),
+            live_map: LiveMap::default(),
+            expected: Vec::new(),
+            delivered: Vec::new(),
+            own_slot_warnings: [0; 2],
+            requests: Vec::new(),
+            next_event: None,
+            opened: 0,
+            fenced: false,
+        }
+    }
+
     /// Runs one heartbeat period in which the disks complete every request.
     fn beat(&mut self) {
         self.wait(PERIOD);
@@ -151,12 +160,14 @@ impl Harness {
     /// Removes a steady region after completing its requests. rmdir would block on a region that is still
     /// starting or is in the middle of a heartbeat cycle.
     fn remove(&mut self, region: usize) {
-        while let Some(at) = self.requests.iter().position(|(of, _)| *of == region).filter(|_| !self.fenced) {
+        while !self.fenced {
+            let Some(at) = self.requests.iter().position(|(of, _)| *of == region) else { break };
             self.complete(at, IoOutcome::Done);
         }
         if self.fenced || self.regions[region].removed || !self.steady(region) {
             return;
         }
+
         self.stop(region);
         self.regions[region].removed = true;
         self.fixture.rmdir("cluster/c/heartbeat", REGIONS[region]);
@@ -168,7 +179,8 @@ impl Harness {
         for (num, _) in (0..).zip(slots).filter(|(_, slot)| slot.live) {
             self.expected.extend(self.live_map.leave(num));
         }
-        (self.regions[region].removed, self.regions[region].seq) = (removed, seq);
+        self.regions[region].removed = removed;
+        self.regions[region].seq = seq;
     }
 
     fn region_of(&self, disk: ItemId) -> usize {
@@ -179,6 +191,7 @@ impl Harness {
         if self.requests.is_empty() || self.fenced {
             return;
         }
+
         let (region, request) = self.requests.remove(index % self.requests.len());
         let disk = self.disks[region];
         match request {
@@ -208,7 +221,9 @@ impl Harness {
                 }
                 let result = if outcome == IoOutcome::Failed { Err(Errno::EIO) } else { Ok(&[][..]) };
                 self.fixture.input(Input::Disk(disk, DiskResult::Done(op, result)));
-                let (steady, now) = (self.steady(region), self.fixture.time);
+
+                let steady = self.steady(region);
+                let now = self.fixture.time;
                 let state = &mut self.regions[region];
                 let deadline = state.issued + WRITE_TIMEOUT;
                 // A write that exceeded the timeout does not count, because peers may already have declared
@@ -221,6 +236,7 @@ impl Harness {
             }
             DiskRequest::Close => panic!("this is no request to wait for"),
         }
+
         self.check_actions();
     }
 
@@ -231,6 +247,7 @@ impl Harness {
         if state.removed {
             return;
         }
+
         let slots = bytes.chunks_exact(SLOT).map(decode);
         if !state.baseline {
             let own = decode(&bytes[..SLOT]);
@@ -240,16 +257,20 @@ impl Harness {
             state.baseline = true;
             return;
         }
+
         let seq = seconds.max(state.seq + 1);
         let found: Vec<_> = slots.collect();
-        let (last, own) = (state.slots[0].last, found[0].block);
+        let last = state.slots[0].last;
+        let own = found[0].block;
         state.own_slot_intact = last.0 != 0 && (own.node, own.generation, own.seq) == (0, last.1, last.0);
         state.issued = self.fixture.time;
         self.own_slot_warnings[region] += usize::from(last.0 != 0 && !state.own_slot_intact);
+
         for (num, (slot, mut found)) in (0..).zip(state.slots.iter_mut().zip(found)) {
             if num == 0 {
                 found.good = true;
-                (found.block.seq, found.block.generation) = (seq, state.generation);
+                found.block.seq = seq;
+                found.block.generation = state.generation;
             }
             self.expected.extend(match slot.judge(&found, DEAD_THRESHOLD, state.counts_misses) {
                 SlotVerdict::Same => None,
@@ -291,18 +312,26 @@ impl Harness {
                 _ => {}
             }
         }
+
         assert_eq!(fence, self.fenced, "fenced");
         if fence {
             return;
         }
+
         assert_eq!(lines, self.own_slot_warnings, "warnings about the local node's slot");
         self.own_slot_warnings = [0; 2];
         assert_eq!(self.delivered, self.expected, "events");
         self.delivered.clear();
         self.expected.clear();
+        self.check_live_nodes();
+    }
+
+    /// Compares the live nodes of the cluster and of each region with the model.
+    fn check_live_nodes(&self) {
         let status = self.fixture.engine.status();
         let up = status.cluster.map(|cluster| cluster.up).unwrap_or_default();
         assert!(up.iter().map(|num| num.get()).eq(self.live_map.0.keys().copied()), "live: {up}");
+
         for found in &status.regions {
             let state = &self.regions[self.region_of(found.id)];
             let up: Vec<_> = found.up.iter().map(|(node, _)| usize::from(node.num.get())).collect();
@@ -320,6 +349,7 @@ impl Harness {
 
     fn check_request(&mut self, region: usize, request: &DiskRequest) {
         assert!(self.requests.iter().all(|(of, _)| *of != region), "two requests to a disk");
+
         let now = self.fixture.now();
         let state = &mut self.regions[region];
         match *request {

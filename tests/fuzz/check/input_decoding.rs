@@ -87,7 +87,8 @@ pub fn corrupt(slot: &mut [u8], num: u8, input: &mut Bytes<'_>) {
         0..3 => Block { seq: old.seq.wrapping_add(1), node: num, ..old },
         3 => Block { seq: input.byte().into(), ..old },
         4 => {
-            let (seq, node) = (input.number(), input.byte());
+            let seq = input.number();
+            let node = input.byte();
             Block { seq, node, generation: input.number(), dead_ms: input.byte().into() }
         }
         5 => Block { generation: input.byte().into(), ..old },
@@ -99,7 +100,8 @@ pub fn corrupt(slot: &mut [u8], num: u8, input: &mut Bytes<'_>) {
             return;
         }
         9 => {
-            let (from, count) = (input.below(256), input.below(32));
+            let from = input.below(256);
+            let count = input.below(32);
             slot[from..from + count].iter_mut().for_each(|byte| *byte = input.byte());
             return;
         }
@@ -111,6 +113,7 @@ pub fn corrupt(slot: &mut [u8], num: u8, input: &mut Bytes<'_>) {
             return;
         }
     };
+
     block.encode(slot);
     assert_eq!(decode(slot), DecodedBlock { block, cksum: crc32_le(slot), good: true }, "encoded");
     assert!(slot[28..].iter().chain(&slot[9..12]).all(|byte| *byte == 0), "not empty behind the fields");

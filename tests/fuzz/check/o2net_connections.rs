@@ -91,6 +91,7 @@ impl Harness {
             closing: None,
             fenced: false,
         };
+
         harness.fixture.call("cluster/c/heartbeat/A/dev", Some("5"));
         harness.perform();
         (0..6).for_each(|_| harness.wait(2000));
@@ -98,7 +99,8 @@ impl Harness {
     }
 
     fn run(input: &[u8]) -> Self {
-        let (mut input, mut harness) = (Bytes::new(input), Self::new());
+        let mut input = Bytes::new(input);
+        let mut harness = Self::new();
         while let (false, Some(op)) = (harness.fenced, input.op()) {
             harness.step(op, &mut input);
             harness.check();
@@ -124,13 +126,14 @@ impl Harness {
             10 => {
                 let socket = input.byte();
                 let payload = vec![input.byte(); [0, 1, 2, PAYLOAD_MAX][input.below(4)]];
-                let (message, ticket) = (1 + u16::from(input.byte() % 3), u32::from(input.byte()).into());
+                let message = 1 + u16::from(input.byte() % 3);
+                let ticket = u32::from(input.byte()).into();
                 let kind = MessageKind { message, key: KEY };
                 self.message(socket, Message::Request { kind, ticket, payload: &payload });
             }
             11 => {
-                let (kind, ticket) =
-                    (MessageKind { message: 1, key: KEY }, u32::from(input.byte() % 3).into());
+                let kind = MessageKind { message: 1, key: KEY };
+                let ticket = u32::from(input.byte() % 3).into();
                 let system = SystemStatus::Ok;
                 self.message(input.byte(), Message::Status { kind, ticket, system, status: 0 });
             }
@@ -237,7 +240,8 @@ impl Harness {
                 let peer = to.0[3];
                 assert_eq!((from, port), (Address([10, 0, 0, OWN]), 7777));
                 assert!(peer < OWN, "{OWN} connects to {peer}");
-                assert!(matches!(connection, ConnectionId::Made(_)) && self.used_ids.insert(connection));
+                assert!(matches!(connection, ConnectionId::Made(_)), "{connection:?} is not outgoing");
+                assert!(self.used_ids.insert(connection), "{connection:?} is reused");
                 self.open(connection, peer);
             }
             NetRequest::Send { connection, .. } | NetRequest::Close(connection)
@@ -273,10 +277,12 @@ impl Harness {
         let configured = nodes.any(|node| node.address == Some(address));
         let already_connected = self.sockets.values().any(|socket| socket.peer == from);
         let should_accept = from > OWN && live && configured && !already_connected;
+
         // A connection that the engine must reject belongs to no peer. Give it the invalid number `u8::MAX`.
         let peer = if should_accept { from } else { u8::MAX };
         self.sockets.insert(connection, Socket { peer, established: true, ..Socket::default() });
         self.input(NetEvent::Accepted { connection, from: address, port: 4000 });
+
         // The engine also runs its timers while it handles the connection, so the node may self-fence. A
         // fenced node may either accept or reject the connection.
         let accepted = self.sockets.contains_key(&connection);
@@ -316,15 +322,21 @@ impl Harness {
             return;
         };
         socket.received.extend_from_slice(bytes);
+
         // Every complete request after the handshake must be answered, up to the first invalid message.
-        let (mut at, mut requests) = (32, 0);
+        let mut at = 32;
+        let mut requests = 0;
         while let Some(Ok(Some((message, length)))) = socket.received.get(at..).map(Message::decode) {
             requests += usize::from(matches!(message, Message::Request { .. } | Message::KeepaliveRequest));
             at += length;
         }
         socket.requests = requests;
+
         self.input(NetEvent::Received(connection, bytes));
-        if let Some(socket) = self.sockets.get(&connection).filter(|_| !self.fenced) {
+        if self.fenced {
+            return;
+        }
+        if let Some(socket) = self.sockets.get(&connection) {
             assert_eq!(socket.responses, socket.requests, "answers");
         }
     }
@@ -343,11 +355,15 @@ impl Harness {
             let path = format!("cluster/c/node/n{num}");
             tree_setup::find(&harness.fixture.engine, View::Config, &path).is_some()
         };
+
         let before = exists(self);
         self.fixture.rmdir("cluster/c/node", &format!("n{num}"));
         self.perform();
+
         let pinned = num == OWN || self.sockets.values().any(|socket| socket.peer == num);
-        assert!(self.fenced || exists(self) == (before && pinned), "{num}, pinned: {pinned}");
+        if !self.fenced {
+            assert_eq!(exists(self), before && pinned, "whether node {num} exists, pinned: {pinned}");
+        }
     }
 
     /// Checks the invariants that hold between any two engine calls.
@@ -355,14 +371,17 @@ impl Harness {
         if self.fenced {
             return;
         }
+
         let status = self.fixture.engine.status_without_regions();
         let live = self.live();
         let made = status.peers.iter().filter(|peer| peer.made.is_some()).map(|peer| peer.num.get());
         let connected: BTreeSet<u8> = self.sockets.values().map(|socket| socket.peer).collect();
         assert!(made.eq(connected), "a socket of each peer at most");
-        assert!(
-            status.peers.iter().all(|peer| peer.inbox < 32.max(24 + PAYLOAD_MAX) && live.contains(peer.num))
-        );
+        for peer in &status.peers {
+            assert!(peer.inbox < 32.max(24 + PAYLOAD_MAX), "too much buffered input: {peer:?}");
+            assert!(live.contains(peer.num), "a peer is not live: {peer:?}");
+        }
+
         let Some(quorum) = status.quorum else { return };
         assert_eq!(quorum.heartbeating, live);
         for peer in &status.peers {

@@ -8,12 +8,17 @@ use super::slot_model;
 /// `last` is the previous (sequence number, generation) of the local node's slot.
 fn expected_own_slot(last: (u64, u64), node: u8, found: &DecodedBlock) -> OwnSlotCheck {
     let Block { seq, node: other, generation, .. } = found.block;
-    match () {
-        () if last.0 == 0 => OwnSlotCheck::First,
-        () if other != node => OwnSlotCheck::OtherNode,
-        () if generation != last.1 => OwnSlotCheck::Generation,
-        () if seq != last.0 => OwnSlotCheck::Seq,
-        () => OwnSlotCheck::Good,
+    let (last_seq, last_generation) = last;
+    if last_seq == 0 {
+        OwnSlotCheck::First
+    } else if other != node {
+        OwnSlotCheck::OtherNode
+    } else if generation != last_generation {
+        OwnSlotCheck::Generation
+    } else if seq != last_seq {
+        OwnSlotCheck::Seq
+    } else {
+        OwnSlotCheck::Good
     }
 }
 
@@ -21,7 +26,10 @@ fn expected_own_slot(last: (u64, u64), node: u8, found: &DecodedBlock) -> OwnSlo
 pub fn fuzz_slots(input: &[u8]) {
     let mut input = Bytes::new(input);
     let dead_threshold = 3 + input.below(6) as u32;
-    let (mut bytes, mut slot, mut expected) = ([0; SLOT], Slot::default(), slot_model::Slot::default());
+    let mut bytes = [0; SLOT];
+    let mut slot = Slot::default();
+    let mut expected = slot_model::Slot::default();
+
     while let Some(op) = input.op() {
         match op % 16 {
             0 => {
@@ -36,11 +44,14 @@ pub fn fuzz_slots(input: &[u8]) {
             2..6 => {}
             _ => corrupt(&mut bytes, 1, &mut input),
         }
-        let (found, before) = (decode(&bytes), slot);
+
+        let found = decode(&bytes);
+        let before = slot;
         let node = input.below(3) as u8;
         assert_eq!(slot.check_own(node, &found), expected_own_slot(expected.last, node, &found), "own slot");
         let changed = found.good && expected.last != (found.block.seq, found.block.generation);
         assert_eq!(slot.changed_by(&found), changed, "news");
+
         let expected_verdict = expected.judge(&found, dead_threshold, true);
         let idle = slot.can_skip(&bytes);
         let verdict = slot.check(&found, dead_threshold);
@@ -51,6 +62,7 @@ pub fn fuzz_slots(input: &[u8]) {
         if idle && input.below(2) == 1 {
             slot = before;
         }
+
         assert_eq!(verdict, expected_verdict, "verdict");
         if !found.good && !before.is_live() {
             assert_eq!(slot, before, "taken from a block with a wrong checksum");
