@@ -74,20 +74,26 @@ fn lists(sessions: &[Session]) -> impl Iterator<Item = &OpList> {
 }
 
 fn check(series: &str) -> Result<bool, Error> {
-    let (recording, sessions) = (Recording::load(series)?, recorded_sessions(series)?);
+    let recording = Recording::load(series)?;
+    let sessions = recorded_sessions(series)?;
     for list in lists(&sessions) {
         recording.results(list)?;
     }
     if let Some(name) = recording.names().find(|name| lists(&sessions).all(|list| list.name != *name)) {
         return Err(format!("the recorded list {name} no longer exists; run `{RENEW_COMMAND}`").into());
     }
+
     let sessions = conformance::select(sessions)?;
     let live = run_on_kernel(series, &sessions, &recording)?;
-    let (table, mut changes) = (conformance::table(live.release())?, Vec::new());
+    let table = conformance::table(live.release())?;
+    let mut changes = Vec::new();
     for list in lists(&sessions) {
         changes.extend(table.changes(list, recording.results(list)?, live.results(list)?));
     }
-    changes.iter().for_each(|change| println!("failed: {change}"));
+
+    for change in &changes {
+        println!("failed: {change}");
+    }
     println!("recorded: kernel {}; booted: kernel {}", recording.release(), live.release());
     if !changes.is_empty() {
         println!("failed: if the kernel has changed, renew the recording with `{RENEW_COMMAND}`");
@@ -100,12 +106,16 @@ fn record(series: &str) -> Result<bool, Error> {
     let old = Recording::load(series).unwrap_or_else(|_| Recording::new(release));
     let sessions = recorded_sessions(series)?;
     let live = run_on_kernel(series, &conformance::select(sessions.clone())?, &old)?;
-    let (table, mut new) = (conformance::table(release)?, Recording::new(release));
+
+    let table = conformance::table(release)?;
+    let mut new = Recording::new(release);
     for list in lists(&sessions) {
         let results = match (old.results(list), live.results(list)) {
             (Ok(old), Ok(live)) => {
                 let changes = table.changes(list, old, live);
-                changes.iter().for_each(|change| println!("{change}"));
+                for change in &changes {
+                    println!("{change}");
+                }
                 // If nothing significant has changed, keep the old results. Values that vary between runs
                 // then stay out of the recording's diff.
                 if changes.is_empty() { old } else { live }
@@ -114,12 +124,14 @@ fn record(series: &str) -> Result<bool, Error> {
             // The list was not selected.
             (Ok(old), Err(_)) => old,
         };
+
         // Find timeouts by comparing the results with themselves. `changes` always reports a timeout.
         if let Some(timeout) = table.changes(list, results, results).first() {
             return Err(format!("a timeout cannot be recorded: {timeout}").into());
         }
         new.insert(list, results.to_vec());
     }
+
     new.save(series)?;
     Ok(true)
 }
@@ -142,9 +154,12 @@ fn run_on_kernel(series: &str, sessions: &[Session], expected: &Recording) -> Re
             Tree::O2cb | Tree::Nvmet | Tree::Sysfs => attempt(&Monitor::default()),
         }
     };
+
     let all = parallel::all(sessions.iter().map(|session| || run(session)));
     for (session, results) in sessions.iter().zip(all) {
-        session.lists.iter().zip(results?).for_each(|(list, results)| live.insert(list, results));
+        for (list, results) in session.lists.iter().zip(results?) {
+            live.insert(list, results);
+        }
     }
     Ok(live)
 }

@@ -4,6 +4,8 @@
 //! The scenarios are in `fencing.scenario`. Each has its own guest and disk, and several run in parallel. If
 //! `UO2CB_SCENARIOS` is set, a scenario runs only if its name contains every word in that variable.
 
+use std::path::Path;
+
 use parking_lot::Mutex;
 use uo2cb_tests::daemon_guest::DaemonGuest;
 use uo2cb_tests::guest::{self, Builder, Guest, Program};
@@ -25,37 +27,7 @@ const MAX_GUESTS: usize = 6;
 fn scenarios() {
     parallel::run_group("fencing", guest::can_boot(), |uo2cb| {
         let program = &Program::read(uo2cb, "uo2cb")?;
-        let run_once = |name: &'static str, monitor: &Monitor| {
-            let cluster = Cluster::new(uo2cb, [0])?;
-            let others = Mutex::new(Vec::new());
-            // `options` is the text after `boots:` in the scenario. It lists kernel modules and then QEMU
-            // arguments. In place of a module, `n1=THRESHOLD` starts a fake peer on the disk. `THRESHOLD` is
-            // the peer's dead threshold.
-            let boot = |_: &str, options: &str| {
-                let mut guest = Guest::builder().disk(cluster.image());
-                let state = cluster.dir().join("state");
-                if state.exists() {
-                    guest = guest.disk(state);
-                }
-                let (modules, arguments) = options.split_at(options.find('-').unwrap_or(options.len()));
-                for module in modules.split_whitespace() {
-                    match module.strip_prefix("n1=") {
-                        Some(threshold) => {
-                            let other = fake_peer(&cluster.image(), 2, 1, threshold.parse()?)?;
-                            others.lock().push(other);
-                        }
-                        None => guest = guest.module(module),
-                    }
-                }
-                if !arguments.is_empty() {
-                    // The QEMU arguments add watchdog devices, which the kernel detects only at boot.
-                    guest = guest.cold_boot();
-                }
-                let guest = arguments.split_whitespace().fold(guest, Builder::argument);
-                DaemonGuest::boot_and_report_pid(program, guest, SHELL_VARIABLES, |pid| monitor.watch(pid))
-            };
-            scenario::run_script(name, SCRIPT, &format!("play {name}"), &cluster, &boot)
-        };
+
         // Repeat a scenario only if softdog's last message is missing and the guest was starved of CPU.
         //
         // Starvation can cause the loss of that message. softdog logs it from a timer interrupt and then
@@ -67,9 +39,47 @@ fn scenarios() {
                 let is_lost = |error: &String| error.contains(&format!("{MISSING_LAST_MESSAGE} \"softdog:"));
                 error.into_iter().filter(is_lost).collect()
             };
-            repeat_if_starved(name, |monitor| Ok(run_once(name, monitor)), lost_message)?
+            repeat_if_starved(name, |monitor| Ok(run_once(name, uo2cb, program, monitor)), lost_message)?
         };
+
         let jobs = scenario::names(SCRIPT).map(|name| (name, move || run(name)));
         Ok(parallel::run_at_most(MAX_GUESTS, "fencing", &parallel::selectors(), jobs))
     });
+}
+
+/// Runs one scenario on a new disk. `program` is the copy of `uo2cb` for the guest.
+fn run_once(name: &str, uo2cb: &Path, program: &Program, monitor: &Monitor) -> Result<(), guest::Error> {
+    let cluster = Cluster::new(uo2cb, [0])?;
+    let others = Mutex::new(Vec::new());
+
+    // `options` is the text after `boots:` in the scenario. It lists kernel modules and then QEMU
+    // arguments. In place of a module, `n1=THRESHOLD` starts a fake peer on the disk. `THRESHOLD` is
+    // the peer's dead threshold.
+    let boot = |_: &str, options: &str| {
+        let mut guest = Guest::builder().disk(cluster.image());
+        let state = cluster.dir().join("state");
+        if state.exists() {
+            guest = guest.disk(state);
+        }
+
+        let (modules, arguments) = options.split_at(options.find('-').unwrap_or(options.len()));
+        for module in modules.split_whitespace() {
+            match module.strip_prefix("n1=") {
+                Some(threshold) => {
+                    let other = fake_peer(&cluster.image(), 2, 1, threshold.parse()?)?;
+                    others.lock().push(other);
+                }
+                None => guest = guest.module(module),
+            }
+        }
+
+        if !arguments.is_empty() {
+            // The QEMU arguments add watchdog devices, which the kernel detects only at boot.
+            guest = guest.cold_boot();
+        }
+        let guest = arguments.split_whitespace().fold(guest, Builder::argument);
+        DaemonGuest::boot_and_report_pid(program, guest, SHELL_VARIABLES, |pid| monitor.watch(pid))
+    };
+
+    scenario::run_script(name, SCRIPT, &format!("play {name}"), &cluster, &boot)
 }

@@ -24,12 +24,16 @@ fn scenarios() {
             parallel::selectors().into_iter().partition(|value| value == "long");
         let length = if long.is_empty() { "usual" } else { "long" };
         let writer = &Program::read(&host_programs::test_binary("writer")?, "writer")?;
+
         let run = |name: &'static str| {
             let mounts = name.contains("mounted");
-            if let Some(why) = ocfs2_volume::can_make().err().filter(|_| mounts) {
-                uo2cb_tests::skip(&format!("kernel_interop: {name}: {why}"));
-                return Ok(());
+            if mounts {
+                if let Err(why) = ocfs2_volume::can_make() {
+                    uo2cb_tests::skip(&format!("kernel_interop: {name}: {why}"));
+                    return Ok(());
+                }
             }
+
             let nodes = if name.contains("two") { 0..3 } else { 0..2 };
             let cluster = if mounts {
                 Cluster::with_image(uo2cb, nodes, |image| ocfs2_volume::make(image, &[]))?
@@ -40,6 +44,7 @@ fn scenarios() {
             let boot = |name: &str, options: &str| boot(&cluster, name, options, guest());
             scenario::run_script(name, SCRIPT, &format!("length = {length}\nplay {name}"), &cluster, &boot)
         };
+
         let names = scenario::names(SCRIPT).filter(|name| length == "long" || !name.contains("two"));
         Ok(parallel::run_scenarios("kernel_interop", &filters, names.map(|name| (name, move || run(name)))))
     });
@@ -55,6 +60,7 @@ fn boot(cluster: &Cluster, name: &str, options: &str, guest: Builder) -> Result<
         daemon.enable_log_mask("HEARTBEAT")?;
         return Ok(Box::new(daemon));
     }
+
     let mut kernel = KernelNode::boot(cluster, node, threshold, guest)?;
     kernel.enable_log_mask("HEARTBEAT")?;
     kernel.enable_log_mask("QUORUM")?;
@@ -64,7 +70,8 @@ fn boot(cluster: &Cluster, name: &str, options: &str, guest: Builder) -> Result<
 /// Builds a guest that can mount the volume. On unmount, the kernel runs `ocfs2_hb_ctl -K -u UUID` to remove
 /// the region. The guest gets a shell script as a substitute for that program.
 fn with_volume(cluster: &Cluster, writer: &Program) -> Builder {
-    let (uuid, path) = (&cluster.region.name, cluster.region.path());
+    let uuid = &cluster.region.name;
+    let path = cluster.region.path();
     let leave = format!("#!/bin/busybox sh\n[ \"$1 $2 $3\" = '-K -u {uuid}' ] && rmdir {TREE}/{path}\n");
     let modules = ["ocfs2_dlm", "ocfs2", "ocfs2_stack_o2cb"];
     let guest = modules.into_iter().fold(Guest::builder(), Builder::module).setup("mkdir /mnt");

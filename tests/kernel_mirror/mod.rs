@@ -30,15 +30,18 @@ fn scenarios() {
             ("user", selectors.is_empty(), "play user".into()),
             ("disk", selectors.is_empty(), "play disk".into()),
         ];
+
         let uo2cb_inside = &Program::read(uo2cb, "uo2cb")?;
         let mut programs = vec![Program::read(&host_programs::test_binary("writer")?, "writer")?];
         for tool in TOOLS {
             programs.push(Program::read(&Path::new("/sbin").join(tool), tool)?);
         }
+
         let run = |name: &str, steps: &str| {
             let global = ["--cluster-stack=o2cb", "--cluster-name=c", "--global-heartbeat"];
             let options = if name == "global" { &global[..] } else { &[] };
             let cluster = Cluster::with_image(uo2cb, [1, 2], |image| ocfs2_volume::make(image, options))?;
+
             let boot = |node: &str, _: &str| {
                 let modules = ["loop", "ocfs2_dlmfs", "ocfs2", "ocfs2_stack_o2cb"];
                 let guest = modules.into_iter().fold(Guest::builder().disk(cluster.image()), Builder::module);
@@ -53,6 +56,7 @@ fn scenarios() {
             };
             scenario::run_script(name, SCRIPT, steps, &cluster, &boot)
         };
+
         let run = &run;
         let chosen = cases.into_iter().filter(|(_, chosen, _)| *chosen);
         let jobs = chosen.map(|(name, _, steps)| (name, move || run(name, &steps)));

@@ -29,7 +29,8 @@ impl PeerHeartbeats {
     pub(crate) fn start(image: &Path) -> Result<Self, Error> {
         let image = Arc::new(File::options().write(true).open(image)?);
         let alive = Arc::<Mutex<BTreeMap<u8, u64>>>::default();
-        let (to, all) = (Arc::clone(&image), Arc::clone(&alive));
+        let to = Arc::clone(&image);
+        let all = Arc::clone(&alive);
         let beat = move || all.lock().iter().for_each(|(node, generation)| write(&to, *node, *generation));
         Ok(Self { image, alive, _beats: PeriodicJob::every(INTERVAL, beat) })
     }

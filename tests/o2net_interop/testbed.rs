@@ -59,13 +59,15 @@ impl Testbed {
         for node in (1..=NODES).filter(|node| *node != SUBJECT).chain([UNKNOWN_NODE]) {
             netns.add_address(frame::address(node))?;
         }
+
         let mut subject: Box<dyn Node> = match kind {
             Kind::Kernel => Box::new(KernelNode::boot(&cluster, SUBJECT, DEAD_THRESHOLD, Guest::builder())?),
             Kind::Daemon => Box::new(DaemonNode::start(&cluster, SUBJECT, DEAD_THRESHOLD, &[])?),
         };
         subject.start()?;
-        let (beats, blocks) =
-            (PeerHeartbeats::start(&cluster.image())?, SlotMonitor::watch(&cluster.image())?);
+
+        let beats = PeerHeartbeats::start(&cluster.image())?;
+        let blocks = SlotMonitor::watch(&cluster.image())?;
         let now = Instant::now();
         Ok(Self {
             kind,
@@ -83,7 +85,8 @@ impl Testbed {
 
     /// Sets an idle timeout and a keepalive delay that outlast the test. No peer may have been alive yet.
     pub(crate) fn use_long_timers(&mut self) -> Result<(), Error> {
-        let (idle, keepalive) = (3_600_000, 1_200_000);
+        let idle = 3_600_000;
+        let keepalive = 1_200_000;
         self.handshake = Handshake { idle, keepalive, ..self.handshake };
 
         let timers = [("idle_timeout_ms", idle), ("keepalive_delay_ms", keepalive)];

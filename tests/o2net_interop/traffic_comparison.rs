@@ -22,6 +22,7 @@ const MIN_MESSAGES: usize = 16;
 pub(crate) fn compare(uo2cb: &Path) -> Result<(), Error> {
     let kernels = Capture::read(Path::new(KERNEL_CAPTURE))?.messages;
     let daemons = capture_daemons(uo2cb)?;
+
     let expected = [Handshake::VALID.bytes(), keepalive(KEEP_REQUEST), keepalive(KEEP_RESPONSE)];
     for (source, messages) in [("kernels", &kernels), ("daemons", &daemons)] {
         let messages: BTreeSet<_> = messages.iter().map(|message| message.bytes.clone()).collect();
@@ -29,6 +30,7 @@ pub(crate) fn compare(uo2cb: &Path) -> Result<(), Error> {
             return Err(format!("{source} send {messages:02x?}, and not {expected:02x?}").into());
         }
     }
+
     for side in daemons.iter().filter(|message| message.header.is_none()) {
         // Match on both endpoints. The listening endpoint alone is ambiguous, because an earlier connection
         // attempt may have used it too.
@@ -58,8 +60,10 @@ fn capture_daemons(uo2cb: &Path) -> Result<Vec<CapturedMessage>, Error> {
     for (node, peer) in nodes.iter_mut().zip([2, 1]) {
         wait("connected", || Ok(numbers(&node.debug("o2net/connected_nodes")?).contains(&peer)))?;
     }
+
     let messages = || Ok::<_, Error>(Capture::read(&cluster.switch.capture(false))?.messages);
     wait("keepalives", || Ok(messages()?.len() >= MIN_MESSAGES))?;
+
     nodes[1].leave()?;
     wait("the leave", || Ok(numbers(&nodes[0].debug("o2net/connected_nodes")?).is_empty()))?;
     messages()

@@ -35,11 +35,13 @@ fn run(uo2cb: &Path, params: &[String]) -> Result<(), Error> {
         *old = new;
     }
     let [rounds, nodes] = [options["rounds"].parse::<usize>()?, options["nodes"].parse()?];
+
     let mut steps = format!("nodes = {nodes}\nplay begin\n");
     steps.extend((1..=nodes).map(|node| format!("play write n={node}\n")));
     for round in 0..rounds {
         // The nodes take turns to fail. The kind of failure alternates after each pass over all nodes.
-        let (dead, ways) = (round % nodes + 1, ["kill", "link"]);
+        let dead = round % nodes + 1;
+        let ways = ["kill", "link"];
         let way = if options["dies"].is_empty() { ways[round / nodes % 2] } else { options["dies"] };
         let others: Vec<_> = (1..=nodes).filter(|node| *node != dead).map(|node| node.to_string()).collect();
         let (before, after) = match (options["cut"], others.get(1)) {
@@ -47,14 +49,19 @@ fn run(uo2cb: &Path, params: &[String]) -> Result<(), Error> {
             ("0", Some(third)) => (format!("play mounts third={third}\n"), "play mounted\n"),
             (time, _) => (format!("play cut time={time}\n"), ""),
         };
-        let (one, others, round) = (&others[0], others.join(","), round + 1);
+
+        let one = &others[0];
+        let others = others.join(",");
+        let round = round + 1;
         steps += &format!("* round {round}\nothers = {others}\none = {one}\ndead = {dead}\n{before}");
         steps += &format!("play {way}\nplay recovery\n{after}play return\n");
     }
+
     let cluster = Cluster::new(uo2cb, [])?;
     let text = include_str!("vm_failover.scenario");
     let boot = |_: &str, _: &str| Err("the lab boots them".into());
     let result = scenario::run_script("machines", text, &(steps + "play end"), &cluster, &boot);
+
     let logs = "tail -n 60 lab/lab.log lab/*.console lab/n*.log; $0 lab status;";
     let down = format!("{} $0 lab down", if result.is_err() { logs } else { "" });
     let mut shell = Command::new("sh");

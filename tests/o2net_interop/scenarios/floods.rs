@@ -69,9 +69,12 @@ pub(super) fn run_flood(
     env: &mut Testbed,
     flood: impl FnOnce(&mut Testbed) -> Result<usize, Error>,
 ) -> Result<(), Error> {
-    let (before, begin) = (Usage::of(env)?, Instant::now());
+    let before = Usage::of(env)?;
+    let begin = Instant::now();
     let done = flood(env);
-    let (took, count) = (begin.elapsed(), done?);
+    let took = begin.elapsed();
+    let count = done?;
+
     let beats = env.blocks.writes().into_iter().filter(|block| block.node == SUBJECT && block.at > begin);
     let beats: Vec<_> =
         [begin].into_iter().chain(beats.map(|block| block.at)).chain([Instant::now()]).collect();
@@ -79,6 +82,7 @@ pub(super) fn run_flood(
     if gap > MAX_BEAT_GAP {
         return Err(format!("no beat for {gap:?}").into());
     }
+
     let Some((before, after)) = before.zip(Usage::of(env)?) else { return Ok(()) };
     let log: usize = env.lines().iter().map(|line| line.text.len() + 1).sum();
     println!(
@@ -93,37 +97,48 @@ pub(super) fn run_flood(
         env.lines().len(),
         gap.as_secs_f64(),
     );
+
     if after.resident > before.resident + MAX_GROWTH_KIB {
         return Err("the daemon's memory has grown".into());
     }
     let released = || Ok(Usage::of(env)?.is_some_and(|now| now.descriptors <= before.descriptors));
     wait("descriptors as before", released)?;
+    wait_until_idle(env)
+}
+
+fn wait_until_idle(env: &Testbed) -> Result<(), Error> {
     // Working off the backlog may take a while.
     wait("a second with little CPU use", || {
-        let (baseline, begin) = (Usage::of(env)?, Instant::now());
+        let baseline = Usage::of(env)?;
+        let begin = Instant::now();
         std::thread::sleep(Duration::from_secs(1));
         let used = Usage::of(env)?.zip(baseline).map(|(now, baseline)| now.cpu.saturating_sub(baseline.cpu));
         Ok(used.is_none_or(|used| used <= begin.elapsed() / 2))
     })
 }
 
+/// Counts the log messages that contain `of`, including repeated and suppressed ones.
+fn count_with_suppressed(env: &Testbed, of: &str) -> usize {
+    let number = |text: &str, before: &str| text.strip_prefix(before)?.split(' ').next()?.parse().ok();
+    let mut total = 0;
+    let mut last = false;
+    for line in env.lines() {
+        let text = line.text.as_str();
+        if let Some(more) = number(text, "last message repeated ") {
+            total += if last { more } else { 0 };
+            continue;
+        }
+        last = text.contains(of);
+        total += if last { number(text, "suppressed ").unwrap_or(1) } else { 0 };
+    }
+    total
+}
+
 /// Checks that the subject logged a message `count` times. Suppressed repetitions count too. `of` is a part
 /// of the message's text.
 fn expect_logged(env: &Testbed, of: &str, count: usize) -> Result<(), Error> {
-    let total = || -> usize {
-        let number = |text: &str, before: &str| text.strip_prefix(before)?.split(' ').next()?.parse().ok();
-        let (mut total, mut last) = (0, false);
-        for line in env.lines() {
-            let text = line.text.as_str();
-            if let Some(more) = number(text, "last message repeated ") {
-                total += if last { more } else { 0 };
-                continue;
-            }
-            last = text.contains(of);
-            total += if last { number(text, "suppressed ").unwrap_or(1) } else { 0 };
-        }
-        total
-    };
+    let total = || count_with_suppressed(env, of);
+
     // Allow one missing line for each connect timeout. At such a timeout, a kernel may drop a
     // half-established connection without logging it.
     let least = || match env.kind {
@@ -131,13 +146,16 @@ fn expect_logged(env: &Testbed, of: &str, count: usize) -> Result<(), Error> {
         Kind::Daemon => count,
     };
     wait(&format!("{count} times {of:?}, logged or suppressed"), || Ok(total() >= least()))?;
-    let (logged, total) = (env.count(of), total());
+
+    let logged = env.count(of);
+    let total = total();
     // Allow twice as many lines from a kernel. It may check and log the same handshake a second time before
     // it has closed the rejected connection.
     let most = if env.kind == Kind::Kernel { 2 * count } else { count };
     if !(least()..=most).contains(&total) {
         return Err(format!("{total} times {of:?}, and there were {count}").into());
     }
+
     let few = env.kind == Kind::Kernel || logged <= 2 * LOG_BURST;
     if few { Ok(()) } else { Err(format!("{logged} lines {of:?}").into()) }
 }
@@ -160,7 +178,9 @@ fn duplicates(env: &mut Testbed) -> Result<(), Error> {
 /// `prefix`, the port and `suffix`. An established connection must keep working.
 fn connections(env: &mut Testbed, from: u8, prefix: &str, suffix: &str) -> Result<(), Error> {
     let mut peer = env.establish(PEER)?;
-    let (count, mut ports) = (flood_size(env, 3000), Vec::new());
+    let count = flood_size(env, 3000);
+    let mut ports = Vec::new();
+
     run_flood(env, |env| {
         for _ in 0..10 {
             ports.extend(env.connect_often(from, count / 10)?);
@@ -168,6 +188,7 @@ fn connections(env: &mut Testbed, from: u8, prefix: &str, suffix: &str) -> Resul
         }
         Ok(count)
     })?;
+
     for port in &ports[..LOG_BURST] {
         env.expect_line(&format!("{prefix}{port}{suffix}"))?;
     }
@@ -187,6 +208,7 @@ fn short_connections(env: &mut Testbed) -> Result<(), Error> {
         }
         Ok(count)
     })?;
+
     expect_logged(env, "o2net: Accepted connection from node n6", count)?;
     expect_logged(env, LOST, count)?;
     env.establish(PEER).map(drop)
@@ -201,6 +223,7 @@ fn mismatches(env: &mut Testbed) -> Result<(), Error> {
         }
         Ok(count)
     })?;
+
     let idle = env.handshake.idle;
     let line =
         format!("uses a network idle timeout of 6000 ms, but we use {idle} ms locally. Disconnecting.");
@@ -264,6 +287,7 @@ fn all_sides(env: &mut Testbed) -> Result<(), Error> {
     peers[1..].iter().try_for_each(|node| env.up(*node))?;
     let mut all = peers.iter().map(|node| env.establish(*node)).collect::<Result<Vec<_>, _>>()?;
     env.mark();
+
     let long = Duration::from_secs(if env.kind == Kind::Kernel { 1 } else { 8 });
     let mut attempts = 0;
     run_flood(env, |env| {
@@ -276,9 +300,11 @@ fn all_sides(env: &mut Testbed) -> Result<(), Error> {
         };
         while_flooding(&mut all, connect).map(|(attempts, requests)| attempts + requests)
     })?;
+
     expect_logged(env, "Attempt to connect from unknown node at 10.9.0.99:", attempts)?;
     env.expect_no_line("No longer connected")?;
     all.iter_mut().try_for_each(Peer::ping)?;
+
     drop(all);
     peers[1..].iter().try_for_each(|node| env.leave(*node))
 }
@@ -294,10 +320,12 @@ fn out_of_descriptors(env: &mut Testbed) -> Result<(), Error> {
     [7, 8, 9].iter().try_for_each(|node| env.up(*node))?;
     let mut all = [PEER, 8, 9].iter().map(|node| env.establish(*node)).collect::<Result<Vec<_>, _>>()?;
     env.mark();
+
     // Set the limit to the lowest free descriptor number, so that none can be allocated.
     let open = |number: &u64| fs::symlink_metadata(format!("/proc/{pid}/fd/{number}")).is_ok();
     let free = (0..8).find(|number| !open(number)).unwrap_or(8);
     let before = limit(Rlimit { current: Some(free), maximum: getrlimit(Resource::Nofile).maximum })?;
+
     let mut other = env.connect(7)?;
     other.send(&env.handshake.bytes());
     while_flooding(&mut all, || {
@@ -307,8 +335,10 @@ fn out_of_descriptors(env: &mut Testbed) -> Result<(), Error> {
         let accepted = env.expect_line("o2net: Accepted connection from node n7 (num 7) at 10.9.0.7:7777");
         refused.and(accepted)
     })?;
+
     other.expect_handshake()?;
     env.expect_no_line(LOST)?;
+
     drop(all);
     [7, 8, 9].iter().try_for_each(|node| env.leave(*node))?;
     other.expect_close()

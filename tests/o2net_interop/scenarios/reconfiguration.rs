@@ -35,7 +35,8 @@ fn recreate(node: u8, address: u8) -> Vec<Call> {
 
 fn timeouts(env: &mut Testbed) -> Result<(), Error> {
     let peer = env.establish(PEER)?;
-    let (idle, keepalive) = (env.handshake.idle, env.handshake.keepalive);
+    let idle = env.handshake.idle;
+    let keepalive = env.handshake.keepalive;
     for (attribute, name, other, same) in [
         ("idle_timeout_ms", "idle timeout", idle + 1000, idle),
         ("keepalive_delay_ms", "keepalive delay", 900, keepalive),
@@ -46,6 +47,7 @@ fn timeouts(env: &mut Testbed) -> Result<(), Error> {
         env.subject.call(&[write(attribute, same)])?;
     }
     env.subject.call(&[1500, 1000].map(|delay| write("reconnect_delay_ms", delay)))?;
+
     drop(peer);
     env.wait_for_no_sockets()?;
     env.subject.call(&[idle + 1000, idle].map(|idle| write("idle_timeout_ms", idle)))
@@ -56,14 +58,17 @@ fn nodes(env: &mut Testbed) -> Result<(), Error> {
     env.expect_errno(rmdir(PEER), EBUSY)?;
     env.expect_errno(write("node/n6/local", 1), EBUSY)?;
     peer.ping()?;
+
     // A node without a connection can be removed and recreated.
     env.subject.call(&recreate(8, 8))?;
     env.subject.call(&[Call::Mkdir("cluster/c/node/x".into())])?;
     env.expect_errno(Call::Write("cluster/c/node/x/ipv4_address".into(), "10.9.0.8".into()), EEXIST)?;
     env.subject.call(&[Call::Rmdir("cluster/c/node/x".into())])?;
+
     drop(peer);
     env.expect_line(LOST)?;
     env.wait_for_no_sockets()?;
+
     // A live node without a connection can be removed too. Its connections are then rejected as coming from
     // an unknown node.
     env.subject.call(&[rmdir(PEER)])?;
@@ -71,6 +76,7 @@ fn nodes(env: &mut Testbed) -> Result<(), Error> {
     let mut unknown = env.connect(PEER)?;
     unknown.expect_close_without_data()?;
     env.expect_line(&format!("o2net: Attempt to connect from unknown node at 10.9.0.6:{}", unknown.port))?;
+
     env.subject.call(&make_node(PEER, frame::address(PEER)))?;
     env.establish(PEER).map(drop)
 }
@@ -92,13 +98,16 @@ fn renumbered(env: &mut Testbed) -> Result<(), Error> {
 fn moved(env: &mut Testbed) -> Result<(), Error> {
     env.subject.call(&recreate(PEER, UNKNOWN_NODE))?;
     env.mark();
+
     let mut old = env.connect(PEER)?;
     old.expect_close_without_data()?;
     env.expect_line(&format!("o2net: Attempt to connect from unknown node at 10.9.0.6:{}", old.port))?;
+
     let mut new = env.greet(UNKNOWN_NODE, &env.handshake.bytes())?;
     env.expect_line("o2net: Accepted connection from node n6 (num 6) at 10.9.0.99:7777")?;
     new.ping()?;
     env.expect_errno(rmdir(PEER), EBUSY)?;
+
     drop(new);
     env.wait_for_no_sockets()?;
     env.subject.call(&recreate(PEER, PEER))?;
@@ -139,18 +148,24 @@ fn debug(env: &mut Testbed) -> Result<(), Error> {
     let read = |env: &mut Testbed, file: &str| -> Result<String, Error> {
         Ok(env.subject.debug(&format!("o2net/{file}"))?.trim_end_matches('\n').to_owned())
     };
+
     for file in files {
         let text = read(env, file)?;
         if !text.is_empty() {
             return Err(format!("{file} without a connection: {text:?}").into());
         }
     }
+
     let peer = env.establish(PEER)?;
     let [connected, stats, sockets, sends] = files.map(|file| read(env, file));
-    let (connected, stats, sockets, sends) = (connected?, stats?, sockets?, sends?);
+    let connected = connected?;
+    let stats = stats?;
+    let sockets = sockets?;
+    let sends = sends?;
     if connected != "6 " || stats != "1,6,0,0,0,0,0,0" || !sends.is_empty() {
         return Err(format!("connected_nodes {connected:?}, stats {stats:?}, send_tracking {sends:?}").into());
     }
+
     let lines: Vec<_> = sockets.lines().collect();
     let ok = lines.len() == SOCKET.len() + 1
         && lines[0].ends_with(':')

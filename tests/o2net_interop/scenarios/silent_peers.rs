@@ -54,7 +54,8 @@ fn slow(env: &mut Testbed) -> Result<(), Error> {
     let request = Header { number: 5, ..UNHANDLED };
     let message = request.with(&[0; 60]);
     let begin = Instant::now();
-    let (mut sent, mut logged) = (0, false);
+    let mut sent = 0;
+    let mut logged = false;
     while !logged && begin.elapsed() < Duration::from_secs_f64(MAX_IDLE_SECS) {
         peer.send(&message[sent..=sent]);
         sent += 1;

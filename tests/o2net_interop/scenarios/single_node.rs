@@ -15,6 +15,7 @@ pub(super) const ALL: &[Scenario] = &[("another writer has its slot while it is 
 fn second_writer(env: &mut Testbed) -> Result<(), Error> {
     env.leave(PEER)?;
     env.mark();
+
     let lines = [
         "o2hb: node 5 hb write hung for 6s on region R1 (",
         "o2hb: all nodes hb write hung, maybe region R1 (",
@@ -29,6 +30,7 @@ fn second_writer(env: &mut Testbed) -> Result<(), Error> {
         }
         env.beats.overwrite(SUBJECT, Duration::from_millis(400), Duration::from_secs(20));
     }
+
     env.expect_line("Heartbeat generation mismatch on device (")?;
     let most = begin.elapsed().as_secs() / 6 + 1;
     for message in lines {
@@ -38,6 +40,7 @@ fn second_writer(env: &mut Testbed) -> Result<(), Error> {
         }
     }
     env.expect_no_line("Heartbeat write timeout")?;
+
     env.up(PEER)?;
     env.establish(PEER).map(drop)
 }
