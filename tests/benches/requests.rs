@@ -69,11 +69,27 @@ fn measure(arguments: impl Iterator<Item = OsString>) -> Result<bool, Error> {
         println!("requests: no operation matches the filters");
         return Ok(true);
     }
+
     let cpu = pin_to_last_cpu()?;
     let dir = tempfile::tempdir()?;
     let mut null_fs = Command::new(std::env::current_exe()?);
     null_fs.env(ROLE_VAR, "null-fs");
     let servers = [Server::uo2cb(&dir.path().join("log"))?, Server::null_fs(null_fs)?];
+
+    print_header(cpu);
+
+    let mut passed = true;
+    for operation in operations {
+        let measurement = Measurement::measure(operation, &servers)?;
+        passed &= measurement.print(operation);
+    }
+
+    println!("\nratio: slow means above {MAX_RATIO}; requests: FUSE requests per operation");
+    println!("{}", if passed { "no more requests than the null FS" } else { "too many requests" });
+    Ok(passed)
+}
+
+fn print_header(cpu: usize) {
     println!("all on CPU {cpu}; {TRIALS} trials of {ROUNDS} rounds of {CALLS} calls, lower quartiles");
     println!("reading the clock takes {:.0} ns here", clock_read_nanos());
     println!(
@@ -82,14 +98,6 @@ fn measure(arguments: impl Iterator<Item = OsString>) -> Result<bool, Error> {
     );
     let columns = format!("{:>8} {:>8}", "uo2cb", "null FS");
     println!("{:14} | {columns} | {:>6} {:>13} | {columns} | {columns}", "", "median", "range");
-    let mut passed = true;
-    for operation in operations {
-        let measurement = Measurement::measure(operation, &servers)?;
-        passed &= measurement.print(operation);
-    }
-    println!("\nratio: slow means above {MAX_RATIO}; requests: FUSE requests per operation");
-    println!("{}", if passed { "no more requests than the null FS" } else { "too many requests" });
-    Ok(passed)
 }
 
 /// Treats the arguments as name filters. `requests`, the name of this benchmark, matches every operation.
@@ -120,6 +128,7 @@ impl Measurement {
         };
         run(0)?;
         run(1)?;
+
         let mut times = [const { Vec::new() }; 2];
         let mut usage = [Usage::default(); 2];
         for _ in 0..TRIALS {
@@ -138,6 +147,7 @@ impl Measurement {
                 times.push(quantile(rounds, 4));
             }
         }
+
         let count = (TRIALS * ROUNDS) as f64 * f64::from(CALLS);
         let usage = usage.map(|usage| (usage.nanos as f64 / 1000.0 / count, usage.reads as f64 / count));
         Ok(Self { times, usage })
@@ -148,9 +158,12 @@ impl Measurement {
         let mut ratios: Vec<_> =
             self.times[0].iter().zip(&self.times[1]).map(|(ours, theirs)| ours / theirs).collect();
         ratios.sort_by(f64::total_cmp);
-        let (ratio, least, most) = (ratios[ratios.len() / 2], ratios[0], ratios[ratios.len() - 1]);
+        let ratio = ratios[ratios.len() / 2];
+        let least = ratios[0];
+        let most = ratios[ratios.len() - 1];
         let [ours, theirs] = self.times.map(|times| quantile(times, 2));
         let [(cpu, requests), (their_cpu, their_requests)] = self.usage;
+
         let passed = requests <= their_requests + REQUEST_TOLERANCE;
         let slow = if ratio > MAX_RATIO { "  slow" } else { "" };
         let many = if passed { "" } else { "  TOO MANY REQUESTS" };

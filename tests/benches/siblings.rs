@@ -41,15 +41,21 @@ const COLUMNS: [&str; 9] =
 fn measure(cluster: &Path, existing: usize, siblings: usize) -> Result<[Duration; 9], Error> {
     let mut times = [const { Vec::new() }; 9];
     let [fill_nodes, fill_regions, mkdir, address, ln, rm, rmdir, lookup, readdir] = &mut times;
-    let (nodes, regions) = (cluster.join("node"), cluster.join("heartbeat"));
+    let nodes = cluster.join("node");
+    let regions = cluster.join("heartbeat");
+
     for (dir, fill) in [(&nodes, fill_nodes), (&regions, fill_regions)] {
         for number in existing..siblings {
             timed(fill, || fs::create_dir(dir.join(format!("s{number}"))))?;
         }
     }
+
     for number in 0..SAMPLES {
-        let (node, region) = (nodes.join("new"), regions.join(format!("s{}", siblings - 1 - number)));
-        let (link, known) = (region.join("new"), nodes.join(format!("s{}", siblings / 2 + number)));
+        let node = nodes.join("new");
+        let region = regions.join(format!("s{}", siblings - 1 - number));
+        let link = region.join("new");
+        let known = nodes.join(format!("s{}", siblings / 2 + number));
+
         timed(mkdir, || fs::create_dir(&node))?;
         timed(address, || fs::write(node.join("ipv4_address"), "127.0.0.1"))?;
         fs::write(node.join("ipv4_port"), "7777")?;
@@ -59,12 +65,14 @@ fn measure(cluster: &Path, existing: usize, siblings: usize) -> Result<[Duration
         timed(rmdir, || fs::remove_dir(&node))?;
         timed(lookup, || fs::metadata(&known))?;
     }
+
     for _ in 0..5 {
         let count = timed(readdir, || Ok(listing::count(&nodes)?))?;
         if count != siblings {
             return Err(format!("{count} entries").into());
         }
     }
+
     Ok(times.map(|mut times| {
         times.sort();
         times[times.len() / 2]

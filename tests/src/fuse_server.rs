@@ -68,11 +68,13 @@ impl Mount {
             server.arg(option).arg(dir.path());
             extra_mounts.push((*option, dir));
         }
+
         server.arg(dir.path()).args(options).stdin(Stdio::null());
         let name = server.get_program().to_string_lossy().into_owned();
         host_programs::set_death_signal(&mut server, Signal::TERM);
         let child = server.spawn().map_err(|error| format!("cannot start {name}: {error}"))?;
         let mut mount = Self { server: child, dir, extra_mounts, runtime: None };
+
         let until = Instant::now() + TIMEOUT;
         while mount.mount_points().any(|dir| fs::metadata(dir).is_ok_and(|root| root.dev() == parent_dev)) {
             if let Some(status) = mount.server.try_wait()? {

@@ -60,6 +60,7 @@ pub fn run_lists(
     for (at, list) in lists.iter().enumerate() {
         builder = builder.file(&format!("ops/{at}"), 0o644, list.text.clone().into_bytes());
     }
+
     let images = Images::new()?;
     let (root, more) = match tree {
         Tree::Sysfs => ("/sys/fs/o2cb", ""),
@@ -69,8 +70,10 @@ pub fn run_lists(
     if tree == Tree::Regions {
         builder = images.add_to(builder);
     }
+
     let mut guest = builder.boot(BOOT_TIMEOUT)?;
     monitor.watch(guest.pid());
+
     let mut results = Vec::new();
     for (at, list) in lists.iter().enumerate() {
         let out = "/tmp/out";
@@ -83,6 +86,7 @@ pub fn run_lists(
         }
         let mut lines =
             guest.run(&command, LIST_TIMEOUT).map_err(|error| format!("{}: {error}", list.name))?;
+
         let wanted = list.operations().count();
         if lines.pop().as_deref() != Some(END_MARKER) || lines.len() != wanted {
             let have = lines.len();

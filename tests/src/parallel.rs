@@ -75,6 +75,7 @@ pub fn run_at_most<N: Into<String>, S: FnOnce() -> Result<(), Error> + Send>(
     let (sender, finished) = channel();
     let named = scenarios.into_iter().map(|(name, run)| (name.into(), run));
     let chosen = named.filter(|(name, _): &(String, S)| filters.iter().all(|filter| name.contains(filter)));
+
     let (failed, all) = thread::scope(|scope| {
         let start = |(index, (name, run)): (usize, (String, S))| {
             if index >= limit {
@@ -89,7 +90,9 @@ pub fn run_at_most<N: Into<String>, S: FnOnce() -> Result<(), Error> + Send>(
             (name.clone(), thread::Builder::new().name(name).spawn_scoped(scope, run))
         };
         let running: Vec<_> = chosen.enumerate().map(start).collect();
-        let (mut failed, all) = (0, running.len());
+
+        let mut failed = 0;
+        let all = running.len();
         for (name, scenario) in running {
             // A panicking thread has already printed its message.
             let end = scenario.map_err(Error::from);
@@ -103,6 +106,7 @@ pub fn run_at_most<N: Into<String>, S: FnOnce() -> Result<(), Error> + Send>(
         }
         (failed, all)
     });
+
     println!("{group}: {failed} of {all} scenarios failed, {:.0} s", begin.elapsed().as_secs_f64());
     if all == 0 {
         println!("failed: {group}: UO2CB_SCENARIOS matches no scenario");

@@ -47,7 +47,9 @@ pub struct SlotMonitor {
 
 impl Drop for SlotMonitor {
     fn drop(&mut self) {
-        self.timer.iter().for_each(|timer| timer.leave());
+        if let Some(timer) = &self.timer {
+            timer.leave();
+        }
     }
 }
 
@@ -62,10 +64,14 @@ impl SlotMonitor {
         // Use direct I/O, because the nodes' writes bypass the page cache.
         let file = DirectFile::open_to_read(image)?;
         let writes = Arc::<Mutex<Vec<BlockWrite>>>::default();
-        let (all, mut known, mut before) = (Arc::clone(&writes), Page([0; 4096]), now(clock));
+
+        let all = Arc::clone(&writes);
+        let mut known = Page([0; 4096]);
+        let mut before = now(clock);
         let time_source = clock.cloned();
         let mut poll = move || {
-            let (mut page, poll) = (Page([0; 4096]), now(time_source.as_ref()));
+            let mut page = Page([0; 4096]);
+            let poll = now(time_source.as_ref());
             // A failed read counts as no change.
             if file.read_at(0, &mut page.0).is_ok() {
                 let slots = page.0.chunks(BLOCK).zip(known.0.chunks(BLOCK)).skip(START_BLOCK as usize);
@@ -76,9 +82,11 @@ impl SlotMonitor {
             }
             before = poll;
         };
+
         let Some(clock) = clock else {
             return Ok(Self { writes, _poller: Some(PeriodicJob::every(POLL_INTERVAL, poll)), timer: None });
         };
+
         let timer = Arc::new(Participant::join(clock)?);
         let rearm = |timer: &Participant| {
             timer.publish(false, Some(since_boot(Some(timer.clock())) + FAST_POLL_INTERVAL))

@@ -120,10 +120,12 @@ pub fn compare_mounts(sessions: &[Session], recording: &Recording, is_complete: 
         files.push("differences-rootless.txt");
     }
     let table = &load_table(&files, recording.release())?;
+
     // Before running anything, fail if a list was added or edited after the recording was made.
     for list in sessions.iter().flat_map(|session| &session.lists) {
         recording.results(list)?;
     }
+
     let reports = parallel::all(sessions.iter().map(|session| {
         move || {
             uo2cb::lan::netns::enter_new()?;
@@ -137,7 +139,9 @@ pub fn compare_mounts(sessions: &[Session], recording: &Recording, is_complete: 
             }
         }
     }));
-    let (mut total, mut all_ran) = (Report::default(), true);
+
+    let mut total = Report::default();
+    let mut all_ran = true;
     for (session, report) in sessions.iter().zip(reports) {
         match report {
             Ok(report) => total.merge(report),
@@ -156,10 +160,12 @@ fn compare_session(
     table: &Table,
     monitor: &Monitor,
 ) -> Result<Report, Error> {
-    let (tree, release) = (session.tree, recording.release());
+    let tree = session.tree;
+    let release = recording.release();
     // Declare the loop devices before the mount, so that the mount is dropped first.
     let disks = session.lists.iter().map(OpList::disks).max().unwrap_or(0);
     let loops = LoopDevices::new(disks)?;
+
     let mut report = Report::default();
     let mut compare = |label, mount: Mount, lists: &[OpList]| {
         monitor.watch(mount.pid());
@@ -169,6 +175,7 @@ fn compare_session(
         }
         Ok::<_, Error>(())
     };
+
     compare(tree.name(), mount(tree, release)?, &session.lists)?;
     if tree == Tree::O2cb {
         // Run the lists again on a mount without `--allow-other`, where the kernel checks no permissions.

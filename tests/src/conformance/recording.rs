@@ -74,7 +74,8 @@ impl Recording {
             Some((_, answers)) if answers.len() != list.operations().count() => "has a damaged recording",
             Some((_, answers)) => return Ok(answers),
         };
-        let (name, release) = (&list.name, self.release);
+        let name = &list.name;
+        let release = self.release;
         Err(format!("list {name} {problem} (kernel {release}); run `{RENEW_COMMAND}`, which needs QEMU")
             .into())
     }
@@ -134,7 +135,8 @@ mod tests {
             [(list("b", "cat y\n"), "was edited"), (list("c", "cat x\n"), "has no recording")]
         {
             let message = recording().results(&list).unwrap_err().to_string();
-            assert!(message.contains(problem) && message.contains(RENEW_COMMAND), "{message}");
+            assert!(message.contains(problem), "{problem:?} is not in: {message}");
+            assert!(message.contains(RENEW_COMMAND), "the command to renew is not in: {message}");
         }
     }
 }

@@ -65,6 +65,7 @@ impl DaemonNode {
     ) -> Result<Self, Error> {
         let netns = NetNamespace::new()?;
         cluster.switch.join(cluster::port(node), &netns)?;
+
         let runtime = cluster.socket(&format!("run-{node}"));
         let mut server = Command::new(&cluster.uo2cb);
         server.env("UO2CB_RUNTIME_DIR", &runtime).arg("mount").args(options).stderr(Stdio::piped());
@@ -74,6 +75,7 @@ impl DaemonNode {
         let mount = || Mount::start_with(server, &["--debugfs", "--sysfs"], &["--foreground"]);
         let mut mount = netns.run(mount)??;
         let log = Lines::collect(mount.stderr().ok_or("no standard error")?);
+
         let user = options.iter().any(|option| option == "user");
         let mut daemon = Self {
             mount,
@@ -88,6 +90,7 @@ impl DaemonNode {
             exit: None,
             netns,
         };
+
         let mut calls = cluster.setup_calls(node, dead_threshold);
         // The user heartbeat has no `dead_threshold` attribute.
         calls.retain(|call| {
@@ -110,7 +113,8 @@ impl DaemonNode {
 
 impl Node for DaemonNode {
     fn run(&mut self, command: &str) -> Result<String, Error> {
-        let (tree, mut shell) = (self.mount.root(), host_programs::shell(command)?);
+        let tree = self.mount.root();
+        let mut shell = host_programs::shell(command)?;
         shell.env("UO2CB_RUNTIME_DIR", &self.runtime);
         shell.env("c", tree.join("cluster/c")).env("r", tree.join(self.region.path()));
         shell.env("debug", self.extra_path("--debugfs", "")).env("disk", &self.image);
@@ -122,7 +126,8 @@ impl Node for DaemonNode {
     /// Makes the calls from inside the node's network namespace. The daemon listens in the network namespace
     /// of the process that writes the configfs attribute `local`.
     fn call(&mut self, calls: &[Call]) -> Result<(), Error> {
-        let (root, calls) = (self.mount.root().to_owned(), calls.to_owned());
+        let root = self.mount.root().to_owned();
+        let calls = calls.to_owned();
         self.netns.run(move || cluster::apply(&root, &calls))?
     }
 

@@ -29,12 +29,16 @@ impl Probe {
     pub(super) fn open_verb(&mut self, verb: &str, args: &mut Args<'_>) -> OpResult {
         match verb {
             "open" => {
-                let (name, path, flags) = (args.token()?, args.path()?, flags::open(args.token()?)?);
+                let name = args.token()?;
+                let path = args.path()?;
+                let flags = flags::open(args.token()?)?;
                 self.keep(name, fs::openat(CWD, path, flags, args.mode(0o644)?)?)
             }
             "openat" => {
-                let (directory, name) = (self.descriptor(args)?, args.token()?);
-                let (path, flags) = (args.path()?, flags::open(args.token()?)?);
+                let directory = self.descriptor(args)?;
+                let name = args.token()?;
+                let path = args.path()?;
+                let flags = flags::open(args.token()?)?;
                 let file = fs::openat(directory, path, flags, Mode::from_raw_mode(0o644))?;
                 self.keep(name, file)
             }
@@ -99,18 +103,7 @@ impl Probe {
                 let number = self.descriptor(args)?.as_raw_fd();
                 no_data(io::write(file, format!("{number}\n").as_bytes()).map(drop))
             }
-            "lseek" => {
-                let offset = args.number::<i64>()?;
-                let position = match args.token()? {
-                    "SET" => SeekFrom::Start(offset as u64),
-                    "CUR" => SeekFrom::Current(offset),
-                    "END" => SeekFrom::End(offset),
-                    "DATA" => SeekFrom::Data(offset as u64),
-                    "HOLE" => SeekFrom::Hole(offset as u64),
-                    _ => return Err(Failure::Invalid),
-                };
-                Ok(fs::seek(file, position)?.to_string())
-            }
+            "lseek" => seek(file, args),
             "fstat" => Ok(describe(&fs::fstat(file)?)),
             "fsync" => no_data(fs::fsync(file)),
             "fdatasync" => no_data(fs::fdatasync(file)),
@@ -120,19 +113,7 @@ impl Probe {
                 no_data(fs::fallocate(file, FallocateFlags::empty(), args.number()?, args.number()?))
             }
             "fchmod" => no_data(fs::fchmod(file, args.mode(0)?)),
-            "mmap" => {
-                let flags = match args.token()? {
-                    "shared" => MapFlags::SHARED,
-                    "private" => MapFlags::PRIVATE,
-                    _ => return Err(Failure::Invalid),
-                };
-                let length = 4096;
-                // SAFETY: the kernel chooses the address, so the mapping replaces no existing memory.
-                let address =
-                    unsafe { mm::mmap(std::ptr::null_mut(), length, ProtFlags::READ, flags, file, 0) }?;
-                // SAFETY: this unmaps exactly the mapping created above, and nothing refers to it.
-                no_data(unsafe { mm::munmap(address, length) })
-            }
+            "mmap" => map_and_unmap(file, args),
             "ioctl" => match args.token()? {
                 "FIONREAD" => Ok(io::ioctl_fionread(file)?.to_string()),
                 "TCGETS" => no_data(termios::tcgetattr(file).map(drop)),
@@ -163,4 +144,31 @@ impl Probe {
             _ => Err(Failure::Invalid),
         }
     }
+}
+
+fn seek(file: &OwnedFd, args: &mut Args<'_>) -> OpResult {
+    let offset = args.number::<i64>()?;
+    let position = match args.token()? {
+        "SET" => SeekFrom::Start(offset as u64),
+        "CUR" => SeekFrom::Current(offset),
+        "END" => SeekFrom::End(offset),
+        "DATA" => SeekFrom::Data(offset as u64),
+        "HOLE" => SeekFrom::Hole(offset as u64),
+        _ => return Err(Failure::Invalid),
+    };
+    Ok(fs::seek(file, position)?.to_string())
+}
+
+fn map_and_unmap(file: &OwnedFd, args: &mut Args<'_>) -> OpResult {
+    let flags = match args.token()? {
+        "shared" => MapFlags::SHARED,
+        "private" => MapFlags::PRIVATE,
+        _ => return Err(Failure::Invalid),
+    };
+
+    let length = 4096;
+    // SAFETY: the kernel chooses the address, so the mapping replaces no existing memory.
+    let address = unsafe { mm::mmap(std::ptr::null_mut(), length, ProtFlags::READ, flags, file, 0) }?;
+    // SAFETY: this unmaps exactly the mapping created above, and nothing refers to it.
+    no_data(unsafe { mm::munmap(address, length) })
 }

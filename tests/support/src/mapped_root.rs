@@ -34,9 +34,12 @@ pub fn run(test: &str, uo2cb: &Path, body: impl FnOnce()) {
         "--nocapture",
     ]);
     let output = command.env(INSIDE, "1").env("UO2CB", uo2cb).output().expect("unshare has run before");
+
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
     print!("{stdout}{stderr}");
-    assert!(output.status.success() && stdout.contains(" 1 passed"), "{test} failed in its namespaces");
+    assert!(output.status.success(), "{test} failed in its namespaces: {}", output.status);
+    assert!(stdout.contains(" 1 passed"), "{test} did not run in its namespaces");
+
     // The test harness captures the output printed above, so report the child's skipped tests again.
     stderr.lines().filter_map(|line| line.strip_prefix("SKIPPED ")).for_each(skip);
 }

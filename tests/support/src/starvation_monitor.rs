@@ -86,15 +86,19 @@ pub fn repeat_if_starved<T>(
         let monitor = Monitor::default();
         let result = step(&monitor)?;
         attempts += 1;
-        let (problems, delay) = (problems(&result), monitor.samples.lock().worst);
+
+        let problems = problems(&result);
+        let delay = monitor.samples.lock().worst;
         if problems.is_empty() {
             return Ok(result);
         }
+
         let measured = format!("a thread waited up to {delay:.1?} for a CPU within two seconds");
         if delay < STARVED_DELAY || attempts == MAX_ATTEMPTS {
             println!("{name}: not repeated after attempt {attempts}; {measured}");
             return Ok(result);
         }
+
         let line = format!("REPEATED {name}: {measured}, and the result was: {}\n", problems.join("; "));
         // Write to standard error directly, so that the line is visible even if the test passes. The test
         // harness captures only the print macros.
