@@ -350,7 +350,7 @@ mod tests {
     }
 
     fn passed(expect: &[Expect]) -> Vec<bool> {
-        let spec = scenario("", "", 2, 10.0).expect(expect.to_vec().leak());
+        let spec = scenario("", "").nodes(2).until(10.0).expect(expect.to_vec().leak());
         check(&spec, &history()).into_iter().map(|verdict| verdict.passed).collect()
     }
 
@@ -435,7 +435,7 @@ mod tests {
         };
         let why = "fencing this node because of 2";
         let fence = Expect::Fence { nodes: &[1], why, since: Since::Begin, window: (4.0, 5.0) };
-        let spec = scenario("", "", 2, 40.0).expect(vec![fence].leak());
+        let spec = scenario("", "").nodes(2).until(40.0).expect(vec![fence].leak());
         for (daemons, decided, passes) in [(&[2][..], 19.0, true), (&[2], 30.0, false), (&[], 19.0, false)] {
             assert_eq!(check(&spec, &history(daemons, decided))[0].passed, passes, "{decided}");
         }
@@ -444,7 +444,7 @@ mod tests {
     #[test]
     fn disk_latency_extends_the_time_window() {
         let up = |window| Expect::Line { node: 1, text: "up", since: Since::Begin, window, count: (1, 1) };
-        let spec = scenario("", "", 2, 10.0).expect(vec![up((0.0, 4.5)), up((0.0, 3.0))].leak());
+        let spec = scenario("", "").nodes(2).until(10.0).expect(vec![up((0.0, 4.5)), up((0.0, 3.0))].leak());
         let verdicts = |writes: &[(f64, f64)]| {
             let history = History { writes: writes.to_vec(), ..history() };
             [0, 1].map(|at| check(&spec, &history)[at].passed)

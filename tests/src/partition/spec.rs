@@ -24,16 +24,20 @@ pub struct Scenario {
     pub expect: &'static [Expect],
 }
 
-pub(super) const fn scenario(
-    name: &'static str,
-    description: &'static str,
-    nodes: u8,
-    until: f64,
-) -> Scenario {
-    Scenario { name, description, nodes, user: false, before: &[], steps: &[], until, expect: &[] }
+/// Starts the description of a scenario, which must go on to set `nodes` and `until`.
+pub(super) const fn scenario(name: &'static str, description: &'static str) -> Scenario {
+    Scenario { name, description, nodes: 0, user: false, before: &[], steps: &[], until: 0.0, expect: &[] }
 }
 
 impl Scenario {
+    pub(super) const fn nodes(self, nodes: u8) -> Self {
+        Self { nodes, ..self }
+    }
+
+    pub(super) const fn until(self, until: f64) -> Self {
+        Self { until, ..self }
+    }
+
     pub(super) const fn user(self) -> Self {
         Self { user: true, ..self }
     }

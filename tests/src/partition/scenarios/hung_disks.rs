@@ -1,16 +1,17 @@
 //! Scenarios in which disk writes hang without an error, so that the nodes negotiate the write timeout. Times
 //! are measured from the last block that a node wrote.
 
+use super::occurrence::{Seconds, node};
 use super::{Expect, Scenario, Since, Step, scenario};
 
 /// The time window, in seconds after a node's last block, in which the node logs that its write is hung. The
 /// window starts at half the write timeout.
-const HUNG: (f64, f64) = (5.9, 7.2);
+const HUNG: Seconds = 5.9..=7.2;
 /// The write timeout, (dead threshold - 1) x 2 s.
 pub(super) const TIMEOUT: (f64, f64) = (11.9, 12.4);
 /// The time window in which the lowest node approves an extension of the write timeout. That node checks only
 /// once per second whether all requests have arrived, so this window ends later than `HUNG`.
-const APPROVED: (f64, f64) = (5.9, 8.4);
+const APPROVED: Seconds = 5.9..=8.4;
 
 const HUNG_1: &str = "o2hb: node 1 hb write hung for 6s on region R1 (";
 const HUNG_2: &str = "o2hb: node 2 hb write hung for 6s on region R1 (";
@@ -30,124 +31,143 @@ const ROUND: &[(u8, u8, &str)] = &[
     (2, 1, "fa56 0000 0002 0000 00000000 00000000 4cd71b4e 00000000"),
 ];
 
-const fn line_after_block(
-    node: u8,
-    text: &'static str,
-    of: u8,
-    window: (f64, f64),
-    count: (usize, usize),
-) -> Expect {
-    Expect::Line { node, text, since: Since::Block(of), window, count }
-}
-
 pub(super) const fn write_timeout_fence(nodes: &'static [u8], window: (f64, f64)) -> Expect {
     Expect::Fence { nodes, why: "Heartbeat write timeout to device ", since: Since::OwnBlock, window }
 }
 
 pub(super) const SCENARIOS: &[Scenario] = &[
-    scenario("1a", "two nodes, both hang, released after 50 s", 2, 60.0)
+    scenario("1a", "two nodes, both hang, released after 50 s")
+        .nodes(2)
+        .until(60.0)
         .steps(&[(0.0, Step::Hang(&[1, 2])), (50.0, Step::Release(&[1, 2]))])
         .expect(&[
-            line_after_block(1, HUNG_1, 1, HUNG, (6, 8)),
-            line_after_block(2, HUNG_2, 2, HUNG, (6, 8)),
-            line_after_block(2, WITH_1, 2, HUNG, (6, 8)),
-            line_after_block(1, FROM_2, 2, HUNG, (6, 8)),
-            line_after_block(1, ALL_HUNG, 1, APPROVED, (6, 8)),
-            line_after_block(2, APPROVAL, 1, APPROVED, (6, 8)),
+            node(1).logs(HUNG_1).first_within(HUNG).after_block_of(1).times(6..=8),
+            node(2).logs(HUNG_2).first_within(HUNG).after_block_of(2).times(6..=8),
+            node(2).logs(WITH_1).first_within(HUNG).after_block_of(2).times(6..=8),
+            node(1).logs(FROM_2).first_within(HUNG).after_block_of(2).times(6..=8),
+            node(1).logs(ALL_HUNG).first_within(APPROVED).after_block_of(1).times(6..=8),
+            node(2).logs(APPROVAL).first_within(APPROVED).after_block_of(1).times(6..=8),
             Expect::Messages { round: ROUND, count: (6, 8) },
             Expect::Never { nodes: &[1, 2], text: SORRY },
             Expect::Never { nodes: &[1, 2], text: "o2net:" },
             Expect::Members(&[1, 2]),
             Expect::NoSyn,
         ]),
-    scenario("1b", "two nodes, only the lower hangs", 2, 22.0).steps(&[(0.0, Step::Hang(&[1]))]).expect(&[
-        line_after_block(1, HUNG_1, 1, HUNG, (1, 1)),
-        write_timeout_fence(&[1], TIMEOUT),
-        Expect::Never { nodes: &[1], text: ALL_HUNG },
-        Expect::Never { nodes: &[2], text: "o2hb: " },
-        Expect::Messages { round: ROUND, count: (0, 0) },
-        Expect::Down(&[2], &[1]),
-        Expect::Members(&[2]),
-    ]),
-    scenario("1c", "two nodes, only the higher hangs", 2, 22.0).steps(&[(0.0, Step::Hang(&[2]))]).expect(&[
-        line_after_block(2, WITH_1, 2, HUNG, (1, 1)),
-        line_after_block(1, FROM_2, 2, HUNG, (1, 1)),
-        Expect::Never { nodes: &[1], text: ALL_HUNG },
-        Expect::Never { nodes: &[2], text: APPROVAL },
-        Expect::Messages { round: ROUND.split_at(2).0, count: (1, 1) },
-        write_timeout_fence(&[2], TIMEOUT),
-        Expect::Down(&[1], &[2]),
-        Expect::Members(&[1]),
-    ]),
-    scenario("1d", "three nodes, all hang", 3, 20.0).steps(&[(0.0, Step::Hang(&[1, 2, 3]))]).expect(&[
-        line_after_block(1, HUNG_1, 1, HUNG, (2, 3)),
-        line_after_block(2, HUNG_2, 2, HUNG, (2, 3)),
-        line_after_block(3, HUNG_3, 3, HUNG, (2, 3)),
-        line_after_block(1, FROM_2, 2, HUNG, (2, 3)),
-        line_after_block(1, FROM_3, 3, HUNG, (2, 3)),
-        line_after_block(2, APPROVAL, 1, APPROVED, (1, 3)),
-        line_after_block(3, APPROVAL, 1, APPROVED, (1, 3)),
-        Expect::Never { nodes: &[1, 2, 3], text: SORRY },
-    ]),
-    scenario("1d2", "three nodes, 1 and 3 hang", 3, 22.0).steps(&[(0.0, Step::Hang(&[1, 3]))]).expect(&[
-        write_timeout_fence(&[1, 3], TIMEOUT),
-        Expect::Never { nodes: &[3], text: APPROVAL },
-        Expect::Never { nodes: &[2], text: SORRY },
-        Expect::Down(&[2], &[1, 3]),
-        Expect::Members(&[2]),
-    ]),
-    scenario("1e", "two nodes, both hang, and the network is cut", 2, 17.0)
+    scenario("1b", "two nodes, only the lower hangs")
+        .nodes(2)
+        .until(22.0)
+        .steps(&[(0.0, Step::Hang(&[1]))])
+        .expect(&[
+            node(1).logs(HUNG_1).first_within(HUNG).after_block_of(1).once(),
+            write_timeout_fence(&[1], TIMEOUT),
+            Expect::Never { nodes: &[1], text: ALL_HUNG },
+            Expect::Never { nodes: &[2], text: "o2hb: " },
+            Expect::Messages { round: ROUND, count: (0, 0) },
+            Expect::Down(&[2], &[1]),
+            Expect::Members(&[2]),
+        ]),
+    scenario("1c", "two nodes, only the higher hangs")
+        .nodes(2)
+        .until(22.0)
+        .steps(&[(0.0, Step::Hang(&[2]))])
+        .expect(&[
+            node(2).logs(WITH_1).first_within(HUNG).after_block_of(2).once(),
+            node(1).logs(FROM_2).first_within(HUNG).after_block_of(2).once(),
+            Expect::Never { nodes: &[1], text: ALL_HUNG },
+            Expect::Never { nodes: &[2], text: APPROVAL },
+            Expect::Messages { round: ROUND.split_at(2).0, count: (1, 1) },
+            write_timeout_fence(&[2], TIMEOUT),
+            Expect::Down(&[1], &[2]),
+            Expect::Members(&[1]),
+        ]),
+    scenario("1d", "three nodes, all hang")
+        .nodes(3)
+        .until(20.0)
+        .steps(&[(0.0, Step::Hang(&[1, 2, 3]))])
+        .expect(&[
+            node(1).logs(HUNG_1).first_within(HUNG).after_block_of(1).times(2..=3),
+            node(2).logs(HUNG_2).first_within(HUNG).after_block_of(2).times(2..=3),
+            node(3).logs(HUNG_3).first_within(HUNG).after_block_of(3).times(2..=3),
+            node(1).logs(FROM_2).first_within(HUNG).after_block_of(2).times(2..=3),
+            node(1).logs(FROM_3).first_within(HUNG).after_block_of(3).times(2..=3),
+            node(2).logs(APPROVAL).first_within(APPROVED).after_block_of(1).times(1..=3),
+            node(3).logs(APPROVAL).first_within(APPROVED).after_block_of(1).times(1..=3),
+            Expect::Never { nodes: &[1, 2, 3], text: SORRY },
+        ]),
+    scenario("1d2", "three nodes, 1 and 3 hang")
+        .nodes(3)
+        .until(22.0)
+        .steps(&[(0.0, Step::Hang(&[1, 3]))])
+        .expect(&[
+            write_timeout_fence(&[1, 3], TIMEOUT),
+            Expect::Never { nodes: &[3], text: APPROVAL },
+            Expect::Never { nodes: &[2], text: SORRY },
+            Expect::Down(&[2], &[1, 3]),
+            Expect::Members(&[2]),
+        ]),
+    scenario("1e", "two nodes, both hang, and the network is cut")
+        .nodes(2)
+        .until(17.0)
         .steps(&[(0.0, Step::Hang(&[1, 2])), (0.0, Step::Split(&[&[1], &[2]]))])
         .expect(&[
-            line_after_block(1, HUNG_1, 1, HUNG, (1, 1)),
-            line_after_block(2, WITH_1, 2, HUNG, (1, 1)),
+            node(1).logs(HUNG_1).first_within(HUNG).after_block_of(1).once(),
+            node(2).logs(WITH_1).first_within(HUNG).after_block_of(2).once(),
             Expect::Never { nodes: &[1], text: FROM_2 },
             Expect::Messages { round: ROUND, count: (0, 0) },
             write_timeout_fence(&[1, 2], TIMEOUT),
         ]),
-    scenario("1f", "two nodes, both hang, the lower resumes after 17 s", 2, 46.0)
+    scenario("1f", "two nodes, both hang, the lower resumes after 17 s")
+        .nodes(2)
+        .until(46.0)
         .steps(&[(0.0, Step::Hang(&[1, 2])), (17.0, Step::Release(&[1]))])
         .expect(&[
             // Node 1 approves two timeout extensions before its own disk resumes.
-            line_after_block(2, APPROVAL, 2, APPROVED, (2, 2)),
-            line_after_block(1, FROM_2, 2, HUNG, (3, 3)),
+            node(2).logs(APPROVAL).first_within(APPROVED).after_block_of(2).times(2..=2),
+            node(1).logs(FROM_2).first_within(HUNG).after_block_of(2).times(3..=3),
             write_timeout_fence(&[2], (25.0, 28.0)),
             Expect::Never { nodes: &[1], text: SORRY },
             Expect::Members(&[1]),
         ]),
-    scenario("1h", "two nodes, both hang, the higher resumes after 17 s", 2, 34.0)
+    scenario("1h", "two nodes, both hang, the higher resumes after 17 s")
+        .nodes(2)
+        .until(34.0)
         .steps(&[(0.0, Step::Hang(&[1, 2])), (17.0, Step::Release(&[2]))])
         .expect(&[
             write_timeout_fence(&[1], (23.0, 26.0)),
             Expect::Never { nodes: &[2], text: SORRY },
             Expect::Members(&[2]),
         ]),
-    scenario("1g", "three nodes, all hang, the lowest is killed after 10 s", 3, 26.0)
+    scenario("1g", "three nodes, all hang, the lowest is killed after 10 s")
+        .nodes(3)
+        .until(26.0)
         .steps(&[(0.0, Step::Hang(&[1, 2, 3])), (10.0, Step::Kill(1))])
         .expect(&[
-            line_after_block(2, APPROVAL, 1, APPROVED, (1, 1)),
-            line_after_block(3, APPROVAL, 1, APPROVED, (1, 1)),
-            line_after_block(2, WITH_1, 2, HUNG, (2, 2)),
+            node(2).logs(APPROVAL).first_within(APPROVED).after_block_of(1).once(),
+            node(3).logs(APPROVAL).first_within(APPROVED).after_block_of(1).once(),
+            node(2).logs(WITH_1).first_within(HUNG).after_block_of(2).times(2..=2),
             // The approval restarts the write timeout, so the nodes self-fence 12 s after the approval.
             write_timeout_fence(&[2, 3], (17.9, 20.8)),
         ]),
-    scenario(
-        "1i",
-        "three nodes, all hang, the lowest begins to leave after 20 s, released after 50 s",
-        3,
-        65.0,
-    )
-    .steps(&[(0.0, Step::Hang(&[1, 2, 3])), (20.0, Step::LeaveAsync(1)), (50.0, Step::Release(&[1, 2, 3]))])
-    .expect(LEAVING),
+    scenario("1i", "three nodes, all hang, the lowest begins to leave after 20 s, released after 50 s")
+        .nodes(3)
+        .until(65.0)
+        .steps(&[
+            (0.0, Step::Hang(&[1, 2, 3])),
+            (20.0, Step::LeaveAsync(1)),
+            (50.0, Step::Release(&[1, 2, 3])),
+        ])
+        .expect(LEAVING),
     scenario(
         "1i-long",
         "three nodes, all hang, the lowest begins to leave after 20 s, released after 10 min",
-        3,
-        615.0,
     )
+    .nodes(3)
+    .until(615.0)
     .steps(&[(0.0, Step::Hang(&[1, 2, 3])), (20.0, Step::LeaveAsync(1)), (600.0, Step::Release(&[1, 2, 3]))])
     .expect(LEAVING),
-    scenario("1j", "three nodes, 1 and 2 hang, the writes of 3 fail; released after 30 s", 3, 40.0)
+    scenario("1j", "three nodes, 1 and 2 hang, the writes of 3 fail; released after 30 s")
+        .nodes(3)
+        .until(40.0)
         .steps(&[(0.0, Step::Hang(&[1, 2])), (0.0, Step::Fail(&[3])), (30.0, Step::Release(&[1, 2]))])
         .expect(&[
             // The writes of node 3 fail instead of hanging, so node 3 never requests an extension. An
@@ -162,8 +182,8 @@ pub(super) const SCENARIOS: &[Scenario] = &[
 /// until the disk resumes. Until then, node 1 still takes part in the timeout negotiation.
 const LEAVING: &[Expect] = &[
     Expect::Never { nodes: &[1, 2, 3], text: SORRY },
-    line_after_block(2, APPROVAL, 1, APPROVED, (6, 90)),
-    line_after_block(3, APPROVAL, 1, APPROVED, (6, 90)),
+    node(2).logs(APPROVAL).first_within(APPROVED).after_block_of(1).times(6..=90),
+    node(3).logs(APPROVAL).first_within(APPROVED).after_block_of(1).times(6..=90),
     Expect::Lists { node: 1, live: &[], connected: &[] },
     Expect::Members(&[2, 3]),
 ];

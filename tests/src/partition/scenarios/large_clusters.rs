@@ -3,8 +3,10 @@
 
 use super::{Expect, HALF_OF_FOUR, Scenario, Step, fence, scenario};
 
-const ONE_OF_FIVE: &str = "fencing this node because it is only connected to 1 nodes and 3 is needed to make a quorum out of 5 heartbeating nodes";
-const TWO_OF_FIVE: &str = "fencing this node because it is only connected to 2 nodes and 3 is needed to make a quorum out of 5 heartbeating nodes";
+const ONE_OF_FIVE: &str = "fencing this node because it is only connected to 1 nodes \
+    and 3 is needed to make a quorum out of 5 heartbeating nodes";
+const TWO_OF_FIVE: &str = "fencing this node because it is only connected to 2 nodes \
+    and 3 is needed to make a quorum out of 5 heartbeating nodes";
 const THREE_OF_FIVE: &str = "not fencing this node, heartbeating: 5, connected: 3, lowest: 1 (reachable)";
 const THREE_WITHOUT_LOWEST: &str =
     "not fencing this node, heartbeating: 5, connected: 3, lowest: 1 (unreachable)";
@@ -13,7 +15,9 @@ const FOUR_WITHOUT_LOWEST: &str =
 const FOUR_OF_FIVE: &str = "not fencing this node, heartbeating: 5, connected: 4, lowest: 1 (reachable)";
 
 pub(super) const SCENARIOS: &[Scenario] = &[
-    scenario("5a", "five nodes, {1,2,3} and {4,5}", 5, 60.0)
+    scenario("5a", "five nodes, {1,2,3} and {4,5}")
+        .nodes(5)
+        .until(60.0)
         .steps(&[(0.0, Step::Split(&[&[1, 2, 3], &[4, 5]]))])
         .expect(&[
             fence(&[4, 5], TWO_OF_FIVE),
@@ -22,7 +26,9 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             Expect::Members(&[1, 2, 3]),
             Expect::NoSyn,
         ]),
-    scenario("5b", "five nodes, {1,2} and {3,4,5}", 5, 60.0)
+    scenario("5b", "five nodes, {1,2} and {3,4,5}")
+        .nodes(5)
+        .until(60.0)
         .steps(&[(0.0, Step::Split(&[&[1, 2], &[3, 4, 5]]))])
         .expect(&[
             fence(&[1, 2], TWO_OF_FIVE),
@@ -31,7 +37,9 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             Expect::Members(&[3, 4, 5]),
             Expect::NoSyn,
         ]),
-    scenario("5c", "five nodes, the lowest cut off", 5, 44.0)
+    scenario("5c", "five nodes, the lowest cut off")
+        .nodes(5)
+        .until(44.0)
         .steps(&[(0.0, Step::Split(&[&[1], &[2, 3, 4, 5]]))])
         .expect(&[
             fence(&[1], ONE_OF_FIVE),
@@ -40,7 +48,9 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             Expect::Members(&[2, 3, 4, 5]),
             Expect::NoSyn,
         ]),
-    scenario("5d", "five nodes, cut 1-2, 1-3 and 1-4", 5, 44.0)
+    scenario("5d", "five nodes, cut 1-2, 1-3 and 1-4")
+        .nodes(5)
+        .until(44.0)
         .steps(&[(0.0, Step::Split(&[&[1], &[2, 3, 4]]))])
         .expect(&[
             fence(&[1], TWO_OF_FIVE),
@@ -51,13 +61,19 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             Expect::Members(&[2, 3, 4, 5]),
             Expect::NoSyn,
         ]),
-    scenario("5e", "five nodes, cut 4-5", 5, 44.0).steps(&[(0.0, Step::Split(&[&[4], &[5]]))]).expect(&[
-        Expect::Survives(&[4, 5], FOUR_OF_FIVE),
-        Expect::Never { nodes: &[1, 2, 3], text: "o2net:" },
-        Expect::Members(&[1, 2, 3, 4, 5]),
-        Expect::NoSyn,
-    ]),
-    scenario("3c", "four nodes, cut 1-3, 1-4 and 2-4: a chain", 4, 44.0)
+    scenario("5e", "five nodes, cut 4-5")
+        .nodes(5)
+        .until(44.0)
+        .steps(&[(0.0, Step::Split(&[&[4], &[5]]))])
+        .expect(&[
+            Expect::Survives(&[4, 5], FOUR_OF_FIVE),
+            Expect::Never { nodes: &[1, 2, 3], text: "o2net:" },
+            Expect::Members(&[1, 2, 3, 4, 5]),
+            Expect::NoSyn,
+        ]),
+    scenario("3c", "four nodes, cut 1-3, 1-4 and 2-4: a chain")
+        .nodes(4)
+        .until(44.0)
         .steps(&[(0.0, Step::Blackhole(&[(1, 3), (3, 1), (1, 4), (4, 1), (2, 4), (4, 2)]))])
         .expect(&[
             fence(&[4], HALF_OF_FOUR),
