@@ -44,7 +44,8 @@ impl DiskLatency {
         let write = move || {
             // Ignore errors such as a full disk, because a failed write still measures the disk's latency.
             let _ = file.write_at(0, &page.0);
-            let (now, mut all) = (Instant::now(), all.lock());
+            let now = Instant::now();
+            let mut all = all.lock();
             if let Some((_, end)) = all.last_mut() {
                 *end = Some(now);
             }

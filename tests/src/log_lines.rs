@@ -145,9 +145,12 @@ mod tests {
         writer.write_all(b"one\r\ntwo\nthree").unwrap();
         drop(writer);
         lines.wait_for_eof(uo2cb_test_support::poll::TIMEOUT);
+
         let found = lines.so_far();
         assert_eq!(found.iter().map(|line| line.text.as_str()).collect::<Vec<_>>(), ["one", "two", "three"]);
-        assert!(found.windows(2).all(|pair| pair[0].at <= pair[1].at) && found[0].at >= begin);
+        let times: Vec<_> = found.iter().map(|line| line.at).collect();
+        assert!(times.is_sorted(), "the times are out of order: {times:?}");
+        assert!(times[0] >= begin, "{times:?} start before {begin:?}");
         assert_eq!(lines.text(), "one\ntwo\nthree\n");
     }
 

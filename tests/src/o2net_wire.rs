@@ -129,16 +129,19 @@ struct Flow {
 
 impl Capture {
     pub fn read(path: &Path) -> Result<Self, Error> {
-        let (mut flows, mut capture) = (BTreeMap::<(Endpoint, Endpoint), Flow>::new(), Self::default());
+        let mut flows = BTreeMap::<(Endpoint, Endpoint), Flow>::new();
+        let mut capture = Self::default();
         for (at, bytes) in pcap::read(path)? {
             let Some(segment) = frame::segment(&bytes) else { continue };
-            let (from, to) = (segment.from, segment.to);
+            let from = segment.from;
+            let to = segment.to;
             if from.1 != PORT && to.1 != PORT {
                 continue;
             }
             if segment.flags & (frame::SYN | frame::FIN | frame::RST) != 0 {
                 capture.control_segments.push((at, from, to, segment.flags));
             }
+
             let flow = flows.entry((from, to)).or_default();
             if segment.flags & frame::SYN != 0 {
                 *flow = Flow { next: segment.seq.wrapping_add(1), ..Flow::default() };
@@ -183,11 +186,12 @@ impl Flow {
     /// Removes the next complete handshake or message from the buffer. Returns its bytes and its header,
     /// which is `None` for a handshake.
     fn next_message(&mut self) -> Option<(Vec<u8>, Option<Header>)> {
-        let header = self.bytes.first_chunk().map(Header::read).filter(|_| self.handshake_done);
-        let length = if self.handshake_done { HEADER + usize::from(header?.length) } else { HANDSHAKE };
+        let header = if self.handshake_done { Some(Header::read(self.bytes.first_chunk()?)) } else { None };
+        let length = header.map_or(HANDSHAKE, |header| HEADER + usize::from(header.length));
         if self.bytes.len() < length {
             return None;
         }
+
         self.handshake_done = true;
         Some((self.bytes.drain(..length).collect(), header))
     }

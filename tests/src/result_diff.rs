@@ -75,7 +75,8 @@ impl Table {
         let mut entries = Vec::new();
         for mut known in self.0 {
             let range = known.reason.split_once(": ").and_then(|(range, reason)| {
-                let (since, before) = (range.strip_prefix("since "), range.strip_prefix("before "));
+                let since = range.strip_prefix("since ");
+                let before = range.strip_prefix("before ");
                 Some((since.or(before)?.to_owned(), since.is_some(), reason.to_owned()))
             });
             let Some((version, since, reason)) = range else {
@@ -102,7 +103,8 @@ impl Table {
             })
         };
         let change = |(line, operation): (usize, &str)| {
-            let (recorded, live) = (result_at(recorded, line - 1), result_at(live, line - 1));
+            let recorded = result_at(recorded, line - 1);
+            let live = result_at(live, line - 1);
             let agree = recorded == live || varies(operation, &recorded) && varies(operation, &live);
             (!agree || timed_out(&live))
                 .then(|| format!("{}:{line}: {operation}: recorded {recorded}, now {live}", list.name))
@@ -196,13 +198,16 @@ impl Report {
     /// Prints the differences, the counts and the failures. Returns true if every difference is in the table
     /// and, if `is_complete` is set, every table entry was matched.
     pub(crate) fn conclude(&self, table: &Table, is_complete: bool) -> bool {
-        self.unknown.iter().for_each(|difference| println!("{difference}"));
+        for difference in &self.unknown {
+            println!("{difference}");
+        }
         let mut failed: Vec<String> =
             self.unknown.iter().take(MAX_SUMMARY_ENTRIES).map(Difference::to_string).collect();
         let more = self.unknown.len().saturating_sub(MAX_SUMMARY_ENTRIES);
         if more > 0 {
             failed.push(format!("{more} more differences"));
         }
+
         for (at, known) in table.0.iter().enumerate() {
             let pattern = known.patterns.join(" | ");
             match self.known.get(&at) {
@@ -211,12 +216,14 @@ impl Report {
                 None => failed.push(format!("this entry of the table matches nothing: {pattern}")),
             }
         }
+
         for (tree, (identical, all)) in &self.trees {
             println!("{tree}: identical {identical} of {all}");
         }
         let known: usize = self.known.values().sum();
         println!("known differences: {known}, others: {}", self.unknown.len());
         println!("identical {} of {}", self.total - known - self.unknown.len(), self.total);
+
         for line in &failed {
             println!("failed: {line}");
         }
@@ -254,7 +261,8 @@ mod tests {
     fn only_results_known_to_vary_may_differ_from_a_recording() {
         let list = OpList { name: "l".to_owned(), text: "a\nb\nb\nc\n".to_owned() };
         let table = Table::parse("a | 1 | 2 | fixed\nb | 1 | 2 | not always: varies").unwrap();
-        let (recorded, live) = (["1", "1", "1", "late: 1"], ["2", "2", "3", "late: 1"]);
+        let recorded = ["1", "1", "1", "late: 1"];
+        let live = ["2", "2", "3", "late: 1"];
         assert_eq!(
             table.changes(&list, &recorded.map(str::to_owned), &live.map(str::to_owned)),
             [

@@ -29,7 +29,8 @@ const MIN_RETRY_SECS: f64 = 2.5;
 const LOWER: u8 = 2;
 const CONNECTED: &str = "o2net: Connected to node n2 (num 2) at 10.9.0.2:7777";
 const LOST: &str = "o2net: No longer connected to node n2 (num 2) at 10.9.0.2:7777";
-const NO_CONNECTION: &str = "o2net: No connection established with node 2 after 5.0 seconds, check network and cluster configuration.";
+const NO_CONNECTION: &str = "o2net: No connection established with node 2 after 5.0 seconds, \
+    check network and cluster configuration.";
 const STATE_7: &str = "o2net: Connection to node n2 (num 2) at 10.9.0.2:7777 shutdown, state 7";
 const STATE_8: &str = "o2net: Connection to node n2 (num 2) at 10.9.0.2:7777 shutdown, state 8";
 

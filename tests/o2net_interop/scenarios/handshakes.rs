@@ -25,6 +25,7 @@ fn refused(env: &mut Testbed) -> Result<(), Error> {
     let keepalive = &*format!("uses a keepalive delay of 900 ms, but we use {} ms locally", valid.keepalive);
     let heartbeat = "uses a heartbeat timeout of 10000 ms, but we use 12000 ms locally";
     let none = "uses a heartbeat timeout of 0 ms, but we use 12000 ms locally";
+
     for (handshake, reason) in [
         (Handshake { version: 12, ..valid }, version),
         (Handshake { idle: 6000, ..valid }, idle),
@@ -40,6 +41,7 @@ fn refused(env: &mut Testbed) -> Result<(), Error> {
         env.expect_no_line("shutdown, state")?;
         env.wait_for_no_sockets()?;
     }
+
     // The next valid handshake is accepted immediately.
     env.establish(PEER).map(drop)
 }
@@ -117,7 +119,10 @@ fn incomplete(env: &mut Testbed) -> Result<(), Error> {
         env.mark();
         let mut peer = env.greet(PEER, &bytes)?;
         peer.expect_close()?;
-        env.expect_line("o2net: No connection established with node 6 after 5.0 seconds, check network and cluster configuration.")?;
+        env.expect_line(
+            "o2net: No connection established with node 6 after 5.0 seconds, \
+         check network and cluster configuration.",
+        )?;
         env.expect_no_line("Accepted")?;
         env.expect_no_line(LOST)?;
         env.wait_for_no_sockets()?;

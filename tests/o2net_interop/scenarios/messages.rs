@@ -55,8 +55,10 @@ fn invalid(env: &mut Testbed) -> Result<(), Error> {
         if bytes.len() > HEADER && env.kind == Kind::Kernel {
             continue;
         }
+
         let mut peer = env.establish(PEER)?;
         peer.send(&bytes);
+
         peer.expect_close().map_err(|error| format!("{:02x?}: {error}", &bytes[..HEADER]))?;
         env.expect_line(LOST)?;
         env.expect_no_line(SHUTDOWN)?;

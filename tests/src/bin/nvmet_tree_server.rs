@@ -147,6 +147,7 @@ fn main() -> Result<(), String> {
     let args: Vec<_> = std::env::args().skip(1).collect();
     let [dir, kernel] = &args[..] else { return Err("usage: nvmet DIRECTORY KERNEL".into()) };
     let kernel: Release = kernel.parse().map_err(|why: UnknownRelease| why.to_string())?;
+
     let mut tree = Tree::new(Owner::default(), 4096, now(Duration::ZERO));
     tree.set_order(kernel.order());
     let groups =
@@ -154,6 +155,7 @@ fn main() -> Result<(), String> {
     let added = tree.add(ItemId::ROOT, "nvmet", &NewDirectory { kind: &NVMET, groups }, now(Duration::ZERO));
     added.map_err(|refusal| refusal.to_string())?;
     tree.take_changes();
+
     let state = Mutex::new((tree, Nvmet::default()));
     let server = Arc::new(Server { state, start: Instant::now(), mounted: Mutex::default() });
     let (end, ended) = mpsc::channel::<()>();
@@ -161,6 +163,7 @@ fn main() -> Result<(), String> {
     let done = Box::new(move |_| drop(end));
     let mounted = mount(Path::new(dir), View::Config, server.clone(), &options, done);
     *server.mounted.lock() = Some(mounted.map_err(|error| error.to_string())?);
+
     // Block until the tree is unmounted. The callback `done` then drops the sender.
     let _ = ended.recv();
     // Drop the mount after releasing the lock, because unmounting may call the server.

@@ -27,6 +27,7 @@ fn print() -> Result<(), Error> {
         Some(_) => Tree::Regions,
         None => Tree::O2cb,
     };
+
     let mut lists = Vec::new();
     while let Some(arg) = args.next() {
         lists.push(if arg == "--seed" {
@@ -37,6 +38,7 @@ fn print() -> Result<(), Error> {
             every.map_or_else(|| OpList::load(arg.as_ref()), Ok)?
         });
     }
+
     let series = guest::default_series();
     for (list, results) in lists.iter().zip(oracle::run_lists(&series, tree, &lists, &Monitor::default())?) {
         println!("# {}", list.name);

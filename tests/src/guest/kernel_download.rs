@@ -71,7 +71,8 @@ fn fetch(cache: &Path, series: &str) -> Result<(), Error> {
             (apt, newest.ok_or_else(|| format!("apt knows no kernel {series}; run apt-get update"))?)
         }
     };
-    let (downloaded, extracted) = (work.path().join("loaded"), work.path().join("unpacked"));
+    let downloaded = work.path().join("loaded");
+    let extracted = work.path().join("unpacked");
     fs::create_dir(&downloaded)?;
     output(apt.command("apt-get").arg("download").args(&packages).current_dir(&downloaded))?;
     for file in fs::read_dir(&downloaded)? {
@@ -97,12 +98,14 @@ impl Apt {
             .filter_map(|line| line.split_once(' '))
             .find(|(release, _)| !release.contains('-'));
         let (_, archive) = main.ok_or("apt has no archive of Debian")?;
+
         let keys = "/usr/share/keyrings/debian-archive-keyring.gpg";
         let sources = dir.join("sources.list");
         fs::write(&sources, format!("deb [signed-by={keys}] {archive} stable-backports main\n"))?;
         for option in ["lists/partial", "cache/archives/partial"] {
             fs::create_dir_all(dir.join(option))?;
         }
+
         let option = |name: &str, path: &Path| format!("-o{name}={}", path.display());
         let apt = Self(vec![
             option("Dir::Etc::sourcelist", &sources),

@@ -61,7 +61,8 @@ impl Cluster {
         nodes: impl IntoIterator<Item = u8>,
         make: impl FnOnce(&Path) -> Result<Region, Error>,
     ) -> Result<Self, Error> {
-        let (disk, sockets) = (tempfile::tempdir_in(target_dir()?)?, tempfile::tempdir()?);
+        let disk = tempfile::tempdir_in(target_dir()?)?;
+        let sockets = tempfile::tempdir()?;
         let region = make(&disk.path().join("image"))?;
         let switch = Switch::start(sockets.path(), None)?;
         let nodes = nodes.into_iter().collect();

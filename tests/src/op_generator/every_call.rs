@@ -59,6 +59,7 @@ pub fn lists(tree: Tree) -> Vec<OpList> {
         Tree::Sysfs => (&SYSFS[..], "", ["@/logmask", "logmask", "logmask", "."]),
         Tree::Nvmet | Tree::Regions => return Vec::new(),
     };
+
     let list = |(name, object, kind): &(&str, &str, Kind)| {
         let (parts, mode, child, flags) = match kind {
             Dir(child) => ([PATH, DESCRIPTOR, "", CLEANUP], "755", *child, ""),
@@ -71,6 +72,7 @@ pub fn lists(tree: Tree) -> Vec<OpList> {
             _ => "mkdir OBJECT",
         };
         let value = if *object == "logmask/TCP" { "allow" } else { "5000" };
+
         let [target, dir, other, last] = paths;
         let placeholders = [
             ("MAKE", make),
@@ -84,6 +86,7 @@ pub fn lists(tree: Tree) -> Vec<OpList> {
             ("OTHER", other),
             ("LAST", last),
         ];
+
         let text = placeholders
             .iter()
             .fold(parts.concat(), |text, (placeholder, replacement)| text.replace(placeholder, replacement));

@@ -46,11 +46,13 @@ impl Probe {
         command.arg("--one").args(self.paths.to_args()).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut process = command.spawn()?;
         let pid = Pid::from_child(&process);
+
         let (Some(mut input), Some(mut output)) = (process.stdin.take(), process.stdout.take()) else {
             return Err(Failure::Invalid);
         };
         writeln!(input, "{operation}")?;
         drop(input);
+
         let (sender, receiver) = channel();
         std::thread::spawn(move || {
             let mut text = String::new();
@@ -64,6 +66,7 @@ impl Probe {
             // Fails if the list has finished and the receiver is gone.
             let _ = sender.send(text);
         });
+
         self.background.insert(name.to_owned(), Child { pid, receiver, result: None });
         Ok(String::new())
     }

@@ -22,7 +22,8 @@ impl Probe {
                 no_data(fs::openat(CWD, args.path()?, flags, args.mode(0o644)?).map(drop))
             }
             "mknod" => {
-                let (path, kind) = (args.path()?, flags::file_type(args.token()?)?);
+                let path = args.path()?;
+                let kind = flags::file_type(args.token()?)?;
                 let is_device = matches!(kind, FileType::CharacterDevice | FileType::BlockDevice);
                 // The major and minor numbers of /dev/null. Any device would work.
                 let device = if is_device { fs::makedev(1, 3) } else { 0 };
@@ -31,7 +32,8 @@ impl Probe {
             "symlink" => no_data(fs::symlinkat(args.path()?, CWD, args.path()?)),
             "link" => no_data(fs::linkat(CWD, args.path()?, CWD, args.path()?, AtFlags::empty())),
             "rename" => {
-                let (old, new) = (args.path()?, args.path()?);
+                let old = args.path()?;
+                let new = args.path()?;
                 no_data(fs::renameat_with(CWD, old, CWD, new, flags::rename(args.optional())?))
             }
             "readlink" => Ok(escape(fs::readlinkat(CWD, args.path()?, Vec::new())?.to_bytes())),
@@ -39,7 +41,8 @@ impl Probe {
             // Equivalent to `echo DATA > FILE` in a shell.
             "put" => {
                 let flags = OFlags::WRONLY | OFlags::TRUNC | OFlags::CLOEXEC;
-                let (path, data) = (args.path()?, args.bytes()?);
+                let path = args.path()?;
+                let data = args.bytes()?;
                 Ok(io::write(fs::openat(CWD, path, flags, Mode::empty())?, &data)?.to_string())
             }
             "chmod" => no_data(fs::chmodat(CWD, args.path()?, args.mode(0)?, AtFlags::empty())),
@@ -74,7 +77,9 @@ impl Probe {
 }
 
 fn chown(args: &mut Args<'_>, how: AtFlags) -> OpResult {
-    let (path, uid, gid) = (args.path()?, args.number::<i64>()?, args.number::<i64>()?);
+    let path = args.path()?;
+    let uid = args.number::<i64>()?;
+    let gid = args.number::<i64>()?;
     // -1 leaves the ID unchanged.
     let uid = u32::try_from(uid).ok().map(Uid::from_raw);
     let gid = u32::try_from(gid).ok().map(Gid::from_raw);

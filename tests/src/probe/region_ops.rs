@@ -57,7 +57,8 @@ fn open_slot(args: &mut Args<'_>, access: OFlags) -> Result<(OwnedFd, u64, usize
 /// `dev ATTRIBUTE DEVICE FLAGS`: opens DEVICE and writes the descriptor's number to ATTRIBUTE, like `echo 7
 /// 7<> DEVICE > ATTRIBUTE` in a shell. The result omits the byte count, because the number of digits varies.
 fn dev(args: &mut Args<'_>) -> OpResult {
-    let (attribute, device) = (args.path()?, args.path()?);
+    let attribute = args.path()?;
+    let device = args.path()?;
     let device = fs::openat(CWD, device, flags::open(args.token()?)?, Mode::empty())?;
     let file = fs::openat(CWD, attribute, OFlags::WRONLY | OFlags::TRUNC | OFlags::CLOEXEC, Mode::empty())?;
     let number = format!("{}\n", device.as_raw_fd());
@@ -110,7 +111,8 @@ fn slot(args: &mut Args<'_>) -> OpResult {
 /// second, until it is killed.
 fn beats(args: &mut Args<'_>) -> OpResult {
     let (device, at, bytes) = open_slot(args, OFlags::WRONLY)?;
-    let (node, dead_ms) = (args.number()?, args.number()?);
+    let node = args.number()?;
+    let dead_ms = args.number()?;
     let mut page = Page([0; 4096]);
     loop {
         let slot = page.0.get_mut(..bytes).ok_or(Failure::Invalid)?;

@@ -67,7 +67,8 @@ impl Probe {
         let mut result = format!("m{}c", relation(times.modify, times.change));
         if let Some(name) = args.optional() {
             let mark = self.marks.get(name).ok_or(Failure::Invalid)?;
-            let (modify, change) = (relation(mark.modify, times.modify), relation(mark.change, times.change));
+            let modify = relation(mark.modify, times.modify);
+            let change = relation(mark.change, times.change);
             result.push_str(&format!(" m:{modify} c:{change}"));
         }
         Ok(result)

@@ -133,12 +133,15 @@ struct FilterAndCapture {
 
 impl Inspector for FilterAndCapture {
     fn judge(&mut self, _: u8, to: u8, frame: &[u8]) -> Verdict {
-        let filter = self.filters.lock().get(&to).copied();
-        let response = match filter.filter(|_| frame::segment(frame).is_some_and(|of| of.to.1 == PORT)) {
-            None => return Verdict::Deliver,
-            Some(Filter::Drop) => None,
-            Some(Filter::Reset) => frame::reset(frame),
-            Some(Filter::Unreachable) => frame::unreachable(frame),
+        let Some(filter) = self.filters.lock().get(&to).copied() else { return Verdict::Deliver };
+        if frame::segment(frame).is_none_or(|segment| segment.to.1 != PORT) {
+            return Verdict::Deliver;
+        }
+
+        let response = match filter {
+            Filter::Drop => None,
+            Filter::Reset => frame::reset(frame),
+            Filter::Unreachable => frame::unreachable(frame),
         };
         let Some(response) = response else { return Verdict::Drop };
         self.delivered.write(&response);

@@ -5,7 +5,8 @@ use std::{fs, io};
 
 /// Creates a node at `dir`. If `local` is true, it becomes the daemon's local node.
 pub fn node(dir: &Path, num: u8, address: &str, port: u16, local: bool) -> io::Result<()> {
-    let (port, num) = (port.to_string(), num.to_string());
+    let port = port.to_string();
+    let num = num.to_string();
     create_item(dir, &[("ipv4_address", address), ("ipv4_port", &port), ("num", &num)])?;
     if local { fs::write(dir.join("local"), "1") } else { Ok(()) }
 }
