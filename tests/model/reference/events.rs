@@ -5,7 +5,7 @@ use std::time::Duration;
 use uo2cb_core::Errno;
 use uo2cb_core::heartbeat::Edge;
 
-use super::{Consumer, Event, Kind, Reference, Res, leaf};
+use super::{Consumer, Delivery, Event, Kind, Reference, Res, leaf};
 use crate::model::shared_inputs::{Subscription, WALL_CLOCK_START};
 
 impl Reference {
@@ -79,7 +79,7 @@ impl Reference {
     }
 
     pub(super) fn acknowledge(&mut self, consumer: u64) {
-        self.unacked.retain(|delivery| delivery.0 != consumer);
+        self.unacked.retain(|delivery| delivery.consumer != consumer);
         if self.unacked.is_empty() {
             self.slow = None;
         }
@@ -104,7 +104,7 @@ impl Reference {
     pub(super) fn next_may_join(&self) -> bool {
         self.next_consumer().is_some_and(|next| {
             next.subscription.timeout.is_some()
-                && self.unacked.iter().all(|(_, priority, deadline, _)| {
+                && self.unacked.iter().all(|Delivery { priority, deadline, .. }| {
                     deadline.is_some() && *priority == next.subscription.priority
                 })
         })
@@ -113,16 +113,16 @@ impl Reference {
     pub(super) fn deliver_events(&mut self, now: Duration) {
         // If an expired deadline is noticed late, extend it once. The consumer may have acknowledged in time,
         // while the daemon was paused and could not read the acknowledgment.
-        for (.., deadline, extended) in self.unacked.iter_mut().filter(|delivery| !delivery.3) {
-            if deadline.is_some_and(|at| at + Duration::from_millis(50) < now) {
+        for Delivery { deadline, extended, .. } in &mut self.unacked {
+            if !*extended && deadline.is_some_and(|at| at + Duration::from_millis(50) < now) {
                 *deadline = Some(now + Duration::from_secs(1));
                 *extended = true;
             }
         }
 
         while let Some(event) = self.queue.first().cloned() {
-            let late = self.unacked.iter().find(|(.., deadline, _)| deadline.is_some_and(|at| at <= now));
-            if let Some(consumer) = late.map(|late| late.0) {
+            let late = self.unacked.iter().find(|delivery| delivery.deadline.is_some_and(|at| at <= now));
+            if let Some(consumer) = late.map(|late| late.consumer) {
                 self.unsubscribe(consumer);
                 self.out.push(format!("{consumer} is evicted"));
                 continue;
@@ -138,11 +138,13 @@ impl Reference {
                 continue;
             };
 
-            let (consumer, Subscription { priority, timeout, .. }) = (next.id, next.subscription.clone());
+            let consumer = next.id;
+            let Subscription { priority, timeout, .. } = next.subscription;
             if self.unacked.is_empty() {
                 self.slow = timeout.map(|timeout| now + timeout / 16);
             }
-            self.unacked.push((consumer, priority, timeout.map(|timeout| now + timeout), false));
+            let deadline = timeout.map(|timeout| now + timeout);
+            self.unacked.push(Delivery { consumer, priority, deadline, extended: false });
             self.notified.push(consumer);
             self.out.push(format!("{consumer} receives: {} {}", event.number, event.text));
         }

@@ -100,6 +100,15 @@ struct Consumer {
 }
 
 #[derive(Clone, Debug)]
+struct Delivery {
+    consumer: u64,
+    priority: i32,
+    deadline: Option<Duration>,
+    /// Whether the deadline has been extended.
+    extended: bool,
+}
+
+#[derive(Clone, Debug)]
 struct Pending {
     request: u64,
     dir: String,
@@ -139,9 +148,8 @@ pub(crate) struct Reference {
     next_order: u64,
     /// The consumers to which the first event in the queue has been delivered.
     notified: Vec<u64>,
-    /// The consumers that have received the current event but have not acknowledged it, as (consumer,
-    /// priority, deadline, whether the deadline was extended).
-    unacked: Vec<(u64, i32, Option<Duration>, bool)>,
+    /// The consumers that have received the current event but have not acknowledged it.
+    unacked: Vec<Delivery>,
     /// The time until which the current event goes to only one consumer. If that consumer has not
     /// acknowledged by then, it counts as slow, and other consumers may receive the event too.
     slow: Option<Duration>,

@@ -54,7 +54,7 @@ impl Reference {
     }
 
     pub(crate) fn unacked(&self) -> Option<(u64, u64)> {
-        Some((self.unacked.first()?.0, self.queue.first()?.number))
+        Some((self.unacked.first()?.consumer, self.queue.first()?.number))
     }
 
     pub(crate) fn stopped(&self) -> bool {
@@ -63,7 +63,7 @@ impl Reference {
 
     pub(crate) fn deadline(&self) -> Option<Duration> {
         let slow = if self.next_may_join() { self.slow } else { None };
-        self.unacked.iter().filter_map(|(.., deadline, _)| *deadline).chain(slow).min()
+        self.unacked.iter().filter_map(|delivery| delivery.deadline).chain(slow).min()
     }
 
     pub(super) fn children(&self, dir: &str) -> Vec<(&String, &Entry)> {
