@@ -27,17 +27,20 @@ fn errno<T: std::fmt::Debug>(result: std::io::Result<T>) -> i32 {
 #[test]
 fn a_target_may_lead_through_the_locked_parent_directory() {
     let Some(env) = RunningNode::mountable() else { return };
-    let (link, region) = (env.at(SHARED).join("s1"), env.at(SHARED));
+    let link = env.at(SHARED).join("s1");
+    let region = env.at(SHARED);
     let absolute = format!("{}/../../node/s1", region.display());
     let around = format!("{}/s0/../../../node/s1", region.display());
     let cwds = [Path::new("/"), &env.mount, &region, &env.at(NODE), env.dir.path()];
     let ln = |cwd: &Path, target: &str| ln(cwd, target, &link).is_ok();
+
     for cwd in cwds {
         assert!(ln(cwd, &absolute), "{}", cwd.display());
         assert_eq!(fs::read_link(&link).unwrap(), Path::new("../../../../cluster/c/node/s1"));
         fs::remove_file(&link).unwrap();
         assert!(!ln(cwd, &around), "through a name that is not there");
     }
+
     assert!(ln(&region, "../../node/s1"));
     fs::remove_file(&link).unwrap();
     assert!(!ln(env.dir.path(), "../../node/s1"));
@@ -50,6 +53,7 @@ fn targets_other_than_nodes_are_rejected() {
     let file = env.path("file");
     fs::write(&file, "").unwrap();
     fs::create_dir(env.at("cluster/c/node/unnumbered")).unwrap();
+
     for (target, expected) in [
         (env.dir.path().to_owned(), libc::EPERM),
         // The kernel also returns ENOENT if the target is the root of the tree.
@@ -69,6 +73,7 @@ fn targets_other_than_nodes_are_rejected() {
     ] {
         assert_eq!(errno(symlink(&target, &link)), expected, "{}", target.display());
     }
+
     // These directories allow no symlinks, regardless of the target.
     for parent in ["cluster", "cluster/c", "cluster/c/node", NODE, "cluster/c/heartbeat"] {
         assert_eq!(errno(symlink(env.at(NODE), env.at(parent).join("link"))), libc::EPERM, "{parent}");
@@ -80,31 +85,38 @@ fn targets_other_than_nodes_are_rejected() {
 fn names_may_contain_arbitrary_bytes() {
     let Some(env) = RunningNode::mountable() else { return };
     let names: [&[u8]; 4] = [b"a\nb\n", b"\xff\xfe\x80", b"tab\t esc\x1b[31m", b" \\ \"'"];
+
     for (number, name) in (0..).zip(names) {
         let name = OsStr::from_bytes(name);
-        let (node, region) = (env.at("cluster/c/node").join(name), env.at("cluster/c/heartbeat").join(name));
+        let node = env.at("cluster/c/node").join(name);
+        let region = env.at("cluster/c/heartbeat").join(name);
         uo2cb_test_support::configfs_setup::node(&node, number, &format!("10.0.2.{number}"), 7777, false)
             .unwrap();
         fs::create_dir(&region).unwrap();
         symlink(&node, region.join(name)).unwrap();
+
         let entries: Vec<_> =
             fs::read_dir(&region).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         assert_eq!(entries, [name]);
         assert_eq!(fs::canonicalize(region.join(name)).unwrap(), fs::canonicalize(&node).unwrap());
+
         // Provoke an error, so that the daemon writes the node's name to its log.
         assert_eq!(errno(fs::remove_dir(&node)), libc::EBUSY);
     }
+
     let long = env.at("cluster/c/heartbeat").join("r".repeat(33));
     assert_eq!(errno(fs::create_dir(long)), libc::ENAMETOOLONG);
     assert_eq!(errno(fs::create_dir(env.at("cluster/c/node").join("n".repeat(256)))), libc::ENAMETOOLONG);
     assert_eq!(env.client().status().unwrap()["regions"].as_array().unwrap().len(), 1 + names.len());
+
     let log = until_some("in the log", || {
         let log = fs::read(env.path("log")).unwrap();
         let lines = String::from_utf8(log).unwrap();
         (lines.matches("EBUSY").count() >= names.len()).then_some(lines)
     });
     for line in log.lines() {
-        assert!(line.starts_with("20") && line.contains("Z "), "a line of its own: {line:?}");
+        assert!(line.starts_with("20"), "a line of its own: {line:?}");
+        assert!(line.contains("Z "), "a line of its own: {line:?}");
         assert!(!line.contains(char::is_control), "{line:?}");
     }
 }
@@ -122,6 +134,7 @@ fn long_writes_are_truncated_to_4095_bytes() {
         let mut file = fs::File::options().write(true).open(&path).unwrap();
         assert_eq!(file.write(&data).unwrap(), taken, "{length} bytes");
         assert_eq!(fs::read_to_string(&path).unwrap(), "16384\n");
+
         // A further write is parsed as a separate value.
         data.fill(b'x');
         assert_eq!(errno(file.write(&data)), libc::EINVAL);
@@ -138,12 +151,15 @@ fn a_call_completes_after_its_caller_is_killed() {
     consumer.disable_timeout().unwrap();
     consumer.send(&json!({"request": "watch"})).unwrap();
     consumer.receive().unwrap();
+
     let mut child = Command::new("ln").args(["-sT", "--"]).args([&env.at(NODE), &link]).spawn().unwrap();
     assert_eq!(consumer.receive().unwrap()["event"]["edge"], "up");
     assert_eq!(child.try_wait().unwrap(), None, "the event is not acknowledged yet");
+
     child.kill().unwrap();
     drop(consumer);
     wait_for_exit("the killed ln", &mut child);
+
     assert_eq!(fs::read_link(&link).unwrap(), Path::new("../../../../cluster/c/node/s1"));
     until("no request is waiting", || env.client().status().unwrap()["waiting"] == 0);
     fs::remove_file(&link).unwrap();
@@ -154,15 +170,18 @@ fn a_call_completes_after_its_caller_is_killed() {
 #[ignore = "host tier: needs root"]
 fn absolute_targets_work_from_other_mount_namespaces() {
     let Some(env) = RunningNode::mountable_as_root("other namespaces") else { return };
-    let (link, target) = (env.at(SHARED).join("s1"), env.at(NODE));
+    let link = env.at(SHARED).join("s1");
+    let target = env.at(NODE);
     let new_root = env.path("root");
     fs::create_dir(&new_root).unwrap();
+
     for script in [
         r#"mount -t tmpfs none /mnt; ln -sT "$T" "$L""#,
         r#"mount --rbind / "$R"; chroot "$R" ln -sT "$T" "$L""#,
         // In the next two scripts, the tree is bind-mounted at another path.
         r#"mount --rbind "$M" /mnt; ln -sT /mnt/cluster/c/node/s1 "$L""#,
-        r#"mount --rbind "$M" /mnt; umount -l "$M"; cd /; ln -sT /mnt/cluster/c/node/s1 /mnt/cluster/c/heartbeat/shared/s1"#,
+        r#"mount --rbind "$M" /mnt; umount -l "$M"; cd /
+           ln -sT /mnt/cluster/c/node/s1 /mnt/cluster/c/heartbeat/shared/s1"#,
     ] {
         let mut child = Command::new("unshare")
             .args(["-m", "--propagation", "private", "sh", "-ec", script])

@@ -13,9 +13,11 @@ fn killing_the_daemon_unblocks_callers_and_a_new_daemon_starts_empty() {
         let watcher = Watcher::start(env.client());
         let mut workers = Workers::start(env.mount.clone(), 8, seed);
         workers.work(Duration::from_secs(1), &watcher);
+
         env.kill();
         workers.wait(None);
         assert!(workers.all_finished_with("gone"));
+
         env.restart();
         let names: Vec<_> =
             std::fs::read_dir(env.at("cluster")).unwrap().map(|entry| entry.unwrap().file_name()).collect();

@@ -30,6 +30,7 @@ impl EventLog {
         assert!(self.next.is_none_or(|next| next == number), "event {number}, expected {:?}", self.next);
         self.next = Some(number + 1);
         self.events += 1;
+
         let text = |value: &Value| value.as_str().unwrap().to_owned();
         let member = (text(&event["region"]), text(&event["node"]["name"]));
         let up = event["edge"] == "up";
@@ -50,6 +51,7 @@ impl Watcher {
         let begin = client.receive().unwrap();
         assert_eq!(begin["watching"]["up"], json!([]));
         client.disable_timeout().unwrap();
+
         let log = Arc::<Mutex<EventLog>>::default();
         let shared = Arc::clone(&log);
         let thread = std::thread::spawn(move || {

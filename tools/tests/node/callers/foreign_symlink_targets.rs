@@ -115,6 +115,7 @@ fn two_trees_link_into_each_other() {
     }
     let envs = [RunningNode::new(), RunningNode::new()];
     let tree = |n: usize, path: &str| envs[n].at(path);
+
     std::thread::scope(|scope| {
         for (n, other) in [(0, 1), (1, 0)] {
             scope.spawn(move || {
@@ -126,6 +127,7 @@ fn two_trees_link_into_each_other() {
             });
         }
     });
+
     // During symlink(2), the kernel locks the directory of the new link. Here each thread's target lies in
     // the directory that the other thread has locked. The two lookups can block each other, but both calls
     // must still return.
@@ -140,6 +142,7 @@ fn two_trees_link_into_each_other() {
             });
         }
     });
+
     envs.iter().for_each(assert_responsive);
 }
 
@@ -149,6 +152,7 @@ fn a_target_on_a_hung_file_system_times_out() {
     let hung = HungMount::new(&env.path("silent"));
     let link = env.at(SHARED).join("x");
     let target = env.path("silent/x");
+
     // symlink(2) calls in the same directory wait for each other, so create each symlink in its own region
     // directory. Eight lookups exhaust the limit of one user.
     let regions: Vec<_> = (0..8).map(|n| env.at(&format!("cluster/c/heartbeat/r{n}"))).collect();
@@ -161,6 +165,7 @@ fn a_target_on_a_hung_file_system_times_out() {
         assert!(threads.iter().any(|thread| !thread.is_finished()), "the tree responds while lookups hang");
         threads.into_iter().map(|thread| thread.join().unwrap()).collect()
     });
+
     for (result, _) in &results {
         assert_eq!(*result, Err(Errno::TIMEDOUT));
     }
@@ -170,6 +175,7 @@ fn a_target_on_a_hung_file_system_times_out() {
     env.until_line(
         "a file system in the path did not respond within 5 seconds (less if other lookups are hung) (ETIMEDOUT)",
     );
+
     // While the earlier lookups are stuck, a target in another file system must fail immediately. Targets
     // inside the tree must still work.
     let result = ln(Path::new("/"), env.path("log"), &link);
@@ -180,6 +186,7 @@ fn a_target_on_a_hung_file_system_times_out() {
         assert_eq!(ln(&env.at(SHARED), target, &link), Ok(()));
         fs::remove_file(&link).unwrap();
     }
+
     hung.release();
     until("the hung lookups have finished", || {
         ln(Path::new("/"), env.path("log"), &link) == Err(Errno::NOTDIR)
@@ -192,8 +199,10 @@ fn a_hung_working_directory_affects_only_relative_targets() {
     let cwd = env.path("silent");
     let _hung = HungMount::new(&cwd);
     let link = env.at(SHARED).join("x");
+
     assert_eq!(ln(&cwd, env.at(SHARED_NODE), &link), Ok(()));
     fs::remove_file(&link).unwrap();
+
     let (result, took) = timed_ln(&cwd, Path::new("x"), &link);
     assert_eq!(result, Err(Errno::TIMEDOUT));
     assert!(took >= Duration::from_millis(4900), "{took:?}");
@@ -210,19 +219,22 @@ fn a_target_in_an_overlay_of_the_tree_does_not_deadlock() {
         fs::create_dir(&dir).unwrap();
         dir
     };
-    let (over, lower) = (name("over"), name("lower"));
+    let over = name("over");
+    let lower = name("lower");
     let layers = format!("lowerdir={}:{}", env.mount.display(), lower.display());
     let mounted = Command::new("mount").args(["-t", "overlay", "none", "-o", &layers]).arg(&over).status();
     if !mounted.unwrap().success() {
         skip("overlays above the tree: the kernel cannot mount overlayfs");
         return;
     }
+
     let link = env.at(SHARED).join("x");
     let tries = ["cluster/c/node/s1", "cluster/c/heartbeat/shared/none", "cluster/c/heartbeat/shared/x/y"];
     let results: Vec<_> = tries.iter().map(|path| ln(Path::new("/"), over.join(path), &link)).collect();
     // Retry the unmount, because a lookup that has timed out may still keep the overlay busy. That lookup
     // completes once the link's directory is unlocked.
     until("the overlay is unmounted", || Command::new("umount").arg(&over).status().unwrap().success());
+
     for result in results {
         assert!(matches!(result, Err(Errno::PERM | Errno::NOENT | Errno::TIMEDOUT)), "{result:?}");
     }

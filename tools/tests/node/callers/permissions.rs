@@ -43,9 +43,12 @@ fn targets_are_resolved_with_the_callers_permissions() {
     chmod(&env.at(SHARED), 0o777);
     let ln = |target: &str| as_other_user(&env, &format!(r#"ln -sT {target} "$M/{SHARED}/x""#));
     let unlink = || fs::remove_file(env.at(SHARED).join("x")).unwrap();
-    let (denied, node) = ("Permission denied", r#""$M/cluster/c/node/s1""#);
+    let denied = "Permission denied";
+    let node = r#""$M/cluster/c/node/s1""#;
+
     assert_eq!(ln(node), "");
     unlink();
+
     // For an inaccessible target outside the tree, the error must not reveal whether it exists.
     let closed = env.path("closed");
     fs::create_dir_all(closed.join("directory")).unwrap();
@@ -56,6 +59,7 @@ fn targets_are_resolved_with_the_callers_permissions() {
         assert!(stderr.ends_with(denied), "{name}: {stderr}");
     }
     env.until_line("/closed/file\", at \"file\" (EACCES), from pid ");
+
     // Inside the tree, the same permission rules apply as in configfs.
     chmod(&env.at("cluster/c/node"), 0o700);
     let stderr = ln(node);
@@ -64,11 +68,14 @@ fn targets_are_resolved_with_the_callers_permissions() {
     assert_eq!(ln(node), "");
     unlink();
     chmod(&env.at("cluster/c/node"), 0o600);
-    assert!(ln(node).ends_with(denied));
+    let stderr = ln(node);
+    assert!(stderr.ends_with(denied), "{stderr}");
+
     // Root without capabilities has the rights of any other user.
     let stderr =
         stderr_under(&env, &["setpriv", "--bounding-set=-all"], &format!(r#"ln -sT {node} "$M/{SHARED}/x""#));
     assert!(stderr.ends_with(denied), "{stderr}");
+
     chmod(&env.at("cluster/c/node"), 0o755);
     assert_eq!(ln(node), "");
 }
@@ -83,7 +90,9 @@ fn dev_requires_a_read_write_descriptor_from_other_users() {
     chmod(env.dir.path(), 0o755);
     let region = env.at("cluster/c/heartbeat/R");
     chmod(&region.join("dev"), 0o666);
-    let (owned, readable) = (env.path("his"), env.path("readable"));
+
+    let owned = env.path("his");
+    let readable = env.path("readable");
     for file in [&owned, &readable] {
         fs::write(file, vec![0; 1 << 17]).unwrap();
     }
@@ -94,16 +103,19 @@ fn dev_requires_a_read_write_descriptor_from_other_users() {
         let script = format!(r#"exec 7{opened}; exec /bin/echo 7 > "$M/cluster/c/heartbeat/R/dev""#);
         as_other_user(&env, &script)
     };
+
     for opened in [r#"< "$O/readable""#, r#"< "$O/his""#, r#">> "$O/his""#] {
         let stderr = dev(opened);
         assert!(stderr.ends_with("Permission denied"), "{opened}: {stderr}");
     }
     env.until_line("dev: descriptor 7 of pid ");
     env.until_line(" uid 54321: another user's file descriptor must be open for reading and writing");
+
     let stderr = dev("<> /dev/null");
     assert!(stderr.ends_with("Invalid argument"), "{stderr}");
     env.until_line("descriptor for /dev/null: not a block device or a regular file (EINVAL)");
     assert!(fs::read(&readable).unwrap().iter().all(|byte| *byte == 0));
+
     assert_eq!(dev(r#"<> "$O/his""#), "");
     assert_eq!(fs::read_to_string(region.join("dev")).unwrap(), "his\n");
     fs::remove_dir(&region).unwrap();
@@ -118,6 +130,7 @@ fn relative_targets_fail_if_proc_is_from_another_pid_namespace() {
     }
     let env = RunningNode::start("user", &["unshare", "--pid", "--fork", "--kill-child"], Some(1));
     env.create_shared_region();
+
     // The daemon cannot find the caller's working directory, because /proc belongs to another PID namespace.
     let link = r#""$M/cluster/c/heartbeat/shared/x""#;
     let stderr = stderr_under(&env, &["env"], &format!(r#"cd "$M/cluster/c/node"; ln -sT s1 {link}"#));
@@ -125,6 +138,7 @@ fn relative_targets_fail_if_proc_is_from_another_pid_namespace() {
     env.until_line(
         "relative to the caller's working directory: /proc does not belong to the daemon's PID namespace",
     );
+
     let stderr = stderr_under(&env, &["env"], &format!(r#"ln -sT "$M/cluster/c/node/s1" {link}"#));
     assert_eq!(stderr, "", "from the root of the daemon");
 }
@@ -143,10 +157,12 @@ fn relative_targets_fail_from_outside_the_daemons_pid_namespace() {
     let fill = r#"cd "$M/cluster"; mkdir c c/node/s1 c/heartbeat/shared; cd c/node/s1
         printf 10.0.1.1 > ipv4_address; printf 7777 > ipv4_port; printf 200 > num"#;
     assert_eq!(stderr_under(&env, &enter, fill), "");
+
     let link = r#"cd "$M/cluster/c/node"; ln -sT s1 "$M/cluster/c/heartbeat/shared/x""#;
     let stderr = stderr_under(&env, &enter, link);
     assert!(stderr.ends_with("Permission denied"), "{stderr}");
     env.until_line("the caller is outside the daemon's PID namespace");
+
     let stderr = stderr_under(&env, &[&enter[..], &["--pid"]].concat(), link);
     assert_eq!(stderr, "", "from inside");
 }

@@ -33,6 +33,7 @@ fn stress(time: Duration, seed: u64) {
     let Some(env) = RunningNode::mountable() else { return };
     let watcher = Watcher::start(env.client());
     let mut workers = Workers::start(env.mount.clone(), PROCESSES, seed);
+
     // Warm up before measuring memory, because buffers and caches still grow at the start.
     workers.work(time / 4, &watcher);
     let start = env.resident_kib();
@@ -45,29 +46,12 @@ fn stress(time: Duration, seed: u64) {
     let mut tree = BTreeSet::new();
     walk(&env.mount, &env.mount, &mut tree);
     let links: BTreeSet<Member> = tree.iter().filter_map(|name| member(name)).collect();
-    let mut expected = workers.names();
-    expected
-        .extend(["cluster", "cluster/c", "cluster/c/node", "cluster/c/heartbeat", SHARED].map(str::to_owned));
-    expected.extend([SHARED_NODE.to_owned(), format!("{SHARED_NODE}#")]);
-    // All workers create and remove this symlink, so it may or may not exist at the end. The code below
-    // checks that the events agree with the tree.
-    let common = format!("{SHARED}/s1");
-    if tree.contains(&common) {
-        expected.insert(common);
-    }
-    assert_eq!(tree, expected);
+    assert_eq!(tree, expected_tree(&workers, &tree));
     let log = watcher.log.lock().unwrap();
     assert_eq!(log.up, links, "events, and links in the tree");
-
-    let status = env.client().status().unwrap();
-    let text = |value: &serde_json::Value| value.as_str().unwrap().to_owned();
-    let up = |region: &serde_json::Value| -> Vec<Member> {
-        let nodes = region["up"].as_array().unwrap().iter();
-        nodes.map(|node| (text(&region["name"]), text(&node["name"]))).collect()
-    };
-    let up: BTreeSet<Member> = status["regions"].as_array().unwrap().iter().flat_map(up).collect();
-    assert_eq!(up, links, "status, and links in the tree");
+    assert_eq!(members_in_status(&env), links, "status, and links in the tree");
     until("all calls have been answered", || env.client().status().unwrap()["waiting"] == 0);
+
     println!(
         "{} events, {} kills, slowest call {:?}, memory {start} to {end} KiB",
         log.events, workers.kills, workers.slowest
@@ -75,11 +59,41 @@ fn stress(time: Duration, seed: u64) {
     assert!(end < start + 8 * 1024, "the daemon grew from {start} to {end} KiB");
 }
 
+/// The entries that [`walk`] must find after the workers have stopped.
+fn expected_tree(workers: &Workers, actual: &BTreeSet<String>) -> BTreeSet<String> {
+    let mut expected = workers.names();
+    expected
+        .extend(["cluster", "cluster/c", "cluster/c/node", "cluster/c/heartbeat", SHARED].map(str::to_owned));
+    expected.extend([SHARED_NODE.to_owned(), format!("{SHARED_NODE}#")]);
+
+    // All workers create and remove this symlink, so it may or may not exist at the end. The caller
+    // checks that the events agree with the tree.
+    let common = format!("{SHARED}/s1");
+    if actual.contains(&common) {
+        expected.insert(common);
+    }
+    expected
+}
+
+fn members_in_status(env: &RunningNode) -> BTreeSet<Member> {
+    let status = env.client().status().unwrap();
+    let text = |value: &serde_json::Value| value.as_str().unwrap().to_owned();
+
+    let mut members = BTreeSet::new();
+    for region in status["regions"].as_array().unwrap() {
+        for node in region["up"].as_array().unwrap() {
+            members.insert((text(&region["name"]), text(&node["name"])));
+        }
+    }
+    members
+}
+
 /// Collects the paths of the directories and symlinks below `dir`. A node that has a number gets a second
 /// entry, `PATH#`. Also checks that each symlink points to the node of the same name.
 fn walk(root: &Path, dir: &Path, found: &mut BTreeSet<String>) {
     for entry in fs::read_dir(dir).unwrap().map(Result::unwrap) {
-        let (path, kind) = (entry.path(), entry.file_type().unwrap());
+        let path = entry.path();
+        let kind = entry.file_type().unwrap();
         let name = path.strip_prefix(root).unwrap().to_str().unwrap().to_owned();
         if kind.is_dir() {
             walk(root, &path, found);

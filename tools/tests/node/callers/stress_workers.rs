@@ -80,7 +80,9 @@ impl Workers {
             .spawn()
             .unwrap();
         let input = child.stdin.take();
-        let (output, sender) = (BufReader::new(child.stdout.take().unwrap()), self.sender.clone());
+
+        let output = BufReader::new(child.stdout.take().unwrap());
+        let sender = self.sender.clone();
         std::thread::spawn(move || {
             for line in
                 output.lines().map_while(Result::ok).skip_while(|line| worker::is_harness_header(line))
@@ -89,6 +91,7 @@ impl Workers {
             }
             let _ = sender.send((number, None));
         });
+
         Worker {
             child,
             input,
@@ -133,6 +136,7 @@ impl Workers {
             assert!(Instant::now() < deadline, "a killed process has not exited");
             self.listen(Instant::now() + Duration::from_millis(20), Some(watcher));
         }
+
         self.workers.iter_mut().for_each(|worker| worker.input = None);
         self.wait(Some(watcher));
     }
@@ -168,6 +172,7 @@ impl Workers {
                 break;
             }
         }
+
         for (number, worker) in self.workers.iter().enumerate() {
             let hangs = worker.final_line.is_none() && worker.last_line.elapsed() >= TIMEOUT;
             assert!(!hangs, "process {number} hangs: {:?}", worker.in_flight);
@@ -177,6 +182,7 @@ impl Workers {
     fn line(&mut self, number: usize, line: &str, watcher: Option<&Watcher>) {
         let worker = &mut self.workers[number];
         worker.last_line = Instant::now();
+
         let (tag, rest) = line.split_once(' ').unwrap_or((line, ""));
         match tag {
             "=" if rest.is_empty() => self.check_initial_scan(number, watcher),
@@ -208,8 +214,10 @@ impl Workers {
     /// by the predecessor's interrupted call may differ.
     fn check_initial_scan(&mut self, number: usize, watcher: Option<&Watcher>) {
         let worker = &mut self.workers[number];
-        let (in_flight, found) = (worker.in_flight.take(), std::mem::take(&mut worker.found));
+        let in_flight = worker.in_flight.take();
+        let found = std::mem::take(&mut worker.found);
         let previous = std::mem::replace(&mut worker.objects, found.clone());
+
         for name in previous.symmetric_difference(&found) {
             let unsure = in_flight.as_ref().is_some_and(|in_flight| is_below(name, in_flight));
             assert!(unsure, "process {number}: {name} has changed; interrupted call: {in_flight:?}");
@@ -223,6 +231,7 @@ impl Workers {
         let key = (member, made);
         let count = self.changes.entry(key.clone()).or_default();
         *count += 1;
+
         let Some(watcher) = watcher else { return };
         watcher.check();
         let log = watcher.log.lock().unwrap();
@@ -235,7 +244,8 @@ impl Workers {
         let worker = &mut self.workers[number];
         worker.child.wait().unwrap();
         if worker.killed && worker.final_line.is_none() {
-            let (objects, in_flight) = (std::mem::take(&mut worker.objects), worker.in_flight.take());
+            let objects = std::mem::take(&mut worker.objects);
+            let in_flight = worker.in_flight.take();
             self.workers[number] = self.spawn(number, objects, in_flight);
             return;
         }

@@ -43,7 +43,9 @@ impl Worker {
         let index = self.rng.below(NODES);
         let node = self.node(index);
         let region = self.rng.below(REGIONS + 1);
-        let (own, region) = (region < REGIONS, self.region(region));
+        let own = region < REGIONS;
+        let region = self.region(region);
+
         match self.rng.below(100) {
             0..12 => self.mkdir(&node),
             12..18 => self.set_number(index),
@@ -76,6 +78,7 @@ impl Worker {
         let path = self.root.join(name.trim_end_matches('#'));
         let result = self.timed(|| call(&path))?;
         expect_eq(name, &result, &expected)?;
+
         if result.is_err() {
             report(".");
         } else if creates {
@@ -97,24 +100,33 @@ impl Worker {
         let link = format!("/{}", leaf(name));
         let linked = self.objects.iter().any(|other| other.contains("/heartbeat/") && other.ends_with(&link));
         let holds = self.objects.iter().any(|other| other.starts_with(&format!("{name}/")));
-        let expected = match self.has(name) {
-            false => Err(Errno::NOENT),
-            true if name.contains("/node/") && linked => Err(Errno::BUSY),
-            true if holds => Err(Errno::NOTEMPTY),
-            true => Ok(()),
+
+        let expected = if !self.has(name) {
+            Err(Errno::NOENT)
+        } else if name.contains("/node/") && linked {
+            Err(Errno::BUSY)
+        } else if holds {
+            Err(Errno::NOTEMPTY)
+        } else {
+            Ok(())
         };
         self.change(name, false, expected, |path| fs::remove_dir(path))
     }
 
     fn link(&mut self, region: &str, node: &str) -> Step {
         let link = format!("{region}/{}", leaf(node));
-        let expected = match () {
-            () if !self.has(region) => Err(Errno::NOENT),
-            () if self.has(&link) => Err(Errno::EXIST),
-            () if !self.has(node) => Err(Errno::NOENT),
-            () if !self.has(&format!("{node}#")) => Err(Errno::INVAL),
-            () => Ok(()),
+        let expected = if !self.has(region) {
+            Err(Errno::NOENT)
+        } else if self.has(&link) {
+            Err(Errno::EXIST)
+        } else if !self.has(node) {
+            Err(Errno::NOENT)
+        } else if !self.has(&format!("{node}#")) {
+            Err(Errno::INVAL)
+        } else {
+            Ok(())
         };
+
         let target = self.root.join(node);
         self.change(&link, true, expected, |path| symlink(&target, path))?;
         if self.has(&link) {
@@ -133,14 +145,18 @@ impl Worker {
 
     /// Sets a node's number, after the attributes that must be set first.
     fn set_number(&mut self, index: u64) -> Step {
-        let (node, num) = (self.node(index), self.num(index));
+        let node = self.node(index);
+        let num = self.num(index);
         let name = format!("{node}#");
-        let expected = match () {
-            () if !self.has(&node) => Err(Errno::NOENT),
+        let expected = if !self.has(&node) {
+            Err(Errno::NOENT)
+        } else if self.has(&name) {
             // The number is already set. A second write fails with EEXIST, even with the same number.
-            () if self.has(&name) => Err(Errno::EXIST),
-            () => Ok(()),
+            Err(Errno::EXIST)
+        } else {
+            Ok(())
         };
+
         self.change(&name, true, expected, |dir| {
             if expected.is_ok() {
                 // Ignore errors. If this worker replaces a killed one, the attributes may already be set.
@@ -162,7 +178,8 @@ impl Worker {
 
     /// Lists this worker's symlinks in a region.
     fn links(&mut self, region: &str) -> Step<Result<BTreeSet<String>, Errno>> {
-        let (path, own) = (self.root.join(region), format!("w{}-", self.number));
+        let path = self.root.join(region);
+        let own = format!("w{}-", self.number);
         let name = |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
         let names = self.timed(|| fs::read_dir(&path)?.map(name).collect::<io::Result<Vec<_>>>())?;
         let link = |name: &String| name.starts_with(&own).then(|| format!("{region}/{name}"));
@@ -211,17 +228,22 @@ impl Worker {
             let path = self.root.join(&node).join("num");
             match self.timed(|| fs::read_to_string(&path))? {
                 Ok(number) => {
-                    found.extend((number != "0\n").then(|| format!("{node}#")));
+                    if number != "0\n" {
+                        found.insert(format!("{node}#"));
+                    }
                     found.insert(node);
                 }
                 error => expect_eq(&node, &error, &Err(Errno::NOENT))?,
             }
         }
+
         for region in (0..=REGIONS).map(|index| self.region(index)).collect::<Vec<_>>() {
             match self.links(&region)? {
                 Ok(links) => {
                     found.extend(links);
-                    found.extend(Some(region).filter(|region| region != SHARED));
+                    if region != SHARED {
+                        found.insert(region);
+                    }
                 }
                 error => expect_eq(&region, &error, &Err(Errno::NOENT))?,
             }

@@ -75,8 +75,8 @@ fn run_worker() {
     let number = variable("STRESS_NUMBER").parse().unwrap();
     let seed = variable("STRESS_SEED").parse().unwrap();
 
-    let (rng, objects, slowest) = (Rng::new(seed), BTreeSet::new(), Duration::ZERO);
-    let mut worker = Worker { root, number, rng, objects, slowest };
+    let mut worker =
+        Worker { root, number, rng: Rng::new(seed), objects: BTreeSet::new(), slowest: Duration::ZERO };
     match worker.run() {
         Ok(()) => report(&format!("end {}", worker.slowest.as_micros())),
         Err(Stop::Gone) => report("gone"),
@@ -103,12 +103,14 @@ impl Worker {
         self.objects = self.scan()?;
         self.objects.iter().for_each(|name| report(&format!("= {name}")));
         report("=");
+
         let stop_requested = Arc::new(AtomicBool::new(false));
         let end = Arc::clone(&stop_requested);
         std::thread::spawn(move || {
             io::stdin().lines().for_each(drop);
             end.store(true, Ordering::Relaxed);
         });
+
         while !stop_requested.load(Ordering::Relaxed) {
             self.step()?;
         }
