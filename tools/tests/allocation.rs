@@ -4,6 +4,7 @@
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 
@@ -65,34 +66,39 @@ fn read_own_block(disk: &File) -> Block {
     Block::decode(&slot).block
 }
 
-#[test]
-fn heartbeats_do_not_allocate() {
-    let temp_dir = tempfile::tempdir().unwrap();
-    let path = |region: usize| temp_dir.path().join(format!("disk{region}"));
-    let port = uo2cb_test_support::port::reserve();
-    let cluster = format!("n0:0=127.0.0.1:{port},n1:1=127.0.0.2:{port},n2:2=127.0.0.3:{port}");
-    let node = Node::builder().start().unwrap();
-    cluster.parse::<Cluster>().unwrap().apply(&node, "n0").unwrap();
-    let disks: Vec<_> = (0..REGIONS)
-        .map(|region| {
-            let disk = File::create_new(path(region)).unwrap();
-            disk.set_len(16 * 512).unwrap();
-            write_block(&disk, 1, 0);
-            File::options().read(true).write(true).open(path(region)).unwrap()
-        })
-        .collect();
+fn create_disk(path: &Path) -> File {
+    let disk = File::create_new(path).unwrap();
+    disk.set_len(16 * 512).unwrap();
+    write_block(&disk, 1, 0);
+    File::options().read(true).write(true).open(path).unwrap()
+}
+
+/// Starts a region on each disk, in parallel.
+fn start_regions(node: &Node, disks: &[PathBuf]) {
     thread::scope(|scope| {
-        for region in 0..REGIONS {
+        for (region, disk) in disks.iter().enumerate() {
             let dir = format!("cluster/c/heartbeat/a region with a long name {region}");
             node.mkdir(&dir).unwrap();
             for (file, value) in [("block_bytes", "512"), ("start_block", "1"), ("blocks", "8")] {
                 node.write(format!("{dir}/{file}"), value).unwrap();
             }
             assert!(node.start_region(&dir, "/dev/null").is_err());
-            let (node, disk) = (&node, path(region));
             scope.spawn(move || node.start_region(dir, disk).unwrap());
         }
     });
+}
+
+#[test]
+fn heartbeats_do_not_allocate() {
+    let temp_dir = tempfile::tempdir().unwrap();
+    let paths: Vec<_> = (0..REGIONS).map(|region| temp_dir.path().join(format!("disk{region}"))).collect();
+    let port = uo2cb_test_support::port::reserve();
+    let cluster = format!("n0:0=127.0.0.1:{port},n1:1=127.0.0.2:{port},n2:2=127.0.0.3:{port}");
+    let node = Node::builder().start().unwrap();
+    cluster.parse::<Cluster>().unwrap().apply(&node, "n0").unwrap();
+
+    let disks: Vec<_> = paths.iter().map(|path| create_disk(path)).collect();
+    start_regions(&node, &paths);
     let status = node.state();
     let steady = |region: &uo2cb::protocol::Region| region.disk.as_ref().is_some_and(|disk| disk.steady);
     assert!(status.regions.iter().all(steady), "{status:?}");
@@ -105,6 +111,7 @@ fn heartbeats_do_not_allocate() {
         let before = seqs();
         until("the next heartbeat", || seqs().iter().zip(before).all(|(now, before)| *now != before));
     };
+
     // Node 1 counts as up once a region has seen its slot change twice. A delayed region may miss a change,
     // so keep writing heartbeats until node 1 is up in all regions.
     let all_up = || node.state().regions.iter().all(|region| region.up.len() == 2);
@@ -114,14 +121,18 @@ fn heartbeats_do_not_allocate() {
         next(seq);
         all_up()
     });
+
     COUNTING.store(true, Ordering::Relaxed);
     (seq + 1..=seq + BEATS).for_each(next);
-    let (count, bytes) = (COUNT.load(Ordering::Relaxed), BYTES.load(Ordering::Relaxed));
+    let count = COUNT.load(Ordering::Relaxed);
+    let bytes = BYTES.load(Ordering::Relaxed);
     thread::spawn(|| Box::new(1)).join().unwrap();
     assert!(COUNT.load(Ordering::Relaxed) > count, "the allocator does not count");
     COUNTING.store(false, Ordering::Relaxed);
+
     assert_eq!(count, 0, "allocations in {BEATS} beats of {REGIONS} regions; {bytes} bytes in all");
     assert!(all_up());
+
     drop(node);
     assert!(disks.iter().all(|disk| read_own_block(disk).generation == 0), "the node stopped cleanly");
 }

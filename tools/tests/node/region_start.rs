@@ -34,6 +34,7 @@ fn start_shows_progress_and_returns_when_steady() {
     let start = start.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     until("the region is starting", || has_region_in(&env.status(), RegionPhase::Starting));
     env.fails("region start R shared", 1, "region R: already started on shared");
+
     let output = start.wait_with_output().unwrap();
     assert!(output.status.success(), "{output:?}");
     assert!(text(&output.stdout).starts_with("region R is steady after "), "{output:?}");
@@ -92,6 +93,7 @@ fn overlapping_regions_are_rejected() {
     env.ok("format shared --slots 9");
     fs::rename(at("shared".as_ref()), at(odd)).unwrap();
     fs::hard_link(at(odd), at("again".as_ref())).unwrap();
+
     let nodes = format!("n:8=127.0.0.1:{}", reserve());
     let region = |name: &[u8]| OsStr::from_bytes(&[name, b"=", odd.as_bytes()].concat()).to_owned();
     let mount = |regions: &[&OsStr]| {
@@ -99,6 +101,7 @@ fn overlapping_regions_are_rejected() {
         mount.args(regions.iter().flat_map(|region| ["--region".as_ref(), *region]));
         mount
     };
+
     let (_, message) = expect_exit(&mut mount(&[&region(b"R"), "S=again".as_ref()]), 1);
     // Each region opens its device in its own thread, so either region can claim the slots first. The error
     // names the region that won. It also names that region's device, but only if the device is already open.
@@ -108,6 +111,7 @@ fn overlapping_regions_are_rejected() {
         expected.iter().any(|(cause, device)| message == format!("{cause}{device} (EBUSY); {REMEDY}\n")),
         "{message}"
     );
+
     ok(&mut mount(&[&region(b"R")]));
     // Enlarge the file, so that it would have room for a second region.
     File::options().write(true).open(at(odd)).unwrap().set_len(64 << 10).unwrap();
@@ -130,6 +134,7 @@ fn region_named_after_a_uuid_starts_only_on_that_volume() {
     let (Some(ours), Some(theirs)) = (uuid("ours"), uuid("theirs")) else { return };
     let lower = ours.to_lowercase();
     let as_blkid = [&lower[..8], &lower[8..12], &lower[12..16], &lower[16..20], &lower[20..]].join("-");
+
     let why = "the region name does not match the UUID of the ocfs2 volume on the device";
     for name in [&ours, &as_blkid, &lower] {
         env.fails(&format!("region start {name} theirs"), 1, &format!("{why}: the UUID is {theirs}"));
@@ -142,9 +147,11 @@ fn region_named_after_a_uuid_starts_only_on_that_volume() {
         1,
         &format!("region {ours}: the region name does not match"),
     );
+
     env.ok(&format!("region start {as_blkid} ours"));
     assert_eq!(env.status().regions[0].name, *ours);
     assert!(env.at("cluster/c/heartbeat").join(&ours).is_dir());
+
     // A region name that is not a UUID is not checked.
     env.ok("region start R theirs");
 }
@@ -161,8 +168,10 @@ fn errors_are_explained() {
         1,
         "the region name is longer than 32 bytes",
     );
+
     fs::write(env.at("cluster/c/node/n/local"), "0").unwrap();
     env.fails("region start R shared", 1, "no local node is configured (EINVAL); write 1 to");
+
     env.ok("umount config");
     env.mount();
     env.fails("region start R shared", 1, "heartbeat mode user does not use a device");
@@ -179,13 +188,16 @@ fn other_data_is_not_overwritten() {
     let before = fs::read(env.path("ext4")).unwrap();
     let mount = format!("mount other --nodes n:1=127.0.0.1:{} --local n --region R=ext4", reserve());
     fs::create_dir(env.path("other")).unwrap();
+
     for args in ["region start R ext4", &mount, "dump ext4"] {
         env.fails(args, 1, "not an ocfs2 volume or a file created by `uo2cb format`");
     }
+
     // Simulate a region whose attributes still hold the geometry of an earlier device.
     configfs_setup::region(&env.at("cluster/c/heartbeat/R"), 9).unwrap();
     env.fails("region start R ext4", 1, "the slot area starting at block 1 contains other data");
-    assert!(fs::read(env.path("ext4")).unwrap() == before);
+    assert!(fs::read(env.path("ext4")).unwrap() == before, "the file system was modified");
+
     if env.create_file_system("volume", MKFS) {
         env.fails("region start R volume", 1, "the volume's heartbeat area starts at block ");
     }
@@ -197,6 +209,7 @@ fn signal_aborts_the_start(user: User) {
     env.ok(&format!("mount config --nodes n=127.0.0.1:{} --local n", reserve()));
     let mut start = env.command("region start R shared").stderr(Stdio::null()).spawn().unwrap();
     until("the region is starting", || has_region_in(&env.status(), RegionPhase::Starting));
+
     kill(start.id() as i32, libc::SIGINT);
     assert_eq!(start.wait().unwrap().signal(), Some(libc::SIGINT));
     until("the region has no device", || has_region_in(&env.status(), RegionPhase::NoDevice));

@@ -20,12 +20,8 @@ const TOLERANCE_MS: u32 = 4000;
 /// How long the process may take to exit after deciding to self-fence.
 const EXIT_GRACE_MS: u32 = 6000;
 
-/// Breaks the device right after a heartbeat, and checks how long the node takes to self-fence. The test
-/// polls the slot for that heartbeat. The measurement starts at the last poll that found the slot unchanged.
-fn check_self_fence(what: &str, break_device: fn(&Device)) {
-    let device = Device::new(1 << 20, 512);
-    let mut daemon = DeviceNode::new(1, DEAD_THRESHOLD);
-    assert_eq!(daemon.start(LAYOUT, &device.open()), Ok(()));
+/// Waits for the next heartbeat of node 1. Returns the time of the last poll that found its slot unchanged.
+fn wait_for_heartbeat(device: &Device) -> Instant {
     let before = device.slot(LAYOUT, 1);
     let mut last_good = Instant::now();
     until("a beat", || {
@@ -36,8 +32,28 @@ fn check_self_fence(what: &str, break_device: fn(&Device)) {
         }
         seen
     });
+    last_good
+}
+
+/// The time after which the log reports the write timeout.
+fn logged_timeout_ms(log: &str) -> Option<u32> {
+    let (_, rest) = log.split_once("Heartbeat write timeout to device ")?;
+    let (_, rest) = rest.split_once(" after ")?;
+    let (number, _) = rest.split_once(" milliseconds")?;
+    number.parse().ok()
+}
+
+/// Breaks the device right after a heartbeat, and checks how long the node takes to self-fence.
+fn check_self_fence(what: &str, break_device: fn(&Device)) {
+    let device = Device::new(1 << 20, 512);
+    let mut daemon = DeviceNode::new(1, DEAD_THRESHOLD);
+    assert_eq!(daemon.start(LAYOUT, &device.open()), Ok(()));
+
+    let last_good = wait_for_heartbeat(&device);
     break_device(&device);
-    let (status, took) = (daemon.exit_status(), last_good.elapsed());
+    let status = daemon.exit_status();
+    let took = last_good.elapsed();
+
     assert_eq!(status, Some(uo2cb::CRASH_STATUS), "{}", daemon.log());
     let formula = (DEAD_THRESHOLD - 1) * 2000;
     println!("{what}: {:.2} s", took.as_secs_f64());
@@ -45,11 +61,8 @@ fn check_self_fence(what: &str, break_device: fn(&Device)) {
     // noticing the exit.
     let allowed = (formula - TOLERANCE_MS).into()..=(formula + TOLERANCE_MS + EXIT_GRACE_MS).into();
     assert!(allowed.contains(&took.as_millis()), "{what}: {took:?}");
-    let decided = daemon
-        .log()
-        .split_once("Heartbeat write timeout to device ")
-        .and_then(|(_, rest)| rest.split_once(" after "))
-        .and_then(|(_, rest)| rest.split_once(" milliseconds")?.0.parse::<u32>().ok());
+
+    let decided = logged_timeout_ms(&daemon.log());
     let allowed = formula..=formula + TOLERANCE_MS;
     assert!(decided.is_some_and(|after| allowed.contains(&after)), "{}", daemon.log());
     for line in

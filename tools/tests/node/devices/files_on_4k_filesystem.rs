@@ -4,16 +4,7 @@ use crate::common::{TestEnv, ok};
 use crate::node::devices::loop_device::Device;
 
 /// Runs in its own mount namespace, so that it leaves no mounts behind.
-const SCRIPT: &str = r#"
-mkfs.ext4 -q "$1"; mount "$1" "$2"; cd "$2"; mkdir tree lab
-trap '"$3" umount tree; "$3" lab down --dir lab; cd /; umount "$2"' EXIT
-"$3" format shared; "$3" format small --block-bytes 512 2>&1 || test ! -e small
-"$3" mount tree --nodes n=127.0.0.1:"$4" --local n --region R=shared
-truncate -s 2M sparse; "$3" start S sparse --start-block 1
-"$3" status --json; "$3" dump shared
-UO2CB_FALLBACK=force "$3" run --device sparse=sdx -- true 2>&1
-"$3" lab up --nodes 2 --dir lab
-"#;
+const SCRIPT: &str = include_str!("files_on_4k_filesystem.sh");
 
 #[test]
 #[ignore = "host tier: needs root, loop devices and e2fsprogs"]
@@ -23,11 +14,13 @@ fn large_sectors() {
     }
     let device = Device::new(64 << 20, 4096);
     let env = TestEnv::new();
+
     let mut shell = env.external("unshare");
     shell.args(["--mount", "--propagation", "slave", "sh", "-exc", SCRIPT, "sh"]);
     shell.arg(device.path()).arg(env.dir.path()).arg(env.program());
     shell.arg(uo2cb_test_support::port::reserve().to_string());
     let stdout = ok(&mut shell);
+
     for part in [
         "block_bytes 4096\nstart_block 1\nblocks 255\n",
         "small: this file system requires writes of at least 4096 bytes; use --block-bytes 4096\n",

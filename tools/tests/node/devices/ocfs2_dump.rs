@@ -10,8 +10,16 @@ use crate::common::{ok, program};
 use crate::node::devices::device_node::DeviceNode;
 use crate::node::devices::loop_device::{Device, Layout};
 
-/// The columns of `debugfs.ocfs2 -R hb`: slot, node, seq, generation, checksum, dead_ms.
-type Row = (u64, u64, u64, u64, u64, u64);
+/// The columns of `debugfs.ocfs2 -R hb`.
+#[derive(Debug, PartialEq)]
+struct Row {
+    slot: u64,
+    node: u64,
+    seq: u64,
+    generation: u64,
+    cksum: u64,
+    dead_ms: u64,
+}
 
 fn debugfs(device: &Device, request: &str) -> String {
     let mut debugfs = Command::new("debugfs.ocfs2");
@@ -46,7 +54,9 @@ fn layout_of(dump: &Value) -> Layout {
 fn rows(device: &Device) -> (Vec<Row>, Vec<Row>) {
     let dump_rows = || json(device, &["--once"])["slots"].as_array().unwrap().iter().map(dump_row).collect();
     until_some("a moment without a beat", || {
-        let (before, theirs, after): (Vec<_>, _, Vec<_>) = (dump_rows(), debugfs(device, "hb"), dump_rows());
+        let before: Vec<_> = dump_rows();
+        let theirs = debugfs(device, "hb");
+        let after = dump_rows();
         (before == after).then(|| (before, theirs.lines().filter_map(debugfs_row).collect()))
     })
 }
@@ -56,7 +66,14 @@ fn dump_row(slot: &Value) -> Row {
     let number = |name: &str| slot[name].as_u64().unwrap();
     let hex =
         |name: &str| u64::from_str_radix(slot[name].as_str().unwrap().trim_start_matches("0x"), 16).unwrap();
-    (number("slot"), number("node"), number("seq"), hex("generation"), hex("cksum"), number("dead_ms"))
+    Row {
+        slot: number("slot"),
+        node: number("node"),
+        seq: number("seq"),
+        generation: hex("generation"),
+        cksum: hex("cksum"),
+        dead_ms: number("dead_ms"),
+    }
 }
 
 /// Parses a line such as `   0:    0 000000006b02c265 7f67a88fc80e844d 7fa4872f   6000`.
@@ -66,8 +83,11 @@ fn debugfs_row(line: &str) -> Option<Row> {
     let mut fields = rest.split_whitespace();
     let node = fields.next()?.parse().ok()?;
     let mut hex = || u64::from_str_radix(fields.next()?, 16).ok();
-    let (seq, generation, cksum) = (hex()?, hex()?, hex()?);
-    Some((slot, node, seq, generation, cksum, fields.next()?.parse().ok()?))
+    let seq = hex()?;
+    let generation = hex()?;
+    let cksum = hex()?;
+    let dead_ms = fields.next()?.parse().ok()?;
+    Some(Row { slot, node, seq, generation, cksum, dead_ms })
 }
 
 /// Runs two daemons on one volume. They must heartbeat in the slots that ocfs2's own tools would use.
@@ -80,6 +100,7 @@ fn two_nodes() {
     let device = Device::new(64 << 20, 512);
     mkfs(&device, &["-M", "local", "-b", "4096", "-C", "4096", "-N", "2"]);
     let layout = layout_of(&json(&device, &[]));
+
     let daemons = [DeviceNode::new(0, 7), DeviceNode::new(3, 7)];
     thread::scope(|scope| {
         for daemon in &daemons {
@@ -87,26 +108,67 @@ fn two_nodes() {
         }
     });
     daemons.iter().for_each(|daemon| daemon.until_up(&[0, 3]));
+
     let (ours, theirs) = rows(&device);
     assert_eq!(ours, theirs);
-    let slots: Vec<_> = ours.iter().map(|row| (row.0, row.1, row.5)).collect();
+    let slots: Vec<_> = ours.iter().map(|row| (row.slot, row.node, row.dead_ms)).collect();
     assert_eq!(slots, [(0, 0, 14_000), (3, 3, 14_000)]);
-    assert!(ours.iter().all(|row| row.3 != 0));
+    assert!(ours.iter().all(|row| row.generation != 0), "{ours:?}");
+
     // Retry, because on a busy host a node may not heartbeat between the two samples that `uo2cb dump` takes.
     until("both nodes are reported as alive", || {
         let text = dump(&device, &[]);
-        let alive = |(slot, _, _, generation, ..): &Row| {
-            let (start, rest) = (format!("{slot}     alive"), format!("{generation:#018x}  14 s"));
+        let alive = |Row { slot, generation, .. }: &Row| {
+            let start = format!("{slot}     alive");
+            let rest = format!("{generation:#018x}  14 s");
             text.lines().any(|line| line.starts_with(&start) && line.contains(&rest))
         };
         ours.iter().all(alive)
     });
+
     drop(daemons);
     let (ours, theirs) = rows(&device);
     assert_eq!(ours, theirs);
-    assert!(ours.len() == 2 && ours.iter().all(|row| row.3 == 0), "both have left: {ours:?}");
+    assert_eq!(ours.len(), 2, "{ours:?}");
+    assert!(ours.iter().all(|row| row.generation == 0), "both have left: {ours:?}");
+
     // The file system must be undamaged.
     ok(Command::new("fsck.ocfs2").args(["-n", "-f"]).arg(device.path()));
+}
+
+/// Creates a volume, and compares the output of `uo2cb dump` with that of debugfs.ocfs2.
+fn check(sector: u32, megabytes: u64, options: &[&str]) {
+    let device = Device::new(megabytes << 20, sector);
+    mkfs(&device, options);
+    let found = json(&device, &[]);
+    let layout = layout_of(&found);
+    let volume = &found["ocfs2"];
+
+    let stat = debugfs(&device, "stat //heartbeat");
+    let mut last = stat.lines().rev().find(|line| !line.trim().is_empty()).unwrap().split_whitespace();
+    let block: u64 = last.nth(3).unwrap().parse().unwrap();
+    let block_size = volume["block_size"].as_u64().unwrap();
+    let offset = layout.start_block * u64::from(layout.block_bytes);
+    assert_eq!(offset, block * block_size, "{options:?}: {stat}");
+    assert_eq!(layout.block_bytes, sector, "{options:?}");
+    assert_eq!(layout.blocks, 255, "{options:?}");
+
+    let stats = debugfs(&device, "stats");
+    let bits = |size: &Value| size.as_u64().unwrap().ilog2();
+    let sizes = format!(
+        "Block Size Bits: {}   Cluster Size Bits: {}",
+        bits(&volume["block_size"]),
+        bits(&volume["cluster_size"])
+    );
+    assert!(stats.contains(&sizes), "{options:?}: {stats}");
+    assert!(stats.contains(&format!("UUID: {}", volume["uuid"].as_str().unwrap())), "{options:?}");
+
+    let line = format!(
+        "block_bytes {}, start_block {}, blocks {}\nno slot has been written\n",
+        layout.block_bytes, layout.start_block, layout.blocks
+    );
+    let text = dump(&device, &[]);
+    assert!(text.ends_with(&line), "{options:?}: {text}");
 }
 
 /// Checks that `uo2cb dump` finds the heartbeat area at the same location as ocfs2-tools.
@@ -116,33 +178,7 @@ fn all_kinds() {
     if !super::has_loop_devices() || !super::has_ocfs2_tools() {
         return;
     }
-    let check = |sector: u32, megabytes: u64, options: &[&str]| {
-        let device = Device::new(megabytes << 20, sector);
-        mkfs(&device, options);
-        let found = json(&device, &[]);
-        let (layout, volume) = (layout_of(&found), &found["ocfs2"]);
-        let stat = debugfs(&device, "stat //heartbeat");
-        let mut last = stat.lines().rev().find(|line| !line.trim().is_empty()).unwrap().split_whitespace();
-        let block: u64 = last.nth(3).unwrap().parse().unwrap();
-        let block_size = volume["block_size"].as_u64().unwrap();
-        let offset = layout.start_block * u64::from(layout.block_bytes);
-        assert_eq!(offset, block * block_size, "{options:?}: {stat}");
-        assert_eq!((layout.block_bytes, layout.blocks), (sector, 255), "{options:?}");
-        let stats = debugfs(&device, "stats");
-        let bits = |size: &Value| size.as_u64().unwrap().ilog2();
-        let sizes = format!(
-            "Block Size Bits: {}   Cluster Size Bits: {}",
-            bits(&volume["block_size"]),
-            bits(&volume["cluster_size"])
-        );
-        assert!(stats.contains(&sizes), "{options:?}: {stats}");
-        assert!(stats.contains(&format!("UUID: {}", volume["uuid"].as_str().unwrap())), "{options:?}");
-        let line = format!(
-            "block_bytes {}, start_block {}, blocks {}\nno slot has been written\n",
-            layout.block_bytes, layout.start_block, layout.blocks
-        );
-        assert!(dump(&device, &[]).ends_with(&line));
-    };
+
     for block in ["512", "1024", "2048", "4096"] {
         check(512, 64, &["-M", "local", "-b", block, "-C", "4096", "-N", "2"]);
         check(512, 64, &["-M", "local", "-b", block, "-C", "32768", "-N", "4"]);
@@ -153,6 +189,7 @@ fn all_kinds() {
     for level in ["max-compat", "max-features"] {
         check(512, 64, &["-M", "local", "-N", "4", "--fs-feature-level", level]);
     }
+
     // Cluster volumes for classic o2cb, for global heartbeat, and for another stack.
     check(512, 64, &["-N", "4"]);
     check(512, 64, &["-N", "4", "--cluster-stack=o2cb", "--cluster-name=web", "--global-heartbeat"]);

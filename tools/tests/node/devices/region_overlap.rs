@@ -34,17 +34,20 @@ fn all() {
     let device = Device::new(1 << 20, 512);
     let daemon = DeviceNode::new(1, 31);
     assert_eq!(daemon.start(LAYOUT, &device.open()), Ok(()));
+
     let other = LoopDevice::new(device.file.path(), 512, &[]).unwrap();
     // This device starts at block 32 of the file.
     let moved = LoopDevice::new(device.file.path(), 512, &["--offset", "16384"]).unwrap();
     let whole = LoopDevice::new(device.file.path(), 512, &["--partscan"]).unwrap();
     ok(Command::new("addpart").arg(whole.path()).args(["1", "48", "1000"]));
+
     // A container has no udev to create the partition's device node.
     let name = whole.path().file_name().unwrap().to_string_lossy().into_owned();
     let number = fs::read_to_string(format!("/sys/class/block/{name}p1/dev")).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let partition = dir.path().join("partition");
     ok(Command::new("mknod").arg(&partition).arg("b").args(number.trim().split(':')));
+
     for (description, device, begin) in [
         ("the device itself", device.path(), 64),
         ("another loop device", other.path(), 64),
@@ -59,6 +62,7 @@ fn all() {
             assert_eq!(result, expected, "{description}, from block {start_block}");
         }
     }
+
     ok(Command::new("delpart").arg(whole.path()).arg("1"));
     daemon.until_line("the slots overlap another region on this node: R on ");
     assert_eq!(daemon.up(), [1]);

@@ -24,19 +24,26 @@ fn duplicate_node_number() {
         return;
     }
     let device = Device::new(1 << 16, 512);
-    let (mut first, mut second) = (DeviceNode::new(1, 5), DeviceNode::new(1, 5));
+    let mut first = DeviceNode::new(1, 5);
+    let mut second = DeviceNode::new(1, 5);
     let _peer = device.fake_peer(LAYOUT, 0, 5);
     assert_eq!(first.start(LAYOUT, &device.open()), Ok(()));
+
     // Start the second daemon half a heartbeat period after the first daemon has written its slot. If both
     // daemons wrote at nearly the same instant, the later writer would always read back its own block and
     // never notice the conflict.
-    let (mut before, mut beat) = (device.slot(LAYOUT, 1), Instant::now());
+    let mut before = device.slot(LAYOUT, 1);
+    let mut beat = Instant::now();
     until("a heartbeat of the first node is observed without delay", || {
-        let (found, last) = (device.slot(LAYOUT, 1), beat);
+        let found = device.slot(LAYOUT, 1);
+        let last = beat;
         beat = Instant::now();
-        std::mem::replace(&mut before, found) != before && beat - last < Duration::from_millis(200)
+        let has_changed = found != before;
+        before = found;
+        has_changed && beat - last < Duration::from_millis(200)
     });
     until("half an interval after it", || beat.elapsed() > HALF_PERIOD);
+
     // The second daemon starts only if the first one self-fences within a few heartbeats. CPU starvation can
     // make the first daemon too slow, so retry in that case.
     let start = |monitor: &Monitor| {
@@ -46,8 +53,10 @@ fn duplicate_node_number() {
     let problems =
         |started: &Result<(), i32>| started.err().iter().map(|errno| format!("errno {errno}")).collect();
     assert_eq!(repeat_if_starved("the second start", start, problems).unwrap(), Ok(()), "{}", second.log());
+
     assert_eq!(first.exit_status(), Some(uo2cb::CRASH_STATUS));
     assert!(first.lines("Heartbeat generation mismatch on device") > 0, "{}", first.log());
     assert!(second.lines("Heartbeat generation mismatch on device") > 0, "{}", second.log());
-    assert!(second.is_running() && second.up() == [0, 1]);
+    assert!(second.is_running());
+    assert_eq!(second.up(), [0, 1]);
 }

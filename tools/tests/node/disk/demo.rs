@@ -25,16 +25,19 @@ fn partition_demo_matches_kernel_timing() {
         return;
     }
     let out = run_demo("--cut");
+
     // Estimate the time of the partition from the idle timeout, which expires 5 s after the last message.
     // That message arrived up to 1 s before the partition.
     let second_cut = out.split_once("# Isolate n2 permanently").unwrap().1;
     let cut = timestamp(second_cut.split_inclusive("has been idle").next().unwrap(), "has been idle") - 5.0;
     let fence = timestamp(&out, "not fencing this node") - cut;
     assert!((20.4..25.4 + TOLERANCE_SECS).contains(&fence), "{fence}: {out}");
+
     // Expect n2 to be declared dead 12 to 16 s after it self-fences. Its last heartbeat is up to 2 s before
     // the self-fence, and n1 declares it dead 14 to 16 s after that heartbeat.
     let dead = timestamp(&out, "n2 (2) down") - cut;
     assert!((32.3..41.9 + TOLERANCE_SECS).contains(&dead), "{fence}, {dead}: {out}");
+
     let why = "half-quorum of 1 out of 2 nodes which doesn't include the lowest active node 1";
     assert!(out.contains(why), "{out}");
     assert_eq!(out.matches("n2 (2) down").count(), 1, "reported once: {out}");
@@ -47,13 +50,16 @@ fn disk_demo_shows_a_crash_and_a_clean_stop() {
     }
     let out = run_demo("--disk");
     let first = |needle: &str| out.find(needle).unwrap_or_else(|| panic!("{needle}: {out}"));
+
     // Expect 62 to 65 s. A node is declared dead after 31 unchanged samples, which take 62 s. The peers read
     // n3's last heartbeat up to 2 s late. `dump` rounds the time of that heartbeat down, which adds up to 1
     // s.
     let silence = timestamp(&out, "n3 (3) down") - timestamp(&out, "3     silent");
     assert!((61.9..65.0 + TOLERANCE_SECS).contains(&silence), "{silence}: {out}");
+
     let after_stop = &out[first("$ uo2cb lab stop 2")..];
-    assert!(after_stop.contains("n2 (2) down, stopped") && after_stop.contains("2     left"), "{after_stop}");
+    assert!(after_stop.contains("n2 (2) down, stopped"), "{after_stop}");
+    assert!(after_stop.contains("2     left"), "{after_stop}");
     let order = ["# n3 crashes", "n3 (3) down, heartbeat timed out", "n2 (2) down", "Demo complete"];
     assert!(order.map(first).is_sorted(), "{out}");
 }

@@ -33,6 +33,7 @@ fn a_node_that_loses_half_of_its_regions_is_fenced() {
     // The mode can only change while there is no region.
     fs::remove_dir(daemon.at("cluster/c/heartbeat/R")).unwrap();
     fs::write(daemon.at("cluster/c/heartbeat/mode"), "global").unwrap();
+
     let disks = [0; 4].map(|_| disk());
     for (region, disk) in disks.iter().enumerate() {
         daemon.create_region(&format!("R{region}"));
@@ -40,39 +41,53 @@ fn a_node_that_loses_half_of_its_regions_is_fenced() {
         let used = encode_slot(Block { seq: 1, ..Block::default() });
         disk.as_file().write_all_at(&used, 512).unwrap();
     }
+
     // Add a peer. A lone node would extend its write timeout instead of self-fencing.
     let dead_ms = DEAD_THRESHOLD * 2000;
     let other = move |seq| encode_slot(Block { seq, node: 1, generation: 1, dead_ms });
     let _peer = FakePeer::on(disks.iter().map(NamedTempFile::path), 2, other).unwrap();
+
     let debug = daemon.env.path("debug");
     let read_debugfs =
         |file: &str| fs::read_to_string(debug.join("o2hb").join(file)).unwrap().trim().to_owned();
     let sets = || ["live_regions", "quorum_regions", "failed_regions"].map(read_debugfs);
+
     thread::scope(|scope| {
         for (region, wait) in [(0, 8), (1, 4), (2, 0), (3, 0)] {
-            let (daemon, disk) = (&daemon, disks[region].path());
+            let daemon = &daemon;
+            let disk = disks[region].path();
             scope.spawn(move || daemon.start_region(&format!("R{region}"), disk));
             thread::sleep(Duration::from_secs(wait));
         }
     });
     until("a quorum of four", || sets() == ["0 1 2 3", "0 1 2 3", ""]);
-    let (sets, live, elapsed_ms) = until_some("a region has failed", || {
-        let now = (sets(), read_debugfs("livenodes"), read_debugfs("R0/elapsed_time_in_ms"));
-        Some(now).filter(|(sets, ..)| !sets[2].is_empty())
-    });
-    assert_eq!(sets, ["0 1 2 3", "0 1 2 3", "0"]);
+
+    let ([live_regions, quorum_regions, failed_regions], live, elapsed_ms) =
+        until_some("a region has failed", || {
+            let sets = sets();
+            let live = read_debugfs("livenodes");
+            let elapsed_ms = read_debugfs("R0/elapsed_time_in_ms");
+            let [.., failed] = &sets;
+            if failed.is_empty() { None } else { Some((sets, live, elapsed_ms)) }
+        });
+    assert_eq!(live_regions, "0 1 2 3");
+    assert_eq!(quorum_regions, "0 1 2 3");
+    assert_eq!(failed_regions, "0");
     assert!(elapsed_ms.parse::<u32>().unwrap() >= 6000, "{elapsed_ms}");
     assert_eq!(live, "0 1", "no node is declared dead");
 
     assert_eq!(daemon.wait_for_exit().code(), Some(uo2cb::CRASH_STATUS));
-    let (stderr, log) = (daemon.stderr(), daemon.log());
+    let stderr = daemon.stderr();
+    let log = daemon.log();
     assert!(stderr.contains("fenced: heartbeat write timeout on region R1 ("), "{stderr}");
     assert_timeout_in_range(&stderr, ") after ");
-    assert!(!mountpoint::ours(&daemon.env.mount) && !mountpoint::ours(&debug));
+    assert!(!mountpoint::ours(&daemon.env.mount));
+    assert!(!mountpoint::ours(&debug));
     for disk in &disks {
         let own_slot = &fs::read(disk.path()).unwrap()[512..1024];
         assert_ne!(Block::decode(own_slot).block.generation, 0, "a fenced node must not record a clean stop");
     }
+
     let device = disks[0].path().file_name().unwrap().to_str().unwrap();
     let first = format!("Heartbeat write timeout to device {device} ");
     let lines: Vec<_> = log.lines().filter(|line| line.contains(&first)).collect();

@@ -30,6 +30,7 @@ impl Daemon {
         fs::create_dir(env.path("debug")).unwrap();
         let mut daemon = Self::spawn(env, &format!("--log log {options}"), |_| {});
         daemon.wait_until_ready();
+
         fs::create_dir(daemon.at("cluster/c")).unwrap();
         let port = uo2cb_test_support::port::reserve();
         for num in 0..3 {

@@ -1,6 +1,7 @@
 //! Checks how `uo2cb status` reports the disks of real daemons.
 
 use super::*;
+use crate::common::assert_contains_all;
 use uo2cb::protocol::{self, RegionPhase, Word};
 
 impl Daemon {
@@ -9,7 +10,10 @@ impl Daemon {
         let mut client = self.env.client();
         until_some(phase.word(), || {
             let status = client.state().unwrap().regions.swap_remove(region);
-            status.disk.filter(|_| status.phase.as_ref() == Some(&phase)).map(|disk| *disk)
+            if status.phase.as_ref() != Some(&phase) {
+                return None;
+            }
+            status.disk.map(|disk| *disk)
         })
     }
 }
@@ -22,7 +26,8 @@ fn shows_a_hung_disk() {
     let disk = disk();
     let mut daemon = Daemon::new(31, "--disk-fault hang=write@7..");
     assert_eq!(daemon.env.status().regions[0].phase, Some(RegionPhase::NoDevice));
-    assert!(daemon.env.ok("status").contains("not started (dev is not set)"));
+    assert_contains_all(&daemon.env.ok("status"), &["not started (dev is not set)"]);
+
     thread::scope(|scope| {
         let start = scope.spawn(|| daemon.start_region("R", disk.path()));
         let status = daemon.wait_for_phase(0, RegionPhase::Starting);
@@ -30,12 +35,16 @@ fn shows_a_hung_disk() {
         assert!((8000..=18_000).contains(&status.start_at_most_in_ms.unwrap()), "{status:?}");
         start.join().unwrap();
     });
+
     let status = daemon.wait_for_phase(0, RegionPhase::Silent);
     // The value can be exactly 3000, because the status rounds down to whole milliseconds.
     assert!(status.silent_in_ms.unwrap() >= 3000, "{status:?}");
-    assert_eq!((status.steady, status.write_timeout_in_ms), (true, 60_000));
+    assert!(status.steady, "{status:?}");
+    assert_eq!(status.write_timeout_in_ms, 60_000);
     let text = daemon.env.ok("status");
-    assert!(text.contains(", silent for ") && text.contains(" ms (write timeout 60000 ms)"), "{text}");
+    assert!(text.contains(", silent for "), "{text}");
+    assert!(text.contains(" ms (write timeout 60000 ms)"), "{text}");
+
     // Shutdown waits for the final heartbeat write, but only for a limited time.
     let begin = Instant::now();
     crate::common::kill(daemon.pid(), libc::SIGTERM);
@@ -61,21 +70,28 @@ fn follows_renamed_and_deleted_files() {
             scope.spawn(move || daemon.start_region(region, path));
         }
     });
+
     // A late heartbeat briefly puts a region in the silent phase, so wait until it is steady.
-    let disk = |region: usize| {
-        let disk = daemon.wait_for_phase(region, RegionPhase::Steady);
-        (disk.device, disk.path.map(PathBuf::from).unwrap(), disk.deleted)
-    };
+    let disk = |region: usize| daemon.wait_for_phase(region, RegionPhase::Steady);
     for (region, path) in paths.iter().enumerate() {
-        assert_eq!(disk(region), ("disk.img".into(), path.clone(), false));
+        let status = disk(region);
+        assert_eq!(status.device, "disk.img");
+        assert_eq!(status.path.as_deref(), path.to_str());
+        assert!(!status.deleted, "{status:?}");
     }
+
     let elsewhere = paths[1].with_file_name("moved.img");
     fs::rename(&paths[1], &elsewhere).unwrap();
     fs::remove_file(&paths[0]).unwrap();
-    assert_eq!(disk(0), ("disk.img".into(), paths[0].clone(), true));
-    assert_eq!(disk(1).1, elsewhere);
+
+    let removed = disk(0);
+    assert_eq!(removed.device, "disk.img");
+    assert_eq!(removed.path.as_deref(), paths[0].to_str());
+    assert!(removed.deleted, "{removed:?}");
+    assert_eq!(disk(1).path.as_deref(), elsewhere.to_str());
     let text = daemon.env.ok("status");
     assert!(text.contains(&format!(" of {} (deleted)\n", paths[0].display())), "{text}");
+
     fs::remove_dir(daemon.at("cluster/c/heartbeat/R")).unwrap();
     assert_eq!(daemon.env.status().regions.len(), 1);
 }
