@@ -128,7 +128,8 @@ fn a_node_that_was_reset_equals_a_new_one() {
         let run = || [observe(&env), operate(&env, seed, port), observe(&env)];
 
         let new = run();
-        assert_ne!(new[0], new[2]);
+        let [before, _, after] = &new;
+        assert_ne!(before, after, "the operations of seed {seed} changed nothing");
         for round in 1..=2 {
             operate(&env, seed + round * SEEDS, port);
             // Fill the kernel's caches.

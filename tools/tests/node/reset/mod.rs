@@ -40,7 +40,10 @@ fn holds_and_watches_end_and_open_files_are_stale() {
     let attribute = File::options().read(true).write(true).open(env.at("cluster/c/node/n2/num")).unwrap();
     let directory = File::open(env.at("cluster/c/node/n2")).unwrap();
 
-    assert_eq!(env.expect_exit("reset --mount config", 0), (String::new(), String::new()));
+    let (stdout, stderr) = env.expect_exit("reset --mount config", 0);
+
+    assert_eq!(stdout, "");
+    assert_eq!(stderr, "");
     assert!(!env.at("cluster/c").exists());
     assert_eq!(env.status().consumers, 0);
     TcpListener::bind(("127.0.0.1", port)).unwrap();
@@ -111,7 +114,8 @@ fn a_blocked_call_fails_and_the_initial_rules_return() {
         let last: LogLine = serde_json::from_str(env.read("log").lines().last().unwrap()).unwrap();
         assert_eq!(last.details.about.as_deref(), Some("reset"));
         assert!(!wait_for_exit(&mut mkdir).success());
-        assert_eq!((env.status().cluster, env.status().refused), (None, 0));
+        assert_eq!(env.status().cluster, None);
+        assert_eq!(env.status().refused, 0);
         assert_eq!(env.ok("call-fault"), "mkdir:d=EIO@1: 0 matched, 0 injected\n");
     }
 
@@ -159,7 +163,9 @@ fn the_initial_region_is_steady_again() {
 
     env.ok("reset");
     assert!(env.status().cluster.unwrap().nodes[0].up);
-    assert!(![0, before].contains(&generation(&env)));
+    let after = generation(&env);
+    assert_ne!(after, 0);
+    assert_ne!(after, before);
 
     fs::remove_file(env.path("disk")).unwrap();
     env.fails("reset", 1, "the reset is incomplete");

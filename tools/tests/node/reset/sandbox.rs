@@ -9,32 +9,7 @@ use crate::common::{TestEnv, User, expect_error, for_each_user, ok};
 
 const CLUSTER: &str = "--heartbeat-mode user --nodes n1=192.0.2.1,n2=192.0.2.2 --local n1 --region R";
 
-/// Changes the tree, the private files and a semaphore. `state` must be the same after each reset.
-const COMMON: &str = r#"
-    c=/sys/kernel/config/cluster/c
-    semget() { perl -le "print defined(semget(77, 1, $1)) ? 'True' : 'False'"; }
-    state() {
-        find /sys/kernel/config/ /etc/ocfs2 /etc/default/o2cb -printf '%p %m %y\n' | sort
-        cat /etc/ocfs2/cluster.conf /etc/default/o2cb /sys/fs/ocfs2/cluster_stack /proc/sys/fs/ocfs2/nm/hb_ctl_path
-        semget 0
-    }
-    before=$(state)
-    for round in 1 2; do
-        ln -s $c/node/n1 $c/heartbeat/R/n1
-        mkdir $c/node/n3 /etc/ocfs2/new
-        touch /etc/ocfs2/new/file
-        chmod 500 /etc/ocfs2/new
-        chmod 700 /etc/ocfs2 /sys/kernel/config/cluster
-        echo changed >> /etc/ocfs2/cluster.conf
-        rm /etc/default/o2cb
-        echo pcmk > /sys/fs/ocfs2/cluster_stack
-        echo /bin/true > /proc/sys/fs/ocfs2/nm/hb_ctl_path
-        test "$(semget 01600)" = True
-        uo2cb reset
-        test "$(state)" = "$before" || { echo "$before"; state; exit 1; } >&2
-    done
-    uo2cb status --json
-"#;
+const COMMON: &str = include_str!("restore_files.sh");
 
 fn script(env: &TestEnv, options: &str, script: &str) -> Command {
     let mut command = env.command(&format!("run {options} -- sh -ec"));
@@ -43,7 +18,8 @@ fn script(env: &TestEnv, options: &str, script: &str) -> Command {
 }
 
 fn sandbox_env(user: User) -> Option<TestEnv> {
-    TestEnv::for_user(user).filter(|_| can_unshare(user))
+    let env = TestEnv::for_user(user)?;
+    can_unshare(user).then_some(env)
 }
 
 fn the_sandbox_restores_its_files(user: User) {
@@ -58,7 +34,8 @@ fn the_mounted_fallback_restores_its_files() {
     let Some(env) = TestEnv::for_root("mounting under a seccomp filter") else { return };
     let mut command = script(&env, CLUSTER, COMMON);
     let status = ok(deny_call(&mut command, libc::SYS_pivot_root).env("UO2CB_FALLBACK", "allow"));
-    assert!(status.contains("uo2cb-fallback") && !status.contains("/shadow/"), "{status}");
+    assert!(status.contains("uo2cb-fallback"), "{status}");
+    assert!(!status.contains("/shadow/"), "{status}");
 }
 
 #[test]
@@ -70,17 +47,7 @@ fn the_shadow_fallback_restores_its_files() {
 
 fn locks_sysctls_and_units_are_restored(user: User) {
     let Some(env) = sandbox_env(user) else { return };
-    let text = r#"
-        state() { ls /dlm /run/systemd/system; cd /proc/sys; cat kernel/panic net/ipv4/ip_default_ttl kernel/hostname; }
-        before=$(state)
-        mkdir /dlm/R
-        exec 3> /dlm/R/lock
-        echo 77 | tee /proc/sys/kernel/panic /proc/sys/net/ipv4/ip_default_ttl /proc/sys/kernel/hostname
-        touch /run/systemd/system/new.service
-        uo2cb reset
-        test "$(state)" = "$before"
-        rmdir /sys/kernel/config/cluster/c/heartbeat/R"#;
-    ok(&mut script(&env, CLUSTER, text));
+    ok(&mut script(&env, CLUSTER, include_str!("restore_locks_sysctls_units.sh")));
 }
 
 fn modules_and_mounts_are_restored(user: User) {
@@ -89,22 +56,9 @@ fn modules_and_mounts_are_restored(user: User) {
         mkdir /sys/kernel/config/cluster/c; mount -t ocfs2_dlmfs ocfs2_dlmfs /dlm";
     let unload = "umount /sys/kernel/config; mount -t configfs configfs config
         rmmod ocfs2 ocfs2_dlmfs ocfs2_stack_o2cb ocfs2_dlm ocfs2_nodemanager";
+
     for (options, change) in [("--modules-unloaded", load), ("", unload)] {
-        let text = format!(
-            r#"state() {{
-                lsmod | grep -E 'ocfs2|configfs' || true
-                grep -E 'configfs|debugfs|dlmfs' /proc/mounts | sort
-                ls /sys/kernel /sys/kernel/debug /sys/fs
-            }}
-            before=$(state)
-            for round in 1 2; do
-                {change}
-                test "$(state)" != "$before"
-                uo2cb reset
-                test "$(state)" = "$before" || {{ echo "$before"; state; exit 1; }} >&2
-            done"#
-        );
-        ok(&mut script(&env, options, &text));
+        ok(script(&env, options, include_str!("restore_modules_and_mounts.sh")).args(["sh", change]));
     }
 }
 
@@ -119,10 +73,12 @@ fn files_outside_the_sandbox_are_never_removed() {
     env.write("data/file", "kept");
 
     ok(&mut script(&env, "", "ln -s $PWD/data /etc/ocfs2/link; uo2cb reset; test ! -e /etc/ocfs2/link"));
+
     for (point, why) in [("/etc/ocfs2", "its mount has changed"), ("/etc/ocfs2/dir", "is a mount point")] {
         let text = format!("mkdir -p {point}; mount --bind data {point}; uo2cb reset");
         expect_error(&mut script(&env, "", &text), 1, why);
     }
+
     env.write("data/o2cb", "kept");
     for change in ["rm -rf /etc/sysconfig; ln -s $PWD/data /etc/sysconfig", "mount --bind data /etc/default"]
     {
@@ -132,6 +88,7 @@ fn files_outside_the_sandbox_are_never_removed() {
             "has replaced its directory",
         );
     }
+
     expect_error(&mut script(&env, "", "unshare --ipc uo2cb reset"), 1, "from other namespaces");
     assert_eq!([env.read("data/file"), env.read("data/o2cb")], ["kept", "kept"]);
 }
