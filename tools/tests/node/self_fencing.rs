@@ -36,7 +36,8 @@ fn start_with_failpoint(failpoint: &str, options: &str, configure: impl FnOnce(&
 impl Daemon {
     #[track_caller]
     fn assert_self_fenced(&mut self, what: &str) {
-        let (begin, mut status) = (Instant::now(), None);
+        let begin = Instant::now();
+        let mut status = None;
         until(what, || {
             status = self.child.try_wait().unwrap();
             status.is_some() || begin.elapsed() > FENCE_TIMEOUT
@@ -86,6 +87,7 @@ fn full_log_or_stderr_does_not_delay_a_fence() {
     let dir = tempfile::tempdir().unwrap();
     let fifo = dir.path().join("fifo");
     let full = full_fifo(&fifo);
+
     for (what, log, stderr_is_full) in [
         ("standard error", Some("log"), true),
         ("a log", fifo.to_str(), false),
@@ -97,13 +99,16 @@ fn full_log_or_stderr_does_not_delay_a_fence() {
                 command.stderr(full.try_clone().unwrap());
             }
         });
+
         trigger_fuse_panic(&daemon);
         daemon.assert_self_fenced(what);
         if log == Some("log") {
             let line = "WARN  internal error: thread fuser-0 panicked: on purpose, at ";
             assert_contains_all(&daemon.log(), &[line]);
         }
-        assert!(stderr_is_full || daemon.stderr().contains("panicked: on purpose"), "{}", daemon.stderr());
+        if !stderr_is_full {
+            assert_contains_all(&daemon.stderr(), &["panicked: on purpose"]);
+        }
     }
 }
 
@@ -118,6 +123,7 @@ fn a_fence_unmounts_when_the_stderr_file_hangs() {
     let stopped = server.mount();
     let file = File::options().write(true).open(server.at("cluster/heartbeat_mode")).unwrap();
     let mut daemon = start_with_failpoint("fuse", "", |command| _ = command.stderr(file));
+
     kill(stopped, libc::SIGSTOP);
     // The daemon logs this failed rmdir, which makes its log thread block on stderr.
     fs::remove_dir(daemon.env.at("cluster")).unwrap_err();
@@ -127,6 +133,7 @@ fn a_fence_unmounts_when_the_stderr_file_hangs() {
     until("unmount or timeout", || !mountpoint::ours(&daemon.env.mount) || begin.elapsed() > FENCE_TIMEOUT);
     let still_mounted = mountpoint::ours(&daemon.env.mount);
     kill(stopped, libc::SIGCONT);
+
     assert!(!mkdir.wait().unwrap().success());
     assert_eq!(daemon.wait_for_exit().code(), Some(uo2cb::CRASH_STATUS));
     assert!(!still_mounted, "the fence did not unmount");
@@ -138,19 +145,23 @@ fn a_fence_unmounts_when_the_stderr_file_hangs() {
 #[ignore = "host tier: needs root, to switch to another user"]
 fn hung_directory_in_path_does_not_delay_a_fence() {
     let Some(env) = TestEnv::for_nobody("a PATH that hangs while a node is fenced") else { return };
-    let (other, third) = (TestEnv::owned_by_nobody(), TestEnv::owned_by_nobody());
+    let other = TestEnv::owned_by_nobody();
+    let third = TestEnv::owned_by_nobody();
     other.ok("mount config");
     let stopped = other.pid();
+
     write_fence_program(&env.path("fenced"), &env.path("result"), "");
     let dirs = [&other.mount, env.dir.path()].map(|dir| dir.display().to_string());
     let path = format!("{}:{}", dirs.join(":"), std::env::var("PATH").unwrap());
     let options = "--log log --fence exec fenced --panic-at main";
     let mut daemon = Daemon::spawn(env, options, |command| _ = command.env("PATH", &path));
     daemon.wait_until_ready();
+
     kill(stopped, libc::SIGSTOP);
     // Put /usr/bin first, so that fusermount3 is found before the hung directory.
     let path = format!("/usr/bin:{}", other.mount.display());
     let refused = third.command("mount config --fence exec fenced").env("PATH", path).output();
+
     kill(daemon.pid(), libc::SIGTERM);
     let begin = Instant::now();
     until("daemon exit or timeout", || {
@@ -159,8 +170,10 @@ fn hung_directory_in_path_does_not_delay_a_fence() {
     until("fence program or timeout", || daemon.result_file().exists() || begin.elapsed() > FENCE_TIMEOUT);
     kill(stopped, libc::SIGCONT);
     other.ok("umount config");
+
     let status = daemon.child.try_wait().unwrap().expect("the daemon has exited");
-    assert!(status.code() == Some(uo2cb::CRASH_STATUS) && daemon.result_file().exists(), "{status}");
+    assert_eq!(status.code(), Some(uo2cb::CRASH_STATUS), "{status}");
+    assert!(daemon.result_file().exists(), "the fence program did not run");
     let line = "uo2cb: fenced: cannot run the fence program: a file system in its path is not responding\n";
     assert_eq!(text(&refused.unwrap().stderr), line);
     // fusermount3 may finish unmounting after the daemon has exited.
@@ -171,15 +184,19 @@ fn hung_directory_in_path_does_not_delay_a_fence() {
 #[test]
 fn a_fence_unmounts_a_mount_that_has_moved() {
     let Some(env) = TestEnv::mountable() else { return };
-    let (deep, renamed) = (env.path("deep"), env.path("renamed"));
+    let deep = env.path("deep");
+    let renamed = env.path("renamed");
     fs::create_dir_all(deep.join("config")).unwrap();
     let mut command = env.command("mount deep/config --foreground --log log --panic-at main");
     processes::start_in_new_session(&mut command);
     let mut child = command.stderr(Stdio::null()).spawn().unwrap();
-    let (before, after) = (deep.join("config"), renamed.join("config"));
+    let before = deep.join("config");
+    let after = renamed.join("config");
     until("mounted", || mountpoint::ours(&before) && env.socket().is_some());
+
     fs::rename(&deep, &renamed).unwrap();
     assert!(mountpoint::ours(&after));
+
     kill(child.id() as i32, libc::SIGTERM);
     assert_eq!(child.wait().unwrap().code(), Some(uo2cb::CRASH_STATUS));
     // For an ordinary user, fusermount3 may finish unmounting after the daemon has exited.
@@ -205,10 +222,12 @@ fn panic_in_any_thread_fences_the_node() {
     ] {
         let mut daemon = start_with_failpoint(failpoint, "--log log", |_| {});
         trigger_failpoint(&daemon, failpoint);
+
         daemon.assert_self_fenced(failpoint);
         let stderr = daemon.stderr();
         let line = format!("uo2cb: internal error: thread {thread} panicked: on purpose, at ");
-        assert!(stderr.starts_with(&line) && stderr.lines().count() == 1, "{failpoint}: {stderr}");
+        assert!(stderr.starts_with(&line), "{failpoint}: {stderr}");
+        assert_eq!(stderr.lines().count(), 1, "{failpoint}: {stderr}");
     }
 }
 
@@ -224,6 +243,7 @@ fn fence_in_child(test: &str, body: fn(&Path), reason: &str) {
         return body(Path::new(&dir));
     }
     let Some(env) = TestEnv::mountable() else { return };
+
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", &format!("node::self_fencing::{test}"), "--include-ignored", "--nocapture"]);
     // All threads share one heap, as in the daemon.
@@ -253,7 +273,11 @@ fn a_fence_unmounts_when_memory_is_exhausted() {
 /// mountinfo, so that reading it blocks forever.
 #[test]
 fn a_fence_unmounts_when_the_mount_table_hangs() {
-    let Some(env) = TestEnv::mountable().filter(|_| can_unshare(User::Current)) else { return };
+    let Some(env) = TestEnv::mountable() else { return };
+    if !can_unshare(User::Current) {
+        return;
+    }
+
     let script = r#"
         mkfifo fifo
         setsid "$0" mount config --foreground --log log --panic-at main &
@@ -283,11 +307,13 @@ fn break_fuse_connection(dir: &Path) {
     let open = fs::read_dir("/proc/self/fd").unwrap().map(|entry| entry.unwrap().path());
     let numbers =
         open.filter(is_fuse).map(|fd| fd.file_name().unwrap().to_str().unwrap().parse::<i32>().unwrap());
+
     // The server reads from a copy of the first descriptor.
     let fuse = numbers.max().unwrap();
     // SAFETY: both descriptors are open, and the node's threads tolerate any file in place of the FUSE
     // descriptor.
     assert_eq!(unsafe { libc::dup2(null.as_raw_fd(), fuse) }, fuse);
+
     // The reply to this request is lost, and the next request cannot be read.
     let _ = Command::new("stat").arg(dir.join("cluster")).output();
     std::thread::sleep(FENCE_TIMEOUT);
@@ -323,10 +349,45 @@ const PANIC_ON_SIGTERM: &str = "--panic-at main";
 fn write_fence_program(path: &Path, result: &Path, then: &str) {
     // The result is renamed into place, so that it is never seen incomplete.
     let text = format!(
-        "#!/bin/sh\nPATH=/usr/bin:/bin\n{{ env | grep ^UO2CB_FENCE_ | sort; ls /proc/self/fd; }} >{0}.part 2>&1\nmv {0}.part {0}\n{then}\n",
+        "#!/bin/sh\n\
+         PATH=/usr/bin:/bin\n\
+         {{ env | grep ^UO2CB_FENCE_ | sort; ls /proc/self/fd; }} >{0}.part 2>&1\n\
+         mv {0}.part {0}\n\
+         {then}\n",
         result.display()
     );
     create_executable::script(path, &text);
+}
+
+/// What the program of [`write_fence_program`] has recorded.
+struct FenceProgramOutput {
+    cluster: String,
+    method: String,
+    node: String,
+    node_num: String,
+    reason: String,
+    descriptors: Vec<u32>,
+}
+
+impl FenceProgramOutput {
+    /// Panics if a variable is missing, or if the program received any other `UO2CB_FENCE_*` variable.
+    fn parse(text: &str) -> Self {
+        let mut lines = text.lines();
+        let mut variable = |name: &str| {
+            let prefix = format!("UO2CB_FENCE_{name}=");
+            let value = lines.next().and_then(|line| line.strip_prefix(&prefix));
+            value.unwrap_or_else(|| panic!("{prefix} is missing or out of place:\n{text}")).to_owned()
+        };
+
+        Self {
+            cluster: variable("CLUSTER"),
+            method: variable("METHOD"),
+            node: variable("NODE"),
+            node_num: variable("NODE_NUM"),
+            reason: variable("REASON"),
+            descriptors: lines.map(|line| line.parse().expect(line)).collect(),
+        }
+    }
 }
 
 fn start_with_fence_program(options: &str, then: &str) -> Option<Daemon> {
@@ -355,9 +416,9 @@ impl Daemon {
     }
 
     #[track_caller]
-    fn fence_program_output(&self) -> Vec<String> {
+    fn fence_program_output(&self) -> FenceProgramOutput {
         until("the program has run", || self.result_file().exists());
-        self.env.read("result").lines().map(str::to_owned).collect()
+        FenceProgramOutput::parse(&self.env.read("result"))
     }
 }
 
@@ -368,26 +429,25 @@ fn fence_program_receives_the_node_and_the_reason() {
     };
     daemon.env.create_cluster();
     fs::write(daemon.env.at("cluster/c/fence_method"), "panic\n").unwrap();
+
     daemon.trigger_fence();
+
     let recorded = daemon.fence_program_output();
-    let log = daemon.log();
-    let [cluster, method, node, num, reason, descriptors @ ..] = &recorded[..] else {
-        panic!("{recorded:?}")
-    };
-    assert_eq!(cluster, "UO2CB_FENCE_CLUSTER=c");
-    assert_eq!(method, "UO2CB_FENCE_METHOD=panic");
-    assert_eq!((node.as_str(), num.as_str()), ("UO2CB_FENCE_NODE=n1", "UO2CB_FENCE_NODE_NUM=1"));
-    let why = reason.strip_prefix("UO2CB_FENCE_REASON=").unwrap();
+    assert_eq!(recorded.cluster, "c", "UO2CB_FENCE_CLUSTER");
+    assert_eq!(recorded.method, "panic", "UO2CB_FENCE_METHOD");
+    assert_eq!(recorded.node, "n1", "UO2CB_FENCE_NODE");
+    assert_eq!(recorded.node_num, "1", "UO2CB_FENCE_NODE_NUM");
+    let why = recorded.reason;
     assert!(why.starts_with("internal error: thread main panicked: on purpose, at "), "{why}");
-    assert!(log.contains(why), "{log}");
+    assert_contains_all(&daemon.log(), &[&why]);
+
     // The program must inherit no descriptor from the daemon. It has only its standard streams, its own
     // script and the directory that `ls` reads.
-    let highest = descriptors.iter().map(|number| number.parse::<u32>().unwrap()).max();
-    assert!(descriptors.len() <= 6 && highest < Some(12), "{descriptors:?}");
+    let descriptors = recorded.descriptors;
+    assert!(descriptors.len() <= 6, "too many descriptors: {descriptors:?}");
+    assert!(descriptors.iter().all(|number| *number < 12), "an inherited descriptor: {descriptors:?}");
 }
 
-/// `uo2cb status` must report the fence in two situations: in its error message while no daemon runs on the
-/// mount point, and in its normal output after a new daemon has started there.
 #[test]
 fn write_timeout_runs_the_fence_program_and_is_reported_later() {
     let Some(mut daemon) = start_with_fence_program("--disk-fault eio=write@9..", "") else { return };
@@ -397,18 +457,27 @@ fn write_timeout_runs_the_fence_program_and_is_reported_later() {
     fs::write(env.at("cluster/c/heartbeat/dead_threshold"), "3").unwrap();
     configfs_setup::node(&env.at("cluster/c/node/n0"), 0, "127.0.0.1", reserve(), true).unwrap();
     let mut watch = env.subscribe("watch --json");
+
     env.ok("region start R disk");
     assert_eq!(daemon.wait_for_exit().code(), Some(uo2cb::CRASH_STATUS));
+
     assert_eq!(watch.wait_for_exit(), Some(1));
     let lines = watch.messages();
     let [.., note, last] = &lines[..] else { panic!("{lines:?}") };
     assert!(note.note.as_ref().is_some_and(|note| note.about == "fence"), "{lines:?}");
     let why = "the node was fenced: heartbeat write timeout on region R ";
     assert!(last.ended.as_ref().is_some_and(|ended| ended.starts_with(why)), "{lines:?}");
-    let recorded = daemon.fence_program_output();
-    let reason = "UO2CB_FENCE_REASON=heartbeat write timeout on region R (";
-    assert!(recorded[4].starts_with(reason) && recorded[4].contains(" milliseconds"), "{recorded:?}");
 
+    let reason = daemon.fence_program_output().reason;
+    assert!(reason.starts_with("heartbeat write timeout on region R ("), "{reason}");
+    assert_contains_all(&reason, &[" milliseconds"]);
+
+    assert_status_reports_the_fence(&daemon);
+}
+
+/// `uo2cb status` must report the fence in two situations: in its error message while no daemon runs on the
+/// mount point, and in its normal output after a new daemon has started there.
+fn assert_status_reports_the_fence(daemon: &Daemon) {
     let env = &daemon.env;
     fs::create_dir(env.path("other")).unwrap();
     for (dir, args, is_reported) in [
@@ -422,14 +491,16 @@ fn write_timeout_runs_the_fence_program_and_is_reported_later() {
         let stderr = stderr_of(env.command(args).current_dir(env.path(dir)));
         assert_eq!(stderr.contains("was fenced at"), is_reported, "{args} in {dir}: {stderr}");
     }
+
     for _ in 0..2 {
         env.ok("mount config");
         let fence = env.status().last_fence.unwrap();
         assert_eq!(fence.pid, u64::from(daemon.child.id()));
         assert!(daemon.stderr().contains(&fence.why), "{fence:?}");
-        assert!(env.ok("status").contains(&format!("pid {}: {}\n", fence.pid, fence.why)));
+        assert_contains_all(&env.ok("status"), &[&format!("pid {}: {}\n", fence.pid, fence.why)]);
         env.ok("umount config");
     }
+
     env.ok("mount other");
     assert_eq!(env.status().last_fence, None);
     env.ok("umount other");
@@ -474,6 +545,7 @@ fn hung_fence_program_blocks_nothing_and_inherits_no_descriptors() {
     let own = daemon.pid();
     // Matches the forked child that is about to execute the fence program.
     let is_child = |pid: &i32| *pid != own && processes::cmdline(*pid).contains(program.to_str().unwrap());
+
     daemon.trigger_fence();
     // The forked child inherits the daemon's FUSE descriptors and sockets. It must close them, or they would
     // stay open after the daemon has exited.
@@ -487,6 +559,7 @@ fn hung_fence_program_blocks_nothing_and_inherits_no_descriptors() {
     });
     assert!(!daemon.result_file().exists());
     assert_contains_all(&daemon.log(), &["the fence program has not started in time"]);
+
     drop(leased);
     daemon.fence_program_output();
 }
@@ -503,11 +576,15 @@ fn fence_runs_the_program_that_was_opened_at_startup() {
             write_fence_program(&other, &daemon.env.path("wrong"), "");
             fs::rename(other, &program).unwrap();
         }
+
         daemon.trigger_fence();
+
         // No cluster is configured, so the variables that describe it are empty.
-        let empty =
-            ["CLUSTER=", "METHOD=reset", "NODE=", "NODE_NUM="].map(|what| format!("UO2CB_FENCE_{what}"));
-        assert_eq!(daemon.fence_program_output()[..4], empty);
+        let recorded = daemon.fence_program_output();
+        assert_eq!(recorded.cluster, "", "UO2CB_FENCE_CLUSTER");
+        assert_eq!(recorded.method, "reset", "UO2CB_FENCE_METHOD");
+        assert_eq!(recorded.node, "", "UO2CB_FENCE_NODE");
+        assert_eq!(recorded.node_num, "", "UO2CB_FENCE_NODE_NUM");
         assert!(!daemon.env.path("wrong").exists());
     }
 }
@@ -520,7 +597,8 @@ fn clean_stop_and_sigkill_do_not_run_the_fence_program() {
         let status = daemon.wait_for_exit();
         assert_eq!(status.success(), signal == libc::SIGTERM, "{status}");
         daemon.env.run("umount config");
-        assert!(!daemon.result_file().exists() && !daemon.result_file().with_extension("part").exists());
+        assert!(!daemon.result_file().exists());
+        assert!(!daemon.result_file().with_extension("part").exists());
     }
 }
 
@@ -536,6 +614,7 @@ fn unusable_fence_actions_are_rejected_at_startup() {
         env.write(name, content);
         fs::set_permissions(env.path(name), Permissions::from_mode(mode)).unwrap();
     }
+
     let unknown = "not an ELF executable or a script that starts with #!";
     for (action, what, why) in [
         ("exec", "./missing", "No such file or directory"),
@@ -558,6 +637,7 @@ fn unusable_fence_actions_are_rejected_at_startup() {
             assert!(!mountpoint::ours(&env.mount));
         }
     }
+
     for action in ["restart", "exec=", "watchdog=", "machine=1"] {
         env.expect_error(&format!("mount config --fence {action}"), 2, "--fence");
     }
