@@ -6,7 +6,9 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::common::{TestEnv, kill, receive_response, send_request, stdout_lines, until, wait_for_exit};
+use crate::common::{
+    TestEnv, assert_contains_all, kill, receive_response, send_request, stdout_lines, until, wait_for_exit,
+};
 use serde_json::{Value, json};
 use uo2cb::control::Failure;
 use uo2cb::protocol::{Edge, Word};
@@ -18,6 +20,7 @@ fn consumers_print_each_event_once_before_the_call_returns() {
     let Some(env) = TestEnv::mounted("") else { return };
     let watch = env.subscribe("watch --json");
     let hold = env.subscribe("hold R --json --priority -3");
+
     for round in 0..50 {
         for (edge, count) in [("up", 2 * round + 1), ("down", 2 * round + 2)] {
             if edge == "up" {
@@ -25,12 +28,17 @@ fn consumers_print_each_event_once_before_the_call_returns() {
             } else {
                 env.unlink("n2")
             }
+
             for subscriber in [&watch, &hold] {
-                let (lines, events) = (subscriber.lines().len(), subscriber.events());
-                assert_eq!((lines, events.len()), (count + 1, count));
+                let lines = subscriber.lines().len();
+                let events = subscriber.events();
+                assert_eq!(lines, count + 1);
+                assert_eq!(events.len(), count);
                 let event = &events[count - 1];
-                assert_eq!((event.number, event.edge.word()), (count as u64 - 1, edge));
-                assert_eq!((event.region.as_deref(), event.node.name.as_str()), (Some("R"), "n2"));
+                assert_eq!(event.number, count as u64 - 1);
+                assert_eq!(event.edge.word(), edge);
+                assert_eq!(event.region.as_deref(), Some("R"));
+                assert_eq!(event.node.name.as_str(), "n2");
                 assert_eq!(event.pid, rustix::thread::gettid().as_raw_nonzero().get().try_into().ok());
             }
         }
@@ -42,12 +50,14 @@ fn hold_pins_the_region_until_it_exits_or_is_killed() {
     let Some(env) = TestEnv::mounted("") else { return };
     env.link("n1");
     let region = env.at("cluster/c/heartbeat/R");
+
     for signal in [libc::SIGTERM, libc::SIGKILL] {
         let mut hold = env.subscribe("hold R");
         assert_eq!(hold.lines(), ["hold R: holding, up: n1 (1)"]);
         env.unlink("n1");
-        assert!(hold.lines()[1].contains("n1 (1) down, unlinked by pid"));
+        assert_contains_all(&hold.lines()[1], &["n1 (1) down, unlinked by pid"]);
         assert_eq!(fs::remove_dir(&region).unwrap_err().raw_os_error(), Some(libc::EBUSY));
+
         hold.signal(signal);
         let code = hold.wait_for_exit();
         if signal == libc::SIGTERM {
@@ -57,6 +67,7 @@ fn hold_pins_the_region_until_it_exits_or_is_killed() {
         until("released", || env.status().regions[0].holds == 0);
         env.link("n1");
     }
+
     env.unlink("n1");
     fs::remove_dir(&region).unwrap();
     env.fails("hold R", 1, "hold R: no such region (ENOENT)");
@@ -67,16 +78,19 @@ fn stopped_watcher_delays_one_event_and_is_evicted() {
     let Some(env) = TestEnv::mounted("--consumer-timeout 20s") else { return };
     let mut stopped = env.subscribe("watch --json");
     let other = env.subscribe("watch");
+
     stopped.signal(libc::SIGSTOP);
     let start = Instant::now();
     env.link("n1");
     assert!(start.elapsed() >= Duration::from_millis(19_900), "{:?}", start.elapsed());
     assert_eq!(other.lines().len(), 2);
     until("the timeout is logged", || env.log(env.pid()).contains("timed out on event 0"));
+
     // The node has evicted the stopped watcher, so the next event is not delayed.
     assert_eq!(env.status().consumers, 1);
     env.unlink("n1");
     assert_eq!(other.lines().len(), 3);
+
     stopped.signal(libc::SIGCONT);
     assert_eq!(stopped.wait_for_exit(), Some(1));
     let messages = stopped.messages();
@@ -93,6 +107,7 @@ fn invalid_requests_do_not_disturb_the_node() {
     env.mount();
     let mut client = env.client();
     let mut stream = client.sender().unwrap();
+
     let requests: [(&[u8], &str); 13] = [
         (b"", "error"),
         (b"nonsense", "error"),
@@ -113,6 +128,7 @@ fn invalid_requests_do_not_disturb_the_node() {
         let response = receive_response(&mut client);
         assert!(response.get(key).is_some(), "{request:?}: {response}");
     }
+
     // An overlong line gets an error, and the node closes the connection.
     let mut huge = env.client();
     let _ = huge.sender().unwrap().write_all(&[b'x'; 100_000]);
@@ -143,28 +159,23 @@ fn nohup_keeps_a_hold() {
     let mut hold = shell.stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = stdout_lines(&mut hold);
     assert_eq!(lines.next().unwrap(), "hold R: holding, up: none");
+
     kill(hold.id() as i32, libc::SIGHUP);
     env.link("n1");
-    assert!(lines.next().unwrap().contains("n1 (1) up"));
+    assert_contains_all(&lines.next().unwrap(), &["n1 (1) up"]);
+
     kill(hold.id() as i32, libc::SIGTERM);
     assert!(hold.wait().unwrap().success());
 }
 
-/// A Perl client that sends its arguments as requests, prints the responses and then stays silent.
-const SILENT_CLIENT: &str = r#"
-use IO::Socket::UNIX;
-$| = 1;
-my $client = IO::Socket::UNIX->new(Peer => shift) or die $!;
-for my $line (@ARGV) {
-    print $client "$line\n";
-    print scalar <$client> unless $line =~ /expect/;
-}
-sleep 600;
-"#;
-
+/// Starts a client that sends `lines` as requests and then stays silent.
 fn spawn_silent_client(env: &TestEnv, lines: &[&str]) -> Child {
     let mut client = env.external("perl");
-    client.args(["-e", SILENT_CLIENT]).arg(env.socket().unwrap()).args(lines).stdout(Stdio::piped());
+    client
+        .args(["-e", include_str!("silent_client.pl")])
+        .arg(env.socket().unwrap())
+        .args(lines)
+        .stdout(Stdio::piped());
     let mut client = client.spawn().unwrap();
     let mut answers = stdout_lines(&mut client);
     // Do not wait for the response to `expect`. The node may kill the client before the client has printed
@@ -190,7 +201,8 @@ fn ephemeral_links_are_removed_with_their_client() {
     killed.wait().unwrap();
     until("n1 is down", || hold.events().len() == 3);
     let last = &hold.events()[2];
-    assert_eq!((&last.edge, last.pid), (&Edge::Down, Some(killed.id())));
+    assert_eq!(last.edge, Edge::Down);
+    assert_eq!(last.pid, Some(killed.id()));
     // The symlink may still exist, because the daemon notifies the consumers before it removes the symlink.
     until("the link to n1 is removed", || fs::symlink_metadata(env.at("cluster/c/heartbeat/R/n1")).is_err());
 
@@ -205,6 +217,7 @@ fn ephemeral_links_are_removed_with_their_client() {
     let why = format!("pid {} sent nothing for 300 ms; killed it", hangs.id());
     until("the log gives the reason", || env.log(env.pid()).contains(&why));
     assert_eq!(expect(Value::Null), json!({"expected": {"within_ms": null}}));
+
     for invalid in [
         json!({"request": "tie"}),
         json!({"request": "untie", "link": 7}),
@@ -223,8 +236,10 @@ fn tie_accepts_only_valid_link_paths() {
     env.mount();
     let mut client = env.client();
     let mut tie = |link: &str| send_request(&mut client, json!({"request": "tie", "link": link}));
+
     // A stack may start before the cluster is configured.
     assert_eq!(tie("cluster/a/heartbeat/R/n1")["linked"], false);
+
     env.create_cluster();
     env.link("n1");
     for (link, exists) in [
@@ -236,7 +251,9 @@ fn tie_accepts_only_valid_link_paths() {
         let answer = if exists { json!({"tied": link}) } else { json!({"tied": link, "linked": false}) };
         assert_eq!(tie(link), answer);
     }
-    let (region, node) = ("r".repeat(33), "n".repeat(65));
+
+    let region = "r".repeat(33);
+    let node = "n".repeat(65);
     let mounted = format!("{}/cluster/c/heartbeat/R/n1", env.mount.display());
     for (link, why) in [
         ("", ": expected a link path relative to the root of the tree, such as cluster/c/heartbeat/R/n1"),
@@ -258,31 +275,43 @@ fn tie_accepts_only_valid_link_paths() {
         let answer = tie(link);
         assert!(answer["error"].as_str().is_some_and(|message| message.contains(why)), "{link}: {answer}");
     }
+
     let mut untie = |link: &str| send_request(&mut client, json!({"request": "untie", "link": link}));
     let link = "cluster/c/heartbeat/R/n7/";
     assert_eq!(untie(link), json!({"untied": link}));
     assert_eq!(untie(link), json!({"untied": link, "tied": false}));
 
-    // A client that has reached its limit of ephemeral links stays usable.
-    let mut other = env.client();
-    let mut ask_for = |request: &str, region: usize| {
-        let link = format!("cluster/c/heartbeat/R{region}/n1");
-        send_request(&mut other, json!({"request": request, "link": link}))
-    };
-    assert!((0..1024).all(|region| ask_for("tie", region)["linked"] == false));
-    assert_eq!(ask_for("tie", 1024)["error"], "a client can tie at most 1024 links");
-    assert_eq!(ask_for("tie", 7)["linked"], false);
-    assert_eq!(ask_for("untie", 7)["error"], Value::Null);
-    assert_eq!(ask_for("tie", 1024)["linked"], false);
-
     // The link is removed when its client disconnects.
     drop(client);
     until("n1 is down", || fs::symlink_metadata(env.at("cluster/c/heartbeat/R/n1")).is_err());
+}
 
-    env.ok("umount config");
+#[test]
+fn a_client_stays_usable_at_its_limit_of_tied_links() {
+    let Some(env) = TestEnv::mounted("") else { return };
+    let mut client = env.client();
+    let mut ask_for = |request: &str, region: usize| {
+        let link = format!("cluster/c/heartbeat/R{region}/n1");
+        send_request(&mut client, json!({"request": request, "link": link}))
+    };
+
+    for region in 0..1024 {
+        assert_eq!(ask_for("tie", region)["linked"], false, "region {region}");
+    }
+    assert_eq!(ask_for("tie", 1024)["error"], "a client can tie at most 1024 links");
+
+    assert_eq!(ask_for("tie", 7)["linked"], false);
+    assert_eq!(ask_for("untie", 7)["error"], Value::Null);
+    assert_eq!(ask_for("tie", 1024)["linked"], false);
+}
+
+#[test]
+fn tie_is_refused_with_the_disk_heartbeat() {
+    let Some(env) = TestEnv::mountable() else { return };
     env.ok("mount config");
     env.create_disk_region().unwrap();
     let mut client = env.client();
+
     for region in ["R", "later"] {
         let link = format!("cluster/c/heartbeat/{region}/n1");
         let why = format!("region {region} does not accept symlinks in heartbeat mode disk");

@@ -53,6 +53,7 @@ fn errno<T: Debug>(result: Result<T, uo2cb::core::Refusal>) -> Errno {
 fn paths_resolve_as_on_a_mount() {
     let node = start_node();
     node.symlink("/cluster/c/node/n1", "cluster/c/heartbeat/R/one").unwrap();
+
     assert_eq!(node.read("/cluster/c/heartbeat/R/one/num").unwrap(), "1\n");
     assert_eq!(node.read("cluster//c/./node/../node/n2/num").unwrap(), "2\n");
     assert_eq!(node.config().readlink("cluster/c/heartbeat/R/one").unwrap(), "../../../../cluster/c/node/n1");
@@ -78,7 +79,8 @@ fn paths_resolve_as_on_a_mount() {
 fn a_callback_has_run_before_the_call_returns() {
     let node = start_node();
     let received = Arc::new(Mutex::new(Vec::new()));
-    let (first, second) = (Arc::clone(&received), Arc::clone(&received));
+    let first = Arc::clone(&received);
+    let second = Arc::clone(&received);
     let _late = node.watch(move |event| second.lock().push(format!("late {event}"))).unwrap();
     let _early = node
         .hold("R", -1, move |event| {
@@ -86,11 +88,13 @@ fn a_callback_has_run_before_the_call_returns() {
             first.lock().push(format!("early {event}"));
         })
         .unwrap();
+
     link(&node, "n2");
     let lines = std::mem::take(&mut *received.lock());
     assert_eq!(lines.len(), 2);
     assert!(lines[0].starts_with("early node n2 (2) up in region R, linked by pid "), "{lines:?}");
     assert!(lines[1].starts_with("late node n2 (2) up in region R"), "{lines:?}");
+
     node.unlink("cluster/c/heartbeat/R/n2").unwrap();
     assert_eq!(received.lock().len(), 2);
 }
@@ -102,10 +106,12 @@ fn a_subscription_pins_its_region_and_the_local_node() {
     assert_eq!(errno(node.rmdir("cluster/c/heartbeat/R")), Errno::EBUSY);
     assert_eq!(errno(node.rmdir("cluster/c/node/n1")), Errno::EBUSY);
     assert_eq!(node.state().regions[0].holds, 1);
+
     drop(hold);
     node.rmdir("cluster/c/heartbeat/R").unwrap();
     let none = node.hold("R", 0, |_| {});
     assert!(matches!(none, Err(Error::Refused(why)) if why.errno() == Errno::ENOENT));
+
     let watch = node.watch(|_| {}).unwrap();
     drop(node);
     assert!(watch.present().is_empty(), "a subscription may outlive its node");
@@ -118,12 +124,14 @@ fn library_and_control_socket_report_the_same() {
     let node = start_node_with(Node::builder().control(&socket));
     link(&node, "n1");
     errno(node.rmdir("cluster/c/heartbeat/R"));
+
     let (send, received) = unbounded();
     let watch = node.watch(move |event| send.send(event.clone()).unwrap()).unwrap();
     let mut client = Client::connect(&socket).unwrap();
     client.request(&Request::Watch).unwrap();
     let watching = client.receive_line().unwrap().watching.unwrap();
     assert_eq!(watch.present(), watching.up);
+
     let linked = thread::scope(|scope| {
         let linked = scope.spawn(|| link(&node, "n2"));
         let event = client.receive_line().unwrap().event.unwrap();
@@ -131,6 +139,7 @@ fn library_and_control_socket_report_the_same() {
         linked.join().unwrap();
         event
     });
+
     assert_eq!(received.recv().unwrap(), linked);
     assert_eq!(serde_json::to_value(node.state()).unwrap(), client.status().unwrap());
     assert_eq!(node.state(), client.state().unwrap());
@@ -142,10 +151,12 @@ fn panicking_callback_is_unsubscribed_and_the_call_completes() {
     let broken = node.watch(|_| panic!("on purpose")).unwrap();
     let (send, received) = unbounded();
     let _other = node.watch(move |event| send.send(event.number).unwrap()).unwrap();
+
     for _ in 0..2 {
         link(&node, "n1");
         node.unlink("cluster/c/heartbeat/R/n1").unwrap();
     }
+
     assert_eq!(received.try_iter().collect::<Vec<_>>(), [0, 1, 2, 3]);
     assert_eq!(node.state().consumers, 1);
     assert_eq!(catch_panic(|| drop(broken)).as_deref(), Some("on purpose"), "the panic reaches the program");
@@ -155,7 +166,8 @@ fn panicking_callback_is_unsubscribed_and_the_call_completes() {
 fn callback_may_read_state_and_unsubscribe_itself() {
     let node = Arc::new(start_node());
     let own = Arc::new(Mutex::new(None));
-    let (theirs, reader) = (Arc::clone(&own), Arc::downgrade(&node));
+    let theirs = Arc::clone(&own);
+    let reader = Arc::downgrade(&node);
     let (send, received): (_, Receiver<usize>) = unbounded();
     let subscription = node
         .watch(move |_| {
@@ -165,6 +177,7 @@ fn callback_may_read_state_and_unsubscribe_itself() {
         })
         .unwrap();
     *own.lock() = Some(subscription);
+
     link(&node, "n1");
     link(&node, "n2");
     assert_eq!(received.recv_timeout(TIMEOUT), Ok(1));
@@ -188,40 +201,34 @@ fn assert_down(event: &Event) {
 
 #[test]
 fn callback_panic_propagates_to_the_test() {
-    type Body = fn(Node, Subscription);
-    let cases: [(&str, Body, Option<&str>); 5] = [
-        ("both are dropped on return", |node, _watch| link(&node, "n1"), Some(CALLBACK_FAILURE)),
-        (
-            "the node is dropped first",
-            |node, _watch| {
-                link(&node, "n1");
-                drop(node);
-            },
-            Some(CALLBACK_FAILURE),
-        ),
-        (
-            "the subscription is never dropped",
-            |node, watch| {
-                std::mem::forget(watch);
-                link(&node, "n1");
-            },
-            Some(CALLBACK_FAILURE),
-        ),
-        ("nothing happens", |_, _| {}, None),
-        (
-            "the test itself panics",
-            |node, _watch| {
-                link(&node, "n1");
-                panic!("its own reason");
-            },
-            Some("its own reason"),
-        ),
-    ];
-    for (what, body, why) in cases {
+    let panic_of = |body: fn(Node, Subscription)| {
         let node = start_node();
         let watch = node.watch(assert_down).unwrap();
-        assert_eq!(catch_panic(|| body(node, watch)).as_deref(), why, "{what}");
-    }
+        catch_panic(|| body(node, watch))
+    };
+
+    let message = panic_of(|node, _watch| link(&node, "n1"));
+    assert_eq!(message.as_deref(), Some(CALLBACK_FAILURE), "both are dropped on return");
+
+    let message = panic_of(|node, _watch| {
+        link(&node, "n1");
+        drop(node);
+    });
+    assert_eq!(message.as_deref(), Some(CALLBACK_FAILURE), "the node is dropped first");
+
+    let message = panic_of(|node, watch| {
+        std::mem::forget(watch);
+        link(&node, "n1");
+    });
+    assert_eq!(message.as_deref(), Some(CALLBACK_FAILURE), "the subscription is never dropped");
+
+    assert_eq!(panic_of(|_, _| {}), None, "nothing happens");
+
+    let message = panic_of(|node, _watch| {
+        link(&node, "n1");
+        panic!("its own reason");
+    });
+    assert_eq!(message.as_deref(), Some("its own reason"), "the test itself panics");
 }
 
 #[test]
@@ -230,8 +237,10 @@ fn wait_and_finish_propagate_a_callback_panic() {
     let watch = node.watch(assert_down).unwrap();
     let theirs = Arc::clone(&node);
     let waiting = thread::spawn(move || theirs.wait());
+
     link(&node, "n1");
     assert_eq!(panic_message(waiting.join().unwrap_err()), CALLBACK_FAILURE);
+
     // The panic is propagated only once, and the node keeps running.
     assert_eq!(catch_panic(|| drop(watch)), None);
     node.shutdown_handle().stop("enough");
@@ -256,25 +265,31 @@ fn two_mounts_of_one_tree_stay_coherent() {
         fs::create_dir(dir).unwrap();
     }
     let node = Node::builder().user_heartbeat().mount(&a).mount(&b).start().unwrap();
+
     for (one, other) in [(&a, &b), (&b, &a)] {
         let cluster = |dir: &Path| dir.join("cluster/c");
         assert!(!cluster(other).exists());
         fs::create_dir(cluster(one)).unwrap();
         until("the other mount shows the cluster", || cluster(other).is_dir());
+
         let links = fs::metadata(other.join("cluster/c/node")).unwrap().nlink();
         fs::create_dir(cluster(one).join("node/n1")).unwrap();
         until("the other mount has the new link count", || {
             fs::metadata(other.join("cluster/c/node")).unwrap().nlink() == links + 1
         });
+
         node.write("cluster/c/idle_timeout_ms", "5000").unwrap();
         assert_eq!(fs::read_to_string(cluster(other).join("idle_timeout_ms")).unwrap(), "5000\n");
+
         fs::remove_dir(cluster(one).join("node/n1")).unwrap();
         until("the node is gone from the other mount", || !cluster(other).join("node/n1").exists());
         fs::remove_dir(cluster(one)).unwrap();
         until("the cluster is gone from the other mount", || !cluster(other).exists());
     }
+
     drop(node);
-    assert!(!a.join("cluster").exists() && !b.join("cluster").exists());
+    assert!(!a.join("cluster").exists());
+    assert!(!b.join("cluster").exists());
 }
 
 /// An error's `Debug` output must be readable, because Rust prints that form when `main` returns the error.
@@ -283,12 +298,14 @@ fn errors_name_the_failed_call_and_the_reason() {
     fn call(node: &Node, path: &str) -> Result<(), Error> {
         Ok(node.mkdir(path)?)
     }
+
     let node = Node::builder().start().unwrap();
     let debug_text = |path| format!("{:?}", call(&node, path).unwrap_err());
     assert_eq!(
         debug_text("cluster/c/x/y"),
         "no such entry (ENOENT); last operation with this error: mkdir cluster/c/x/y"
     );
+
     // This thread's call must not be presented as the cause of another thread's error.
     let foreign = thread::scope(|scope| scope.spawn(|| call(&node, "cluster").unwrap_err()).join().unwrap());
     assert_eq!(foreign.to_string(), "the name already exists (EEXIST)");
@@ -297,6 +314,8 @@ fn errors_name_the_failed_call_and_the_reason() {
         let text = format!("the name already exists (EEXIST); last operation with this error: mkdir {path}");
         assert_eq!(foreign.to_string(), text);
     }
+
+    #[track_caller]
     fn assert_error<T: Debug>(result: Result<T, impl Debug>, why: &str) {
         assert_eq!(format!("{:?}", result.unwrap_err()), why);
     }
@@ -309,15 +328,25 @@ fn errors_name_the_failed_call_and_the_reason() {
     assert_error(socket, "cannot create the control socket: /nowhere/socket: No such file or directory");
     let client = Client::connect(Path::new("/nowhere/socket"));
     assert_error(client, "cannot reach the daemon: /nowhere/socket: No such file or directory");
+}
+
+#[test]
+fn mainline_has_no_user_heartbeat() {
     let node = Node::builder().mainline().start().unwrap();
     assert!(node.list("cluster").unwrap().is_empty(), "mainline has no files for user heartbeat");
+
+    let result = Node::builder().mainline().user_heartbeat().start();
+    assert!(matches!(result, Err(Error::Refused(_))), "{result:?}");
+}
+
+#[test]
+fn the_kernel_version_decides_how_numbers_are_parsed() {
     for (kernel, value) in [("6.13", Err("expected a decimal number (EINVAL)".to_owned())), ("6.14", Ok(2))] {
         let node = Node::builder().kernel_version(kernel.parse().unwrap()).start().unwrap();
         node.mkdir("cluster/c").unwrap();
         let written = node.write("cluster/c/heartbeat/dead_threshold", "+9");
         assert_eq!(written.map_err(|error| error.to_string()), value, "{kernel}");
     }
-    assert!(matches!(Node::builder().mainline().user_heartbeat().start(), Err(Error::Refused(_))));
 }
 
 /// If connect(2) on a control socket is refused, the client assumes that the node was killed and removes the
@@ -326,13 +355,16 @@ fn errors_name_the_failed_call_and_the_reason() {
 fn connecting_to_a_starting_node_does_not_remove_its_socket() {
     let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("node.sock");
-    let (stop, connections) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let stop = AtomicBool::new(false);
+    let connections = AtomicUsize::new(0);
+
     thread::scope(|scope| {
         scope.spawn(|| {
             while !stop.load(Ordering::Relaxed) {
                 connections.fetch_add(Client::connect(&socket).is_ok().into(), Ordering::Relaxed);
             }
         });
+
         let start = || Node::builder().control(&socket).start();
         let started = (0..300).try_for_each(|_| start().map(drop));
         // Prove that the other thread does connect: start one more node, and keep it running until a
@@ -343,8 +375,11 @@ fn connecting_to_a_starting_node_does_not_remove_its_socket() {
             thread::yield_now();
         }
         stop.store(true, Ordering::Relaxed);
-        assert!(started.is_ok() && last.is_ok(), "{started:?}, {last:?}");
+
+        assert!(started.is_ok(), "{started:?}");
+        assert!(last.is_ok(), "{last:?}");
     });
+
     assert_ne!(connections.into_inner(), 0);
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
 }
@@ -354,12 +389,14 @@ fn control_sockets_with_similar_names_do_not_collide() {
     let dir = tempfile::tempdir().unwrap();
     let unrelated_file = dir.path().join("node.new");
     fs::write(&unrelated_file, "not ours").unwrap();
-    let nodes: Vec<_> = ["node.a", "node.b", "node"]
-        .map(|name| (dir.path().join(name), Node::builder().control(dir.path().join(name)).start()))
-        .into();
-    for (socket, node) in &nodes {
-        assert!(node.is_ok() && Client::connect(socket).is_ok(), "{socket:?}: {node:?}");
+
+    let sockets = ["node.a", "node.b", "node"].map(|name| dir.path().join(name));
+    let nodes = sockets.each_ref().map(|socket| Node::builder().control(socket).start().unwrap());
+    for socket in &sockets {
+        let client = Client::connect(socket);
+        assert!(client.is_ok(), "{socket:?}: {client:?}");
     }
+
     drop(nodes);
     assert_eq!(fs::read_to_string(unrelated_file).unwrap(), "not ours");
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
