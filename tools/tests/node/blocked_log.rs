@@ -11,11 +11,13 @@ fn mount_stops_despite_a_blocked_log_and_counts_the_dropped_lines() {
     let (reader, writer) = small_pipe();
     let mut daemon = Daemon::spawn(env, "--trace", |command| _ = command.stderr(writer));
     daemon.wait_until_ready();
+
     for call in 0..CALLS {
         fs::metadata(daemon.env.at(&format!("missing-{call}"))).unwrap_err();
     }
     daemon.env.ok("umount config");
     assert!(daemon.wait_for_exit().success());
+
     let log = io::read_to_string(reader).unwrap();
     let count =
         |line: &str| line.split_once(" messages were dropped")?.0.rsplit(' ').next()?.parse::<usize>().ok();

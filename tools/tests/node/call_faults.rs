@@ -17,9 +17,11 @@ fn the_nth_matching_call_fails_and_changes_nothing() {
     let Some(env) = TestEnv::mountable() else { return };
     env.ok(&format!("mount config {options}"));
     fs::create_dir(env.at("cluster/c")).unwrap();
-    let errnos =
-        ["a", "b", "c"].map(|name| fs::create_dir(env.at("cluster/c/node").join(name)).err()?.raw_os_error());
-    assert_eq!(errnos, [None, Some(libc::ENOMEM), None]);
+
+    let mkdir_errno = |name: &str| fs::create_dir(env.at("cluster/c/node").join(name)).err()?.raw_os_error();
+    assert_eq!(mkdir_errno("a"), None);
+    assert_eq!(mkdir_errno("b"), Some(libc::ENOMEM));
+    assert_eq!(mkdir_errno("c"), None);
     assert_eq!(fs::read_dir(env.at("cluster/c/node")).unwrap().count(), 2);
 
     env.ok("call-fault write,read:a/num=EIO");
@@ -36,10 +38,8 @@ fn the_nth_matching_call_fails_and_changes_nothing() {
     let log = env.read("log");
     let mut lines = log.lines().map(|line| serde_json::from_str::<LogLine>(line).unwrap().details);
     let first = lines.find(|line| line.injected.is_some()).unwrap();
-    assert_eq!(
-        (first.path.as_deref(), first.facts.errno.as_deref()),
-        (Some("cluster/c/node/b"), Some("ENOMEM"))
-    );
+    assert_eq!(first.path.as_deref(), Some("cluster/c/node/b"));
+    assert_eq!(first.facts.errno.as_deref(), Some("ENOMEM"));
 }
 
 #[test]
@@ -89,7 +89,8 @@ fn bad_rules_are_rejected_and_unused_ones_are_reported() {
     labs.ok("lab call-fault all mkdir:A=EPERM");
     labs.expect_error("lab run 2 -- mkdir /sys/kernel/config/cluster/c/heartbeat/A", 1, "not permitted");
     let rules: CallFaults = labs.json("lab call-fault 2 --json");
-    assert_eq!((rules.node.as_deref(), rules.call_faults[0].injected), (Some("n2"), 1));
+    assert_eq!(rules.node.as_deref(), Some("n2"));
+    assert_eq!(rules.call_faults[0].injected, 1);
 
     let too_many: Vec<_> = (0..64).map(|number| format!("read:{number}=EIO")).collect();
     labs.fails(&format!("lab call-fault 1 {}", too_many.join(" ")), "at most 64 call faults");
@@ -121,6 +122,7 @@ fn one_command_adds_all_of_its_long_rules_or_none() {
 
     assert_contains_all(&env.expect_exit(&format!("call-fault {}", rules(65)), 1).1, &["at most 64"]);
     assert_eq!(rule_count(), 0);
+
     env.ok(&format!("call-fault {}", rules(64)));
     assert_eq!(rule_count(), 64);
 }
@@ -129,6 +131,9 @@ fn one_command_adds_all_of_its_long_rules_or_none() {
 fn an_open_range_fails_all_later_calls() {
     let Some(env) = TestEnv::mountable() else { return };
     env.ok("mount config --call-fault write:heartbeat_mode=EIO@2..");
-    let is_ok = [(); 3].map(|()| fs::write(env.at("cluster/heartbeat_mode"), "user").is_ok());
-    assert_eq!(is_ok, [true, false, false]);
+    let write = || fs::write(env.at("cluster/heartbeat_mode"), "user");
+
+    write().expect("the first call precedes the range");
+    write().expect_err("the second call must fail");
+    write().expect_err("the third call must fail");
 }

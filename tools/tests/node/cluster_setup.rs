@@ -27,9 +27,11 @@ fn unprivileged_mount_returns_when_its_region_is_steady() {
     env.ok("format shared --slots 9");
     let nodes = format!("n1:8=127.0.0.1:{}", reserve());
     env.ok(&format!("mount config --nodes {nodes} --local n1 --region R=shared"));
+
     let status = env.status();
     let region = &status.regions[0];
-    assert_eq!((&region.phase, region.disk.as_ref().unwrap().blocks), (&Some(RegionPhase::Steady), 9));
+    assert_eq!(region.phase, Some(RegionPhase::Steady));
+    assert_eq!(region.disk.as_ref().unwrap().blocks, 9);
     env.ok("umount config");
 }
 
@@ -39,6 +41,7 @@ fn failed_setup_leaves_nothing_mounted() {
     env.write("bad.conf", "cluster:\n\tname = c\n\nnode:\n\tcluster = c\n");
     let n1 = format!("--nodes n1=127.0.0.1:{} --local", reserve());
     let no_address = "node n1 cannot listen: 192.0.2.1 is not an address of this host (EADDRNOTAVAIL)";
+
     for (options, status, why) in [
         ("--nodes n1=192.0.2.1 --local n1", 1, no_address),
         (
@@ -76,6 +79,7 @@ fn aborted_start_leaves_nothing_mounted() {
     let mount = format!("mount config --nodes {nodes} --local n1 --region R=shared");
     let mut child = env.command(&mount).spawn().unwrap();
     until("mounted", || !env.mounts().is_empty());
+
     child.kill().unwrap();
     child.wait().unwrap();
     until("the tree is unmounted", || env.mounts().is_empty());
@@ -89,27 +93,24 @@ fn node_exits_with_its_parent() {
         let mut shell = shell.stdin(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
         until("the node answers", || env.run("status").status.success());
         let node = env.pid();
+
         shell.kill().unwrap();
         shell.wait().unwrap();
         until("the node has exited with the shell", || has_terminated(node) && env.mounts().is_empty());
     }
 }
 
-/// If o2cb(8) accepts an edited file, uo2cb must parse it and write it back with the same meaning. If o2cb
-/// rejects it, uo2cb must fail or warn.
-#[test]
-#[ignore = "host tier: needs ocfs2-tools"]
-fn cluster_conf_is_parsed_as_by_ocfs2_tools() {
+/// Returns a valid cluster.conf, and variants of it with one edit each.
+fn edited_cluster_confs() -> Vec<String> {
     const VALID: &str = "cluster:\n\tnode_count = 2\n\theartbeat_mode = local\n\tname = web\n\n\
         node:\n\tip_port = 7777\n\tip_address = 10.0.0.1\n\tnumber = 1\n\tname = n1\n\tcluster = web\n\n\
         node:\n\tip_port = 7778\n\tip_address = 10.0.0.2\n\tnumber = 2\n\tname = n2\n\tcluster = web\n\n";
-    let env = TestEnv::new();
-    let Some(mut o2cb) = o2cb(&env, &["list-cluster", "--oneline", "web"]) else { return };
     let other =
         "node:\n\tname = x\n\tcluster = w2\n\tnumber = 300\n\tip_address = 1.1.1.1\n\tip_port = 0\n\n";
     let other_twice = format!("cluster:\n\tname = w2\n\tnode_count = 2\n\n{other}{other}cluster:");
     let region = "heartbeat:\n\tregion = A\n\tcluster = web\n";
-    let mut refused = 0;
+
+    // Each row has a part of the valid file, and the replacements to try for it.
     let edits: &[(&str, &[&str])] = &[
         ("", &[""]),
         // Layout.
@@ -151,23 +152,41 @@ fn cluster_conf_is_parsed_as_by_ocfs2_tools() {
         ("cluster:", &["heartbeat:\n\tcluster = web\n\ncluster:", &format!("{region}\ncluster:")]),
         ("cluster:", &[&format!("{region}{region}\ncluster:")]),
     ];
-    // Sort the lines and drop the node count, which may be wrong in the file.
-    let normalize = |output: &str| {
-        let line = |line: &str| match line.strip_prefix("cluster: ").and_then(|line| line.split_once(' ')) {
-            Some((_, rest)) => rest.to_owned(),
-            None => line.to_owned(),
-        };
-        let mut lines: Vec<_> = output.lines().map(line).collect();
-        lines.sort();
-        lines
-    };
-    let warns = |conf: &Conf| conf.warnings.iter().any(|warning| warning.what.contains("would reject"));
-    let mut count = 0;
-    for (from, to) in edits.iter().flat_map(|(from, to)| to.iter().map(move |to| (*from, *to))) {
-        count += 1;
+
+    let mut files = Vec::new();
+    for &(from, replacements) in edits {
         assert!(VALID.contains(from), "{from}");
-        let edited = if from.is_empty() { VALID.to_owned() } else { VALID.replace(from, to) };
-        env.write("cluster.conf", &edited);
+        for to in replacements {
+            files.push(if from.is_empty() { VALID.to_owned() } else { VALID.replace(from, to) });
+        }
+    }
+    files
+}
+
+/// Sorts the lines of `o2cb list-cluster` and drops the node count, which may be wrong in the file.
+fn normalize(output: &str) -> Vec<String> {
+    let line = |line: &str| match line.strip_prefix("cluster: ").and_then(|line| line.split_once(' ')) {
+        Some((_, rest)) => rest.to_owned(),
+        None => line.to_owned(),
+    };
+    let mut lines: Vec<_> = output.lines().map(line).collect();
+    lines.sort();
+    lines
+}
+
+/// If o2cb(8) accepts an edited file, uo2cb must parse it and write it back with the same meaning. If o2cb
+/// rejects it, uo2cb must fail or warn.
+#[test]
+#[ignore = "host tier: needs ocfs2-tools"]
+fn cluster_conf_is_parsed_as_by_ocfs2_tools() {
+    let env = TestEnv::new();
+    let Some(mut o2cb) = o2cb(&env, &["list-cluster", "--oneline", "web"]) else { return };
+    let warns = |conf: &Conf| conf.warnings.iter().any(|warning| warning.what.contains("would reject"));
+    let files = edited_cluster_confs();
+
+    let mut refused = 0;
+    for edited in &files {
+        env.write("cluster.conf", edited);
         let theirs = o2cb.output().unwrap();
         let ours = Conf::read(edited.as_bytes(), Some("web"));
         let context = || format!("{edited:?}\no2cb: {theirs:?}\nuo2cb: {ours:?}");
@@ -176,11 +195,14 @@ fn cluster_conf_is_parsed_as_by_ocfs2_tools() {
             assert!(ours.as_ref().map_or(true, warns), "{}", context());
             continue;
         }
+
         let conf = ours.as_ref().unwrap_or_else(|_| panic!("{}", context()));
         assert!(!warns(conf), "{}", context());
         env.write("cluster.conf", conf.cluster.to_conf());
         assert_eq!(normalize(&ok(&mut o2cb)), normalize(&text(&theirs.stdout)), "{}", context());
     }
+
+    let count = files.len();
     assert!((20..count - 20).contains(&refused), "{refused} of {count}");
 }
 
@@ -197,6 +219,7 @@ fn warns_about_a_file_that_ocfs2_tools_would_reject() {
         reserve()
     );
     env.write("web.conf", &conf);
+
     let through_pipe = |command: &str| {
         let (out, err) = expect_exit(&mut env.shell(&format!("cat web.conf | \"$0\" {command}")), 0);
         let expected = [
@@ -209,9 +232,11 @@ fn warns_about_a_file_that_ocfs2_tools_would_reject() {
         assert_eq!(messages.collect::<Vec<_>>(), expected, "{command}");
         out
     };
+
     through_pipe("mount config --cluster-conf /dev/stdin --local n1");
     assert_eq!(fs::read_to_string(env.at("cluster/web/node/n1/num")).unwrap(), "7\n");
     env.ok("umount config");
+
     // ocfs2-tools would match this host name with the node n1.
     let show = "cat /etc/ocfs2/cluster.conf /sys/kernel/config/cluster/web/node/n1/local";
     let stdout = through_pipe(&format!("run --cluster-conf /dev/stdin --hostname N1.example.com -- {show}"));
@@ -227,26 +252,31 @@ fn local_node_is_chosen_as_by_ocfs2_tools() {
     }
     let show = "cat /sys/kernel/config/cluster/web/node/*/local";
     let register = format!("o2cb --config-file=$PWD/cluster.conf register-cluster web && {show}");
-    for (host, nodes, found) in [
-        ("n1", ["n1", "n2"], "1\n0\n"),
-        ("N2.example.com", ["n1", "n2"], "0\n1\n"),
-        ("n1.a.b", ["N1.a", "n2"], "1\n0\n"),
-        ("n1", ["n1.a", "n2"], "0\n0\n"),
-        ("n11", ["n1", "n2"], "0\n0\n"),
-        ("n1-a", ["n1", "n2"], "0\n0\n"),
+
+    for (host, nodes, local) in [
+        ("n1", ["n1", "n2"], Some("n1")),
+        ("N2.example.com", ["n1", "n2"], Some("n2")),
+        ("n1.a.b", ["N1.a", "n2"], Some("N1.a")),
+        ("n1", ["n1.a", "n2"], None),
+        ("n11", ["n1", "n2"], None),
+        ("n1-a", ["n1", "n2"], None),
     ] {
+        let found = nodes.map(|node| if Some(node) == local { "1\n" } else { "0\n" }).concat();
         let [one, two] = nodes;
         let port = reserve();
         let members = format!("{one}=127.0.0.1:{port},{two}=127.0.0.2:{port}").parse::<Cluster>().unwrap();
         env.write("cluster.conf", Cluster { name: "web".into(), ..members }.to_conf());
+
         let theirs = env.command(&format!("run --hostname {host} -- sh -c")).arg(&register).output().unwrap();
         assert_eq!(text(&theirs.stdout), found, "{host} {nodes:?}: {theirs:?}");
+
         let mut ours = env.command(&format!("run --hostname {host} --cluster-conf cluster.conf -- sh -c"));
-        if found.contains('1') {
+        if local.is_some() {
             assert_eq!(ok(ours.arg(show)), found, "{host} {nodes:?}");
         } else {
             let why = format!(
-                "the local node {host} is not one of the configured nodes ({one}, {two}); select the local node with --local"
+                "the local node {host} is not one of the configured nodes ({one}, {two}); \
+                 select the local node with --local"
             );
             fails(ours.arg(show), 2, &why);
         }

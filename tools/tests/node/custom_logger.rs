@@ -33,20 +33,31 @@ fn the_example_prints_json_with_its_own_keys() {
     if env::var_os(CHILD_VAR).is_some() {
         return example::main().unwrap();
     }
+
     let lines = ok(&mut rerun_in_child("the_example_prints_json_with_its_own_keys"));
     assert!(lines.contains("1 passed"), "{lines}");
     let lines: Vec<Value> = lines.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
     let with = |key: &str, value: &str| {
         lines.iter().find(|line| line[key] == value).unwrap_or_else(|| panic!("{key}: {lines:?}"))
     };
+
     let up = with("cause", "linked");
-    assert_eq!((&up["edge"], &up["peer"], &up["region"]), (&"up".into(), &"n1".into(), &"R".into()));
-    assert_eq!((&up["peer_num"], &up["level"]), (&1.into(), &"DEBG".into()));
+    assert_eq!(up["edge"], "up");
+    assert_eq!(up["peer"], "n1");
+    assert_eq!(up["region"], "R");
+    assert_eq!(up["peer_num"], 1);
+    assert_eq!(up["level"], "DEBG");
+
     let refused = with("errno", "ERANGE");
-    assert_eq!((&refused["level"], &refused["value"]), (&"WARN".into(), &"300".into()));
+    assert_eq!(refused["level"], "WARN");
+    assert_eq!(refused["value"], "300");
     assert!(refused["msg"].as_str().unwrap().starts_with("store cluster/c/node/n1/num"), "{refused}");
-    assert!(lines.iter().all(|line| line["service"] == "my-stack" && line["time"].is_string()));
-    assert!(lines.iter().all(|line| line.get("message").is_none()), "the text is in `msg`");
+
+    for line in &lines {
+        assert_eq!(line["service"], "my-stack", "{line}");
+        assert!(line["time"].is_string(), "{line}");
+        assert_eq!(line.get("message"), None, "the text is in `msg`");
+    }
 }
 
 struct CallbackDrain<F>(F);
@@ -84,6 +95,7 @@ fn hung_logger_does_not_block_the_node() {
     let node = Node::builder().user_heartbeat().log(target, LogFormat::Text);
     let node =
         node.logger(logger(move |_| hangs.lock().unwrap().recv().unwrap_or_default())).start().unwrap();
+
     let worker = thread::spawn(move || {
         for name in 0..100 {
             node.mkdir("cluster/c").unwrap();
@@ -110,6 +122,7 @@ fn panicking_logger_does_not_stop_the_node() {
         assert!(!*is_broken.lock().unwrap_or_else(|lock| lock.into_inner()), "on purpose");
     }));
     let node = node.start().unwrap();
+
     wait_for_line(&lines, "started");
     node.mkdir("cluster/c").unwrap();
     node.shutdown_handle().stop("the test is over");
@@ -135,6 +148,7 @@ fn a_fence_does_not_wait_for_a_logger() {
         node.finish();
         unreachable!("the node has terminated the process");
     }
+
     let mut child = rerun_in_child("a_fence_does_not_wait_for_a_logger");
     let (_, stderr) = expect_exit(&mut child, uo2cb::CRASH_STATUS);
     assert!(stderr.lines().any(|line| line.starts_with("told: ") && line.contains("on purpose")), "{stderr}");

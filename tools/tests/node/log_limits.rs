@@ -18,6 +18,16 @@ fn log_of(calls: impl FnOnce(&TestEnv)) -> Option<String> {
     Some(env.read("log"))
 }
 
+/// How many messages the lines with `part` stand for. A summary line stands for all that were suppressed.
+fn total_messages(log: &str, part: &str) -> usize {
+    let mut total = 0;
+    for line in log.lines().filter(|line| line.contains(part)) {
+        let summary = line.split_once("suppressed ").and_then(|(_, rest)| rest.split(' ').next());
+        total += summary.map_or(1, |count| count.parse::<usize>().unwrap());
+    }
+    total
+}
+
 #[test]
 fn retries_of_ln_are_explained_once() {
     let log = log_of(|env| {
@@ -32,7 +42,8 @@ fn retries_of_ln_are_explained_once() {
 
     // The line is written again only if this test was stalled between two attempts.
     let explained = log.lines().filter(|line| line.contains("`ln -sf` retries")).count();
-    assert!((1..5).contains(&explained) && log.lines().count() < 20, "{log}");
+    assert!((1..5).contains(&explained), "{log}");
+    assert!(log.lines().count() < 20, "{log}");
 }
 
 #[test]
@@ -53,12 +64,8 @@ fn varying_calls_are_limited_and_no_event_is_lost() {
     assert_eq!(count(r#""about":"node""#), 2 * CALLS, "{log}");
     assert!(log.contains("another-cause"), "{log}");
     for part in ["mkdir refused-", "Changing fence method"] {
-        let mut total = 0;
-        for line in log.lines().filter(|line| line.contains(part)) {
-            let summary = line.split_once("suppressed ").and_then(|(_, rest)| rest.split(' ').next());
-            total += summary.map_or(1, |count| count.parse::<usize>().unwrap());
-        }
-        assert!(count(part) < CALLS / 3 && total == CALLS, "{part}: {total} in {log}");
+        assert!(count(part) < CALLS / 3, "too many lines with {part}: {log}");
+        assert_eq!(total_messages(&log, part), CALLS, "{part}: {log}");
     }
 }
 
@@ -68,6 +75,7 @@ fn a_trace_has_every_rejected_call() {
     env.ok("mount config --heartbeat-mode user --log log --trace");
     env.create_cluster();
     env.link("n2");
+
     for attempt in 0..CALLS {
         fs::create_dir(env.at(&format!("cluster/extra{attempt}"))).unwrap_err();
     }
@@ -88,6 +96,7 @@ fn text_log_limits_the_events_of_each_node() {
     let Some(env) = TestEnv::mountable() else { return };
     env.ok("mount config --heartbeat-mode user --log log");
     env.create_cluster();
+
     for _ in 0..CALLS {
         env.link("n2");
         env.unlink("n2");
@@ -97,12 +106,8 @@ fn text_log_limits_the_events_of_each_node() {
 
     let log = env.read("log");
     let lines: Vec<_> = log.lines().filter(|line| line.contains("o2hb: node n2 (2) ")).collect();
-    let mut total = 0;
-    for line in &lines {
-        let summary = line.split_once("suppressed ").and_then(|(_, rest)| rest.split(' ').next());
-        total += summary.map_or(1, |count| count.parse::<usize>().unwrap());
-    }
-    assert!(lines.len() < CALLS / 3 && total == 2 * CALLS, "{total} in {log}");
+    assert!(lines.len() < CALLS / 3, "too many lines about n2: {log}");
+    assert_eq!(total_messages(&log, "o2hb: node n2 (2) "), 2 * CALLS, "{log}");
     assert_eq!(log.matches("INFO  o2hb: node n1 (1) up in region R").count(), 1, "{log}");
     assert!(!log.contains("DEBUG"), "{log}");
 }
@@ -113,6 +118,7 @@ fn text_log_has_an_event_once_unless_the_mask_denies_it() {
     fs::create_dir_all(env.path("sys")).unwrap();
     env.ok("mount config --sysfs sys --heartbeat-mode user --log log");
     env.create_cluster();
+
     for mask in ["allow", "deny", "off"] {
         fs::write(env.path("sys/fs/o2cb/logmask/HEARTBEAT"), mask).unwrap();
         env.link("n2");

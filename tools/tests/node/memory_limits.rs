@@ -27,22 +27,26 @@ fn a_command_with_little_memory_does_not_abort() {
     for kib in (least_kib(&env) + 64..).step_by(16).take(750) {
         let output = env.shell(&format!("ulimit -v {kib}; exec \"$0\" mount missing")).output().unwrap();
         let printed = text(&output.stderr);
-        assert!(output.status.code() == Some(1) && printed.starts_with("uo2cb: "), "{kib} KiB: {printed}");
+        assert_eq!(output.status.code(), Some(1), "{kib} KiB: {printed}");
+        assert!(printed.starts_with("uo2cb: "), "{kib} KiB: {printed}");
     }
 }
 
 #[test]
 fn mount_succeeds_only_with_enough_memory() {
     let Some(env) = TestEnv::mountable() else { return };
-    let (mut served, mut refused) = (0, 0);
+    let mut served = 0;
+    let mut refused = 0;
     let limit = |megabytes: u32| format!("ulimit -v {}; exec \"$0\"", megabytes << 10);
     let least = least_kib(&env).div_ceil(1024);
+
     // A daemon needs about 42 MB more memory than loading the binary. The tested limits must range from too
     // little for a daemon to enough.
     for megabytes in (least..).step_by(2).take(28) {
         let env = TestEnv::new();
         let output = env.shell(&format!("{} mount config", limit(megabytes))).output().unwrap();
         let printed = text(&output.stdout) + &text(&output.stderr);
+
         if output.status.success() {
             served += 1;
             fs::create_dir(env.at("cluster/c"))
@@ -58,15 +62,18 @@ fn mount_succeeds_only_with_enough_memory() {
             }
         }
     }
+
     println!("{served} served, {refused} refused");
-    assert!(served > 0 && refused > 0);
+    assert!(served > 0, "no limit was high enough");
+    assert!(refused > 0, "no limit was too low");
 }
 
 /// The daemon's locked memory in KiB. Excludes the mapped binary and libraries, whose size depends on the
 /// build.
 fn locked_kib(env: &TestEnv) -> u64 {
     let maps = fs::read_to_string(format!("/proc/{}/smaps", env.pid())).unwrap();
-    let (mut sum, mut is_file_mapping) = (0, false);
+    let mut sum = 0;
+    let mut is_file_mapping = false;
     for line in maps.lines() {
         let (name, value) = line.split_once(' ').unwrap();
         if !name.ends_with(':') {
@@ -100,6 +107,7 @@ fn little_memory_is_locked() {
     let wrappers = [String::new(), "prlimit --memlock=4096:".into(), format!("prlimit --memlock={hard}:")];
     let [usual, low, high] = wrappers.map(|wrapper| thread::spawn(move || start_heartbeating_node(&wrapper)));
     let [usual, low, high] = [usual, low, high].map(|mounting| mounting.join().unwrap());
+
     let alone = locked_kib(&usual);
     let watching = || {
         let mut client = usual.client();
@@ -109,12 +117,14 @@ fn little_memory_is_locked() {
     let clients: Vec<_> = (0..60).map(|_| watching()).collect();
     let with_clients = locked_kib(&usual);
     drop(clients);
+
     println!("locked: {alone} kB with one disk, {with_clients} kB with 60 clients more");
     if alone == 0 {
         skip("locked memory: this system does not allow mlock(2)");
     }
     assert!(alone <= 8 << 10, "{alone} kB");
     assert!(with_clients <= alone + (6 << 10), "{with_clients} kB");
+
     // The value of `RLIMIT_MEMLOCK` must make no difference, because a node locks memory only if it is exempt
     // from the limit. Root is exempt, except in some containers.
     assert_eq!(locked_kib(&high) > 0, locked_kib(&low) > 0);

@@ -32,7 +32,8 @@ const ATTEMPTS: usize = 150;
 /// Returns the longest period during which the path `dir` was the symlink. If `dir` ends up as the symlink,
 /// the second value is the time of the last exchange.
 fn swap_repeatedly(dir: &Path, link: &Path, stop: &AtomicBool) -> (Duration, Option<Instant>) {
-    let (mut longest, mut linked) = (Duration::ZERO, None::<Instant>);
+    let mut longest = Duration::ZERO;
+    let mut linked: Option<Instant> = None;
     while !stop.load(Ordering::Relaxed) {
         // The exchange happens at an unknown point within the call. Take the time before the call, so that
         // the measured duration is an upper bound.
@@ -53,16 +54,22 @@ fn swap_repeatedly(dir: &Path, link: &Path, stop: &AtomicBool) -> (Duration, Opt
 /// If this process is starved of CPU, the symlink may stay in place for [`mountpoint::SETTLED`]. `mount` is
 /// then allowed to follow the symlink, so the attempt is inconclusive and is repeated.
 fn race_mount_against_swaps(env: &TestEnv) {
-    let (dir, link, elsewhere) = (&env.mount, env.path("link"), env.path("elsewhere"));
+    let dir = &env.mount;
+    let link = env.path("link");
+    let elsewhere = env.path("elsewhere");
     fs::create_dir(&elsewhere).unwrap();
-    let (owner, inode) = (fs::metadata(dir).unwrap().uid(), fs::metadata(dir).unwrap().ino());
+    let owner = fs::metadata(dir).unwrap().uid();
+    let inode = fs::metadata(dir).unwrap().ino();
     lchown(&elsewhere, Some(owner), None).unwrap();
-    let (mut attempts, mut inconclusive) = (0, 0);
+
+    let mut attempts = 0;
+    let mut inconclusive = 0;
     while attempts < ATTEMPTS + inconclusive {
         attempts += 1;
         assert!(inconclusive < ATTEMPTS, "the threads of this test are starved of CPU");
         symlink(&elsewhere, &link).unwrap();
         lchown(&link, Some(owner), None).unwrap();
+
         let stop = AtomicBool::new(false);
         let (output, (longest, linked)) = thread::scope(|scope| {
             let swaps = scope.spawn(|| swap_repeatedly(dir, &link, &stop));
@@ -70,6 +77,7 @@ fn race_mount_against_swaps(env: &TestEnv) {
             stop.store(true, Ordering::Relaxed);
             (output, swaps.join().unwrap())
         });
+
         let found = env.mounts();
         assert!(output.status.success() || found.is_empty(), "{found:?} is left behind: {output:?}");
         assert!(!text(&output.stderr).contains("panicked"), "{output:?}");
@@ -81,6 +89,7 @@ fn race_mount_against_swaps(env: &TestEnv) {
         for point in found {
             env.ok(&format!("umount {}", point.display()));
         }
+
         // Restore the original names.
         if fs::symlink_metadata(dir).unwrap().is_symlink() {
             renameat_with(CWD, dir, CWD, &link, RenameFlags::EXCHANGE).unwrap();
@@ -113,10 +122,11 @@ fn a_link_of_another_user_is_not_followed() {
     symlink("config", &link).unwrap();
     env.ok("mount link");
     env.ok("umount link");
+
     lchown(&link, Some(65534), None).unwrap();
     env.fails("mount link", 1, "the symbolic link link belongs to uid 65534");
     env.fails("mount link/.", 1, "the symbolic link link belongs to uid 65534");
-    assert!(env.mounts().is_empty());
+    assert!(env.mounts().is_empty(), "still mounted: {:?}", env.mounts());
 }
 
 /// mount(2) needs neither read nor write permission on the directory.
@@ -129,9 +139,11 @@ fn mounts_on_a_read_only_file_system() {
     mount("none", &system, "tmpfs", MountFlags::empty(), None).unwrap();
     fs::create_dir(system.join("dir")).unwrap();
     mount_remount(&system, MountFlags::RDONLY, "").unwrap();
+
     let mounted = env.run("mount system/dir");
     let gone = env.run("umount system/dir");
     let _ = unmount(&system, UnmountFlags::DETACH);
+
     assert!(mounted.status.success(), "{}", text(&mounted.stderr));
     assert!(gone.status.success(), "{}", text(&gone.stderr));
 }
@@ -142,12 +154,14 @@ fn mounts_on_a_read_only_file_system() {
 fn a_link_is_followed_without_inotify() {
     let Some(env) = TestEnv::mountable() else { return };
     symlink("config", env.path("link")).unwrap();
+
     let script = r#"echo 0 >/proc/sys/user/max_inotify_instances && "$0" mount link && "$0" umount link"#;
     let mut command = env.external("unshare");
     command
         .args(["--user", "--map-root-user", "--mount", "sh", "-ec", script])
         .arg(env.program_for_user_namespace());
     let output = command.output().unwrap();
+
     let stderr = text(&output.stderr);
     if stderr.contains("unshare: ") {
         return skip("mounting without inotify: there are no user namespaces");
@@ -162,6 +176,7 @@ fn a_link_is_followed_without_inotify() {
 fn two_nodes_at_one_path_are_distinguished() {
     let Some(env) = TestEnv::for_root("two nodes at one path") else { return };
     let under = env.mount();
+
     mount("none", &env.mount, "tmpfs", MountFlags::empty(), None).unwrap();
     env.fails("status --mount config", 1, "no uo2cb node of this user is mounted there");
     let named = format!("the daemon with pid {under} was mounted there, but its mount is now covered");
@@ -169,21 +184,25 @@ fn two_nodes_at_one_path_are_distinguished() {
         env.fails(command, 1, "no uo2cb node of this user is mounted there");
         env.fails(command, 1, &named);
     }
-    assert!(env.ok("status").contains("another mount covers it"));
+    assert_contains_all(&env.ok("status"), &["another mount covers it"]);
+
     env.ok("mount config");
     let over = env.pid_at("config");
     assert_ne!(over, under);
     env.fails("status", 1, &format!("(pid {under})"));
+
     env.ok("umount config");
     wait_for_termination(over);
     assert!(!has_terminated(under));
+
     // The hidden mount cannot be unmounted, and nothing else may be unmounted in its place.
     kill_and_wait(under, libc::SIGTERM);
-    assert!(env.log(under).contains("cannot unmount"));
+    assert_contains_all(&env.log(under), &["cannot unmount"]);
     const TMPFS: i64 = 0x0102_1994;
     assert_eq!(rustix::fs::statfs(&env.mount).unwrap().f_type, TMPFS, "the other mount stays");
+
     unmount(&env.mount, UnmountFlags::DETACH).unwrap();
-    assert!(env.ok("umount config").contains("removed a stale mount left by a killed daemon"));
+    assert_contains_all(&env.ok("umount config"), &["removed a stale mount left by a killed daemon"]);
 }
 
 /// Starts a process in a private mount namespace. That namespace keeps a copy of the node's mount alive.
@@ -201,17 +220,21 @@ fn node_left_in_another_namespace_is_not_confused_with_its_successor() {
     let Some(env) = TestEnv::for_root("a mount that remains in one namespace") else { return };
     let first = env.mount();
     let mut holder = hold_mount_namespace(&env);
+
     // Detach lazily, because another test may be inspecting all mounts of the host, which makes them busy.
     unmount(&env.mount, UnmountFlags::DETACH).unwrap();
     env.fails("status --mount config", 1, "no uo2cb node of this user is mounted there");
     env.fails("umount config", 1, &format!("stop it with `kill {first}`"));
-    assert!(env.ok("status").contains("still in use elsewhere"));
+    assert_contains_all(&env.ok("status"), &["still in use elsewhere"]);
+
     env.ok("mount config");
     let second = env.pid_at("config");
     assert_ne!(first, second);
+
     // Stopping the first node must not unmount the second.
     kill_and_wait(first, libc::SIGTERM);
     assert_eq!(env.pid_at("config"), second);
+
     env.ok("umount config");
     wait_for_termination(second);
     holder.kill().unwrap();
@@ -222,17 +245,20 @@ fn node_left_in_another_namespace_is_not_confused_with_its_successor() {
 #[ignore = "host tier: needs root"]
 fn stopping_node_unmounts_only_its_own_mount() {
     let Some(env) = TestEnv::for_root("a node that unmounts only its own mount") else { return };
-    let (deep, renamed) = (env.path("deep"), env.path("renamed"));
+    let deep = env.path("deep");
+    let renamed = env.path("renamed");
     fs::create_dir_all(deep.join("config")).unwrap();
     env.ok("mount deep/config");
     let pid = env.pid_at("deep/config");
+
     fs::rename(&deep, &renamed).unwrap();
     fs::create_dir_all(deep.join("config")).unwrap();
     mount("none", deep.join("config"), "tmpfs", MountFlags::empty(), None).unwrap();
     fs::write(deep.join("config/precious"), "").unwrap();
     assert_eq!(env.pid_at("renamed/config/cluster"), pid);
+
     kill_and_wait(pid, libc::SIGTERM);
-    assert!(env.mounts().is_empty());
+    assert!(env.mounts().is_empty(), "still mounted: {:?}", env.mounts());
     assert!(deep.join("config/precious").exists());
     unmount(deep.join("config"), UnmountFlags::DETACH).unwrap();
 }
@@ -242,23 +268,27 @@ fn paths_and_the_current_directory_choose_the_node() {
     let Some(env) = TestEnv::mounted("") else { return };
     let pid = env.pid();
     let [other] = env.mount_at(["other"]);
+
     env.fails("status", 1, "select one with --mount DIR or UO2CB_MOUNT");
     env.fails("watch --mount /", 1, "/: no uo2cb node of this user is mounted there");
     for (dir, pid) in [(env.at("cluster/c/heartbeat"), pid), (env.path("other/cluster"), other)] {
-        assert!(ok(env.command("status").current_dir(dir)).contains(&format!("pid {pid},")));
+        assert_contains_all(&ok(env.command("status").current_dir(dir)), &[&format!("pid {pid},")]);
     }
+
     for path in ["config", "config/", "config/cluster/c", "config/cluster/c/..", "config/../config/cluster"] {
         assert_eq!(env.pid_at(path), pid, "{path}");
     }
     assert_eq!(env.pid_at("config/../other"), other);
     env.fails("status --mount config/..", 1, "no uo2cb node of this user is mounted there");
+
     // `--mount` and `UO2CB_MOUNT` take precedence over the current directory.
     let mut option = env.command("status --mount ../other");
     let mut variable = env.command("status");
     variable.env("UO2CB_MOUNT", "../other");
     for command in [&mut option, &mut variable] {
-        assert!(ok(command.current_dir(&env.mount)).contains(&format!("pid {other},")));
+        assert_contains_all(&ok(command.current_dir(&env.mount)), &[&format!("pid {other},")]);
     }
+
     env.ok("umount other");
     assert_eq!(env.pid(), pid, "the only remaining node is selected");
 }
@@ -278,6 +308,7 @@ fn mounts_on_the_current_directory() {
             command.current_dir(&below);
             command
         };
+
         let stdout = ok(env.command(&format!("mount {path}")).current_dir(&env.mount));
         assert!(stdout.contains("run `cd .` to enter the tree"), "{path}: {stdout}");
         assert!(env.at("cluster").is_dir(), "{path}");
@@ -286,6 +317,7 @@ fn mounts_on_the_current_directory() {
         ok(&mut from_below("umount ."));
         assert!(!env.at("cluster").exists(), "{path}");
     }
+
     // Run `mount .` inside the stale mount of a killed daemon. It must ask the user to change directory.
     let pid = env.mount();
     let mut shell = env.shell("read line; \"$0\" mount . 2>&1");
@@ -314,6 +346,7 @@ fn mount_points_may_have_any_name() {
         b"-",
     ];
     let run = |args: &str, name: &[u8]| ok(env.command(args).arg(OsStr::from_bytes(name)));
+
     let mounted = names.map(|name| {
         fs::create_dir(env.path(OsStr::from_bytes(name))).unwrap();
         run("mount --", name);
@@ -322,14 +355,24 @@ fn mount_points_may_have_any_name() {
         let mut status = env.command("status --json");
         status.env("UO2CB_MOUNT", OsStr::from_bytes(name));
         let status: Status = serde_json::from_str(&ok(&mut status)).unwrap();
-        (status.pid, status.mounts[&View::Config].clone())
+        status
     });
+
+    let path = |status: &Status| status.mounts[&View::Config].clone();
     for (index, one) in mounted.iter().enumerate() {
-        assert!(mounted[..index].iter().all(|other| other.0 != one.0 && other.1 != one.1), "{mounted:?}");
+        for other in &mounted[..index] {
+            assert_ne!(other.pid, one.pid);
+            assert_ne!(path(other), path(one));
+        }
     }
-    assert!(mounted[0].1.ends_with("/a\\xff") && mounted[2].1.ends_with("/a\\\\xff"), "{mounted:?}");
-    names.into_iter().for_each(|name| drop(run("umount --", name)));
-    assert!(env.mounts().is_empty());
+    let [raw_byte, _, backslash, ..] = mounted.each_ref().map(path);
+    assert!(raw_byte.ends_with("/a\\xff"), "{raw_byte}");
+    assert!(backslash.ends_with("/a\\\\xff"), "{backslash}");
+
+    for name in names {
+        run("umount --", name);
+    }
+    assert!(env.mounts().is_empty(), "still mounted: {:?}", env.mounts());
 }
 
 /// Runs `uo2cb umount --all`, but keeps it from removing the stale mounts of concurrent tests.
@@ -341,7 +384,8 @@ pub(crate) fn umount_all(env: &TestEnv) -> Output {
     }
     // A private mount namespace does not help an ordinary user, who cannot unmount the inherited mounts
     // there. Instead, wrap fusermount3 so that it unmounts only below this test's directory.
-    let (wrapper, dir) = (env.path("fusermount"), env.mount.parent().unwrap().display());
+    let wrapper = env.path("fusermount");
+    let dir = env.mount.parent().unwrap().display();
     let script = format!("#!/bin/sh\ncase $* in *'{dir}/'*) exec fusermount3 \"$@\";; esac\nexit 1\n");
     create_executable::script(&wrapper, &script);
     env.command("umount --all").env("FUSERMOUNT_PATH", wrapper).output().unwrap()
@@ -352,8 +396,10 @@ fn umount_accepts_several_directories_and_all() {
     let Some(env) = TestEnv::mountable() else { return };
     let below = || env.mounts().len();
     let [.., killed] = env.mount_at(["a", "b", "c", "d"]);
+
     env.fails("umount a config b", 1, "config: no uo2cb node of this user is mounted there");
     assert_eq!(below(), 2);
+
     kill_and_wait(killed, libc::SIGKILL);
     // The exit status is not checked, because the host may have unrelated stale mounts.
     let out = text(&umount_all(&env).stdout);
@@ -363,7 +409,8 @@ fn umount_accepts_several_directories_and_all() {
         // `umount_all` removed the mount only in its own mount namespace.
         env.ok("umount d");
     }
-    assert!(dead <= 1 && below() == 0, "{dead}");
+    assert!(dead <= 1, "{dead} mounts remained");
+    assert_eq!(below(), 0);
 }
 
 #[test]
@@ -371,23 +418,27 @@ fn every_command_reports_a_stale_mount() {
     let Some(env) = TestEnv::mounted("") else { return };
     let pid = env.pid();
     kill_and_wait(pid, libc::SIGKILL);
+
     let stale = ": stale mount left by a killed daemon; remove it with `uo2cb umount ";
     env.fails("status", 1, stale);
     env.fails("status", 1, &format!("(searched {})", env.run_dir().display()));
     for args in ["status --mount config", "watch --mount config/", "hold R --mount config"] {
         env.fails(args, 1, stale);
     }
+
     // Another running node must not be selected in place of the dead one.
     env.mount_at(["other"]);
     env.fails("status --mount config", 1, stale);
     env.ok("umount other");
+
     // The next daemon on that directory removes the stale mount, and so does `umount`.
     let again = env.mount();
-    assert!(env.log(again).contains("removed a stale mount left by a killed daemon"));
+    assert_contains_all(&env.log(again), &["removed a stale mount left by a killed daemon"]);
     assert!(env.at("cluster").exists());
     kill_and_wait(again, libc::SIGKILL);
-    assert!(env.ok("umount config").contains("removed a stale mount left by a killed daemon"));
-    assert!(env.mounts().is_empty() && fs::read_dir(&env.mount).unwrap().count() == 0);
+    assert_contains_all(&env.ok("umount config"), &["removed a stale mount left by a killed daemon"]);
+    assert!(env.mounts().is_empty(), "still mounted: {:?}", env.mounts());
+    assert_eq!(fs::read_dir(&env.mount).unwrap().count(), 0);
 }
 
 /// A second signal makes the daemon exit immediately, but the daemon must still unmount.
@@ -401,7 +452,7 @@ fn second_signal_still_unmounts() {
             kill(pid, signal);
         }
         wait_for_termination(pid);
-        assert!(env.mounts().is_empty());
+        assert!(env.mounts().is_empty(), "still mounted: {:?}", env.mounts());
     }
 }
 
@@ -414,12 +465,14 @@ fn mount_errors_of_ordinary_users_suggest_a_fix() {
         fs::create_dir(env.path(name)).unwrap();
         fs::set_permissions(env.path(name), Permissions::from_mode(mode)).unwrap();
     }
+
     env.fails("mount closed", 1, "choose a directory that uid 65534 can write to");
     env.fails("mount shared", 1, "create your own directory");
     if !fs::read_to_string("/etc/fuse.conf").unwrap_or_default().contains("\nuser_allow_other") {
         env.fails("mount config --allow-other", 1, "user_allow_other");
     }
     fails(env.command("mount config").env("PATH", "/nowhere"), 1, "install the fuse3 package");
+
     // This UID has no entry in /etc/passwd.
     let nameless = 3_999_999;
     for path in [env.dir.path(), &env.mount, &env.path("uo2cb")] {
@@ -488,13 +541,15 @@ fn failed_unmount_is_reported() {
     create_executable::script(&helper, &script);
     let run = |args: &str| env.command(args).env("FUSERMOUNT_PATH", &helper).output().unwrap();
     assert!(run("mount config").status.success());
+
     for _ in 0..2 {
         let stderr = text(&run("umount config").stderr);
         assert_contains_all(&stderr, &["cannot remove the stale mount", "ln -s /proc/self/mounts /etc/mtab"]);
         assert_eq!(stderr.lines().count(), 1, "{stderr}");
     }
+
     env.ok("umount config");
-    assert!(env.mounts().is_empty());
+    assert!(env.mounts().is_empty(), "still mounted: {:?}", env.mounts());
 }
 
 #[test]
@@ -504,7 +559,7 @@ fn mounts_on_an_unreadable_directory() {
     fs::set_permissions(&env.mount, Permissions::from_mode(0o300)).unwrap();
     env.ok("mount config");
     env.ok("umount config");
-    assert!(env.mounts().is_empty());
+    assert!(env.mounts().is_empty(), "still mounted: {:?}", env.mounts());
 }
 
 #[test]

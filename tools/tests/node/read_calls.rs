@@ -152,6 +152,7 @@ fn attribute_beside_a_writer() {
     let path = env.at("cluster/c/reconnect_delay_ms");
     let values = ["5\n", "1000000\n"];
     fs::write(&path, values[0]).unwrap();
+
     thread::scope(|scope| {
         let reader = scope.spawn(|| {
             for call in CALLS.into_iter().cycle().take(350) {
@@ -172,6 +173,7 @@ fn files_of_a_sandbox(user: User) {
     }
     let env = if user == User::Current { TestEnv::new() } else { TestEnv::owned_by_nobody() };
     env.ok("format disk");
+
     // The user may be unable to reach this executable by its path.
     let mut run = env.command("run --nodes n1=127.0.0.1 --local n1 --device disk=sdx -- /proc/self/fd/0");
     run.args(["--ignored", "--exact", "node::read_calls::in_the_sandbox"]).env(IN_SANDBOX_VAR, "1");

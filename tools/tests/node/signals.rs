@@ -49,6 +49,7 @@ fn node_survives_a_signal_or_unmounts() {
         fs::read_dir(env.at("cluster")).unwrap();
     }
     env.ok("umount config");
+
     for signal in FATAL_SIGNALS {
         let pid = env.mount();
         kill(pid, signal);
@@ -63,6 +64,7 @@ fn sighup_reopens_the_log() {
     let Some(env) = TestEnv::mountable() else { return };
     fs::create_dir(env.path("logs")).unwrap();
     symlink(env.path("logs"), env.path("link")).unwrap();
+
     for option in ["--log link/log", "--log link/log --log-format json", ""] {
         env.ok(&format!("mount config --heartbeat-mode user {option}"));
         let pid = env.pid();
@@ -70,19 +72,24 @@ fn sighup_reopens_the_log() {
             "" => env.run_dir().join(format!("{pid}.log")),
             _ => env.path("logs/log"),
         };
+
         let old = log.with_extension("old");
         fs::rename(&log, &old).unwrap();
         kill(pid, libc::SIGHUP);
         until("there is a new log", || log.exists());
+
         let before = fs::read_to_string(&old).unwrap();
         fs::create_dir(env.at("nothing")).unwrap_err();
         until("the new log has the error", || fs::read_to_string(&log).unwrap().contains("nothing"));
         assert_eq!(fs::read_to_string(&old).unwrap(), before);
         assert_eq!(env.status().log.as_deref(), log.to_str());
+
         // No descriptor may keep the old log open, or its disk space would not be freed.
         let open = fs::read_dir(format!("/proc/{pid}/fd")).unwrap().flatten();
         let open: Vec<_> = open.filter_map(|fd| fs::read_link(fd.path()).ok()).collect();
-        assert!(open.contains(&log) && !open.contains(&old), "{open:?}");
+        assert!(open.contains(&log), "{open:?}");
+        assert!(!open.contains(&old), "{open:?}");
+
         env.ok("umount config");
         fs::remove_file(log).unwrap();
     }
@@ -94,11 +101,13 @@ fn old_log_is_kept_if_reopening_fails() {
     fs::create_dir(env.path("logs")).unwrap();
     env.ok("mount config --heartbeat-mode user --log logs/log");
     let pid = env.pid();
+
     fs::rename(env.path("logs"), env.path("away")).unwrap();
     kill(pid, libc::SIGHUP);
     until("the effect of SIGHUP is visible", || {
         env.read("away/log").contains("logs/log: No such file or directory; continuing with the old file")
     });
+
     fs::create_dir(env.at("nothing")).unwrap_err();
     until("the log continues in the moved file", || env.read("away/log").contains("nothing"));
     assert_eq!(env.status().log.as_deref(), env.path("away/log").to_str());
@@ -114,10 +123,13 @@ fn log_on_a_descriptor_is_not_reopened() {
     let mut node = env.shell(script).spawn().unwrap();
     until("mounted", || env.socket().is_some() && env.run("status").status.success());
     let pid = node.id() as i32;
+
     kill(pid, libc::SIGHUP);
     fs::create_dir(env.at("nothing")).unwrap_err();
     until("the log continues", || env.read("first").contains("nothing"));
-    assert_eq!((env.read("second"), env.read("err")), (String::new(), String::new()));
+    assert_eq!(env.read("second"), "");
+    assert_eq!(env.read("err"), "");
+
     env.ok("umount config");
     assert!(node.wait().unwrap().success());
 }
@@ -129,13 +141,16 @@ fn node_exits_on_terminal_hangup_but_not_on_log_rotation() {
     let mut terminal = Terminal::new(&env, &line);
     until("mounted", || env.socket().is_some() && env.run("status").status.success());
     let pid = env.pid();
+
     fs::rename(env.path("log"), env.path("old")).unwrap();
     kill(pid, libc::SIGHUP);
     until("there is a new log", || env.path("log").exists());
+
     // Ctrl-Z must be ignored, because peers would declare a stopped node dead.
     terminal.press("\x1a");
     std::thread::sleep(std::time::Duration::from_millis(300));
     assert_eq!(env.pid(), pid);
+
     drop(terminal);
     until("the process has exited with its terminal", || !env.has_mounts());
 }
@@ -147,15 +162,18 @@ fn hold_and_supervisor_survive_nonfatal_signals() {
     env.ok("lab up --nodes 1 --mode user");
     let lab: uo2cb::protocol::Lab<serde_json::Value> = env.json("lab status --json");
     let supervisor = lab.pid as i32;
+
     for signal in
         nonfatal_signals().filter(|signal| ![libc::SIGTSTP, libc::SIGTTIN, libc::SIGTTOU].contains(signal))
     {
         send(hold.pid(), signal);
         send(supervisor, signal);
     }
+
     env.link("n1");
     until("events are still delivered", || hold.lines().len() == 2);
     assert_contains_all(&env.ok("lab status"), &["n1"]);
+
     env.ok("lab down");
     hold.signal(libc::SIGTERM);
     assert_eq!(hold.wait_for_exit(), Some(0));

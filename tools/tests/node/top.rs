@@ -31,7 +31,8 @@ fn assert_clean_exit(env: &TestEnv, mut terminal: Terminal) {
 /// Emulates a terminal, because `top` sends only the changed lines and their positions.
 fn screen(sent: &str) -> Vec<String> {
     let mut screen = vec![vec![' '; 80]; 24];
-    let (mut row, mut column) = (0, 0);
+    let mut row = 0;
+    let mut column = 0;
     for (index, part) in sent.split("\x1b[").enumerate() {
         let end =
             if index == 0 { 0 } else { part.find(char::is_alphabetic).map_or(part.len(), |end| end + 1) };
@@ -42,6 +43,7 @@ fn screen(sent: &str) -> Vec<String> {
             let mut position = position.split(';').map(|number| number.parse().unwrap_or(1) - 1);
             (row, column) = (position.next().unwrap(), position.next().unwrap_or(0));
         }
+
         for char in written.chars().filter(|char| !char.is_control()) {
             if let Some(cell) = screen.get_mut(row).and_then(|line: &mut Vec<char>| line.get_mut(column)) {
                 *cell = char;
@@ -57,21 +59,25 @@ fn top_shows_nodes_and_restores_the_terminal() {
     if !can_mount() || !has_file("/usr/bin/script", "top in a terminal") {
         return;
     }
-    let (one, other) = (TestEnv::new(), TestEnv::new());
+    let one = TestEnv::new();
+    let other = TestEnv::new();
     one.mount();
     one.create_cluster();
     one.link("n2");
     let mount = other.mount.to_str().unwrap();
     one.ok(&format!("mount {mount} --heartbeat-mode user"));
+
     let mut terminal = top(&one, "");
     for expected in ["n1 (1) in cluster c", "REGION R", "n2 (2)", "user heartbeat"] {
         wait_for_text(&terminal, expected);
     }
+
     // New events appear on the screen, and so does a node that stops.
     one.link("n1");
     wait_for_text(&terminal, "linked by pid");
     one.ok(&format!("umount {mount}"));
     wait_for_text(&terminal, "stopped");
+
     terminal.press("q");
     assert_clean_exit(&one, terminal);
 
@@ -92,12 +98,14 @@ fn top_shows_nodes_and_restores_the_terminal() {
 fn commands_for_single_nodes_find_a_lab() {
     let Some(labs) = Labs::requiring("/usr/bin/script", "top in a terminal") else { return };
     labs.ok("lab --dir other up --mode user --nodes 1");
+
     for arguments in ["", "--mount other/n1"] {
         let mut terminal = top(&labs, arguments);
         wait_for_text(&terminal, "n1 (1) in cluster c");
         terminal.press("q");
         assert_clean_exit(&labs, terminal);
     }
+
     let command = format!("`uo2cb lab --dir {} ", labs.path("other").canonicalize().unwrap().display());
     for args in
         ["status", "watch", "hold R", "wait up n1 --timeout 0", "status --mount other", "umount other"]
@@ -105,6 +113,7 @@ fn commands_for_single_nodes_find_a_lab() {
         labs.fails(args, &format!("{command}status`"));
     }
     assert_contains_all(&text(&labs.run("metrics").stderr), &[&command]);
+
     // A job with another runtime directory does not see this lab.
     TestEnv::new().fails("status", 1, "no uo2cb node is running");
 }

@@ -10,7 +10,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::common::random_kill::{MARKER_VAR, MarkedProcesses};
-use crate::common::{TestEnv, fails, kill, kill_and_wait, send_request, text, until, wait_for_exit};
+use crate::common::{
+    TestEnv, assert_contains_all, fails, kill, kill_and_wait, send_request, text, until, wait_for_exit,
+};
 use crate::node::mount_points::umount_all;
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
@@ -31,6 +33,7 @@ fn stopped_node_times_out_and_does_not_delay_other_nodes() {
     let Some(env) = TestEnv::mountable() else { return };
     let stopped = env.mount_at(["a", "b", "c"]);
     env.ok("mount config");
+
     // Start a shell inside one of the trees before its node is stopped.
     let mut shell = env.shell("cd a && echo && read line && exec \"$0\" status");
     let mut inside =
@@ -39,6 +42,7 @@ fn stopped_node_times_out_and_does_not_delay_other_nodes() {
     for pid in &stopped {
         kill(*pid, libc::SIGSTOP);
     }
+
     // Querying a healthy node must be faster than the timeout for a stopped one. One fast attempt suffices,
     // as the host may be busy.
     until("a healthy node responds quickly", || {
@@ -46,6 +50,7 @@ fn stopped_node_times_out_and_does_not_delay_other_nodes() {
         assert!(env.pid_at("config") > 0);
         start.elapsed() < Duration::from_secs(4)
     });
+
     let message = format!("(pid {}) did not respond", stopped[0]);
     let hint = format!("kill -CONT {}", stopped[0]);
     // Each command waits for some seconds, so they run in parallel.
@@ -61,10 +66,12 @@ fn stopped_node_times_out_and_does_not_delay_other_nodes() {
         let there = inside.wait_with_output().unwrap();
         assert!(text(&there.stderr).contains(&message), "{}", text(&there.stderr));
     });
+
     // `umount --all` stops every responsive node and names each of the others.
     let all = text(&umount_all(&env).stderr);
     assert!(stopped.iter().all(|pid| all.contains(&format!("(pid {pid}) did not respond"))), "{all}");
     assert_eq!(env.mounts().len(), 3);
+
     for pid in &stopped {
         kill(*pid, libc::SIGCONT);
     }
@@ -76,6 +83,7 @@ fn hung_node_with_a_full_backlog_is_still_found() {
     let Some(env) = TestEnv::mountable() else { return };
     let stopped = env.mount();
     kill(stopped, libc::SIGSTOP);
+
     let socket = env.socket().unwrap();
     let limit = Duration::from_millis(100);
     // A closed connection still occupies its slot in the backlog.
@@ -86,18 +94,21 @@ fn hung_node_with_a_full_backlog_is_still_found() {
         rustix::net::connect(&client, &SocketAddrUnix::new(&socket).unwrap()).is_err()
     };
     until("the socket is full", || (0..1000).any(|_| full()));
+
     let message = format!("(pid {stopped}) did not respond");
     // Each command waits for some seconds, so they run in parallel.
     thread::scope(|scope| {
         for args in ["status", "umount config", "hold R"] {
-            let (env, message) = (&env, &message);
+            let env = &env;
+            let message = &message;
             scope.spawn(move || gives_up(env, args, message));
         }
-        scope.spawn(|| assert!(text(&umount_all(&env).stderr).contains(&message)));
+        scope.spawn(|| assert_contains_all(&text(&umount_all(&env).stderr), &[&message]));
         let metrics = env.run("metrics");
         assert!(text(&metrics.stderr).contains(&message), "{}", text(&metrics.stderr));
         assert!(text(&metrics.stdout).ends_with("\nuo2cb_up 0\n"), "{}", text(&metrics.stdout));
     });
+
     kill(stopped, libc::SIGCONT);
     env.ok("umount config");
 }
@@ -141,7 +152,7 @@ fn unresponsive_mounts_are_probed_in_parallel() {
     }
     assert!(text(&status.stderr).contains("no uo2cb node is running"), "{}", text(&status.stderr));
     assert!(most_probes >= stopped.len(), "only {most_probes} probes ran at the same time");
-    assert!(env.mounts().is_empty());
+    assert!(env.mounts().is_empty(), "still mounted: {:?}", env.mounts());
 }
 
 #[test]
@@ -152,6 +163,7 @@ fn hung_directory_times_out_on_a_busy_host() {
     other.ok("mount config");
     let stopped = other.pid();
     kill(stopped, libc::SIGSTOP);
+
     let stop = AtomicBool::new(false);
     thread::scope(|scope| {
         for _ in 0..thread::available_parallelism().unwrap().get() {
@@ -161,15 +173,18 @@ fn hung_directory_times_out_on_a_busy_host() {
                 }
             });
         }
+
         let begin = Instant::now();
         let output = env.run(&format!("mount {}/cluster/c", other.mount.display()));
         let took = begin.elapsed();
         stop.store(true, Ordering::Relaxed);
+
         let stderr = text(&output.stderr);
         assert!(stderr.contains("a file system in this path is not responding"), "{took:?}: {stderr}");
         // The load must not earn the hung lookup the extension for a starved thread, which is up to 60 s.
         assert!(took < Duration::from_secs(30), "{took:?}");
     });
+
     kill(stopped, libc::SIGCONT);
     other.ok("umount config");
 }
@@ -189,6 +204,7 @@ fn stop_times_out_if_the_daemon_never_exits() {
                 stream.write_all(b" ").is_err()
             });
         });
+
         let error = Client::connect(&path).unwrap().stop().unwrap_err();
         assert!(error.to_string().contains("did not respond"), "{error}");
         silent.join().unwrap();
@@ -207,14 +223,18 @@ fn a_full_socket_still_answers_status_and_stop() {
     let Some(env) = TestEnv::mountable() else { return };
     let pid = env.mount();
     env.status();
-    let (threads, memory) = (proc_value(pid, "status", "Threads"), proc_value(pid, "status", "VmData"));
+    let threads = proc_value(pid, "status", "Threads");
+    let memory = proc_value(pid, "status", "VmData");
+
     let idle: Vec<_> = (0..63).map(|_| env.client()).collect();
     env.status();
     // The count may have decreased, because a startup thread may have exited in the meantime.
     assert!(proc_value(pid, "status", "Threads") <= threads);
     let grown = proc_value(pid, "status", "VmData").saturating_sub(memory);
     assert!(grown < 2048, "{grown} KiB for 63 clients");
-    let (watch, full) = (json!({"request": "watch"}), "too many clients");
+
+    let watch = json!({"request": "watch"});
+    let full = "too many clients";
     let mut watchers: Vec<_> = (0..64).map(|_| env.client()).collect();
     for watcher in &mut watchers {
         assert!(send_request(watcher, watch.clone())["watching"].is_object());
@@ -223,6 +243,7 @@ fn a_full_socket_still_answers_status_and_stop() {
     assert!(send_request(&mut one_more, watch)["error"].as_str().unwrap().contains(full));
     assert!(one_more.status().unwrap().is_object());
     env.fails("watch", 1, "too many clients");
+
     // Idle clients are evicted, and receive an error that explains why.
     let mut clients: Vec<_> = (0..200).map(|_| env.client()).collect();
     assert_eq!(env.status().consumers, 64);
@@ -230,6 +251,7 @@ fn a_full_socket_still_answers_status_and_stop() {
     assert!(error.contains(full), "{error}");
     assert!(env.client().status().unwrap().is_object());
     assert_eq!(send_request(&mut watchers[0], json!({"request": "release"}))["released"], true);
+
     env.ok("umount config");
     drop(idle);
 }
@@ -241,6 +263,7 @@ fn pipelined_requests_are_all_answered() {
     let node = Node::builder().user_heartbeat().control(&socket).start().unwrap();
     let stream = UnixStream::connect(&socket).unwrap();
     let mut writer = stream.try_clone().unwrap();
+
     let requests = thread::spawn(move || {
         for _ in 0..3000 {
             writer.write_all(b"{\"request\":\"status\"}\n").unwrap();
@@ -253,10 +276,15 @@ fn pipelined_requests_are_all_answered() {
     });
     let lines: Vec<String> = BufReader::new(stream).lines().map(Result::unwrap).collect();
     requests.join().unwrap();
+
     assert_eq!(lines.len(), 3003);
-    assert!(lines[..3000].iter().all(|line| line.starts_with("{\"status\":")));
-    assert!(lines[3000].starts_with("{\"watching\":") && lines[3001].contains("released"));
-    assert!(lines[3002].contains(&format!("\"pid\":{}", std::process::id())), "{}", lines[3002]);
+    let [statuses @ .., watch, release, identity] = &lines[..] else { unreachable!() };
+    for status in statuses {
+        assert!(status.starts_with("{\"status\":"), "{status}");
+    }
+    assert!(watch.starts_with("{\"watching\":"), "{watch}");
+    assert_contains_all(release, &["released"]);
+    assert_contains_all(identity, &[&format!("\"pid\":{}", std::process::id())]);
     assert_eq!(node.state().consumers, 0);
 }
 
@@ -271,15 +299,19 @@ fn other_files_are_not_removed_as_stale_sockets() {
     // process that another test forks at that moment would keep the listener open.
     mknodat(CWD, at("left"), FileType::Socket, Mode::RWXU, 0).unwrap();
     symlink("left", at("to-left")).unwrap();
+
     for name in ["precious.txt", "dir", "link", "to-left", "left"] {
         assert!(Client::connect(&at(name)).is_err(), "{name}");
         assert!(fs::symlink_metadata(at(name)).is_ok(), "{name} was removed");
     }
+
     for name in ["precious.txt", "dir", "link", "to-left"] {
         let error = Node::builder().control(at(name)).start().unwrap_err();
-        assert!(matches!(&error, Error::Control(_)) && error.to_string().contains(name), "{error}");
+        assert!(matches!(&error, Error::Control(_)), "{error}");
+        assert!(error.to_string().contains(name), "{error}");
         assert!(fs::symlink_metadata(at(name)).is_ok(), "{name} was removed");
     }
+
     // The socket of a killed node is replaced.
     drop(Node::builder().control(at("left")).start().unwrap());
     assert_eq!(fs::read_to_string(at("precious.txt")).unwrap(), "precious");
@@ -298,6 +330,7 @@ fn foreign_files_in_the_runtime_directory_are_kept() {
     }
     fs::write(at("precious.sock".into()), "precious").unwrap();
     drop(UnixListener::bind(at("agent.sock".into())).unwrap());
+
     env.mount();
     env.ok("umount config");
     env.fails("status", 1, "no uo2cb node is running");
@@ -311,7 +344,7 @@ fn mount_does_not_wait_for_a_log_without_a_reader() {
     rustix::fs::mkfifoat(CWD, &pipe, Mode::RWXU).unwrap();
     let mut child = env.command("mount config --log pipe").spawn().unwrap();
     assert_eq!(wait_for_exit(&mut child).code(), Some(1));
-    assert!(env.mounts().is_empty());
+    assert!(env.mounts().is_empty(), "still mounted: {:?}", env.mounts());
 }
 
 #[test]
@@ -323,6 +356,7 @@ fn mount_does_not_wait_for_a_fusermount_that_dies_or_hangs() {
     let stopped = "cd ${0%/*}; mkdir other other.sys other.debug; unset FUSERMOUNT_PATH _FUSE_COMMFD
         ./uo2cb mount other --sysfs other.sys --debugfs other.debug | sed -n '1s/.*pid //p' > left
         kill -STOP $(cat left); echo no such luck >&2; exit 1";
+
     for (what, script, expected) in [
         ("killed", "kill -9 $$", "signal: 9"),
         ("hangs", "exec sleep 1000", "did not exit within"),
@@ -337,6 +371,7 @@ fn mount_does_not_wait_for_a_fusermount_that_dies_or_hangs() {
     ] {
         let helper = env.path("helper");
         create_executable::script(&helper, &format!("#!/bin/sh\n[ \"$1\" != -u ] || exit 1\n{script}\n"));
+
         let start = Instant::now();
         let mut command = env.command("mount config");
         command.env("FUSERMOUNT_PATH", &helper).stderr(fs::File::create(env.path("told")).unwrap());
@@ -344,14 +379,17 @@ fn mount_does_not_wait_for_a_fusermount_that_dies_or_hangs() {
         until(what, || child.try_wait().unwrap().is_some() || start.elapsed() > poll::TIMEOUT / 2);
         let code = child.try_wait().unwrap().and_then(|status| status.code());
         let stderr = env.read("told");
+
         let leftover = fs::read_to_string(env.path("left"));
         if let Some(leftover) = leftover.ok().and_then(|pid| pid.trim().parse().ok()) {
             kill(leftover, libc::SIGKILL);
             fs::remove_file(env.path("left")).unwrap();
         }
-        assert!(code == Some(1) && stderr.contains(expected), "{what}: {stderr}");
+        assert_eq!(code, Some(1), "{what}: {stderr}");
+        assert!(stderr.contains(expected), "{what}: {stderr}");
     }
     env.ok("umount other other.sys other.debug");
+
     // Kill the daemon while `mount` is waiting for its readiness report.
     create_executable::script(&env.path("helper"), "#!/bin/sh\nexec sleep 5\n");
     let started = MarkedProcesses::new(&env);

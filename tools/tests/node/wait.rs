@@ -21,6 +21,7 @@ fn expect_success(child: Child) -> String {
 fn waits_for_nodes_to_go_up_and_down() {
     let Some(env) = TestEnv::mountable() else { return };
     let consumers = |count: usize| until("all wait", || env.status().consumers == count);
+
     // This wait begins before there is a daemon.
     let early = spawn_wait(&env, "up n2 R --json");
     env.fails("wait up n2 --timeout 10ms", 1, "no uo2cb node is running");
@@ -28,9 +29,12 @@ fn waits_for_nodes_to_go_up_and_down() {
     env.fails("wait down n2 --timeout 0", 1, "uo2cb: no cluster is configured\n");
     env.create_cluster();
     consumers(1);
+
     env.link("n2");
     let result: WaitResult = serde_json::from_str(&expect_success(early)).unwrap();
-    assert_eq!((result.holds, result.condition.as_str()), (true, "up n2 R"));
+    assert!(result.holds, "{result:?}");
+    assert_eq!(result.condition, "up n2 R");
+
     env.ok("wait up n2 R --timeout 0");
     env.ok("wait steady R");
     let why = "n2 is up in region R (timed out after 10ms waiting for `down n2 R`)";
@@ -38,6 +42,7 @@ fn waits_for_nodes_to_go_up_and_down() {
     env.fails("wait up n3 --timeout 0", 1, "node n3 does not exist (nodes: n1, n2)");
     env.fails("wait event up n2 r --timeout 0", 1, "region r does not exist (regions: R)");
     env.fails("hold r", 1, "no such region (ENOENT); regions: R");
+
     // n2 is up in R, but it counts as down in the misspelled region `r`. The wait succeeds and prints a
     // warning.
     let warning = "uo2cb: warning: region r does not exist (regions: R), so n2 counts as down\n";
@@ -50,7 +55,9 @@ fn waits_for_nodes_to_go_up_and_down() {
     let other = spawn_wait(&env, "event linked");
     consumers(5);
     env.unlink("n2");
-    waiting.into_iter().for_each(|one| drop(expect_success(one)));
+    for child in waiting {
+        expect_success(child);
+    }
     consumers(1);
 
     env.ok("umount config");
