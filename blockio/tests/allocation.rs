@@ -45,6 +45,7 @@ fn heartbeat_cycles_do_not_allocate() {
                 disks.push(queue.add(device, BufferSizes { read: 4096, write: 512 }).unwrap());
             }
         }
+
         let mut reads_done = Vec::with_capacity(disks.len());
         let mut beat = |queue: &mut dyn Queue| {
             for &disk in &disks {
@@ -64,6 +65,7 @@ fn heartbeat_cycles_do_not_allocate() {
                 }
             }
         };
+
         let mut round = || {
             let before = ALLOCATIONS.load(Ordering::Relaxed);
             for _ in 0..50 {

@@ -102,7 +102,8 @@ fn regular_files() {
     let device = DirectFile::open(&path, false).unwrap();
     let info = device.info();
     assert_eq!((info.kind, info.name.as_str(), info.bytes), (Kind::File, "disk.img", 100_000));
-    assert!(info.sector_bytes.is_power_of_two() && (512..=4096).contains(&info.sector_bytes));
+    assert!(info.sector_bytes.is_power_of_two(), "{}", info.sector_bytes);
+    assert!((512..=4096).contains(&info.sector_bytes), "{}", info.sector_bytes);
     assert_eq!(DirectFile::open(&path, true).unwrap_err(), OpenError::RegularFile);
 
     let link = dir.path().join("link");

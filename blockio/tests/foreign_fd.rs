@@ -31,6 +31,7 @@ impl OtherUserProcess {
             .map(|(path, flags)| (CString::new(path.as_os_str().as_bytes()).unwrap(), *flags))
             .collect();
         let (ready, ready_writer) = rustix::pipe::pipe().unwrap();
+
         // SAFETY: the child allocates nothing, takes no lock and never returns.
         let pid = unsafe { libc::fork() };
         assert!(pid >= 0);
@@ -47,6 +48,7 @@ impl OtherUserProcess {
                 // After a UID change, the files of this process in /proc belong to root. Make them belong to
                 // the new user.
                 libc::prctl(libc::PR_SET_DUMPABLE, 1);
+
                 let mut number = FIRST_FD;
                 for (path, flags) in &paths {
                     let fd = libc::open(path.as_ptr(), *flags);
@@ -55,6 +57,7 @@ impl OtherUserProcess {
                     }
                     number += 1;
                 }
+
                 libc::dup2(FIRST_FD, SWAPPED_FD);
                 libc::write(ready_writer.as_raw_fd(), c"x".as_ptr().cast(), 1);
                 loop {
@@ -64,6 +67,7 @@ impl OtherUserProcess {
                 }
             }
         }
+
         drop(ready_writer);
         let other = Self(pid);
         let ready = rustix::io::read(&ready, &mut [0; 1]);
@@ -185,6 +189,7 @@ fn thread_with_unshared_fd_table() {
     }
     let dir = tempfile::tempdir().unwrap();
     let (_, file) = file_disk(&dir, "disk", 1 << 16);
+
     std::thread::scope(|scope| {
         scope.spawn(|| {
             // SAFETY: the thread's copies of the descriptors are closed exactly once, when it exits.
@@ -192,13 +197,17 @@ fn thread_with_unshared_fd_table() {
             // SAFETY: `F_DUPFD_CLOEXEC` picks an unused number in this thread's private table.
             let number = unsafe { libc::fcntl(file.as_raw_fd(), libc::F_DUPFD_CLOEXEC, 900) };
             assert!(number >= 900);
-            let (uid, thread) = (rustix::process::geteuid().as_raw(), rustix::thread::gettid());
+
+            let uid = rustix::process::geteuid().as_raw();
+            let thread = rustix::thread::gettid();
             let thread = thread.as_raw_nonzero().get().unsigned_abs();
             let opened = DirectFile::open_descriptor(Holder { thread, uid }, number, false);
             assert_eq!(opened.unwrap().info().name, "disk");
+
             let leader = Holder { thread: std::process::id(), uid };
             let error = DirectFile::open_descriptor(leader, number, false).unwrap_err();
             assert_eq!(error.error, OpenError::BadDescriptor);
+
             // SAFETY: the descriptor was opened above and is not used afterwards.
             drop(unsafe { OwnedFd::from_raw_fd(number) });
         });
@@ -216,6 +225,7 @@ fn swapping_the_descriptor_does_not_bypass_checks() {
     let readable = with_mode(&dir, "readable", 0, 0o644);
     let backing = with_mode(&dir, "backing", 0, 0o600);
     let block = loop_device(&backing, 512, &[]);
+
     let mut opens: Vec<(&Path, libc::c_int)> = vec![
         (&owned, libc::O_RDWR),
         (&secret, libc::O_PATH),
@@ -226,17 +236,21 @@ fn swapping_the_descriptor_does_not_bypass_checks() {
         opens.extend([(&*owned, libc::O_RDWR), (block.path(), libc::O_PATH)]);
     }
     let other = OtherUserProcess::start(&opens);
-    let (mut opened, mut refused) = (0, [0; 2]);
+
+    let mut opened = 0;
+    let mut bad_descriptor = 0;
+    let mut read_only = 0;
     let deadline = Instant::now() + Duration::from_secs(60);
-    while opened < 2000 || refused.contains(&0) {
-        assert!(Instant::now() < deadline, "{opened} opened, {refused:?} refused");
+    while opened < 2000 || bad_descriptor == 0 || read_only == 0 {
+        assert!(Instant::now() < deadline, "{opened} opened, {bad_descriptor} bad, {read_only} read-only");
         match other.open(SWAPPED_FD) {
             Ok(file) => {
-                assert_eq!((file.info().name.as_str(), file.info().kind), ("owned", Kind::File));
+                assert_eq!(file.info().name.as_str(), "owned");
+                assert_eq!(file.info().kind, Kind::File);
                 opened += 1;
             }
-            Err(DescriptorError { error: OpenError::BadDescriptor, .. }) => refused[0] += 1,
-            Err(DescriptorError { error: OpenError::NotForWriting, .. }) => refused[1] += 1,
+            Err(DescriptorError { error: OpenError::BadDescriptor, .. }) => bad_descriptor += 1,
+            Err(DescriptorError { error: OpenError::NotForWriting, .. }) => read_only += 1,
             Err(other) => panic!("{other}"),
         }
     }

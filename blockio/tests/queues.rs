@@ -49,8 +49,10 @@ fn invalid_requests_are_rejected() {
     for mut queue in queues() {
         let device = Arc::new(Gate::new(MemDisk::new("m", 512, 1 << 20)));
         let disk = queue.add(device.clone(), BUFFER_SIZES).unwrap();
+
         assert_eq!(queue.read(disk, 1, 0, BUFFER_SIZES.read + 1), Err(Refused::TooLong));
         assert_eq!(queue.write(disk, 1, 0, &[0; 1024]), Err(Refused::TooLong));
+
         device.shut();
         queue.read(disk, 2, 0, 512).unwrap();
         assert_eq!(queue.read(disk, 3, 0, 512), Err(Refused::Busy), "before it has started");
@@ -59,13 +61,16 @@ fn invalid_requests_are_rejected() {
         assert_eq!(queue.read(disk, 4, 0, 512), Err(Refused::Busy));
         queue.write(disk, 5, 0, &[1; 512]).unwrap();
         assert_eq!(queue.write(disk, 6, 0, &[1; 512]), Err(Refused::Busy));
+
         device.open();
         let mut tags: Vec<u64> = run_all(&mut *queue, 2).iter().map(|done| done.tag).collect();
         tags.sort_unstable();
         assert_eq!(tags, [2, 5]);
+
         queue.read(disk, 7, 0, 512).unwrap();
         queue.remove(disk);
         assert_eq!(queue.read(disk, 8, 0, 512), Err(Refused::NoDisk));
+
         let other = queue.add(device, BUFFER_SIZES).unwrap();
         assert_ne!(other, disk);
         let done = run(&mut *queue, |queue| queue.read(other, 9, 0, 512));
@@ -85,6 +90,7 @@ fn two_hundred_disks_in_one_batch() {
                 queue.add(Arc::new(DirectFile::open(&path, false).unwrap()), BUFFER_SIZES).unwrap()
             })
             .collect();
+
         for round in 0..3 {
             for (number, &disk) in disks.iter().enumerate() {
                 queue.read(disk, number as u64, 0, 255 * 512).unwrap();
@@ -92,11 +98,13 @@ fn two_hundred_disks_in_one_batch() {
             let mut done = run_all(&mut *queue, 200);
             done.sort_by_key(|done| done.tag);
             for (number, done) in done.iter().enumerate() {
-                assert_eq!((done.disk, done.tag), (disks[number], number as u64));
+                assert_eq!(done.disk, disks[number]);
+                assert_eq!(done.tag, number as u64);
                 assert_eq!(done.result, Ok(255 * 512));
                 assert_eq!(done.bytes[512 * number], number as u8 + round);
                 assert_eq!(done.bytes.iter().filter(|&&byte| byte != 0).count() % 512, 0);
             }
+
             for (number, &disk) in disks.iter().enumerate() {
                 queue.write(disk, 1000, 512 * number as u64, &[number as u8 + round + 1; 512]).unwrap();
             }
@@ -125,7 +133,10 @@ fn hung_disks_do_not_block_other_disks() {
         assert_eq!(Arc::strong_count(&gate), 41, "removed disks stay open while requests are in flight");
         gate.open();
         let done = run_all(&mut *queue, 20);
-        assert!(done.iter().all(|done| hung[20..].contains(&done.disk) && done.result == Ok(512)));
+        for done in &done {
+            assert!(hung[20..].contains(&done.disk), "{:?}", done.disk);
+            assert_eq!(done.result, Ok(512));
+        }
         let limit = deadline_in_secs(10);
         while Arc::strong_count(&gate) > 21 {
             assert!(Instant::now() < limit, "removed disks are closed after their last request");

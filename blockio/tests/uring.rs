@@ -89,7 +89,10 @@ fn hung_reads_delay_no_other_disk() {
     }
     let mut done = run_all(&mut queue, 100);
     done.sort_by_key(|done| done.tag);
-    assert!(done.iter().enumerate().all(|(tag, done)| done.tag == tag as u64 && done.bytes == [5; 512]));
+    for (tag, done) in done.iter().enumerate() {
+        assert_eq!(done.tag, tag as u64);
+        assert_eq!(done.bytes, [5; 512], "request {tag}");
+    }
 }
 
 /// Waiting for hung disks must not spin on the CPU.
@@ -142,7 +145,8 @@ fn removed_disk_is_kept_until_its_requests_complete() {
 
     // The index is now free, and the next disk that uses it gets a new key.
     let third = queue.add(device, BUFFER_SIZES).unwrap();
-    assert!(third != disk && third != second);
+    assert_ne!(third, disk);
+    assert_ne!(third, second);
     end.write_all(&[3; 10]).unwrap();
     assert_eq!(run(&mut queue, |queue| queue.read(third, 4, 0, 512)).bytes, [3; 10]);
 }

@@ -211,7 +211,8 @@ mod tests {
     fn inodes_of_one_item_are_counted_separately() {
         let tree = Tree::new(Owner::default(), 4096, Now::default());
         let root = tree.attr(Object::Dir(ItemId::ROOT)).expect("a root");
-        let (known, item) = (KnownInodes::default(), ItemId(5));
+        let known = KnownInodes::default();
+        let item = ItemId(5);
         let objects = [Object::Dir(item), Object::Attribute(item, 0)];
         let [dir, attribute] = objects.map(inode::number);
         for (parent, object) in [(7, objects[0]), (dir, objects[1]), (dir, objects[1])] {

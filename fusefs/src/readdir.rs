@@ -130,7 +130,8 @@ mod tests {
         position: u64,
         capacity: usize,
     ) -> (Vec<(String, u64)>, usize) {
-        let (mut returned, mut offered) = (Vec::new(), 0);
+        let mut returned = Vec::new();
+        let mut offered = 0;
         let add = |_, next_position, _, name: &OsStr| {
             offered += 1;
             let full = returned.len() == capacity;
@@ -148,7 +149,10 @@ mod tests {
         const COUNT: usize = 100_000;
         const PAGE_ENTRIES: usize = 100;
         let (mut tree, dir) = tree(COUNT);
-        let (mut cursor, mut position, mut offered, mut names) = (DirCursor::default(), 0, 0, Vec::new());
+        let mut cursor = DirCursor::default();
+        let mut position = 0;
+        let mut offered = 0;
+        let mut names = Vec::new();
         let mut pages = 0;
         loop {
             let (returned, tried) = page((&tree, dir), &mut cursor, position, PAGE_ENTRIES);

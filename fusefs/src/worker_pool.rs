@@ -193,7 +193,8 @@ mod tests {
     fn serialized_callers_wait_at_most_twice_the_timeout() {
         let wait = Duration::from_millis(400);
         let pool = new_pool(wait, 40, 60);
-        let (mut releases, mut waits) = (Vec::new(), Vec::new());
+        let mut releases = Vec::new();
+        let mut waits = Vec::new();
         for _ in 0..40 {
             let begin = Instant::now();
             let (release, result) = stuck(&pool, 1);
@@ -201,7 +202,8 @@ mod tests {
             waits.push(begin.elapsed());
             releases.push(release);
         }
-        assert!(waits[0] >= wait && waits[1] >= wait / 2, "{waits:?}");
+        assert!(waits[0] >= wait, "{waits:?}");
+        assert!(waits[1] >= wait / 2, "{waits:?}");
         // From the tenth caller on, the timeout is at most 0.8 ms. A busy host can still delay a caller for
         // the full timeout, so tolerate some long waits.
         assert!(waits[9..].iter().filter(|waited| **waited >= wait).count() < 16, "{waits:?}");
@@ -211,7 +213,8 @@ mod tests {
     fn panic_reaches_the_spawner_and_releases_the_permit() {
         let (sender, panics) = channel();
         let spawn = move |name: &str, body: Box<dyn FnOnce() + Send>| {
-            let (sender, thread) = (sender.clone(), name.to_owned());
+            let sender = sender.clone();
+            let thread = name.to_owned();
             Builder::new().spawn(move || {
                 if catch_unwind(AssertUnwindSafe(body)).is_err() {
                     sender.send(thread).unwrap();

@@ -12,17 +12,20 @@ fn works_with_and_without_registered_tables() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("disk");
     fs::write(&path, [3; 4096]).unwrap();
+
     for (files, buffers) in [(false, false), (false, true), (true, false), (true, true)] {
         let Some(mut queue) = ring() else { return };
         queue.fixed_files &= files;
         queue.fixed_buffers &= buffers;
         let device = Arc::new(DirectFile::open(&path, false).unwrap());
         let disk = queue.add(device, BufferSizes { read: 4096, write: 512 }).unwrap();
+
         queue.write(disk, 1, 512, &[4; 512]).unwrap();
         let mut results = Vec::new();
         while results.is_empty() {
             queue.complete(None, &mut |done| results.push(done.result)).unwrap();
         }
+
         queue.read(disk, 2, 0, 4096).unwrap();
         while results.len() < 2 {
             queue
@@ -32,9 +35,11 @@ fn works_with_and_without_registered_tables() {
                 })
                 .unwrap();
         }
+
         assert_eq!(results, [Ok(512), Ok(4096)]);
         let disk = queue.disks.get(disk).unwrap();
-        assert_eq!((disk.read.fixed, disk.write.fixed), (queue.fixed_buffers, queue.fixed_buffers));
+        assert_eq!(disk.read.fixed, queue.fixed_buffers);
+        assert_eq!(disk.write.fixed, queue.fixed_buffers);
     }
 }
 
@@ -69,21 +74,26 @@ fn failing_io_uring_enter_is_retried_with_backoff() {
             fs::write(&path, [1; 512]).unwrap();
             let device = Arc::new(DirectFile::open(&path, false).unwrap());
             let disk = queue.add(device, BufferSizes { read: 512, write: 512 }).unwrap();
+
             // Submit the poll request on the waker before io_uring_enter starts to fail.
             queue.complete(Some(Instant::now()), &mut |_| {}).unwrap();
             enter_fails_with(errno);
             queue.read(disk, 1, 0, 512).unwrap();
-            let (waker, mut tries, begin) = (queue.waker(), 0, Instant::now());
+            let waker = queue.waker();
+            let mut tries = 0;
+            let begin = Instant::now();
             while begin.elapsed() < TEST_DURATION {
                 queue.complete(Some(begin + TEST_DURATION), &mut |_| unreachable!()).unwrap();
                 tries += 1;
             }
+
             // A wakeup still interrupts the wait.
             let begin = Instant::now();
             waker.wake();
             queue.complete(None, &mut |_| unreachable!()).unwrap();
             (tries, begin.elapsed())
         };
+
         let (tries, woken) = std::thread::spawn(measure).join().unwrap();
         assert!(
             tries as u128 <= 2 * TEST_DURATION.as_millis() / RETRY_INTERVAL.as_millis(),

@@ -351,7 +351,8 @@ mod tests {
         let proc = statx::open(CWD, "/proc", OFlags::DIRECTORY).expect("/proc");
         let own = FileId::at(&proc, "self/root").expect("own root");
         let last = LastCaller::default();
-        let (mut first, mut second) = (child(), child());
+        let mut first = child();
+        let mut second = child();
         for pid in [first.id(), first.id(), second.id(), first.id()] {
             assert!(last.root_of(&proc, pid).expect("a root").same(&own));
         }

@@ -74,7 +74,8 @@ fn tree_with_closed_dir() -> MountedTree {
 #[ignore = "host tier: needs root, to switch to another user"]
 fn unsearchable_directory_leaks_no_information() {
     let served = tree_with_closed_dir();
-    let (other, closed) = (CallerProcess::user(), served.outside.join("closed"));
+    let other = CallerProcess::user();
+    let closed = served.outside.join("closed");
     for name in ["directory", "file", "none", "file/x", "none/x", "mount/cluster", ".", ".."] {
         assert_eq!(other.resolve(&served, closed.join(name)), Err(Failure::Denied), "{name}");
     }
@@ -167,7 +168,8 @@ fn fast_path_requires_search_permission() {
     let other = CallerProcess::user();
     let target = served.mount.join("cluster/c/node/n1");
     let uses_fast_path = || {
-        let (resolver, path) = (served.resolver(), target.to_str().unwrap().as_bytes());
+        let resolver = served.resolver();
+        let path = target.to_str().unwrap().as_bytes();
         resolver.resolve_in_mount(other.caller, path, &Tree).is_some()
     };
     for _ in 0..2 {
@@ -220,9 +222,11 @@ fn unprivileged_daemon_enters_only_world_searchable_directories() {
     let closed = served.outside.join("closed");
     let target = closed.join("mount/cluster");
     let other = CallerProcess::user();
+
     // Resolves `target` on a thread whose user is neither root nor the caller.
     let resolve = |target: &Path| {
-        let (caller, resolver) = (other.caller, served.resolver());
+        let caller = other.caller;
+        let resolver = served.resolver();
         let path = target.to_str().unwrap().as_bytes().to_vec();
         let walk = move || {
             // SAFETY: the raw system call changes only this thread, which exits at the end of the closure.
@@ -231,13 +235,17 @@ fn unprivileged_daemon_enters_only_world_searchable_directories() {
         };
         std::thread::scope(|scope| scope.spawn(walk).join().unwrap())
     };
+
     set_mode(&closed, 0o755);
     assert_eq!(resolve(&target), Ok(CLUSTER));
+
     chown(&closed, Some(UID + 7), None).unwrap();
     set_mode(&closed, 0o700);
     assert_eq!(resolve(&target), Err(Failure::Denied), "only the daemon has search permission");
+
     set_mode(&closed, 0o711);
     assert_eq!(resolve(&target), Ok(CLUSTER));
+
     set_mode(&closed, 0o701);
     assert_eq!(resolve(&target), Err(Failure::Denied), "the caller's groups are unknown");
 }
@@ -253,7 +261,8 @@ fn caller_hidden_by_hidepid_is_not_reported_as_exited() {
     assert!(mounted.unwrap().success());
     let served = tree_with_closed_dir();
     let resolver = served.resolver();
-    let (other, mut child) = (CallerProcess::user(), Command::new("true").uid(UID).spawn().unwrap());
+    let other = CallerProcess::user();
+    let mut child = Command::new("true").uid(UID).spawn().unwrap();
     child.wait().unwrap();
     let dead = Caller { pid: child.id(), ..other.caller };
     std::thread::scope(|scope| {

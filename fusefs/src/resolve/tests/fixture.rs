@@ -56,7 +56,8 @@ impl Resolver {
     /// Resolves a target as a mount does, for a caller with the UID of this process. If the fast path gives a
     /// result, the slow path must give the same one.
     pub(super) fn resolve(&self, pid: u32, target: &[u8], inside: &(dyn Inside + Sync)) -> Resolution {
-        let (uid, gid) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
+        let uid = rustix::process::geteuid().as_raw();
+        let gid = rustix::process::getegid().as_raw();
         self.resolve_for(Caller { pid, uid, gid }, target, inside)
     }
 
@@ -158,7 +159,8 @@ pub(super) fn rerun_unshared(options: &[&str]) -> bool {
         .env(INNER, test)
         .output()
         .expect("unshare");
-    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let out = String::from_utf8_lossy(&output.stdout);
+    let err = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "under unshare {options:?}: {}\n{out}{err}", output.status);
     assert!(out.contains("test result: ok. 1 passed"), "no test is named {test}:\n{out}");
     false

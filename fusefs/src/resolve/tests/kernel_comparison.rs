@@ -14,8 +14,9 @@ use super::super::{Failure, Resolver};
 use super::fixture::{MountedTree, Tree};
 
 /// Path components, including an empty one. Repeating a name makes it more likely to be picked.
-const NAMES: &str = ".. .. .. .. .  cluster cluster c c node heartbeat n1 R to-n1 to-n1 around to-num nowhere num mount mount outside \
-                     outside whole part stacked absolute relative climb file proc self cwd \u{ff}";
+const NAMES: &str = ".. .. .. .. .  cluster cluster c c node heartbeat n1 R to-n1 to-n1 around to-num \
+                     nowhere num mount mount outside outside whole part stacked absolute relative climb \
+                     file proc self cwd \u{ff}";
 
 /// A xorshift generator.
 struct Rng(u64);
@@ -39,11 +40,8 @@ fn sleeper(cwd: &Path) -> Child {
     Command::new("sleep").arg("1000").current_dir(cwd).spawn().unwrap()
 }
 
-#[test]
-fn agrees_with_the_kernel() {
-    let Some(served) = MountedTree::in_own_namespace() else { return };
-    let resolver = served.resolver();
-    let (mount, out) = (&served.mount, &served.outside);
+/// Fills the directory `out` with a file, and with bind mounts and symlinks that lead into the tree at `mount`.
+fn create_paths_into_tree(mount: &Path, out: &Path) {
     for (name, subdir) in [("whole", ""), ("part", "cluster/c"), ("stacked", "cluster")] {
         std::fs::create_dir(out.join(name)).unwrap();
         let bind = |from: &Path| {
@@ -55,10 +53,20 @@ fn agrees_with_the_kernel() {
         }
         bind(&mount.join(subdir));
     }
+
     std::fs::write(out.join("file"), "").unwrap();
     symlink(mount.join("cluster"), out.join("absolute")).unwrap();
     symlink("whole/cluster/c", out.join("relative")).unwrap();
     symlink("part/heartbeat/R/to-n1", out.join("climb")).unwrap();
+}
+
+#[test]
+fn agrees_with_the_kernel() {
+    let Some(served) = MountedTree::in_own_namespace() else { return };
+    let resolver = served.resolver();
+    let mount = &served.mount;
+    let out = &served.outside;
+    create_paths_into_tree(mount, out);
 
     let cwds: Vec<_> = [
         out.clone(),
@@ -78,7 +86,8 @@ fn agrees_with_the_kernel() {
 
     let names: Vec<_> = NAMES.split(' ').collect();
     let mut rng = Rng(0x2545_f491_4f6c_dd1d);
-    let (mut found, mut refused) = (0, 0);
+    let mut found = 0;
+    let mut refused = 0;
     for _ in 0..1500 {
         let (caller, cwd) = &cwds[rng.below(cwds.len())];
         let start = [mount, mount, out, out, cwd][rng.below(5)];
@@ -96,10 +105,13 @@ fn agrees_with_the_kernel() {
             found += usize::from(ours.is_ok());
         }
     }
+
     for (mut caller, _) in cwds {
         caller.kill().unwrap();
         caller.wait().unwrap();
     }
+
     println!("{found} found, {refused} refused");
-    assert!(found > 2000 && refused > 2000, "too few found or rejected targets for a meaningful comparison");
+    assert!(found > 2000, "only {found} targets were found, too few for a meaningful comparison");
+    assert!(refused > 2000, "only {refused} targets were rejected, too few for a meaningful comparison");
 }

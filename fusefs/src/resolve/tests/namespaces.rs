@@ -175,17 +175,20 @@ fn fast_path_notices_mount_table_changes() {
         assert!(Command::new(program).args(arguments).status().unwrap().success(), "{program}");
     };
     let target = "/sys/fs/cgroup/cluster/c/node/n1";
+
     for _ in 0..2 {
         assert!(resolver.is_path_cached());
         assert_eq!(served.symlink_from(&served.outside, target), Ok(N1));
         assert_eq!(served.symlink_from(&served.outside, "/sys/fs/cgroup/.."), Err(Failure::OutsideDirectory));
         assert_eq!(served.symlink_from(&served.outside, "/sys/fs/cgroup/../cgroup"), Ok(1));
+
         // The resolver must notice immediately when a new mount covers a directory in the cached path.
         run("mount", &["-t", "tmpfs", "none", "/sys/fs"]);
         assert_eq!(resolver.resolve(std::process::id(), target.as_bytes(), &Tree), Err(Failure::Missing));
         assert!(!resolver.is_path_cached());
         run("umount", &["/sys/fs"]);
     }
+
     // A caller in another mount namespace must not get the result that is cached for this namespace.
     let script =
         r#"mount --bind "$M" "$O"; mount -t tmpfs none "$M"; ln -sT "$M" "$O/cluster/c/heartbeat/R/new""#;

@@ -43,6 +43,7 @@ fn absolute_targets() {
         (b"/../none", Err(Failure::Missing)),
         (b"x", Err(Failure::Missing)),
     ];
+
     for (rest, expected) in cases {
         let target = join(&served.mount, rest);
         assert_eq!(served.symlink_from(Path::new(ROOT), &target), *expected, "{}", target.escape_ascii());
@@ -159,7 +160,8 @@ fn fast_path_notices_a_renamed_ancestor() {
     let above = served.mount.parent().unwrap();
     let other = above.with_extension("renamed");
     let resolve = |path: &[u8]| resolver.resolve(std::process::id(), path, &Tree);
-    let (old_path, new_path) = (join(&served.mount, b"/cluster"), join(&other.join("mount"), b"/cluster"));
+    let old_path = join(&served.mount, b"/cluster");
+    let new_path = join(&other.join("mount"), b"/cluster");
     for _ in 0..2 {
         assert!(resolver.is_path_cached());
         assert_eq!(resolve(&old_path), Ok(CLUSTER));
