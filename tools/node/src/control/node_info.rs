@@ -180,7 +180,8 @@ mod tests {
     #[test]
     fn reading_a_special_file_as_record_does_not_block() {
         let dir = tempfile::tempdir().unwrap();
-        let (fifo, endless) = (dir.path().join("7.sock"), dir.path().join("8.sock"));
+        let fifo = dir.path().join("7.sock");
+        let endless = dir.path().join("8.sock");
         mknodat(CWD, record_path(&fifo), FileType::Fifo, Mode::RUSR, 0).unwrap();
         std::os::unix::fs::symlink("/dev/zero", record_path(&endless)).unwrap();
         let timeout = std::time::Duration::from_secs(60);

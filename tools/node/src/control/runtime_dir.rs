@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cleanup_keeps_unrelated_files() {
+    fn generated_names_are_recognized() {
         for (name, extension, ours) in [
             ("7.sock", "sock", true),
             ("7-12.sock", "sock", true),
@@ -195,6 +195,10 @@ mod tests {
         ] {
             assert_eq!(is_generated_name(Path::new(name), extension), ours, "{name}");
         }
+    }
+
+    #[test]
+    fn cleanup_keeps_unrelated_files() {
         let dir = tempfile::tempdir().unwrap();
         let at = |name: &str| dir.path().join(name);
         let starting = at(&format!("{}.log", std::process::id()));
@@ -211,15 +215,20 @@ mod tests {
         fs::write(at("precious.mounts"), "").unwrap();
         fs::write(at("1.regions"), "").unwrap();
         fs::write(at("2026.regions"), "north, south").unwrap();
+
         remove_stale_files(dir.path());
+
         assert!(starting.exists());
         fs::remove_file(starting).unwrap();
         fs::remove_file(dated).unwrap();
         let logs = files_with_extension(dir.path(), "log");
         assert_eq!(logs.iter().filter(|log| !is_generated_name(log, "log")).count(), 12);
         assert_eq!(logs.len(), 12 + MAX_OLD_LOGS);
-        assert!(at("precious.mounts").exists() && !at("1.sock.mounts").exists());
-        assert!(!at("1.regions").exists() && at("2026.regions").exists());
+        assert!(at("precious.mounts").exists());
+        assert!(!at("1.sock.mounts").exists());
+        assert!(!at("1.regions").exists());
+        assert!(at("2026.regions").exists());
+
         // A new node must not write to a log that is kept.
         let kept = logs.iter().find(|log| is_generated_name(log, "log")).unwrap();
         let pid = kept.file_stem().unwrap().to_str().unwrap().parse().unwrap();

@@ -193,7 +193,10 @@ mod tests {
         // removed.
         let same = fs::symlink_metadata(&socket).unwrap().ino() == stale.0.ino();
         stale.remove(&socket).unwrap();
-        assert!(same || socket.exists() && record_path(&socket).exists());
+        if !same {
+            assert!(socket.exists(), "the new socket was removed");
+            assert!(record_path(&socket).exists(), "the new socket's record was removed");
+        }
     }
 
     #[test]

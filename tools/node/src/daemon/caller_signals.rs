@@ -206,7 +206,8 @@ mod tests {
 
     #[test]
     fn blocked_and_ignored_signals_do_not_count() {
-        let (int, child) = (bit(libc::SIGINT), bit(libc::SIGCHLD));
+        let int = bit(libc::SIGINT);
+        let child = bit(libc::SIGCHLD);
         assert_eq!(status(0, 0, 0, 0, 0), (0, 0));
         assert_eq!(status(int, 0, 0, 0, 0), (int, 0));
         assert_eq!(status(0, int, 0, 0, 0), (0, int));
@@ -276,6 +277,7 @@ mod tests {
             .output()
             .unwrap();
         let out = String::from_utf8_lossy(&output.stdout);
-        assert!(output.status.success() && out.contains("1 passed"), "{out}");
+        assert!(output.status.success(), "{out}");
+        assert!(out.contains("1 passed"), "{out}");
     }
 }

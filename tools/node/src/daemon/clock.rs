@@ -169,7 +169,9 @@ mod tests {
         let info = std::fs::read_to_string(file).unwrap();
         assert!(info.contains(&format!("clockid: {}\n", libc::CLOCK_BOOTTIME)), "{info}");
         let boottime = || Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap();
-        let (before, sample, after) = (boottime(), since_boot(None), boottime());
+        let before = boottime();
+        let sample = since_boot(None);
+        let after = boottime();
         assert!((before..=after).contains(&sample), "{before:?}, {sample:?}, {after:?}");
     }
 }

@@ -116,7 +116,8 @@ mod tests {
     use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
     fn mailbox<T>() -> (Mailbox<T>, Waker) {
-        let (mailbox, waker) = (Mailbox::default(), Waker::new().unwrap());
+        let mailbox = Mailbox::default();
+        let waker = Waker::new().unwrap();
         mailbox.attach(waker.clone());
         (mailbox, waker)
     }
@@ -128,7 +129,8 @@ mod tests {
         mailbox.flush();
         mailbox.attach(Waker::new().unwrap());
         let mut batch = Vec::new();
-        assert!(mailbox.take(&mut batch) && batch == [1]);
+        assert!(mailbox.take(&mut batch));
+        assert_eq!(batch, [1]);
     }
 
     /// Queues the jobs and flushes. Returns whether that woke the owner.
@@ -174,7 +176,8 @@ mod tests {
         assert!(waker.answer(), "a close wakes the owner");
         mailbox.push(3);
         let mut batch = Vec::new();
-        assert!(!mailbox.take(&mut batch) && batch.is_empty());
+        assert!(!mailbox.take(&mut batch));
+        assert!(batch.is_empty());
     }
 
     #[test]
@@ -183,6 +186,7 @@ mod tests {
         const EACH: usize = 20_000;
         let (mailbox, waker) = mailbox();
         let mut counts = vec![0; THREADS * EACH];
+
         thread::scope(|scope| {
             for thread in 0..THREADS {
                 let mailbox = &mailbox;
@@ -195,7 +199,9 @@ mod tests {
                     }
                 });
             }
-            let (mut batch, mut done) = (Vec::new(), 0);
+
+            let mut batch = Vec::new();
+            let mut done = 0;
             let limit = Timespec { tv_sec: 20, tv_nsec: 0 };
             while done < THREADS * EACH {
                 assert!(mailbox.take(&mut batch));
@@ -208,6 +214,9 @@ mod tests {
                 batch.drain(..).for_each(|job| counts[job] += 1);
             }
         });
-        assert!(counts.iter().all(|times| *times == 1));
+
+        for (job, times) in counts.into_iter().enumerate() {
+            assert_eq!(times, 1, "job {job}");
+        }
     }
 }

@@ -320,6 +320,7 @@ mod tests {
             assert!(two_nodes().contains(from), "{from}");
             assert_diagnostics(two_nodes().replace(from, to).as_bytes(), expected);
         }
+
         assert_diagnostics(b"", &[(0, "the file has no cluster stanza")]);
         assert_diagnostics(
             b"root:x:0:0::/:/bin/sh\nbin:x:1:1::/:\n",
@@ -340,6 +341,7 @@ mod tests {
             two_nodes().replace(from, to).into_bytes()
         };
         let expected = Cluster::from_conf(&two_nodes(), None).unwrap();
+
         for (file, warnings) in [
             (two_nodes().into_bytes(), &[][..]),
             (edited("\t", "  "), &[]),

@@ -139,10 +139,14 @@ mod tests {
             let (server, client) = UnixStream::pair().unwrap();
             server.set_nonblocking(true).unwrap();
             let out = Outgoing::new(server, Waker::new().unwrap());
-            (0..RECORDS).for_each(|_| {
-                out.send_droppable(|dropped| json!({"dropped": dropped, "text": "x".repeat(1000)}))
-            });
-            last_line.iter().for_each(|line| out.send(line));
+
+            for _ in 0..RECORDS {
+                out.send_droppable(|dropped| json!({"dropped": dropped, "text": "x".repeat(1000)}));
+            }
+            if let Some(line) = &last_line {
+                out.send(line);
+            }
+
             let reader = thread::spawn(|| {
                 let lines = BufReader::new(client).lines();
                 lines.map(|line| serde_json::from_str(&line.unwrap()).unwrap()).collect::<Vec<Value>>()
@@ -152,11 +156,14 @@ mod tests {
                 thread::sleep(std::time::Duration::from_millis(1));
             }
             drop(out);
+
             let lines = reader.join().unwrap();
             let dropped: Vec<_> = lines.iter().filter_map(|line| line["dropped"].as_u64()).collect();
-            assert!(dropped.last() > Some(&0));
+            assert!(dropped.last() > Some(&0), "{dropped:?}");
             assert_eq!(dropped.len() as u64 + dropped.iter().sum::<u64>(), RECORDS);
-            assert!(last_line.is_none() || lines.last() == last_line.as_ref());
+            if last_line.is_some() {
+                assert_eq!(lines.last(), last_line.as_ref());
+            }
         }
     }
 }

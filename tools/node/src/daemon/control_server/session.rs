@@ -527,22 +527,29 @@ mod tests {
             resets: ResetPolicy::default(),
             ack_timeout: Duration::MAX,
         };
+
         for end in ["", "\n"] {
             let (server, mut client) = UnixStream::pair().unwrap();
             server.set_nonblocking(true).unwrap();
             let mut session = Session::new(server, Waker::new().unwrap());
             write!(client, r#"{{"request":"release"}}{end}"#).unwrap();
             client.shutdown(std::net::Shutdown::Write).unwrap();
+
             // An event fills the socket after poll(2) has reported it as readable.
             session.send(&json!("x".repeat(4 << 20)));
-            (0..2).for_each(|_| session.serve(PollFlags::IN, &node, true));
+            for _ in 0..2 {
+                session.serve(PollFlags::IN, &node, true);
+            }
             let reader = std::thread::spawn(|| io::read_to_string(client).unwrap());
             while !session.is_closed() {
                 session.process_input(&node, true);
                 session.serve(session.poll_events().unwrap(), &node, true);
             }
             drop(session);
-            assert!(reader.join().unwrap().lines().skip(1).eq([r#"{"released":true}"#]), "{end:?}");
+
+            let output = reader.join().unwrap();
+            let responses: Vec<_> = output.lines().skip(1).collect();
+            assert_eq!(responses, [r#"{"released":true}"#], "{end:?}");
         }
     }
 }

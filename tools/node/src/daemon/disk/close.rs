@@ -136,9 +136,11 @@ mod tests {
             let device = |allowed: &Receiver<()>| {
                 let file = file.then(|| tempfile::tempfile().unwrap());
                 let disk = MemDisk::new("slow", 512, 64 * 1024);
-                let (allowed, closed) = (allowed.clone(), Arc::clone(&closed));
+                let allowed = allowed.clone();
+                let closed = Arc::clone(&closed);
                 closer.wrap(Arc::new(Hanging { disk, file, allowed, closed }))
             };
+
             let mut queue = select_queue().unwrap().queue;
             let key = queue.add(device(&allowed), BufferSizes { read: 512, write: 512 }).unwrap();
             queue.remove(key);
@@ -147,6 +149,7 @@ mod tests {
             queue.add(device(&allowed), BufferSizes { read: 512, write: 512 }).unwrap();
             drop(queue);
             assert_eq!(closed.load(Ordering::SeqCst), 0);
+
             // While close(2) hangs on the three devices above, a fourth device can still be closed.
             let (allow_other, other) = unbounded();
             allow_other.send(()).unwrap();
@@ -154,6 +157,7 @@ mod tests {
             let wait_for_closed =
                 |count| until("the devices are closed", || closed.load(Ordering::SeqCst) == count);
             wait_for_closed(1);
+
             for _ in 0..3 {
                 allow.send(()).unwrap();
             }

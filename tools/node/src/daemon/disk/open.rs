@@ -154,7 +154,8 @@ mod tests {
         };
         let file = tempfile::NamedTempFile::new().unwrap();
         let readable = File::open(file.path()).unwrap();
-        let (null, dir) = (File::open("/dev/null").unwrap(), File::open("/").unwrap());
+        let null = File::open("/dev/null").unwrap();
+        let dir = File::open("/").unwrap();
         assert_eq!(open(here, readable.as_raw_fd(), false), Ok(Kind::File));
         assert_eq!(open(here, readable.as_raw_fd(), true), Err(Refusal::NotABlockDevice));
         assert_eq!(open(here, null.as_raw_fd(), false), Err(Refusal::NotABlockDevice));

@@ -178,10 +178,11 @@ mod tests {
         file.as_file().set_len(1 << 20).unwrap();
         let link = file.path().with_extension("link");
         std::fs::hard_link(file.path(), &link).unwrap();
-        let (direct, linked) =
-            (DirectFile::open(file.path(), false).unwrap(), DirectFile::open(&link, false));
+        let direct = DirectFile::open(file.path(), false).unwrap();
+        let linked = DirectFile::open(&link, false);
         std::fs::remove_file(&link).unwrap();
-        let (claims, linked) = (Claims::default(), linked.unwrap());
+        let claims = Claims::default();
+        let linked = linked.unwrap();
         let first = claims.claim(ItemId(1), &extent(100), &direct, 77).unwrap();
         let taken = Err(Refusal::SlotsTaken(ItemId(1)));
         let claim = |start, device: &dyn Device| {

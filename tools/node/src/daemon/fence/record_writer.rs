@@ -242,14 +242,19 @@ mod tests {
             FenceRecordFile::open(dir.path(), Path::new(node_path), false, &Log::discard()).unwrap()
         };
         let count = || fs::read_dir(dir.path()).unwrap().count();
+
         let first = open("/a");
-        assert_eq!((first.previous(), count()), (None, 1));
+        assert_eq!(first.previous(), None);
+        assert_eq!(count(), 1);
         first.close();
         assert_eq!(count(), 0, "a clean stop removes the empty record");
-        let (stopping, next) = (open("/a"), open("/a"));
+
+        let stopping = open("/a");
+        let next = open("/a");
         stopping.close();
         assert_eq!(count(), 1, "the next daemon has the file open");
         next.close();
+
         let second = open("/a");
         fenced(&second, "a long reason, which the next one does not have: \u{e4}\n\"quoted\"");
         second.close();
@@ -258,6 +263,7 @@ mod tests {
         assert_eq!(earlier.why, "a long reason, which the next one does not have: \u{e4}\n\"quoted\"");
         assert_eq!(earlier.pid, u64::from(std::process::id()));
         third.close();
+
         fenced(&open("/a"), "short");
         assert_eq!(open("/a").previous().map(|fenced| fenced.why.clone()), Some("short".into()));
         assert_eq!(open("/b").previous(), None);

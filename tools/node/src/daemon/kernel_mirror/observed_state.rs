@@ -335,7 +335,8 @@ mod tests {
     #[test]
     fn truncated_thread_names_match() {
         let name = "ocfs2rec-B78E2F1CAEC840CB95823E1E01CA675D";
-        assert!(comm_matches(name, name) && comm_matches("ocfs2rec-B78E2F", name));
+        assert!(comm_matches(name, name));
+        assert!(comm_matches("ocfs2rec-B78E2F", name));
         for other in ["", "ocfs2rec", "ocfs2rec-B78E20", "ocfs2cmt-B78E2F1CAEC840CB95823E1E01CA675D"] {
             assert!(!comm_matches(other, name), "{other}");
         }
@@ -368,17 +369,20 @@ mod tests {
         let mut fixture = Fixture { used: true, ..Fixture::default() };
         let evicted = |num| [RecoveryNotice { node: node(num), region: Some("R".into()) }];
         let replays = |num| [RecoveryNotice { node: node(num), region: None }];
-        let (one, two, three) = (node(1), node(2), node(3));
+        let [one, two, three] = [1, 2, 3].map(node);
         let took = |tenths: u64| Duration::from_millis(100 * tenths);
+
         assert_eq!(fixture.poll(&[1, 2, 3], &[]), [one, two, three].map(Change::Alive));
         fixture.threads = vec![COMMIT_THREAD];
         assert_eq!(fixture.poll(&[1, 2, 3], &[]), [Change::Mounted]);
+
         assert_eq!(fixture.poll(&[2, 3], &evicted(1)), [Change::Dead(one), Change::Recovering(one)]);
         // The recovery thread starts after the log message.
         assert_eq!(fixture.poll(&[2, 3], &[]), []);
         fixture.threads.push(RECOVERY_THREAD);
         assert_eq!(fixture.poll(&[2], &evicted(3)), [Change::Dead(three), Change::Recovering(three)]);
         assert_eq!(fixture.poll(&[2], &replays(1)), []);
+
         fixture.threads.pop();
         for _ in 0..5 {
             assert_eq!(fixture.poll(&[2], &[]), []);
@@ -386,9 +390,11 @@ mod tests {
         let recovered = [Change::Recovered(one, took(4)), Change::Recovered(three, took(2))];
         assert_eq!(fixture.poll(&[2], &[]), recovered);
         assert_eq!(fixture.poll(&[2], &[]), []);
+
         // The same node dies once more.
         assert_eq!(fixture.poll(&[1, 2], &[]), [Change::Alive(one)]);
         assert_eq!(fixture.poll(&[2], &evicted(1)), [Change::Dead(one), Change::Recovering(one)]);
+
         // During an unmount, the volume's threads exit before the region is released.
         fixture.threads.clear();
         assert_eq!(fixture.poll(&[2], &[]), []);

@@ -45,7 +45,8 @@ fn text_lines() {
     let lines: Vec<_> = text.lines().collect();
     let [first, second] = lines[..] else { panic!("{text}") };
     let (time, rest) = first.split_at(24);
-    assert!(time.ends_with('Z') && time.as_bytes()[10] == b'T', "{time}");
+    assert!(time.ends_with('Z'), "{time}");
+    assert_eq!(time.as_bytes()[10], b'T', "{time}");
     assert_eq!(
         rest,
         r#" WARN  store cluster/c/node/n/num "x\n": the node number is already in use: n1 (EEXIST), from pid 7 uid 1000"#
@@ -99,8 +100,10 @@ fn daemon_warnings_are_limited_by_call_site() {
         counts.map(|count| count.parse::<usize>().unwrap()).sum::<usize>()
     };
     assert_eq!(text.matches("WARN  flood").count() + count(" repeated ") + count(" suppressed "), 200);
-    assert!(text.lines().count() < 50 && text.contains("WARN  another cause\n"), "{text}");
-    assert!(text.contains("the last was: flood 99\n") && text.ends_with(" stopped\n"), "{text}");
+    assert!(text.lines().count() < 50, "{text}");
+    assert!(text.contains("WARN  another cause\n"), "{text}");
+    assert!(text.contains("the last was: flood 99\n"), "{text}");
+    assert!(text.ends_with(" stopped\n"), "{text}");
 }
 
 #[test]
@@ -124,7 +127,8 @@ fn json_lines_name_item_value_and_errno() {
 
 #[test]
 fn node_events_have_structured_fields() {
-    let (node, region) = (NodeNum::new(3).unwrap(), Name::new(b"R").unwrap());
+    let node = NodeNum::new(3).unwrap();
+    let region = Name::new(b"R").unwrap();
     let silent = Duration::from_millis(1500);
     let late = DiskNote::HalfSilent { silent, timeout: silent * 2, fences: true };
     for (record, expected) in [
@@ -173,7 +177,8 @@ fn a_full_queue_is_drained_and_its_overflow_is_counted() {
     assert_eq!(log.drain(Duration::MAX), None);
     drop(log);
     let (written, dropped) = written_and_dropped(&reader.join().unwrap());
-    assert!(written >= QUEUE_CAPACITY && written + dropped == lines, "{written} + {dropped}");
+    assert!(written >= QUEUE_CAPACITY, "{written} + {dropped}");
+    assert_eq!(written + dropped, lines, "{written} + {dropped}");
 }
 
 #[test]
@@ -185,5 +190,6 @@ fn fence_on_a_full_pipe_writes_the_dropped_count() {
     assert_eq!(log.drain(Duration::from_secs(60)), None);
     drop(log);
     let (written, dropped) = written_and_dropped(&io::read_to_string(reader).unwrap());
-    assert!(written < 10 && written + dropped == lines, "{written} + {dropped}");
+    assert!(written < 10, "{written} + {dropped}");
+    assert_eq!(written + dropped, lines, "{written} + {dropped}");
 }

@@ -84,7 +84,8 @@ fn shutdown_answers_all_requests_and_closes_consumers() {
 
 #[test]
 fn the_local_node_listens_and_stops() {
-    let (monitor, port) = (monitor(), reserve());
+    let monitor = monitor();
+    let port = reserve();
     add_node(&monitor, "own", "127.0.0.2", port, 9);
     let set = |value: &str| tree(&monitor).write("cluster/c/node/own/local", value);
     let peer = || TcpStream::connect(("127.0.0.2", port));
@@ -168,11 +169,13 @@ fn node_identity_is_kept_up_to_date() {
         let shown = format!("{own:?}");
         assert!(parts.iter().all(|part| shown.contains(part)), "{shown}");
     };
+
     // The names are printed as bytes, and 99 is the cluster name "c".
     assert_shown(&["cluster: [99], node: [], num: None"]);
     add_node(&monitor, "x", "127.0.0.1", reserve(), 5);
     tree(&monitor).write("cluster/c/node/x/local", "1").unwrap();
     assert_shown(&["cluster: [99], node: [120], num: Some(5)", "up: false, panic: false"]);
+
     // The monitor must update the `NodeIdentity` before it answers a call, because the caller may trigger a
     // fence as soon as it has the answer.
     let (item, attribute) = monitor.read(|engine| {
@@ -184,6 +187,7 @@ fn node_identity_is_kept_up_to_date() {
         let Object::Attribute(item, attribute) = found else { panic!("{found:?}") };
         (item, attribute)
     });
+
     let (answer, answered) = unbounded();
     let at_reply = Arc::clone(&own);
     let respond = Box::new(move |_| answer.send(format!("{at_reply:?}")).unwrap());
@@ -191,8 +195,10 @@ fn node_identity_is_kept_up_to_date() {
     monitor.request(None, View::Config, Caller::default(), op, respond);
     let snapshot = answered.recv_timeout(TIMEOUT).unwrap();
     assert!(snapshot.contains("panic: true"), "{snapshot}");
+
     link(&monitor, "x").unwrap();
     assert_shown(&["up: true, panic: true"]);
+
     tree(&monitor).unlink("cluster/c/heartbeat/R/x").unwrap();
     tree(&monitor).write("cluster/c/node/x/local", "0").unwrap();
     assert_shown(&["up: false, panic: true", "node: [], num: None"]);

@@ -117,7 +117,8 @@ mod tests {
         let mut other = other.args(["-Ur", "sleep", "600"]).spawn().unwrap();
         let line = || read_to_string(format!("/proc/{}/cmdline", other.id())).unwrap();
         uo2cb_test_support::poll::until("the child runs sleep", || line().starts_with("sleep"));
-        let (low, high) = (may_listen(other.id(), 80), may_listen(other.id(), 7777));
+        let low = may_listen(other.id(), 80);
+        let high = may_listen(other.id(), 7777);
         other.kill().unwrap();
         other.wait().unwrap();
         assert_eq!((low, high), (false, true));

@@ -62,9 +62,11 @@ impl Fixture {
     }
 
     fn with_peer() -> (Self, TcpStream, ConnectionId) {
-        let (fixture, port) = (Self::new(), reserve());
+        let fixture = Self::new();
+        let port = reserve();
         assert_eq!(fixture.listen(LOOPBACK, port), Ok(()));
-        let (peer, accepted) = (TcpStream::connect(("127.0.0.1", port)), ConnectionId::Accepted(1));
+        let peer = TcpStream::connect(("127.0.0.1", port));
+        let accepted = ConnectionId::Accepted(1);
         assert_eq!(fixture.next(), Recorded::Accepted(accepted));
         (fixture, peer.unwrap(), accepted)
     }
@@ -107,7 +109,9 @@ impl Drop for Fixture {
 
 #[test]
 fn port_can_be_reused_immediately() {
-    let (fixture, other, port) = (Fixture::new(), Fixture::new(), reserve());
+    let fixture = Fixture::new();
+    let other = Fixture::new();
+    let port = reserve();
     for turn in 1..=50 {
         assert_eq!(fixture.listen(LOOPBACK, port), Ok(()));
         assert_eq!(other.listen(LOOPBACK, port), Err(Errno::EADDRINUSE));
@@ -124,7 +128,8 @@ fn port_can_be_reused_immediately() {
 
 #[test]
 fn stopping_during_bind_frees_the_port() {
-    let (fixture, port) = (Fixture::new(), reserve());
+    let fixture = Fixture::new();
+    let port = reserve();
     let wanted = ListenRequest { request: RequestId(1), caller: Caller::default(), address: LOOPBACK, port };
     fixture.sockets.listen(wanted).unwrap();
     fixture.sockets.stop_listening();
@@ -143,13 +148,16 @@ fn stopping_during_bind_frees_the_port() {
 
 #[test]
 fn bytes_go_both_ways_in_order() {
-    let (fixture, port) = (Fixture::new(), reserve());
+    let fixture = Fixture::new();
+    let port = reserve();
     assert_eq!(fixture.listen(LOOPBACK, port), Ok(()));
+
     let outgoing = fixture.connect(1, port);
     let mut events = [fixture.next(), fixture.next()];
     events.sort_by_key(|events| matches!(events, Recorded::Accepted(_)));
     let accepted = ConnectionId::Accepted(1);
     assert_eq!(events, [Recorded::Connected(outgoing), Recorded::Accepted(accepted)]);
+
     for (from, to) in [(outgoing, accepted), (accepted, outgoing)] {
         let sent: Vec<u8> = (0..200_000u32).map(|byte| byte as u8).collect();
         sent.chunks(4096).for_each(|part| fixture.send(from, part));
@@ -162,8 +170,10 @@ fn bytes_go_both_ways_in_order() {
         }
         assert!(received == sent);
     }
+
     fixture.request(NetRequest::Close(outgoing));
     assert_eq!(fixture.next(), Recorded::Closed(accepted, CloseCause::Ended));
+
     // A connection that is closed causes no more events.
     fixture.send(outgoing, b"x");
     fixture.request(NetRequest::Close(outgoing));
@@ -172,7 +182,8 @@ fn bytes_go_both_ways_in_order() {
 
 #[test]
 fn failed_connects_report_the_errno() {
-    let (fixture, port) = (Fixture::new(), reserve());
+    let fixture = Fixture::new();
+    let port = reserve();
     // Listen first, because that starts the network thread.
     assert_eq!(fixture.listen(LOOPBACK, reserve()), Ok(()));
     let outgoing = fixture.connect(1, port);
@@ -207,7 +218,8 @@ fn peer_that_does_not_read_is_disconnected() {
     assert_eq!(fixture.next(), Recorded::Closed(accepted, CloseCause::Full));
     let mut rest = Vec::new();
     let _ = peer.read_to_end(&mut rest);
-    assert!(!rest.is_empty() && rest.len() < sent);
+    assert!(!rest.is_empty());
+    assert!(rest.len() < sent, "{} of {sent} bytes arrived", rest.len());
 }
 
 #[test]
@@ -223,6 +235,7 @@ fn unread_replies_cause_backpressure() {
     peer.set_read_timeout(Some(TIMEOUT)).unwrap();
     let mut answers = vec![0; written];
     peer.read_exact(&mut answers).unwrap();
-    assert!(written > 64 * 1024 && answers.iter().all(|byte| *byte == 7));
+    assert!(written > 64 * 1024, "only {written} bytes were written");
+    assert!(answers.iter().all(|byte| *byte == 7));
     assert!(fixture.events.is_empty());
 }

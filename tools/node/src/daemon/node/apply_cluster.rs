@@ -163,6 +163,7 @@ mod tests {
             let error = cluster(nodes, settings).apply(&node, "a").unwrap_err().to_string();
             assert!(error.starts_with(why), "{error}");
         }
+
         let node = Node::builder().user_heartbeat().start().unwrap();
         let slash = Cluster { name: "a/b".into(), ..cluster("a=127.0.0.1", "") };
         assert_eq!(
@@ -171,6 +172,7 @@ mod tests {
         );
         let error = cluster("a=127.0.0.1", "mode=global").apply(&node, "a").unwrap_err();
         assert_eq!(error.to_string(), "mode=global requires the disk heartbeat");
+
         let node = Node::builder().user_heartbeat().start().unwrap();
         cluster(&address().replace("127", "a=127"), "mode=local").apply(&node, "a").unwrap();
         let error = cluster("a=127.0.0.1", "").apply(&node, "a").unwrap_err();

@@ -100,26 +100,33 @@ fn findings_and_warnings() {
         strangers: [num(5), num(6)].into_iter().collect(),
     };
     let disk = DiskStatus { findings, beats_left: 3, beats_limit: 2, steady: false, ..disk() };
+
     let actual = region_json(&region(Some(disk), Some(DiskPhase::Starting)), None, 11);
     let disk = &actual["disk"];
     assert_eq!(disk["own_slot"]["generation"], "0xff");
     assert_eq!(disk["last_failure"]["errno"], "EIO");
     assert_eq!(disk["strangers"], json!([5, 6]));
     assert_eq!(disk["other_dead_ms"][1], json!({"num": 2, "dead_ms": 64_000}));
-    assert_eq!((&disk["start_at_least_in_ms"], &disk["start_at_most_in_ms"]), (&4000.into(), &2000.into()));
+    assert_eq!(disk["start_at_least_in_ms"], 4000);
+    assert_eq!(disk["start_at_most_in_ms"], 2000);
+
     let warnings: Vec<_> =
         disk["warnings"].as_array().unwrap().iter().map(|one| one.as_str().unwrap()).collect();
     let expected = [
         "can no longer become steady (successful heartbeats needed: 3, attempts left: 2)",
-        "this node's slot was overwritten by another node (last at 1970-01-01T00:01:00.000Z, heartbeats affected: 3; found node 4",
+        "this node's slot was overwritten by another node (last at 1970-01-01T00:01:00.000Z, \
+         heartbeats affected: 3; found node 4",
         "a heartbeat failed, most recently at 1970-01-01T00:01:00.000Z (EIO)",
         "node 5 is heartbeating in this region but is not configured",
         "node 6 is heartbeating in this region but is not configured",
-        "node 1 declares peers dead after 20000 ms, but this node does so after 62000 ms and self-fences only after 60000 ms",
+        "node 1 declares peers dead after 20000 ms, but this node does so after 62000 ms \
+         and self-fences only after 60000 ms",
         "node 2 declares peers dead after 64000 ms, but this node does so after 62000 ms; dead_threshold",
     ];
     assert_eq!(warnings.len(), expected.len(), "{warnings:?}");
-    warnings.iter().zip(expected).for_each(|(one, part)| assert!(one.contains(part), "{one}"));
+    for (warning, part) in warnings.iter().zip(expected) {
+        assert!(warning.contains(part), "no {part:?} in {warning:?}");
+    }
 }
 
 fn at(ms: u64) -> Instant {

@@ -134,7 +134,8 @@ mod tests {
     /// the write timeout, and the time at which the other nodes declare the node dead.
     fn good(dead_threshold: u32) -> (HeartbeatState, Duration, Duration) {
         let beat = Duration::from_secs(2);
-        let (timeout, dead) = ((dead_threshold - 1) * beat, dead_threshold * beat);
+        let timeout = (dead_threshold - 1) * beat;
+        let dead = dead_threshold * beat;
         (HeartbeatState::Good(FenceDeadlines { until: at(timeout), dead: at(dead), timeout }), timeout, dead)
     }
 
@@ -168,12 +169,14 @@ mod tests {
             let range = RebootRange { shortest: Duration::from_millis(shortest), ..SOFT };
             let case = format!("{dead_threshold} {range:?}");
             let (beats, timeout, dead) = good(dead_threshold);
+
             // The last heartbeat write takes some time, and then the disk hangs forever.
             let mut now = Duration::from_millis(300);
             if range.shortest > timeout / 2 {
                 assert_eq!(step(beats, at(now), range), Step::Unsuitable(timeout), "{case}");
                 continue;
             }
+
             let fence = loop {
                 match step(beats, at(now), range) {
                     // The process may be killed at any time before the next poll.
@@ -185,6 +188,7 @@ mod tests {
                 }
                 now += POLL_INTERVAL;
             };
+
             // A fence sets the device to its shortest timeout. The exit of the process restarts that timeout.
             let exit = fence + Duration::from_millis(500);
             assert!(exit + range.shortest <= dead, "{case}: {fence:?}");
