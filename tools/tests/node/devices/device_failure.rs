@@ -75,7 +75,7 @@ fn check_self_fence(what: &str, break_device: fn(&Device)) {
 
 #[test]
 #[ignore = "host tier: needs root and loop devices"]
-fn shrunk() {
+fn a_device_that_shrinks_fences_the_node() {
     if !super::has_loop_devices() {
         return;
     }
@@ -87,7 +87,7 @@ fn shrunk() {
 
 #[test]
 #[ignore = "host tier: needs root and loop devices"]
-fn read_only() {
+fn a_device_that_becomes_read_only_fences_the_node() {
     if !super::has_loop_devices() {
         return;
     }

@@ -93,7 +93,7 @@ fn debugfs_row(line: &str) -> Option<Row> {
 /// Runs two daemons on one volume. They must heartbeat in the slots that ocfs2's own tools would use.
 #[test]
 #[ignore = "host tier: needs root, loop devices and ocfs2-tools"]
-fn two_nodes() {
+fn dump_and_debugfs_show_the_same_slots() {
     if !super::has_loop_devices() || !super::has_ocfs2_tools() {
         return;
     }
@@ -137,7 +137,7 @@ fn two_nodes() {
 }
 
 /// Creates a volume, and compares the output of `uo2cb dump` with that of debugfs.ocfs2.
-fn check(sector: u32, megabytes: u64, options: &[&str]) {
+fn check_volume(sector: u32, megabytes: u64, options: &[&str]) {
     let device = Device::new(megabytes << 20, sector);
     mkfs(&device, options);
     let found = json(&device, &[]);
@@ -174,24 +174,24 @@ fn check(sector: u32, megabytes: u64, options: &[&str]) {
 /// Checks that `uo2cb dump` finds the heartbeat area at the same location as ocfs2-tools.
 #[test]
 #[ignore = "host tier: needs root, loop devices and ocfs2-tools"]
-fn all_kinds() {
+fn dump_finds_the_heartbeat_area_of_every_kind_of_volume() {
     if !super::has_loop_devices() || !super::has_ocfs2_tools() {
         return;
     }
 
     for block in ["512", "1024", "2048", "4096"] {
-        check(512, 64, &["-M", "local", "-b", block, "-C", "4096", "-N", "2"]);
-        check(512, 64, &["-M", "local", "-b", block, "-C", "32768", "-N", "4"]);
+        check_volume(512, 64, &["-M", "local", "-b", block, "-C", "4096", "-N", "2"]);
+        check_volume(512, 64, &["-M", "local", "-b", block, "-C", "32768", "-N", "4"]);
     }
-    check(512, 400, &["-M", "local", "-b", "4096", "-C", "1048576", "-N", "2", "-J", "size=64M"]);
-    check(4096, 64, &["-M", "local", "-b", "4096", "-C", "4096", "-N", "2"]);
-    check(512, 300, &["-M", "local", "-N", "60", "-b", "1024"]);
+    check_volume(512, 400, &["-M", "local", "-b", "4096", "-C", "1048576", "-N", "2", "-J", "size=64M"]);
+    check_volume(4096, 64, &["-M", "local", "-b", "4096", "-C", "4096", "-N", "2"]);
+    check_volume(512, 300, &["-M", "local", "-N", "60", "-b", "1024"]);
     for level in ["max-compat", "max-features"] {
-        check(512, 64, &["-M", "local", "-N", "4", "--fs-feature-level", level]);
+        check_volume(512, 64, &["-M", "local", "-N", "4", "--fs-feature-level", level]);
     }
 
     // Cluster volumes for classic o2cb, for global heartbeat, and for another stack.
-    check(512, 64, &["-N", "4"]);
-    check(512, 64, &["-N", "4", "--cluster-stack=o2cb", "--cluster-name=web", "--global-heartbeat"]);
-    check(512, 64, &["-N", "4", "--cluster-stack=pcmk", "--cluster-name=web"]);
+    check_volume(512, 64, &["-N", "4"]);
+    check_volume(512, 64, &["-N", "4", "--cluster-stack=o2cb", "--cluster-name=web", "--global-heartbeat"]);
+    check_volume(512, 64, &["-N", "4", "--cluster-stack=pcmk", "--cluster-name=web"]);
 }

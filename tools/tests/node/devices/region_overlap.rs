@@ -27,7 +27,7 @@ fn try_second_region(daemon: &DeviceNode, start_block: u64, device: &File) -> Re
 
 #[test]
 #[ignore = "host tier: needs root and loop devices"]
-fn all() {
+fn overlap_is_detected_through_other_devices() {
     if !super::has_loop_devices() {
         return;
     }

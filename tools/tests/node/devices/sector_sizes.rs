@@ -5,7 +5,7 @@ use std::fs;
 use crate::node::devices::device_node::DeviceNode;
 use crate::node::devices::loop_device::{Device, Layout};
 
-fn slots(sector: u32, own: u8) {
+fn check_slots(sector: u32, own: u8) {
     let device = Device::new(1 << 20, sector);
     let daemon = DeviceNode::new(own, 3);
     let layout = Layout { start_block: 7, block_bytes: sector, blocks: 9 };
@@ -33,18 +33,18 @@ fn slots(sector: u32, own: u8) {
 
 #[test]
 #[ignore = "host tier: needs root and loop devices"]
-fn small() {
+fn only_the_own_slot_is_written_with_512_byte_sectors() {
     if !super::has_loop_devices() {
         return;
     }
-    slots(512, 3);
+    check_slots(512, 3);
 }
 
 #[test]
 #[ignore = "host tier: needs root and loop devices"]
-fn large() {
+fn only_the_own_slot_is_written_with_4096_byte_sectors() {
     if !super::has_loop_devices() {
         return;
     }
-    slots(4096, 2);
+    check_slots(4096, 2);
 }

@@ -9,7 +9,7 @@ use crate::common::{TestEnv, User, expect_error, for_each_user, ok};
 
 const CLUSTER: &str = "--heartbeat-mode user --nodes n1=192.0.2.1,n2=192.0.2.2 --local n1 --region R";
 
-const COMMON: &str = include_str!("restore_files.sh");
+const RESTORE_FILES: &str = include_str!("restore_files.sh");
 
 fn script(env: &TestEnv, options: &str, script: &str) -> Command {
     let mut command = env.command(&format!("run {options} -- sh -ec"));
@@ -24,7 +24,7 @@ fn sandbox_env(user: User) -> Option<TestEnv> {
 
 fn the_sandbox_restores_its_files(user: User) {
     let Some(env) = sandbox_env(user) else { return };
-    ok(&mut script(&env, CLUSTER, COMMON));
+    ok(&mut script(&env, CLUSTER, RESTORE_FILES));
 }
 
 #[test]
@@ -32,7 +32,7 @@ fn the_sandbox_restores_its_files(user: User) {
 fn the_mounted_fallback_restores_its_files() {
     // The filter sets `no_new_privs`, so an ordinary user could not mount through fusermount3.
     let Some(env) = TestEnv::for_root("mounting under a seccomp filter") else { return };
-    let mut command = script(&env, CLUSTER, COMMON);
+    let mut command = script(&env, CLUSTER, RESTORE_FILES);
     let status = ok(deny_call(&mut command, libc::SYS_pivot_root).env("UO2CB_FALLBACK", "allow"));
     assert!(status.contains("uo2cb-fallback"), "{status}");
     assert!(!status.contains("/shadow/"), "{status}");
@@ -41,7 +41,7 @@ fn the_mounted_fallback_restores_its_files() {
 #[test]
 fn the_shadow_fallback_restores_its_files() {
     let env = TestEnv::new();
-    let status = ok(script(&env, CLUSTER, COMMON).env("UO2CB_FALLBACK", "force"));
+    let status = ok(script(&env, CLUSTER, RESTORE_FILES).env("UO2CB_FALLBACK", "force"));
     assert!(status.contains("/shadow/"), "{status}");
 }
 
