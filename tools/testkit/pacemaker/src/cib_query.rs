@@ -258,6 +258,7 @@ pub(crate) fn parse_seconds(text: &str) -> f64 {
     if !text.starts_with(is_digit) {
         return 0.0;
     }
+
     let numbers = text.split(|char| !is_digit(char)).filter(|number| !number.is_empty());
     let mut units = text.split(is_digit).filter(|unit| !unit.is_empty());
     let part = |number: &str| {

@@ -23,7 +23,8 @@ impl Section {
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         // `inner` is the section being parsed. Each opening brace pushes an entry on the stack `outer`. The
         // entry holds the enclosing section, the new section's name, and the brace's line number.
-        let (mut outer, mut inner) = (Vec::<(Self, &str, usize)>::new(), Self::default());
+        let mut outer = Vec::<(Self, &str, usize)>::new();
+        let mut inner = Self::default();
         for (line, number) in text.lines().map(str::trim).zip(1..) {
             let syntax_error = |why| Err(format!("line {number}: {why}; Corosync would not start"));
             if line.is_empty() || line.starts_with('#') {
@@ -46,6 +47,7 @@ impl Section {
                 return syntax_error("unmatched }");
             }
         }
+
         match outer.last() {
             Some((_, name, number)) => {
                 Err(format!("line {number}: section {name} has no closing }}; Corosync would not start"))

@@ -55,9 +55,9 @@ fn entries(list: &str) -> Vec<(&str, Vec<&str>)> {
     for word in list.split([' ', '\t', '\n', ';']) {
         let mut has_value = false;
         for part in word.split(',').filter(|part| !part.is_empty()) {
-            match (part.split_once([':', '=']), all.last_mut().filter(|_| has_value)) {
-                (None, Some((_, values))) => values.push(part),
-                (None, None) => all.push((part, Vec::new())),
+            match (part.split_once([':', '=']), all.last_mut()) {
+                (None, Some((_, values))) if has_value => values.push(part),
+                (None, _) => all.push((part, Vec::new())),
                 (Some((name, value)), _) => {
                     all.push((name, vec![value]));
                     has_value = true;
@@ -113,7 +113,11 @@ impl FenceDevice {
 
     /// The names in a plugin's host list, each with its machine. An entry is `NAME`, `NAME:MACHINE` or `NAME=MACHINE`.
     fn plugin_hosts(&self, on: usize) -> Option<Vec<(&str, &str)>> {
-        let list = self.first_parameter(on, &PLUGIN_HOST_LISTS).filter(|_| self.agent.is_plugin())?;
+        if !self.agent.is_plugin() {
+            return None;
+        }
+
+        let list = self.first_parameter(on, &PLUGIN_HOST_LISTS)?;
         // In vCenter's list, the name of a machine can contain spaces.
         let is_vcenter_map = self.parameter(on, "HOSTLIST").contains('=');
         let separators: &[char] = if is_vcenter_map { &[';'] } else { &[' ', '\t', '\n', ';', ','] };
@@ -200,7 +204,7 @@ impl FenceDevice {
     /// Records in `target` whether a port or a BMC's address for `node` is named after another node.
     fn check_names(&self, on: usize, node: &str, nodes: &[String], target: &mut Target) {
         let ports = self.switched_ports(on, node);
-        let bmc = self.address(on).filter(|_| self.kind() == FenceKind::Bmc);
+        let bmc = if self.kind() == FenceKind::Bmc { self.address(on) } else { None };
         for (index, other) in nodes.iter().enumerate().filter(|(_, other)| *other != node) {
             if let Some(port) =
                 ports.iter().find(|port| is_same_host(port, other) && !is_same_host(port, node))
@@ -250,6 +254,7 @@ pub(crate) fn assign_targets(devices: &mut [FenceDevice], cib: &Cib<'_>, nodes: 
             if level.is_none() && levels.iter().any(|level| level.has_attribute("target")) {
                 continue;
             }
+
             let peers = device.allowed_on.iter().copied().filter(|on| *on != index);
             let users: Vec<_> = peers.filter(|on| device.is_eligible(*on, node, nodes)).collect();
             let Some(first) = users.first() else { continue };
@@ -266,13 +271,22 @@ pub(crate) fn assign_targets(devices: &mut [FenceDevice], cib: &Cib<'_>, nodes: 
             device.targets.insert(index, target);
         }
     }
+
+    mark_shared_outlets(devices);
+}
+
+/// Marks each target whose outlet is also switched for another node.
+fn mark_shared_outlets(devices: &mut [FenceDevice]) {
     let all: Vec<_> = devices.iter().flat_map(|device| device.targets.clone()).collect();
     for (node, target) in devices.iter_mut().flat_map(|device| &mut device.targets) {
         for (other, rival) in all.iter().filter(|(other, _)| other != node) {
-            match !target.outlets.is_disjoint(&rival.outlets) {
-                true if target.is_uncertain || rival.is_uncertain => target.may_be_confused = true,
-                true => drop(target.confused_with.insert(*other)),
-                false => {}
+            if target.outlets.is_disjoint(&rival.outlets) {
+                continue;
+            }
+            if target.is_uncertain || rival.is_uncertain {
+                target.may_be_confused = true;
+            } else {
+                target.confused_with.insert(*other);
             }
         }
     }

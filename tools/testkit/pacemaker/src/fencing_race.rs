@@ -63,14 +63,18 @@ impl FencingRace {
         if !self.is_random() {
             return None;
         }
+
         // The outcome depends only on the difference between the two nodes' delays. `lead` is the fixed part
         // of that difference.
         let lead = one.fixed - other.fixed + priority_delays[0] - priority_delays[1];
-        let (min_lead, max_lead) = (lead - other.random, lead + one.random);
+        let min_lead = lead - other.random;
+        let max_lead = lead + one.random;
+
         // The random delays are uniformly distributed. Divide each into 100 steps and evaluate all pairs.
         let steps = |delay: Delay| (0..100).map(move |step| delay.random * (f64::from(step) + 0.5) / 100.0);
         let leads = steps(one).flat_map(|own| steps(other).map(move |others| lead + own - others));
         let percent = leads.filter(|lead| lead.abs() < POWER_OFF_SECS).count() as f64 / 100.0;
+
         // Node 0 wins if the lead is positive, because it is then fenced later.
         let direction = match loser {
             0 if min_lead <= -MIN_HEAD_START_SECS => -1.0,

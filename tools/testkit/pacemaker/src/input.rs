@@ -2,7 +2,7 @@
 //! hint.
 
 use std::fs::File;
-use std::io::{ErrorKind, Read};
+use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use roxmltree::Node;
@@ -24,6 +24,7 @@ const MAX_RESOURCES: usize = 500;
 const MAX_FENCE_DEVICES: usize = 100;
 /// The words with which the statements of `crm configure show` usually begin.
 const CRMSH_KEYWORDS: [&str; 7] = ["node", "primitive", "property", "group", "clone", "ms", "rsc_defaults"];
+const CONTENTS_HINT: &str = "pass the cib.xml and corosync.conf files that it contains";
 const EXPORT_HINT: &str =
     "export the CIB on a cluster node with `pcs cluster cib`, `crm configure show xml` or `cibadmin -Q`";
 
@@ -44,13 +45,16 @@ impl ClusterFiles {
     /// Reads and parses both files. If crmsh is installed, the file `cib` may also hold the output of `crm
     /// configure show`, which is converted to XML.
     pub fn read(corosync: &Path, cib: &Path, tools: &Tools) -> Result<Self, CommandError> {
-        let (text, conf) = (read_text(cib)?, read_text(corosync)?);
+        let text = read_text(cib)?;
+        let conf = read_text(corosync)?;
+
         let is_statement =
             |line: &str| line.split_once(' ').is_some_and(|(word, _)| CRMSH_KEYWORDS.contains(&word));
-        let first = text.lines().position(is_statement).filter(|_| extract_cib(&text, cib).is_err());
-        let Some(first) = first.filter(|_| tools.is_installed("crm")) else {
-            return Self::from_text(corosync, &conf, cib, &text);
+        let first = match text.lines().position(is_statement) {
+            Some(first) if extract_cib(&text, cib).is_err() && tools.is_installed("crm") => first,
+            _ => return Self::from_text(corosync, &conf, cib, &text),
         };
+
         // Text copied from a terminal may have shell prompts before and after the statements.
         let is_prompt = |line: &str| {
             !line.starts_with('#') && line.trim_end().ends_with(['#', '$']) && !line.contains('=')
@@ -90,6 +94,7 @@ impl ClusterFiles {
             return Err(CommandError::at(conf_path, why));
         }
         let conf = Section::parse(conf).map_err(|why| CommandError::at(conf_path, why))?;
+
         let files =
             Self { conf, cib, crmsh_text: None, conf_path: conf_path.into(), cib_path: cib_path.into() };
         files.check_supported()?;
@@ -147,10 +152,14 @@ fn crmsh_line(text: &str, node: Node<'_, '_>) -> Option<usize> {
     let lines: Vec<_> = text.lines().collect();
     // A statement begins with a keyword, followed by the ID of the element that it defines.
     let defines = |line: &str, id: &str| {
-        let name = line.split_whitespace().nth(1).filter(|_| !line.starts_with([' ', '\t', '#']));
+        if line.starts_with([' ', '\t', '#']) {
+            return false;
+        }
+        let name = line.split_whitespace().nth(1);
         name.is_some_and(|name| name.trim_end_matches(':') == id)
     };
     let statement = node.ancestors().find_map(|one| lines.iter().position(|line| defines(line, id(one))));
+
     let name = match node.tag_name().name() {
         "nvpair" => node.attribute("name")?,
         "op" => "on-fail",
@@ -177,6 +186,7 @@ fn extract_cib(text: &str, path: &Path) -> Result<String, String> {
     if rest.is_empty() {
         return Err(wrong_format_message(text, path));
     }
+
     // Drop the XML declaration, because it may name another encoding and the text is now UTF-8. Also drop the
     // comments around the root element. A tag inside a comment could be mistaken for the root tag.
     let mut body = rest;
@@ -187,12 +197,14 @@ fn extract_cib(text: &str, path: &Path) -> Result<String, String> {
         body = after;
     }
     let empty = newlines_only(before) + &newlines_only(&rest[..rest.len() - body.len()]);
+
     // `pcs cluster cib --config` prints only the configuration section.
     let is_section = body.trim_start().starts_with("<configuration");
     let body = &body[..end_of(body, if is_section { "</configuration>" } else { "</cib>" })];
-    Ok(match is_section {
-        true => format!("{empty}<cib admin_epoch=\"0\" epoch=\"1\" num_updates=\"0\">{body}</cib>"),
-        false => empty + body,
+    Ok(if is_section {
+        format!("{empty}<cib admin_epoch=\"0\" epoch=\"1\" num_updates=\"0\">{body}</cib>")
+    } else {
+        empty + body
     })
 }
 
@@ -204,8 +216,11 @@ fn end_of(text: &str, end_tag: &str) -> usize {
         if text[start..].starts_with(end_tag) {
             return start + end_tag.len();
         }
-        let comment_length = text[start..].starts_with("<!--").then(|| text[start..].find("-->"));
-        offset = start + comment_length.map_or(1, |length| length.unwrap_or(text.len() - start));
+        offset = if text[start..].starts_with("<!--") {
+            text[start..].find("-->").map_or(text.len(), |length| start + length)
+        } else {
+            start + 1
+        };
     }
     text.len()
 }
@@ -231,6 +246,7 @@ fn wrong_format_message(text: &str, path: &Path) -> String {
             _ => return None,
         })
     };
+
     match text.trim_start().chars().next() {
         None => format!("the file is empty; {EXPORT_HINT}"),
         Some('<') => format!("not a complete CIB; {EXPORT_HINT}"),
@@ -243,10 +259,17 @@ fn wrong_format_message(text: &str, path: &Path) -> String {
 /// Reads a text file in UTF-8, UTF-16 or Latin-1 and normalizes its line endings. Rejects archives,
 /// compressed files and oversized files.
 fn read_text(path: &Path) -> Result<String, CommandError> {
-    const CONTENTS_HINT: &str = "pass the cib.xml and corosync.conf files that it contains";
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take((MAX_FILE_MIB << 20) + 1).read_to_end(&mut bytes));
-    read.map_err(|error| match error.kind() {
+    read.map_err(|error| read_error(path, error))?;
+
+    check_plain_text(path, &bytes)?;
+    Ok(decode(bytes))
+}
+
+/// Adds a hint to the errors that have a common cause.
+fn read_error(path: &Path, error: io::Error) -> CommandError {
+    match error.kind() {
         ErrorKind::IsADirectory => CommandError::at(path, format!("is a directory; {CONTENTS_HINT}")),
         ErrorKind::NotFound | ErrorKind::PermissionDenied if path.ends_with(&CIB_PATH[1..]) => {
             CommandError::at(
@@ -258,13 +281,18 @@ fn read_text(path: &Path) -> Result<String, CommandError> {
             CommandError::at(path, format!("{error}; pass your cluster's corosync.conf with --corosync"))
         }
         _ => CommandError::at(path, error),
-    })?;
-    let compressed = magic_bytes::decompressor_for(&bytes);
+    }
+}
+
+/// Fails if `bytes` is an archive, is compressed or is too large.
+fn check_plain_text(path: &Path, bytes: &[u8]) -> Result<(), CommandError> {
+    let compressed = magic_bytes::decompressor_for(bytes);
     let is_tar = [".tar", ".tgz", ".tbz", ".txz"].iter().any(|end| display_name(path).contains(end));
     let extract_error = |what, command: &str, then| {
         let operand = shell_quote([as_operand(path)]);
         Err(CommandError::at(path, format!("is {what}; extract it with `{command} {operand}`{then}")))
     };
+
     if bytes.get(257..262) == Some(b"ustar") || is_tar && compressed.is_some() {
         return extract_error("an archive", "tar xf", format!(" and {CONTENTS_HINT}"));
     } else if bytes.starts_with(b"PK\x03\x04") {
@@ -275,6 +303,11 @@ fn read_text(path: &Path) -> Result<String, CommandError> {
         let hint = "use `pcs cluster cib --config` to omit the status section";
         return Err(CommandError::at(path, format!("is larger than {MAX_FILE_MIB} MiB; {hint}")));
     }
+    Ok(())
+}
+
+/// Converts text to UTF-8 with Unix line endings.
+fn decode(bytes: Vec<u8>) -> String {
     let text = match magic_bytes::byte_order(&bytes) {
         Some(unit) => {
             let units: Vec<_> = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
@@ -284,9 +317,10 @@ fn read_text(path: &Path) -> Result<String, CommandError> {
         None => String::from_utf8(bytes)
             .unwrap_or_else(|other| other.as_bytes().iter().copied().map(char::from).collect()),
     };
+
     let text = text.trim_start_matches('\u{feff}').trim_end_matches(['\0', '\x1a']);
     // Text copied from a web page may be indented with non-breaking spaces.
-    Ok(text.replace("\r\n", "\n").replace('\r', "\n").replace('\u{a0}', " "))
+    text.replace("\r\n", "\n").replace('\r', "\n").replace('\u{a0}', " ")
 }
 
 #[cfg(test)]

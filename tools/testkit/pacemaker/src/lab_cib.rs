@@ -46,7 +46,9 @@ pub(crate) fn rewrite(text: &str, cib: &Cib<'_>, devices: &[FenceDevice]) -> Str
         // The mock agent needs the device's ID, which the fencer does not provide. Add the ID as a parameter.
         let mut params = vec![("lab_device", device.name.clone())];
         // The mock agent applies a precomputed delay instead of the random one, so that runs are reproducible.
-        params.extend(device.has_random_delay().then(|| ("pcmk_delay_max", "0".to_owned())));
+        if device.has_random_delay() {
+            params.push(("pcmk_delay_max", "0".to_owned()));
+        }
         if let Some(primitive) = cib.by_id(&device.name) {
             edits.prepend_children(primitive, &instance_attributes_xml(&device.name, "agent", &params));
         }
@@ -54,38 +56,57 @@ pub(crate) fn rewrite(text: &str, cib: &Cib<'_>, devices: &[FenceDevice]) -> Str
     edits.apply()
 }
 
+/// Changes an element's class to `ocf`, unless its agent can be mocked by name. Returns whether it was changed.
+fn convert_class(element: Node<'_, '_>, edits: &mut Edits<'_>) -> bool {
+    let Some(class) = element.attribute("class").filter(|class| !is_mocked_by_name(class)) else {
+        return false;
+    };
+    edits.set(element, "class", Some("ocf"));
+    edits.set(element, "provider", Some(&lab_provider(class, "")));
+    true
+}
+
 fn convert_classes(cib: &Cib<'_>, edits: &mut Edits<'_>) {
     let agents = || cib.elements("template").chain(cib.elements("primitive"));
-    let mut convert = |element: Node<'_, '_>| {
-        let class = element.attribute("class").filter(|class| !is_mocked_by_name(class))?;
-        edits.set(element, "class", Some("ocf"));
-        edits.set(element, "provider", Some(&lab_provider(class, "")));
-        Some(())
-    };
-    let converted = agents().filter_map(&mut convert).count();
+    let mut has_converted = false;
+    for agent in agents() {
+        has_converted |= convert_class(agent, edits);
+    }
+
     let by_class =
         || cib.elements("rsc_expression").filter(|expression| !expression.has_attribute("provider"));
-    by_class().filter_map(convert).for_each(drop);
+    for expression in by_class() {
+        convert_class(expression, edits);
+    }
+    if !has_converted {
+        return;
+    }
+
     // The converted resources now have `class="ocf"`, but must not match expressions that select that class.
     // Replace each such expression with a rule that matches only the providers of the real OCF resources.
     let real = agents().filter(|one| one.attribute("class") == Some("ocf"));
     let providers: BTreeSet<_> =
         real.filter_map(|one| one.attribute("provider")).chain(["lab-none"]).collect();
-    for expression in by_class().filter(|one| converted > 0 && one.attribute("class") == Some("ocf")) {
-        let id = escape_xml(id(expression));
-        let agent = expression.attribute("type").map(escape_xml);
-        let agent = agent.map(|agent| format!(" type=\"{agent}\"")).unwrap_or_default();
-        let alternative = |(index, provider): (usize, &&str)| {
-            let provider = escape_xml(provider);
-            format!("<rsc_expression id=\"{id}-lab-{index}\" class=\"ocf\" provider=\"{provider}\"{agent}/>")
-        };
-        let alternatives: String = providers.iter().enumerate().map(alternative).collect();
-        // Only some schemas require a score in a rule. Give the new rule one if the enclosing rule has one.
-        let has_score = expression.parent().is_some_and(|rule| rule.has_attribute("score"));
-        let score = if has_score { " score=\"0\"" } else { "" };
-        let rule = format!("<rule id=\"{id}\" boolean-op=\"or\"{score}>{alternatives}</rule>");
-        edits.replace(expression, &rule);
+    for expression in by_class().filter(|one| one.attribute("class") == Some("ocf")) {
+        edits.replace(expression, &rule_for_providers(expression, &providers));
     }
+}
+
+/// Builds a rule that matches like the `rsc_expression`, but only for these OCF providers.
+fn rule_for_providers(expression: Node<'_, '_>, providers: &BTreeSet<&str>) -> String {
+    let id = escape_xml(id(expression));
+    let agent = expression.attribute("type").map(escape_xml);
+    let agent = agent.map(|agent| format!(" type=\"{agent}\"")).unwrap_or_default();
+    let alternative = |(index, provider): (usize, &&str)| {
+        let provider = escape_xml(provider);
+        format!("<rsc_expression id=\"{id}-lab-{index}\" class=\"ocf\" provider=\"{provider}\"{agent}/>")
+    };
+    let alternatives: String = providers.iter().enumerate().map(alternative).collect();
+
+    // Only some schemas require a score in a rule. Give the new rule one if the enclosing rule has one.
+    let has_score = expression.parent().is_some_and(|rule| rule.has_attribute("score"));
+    let score = if has_score { " score=\"0\"" } else { "" };
+    format!("<rule id=\"{id}\" boolean-op=\"or\"{score}>{alternatives}</rule>")
 }
 
 /// The lab's CIB for the time until all nodes have joined.
@@ -101,8 +122,10 @@ impl Formation {
     /// Applies `FORMATION_PROPERTIES` to the lab's CIB, and builds the commands that undo them. `text` is the
     /// lab's CIB, and `cib` is its parsed form.
     pub(crate) fn new(text: &str, cib: &Cib<'_>) -> Self {
-        let (mut edits, mut restore) = (Edits::new(text), Vec::new());
+        let mut edits = Edits::new(text);
+        let mut restore = Vec::new();
         edits.set_properties(cib, &FORMATION_PROPERTIES);
+
         let mut add = |command: &str, xml| restore.push([command.to_owned(), "--xml-text".to_owned(), xml]);
         for (name, _) in FORMATION_PROPERTIES {
             let settings = cib.properties(name);

@@ -77,6 +77,7 @@ impl LabCorosyncConf {
         let nodes = node_names(files, &conf, cib)?;
         let mut network =
             Self { detection_time: failure_detection_time(&conf, nodes.len()), nodes, ..Self::default() };
+
         let is_udp = uses_udp(&files.conf);
         if is_udp {
             changes.extend(convert_to_udpu(&mut conf));
@@ -85,11 +86,29 @@ impl LabCorosyncConf {
             let changes = join_with_and(changes);
             notes.push(format!("the Corosync transport as configured (the lab used {changes})"));
         }
+
         conf.0.retain(|(name, _)| KEPT_SECTIONS.contains(&name.as_str()));
         conf.remove_matching(&|name| name.split('.').any(|word| REMOVED_KEYS.contains(&word)));
         if conf.value("totem cluster_name").is_none() {
             conf.section_or_insert(&["totem"]).set("cluster_name", Some("lab"));
         }
+
+        network.assign_ids_and_addresses(&mut conf, is_udp);
+        network.redirect_quorum_device(&mut conf, files, notes);
+
+        let logging = conf.section_or_insert(&["logging"]);
+        logging.set("to_stderr", Some("yes"));
+        logging.set("to_syslog", Some("no"));
+        // Without root, Corosync cannot get socket buffers as large as it wants. `allow_knet_handle_fallback`
+        // lets Corosync run anyway.
+        conf.section_or_insert(&["system"]).set("allow_knet_handle_fallback", Some("yes"));
+
+        network.corosync = conf.text();
+        Ok(network)
+    }
+
+    /// Records each node's ID, and gives the node its lab addresses.
+    fn assign_ids_and_addresses(&mut self, conf: &mut Section, is_udp: bool) {
         let members = conf.sections_mut("nodelist").flat_map(|list| list.sections_mut("node"));
         for (member, number) in members.zip(1..) {
             let id = member.value("nodeid").map_or_else(|| number.to_string(), str::to_owned);
@@ -98,41 +117,40 @@ impl LabCorosyncConf {
             if is_udp {
                 member.set("nodeid", Some(&id));
             }
-            network.ids.push(id);
-            (0..MAX_RINGS)
-                .for_each(|ring| network.assign_address(member, &format!("ring{ring}_addr"), number, ring));
+            self.ids.push(id);
+            for ring in 0..MAX_RINGS {
+                self.assign_address(member, &format!("ring{ring}_addr"), number, ring);
+            }
         }
-        for (name, number) in network.nodes.iter().zip(1..) {
-            network.hosts.entry(name.clone()).or_insert_with(|| address(number, 0));
+
+        for (name, number) in self.nodes.iter().zip(1..) {
+            self.hosts.entry(name.clone()).or_insert_with(|| address(number, 0));
         }
+    }
+
+    /// Points the quorum device, if any, to the lab's additional node.
+    fn redirect_quorum_device(&mut self, conf: &mut Section, files: &ClusterFiles, notes: &mut Vec<String>) {
         for device in conf.sections_mut("quorum").flat_map(|quorum| quorum.sections_mut("device")) {
             for net in device.sections_mut("net") {
-                network.quorum_device = true;
+                self.quorum_device = true;
                 let configured =
                     files.conf.value("quorum device sync_timeout").and_then(|ms| ms.parse().ok());
-                network.sync_timeout =
+                self.sync_timeout =
                     Duration::from_millis(configured.unwrap_or(DEFAULT_SYNC_TIMEOUT_MS).into());
                 if net.value("tls").is_some_and(|tls| tls != "off") {
                     notes.push("TLS on the connection to the quorum device".into());
                 }
-                net.set("host", Some(&address(network.nodes.len() + 1, 0)));
+                net.set("host", Some(&address(self.nodes.len() + 1, 0)));
                 net.set("port", None);
                 net.set("tls", Some("off"));
             }
         }
+
         let heuristics = files.conf.find("quorum device heuristics mode");
         if let Some((_, line)) = heuristics.filter(|(mode, _)| *mode != "off") {
             let location = files.conf_location(line);
             notes.push(format!("quorum device heuristics ({location}), which were disabled"));
         }
-        let logging = conf.section_or_insert(&["logging"]);
-        logging.set("to_stderr", Some("yes"));
-        logging.set("to_syslog", Some("no"));
-        // Without root, Corosync cannot get socket buffers as large as it wants. `allow_knet_handle_fallback`
-        // lets Corosync run anyway.
-        conf.section_or_insert(&["system"]).set("allow_knet_handle_fallback", Some("yes"));
-        network.corosync = conf.text();
-        Ok(network)
     }
 
     /// Assigns a node its lab address on one ring. A configured host name is kept, because Pacemaker may use
@@ -214,7 +232,8 @@ fn is_address(text: &str) -> bool {
 /// CIB, in that order of preference.
 fn node_names(files: &ClusterFiles, conf: &Section, cib: &Cib<'_>) -> Result<Vec<String>, CommandError> {
     let reject = |why: String| Err(CommandError::at(&files.conf_path, why));
-    let (members, known): (_, Vec<_>) = (conf.members(), cib.cluster_nodes().collect());
+    let members = conf.members();
+    let known: Vec<_> = cib.cluster_nodes().collect();
     match members.len() {
         0 => {
             let why = "has no nodelist, and the CIB lists no nodes; add a nodelist with all cluster nodes";
@@ -227,6 +246,7 @@ fn node_names(files: &ClusterFiles, conf: &Section, cib: &Cib<'_>) -> Result<Vec
         2..=MAX_NODES => {}
         count => return reject(format!("has {count} nodes, but at most {MAX_NODES} are supported")),
     }
+
     let mut names = Vec::<String>::new();
     for (index, member) in members.iter().enumerate() {
         let host = member.value("ring0_addr").filter(|host| !is_address(host));
@@ -235,11 +255,8 @@ fn node_names(files: &ClusterFiles, conf: &Section, cib: &Cib<'_>) -> Result<Vec
             known.iter().find(|node| id.is_some() && node.attribute("id") == id).or_else(|| known.get(index));
         let configured = member.value("name").or(host).or_else(|| by_id?.attribute("uname"));
         let name = configured.map_or_else(|| format!("node{}", index + 1), str::to_owned);
-        let is_allowed = |char: char| char.is_ascii_alphanumeric() || ".-_".contains(char);
-        if name.len() > MAX_NAME_LEN
-            || !name.starts_with(|char: char| char.is_ascii_alphanumeric())
-            || !name.chars().all(is_allowed)
-        {
+
+        if !is_valid_node_name(&name) {
             return reject(format!(
                 "invalid node name \"{name}\"; use at most {MAX_NAME_LEN} letters, digits, dots, dashes and underscores, starting with a letter or digit"
             ));
@@ -248,14 +265,23 @@ fn node_names(files: &ClusterFiles, conf: &Section, cib: &Cib<'_>) -> Result<Vec
         }
         names.push(name);
     }
+
     let known: Vec<_> = known.iter().filter_map(|node| node.attribute("uname")).take(MAX_NODES).collect();
     if !known.is_empty() && !known.iter().any(|one| names.iter().any(|name| name.eq_ignore_ascii_case(one))) {
-        let (conf_names, other, known) = (names.join(", "), display_name(&files.cib_path), known.join(", "));
+        let conf_names = names.join(", ");
+        let other = display_name(&files.cib_path);
+        let known = known.join(", ");
         return reject(format!(
             "lists the nodes {conf_names}, but {other} lists {known}; both files must come from the same cluster"
         ));
     }
     Ok(names)
+}
+
+fn is_valid_node_name(name: &str) -> bool {
+    name.len() <= MAX_NAME_LEN
+        && name.starts_with(|char: char| char.is_ascii_alphanumeric())
+        && name.chars().all(|char| char.is_ascii_alphanumeric() || ".-_".contains(char))
 }
 
 /// Returns Corosync's failure detection time, which is the token timeout plus the consensus timeout. See

@@ -24,17 +24,31 @@ impl ClusterModel {
     /// describes.
     pub fn mock_config(&self) -> String {
         let mut lines = BTreeSet::new();
+        self.add_resource_lines(&mut lines);
+        self.add_device_lines(&mut lines);
+        self.add_attribute_lines(&mut lines);
+        self.add_sbd_lines(&mut lines);
+
+        // A line break in a value from the CIB must not start a new line of the table.
+        lines.into_iter().map(|line| line.replace(char::is_control, " ") + "\n").collect()
+    }
+
+    fn add_resource_lines(&self, lines: &mut BTreeSet<String>) {
         for resource in &self.resources {
             lines.insert(format!("ocf {}/{}", resource.provider, resource.agent));
             lines.extend(
                 resource.refusals.keys().map(|node| format!("refuse {} n{}", resource.name, node + 1)),
             );
         }
+
         let mut kinds = self.devices.iter().map(|device| device.kind());
         let cuts_storage = kinds.any(|kind| matches!(kind, FenceKind::Fabric | FenceKind::Reservation));
         for resource in self.resources.iter().filter(|resource| cuts_storage && resource.needs_shared_disk) {
             lines.extend((1..=self.nodes().len()).map(|node| format!("disk {} n{node}", resource.name)));
         }
+    }
+
+    fn add_device_lines(&self, lines: &mut BTreeSet<String>) {
         for device in self.devices.iter().filter(|device| device.kind() != FenceKind::Watchdog) {
             lines.insert(format!("stonith {} {}", device.agent.name, device.agent.actions()));
             for node in 0..self.nodes().len() {
@@ -48,20 +62,28 @@ impl ClusterModel {
                     FenceKind::Dummy => "none",
                     _ => "power",
                 };
-                let (delay, names) = (delay.unwrap_or(0), device.listed_names(node, self.nodes()).join(" "));
+                let delay = delay.unwrap_or(0);
+                let names = device.listed_names(node, self.nodes()).join(" ");
                 lines.insert(format!("device {} n{} {effect} {delay} {names}", device.name, node + 1));
             }
         }
+    }
+
+    fn add_attribute_lines(&self, lines: &mut BTreeSet<String>) {
         for ((resource, node), attribute) in &self.scheduler.agent_attributes {
             let line =
                 |action, value| format!("{action} {resource} n{} {} {value}", node + 1, attribute.name);
             lines.insert(line("start", &attribute.active));
             lines.extend(attribute.inactive.iter().map(|value| line("stop", value)));
         }
+
         for (attributes, node) in self.scheduler.attributes.iter().zip(1..) {
             lines
                 .extend(attributes.iter().map(|(name, value)| format!("attribute - n{node} {name} {value}")));
         }
+    }
+
+    fn add_sbd_lines(&self, lines: &mut BTreeSet<String>) {
         if let Some(sbd) = &self.sbd {
             let mode = match sbd.mode {
                 SbdMode::Diskless => "diskless",
@@ -71,7 +93,5 @@ impl ClusterModel {
             let timeout = sbd.timeout.as_secs();
             lines.extend(sbd.nodes.iter().map(|node| format!("sbd n{} {mode} {timeout}", node + 1)));
         }
-        // A line break in a value from the CIB must not start a new line of the table.
-        lines.into_iter().map(|line| line.replace(char::is_control, " ") + "\n").collect()
     }
 }

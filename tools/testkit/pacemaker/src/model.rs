@@ -92,7 +92,8 @@ impl Resource {
     /// runs on other nodes.
     pub fn stop_failure_risk(&self) -> impl Ord {
         let is_ignored = self.stop_on_fail.as_ref().is_some_and(|value| value.eq_ignore_ascii_case("ignore"));
-        let (has_on_fail, is_exclusive) = (self.stop_on_fail.is_some(), self.max_active == 1);
+        let has_on_fail = self.stop_on_fail.is_some();
+        let is_exclusive = self.max_active == 1;
         let skips_fencing = has_on_fail || self.weak_requires.is_some();
         (skips_fencing && (is_exclusive || self.is_promotable), is_ignored, has_on_fail, is_exclusive)
     }
@@ -142,11 +143,13 @@ impl ClusterModel {
     /// Builds the model by querying `tools`, the Pacemaker installation that the lab will run. Fails if that
     /// Pacemaker rejects the CIB.
     pub fn new(files: &ClusterFiles, tools: &Tools) -> Result<Self, CommandError> {
-        let (original, mut notes) = (files.parse()?, Vec::new());
+        let original = files.parse()?;
+        let mut notes = Vec::new();
         let network = LabCorosyncConf::new(files, &original, &mut notes)?;
         let normalized = NormalizedCib::new(files, &original, &network, tools);
         let invalid = |error| CommandError::at(&files.cib_path, format!("invalid XML: {error}"));
         let cib = Cib::parse(&normalized.text).map_err(invalid)?;
+
         check_agents(files, &cib)?;
         tools.check_installed(network.quorum_device)?;
         // Validate a copy without secrets first, because Pacemaker's error messages may quote the CIB.
@@ -168,12 +171,15 @@ impl ClusterModel {
             transition_delay: total_delay(&cib, &DELAY_SETTINGS[..2]),
             ..Self::default()
         };
+
         model.add_primitives(&normalized, &cib)?;
         model.add_promotion_scores(&original);
         model.add_fencing_exceptions(&normalized.text, &cib)?;
         model.add_placement(&original)?;
         model.sbd = Sbd::new(files, &original, model.network(), &model.devices);
-        model.race = model.can_race().then(|| FencingRace::new(&model.devices)).flatten();
+        if model.can_race() {
+            model.race = FencingRace::new(&model.devices);
+        }
 
         let text = lab_cib::rewrite(&normalized.text, &cib, &model.devices);
         model.cib = tools.upgrade(&text, &files.cib_path)?;
@@ -184,7 +190,8 @@ impl ClusterModel {
     fn add_primitives(&mut self, normalized: &NormalizedCib, cib: &Cib<'_>) -> Result<(), CommandError> {
         let mut all = self.scheduler.parameters(&normalized.text, cib)?;
         for primitive in cib.elements("primitive") {
-            let (name, agent) = (id(primitive).to_owned(), cib.agent(primitive, "type"));
+            let name = id(primitive).to_owned();
+            let agent = cib.agent(primitive, "type");
             // A clone with `clone-max=0` has no entry, because Pacemaker schedules no action for it.
             let parameters = all.remove(&name).unwrap_or_else(|| vec![Parameters::new(); self.nodes().len()]);
             if cib.is_fence_device(primitive) {
@@ -192,19 +199,16 @@ impl ClusterModel {
                 self.devices.push(FenceDevice { name, agent, parameters, ..FenceDevice::default() });
                 continue;
             }
+
             let on_node =
                 |node: usize| ResourceAgent { resource: &name, name: agent, parameters: &parameters[node] };
+            for node in 0..self.scheduler.attributes.len() {
+                self.add_agent_attribute(on_node(node), node);
+            }
+
             let meta = |key: &str| parameters[0].get(&format!("CRM_meta_{key}"));
             let number = |key| meta(key).and_then(|value| value.parse::<usize>().ok());
             let max_promoted = number("promoted_max").or(number("master_max"));
-            for (node, attributes) in self.scheduler.attributes.iter_mut().enumerate() {
-                let Some(mut attribute) = on_node(node).attribute() else { continue };
-                // Agents that monitor the network are the ones without an `inactive` value. Assume that such
-                // an agent reports the same value in the lab as the real cluster has recorded.
-                let recorded = attributes.remove(&attribute.name).filter(|_| attribute.inactive.is_none());
-                attribute.active = recorded.unwrap_or(attribute.active);
-                self.scheduler.agent_attributes.insert((name.clone(), node), attribute);
-            }
             let tags = cib.elements("tag").filter(|tag| {
                 children(*tag, "obj_ref").any(|member| referable_ids(primitive).any(|own| own == id(member)))
             });
@@ -212,12 +216,13 @@ impl ClusterModel {
             let group = collective_parents(primitive).find(|one| one.has_tag_name("group"));
             let is_unique = meta("globally_unique").is_some_and(|unique| is_true(unique));
             let mut ids = referable_ids(primitive).chain(tags.map(id));
+
             self.resources.push(Resource {
                 provider: lab_provider(cib.agent(primitive, "class"), cib.agent(primitive, "provider")),
                 agent: agent.to_owned(),
                 group: group.map(|group| id(group).into()),
                 // Each instance of a globally unique clone counts as a separate resource.
-                max_active: number("clone_max").filter(|_| !is_unique).unwrap_or(1),
+                max_active: if is_unique { 1 } else { number("clone_max").unwrap_or(1) },
                 max_promoted: max_promoted.unwrap_or(0),
                 is_promotable: max_promoted.is_some(),
                 locking: on_node(0).locking(cib.agent(primitive, "class")),
@@ -234,11 +239,25 @@ impl ClusterModel {
         Ok(())
     }
 
+    /// Tells the scheduler about the attribute that `agent` maintains on `node`, if any.
+    fn add_agent_attribute(&mut self, agent: ResourceAgent<'_>, node: usize) {
+        let Some(mut attribute) = agent.attribute() else { return };
+
+        // Agents that monitor the network are the ones without an `inactive` value. Assume that such an agent
+        // reports the same value in the lab as the real cluster has recorded.
+        let recorded = self.scheduler.attributes[node].remove(&attribute.name);
+        if attribute.inactive.is_none() {
+            attribute.active = recorded.unwrap_or(attribute.active);
+        }
+        self.scheduler.agent_attributes.insert((agent.resource.to_owned(), node), attribute);
+    }
+
     /// Gives each node the promotion scores that the real agents would set. A score recorded in the CIB is
     /// used unchanged. An online node may lack a score although other nodes have one. The agent is then
     /// assumed to forbid promotion on that node.
     fn add_promotion_scores(&mut self, cib: &Cib<'_>) {
-        let (nodes, attributes) = (&self.scheduler.network.nodes, &mut self.scheduler.attributes);
+        let nodes = &self.scheduler.network.nodes;
+        let attributes = &mut self.scheduler.attributes;
         for resource in self.resources.iter().filter(|one| one.is_promotable) {
             let name = format!("master-{}", resource.name);
             let recorded = |(node, transient): (&String, &Parameters)| {
@@ -248,6 +267,7 @@ impl ClusterModel {
                 transient.get(&name).cloned().or(permanent.map(|setting| setting.value.to_owned()))
             };
             let scores: Vec<_> = nodes.iter().zip(attributes.iter()).map(recorded).collect();
+
             for (index, node) in nodes.iter().enumerate() {
                 let was_online =
                     node_states(cib, node).any(|state| state.attribute("join") == Some("member"));
@@ -267,8 +287,11 @@ impl ClusterModel {
             let value = self.scheduler.meta_attribute(text, &self.resources[members[0]].name, "requires")?;
             let weak = value
                 .filter(|value| ["nothing", "quorum"].iter().any(|weak| value.eq_ignore_ascii_case(weak)));
-            members.into_iter().for_each(|index| self.resources[index].weak_requires.clone_from(&weak));
+            for index in members {
+                self.resources[index].weak_requires.clone_from(&weak);
+            }
         }
+
         let on_fail = self.group_by_settings(cib, |primitive| cib.stop_on_fail(primitive));
         let names: Vec<_> = on_fail.iter().map(|members| &*self.resources[members[0]].name).collect();
         let values = if names.is_empty() {
@@ -279,7 +302,9 @@ impl ClusterModel {
         for members in on_fail {
             let value = values.get(&self.resources[members[0]].name);
             let value = value.filter(|value| !value.eq_ignore_ascii_case("fence"));
-            members.into_iter().for_each(|index| self.resources[index].stop_on_fail = value.cloned());
+            for index in members {
+                self.resources[index].stop_on_fail = value.cloned();
+            }
         }
         Ok(())
     }
@@ -314,12 +339,14 @@ impl ClusterModel {
             device.allowed_on = placement.allowed.get(&device.name).cloned().unwrap_or_default();
         }
         fence_devices::assign_targets(&mut self.devices, cib, &self.scheduler.network.nodes);
+
         let unmonitored = placement.unmonitored();
         for resource in &mut self.resources {
             resource.is_unmonitored = unmonitored.contains(&*resource.name);
             let nodes = placement.allowed.get(&resource.name).map_or(0, BTreeSet::len);
             resource.can_move = resource.max_active == 1 && nodes > 1;
         }
+
         self.placement = self.roles(&placement);
         self.exemptions = self
             .exempt_stopped(self.all_roles().filter(|role| !self.placement.contains_key(role)).collect())?;
@@ -440,6 +467,7 @@ fn check_agents(files: &ClusterFiles, cib: &Cib<'_>) -> Result<(), CommandError>
             return Err(CommandError::at(&files.cib_path, why));
         }
     }
+
     if cib.elements("primitive").all(|primitive| cib.is_fence_device(primitive)) {
         let why = "defines no resources outside of bundles, so there is nothing to check";
         return Err(CommandError::at(&files.cib_path, why));

@@ -56,28 +56,35 @@ impl NormalizedCib {
         converter.translate_names();
         converter.sync_nodes(network);
         converter.remove_bundles_and_remote_nodes();
+
         // Remove alerts because they would make Pacemaker run programs. ACLs are not needed, because they do
         // not restrict the cluster itself.
         let unused = children(cib.root(), "status").chain(cib.section("alerts")).chain(cib.section("acls"));
-        unused.for_each(|section| converter.edits.remove(section));
+        for section in unused {
+            converter.edits.remove(section);
+        }
         Self { text: converter.edits.apply(), ..converter.result }
     }
 }
 
-impl Converter<'_> {
+impl<'a> Converter<'a> {
     /// Selects the newest installed schema if the CIB's own schema is not installed.
     fn select_schema(&mut self, tools: &Tools) {
         let root = self.cib.root();
-        RUNTIME_ATTRIBUTES.iter().for_each(|name| self.edits.set(root, name, None));
+        for name in RUNTIME_ATTRIBUTES {
+            self.edits.set(root, name, None);
+        }
+
         let files = fs::read_dir(tools.path("/usr/share/pacemaker")).into_iter().flatten().flatten();
         let known: Vec<_> = files
             .filter_map(|entry| schema_version(entry.file_name().to_str()?.strip_suffix(".rng")?))
             .collect();
         let declared = root.attribute("validate-with").and_then(schema_version);
-        let Some(newest) = known.iter().max().filter(|_| declared.is_none_or(|one| !known.contains(&one)))
-        else {
+        let Some(newest) = known.iter().max() else { return };
+        if declared.is_some_and(|version| known.contains(&version)) {
             return;
-        };
+        }
+
         self.edits.set(root, "validate-with", Some(&format!("pacemaker-{}.{}", newest.0, newest.1)));
         if let Some((major, minor)) = declared.filter(|declared| declared > newest) {
             let note = format!(
@@ -85,6 +92,7 @@ impl Converter<'_> {
             );
             self.result.notes.push(note);
         }
+
         // Schemas before 4.0 require a score in every rule, but a newer CIB has scores only in location
         // rules. Add the missing scores.
         let is_scored = |rule: &Node<'_, '_>| {
@@ -100,23 +108,36 @@ impl Converter<'_> {
     fn translate_names(&mut self) {
         let cib = self.cib;
         for (old, new) in RENAMED_PROPERTIES {
-            let (renamed, is_known) = (cib.named_properties(new), cib.knows_new_names());
+            let renamed = cib.named_properties(new);
+            let is_known = cib.knows_new_names();
             if is_known && !renamed.is_empty() {
-                cib.named_properties(old).iter().for_each(|setting| self.edits.remove(setting.node));
+                for setting in &cib.named_properties(old) {
+                    self.edits.remove(setting.node);
+                }
             }
             for setting in renamed {
                 self.edits.set(setting.node, "name", Some(if is_known { old } else { "ignored" }));
-                let warning =
-                    || format!("{} is ignored before Pacemaker 3.0.2; use {old}", self.files.quote(setting));
-                self.result.warnings.extend((!is_known).then(warning));
+                if !is_known {
+                    let warning =
+                        format!("{} is ignored before Pacemaker 3.0.2; use {old}", self.files.quote(setting));
+                    self.result.warnings.push(warning);
+                }
             }
         }
+
         for policy in cib.properties("no-quorum-policy").into_iter().filter(|policy| policy.is("fence")) {
             self.edits.change(policy, "suicide");
         }
-        // Pacemaker 3 makes a clone globally unique by default if it may run several instances on one node.
-        for clone in cib.elements("clone").filter(|_| cib.dc_version().is_some_and(|version| version[0] >= 3))
-        {
+
+        if cib.dc_version().is_some_and(|[major, ..]| major >= 3) {
+            self.mark_unique_clones();
+        }
+    }
+
+    /// Pacemaker 3 makes a clone globally unique by default if it may run several instances on one node.
+    fn mark_unique_clones(&mut self) {
+        let cib = self.cib;
+        for clone in cib.elements("clone") {
             let meta = |name| cib.candidates(clone, "meta_attributes", name);
             if meta("globally-unique").is_empty()
                 && meta("clone-node-max").iter().any(|max| parse_score(max.value) > 1)
@@ -146,6 +167,7 @@ impl Converter<'_> {
                 self.result.notes.push(note);
             }
         }
+
         let node =
             |(name, id): &(&String, &String)| format!("<node id=\"{}\" uname=\"{name}\"/>", escape_xml(id));
         if let Some(nodes) = self.cib.section("nodes") {
@@ -165,7 +187,10 @@ impl Converter<'_> {
         for element in cib.elements("bundle").chain(cib.elements("primitive").filter(is_connection)) {
             let kind = if element.has_tag_name("bundle") { "bundle" } else { "remote node" };
             let part = format!("{kind} {} ({})", id(element), self.files.location(element));
-            remote_nodes.extend((kind != "bundle").then(|| (id(element), part.clone())));
+            if kind != "bundle" {
+                remote_nodes.insert(id(element), part.clone());
+            }
+
             // Remove the whole group if it would become empty.
             let is_emptied = |group: &Node<'_, '_>| {
                 group.has_tag_name("group") && children(*group, "primitive").all(|one| is_connection(&one))
@@ -176,6 +201,7 @@ impl Converter<'_> {
             self.edits.remove(element);
             self.result.notes.push(format!("{part}, which was left out"));
         }
+
         // The virtual machine of a guest node stays as an ordinary resource.
         for guest in cib.all_nvpairs("remote-node") {
             let part = format!("guest node {} ({})", guest.value, self.files.location(guest.node));
@@ -183,21 +209,37 @@ impl Converter<'_> {
             self.result.notes.push(format!("{part}, which was left out"));
             remote_nodes.insert(guest.value, part);
         }
-        for tag in cib.elements("tag") {
+
+        self.prune_tags(&mut removed);
+        self.prune_constraints(&removed, &remote_nodes);
+        self.result.has_remote_nodes = !remote_nodes.is_empty();
+    }
+
+    /// Takes the `removed` IDs out of all tags. A tag that would become empty is removed, and added to the map.
+    fn prune_tags(&mut self, removed: &mut BTreeMap<&'a str, String>) {
+        for tag in self.cib.elements("tag") {
             let removed_members: Vec<_> =
                 children(tag, "obj_ref").filter(|member| removed.contains_key(id(*member))).collect();
             if !removed_members.is_empty() && removed_members.len() == children(tag, "obj_ref").count() {
                 removed.insert(id(tag), removed[id(removed_members[0])].clone());
                 self.edits.remove(tag);
             } else {
-                removed_members.into_iter().for_each(|member| self.edits.remove(member));
+                for member in removed_members {
+                    self.edits.remove(member);
+                }
             }
         }
-        for constraint in cib.constraints() {
+    }
+
+    /// Removes the constraints that refer to a `removed` ID or prefer one of the `remote_nodes`.
+    fn prune_constraints(&mut self, removed: &BTreeMap<&str, String>, remote_nodes: &BTreeMap<&str, String>) {
+        for constraint in self.cib.constraints() {
             let missing = constrained_ids(constraint).find_map(|id| removed.get(id));
             let is_preference = constraint.attribute("score").is_some_and(|score| parse_score(score) >= 0);
-            let remote_node = constraint.attribute("node").and_then(|node| remote_nodes.get(node));
-            let Some(part) = missing.or(remote_node.filter(|_| is_preference)) else { continue };
+            let preferred_node = if is_preference { constraint.attribute("node") } else { None };
+            let remote_node = preferred_node.and_then(|node| remote_nodes.get(node));
+            let Some(part) = missing.or(remote_node) else { continue };
+
             // `part` is a removed bundle or remote node. Record that the constraint's resources depend on it.
             // Skip the resource in `first` or `with-rsc`, because that is the resource on which the others
             // depend.
@@ -207,7 +249,6 @@ impl Converter<'_> {
             self.result.dependents.extend(dependents.map(|id| (id.to_owned(), part.clone())));
             self.edits.remove(constraint);
         }
-        self.result.has_remote_nodes = !remote_nodes.is_empty();
     }
 }
 

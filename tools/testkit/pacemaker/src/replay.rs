@@ -47,6 +47,15 @@ pub(crate) struct DoubleMount<'a> {
     pub(crate) mounts: [(usize, usize); 2],
 }
 
+/// Whether the cluster stabilized in each phase of a run. A field is `None` if the driver did not wait for a
+/// stable state in that phase.
+#[derive(Default)]
+pub(crate) struct Stabilized {
+    pub(crate) before_fault: Option<bool>,
+    pub(crate) during_fault: Option<bool>,
+    pub(crate) after_fault: Option<bool>,
+}
+
 /// The state of the cluster at the end of a history, and how it got there.
 pub struct Replay<'a> {
     pub(crate) model: &'a ClusterModel,
@@ -66,9 +75,7 @@ pub struct Replay<'a> {
     pub(crate) double_mounts: Vec<DoubleMount<'a>>,
     pub(crate) rejected_devices: BTreeSet<usize>,
     pub(crate) unclean: BTreeSet<usize>,
-    /// Whether the cluster stabilized in each phase: before the fault (0), during it (1) and after it (2). An
-    /// entry is `None` if the driver did not wait for a stable state in that phase.
-    pub(crate) stabilized: [Option<bool>; 3],
+    pub(crate) stabilized: Stabilized,
     pub(crate) noticed: bool,
     pub(crate) has_unexpected_failure: bool,
     /// The nodes that have no access to the shared disks.
@@ -107,7 +114,7 @@ impl<'a> Replay<'a> {
             double_mounts: Vec::new(),
             rejected_devices: BTreeSet::new(),
             unclean: BTreeSet::new(),
-            stabilized: [None; 3],
+            stabilized: Stabilized::default(),
             noticed: false,
             has_unexpected_failure: false,
             storage_fenced: BTreeSet::new(),
@@ -115,7 +122,10 @@ impl<'a> Replay<'a> {
             failed_stops: 0,
             end: Duration::ZERO,
         };
-        history.entries().iter().for_each(|entry| replay.handle(*entry));
+
+        for entry in history.entries() {
+            replay.handle(*entry);
+        }
         replay
     }
 
@@ -132,7 +142,8 @@ impl<'a> Replay<'a> {
     /// resources differently than `crm_simulate` predicted. If that leaves `planned` without resources, a
     /// node that runs resources is chosen instead.
     pub fn choose_target(&self, planned: usize) -> usize {
-        let (all, busy) = (self.model.targets(Scenario::StopFailure), self.model.busy_nodes(&self.roles()));
+        let all = self.model.targets(Scenario::StopFailure);
+        let busy = self.model.busy_nodes(&self.roles());
         let rank = all.iter().filter(|node| !busy.contains(node)).position(|node| *node == planned);
         let unplanned = busy.iter().filter(|node| !all.contains(node));
         rank.and_then(|rank| unplanned.chain(&busy).nth(rank).or(busy.first())).copied().unwrap_or(planned)
@@ -172,8 +183,10 @@ impl<'a> Replay<'a> {
     }
 
     fn handle(&mut self, Entry { time, node, event }: Entry) {
-        let (now, num) = (Instant::at(time), node_num(node));
+        let now = Instant::at(time);
+        let num = node_num(node);
         self.end = time;
+
         let forwarded = match event {
             Event::Boots => service::Event::Boots(num),
             Event::Off(by) => {
@@ -241,15 +254,30 @@ impl<'a> Replay<'a> {
                     self.fence_storage(time, target);
                 }
             }
-            Event::DaemonExited { is_permanent: true } => drop(self.absent.insert(node)),
-            Event::StopFailed(_) => (self.failed_stops, self.noticed) = (self.failed_stops + 1, true),
-            Event::DeviceRejected(device) => drop(self.rejected_devices.insert(device)),
+            Event::DaemonExited { is_permanent: true } => {
+                self.absent.insert(node);
+            }
+            Event::StopFailed(_) => {
+                self.failed_stops += 1;
+                self.noticed = true;
+            }
+            Event::DeviceRejected(device) => {
+                self.rejected_devices.insert(device);
+            }
             Event::Noticed => self.noticed = true,
             Event::UnexpectedFailure => self.has_unexpected_failure = true,
-            Event::Unclean => drop(self.unclean.insert(node)),
+            Event::Unclean => {
+                self.unclean.insert(node);
+            }
             Event::Stable | Event::Timeout => {
-                let phase = usize::from(self.injection.is_some()) + usize::from(self.at_heal.is_some());
-                self.stabilized[phase] = Some(event == Event::Stable);
+                let is_stable = Some(event == Event::Stable);
+                if self.injection.is_none() {
+                    self.stabilized.before_fault = is_stable;
+                } else if self.is_fault_active() {
+                    self.stabilized.during_fault = is_stable;
+                } else {
+                    self.stabilized.after_fault = is_stable;
+                }
             }
             _ => {}
         }
@@ -260,12 +288,16 @@ impl<'a> Replay<'a> {
     fn find_double_mount(&mut self, time: Duration, resource: usize, node: usize) {
         let resources = &self.model.resources;
         let Some(disk) = resources[resource].exclusive_disks.get(&node) else { return };
+        if self.double_mounts.iter().any(|known| known.disk == disk) {
+            return;
+        }
+
         let mut active = self.checker.active().map(|(on, instance, _)| (instance.service, node_index(on)));
         let earlier = active.find(|(other, on)| {
             let is_second_copy = *other == resource && resources[resource].max_active == 1;
             *on != node && !is_second_copy && resources[*other].exclusive_disks.get(on) == Some(disk)
         });
-        if let Some(earlier) = earlier.filter(|_| self.double_mounts.iter().all(|known| known.disk != disk)) {
+        if let Some(earlier) = earlier {
             self.double_mounts.push(DoubleMount { time, disk, mounts: [earlier, (resource, node)] });
         }
     }
@@ -289,7 +321,8 @@ impl<'a> Replay<'a> {
     }
 
     fn inject(&mut self, injection @ Injection { time, scenario, target, resource }: Injection) {
-        (self.injection, self.before_fault) = (Some(injection), self.roles());
+        self.injection = Some(injection);
+        self.before_fault = self.roles();
         let alone = scenario.is_partition().then(|| node_num(target));
         self.checker.handle(Instant::at(time), service::Event::Fault(Fault { alone, returns: false }));
         if let Some(resource) = resource {
@@ -302,16 +335,23 @@ impl<'a> Replay<'a> {
 
     fn heal(&mut self, time: Duration) {
         let Some(Injection { scenario, target, .. }) = self.injection else { return };
-        let (now, num) = (Instant::at(time), node_num(target));
+        let now = Instant::at(time);
+        let num = node_num(target);
+
         // If the majority cannot fence an isolated node, the services that remain on it are lost to the cluster.
         let is_stranded =
             scenario.is_partition() && self.model.nodes().len() > 2 && self.unclean.contains(&target);
         let stranded = 0..if is_stranded { self.model.resources.len() } else { 0 };
         self.downtime.get_or_insert(self.checker.away());
         self.at_heal = Some((self.roles(), time));
-        stranded.clone().for_each(|resource| self.checker.set_available(now, num, resource, false));
+        for resource in stranded.clone() {
+            self.checker.set_available(now, num, resource, false);
+        }
         self.checker.handle(now, service::Event::Healed);
-        stranded.for_each(|resource| self.checker.set_available(now, num, resource, true));
+        for resource in stranded {
+            self.checker.set_available(now, num, resource, true);
+        }
+
         let has_lost_storage = self.fencings.iter().any(|one| one.fences_storage_of(target));
         if scenario == Scenario::CorosyncCrash && !has_lost_storage {
             self.absent.remove(&target);

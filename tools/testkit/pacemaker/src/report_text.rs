@@ -68,11 +68,13 @@ impl ClusterModel {
         let bmc_only = nodes(&|node| self.has_only_bmc(node)).map(|names| {
             format!("if {names} loses power, so does its BMC, and without a second fencing level nothing fails over")
         });
+
         let is_confusable =
             |device: &&FenceDevice| device.targets.values().any(|target| !target.confused_with.is_empty());
         let confusable = self.devices.iter().filter(is_confusable);
         let confusable =
             confusable.map(|device| format!("{} may switch off another node than its target", device.name));
+
         let unmonitored: Vec<_> =
             self.all_roles().filter(|role| self.resources[role.resource].is_unmonitored).collect();
         let unmonitored = (!unmonitored.is_empty()).then(|| {
@@ -81,6 +83,7 @@ impl ClusterModel {
                 self.role_list(&unmonitored)
             )
         });
+
         let fencing = confusable.chain(unfenceable).chain(bmc_only);
         self.ignored_settings.iter().cloned().chain(fencing).chain(unmonitored).collect()
     }
@@ -110,6 +113,7 @@ impl ClusterModel {
                 _ => return None,
             })
         });
+
         let sbd = self.sbd.iter().map(|sbd| {
             format!("sbd's own settings (the watchdog timeout was assumed to be {} s)", sbd.timeout.as_secs())
         });
@@ -134,9 +138,12 @@ impl ClusterModel {
         let listed: BTreeSet<_> = roles.iter().map(|role| role.resource).collect();
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         for (index, resource) in self.resources.iter().enumerate() {
-            resource.group.iter().for_each(|group| groups.entry(group).or_default().push(index));
+            if let Some(group) = &resource.group {
+                groups.entry(group).or_default().push(index);
+            }
         }
         groups.retain(|_, members| members.len() > 1 && members.iter().all(|member| listed.contains(member)));
+
         let name = |index: &usize| {
             let resource = &self.resources[*index];
             let whole_group = resource.group.as_ref().filter(|group| groups.contains_key(group));
@@ -247,7 +254,8 @@ impl ClusterModel {
 impl Replay<'_> {
     /// Describes which node fenced which, and with which device.
     pub(crate) fn describe_fencings(&self) -> Vec<String> {
-        let (model, mut parts) = (self.model, Vec::new());
+        let model = self.model;
+        let mut parts = Vec::new();
         let is_relevant = |fencing: &&Fencing| match fencing.method {
             FenceMethod::Device(device, FenceStep::Done) => {
                 !model.devices[device].can_fence() && !self.has_fenced()
@@ -257,6 +265,7 @@ impl Replay<'_> {
         let has_crashed = |node| {
             self.injection.is_some_and(|fault| fault.scenario == Scenario::NodeCrash && fault.target == node)
         };
+
         for fencing in self.fencings.iter().filter(is_relevant) {
             let mut text = model.describe_fencing(fencing);
             if fencing.fences_storage_of(fencing.target) && !has_crashed(fencing.target) {
@@ -266,9 +275,11 @@ impl Replay<'_> {
                 parts.push(text);
             }
         }
+
         if !self.unclean.is_empty() {
             parts.push(format!("{} stayed unclean", model.node_list(&self.unclean, " and ")));
-        } else if let Some(fault) = self.injection.filter(|_| parts.is_empty()) {
+        } else if parts.is_empty() {
+            let Some(fault) = self.injection else { return parts };
             let is_assumed = fault.scenario == Scenario::NodeCrash
                 && model.options.fencing_enabled
                 && model.has_watchdog_fencing();
@@ -286,6 +297,7 @@ impl Replay<'_> {
         let Some((fault, (at_heal, _))) = self.injection.zip(self.at_heal.as_ref()) else {
             return Vec::new();
         };
+
         let model = self.model;
         let mut moves = BTreeMap::<String, Vec<Role>>::new();
         let roles: BTreeSet<_> = self.before_fault.keys().chain(self.takeovers.keys()).collect();
@@ -312,6 +324,7 @@ impl Replay<'_> {
             };
             moves.entry(text).or_default().push(*role);
         }
+
         let sentence = |(text, roles): (String, Vec<Role>)| {
             model.describe_roles(&roles, [&text, &format!("in the promoted role {text}")])
         };
@@ -323,7 +336,9 @@ impl Replay<'_> {
                 nodes.iter().any(|node| *node != fault.target).then_some(*role)
             };
             let kept: Vec<_> = at_heal.iter().filter_map(elsewhere).collect();
-            sentences.extend((!kept.is_empty()).then(|| format!("{} kept running", model.role_list(&kept))));
+            if !kept.is_empty() {
+                sentences.push(format!("{} kept running", model.role_list(&kept)));
+            }
         }
         sentences
     }

@@ -8,7 +8,8 @@ use super::cib_query::is_true;
 use super::scheduler::Parameters;
 
 /// An agent is assumed to write data if its lowercase name contains one of these strings.
-const DATA_AGENTS: &str = "filesystem lvm drbd zfs raid iscsi nfsserver sql maria galera postgres oracle db2 hana redis virtualdomain xen";
+const DATA_AGENTS: &str = "filesystem lvm drbd zfs raid iscsi nfsserver sql maria galera postgres oracle db2 \
+    hana redis virtualdomain xen";
 /// If an agent's lowercase name contains one of these strings, the agent is assumed to manage just an IP
 /// address or a route.
 const ADDRESS_AGENTS: &str = "ipaddr ipv6addr vip awseip -move- azure-lb";
@@ -88,7 +89,7 @@ impl<'a> ResourceAgent<'a> {
     }
 
     fn fs_type(self) -> Option<&'a str> {
-        self.parameter("fstype").filter(|_| self.name == "Filesystem")
+        if self.name == "Filesystem" { self.parameter("fstype") } else { None }
     }
 
     fn is_clone(self) -> bool {
@@ -123,7 +124,11 @@ impl<'a> ResourceAgent<'a> {
 
     /// The device of a file system that only one node may mount, in a canonical spelling.
     pub(crate) fn exclusive_disk(self) -> Option<String> {
-        let device = self.parameter("device").filter(|_| self.name == "Filesystem")?.trim_end_matches('/');
+        if self.name != "Filesystem" {
+            return None;
+        }
+
+        let device = self.parameter("device")?.trim_end_matches('/');
         let fs = self.fs_type().unwrap_or_default();
         let is_lustre_target = fs == "lustre" && device.starts_with("/dev/");
         if is_listed(SHAREABLE_FS, fs) && !is_lustre_target
@@ -152,6 +157,7 @@ impl<'a> ResourceAgent<'a> {
         if self.name == "controld" && !fencing_enabled && !is_allowed {
             return Some(Refusal::NoFencing);
         }
+
         let fs = self.fs_type().filter(|fs| self.is_clone() && !is_listed(SHAREABLE_FS, fs))?;
         let is_allowed =
             if is_listed(JOURNALING_FS, fs) { self.is_enabled("force_clones") } else { self.is_read_only() };

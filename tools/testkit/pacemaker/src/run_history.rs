@@ -142,6 +142,7 @@ impl History {
             let (resource, number) = name.split_once(':').unwrap_or((name, "0"));
             Some(Instance { service: *self.resources.get(resource)?, number: number.parse().ok()? })
         };
+
         let event = match *event {
             ["boots"] => Event::Boots,
             ["off"] => Event::Off(None),
@@ -183,6 +184,7 @@ impl History {
             ["timeout"] => Event::Timeout,
             _ => return None,
         };
+
         // The shell uses the locale's decimal separator, which may be a comma.
         let time = Duration::try_from_secs_f64(time.replace(',', ".").parse().ok()?).ok()?;
         Some(Entry { time, node: node(on)?, event })

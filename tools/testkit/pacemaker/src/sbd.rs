@@ -59,10 +59,12 @@ impl Sbd {
         devices: &[FenceDevice],
     ) -> Option<Self> {
         let of_kind = |kind| devices.iter().find(|device| device.kind() == kind);
-        let (setting, has_disk) = (watchdog_setting(cib), of_kind(FenceKind::SbdDisk).is_some());
+        let setting = watchdog_setting(cib);
+        let has_disk = of_kind(FenceKind::SbdDisk).is_some();
         if setting.is_none() && !has_disk && cib.property("have-watchdog", |have| have.is_true()).is_none() {
             return None;
         }
+
         let all = &network.nodes;
         let has_watchdog = |node: &usize| {
             has_disk
@@ -76,15 +78,18 @@ impl Sbd {
             uncertainty: None,
             contradiction: None,
         };
+
         let Some(setting) = setting else { return Some(sbd) };
         let quoted = files.quote(setting);
         sbd.contradiction = cib.property("have-watchdog", |have| have.is_false()).map(|have| {
             format!("{quoted} needs sbd, but {} shows that sbd was not running", files.quote(have))
         });
-        let (half, is_automatic) = (parse_seconds(setting.value) as u64 / 2, setting.value.starts_with('-'));
+        let half = parse_seconds(setting.value) as u64 / 2;
+        let is_automatic = setting.value.starts_with('-');
         if !is_automatic {
             sbd.timeout = Duration::from_secs(half.clamp(1, DEFAULT_WATCHDOG_SECS));
         }
+
         if has_disk {
             return Some(sbd);
         }

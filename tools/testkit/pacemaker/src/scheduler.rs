@@ -116,8 +116,8 @@ impl Scheduler {
     ) -> Result<Placement, CommandError> {
         let text = NormalizedCib::new(files, &files.parse()?, &self.network, &self.tools).text;
         let attributes_for = |placement: &Placement| {
-            let (mut all, started): (_, BTreeSet<_>) =
-                (self.attributes.clone(), placement.instances(false).collect());
+            let mut all = self.attributes.clone();
+            let started: BTreeSet<_> = placement.instances(false).collect();
             for ((resource, node), attribute) in &self.agent_attributes {
                 if started.contains(&(resource, *node)) {
                     all[*node].insert(attribute.name.clone(), attribute.active.clone());
@@ -127,6 +127,7 @@ impl Scheduler {
             }
             all
         };
+
         let mut attributes = attributes_for(&Placement::default());
         let mut placement = self.simulate(&text, &attributes, down, &[])?;
         for _ in 0..MAX_ATTRIBUTE_ROUNDS {
@@ -148,8 +149,11 @@ impl Scheduler {
     ) -> Result<BTreeMap<String, Vec<Parameters>>, CommandError> {
         // Without constraints, Pacemaker probes every resource on every node.
         let mut edits = Edits::new(text);
-        cib.section("constraints").into_iter().for_each(|all| edits.replace(all, "<constraints/>"));
+        if let Some(constraints) = cib.section("constraints") {
+            edits.replace(constraints, "<constraints/>");
+        }
         edits.set_properties(cib, &[("enable-startup-probes", "true"), ("symmetric-cluster", "true")]);
+
         let mut all = BTreeMap::new();
         for action in self.simulate(&edits.apply(), &self.attributes, &BTreeSet::new(), &[])?.actions {
             let on_each_node = all
@@ -212,16 +216,18 @@ impl Scheduler {
         let mut status = String::new();
         for (index, (name, id)) in self.network.nodes.iter().zip(&self.network.ids).enumerate() {
             let pair = |(number, (name, value)): (usize, (&String, &String))| {
-                let (name, value) = (escape_xml(name), escape_xml(value));
+                let name = escape_xml(name);
+                let value = escape_xml(value);
                 format!("<nvpair id=\"status-{index}-{number}\" name=\"{name}\" value=\"{value}\"/>")
             };
-            let (id, pairs): (_, String) =
-                (escape_xml(id), attributes[index].iter().enumerate().map(pair).collect());
+            let id = escape_xml(id);
+            let pairs: String = attributes[index].iter().enumerate().map(pair).collect();
             status += &format!(
                 "<node_state id=\"{id}\" uname=\"{name}\"><transient_attributes id=\"{id}\">\
                  <instance_attributes id=\"status-{id}\">{pairs}</instance_attributes></transient_attributes></node_state>"
             );
         }
+
         let (start, end) = text.split_at(text.rfind("</cib>").unwrap_or(text.len()));
         self.tools.workspace(&format!("{start}<status>{status}</status>{end}"))
     }
@@ -233,7 +239,9 @@ impl Scheduler {
         down: &BTreeSet<usize>,
         more: &[String],
     ) -> Result<Placement, CommandError> {
-        let (workspace, nodes) = (self.workspace(text, attributes)?, &self.network.nodes);
+        let workspace = self.workspace(text, attributes)?;
+        let nodes = &self.network.nodes;
+
         let mut args = ["--run", "--show-scores", "--quorum=true"].map(String::from).to_vec();
         args.push(format!("--xml-file={}", workspace.path(CIB_FILE)));
         args.push(format!("--save-graph={}", workspace.path("graph.xml")));
@@ -241,13 +249,19 @@ impl Scheduler {
         let state =
             |(index, node)| format!("--node-{}={node}", if down.contains(&index) { "down" } else { "up" });
         args.extend(nodes.iter().enumerate().map(state).chain(more.iter().cloned()));
-        let (scores, graph) = (workspace.stdout("crm_simulate", &args)?, workspace.read("graph.xml")?);
+
+        let scores = workspace.stdout("crm_simulate", &args)?;
+        let graph = workspace.read("graph.xml")?;
+
         let node_index = |name: &str| nodes.iter().position(|node| node.eq_ignore_ascii_case(name));
         let mut placement = Placement::default();
         for (resource, node, score) in scores.lines().filter_map(parse_score_line) {
             let allowed = placement.allowed.entry(resource.to_owned()).or_default();
-            allowed.extend(node_index(node).filter(|_| score >= 0));
+            if score >= 0 {
+                allowed.extend(node_index(node));
+            }
         }
+
         let action = |op: Node<'_, '_>| {
             let attributes = children(op, "attributes").next()?.attributes();
             Some(Action {
@@ -260,6 +274,7 @@ impl Scheduler {
         let graph = parse_output("crm_simulate", &graph)?;
         placement.actions =
             graph.descendants().filter(|one| one.has_tag_name("rsc_op")).filter_map(action).collect();
+
         // Without the scores, every fence device would appear to be unusable.
         if placement.allowed.is_empty() && placement.instances(false).next().is_some() {
             let why = "crm_simulate printed no allocation scores; this Pacemaker version is not supported";

@@ -103,14 +103,17 @@ pub(crate) fn hide(cib: &Cib<'_>, edits: &mut Edits<'_>) {
             edits.set(node, "description", None);
         }
     }
+
     // An nvpair or a set may be shared through `id-ref`. A value is kept if any of its uses needs it.
-    let (references, mut needed) = (References::new(cib), HashSet::new());
+    let references = References::new(cib);
+    let mut needed = HashSet::new();
     for set in cib.config_nodes().filter(|node| node.is_element()) {
         let owner = set.parent().map_or("", |owner| owner.tag_name().name());
         let settings = children(cib.resolve_ref(set), "nvpair").filter_map(|pair| cib.setting(pair));
         let is_needed = |setting: &Setting<'_>| references.needs(owner, set.tag_name().name(), setting.name);
         needed.extend(settings.filter(is_needed).map(|setting| setting.node.id()));
     }
+
     for pair in
         cib.elements("nvpair").filter(|pair| pair.has_attribute("value") && !needed.contains(&pair.id()))
     {

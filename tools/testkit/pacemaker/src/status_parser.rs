@@ -40,6 +40,7 @@ pub fn parse_stable_state(output: &str, names: &[String], expected: &BTreeSet<us
     };
     let dc =
         document.descendants().find(|one| one.has_tag_name("current_dc") && is(one, "present", "true"))?;
+
     let unclean = select(&|node| is(node, "unclean", "true"));
     // Unclean nodes can be online too. After a failed stop, a node is both online and unclean until it is
     // fenced.

@@ -15,6 +15,7 @@ use super::cib_query::{
 };
 use super::input::ClusterFiles;
 use super::model::{ClusterModel, PROMOTION_SCORE, Role};
+use super::scheduler::Parameters;
 use super::xml_edit::Edits;
 
 /// The reason why it is not a violation if a role runs nowhere.
@@ -67,22 +68,24 @@ impl Obstacle<'_> {
             // Do not remove the rules, because other constraints may refer to them. Instead, make each rule
             // match all nodes with a score of 1. An opt-in cluster needs such a score to run the resource at
             // all.
-            None => rules.into_iter().for_each(|rule| {
-                edits.set(rule, "score", Some("1"));
-                edits.set(rule, "score-attribute", None);
-                edits.set(rule, "boolean-op", Some("or"));
-                let id = escape_xml(id(rule));
-                let always =
-                    format!("<expression id=\"lab-{id}\" attribute=\"#uname\" operation=\"defined\"/>");
-                edits.prepend_children(rule, &always);
-            }),
+            None => {
+                for rule in rules {
+                    edits.set(rule, "score", Some("1"));
+                    edits.set(rule, "score-attribute", None);
+                    edits.set(rule, "boolean-op", Some("or"));
+                    let id = escape_xml(id(rule));
+                    let always =
+                        format!("<expression id=\"lab-{id}\" attribute=\"#uname\" operation=\"defined\"/>");
+                    edits.prepend_children(rule, &always);
+                }
+            }
         }
     }
 
     /// Whether this obstacle applies to the primitive, its group or its clone. A setting applies to the
     /// element that contains it, and a constraint to the elements that it names.
     fn concerns(&self, primitive: Node<'_, '_>) -> bool {
-        let owner = self.node.ancestors().nth(2).map(id).filter(|_| self.value.is_some());
+        let owner = if self.value.is_some() { self.node.ancestors().nth(2).map(id) } else { None };
         constrained_ids(self.node).chain(owner).any(|name| referable_ids(primitive).any(|own| own == name))
     }
 }
@@ -104,6 +107,7 @@ impl<'a> ObstacleFinder<'a> {
             };
             self.cib.all_nvpairs(name).filter(|setting| applies(*setting)).map(obstacle).collect()
         };
+
         let settings = match kind {
             ObstacleKind::Disabled => {
                 let limits = ["clone-max", "promoted-max", "master-max"]
@@ -130,6 +134,7 @@ impl<'a> ObstacleFinder<'a> {
             }
             ObstacleKind::External => Vec::new(),
         };
+
         let constraint = |node| {
             let (_, condition) = self.classify(node).filter(|(found, _)| *found == kind)?;
             let text = format!("constraint {} ({}){condition}", id(node), self.files.location(node));
@@ -158,6 +163,7 @@ impl<'a> ObstacleFinder<'a> {
                     .filter_map(|one| one.attribute("attribute").or(one.attribute("score-attribute")));
                 let mut attributes = names.filter(|name| !name.starts_with('#'));
                 let is_from_move = id(constraint).starts_with("cli-");
+
                 if parts.iter().any(|one| one.has_tag_name("date_expression")) && !is_from_move {
                     return external("the date or time");
                 } else if let Some(name) = attributes.clone().find(|name| !self.is_reproduced(name)) {
@@ -206,30 +212,27 @@ impl ClusterModel {
         down: &BTreeSet<usize>,
         kinds: &[ObstacleKind],
     ) -> Result<Findings, CommandError> {
-        let (mut files, mut scheduler, mut findings) =
-            (self.files.clone(), self.scheduler.clone(), Findings::new());
+        let mut files = self.files.clone();
+        let mut scheduler = self.scheduler.clone();
+        let mut findings = Findings::new();
         for &kind in kinds {
             let cib = files.parse()?;
             let obstacles = ObstacleFinder { model: self, files: &files, cib: &cib }.find(kind);
             let mut reasons: Vec<_> = obstacles.iter().map(|obstacle| obstacle.text.clone()).collect();
-            // The CIB may record promotion scores and health attributes. Treat them as external conditions,
-            // because the real agents would change them. Reset them to values that let resources run.
-            for (name, value) in
-                scheduler.attributes.iter_mut().flatten().filter(|_| kind == ObstacleKind::External)
-            {
-                let is_score = name.starts_with("master-");
-                if is_score && parse_score(value) <= 0 || name.starts_with("#health") || name == "standby" {
-                    reasons.push(format!("the CIB records the node attribute {name}={value}"));
-                    *value = if is_score { PROMOTION_SCORE } else { "0" }.to_owned();
-                }
+            if kind == ObstacleKind::External {
+                reasons.extend(reset_recorded_attributes(&mut scheduler.attributes));
             }
             if stopped.is_empty() || reasons.is_empty() {
                 continue;
             }
+
             let mut edits = Edits::new(&files.cib);
-            obstacles.iter().for_each(|obstacle| obstacle.undo(&cib, &mut edits));
+            for obstacle in &obstacles {
+                obstacle.undo(&cib, &mut edits);
+            }
             let relaxed = files.with_cib(edits.apply());
             let running = self.roles(&scheduler.place(&relaxed, down)?);
+
             for role in stopped.iter().filter(|role| running.contains_key(role)) {
                 let primitive = cib.by_id(&self.resources[role.resource].name);
                 let own =
@@ -329,6 +332,20 @@ impl ClusterModel {
         }
         Ok(())
     }
+}
+
+/// Resets the promotion scores and health attributes that the CIB records to values that let resources run, and
+/// describes each one. They count as external conditions, because the real agents would change them.
+fn reset_recorded_attributes(attributes: &mut [Parameters]) -> Vec<String> {
+    let mut reasons = Vec::new();
+    for (name, value) in attributes.iter_mut().flatten() {
+        let is_score = name.starts_with("master-");
+        if is_score && parse_score(value) <= 0 || name.starts_with("#health") || name == "standby" {
+            reasons.push(format!("the CIB records the node attribute {name}={value}"));
+            *value = if is_score { PROMOTION_SCORE } else { "0" }.to_owned();
+        }
+    }
+    reasons
 }
 
 fn allowed_to_stop() -> Exemption {

@@ -48,19 +48,22 @@ impl Tools {
     }
 
     pub(crate) fn check_installed(&self, quorum_device: bool) -> Result<(), CommandError> {
-        let all = [
+        let mut needed = vec![
             ("pacemakerd", "pacemaker"),
             ("crm_simulate", "pacemaker-cli-utils"),
             ("corosync", "corosync"),
             ("ip", "iproute2"),
         ];
-        let device = [("corosync-qnetd", "corosync-qnetd"), ("corosync-qdevice", "corosync-qdevice")];
-        let needed = all.into_iter().chain(device.into_iter().filter(|_| quorum_device));
+        if quorum_device {
+            needed.extend([("corosync-qnetd", "corosync-qnetd"), ("corosync-qdevice", "corosync-qdevice")]);
+        }
+
         let (programs, packages): (Vec<_>, Vec<_>) =
-            needed.filter(|(program, _)| !self.is_installed(program)).unzip();
+            needed.into_iter().filter(|(program, _)| !self.is_installed(program)).unzip();
         if programs.is_empty() {
             return Ok(());
         }
+
         let why = format!(
             "cannot find {}; run `apt install {}` (no configuration is needed)",
             programs.join(", "),
@@ -100,6 +103,7 @@ impl Tools {
         if output.status.success() {
             return workspace.read(CIB_FILE);
         }
+
         // Cut off the part of the message that quotes the statement, because it may contain a password.
         let error = workspace.first_error(&output);
         let why = [" parsing '", "Unknown arguments", " near <"]
@@ -149,9 +153,10 @@ impl Workspace<'_> {
 
     pub(crate) fn stdout(&self, program: &str, args: &[impl AsRef<str>]) -> Result<String, CommandError> {
         let output = self.run(program, args)?;
-        match output.status.success() {
-            true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-            false => Err(CommandError::new(format!("{program} failed: {}", self.first_error(&output)))),
+        if output.status.success() {
+            Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+        } else {
+            Err(CommandError::new(format!("{program} failed: {}", self.first_error(&output))))
         }
     }
 

@@ -43,7 +43,8 @@ impl<'a> Edits<'a> {
 
     /// Inserts `inner` before the first child of `element`. Call this at most once per element.
     pub(crate) fn prepend_children(&mut self, element: Node<'_, '_>, inner: &str) {
-        let (range, tag) = (element.range(), element.tag_name().name());
+        let range = element.range();
+        let tag = element.tag_name().name();
         let source = &self.text[range.clone()];
         self.changes.push(match element.first_child() {
             Some(child) => (child.range().start..child.range().start, inner.to_owned()),
@@ -57,7 +58,8 @@ impl<'a> Edits<'a> {
 
     pub(crate) fn apply(mut self) -> String {
         self.changes.sort_by_key(|(range, _)| (range.start, range.end));
-        let (mut text, mut offset) = (String::new(), 0);
+        let mut text = String::new();
+        let mut offset = 0;
         for (range, new) in self.changes {
             // Skip changes inside an element that has been removed.
             if range.start >= offset {
@@ -98,12 +100,18 @@ impl Edits<'_> {
         let mut added = String::new();
         for (name, value) in properties {
             let settings = cib.properties(name);
-            settings.iter().for_each(|setting| self.change(*setting, value));
+            for setting in &settings {
+                self.change(*setting, value);
+            }
             if settings.is_empty() {
                 added += &nvpair_xml("lab", name, value);
             }
         }
-        let Some(config) = cib.section("crm_config").filter(|_| !added.is_empty()) else { return };
+        if added.is_empty() {
+            return;
+        }
+
+        let Some(config) = cib.section("crm_config") else { return };
         let is_plain = |set: &Node<'_, '_>| !set.has_attribute("id-ref") && !has_rule(*set);
         match children(config, "cluster_property_set").find(is_plain) {
             Some(set) => self.prepend_children(set, &added),
@@ -119,7 +127,9 @@ impl Edits<'_> {
         let own = children(primitive, "instance_attributes").flat_map(|block| children(block, "nvpair"));
         let own: Vec<_> =
             own.filter(|pair| pair.attribute("name") == Some(name) && pair.has_attribute("value")).collect();
-        own.iter().for_each(|pair| self.set(*pair, "value", Some(value)));
+        for pair in &own {
+            self.set(*pair, "value", Some(value));
+        }
         if own.is_empty() {
             let set = instance_attributes_xml(id(primitive), name, &[(name, value.to_owned())]);
             self.prepend_children(primitive, &set);

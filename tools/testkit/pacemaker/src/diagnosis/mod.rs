@@ -6,7 +6,7 @@ use super::cib_query::{Cib, Setting, id, parse_seconds};
 use super::corosync_conf::Section;
 use super::fence_agents::{DelayParameter, FenceKind};
 use super::fence_devices::FenceDevice;
-use super::fencing_race::SAFE_DELAY_GAP_SECS;
+use super::fencing_race::{FencingRace, SAFE_DELAY_GAP_SECS};
 use super::input::{ClusterFiles, display_name};
 use super::message_lists::join_with_and;
 use super::model::{ClusterModel, Resource, Role};
@@ -44,6 +44,7 @@ impl ClusterModel {
         use Diagnoser as D;
         let cib = self.files.parse().ok()?;
         let diagnoser = Diagnoser { model: self, files: &self.files, cib: &cib, verdict, violation };
+
         let quorum: [Detector<'_>; 3] = [D::wait_for_all_disabled, D::ignores_quorum, D::unusual_votes];
         let detectors: Vec<Detector<'_>> = match violation.rule {
             Rule::SplitBrain if violation.disk.is_some() => vec![D::double_mount],
@@ -83,6 +84,7 @@ impl ClusterModel {
             ],
             Rule::Unstable => Vec::new(),
         };
+
         let is_new = |found: &Diagnosis| found.fix.as_ref().is_none_or(|fix| !tried.contains(&fix.text));
         detectors.into_iter().find_map(|detect| detect(&diagnoser).filter(is_new))
     }
@@ -163,10 +165,13 @@ impl<'a> Diagnoser<'a> {
             let attributes = instance_attributes_xml(&id, "new", &params);
             format!("<primitive id=\"{id}\" class=\"stonith\" type=\"fence_apc\">{attributes}</primitive>")
         };
+
         let missing =
             self.nodes().iter().enumerate().filter(|(node, _)| self.model.devices_for(*node).is_empty());
-        let (new, resources): (String, _) = (missing.map(device).collect(), self.cib.section("resources")?);
+        let new: String = missing.map(device).collect();
+        let resources = self.cib.section("resources")?;
         let text = if new.is_empty() { "with fencing enabled" } else { "with a fence device for each node" };
+
         self.fix_in_cib(cause, text, |edits| {
             for setting in self.cib.properties("stonith-enabled") {
                 edits.change(setting, "true");
@@ -220,7 +225,8 @@ impl<'a> Diagnoser<'a> {
 
     fn two_node_sbd(&self) -> Option<Diagnosis> {
         self.model.sbd.as_ref().filter(|sbd| sbd.mode == SbdMode::DisklessTwoNode)?;
-        let (watchdog, (_, line)) = (watchdog_setting(self.cib)?, self.files.conf.find("quorum two_node")?);
+        let watchdog = watchdog_setting(self.cib)?;
+        let (_, line) = self.files.conf.find("quorum two_node")?;
         without_fix(format!(
             "with `two_node: 1` ({}) and no quorum device, diskless SBD resets a node that has lost its peer: {}",
             self.files.conf_location(line),
@@ -266,10 +272,13 @@ impl<'a> Diagnoser<'a> {
 
     /// Explains why a device cannot tell its target from another node.
     fn shared_outlet(&self) -> Option<Diagnosis> {
-        let (device, node) = (&self.model.devices[self.violation.device?], *self.violation.nodes.first()?);
+        let device = &self.model.devices[self.violation.device?];
+        let node = *self.violation.nodes.first()?;
         let others = &device.targets.get(&node)?.confused_with;
-        let (name, nodes) = (&device.name, self.model.node_list(&(others | &[node].into()), " and "));
+        let name = &device.name;
+        let nodes = self.model.node_list(&(others | &[node].into()), " and ");
         let on = device.allowed_on.iter().copied().find(|on| *on != node)?;
+
         let quote = |names: &[&str]| {
             let setting = names.iter().find_map(|key| self.device_setting(device, on, key))?;
             Some(self.files.quote(setting))
@@ -302,13 +311,15 @@ impl<'a> Diagnoser<'a> {
     /// Detects a target that no other node can fence. The target's fence devices are missing, disabled, or
     /// banned from all other nodes.
     fn unfenceable(&self) -> Option<Diagnosis> {
-        let (model, target) = (self.model, self.target());
+        let model = self.model;
+        let target = self.target();
         if !model.relies_on_devices() || !model.devices_for(target).is_empty() {
             return None;
         }
+
         let node = &self.nodes()[target];
-        let real = || model.devices.iter().filter(|device| device.can_fence());
-        let own: Vec<_> = real().filter(|device| device.is_eligible(target, node, self.nodes())).collect();
+        let real = model.devices.iter().filter(|device| device.can_fence());
+        let own: Vec<_> = real.filter(|device| device.is_eligible(target, node, self.nodes())).collect();
         let is_usable = |placement: &Placement| {
             own.iter().any(|device| {
                 placement.allowed.get(&device.name).is_some_and(|on| on.iter().any(|on| *on != target))
@@ -316,23 +327,22 @@ impl<'a> Diagnoser<'a> {
         };
         let is_blocked =
             own.iter().all(|device| device.allowed_on.iter().all(|on| *on == target)) && !own.is_empty();
-        let kinds = [ObstacleKind::Disabled, ObstacleKind::LikelyMistake, ObstacleKind::Pinned];
-        if let Some(obstacle) =
-            is_blocked.then(|| self.decisive_obstacle(&kinds, &BTreeSet::new(), is_usable)).flatten()
-        {
-            let list = join_with_and(own.iter().map(|device| &device.name));
-            let cause = format!("no other node may use {list} to fence {node}, because of {}", obstacle.text);
-            return self.fix_by_undoing(cause, &obstacle);
+        if is_blocked {
+            let kinds = [ObstacleKind::Disabled, ObstacleKind::LikelyMistake, ObstacleKind::Pinned];
+            if let Some(obstacle) = self.decisive_obstacle(&kinds, &BTreeSet::new(), is_usable) {
+                let list = join_with_and(own.iter().map(|device| &device.name));
+                let cause =
+                    format!("no other node may use {list} to fence {node}, because of {}", obstacle.text);
+                return self.fix_by_undoing(cause, &obstacle);
+            }
         }
-        // Usually a node has no device because a host list spells the node's name differently. Look for that
-        // list.
-        let unmatched = real()
-            .filter(|device| self.nodes().iter().all(|node| !device.is_eligible(0, node, self.nodes())));
-        let lists = ["pcmk_host_list", "pcmk_host_map", "hostlist", "hostname"];
-        let settings = unmatched.flat_map(|device| lists.map(|list| self.device_setting(device, 0, list)));
-        let list = settings.flatten().next();
-        let unmatched = list.map(|list| format!(": {} matches no cluster node", self.files.quote(list)));
-        let cause = format!("no fence device can fence {node}{}", unmatched.unwrap_or_default());
+
+        // Usually a node has no device because a host list spells the node's name differently.
+        let mut cause = format!("no fence device can fence {node}");
+        if let Some(list) = self.unmatched_host_list() {
+            cause += &format!(": {} matches no cluster node", self.files.quote(list));
+        }
+
         // Suggest no new device if there are fencing levels. The device would be in no level, and so never be
         // used.
         if self.cib.elements("fencing-level").next().is_some() {
@@ -342,21 +352,37 @@ impl<'a> Diagnoser<'a> {
         }
     }
 
+    /// Finds the host list of a device that can fence no node of the cluster.
+    fn unmatched_host_list(&self) -> Option<Setting<'a>> {
+        let real = self.model.devices.iter().filter(|device| device.can_fence());
+        let unmatched =
+            real.filter(|device| self.nodes().iter().all(|node| !device.is_eligible(0, node, self.nodes())));
+        let lists = ["pcmk_host_list", "pcmk_host_map", "hostlist", "hostname"];
+        let settings = unmatched.flat_map(|device| lists.map(|list| self.device_setting(device, 0, list)));
+        settings.flatten().next()
+    }
+
     /// Detects a target that was not fenced because of the CIB's fencing levels. The target has fence
     /// devices, but no level for the target contains them.
     fn missing_from_levels(&self) -> Option<Diagnosis> {
-        let (level, target) = (self.cib.elements("fencing-level").next()?, self.target());
+        let level = self.cib.elements("fencing-level").next()?;
+        let target = self.target();
         let device = *self.model.devices_for(target).first()?;
         if device.targets[&target].level.is_some() || self.verdict.fences > 0 {
             return None;
         }
-        let (node, location) = (&self.nodes()[target], self.files.location(level));
+
+        let node = &self.nodes()[target];
+        let location = self.files.location(level);
         without_fix(format!("{} is in no fencing level for {node} ({location})", device.name))
     }
 
     /// Detects a fencing race in which both nodes lose the shared disks instead of their power.
     fn mutual_storage_fencing(&self) -> Option<Diagnosis> {
-        self.fencing_race().filter(|_| self.verdict.down.len() == self.nodes().len())
+        if self.verdict.down.len() != self.nodes().len() {
+            return None;
+        }
+        self.fencing_race()
     }
 
     fn fix_by_undoing(&self, cause: String, obstacle: &Obstacle<'_>) -> Option<Diagnosis> {
@@ -379,9 +405,12 @@ impl<'a> Diagnoser<'a> {
     ) -> Option<Obstacle<'a>> {
         let finder = ObstacleFinder { model: self.model, files: self.files, cib: self.cib };
         let mut obstacles: Vec<_> = kinds.iter().flat_map(|kind| finder.find(*kind)).collect();
+
         let is_still_bad = |count: &usize| {
             let mut edits = Edits::new(&self.files.cib);
-            obstacles[..*count].iter().for_each(|obstacle| obstacle.undo(self.cib, &mut edits));
+            for obstacle in &obstacles[..*count] {
+                obstacle.undo(self.cib, &mut edits);
+            }
             let placement = self.model.scheduler.place(&self.files.with_cib(edits.apply()), down);
             !placement.is_ok_and(|placement| is_good(&placement))
         };
@@ -398,12 +427,14 @@ impl<'a> Diagnoser<'a> {
         let runs = |placement: &Placement| self.model.roles(placement).contains_key(&role);
         let obstacle =
             self.decisive_obstacle(&[ObstacleKind::LikelyMistake, ObstacleKind::Pinned], down, runs)?;
+
         let group = |role: &Role| self.model.resources[role.resource].group.as_ref();
         let mut members = self.violation.roles.clone();
         members.retain(|other| *other == role || group(&role).is_some() && group(other) == group(&role));
         let subject = self.model.describe_roles(&members, ["may not run", "may not be promoted"]);
         let other = if down.is_empty() { "" } else { "other " };
         let cause = format!("{subject} on any {other}node, because of {}", obstacle.text);
+
         let is_standby = obstacle.node.ancestors().any(|one| one.has_tag_name("node"));
         if is_standby || id(obstacle.node).starts_with("cli-") {
             self.fix_by_undoing(cause, &obstacle)
@@ -414,12 +445,14 @@ impl<'a> Diagnoser<'a> {
 
     fn starts_without_fencing(&self) -> Option<Diagnosis> {
         let locate = |resource: &Resource| {
-            let (primitive, value) = (self.cib.by_id(&resource.name)?, resource.weak_requires.as_ref()?);
+            let primitive = self.cib.by_id(&resource.name)?;
+            let value = resource.weak_requires.as_ref()?;
             let candidates = self.cib.candidates(primitive, "meta_attributes", "requires");
             Some((primitive, candidates.into_iter().find(|one| one.is(value))?))
         };
         let all: Vec<_> = self.resources().filter_map(locate).collect();
         let (primitive, setting) = *all.first()?;
+
         // If the resource inherits the setting from an enclosing element, such as a group, name that element
         // in the message. Otherwise name the resource.
         let owner =
@@ -427,7 +460,9 @@ impl<'a> Diagnoser<'a> {
         let owner = id(owner.unwrap_or(primitive));
         let cause = format!("{owner} starts without waiting for fencing: {}", self.files.quote(setting));
         self.fix_in_cib(cause, "with requires=fencing", |edits| {
-            all.iter().for_each(|(_, one)| edits.change(*one, "fencing"))
+            for (_, one) in &all {
+                edits.change(*one, "fencing");
+            }
         })
     }
 
@@ -436,6 +471,7 @@ impl<'a> Diagnoser<'a> {
         let value = resource.stop_on_fail.as_ref()?;
         let setting =
             self.cib.stop_on_fail(self.cib.by_id(&resource.name)?).into_iter().find(|one| one.is(value))?;
+
         let effect = match self.violation.rule {
             Rule::SplitBrain if setting.is("ignore") => "is treated as successful",
             Rule::NoFailover => "blocks its recovery",
@@ -453,9 +489,58 @@ impl<'a> Diagnoser<'a> {
     /// Explains why the fencing delays did not prevent a fencing race between two nodes.
     fn fencing_race(&self) -> Option<Diagnosis> {
         let race = self.model.race?;
-        let (delays, target, nodes) = (race.delays, self.target(), self.nodes());
+        let target = self.target();
+        let nodes = self.nodes();
         let devices = [0, 1].map(|node| self.model.devices_for(node)[0]);
+        let cause = self.race_cause(race, devices);
+
+        let other = race.delays[1 - target];
+        let safe_delay = (other.fixed + other.random + SAFE_DELAY_GAP_SECS).ceil();
+        // A single device may fence both nodes, in which case it needs a delay per node.
+        let value = if devices[0].name == devices[1].name {
+            format!("{}:{safe_delay}s;{}:0s", nodes[target], nodes[1 - target])
+        } else {
+            format!("{safe_delay}s")
+        };
+
+        let primitive = self.cib.by_id(&devices[target].name)?;
+        let delay_max = self.device_setting(devices[target], 1 - target, "pcmk_delay_max");
+        let instead = if delay_max.is_some() { " instead of pcmk_delay_max" } else { "" };
+        let text = format!("with pcmk_delay_base={value} on {}{instead}", id(primitive));
+        self.fix_in_cib(cause, text, |edits| {
+            edits.set_parameter(primitive, "pcmk_delay_base", &value);
+            if let Some(delay_max) = delay_max {
+                edits.change(delay_max, "0");
+            }
+        })
+    }
+
+    /// Describes what is wrong with the delays of `devices`, which has the first fence device of each node.
+    fn race_cause(&self, race: FencingRace, devices: [&FenceDevice; 2]) -> String {
         let setting = |node: usize, name| self.device_setting(devices[node], 1 - node, name);
+        let has_equal_delays = race.delays[0] == race.delays[1];
+        if has_equal_delays {
+            for node in (0..2).filter(|node| devices[*node].agent.delay == DelayParameter::Ignored) {
+                if let Some(delay) = setting(node, "delay") {
+                    let delay = self.files.quote(delay);
+                    return format!("{} ignores {delay}; use pcmk_delay_base", devices[node].agent.name);
+                }
+            }
+        }
+
+        let by_priority =
+            self.cib.property("priority-fencing-delay", |delay| parse_seconds(delay.value) > 0.0);
+        if let Some(delay) = by_priority {
+            let delay = self.files.quote(delay);
+            return if self.cib.all_nvpairs("priority").all(|priority| priority.is("0")) {
+                format!("{delay} has no effect because no resource has a priority")
+            } else if self.is_cold_start() {
+                format!("{delay} has no effect while no resource is running")
+            } else {
+                format!("{delay} does not give either node a sufficient head start")
+            };
+        }
+
         let mut settings: Vec<_> = ["pcmk_delay_base", "delay", "pcmk_delay_max"]
             .into_iter()
             .flat_map(|name| [0, 1].map(|node| setting(node, name)))
@@ -463,53 +548,25 @@ impl<'a> Diagnoser<'a> {
             .collect();
         settings.dedup_by_key(|setting| setting.node);
         let quoted = join_with_and(settings.iter().map(|setting| self.files.quote(*setting)));
-        let ignored =
-            (0..2).filter(|node| devices[*node].agent.delay == DelayParameter::Ignored).find_map(|node| {
-                let delay = self.files.quote(setting(node, "delay")?);
-                Some(format!("{} ignores {delay}; use pcmk_delay_base", devices[node].agent.name))
-            });
-        let by_priority =
-            self.cib.property("priority-fencing-delay", |delay| parse_seconds(delay.value) > 0.0);
-        let has_priority = self.cib.all_nvpairs("priority").any(|priority| !priority.is("0"));
-        let cause = match by_priority.map(|delay| self.files.quote(delay)) {
-            Some(delay) if !has_priority => {
-                format!("{delay} has no effect because no resource has a priority")
-            }
-            Some(delay) if self.is_cold_start() => {
-                format!("{delay} has no effect while no resource is running")
-            }
-            Some(delay) => format!("{delay} does not give either node a sufficient head start"),
-            None if settings.is_empty() => "no fence device has a delay".to_owned(),
-            None if race.is_random() => format!("the random fencing delays are too short: {quoted}"),
-            None if delays[0] == delays[1] => format!("both nodes have the same fencing delay: {quoted}"),
-            None => format!("the fencing delays differ by less than the time to power off a node: {quoted}"),
-        };
-        let other = delays[1 - target];
-        let safe_delay = (other.fixed + other.random + SAFE_DELAY_GAP_SECS).ceil();
-        // A single device may fence both nodes, in which case it needs a delay per node.
-        let value = match devices[0].name == devices[1].name {
-            true => format!("{}:{safe_delay}s;{}:0s", nodes[target], nodes[1 - target]),
-            false => format!("{safe_delay}s"),
-        };
-        let (primitive, delay_max) =
-            (self.cib.by_id(&devices[target].name)?, setting(target, "pcmk_delay_max"));
-        let instead = if delay_max.is_some() { " instead of pcmk_delay_max" } else { "" };
-        let cause = ignored.filter(|_| delays[0] == delays[1]).unwrap_or(cause);
-        self.fix_in_cib(
-            cause,
-            format!("with pcmk_delay_base={value} on {}{instead}", id(primitive)),
-            |edits| {
-                edits.set_parameter(primitive, "pcmk_delay_base", &value);
-                delay_max.into_iter().for_each(|delay_max| edits.change(delay_max, "0"));
-            },
-        )
+        if settings.is_empty() {
+            "no fence device has a delay".to_owned()
+        } else if race.is_random() {
+            format!("the random fencing delays are too short: {quoted}")
+        } else if has_equal_delays {
+            format!("both nodes have the same fencing delay: {quoted}")
+        } else {
+            format!("the fencing delays differ by less than the time to power off a node: {quoted}")
+        }
     }
 
     fn wait_for_all_disabled(&self) -> Option<Diagnosis> {
-        let found = self.files.conf.find("quorum wait_for_all").filter(|(value, _)| *value == "0");
         // The fix removes `wait_for_all: 0`. That helps only if `two_node` is set, because only then is
         // `wait_for_all` enabled by default.
-        let found = found.filter(|_| self.files.has_two_node())?;
+        if !self.files.has_two_node() {
+            return None;
+        }
+
+        let found = self.files.conf.find("quorum wait_for_all").filter(|(value, _)| *value == "0")?;
         self.fix_by_removing("a node that boots alone has quorum", "wait_for_all", found)
     }
 
@@ -522,12 +579,14 @@ impl<'a> Diagnoser<'a> {
 
     /// Detects vote settings under which quorum differs from a majority of the nodes.
     fn unusual_votes(&self) -> Option<Diagnosis> {
-        let (conf, network) = (&self.files.conf, self.model.network());
+        let conf = &self.files.conf;
+        let network = self.model.network();
         let unusual_votes =
             |member: &'a Section| member.find("quorum_votes").filter(|(votes, _)| *votes != "1");
         if let Some(votes) = conf.members().into_iter().find_map(unusual_votes) {
             return self.fix_by_removing("a node does not have exactly one vote", "quorum_votes", votes);
         }
+
         let count = network.nodes.len();
         let is_unusual = |votes: usize| votes < count || votes > count && !network.quorum_device;
         let expected =
@@ -541,6 +600,7 @@ impl<'a> Diagnoser<'a> {
         if self.nodes().len() != 2 || keeps_quorum || self.ignores_quorum().is_some() {
             return None;
         }
+
         let mut files = self.files.clone();
         files.conf.remove_matching(&|name| ["two_node", "auto_tie_breaker"].contains(&name));
         files.conf.section_or_insert(&["quorum"]).set("two_node", Some("1"));

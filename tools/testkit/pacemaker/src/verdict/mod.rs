@@ -158,17 +158,20 @@ impl Replay<'_> {
             down: self.down_nodes(),
             ..Verdict::default()
         };
+
         verdict.violations.extend(self.missing_roles().into_iter().chain(self.device_violations()));
         verdict.violations.extend(self.unfenced_file_system().into_iter().chain(self.flapping()));
         self.judge_double_mounts(&mut verdict);
         let mut events = self.describe_fencings();
         events.extend(self.describe_moves());
 
-        let (model, others_survived) = (self.model, self.has_surviving_service(&verdict.down));
+        let model = self.model;
+        let others_survived = self.has_surviving_service(&verdict.down);
         let checker = std::mem::replace(&mut self.checker, Checker::new(Vec::new(), 0));
         // A role is certain to be lost only if the cluster has noticed the fault and finished reacting to it.
-        let is_certain = self.noticed && self.stabilized[1] == Some(true);
-        for violation in checker.end(Instant::at(self.end), self.stabilized[2] == Some(true)) {
+        let is_certain = self.noticed && self.stabilized.during_fault == Some(true);
+        let ended_stable = self.stabilized.after_fault == Some(true);
+        for violation in checker.end(Instant::at(self.end), ended_stable) {
             let service::Violation::Nobody { services, promoted, back } = violation else {
                 verdict.violations.extend(self.convert(violation));
                 continue;
@@ -181,7 +184,7 @@ impl Replay<'_> {
             match exempt_lost(&lost, &verdict.down, others_survived) {
                 Ok(mut exemptions) => {
                     // A resource that may stop must run again once all nodes are back.
-                    if !back && self.absent.is_empty() && self.stabilized[2] == Some(true) {
+                    if !back && self.absent.is_empty() && ended_stable {
                         exemptions.retain(|_, one| !matches!(one, Exemption::Intended(_)));
                     }
                     events.extend(model.describe_exemptions(&exemptions, true, "stopped"));
@@ -195,6 +198,7 @@ impl Replay<'_> {
                 verdict.violations.push(self.no_failover(lost.into_iter().collect(), back));
             }
         }
+
         verdict.violations.sort_by_key(|violation| violation.rule);
         verdict.inconclusive_reasons.extend(self.missing_evidence());
         verdict.inconclusive_reasons.extend(self.fencing_uncertainties());
@@ -246,16 +250,19 @@ impl Replay<'_> {
     fn missing_roles(&self) -> Option<Violation> {
         let (running, when, time) = match self.injection {
             Some(Injection { scenario: Scenario::PartitionedStart, .. })
-                if self.stabilized[2] == Some(true) =>
+                if self.stabilized.after_fault == Some(true) =>
             {
                 (self.roles(), "after the partition was healed", self.end)
             }
-            Some(fault) if self.stabilized[0] == Some(true) => {
+            Some(fault) if self.stabilized.before_fault == Some(true) => {
                 (self.before_fault.clone(), "in the healthy cluster", fault.time)
             }
-            None if self.stabilized[0] == Some(true) => (self.roles(), "in the healthy cluster", self.end),
+            None if self.stabilized.before_fault == Some(true) => {
+                (self.roles(), "in the healthy cluster", self.end)
+            }
             _ => return None,
         };
+
         let roles: Vec<_> = self.model.required_roles().filter(|role| !running.contains_key(role)).collect();
         let what = self.model.describe_roles(&roles, ["did not start", "had no promoted instance"]);
         let violation = self.violation(Rule::NoStart, format!("{what} {when}"));
@@ -269,10 +276,12 @@ impl Replay<'_> {
             let text = format!("the agent of {device} rejected its parameters, so the device cannot fence");
             Violation { device: Some(*index), ..self.violation(Rule::NoStart, text) }
         });
+
         let confused = self.effective_fencings().find_map(|fencing| {
             let FenceMethod::Device(index, _) = fencing.method else { return None };
             let others = &model.devices[index].targets.get(&fencing.target)?.confused_with;
-            let (action, names) = (model.describe_fencing(fencing), model.node_list(others, " or "));
+            let action = model.describe_fencing(fencing);
+            let names = model.node_list(others, " or ");
             let text = format!("{action}, which may switch off {names} instead");
             let violation = Violation {
                 time: fencing.time,
@@ -287,17 +296,25 @@ impl Replay<'_> {
 
     /// Detects a lost node that used DLM and was not fenced. DLM blocks until the node has been fenced.
     fn unfenced_file_system(&self) -> Option<Violation> {
-        let Injection { scenario, target, .. } = self.injection.filter(|_| self.noticed)?;
+        if !self.noticed {
+            return None;
+        }
+        let Injection { scenario, target, .. } = self.injection?;
         let mounted = match scenario {
             Scenario::StopFailure => return None,
             Scenario::PartitionedStart => &self.at_heal.as_ref()?.0,
             _ => &self.before_fault,
         };
+
         // A device may report success without switching anything off. Recovery then begins while the node is
         // still writing.
         let is_faked = scenario != Scenario::NodeCrash && !self.has_fenced();
         let is_unfenced = !self.model.options.fencing_enabled
-            || self.stabilized[1] == Some(true) && (self.unclean.contains(&target) || is_faked);
+            || self.stabilized.during_fault == Some(true) && (self.unclean.contains(&target) || is_faked);
+        if !is_unfenced {
+            return None;
+        }
+
         let model = self.model;
         let needs_fencing = |role: &Role| match model.resources[role.resource].locking {
             Some(Locking::DlmUser) => true,
@@ -311,15 +328,18 @@ impl Replay<'_> {
         let is_shared = |(role, nodes): &(&Role, &BTreeSet<usize>)| {
             needs_fencing(role) && nodes.contains(&target) && nodes.len() > 1
         };
-        let roles: Vec<_> =
-            mounted.iter().filter(is_shared).map(|(role, _)| *role).filter(|_| is_unfenced).collect();
+        let roles: Vec<_> = mounted.iter().filter(is_shared).map(|(role, _)| *role).collect();
+        if roles.is_empty() {
+            return None;
+        }
+
         let text = format!(
             "{} ran {} and was not fenced, so DLM hangs or the shared data is corrupted",
             self.model.nodes()[target],
             self.model.role_list(&roles)
         );
         let violation = self.violation(Rule::UnfencedFileSystem, text);
-        (!roles.is_empty()).then_some(Violation { roles, nodes: vec![target], ..violation })
+        Some(Violation { roles, nodes: vec![target], ..violation })
     }
 
     /// A double mount is a violation if the device's name means the same disk on both nodes. That is certain
@@ -350,9 +370,12 @@ impl Replay<'_> {
     /// Detects resources that keep restarting after the fault was healed. A slow cluster can also fail to
     /// stabilize within the time limit, so the number of starts is checked too.
     fn flapping(&self) -> Option<Violation> {
+        if self.stabilized.after_fault != Some(false) {
+            return None;
+        }
+
         let limit = FLAPPING_STARTS * self.model.nodes().len();
-        let flapping =
-            self.restarts.iter().filter(|(_, starts)| **starts >= limit && self.stabilized[2] == Some(false));
+        let flapping = self.restarts.iter().filter(|(_, starts)| **starts >= limit);
         let roles: Vec<_> =
             flapping.map(|(resource, _)| Role { resource: *resource, promoted: false }).collect();
         let text = format!("{} kept restarting after the fault was healed", self.model.role_list(&roles));
@@ -376,11 +399,15 @@ impl Replay<'_> {
     }
 
     fn convert(&self, violation: service::Violation) -> Option<Violation> {
-        let (model, time) = (self.model, violation.at().map_or(self.end, Instant::since_start));
+        let model = self.model;
+        let time = violation.at().map_or(self.end, Instant::since_start);
         let name = |node| &model.nodes()[node_index(node)];
-        let fence = |one: &Fence| match one.by == one.of {
-            true => format!("{} reset itself", name(one.of)),
-            false => format!("{} fenced {}", name(one.by), name(one.of)),
+        let fence = |one: &Fence| {
+            if one.by == one.of {
+                format!("{} reset itself", name(one.of))
+            } else {
+                format!("{} fenced {}", name(one.by), name(one.of))
+            }
         };
         let list = |fences: &[Fence]| join_with_and(fences.iter().take(MAX_LISTED + 1).map(fence));
         let with_fences = |rule, text, fences: &[Fence]| Violation {
@@ -388,12 +415,13 @@ impl Replay<'_> {
             nodes: fences.iter().map(|fence| node_index(fence.of)).collect(),
             ..self.violation(rule, text)
         };
+
         Some(match violation {
             service::Violation::Twice { services, promoted, on, time: duration, .. } => {
                 let roles: Vec<_> =
                     services.into_iter().map(|resource| Role { resource, promoted }).collect();
-                let (names, nodes): (_, BTreeSet<_>) =
-                    (model.role_list(&roles), on.iter().map(node_index).collect());
+                let names = model.role_list(&roles);
+                let nodes: BTreeSet<_> = on.iter().map(node_index).collect();
                 let text = format!(
                     "{names} {} {} on {} for {:.1} s{}",
                     if model.role_names(&roles).len() > 1 { "were" } else { "was" },
@@ -402,8 +430,13 @@ impl Replay<'_> {
                     duration.as_secs_f64(),
                     consequence(&roles, model)
                 );
-                let (duration, nodes) = (Some(duration), nodes.into_iter().collect());
-                Violation { time, duration, roles, nodes, ..self.violation(Rule::SplitBrain, text) }
+                Violation {
+                    time,
+                    duration: Some(duration),
+                    roles,
+                    nodes: nodes.into_iter().collect(),
+                    ..self.violation(Rule::SplitBrain, text)
+                }
             }
             service::Violation::AllDead(fences) if fences.iter().all(|fence| fence.by == fence.of) => {
                 let roles: Vec<_> = self.before_fault.keys().copied().filter(|role| !role.promoted).collect();
@@ -437,14 +470,17 @@ impl Replay<'_> {
 /// Describes the consequence of these roles running on too many nodes.
 fn consequence(roles: &[Role], model: &ClusterModel) -> &'static str {
     let mut agents = roles.iter().map(|role| &*model.resources[role.resource].agent);
-    match roles.iter().any(|role| role.promoted) {
-        true if agents.any(|agent| agent.contains("drbd")) => {
-            " (the replicas diverge unless DRBD's own fencing prevents it)"
-        }
-        true => " (the replicas diverge)",
-        false if agents.clone().any(writes_data) => " (risk of data corruption)",
-        false if agents.all(is_address) => " (duplicate IP address)",
-        false => "",
+    let is_promoted = roles.iter().any(|role| role.promoted);
+    if is_promoted && agents.clone().any(|agent| agent.contains("drbd")) {
+        " (the replicas diverge unless DRBD's own fencing prevents it)"
+    } else if is_promoted {
+        " (the replicas diverge)"
+    } else if agents.clone().any(writes_data) {
+        " (risk of data corruption)"
+    } else if agents.all(is_address) {
+        " (duplicate IP address)"
+    } else {
+        ""
     }
 }
 

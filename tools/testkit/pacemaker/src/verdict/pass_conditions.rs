@@ -18,29 +18,34 @@ impl Replay<'_> {
             ))
         };
         let is_cold = self.is_scenario(Scenario::PartitionedStart);
-        let (planned, busy) =
-            (self.model.targets(Scenario::StopFailure), self.model.busy_nodes(&self.before_fault));
-        match self.stabilized {
-            [before, ..] if before != Some(true) && !is_cold => timeout("before the fault"),
-            _ if self.injection.is_none() || !is_cold && self.before_fault.is_empty() => {
-                Some("no resource was running before the fault".into())
-            }
-            _ if self.has_unexpected_failure => {
-                Some("an action of a mock agent failed in the lab; see n1.out".into())
-            }
-            [_, during, _] if during != Some(true) => timeout("during the fault"),
-            _ if !self.noticed => Some("the fault had no visible effect on the cluster".into()),
-            [.., after] if after != Some(true) => timeout("after the fault"),
-            _ if !self.unclean.is_empty() => Some(format!(
+        let planned = self.model.targets(Scenario::StopFailure);
+        let busy = self.model.busy_nodes(&self.before_fault);
+
+        if self.stabilized.before_fault != Some(true) && !is_cold {
+            timeout("before the fault")
+        } else if self.injection.is_none() || !is_cold && self.before_fault.is_empty() {
+            Some("no resource was running before the fault".into())
+        } else if self.has_unexpected_failure {
+            Some("an action of a mock agent failed in the lab; see n1.out".into())
+        } else if self.stabilized.during_fault != Some(true) {
+            timeout("during the fault")
+        } else if !self.noticed {
+            Some("the fault had no visible effect on the cluster".into())
+        } else if self.stabilized.after_fault != Some(true) {
+            timeout("after the fault")
+        } else if !self.unclean.is_empty() {
+            Some(format!(
                 "{} stayed unclean, so the cluster could not have recovered any resource from there",
                 self.model.node_list(&self.unclean, " and ")
-            )),
-            _ if self.is_scenario(Scenario::StopFailure) && busy.len() > planned.len() => Some(format!(
+            ))
+        } else if self.is_scenario(Scenario::StopFailure) && busy.len() > planned.len() {
+            Some(format!(
                 "resources ran on {} nodes, but Pacemaker's simulation had predicted {}",
                 busy.len(),
                 planned.len()
-            )),
-            _ => None,
+            ))
+        } else {
+            None
         }
     }
 
@@ -60,12 +65,15 @@ impl Replay<'_> {
         }
 
         // A crashed node writes to no disk, whichever disks the device covers.
-        let by_storage = self.fencings.iter().find(|fencing| fencing.fences_storage_of(fencing.target));
-        if let Some(fencing) = by_storage.filter(|_| !self.is_scenario(Scenario::NodeCrash)) {
-            reasons.push(format!(
-                "{}, and the lab cannot tell whether that covers every disk that the node writes to",
-                model.describe_fencing(fencing)
-            ));
+        if !self.is_scenario(Scenario::NodeCrash) {
+            if let Some(fencing) =
+                self.fencings.iter().find(|fencing| fencing.fences_storage_of(fencing.target))
+            {
+                reasons.push(format!(
+                    "{}, and the lab cannot tell whether that covers every disk that the node writes to",
+                    model.describe_fencing(fencing)
+                ));
+            }
         }
 
         let failed = self.injection.and_then(|fault| fault.resource).map(|index| &model.resources[index]);
@@ -82,31 +90,40 @@ impl Replay<'_> {
     pub(super) fn fencing_uncertainties(&self) -> BTreeSet<String> {
         let of_device = |fencing: &Fencing| {
             let FenceMethod::Device(index, step) = fencing.method else { return None };
-            let (device, node) = (&self.model.devices[index], &self.model.nodes()[fencing.target]);
+            let device = &self.model.devices[index];
+            let node = &self.model.nodes()[fencing.target];
             if device.kind() == FenceKind::Unknown {
-                let (name, agent) = (&device.name, &device.agent.name);
+                let name = &device.name;
+                let agent = &device.agent.name;
                 return Some(format!(
                     "{node} was fenced with {name}, and the check does not know what {agent} does"
                 ));
             }
+            if step == FenceStep::Failed {
+                return None;
+            }
+
             // Check all of the node's devices, not only the one that was used, because Pacemaker might
             // have chosen any of them.
             let is_confusable = |device: &&FenceDevice| {
                 let target = device.targets.get(&fencing.target);
                 target.is_some_and(|target| target.may_be_confused || !target.confused_with.is_empty())
             };
-            let name =
-                &self.model.devices.iter().find(is_confusable).filter(|_| step != FenceStep::Failed)?.name;
+            let name = &self.model.devices.iter().find(is_confusable)?.name;
             Some(format!(
                 "{name} may be used for {node} but switch another node; check its host list, port and address"
             ))
         };
+        let mut reasons: BTreeSet<_> = self.fencings.iter().filter_map(of_device).collect();
+
         // Ignore uncertainty about sbd's settings in the crash and hang scenarios. After a crash or a hang,
         // the watchdog resets the node regardless of the quorum.
         let needs_sbd = self
             .injection
             .is_some_and(|fault| !matches!(fault.scenario, Scenario::NodeCrash | Scenario::NodeHang));
-        let of_sbd = self.model.sbd.as_ref().filter(|_| needs_sbd).and_then(|sbd| sbd.uncertainty.clone());
-        self.fencings.iter().filter_map(of_device).chain(of_sbd).collect()
+        if needs_sbd {
+            reasons.extend(self.model.sbd.as_ref().and_then(|sbd| sbd.uncertainty.clone()));
+        }
+        reasons
     }
 }
