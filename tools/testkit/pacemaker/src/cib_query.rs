@@ -301,7 +301,11 @@ mod tests {
           </configuration><status><primitive id='gone'/></status></cib>";
         let cib = Cib::parse(text).unwrap();
         let [a, b, d] = ["a", "b", "d"].map(|id| cib.by_id(id).unwrap());
-        assert!(cib.is_fence_device(a) && !cib.is_fence_device(b) && cib.elements("primitive").count() == 3);
+
+        assert!(cib.is_fence_device(a));
+        assert!(!cib.is_fence_device(b));
+        assert_eq!(cib.elements("primitive").count(), 3);
+
         for (settings, expected) in [
             (cib.properties("stonith-enabled"), "No:2"),
             (cib.candidates(a, "instance_attributes", "delay"), "5:5"),
@@ -321,17 +325,26 @@ mod tests {
 
     #[test]
     fn parses_durations_and_scores() {
-        assert_eq!(
-            ["15", "15s", "1500ms", "2 min", "PT15S", "x"].map(parse_seconds),
-            [15., 15., 1.5, 120., 15., 0.]
-        );
-        assert_eq!(
-            ["2.5", "PT1M30S", "P0DT0H1M", "-1", "pg1", ""].map(parse_seconds),
-            [2.5, 90., 60., 0., 0., 0.]
-        );
-        assert_eq!(
-            ["-INFINITY", "+infinity", "-2000000", "5"].map(parse_score),
-            [-INFINITY, INFINITY, -INFINITY, 5]
-        );
+        for (text, seconds) in [
+            ("15", 15.),
+            ("15s", 15.),
+            ("1500ms", 1.5),
+            ("2 min", 120.),
+            ("PT15S", 15.),
+            ("x", 0.),
+            ("2.5", 2.5),
+            ("PT1M30S", 90.),
+            ("P0DT0H1M", 60.),
+            ("-1", 0.),
+            ("pg1", 0.),
+            ("", 0.),
+        ] {
+            assert_eq!(parse_seconds(text), seconds, "{text:?}");
+        }
+
+        assert_eq!(parse_score("-INFINITY"), -INFINITY);
+        assert_eq!(parse_score("+infinity"), INFINITY);
+        assert_eq!(parse_score("-2000000"), -INFINITY);
+        assert_eq!(parse_score("5"), 5);
     }
 }

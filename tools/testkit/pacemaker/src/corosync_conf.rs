@@ -144,13 +144,16 @@ mod tests {
     fn parses_edits_and_writes_sections() {
         let text = "# x\ntotem {\n    token: 5000\n}\nnodelist {\n    node {\n        name: a\n    }\n    node {\n        name: b\n    }\n}\n";
         let mut conf = Section::parse(&text.replace('\n', "\r\n").replace("    ", "\t")).unwrap();
+
         assert_eq!(conf.find("totem token"), Some(("5000", 3)));
         assert_eq!(conf.text(), text.replace("# x\n", ""));
         let names: Vec<_> = conf.members().iter().map(|node| node.value("name")).collect();
         assert_eq!(names, [Some("a"), Some("b")]);
+
         conf.section_or_insert(&["quorum"]).set("two_node", Some("1"));
         conf.section_or_insert(&["totem"]).set("token", None);
-        assert_eq!((conf.value("quorum two_node"), conf.value("totem token")), (Some("1"), None));
+        assert_eq!(conf.value("quorum two_node"), Some("1"));
+        assert_eq!(conf.value("totem token"), None);
     }
 
     #[test]

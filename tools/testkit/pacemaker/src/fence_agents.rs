@@ -165,7 +165,8 @@ mod tests {
             ("external/ssh", FenceKind::Unknown, [Some(15), Some(15), Some(0)]),
         ] {
             let agent = FenceAgent::new(agent);
-            assert_eq!((agent.kind, ["15", "15s", ""].map(|delay| agent.parse_delay(delay))), (kind, delays));
+            assert_eq!(agent.kind, kind, "{}", agent.name);
+            assert_eq!(["15", "15s", ""].map(|delay| agent.parse_delay(delay)), delays, "{}", agent.name);
         }
     }
 }

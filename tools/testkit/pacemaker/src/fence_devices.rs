@@ -312,6 +312,7 @@ mod tests {
         let cib = format!("<cib><configuration>{levels}</configuration></cib>");
         devices.iter_mut().for_each(|device| device.targets.clear());
         assign_targets(&mut devices, &Cib::parse(&cib).unwrap(), &nodes);
+
         let describe = |(node, target): (&usize, &Target)| {
             let uncertain = if target.may_be_confused { "?" } else { "" };
             let mark = if target.confused_with.is_empty() { uncertain } else { "!" };

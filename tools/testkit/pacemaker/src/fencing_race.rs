@@ -134,6 +134,7 @@ mod tests {
         assert!(!is_certain("fence_apc", "", [15.0, 0.0]));
         assert!(!is_certain("fence_apc", "pcmk_delay_base=a:5", [0.0; 2]));
         assert!(!is_certain("fence_scsi", "", [0.0; 2]));
+
         let two_supplies = [device("d", "fence_apc", ""), device("e", "fence_apc", "pcmk_delay_base=a:5")];
         assert!(!FencingRace::new(&two_supplies).unwrap().is_certain([0.0; 2]));
     }
@@ -142,6 +143,7 @@ mod tests {
     fn race_requires_that_both_nodes_can_fence() {
         let races = |agent, parameters| FencingRace::new(&[device("d", agent, parameters)]).is_some();
         assert!(races("fence_apc", "pcmk_host_map=A:1,2;b:3"));
-        assert!(!races("fence_apc", "pcmk_host_map=a:1") && !races("fence_kdump", ""));
+        assert!(!races("fence_apc", "pcmk_host_map=a:1"));
+        assert!(!races("fence_kdump", ""));
     }
 }

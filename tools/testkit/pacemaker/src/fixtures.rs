@@ -45,7 +45,9 @@ pub(crate) fn parameters(settings: &str) -> Parameters {
 
 /// Returns a fence device for a cluster with the nodes a, b and c. All three nodes may use the device.
 pub(crate) fn device(name: &str, agent: &str, settings: &str) -> FenceDevice {
-    let (name, agent, parameters) = (name.into(), FenceAgent::new(agent), vec![parameters(settings); 3]);
+    let name = name.into();
+    let agent = FenceAgent::new(agent);
+    let parameters = vec![parameters(settings); 3];
     let mut devices =
         [FenceDevice { name, agent, parameters, allowed_on: (0..3).collect(), ..FenceDevice::default() }];
     assign_targets(&mut devices, &Cib::parse("<cib/>").unwrap(), &["a", "b", "c"].map(String::from));
@@ -76,9 +78,10 @@ pub(crate) fn nvpairs(block: &str, settings: &str) -> String {
     let pair = |(name, value)| format!("<nvpair id=\"{}\" name=\"{name}\" value=\"{value}\"/>", id());
     let pairs: String = settings.split(' ').filter_map(|one| one.split_once('=')).map(pair).collect();
     block.split(' ').filter(|name| !name.is_empty()).rev().fold(pairs, |inner, name| {
-        match name.ends_with("_defaults") {
-            true => format!("<{name}>{inner}</{name}>"),
-            false => format!("<{name} id=\"{}\">{inner}</{name}>", id()),
+        if name.ends_with("_defaults") {
+            format!("<{name}>{inner}</{name}>")
+        } else {
+            format!("<{name} id=\"{}\">{inner}</{name}>", id())
         }
     })
 }

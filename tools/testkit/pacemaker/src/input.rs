@@ -366,7 +366,10 @@ mod tests {
             let message = files(name, text).unwrap_err();
             assert!(message.contains(why), "{message}");
         }
-        assert!(wrong_format_message("node 1: a", Path::new("-a")).ends_with(" load replace ./-a"));
+
+        let message = wrong_format_message("node 1: a", Path::new("-a"));
+        assert!(message.ends_with(" load replace ./-a"), "{message}");
+
         let message = read_text(Path::new("/dev/zero")).unwrap_err().message;
         assert!(message.starts_with("/dev/zero: is larger than 16 MiB"), "{message}");
     }
@@ -378,8 +381,11 @@ mod tests {
         let xml = "<cib><configuration><nvpair id='fencing' name='stonith-enabled'/><rsc_location id='ban'/>
             <primitive id='b'><nvpair id='requires' name='requires'/></primitive></configuration></cib>";
         let cib = Cib::parse(xml).unwrap();
-        let lines = ["requires", "ban", "fencing"].map(|id| crmsh_line(text, cib.by_id(id).unwrap()));
-        assert_eq!(lines, [Some(4), Some(5), Some(6)]);
+
+        let line_of = |id| crmsh_line(text, cib.by_id(id).unwrap());
+        assert_eq!(line_of("requires"), Some(4));
+        assert_eq!(line_of("ban"), Some(5));
+        assert_eq!(line_of("fencing"), Some(6));
     }
 
     #[test]
@@ -388,6 +394,7 @@ mod tests {
         let declared = |name| format!("<?xml version='1.0' encoding='{name}'?>{plain}");
         let utf16 =
             |text: &str, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<_>>();
+
         for bytes in [
             format!("\u{feff}{}\x1a", plain.replace('\n', "\r\n")).into_bytes(),
             plain.replace('\n', "\r").replace(' ', "\u{a0}").into_bytes(),

@@ -156,14 +156,16 @@ mod tests {
         let alerts = "<alerts><alert path='/bin/mail'><recipient value='secret'/></alert></alerts>";
         let devices = [device("power-sued", "fence_apc", "pcmk_delay_max=15")];
         let text = rewritten(&[("configuration", alerts)], &devices);
-        assert!(!text.contains("secret") && !text.contains("/bin/mail"), "{text}");
+
+        assert!(!text.contains("secret"), "{text}");
+        assert!(!text.contains("/bin/mail"), "{text}");
+
         let cib = Cib::parse(&text).unwrap();
         let agent =
             |id| ["class", "provider", "type"].map(|key| cib.agent(cib.by_id(id).unwrap(), key)).join(":");
-        assert_eq!(
-            ["shop-fs", "shop-web", "power-sued"].map(agent),
-            ["ocf:heartbeat:Filesystem", "ocf:lab-systemd:nginx", "stonith::external/ipmi"]
-        );
+        assert_eq!(agent("shop-fs"), "ocf:heartbeat:Filesystem");
+        assert_eq!(agent("shop-web"), "ocf:lab-systemd:nginx");
+        assert_eq!(agent("power-sued"), "stonith::external/ipmi");
         assert!(cib.parameter("power-sued", "lab_device", "power-sued").is_some());
         assert!(cib.parameter("power-sued", "pcmk_delay_max", "0").is_some());
         assert_eq!(cib.properties("load-threshold")[0].value, "100000%");
@@ -174,6 +176,7 @@ mod tests {
         let defaults = "<rsc_defaults><rule score='0'><rsc_expression id='a' class='systemd'/>
             <rsc_expression id='b' class='ocf' type='Filesystem'/><rsc_expression id='c' type='nginx'/></rule></rsc_defaults>";
         let text = rewritten(&[("configuration", defaults)], &[]);
+
         let cib = Cib::parse(&text).unwrap();
         let agent = |one: Node<'_, '_>| {
             ["class", "provider", "type"].map(|key| one.attribute(key).unwrap_or("*")).join(":")
@@ -188,8 +191,11 @@ mod tests {
     fn formation_properties_are_restored_by_id() {
         let text = cib_with(&[("options", &nvpairs("", "startup-fencing=yes"))]);
         let formation = Formation::new(&text, &Cib::parse(&text).unwrap());
+
         let [first, second] = &formation.restore[..] else { panic!("{:?}", formation.restore) };
-        assert!(first[0] == "--modify" && first[2].ends_with("value=\"yes\"/>"), "{first:?}");
+        let [command, _, xml] = first;
+        assert_eq!(command, "--modify");
+        assert!(xml.ends_with("value=\"yes\"/>"), "{xml}");
         assert_eq!(second.join(" "), "--delete --xml-text <nvpair id=\"lab-stop-all-resources\"/>");
         assert_eq!(Cib::parse(&formation.cib).unwrap().properties("startup-fencing")[0].value, "false");
     }

@@ -301,7 +301,8 @@ mod tests {
     use super::*;
 
     fn network(conf: &str, cib: &str) -> Result<(LabCorosyncConf, Vec<String>), String> {
-        let (files, mut notes) = (files(conf, cib), Vec::new());
+        let files = files(conf, cib);
+        let mut notes = Vec::new();
         let network = LabCorosyncConf::new(&files, &files.parse().unwrap(), &mut notes)
             .map_err(|error| error.message)?;
         Ok((network, notes))
@@ -319,14 +320,17 @@ mod tests {
             }
             quorum {\n device.heuristics.exec_a: /bin/ping\n device {\n model: net
                 heuristics {\n mode: on\n exec_b: /bin/ping\n}\n net {\n host: 192.0.2.9\n port: 1\n}\n}\n}";
+
         let (network, notes) = network(conf, CIB).unwrap();
+
         for word in ["watchdog", "/etc", "secret", "ipv6", "192.0.2", "2001", "ping", "port"] {
             assert!(!network.corosync.contains(word), "{word}: {}", network.corosync);
         }
+
         let lab = Section::parse(&network.corosync).unwrap();
         let members = lab.members();
         let rings = members.iter().flat_map(|node| ["ring0_addr", "ring1_addr"].map(|key| node.value(key)));
-        assert!(rings.flatten().eq(["10.9.0.1", "a-back", "b.example.org", "10.9.11.2"]));
+        assert_eq!(rings.flatten().collect::<Vec<_>>(), ["10.9.0.1", "a-back", "b.example.org", "10.9.11.2"]);
         assert_eq!(
             network.hosts(),
             "127.0.0.1 localhost\n10.9.0.1 a\n10.9.11.1 a-back\n10.9.0.2 b.example.org\n"
@@ -343,12 +347,15 @@ mod tests {
             .replace("<nodes/>", "<nodes><node id='1084783216' uname='a'/><node id='7' uname='b'/></nodes>");
         let conf = "totem {\n secauth: on\n crypto_hash: sha1\n rrp_mode: passive\n netmtu: 9000
             interface {\n ringnumber: 0\n mcastaddr: 239.1.1.1\n}\n}\nquorum {\n expected_votes: 2\n}";
+
         let (network, notes) = network(conf, &cib).unwrap();
+
         assert_eq!(
             network.corosync.split_whitespace().take(7).collect::<Vec<_>>().join(" "),
             "totem { transport: udpu cluster_name: lab }"
         );
-        assert_eq!((network.nodes.join(" "), network.ids.join(" ")), ("a b".into(), "1084783216 7".into()));
+        assert_eq!(network.nodes, ["a", "b"]);
+        assert_eq!(network.ids, ["1084783216", "7"]);
         let changes =
             "a nodelist made from the CIB, udpu instead of multicast, no encryption and a single ring";
         assert_eq!(notes, [format!("the Corosync transport as configured (the lab used {changes})")]);

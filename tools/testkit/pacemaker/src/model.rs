@@ -555,6 +555,7 @@ mod tests {
             let clone = format!("<{tag} id='c'>{inner}</{tag}>");
             let preferences = "<rsc_location id='a' rsc='shop' node='nord' score='9'/><rsc_location id='b' rsc='c' node='sued' score='9'/>";
             let model = build_model(CONF, &cib_with(&[("resources", &clone), ("constraints", preferences)]));
+
             let resource = &model.resources[2];
             assert_eq!((resource.max_active, resource.max_promoted), limits, "{tag} {meta}");
             assert_eq!(model.targets(Scenario::StopFailure).len(), targets, "{tag} {meta}");
@@ -575,6 +576,7 @@ mod tests {
                 "<status><node_state uname='nord'>{score}</node_state><node_state uname='sued' join='{join}'/></status>"
             )
         };
+
         for (parent, xml, expected) in [
             ("nodes", String::new(), ["10", "10"]),
             ("nodes", permanent, ["10", "-1000"]),
@@ -583,6 +585,7 @@ mod tests {
         ] {
             let model = build_model(CONF, &cib_with(&[("resources", &clone), (parent, &xml)]));
             assert_eq!([0, 1].map(|node| &*model.scheduler.attributes[node]["master-db"]), expected);
+
             let exemptions =
                 model.exempt_lost(&[Role { resource: 2, promoted: true }].into(), &[0].into(), true).unwrap();
             let is_untestable = matches!(exemptions.values().next(), Some(Exemption::Untestable(_)));

@@ -270,13 +270,13 @@ mod tests {
         {
             let more = nvpairs("", &format!("fencing-enabled=false no-quorum-policy=fence {version}"));
             let converted = normalized(&cib_with(&[("options", &more)]));
+
             let cib = Cib::parse(&converted.text).unwrap();
             let values = |name| cib.named_properties(name).iter().map(|one| one.value).collect::<String>();
-            assert_eq!(
-                ["stonith-enabled", "fencing-enabled", "no-quorum-policy"].map(values),
-                [fencing, "", "suicide"]
-            );
-            assert_eq!(converted.warnings.len(), warnings);
+            assert_eq!(values("stonith-enabled"), fencing, "{version}");
+            assert_eq!(values("fencing-enabled"), "", "{version}");
+            assert_eq!(values("no-quorum-policy"), "suicide", "{version}");
+            assert_eq!(converted.warnings.len(), warnings, "{version}");
         }
     }
 
@@ -299,16 +299,18 @@ mod tests {
         let constraints = "<rsc_order id='a' first='cache' then='shop'/><rsc_order id='b' first='log' then='redis'/>
             <rsc_location id='c' rsc='vm' node='edge' score='5'/><rsc_location id='d' rsc='log' node='edge' score='-5'/>";
         let cib = cib_with(&[("resources", resources), ("constraints", constraints)]);
+
         let converted = normalized(&cib);
+
         let result = Cib::parse(&converted.text).unwrap();
         let mut remaining = vec!["cache", "redis", "edge", "log", "a", "b", "c", "d"];
         remaining.retain(|id| result.by_id(id).is_some());
         assert_eq!(remaining, ["log", "d"]);
-        let dependents = ["shop", "vm", "log"].map(|id| converted.dependents.get(id).map(String::as_str));
-        assert_eq!(
-            dependents,
-            [Some("bundle cache (cib.xml:31)"), Some("remote node edge (cib.xml:32)"), None]
-        );
+
+        let dependency = |id: &str| converted.dependents.get(id).map(String::as_str);
+        assert_eq!(dependency("shop"), Some("bundle cache (cib.xml:31)"));
+        assert_eq!(dependency("vm"), Some("remote node edge (cib.xml:32)"));
+        assert_eq!(dependency("log"), None);
         assert_eq!(converted.text.lines().count(), cib.lines().count());
     }
 }

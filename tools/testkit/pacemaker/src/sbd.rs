@@ -133,7 +133,10 @@ mod tests {
         let files = files(CONF, &cib_with(&[("options", &options)]));
         let sbd = Sbd::new(&files, &files.parse().unwrap(), &LabCorosyncConf::default(), &[]).unwrap();
         let message = sbd.contradiction.unwrap();
-        assert!(message.ends_with("have-watchdog=false (cib.xml:5) shows that sbd was not running"));
+        assert!(
+            message.ends_with("have-watchdog=false (cib.xml:5) shows that sbd was not running"),
+            "{message}"
+        );
     }
 
     #[test]

@@ -147,10 +147,13 @@ mod tests {
             ("constraints", constraints),
             ("configuration", "<!-- secret -->"),
         ]);
+
         let mut edits = Edits::new(&text);
         hide(&Cib::parse(&text).unwrap(), &mut edits);
         let hidden = edits.apply();
-        assert!(!hidden.contains("secret") && !hidden.contains("/dev/shop"), "{hidden}");
+
+        assert!(!hidden.contains("secret"), "{hidden}");
+        assert!(!hidden.contains("/dev/shop"), "{hidden}");
         for word in ["kept", "<nvpair", "\n"] {
             assert_eq!(hidden.matches(word).count(), text.matches(word).count(), "{word}: {hidden}");
         }

@@ -107,10 +107,8 @@ mod tests {
     fn idle_and_non_dc_states_are_not_transitions() {
         let output =
             |state| format!("Controller on a in state S_NOT_DC: ok\nController on b in state {state}: ok\n");
-        assert_eq!(
-            ["S_IDLE", "S_POLICY_ENGINE"].map(|state| is_in_transition(&output(state))),
-            [false, true]
-        );
+        assert!(!is_in_transition(&output("S_IDLE")));
+        assert!(is_in_transition(&output("S_POLICY_ENGINE")));
     }
 
     #[test]
@@ -120,6 +118,7 @@ mod tests {
         let parse = |output: &str, expected: &[usize]| {
             parse_stable_state(output, &["A", "b"].map(String::from), &expected.iter().copied().collect())
         };
+
         assert_eq!(
             parse(output, &[0]),
             Some(StableState { unclean: [1].into(), has_failure: false, has_quorum: true })

@@ -387,6 +387,7 @@ mod tests {
         let order = "<rsc_order id='o' first='shop' then='db'/>";
         let granted = "<tickets><ticket_state id='site' granted='true'/></tickets>";
         let ready = nvpairs("transient_attributes instance_attributes", "ready=1");
+
         for (more, expected) in [
             (
                 vec![("shop-fs", nvpairs("meta_attributes", "target-role=Stopped"))],
@@ -435,6 +436,7 @@ mod tests {
         ] {
             let more: Vec<_> = more.iter().map(|(parent, xml)| (*parent, &**xml)).collect();
             let model = build_model(CONF, &cib_with(&more));
+
             let names = ["shop-fs", "shop-web"];
             assert_eq!(names.map(|name| exemption(&model, &model.exemptions, name)), expected, "{more:?}");
             let runs =
@@ -452,6 +454,7 @@ mod tests {
         let never = "resource-discovery='never'";
         let unconfirmed = "unconfirmed: of constraint b (cib.xml:32)";
         let apart = "<rsc_colocation id='b' rsc='log1' with-rsc='shop' score='-INFINITY'/>";
+
         for (name, constraints, others_survived, expected) in [
             ("log1", String::new(), true, ""),
             ("log1", ban("b", "log1", "sued", ""), true, unconfirmed),
@@ -497,6 +500,7 @@ mod tests {
             ("options", &strategy),
         ]);
         let mut model = build_model(CONF, &cib);
+
         let unconfirmed = "unconfirmed: of placement-strategy=utilization (cib.xml:5)";
         let lost = model.exempt_lost(&model.all_roles().collect(), &[0].into(), true).unwrap();
         assert_eq!(["a", "b"].map(|name| exemption(&model, &lost, name)), ["", unconfirmed]);

@@ -161,11 +161,14 @@ mod tests {
         assert!(set.starts_with("<cib a='1'><!-- mine --><configuration><crm_config><cluster_property_set"));
         assert_eq!(Cib::parse(&set).unwrap().properties("o")[0].value, "a\"<b");
         assert_eq!(set.matches("<nvpair").count(), 1);
+
         let delay = |text: &str, value| {
             edited(text, |cib, edits| edits.set_parameter(cib.by_id("p").unwrap(), "delay", value))
         };
         let delayed = delay(&delay(text, "1s"), "2s");
-        assert!(delayed.contains("value=\"2s\"") && !delayed.contains("value=\"1s\""), "{delayed}");
+        assert!(delayed.contains("value=\"2s\""), "{delayed}");
+        assert!(!delayed.contains("value=\"1s\""), "{delayed}");
+
         let changed = edited(text, |cib, edits| {
             edits.set(cib.root(), "a", None);
             edits.set(cib.root(), "b", Some("2"));

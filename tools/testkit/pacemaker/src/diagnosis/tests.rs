@@ -12,7 +12,8 @@ use super::*;
 fn cause_and_fix(rule: Rule, conf: &str, cib: &str) -> String {
     let diagnose = |model: &ClusterModel| {
         let scenario = if cib.contains("startup") { Scenario::PartitionedStart } else { Scenario::Partition };
-        let (time, resource) = (Duration::ZERO, cib.contains("on-fail").then_some(0));
+        let time = Duration::ZERO;
+        let resource = cib.contains("on-fail").then_some(0);
         let injection = Injection { time, scenario, target: 0, resource };
         let verdict = Verdict { injection: Some(injection), down: [0].into(), ..Verdict::default() };
         let shop =
@@ -31,8 +32,10 @@ fn cause_and_fix(rule: Rule, conf: &str, cib: &str) -> String {
         };
         model.diagnose(&verdict, &violation, &[])
     };
+
     let Some(Diagnosis { cause, fix }) = diagnose(&build_model(conf, cib)) else { return String::new() };
     let Some(fix) = fix else { return cause };
+
     let next = diagnose(&ClusterModel::new(&fix.files, &Tools::default()).unwrap());
     assert_ne!(next.map(|next| next.cause).as_ref(), Some(&cause));
     format!("{cause} / {}", fix.text)
@@ -50,6 +53,7 @@ fn diagnoses_multiple_active_resources() {
         let defaults = nvpairs("rsc_defaults meta_attributes", "requires=nothing");
         ("configuration", defaults.replacen("<nvpair", &format!("{rule}<nvpair"), 1))
     };
+
     for ((parent, xml), expected) in [
         (("options", String::new()), ""),
         (
@@ -80,6 +84,7 @@ fn diagnoses_multiple_active_resources() {
     ] {
         assert_eq!(cause_and_fix(Rule::SplitBrain, CONF, &cib_with(&[(parent, &xml)])), expected);
     }
+
     assert_eq!(
         cause_and_fix(Rule::SplitBrain, CONF, &cib_with(&[]).replace("fence_ipmilan", "fence_scsi")),
         "power-nord (fence_scsi, cib.xml:20) only cuts a node off from storage, and leaves its other resources running"
@@ -116,6 +121,7 @@ fn diagnoses_fencing_races_and_loops() {
         let cib = cib_with(&[("power-nord-attributes", &nord), ("power-sued-attributes", &sued)]);
         assert_eq!(cause_and_fix(Rule::FencingRace, CONF, &cib), expected);
     }
+
     for (line, expected) in [
         (
             "two_node: 1\nwait_for_all: 0",
@@ -128,6 +134,7 @@ fn diagnoses_fencing_races_and_loops() {
     ] {
         assert_eq!(cause_and_fix(Rule::FencingLoop, &quorum(line), &cib_with(&[])), expected);
     }
+
     assert_eq!(
         cause_and_fix(Rule::WrongNode, &quorum(""), &cib_with(&[]).replace("\"pcmk_host_list\"", "\"ip\"")),
         "power-nord is a BMC that switches one machine, but Pacemaker may use it for nord and sued: it has no pcmk_host_list (cib.xml:20)"
@@ -143,6 +150,7 @@ fn diagnoses_missing_failover() {
         <expression id='e' attribute='#uname' operation='ne' value='nord'/></rule></rsc_location>";
     let standby =
         format!("<node id='2' uname='sued'>{}</node>", nvpairs("instance_attributes", "standby=on"));
+
     for (parent, xml, expected) in [
         ("constraints", ban("ban", "shop", "nord"), ""),
         ("constraints", ban("ban", "power-nord", "nord"), ""),
@@ -195,6 +203,7 @@ fn diagnoses_missing_failover() {
     ] {
         assert_eq!(cause_and_fix(Rule::NoFailover, CONF, &cib_with(&[(parent, &xml)])), expected);
     }
+
     assert_eq!(
         cause_and_fix(Rule::NoStart, CONF, &cib_with(&[("options", &nvpairs("", "symmetric-cluster=no"))])),
         "shop may not run on any node, because of symmetric-cluster=no (cib.xml:5)"

@@ -80,6 +80,7 @@ fn a_pass_needs_the_whole_history() {
         "pass: b fenced a with power-nord; shop-fs and shop-web moved to b"
     );
     assert_eq!(verdict(&model, NODE_CRASH, None).downtime.as_secs(), 6);
+
     for (end, _) in NODE_CRASH.match_indices('\n').filter(|(at, _)| *at < NODE_CRASH.len() - 1) {
         let result = result(&model, &NODE_CRASH[..end]);
         assert!(result.starts_with("inconclusive: "), "{result}:\n{}", &NODE_CRASH[..end]);
@@ -100,7 +101,8 @@ fn missing_evidence_is_named() {
         (format!("11.0 n1 failure\n{NODE_CRASH}"), "an action of a mock agent failed"),
     ] {
         let result = result(&model, &history);
-        assert!(result.starts_with("inconclusive: ") && result.contains(reason), "{result}");
+        assert!(result.starts_with("inconclusive: "), "{result}");
+        assert!(result.contains(reason), "{result}");
     }
 }
 
@@ -125,11 +127,13 @@ fn services_must_run_before_during_and_after_the_fault() {
     ] {
         assert_eq!(result(&model, &history), expected);
     }
+
     let late = NODE_CRASH.replace("n1 off\n", "n1 off\n15.0 n1 released\n");
     assert_eq!(
         result(&model, &late),
         "nobody: shop-fs and shop-web did not run on any node until a returned"
     );
+
     let restarts: String =
         (21..27).map(|time| format!("{time}.1 n2 down shop-web\n{time}.2 n2 up shop-web\n")).collect();
     assert_eq!(
@@ -142,16 +146,19 @@ fn services_must_run_before_during_and_after_the_fault() {
 fn an_untestable_resource_prevents_a_pass_but_a_disabled_one_does_not() {
     let mut model = example("shop-fs shop-web db");
     let db = Role { resource: 2, promoted: false };
+
     model.exemptions.insert(db, Exemption::Intended("it is disabled".into()));
-    assert!(result(&model, NODE_CRASH).starts_with("pass: "));
+    let disabled = result(&model, NODE_CRASH);
+    assert!(disabled.starts_with("pass: "), "{disabled}");
+
     model.exemptions.insert(db, Exemption::Untestable("it is unmanaged".into()));
     assert_eq!(result(&model, NODE_CRASH), "inconclusive: db did not run because it is unmanaged");
+
     model.exemptions.insert(db, Exemption::Intended("it is disabled".into()));
     model.resources[1].missing_dependency = Some("bundle cache".into());
-    assert!(
-        result(&model, NODE_CRASH)
-            .starts_with("inconclusive: shop-web could not be tested because it depends on bundle cache")
-    );
+    let dependent = result(&model, NODE_CRASH);
+    let expected = "inconclusive: shop-web could not be tested because it depends on bundle cache";
+    assert!(dependent.starts_with(expected), "{dependent}");
 }
 
 #[test]
@@ -161,6 +168,7 @@ fn a_lost_resource_is_a_violation_unless_it_is_exempt() {
         result(&model, LOCAL_RESOURCE),
         "nobody: scratch-elm did not run on any node until a returned"
     );
+
     let allowed = || Some(Exemption::Intended("--may-stop allows it".into()));
     let intended = verdict(&model, LOCAL_RESOURCE, allowed());
     assert!(intended.passed(), "{intended:?}");
@@ -168,14 +176,17 @@ fn a_lost_resource_is_a_violation_unless_it_is_exempt() {
         intended.event_summary.ends_with("; scratch-elm stopped because --may-stop allows it"),
         "{intended:?}"
     );
+
     let unconfirmed = verdict(&model, LOCAL_RESOURCE, Some(Exemption::Unconfirmed("of a ban".into())));
     assert_eq!(
         unconfirmed.inconclusive_reasons,
         ["scratch-elm did not fail over because of a ban; if that is intended, pass --may-stop scratch-elm"]
     );
+
     let unclear = verdict(&model, LOCAL_RESOURCE, Some(Exemption::Untestable("of a ban".into())));
     assert_eq!(unclear.violations.len(), 0);
     assert_eq!(unclear.inconclusive_reasons, ["scratch-elm did not fail over because of a ban"]);
+
     let never_returns = without(LOCAL_RESOURCE, &["40.96"]);
     assert!(!verdict(&model, &never_returns, allowed()).passed());
 }
@@ -199,10 +210,8 @@ fn parts_that_do_not_run_in_the_lab_prevent_a_pass() {
 
     let history = without(include_str!("histories/storage-fencing.txt"), &["store-ip"]);
     let by_storage = result(&cluster(2, "store-fs", &[("scsi", "fence_scsi", "")]), &history);
-    assert!(
-        by_storage.starts_with("inconclusive: ") && by_storage.contains("covers every disk"),
-        "{by_storage}"
-    );
+    assert!(by_storage.starts_with("inconclusive: "), "{by_storage}");
+    assert!(by_storage.contains("covers every disk"), "{by_storage}");
 
     let mut model = cluster(3, "data", &[("pdu", "fence_apc", "")]);
     model.resources[0].is_unmonitored = true;
