@@ -17,35 +17,46 @@ pub(super) fn warnings(logs: &[History]) -> Vec<String> {
     let mut found = Vec::new();
     for (index, one) in logs.iter().enumerate() {
         for other in &logs[index + 1..] {
-            let (Some(own), Some(theirs)) = (one.writer(), other.writer()) else { continue };
-            if one.cluster != other.cluster || own.is_same_node(&theirs) {
-                continue;
-            }
-            let is_same_connection = |a: &Handshake, b: &Handshake| {
-                a.peer.is_same_node(&theirs)
-                    && b.peer.is_same_node(&own)
-                    && a.outbound != b.outbound
-                    && a.port == b.port
-            };
-            let pairs = one.handshakes.iter().flat_map(|a| {
-                other.handshakes.iter().filter(|b| is_same_connection(a, b)).map(|b| (a.at, b.at))
-            });
-            // Ports can be reused, so several pairs of handshakes may match. The pair that is closest in time
-            // belongs to a single connection.
-            let closest = pairs.min_by_key(|(a, b)| a.abs_diff(*b));
-            let Some((a, b)) = closest.filter(|(a, b)| a.abs_diff(*b) > MAX_IGNORED_SKEW) else { continue };
-            let (ahead, behind) = if a > b { (one, other) } else { (other, one) };
-            found.push(format!(
-                "The clock of {} is {} ahead of the clock of {}. The two nodes logged the same connection at {} and {}.",
-                ahead.title(),
-                format_duration(a.abs_diff(b)),
-                behind.title(),
-                uo2cb_protocol::utc(a.max(b)),
-                uo2cb_protocol::utc(a.min(b)),
-            ));
+            found.extend(warning(one, other));
         }
     }
     found
+}
+
+/// Compares the clocks of the nodes that wrote two logs.
+fn warning(one: &History, other: &History) -> Option<String> {
+    let own = one.writer()?;
+    let theirs = other.writer()?;
+    if one.cluster != other.cluster || own.is_same_node(&theirs) {
+        return None;
+    }
+
+    let is_same_connection = |a: &Handshake, b: &Handshake| {
+        a.peer.is_same_node(&theirs)
+            && b.peer.is_same_node(&own)
+            && a.outbound != b.outbound
+            && a.port == b.port
+    };
+    let pairs = one
+        .handshakes
+        .iter()
+        .flat_map(|a| other.handshakes.iter().filter(|b| is_same_connection(a, b)).map(|b| (a.at, b.at)));
+    // Ports can be reused, so several pairs of handshakes may match. The pair that is closest in time
+    // belongs to a single connection.
+    let (a, b) = pairs.min_by_key(|(a, b)| a.abs_diff(*b))?;
+    if a.abs_diff(b) <= MAX_IGNORED_SKEW {
+        return None;
+    }
+
+    let (ahead, behind) = if a > b { (one, other) } else { (other, one) };
+    Some(format!(
+        "The clock of {} is {} ahead of the clock of {}. The two nodes logged the same connection at {} and {}.",
+        ahead.title(),
+        format_duration(a.abs_diff(b)),
+        behind.title(),
+        uo2cb_protocol::utc(a.max(b)),
+        uo2cb_protocol::utc(a.min(b)),
+    ))
 }
 
 #[cfg(test)]

@@ -47,8 +47,11 @@ impl Unwrapper {
                 let wrapped = fields.iter().filter(|(_, value)| !is_line || begins_object(value));
                 let wrapped = wrapped.filter(|(name, _)| !is_journald_trusted_field(name));
                 let mut found = wrapped.map(|(_, value)| self.search(value, depth));
-                let found = found.find(|found| !found.is_empty());
-                found.unwrap_or_else(|| is_line.then(|| Payload::Line(value.clone())).into_iter().collect())
+                match found.find(|found| !found.is_empty()) {
+                    Some(found) => found,
+                    None if is_line => vec![Payload::Line(value.clone())],
+                    None => Vec::new(),
+                }
             }
             Value::String(text) => self.read(text, depth),
             // journald encodes a string as an array of bytes if it contains unprintable characters.
@@ -70,11 +73,13 @@ impl Unwrapper {
             }
             *scanner = Scanner::default();
         }
+
         scanner.add(text.as_bytes());
         let mut found: Vec<_> = std::iter::from_fn(|| scanner.next()).collect();
         if is_chunk && scanner.has_open_object() {
             return vec![Payload::Partial];
         }
+
         found.extend(std::iter::from_fn(|| scanner.next_at_eof()));
         let objects: Vec<Value> = (found.iter())
             .filter_map(|record| match record {

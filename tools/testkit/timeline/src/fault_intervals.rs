@@ -52,7 +52,8 @@ impl Fault {
 
     /// Describes the fault on the console and in the chart, with its times counted from `zero`.
     pub fn label(&self, zero: Duration) -> String {
-        let (text, from) = (&self.text, seconds_since(zero, self.from));
+        let text = &self.text;
+        let from = seconds_since(zero, self.from);
         match self.to {
             _ if self.is_instantaneous() => format!("{text}, at {from}"),
             Some(to) => format!("{text}, {from} to {}", seconds_since(zero, to)),
@@ -124,7 +125,9 @@ fn is_stop(details: Option<&protocol::Fault>) -> bool {
 pub(super) fn faults(logs: &[History]) -> (Vec<Fault>, Vec<String>) {
     let mut events: Vec<_> = logs.iter().flat_map(|log| &log.events).collect();
     events.sort_by_key(|event| event.at);
-    let (mut faults, mut unmatched) = (Vec::<Fault>::new(), Vec::new());
+
+    let mut faults = Vec::<Fault>::new();
+    let mut unmatched = Vec::new();
     // `active` tracks the faults that are not yet healed. It maps a fault number and name to indexes into
     // `faults`. A heal entry ends the latest fault with the same number and name.
     let mut active = HashMap::<_, Vec<usize>>::new();

@@ -26,7 +26,9 @@ pub(super) fn title(logs: &[History], axis: Axis) -> String {
         [cluster] => format!("cluster {cluster}, "),
         _ => format!("clusters {}, ", clusters.join(", ")),
     };
-    let (from, to) = (uo2cb_protocol::utc(axis.from), uo2cb_protocol::utc(axis.to));
+
+    let from = uo2cb_protocol::utc(axis.from);
+    let to = uo2cb_protocol::utc(axis.to);
     let short = |time: &str| time.get(..19).unwrap_or_default().replace('T', " ");
     let to = if from.get(..10) == to.get(..10) { time_of_day(axis.to) } else { short(&to) };
     let length = format_duration(Duration::from_secs((axis.to - axis.from).as_secs()));
@@ -66,6 +68,7 @@ impl Page<'_> {
             title = escape_xml(self.title),
             heading = escape_xml(&heading),
         );
+
         if let Some(Link { file, text }) = self.link {
             let _ = writeln!(out, "<p><a href=\"{file}\">{text}</a></p>");
         }
@@ -74,6 +77,7 @@ impl Page<'_> {
                 self.notices.iter().map(|notice| format!("<li>{}</li>\n", escape_xml(notice))).collect();
             let _ = write!(out, "<ul class=\"notices\">\n{items}</ul>\n");
         }
+
         let _ = write!(
             out,
             "<div class=\"chart\">\n{}</div>\n<p>{} Hover over a bar or marker for details.</p>\n",
@@ -84,11 +88,13 @@ impl Page<'_> {
         out + "</main>\n</html>\n"
     }
 
-    fn table(&self, out: &mut String) {
-        let Self { logs, faults, axis, .. } = *self;
+    /// The events of all logs in chronological order, each with its log.
+    fn table_rows(&self) -> Vec<(&History, &Event)> {
+        let Self { logs, faults, .. } = *self;
         let instantaneous = faults.iter().filter(|fault| fault.is_instantaneous());
         let instantaneous: BTreeSet<_> =
             instantaneous.map(|fault| (fault.from, fault.text.as_str())).collect();
+
         let mut events: Vec<_> =
             logs.iter().flat_map(|log| log.events.iter().map(move |event| (log, event))).collect();
         // An instantaneous fault gets only one table row, so omit its heal entry.
@@ -97,16 +103,25 @@ impl Page<'_> {
                 || !instantaneous.contains(&(event.at, event.text.as_str()))
         });
         events.sort_by_key(|(_, event)| event.at);
+        events
+    }
+
+    fn table(&self, out: &mut String) {
+        let Self { logs, axis, .. } = *self;
+        let events = self.table_rows();
         let omitted = events.len().saturating_sub(MAX_TABLE_ROWS);
+
         let _ = writeln!(out, "<h2>Events</h2>");
         if omitted > 0 {
             let _ = writeln!(out, "<p>Showing the last {MAX_TABLE_ROWS} of {} events.</p>", events.len());
         }
-        let (elapsed, node_heading) = (axis.heading(), subject(logs).node_label());
+        let elapsed = axis.heading();
+        let node_heading = subject(logs).node_label();
         let _ = writeln!(
             out,
             "<table>\n<tr><th>UTC</th><th>{elapsed}</th><th>{node_heading}</th><th>event</th></tr>"
         );
+
         let day = if axis.crosses_midnight() { 0 } else { 11 };
         for (log, event) in events.into_iter().skip(omitted) {
             let class = match event.kind {

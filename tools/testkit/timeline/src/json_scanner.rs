@@ -39,6 +39,7 @@ pub(super) fn open(mut input: impl BufRead + 'static) -> io::Result<Result<Recor
         let whole = CriLineJoiner::new(Cursor::new(first).chain(input));
         return Ok(Ok(Records::new(whole)));
     };
+
     let mut bytes = Cursor::new(first).chain(input).bytes().map_while(Result::ok);
     let units = std::iter::from_fn(move || Some(units([bytes.next()?, bytes.next()?])));
     let chars = char::decode_utf16(units).map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER));
@@ -83,6 +84,7 @@ impl<R: BufRead> Read for CriLineJoiner<R> {
                 self.line.pop();
             }
         }
+
         let length = buffer.len().min(self.line.len() - self.consumed);
         buffer[..length].copy_from_slice(&self.line[self.consumed..][..length]);
         self.consumed += length;
@@ -94,7 +96,9 @@ impl<R: BufRead> Read for CriLineJoiner<R> {
 /// line continues this one.
 fn parse_cri_prefix(line: &[u8]) -> Option<(usize, bool)> {
     let mut fields = line.splitn(4, |byte| *byte == b' ');
-    let (time, stream, kind) = (fields.next()?, fields.next()?, fields.next()?);
+    let time = fields.next()?;
+    let stream = fields.next()?;
+    let kind = fields.next()?;
     let is_cri = matches!(stream, b"stdout" | b"stderr") && matches!(kind, b"P" | b"F");
     is_cri.then_some((time.len() + stream.len() + kind.len() + 3, kind == b"P"))
 }
@@ -225,13 +229,17 @@ impl Scanner {
             let is_text = |byte: &u8| !byte.is_ascii_whitespace() && !b"[],\xef\xbb\xbf\x1e".contains(byte);
             self.has_text = self.has_text || part.iter().any(is_text);
             self.consumed += part.len();
-            if let Some(line) = end.and_then(|_| self.end_line(false)) {
-                return Some(line);
+            if end.is_some() {
+                if let Some(line) = self.end_line(false) {
+                    return Some(line);
+                }
             }
         }
+
         let Extent { start, end, .. } = next?;
         self.ready.pop_front();
-        (self.consumed, self.has_object) = (end, true);
+        self.consumed = end;
+        self.has_object = true;
         Some(Record::Object(self.text[start..end].to_vec()))
     }
 
@@ -250,6 +258,7 @@ impl Scanner {
                 self.scanned = next.map_or(self.text.len(), |next| self.scanned + next);
                 continue;
             }
+
             let at = self.scanned;
             self.scanned += 1;
             self.lines += u64::from(byte == b'\n');
@@ -261,11 +270,13 @@ impl Scanner {
                     self.open.pop_back();
                 }
             }
+
             match byte {
                 b'\n' if self.quoted => {
                     // A string cannot contain a newline, so this line is malformed. Resynchronize at the next
                     // line.
-                    (self.quoted, self.escaped) = (false, false);
+                    self.quoted = false;
+                    self.escaped = false;
                     while !self.open.is_empty() {
                         self.abandon_outermost();
                     }
@@ -292,6 +303,7 @@ impl Scanner {
                 }
                 _ => {}
             }
+
             if self.open.front().is_some_and(|outer| at - outer.start > MAX_OBJECT_BYTES) {
                 return self.abandon_outermost();
             }

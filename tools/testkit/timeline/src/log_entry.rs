@@ -115,15 +115,18 @@ pub(super) fn parse(mut line: Value, raw_time: &mut Option<String>) -> Option<Lo
     if let Some(log) = LogLine::deserialize(&line).ok().filter(|log| !log.level.is_empty()) {
         return from_log_line(log);
     }
+
     let fault_line = FaultLine::deserialize(&line).ok()?;
     let origin = Origin { lab: fault_line.lab, ..Origin::default() };
     if let Some(zero) = fault_line.time_zero {
         let at = Some(timestamp(fault_line.time)?);
         return Some(LogEntry { at, origin, text: String::new(), kind: EntryKind::TimeZero(zero) });
     }
+
     let healed = fault_line.healed.is_some();
     if let Some(text) = fault_line.fault.or(fault_line.healed) {
-        let (details, number) = (fault_line.details.map(Box::new), fault_line.fault_number);
+        let details = fault_line.details.map(Box::new);
+        let number = fault_line.fault_number;
         let names = fault_line.names.or_else(|| legacy_journal::parse_names(&text, details.as_deref()?));
         let text = match &details {
             // The journal has the names that these commands had up to version 0.4.0.
@@ -137,7 +140,11 @@ pub(super) fn parse(mut line: Value, raw_time: &mut Option<String>) -> Option<Lo
         };
         return Some(LogEntry { at: Some(timestamp(fault_line.time)?), origin, text, kind });
     }
-    let line: protocol::Line = from_value(line).ok()?;
+
+    from_watch_line(from_value(line).ok()?)
+}
+
+fn from_watch_line(line: protocol::Line) -> Option<LogEntry> {
     let origin = Origin::default();
     if let Some(Event { node, region, edge, cause, text, time, .. }) = line.event {
         let kind =
@@ -152,6 +159,7 @@ pub(super) fn parse(mut line: Value, raw_time: &mut Option<String>) -> Option<Lo
         let at = timestamp(line.time.unwrap_or_default());
         return Some(LogEntry { at, origin, text, kind: EntryKind::Stopped });
     }
+
     let from_holding = line.holding.map(|Holding { up, .. }| make!(Watching { up }));
     let Watching { cluster, node, time, up, .. } = line.watching.or(from_holding)?;
     let up = up.into_iter().filter_map(|up| Some((up.region, node_id(up.node)?))).collect();
@@ -172,30 +180,40 @@ fn has_default_names(fault: &protocol::Fault, names: Option<&FaultNames>) -> boo
 /// unreadable, even if the timeline does not show its field.
 fn normalize(value: &mut Value, raw_time: &mut Option<String>) {
     match value {
-        Value::Array(items) => items.iter_mut().for_each(|item| normalize(item, raw_time)),
-        Value::Object(object) => object.retain(|key, value| {
-            let normalized = match (key.as_str(), &mut *value) {
-                ("time", time) => {
-                    let text = time.as_str().map_or_else(|| time.to_string(), str::to_owned);
-                    raw_time.get_or_insert_with(|| truncate(&text));
-                    time::parse(&text).map(|at| uo2cb_protocol::utc(at).into())
-                }
-                ("num" | "node_num" | "peer_num" | "port" | "silent_ms" | "took_ms" | "repeated", number) => {
-                    parse_integer(number).map(Value::from)
-                }
-                ("since" | "number" | "pid" | "uid" | "left_out" | "held_ms" | "timeout_ms", _) => None,
-                (_, Value::String(text)) => Some(truncate(text).into()),
-                ("event" | "note" | "watching" | "holding" | "up" | "node" | "names" | "released", other) => {
-                    normalize(other, raw_time);
-                    return true;
-                }
-                ("details" | "broken" | "fault_number", _) => return true,
-                _ => None,
-            };
-            normalized.map(|normalized| *value = normalized).is_some()
-        }),
+        Value::Array(items) => {
+            for item in items {
+                normalize(item, raw_time);
+            }
+        }
+        Value::Object(object) => object.retain(|key, value| normalize_field(key, value, raw_time)),
         _ => {}
     }
+}
+
+/// Normalizes one field of an object. Returns whether the field is to be kept.
+fn normalize_field(key: &str, value: &mut Value, raw_time: &mut Option<String>) -> bool {
+    let normalized = match (key, &mut *value) {
+        ("time", time) => {
+            let text = time.as_str().map_or_else(|| time.to_string(), str::to_owned);
+            raw_time.get_or_insert_with(|| truncate(&text));
+            time::parse(&text).map(|at| uo2cb_protocol::utc(at).into())
+        }
+        ("num" | "node_num" | "peer_num" | "port" | "silent_ms" | "took_ms" | "repeated", number) => {
+            parse_integer(number).map(Value::from)
+        }
+        ("since" | "number" | "pid" | "uid" | "left_out" | "held_ms" | "timeout_ms", _) => None,
+        (_, Value::String(text)) => Some(truncate(text).into()),
+        ("event" | "note" | "watching" | "holding" | "up" | "node" | "names" | "released", other) => {
+            normalize(other, raw_time);
+            return true;
+        }
+        ("details" | "broken" | "fault_number", _) => return true,
+        _ => None,
+    };
+
+    let Some(normalized) = normalized else { return false };
+    *value = normalized;
+    true
 }
 
 fn from_log_line(line: LogLine) -> Option<LogEntry> {
@@ -216,6 +234,7 @@ fn from_log_line(line: LogLine) -> Option<LogEntry> {
         _ if level == "WARN" || level == "ERROR" => EntryKind::Warning,
         _ => EntryKind::Ignored,
     };
+
     let origin = Origin { cluster, node: node_num.map(|num| NodeId { num, name: node }), lab: None };
     Some(LogEntry { at: Some(timestamp(time)?), origin, text: message, kind })
 }
@@ -227,6 +246,7 @@ fn classify(about: &str, facts: LogFields) -> EntryKind {
     let peer = peer_num.map(|num| NodeId { num, name: peer });
     let silent = silent_ms.map(Duration::from_millis);
     let keyword = what.as_deref().unwrap_or_default();
+
     let known = match (about, keyword) {
         ("node", _) => peer.map(|node| EntryKind::Node {
             node,
@@ -286,7 +306,7 @@ fn parse_integer(value: &Value) -> Option<u64> {
     }
     let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let (number, fraction) = text.trim().split_once('.').unwrap_or((text.trim(), ""));
-    number.parse().ok().filter(|_| fraction.bytes().all(|digit| digit == b'0'))
+    if fraction.bytes().all(|digit| digit == b'0') { number.parse().ok() } else { None }
 }
 
 #[cfg(test)]

@@ -4,6 +4,8 @@
 use std::borrow::Cow;
 use std::io::{self, BufRead};
 
+use serde_json::Value;
+
 use super::collector_envelope::{Payload, Unwrapper, is_journald_metadata, parse_object};
 use super::json_scanner::{self, Record};
 use super::log_entry;
@@ -17,92 +19,131 @@ pub(super) fn read(
     subject: Subject,
     input: impl BufRead + 'static,
 ) -> io::Result<Result<History, String>> {
-    let mut history = History::new(source);
-    history.subject = subject;
-    let (mut parsed, mut malformed, mut is_text_log, mut truncated) = (0_u64, 0_u64, false, false);
-    let (mut invalid_time, mut local_time, mut invalid_utf8) = (None, None, false);
     let mut records = match json_scanner::open(input)? {
         Ok(records) => records,
         Err(program) => return Ok(Err(format!("the file is compressed; decompress it with {program}"))),
     };
-    // Counts the framing lines of log collectors, which are skipped without a warning.
-    let mut framing = 0;
-    let mut unwrapper = Unwrapper::default();
+
+    let mut reader = Reader { history: History::new(source), ..Reader::default() };
+    reader.history.subject = subject;
     while let Some(record) = records.next()? {
-        truncated = matches!(record, Record::Other { truncated: true, .. });
-        if match &record {
-            Record::Object(object) => object == b"{}",
-            Record::Other { line, .. } => is_journald_metadata(line),
-        } {
-            framing += 1;
-            continue;
-        }
-        let lines = match &record {
-            Record::Object(object) => {
-                // Decode lossily, so that a character in a legacy encoding does not make the whole line
-                // unreadable.
-                let text = String::from_utf8_lossy(object);
-                invalid_utf8 |= matches!(text, Cow::Owned(_));
-                parse_object(&text).map(|value| unwrapper.open(value)).unwrap_or_default()
+        reader.add_record(&record);
+    }
+    Ok(reader.finish())
+}
+
+/// The history so far, and the problems that were found in its file.
+#[derive(Default)]
+struct Reader {
+    history: History,
+    unwrapper: Unwrapper,
+    parsed: u64,
+    malformed: u64,
+    /// Counts the framing lines of log collectors, which are skipped without a warning.
+    framing: u64,
+    is_text_log: bool,
+    /// Whether the latest record is an incomplete last line.
+    is_truncated: bool,
+    has_invalid_utf8: bool,
+    /// The first timestamp that is not ISO 8601.
+    invalid_time: Option<String>,
+    /// The first timestamp without a UTC offset.
+    local_time: Option<String>,
+}
+
+impl Reader {
+    fn add_record(&mut self, record: &Record) {
+        self.is_truncated = matches!(record, Record::Other { truncated: true, .. });
+        match record {
+            Record::Object(object) if object == b"{}" => self.framing += 1,
+            Record::Object(object) => self.add_object(object),
+            Record::Other { line, .. } if is_journald_metadata(line) => self.framing += 1,
+            Record::Other { line, .. } => {
+                self.malformed += 1;
+                self.is_text_log |= is_text(line);
             }
-            Record::Other { .. } => Vec::new(),
-        };
+        }
+    }
+
+    fn add_object(&mut self, object: &[u8]) {
+        // Decode lossily, so that a character in a legacy encoding does not make the whole line unreadable.
+        let text = String::from_utf8_lossy(object);
+        self.has_invalid_utf8 |= matches!(text, Cow::Owned(_));
+        let lines = parse_object(&text).map(|value| self.unwrapper.open(value)).unwrap_or_default();
+
         let mut is_known = matches!(&lines[..], [Payload::Partial]);
         for line in lines {
-            let Payload::Line(line) = line else { continue };
-            let mut raw_time = None;
-            match log_entry::parse(line, &mut raw_time) {
-                Some(line) => {
-                    is_known = true;
-                    local_time = local_time.or(raw_time.filter(|raw_time| !time::has_offset(raw_time)));
-                    history.add(subject.relabel(line));
-                }
-                None => {
-                    invalid_time =
-                        invalid_time.or(raw_time.filter(|raw_time| time::parse(raw_time).is_none()))
-                }
+            if let Payload::Line(line) = line {
+                is_known |= self.add_line(line);
             }
         }
+
         if is_known {
-            parsed += 1;
+            self.parsed += 1;
         } else {
-            malformed += 1;
-            is_text_log |= matches!(&record, Record::Other { line, .. } if is_text(line));
+            self.malformed += 1;
         }
     }
-    if parsed == 0 || history.range.is_none() {
-        return Ok(Err(match (parsed + malformed + framing, is_text_log, invalid_time) {
-            (0, ..) => "the file is empty".into(),
-            (_, _, Some(time)) => {
-                format!("\"{time}\" is not an ISO 8601 time such as 2026-11-22T07:55:31Z")
+
+    /// Returns whether the line is a valid entry.
+    fn add_line(&mut self, line: Value) -> bool {
+        let mut raw_time = None;
+        let Some(entry) = log_entry::parse(line, &mut raw_time) else {
+            if self.invalid_time.is_none() {
+                self.invalid_time = raw_time.filter(|raw_time| time::parse(raw_time).is_none());
             }
-            (_, true, _) => {
-                "the log is in text format; JSON is required (uo2cb mount --log-format json)".into()
-            }
-            (..) => "not a JSON log of a node or the output of uo2cb watch --json".into(),
-        }));
+            return false;
+        };
+
+        if self.local_time.is_none() {
+            self.local_time = raw_time.filter(|raw_time| !time::has_offset(raw_time));
+        }
+        self.history.add(self.history.subject.relabel(entry));
+        true
     }
-    if history.is_empty() {
-        let why = "the JSON log has no entries about nodes, heartbeats, connections or faults";
-        return Ok(Err(why.into()));
+
+    /// Returns the history with notices about the file, or the reason why the file has nothing to show.
+    fn finish(self) -> Result<History, String> {
+        if self.parsed == 0 || self.history.range.is_none() {
+            return Err(self.rejection_reason());
+        }
+        if self.history.is_empty() {
+            return Err("the JSON log has no entries about nodes, heartbeats, connections or faults".into());
+        }
+
+        let mut history = self.history;
+        history.finish();
+
+        match self.malformed {
+            0 => {}
+            1 if self.is_truncated => history.add_notice("The last line is truncated.".into()),
+            1 => history.warn("Skipped 1 line that is malformed or not from a node.".into()),
+            count => history.warn(format!("Skipped {count} lines that are malformed or not from a node.")),
+        }
+        if self.has_invalid_utf8 {
+            history.warn("The file is not valid UTF-8. Invalid bytes are shown as \u{fffd}.".into());
+        }
+        if let Some(time) = self.invalid_time {
+            history.warn(format!("Skipped lines with an invalid time: \"{time}\" is not ISO 8601."));
+        }
+        if let Some(time) = self.local_time {
+            history.warn(format!("Times such as \"{time}\" have no UTC offset and were read as local time."));
+        }
+        Ok(history)
     }
-    history.finish();
-    match malformed {
-        0 => {}
-        1 if truncated => history.add_notice("The last line is truncated.".into()),
-        1 => history.warn("Skipped 1 line that is malformed or not from a node.".into()),
-        _ => history.warn(format!("Skipped {malformed} lines that are malformed or not from a node.")),
+
+    /// Explains why the file has no usable entry.
+    fn rejection_reason(&self) -> String {
+        if self.parsed + self.malformed + self.framing == 0 {
+            "the file is empty".into()
+        } else if let Some(time) = &self.invalid_time {
+            format!("\"{time}\" is not an ISO 8601 time such as 2026-11-22T07:55:31Z")
+        } else if self.is_text_log {
+            "the log is in text format; JSON is required (uo2cb mount --log-format json)".into()
+        } else {
+            "not a JSON log of a node or the output of uo2cb watch --json".into()
+        }
     }
-    if invalid_utf8 {
-        history.warn("The file is not valid UTF-8. Invalid bytes are shown as \u{fffd}.".into());
-    }
-    if let Some(time) = invalid_time {
-        history.warn(format!("Skipped lines with an invalid time: \"{time}\" is not ISO 8601."));
-    }
-    if let Some(time) = local_time {
-        history.warn(format!("Times such as \"{time}\" have no UTC offset and were read as local time."));
-    }
-    Ok(Ok(history))
 }
 
 /// Whether the line is in the text log format, such as `2026-11-22T07:55:31.123Z WARN  message`.

@@ -148,6 +148,7 @@ impl History {
         let Some(at) = at.or(self.range.map(|(_, last)| last)) else { return };
         let (first, last) = self.range.unwrap_or((at, at));
         let previous = self.previous_time.unwrap_or(at);
+
         // Entries of these kinds may be out of order, so they do not indicate a clock jump:
         // - A node event reaches `uo2cb watch` only after the consumers of higher priority have handled it.
         //   If one of them is the host's kernel, that takes 10 s.
@@ -167,10 +168,12 @@ impl History {
                 uo2cb_protocol::utc(at)
             ));
         }
+
         self.range = Some((first.min(at), last.max(at)));
         // The clock may have been set back. Lower `truncated_before` if necessary, so that it hides no new
         // entries.
         self.truncated_before = self.truncated_before.map(|limit| limit.min(at));
+
         if kind == EntryKind::DaemonStarted {
             // If the log has no exit entry for the previous daemon, that daemon was killed.
             self.close_all_spans(previous, Some(at), "");
@@ -241,7 +244,8 @@ impl History {
                 None => (last, Duration::MAX),
             };
             if (from..=until).contains(&at) {
-                (span.to, span.latest_end) = (Some(at), None);
+                span.to = Some(at);
+                span.latest_end = None;
                 span.text = format!("{}; until: {text}", span.text);
             }
         }
@@ -307,21 +311,12 @@ impl History {
                 let peer = self.register_node(node);
                 self.open_span(RowKey::Node(None, peer.clone()), RowState::Connected, at, text);
                 if let Some(port) = *port {
-                    self.handshakes.push_back(Handshake { at, peer, outbound: *outbound, port });
-                    if self.handshakes.len() > MAX_HANDSHAKES {
-                        self.handshakes.pop_front();
-                    }
+                    self.add_handshake(Handshake { at, peer, outbound: *outbound, port });
                 }
             }
             EntryKind::Disconnected(node) => {
                 let row = RowKey::Node(None, self.register_node(node));
-                // Assume that the last silence continued until the connection was lost, and extend its span.
-                // Do so only if the extension is shorter than the span itself.
-                if let Some(Span { from, to: Some(to), .. }) = self.last_span(&row, RowState::Silent) {
-                    if at.saturating_sub(*to) < to.saturating_sub(*from) {
-                        *to = at.max(*to);
-                    }
-                }
+                self.extend_silence(&row, at);
                 self.close_span(row, RowState::Connected, at, text);
             }
             EntryKind::Silent(node, silent) => {
@@ -367,6 +362,22 @@ impl History {
             | EntryKind::Warning
             | EntryKind::Other
             | EntryKind::Ignored => {}
+        }
+    }
+
+    fn add_handshake(&mut self, handshake: Handshake) {
+        self.handshakes.push_back(handshake);
+        if self.handshakes.len() > MAX_HANDSHAKES {
+            self.handshakes.pop_front();
+        }
+    }
+
+    /// Assumes that the last silence continued until the connection was lost, and extends its span. Does so only
+    /// if the extension is shorter than the span itself.
+    fn extend_silence(&mut self, row: &RowKey, lost_at: Duration) {
+        let Some(Span { from, to: Some(to), .. }) = self.last_span(row, RowState::Silent) else { return };
+        if lost_at.saturating_sub(*to) < to.saturating_sub(*from) {
+            *to = lost_at.max(*to);
         }
     }
 
@@ -448,6 +459,7 @@ impl History {
         {
             return;
         }
+
         self.is_node_log |= !is_fault;
         match (&event.kind, self.events.back_mut()) {
             (EntryKind::Repeated, Some(last)) => {
@@ -462,6 +474,7 @@ impl History {
             }
             _ => {}
         }
+
         let (events, limit) =
             if is_fault { (&mut self.faults, MAX_FAULT_ENTRIES) } else { (&mut self.events, MAX_EVENTS) };
         if events.len() >= limit {
@@ -496,7 +509,7 @@ impl History {
             _ => None,
         });
         let first = regions.next()?;
-        first.as_ref().filter(|_| regions.all(|region| region == first))
+        if regions.all(|region| region == first) { first.as_ref() } else { None }
     }
 
     pub(super) fn is_in_state(&self, row: &RowKey, state: RowState, at: Duration) -> bool {
@@ -511,14 +524,16 @@ impl History {
     /// Must be called after the last entry.
     pub(super) fn finish(&mut self) {
         self.events.append(&mut self.faults);
+
         // If the log has no entry for the daemon's start, assume that the daemon was already running when the
         // log began.
-        if let Some((from, _)) = self.range.filter(|_| !self.rows.contains_key(&RowKey::Daemon)) {
+        if let Some((from, _)) = self.range {
             let is_exit = |event: &&Event| matches!(event.kind, EntryKind::Fenced(_) | EntryKind::Stopped);
             let to = self.events.iter().find(is_exit).map(|exit| exit.at);
             let span = Span::new(RowState::Running, from, to, "start of the log");
-            self.rows.insert(RowKey::Daemon, VecDeque::from([span]));
+            self.rows.entry(RowKey::Daemon).or_insert_with(|| VecDeque::from([span]));
         }
+
         if self.rows_dropped {
             self.add_notice(format!(
                 "The log has too many nodes and regions. Only {MAX_ROWS} rows are shown."

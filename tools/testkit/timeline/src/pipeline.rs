@@ -101,14 +101,17 @@ impl Timeline {
         identity(path).is_some_and(|found| Some(found) == identity(&self.output))
     }
 
-    fn generate(&self) -> Result<String, CommandError> {
-        let (mut logs, mut notices) = (Vec::new(), Vec::new());
+    /// Reads the logs and prints their warnings. Returns the usable logs, and a notice for each other file.
+    fn read_all(&self) -> Result<(Vec<History>, Vec<String>), CommandError> {
+        let mut logs = Vec::new();
+        let mut notices = Vec::new();
         for path in &self.logs {
             match self.read(path)? {
                 Ok(log) => logs.push(log),
                 Err(reason) => notices.push(reason),
             }
         }
+
         if !logs.iter().any(|log| log.is_node_log) {
             let faults_only = |log: &History| {
                 format!("{}: contains only faults; add the log of at least one node", log.source)
@@ -116,18 +119,28 @@ impl Timeline {
             notices.extend(logs.iter().map(faults_only));
             return Err(CommandError::new(notices.join("; ")));
         }
+
         for notice in &notices {
             print_warning(&format!("skipped {notice}"));
         }
         for log in &logs {
-            log.warnings.iter().for_each(|warning| print_warning(&format!("{}: {warning}", log.source)));
+            for warning in &log.warnings {
+                print_warning(&format!("{}: {warning}", log.source));
+            }
         }
+        Ok((logs, notices))
+    }
+
+    fn generate(&self) -> Result<String, CommandError> {
+        let (mut logs, mut notices) = self.read_all()?;
         notices.extend(clock_skew::warnings(&logs));
+
         let owner_of = |log: &History| log.local_node.map(|own| (log.cluster.clone(), own));
         let owners: Vec<_> = logs.iter().map(owner_of).collect();
         for log in &mut logs {
             log.has_sibling_logs = owners.iter().filter(|owner| **owner == owner_of(log)).count() > 1;
         }
+
         fault_intervals::close_spans_of_killed_nodes(&mut logs);
         let (faults, unmatched) = fault_intervals::faults(&logs);
         for name in unmatched {
@@ -143,16 +156,19 @@ impl Timeline {
     fn read(&self, path: &Path) -> Result<Result<History, String>, CommandError> {
         let source = escape_path(path);
         let failed = |error: io::Error| CommandError::at(path, error);
-        let file = match path == Path::new("-") {
-            true => io::stdin().as_fd().try_clone_to_owned().map(File::from),
-            false => File::open(path),
+        let file = if path == Path::new("-") {
+            io::stdin().as_fd().try_clone_to_owned().map(File::from)
+        } else {
+            File::open(path)
         };
         let file = file.map_err(failed)?;
+
         let identity = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
         let log_id = identity(file.metadata().map_err(failed)?);
         if fs::metadata(&self.output).is_ok_and(|output| output.is_file() && identity(output) == log_id) {
             return Err(CommandError::usage(format!("the output would overwrite the log {source}")));
         }
+
         let log = log_reader::read(&source, self.subject, BufReader::with_capacity(1 << 16, file))
             .map_err(failed)?;
         Ok(log.map_err(|why| format!("{source}: {why}")))
@@ -169,18 +185,29 @@ impl Timeline {
             Some(zero) => Axis::of_check(first, last, zero),
             None => Axis::new(first, last),
         };
+
         let node_logs: Vec<_> = logs.iter().filter(|log| log.is_node_log).collect();
         let title = html::title(logs, axis);
         let svg = svg::render(&node_logs, faults, &violations, axis, &title);
         if self.output.extension().is_some_and(|extension| extension == "svg") {
             return svg;
         }
+
         for log in logs {
             notices.extend(log.notices.iter().map(|notice| format!("{}: {notice}", log.source)));
         }
         let title = self.run.as_ref().map_or_else(|| title.clone(), |run| format!("{run}: {title}"));
-        let (link, violations) = (self.link, &violations);
-        Page { title: &title, link, notices: &notices, svg: &svg, logs, faults, violations, axis }.html()
+        let page = Page {
+            title: &title,
+            link: self.link,
+            notices: &notices,
+            svg: &svg,
+            logs,
+            faults,
+            violations: &violations,
+            axis,
+        };
+        page.html()
     }
 }
 

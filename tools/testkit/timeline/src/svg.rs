@@ -134,6 +134,7 @@ fn draw_log(
     }
     draw_marks(log, axis, y, shapes);
     y = markers.draw(Some((index, &RowKey::Daemon)), y + 23.0, y + 34.0, shapes);
+
     let only_region = log.only_region();
     for (key, row) in &log.rows {
         // With a single region, a peer needs only one row. The bar for the peer's connection is drawn in that
@@ -151,10 +152,14 @@ fn draw_log(
             }
             _ => None,
         };
-        let (text, title) = (row_name(log, key, LEFT - INDENT - FONT_SIZE), row_name(log, key, f64::MAX));
+
+        let text = row_name(log, key, LEFT - INDENT - FONT_SIZE);
+        let title = row_name(log, key, f64::MAX);
         shapes.push(Shape::Text { x: INDENT, y: y + 13.0, class: "row", text, title });
         for spans in [row].into_iter().chain(connection) {
-            STATES[1..].iter().for_each(|state| draw_bars(log, axis, spans, *state, y, shapes));
+            for state in &STATES[1..] {
+                draw_bars(log, axis, spans, *state, y, shapes);
+            }
         }
         draw_causes(axis, row, y + 12.0, |left, right| markers.covers(index, key, left, right), shapes);
         draw_recoveries(axis, row, y + 20.0, shapes);
@@ -183,6 +188,14 @@ fn row_name(log: &History, key: &RowKey, max_width: f64) -> String {
     ellipsize(&name, max_width)
 }
 
+/// Spans that are drawn as one bar. `title` describes the first of them.
+struct MergedSpans {
+    x: f64,
+    end: f64,
+    count: u32,
+    title: String,
+}
+
 /// Draws the spans of one state. Spans that are too close to distinguish are merged into one bar.
 fn draw_bars(
     log: &History,
@@ -192,22 +205,21 @@ fn draw_bars(
     top: f64,
     shapes: &mut Vec<Shape>,
 ) {
-    let (class, y, height, meaning) = bar_style(state, log.subject);
-    let y = top + y;
+    let (class, offset, height, meaning) = bar_style(state, log.subject);
+    let y = top + offset;
     let last = log.range.map_or(axis.to, |(_, last)| last);
-    let mut pending: Option<(f64, f64, u32, String)> = None;
-    let mut draw = |(x, end, count, title): (f64, f64, u32, String)| {
-        let title = if count > 1 { format!("{count} periods; the first is: {title}") } else { title };
-        shapes.push(Shape::Bar { x, y, width: end - x, height, class: class.into(), title });
-    };
+
     let writer = log.subject.log_writer();
     let mut uncertain = Vec::new();
     let mut add_uncertain = |x: f64, end: f64, title: &str| {
         if end - x > MIN_BAR_WIDTH {
-            let (class, title) = (format!("{class} uncertain"), title.to_owned());
+            let class = format!("{class} uncertain");
+            let title = title.to_owned();
             uncertain.push(Shape::Bar { x, y, width: end - x, height, class, title });
         }
     };
+
+    let mut bars = Vec::<MergedSpans>::new();
     for span in row.iter().filter(|span| span.state == state) {
         if span.to.is_some_and(|to| to < axis.from) {
             continue;
@@ -217,20 +229,24 @@ fn draw_bars(
             let title = format!("{writer} was killed at an unknown time in this period");
             add_uncertain(axis.x(to), axis.x(latest_end), &title);
         }
+
         let x = axis.x(span.from);
         let end = axis.x(span.to.unwrap_or(last)).max(x + MIN_BAR_WIDTH).min(RIGHT + MIN_BAR_WIDTH);
         let title = format!("{meaning}\n{}\n{}", axis.period(span.from, span.to), span.text);
-        pending = match pending {
-            Some((first, until, count, title)) if x < until + 0.5 => {
-                Some((first, end.max(until), count + 1, title))
+        match bars.last_mut() {
+            Some(bar) if x < bar.end + 0.5 => {
+                bar.end = end.max(bar.end);
+                bar.count += 1;
             }
-            other => {
-                other.into_iter().for_each(&mut draw);
-                Some((x, end, 1, title))
-            }
-        };
+            _ => bars.push(MergedSpans { x, end, count: 1, title }),
+        }
     }
-    pending.into_iter().for_each(&mut draw);
+
+    for MergedSpans { x, end, count, title } in bars {
+        let title = if count > 1 { format!("{count} periods; the first is: {title}") } else { title };
+        shapes.push(Shape::Bar { x, y, width: end - x, height, class: class.into(), title });
+    }
+
     // If the span is still open at the end of the log, continue it as a pale bar to the end of the chart.
     if row.iter().any(|span| span.state == state && span.to.is_none()) {
         let title = format!("no later log entries: either nothing changed or {writer} was killed");
@@ -278,52 +294,63 @@ fn draw_recoveries(axis: Axis, row: &VecDeque<Span>, y: f64, shapes: &mut Vec<Sh
     }
 }
 
-/// Events that are merged into one mark. `worst` is the most important of them.
+/// Events that are merged into one mark. `worst` is the most important of them, and `kind` is its kind.
 struct MarkGroup<'a> {
     x: f64,
     events: Vec<&'a Event>,
-    worst: (MarkKind, &'a Event),
+    worst: &'a Event,
+    kind: MarkKind,
 }
 
-/// Draws the point events as marks on the daemon's row, with a short label where there is room.
-fn draw_marks(log: &History, axis: Axis, y: f64, shapes: &mut Vec<Shape>) {
+/// Groups the point events that are too close for separate marks.
+fn group_marks(log: &History, axis: Axis) -> Vec<MarkGroup<'_>> {
     let mut events: Vec<_> =
         log.events.iter().filter_map(|event| Some((MarkKind::of(&event.kind)?, event))).collect();
     events.sort_by_key(|(_, event)| event.at);
+
     let mut groups: Vec<MarkGroup<'_>> = Vec::new();
     for (kind, event) in events {
         let x = axis.x(event.at);
         match groups.last_mut().filter(|group| x < group.x + MIN_MARK_DISTANCE) {
             Some(group) => {
                 group.events.push(event);
-                if kind > group.worst.0 {
-                    group.worst = (kind, event);
+                if kind > group.kind {
+                    group.worst = event;
+                    group.kind = kind;
                 }
             }
-            None => groups.push(MarkGroup { x, events: vec![event], worst: (kind, event) }),
+            None => groups.push(MarkGroup { x, events: vec![event], worst: event, kind }),
         }
     }
-    for MarkGroup { x, events, worst } in &groups {
+    groups
+}
+
+/// Draws the point events as marks on the daemon's row, with a short label where there is room.
+fn draw_marks(log: &History, axis: Axis, y: f64, shapes: &mut Vec<Shape>) {
+    let mut groups = group_marks(log, axis);
+    for MarkGroup { x, events, kind, .. } in &groups {
         let listed = events.iter().take(MAX_TOOLTIP_EVENTS);
         let mut title: Vec<_> =
             listed.map(|event| format!("{} {}", axis.instant(event.at), event.text)).collect();
         if events.len() > MAX_TOOLTIP_EVENTS {
             title.push(format!("and {} more", events.len() - MAX_TOOLTIP_EVENTS));
         }
-        let (count, title) = (events.len(), title.join("\n"));
-        shapes.push(Shape::Mark { x: *x, y: y + 23.0, kind: worst.0, count, title });
+        let count = events.len();
+        let title = title.join("\n");
+        shapes.push(Shape::Mark { x: *x, y: y + 23.0, kind: *kind, count, title });
     }
+
     // Place the labels of the most important marks first.
-    groups.sort_by_key(|group| std::cmp::Reverse(group.worst.0));
+    groups.sort_by_key(|group| std::cmp::Reverse(group.kind));
     let mut taken: Vec<(f64, f64)> = Vec::new();
     for MarkGroup { x, worst, .. } in &groups {
-        let Some(text) = mark_label(worst.1) else { continue };
+        let Some(text) = mark_label(worst) else { continue };
         let text = ellipsize(&text, 400.0);
         let label_width = width(&text);
         let x = (x - label_width / 2.0).clamp(LEFT, RIGHT - label_width);
         if taken.iter().all(|(from, to)| x + label_width + FONT_SIZE < *from || *to + FONT_SIZE < x) {
             taken.push((x, x + label_width));
-            shapes.push(Shape::Text { x, y: y + 12.0, class: "caption", text, title: worst.1.text.clone() });
+            shapes.push(Shape::Text { x, y: y + 12.0, class: "caption", text, title: worst.text.clone() });
         }
     }
 }

@@ -78,8 +78,10 @@ impl Subject {
         if self == Self::Nodes {
             return entry;
         }
+
         // All labs use the same cluster name, so it is not shown.
         entry.origin.cluster = None;
+
         match &mut entry.kind {
             EntryKind::Node { region: Some(region), up, cause, .. } => {
                 let (name, role, verbs) = match region.strip_prefix(PROMOTED_PREFIX) {

@@ -71,6 +71,7 @@ impl Violation {
                 log.is_written_by(node) && log.is_in_state(&RowKey::Daemon, RowState::Running, self.at)
             })
         };
+
         row(match self.report.stack_rule() {
             StackRule::Alive | StackRule::FormerLife => peers.next()?,
             StackRule::Unknown => &own,

@@ -163,7 +163,8 @@ impl Axis {
     }
 
     fn utc_ticks(&self) -> Vec<Tick> {
-        let (seconds, step) = ((self.to - self.from).as_secs(), self.step(MAX_UTC_TICKS));
+        let seconds = (self.to - self.from).as_secs();
+        let step = self.step(MAX_UTC_TICKS);
         let tick = |since: u64| {
             let at = self.from + Duration::from_secs(since);
             let clock = match (seconds < SECS_PER_DAY, self.crosses_midnight()) {

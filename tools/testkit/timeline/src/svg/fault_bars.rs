@@ -30,10 +30,12 @@ struct Bar<'a> {
 impl<'a> Bar<'a> {
     fn new(fault: &'a Fault, axis: Axis) -> Self {
         let start = axis.x(fault.from);
-        let (left, right) = match fault.is_instantaneous() {
-            true => (start - BOLT_RADIUS, start + BOLT_RADIUS),
-            false => (start, axis.x(fault.to.unwrap_or(axis.to)).max(start + MIN_BAR_WIDTH)),
+        let (left, right) = if fault.is_instantaneous() {
+            (start - BOLT_RADIUS, start + BOLT_RADIUS)
+        } else {
+            (start, axis.x(fault.to.unwrap_or(axis.to)).max(start + MIN_BAR_WIDTH))
         };
+
         let text = match (axis.zero, fault.to) {
             (Some((zero, _)), _) => fault.label(zero),
             (None, Some(_)) => fault.text.clone(),
@@ -63,11 +65,18 @@ impl<'a> Bar<'a> {
         let middle = top + BAR_HEIGHT / 2.0;
         let (class, arrow_class) = classes(fault);
         let symbol = |x, class, path| Shape::Symbol { x, y: middle, class, path, title: title.clone() };
+
         if fault.is_instantaneous() {
             shapes.push(symbol(left + BOLT_RADIUS, "instant", BOLT));
         } else {
-            let (width, class, title) = (right - left, class.into(), title.clone());
-            shapes.push(Shape::Bar { x: left, y: top, width, height: BAR_HEIGHT, class, title });
+            shapes.push(Shape::Bar {
+                x: left,
+                y: top,
+                width: right - left,
+                height: BAR_HEIGHT,
+                class: class.into(),
+                title: title.clone(),
+            });
         }
         if fault.to.is_none() {
             shapes.push(symbol(right, arrow_class, ARROW));
@@ -114,6 +123,7 @@ fn section(heading: &str, faults: &[&Fault], axis: Axis, top: f64, shapes: &mut 
     if faults.is_empty() {
         return top;
     }
+
     let mut bars: Vec<_> = faults.iter().map(|fault| Bar::new(fault, axis)).collect();
     let assign =
         |bars: &[Bar<'_>]| interval_packing::assign(&bars.iter().map(Bar::extent).collect::<Vec<_>>());
@@ -125,6 +135,7 @@ fn section(heading: &str, faults: &[&Fault], axis: Axis, top: f64, shapes: &mut 
         }
         assigned = assign(&bars);
     }
+
     let top = top + 6.0;
     shapes.push(Shape::text(0.0, top + 13.0, "log", heading));
     for (bar, lane) in bars.into_iter().zip(&assigned) {

@@ -11,9 +11,11 @@ pub(super) fn assign(extents: &[(f64, f64)]) -> Vec<usize> {
     let mut order: Vec<_> = (0..extents.len()).collect();
     order.sort_by(|a, b| extents[*a].0.total_cmp(&extents[*b].0));
     let mut lanes = vec![0; extents.len()];
+
     // Two min-heaps. `occupied` orders its lanes by the x coordinate at which they become free. `free` orders
     // its lanes by lane number.
-    let (mut occupied, mut free) = (BinaryHeap::<Reverse<(i64, usize)>>::new(), BinaryHeap::new());
+    let mut occupied = BinaryHeap::<Reverse<(i64, usize)>>::new();
+    let mut free = BinaryHeap::new();
     for index in order {
         let (left, right) = extents[index];
         while let Some(&Reverse((_, lane))) = occupied.peek().filter(|next| next.0.0 as f64 <= left) {

@@ -65,6 +65,7 @@ impl Shape {
             "" => String::new(),
             title => format!("<title>{}</title>", escape_xml(title)),
         };
+
         match self {
             Self::Bar { x, y, width, height, class, title } => {
                 let end = if title.is_empty() { "/>" } else { &format!(">{}</rect>", element(title)) };
@@ -81,7 +82,8 @@ impl Shape {
                 )
             }
             Self::Text { x, y, class, text, title } => {
-                let (text, title) = (escape_xml(text), element(title));
+                let text = escape_xml(text);
+                let title = element(title);
                 writeln!(out, "<text class=\"{class}\" x=\"{x:.1}\" y=\"{y:.1}\">{text}{title}</text>")
             }
             Self::Mark { x, y, kind, count, title } => {

@@ -35,7 +35,9 @@ impl<'a> Markers<'a> {
             if keys.is_empty() {
                 keys.push(None);
             }
-            keys.into_iter().for_each(|key| rows.entry(key).or_default().push(violation));
+            for key in keys {
+                rows.entry(key).or_default().push(violation);
+            }
         }
         Self { axis, rows }
     }
@@ -72,15 +74,28 @@ impl<'a> Markers<'a> {
         let labels: Vec<_> = violations.iter().map(|violation| self.label(violation)).collect();
         let assigned =
             interval_packing::assign(&labels.iter().map(|(extent, _)| *extent).collect::<Vec<_>>());
+
         for ((violation, ((left, right), text)), lane) in violations.iter().zip(labels).zip(&assigned) {
-            let (x, title) = (self.axis.x(violation.at), tooltip(violation, self.axis));
+            let x = self.axis.x(violation.at);
+            let title = tooltip(violation, self.axis);
             shapes.push(Shape::Symbol { x, y, class: "violation", path: MARKER, title: title.clone() });
             if *lane < MAX_LABEL_LANES {
-                let (y, class) = (bottom + (LABEL_HEIGHT + 2.0) * *lane as f64, "violation-box".into());
-                let (width, height) = (right - left, LABEL_HEIGHT);
-                shapes.push(Shape::Bar { x: left, y, width, height, class, title: title.clone() });
-                let (x, y) = (left + PADDING, y + 13.0);
-                shapes.push(Shape::Text { x, y, class: "violation-name", text, title });
+                let top = bottom + (LABEL_HEIGHT + 2.0) * *lane as f64;
+                shapes.push(Shape::Bar {
+                    x: left,
+                    y: top,
+                    width: right - left,
+                    height: LABEL_HEIGHT,
+                    class: "violation-box".into(),
+                    title: title.clone(),
+                });
+                shapes.push(Shape::Text {
+                    x: left + PADDING,
+                    y: top + 13.0,
+                    class: "violation-name",
+                    text,
+                    title,
+                });
             }
         }
         bottom + (LABEL_HEIGHT + 2.0) * interval_packing::count(&assigned).min(MAX_LABEL_LANES) as f64
@@ -104,11 +119,13 @@ pub(super) fn draw_headline(violations: &[Violation], axis: Axis, shapes: &mut V
         count => format!("first of {count} violations"),
     };
     shapes.push(Shape::text(0.0, LINE_HEIGHT - 4.0, "log", heading));
+
     let mut y = 0.0;
     let headline = format!("{}, at {}", first.summary(), axis.instant(first.at));
     for line in wrap_text(&headline, ((RIGHT - LEFT) / FONT_SIZE / 0.6) as usize) {
         y += LINE_HEIGHT;
-        let (text, title) = (ellipsize(&line, RIGHT - LEFT), tooltip(first, axis));
+        let text = ellipsize(&line, RIGHT - LEFT);
+        let title = tooltip(first, axis);
         shapes.push(Shape::Text { x: LEFT, y: y - 4.0, class: "headline", text, title });
     }
     y + 8.0
