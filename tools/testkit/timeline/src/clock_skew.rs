@@ -81,12 +81,14 @@ mod tests {
     fn skew_is_detected_from_the_timestamps_of_one_connection() {
         let one = || log(1, &[(1_000, 2, false, 77), (9_000, 2, false, 78)]);
         assert_eq!(warnings(&[one(), log(2, &[(1_100, 1, true, 77)])]), [""; 0]);
+
         let found = warnings(&[one(), log(2, &[(4_000, 1, true, 77), (12_000, 1, true, 78)])]);
         assert_eq!(found.len(), 1, "{found:?}");
         assert!(
             found[0].starts_with("The clock of node 2 is 3 s ahead of the clock of node 1. "),
             "{found:?}"
         );
+
         for other in [log(2, &[(4_000, 1, true, 79)]), log(3, &[(4_000, 1, true, 77)]), log(2, &[])] {
             assert_eq!(warnings(&[one(), other]), [""; 0]);
         }

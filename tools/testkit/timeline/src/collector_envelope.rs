@@ -148,6 +148,7 @@ mod tests {
         let text = line.to_string();
         let bytes: Vec<_> = text.bytes().collect();
         let twice = json!({"log": format!("{text}\n"), "stream": "stderr"}).to_string();
+
         for wrapped in [
             json!({"MESSAGE": text, "PRIORITY": "6"}),
             json!({"MESSAGE": bytes, "_PID": "7"}),
@@ -162,8 +163,10 @@ mod tests {
             let found = Unwrapper::default().open(wrapped.clone());
             assert_eq!(found, [Payload::Line(line.clone())], "{wrapped}");
         }
+
         let sender = json!({"MESSAGE": "x", "_CMDLINE": text});
         assert_eq!(Unwrapper::default().open(sender.clone()), [Payload::Line(sender)]);
+
         // A line that is only quoted in a message is not extracted.
         let quotes = json!({"time": "x", "level": "WARN", "message": format!("no such value: {text}")});
         assert_eq!(Unwrapper::default().open(quotes.clone()), [Payload::Line(quotes)]);
@@ -178,6 +181,7 @@ mod tests {
         for piece in text.as_bytes().chunks(DOCKER_CHUNK_BYTES) {
             found.extend(unwrapper.open(json!({"log": String::from_utf8_lossy(piece)})));
         }
+
         assert_eq!(found, [Payload::Partial, Payload::Partial, Payload::Line(line)]);
     }
 }

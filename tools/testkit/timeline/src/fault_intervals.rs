@@ -192,9 +192,12 @@ mod tests {
             log.add_at(Duration::from_secs(second), text, kind);
         }
         log.finish();
+
         let (faults, unmatched) = faults(&[log]);
         let ends: Vec<_> = faults.iter().map(|fault| fault.to.map(|to| to.as_secs())).collect();
-        assert_eq!((ends, unmatched), (vec![Some(3), None], vec!["disc slow".to_owned()]));
+        assert_eq!(ends, [Some(3), None]);
+        assert_eq!(unmatched, ["disc slow"]);
+
         for (text, expected) in [
             ("n2 killed", "n2 started"),
             ("n2 killed by n1", "n2 started"),
@@ -203,6 +206,7 @@ mod tests {
         ] {
             assert_eq!(heal_text(text, None, None), expected);
         }
+
         let stop = make!(protocol::Fault { kind: FaultKind::Stop, cables: make!(LinkSet { node: Some(2) }) });
         let names = legacy_journal::parse_names("n2 shut down", &stop);
         assert_eq!(heal_text("any wording", Some(&stop), names.as_ref()), "n2 started");

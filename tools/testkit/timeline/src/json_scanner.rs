@@ -365,6 +365,7 @@ mod tests {
             assert_eq!(scan_all(&units(u16::to_le_bytes)), objects, "{text}");
             assert_eq!(scan_all(&units(u16::to_be_bytes)), objects, "{text}");
         }
+
         assert_eq!(scan_all(b"{\n \"a\": {\n  \"b\": 1\n }\n}\n"), ["{\n \"a\": {\n  \"b\": 1\n }\n}"]);
     }
 
@@ -379,16 +380,22 @@ mod tests {
         assert_eq!(scan_all(b"{\"a\":\"b\n{\"c\":1}\n"), ["({\"a\":\"b)", "{\"c\":1}"]);
         assert_eq!(scan_all(b"{\"a\":\n{\"c\":1}\n"), ["({\"a\":)", "{\"c\":1}"]);
         assert_eq!(scan_all(b"{\"c\":1}\n{\"a\""), ["{\"c\":1}", "({\"a\"...)"]);
-        let (text, string) = ("y".repeat(1 << 20), "z".repeat(1 << 20));
+
+        let text = "y".repeat(1 << 20);
+        let string = "z".repeat(1 << 20);
         let long = format!("{text}\n{{\"c\":1}}\n{{\"a\":\"{string}\"}}\n{{\"d\":1}}");
         let found = scan_all(long.as_bytes());
-        assert_eq!((found.len(), &*found[1], &*found[3]), (4, "{\"c\":1}", "{\"d\":1}"));
+        assert_eq!(found.len(), 4);
+        assert_eq!(found[1], "{\"c\":1}");
+        assert_eq!(found[3], "{\"d\":1}");
+
         let broken = "{\"a\":{\"b\":1},\n{\"c\":1}\n{\"d\":1}\n";
         assert_eq!(scan_all(broken.as_bytes()), ["({\"a\":{\"b\":1},)", "{\"c\":1}", "{\"d\":1}"]);
         assert_eq!(
             scan_all(b"if (x) { {\"c\":1}\n} else {\n{\"d\":1}"),
             ["{\"c\":1}", "(} else {)", "{\"d\":1}"]
         );
+
         // An array on a single line may have any length.
         let array = format!("[{}]", vec!["{\"a\":1}"; 50_000].join(","));
         assert_eq!(scan_all(array.as_bytes()).len(), 50_000);
@@ -411,15 +418,16 @@ mod tests {
             let times = (0..3).map(|_| {
                 let start = clock_gettime(ClockId::ThreadCPUTime);
                 let mut scanner = Scanner::default();
-                text.as_bytes().chunks(1 << 16).for_each(|part| {
+                for part in text.as_bytes().chunks(1 << 16) {
                     scanner.add(part);
                     while scanner.next().is_some() {}
-                });
+                }
                 while scanner.next_at_eof().is_some() {}
                 Duration::try_from(clock_gettime(ClockId::ThreadCPUTime) - start).unwrap()
             });
             times.min().unwrap()
         };
+
         let plain = time("2026-01-01 info: all is well\n", 1 << 20);
         for text in [
             "x {\n",

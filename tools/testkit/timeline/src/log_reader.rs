@@ -188,20 +188,25 @@ mod tests {
             let found = read(bytes).unwrap_err();
             assert!(found.starts_with(why), "{found}");
         }
+
         let long =
             super::read("x", Subject::Nodes, io::BufReader::new(io::repeat(b'x').take(1 << 26))).unwrap();
-        assert!(long.unwrap_err().starts_with(other));
+        let found = long.unwrap_err();
+        assert!(found.starts_with(other), "{found}");
     }
 
     #[test]
     fn malformed_lines_are_counted_and_skipped() {
         assert_eq!(read(UP.as_bytes()).unwrap().notices, [""; 0]);
+
         let cut = format!("{UP}\n{}", &UP[..50]);
         assert_eq!(read(cut.as_bytes()).unwrap().notices, ["The last line is truncated."]);
+
         let long = format!("x\n{UP}\n{}\n{UP}\n", "y".repeat(1 << 20));
         let history = read(long.as_bytes()).unwrap();
         assert_eq!(history.notices, ["Skipped 2 lines that are malformed or not from a node."]);
         assert_eq!(history.events.len(), 2);
+
         let times =
             "{\"time\":\"1.1.2026\",\"fault\":\"x\"}\n{\"time\":\"2026-01-01 00:00\",\"fault\":\"x\"}\n";
         let notices = read(times.as_bytes()).unwrap().notices.join(" ");

@@ -603,21 +603,23 @@ mod tests {
             log("30", r#""message":"fenced: must go","about":"daemon","what":"ended""#),
         ];
         let lines: Vec<_> = lines.iter().map(String::as_str).collect();
+
         let history = history_of(&lines);
-        assert_eq!((history.title(), history.cluster.as_deref()), ("beta (1)".into(), Some("demo")));
+
+        assert_eq!(history.title(), "beta (1)");
+        assert_eq!(history.cluster.as_deref(), Some("demo"));
         assert_eq!(spans(&history, RowKey::Daemon, RowState::Running), [secs(1, 29)]);
         let alpha = |state| spans(&history, RowKey::Node(None, named(0, "alpha")), state);
         assert_eq!(alpha(RowState::Up), [secs(2, 29)]);
         assert_eq!(alpha(RowState::Connected), [secs(3, 29)]);
         assert_eq!(alpha(RowState::Silent), [secs(7, 13)]);
         assert_eq!(alpha(RowState::Held), [secs(13, 29)]);
+
         let fences: Vec<_> =
             history.events.iter().filter(|event| matches!(event.kind, EntryKind::Fenced(_))).collect();
         assert_eq!(fences.len(), 1, "{fences:?}");
-        assert_eq!(
-            (fences[0].text.as_str(), &fences[0].kind),
-            ("fenced: must go", &EntryKind::Fenced("quorum".into()))
-        );
+        assert_eq!(fences[0].text, "fenced: must go");
+        assert_eq!(fences[0].kind, EntryKind::Fenced("quorum".into()));
     }
 
     #[test]
@@ -631,11 +633,13 @@ mod tests {
             "up":[{"region":"R","node":{"name":"n1","num":1},"since":"T:00Z"}]}}"#;
         let end = r#"{"ended":"the node stops","time":"T:20Z"}"#;
         let lines = [start, &event("05", "up", 2), &event("06", "down", 1), &event("07", "down", 3), end];
+
         let history = history_of(&lines);
         let row = |num| {
             spans(&history, RowKey::Node(Some("R".into()), named(num, &format!("n{num}"))), RowState::Up)
         };
-        assert_eq!((row(1), row(2)), (vec![secs(1, 6)], vec![secs(5, 20)]));
+        assert_eq!(row(1), vec![secs(1, 6)]);
+        assert_eq!(row(2), vec![secs(5, 20)]);
         // The down event for n3 implies that n3 was up, although the first line of `uo2cb watch` does not
         // list it.
         assert_eq!(row(3), [secs(1, 7)]);
@@ -655,8 +659,10 @@ mod tests {
             &event("03", "up", r#","peer":"n3""#),
             &event("04", "down", ""),
         ]);
+
         let row = |name| spans(&history, RowKey::Node(None, named(2, name)), RowState::Up);
-        assert_eq!((row("n2"), row("n3")), (vec![secs(1, 2)], vec![secs(3, 4)]));
+        assert_eq!(row("n2"), vec![secs(1, 2)]);
+        assert_eq!(row("n3"), vec![secs(3, 4)]);
         assert_eq!(spans(&history, node(2), RowState::Up), []);
     }
 
@@ -667,7 +673,8 @@ mod tests {
         ]);
         assert_eq!(spans(&history, node(7), RowState::Up), [(1, None)]);
         assert_eq!(spans(&history, RowKey::Daemon, RowState::Running), [(1, None)]);
-        assert_eq!((history.title(), history.name(&history.node_with(7))), ("log".into(), "node 7".into()));
+        assert_eq!(history.title(), "log");
+        assert_eq!(history.name(&history.node_with(7)), "node 7");
     }
 
     #[test]
@@ -677,6 +684,7 @@ mod tests {
             r#"{"time":"T:29Z","level":"INFO","message":"read","about":"call","call":"read","answer":"1"}"#;
         let events = history_of(&[trace, read]).events;
         assert_eq!(events.iter().map(|one| one.text.as_str()).collect::<Vec<_>>(), ["made"]);
+
         let refused = r#"{"time":"T:30Z","level":"WARN","message":"no","errno":"EINVAL","call":"store"}"#;
         let again = r#"{"time":"T:31Z","level":"WARN","message":"last line 4 times more","repeated":4}"#;
         let back = r#"{"time":"T:01Z","level":"WARN","message":"other"}"#;
@@ -686,6 +694,7 @@ mod tests {
         assert_eq!(texts, ["no (last line 4 times more)", "other", "third"]);
         assert_eq!(history.notices.len(), 1);
         assert!(history.notices[0].starts_with("The clock jumped back by 30 s"), "{:?}", history.notices);
+
         // A node event can reach `uo2cb watch` late, so its older timestamp is not a clock jump.
         let event = r#"{"event":{"time":"T:20Z","edge":"up","node":{"name":"n1","num":1},"text":"t"}}"#;
         let history = history_of(&[refused, event, again]);
@@ -697,9 +706,11 @@ mod tests {
         let beat = |time: &str, rest: &str| {
             format!(r#"{{"note":{{"time":"T:{time}Z","about":"beat","region":"R","text":"t",{rest}}}}}"#)
         };
-        let (one, two) = (beat("10", r#""what":"failed""#), beat("22", r#""what":"failed""#));
+        let one = beat("10", r#""what":"failed""#);
+        let two = beat("22", r#""what":"failed""#);
         let three = beat("24", r#""what":"failed""#);
         let half = beat("26", r#""what":"silent","silent_ms":6000"#);
+
         let history = history_of(&[&one, &two, &three, &half]);
         assert_eq!(
             spans(&history, RowKey::Heartbeat("R".into()), RowState::Late),
@@ -723,6 +734,7 @@ mod tests {
             &note("14", "recovered", &format!(r#"{peer},"took_ms":3900"#)),
             &note("20", "unmounted", ""),
         ]);
+
         let volume = RowKey::Volume("R".into());
         assert_eq!(spans(&history, volume.clone(), RowState::Mounted), [secs(2, 20)]);
         assert_eq!(spans(&history, volume.clone(), RowState::Recovering), [secs(10, 14)]);
@@ -743,7 +755,9 @@ mod tests {
             history.add_at(Duration::from_secs(50), "t", kind);
         }
         history.finish();
-        assert!(history.events.len() <= MAX_EVENTS && history.rows.len() <= MAX_ROWS + 1);
+
+        assert!(history.events.len() <= MAX_EVENTS, "{} events", history.events.len());
+        assert!(history.rows.len() <= MAX_ROWS + 1, "{} rows", history.rows.len());
         assert!(history.rows.values().all(|row| row.len() <= MAX_SPANS_PER_ROW));
         assert!(history.truncated_before > Some(Duration::from_secs(49)), "{:?}", history.truncated_before);
         assert_eq!(history.notices.len(), 2, "{:?}", history.notices);
@@ -756,16 +770,20 @@ mod tests {
             format!(r#"{{"time":"T:{time}Z","level":"INFO","message":"x","about":"daemon","what":"{what}"}}"#)
         };
         let up = r#"{"time":"T:03Z","level":"INFO","message":"up","about":"node","edge":"up","peer_num":0}"#;
-        let (first, second) = (log("01", "started"), log("20", "started"));
+        let first = log("01", "started");
+        let second = log("20", "started");
         let mut history = history_of(&[&first, &log("02", "mounted"), up, &second, &log("21", "mounted")]);
         assert_eq!(spans(&history, RowKey::Daemon, RowState::Running), [secs(1, 3), (20, None)]);
         assert_eq!(spans(&history, node(0), RowState::Up), [secs(3, 3)]);
+
         let at = |second: u64| Duration::from_secs(1_767_225_600 + second);
         history.record_kill(at(15), "n1 killed");
         assert_eq!(spans(&history, RowKey::Daemon, RowState::Running), [secs(1, 15), (20, None)]);
         assert_eq!(spans(&history, node(0), RowState::Up), [secs(3, 15)]);
+
         history.record_kill(at(30), "n1 killed");
         assert_eq!(spans(&history, RowKey::Daemon, RowState::Running), [secs(1, 15), secs(20, 30)]);
+
         // This log continues after the time of the kill. The kill must therefore refer to another node of the
         // same name.
         let mut other = history_of(&[&first, &log("09", "mounted")]);

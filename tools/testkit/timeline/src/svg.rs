@@ -420,6 +420,7 @@ mod tests {
             let node = NodeId { num: (dice % 5) as u8, name };
             let region = (dice % 3 == 0).then(|| "region".repeat(9));
             let silent = Duration::from_millis(dice % 9_000);
+
             let kind = match dice % 14 {
                 0 | 1 => EntryKind::Node { node, region, up: true, cause: "beats".into() },
                 2 => EntryKind::Node { node, region, up: false, cause: "silent".into() },
@@ -442,14 +443,28 @@ mod tests {
         history
     }
 
-    type BoundingBox = (f64, f64, f64, f64);
+    struct BoundingBox {
+        left: f64,
+        top: f64,
+        right: f64,
+        bottom: f64,
+    }
 
     /// The bounding boxes of all shapes other than bars.
     fn bounding_boxes(shapes: &[Shape]) -> Vec<(BoundingBox, &Shape)> {
         let bounding_box = |shape: &Shape| match shape {
-            Shape::Text { x, y, text, .. } => Some((*x, y - FONT_SIZE * 0.8, x + width(text), y + 3.0)),
-            Shape::Mark { x, y, .. } => Some((x - 6.5, y - 6.5, x + 6.5, y + 6.5)),
-            Shape::Symbol { x, y, .. } => Some((x - 5.0, y - 8.0, x + 5.0, y + 8.0)),
+            Shape::Text { x, y, text, .. } => Some(BoundingBox {
+                left: *x,
+                top: y - FONT_SIZE * 0.8,
+                right: x + width(text),
+                bottom: y + 3.0,
+            }),
+            Shape::Mark { x, y, .. } => {
+                Some(BoundingBox { left: x - 6.5, top: y - 6.5, right: x + 6.5, bottom: y + 6.5 })
+            }
+            Shape::Symbol { x, y, .. } => {
+                Some(BoundingBox { left: x - 5.0, top: y - 8.0, right: x + 5.0, bottom: y + 8.0 })
+            }
             Shape::Bar { .. } => None,
         };
         shapes.iter().filter_map(|shape| Some((bounding_box(shape)?, shape))).collect()
@@ -471,20 +486,29 @@ mod tests {
                     details: None,
                 })
                 .collect();
+
             let (shapes, height) =
                 shapes(&logs.iter().collect::<Vec<_>>(), &faults, &[], Axis::new(first, last));
+
             let boxes = bounding_boxes(&shapes);
             for (index, (one, shape)) in boxes.iter().enumerate() {
-                assert!(one.0 >= 0.0 && one.2 <= WIDTH && one.3 <= height, "outside: {shape:?}");
+                assert!(one.left >= 0.0, "left of the chart: {shape:?}");
+                assert!(one.right <= WIDTH, "right of the chart: {shape:?}");
+                assert!(one.bottom <= height, "below the chart: {shape:?}");
                 for (other, next) in &boxes[index + 1..] {
-                    let disjoint =
-                        one.2 <= other.0 || other.2 <= one.0 || one.3 <= other.1 || other.3 <= one.1;
+                    let disjoint = one.right <= other.left
+                        || other.right <= one.left
+                        || one.bottom <= other.top
+                        || other.bottom <= one.top;
                     assert!(disjoint, "{shape:?} and {next:?}");
                 }
             }
+
             for shape in &shapes {
                 if let Shape::Bar { x, y, width, height: tall, .. } = shape {
-                    assert!(*x >= 0.0 && x + width <= WIDTH && y + tall <= height, "outside: {shape:?}");
+                    assert!(*x >= 0.0, "left of the chart: {shape:?}");
+                    assert!(x + width <= WIDTH, "right of the chart: {shape:?}");
+                    assert!(y + tall <= height, "below the chart: {shape:?}");
                 }
             }
         }
@@ -497,8 +521,10 @@ mod tests {
             let (first, last) = log.range.unwrap();
             shapes(&[&log], &[], &[], Axis::new(first, last)).0
         };
-        let (few, many) = (shapes(1), shapes(300));
+        let few = shapes(1);
+        let many = shapes(300);
         assert!(many.len() > few.len());
+
         let text = |wanted: &str| {
             many.iter().any(|shape| matches!(shape, Shape::Text { text, .. } if text == wanted))
         };
@@ -506,7 +532,8 @@ mod tests {
             let has =
                 many.iter().any(|shape| matches!(shape, Shape::Mark { kind: found, .. } if *found == kind));
             let expected = kind != MarkKind::Fenced && kind != MarkKind::Warning;
-            assert_eq!((has, text(kind.style().2)), (expected, has), "{kind:?}");
+            assert_eq!(has, expected, "{kind:?}");
+            assert_eq!(text(kind.style().2), has, "{kind:?}");
         }
         for state in [RowState::Held, RowState::Late] {
             assert!(text(bar_style(state, Subject::Nodes).3));
@@ -523,6 +550,7 @@ mod tests {
             log.add_at(start + Duration::from_secs(second), "node booted", EntryKind::DaemonStarted);
         }
         log.finish();
+
         let (shapes, _) = shapes(&[&log], &[], &[], Axis::new(start, start + Duration::from_secs(20)));
         let gaps = shapes.iter().filter_map(|shape| match shape {
             Shape::Bar { class, title, .. } if class == "running uncertain" => Some(title.as_str()),

@@ -104,6 +104,7 @@ mod tests {
     fn every_form_of_iso_8601_is_read() {
         let at = parse("2026-11-22T07:55:31.250Z").unwrap();
         assert_eq!(at, Duration::from_millis(1_795_334_131_250));
+
         for text in [
             "2026-11-22T07:55:31,25Z",
             "2026-11-22t07:55:31.250000000z",
@@ -127,13 +128,16 @@ mod tests {
             assert_eq!(parse(text), Some(at), "{text}");
             assert!(has_offset(text), "{text}");
         }
+
         let second = |text: &str| parse(text).map(|at| at.as_secs());
         assert_eq!(second("2026-11-22T07:55Z"), Some(1_795_334_100));
         assert_eq!(second("2026-11-22T07+00:00"), Some(1_795_330_800));
         assert_eq!(second("2016-12-31T23:59:60Z"), second("2017-01-01T00:00:00Z"));
         assert_eq!(second("20161231T235960.5Z"), second("2017-01-01T00:00:00Z"));
         assert_eq!(second("2026-11-22T24:00:00Z"), second("2026-11-23T00:00:00Z"));
-        assert!(parse("2026-11-22T07:55:31").is_some() && !has_offset("2026-11-22T07:55:31"));
+
+        assert!(parse("2026-11-22T07:55:31").is_some());
+        assert!(!has_offset("2026-11-22T07:55:31"));
     }
 
     #[test]

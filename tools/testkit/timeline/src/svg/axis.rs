@@ -228,6 +228,7 @@ mod tests {
                 assert!(pair[0].labels.iter().all(|label| width(label) < room), "{seconds}: {pair:?}");
             }
         }
+
         assert!((Axis::new(FIRST, FIRST).x(FIRST + Duration::from_secs(99)) - RIGHT).abs() < 0.01);
     }
 
@@ -239,7 +240,8 @@ mod tests {
 
         let axis = axis.compress_idle_time([3, 14, 79].map(at).into());
         assert!((axis.x(at(78)) - axis.x(at(15)) - IDLE_WIDTH).abs() < 0.01);
-        assert!((axis.x(at(80)) - RIGHT).abs() < 0.01 && axis.x(at(14)) > LEFT + (RIGHT - LEFT) * 0.7);
+        assert!((axis.x(at(80)) - RIGHT).abs() < 0.01, "the end is at {}", axis.x(at(80)));
+        assert!(axis.x(at(14)) > LEFT + (RIGHT - LEFT) * 0.7, "14 s is at {}", axis.x(at(14)));
         assert!((0..80).map(|second| axis.x(at(second))).is_sorted_by(|left, right| left < right));
         let labels: Vec<_> = axis.ticks().iter().map(|tick| tick.labels.concat()).collect();
         assert_eq!(labels, [0, 2, 4, 6, 8, 10, 12, 14, 78, 80].map(|second| format!("{second} s")));

@@ -39,7 +39,8 @@ mod tests {
     #[test]
     fn the_first_free_lane_is_reused() {
         let lanes = assign(&[(0.0, 50.0), (200.0, 210.0), (10.0, 100.0), (10.0, 20.0), (52.0, 60.0)]);
-        assert_eq!((count(&lanes), lanes), (3, vec![0, 0, 1, 2, 2]));
+        assert_eq!(count(&lanes), 3);
+        assert_eq!(lanes, vec![0, 0, 1, 2, 2]);
         assert_eq!(count(&assign(&[])), 0);
     }
 }
