@@ -66,6 +66,7 @@ impl Agent {
         let sessions = Arc::new(Mutex::new(Some(HashMap::new())));
         let address_prefix = format!("uo2cb-vm-{}-", random_name()?);
         let agent = Self { port, sessions, last_id: Arc::default(), sockets: Arc::default(), address_prefix };
+
         let this = agent.clone();
         let listen = move || {
             while let Ok((id, frame, data)) = this.port.receive() {
@@ -121,6 +122,7 @@ impl Agent {
             out.shut_down();
         };
         thread::Builder::new().name("relay".into()).spawn(send_replies)?;
+
         let agent = self.clone();
         let relay = move || {
             let Ok((client_id, frame, data)) = client.receive() else { return };
@@ -230,6 +232,7 @@ impl Agent {
             |streams| self.add(id, Session::Local { streams, exit: channel().0, _input_guard: None });
         let sessions = self.sessions.clone();
         let on_close = move || drop(sessions.lock().as_mut().and_then(|sessions| sessions.remove(&id)));
+
         let socket =
             if is_exposed { self.connect_for_guest(path.as_ref()) } else { Err(Errno::CONNREFUSED.into()) };
         if let Err(error) =

@@ -59,6 +59,7 @@ impl Apt {
         let names: Vec<_> = packages.iter().map(|one| format!("{}={}", one.name, one.version)).collect();
         let names = names.iter().map(String::as_str);
         self.run(&std::iter::once("download").chain(names).collect::<Vec<_>>())?;
+
         let files =
             fs::read_dir(&self.download_dir).map_err(|error| CommandError::at(&self.download_dir, error))?;
         let files = files.flatten().map(|entry| entry.path());

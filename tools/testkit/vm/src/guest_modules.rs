@@ -35,6 +35,7 @@ pub(super) fn add(image: &mut Initramfs, kernel: &Kernel) -> io::Result<()> {
     if existing.is_some_and(|dir| installed.is_ok_and(|installed| is_same_dir(dir, &installed))) {
         return Ok(());
     }
+
     let generated = if existing.is_none() { run_depmod(kernel)? } else { None };
     let Some(index_dir) = generated.as_ref().map(|(_, dir)| dir.as_path()).or(existing) else {
         return Ok(());
@@ -46,6 +47,7 @@ pub(super) fn add(image: &mut Initramfs, kernel: &Kernel) -> io::Result<()> {
             image.file(&format!("{INDEX_DIR}/{name}"), 0o644, &fs::read(&path)?);
         }
     }
+
     let top_dirs = index_paths(kernel).filter_map(|(path, _)| Some(path.iter().next()?.to_owned()));
     for name in top_dirs.collect::<BTreeSet<_>>() {
         let target =
@@ -110,11 +112,15 @@ fn run_depmod(kernel: &Kernel) -> io::Result<Option<(TempDir, PathBuf)>> {
         symlink(std::path::absolute(path)?, link)?;
     }
     fs::create_dir_all(&dir)?;
+
     // These files are next to `kernel/` for an installed kernel, and at the top of a build tree.
     for name in ["modules.order", "modules.builtin", "modules.builtin.modinfo"] {
         let found = [tree.with_file_name(name), tree.join(name)].into_iter().find(|path| path.exists());
-        found.map(|path| fs::copy(path, dir.join(name))).transpose()?;
+        if let Some(path) = found {
+            fs::copy(path, dir.join(name))?;
+        }
     }
+
     let mut depmod = which::command("depmod");
     depmod.arg("-b").arg(work.path()).arg(&kernel.release);
     // Discard the output, which only warns about optional files that are missing.
@@ -132,9 +138,11 @@ pub(super) fn install(index_dir: &File) -> io::Result<()> {
     let release = fs::read_to_string("/proc/sys/kernel/osrelease")?;
     let dir = modules_dir(release.trim());
     fs::create_dir_all(&dir)?;
+
     for entry in fs::read_dir(format!("/proc/self/fd/{}", index_dir.as_raw_fd()))? {
         let entry = entry?;
-        let (content, destination) = (fs::read(entry.path())?, dir.join(entry.file_name()));
+        let content = fs::read(entry.path())?;
+        let destination = dir.join(entry.file_name());
         if entry.file_name().as_encoded_bytes().starts_with(INDEX_PREFIX.as_bytes()) {
             fs::write(destination, content)?;
         } else {

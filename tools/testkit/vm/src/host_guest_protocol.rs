@@ -288,7 +288,8 @@ impl Streams {
     ) -> io::Result<JoinHandle<Delivery>> {
         let (sender, queue) = channel::<Vec<u8>>();
         self.incoming.push((stream, sender));
-        let (port, id) = (self.port.clone(), self.id);
+        let port = self.port.clone();
+        let id = self.id;
         let receive = move || {
             for data in queue {
                 let acknowledge = |written: Delivery| {
@@ -349,6 +350,7 @@ pub(super) fn forward_socket(
     let (stop, input_guard) = UnixStream::pair()?;
     let sender = streams.send(1, socket.into(), stop.into())?;
     register(streams);
+
     let port = port.clone();
     let wait = move || {
         let _ = sender.join();
@@ -366,7 +368,9 @@ pub(super) fn send_error(port: &Port, id: u32, error: &io::Error) -> io::Result<
 
 impl Drop for Streams {
     fn drop(&mut self) {
-        self.outgoing.iter().for_each(|(_, window)| window.change(|_| None));
+        for (_, window) in &self.outgoing {
+            window.change(|_| None);
+        }
     }
 }
 

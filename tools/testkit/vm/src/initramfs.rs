@@ -91,6 +91,7 @@ fn libraries() -> Vec<Library> {
         all.push(Library { path: path.to_string_lossy().into_owned(), is_loader });
         0
     }
+
     let mut all = Vec::<Library>::new();
     // SAFETY: the callback runs only during this call, while the vector is alive.
     unsafe { libc::dl_iterate_phdr(Some(add), (&raw mut all).cast()) };
@@ -108,11 +109,14 @@ fn strip_unloaded_sections(mut program: Vec<u8>) -> Vec<u8> {
     };
     // Read `e_phoff`, `e_phentsize` and `e_phnum` from the ELF64 header.
     let end = || {
-        let (table, size, count) = (number(32, 8)?, number(54, 2)?, number(56, 2)?);
+        let table = number(32, 8)?;
+        let size = number(54, 2)?;
+        let count = number(56, 2)?;
         let ends =
             (0..count).map(|at| Some(number(table + at * size + 8, 8)? + number(table + at * size + 32, 8)?));
         ends.collect::<Option<Vec<_>>>()?.into_iter().max().filter(|end| (64..=program.len()).contains(end))
     };
+
     if let Some(end) = end() {
         program.truncate(end);
         program[40..48].fill(0);

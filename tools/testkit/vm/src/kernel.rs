@@ -65,6 +65,7 @@ impl Kernel {
         if loaded.iter().any(|(known, _)| known == name) {
             return Ok(());
         }
+
         let mut content = decompress(fs::read(path)?)?;
         if content.len() > STRIP_THRESHOLD_BYTES {
             content = strip_debug_info(&content).unwrap_or(content);
@@ -96,12 +97,14 @@ const STRIP_THRESHOLD_BYTES: usize = 4 << 20;
 
 /// Needs strip(1), which is present wherever kernels are built.
 fn strip_debug_info(module: &[u8]) -> Option<Vec<u8>> {
-    let (input, mut output) = (memfd_with(module).ok()?, memfd_with(&[]).ok()?);
+    let input = memfd_with(module).ok()?;
+    let mut output = memfd_with(&[]).ok()?;
     let mut strip = which::command("strip");
     strip.args(["--strip-debug", "-o"]);
     for file in [&output, &input] {
         strip.arg(format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd()));
     }
+
     let stripped = strip.stderr(Stdio::null()).status().ok()?.success();
     let mut content = Vec::new();
     output.read_to_end(&mut content).ok()?;

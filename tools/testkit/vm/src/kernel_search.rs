@@ -63,12 +63,15 @@ impl Kernel {
             .flat_map(|root| releases(root).into_iter().map(move |release| (root, release)))
             .collect();
         found.sort_by_key(|(_, release)| Reverse(version_key(release)));
+
         let mut rejected = Vec::new();
         for (root, release) in found {
-            let found = match root {
-                _ if root.is_file() => Self::from_image(root, release),
-                _ if root.join(RELEASE_FILE).exists() => Self::from_build_tree(root),
-                _ => Self::installed(root, release),
+            let found = if root.is_file() {
+                Self::from_image(root, release)
+            } else if root.join(RELEASE_FILE).exists() {
+                Self::from_build_tree(root)
+            } else {
+                Self::installed(root, release)
             };
             rejected.push(match found {
                 Ok(kernel) => match kernel.missing_modules(modules) {
@@ -78,11 +81,13 @@ impl Kernel {
                 Err(error) => error.to_string(),
             });
         }
+
         let roots: Vec<_> = roots.iter().map(|root| escape_path(root)).collect();
         let roots = roots.join(" and ");
-        Err(Error::new(match rejected.is_empty() {
-            true => format!("no kernel found in {roots}"),
-            false => format!("no usable kernel in {roots}: {}", rejected.join("; ")),
+        Err(Error::new(if rejected.is_empty() {
+            format!("no kernel found in {roots}")
+        } else {
+            format!("no usable kernel in {roots}: {}", rejected.join("; "))
         }))
     }
 
@@ -104,6 +109,7 @@ impl Kernel {
         if !image.exists() {
             return Err(Error::new(format!("{} has not been built; run make", escape_path(&image))));
         }
+
         // A line of `modules.order` looks like `fs/ocfs2/ocfs2.o` or `fs/ocfs2/ocfs2.ko`. Old kernels prefix
         // every line with `kernel/`. The source tree also has a real directory named `kernel`, so try each
         // path both with and without the prefix.
@@ -127,6 +133,7 @@ impl Kernel {
                 return Self::from_build_tree(dir);
             }
         }
+
         let roots = [path.parent().and_then(Path::parent), Some(Path::new("/"))];
         let installed = |root: &Path| Self::installed(root, release.clone()).ok();
         Ok(match roots.into_iter().flatten().find_map(installed) {
@@ -148,6 +155,7 @@ impl Kernel {
         };
         File::open(image)
             .map_err(|error| Error::new(format!("{}: {}", escape_path(image), strip_errno(&error))))?;
+
         let has_modules =
             |dir: &&PathBuf| ["kernel", "updates", "extra"].iter().any(|name| dir.join(name).is_dir());
         let Some(module_dir) = module_dirs.iter().find(has_modules) else {
@@ -201,10 +209,11 @@ fn version_key(release: &str) -> (Vec<u64>, u64, Vec<u64>) {
     let mut upstream = numbers(upstream);
     // 7.2 is the same as 7.2.0.
     upstream.resize(upstream.len().max(3), 0);
+
     let candidate = suffix.match_indices("rc").find_map(|(at, _)| {
         let is_in_word = suffix[..at].ends_with(|letter: char| letter.is_ascii_alphabetic());
         let number = suffix[at + 2..].split(|letter: char| !letter.is_ascii_digit()).next()?;
-        number.parse().ok().filter(|_| !is_in_word)
+        if is_in_word { None } else { number.parse().ok() }
     });
     (upstream, candidate.unwrap_or(u64::MAX), numbers(suffix))
 }

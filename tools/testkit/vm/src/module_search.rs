@@ -71,6 +71,7 @@ impl SearchOrder {
             CONFIG_DIRS.iter().rev().flat_map(|dir| fs::read_dir(root.join(dir))).flatten().flatten();
         let files: BTreeMap<_, _> = entries.map(|entry| (entry.file_name(), entry.path())).collect();
         let files = files.values().filter(|path| path.extension().is_some_and(|suffix| suffix == "conf"));
+
         let mut order = Self::default();
         for text in files.flat_map(fs::read_to_string) {
             for line in text.replace("\\\n", "").lines() {
@@ -83,6 +84,7 @@ impl SearchOrder {
                 }
             }
         }
+
         if order.dirs.is_empty() {
             order.dirs = vec!["updates".into(), OTHER_DIRS.into()];
         }

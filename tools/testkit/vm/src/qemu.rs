@@ -31,6 +31,11 @@ use crate::guest::init::{ERROR_PREFIX, MODULES_DIR};
 const QEMU: &str = "qemu-system-x86_64";
 /// Enables all CPU features, because the programs of some distributions require x86-64-v2 or v3.
 const CPU_MODEL: &str = "max";
+/// Two of these parameters prevent failures:
+/// - `no_timer_check`: on a busy host, an emulated timer is late and would fail the boot check.
+/// - `oops=panic`: an oops kills one thread, and other threads would wait for it forever.
+const KERNEL_PARAMETERS: &str =
+    "console=ttyS0 panic=-1 oops=panic quiet no_timer_check mitigations=off cryptomgr.notests";
 /// The number of disks for which [`VmConfig::options`] has PCI addresses.
 const MAX_DISKS: usize = 48;
 /// The modules that the guest's init process needs.
@@ -105,11 +110,13 @@ impl VmConfig {
         if count > MAX_DISKS {
             return Err(Error::new(format!("too many disks ({count}): a VM can have at most {MAX_DISKS}")));
         }
+
         let base = "-nodefaults -no-user-config -no-reboot -display none -device virtio-serial-pci \
                      -device virtserialport,chardev=agent,name=agent";
         let mut options: Vec<_> = base.split_whitespace().map(str::to_owned).collect();
         options.extend(["-m".into(), format!("{}M", self.memory)]);
         options.extend(["-smp".into(), hardware.processors.to_string()]);
+
         // The host's root is exported three times over 9p: once read-only and twice writable. Two writable
         // exports are needed because the guest uses two cache modes, and can mount each export only once.
         for (tag, more) in [("host", ",readonly=on"), ("folders", ""), ("exclusive", "")] {
@@ -117,6 +124,7 @@ impl VmConfig {
             options.extend(["-fsdev".into(), shared]);
             options.extend(["-device".into(), format!("virtio-9p-pci,fsdev={tag},mount_tag={tag}")]);
         }
+
         for (at, disk) in self.disks.iter().enumerate() {
             // All VMs share the host's page cache, so a regular file can be cached. A block device is not
             // cached, because other hosts may use it too.
@@ -131,6 +139,7 @@ impl VmConfig {
             });
             options.extend(["-device".into(), format!("virtio-blk-pci,drive=disk{at}{address}")]);
         }
+
         if self.network {
             options.extend(["-device".into(), "virtio-net-pci,netdev=link,romfile=".into()]);
         }
@@ -185,6 +194,7 @@ impl Machine {
         let mut qemu = which::command(QEMU);
         let node = if let Origin::Snapshot(_, node) = origin { *node } else { 0 };
         qemu.args(["-accel", accelerator, "-cpu", CPU_MODEL]).args(config.options(hardware, node)?);
+
         // The descriptors for QEMU stay close-on-exec until after the fork, so that other children of this
         // process do not inherit them.
         let mut inherited = Vec::<OwnedFd>::new();
@@ -192,16 +202,12 @@ impl Machine {
             inherited.push(file);
             inherited.last().map_or(0, |file| file.as_raw_fd())
         };
+
         match origin {
             Origin::Boot([kernel, initramfs]) => {
                 for (option, file) in [("-kernel", kernel), ("-initrd", initramfs)] {
                     qemu.args([option, &format!("/proc/self/fd/{}", inherit(file.try_clone()?.into()))]);
                 }
-                // Two of these parameters prevent failures:
-                // - `no_timer_check`: on a busy host, an emulated timer is late and would fail the boot
-                //   check.
-                // - `oops=panic`: an oops kills one thread, and other threads would wait for it forever.
-                const KERNEL_PARAMETERS: &str = "console=ttyS0 panic=-1 oops=panic quiet no_timer_check mitigations=off cryptomgr.notests";
                 qemu.args(["-append", &format!("{KERNEL_PARAMETERS} {LIBRARY_PATH} {}", hardware.words)]);
             }
             Origin::Snapshot(state, _) => {
@@ -211,6 +217,7 @@ impl Machine {
                 qemu.args(["-incoming", &format!("exec:cat {state}")]);
             }
         }
+
         let (ours, theirs) = UnixStream::pair()?;
         qemu.args(["-chardev", &format!("socket,id=agent,fd={}", inherit(theirs.into()))]);
         let (monitor, theirs) = UnixStream::pair()?;
@@ -223,6 +230,7 @@ impl Machine {
             qemu.args(["-netdev", &format!("socket,id=link,fd={}", inherit(theirs.into()))]);
             link = Some(ours);
         }
+
         // Send the serial console to QEMU's standard error, a pipe that also carries QEMU's own messages.
         qemu.args(["-serial", "file:/proc/self/fd/2"]);
         // Put QEMU in its own process group, so that terminal signals such as Ctrl-C do not kill it. They are
@@ -234,6 +242,7 @@ impl Machine {
         };
         // SAFETY: between fork and exec, the closure makes only system calls.
         unsafe { qemu.pre_exec(prepare) };
+
         let (sender, control_frames) = unbounded();
         // A VM whose kernel halts after a panic is normally killed. With extra QEMU arguments it is left
         // running, because the user may want to inspect the kernel with a debugger.
@@ -243,10 +252,18 @@ impl Machine {
         let agent = Agent::new(ours.into(), move |frame| {
             let _ = sender.send(frame);
         })?;
-        let (qemu, console) = (Mutex::new(qemu), Mutex::new(console));
-        let (shared_dirs, memory) = (config.folders.iter().map(Into::into).collect(), config.memory);
-        let cache = hardware.cache;
-        Ok((Self { agent, control_frames, monitor, qemu, console, shared_dirs, cache, memory }, link))
+
+        let machine = Self {
+            agent,
+            control_frames,
+            monitor,
+            qemu: Mutex::new(qemu),
+            console: Mutex::new(console),
+            shared_dirs: config.folders.iter().map(Into::into).collect(),
+            cache: hardware.cache,
+            memory: config.memory,
+        };
+        Ok((machine, link))
     }
 
     /// Sends the guest its identity and waits until it is ready for commands.
@@ -258,12 +275,14 @@ impl Machine {
         getrandom(&mut seed, GetRandomFlags::empty()).map_err(io::Error::from)?;
         let mut identity_sent = false;
         self.agent.expose_sockets(identity.sockets.clone());
+
         loop {
             match self.control_frames.recv_timeout(RESPONSE_TIMEOUT) {
                 Ok(kind::BOOTED) if !identity_sent => {
                     identity_sent = true;
                     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-                    let (identity, shared_dirs) = (identity.clone(), self.shared_dirs.clone());
+                    let identity = identity.clone();
+                    let shared_dirs = self.shared_dirs.clone();
                     let config = GuestConfig { identity, shared_dirs, cache: self.cache, now, seed };
                     let config = serde_json::to_vec(&config).map_err(io::Error::from)?;
                     // This fails only if the VM has exited, which the next iteration detects.
@@ -341,6 +360,7 @@ fn find_crash(console: &str) -> Option<String> {
         .iter()
         .enumerate()
         .find_map(|(at, line)| Some((at, find(line, "Kernel panic - ").or_else(|| oops(line))?)))?;
+
     // Look for the cause only in the `MAX_OOPS_LINES` lines before the panic. Only a register dump and a
     // stack trace come between the two. An earlier message is from a problem that the kernel survived.
     let first = end.saturating_sub(MAX_OOPS_LINES);
@@ -354,6 +374,7 @@ fn find_crash(console: &str) -> Option<String> {
             (at, cause, lines.len().min(end + MAX_OOPS_LINES))
         }
     };
+
     let function =
         lines[at..trace_end].iter().find_map(|line| Some(line.split_once("RIP: ")?.1.split_once(':')?.1));
     Some(function.map_or_else(|| cause.clone(), |function| format!("{cause} in {}", function.trim())))
@@ -434,6 +455,7 @@ fn spawn(
     let output = Arc::new(Mutex::new(ConsoleBuffer::default()));
     let buffer = output.clone();
     let (sender, started) = channel();
+
     let read = move || {
         let mut child = qemu.spawn();
         let console = child.as_mut().ok().and_then(|child| child.stderr.take());
@@ -442,19 +464,26 @@ fn spawn(
         drop(qemu);
         // Cannot fail, because the caller of `spawn` is waiting for the message.
         let _ = sender.send(child);
+
         let Some(console) = console else { return };
         let mut part = [0; 4096];
         while let Ok(count @ 1..) = retry_on_intr(|| rustix::io::read(&console, &mut part)) {
-            // If this fails, the VM continues without its log.
-            let _ = log.as_mut().map(|log| log.write_all(&part[..count]));
+            if let Some(log) = &mut log {
+                // If this fails, the VM continues without its log.
+                let _ = log.write_all(&part[..count]);
+            }
+
             let mut buffer = buffer.lock();
             buffer.push(&part[..count]);
-            if let Some(halted) = halted.take_if(|_| buffer.has_halted(count)) {
-                // This fails only if the machine has been dropped.
-                let _ = halted.send(kind::HALTED);
+            if buffer.has_halted(count) {
+                if let Some(halted) = halted.take() {
+                    // This fails only if the machine has been dropped.
+                    let _ = halted.send(kind::HALTED);
+                }
             }
         }
     };
+
     let reader = Some(thread::Builder::new().name("console".into()).spawn(read)?);
     let child = started.recv().map_err(|_| Error::new("cannot start QEMU"))?;
     let child = child.map_err(|error| match error.kind() {

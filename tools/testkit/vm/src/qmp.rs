@@ -57,12 +57,14 @@ impl Monitor {
         let events = json!({"capabilities": [{"capability": "events", "state": true}]});
         self.call("migrate-set-capabilities", &events, None)?;
         self.call("migrate-set-parameters", &json!({"max-bandwidth": MIGRATION_BANDWIDTH}), None)?;
+
         let (mut state, theirs) = UnixStream::pair()?;
         state.set_read_timeout(Some(self.timeout))?;
         self.call("getfd", &json!({"fdname": "state"}), Some(theirs))?;
         self.call("migrate", &json!({"uri": "fd:state"}), None)?;
         // QEMU closes its end when the migration has completed or failed.
         io::copy(&mut state, file)?;
+
         loop {
             match self.migration.as_str() {
                 "completed" => return Ok(()),
@@ -88,6 +90,7 @@ impl Monitor {
         // A short write cannot occur, because the line is much smaller than the socket buffer.
         sendmsg(self.lines.get_ref(), &[IoSlice::new(line.as_bytes())], &mut control, SendFlags::NOSIGNAL)
             .map_err(io::Error::from)?;
+
         loop {
             match self.receive()? {
                 QmpMessage { returned: Some(answer), .. } => return Ok(answer),

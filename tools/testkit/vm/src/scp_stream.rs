@@ -84,14 +84,18 @@ impl<W: Write> Sender<W> {
 
     fn open(&self, path: &Path) -> io::Result<(Attributes, Content)> {
         let metadata = fs::metadata(path)?;
-        let content = match metadata.is_dir() {
-            true if self.recursive => Content::Directory(fs::read_dir(path)?.collect::<io::Result<_>>()?),
-            true => return Err(io::Error::other("is a directory; pass -r to copy it")),
-            false if metadata.is_file() => Content::File(File::open(path)?),
-            false => return Err(io::Error::other("not a regular file")),
+        let content = if metadata.is_file() {
+            Content::File(File::open(path)?)
+        } else if !metadata.is_dir() {
+            return Err(io::Error::other("not a regular file"));
+        } else if self.recursive {
+            Content::Directory(fs::read_dir(path)?.collect::<io::Result<_>>()?)
+        } else {
+            return Err(io::Error::other("is a directory; pass -r to copy it"));
         };
+
         // The source DIR/. stands for the content of DIR.
-        let name = path.file_name().filter(|_| !path.as_os_str().as_bytes().ends_with(b"/."));
+        let name = if path.as_os_str().as_bytes().ends_with(b"/.") { None } else { path.file_name() };
         let times = [metadata.accessed()?, metadata.modified()?];
         let attributes = Attributes {
             name: name.unwrap_or(".".as_ref()).into(),
@@ -165,11 +169,13 @@ impl<R: BufRead> Receiver<R> {
     /// Receives files and directories up to the next `End`. Stores them inside the directory `target` if
     /// `is_inside` is set, and otherwise as `target` itself.
     fn receive_entries(&mut self, target: &Path, is_inside: bool) -> io::Result<()> {
-        let path = |name: &OsStr| match is_inside {
-            _ if name == ".." || name.as_bytes().contains(&b'/') => Err(invalid_stream()),
-            true => Ok(target.join(name)),
-            false => Ok(target.to_owned()),
+        let path = |name: &OsStr| {
+            if name == ".." || name.as_bytes().contains(&b'/') {
+                return Err(invalid_stream());
+            }
+            Ok(if is_inside { target.join(name) } else { target.to_owned() })
         };
+
         loop {
             match self.read()? {
                 Record::File(attributes) => self.receive_file(&path(&attributes.name)?, &attributes)?,
@@ -207,6 +213,7 @@ impl<R: BufRead> Receiver<R> {
             self.input.read_exact(&mut chunk).map_err(|_| invalid_stream())?;
             file = file.and_then(|mut file| file.write_all(&chunk).map(|()| file));
         }
+
         let finish = |mut file: File| {
             // The target may be a device, such as /dev/null.
             if file.metadata()?.is_file() {
@@ -232,6 +239,9 @@ impl<R: BufRead> Receiver<R> {
     }
 
     fn check(&mut self, path: &Path, result: io::Result<()>) {
-        self.is_complete &= result.inspect_err(|error| report(path, error)).is_ok();
+        if let Err(error) = result {
+            report(path, &error);
+            self.is_complete = false;
+        }
     }
 }

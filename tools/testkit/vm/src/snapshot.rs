@@ -85,14 +85,17 @@ fn boot(config: &VmConfig, hardware: &Hardware) -> Result<Guest, Error> {
         Ok::<_, Error>((machine, accelerator))
     };
     let boot_with = |accelerator| race(vec![start(accelerator, hardware)?]);
+
     if File::options().read(true).write(true).open("/dev/kvm").is_err() {
         return boot_with(EMULATED);
     }
+
     // On some hosts, /dev/kvm can be opened but KVM hangs. So start an emulated guest too, and use whichever
     // guest boots first.
     if hardware.qemu.is_empty() {
         return race(vec![start(KVM, hardware)?, start(EMULATED, hardware)?]);
     }
+
     // The user's QEMU arguments may claim a port or lock a file, so only one guest at a time can use them.
     // KVM is therefore tested with a separate guest that is started without these arguments.
     let probe = start(KVM, &Hardware { qemu: Vec::new(), ..hardware.clone() })?;
@@ -101,6 +104,7 @@ fn boot(config: &VmConfig, hardware: &Hardware) -> Result<Guest, Error> {
     } else if let guest @ (_, EMULATED) = race(vec![probe, start(EMULATED, hardware)?])? {
         return Ok(guest);
     }
+
     // Some arguments, such as -icount, work only with emulation.
     boot_with(KVM)
         .or_else(|error| if mentions_accelerator(&error) { boot_with(EMULATED) } else { Err(error) })
@@ -149,7 +153,9 @@ fn first_to_boot(
     for (frames, _) in &guests {
         running.recv(frames);
     }
-    let (mut timeout, mut result) = (RESPONSE_TIMEOUT, BootResult::TimedOut);
+
+    let mut timeout = RESPONSE_TIMEOUT;
+    let mut result = BootResult::TimedOut;
     for _ in &guests {
         let operation = match running.select_timeout(timeout) {
             Ok(operation) => operation,
@@ -161,6 +167,7 @@ fn first_to_boot(
         if operation.recv(frames).is_ok_and(|frame| frame != kind::HALTED) {
             return BootResult::Booted(index);
         }
+
         running.remove(index);
         result = BootResult::Exited(index);
         if accelerator == EMULATED {

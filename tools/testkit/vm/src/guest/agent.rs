@@ -63,34 +63,43 @@ type Sessions = Arc<Mutex<HashMap<u32, Entry>>>;
 
 /// Serves requests until the host disconnects. `sockets` are the host sockets to expose in the guest.
 pub(super) fn serve(port: Port, shares: Shares, sockets: Vec<PathBuf>) -> io::Result<Infallible> {
-    let (port, shares) = (Arc::new(port), Arc::new(shares));
+    let port = Arc::new(port);
+    let shares = Arc::new(shares);
     let sessions = Sessions::default();
     for (index, path) in sockets.into_iter().enumerate() {
         expose_host_socket(&port, &sessions, FIRST_GUEST_ID + index as u32 * IDS_PER_SOCKET, path)?;
     }
     port.send(0, kind::READY, &[])?;
+
     loop {
         let (id, frame, data) = port.receive()?;
         if !matches!(frame, kind::START | kind::SHARE | kind::SHARE_EXCLUSIVE | kind::CONNECT) {
             dispatch_frame(&mut sessions.lock(), id, frame, data);
             continue;
         }
+
         // Each request gets its own thread, because one request may wait for a later one. For example, a
         // command may wait for an OCFS2 lock that a dead node holds. That command blocks until a later one
         // removes the dead node's heartbeat symlink.
         sessions.lock().insert(id, Entry::Pending(Vec::new()));
         let fail = {
-            let (port, sessions) = (port.clone(), sessions.clone());
+            let port = port.clone();
+            let sessions = sessions.clone();
             move |error: io::Error| {
                 sessions.lock().remove(&id);
                 // This fails only if the host has disconnected, which also stops the main loop.
                 let _ = send_error(&port, id, &error);
             }
         };
-        let (port, sessions, shares, on_error) =
-            (port.clone(), sessions.clone(), shares.clone(), fail.clone());
+
+        let port = port.clone();
+        let sessions = sessions.clone();
+        let shares = shares.clone();
+        let on_error = fail.clone();
         let work = move || handle(&port, id, frame, &data, &sessions, &shares).unwrap_or_else(on_error);
-        thread::Builder::new().name("request".into()).spawn(work).map_or_else(fail, drop);
+        if let Err(error) = thread::Builder::new().name("request".into()).spawn(work) {
+            fail(error);
+        }
     }
 }
 
@@ -111,11 +120,13 @@ fn handle(
             shares.share_exclusive(path(&data[..separator]), path(&data[separator + 1..])).map(|()| 0)?
         }
         _ => {
-            let (socket, table) = (UnixStream::connect(path(data))?, sessions.clone());
+            let socket = UnixStream::connect(path(data))?;
+            let table = sessions.clone();
             let register = |streams| activate(sessions, id, Session::connection(streams));
             return forward_socket(port, id, socket, register, move || drop(table.lock().remove(&id)));
         }
     };
+
     sessions.lock().remove(&id);
     port.send(id, kind::EXITED, &status.to_le_bytes())
 }
@@ -142,7 +153,8 @@ fn expose_host_socket(port: &Arc<Port>, sessions: &Sessions, first_id: u32, path
     let listener = UnixListener::bind(&listen_path)?;
     // The host's socket file is visible at this path but unusable in the guest, so mount over it.
     mount_bind(&listen_path, &path)?;
-    let (port, sessions) = (port.clone(), sessions.clone());
+    let port = port.clone();
+    let sessions = sessions.clone();
     let accept = move || {
         for (count, client) in (0..).zip(listener.incoming().flatten()) {
             // If this fails, the client sees its connection closed.
@@ -174,12 +186,14 @@ fn dispatch_frame(sessions: &mut HashMap<u32, Entry>, id: u32, frame: u8, data: 
     let session = match sessions.get_mut(&id) {
         Some(Entry::Pending(frames)) => return frames.push((frame, data)),
         Some(Entry::Active(_)) if matches!(frame, kind::EXITED | kind::FAILED) => {
-            return drop(sessions.remove(&id));
+            sessions.remove(&id);
+            return;
         }
         Some(Entry::Active(session)) => session,
         // Ignore late frames for a command that has just exited.
         None => return,
     };
+
     match (frame, &data[..]) {
         (kind::SIGNAL, [signal]) => {
             if let Some((group, signal)) = session.group.zip(Signal::from_named_raw((*signal).into())) {
@@ -202,23 +216,27 @@ fn run(port: &Arc<Port>, id: u32, data: &[u8], sessions: &Sessions, shares: &Sha
     if task.stay != KillScope::System {
         shares.drop_dentry_cache();
     }
+
     let (program, arguments) = task.words.split_first().ok_or(io::ErrorKind::InvalidData)?;
     let mut command = Command::new(program);
     command.args(arguments).env_clear().envs(task.environment).current_dir(task.folder);
     let terminal = task.terminal.map(open_pty).transpose()?;
-    let cgroup = (task.stay != KillScope::System).then(|| Cgroup::new(id)).transpose()?;
+    let cgroup = if task.stay == KillScope::System { None } else { Some(Cgroup::new(id)?) };
+
     // `running` is closed after the command has exited, which tells the output threads to stop. They must not
     // wait for EOF, because background processes could keep the output open forever.
     let (finished, running) = pipe_with(PipeFlags::CLOEXEC)?;
     let mut streams = Streams::new(port, id);
     let Connected { stdio, outputs, input_lock } = connect(terminal.as_ref(), &finished, &mut streams)?;
     let terminal = terminal.map(|(master, _)| master);
+
     let mut child =
         spawn(command, stdio.each_ref().map(|fd| fd.as_fd()), cgroup.as_ref(), terminal.is_some())?;
     let [input, output, errors] = stdio;
     drop((input, output));
     let group = Some(Pid::from_child(&child));
     activate(sessions, id, Session { group, terminal, ..Session::connection(streams) });
+
     let mut status = child.wait().map_or(libc::SIGKILL, ExitStatusExt::into_raw);
     if let (Some(cgroup), KillScope::Command) = (&cgroup, task.stay) {
         let _ = fs::write(cgroup.0.join("cgroup.kill"), "1");
@@ -229,8 +247,11 @@ fn run(port: &Arc<Port>, id: u32, data: &[u8], sessions: &Sessions, shares: &Sha
             File::from(errors),
             "uo2cb: cannot write a shared directory's changes to the host: {error}"
         );
-        status = if status == 0 { SYNC_FAILED } else { status };
+        if status == 0 {
+            status = SYNC_FAILED;
+        }
     }
+
     drop(running);
     // The host must learn before the exit status whether the command has read its input.
     drop(input_lock.lock());
@@ -257,10 +278,13 @@ fn spawn(
         dup2_stdin(stdio[0]).and(dup2_stdout(stdio[1])).and(dup2_stderr(stdio[2]))?;
         // SAFETY: this closes only this thread's copies of the descriptors.
         unsafe { uo2cb_sys::close_range::close_from(3) };
+
         let procs_file = cgroup.map(Cgroup::open_procs_file).transpose()?;
         let prepare = move || {
             setsid()?;
-            procs_file.as_ref().map_or(Ok(1), |file| rustix::io::write(file, b"0"))?;
+            if let Some(file) = &procs_file {
+                rustix::io::write(file, b"0")?;
+            }
             if has_terminal {
                 rustix::process::ioctl_tiocsctty(rustix::stdio::stdin())?;
             }
@@ -270,6 +294,7 @@ fn spawn(
         unsafe { command.pre_exec(prepare) };
         command.spawn()
     };
+
     thread::scope(|scope| {
         let thread = thread::Builder::new().name("spawn".into()).spawn_scoped(scope, spawn)?;
         thread.join().map_err(|_| Errno::IO)?
@@ -319,14 +344,17 @@ fn connect(
         let stdio = [slave.try_clone()?, slave.try_clone()?, slave.try_clone()?];
         return Ok(Connected { stdio, outputs: vec![output], input_lock: Arc::default() });
     }
-    let pipe = || pipe_with(PipeFlags::CLOEXEC);
-    let (input, output, errors) = (pipe()?, pipe()?, pipe()?);
-    let input_lock = streams.receive_input(input.1, finished.try_clone()?)?;
+
+    let (input_reader, input_writer) = pipe_with(PipeFlags::CLOEXEC)?;
+    let (output_reader, output_writer) = pipe_with(PipeFlags::CLOEXEC)?;
+    let (error_reader, error_writer) = pipe_with(PipeFlags::CLOEXEC)?;
+
+    let input_lock = streams.receive_input(input_writer, finished.try_clone()?)?;
     let outputs = vec![
-        streams.send(1, output.0, finished.try_clone()?)?,
-        streams.send(2, errors.0, finished.try_clone()?)?,
+        streams.send(1, output_reader, finished.try_clone()?)?,
+        streams.send(2, error_reader, finished.try_clone()?)?,
     ];
-    Ok(Connected { stdio: [input.0, output.1, errors.1], outputs, input_lock })
+    Ok(Connected { stdio: [input_reader, output_writer, error_writer], outputs, input_lock })
 }
 
 fn open_pty(size: (u16, u16)) -> io::Result<(OwnedFd, OwnedFd)> {

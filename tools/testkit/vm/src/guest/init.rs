@@ -54,26 +54,22 @@ pub fn run_if_guest_init() {
 
 /// Returns the port to the host, the shared directories and the paths of the forwarded host sockets.
 fn boot() -> io::Result<(Port, Shares, Vec<PathBuf>)> {
-    let mut modules: Vec<_> = fs::read_dir(MODULES_DIR)?.flatten().map(|entry| entry.path()).collect();
-    modules.sort();
-    for module in &modules {
-        let loaded = init_module(&fs::read(module)?, c"");
-        loaded.map_err(|errno| io::Error::other(format!("{}: {errno}", module.display())))?;
-        // Free the memory that the initramfs files occupy.
-        fs::remove_file(module)?;
-    }
-    fs::remove_dir(MODULES_DIR)?;
+    load_modules()?;
     fs::remove_file("/init")?;
     let index_dir = guest_modules::open_index_dir();
     mount_fs("devtmpfs", "/dev", "devtmpfs", MountFlags::empty(), "")?;
     let port = open_port()?;
+
     // The snapshot is taken here, so all earlier steps are common to all clones.
     let GuestConfig { identity, shared_dirs, cache, now, seed } = wait_for_identity(&port)?;
     let now = Timespec { tv_sec: now.as_secs() as i64, tv_nsec: now.subsec_nanos().into() };
     clock_settime(ClockId::Realtime, now)?;
     reseed_rng(&seed)?;
+
     let shares = mount_root(cache)?;
-    index_dir.as_ref().map(guest_modules::install).transpose()?;
+    if let Some(index_dir) = &index_dir {
+        guest_modules::install(index_dir)?;
+    }
     for dir in &shared_dirs {
         let result = shares.share(Path::new(dir));
         result.map_err(|error| io::Error::other(format!("{}: {error}", Path::new(dir).display())))?;
@@ -81,31 +77,50 @@ fn boot() -> io::Result<(Port, Shares, Vec<PathBuf>)> {
     for dir in &identity.own {
         mount_fs("own", dir, "tmpfs", MountFlags::empty(), "mode=700")?;
     }
+
     // Errors in the next steps are ignored, because the guest is usable without them.
     let _ = raise_loopback();
     let hostname = identity.hostname.map(String::into_bytes);
     let hostname = hostname.unwrap_or_else(|| fs::read("/etc/hostname").unwrap_or_default());
     let _ = fs::write("/proc/sys/kernel/hostname", hostname);
     let _ = ensure_shadow_file();
+
     if let Some(node) = identity.node {
         set_up_interface(node)?;
     }
     for (path, content) in identity.files {
-        let dir = path.parent().unwrap_or(Path::new("/"));
-        let is_script = content.starts_with("#!");
-        let written = fs::create_dir_all(dir).and_then(|()| {
-            if !is_script {
-                return fs::write(&path, content);
-            }
-            // Remove the old file first. It comes from the host's root and may be a symlink, whose target
-            // must not be overwritten.
-            let _ = fs::remove_file(&path);
-            fs::write(&path, content)?;
-            fs::set_permissions(&path, fs::Permissions::from_mode(0o755))
-        });
+        let written = create_file(&path, &content);
         written.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))?;
     }
     Ok((port, shares, identity.sockets))
+}
+
+/// Loads the kernel modules of the initramfs, and removes their files.
+fn load_modules() -> io::Result<()> {
+    let mut modules: Vec<_> = fs::read_dir(MODULES_DIR)?.flatten().map(|entry| entry.path()).collect();
+    modules.sort();
+
+    for module in &modules {
+        let loaded = init_module(&fs::read(module)?, c"");
+        loaded.map_err(|errno| io::Error::other(format!("{}: {errno}", module.display())))?;
+        // Free the memory that the initramfs files occupy.
+        fs::remove_file(module)?;
+    }
+    fs::remove_dir(MODULES_DIR)
+}
+
+/// Creates a file and its parent directories. A script is made executable.
+fn create_file(path: &Path, content: &str) -> io::Result<()> {
+    fs::create_dir_all(path.parent().unwrap_or(Path::new("/")))?;
+    if !content.starts_with("#!") {
+        return fs::write(path, content);
+    }
+
+    // Remove the old file first. It comes from the host's root and may be a symlink, whose target must not be
+    // overwritten.
+    let _ = fs::remove_file(path);
+    fs::write(path, content)?;
+    fs::set_permissions(path, fs::Permissions::from_mode(0o755))
 }
 
 /// The port appears shortly after its driver has been loaded.
@@ -164,15 +179,24 @@ fn mount_root(cache: bool) -> io::Result<Shares> {
     mount_fs("folders", "/folders", "9p", MountFlags::empty(), if cache { CACHED } else { SHARED })?;
     mount_fs("exclusive", "/exclusive", "9p", EXCLUSIVE_FLAGS, &format!("{SHARED},cache=mmap"))?;
     let shares = Shares::new("/folders", "/exclusive", "/host")?;
+
     mount_fs("memory", "/memory", "tmpfs", MountFlags::empty(), "mode=755")?;
     fs::create_dir("/memory/changes")?;
     fs::create_dir("/memory/work")?;
     let layers = "lowerdir=/host,upperdir=/memory/changes,workdir=/memory/work";
     mount_fs("root", "/root", "overlay", MountFlags::empty(), layers)?;
+
     std::env::set_current_dir("/root")?;
     mount_move(".", "/")?;
     std::os::unix::fs::chroot(".")?;
     std::env::set_current_dir("/")?;
+
+    mount_system_dirs()?;
+    Ok(shares)
+}
+
+/// Sets up /proc, /sys, /dev and /run in the new root.
+fn mount_system_dirs() -> io::Result<()> {
     for (kind, mount_point, options) in [
         ("proc", "/proc", ""),
         ("sysfs", "/sys", ""),
@@ -186,6 +210,7 @@ fn mount_root(cache: bool) -> io::Result<Shares> {
     ] {
         mount_fs(kind, mount_point, kind, MountFlags::empty(), options)?;
     }
+
     fs::create_dir(USERS_CGROUP)?;
     for (target, name) in [("/proc/self/fd", "fd"), ("fd/0", "stdin"), ("fd/1", "stdout"), ("fd/2", "stderr")]
     {
@@ -193,7 +218,7 @@ fn mount_root(cache: bool) -> io::Result<Shares> {
     }
     // Programs expect /run/lock to exist.
     let _ = fs::create_dir("/run/lock");
-    Ok(shares)
+    Ok(())
 }
 
 fn mount_fs(

@@ -41,7 +41,8 @@ impl Shares {
     /// Opens the three mount points. The caller must then make them unreachable by path, so that `rm -rf /`
     /// in a guest cannot affect the host.
     pub(super) fn new(writable: &str, exclusive: &str, lower: &str) -> io::Result<Self> {
-        let (writable, exclusive) = (File::open(writable)?, File::open(exclusive)?);
+        let writable = File::open(writable)?;
+        let exclusive = File::open(exclusive)?;
         let lower = statx::open(CWD, lower, OFlags::DIRECTORY)?;
         Ok(Self { writable, exclusive, lower, mounting: Mutex::new(()) })
     }
@@ -82,11 +83,13 @@ impl Shares {
         if !needs_mount(dir)? {
             return Ok(());
         }
+
         let source = open_below(&self.writable, dir)?;
         fs::create_dir_all(dir)?;
         let under = Id::of(File::open(dir)?)?;
         fs::create_dir_all(STAGING_DIR)?;
         mount_bind(fd_path(&source), STAGING_DIR)?;
+
         // Preserve the mounts inside the directory, such as the lab's trees, by moving them onto the share.
         let mounts = Mounts::read()?;
         let inside = mounts.iter().filter(|mount| mount.parent == under.shown() && mount.point != dir);
@@ -96,6 +99,7 @@ impl Shares {
             unmount(STAGING_DIR, UnmountFlags::DETACH)?;
             return Err(Errno::BUSY.into());
         }
+
         for (point, destination) in inside {
             mount_move(point, &destination)?;
         }
