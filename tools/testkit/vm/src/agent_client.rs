@@ -401,10 +401,12 @@ mod tests {
             (agent, Port::new(OwnedFd::from(guest).into()))
         });
         let origins = |client: UnixStream| guests.each_ref().map(|(agent, _)| agent.has_forwarded(&client));
+
         for (id, guest, expected) in [(1, 0, [true, false]), (1, 1, [false, true]), (2, 0, [true, false])] {
             guests[guest].1.send(id, kind::CONNECT, path.as_os_str().as_bytes())?;
             assert_eq!(origins(listener.accept()?.0), expected);
         }
+
         drop(UnixStream::connect(&path)?);
         assert_eq!(origins(listener.accept()?.0), [false, false]);
         Ok(())

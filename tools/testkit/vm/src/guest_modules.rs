@@ -179,6 +179,7 @@ mod tests {
             fs::write(file, "").unwrap();
         }
         let kernel = Kernel::below(root.path()).unwrap();
+
         for (index, is_current) in [
             ("kernel/a.ko:\nkernel/b.ko:\n", false),
             ("updates/a.ko:\nextra/b.ko:\n", false),
@@ -187,12 +188,13 @@ mod tests {
             fs::write(dir.join("modules.dep"), index).unwrap();
             assert_eq!(has_current_index(&dir, &kernel), is_current, "{index}");
         }
+
         let mut image = Initramfs::default();
         add(&mut image, &kernel).unwrap();
         let image = String::from_utf8(image.finish()).unwrap();
         for name in ["kernel", "updates"] {
-            assert!(image.contains(&format!("{INDEX_DIR}/{name}\0")));
-            assert!(image.contains(dir.join(name).to_str().unwrap()));
+            assert!(image.contains(&format!("{INDEX_DIR}/{name}\0")), "no entry for {name}: {image:?}");
+            assert!(image.contains(dir.join(name).to_str().unwrap()), "no host path for {name}: {image:?}");
         }
     }
 }

@@ -396,6 +396,7 @@ mod tests {
         let (here, there) = UnixStream::pair()?;
         let ports = [here, there].map(|end| Arc::new(Port::new(OwnedFd::from(end).into())));
         let [mut sender, mut receiver] = [0, 1].map(|end: usize| Streams::new(&ports[end], 1));
+
         let (unread, full) = UnixStream::pair()?;
         let (mut read, output) = UnixStream::pair()?;
         receiver.receive(1, full.into())?;
@@ -404,6 +405,7 @@ mod tests {
         sender.send(1, File::open("/dev/zero")?.into(), ended.try_clone()?.into())?;
         let (input, mut writer) = UnixStream::pair()?;
         sender.send(2, input.into(), ended.into())?;
+
         for (port, mut streams) in ports.into_iter().zip([sender, receiver]) {
             thread::spawn(move || {
                 while let Ok((_, frame, data)) = port.receive() {
@@ -411,12 +413,14 @@ mod tests {
                 }
             });
         }
+
         let sent = vec![7; 4 * WINDOW_BYTES];
         let expected = sent.clone();
         thread::spawn(move || writer.write_all(&sent));
         let mut received = Vec::new();
         read.read_to_end(&mut received)?;
-        assert!(received == expected);
+
+        assert!(received == expected, "received {} bytes that differ from those sent", received.len());
         drop((unread, open));
         Ok(())
     }

@@ -238,6 +238,7 @@ mod tests {
         write("modules.order", &order);
         let built_in = ["virtio_pci", "9p", "9pnet_virtio", "virtio_console", "configfs"];
         write("modules.builtin", &built_in.map(|name| format!("kernel/{name}.ko\n")).concat());
+
         let inner = here.path().join("fs/ocfs2");
         assert_eq!(Kernel::built_around(&inner), Some(here.path()));
         for path in [here.path().to_owned(), here.path().join(IMAGE_FILE)] {
@@ -249,6 +250,7 @@ mod tests {
                 "lacks ocfs2_stack_o2cb, fuse; enable CONFIG_FUSE_FS, CONFIG_OCFS2_FS_O2CB and run make";
             assert!(message.ends_with(expected), "{message}");
         }
+
         fs::remove_file(here.path().join(IMAGE_FILE)).unwrap();
         let message = Kernel::below(here.path()).unwrap_err().to_string();
         assert!(message.ends_with("bzImage has not been built; run make"), "{message}");
@@ -278,12 +280,14 @@ mod tests {
         // This configuration must have no effect, because etc/depmod.d/order.conf has the same name and takes
         // precedence.
         fs::write(here.path().join("lib/depmod.d/order.conf"), "search kernel").unwrap();
+
         let chosen = |config: &str| {
             fs::write(here.path().join("etc/depmod.d/order.conf"), config).unwrap();
             let modules = std::collections::BTreeMap::from_iter(Kernel::below(here.path()).unwrap().modules);
             let paths = modules.values().map(|path| path.strip_prefix(&dir).unwrap().to_str().unwrap());
             paths.collect::<Vec<_>>().join(" ")
         };
+
         assert_eq!(
             chosen(""),
             "updates/dkms/a.ko.zst extra/fs/b-b.ko.xz kernel/c.ko kernel/d.ko misc/e.ko.gz"
@@ -311,8 +315,10 @@ mod tests {
         content[0x20e..0x210].copy_from_slice(&0x100_u16.to_le_bytes());
         content[0x300..0x30d].copy_from_slice(b"9.9.9-x (me@h");
         fs::write(&image, content).unwrap();
+
         let kernel = Kernel::for_machines(&[image], &["ocfs2"]).unwrap();
-        assert_eq!((kernel.release(), kernel.modules.len()), ("9.9.9-x", 0));
+        assert_eq!(kernel.release(), "9.9.9-x");
+        assert_eq!(kernel.modules.len(), 0);
     }
 
     fn root(files: &[&str]) -> tempfile::TempDir {
@@ -331,12 +337,14 @@ mod tests {
 
     #[test]
     fn newest_kernel_with_the_required_modules_is_chosen() {
-        let (old, split) = (modules("lib/modules/6.9.0-2-amd64"), modules("usr/lib/modules/7.2+deb-amd64"));
+        let old = modules("lib/modules/6.9.0-2-amd64");
+        let split = modules("usr/lib/modules/7.2+deb-amd64");
         let cloud =
             ["boot/vmlinuz-6.10.0-1-cloud-amd64", "lib/modules/6.10.0-1-cloud-amd64/kernel/virtio_pci.ko"];
         let mut files = vec!["boot/vmlinuz-6.9.0-2-amd64", "boot/config-6.9.0-2-amd64", "boot/vmlinuz-7.3.0"];
         files.extend(old.iter().map(String::as_str).chain(cloud));
         let found = |root: &Path, modules: &[&str]| Kernel::for_machines(&[root.into()], modules);
+
         let here = root(&files);
         assert_eq!(found(here.path(), &[]).unwrap().release(), "6.9.0-2-amd64");
         let message = found(here.path(), &["ocfs2"]).unwrap_err().to_string();
@@ -354,7 +362,8 @@ mod tests {
         let there = root(&files);
         let both = [here.path().into(), there.path().into()];
         assert_eq!(Kernel::for_machines(&both, &[]).unwrap().release(), "7.2+deb-amd64");
+
         let message = found(Path::new("/nowhere"), &[]).unwrap_err().to_string();
-        assert!(message.contains("no kernel found in /nowhere"));
+        assert!(message.contains("no kernel found in /nowhere"), "{message}");
     }
 }

@@ -513,6 +513,7 @@ mod tests {
             let summary = find_crash(&trace(first));
             assert_eq!(summary, Some(format!("{first} in o2hb_write+0x10/0x20 [ocfs2_nodemanager]")));
         }
+
         assert_eq!(find_crash(panic).as_deref(), Some("Kernel panic - not syncing: Fatal exception"));
         let old = format!("BUG: scheduling while atomic\n{}{panic}", "other\n".repeat(MAX_OOPS_LINES));
         assert_eq!(find_crash(&old).as_deref(), Some("Kernel panic - not syncing: Fatal exception"));
@@ -529,11 +530,15 @@ mod tests {
         ] {
             let mut buffer = ConsoleBuffer::default();
             buffer.push(format!("[ 9.0] {output}\r\n{rip_line}").as_bytes());
-            (0..100).for_each(|_| buffer.push(&[b'x'; 4096]));
-            assert!(buffer.bytes.len() < 5 * CONSOLE_TAIL_BYTES);
+            for _ in 0..100 {
+                buffer.push(&[b'x'; 4096]);
+            }
+
+            assert!(buffer.bytes.len() < 5 * CONSOLE_TAIL_BYTES, "{} bytes", buffer.bytes.len());
             let found = find_crash(&String::from_utf8_lossy(&buffer.bytes));
             assert_eq!(found, Some(format!("{cause} in ocfs2_put_super+0x1/0x2 [ocfs2]")));
         }
+
         let warning = format!("WARNING: CPU: 0 PID: 1 at a.c:1\nCPU: 0 Not tainted 6.1.0 #1\n{rip_line}");
         assert_eq!(find_crash(&warning), None);
     }

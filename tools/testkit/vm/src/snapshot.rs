@@ -227,7 +227,9 @@ mod tests {
 
     #[test]
     fn a_failed_boot_is_reported_although_kvm_hangs() {
-        let ((_hangs, kvm), emulated) = (unbounded(), unbounded().1);
+        let (_hangs, kvm) = unbounded();
+        let emulated = unbounded().1;
+
         let begin = Instant::now();
         let result = first_to_boot(vec![(&kvm, "kvm"), (&emulated, EMULATED)], |_| Duration::from_millis(10));
         assert_eq!(result, BootResult::Exited(1));
@@ -246,11 +248,13 @@ mod tests {
         for (exits, boots, grace_period) in
             [("kvm", EMULATED, Duration::ZERO), (EMULATED, "kvm", KVM_GRACE_PERIOD)]
         {
-            let (exited, (sender, frames)) = (unbounded().1, unbounded());
+            let exited = unbounded().1;
+            let (sender, frames) = unbounded();
             thread::spawn(move || {
                 thread::sleep(Duration::from_millis(50));
                 sender.send(0)
             });
+
             let result = first_to_boot(vec![(&exited, exits), (&frames, boots)], |_| grace_period);
             assert_eq!(result, BootResult::Booted(1));
         }

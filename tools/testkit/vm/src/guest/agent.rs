@@ -426,7 +426,8 @@ mod tests {
             return;
         }
         let dir = tempfile::tempdir().unwrap();
-        let (agent, program) = (agent(), dir.path().join("program"));
+        let agent = agent();
+        let program = dir.path().join("program");
         script(&program, "#!/bin/sh\nread status; exit $status\n");
         let (earlier_input, input) = UnixStream::pair().unwrap();
         let earlier = start(&agent, "cat", input.into());
@@ -438,7 +439,8 @@ mod tests {
         // SAFETY: none of these commands takes a pointer.
         let fcntl =
             |command, argument: libc::c_int| unsafe { libc::fcntl(leased.as_raw_fd(), command, argument) };
-        assert_eq!([fcntl(F_SETSIG, libc::SIGURG), fcntl(libc::F_SETLEASE, libc::F_WRLCK)], [0, 0]);
+        assert_eq!(fcntl(F_SETSIG, libc::SIGURG), 0);
+        assert_eq!(fcntl(libc::F_SETLEASE, libc::F_WRLCK), 0);
         let (mut blocked_input, input) = UnixStream::pair().unwrap();
         blocked_input.write_all(b"7\n").unwrap();
         let blocked = start(&agent, &program, input.into());
