@@ -68,6 +68,7 @@ impl Builder {
             if self.dir.is_none() { Some(TempDir::create(&std::env::temp_dir(), "lab-")?) } else { None };
         let dir = self.dir.or_else(|| Some(temporary.as_ref()?.path().join("lab"))).unwrap_or_default();
         let dir = path::absolute(dir)?;
+
         let mut lab = Lab { program: self.program, dir, temporary, started: false, timeout: None };
         lab.call(&format!("up --die-with-parent {options}"))?;
         lab.started = true;
@@ -276,6 +277,7 @@ impl Lab {
                 format!("{program} is too old to report a verdict"),
             ));
         };
+
         let kind = match verdict.result() {
             Outcome::Pass => return Ok(()),
             Outcome::Fail => ErrorKind::Violation,

@@ -139,6 +139,7 @@ impl Bridge {
                 return Ok(());
             }
         };
+
         // Warn if the bridge is not in the region. Leaving is idempotent, so a misspelled region name would
         // otherwise succeed silently.
         if let BridgeRequest::Leave { region, .. } = &request {
@@ -162,6 +163,7 @@ fn send_request(selector: &NodeSelector, request: &BridgeRequest) -> Result<Valu
         }
         other => other.into(),
     })?;
+
     client.disable_timeout()?;
     client.send(&serde_json::to_value(request).map_err(protocol_error)?)?;
     client.receive().map_err(|failure| match failure {
@@ -194,6 +196,7 @@ fn format_status(status: &protocol::Bridge) -> String {
     if let Some(warning) = &status.warning {
         out += &format!("warning: {warning}\n");
     }
+
     for region in &status.regions {
         let link = |link: &BridgedLink| {
             let suffix = if link.unfenced { " (dead, awaiting fencing)" } else { "" };
@@ -222,8 +225,10 @@ fn fence(text: &str) -> Result<Fence, String> {
     if text == "confirm" {
         return Ok(Fence::Confirm);
     }
+
     let time = text.strip_prefix("wait=").ok_or("expected `confirm` or `wait=TIME`")?;
     let time = common_args::time(time)?;
+
     // The minimum of 6 s covers the time to detect a hung bridge (3 s) and the time for Corosync to form a
     // new ring (at least 2 s).
     if time < Duration::from_secs(6) {
@@ -231,6 +236,7 @@ fn fence(text: &str) -> Result<Fence, String> {
             "TIME must be at least 6s, so that an unreachable node has time to give up its regions".into()
         );
     }
+
     // Truncate to milliseconds, the precision with which nodes exchange and compare this value.
     Ok(Fence::Wait(Duration::from_millis(time.as_millis() as u64)))
 }

@@ -115,6 +115,7 @@ impl ClusterArgs {
                 let _ = writeln!(io::stderr(), "uo2cb: {}", escape_control_chars(line));
             }
         };
+
         let (mut cluster, file) = match (&self.nodes, &self.cluster_conf) {
             (Some(nodes), _) => {
                 let name = self.cluster.clone().unwrap_or_else(|| nodes.name.clone());
@@ -136,14 +137,17 @@ impl ClusterArgs {
             }
             (None, None) => return Ok(None),
         };
+
         if let Some(settings) = &self.set {
             cluster.settings = settings.clone().or(cluster.settings);
         }
+
         let no_local = |error| CommandError::usage(format!("{error}; select the local node with --local"));
         let local = cluster.local(self.local.as_deref()).map_err(no_local)?.name.clone();
         if let Some(hint) = self.missing_device_hint(&cluster) {
             warn(&hint);
         }
+
         let regions = self.regions.clone();
         Ok(Some(ClusterSetup { cluster, local, regions, own_disks: self.own_disks, file }))
     }
@@ -218,6 +222,7 @@ impl ClusterSetup {
                 |name: &String| name.len() == 32 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
             cluster.regions.extend(self.regions.iter().map(|region| region.name.clone()).filter(is_uuid));
         }
+
         let conf = cluster.to_conf();
         Cluster::from_conf(&conf, None).map_err(|errors| {
             let all: Vec<_> = errors.iter().map(|one| one.what.as_str()).collect();
@@ -285,16 +290,19 @@ impl ClusterSetup {
         is_cancelled: impl Fn() -> bool,
     ) -> Result<(), CommandError> {
         self.cluster.apply(node, &self.local)?;
+
         let local = self.cluster.local(Some(&self.local));
         let local_num = local.map_err(|error| CommandError::usage(error.to_string()))?.num;
         let nodes = &self.cluster.members;
         let nodes: Vec<_> = nodes.iter().map(|node| (node.num, node.address.to_string())).collect();
+
         let disks =
             self.regions.iter().filter_map(|region| Some((region.name.clone(), region.device.clone()?)));
         let (own_disks, clock) = (self.own_disks, node.clock().cloned());
         // Unless `own_disks` skips the disk checks, drop the waiter now. The checks may wait on the fast
         // clock, and an unused waiter would keep that clock from skipping.
         let waiter = own_disks.then_some(waiter);
+
         // Check the disks in parallel, because each check may take a while.
         let found = parallel_map(disks, move |(region, device)| {
             let found = Disk::open(device).and_then(|mut disk| {
@@ -306,6 +314,7 @@ impl ClusterSetup {
             });
             found.map_err(|error| error.in_region(&region))
         });
+
         let waiter = waiter.unwrap_or_else(|| Waiter::new(node.clock()));
         start_all(node, &self.cluster.name, &self.regions, found, waiter, is_cancelled)
     }

@@ -120,12 +120,14 @@ fn candidates(
     let after_separator = args[..last].iter().any(|word| word == "--");
     let typed = args[last].clone();
     let wants_help = last == 2 && args[1] == "help";
+
     let mut found = complete(command, args, last, dir)?;
     if wants_help {
         let pages =
             embedded_docs::names().filter(|(name, _)| name.as_bytes().starts_with(typed.as_encoded_bytes()));
         found.extend(pages.map(|(name, about)| CompletionCandidate::new(name).help(Some(about.into()))));
     }
+
     // A name that starts with a hyphen is valid only after `--`.
     found.retain(|candidate| {
         after_separator

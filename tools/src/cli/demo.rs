@@ -113,6 +113,7 @@ fn run_script(dir: &Path, commands: &str, interrupted: &AtomicBool) -> io::Resul
     // The script must find this executable as `uo2cb`, whatever its real name and location.
     std::os::unix::fs::symlink(env::current_exe()?, dir.join("uo2cb"))?;
     let path = env::join_paths([dir.into()].into_iter().chain(env::split_paths(&which::path())));
+
     let mut shell = Command::new("sh");
     shell.args(["-c", include_str!("demo.sh")]).current_dir(dir).stdin(Stdio::piped()).process_group(0);
     shell.env("PATH", path.map_err(io::Error::other)?).env_remove("UO2CB_LAB");
@@ -120,9 +121,11 @@ fn run_script(dir: &Path, commands: &str, interrupted: &AtomicBool) -> io::Resul
     if env::var_os(FALLBACK_VAR).is_none_or(|value| value.is_empty()) {
         shell.env(FALLBACK_VAR, "allow");
     }
+
     let mut shell = parent_death::own_daemons(&mut shell).spawn()?;
     // The script fits into the pipe buffer, so this write does not block.
     shell.stdin.take().map_or(Ok(()), |mut input| input.write_all(commands.as_bytes()))?;
+
     loop {
         if let Some(status) = shell.try_wait()? {
             return Ok(status);

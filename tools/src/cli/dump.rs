@@ -55,11 +55,13 @@ impl Dump {
         let device = slot_layout::open(&self.device)?;
         let area = self.slot_args.hints().find_with_hint(&device);
         let area = area.map_err(|error| CommandError::at(&self.device, error))?;
+
         let clock = DiskWriter::find_clock(&self.device);
         let (start, start_unix) = (fast_clock::now(clock.as_ref()), fast_clock::unix_now(clock.as_ref()));
         // Read the wall clock only once, and add monotonic time to it. Otherwise a clock step between the
         // samples would distort their times.
         let now = || start_unix + (fast_clock::now(clock.as_ref()) - start);
+
         let mut last = self.sample(&device, &area, now())?;
         let mut first = None;
         // If all nodes have left cleanly, none can be alive, so a second sample is not needed.
@@ -69,6 +71,7 @@ impl Dump {
             let second = self.sample(&device, &area, now())?;
             first = Some(std::mem::replace(&mut last, second));
         }
+
         let dump = dump(&area, first.as_ref(), &last);
         print_text(&if self.json { json_line(&dump) } else { format_table(&dump) });
         Ok(())
@@ -114,6 +117,7 @@ fn dump(area: &SlotArea, first: Option<&Sample>, last: &Sample) -> protocol::Dum
             uuid: Uuid(volume.uuid).to_string(),
         })
     };
+
     make!(protocol::Dump {
         apart_ms: if first.is_some() { LIVENESS_WINDOW.as_millis() as u64 } else { 0 },
         block_bytes: area.block_bytes,
@@ -171,12 +175,14 @@ fn format_table(dump: &protocol::Dump) -> String {
     if dump.slots.is_empty() {
         return out + "no slot has been written\n";
     }
+
     let interval = LIVENESS_WINDOW.as_secs_f64();
     if dump.looks > 1 {
         let _ = writeln!(out, "2 samples, {interval} s apart; a node is alive if its slot changed");
     } else if dump.slots.iter().any(|slot| slot.state == "written") {
         let _ = writeln!(out, "1 sample; a node whose slot is written may be alive or silent");
     }
+
     out += "SLOT  STATE         SKEW         LAST WRITE (NODE CLOCK)   GENERATION          TIMEOUT\n";
     for Slot { slot, state, clock, seq, node, generation, dead_ms, .. } in &dump.slots {
         // A slot with a bad checksum may contain a value that is not a valid time.

@@ -46,6 +46,7 @@ impl Metrics {
         if let Err(error) = &status {
             error.report();
         }
+
         let text = format_metrics(status.ok().as_ref(), common.as_deref());
         match &self.output {
             Some(path) => write_atomically(path, &text, Some(OUTPUT_MODE))

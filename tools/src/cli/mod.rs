@@ -78,6 +78,7 @@ fn help_template() -> String {
     let line = |name: &str, about: &str| {
         format!("  {name:<12} {}\n", wrap_text(about, 57).join(&format!("\n{:15}", "")))
     };
+
     let help = line("help", "Print the help of a command, or a page of the manual");
     let group = |(title, names): (&str, &[&str])| {
         let lines: String = names.iter().map(|name| line(name, &about(name).unwrap_or_default())).collect();
@@ -202,10 +203,12 @@ pub(crate) fn main() -> ExitCode {
     if let Some(status) = uo2cb_sandbox::run_helper(systemctl::parse) {
         return status;
     }
+
     let wants_error_record = error_record::take_request();
     let _ = parent_death::parent();
     signals::reset_sigchld();
     completions::complete_if_requested(Cli::command);
+
     let args = join_fence_arguments(std::env::args_os());
     let result = match manual::requested_page(&args) {
         Some(page) => manual::print(page),
@@ -223,6 +226,7 @@ pub(crate) fn main() -> ExitCode {
             }
         },
     };
+
     match result.and_then(|()| check_stdout()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

@@ -33,6 +33,7 @@ impl Watcher {
                 self.client.receive_line()?
             }
         };
+
         self.status_pending &= line.status.is_none();
         if let Some(event) = &line.event {
             self.client.send(&json!({"delivered": event.number}))?;

@@ -215,6 +215,7 @@ impl Run {
         for (index, device) in self.device.iter_mut().enumerate() {
             device.use_copy(dir.disk(index));
         }
+
         let mut loop_devices = Vec::new();
         let regions = self.setup.regions.iter_mut().filter_map(|region| region.device.as_mut());
         let images = regions.filter(|image| !is_sandbox_disk(&self.device, image));
@@ -223,6 +224,7 @@ impl Run {
             *image = copy;
             loop_devices.push(loop_device);
         }
+
         if dir.cluster_conf().exists() {
             self.setup.cluster_conf = Some(dir.cluster_conf());
         }
@@ -239,6 +241,7 @@ impl Run {
         check_log(self.log.as_deref(), 1..=2)?;
         self.check_outputs(None)?;
         self.node_options.check()?;
+
         self.setup.local = self.setup.local.take().or_else(|| self.hostname.clone());
         let mut setup = self.setup.resolve(false)?;
         let mut shared_paths = self.shared.resolve()?;
@@ -258,6 +261,7 @@ impl Run {
             *disk = std::fs::canonicalize(&*disk).unwrap_or_else(|_| std::mem::take(disk));
             shared_paths.push(disk.clone());
         }
+
         let mut options = self.node_options.to_args();
         if self.node_options.fast_clock.is_some() && self.net != Net::Host && selection.is_none() {
             options.push("--private-network".into());
@@ -268,6 +272,7 @@ impl Run {
         options.extend(setup.iter().flat_map(|setup| setup.to_args(CLUSTER_CONF)));
         let json = self.log_format == LogFormatArg::Json;
         options.extend(json.then(|| "--log-format=json".into()));
+
         let local = || setup.as_ref().map(|setup| setup.local.clone());
         // ocfs2-tools identifies the local node by the host name. The kernel accepts any characters in a host
         // name, but limits its length.
@@ -277,6 +282,7 @@ impl Run {
         let local_member = members().find(|member| Some(&member.name) == local().as_ref());
         let local_address = local_member.map(|member| *member.address.ip());
         let cluster_conf = setup.as_ref().map(ClusterSetup::files).transpose()?;
+
         let sandbox = Sandbox {
             trees: TreeSource::Start { options, cluster_conf, modules_unloaded: self.modules_unloaded },
             hostname,
@@ -317,6 +323,7 @@ impl Run {
             options.extend(["--fast-clock".into(), format!("--clock-id={}", clock.id()).into()]);
             return Ok(Some(clock));
         };
+
         let opened = FastClock::open(file).and_then(|clock| Ok((clock, std::fs::canonicalize(file)?)));
         let (clock, file) = opened.map_err(|error| CommandError::at(file, error))?;
         options.push([OsStr::new("--fast-clock="), file.as_os_str()].into_iter().collect());

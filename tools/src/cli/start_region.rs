@@ -64,6 +64,7 @@ impl Start {
         let mut clock = NodeClock::default();
         let result = self.start(&mut clock).map_err(|error| error.in_region(&self.region));
         let elapsed = clock.elapsed(start);
+
         let message = result.as_ref().err().map_or("steady", |error| &error.message);
         if self.json {
             print_text(&json_line(&make!(StartResult {
@@ -89,14 +90,17 @@ impl Start {
         *clock = NodeClock::of(&status);
         let dir = self.region_dir(&status, &mounts)?;
         let since = clock.now();
+
         // Validate the device before creating the region.
         let (area, _starting) = self.area(&dir, &status)?;
         let mut node = NodeConnection { client, since };
+
         // Open the device for reading and writing. A node that runs as another user accepts the descriptor
         // only in that mode.
         let mut options = OpenOptions::new();
         let device = options.read(true).write(true).custom_flags(libc::O_NONBLOCK).open(&self.device);
         let device = device.map_err(|error| CommandError::at(&self.device, error))?;
+
         let created = match std::fs::create_dir(&dir) {
             // EEXIST also means that the name belongs to an attribute, or that its o2net message key is taken.
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists || !dir.is_dir() => {
@@ -104,6 +108,7 @@ impl Start {
             }
             created => created.is_ok(),
         };
+
         let started = self.start_in(&dir, &area, device, &mut node);
         if created && started.is_err() {
             // Remove the new region, so that the next attempt does not inherit this device's layout. The
@@ -125,6 +130,7 @@ impl Start {
             let path = dir.join(file);
             std::fs::write(&path, value.to_string()).map_err(|error| node.explain(&path, error))?;
         }
+
         let dev = dir.join("dev");
         let mut warnings = Vec::new();
         self.wait(&spawn_dev_write(dev.clone(), device)?, &mut node.client, &mut warnings).map_err(|error| {
@@ -161,6 +167,7 @@ impl Start {
         if self.slot_args.start_block.is_none() {
             area.check(&device).map_err(|why| CommandError::at(&self.device, why))?;
         }
+
         let nodes = || status.cluster.iter().flat_map(|cluster| &cluster.nodes);
         // Claim the local node's slot. If there is no local node, the daemon rejects the region later.
         let mut slot_claim = None;
@@ -191,6 +198,7 @@ impl Start {
                 Err(RecvTimeoutError::Disconnected) => return Err(io::ErrorKind::Other.into()),
                 Err(RecvTimeoutError::Timeout) => {}
             }
+
             // Keep waiting if the node does not respond. If the node exits, the write to `dev` fails and ends
             // this loop.
             let Ok(status) = client.state() else { continue };
@@ -243,6 +251,7 @@ impl NodeConnection {
         let Some((refusal, why)) = refusal.and_then(|refusal| Some((refusal, refusal.why.as_ref()?))) else {
             return CommandError::at(path, error);
         };
+
         match uo2cb::control::refusal_code(refusal).and_then(advice) {
             Some(advice) => CommandError::new(format!("{why}; {advice}")),
             // This rejection has no code.

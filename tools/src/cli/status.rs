@@ -55,6 +55,7 @@ fn write_lines(out: &mut String, status: &protocol::Status) -> std::fmt::Result 
     if let Some(clock) = &status.clock {
         writeln!(out, "clock      {clock}")?;
     }
+
     for (view, dir) in &status.mounts {
         let hidden = status.hidden.get(view).map_or_else(String::new, |why| format!(", hidden: {why}"));
         writeln!(out, "{:<10} {dir}{hidden}", format!("{view:?}").to_lowercase())?;
@@ -78,6 +79,7 @@ fn write_lines(out: &mut String, status: &protocol::Status) -> std::fmt::Result 
             }
         }
     }
+
     write_net(out, status)?;
     for region in &status.regions {
         write_region(out, region)?;
@@ -88,6 +90,7 @@ fn write_lines(out: &mut String, status: &protocol::Status) -> std::fmt::Result 
     for stopping in &status.stopping {
         writeln!(out, "stopping   {} ({}): writing the final heartbeat", stopping.region, stopping.device)?;
     }
+
     writeln!(out, "consumers  {}", status.consumers)?;
     if let Some(log) = &status.log {
         writeln!(out, "log        {log}")?;
@@ -109,6 +112,7 @@ fn write_region(out: &mut String, region: &Region) -> std::fmt::Result {
     };
     let pinned = if region.pins > 0 && region.pins != region.holds { ", pinned" } else { "" };
     writeln!(out, "region     {} ({}){in_use}{pinned}", region.name, region.method)?;
+
     match (&region.disk, &region.phase) {
         (Some(disk), phase) => {
             let path = disk.path.as_ref().map_or_else(String::new, |path| format!(" of {path}"));
@@ -129,6 +133,7 @@ fn write_region(out: &mut String, region: &Region) -> std::fmt::Result {
         (None, Some(phase)) => writeln!(out, "  disk     {}", describe_without_device(phase))?,
         (None, None) => {}
     }
+
     for up in &region.up {
         let mark = if up.configured { "" } else { ", not configured" };
         writeln!(out, "  up       {} since {}{mark}", name_and_number(&up.name, Some(up.num)), up.since)?;
@@ -142,6 +147,7 @@ fn write_kernel_region(out: &mut String, mirrored: &MirroredRegion) -> std::fmt:
     let nums = join_or_none(live.iter().map(|node| node.num), ", ");
     let state = if mounted.is_some() { "mounted" } else { "not mounted" };
     writeln!(out, "kernel     {region}: {state}; live nodes: {nums}")?;
+
     if let Some(since) = mounted {
         writeln!(out, "  mounted  since {since}")?;
     }
@@ -169,6 +175,7 @@ fn write_net(out: &mut String, status: &protocol::Status) -> std::fmt::Result {
             writeln!(out, "  warning  quorum decision in {} s unless the peer responds", seconds(remaining))?;
         }
     }
+
     for (topic, text) in describe_quorum(status) {
         let label = if topic == QUORUM { topic } else { &format!("  {topic}") };
         writeln!(out, "{label:<10} {text}")?;

@@ -81,6 +81,7 @@ pub(super) fn describe_quorum(status: &protocol::Status) -> Vec<(&'static str, S
             (join_or_none(&quorum.heartbeating, " "), join_or_none(&quorum.connected, " "));
         lines.push((QUORUM, format!("heartbeating: {heartbeating}; connected: {connected}")));
     }
+
     let waits = if quorum.pending { "; delaying a quorum decision" } else { "" };
     // A node without a heartbeat region has a quorum hold on itself. Show that hold only if it delays a
     // decision.

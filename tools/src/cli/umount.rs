@@ -73,6 +73,7 @@ fn stop_one(dir: &Path) -> Result<(), CommandError> {
     if remove_stale_mount(dir)? {
         return Ok(());
     }
+
     let tree = Tree::at(dir).ok().flatten();
     let mut may_be_exiting = true;
     // A node that does not respond or rejects the request is not going to exit.
@@ -87,6 +88,7 @@ fn stop_one(dir: &Path) -> Result<(), CommandError> {
     if stopped.is_err() && (tree.is_none() || !may_be_exiting) {
         return stopped;
     }
+
     // Wait until the mount disappears, and remove it if it becomes stale. Wait even if the stop request has
     // failed, because another process may already have told the node to exit.
     let deadline = Instant::now() + EXIT_TIMEOUT;

@@ -177,10 +177,12 @@ fn print_events(
             std::process::exit(1);
         }
     })?;
+
     if json {
         end.clock = NodeClock::of(&client.state()?);
     }
     client.request(request)?;
+
     loop {
         // Keep the raw JSON, so that the output includes fields that only a newer node sends.
         let received = client.receive();
@@ -189,18 +191,21 @@ fn print_events(
         let line = Line::deserialize(&raw).map_err(|error| CommandError::new(error.to_string()))?;
         // Only the node's first line has a timeout.
         client.disable_timeout()?;
+
         end.latest = end.latest.max(line.event.as_ref().map(|event| event.time));
         end.latest = end.latest.max(line.note.as_ref().map(|note| note.time));
         if let Some(why) = line.ended {
             end.reason_code = line.what;
             return Err(CommandError::new(why));
         }
+
         let released = line.released.is_some();
         let silent = released && (json || label.is_empty());
         let readable = silent || print_text(&if json { json_line(&raw) } else { format_line(&line, label) });
         if released || !readable {
             return Ok(());
         }
+
         if let Some(event) = line.event {
             // Sending fails if the node has closed the connection. Keep reading anyway, because the node's
             // last lines may still be in the receive buffer.

@@ -51,6 +51,7 @@ fn write_candidates(
             (kept, words, "\n".into())
         }
     };
+
     for candidate in candidates(command, words.into_words(), dir)? {
         // bash replaces only the end of the current word and keeps its beginning. Remove that beginning from
         // the candidate.
@@ -85,6 +86,7 @@ fn quoted(text: &[u8], quote: Quote) -> String {
         Quote::Double => ("\"", "\""),
         Quote::AnsiC => ("$'", "'"),
     };
+
     let mut out = String::new();
     let push_hex = |out: &mut String, bytes: &[u8]| {
         let bytes: String = bytes.iter().map(|byte| format!("\\x{byte:02x}")).collect();
@@ -93,6 +95,7 @@ fn quoted(text: &[u8], quote: Quote) -> String {
             _ => format!("{end}$'{bytes}'{begin}"),
         };
     };
+
     for part in text.utf8_chunks() {
         for c in part.valid().chars() {
             let mut buffer = [0; 4];
@@ -117,6 +120,7 @@ fn quoted(text: &[u8], quote: Quote) -> String {
             push_hex(&mut out, part.invalid());
         }
     }
+
     // If the candidate starts with the quote character, double that character, because bash drops the first
     // one.
     if !end.is_empty() && out.starts_with(end) {

@@ -29,6 +29,7 @@ fn write_candidates(
 ) -> io::Result<()> {
     let typed = args.pop().unwrap_or_default();
     args.extend(Lexer::new(Dialect::Fish).read(typed.as_bytes()).into_words().pop());
+
     let terminator = if std::env::var_os(NUL_TERMINATED_ENV).is_some() { b'\0' } else { b'\n' };
     for candidate in candidates(command, args, dir)? {
         let name = candidate.get_value().as_bytes();
@@ -38,6 +39,7 @@ fn write_candidates(
         if name.contains(&b'\t') || name.contains(&terminator) || is_home {
             continue;
         }
+
         out.write_all(name)?;
         if let Some(about) = description(&candidate) {
             write!(out, "\t{about}")?;

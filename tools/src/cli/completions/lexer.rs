@@ -69,6 +69,7 @@ impl Lexer {
             self.finished.extend(self.last.take().map(OsString::from_vec));
             return 0;
         }
+
         let last = self.last.get_or_insert_default();
         match (self.quote, byte, following.first(), self.dialect) {
             (Quote::None, b'$', Some(b'\''), Dialect::Bash) => {
@@ -103,6 +104,7 @@ fn decode_escape(text: &[u8], out: &mut Vec<u8>) -> usize {
         let digits: String = digits.map(|digit| char::from(*digit)).collect();
         (u32::from_str_radix(&digits, radix).unwrap_or_default(), from + digits.len())
     };
+
     let (code, used) = match kind {
         b'x' | b'X' => number(1, 2, 16),
         b'0'..=b'7' => number(0, 3, 8),

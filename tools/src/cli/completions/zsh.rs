@@ -50,6 +50,7 @@ fn write_candidates(
         // The request comes from the script of an earlier version.
         return env::Zsh.write_complete(command, args, dir, out);
     }
+
     for candidate in candidates(command, args, dir)? {
         for byte in candidate.get_value().as_bytes() {
             let escape: &[u8] = if matches!(byte, b':' | b'\\') { b"\\" } else { b"" };

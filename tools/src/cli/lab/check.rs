@@ -260,6 +260,7 @@ impl Check {
         let files = [cib, self.corosync.as_deref(), self.replay.as_deref()];
         let words = self.command.iter().chain(&self.mount_helper).map(|word| Some(word.as_ref()));
         self.common.protect_inputs(files.into_iter().chain(words))?;
+
         let mut usage_error = self.validate_faults().err();
 
         let available_faults = self.faults.iter().any(|fault| matches!(fault, FaultArg::Available));

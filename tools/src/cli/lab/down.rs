@@ -48,6 +48,7 @@ impl Down {
             check_not_input("--timeline", Some(page), lab_dir.disks())?;
             Timeline::check_output(page).and_then(|()| check_log_format(&lab_dir))?;
         }
+
         let wants_logs = self.keep || self.timeline.is_some();
         match self.stop_and_clean_up(&lab_dir, wants_logs) {
             // Another process has removed the lab in the meantime.
@@ -60,6 +61,7 @@ impl Down {
         let progress = Progress::show("stopping the lab");
         let (lock, errors) = stop(lab_dir)?;
         drop(progress);
+
         if let Some(page) = self.timeline {
             // If the timeline cannot be written, the cleanup below is skipped. The logs then remain until the
             // next `lab down`.
@@ -71,12 +73,14 @@ impl Down {
             let subject = if self.resources { Subject::Resources } else { Subject::Nodes };
             crate::cli::timeline::write(Timeline::new(logs, page, self.run, subject))?;
         }
+
         if self.keep || errors.crash.is_some() {
             remove_runtime_files(lab_dir)?;
         } else {
             remove(lab_dir)?;
         }
         drop(lock);
+
         if let Some(why) = errors.crash {
             return Err(CommandError::new(format!(
                 "{why}; the logs were kept, and the next `uo2cb lab down` removes them"

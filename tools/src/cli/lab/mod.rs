@@ -206,6 +206,7 @@ impl Lab {
         if let Some(failpoint) = &self.panic_at {
             uo2cb::panic_at(failpoint);
         }
+
         match self.command {
             Command::Up(up) if self.report.is_some() => up.supervise(dir),
             Command::Up(up) => up.run(dir),

@@ -139,6 +139,7 @@ impl Nodes {
             let is_down = || query_status(&lab_dir).is_ok_and(|lab| lab.nodes.iter().any(has_exited));
             response.err().filter(|_| request != NodeAction::Kill || !is_down()).map(|error| error.message)
         };
+
         let results = catch_unwind(|| parallel_map(nodes, send_action)).map_err(|_| {
             CommandError::new(format!(
                 "{label}: a thread panicked; check the nodes' states with `uo2cb lab status`"
@@ -146,6 +147,7 @@ impl Nodes {
         })?;
         let mut failed: Vec<_> = results.into_iter().flatten().collect();
         drop(progress);
+
         // An error that affects the whole lab is returned for every node. Report it only once.
         failed.dedup();
         if failed.is_empty() { Ok(()) } else { Err(CommandError::new(failed.join("\nuo2cb: "))) }
@@ -213,6 +215,7 @@ impl LinkSelector {
                 send_request(&lab_dir, request(make!(LinkSet { node, other, one_way: self.one_way })))?;
             warnings.extend(answer.warnings().to_vec());
         }
+
         for warning in warnings {
             warn(&warning);
         }

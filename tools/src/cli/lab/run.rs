@@ -147,6 +147,7 @@ impl Run {
             let line = format!("uo2cb lab run {} --no-sandbox -- COMMAND", self.node);
             return Err(CommandError::usage(format!("--no-sandbox requires a command: {line}")));
         }
+
         let lab_dir = LabDir::open(dir)?;
         let lab = query_status(&lab_dir)?;
         let mut shared = self.shared.resolve()?;
@@ -155,6 +156,7 @@ impl Run {
                 "--share: lab nodes do not see the host's configfs; use `uo2cb run` instead",
             ));
         }
+
         let request = LabRequest::Enter { node: self.node, plain: self.no_sandbox };
         let LabAnswer::Entry(entry) = send_request(&lab_dir, request)? else {
             return Err(CommandError::new(
@@ -164,6 +166,7 @@ impl Run {
         let mut environment = env_vars::for_node(&lab_dir, &lab, self.node).map_err(|error| {
             CommandError::new(format!("cannot prepare the environment of n{}: {error}", self.node))
         })?;
+
         if let Some(socket) = &entry.vm_socket {
             if !shared.is_empty() {
                 return Err(CommandError::usage(
@@ -173,11 +176,13 @@ impl Run {
             environment.extend(entry.data.iter().map(|path| ("UO2CB_DATA", path.into())));
             return self.run_in_vm(&lab_dir, Path::new(socket), entry.can_share_dirs, environment);
         }
+
         let cwd = std::env::current_dir();
         let cwd_fd = openat(CWD, ".", OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
         let (num, daemon) = (self.node, entry.node_pid.unwrap_or_default());
         let disks = lab.regions.iter().filter_map(|region| std::fs::canonicalize(region.disk.as_ref()?).ok());
         shared.extend(disks.filter(|disk| disk.is_file()).chain([lab_dir.path().into()]));
+
         // Do this first, because PIDs may have another meaning in the node's namespaces.
         let process = self.open_daemon(&entry)?;
         let entered = if entry.fallback.is_some() {
@@ -198,6 +203,7 @@ impl Run {
         if cwd.and_then(std::env::set_current_dir).is_err() {
             let _ = cwd_fd.map(rustix::process::fchdir);
         }
+
         if self.no_sandbox {
             if let Some((Fallback::Shadow, _)) = entry.fallback {
                 return Err(CommandError::new(
@@ -252,6 +258,7 @@ impl Run {
             let message = "--device is not supported on a VM; pass disks to `uo2cb lab up --disk` instead";
             return Err(CommandError::usage(message));
         }
+
         let signals = SignalForwarder::start()?;
         let failed =
             |error: io::Error| CommandError::new(format!("cannot connect to n{}: {error}", self.node));
@@ -263,6 +270,7 @@ impl Run {
             false => Agent::through(client::connect_to_vm(lab_dir, self.node)?).map_err(failed),
         };
         let agent = connect()?;
+
         let cwd = vm::working_dir()?;
         if can_share_dirs && (on_host || is_shared_with_host(&cwd)) {
             // Share the working directory so that the command's writes persist. This needs a second
@@ -272,6 +280,7 @@ impl Run {
                 CommandError::at(&cwd, format!("cannot share this directory with n{}: {error}", self.node))
             })?;
         }
+
         environment.push(("UO2CB_RUNTIME_DIR", lab_dir.runtime_dir().into()));
         environment.push(("UO2CB_MOUNT", lab_dir.mount_point(self.node).into()));
         let exit = signals.run(&agent, &self.command, |task| {
@@ -310,6 +319,7 @@ impl Run {
                 "a command is required to run on several nodes: uo2cb lab run all -- COMMAND",
             ));
         }
+
         let command_for = |node: u8| {
             let mut run = client::command(dir)?;
             run.args(["run", &node.to_string()]);
@@ -324,6 +334,7 @@ impl Run {
         };
         let commands = nodes.into_iter().map(command_for).collect::<io::Result<_>>();
         let commands = commands.map_err(|error| CommandError::new(error.to_string()))?;
+
         let log = if self.log { Some(LabDir::open(dir)?) } else { None };
         let output = OutputOptions { prefix: self.nodes.single().is_none(), log };
         let status =
@@ -349,6 +360,7 @@ impl Run {
         if !is_joined || data.1.is_dir() {
             environment.push(("UO2CB_DATA", data.1.clone().into()));
         }
+
         let trees = if is_joined {
             TreeSource::Joined
         } else {
@@ -365,6 +377,7 @@ impl Run {
         let etc = (!is_joined).then(|| etc_files::ensure_dir(lab_dir, num, node)).transpose();
         let etc =
             etc.map_err(|error| CommandError::new(format!("cannot set up /etc for n{num}: {error}")))?;
+
         Ok(Sandbox {
             trees,
             hostname: Some(format!("n{num}")),
@@ -387,6 +400,7 @@ impl Run {
         let path = environment.iter().find(|(name, _)| *name == "PATH");
         let path = path.map_or_else(which::path, |(_, path)| path.clone());
         exec_error::check(program, &path).map_err(not_started)?;
+
         command.args(arguments).envs(environment).env("UO2CB_MOUNT", lab_dir.mount_point(self.node));
         let error = command.env("UO2CB_RUNTIME_DIR", lab_dir.runtime_dir()).exec();
         Err(not_started(exec_error::not_started(program, &path, &error)))

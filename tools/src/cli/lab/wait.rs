@@ -109,6 +109,7 @@ impl WaitAll {
         if lab.net == "machines" && lab.heartbeat_mode == "disk" {
             self.options.timeout.get_or_insert(VM_DEFAULT_TIMEOUT);
         }
+
         let names = match &self.condition {
             Condition::OnEach(condition) => condition.names(),
             Condition::Agreed { region } => (None, Some(region.as_str())),
@@ -123,6 +124,7 @@ impl WaitAll {
         let is_down = matches!(self.condition, Condition::OnEach(wait::Condition::Down(_)));
         let may_appear = lab.heartbeat_mode == "user" && !is_down;
         validate_names((names.0, if may_appear { None } else { names.1 }), &lab, &lab_dir)?;
+
         let on = match &self.on {
             Some(NodeList::Listed(nums)) => Some(find_running_nodes(&lab, nums)?),
             Some(NodeList::All) | None => None,
@@ -253,6 +255,7 @@ fn poll(
         options.set_fast_default();
     }
     let deadline = options.deadline(&waiter);
+
     let result = loop {
         match evaluate() {
             Ok(Ok(text)) => break Ok(Satisfied { text, event: None, warning: None }),
@@ -267,6 +270,7 @@ fn poll(
         }
         waiter.pause(POLL_INTERVAL, deadline);
     };
+
     if options.json {
         print_text(&json_line(&json_result(&waiter, condition, &result)));
     }
@@ -311,6 +315,7 @@ fn validate_names(
     if node.is_none() && region.is_none() {
         return Ok(());
     }
+
     // Ask the nodes too, because the user may have added nodes or regions to their configfs trees.
     let reports = query_all(lab.clone(), lab_dir.clone(), |client| client.state().ok()).nodes;
     let trees: Vec<_> = reports.into_iter().filter_map(|node| node.status).collect();

@@ -51,9 +51,11 @@ fn add_command_pages(pages: &mut Vec<ManPage>, command: &Command, ancestors: &[S
     page.heading("SYNOPSIS");
     let usage = command.clone().render_usage().to_string();
     page.preformatted(usage.trim_start_matches("Usage:").lines().map(str::trim));
+
     page.heading("DESCRIPTION");
     let description = command.get_long_about().map_or_else(|| about(command), ToString::to_string);
     page.help_text(&description, ".PP");
+
     if !subcommands.is_empty() {
         page.heading("COMMANDS");
         for subcommand in &subcommands {
@@ -61,6 +63,7 @@ fn add_command_pages(pages: &mut Vec<ManPage>, command: &Command, ancestors: &[S
             page.text(&about(subcommand));
         }
     }
+
     page.heading("OPTIONS");
     for argument in command.get_arguments().filter(|argument| !argument.is_hide_set()) {
         page.argument(argument);
@@ -68,6 +71,7 @@ fn add_command_pages(pages: &mut Vec<ManPage>, command: &Command, ancestors: &[S
     if let Some(text) = command.get_after_long_help().or(command.get_after_help()) {
         page.trailing_sections(&text.to_string());
     }
+
     page.heading("SEE ALSO");
     let related = subcommands.iter().map(|subcommand| format!("{name}-{}", subcommand.get_name()));
     let related: String =
@@ -86,6 +90,7 @@ fn tree_page() -> ManPage {
     let mut page = ManPage::new("uo2cb-configfs", 5, "the configfs, sysfs and debugfs files of an o2cb node");
     page.heading("SYNOPSIS");
     page.preformatted(["uo2cb mount DIR [--sysfs DIR] [--debugfs DIR]", "/sys/kernel/config/cluster"]);
+
     let reference = embedded_docs::find("configfs-tree").map_or("", |page| page.markdown);
     for block in markdown::blocks(reference, embedded_docs::reference) {
         match block {
@@ -113,6 +118,7 @@ fn tree_page() -> ManPage {
             }
         }
     }
+
     page.heading("SEE ALSO");
     page.text("uo2cb(1), uo2cb-mount(1), uo2cb-run(1), o2cb(7)");
     page
@@ -205,6 +211,7 @@ impl ManPage {
         if !argument.get_action().takes_values() {
             return;
         }
+
         let mut details = Vec::new();
         if !argument.is_hide_possible_values_set() {
             let values = argument.get_possible_values().into_iter().filter(|value| !value.is_hide_set());
@@ -219,6 +226,7 @@ impl ManPage {
         }
         let variable = argument.get_env();
         details.extend(variable.map(|name| format!("Environment variable: {}", name.to_string_lossy())));
+
         if !details.is_empty() {
             self.roff += ".IP\n";
             self.lines(details);
@@ -234,10 +242,12 @@ impl ManPage {
                 .find_map(|(label, title)| Some((title, paragraph.strip_prefix(label)?)));
             let continued = if section.is_empty() { "NOTES" } else { section };
             let (title, body) = titled.unwrap_or((continued, paragraph));
+
             if title != section {
                 self.heading(title);
                 section = title;
             }
+
             self.roff += ".PP\n";
             let body = if titled.is_some() { body.strip_prefix([' ', '\n']).unwrap_or(body) } else { body };
             self.help_text(body, ".PP");

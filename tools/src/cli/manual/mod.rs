@@ -46,6 +46,7 @@ pub(super) fn print(page: &Page) -> Result<(), CommandError> {
         print_text(&text);
         return Ok(());
     }
+
     let paged = || {
         let mut input = tempfile::tempfile()?;
         input.write_all(text.as_bytes())?;

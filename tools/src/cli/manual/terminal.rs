@@ -17,6 +17,7 @@ pub(super) fn format(page: &str) -> String {
             out.push('\n');
         }
         in_list = is_item;
+
         match block {
             Block::Heading(level, text) => out += &format!("{} {text}\n", "#".repeat(level as usize)),
             Block::Paragraph(text) => out += &hanging("", &text),

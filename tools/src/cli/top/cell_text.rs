@@ -160,6 +160,7 @@ impl<'a> Cells<'a> {
         } else {
             (up.and_then(|up| up.beat_ms_ago), disk.map(|disk| disk.dead_ms.into()))
         };
+
         match (ms, limit, up, &region.phase) {
             (Some(ms), Some(limit), ..) => age("", ms + self.elapsed_ms, limit),
             (_, _, Some(_), _) => Span::styled("up", GOOD),
@@ -182,6 +183,7 @@ pub(super) fn phase(status: &Status, region: &Region) -> Span {
         (Some(RegionPhase::Silent), _) => ("silent".into(), BAD),
         (Some(phase), _) => (phase.to_string(), WARNING),
     };
+
     let mut mirrored = status.kernel.iter().flatten();
     let mounted = mirrored.any(|mirrored| mirrored.region == region.name && mirrored.mounted.is_some());
     let usage = match region.holds {

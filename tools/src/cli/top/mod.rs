@@ -76,6 +76,7 @@ impl Top {
             only.extend(found.mounts().map(Path::to_owned));
             selected.push(found.socket);
         }
+
         // Add the sockets of the nodes given with `--mount`. The scan misses a node that belongs to a lab
         // with its own socket directory.
         let list_sockets = move || {
@@ -91,6 +92,7 @@ impl Top {
         let wanted =
             move |found: &Found| only.is_empty() || found.mounts().any(|at| only.iter().any(|one| one == at));
         let nodes = poll::start(list_sockets, wanted)?;
+
         let mut screen = Screen::open()?;
         while !screen.is_stopped() {
             screen.draw(|size| draw::draw(size, &mut nodes.lock(), Instant::now()))?;

@@ -69,8 +69,10 @@ fn poll_node(socket: &Path, wanted: &dyn Fn(&Found) -> bool, report: &dyn Fn(Upd
     if !wanted(&found) {
         return;
     }
+
     let mount = found.mounts().next().map(|mount| escape_control_chars(&escape_path(mount)).into_owned());
     report(Update::Found(mount, found.pid()));
+
     let mut client = found.client();
     loop {
         match watch(client, report) {
@@ -79,6 +81,7 @@ fn poll_node(socket: &Path, wanted: &dyn Fn(&Found) -> bool, report: &dyn Fn(Upd
             Err(silent @ Failure::Silent { .. }) => report(Update::Unresponsive(silent.to_string())),
             Err(_) => {}
         }
+
         // The node may have been killed, may have too many clients, or may have disconnected this client as
         // too slow. Reconnect to find out whether it is still running.
         client = match Client::connect(socket) {
@@ -122,6 +125,7 @@ fn escape_strings<T: Serialize + DeserializeOwned>(message: T) -> T {
             _ => {}
         }
     }
+
     let mut value = serde_json::to_value(&message).unwrap_or_default();
     escape(&mut value);
     serde_json::from_value(value).unwrap_or(message)

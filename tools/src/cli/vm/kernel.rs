@@ -67,6 +67,7 @@ impl Vm {
         if let VmCommand::Scp { arguments } = &self.command {
             return super::scp_replacement::run(arguments);
         }
+
         let (kernel, dir) = update_cache()
             .map_err(|error| CommandError { message: format!("vm kernel: {}", error.message), ..error })?;
         print_text(&format!("Linux {} is available for VMs in {}\n", kernel.release(), escape_path(&dir)));
@@ -84,6 +85,7 @@ pub(super) fn choose(from: Option<&Path>, modules: &[&str]) -> Result<Kernel, Co
     let search = |dirs: &[PathBuf], hint: &str| {
         Kernel::for_machines(dirs, modules).map_err(|error| CommandError::new(format!("{error}; {hint}")))
     };
+
     let named =
         KERNEL_IMAGE_VARS.into_iter().filter_map(env::var_os).find(|dir| !dir.is_empty()).map(PathBuf::from);
     if let Some(dir) = from.map(Path::to_owned).or(named) {
@@ -91,10 +93,12 @@ pub(super) fn choose(from: Option<&Path>, modules: &[&str]) -> Result<Kernel, Co
             "download one with `uo2cb vm kernel`, then omit --kernel-image and unset UO2CB_KERNEL_IMAGE";
         return search(&[dir], hint);
     }
+
     // A developer who runs this inside a kernel build tree wants to boot that kernel.
     if let Some(dir) = env::current_dir().ok().as_deref().and_then(Kernel::built_around) {
         return search(&[dir.into()], "to use an installed kernel, pass --kernel-image /");
     }
+
     let mut search_dirs = vec![PathBuf::from("/")];
     if let Ok(cache) = cache_dir() {
         // If the cache is empty, search its directory anyway, so that the error message names it.
@@ -135,6 +139,7 @@ fn update_cache() -> Result<(Kernel, PathBuf), CommandError> {
     let failed = |error: io::Error| CommandError::at(&cache, error);
     let kernels_dir = cache.join(KERNELS_DIR);
     DirBuilder::new().recursive(true).mode(0o700).create(&kernels_dir).map_err(failed)?;
+
     // A concurrent run waits for the lock, and then finds the kernel in the cache.
     let lock = File::open(&cache).map_err(failed)?;
     flock(&lock, FlockOperation::LockExclusive).map_err(|errno| failed(errno.into()))?;

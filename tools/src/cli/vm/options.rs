@@ -51,6 +51,7 @@ impl VmOptions {
         let mut config = VmConfig::new(choose(self.kernel_image.as_deref(), modules)?);
         config.modules = modules.iter().map(|&name| name.to_owned()).collect();
         config.memory = self.memory.unwrap_or(DEFAULT_MEMORY_MIB);
+
         let mut hardware = Hardware::default();
         hardware.processors = self.cpus.unwrap_or(hardware.processors);
         hardware.cache = self.cache;
@@ -67,6 +68,7 @@ impl VmOptions {
         all.extend(self.append.iter().map(|text| ("--append", text.into())));
         all.extend(self.qemu.iter().map(|text| ("--qemu", text.into())));
         let cache = self.cache.then(|| "--cache".into());
+
         // Pass name and value as one argument, because a value may start with a dash.
         let joined =
             |(name, value): (&str, OsString)| OsString::from_iter([name.as_ref(), "=".as_ref(), &*value]);

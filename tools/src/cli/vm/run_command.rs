@@ -30,16 +30,19 @@ pub(crate) fn run(argv: &[OsString], options: &VmOptions, disks: &[PathBuf]) -> 
     working_dir().map_err(|error| failed(&error.message))?;
     let disks = disks.iter().map(|disk| ExclusiveDevice::acquire(disk)).collect::<Result<Vec<_>, _>>();
     let disks = disks.map_err(|error| failed(&error.message))?;
+
     let (mut config, hardware) = options.resolve(&[]).map_err(|error| failed(&error.message))?;
     // uo2cb itself needs FUSE, and nothing in the guest loads modules on demand.
     if config.kernel.missing_modules(&["fuse"]).is_empty() {
         config.modules.push("fuse".into());
     }
     config.disks = disks.iter().map(|disk| disk.path.clone()).collect();
+
     let activity = format!("booting Linux {}", config.kernel.release());
     let progress = (Progress::show(&activity), BootNotices::start(activity));
     let vm = Booted::with(config, hardware).and_then(|booted| booted.begin(&Identity::default()));
     drop(progress);
+
     let lost = |error: Error| match error.crash_console() {
         Some(console) => failed(&format!("{error}; {}", save_console(console))),
         None => failed(&error),
@@ -47,6 +50,7 @@ pub(crate) fn run(argv: &[OsString], options: &VmOptions, disks: &[PathBuf]) -> 
     let vm = vm.map_err(lost)?;
     let exit = signals.run(vm.agent(), argv, |_| ()).map_err(|error| failed(&error))?;
     let exit = exit.ok_or_else(|| lost(vm.lost()))?;
+
     // A kernel can survive an oops, so check for a crash even though the command has finished.
     vm.signal(Signal::KILL);
     if let Some(crash) = vm.crash() {
@@ -98,6 +102,7 @@ impl SignalForwarder {
             .map_err(|error| CommandError::new(format!("cannot receive signals: {error}")))?;
         let command = Arc::new(Mutex::new(None));
         let forwarder = Self(command.clone());
+
         spawn("signals", move || {
             loop {
                 let signal = queue.wait();
@@ -123,13 +128,16 @@ impl SignalForwarder {
         task.environment.retain(|(name, _)| name != "PATH");
         task.environment.push(("PATH".into(), which::path()));
         configure(&mut task);
+
         let is_terminal = stdin().is_terminal() && stdout().is_terminal();
         let raw = (is_terminal && terminal::enable_raw_mode().is_ok()).then(|| RawModeGuard);
         task.terminal = raw.as_ref().and_then(|_| terminal_size());
+
         let running = agent.run(&task, own_streams()?)?;
         *self.0.lock() = Some(running.control());
         let Some((exit, written)) = running.finish() else { return Ok(None) };
         drop(raw);
+
         let Err(error) = written else { return Ok(Some(exit)) };
         let error = CommandError::new(format!("cannot write the command's output: {error}")).for_wrapper();
         error.report();

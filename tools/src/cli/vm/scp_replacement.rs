@@ -40,6 +40,7 @@ pub(super) fn run(arguments: &[OsString]) -> Result<(), CommandError> {
 fn dispatch(arguments: &[OsString]) -> Result<(), String> {
     let role = arguments.first().and_then(|role| role.to_str()).filter(|role| [SEND, RECEIVE].contains(role));
     let (mut options, operands) = parse(&arguments[usize::from(role.is_some())..])?;
+
     let is_complete = match (role, operands) {
         (Some(SEND), sources) => {
             scp_stream::send(sources, options.recursive, BufWriter::new(stdout().lock()))
@@ -59,6 +60,7 @@ fn dispatch(arguments: &[OsString]) -> Result<(), String> {
         }
         _ => return Err(USAGE.into()),
     };
+
     // The process that met an error has already printed it.
     if is_complete { Ok(()) } else { std::process::exit(1) }
 }
@@ -75,6 +77,7 @@ fn parse(mut arguments: &[OsString]) -> Result<(Options, &[OsString]), String> {
         if letters == b"-" {
             break;
         }
+
         for (at, &letter) in letters.iter().enumerate() {
             match letter {
                 b'r' => options.recursive = true,
@@ -111,10 +114,12 @@ fn copy(source: &OsStr, target: &OsStr, options: &Options) -> Result<bool, Strin
     let failed = |command: &Command, error| {
         format!("cannot run {}: {error}", Path::new(command.get_program()).display())
     };
+
     let child = sender.stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
     let mut child = child.map_err(|error| failed(&sender, error))?;
     let received = receiver.stdin(child.stdout.take().map_or_else(Stdio::null, Stdio::from)).status();
     let received = received.map_err(|error| failed(&receiver, error));
+
     // Dropping `receiver` closes this process's read end of the pipe. Otherwise the sending process could
     // block forever after the receiving process has failed.
     drop(receiver);
@@ -127,17 +132,20 @@ fn command(program: &Path, role: &str, operand: &OsStr, options: &Options) -> Co
     let flags = [(options.recursive, "-r"), (options.preserve, "-p"), (options.into_directory, "-d")];
     let flags = flags.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag));
     let arguments: Vec<_> = ["vm", "scp", "--", role].into_iter().chain(flags).chain(["--"]).collect();
+
     let Some((host, path)) = split_remote(operand.as_bytes()) else {
         let mut local = Command::new(program);
         local.args(arguments).arg(operand);
         return local;
     };
+
     let path = match path {
         b"" => ".".into(),
         _ if options.legacy => OsStr::from_bytes(path).into(),
         _ if role == SEND => escape(path, br"~*?[]!^\"),
         _ => escape(path, b"~"),
     };
+
     let mut ssh = Command::new(options.ssh.as_deref().unwrap_or("ssh".as_ref()));
     ssh.arg("--").arg(OsStr::from_bytes(host)).arg("exec").arg(escape(program.as_os_str().as_bytes(), b""));
     ssh.args(arguments).arg(path);
@@ -149,10 +157,12 @@ fn split_remote(operand: &[u8]) -> Option<(&[u8], &[u8])> {
     fn split(bytes: &[u8], separator: u8) -> Option<(&[u8], &[u8])> {
         memchr::memchr(separator, bytes).map(|at| (&bytes[..at], &bytes[at + 1..]))
     }
+
     if let Some(uri) = operand.strip_prefix(b"scp://") {
         let (authority, path) = split(uri, b'/').unwrap_or((uri, b""));
         return Some((split(authority, b':').map_or(authority, |(host, _port)| host), path));
     }
+
     let (host, path) = split(operand, b':').filter(|(host, _)| !host.is_empty() && !host.contains(&b'/'))?;
     // ssh does not need the `USER@` part.
     let host = host.rsplit(|byte| *byte == b'@').next()?;
@@ -169,6 +179,7 @@ fn escape(path: &[u8], special: &[u8]) -> OsString {
             // In a pattern, a backslash makes the next character literal.
             (byte, is_special) = (bytes.next().unwrap_or(byte), false);
         }
+
         let is_safe = byte.is_ascii_alphanumeric() || !byte.is_ascii() || b"/-._".contains(&byte);
         match byte {
             b'\n' => escaped.extend(b"'\n'"),

@@ -139,6 +139,7 @@ impl fmt::Display for Condition {
             }
             Self::Event { what, .. } => ("event", Some(what.clone())),
         };
+
         let (node, region) = self.names();
         f.write_str(first)?;
         let words = [state.as_deref(), node, region].into_iter().flatten();
@@ -349,6 +350,7 @@ fn evaluate_quorum(
         let decided = quorum.decided.as_ref().ok_or("no quorum decision has been made")?;
         return Ok((true, format!("quorum decision: {}", decided.text)));
     }
+
     // A node without a heartbeat region has a quorum hold on itself. Ignore that hold.
     let local = cluster.nodes.iter().find(|node| node.local).and_then(|local| local.num);
     let holds = quorum.holds.iter().filter(|hold| local != Some(hold.num));

@@ -137,6 +137,7 @@ impl Wait {
             }
         });
         drop(progress);
+
         if self.options.json {
             print_text(&json_line(&waited));
         }
@@ -237,12 +238,14 @@ impl Wait {
                 Ok(client) => return Ok(Watcher::new(client)?),
                 Err(error) => error,
             };
+
             if selector.socket.is_some() {
                 return Err(error);
             }
             if selector.mount_point().is_none() && running().len() > 1 {
                 return Err(CommandError::usage(error.message));
             }
+
             let remaining = self.options.deadline(waiter).saturating_duration_since(waiter.now());
             if remaining.is_zero() {
                 return Err(self.options.timeout_error(&error.message, &self.condition, waiter));
