@@ -64,9 +64,13 @@ impl Builder {
     /// # Errors
     /// The program cannot be run, or it reports an error.
     pub fn up(self, options: &str) -> Result<Lab, Error> {
-        let temporary =
-            if self.dir.is_none() { Some(TempDir::create(&std::env::temp_dir(), "lab-")?) } else { None };
-        let dir = self.dir.or_else(|| Some(temporary.as_ref()?.path().join("lab"))).unwrap_or_default();
+        let (dir, temporary) = match self.dir {
+            Some(dir) => (dir, None),
+            None => {
+                let temporary = TempDir::create(&std::env::temp_dir(), "lab-")?;
+                (temporary.path().join("lab"), Some(temporary))
+            }
+        };
         let dir = path::absolute(dir)?;
 
         let mut lab = Lab { program: self.program, dir, temporary, started: false, timeout: None };
@@ -298,8 +302,10 @@ impl Lab {
 impl Drop for Lab {
     fn drop(&mut self) {
         // Ignore a failure of `lab down`. If the lab is running, it stops anyway when this process exits.
-        if self.started || self.temporary.is_some() {
-            let _ = self.call(if self.temporary.is_some() { "down" } else { "down --keep" });
+        if self.temporary.is_some() {
+            let _ = self.call("down");
+        } else if self.started {
+            let _ = self.call("down --keep");
         }
     }
 }

@@ -154,13 +154,17 @@ impl ClusterArgs {
 
     /// Returns a hint if the file lists global heartbeat regions whose devices were not specified.
     fn missing_device_hint(&self, cluster: &Cluster) -> Option<String> {
+        if cluster.settings.global != Some(true) {
+            return None;
+        }
+
         // blkid prints UUIDs in lower case and with dashes.
         let normalize = |name: &str| name.replace('-', "").to_ascii_lowercase();
         let has_device = |name: &str| {
             self.regions.iter().any(|one| one.device.is_some() && normalize(&one.name) == normalize(name))
         };
         let mut missing = cluster.regions.iter().filter(|name| !has_device(name));
-        let first = missing.next().filter(|_| cluster.settings.global == Some(true))?;
+        let first = missing.next()?;
         Some(match missing.count() {
             0 => format!("region {first} was not started; add --region {first}=DEVICE to start it"),
             more => {
@@ -178,7 +182,9 @@ fn format_problems<'a>(file: &Path, problems: impl Iterator<Item = &'a ConfigPro
             None => format!("{file}: {what}"),
         })
         .collect();
-    if let Some(more) = lines.len().checked_sub(MAX_REPORTED_PROBLEMS).filter(|more| *more > 0) {
+
+    if lines.len() > MAX_REPORTED_PROBLEMS {
+        let more = lines.len() - MAX_REPORTED_PROBLEMS;
         lines.truncate(MAX_REPORTED_PROBLEMS);
         lines.push(format!("{file}: and {more} more"));
     }
@@ -248,7 +254,10 @@ impl ClusterSetup {
                 .map(Into::into)
                 .into();
         let settings = self.cluster.settings.to_string();
-        args.extend((!settings.is_empty()).then(|| format!("--set={settings}").into()));
+        if !settings.is_empty() {
+            args.push(format!("--set={settings}").into());
+        }
+
         for NewRegion { name, device } in &self.regions {
             let mut arg = OsString::from(format!("--region={name}"));
             if let Some(device) = device {
@@ -298,7 +307,8 @@ impl ClusterSetup {
 
         let disks =
             self.regions.iter().filter_map(|region| Some((region.name.clone(), region.device.clone()?)));
-        let (own_disks, clock) = (self.own_disks, node.clock().cloned());
+        let own_disks = self.own_disks;
+        let clock = node.clock().cloned();
         // Unless `own_disks` skips the disk checks, drop the waiter now. The checks may wait on the fast
         // clock, and an unused waiter would keep that clock from skipping.
         let waiter = own_disks.then_some(waiter);

@@ -162,8 +162,10 @@ pub(crate) fn bytes(text: &str) -> Result<u64, String> {
 /// Normalizes a region name that is a UUID. blkid prints a volume's UUID with dashes, but the name of the
 /// volume's region has none.
 pub(crate) fn region_name(text: &str) -> String {
-    let dashed = text.parse::<Uuid>().ok().filter(|_| text.contains('-'));
-    dashed.map_or_else(|| text.into(), |uuid| uuid.to_string())
+    match text.parse::<Uuid>() {
+        Ok(uuid) if text.contains('-') => uuid.to_string(),
+        _ => text.into(),
+    }
 }
 
 pub(crate) fn region() -> impl TypedValueParser<Value = String> {

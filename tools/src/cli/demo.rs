@@ -124,7 +124,9 @@ fn run_script(dir: &Path, commands: &str, interrupted: &AtomicBool) -> io::Resul
 
     let mut shell = parent_death::own_daemons(&mut shell).spawn()?;
     // The script fits into the pipe buffer, so this write does not block.
-    shell.stdin.take().map_or(Ok(()), |mut input| input.write_all(commands.as_bytes()))?;
+    if let Some(mut input) = shell.stdin.take() {
+        input.write_all(commands.as_bytes())?;
+    }
 
     loop {
         if let Some(status) = shell.try_wait()? {
@@ -140,12 +142,15 @@ fn run_script(dir: &Path, commands: &str, interrupted: &AtomicBool) -> io::Resul
 /// Stops the lab if it still exists, and removes the directory. Retries, because a lab that is still starting
 /// may not stop immediately.
 fn clean_up(dir: &mut TempDir) -> io::Result<()> {
-    let (lab, deadline) = (dir.path().join("lab"), Instant::now() + CLEANUP_TIMEOUT);
+    let lab = dir.path().join("lab");
+    let down = || Command::new(env::current_exe()?).args(["lab", "down", "--dir"]).arg(&lab).output();
+
+    let deadline = Instant::now() + CLEANUP_TIMEOUT;
     loop {
-        let down = || Command::new(env::current_exe()?).args(["lab", "down", "--dir"]).arg(&lab).output();
-        let removed = match !lab.exists() || down()?.status.success() {
-            true => dir.remove(),
-            false => Err(io::Error::other("`uo2cb lab down` failed to stop the lab in this directory")),
+        let removed = if !lab.exists() || down()?.status.success() {
+            dir.remove()
+        } else {
+            Err(io::Error::other("`uo2cb lab down` failed to stop the lab in this directory"))
         };
         if removed.is_ok() || Instant::now() > deadline {
             return removed;

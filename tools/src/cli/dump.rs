@@ -57,7 +57,8 @@ impl Dump {
         let area = area.map_err(|error| CommandError::at(&self.device, error))?;
 
         let clock = DiskWriter::find_clock(&self.device);
-        let (start, start_unix) = (fast_clock::now(clock.as_ref()), fast_clock::unix_now(clock.as_ref()));
+        let start = fast_clock::now(clock.as_ref());
+        let start_unix = fast_clock::unix_now(clock.as_ref());
         // Read the wall clock only once, and add monotonic time to it. Otherwise a clock step between the
         // samples would distort their times.
         let now = || start_unix + (fast_clock::now(clock.as_ref()) - start);
@@ -131,10 +132,15 @@ fn dump(area: &SlotArea, first: Option<&Sample>, last: &Sample) -> protocol::Dum
 
 /// Compares the slot's contents only, so that clock skew cannot affect the result.
 fn state(num: usize, found: &DecodedBlock, first: Option<&Sample>) -> &'static str {
-    match first {
-        _ if !found.good => "bad checksum",
+    if !found.good {
+        return "bad checksum";
+    }
+    if found.block.generation == 0 {
         // The node has shut down cleanly.
-        _ if found.block.generation == 0 => "left",
+        return "left";
+    }
+
+    match first {
         // A single sample cannot show whether the node is alive or silent.
         None => "written",
         Some(first) if first.slots.contains(&(num, *found)) => "silent",
@@ -146,11 +152,14 @@ fn state(num: usize, found: &DecodedBlock, first: Option<&Sample>) -> &'static s
 /// times `first` and `last`. The skew is positive if the node's clock is ahead, and 0 if `seq` is consistent
 /// with the local clock.
 fn clock_skew(seq: u64, first: Duration, last: Duration) -> i64 {
-    let (seq, first, last) = (i128::from(seq) * 1000, first.as_millis() as i128, last.as_millis() as i128);
-    if seq <= last && seq + 1000 >= first {
+    let seq_ms = i128::from(seq) * 1000;
+    let first_ms = first.as_millis() as i128;
+    let last_ms = last.as_millis() as i128;
+    if seq_ms <= last_ms && seq_ms + 1000 >= first_ms {
         return 0;
     }
-    let skew = (seq + 500 - (first + last) / 2) / 1000;
+
+    let skew = (seq_ms + 500 - (first_ms + last_ms) / 2) / 1000;
     i64::try_from(skew).unwrap_or(i64::MAX)
 }
 
@@ -189,7 +198,8 @@ fn format_table(dump: &protocol::Dump) -> String {
         let time = if *seq < SEQ_LIMIT { utc(Duration::from_secs(*seq)) } else { "-".into() };
         let other =
             if usize::from(*node) == *slot { String::new() } else { format!(", written by node {node}") };
-        let (skew, timeout) = (format_skew(*clock), dead_ms / 1000);
+        let skew = format_skew(*clock);
+        let timeout = dead_ms / 1000;
         let _ = writeln!(out, "{slot:<5} {state:<13} {skew:<12} {time:<25} {generation}  {timeout} s{other}");
     }
     out

@@ -27,14 +27,17 @@ impl Watcher {
         let line = match received {
             Some(line) => line,
             None => {
-                if !std::mem::replace(&mut self.status_pending, true) {
+                if !self.status_pending {
+                    self.status_pending = true;
                     self.client.request(&Request::Status)?;
                 }
                 self.client.receive_line()?
             }
         };
 
-        self.status_pending &= line.status.is_none();
+        if line.status.is_some() {
+            self.status_pending = false;
+        }
         if let Some(event) = &line.event {
             self.client.send(&json!({"delivered": event.number}))?;
         }

@@ -271,15 +271,17 @@ impl Run {
         let _claims = claims.collect::<Result<Vec<_>, _>>()?;
         options.extend(setup.iter().flat_map(|setup| setup.to_args(CLUSTER_CONF)));
         let json = self.log_format == LogFormatArg::Json;
-        options.extend(json.then(|| "--log-format=json".into()));
+        if json {
+            options.push("--log-format=json".into());
+        }
 
-        let local = || setup.as_ref().map(|setup| setup.local.clone());
+        let local = setup.as_ref().map(|setup| &setup.local);
         // ocfs2-tools identifies the local node by the host name. The kernel accepts any characters in a host
         // name, but limits its length.
-        let hostname = self.hostname.or_else(|| local().filter(|name| name.len() <= MAX_HOSTNAME_LEN));
+        let hostname = self.hostname.or_else(|| local.filter(|name| name.len() <= MAX_HOSTNAME_LEN).cloned());
         let members = || setup.iter().flat_map(|setup| &setup.cluster.members);
         let nodes = members().map(|member| (member.name.clone(), *member.address.ip())).collect();
-        let local_member = members().find(|member| Some(&member.name) == local().as_ref());
+        let local_member = members().find(|member| Some(&member.name) == local);
         let local_address = local_member.map(|member| *member.address.ip());
         let cluster_conf = setup.as_ref().map(ClusterSetup::files).transpose()?;
 
@@ -348,7 +350,10 @@ const MAX_HOSTNAME_LEN: usize = 64;
 fn hostname(text: &str) -> Result<String, String> {
     let fits = (1..=MAX_HOSTNAME_LEN).contains(&text.len())
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte));
-    fits.then(|| text.to_owned()).ok_or_else(|| {
-        format!("expected 1 to {MAX_HOSTNAME_LEN} letters, digits, dots, hyphens or underscores")
-    })
+    if !fits {
+        return Err(format!(
+            "expected 1 to {MAX_HOSTNAME_LEN} letters, digits, dots, hyphens or underscores"
+        ));
+    }
+    Ok(text.to_owned())
 }

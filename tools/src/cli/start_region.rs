@@ -92,7 +92,7 @@ impl Start {
         let since = clock.now();
 
         // Validate the device before creating the region.
-        let (area, _starting) = self.area(&dir, &status)?;
+        let (area, _slot_claim) = self.area(&dir, &status)?;
         let mut node = NodeConnection { client, since };
 
         // Open the device for reading and writing. A node that runs as another user accepts the descriptor
@@ -102,11 +102,10 @@ impl Start {
         let device = device.map_err(|error| CommandError::at(&self.device, error))?;
 
         let created = match std::fs::create_dir(&dir) {
+            Ok(()) => true,
             // EEXIST also means that the name belongs to an attribute, or that its o2net message key is taken.
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists || !dir.is_dir() => {
-                return Err(node.explain(&dir, error));
-            }
-            created => created.is_ok(),
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists && dir.is_dir() => false,
+            Err(error) => return Err(node.explain(&dir, error)),
         };
 
         let started = self.start_in(&dir, &area, device, &mut node);
@@ -125,10 +124,11 @@ impl Start {
         device: File,
         node: &mut NodeConnection,
     ) -> Result<(), CommandError> {
-        let attributes = area.attributes().into_iter();
-        for (file, value) in attributes.filter(|(file, value)| read_attribute(dir, file) != Some(*value)) {
-            let path = dir.join(file);
-            std::fs::write(&path, value.to_string()).map_err(|error| node.explain(&path, error))?;
+        for (file, value) in area.attributes() {
+            if read_attribute(dir, file) != Some(value) {
+                let path = dir.join(file);
+                std::fs::write(&path, value.to_string()).map_err(|error| node.explain(&path, error))?;
+            }
         }
 
         let dev = dir.join("dev");

@@ -77,8 +77,8 @@ pub(super) fn describe_quorum(status: &protocol::Status) -> Vec<(&'static str, S
     let mut lines = Vec::new();
     // Omit the node lists if there are no peers, because a lone node makes no quorum decision.
     if !status.net.peers.is_empty() {
-        let (heartbeating, connected) =
-            (join_or_none(&quorum.heartbeating, " "), join_or_none(&quorum.connected, " "));
+        let heartbeating = join_or_none(&quorum.heartbeating, " ");
+        let connected = join_or_none(&quorum.connected, " ");
         lines.push((QUORUM, format!("heartbeating: {heartbeating}; connected: {connected}")));
     }
 
@@ -91,8 +91,10 @@ pub(super) fn describe_quorum(status: &protocol::Status) -> Vec<(&'static str, S
         let node = node_title(hold.name.as_deref(), hold.num);
         lines.push((HOLD, format!("{node} for {} s: {}{waits}", seconds(hold.for_ms), hold.why)));
     }
-    let decided = quorum.decided.iter().map(|decided| format!("{}: {}", decided.time, decided.text));
-    lines.extend(decided.map(|text| ("decision", text)));
+
+    if let Some(decided) = &quorum.decided {
+        lines.push(("decision", format!("{}: {}", decided.time, decided.text)));
+    }
     lines
 }
 

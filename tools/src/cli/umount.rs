@@ -41,9 +41,10 @@ pub(crate) struct Umount {
 impl Umount {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let failed = if self.all { stop_all() } else { stop_each(&self.dirs) };
+        let Some(first) = failed.first() else { return Ok(()) };
+
         let messages: Vec<_> = failed.iter().map(|error| error.message.as_str()).collect();
-        let message = messages.join("\nuo2cb: ");
-        failed.first().map_or(Ok(()), |first| Err(CommandError::with_status(first.code, message)))
+        Err(CommandError::with_status(first.code, messages.join("\nuo2cb: ")))
     }
 }
 
@@ -51,8 +52,17 @@ impl Umount {
 /// skipped if its tree has disappeared in the meantime.
 fn stop_each(dirs: &[PathBuf]) -> Vec<CommandError> {
     let mounted: Vec<_> = dirs.iter().filter(|dir| is_tree(dir)).collect();
-    let gone = |dir: &PathBuf| mounted.contains(&dir) && !is_tree(dir);
-    dirs.iter().filter(|dir| !gone(dir)).filter_map(|dir| stop_one(dir).err()).collect()
+
+    let mut failed = Vec::new();
+    for dir in dirs {
+        if mounted.contains(&dir) && !is_tree(dir) {
+            continue;
+        }
+        if let Err(error) = stop_one(dir) {
+            failed.push(error);
+        }
+    }
+    failed
 }
 
 /// Whether the path leads to or into a uo2cb tree.

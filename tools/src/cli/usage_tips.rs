@@ -12,7 +12,8 @@ pub(super) fn add(mut error: Error, root: &Command, args: &[OsString]) -> Error 
     let rejected = error.get(ContextKind::InvalidSubcommand).or(error.get(ContextKind::InvalidArg));
     let Some(ContextValue::String(rejected)) = rejected.cloned() else { return error };
 
-    let (mut command, mut path) = (root, Vec::new());
+    let mut command = root;
+    let mut path = Vec::new();
     for arg in args.iter().skip(1).take_while(|arg| **arg != *rejected) {
         if let Some(subcommand) = command.find_subcommand(arg) {
             command = subcommand;

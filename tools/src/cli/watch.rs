@@ -249,8 +249,10 @@ fn format_line(line: &Line, label: &str) -> String {
 /// no region.
 pub(super) fn describe_event(event: &Event, with_region: bool) -> String {
     let by = event.pid.map_or_else(String::new, |pid| format!(" by pid {pid}"));
-    let region = event.region.as_ref().filter(|_| with_region);
-    let region = region.map_or_else(String::new, |region| format!("{region} "));
+    let region = match &event.region {
+        Some(region) if with_region => format!("{region} "),
+        _ => String::new(),
+    };
     let cause = match &event.cause {
         Cause::Beats => "heartbeat detected",
         Cause::Silent => "heartbeat timed out",

@@ -53,8 +53,10 @@ fn write_candidates(
 
     for candidate in candidates(command, args, dir)? {
         for byte in candidate.get_value().as_bytes() {
-            let escape: &[u8] = if matches!(byte, b':' | b'\\') { b"\\" } else { b"" };
-            out.write_all(&[escape, &[*byte]].concat())?;
+            if matches!(byte, b':' | b'\\') {
+                out.write_all(b"\\")?;
+            }
+            out.write_all(&[*byte])?;
         }
         if let Some(about) = description(&candidate) {
             write!(out, ":{}", about.replace('\\', r"\\"))?;

@@ -46,7 +46,8 @@ impl Down {
                 return Err(CommandError::usage(format!("{}: {why}", escape_path(page))));
             }
             check_not_input("--timeline", Some(page), lab_dir.disks())?;
-            Timeline::check_output(page).and_then(|()| check_log_format(&lab_dir))?;
+            Timeline::check_output(page)?;
+            check_log_format(&lab_dir)?;
         }
 
         let wants_logs = self.keep || self.timeline.is_some();
@@ -86,8 +87,13 @@ impl Down {
                 "{why}; the logs were kept, and the next `uo2cb lab down` removes them"
             )));
         }
-        let Some(why) = errors.log.filter(|_| wants_logs) else { return Ok(()) };
-        Err(CommandError::at(lab_dir.path(), format!("the lab is down, but its logs are incomplete: {why}")))
+        match errors.log {
+            Some(why) if wants_logs => {
+                let message = format!("the lab is down, but its logs are incomplete: {why}");
+                Err(CommandError::at(lab_dir.path(), message))
+            }
+            _ => Ok(()),
+        }
     }
 }
 

@@ -241,7 +241,8 @@ impl Run {
     }
 
     fn traced_node(&self, lab_dir: &LabDir, dir: PathBuf, daemon: ProcessHandle) -> LabNode {
-        let (lab, node) = (lab_dir.clone(), self.node);
+        let lab = lab_dir.clone();
+        let node = self.node;
         let attach: AttachToNode =
             Box::new(move || send_request(&lab, LabRequest::Enter { node, plain: false }).map(drop));
         LabNode { dir, daemon, shared: self.shared_namespaces.then_some(attach) }
@@ -265,9 +266,12 @@ impl Run {
         // From inside a VM, only the supervisor's socket is reachable, so the supervisor forwards the
         // connection.
         let on_host = socket.exists();
-        let connect = || match on_host {
-            true => Agent::reach(socket).map_err(failed),
-            false => Agent::through(client::connect_to_vm(lab_dir, self.node)?).map_err(failed),
+        let connect = || {
+            if on_host {
+                Agent::reach(socket).map_err(failed)
+            } else {
+                Agent::through(client::connect_to_vm(lab_dir, self.node)?).map_err(failed)
+            }
         };
         let agent = connect()?;
 
@@ -355,10 +359,10 @@ impl Run {
         let num = self.node;
         // Make the node's data available under /run. The command may switch to another user, who could not
         // enter the lab directory.
-        let data = (lab_dir.node_path(num, "data"), PathBuf::from(format!("/run/n{num}.data")));
+        let data_dir = PathBuf::from(format!("/run/n{num}.data"));
         // A `--shared-namespaces` sandbox that an older uo2cb created has no data directory.
-        if !is_joined || data.1.is_dir() {
-            environment.push(("UO2CB_DATA", data.1.clone().into()));
+        if !is_joined || data_dir.is_dir() {
+            environment.push(("UO2CB_DATA", data_dir.clone().into()));
         }
 
         let trees = if is_joined {
@@ -371,7 +375,7 @@ impl Run {
                 runtime: lab_dir.runtime_dir(),
                 ipc: node.ipc.is_some(),
                 shm,
-                data,
+                data: (lab_dir.node_path(num, "data"), data_dir),
             }
         };
         let etc = (!is_joined).then(|| etc_files::ensure_dir(lab_dir, num, node)).transpose();

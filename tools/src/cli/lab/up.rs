@@ -194,8 +194,10 @@ impl Up {
 
     /// Fails if the lab needs network namespaces, and this host has only the ptrace fallback.
     fn select_fallback(&self) -> Result<Option<Selection>, CommandError> {
+        if self.vm {
+            return Ok(None);
+        }
         match self.net {
-            _ if self.vm => Ok(None),
             Net::Loopback => Selection::for_lab(),
             Net::Namespaces => Selection::for_lab_with_network(),
         }

@@ -110,7 +110,7 @@ impl WaitAll {
             self.options.timeout.get_or_insert(VM_DEFAULT_TIMEOUT);
         }
 
-        let names = match &self.condition {
+        let (node, region) = match &self.condition {
             Condition::OnEach(condition) => condition.names(),
             Condition::Agreed { region } => (None, Some(region.as_str())),
             Condition::Fenced { .. } if self.on.is_some() => {
@@ -123,7 +123,7 @@ impl WaitAll {
         // A cluster stack creates its own regions. `down` would be true at once, so it still reveals a typo.
         let is_down = matches!(self.condition, Condition::OnEach(wait::Condition::Down(_)));
         let may_appear = lab.heartbeat_mode == "user" && !is_down;
-        validate_names((names.0, if may_appear { None } else { names.1 }), &lab, &lab_dir)?;
+        validate_names(node, if may_appear { None } else { region }, &lab, &lab_dir)?;
 
         let on = match &self.on {
             Some(NodeList::Listed(nums)) => Some(find_running_nodes(&lab, nums)?),
@@ -301,7 +301,8 @@ fn replace_numbers(nodes: &str, lab: &Lab) -> String {
 
 /// Rejects node and region names that the lab does not know, because a wait for them would never finish.
 fn validate_names(
-    (node, region): (Option<&str>, Option<&str>),
+    node: Option<&str>,
+    region: Option<&str>,
     lab: &Lab,
     lab_dir: &LabDir,
 ) -> Result<(), CommandError> {
@@ -323,17 +324,21 @@ fn validate_names(
         let configured = trees.iter().flat_map(|tree| &tree.cluster).flat_map(|cluster| &cluster.nodes);
         let is_known = |name: &str| configured.clone().any(|node| matches_node(&node.name, node.num, name));
         let unknown = split_nodes(names).find(|name| !is_in_lab(name) && !is_known(name));
-        if let (Some(name), false) = (unknown, is_known(names)) {
-            return Err(CommandError::new(unknown_node_message(name, lab.nodes.len())));
+        if let Some(name) = unknown {
+            // A node's name may itself contain a comma.
+            if !is_known(names) {
+                return Err(CommandError::new(unknown_node_message(name, lab.nodes.len())));
+            }
         }
     }
 
     let mut regions: BTreeSet<_> = lab.regions.iter().map(|region| region.name.as_str()).collect();
     regions.extend(trees.iter().flat_map(|tree| &tree.regions).map(|region| &*region.name));
-    let Some(name) = region.filter(|name| !regions.iter().any(|one| escaped_names::name_matches(one, name)))
-    else {
+    let Some(name) = region else { return Ok(()) };
+    if regions.iter().any(|known| escaped_names::name_matches(known, name)) {
         return Ok(());
-    };
+    }
+
     let regions: Vec<_> = regions.into_iter().collect();
     let advice = if split_nodes(name).all(is_in_lab) { "; separate several nodes with commas" } else { "" };
     Err(CommandError::new(format!("unknown region {name}; the lab has: {}{advice}", regions.join(", "))))

@@ -133,7 +133,8 @@ struct ManPage {
 
 impl ManPage {
     fn new(name: &str, section: u8, summary: &str) -> Self {
-        let (title, version) = (name.to_uppercase(), env!("CARGO_PKG_VERSION"));
+        let title = name.to_uppercase();
+        let version = env!("CARGO_PKG_VERSION");
         // No hyphenation and no justification: both make option names hard to read.
         let roff = format!(".TH {title} {section} \"\" \"uo2cb {version}\"\n.nh\n.ad l\n");
         let mut page = Self { name: name.to_owned(), section, roff };
@@ -204,8 +205,10 @@ impl ManPage {
     }
 
     fn argument(&mut self, argument: &Arg) {
-        let short = argument.get_short().filter(|_| argument.get_long().is_some());
-        self.term(&format!("{}{argument}", short.map(|letter| format!("-{letter}, ")).unwrap_or_default()));
+        match argument.get_short() {
+            Some(letter) if argument.get_long().is_some() => self.term(&format!("-{letter}, {argument}")),
+            _ => self.term(&argument.to_string()),
+        }
         let help = argument.get_long_help().or(argument.get_help());
         self.help_text(&help.map(ToString::to_string).unwrap_or_default(), ".IP");
         if !argument.get_action().takes_values() {
@@ -224,8 +227,9 @@ impl ManPage {
             let defaults = argument.get_default_values().iter();
             details.extend(defaults.map(|value| format!("Default: {}", value.to_string_lossy())));
         }
-        let variable = argument.get_env();
-        details.extend(variable.map(|name| format!("Environment variable: {}", name.to_string_lossy())));
+        if let Some(name) = argument.get_env() {
+            details.push(format!("Environment variable: {}", name.to_string_lossy()));
+        }
 
         if !details.is_empty() {
             self.roff += ".IP\n";

@@ -29,8 +29,9 @@ pub(super) fn format(page: &str) -> String {
             }
             Block::Table { header, rows } => {
                 for row in rows {
-                    let first = row.first().filter(|first| !first.is_empty());
-                    out.extend(first.map(|first| hanging("  ", first)));
+                    if let Some(first) = row.first().filter(|first| !first.is_empty()) {
+                        out += &hanging("  ", first);
+                    }
                     out.extend(labelled_cells(&header, &row).iter().map(|cell| hanging("      ", cell)));
                 }
             }

@@ -17,10 +17,12 @@ const MAX_EXTRAPOLATION: Duration = Duration::from_secs(2);
 
 /// A cell with the columns LAST SEEN and TIMEOUT, after `prefix`. Its color shows how close the timeout is.
 fn age(prefix: &str, ms: u64, timeout_ms: u64) -> Span {
-    let style = match ms {
-        _ if ms * 2 <= timeout_ms => GOOD,
-        _ if ms * 4 <= timeout_ms * 3 => WARNING,
-        _ => BAD,
+    let style = if ms * 2 <= timeout_ms {
+        GOOD
+    } else if ms * 4 <= timeout_ms * 3 {
+        WARNING
+    } else {
+        BAD
     };
     let last_seen = format!("{} s ago", ms / 1000);
     Span::styled(format!("{prefix}{last_seen:<9} {} s", timeout_ms / 1000), style)
@@ -186,10 +188,12 @@ pub(super) fn phase(status: &Status, region: &Region) -> Span {
 
     let mut mirrored = status.kernel.iter().flatten();
     let mounted = mirrored.any(|mirrored| mirrored.region == region.name && mirrored.mounted.is_some());
-    let usage = match region.holds {
-        _ if mounted => ", mounted",
-        0 => "",
-        _ => ", in use",
+    let usage = if mounted {
+        ", mounted"
+    } else if region.holds > 0 {
+        ", in use"
+    } else {
+        ""
     };
     Span::styled(text + usage, style)
 }

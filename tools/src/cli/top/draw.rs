@@ -39,7 +39,8 @@ fn title(text: &str, width: usize) -> Line {
 
 /// Returns lines that fill the screen exactly. Limits the scroll position in `nodes` to what can be shown.
 pub(super) fn draw(size: Size, nodes: &mut Daemons, now: Instant) -> Vec<Line> {
-    let (mut row, mut region) = (nodes.row, nodes.region);
+    let mut row = nodes.row;
+    let mut region = nodes.region;
     let all = nodes.sorted();
     let selected = nodes.selected();
     let Some(index) = all.iter().position(|(id, _)| Some(*id) == selected) else {
@@ -59,7 +60,8 @@ pub(super) fn draw(size: Size, nodes: &mut Daemons, now: Instant) -> Vec<Line> {
     lines.resize(size.height.saturating_sub(1), Line::new());
     lines.push(vec![Span::styled(KEYS, DIM)]);
 
-    (nodes.row, nodes.region) = (row, region);
+    nodes.row = row;
+    nodes.region = region;
     styled_text::fit(lines, size.width, size.height)
 }
 

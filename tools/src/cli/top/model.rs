@@ -89,12 +89,14 @@ impl Daemon {
     /// The recent events, oldest first. They include events from before `uo2cb top` started.
     pub(super) fn events(&self) -> Vec<(Time, String)> {
         let mut events = self.events.clone();
-        let refusals = self.status.refusals.iter();
-        events.extend(refusals.map(|refused| {
-            (refused.time, format!("rejected: {}{}", refused.line, repeat_suffix(refused.times)))
-        }));
-        let fence = self.status.last_fence.iter();
-        events.extend(fence.map(|fence| (fence.time, format!("previous daemon exited: {}", fence.why))));
+        for refused in &self.status.refusals {
+            events
+                .push((refused.time, format!("rejected: {}{}", refused.line, repeat_suffix(refused.times))));
+        }
+        if let Some(fence) = &self.status.last_fence {
+            events.push((fence.time, format!("previous daemon exited: {}", fence.why)));
+        }
+
         events.sort_by_key(|(time, _)| *time);
         events
     }

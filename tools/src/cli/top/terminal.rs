@@ -27,11 +27,14 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Fails unless standard output is a terminal that supports full-screen output.
 pub(super) fn check() -> Result<(), CommandError> {
     let term = env::var("TERM").unwrap_or_default();
-    let problem = match term.as_str() {
-        _ if !stdout().is_terminal() => "standard output is not a terminal",
-        "" | "dumb" => "TERM is unset or dumb",
-        _ => return Ok(()),
+    let problem = if !stdout().is_terminal() {
+        "standard output is not a terminal"
+    } else if term.is_empty() || term == "dumb" {
+        "TERM is unset or dumb"
+    } else {
+        return Ok(());
     };
+
     let instead = "use `uo2cb status` for a snapshot or `uo2cb watch` for events";
     Err(CommandError::usage(format!("top: {problem}; {instead}")))
 }
@@ -100,7 +103,7 @@ impl Screen {
             }
             queue!(output, MoveTo(0, row))?;
             for span in line {
-                let foreground_color = span.style.foreground_color.filter(|_| self.colors);
+                let foreground_color = if self.colors { span.style.foreground_color } else { None };
                 let style = ContentStyle { foreground_color, ..span.style };
                 queue!(output, PrintStyledContent(style.apply(&span.text)))?;
             }

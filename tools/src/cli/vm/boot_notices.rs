@@ -20,7 +20,8 @@ impl BootNotices {
     }
 
     fn write_to(mut output: impl Write + Send + 'static, what: String, interval: Duration) -> Self {
-        let ((sender, dropped), start) = (bounded::<()>(0), Instant::now());
+        let (sender, dropped) = bounded::<()>(0);
+        let start = Instant::now();
         let print = move || {
             while dropped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
                 // The boot must continue even if the line cannot be written.

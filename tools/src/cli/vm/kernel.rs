@@ -101,9 +101,12 @@ pub(super) fn choose(from: Option<&Path>, modules: &[&str]) -> Result<Kernel, Co
 
     let mut search_dirs = vec![PathBuf::from("/")];
     if let Ok(cache) = cache_dir() {
-        // If the cache is empty, search its directory anyway, so that the error message names it.
-        let cached = Some(cached_kernels(&cache)).filter(|cached| !cached.is_empty());
-        search_dirs.extend(cached.unwrap_or_else(|| vec![cache.join(KERNELS_DIR)]));
+        let cached = cached_kernels(&cache);
+        if cached.is_empty() {
+            // Search the directory anyway, so that the error message names it.
+            search_dirs.push(cache.join(KERNELS_DIR));
+        }
+        search_dirs.extend(cached);
     }
     search(&search_dirs, "download one with: uo2cb vm kernel")
 }

@@ -130,8 +130,8 @@ impl SignalForwarder {
         configure(&mut task);
 
         let is_terminal = stdin().is_terminal() && stdout().is_terminal();
-        let raw = (is_terminal && terminal::enable_raw_mode().is_ok()).then(|| RawModeGuard);
-        task.terminal = raw.as_ref().and_then(|_| terminal_size());
+        let raw = if is_terminal && terminal::enable_raw_mode().is_ok() { Some(RawModeGuard) } else { None };
+        task.terminal = if raw.is_some() { terminal_size() } else { None };
 
         let running = agent.run(&task, own_streams()?)?;
         *self.0.lock() = Some(running.control());
@@ -157,7 +157,11 @@ fn forward(signal: libc::c_int, command: Option<&Control>) {
         }
         (command, libc::SIGTSTP) => {
             // Pause the command for as long as this process is stopped.
-            let send = |signal| command.iter().for_each(|command| command.signal(signal));
+            let send = |signal| {
+                if let Some(command) = command {
+                    command.signal(signal);
+                }
+            };
             send(libc::SIGSTOP);
             let _ = kill_process(getpid(), Signal::STOP);
             send(libc::SIGCONT);

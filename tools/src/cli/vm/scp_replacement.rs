@@ -90,7 +90,8 @@ fn parse(mut arguments: &[OsString]) -> Result<(Options, &[OsString]), String> {
                     if value.is_empty() {
                         let missing = || format!("option -{} requires a value; {USAGE}", char::from(letter));
                         let (next, rest) = arguments.split_first().ok_or_else(missing)?;
-                        (value, arguments) = (next, rest);
+                        value = next;
+                        arguments = rest;
                     }
                     if letter == b'S' {
                         options.ssh = Some(value.into());
@@ -177,7 +178,8 @@ fn escape(path: &[u8], special: &[u8]) -> OsString {
         let mut is_special = special.contains(&byte);
         if is_special && byte == b'\\' {
             // In a pattern, a backslash makes the next character literal.
-            (byte, is_special) = (bytes.next().unwrap_or(byte), false);
+            byte = bytes.next().unwrap_or(byte);
+            is_special = false;
         }
 
         let is_safe = byte.is_ascii_alphanumeric() || !byte.is_ascii() || b"/-._".contains(&byte);

@@ -143,7 +143,10 @@ impl fmt::Display for Condition {
         let (node, region) = self.names();
         f.write_str(first)?;
         let words = [state.as_deref(), node, region].into_iter().flatten();
-        words.map(display_name).try_for_each(|word| write!(f, " {word}"))
+        for word in words {
+            write!(f, " {}", display_name(word))?;
+        }
+        Ok(())
     }
 }
 
@@ -232,7 +235,8 @@ impl Condition {
             return None;
         }
 
-        let (first, second) = (display_name(first.trim_end_matches(',')), display_name(second));
+        let first = display_name(first.trim_end_matches(','));
+        let second = display_name(second);
         Some(format!("{second} is not a region; separate several nodes with commas: {first},{second}"))
     }
 
@@ -243,10 +247,12 @@ impl Condition {
 
         // A node's name may itself be `all` or contain a comma.
         let is_one_node = cluster.nodes.iter().any(|node| matches_node(&node.name, node.num, names));
-        let mut nodes: Vec<&str> = match names {
-            _ if is_one_node || names != ALL_NODES && !names.contains(',') => vec![names],
-            ALL_NODES => cluster.nodes.iter().map(|node| node.name.as_str()).collect(),
-            _ => split_nodes(names).collect(),
+        let mut nodes: Vec<&str> = if !is_one_node && names == ALL_NODES {
+            cluster.nodes.iter().map(|node| node.name.as_str()).collect()
+        } else if !is_one_node && names.contains(',') {
+            split_nodes(names).collect()
+        } else {
+            vec![names]
         };
         if nodes.is_empty() {
             return Err("no node is configured".into());
