@@ -140,19 +140,26 @@ impl Bridge {
             }
         };
 
-        // Warn if the bridge is not in the region. Leaving is idempotent, so a misspelled region name would
-        // otherwise succeed silently.
         if let BridgeRequest::Leave { region, .. } = &request {
-            let status = send_request(&self.selector, &BridgeRequest::Status)?["status"].take();
-            let status: protocol::Bridge = serde_json::from_value(status).map_err(protocol_error)?;
-            let names = || status.regions.iter().map(|region| region.name.as_str());
-            if names().next().is_some() && !names().any(|name| name_matches(name, region)) {
-                let (region, names) = (display_name(region), join_or_none(names(), ", "));
-                warn(&format!("the bridge is not in region {region} (its regions: {names})"));
-            }
+            warn_if_not_joined(&self.selector, region)?;
         }
         send_request(&self.selector, &request).map(drop)
     }
+}
+
+/// Warns if the bridge is not in `region`. Leaving is idempotent, so a misspelled region name would otherwise
+/// succeed silently.
+fn warn_if_not_joined(selector: &NodeSelector, region: &str) -> Result<(), CommandError> {
+    let status = send_request(selector, &BridgeRequest::Status)?["status"].take();
+    let status: protocol::Bridge = serde_json::from_value(status).map_err(protocol_error)?;
+
+    let joined: Vec<_> = status.regions.iter().map(|region| region.name.as_str()).collect();
+    if !joined.is_empty() && !joined.iter().any(|name| name_matches(name, region)) {
+        let region = display_name(region);
+        let names = join_or_none(joined, ", ");
+        warn(&format!("the bridge is not in region {region} (its regions: {names})"));
+    }
+    Ok(())
 }
 
 fn send_request(selector: &NodeSelector, request: &BridgeRequest) -> Result<Value, CommandError> {

@@ -381,6 +381,14 @@ impl NewRegion {
     }
 }
 
+/// A region that has a device but is not steady yet.
+struct PendingRegion<'a> {
+    name: &'a str,
+    start: Starting,
+    /// Keeps this node's slot claimed until the region is steady.
+    _slot_claim: Option<File>,
+}
+
 /// Creates the regions of a cluster, and waits until every region with a device is steady. Stops waiting if
 /// `is_cancelled` returns true. `disks` has one entry for each region with a device, in the order of
 /// `regions`.
@@ -392,18 +400,33 @@ fn start_all(
     mut waiter: Waiter,
     is_cancelled: impl Fn() -> bool,
 ) -> Result<(), CommandError> {
-    let (mut starting, mut disks) = (Vec::new(), disks.into_iter());
+    let mut pending = Vec::new();
+    let mut disks = disks.into_iter();
     for region in regions {
         let dir = format!("cluster/{cluster}/heartbeat/{}", region.name);
         node.mkdir(&dir).map_err(|error| CommandError::new(error.to_string()).in_region(&region.name))?;
-        if let Some(disk) = region.device.as_ref().and_then(|_| disks.next()) {
+        if region.device.is_none() {
+            continue;
+        }
+
+        if let Some(disk) = disks.next() {
             let disk = disk?;
-            let started = start_region(node, &dir, &disk).map_err(|error| error.in_region(&region.name))?;
-            starting.push((region, started, disk.slot_claim));
+            let start = start_region(node, &dir, &disk).map_err(|error| error.in_region(&region.name))?;
+            pending.push(PendingRegion { name: &region.name, start, _slot_claim: disk.slot_claim });
         }
     }
+
+    wait_until_steady(node, pending, &mut waiter, is_cancelled)
+}
+
+fn wait_until_steady(
+    node: &Node,
+    mut pending: Vec<PendingRegion<'_>>,
+    waiter: &mut Waiter,
+    is_cancelled: impl Fn() -> bool,
+) -> Result<(), CommandError> {
     let deadline = waiter.now() + STEADY_TIMEOUT;
-    while let Some((first, ..)) = starting.first() {
+    while let Some(first) = pending.first() {
         if waiter.now() >= deadline {
             let seconds = STEADY_TIMEOUT.as_secs();
             return Err(CommandError::new(format!(
@@ -415,21 +438,24 @@ fn start_all(
         if is_cancelled() {
             return Err(CommandError::new("canceled while the regions were starting"));
         }
+
         // Wait only once per iteration: on the fast clock if there is one, and otherwise on the first region.
         // The remaining regions are polled without blocking, so that a failure of any region is noticed
         // promptly.
-        let (mut timeout, mut failed) = (POLL_INTERVAL, None);
+        let mut timeout = POLL_INTERVAL;
         if waiter.clock().is_some() {
             waiter.pause(std::mem::take(&mut timeout), deadline);
         }
-        starting.retain(|(region, starting, _)| match starting.wait(std::mem::take(&mut timeout)) {
-            Some(result) => {
-                failed = failed.take().or_else(|| Some((region.name.as_str(), result.err()?)));
-                false
+
+        let mut first_failure = None;
+        pending.retain(|region| {
+            let Some(result) = region.start.wait(std::mem::take(&mut timeout)) else { return true };
+            if let Err(error) = result {
+                first_failure.get_or_insert((region.name, error));
             }
-            None => true,
+            false
         });
-        if let Some((region, error)) = failed {
+        if let Some((region, error)) = first_failure {
             return Err(CommandError::new(explain(node, error)).in_region(region));
         }
     }

@@ -59,42 +59,24 @@ pub(crate) struct Demo {
 
 impl Demo {
     pub(crate) fn run(self) -> Result<(), CommandError> {
-        let name = if self.disk {
-            "demo-disk.sh"
-        } else if self.partition {
-            "demo-cut.sh"
-        } else if self.volume {
-            "demo-mount.sh"
-        } else {
-            "demo.sh"
-        };
-        if !print_text(&format!(
-            "Running the script from `uo2cb examples {name}` in a temporary directory.\n"
-        )) {
+        let name = self.script_name();
+        let intro = format!("Running the script from `uo2cb examples {name}` in a temporary directory.\n");
+        if !print_text(&intro) {
             return Ok(());
         }
-        // Skip the shebang line.
-        let mut commands = examples::text(name).split_once('\n').unwrap_or_default().1.to_owned();
-        if let Some(kernel) = self.kernel_image {
-            let kernel = std::path::absolute(kernel)
-                .map_err(|error| CommandError::new(format!("--kernel-image: {error}")))?;
-            commands.insert_str(0, &format!("export UO2CB_KERNEL_IMAGE={}\n", shell_quote([kernel])));
-        }
+        let commands = self.commands()?;
+
         let interrupted = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&interrupted);
         signals::on_termination(move || flag.store(true, Ordering::SeqCst))?;
-        let failed = |error: io::Error| CommandError::new(format!("demo: {error}"));
-        // Do not remove the directory on drop, because the lab in it must be stopped first.
-        let mut dir = TempDir::create(&env::temp_dir(), "uo2cb-demo-").map_err(|error| {
-            let why =
-                format!("cannot create a directory: {}; set TMPDIR to a writable directory", error.kind());
-            CommandError::at(&env::temp_dir(), why)
-        })?;
-        dir.keep();
+
+        let mut dir = create_temp_dir()?;
         let result = run_script(dir.path(), &commands, &interrupted);
         clean_up(&mut dir)
             .map_err(|error| CommandError::at(dir.path(), format!("cannot remove: {error}")))?;
-        match result.map_err(failed)?.code() {
+
+        let status = result.map_err(|error| CommandError::new(format!("demo: {error}")))?;
+        match status.code() {
             Some(0) => {
                 print_text(
                     "\n# Demo complete. All commands behaved as expected; temporary files were removed.\n",
@@ -105,6 +87,38 @@ impl Demo {
             None => Err(CommandError::new("demo: interrupted")),
         }
     }
+
+    fn script_name(&self) -> &'static str {
+        if self.disk {
+            "demo-disk.sh"
+        } else if self.partition {
+            "demo-cut.sh"
+        } else if self.volume {
+            "demo-mount.sh"
+        } else {
+            "demo.sh"
+        }
+    }
+
+    /// Returns the shell commands of the selected demo.
+    fn commands(&self) -> Result<String, CommandError> {
+        let (_shebang, script) = examples::text(self.script_name()).split_once('\n').unwrap_or_default();
+        let Some(kernel) = &self.kernel_image else { return Ok(script.to_owned()) };
+
+        let kernel = std::path::absolute(kernel)
+            .map_err(|error| CommandError::new(format!("--kernel-image: {error}")))?;
+        Ok(format!("export UO2CB_KERNEL_IMAGE={}\n{script}", shell_quote([kernel])))
+    }
+}
+
+/// The directory is not removed on drop, because the lab in it must be stopped first. See [`clean_up`].
+fn create_temp_dir() -> Result<TempDir, CommandError> {
+    let mut dir = TempDir::create(&env::temp_dir(), "uo2cb-demo-").map_err(|error| {
+        let why = format!("cannot create a directory: {}; set TMPDIR to a writable directory", error.kind());
+        CommandError::at(&env::temp_dir(), why)
+    })?;
+    dir.keep();
+    Ok(dir)
 }
 
 /// Runs `commands` in a shell in `dir`, and returns the shell's exit status. The shell dies from a signal if

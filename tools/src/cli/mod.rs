@@ -210,24 +210,7 @@ pub(crate) fn main() -> ExitCode {
     completions::complete_if_requested(Cli::command);
 
     let args = join_fence_arguments(std::env::args_os());
-    let result = match manual::requested_page(&args) {
-        Some(page) => manual::print(page),
-        None => match parse(args) {
-            Ok(_) if is_clone3_denied() => Err(CommandError::new(
-                "cannot start threads, because a seccomp profile denies clone3(2) with EPERM; update the container \
-                 engine, or use --security-opt seccomp=unconfined",
-            )),
-            Ok(cli) => cli.command.run(),
-            Err(error) if error.use_stderr() => error.exit(),
-            // Print the help or version here, because clap's `exit` would ignore a write error.
-            Err(help) => {
-                record_write(help.print().and_then(|()| stdout().flush()));
-                Ok(())
-            }
-        },
-    };
-
-    match result.and_then(|()| check_stdout()) {
+    match run_command_line(args).and_then(|()| check_stdout()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             let status = error.report();
@@ -235,6 +218,27 @@ pub(crate) fn main() -> ExitCode {
                 error_record::print(&error);
             }
             status
+        }
+    }
+}
+
+/// Runs the subcommand that `args` name, or prints the requested help.
+fn run_command_line(args: Vec<OsString>) -> Result<(), CommandError> {
+    if let Some(page) = manual::requested_page(&args) {
+        return manual::print(page);
+    }
+
+    match parse(args) {
+        Ok(_) if is_clone3_denied() => Err(CommandError::new(
+            "cannot start threads, because a seccomp profile denies clone3(2) with EPERM; update the container \
+             engine, or use --security-opt seccomp=unconfined",
+        )),
+        Ok(cli) => cli.command.run(),
+        Err(error) if error.use_stderr() => error.exit(),
+        // Print the help or version here, because clap's `exit` would ignore a write error.
+        Err(help) => {
+            record_write(help.print().and_then(|()| stdout().flush()));
+            Ok(())
         }
     }
 }
@@ -284,20 +288,25 @@ fn join_fence_arguments(arguments: impl Iterator<Item = OsString>) -> Vec<OsStri
     let mut after_separator = false;
     for argument in arguments {
         after_separator |= argument == "--";
-        let option = joined.len().checked_sub(2).is_some_and(|at| joined[at] == "--fence");
-        let last = joined.last_mut().filter(|last| {
-            let alone = option && (**last == "exec" || **last == "watchdog");
-            !after_separator && (alone || **last == "--fence=exec" || **last == "--fence=watchdog")
-        });
-        match last {
-            Some(last) => {
+        let is_fence_argument = !after_separator && ends_with_incomplete_fence(&joined);
+        match joined.last_mut() {
+            Some(last) if is_fence_argument => {
                 last.push("=");
                 last.push(argument);
             }
-            None => joined.push(argument),
+            _ => joined.push(argument),
         }
     }
     joined
+}
+
+/// Whether `arguments` end with a fence action that still needs its program or device.
+fn ends_with_incomplete_fence(arguments: &[OsString]) -> bool {
+    match arguments {
+        [.., last] if last == "--fence=exec" || last == "--fence=watchdog" => true,
+        [.., option, action] => option == "--fence" && (action == "exec" || action == "watchdog"),
+        _ => false,
+    }
 }
 
 #[cfg(test)]

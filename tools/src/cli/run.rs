@@ -130,6 +130,17 @@ const SANDBOX_OPTIONS: [&str; 16] = [
 
 impl Run {
     pub(crate) fn run(self) -> Result<(), CommandError> {
+        self.check_usage()?;
+
+        let result = if self.vm {
+            vm::run(&self.command, &self.vm_options, &self.disk)
+        } else {
+            self.run_in_sandbox()
+        };
+        result.map_err(CommandError::for_wrapper)
+    }
+
+    fn check_usage(&self) -> Result<(), CommandError> {
         if let Some(stray) = &self.stray {
             if !self.command.is_empty() || self.after_stray.iter().any(|arg| arg == "--") {
                 let stray = shell_quote([stray]);
@@ -140,6 +151,7 @@ impl Run {
             let command = shell_quote([stray].into_iter().chain(&self.after_stray));
             return Err(CommandError::usage(format!("put `--` before the command: uo2cb run -- {command}")));
         }
+
         if let (Some(disk), false) = (self.disk.first(), self.vm) {
             return Err(CommandError::usage(format!(
                 "--disk requires --vm; to expose a file as a disk in the sandbox, use --device {}",
@@ -151,12 +163,7 @@ impl Run {
                 "--fast-clock cannot be used with --vm, because a real kernel keeps real time",
             ));
         }
-        let result = if self.vm {
-            vm::run(&self.command, &self.vm_options, &self.disk)
-        } else {
-            self.run_in_sandbox()
-        };
-        result.map_err(CommandError::for_wrapper)
+        Ok(())
     }
 
     /// The command to run, for a `subcommand` that needs one and cannot use a VM.
@@ -247,19 +254,8 @@ impl Run {
         let mut shared_paths = self.shared.resolve()?;
         let name = self.hostname.as_deref().or(setup.as_ref().map(|setup| setup.local.as_str()));
         let selection = Selection::for_run(uo2cb_sandbox::Needs::of_run(&self.net, name))?;
-        for disk in
-            setup.iter_mut().flat_map(|setup| &mut setup.regions).filter_map(|one| one.device.as_mut())
-        {
-            if let Some(device) = device_at(&self.device, disk) {
-                if selection.is_none() {
-                    continue;
-                }
-                // The fallback's node sees the host's /dev.
-                disk.clone_from(&device.path);
-            }
-            // Resolve symlinks, because those below /run do not exist in the sandbox.
-            *disk = std::fs::canonicalize(&*disk).unwrap_or_else(|_| std::mem::take(disk));
-            shared_paths.push(disk.clone());
+        if let Some(setup) = &mut setup {
+            shared_paths.extend(self.resolve_region_disks(setup, selection.is_some()));
         }
 
         let mut options = self.node_options.to_args();
@@ -305,6 +301,28 @@ impl Run {
         let Some(selection) = selection else { return sandbox.run(&self.command) };
         selection.announce();
         sandbox.run_traced(selection.fallback, None, &self.command)
+    }
+
+    /// Replaces each region's disk in `setup` with a path that the node can open. Returns the host paths that the
+    /// sandbox must share for that.
+    fn resolve_region_disks(&self, setup: &mut ClusterSetup, is_fallback: bool) -> Vec<PathBuf> {
+        let mut shared_paths = Vec::new();
+        for disk in setup.regions.iter_mut().filter_map(|region| region.device.as_mut()) {
+            if let Some(device) = device_at(&self.device, disk) {
+                if !is_fallback {
+                    continue;
+                }
+                // The fallback's node sees the host's /dev.
+                disk.clone_from(&device.path);
+            }
+
+            // Resolve symlinks, because those below /run do not exist in the sandbox.
+            if let Ok(resolved) = std::fs::canonicalize(&*disk) {
+                *disk = resolved;
+            }
+            shared_paths.push(disk.clone());
+        }
+        shared_paths
     }
 
     /// Opens the clock for `--fast-clock`, and appends the daemon's clock arguments to `options`. If the clock has

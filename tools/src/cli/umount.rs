@@ -113,30 +113,36 @@ fn stop_one(dir: &Path) -> Result<(), CommandError> {
 
 /// Stops all nodes in parallel, so that an unresponsive node does not delay the others.
 fn stop_all() -> Vec<CommandError> {
-    let stop = |socket: PathBuf| {
-        let Some(found) = Found::at(socket.clone()) else {
-            // The node is gone only if nothing listens. After any other error, it may still be running.
-            let is_gone = |kind| matches!(kind, ErrorKind::NotFound | ErrorKind::ConnectionRefused);
-            return match Client::connect(&socket) {
-                Err(Failure::Connection(error)) if is_gone(error.kind()) => None,
-                Err(failure) => Some(CommandError::at(&socket, failure)),
-                Ok(_) => Some(CommandError::at(&socket, "cannot reach the daemon; try again")),
-            };
-        };
-        let name = found.name();
-        let mut client = found.client();
-        // Send the stop request only if the node responds. A paused node would read the request when it
-        // resumes, and would stop unexpectedly.
-        let result = client.node().and_then(|_| client.stop());
-        result.err().map(|failure| CommandError::new(format!("{name}: {failure}")))
-    };
-    let mut failed: Vec<CommandError> = parallel_map(sockets(), stop).into_iter().flatten().collect();
+    let results = parallel_map(sockets(), |socket| stop_at_socket(&socket));
+    let mut failed: Vec<_> = results.into_iter().filter_map(Result::err).collect();
     failed.extend(remove_all_stale_mounts());
+
     for lab in running_labs() {
-        let (dir, command) = (escape_path(&lab), lab_command(&lab));
+        let dir = escape_path(&lab);
+        let command = lab_command(&lab);
         warn(&format!("the lab in {dir} is still running; stop it with `{command} down`"));
     }
     failed
+}
+
+/// Stops the node that has this control socket. Succeeds if the node is already gone.
+fn stop_at_socket(socket: &Path) -> Result<(), CommandError> {
+    let Some(found) = Found::at(socket.to_owned()) else {
+        // The node is gone only if nothing listens. After any other error, it may still be running.
+        let is_gone = |kind| matches!(kind, ErrorKind::NotFound | ErrorKind::ConnectionRefused);
+        return match Client::connect(socket) {
+            Err(Failure::Connection(error)) if is_gone(error.kind()) => Ok(()),
+            Err(failure) => Err(CommandError::at(socket, failure)),
+            Ok(_) => Err(CommandError::at(socket, "cannot reach the daemon; try again")),
+        };
+    };
+
+    let name = found.name();
+    let mut client = found.client();
+    // Send the stop request only if the node responds. A paused node would read the request when it
+    // resumes, and would stop unexpectedly.
+    let result = client.node().and_then(|_| client.stop());
+    result.map_err(|failure| CommandError::new(format!("{name}: {failure}")))
 }
 
 fn remove_all_stale_mounts() -> Vec<CommandError> {

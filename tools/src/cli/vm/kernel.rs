@@ -20,8 +20,9 @@ use uo2cb_vm::apt::{Apt, Package};
 pub(crate) const MODULES: [&str; 5] = ["fuse", "loop", "ocfs2", "ocfs2_stack_o2cb", "ocfs2_dlmfs"];
 /// Debian's and Ubuntu's metapackages for the newest kernel.
 const METAPACKAGES: [&str; 2] = ["linux-image-amd64", "linux-image-generic"];
+const IMAGE_PREFIX: &str = "linux-image-";
 /// The name prefixes of the packages that contain the kernel, its configuration and its modules.
-const PACKAGE_PREFIXES: [&str; 4] = ["linux-image-", "linux-binary-", "linux-modules-", "linux-base-"];
+const PACKAGE_PREFIXES: [&str; 4] = [IMAGE_PREFIX, "linux-binary-", "linux-modules-", "linux-base-"];
 /// The directory in the cache that holds the kernels, each in a subdirectory named after its package.
 const KERNELS_DIR: &str = "kernels";
 const STAGING_PREFIX: &str = "new-";
@@ -172,41 +173,49 @@ fn remove_download(dir: &Path) -> io::Result<()> {
 /// Extracts the newest kernel into a subdirectory of `kernels_dir`, and returns that subdirectory. `staging`
 /// must be a new directory on the same file system.
 fn fetch(kernels_dir: &Path, staging: &Path) -> Result<PathBuf, CommandError> {
-    let fetch_with = |apt: &Apt| {
-        let resolve = |name| apt.resolve_with_dependencies(name);
-        let packages = resolve(METAPACKAGES[0]).or_else(|_: CommandError| resolve(METAPACKAGES[1]))?;
-        let is_part =
-            |package: &&Package| PACKAGE_PREFIXES.iter().any(|prefix| package.name.starts_with(prefix));
-        let parts: Vec<_> = packages.iter().filter(is_part).collect();
-        let image = parts.iter().find(|one| {
-            one.name.starts_with(PACKAGE_PREFIXES[0]) && !METAPACKAGES.contains(&one.name.as_str())
-        });
-        let Package { name, version } =
-            image.ok_or_else(|| CommandError::new("apt-get found no kernel package"))?;
-        let dir = kernels_dir.join(format!("{name}_{version}"));
-        if !dir.is_dir() {
-            let _progress = Progress::show(format!("downloading {name}"));
-            let root = staging.join("root");
-            apt.extract(&parts, &root)?;
-            // If the package has no usable kernel, `update_cache` reports the error later.
-            if let Ok(kernel) = Kernel::below(&root) {
-                kernel
-                    .list_modules()
-                    .map_err(|error| CommandError::at(&root, format!("cannot index the modules: {error}")))?;
-            }
-            let marker = root.join(DOWNLOAD_MARKER);
-            fs::write(&marker, format!("{name}_{version}"))
-                .map_err(|error| CommandError::at(&marker, error))?;
-            fs::rename(root, &dir).map_err(|error| CommandError::at(&dir, error))?;
-        }
-        Ok(dir)
-    };
     // Try the host's package lists first. They may be missing or stale, and only root can update them. If the
     // attempt fails, download new lists into `staging`.
-    Apt::with_host_lists(staging.join("here")).and_then(|apt| fetch_with(&apt)).or_else(|_: CommandError| {
-        let progress = Progress::show("downloading package lists");
-        let apt = Apt::with_new_lists(staging.join("updated"))?;
-        drop(progress);
-        fetch_with(&apt)
-    })
+    if let Ok(apt) = Apt::with_host_lists(staging.join("here")) {
+        if let Ok(dir) = fetch_with(&apt, kernels_dir, staging) {
+            return Ok(dir);
+        }
+    }
+
+    let progress = Progress::show("downloading package lists");
+    let apt = Apt::with_new_lists(staging.join("updated"))?;
+    drop(progress);
+    fetch_with(&apt, kernels_dir, staging)
+}
+
+fn fetch_with(apt: &Apt, kernels_dir: &Path, staging: &Path) -> Result<PathBuf, CommandError> {
+    let [debian, ubuntu] = METAPACKAGES;
+    let packages =
+        apt.resolve_with_dependencies(debian).or_else(|_| apt.resolve_with_dependencies(ubuntu))?;
+    let is_part = |package: &&Package| PACKAGE_PREFIXES.iter().any(|prefix| package.name.starts_with(prefix));
+    let parts: Vec<_> = packages.iter().filter(is_part).collect();
+
+    let image = parts.iter().find(|package| {
+        package.name.starts_with(IMAGE_PREFIX) && !METAPACKAGES.contains(&package.name.as_str())
+    });
+    let Package { name, version } =
+        image.ok_or_else(|| CommandError::new("apt-get found no kernel package"))?;
+    let dir = kernels_dir.join(format!("{name}_{version}"));
+    if dir.is_dir() {
+        return Ok(dir);
+    }
+
+    let _progress = Progress::show(format!("downloading {name}"));
+    let root = staging.join("root");
+    apt.extract(&parts, &root)?;
+    // If the package has no usable kernel, `update_cache` reports the error later.
+    if let Ok(kernel) = Kernel::below(&root) {
+        kernel
+            .list_modules()
+            .map_err(|error| CommandError::at(&root, format!("cannot index the modules: {error}")))?;
+    }
+
+    let marker = root.join(DOWNLOAD_MARKER);
+    fs::write(&marker, format!("{name}_{version}")).map_err(|error| CommandError::at(&marker, error))?;
+    fs::rename(root, &dir).map_err(|error| CommandError::at(&dir, error))?;
+    Ok(dir)
 }
