@@ -8,7 +8,7 @@ use std::path::Path;
 
 use clap::Args;
 use uo2cb::mountpoint::parallel_map;
-use uo2cb::protocol::{Lab, LabNode, LabNodeState, LinkSet, make};
+use uo2cb::protocol::{Lab, LabNodeState, LinkSet, make};
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{check_nodes, find_node, query_status, send_request};
 use uo2cb_lab::rpc::{LabAnswer, LabRequest, NodeAction};
@@ -123,29 +123,13 @@ impl Nodes {
             nodes = applicable.map(|node| node.num).collect();
         }
 
-        let send_action = move |node: u8| {
-            uo2cb::fault_point(&format!("request-n{node}"));
-            let response = send_request(&lab_dir, LabRequest::Node { request, node, after_ms });
-            if let Ok(LabAnswer::FenceFailed(why)) = response {
-                return Some(why);
-            }
-            for warning in response.iter().flat_map(LabAnswer::warnings) {
-                warn(warning);
-            }
-            // Fencing must be idempotent, but the supervisor of uo2cb 0.1.0 refuses to kill a node that is
-            // already down. Treat that failure as a success.
-            let running_states = [LabNodeState::Starting, LabNodeState::Up, LabNodeState::Paused];
-            let has_exited = |found: &LabNode| found.num == node && !running_states.contains(&found.state);
-            let is_down = || query_status(&lab_dir).is_ok_and(|lab| lab.nodes.iter().any(has_exited));
-            response.err().filter(|_| request != NodeAction::Kill || !is_down()).map(|error| error.message)
-        };
-
-        let results = catch_unwind(|| parallel_map(nodes, send_action)).map_err(|_| {
+        let send = move |node| send_action(&lab_dir, request, node, after_ms);
+        let results = catch_unwind(|| parallel_map(nodes, send)).map_err(|_| {
             CommandError::new(format!(
                 "{label}: a thread panicked; check the nodes' states with `uo2cb lab status`"
             ))
         })?;
-        let mut failed: Vec<_> = results.into_iter().flatten().collect();
+        let mut failed: Vec<_> = results.into_iter().filter_map(Result::err).collect();
         drop(progress);
 
         // An error that affects the whole lab is returned for every node. Report it only once.
@@ -154,14 +138,41 @@ impl Nodes {
     }
 }
 
+/// Asks the supervisor to act on one node, and prints its warnings. The error is a message for the user.
+fn send_action(lab_dir: &LabDir, request: NodeAction, node: u8, after_ms: Option<u64>) -> Result<(), String> {
+    uo2cb::fault_point(&format!("request-n{node}"));
+
+    match send_request(lab_dir, LabRequest::Node { request, node, after_ms }) {
+        Ok(LabAnswer::FenceFailed(why)) => Err(why),
+        Ok(answer) => {
+            for warning in answer.warnings() {
+                warn(warning);
+            }
+            Ok(())
+        }
+        // Fencing must be idempotent, but the supervisor of uo2cb 0.1.0 refuses to kill a node that is
+        // already down. Treat that failure as a success.
+        Err(_) if request == NodeAction::Kill && is_down(lab_dir, node) => Ok(()),
+        Err(error) => Err(error.message),
+    }
+}
+
+fn is_down(lab_dir: &LabDir, num: u8) -> bool {
+    let Ok(lab) = query_status(lab_dir) else { return false };
+    lab.nodes.iter().any(|node| node.num == num && !is_running(&node.state))
+}
+
+fn is_running(state: &LabNodeState) -> bool {
+    matches!(state, LabNodeState::Starting | LabNodeState::Up | LabNodeState::Paused)
+}
+
 /// Whether `all` includes a node in this state. For example, `lab start all` skips the nodes that are running.
 fn applies_to(action: NodeAction, state: &LabNodeState) -> bool {
-    let is_running = matches!(state, LabNodeState::Starting | LabNodeState::Up | LabNodeState::Paused);
     match action {
-        NodeAction::Start => !is_running,
+        NodeAction::Start => !is_running(state),
         NodeAction::Pause => *state == LabNodeState::Up,
         NodeAction::Resume => *state == LabNodeState::Paused,
-        NodeAction::Kill | NodeAction::Stop => is_running,
+        NodeAction::Kill | NodeAction::Stop => is_running(state),
     }
 }
 

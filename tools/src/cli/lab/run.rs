@@ -177,32 +177,12 @@ impl Run {
             return self.run_in_vm(&lab_dir, Path::new(socket), entry.can_share_dirs, environment);
         }
 
-        let cwd = std::env::current_dir();
-        let cwd_fd = openat(CWD, ".", OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
-        let (num, daemon) = (self.node, entry.node_pid.unwrap_or_default());
         let disks = lab.regions.iter().filter_map(|region| std::fs::canonicalize(region.disk.as_ref()?).ok());
         shared.extend(disks.filter(|disk| disk.is_file()).chain([lab_dir.path().into()]));
 
-        // Do this first, because PIDs may have another meaning in the node's namespaces.
+        // Open the daemon first, because PIDs may have another meaning in the node's namespaces.
         let process = self.open_daemon(&entry)?;
-        let entered = if entry.fallback.is_some() {
-            // Only a lab with its own network has namespaces in the fallback.
-            if entry.network.is_some() { node_namespaces::enter(&entry, true) } else { Ok(None) }
-        } else if self.shared_namespaces {
-            HostMounts::open_for_join(&shared).and_then(|mounts| {
-                node_namespaces::join(&lab_dir, num, daemon)?;
-                mounts.attach().map(|()| None)
-            })
-        } else {
-            node_namespaces::enter(&entry, self.no_sandbox)
-        };
-        let shm = entered
-            .map_err(|error| CommandError::new(format!("cannot enter the namespaces of n{num}: {error}")))?;
-        // Entering a mount namespace resets the working directory to its root. Restore it by path, or by
-        // descriptor if the path does not exist in that namespace.
-        if cwd.and_then(std::env::set_current_dir).is_err() {
-            let _ = cwd_fd.map(rustix::process::fchdir);
-        }
+        let shm = self.enter_namespaces(&lab_dir, &entry, &shared)?;
 
         if self.no_sandbox {
             if let Some((Fallback::Shadow, _)) = entry.fallback {
@@ -223,6 +203,40 @@ impl Run {
             Some(socket_name) => sandbox.hold_on_lab_node(process, socket_name),
             None => sandbox.run_on_lab_node(process, &self.command),
         }
+    }
+
+    /// Moves this process into the node's namespaces, and keeps its working directory. Returns the node's /dev/shm, if
+    /// the sandbox must mount it.
+    fn enter_namespaces(
+        &self,
+        lab_dir: &LabDir,
+        entry: &NodeEntry,
+        shared: &[PathBuf],
+    ) -> Result<Option<OwnedFd>, CommandError> {
+        let num = self.node;
+        let cwd = std::env::current_dir();
+        let cwd_fd = openat(CWD, ".", OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
+
+        let entered = if entry.fallback.is_some() {
+            // Only a lab with its own network has namespaces in the fallback.
+            if entry.network.is_some() { node_namespaces::enter(entry, true) } else { Ok(None) }
+        } else if self.shared_namespaces {
+            HostMounts::open_for_join(shared).and_then(|mounts| {
+                node_namespaces::join(lab_dir, num, entry.node_pid.unwrap_or_default())?;
+                mounts.attach().map(|()| None)
+            })
+        } else {
+            node_namespaces::enter(entry, self.no_sandbox)
+        };
+        let shm = entered
+            .map_err(|error| CommandError::new(format!("cannot enter the namespaces of n{num}: {error}")))?;
+
+        // Entering a mount namespace resets the working directory to its root. Restore it by path, or by
+        // descriptor if the path does not exist in that namespace.
+        if cwd.and_then(std::env::set_current_dir).is_err() {
+            let _ = cwd_fd.map(rustix::process::fchdir);
+        }
+        Ok(shm)
     }
 
     fn open_daemon(&self, entry: &NodeEntry) -> Result<ProcessHandle, CommandError> {
@@ -324,26 +338,38 @@ impl Run {
             ));
         }
 
-        let command_for = |node: u8| {
-            let mut run = client::command(dir)?;
-            run.args(["run", &node.to_string()]);
-            run.args(self.no_sandbox.then_some("--no-sandbox"))
-                .args(self.shared_namespaces.then_some("--shared-namespaces"));
-            // Pass name and value as one argument, because a path may start with a hyphen.
-            let option = |name: &str, value: OsString| OsString::from_iter([name.into(), value]);
-            run.args(self.device.iter().map(|device| option("--device=", device.to_arg())));
-            run.args(self.shared.share.iter().map(|path| option("--share=", path.into())));
-            run.arg("--").args(&self.command);
-            Ok((node, run))
-        };
-        let commands = nodes.into_iter().map(command_for).collect::<io::Result<_>>();
-        let commands = commands.map_err(|error| CommandError::new(error.to_string()))?;
+        let mut commands = Vec::new();
+        for node in nodes {
+            let command =
+                self.command_for(dir, node).map_err(|error| CommandError::new(error.to_string()))?;
+            commands.push((node, command));
+        }
 
         let log = if self.log { Some(LabDir::open(dir)?) } else { None };
         let output = OutputOptions { prefix: self.nodes.single().is_none(), log };
         let status =
             if self.no_sandbox { run_all(commands, &output)? } else { run_relays(commands, &output)? };
         std::process::exit(status)
+    }
+
+    /// Returns the `uo2cb lab run` command that runs the user's command on one node.
+    fn command_for(&self, dir: &Path, node: u8) -> io::Result<Command> {
+        let mut run = client::command(dir)?;
+        run.args(["run", &node.to_string()]);
+        if self.no_sandbox {
+            run.arg("--no-sandbox");
+        }
+        if self.shared_namespaces {
+            run.arg("--shared-namespaces");
+        }
+
+        // Pass name and value as one argument, because a path may start with a hyphen.
+        let option = |name: &str, value: OsString| OsString::from_iter([name.into(), value]);
+        run.args(self.device.iter().map(|device| option("--device=", device.to_arg())));
+        run.args(self.shared.share.iter().map(|path| option("--share=", path.into())));
+
+        run.arg("--").args(&self.command);
+        Ok(run)
     }
 
     /// `is_joined` is set if this process has entered the namespaces of an existing sandbox.

@@ -150,32 +150,9 @@ enum Net {
 
 impl Up {
     pub(super) fn run(&self, dir: &Path) -> Result<(), CommandError> {
-        if let Some(arg) = &self.misplaced {
-            let is_number = arg.parse::<u8>().is_ok();
-            let suggestion = if is_number { format!("up --nodes {arg}") } else { format!("--dir {arg} up") };
-            return Err(CommandError::usage(format!(
-                "unexpected argument '{arg}'; did you mean `uo2cb lab {suggestion}`?"
-            )));
-        }
-        if let Some(why) = self.fast_conflict().filter(|_| self.fast_clock) {
-            return Err(CommandError::usage(format!("--fast-clock cannot be used with {why}")));
-        }
-        if !self.disk.is_empty() && self.mode != "disk" && !self.vm {
-            return Err(CommandError::usage("--disk requires --mode disk or --vm"));
-        }
-        if self.disk.len() > 1 && !self.vm {
-            return Err(CommandError::usage("more than one --disk requires --vm"));
-        }
-        if let Some(disk) = self.disk.iter().find(|disk| !disk.exists()) {
-            let separator = if disk.as_os_str().as_encoded_bytes().starts_with(b"-") { "-- " } else { "" };
-            let why = format!("no such file; create it with: uo2cb format {separator}{}", escape_path(disk));
-            return Err(CommandError::at(disk, why));
-        }
-        if let Some(disk) = self.disk.iter().find(|disk| teardown::would_remove(dir, disk)) {
-            let why = "`lab up` would delete this file as a leftover of the previous lab; \
-                       move it out of the lab directory first";
-            return Err(CommandError::at(disk, why));
-        }
+        self.check_options()?;
+        self.check_disks(dir)?;
+
         let owner = self.owner.find()?;
         let input = std::process::Stdio::null();
         if !self.vm {
@@ -185,11 +162,50 @@ impl Up {
             let label = format!("starting {}", plural(self.nodes.into(), "node"));
             return daemonize::start("keeper", owner, input, &label);
         }
+
         let label = format!("booting {}", plural(self.nodes.into(), "VM"));
         let notices = BootNotices::start(label.clone());
         daemonize::start_with_timeout(VM_BOOT_TIMEOUT, "keeper", owner, input, &label)?;
         drop(notices);
+
         if self.volume { volume::mount_all(dir) } else { Ok(()) }
+    }
+
+    fn check_options(&self) -> Result<(), CommandError> {
+        if let Some(arg) = &self.misplaced {
+            let is_number = arg.parse::<u8>().is_ok();
+            let suggestion = if is_number { format!("up --nodes {arg}") } else { format!("--dir {arg} up") };
+            return Err(CommandError::usage(format!(
+                "unexpected argument '{arg}'; did you mean `uo2cb lab {suggestion}`?"
+            )));
+        }
+
+        if let Some(why) = self.fast_clock_conflict() {
+            return Err(CommandError::usage(format!("--fast-clock cannot be used with {why}")));
+        }
+        if !self.disk.is_empty() && self.mode != "disk" && !self.vm {
+            return Err(CommandError::usage("--disk requires --mode disk or --vm"));
+        }
+        if self.disk.len() > 1 && !self.vm {
+            return Err(CommandError::usage("more than one --disk requires --vm"));
+        }
+        Ok(())
+    }
+
+    /// Fails if a `--disk` is missing, or would be deleted by starting a lab in `dir`.
+    fn check_disks(&self, dir: &Path) -> Result<(), CommandError> {
+        if let Some(disk) = self.disk.iter().find(|disk| !disk.exists()) {
+            let separator = if disk.as_os_str().as_encoded_bytes().starts_with(b"-") { "-- " } else { "" };
+            let why = format!("no such file; create it with: uo2cb format {separator}{}", escape_path(disk));
+            return Err(CommandError::at(disk, why));
+        }
+
+        if let Some(disk) = self.disk.iter().find(|disk| teardown::would_remove(dir, disk)) {
+            let why = "`lab up` would delete this file as a leftover of the previous lab; \
+                       move it out of the lab directory first";
+            return Err(CommandError::at(disk, why));
+        }
+        Ok(())
     }
 
     /// Fails if the lab needs network namespaces, and this host has only the ptrace fallback.
@@ -203,13 +219,20 @@ impl Up {
         }
     }
 
-    /// Returns an option that cannot be combined with `--fast-clock`, and the reason.
-    fn fast_conflict(&self) -> Option<&'static str> {
-        match () {
-            () if self.vm => Some("--vm, because a real kernel keeps real time"),
-            () if self.mode != "disk" => Some("--mode user, because a cluster stack keeps real time"),
-            () if !self.disk.is_empty() => Some("--disk, because nodes in real time could use that disk"),
-            () => None,
+    /// If `--fast-clock` is given, returns an option that cannot be combined with it, and the reason.
+    fn fast_clock_conflict(&self) -> Option<&'static str> {
+        if !self.fast_clock {
+            return None;
+        }
+
+        if self.vm {
+            Some("--vm, because a real kernel keeps real time")
+        } else if self.mode != "disk" {
+            Some("--mode user, because a cluster stack keeps real time")
+        } else if !self.disk.is_empty() {
+            Some("--disk, because nodes in real time could use that disk")
+        } else {
+            None
         }
     }
 

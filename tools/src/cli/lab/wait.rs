@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use uo2cb::control::{Client, Failure};
 use uo2cb::core::ocfs2::Uuid;
 use uo2cb::mountpoint::parallel_map;
-use uo2cb::protocol::{Lab, LabNode, LabNodeState};
+use uo2cb::protocol::{Lab, LabNode, LabNodeState, WaitResult};
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{find_node, query_status};
 use uo2cb_lab::conditions::{Evaluation, check_agreement, check_fenced};
@@ -174,6 +174,20 @@ fn wait_on_each(
         return Err(CommandError::new("there is no running node on which to check the condition"));
     }
 
+    let outcomes = wait_in_parallel(wait, nodes, lab, lab_dir);
+    report_outcomes(wait, outcomes, is_explicit, lab_dir)
+}
+
+/// How the wait on one node has ended.
+struct NodeOutcome {
+    node: LabNode,
+    /// The object that `--json` prints.
+    json: WaitResult,
+    /// A successful wait may have a warning.
+    result: Result<Option<String>, CommandError>,
+}
+
+fn wait_in_parallel(wait: &Wait, nodes: Vec<LabNode>, lab: &Lab, lab_dir: &LabDir) -> Vec<NodeOutcome> {
     let mut waiting = wait.clone();
     if let Some(nodes) = waiting.condition.nodes_mut() {
         *nodes = replace_numbers(nodes, lab);
@@ -185,36 +199,46 @@ fn wait_on_each(
     // is being watched.
     let clock = open_clock_for_waiting(lab.clock.as_ref());
     let nodes: Vec<_> = nodes.into_iter().map(|node| (node, Waiter::new(clock.as_ref()))).collect();
-    let results = parallel_map(nodes, move |(node, waiter)| {
+
+    parallel_map(nodes, move |(node, waiter)| {
         let report_progress = &mut |current_state: &str, elapsed| {
             if !waiting.options.json {
-                let text = format!(
-                    "{}: {}",
-                    node.name,
-                    progress_message(current_state, &waiting.condition, elapsed)
-                );
-                progress.lock().update(&text);
+                let message = progress_message(current_state, &waiting.condition, elapsed);
+                progress.lock().update(&format!("{}: {message}", node.name));
             }
         };
+
         let mut wait = waiting.clone();
         wait.options.selector.socket = Some(sockets.control_socket(node.pid.unwrap_or_default()));
-        let (waited, result) = wait.wait_for_result(waiter, report_progress);
-        (node, waited, result)
-    });
+        let (json, result) = wait.wait_for_result(waiter, report_progress);
+        NodeOutcome { node, json, result }
+    })
+}
+
+/// Prints the outcomes and combines their errors. A node that has gone down is ignored, unless `is_explicit` says
+/// that `--on` has named the nodes.
+fn report_outcomes(
+    wait: &Wait,
+    outcomes: Vec<NodeOutcome>,
+    is_explicit: bool,
+    lab_dir: &LabDir,
+) -> Result<(), CommandError> {
     // An exiting node closes its control socket first, so a failed connection means that the node is down.
     let has_exited = |node: &LabNode| {
         let socket = lab_dir.control_socket(node.pid.unwrap_or_default());
         matches!(Client::connect(&socket), Err(Failure::Connection(_)))
     };
+
     let mut any_succeeded = false;
     let mut failed = Vec::new();
     let mut kind = ErrorKind::Timeout;
-    for (node, mut waited, result) in results {
+    for NodeOutcome { node, mut json, result } in outcomes {
         if wait.options.json {
-            waited.condition = wait.condition.to_string();
-            waited.node = Some(node.name.clone());
-            print_text(&json_line(&waited));
+            json.condition = wait.condition.to_string();
+            json.node = Some(node.name.clone());
+            print_text(&json_line(&json));
         }
+
         match result {
             Ok(warning) => {
                 any_succeeded = true;
