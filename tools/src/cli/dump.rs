@@ -93,24 +93,6 @@ struct Sample {
 
 /// Builds the report from the samples `first` and `last`. `first` is `None` if only one sample was taken.
 fn dump(area: &SlotArea, first: Option<&Sample>, last: &Sample) -> protocol::Dump {
-    let slot = |(num, found): &(usize, DecodedBlock)| {
-        let Block { seq, node, generation, dead_ms } = found.block;
-        let state = state(*num, found, first);
-        // `seq` is from the writer's clock, so the age includes any clock skew.
-        let age = i128::from(last.at.as_secs()) - i128::from(seq);
-        make!(Slot {
-            age: i64::try_from(age).unwrap_or(i64::MIN),
-            cksum: format!("{:#010x}", found.cksum),
-            clock: first.filter(|_| state == "alive").map(|first| clock_skew(seq, first.at, last.at)),
-            dead_ms,
-            generation: format!("{generation:#018x}"),
-            good: found.good,
-            node,
-            seq,
-            slot: *num,
-            state: state.to_owned(),
-        })
-    };
     let volume = |volume: &Area| {
         make!(Volume {
             block_size: volume.block_size,
@@ -125,8 +107,33 @@ fn dump(area: &SlotArea, first: Option<&Sample>, last: &Sample) -> protocol::Dum
         blocks: area.blocks,
         looks: if first.is_some() { 2 } else { 1 },
         ocfs2: area.volume.as_ref().map(volume),
-        slots: last.slots.iter().map(slot).collect(),
+        slots: last.slots.iter().map(|(num, found)| describe_slot(*num, found, first, last)).collect(),
         start_block: area.start_block,
+    })
+}
+
+/// Builds the report for the slot `num`, whose contents in the sample `last` are `found`.
+fn describe_slot(num: usize, found: &DecodedBlock, first: Option<&Sample>, last: &Sample) -> Slot {
+    let Block { seq, node, generation, dead_ms } = found.block;
+    let state = state(num, found, first);
+    let clock = match first {
+        Some(first) if state == "alive" => Some(clock_skew(seq, first.at, last.at)),
+        _ => None,
+    };
+    // `seq` is from the writer's clock, so the age includes any clock skew.
+    let age = i128::from(last.at.as_secs()) - i128::from(seq);
+
+    make!(Slot {
+        age: i64::try_from(age).unwrap_or(i64::MIN),
+        cksum: format!("{:#010x}", found.cksum),
+        clock,
+        dead_ms,
+        generation: format!("{generation:#018x}"),
+        good: found.good,
+        node,
+        seq,
+        slot: num,
+        state: state.to_owned(),
     })
 }
 

@@ -60,42 +60,75 @@ impl Metrics {
 /// One sample of a metric: its labels as comma-separated text, and its value.
 type Sample = (String, f64);
 
-/// Formats a status in the Prometheus text format. `status` is `None` if the node did not respond. `common`
-/// is a label that is added to every sample.
-fn format_metrics(status: Option<&Status>, common: Option<&str>) -> String {
-    let mut out = String::new();
-    let mut add = |name: &str, help: &str, samples: Vec<Sample>| {
-        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
-        if !samples.is_empty() {
-            out += &format!("# HELP uo2cb_{name} {help}\n# TYPE uo2cb_{name} {kind}\n");
-        }
-        for (labels, value) in samples {
-            let labels = [Some(labels.as_str()).filter(|labels| !labels.is_empty()), common];
-            let labels = labels.into_iter().flatten().collect::<Vec<_>>().join(",");
-            let labels = if labels.is_empty() { labels } else { format!("{{{labels}}}") };
-            out += &format!("uo2cb_{name}{labels} {value}\n");
-        }
-    };
-    let one = |value: f64| vec![(String::new(), value)];
-    add("up", "Whether the node responds.", one(f64::from(status.is_some())));
-    let Some(status) = status else { return out };
+/// Collects metrics in the Prometheus text format.
+struct MetricsWriter<'a> {
+    text: String,
+    /// A label that is added to every sample.
+    common_label: Option<&'a str>,
+}
 
+impl MetricsWriter<'_> {
+    /// Adds a metric, unless it has no samples.
+    fn add(&mut self, name: &str, help: &str, samples: Vec<Sample>) {
+        if samples.is_empty() {
+            return;
+        }
+
+        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+        self.text += &format!("# HELP uo2cb_{name} {help}\n# TYPE uo2cb_{name} {kind}\n");
+        for (labels, value) in samples {
+            let labels = match (labels.as_str(), self.common_label) {
+                ("", None) => String::new(),
+                ("", Some(only)) | (only, None) => format!("{{{only}}}"),
+                (own, Some(common)) => format!("{{{own},{common}}}"),
+            };
+            self.text += &format!("uo2cb_{name}{labels} {value}\n");
+        }
+    }
+
+    /// Adds a metric with one sample that has no labels of its own.
+    fn add_value(&mut self, name: &str, help: &str, value: f64) {
+        self.add(name, help, vec![(String::new(), value)]);
+    }
+}
+
+/// Formats a status in the Prometheus text format. `status` is `None` if the node did not respond.
+fn format_metrics(status: Option<&Status>, common_label: Option<&str>) -> String {
+    let mut out = MetricsWriter { text: String::new(), common_label };
+    out.add_value("up", "Whether the node responds.", f64::from(status.is_some()));
+    if let Some(status) = status {
+        add_node_metrics(&mut out, status);
+        add_region_metrics(&mut out, status);
+        add_peer_metrics(&mut out, status);
+    }
+    out.text
+}
+
+fn add_node_metrics(out: &mut MetricsWriter<'_>, status: &Status) {
     let cluster = status.cluster.iter();
     let local = cluster.clone().flat_map(|cluster| &cluster.nodes).find(|node| node.local);
     let name = local.map_or("", |node| &node.name);
     let mode = status.heartbeat_mode.as_deref().unwrap_or_default();
     let info = [label("version", &status.version), label("node", name), label("heartbeat_mode", mode)];
-    add("info", "Version, local node and heartbeat mode, as labels. Always 1.", vec![(info.join(","), 1.0)]);
-    add("events_total", "Up/down events since the node started.", one(status.events as f64));
-    add("refusals_total", "Rejected operations since the node started.", one(status.refused as f64));
-    add("consumers", "Connected consumers (watch and hold clients).", one(status.consumers as f64));
+    out.add(
+        "info",
+        "Version, local node and heartbeat mode, as labels. Always 1.",
+        vec![(info.join(","), 1.0)],
+    );
+
+    out.add_value("events_total", "Up/down events since the node started.", status.events as f64);
+    out.add_value("refusals_total", "Rejected operations since the node started.", status.refused as f64);
+    out.add_value("consumers", "Connected consumers (watch and hold clients).", status.consumers as f64);
+
     let nodes = cluster.flat_map(|cluster| &cluster.nodes);
     let nodes = nodes.map(|node| (label("node", &node.name), f64::from(node.up)));
-    add("node_up", "Whether the node is up in at least one region.", nodes.collect());
+    out.add("node_up", "Whether the node is up in at least one region.", nodes.collect());
+}
 
+fn add_region_metrics(out: &mut MetricsWriter<'_>, status: &Status) {
     let mut region = |name, help, value: fn(&Region) -> f64| {
         let all = status.regions.iter();
-        add(name, help, all.map(|region| (label("region", &region.name), value(region))).collect());
+        out.add(name, help, all.map(|region| (label("region", &region.name), value(region))).collect());
     };
     region("region_nodes", "Nodes that are up in the region.", |region| region.up.len() as f64);
     region("region_holds", "Consumers that keep the region in use.", |region| region.holds.into());
@@ -103,7 +136,7 @@ fn format_metrics(status: Option<&Status>, common: Option<&str>) -> String {
     let mut disk = |name, help, value: fn(&Disk) -> Option<f64>| {
         let all = status.regions.iter().filter_map(|region| Some((region, region.disk.as_ref()?)));
         let samples = all.filter_map(|(region, disk)| Some((label("region", &region.name), value(disk)?)));
-        add(name, help, samples.collect());
+        out.add(name, help, samples.collect());
     };
     disk("beats_total", "Successful disk heartbeats in the region.", |disk| Some(disk.good_beats as f64));
     let help = "Disk heartbeats that failed with a read or write error.";
@@ -115,11 +148,13 @@ fn format_metrics(status: Option<&Status>, common: Option<&str>) -> String {
     });
     let help = "Time without a successful heartbeat after which the node self-fences.";
     disk("write_timeout_seconds", help, |disk| Some(seconds(disk.write_timeout_in_ms)));
+}
 
+fn add_peer_metrics(out: &mut MetricsWriter<'_>, status: &Status) {
     let mut peer = |name, help, value: fn(&Peer) -> Option<f64>| {
         let all = status.net.peers.iter();
         let samples = all.filter_map(|peer| Some((node_label(peer.name.as_ref(), peer.num), value(peer)?)));
-        add(name, help, samples.collect());
+        out.add(name, help, samples.collect());
     };
     let help = "Whether the peer is connected.";
     peer("peer_connected", help, |peer| Some(f64::from(peer.phase == PeerPhase::Connected)));
@@ -132,8 +167,7 @@ fn format_metrics(status: Option<&Status>, common: Option<&str>) -> String {
 
     let holds = status.quorum.iter().flat_map(|quorum| &quorum.holds);
     let holds = holds.map(|hold| (node_label(hold.name.as_ref(), hold.num), seconds(hold.for_ms)));
-    add("quorum_hold_seconds", "Age of the quorum hold on the node.", holds.collect());
-    out
+    out.add("quorum_hold_seconds", "Age of the quorum hold on the node.", holds.collect());
 }
 
 fn seconds(ms: u64) -> f64 {

@@ -62,24 +62,8 @@ fn write_lines(out: &mut String, status: &protocol::Status) -> std::fmt::Result 
     }
     let mode = status.heartbeat_mode.as_deref().unwrap_or("-");
     writeln!(out, "heartbeat  {mode} (available: {})", status.heartbeat_available_modes.join(", "))?;
-    match &status.cluster {
-        None => writeln!(out, "no cluster")?,
-        Some(cluster) => {
-            writeln!(out, "cluster    {}, fence method {}", cluster.name, cluster.fence_method)?;
-            for Node { name, num, ipv4_address, ipv4_port, local, up, .. } in &cluster.nodes {
-                let address = ipv4_address.as_deref().unwrap_or("-");
-                writeln!(
-                    out,
-                    "  node     {} {address}:{}{}{}",
-                    name_and_number(name, *num),
-                    or_dash(*ipv4_port),
-                    if *local { ", local" } else { "" },
-                    if *up { ", up" } else { "" },
-                )?;
-            }
-        }
-    }
 
+    write_cluster(out, status)?;
     write_net(out, status)?;
     for region in &status.regions {
         write_region(out, region)?;
@@ -100,6 +84,24 @@ fn write_lines(out: &mut String, status: &protocol::Status) -> std::fmt::Result 
     }
     if let Some(fence) = &status.last_fence {
         writeln!(out, "last fence {}, pid {}: {}", fence.time, fence.pid, fence.why)?;
+    }
+    Ok(())
+}
+
+fn write_cluster(out: &mut String, status: &protocol::Status) -> std::fmt::Result {
+    let Some(cluster) = &status.cluster else { return writeln!(out, "no cluster") };
+
+    writeln!(out, "cluster    {}, fence method {}", cluster.name, cluster.fence_method)?;
+    for Node { name, num, ipv4_address, ipv4_port, local, up, .. } in &cluster.nodes {
+        let address = ipv4_address.as_deref().unwrap_or("-");
+        writeln!(
+            out,
+            "  node     {} {address}:{}{}{}",
+            name_and_number(name, *num),
+            or_dash(*ipv4_port),
+            if *local { ", local" } else { "" },
+            if *up { ", up" } else { "" },
+        )?;
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! The `uo2cb lab status` command: shows the state of the nodes, the active network faults and the rule
 //! violations.
 
-use std::fmt::Write;
+use std::fmt::{self, Write};
 use std::path::Path;
 
 use clap::Args;
@@ -53,7 +53,7 @@ impl Status {
             let lab = query_all(lab, lab_dir, |client| client.status().ok());
             json_line(&serde_json::to_value(lab).unwrap_or_default())
         } else {
-            format_table(&query_all(lab, lab_dir, |client| client.state().ok()))
+            format_status(&query_all(lab, lab_dir, |client| client.state().ok()))
         });
 
         if !self.check {
@@ -80,7 +80,35 @@ fn conclude(verdict: &Verdict) -> Result<(), CommandError> {
 /// Only the first few violations are shown, because the first one usually causes the others.
 const MAX_SHOWN_VIOLATIONS: usize = 3;
 
-fn format_table(lab: &Lab<NodeReport<NodeStatus>>) -> String {
+type LabStatus = Lab<NodeReport<NodeStatus>>;
+
+fn format_status(lab: &LabStatus) -> String {
+    let mut out = String::new();
+    // Writing to a String cannot fail.
+    let _ = write_status(&mut out, lab);
+    out
+}
+
+fn write_status(out: &mut String, lab: &LabStatus) -> fmt::Result {
+    write_node_table(out, lab)?;
+    if let Some(clock) = &lab.clock {
+        writeln!(out, "clock: {clock}")?;
+    }
+    write_network_faults(out, lab)?;
+    write_verdict(out, &lab.verdict.clone().unwrap_or_default())?;
+
+    if let Some(error) = &lab.log_error {
+        writeln!(out, "warning    the lab's logs are incomplete: {error}")?;
+    }
+    for NodeReport { node, .. } in &lab.nodes {
+        if matches!(node.state, LabNodeState::Failed | LabNodeState::Fenced) {
+            writeln!(out, "{:<10} {}: {}; see {}", node.name, node.state, node.why, node.log)?;
+        }
+    }
+    Ok(())
+}
+
+fn write_node_table(out: &mut String, lab: &LabStatus) -> fmt::Result {
     let mut rows = vec![["node", "state", "pid", "address", "sees as up", "connected to"].map(str::to_owned)];
     for NodeReport { node, status } in &lab.nodes {
         let pid = or_dash(node.pid);
@@ -88,53 +116,52 @@ fn format_table(lab: &Lab<NodeReport<NodeStatus>>) -> String {
         let connected = or_dash(status.as_ref().map(format_connected_peers));
         rows.push([node.name.clone(), node.state.to_string(), pid, node.address.clone(), up, connected]);
     }
+
+    // The last column is not padded.
     let widths: Vec<usize> =
         (0..5).map(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0)).collect();
-    let mut out = String::new();
-    // The results of `write!` are ignored below, because writing to a String cannot fail.
-    for row in &rows {
-        for (cell, width) in row.iter().zip(&widths) {
-            let _ = write!(out, "{cell:<width$}  ");
+    for [padded @ .., last] in &rows {
+        for (cell, width) in padded.iter().zip(&widths) {
+            write!(out, "{cell:<width$}  ")?;
         }
-        let _ = writeln!(out, "{}", row[5]);
+        writeln!(out, "{last}")?;
     }
-    if let Some(clock) = &lab.clock {
-        let _ = writeln!(out, "clock: {clock}");
-    }
-    let cut = |(from, to): &(u8, u8)| format!("n{from} -> n{to}");
-    let lost =
+    Ok(())
+}
+
+fn write_network_faults(out: &mut String, lab: &LabStatus) -> fmt::Result {
+    let partition = |(from, to): &(u8, u8)| format!("n{from} -> n{to}");
+    let loss =
         |link: &LinkLoss| format!("n{} -> n{} {} %", link.from, link.to, f64::from(link.ppm) / 10_000.0);
-    let late = |LinkDelay { from, to, ms, jitter_ms, .. }: &LinkDelay| match jitter_ms {
+    let delay = |LinkDelay { from, to, ms, jitter_ms, .. }: &LinkDelay| match jitter_ms {
         0 => format!("n{from} -> n{to} by {ms} ms"),
         jitter => format!("n{from} -> n{to} by {ms} to {} ms", ms.saturating_add(*jitter)),
     };
+
     let links: [(_, Vec<_>); 3] = [
-        ("partition", lab.cut.iter().map(cut).collect()),
-        ("loss", lab.lost.iter().map(lost).collect()),
-        ("delay", lab.late.iter().map(late).collect()),
+        ("partition", lab.cut.iter().map(partition).collect()),
+        ("loss", lab.lost.iter().map(loss).collect()),
+        ("delay", lab.late.iter().map(delay).collect()),
     ];
     for (label, links) in links.iter().filter(|(_, links)| !links.is_empty()) {
-        let _ = writeln!(out, "{label:<10} {}", links.join(", "));
+        writeln!(out, "{label:<10} {}", links.join(", "))?;
     }
-    let verdict = lab.verdict.clone().unwrap_or_default();
+    Ok(())
+}
+
+fn write_verdict(out: &mut String, verdict: &Verdict) -> fmt::Result {
     for violation in verdict.violations().iter().take(MAX_SHOWN_VIOLATIONS) {
-        let _ = writeln!(out, "FAIL  {violation}");
+        writeln!(out, "FAIL  {violation}")?;
     }
-    if let more @ 1.. = verdict.violations().len().saturating_sub(MAX_SHOWN_VIOLATIONS) {
-        let _ = writeln!(out, "      ... and {more} more (see --json)");
+    let more = verdict.violations().len().saturating_sub(MAX_SHOWN_VIOLATIONS);
+    if more > 0 {
+        writeln!(out, "      ... and {more} more (see --json)")?;
     }
+
     for missing in verdict.missing().iter().filter(|missing| missing.kind != MissingKind::NothingChecked) {
-        let _ = writeln!(out, "INCONCLUSIVE  {}", missing.text);
+        writeln!(out, "INCONCLUSIVE  {}", missing.text)?;
     }
-    if let Some(error) = &lab.log_error {
-        let _ = writeln!(out, "warning    the lab's logs are incomplete: {error}");
-    }
-    for NodeReport { node, .. } in &lab.nodes {
-        if matches!(node.state, LabNodeState::Failed | LabNodeState::Fenced) {
-            let _ = writeln!(out, "{:<10} {}: {}; see {}", node.name, node.state, node.why, node.log);
-        }
-    }
-    out
+    Ok(())
 }
 
 /// Lists the nodes that are up. If the regions disagree, each region gets its own list.
