@@ -63,39 +63,12 @@ pub(super) fn header(daemon: &Daemon) -> String {
 
 /// The notices below the table. Problems come first.
 pub(super) fn notices(daemon: &Daemon, now: Instant) -> Vec<Span> {
-    let silent = |time: Duration| {
-        let why = daemon.error.as_ref().map_or_else(String::new, |why| format!(" ({why})"));
-        format!("No response for {} s{why}. Showing the last known state.", time.as_secs())
-    };
-    let problem = match daemon.health(now) {
-        Health::New => Some("Waiting for the node to respond.".to_owned()),
-        Health::Responsive => None,
-        Health::Unresponsive(time) => Some(silent(time)),
-        Health::Stopped => Some("The node has stopped. Showing the last known state.".into()),
-        Health::Dead => {
-            Some("The daemon was killed, crashed or fenced. Showing the last known state.".into())
-        }
-    };
-    let mut lines: Vec<_> = problem.into_iter().map(|message| Span::styled(message, BAD)).collect();
-    let mut warn = |region: &str, message: &str| {
-        lines.push(Span::styled(format!("{region}: {message}"), WARNING));
-    };
-    for region in &daemon.status.regions {
-        let warnings = region.disk.iter().flat_map(|disk| &disk.warnings);
-        warnings.for_each(|warning| warn(&region.name, warning));
+    let mut lines = Vec::new();
+    if let Some(problem) = health_problem(daemon, now) {
+        lines.push(Span::styled(problem, BAD));
     }
-    for mirrored in daemon.status.kernel.iter().flatten() {
-        for recovery in mirrored.recoveries.iter().filter(|recovery| recovery.took_ms.is_none()) {
-            warn(&mirrored.region, &format!("recovery {}", describe_recovery(recovery)));
-        }
-        // Show the kernel's live nodes only if they differ from the nodes that are up in the daemon's region.
-        let nums = |members: &[Member]| members.iter().map(|member| member.num).collect::<BTreeSet<_>>();
-        let region = daemon.status.regions.iter().find(|region| region.name == mirrored.region);
-        let live = nums(&mirrored.live);
-        if region.is_some_and(|region| nums(&region.up) != live) {
-            warn(&mirrored.region, &format!("live nodes in the kernel: {}", join_or_none(live, " ")));
-        }
-    }
+    lines.extend(region_warnings(&daemon.status));
+
     // Omit the quorum line if all heartbeating nodes are connected.
     let all_connected =
         daemon.status.quorum.as_ref().is_some_and(|quorum| quorum.heartbeating == quorum.connected);
@@ -103,6 +76,51 @@ pub(super) fn notices(daemon: &Daemon, now: Instant) -> Vec<Span> {
     for (topic, text) in quorum.filter(|(topic, _)| !all_connected || *topic != QUORUM) {
         let style = if topic == HOLD { WARNING } else { PLAIN };
         lines.push(Span::styled(format!("{topic} {text}"), style));
+    }
+    lines
+}
+
+/// Explains why the screen does not show the daemon's current state.
+fn health_problem(daemon: &Daemon, now: Instant) -> Option<String> {
+    match daemon.health(now) {
+        Health::New => Some("Waiting for the node to respond.".to_owned()),
+        Health::Responsive => None,
+        Health::Unresponsive(time) => {
+            let why = daemon.error.as_ref().map_or_else(String::new, |why| format!(" ({why})"));
+            Some(format!("No response for {} s{why}. Showing the last known state.", time.as_secs()))
+        }
+        Health::Stopped => Some("The node has stopped. Showing the last known state.".into()),
+        Health::Dead => {
+            Some("The daemon was killed, crashed or fenced. Showing the last known state.".into())
+        }
+    }
+}
+
+/// The warnings about the regions' disks, and about the regions' state in the kernel.
+fn region_warnings(status: &Status) -> Vec<Span> {
+    let mut lines = Vec::new();
+    let mut warn = |region: &str, message: &str| {
+        lines.push(Span::styled(format!("{region}: {message}"), WARNING));
+    };
+
+    for region in &status.regions {
+        for warning in region.disk.iter().flat_map(|disk| &disk.warnings) {
+            warn(&region.name, warning);
+        }
+    }
+
+    for mirrored in status.kernel.iter().flatten() {
+        for recovery in mirrored.recoveries.iter().filter(|recovery| recovery.took_ms.is_none()) {
+            warn(&mirrored.region, &format!("recovery {}", describe_recovery(recovery)));
+        }
+
+        // Show the kernel's live nodes only if they differ from the nodes that are up in the daemon's region.
+        let nums = |members: &[Member]| members.iter().map(|member| member.num).collect::<BTreeSet<_>>();
+        let region = status.regions.iter().find(|region| region.name == mirrored.region);
+        let live = nums(&mirrored.live);
+        if region.is_some_and(|region| nums(&region.up) != live) {
+            warn(&mirrored.region, &format!("live nodes in the kernel: {}", join_or_none(live, " ")));
+        }
     }
     lines
 }

@@ -20,9 +20,11 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use clap_complete::ArgValueCompleter;
 use crossterm::event::{KeyCode, KeyModifiers};
+use parking_lot::Mutex;
 use uo2cb::control::{Found, LAB, choose, running_labs, sockets, sockets_in};
 use uo2cb_sys::error::CommandError;
 
+use self::model::Daemons;
 use self::terminal::Screen;
 use crate::cli::common_args;
 
@@ -70,48 +72,61 @@ impl Top {
 
     fn show(self, list_sockets: impl Fn() -> Vec<PathBuf> + Send + 'static) -> Result<(), CommandError> {
         terminal::check()?;
-        let (mut only, mut selected) = (Vec::new(), Vec::new());
+
+        let mut selected_mounts = Vec::new();
+        let mut selected_sockets = Vec::new();
         for dir in self.mount.iter().filter(|dir| !dir.as_os_str().is_empty()) {
             let found = choose(Some(dir))?;
-            only.extend(found.mounts().map(Path::to_owned));
-            selected.push(found.socket);
+            selected_mounts.extend(found.mounts().map(Path::to_owned));
+            selected_sockets.push(found.socket);
         }
 
         // Add the sockets of the nodes given with `--mount`. The scan misses a node that belongs to a lab
         // with its own socket directory.
         let list_sockets = move || {
-            let mut all: Vec<_> = list_sockets().into_iter().chain(selected.iter().cloned()).collect();
-            // Deduplicate by inode. On a lab node, the runtime directory is a bind mount of the lab's socket
-            // directory, so a socket can have two paths.
-            let mut inodes = HashSet::new();
-            all.retain(|socket| {
-                socket.metadata().is_ok_and(|found| inodes.insert((found.dev(), found.ino())))
-            });
+            let mut all = list_sockets();
+            all.extend_from_slice(&selected_sockets);
+            remove_duplicate_sockets(&mut all);
             all
         };
-        let wanted =
-            move |found: &Found| only.is_empty() || found.mounts().any(|at| only.iter().any(|one| one == at));
+        let wanted = move |found: &Found| {
+            selected_mounts.is_empty()
+                || found.mounts().any(|mount| selected_mounts.iter().any(|selected| selected == mount))
+        };
         let nodes = poll::start(list_sockets, wanted)?;
 
-        let mut screen = Screen::open()?;
-        while !screen.is_stopped() {
-            screen.draw(|size| draw::draw(size, &mut nodes.lock(), Instant::now()))?;
-            let Some(key) = screen.read_key(REFRESH_INTERVAL)? else { continue };
-            let mut nodes = nodes.lock();
-            match key.code {
-                KeyCode::Char('q') | KeyCode::Esc => break,
-                KeyCode::Char('c') if key.modifiers.contains(KeyModifiers::CONTROL) => break,
-                KeyCode::Tab => nodes.move_selection(1),
-                KeyCode::BackTab => nodes.move_selection(-1),
-                KeyCode::Down => nodes.row += 1,
-                KeyCode::Up => nodes.row = nodes.row.saturating_sub(1),
-                KeyCode::PageDown => nodes.row += 10,
-                KeyCode::PageUp => nodes.row = nodes.row.saturating_sub(10),
-                KeyCode::Right => nodes.region += 1,
-                KeyCode::Left => nodes.region = nodes.region.saturating_sub(1),
-                _ => {}
-            }
-        }
-        Ok(())
+        run_event_loop(&nodes)
     }
+}
+
+/// Deduplicates by inode. On a lab node, the runtime directory is a bind mount of the lab's socket directory, so a
+/// socket can have two paths.
+fn remove_duplicate_sockets(sockets: &mut Vec<PathBuf>) {
+    let mut inodes = HashSet::new();
+    sockets.retain(|socket| socket.metadata().is_ok_and(|found| inodes.insert((found.dev(), found.ino()))));
+}
+
+/// Redraws the screen and handles keys until the user quits.
+fn run_event_loop(nodes: &Mutex<Daemons>) -> Result<(), CommandError> {
+    let mut screen = Screen::open()?;
+    while !screen.is_stopped() {
+        screen.draw(|size| draw::draw(size, &mut nodes.lock(), Instant::now()))?;
+
+        let Some(key) = screen.read_key(REFRESH_INTERVAL)? else { continue };
+        let mut nodes = nodes.lock();
+        match key.code {
+            KeyCode::Char('q') | KeyCode::Esc => break,
+            KeyCode::Char('c') if key.modifiers.contains(KeyModifiers::CONTROL) => break,
+            KeyCode::Tab => nodes.move_selection(1),
+            KeyCode::BackTab => nodes.move_selection(-1),
+            KeyCode::Down => nodes.row += 1,
+            KeyCode::Up => nodes.row = nodes.row.saturating_sub(1),
+            KeyCode::PageDown => nodes.row += 10,
+            KeyCode::PageUp => nodes.row = nodes.row.saturating_sub(10),
+            KeyCode::Right => nodes.region += 1,
+            KeyCode::Left => nodes.region = nodes.region.saturating_sub(1),
+            _ => {}
+        }
+    }
+    Ok(())
 }

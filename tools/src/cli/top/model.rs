@@ -139,38 +139,52 @@ impl Daemons {
     /// Applies an update to the daemon `number`. Daemons are numbered in the order of their discovery.
     pub(super) fn apply(&mut self, number: usize, update: Update, now: Instant) {
         if let Update::Found(mount, pid) = update {
-            // A new daemon replaces an exited one on the same mount point.
-            let selected = self.selected();
-            self.nodes.retain(|_, old| old.exit.is_none() || old.mount.is_none() || old.mount != mount);
-            if selected.is_some_and(|selected| !self.nodes.contains_key(&selected)) {
-                self.selected = Some(number);
-            }
-            let daemon = Daemon {
-                mount,
-                pid,
-                status: Status::default(),
-                answered: false,
-                error: None,
-                last_response: now,
-                next_poll: now,
-                exit: None,
-                events: Vec::new(),
-            };
-            self.nodes.insert(number, daemon);
+            self.insert(number, mount, pid, now);
             return;
         }
+
         let Some(node) = self.nodes.get_mut(&number) else { return };
         match update {
             Update::Found(..) => {}
             Update::Status(status) => {
-                (node.status, node.answered, node.error) = (*status, true, None);
-                (node.last_response, node.next_poll) = (now, now);
+                node.status = *status;
+                node.answered = true;
+                node.error = None;
+                node.last_response = now;
+                node.next_poll = now;
             }
             Update::NextPollIn(time) => node.next_poll = now + time,
             Update::Line(line) => node.record_line(&line),
             Update::Unresponsive(why) => node.error = Some(why),
             Update::Exited(exit) => node.exit = Some(exit),
         }
+
+        self.forget_oldest_exited();
+    }
+
+    fn insert(&mut self, number: usize, mount: Option<String>, pid: Option<u32>, now: Instant) {
+        // A new daemon replaces an exited one on the same mount point.
+        let selected = self.selected();
+        self.nodes.retain(|_, old| old.exit.is_none() || old.mount.is_none() || old.mount != mount);
+        if selected.is_some_and(|selected| !self.nodes.contains_key(&selected)) {
+            self.selected = Some(number);
+        }
+
+        let daemon = Daemon {
+            mount,
+            pid,
+            status: Status::default(),
+            answered: false,
+            error: None,
+            last_response: now,
+            next_poll: now,
+            exit: None,
+            events: Vec::new(),
+        };
+        self.nodes.insert(number, daemon);
+    }
+
+    fn forget_oldest_exited(&mut self) {
         let exited: Vec<_> =
             self.nodes.iter().filter(|(_, node)| node.exit.is_some()).map(|(id, _)| *id).collect();
         for old in exited.iter().rev().skip(MAX_EXITED_DAEMONS) {

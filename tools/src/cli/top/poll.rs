@@ -32,28 +32,42 @@ pub(super) fn start(
     wanted: impl Fn(&Found) -> bool + Send + Sync + 'static,
 ) -> Result<Arc<Mutex<Daemons>>, CommandError> {
     let nodes = Arc::new(Mutex::new(Daemons::default()));
-    let (found, wanted) = (Arc::clone(&nodes), Arc::new(wanted));
-    let scan = move || {
-        let (mut known, mut count) = (Vec::new(), 0);
-        loop {
-            let sockets = list_sockets();
-            known.retain(|socket| sockets.contains(socket));
-            for socket in sockets {
-                if !known.contains(&socket) {
-                    count += 1;
-                    let (nodes, wanted, path) = (Arc::clone(&found), Arc::clone(&wanted), socket.clone());
-                    let report = move |update| nodes.lock().apply(count, update, Instant::now());
-                    // If no thread can be started now, the next scan retries.
-                    if spawn("node", move || poll_node(&path, &*wanted, &report)).is_ok() {
-                        known.push(socket);
-                    }
-                }
-            }
-            thread::sleep(POLL_INTERVAL);
-        }
-    };
-    spawn("scan", scan)?;
+    let shared_nodes = Arc::clone(&nodes);
+    spawn("scan", move || scan(&shared_nodes, list_sockets, wanted))?;
     Ok(nodes)
+}
+
+/// Starts a polling thread for each new socket, until the process exits.
+fn scan(
+    nodes: &Arc<Mutex<Daemons>>,
+    list_sockets: impl Fn() -> Vec<PathBuf>,
+    wanted: impl Fn(&Found) -> bool + Send + Sync + 'static,
+) {
+    let wanted = Arc::new(wanted);
+    let mut known = Vec::new();
+    let mut count = 0;
+    loop {
+        let sockets = list_sockets();
+        known.retain(|socket| sockets.contains(socket));
+
+        for socket in sockets {
+            if known.contains(&socket) {
+                continue;
+            }
+
+            count += 1;
+            let nodes = Arc::clone(nodes);
+            let wanted = Arc::clone(&wanted);
+            let path = socket.clone();
+            let report = move |update| nodes.lock().apply(count, update, Instant::now());
+            // If no thread can be started now, the next scan retries.
+            if spawn("node", move || poll_node(&path, &*wanted, &report)).is_ok() {
+                known.push(socket);
+            }
+        }
+
+        thread::sleep(POLL_INTERVAL);
+    }
 }
 
 /// Polls the node at a control socket until it exits.
