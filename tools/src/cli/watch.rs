@@ -169,15 +169,7 @@ fn print_events(
     label: &str,
     end: &mut StreamEnd,
 ) -> Result<(), CommandError> {
-    let mut sender = client.sender()?;
-    let (release, mut signaled) = (json_line(&Request::Release), false);
-    signals::on_termination(move || {
-        // On the first signal, send a release request. On the second, exit immediately.
-        if std::mem::replace(&mut signaled, true) || sender.write_all(release.as_bytes()).is_err() {
-            std::process::exit(1);
-        }
-    })?;
-
+    release_on_termination(&client)?;
     if json {
         end.clock = NodeClock::of(&client.state()?);
     }
@@ -212,6 +204,19 @@ fn print_events(
             let _ = client.send(&json!({"delivered": event.number}));
         }
     }
+}
+
+/// On the first termination signal, sends a release request. On the second, exits immediately.
+fn release_on_termination(client: &Client) -> Result<(), CommandError> {
+    let mut sender = client.sender()?;
+    let release = json_line(&Request::Release);
+    let mut signaled = false;
+    signals::on_termination(move || {
+        if signaled || sender.write_all(release.as_bytes()).is_err() {
+            std::process::exit(1);
+        }
+        signaled = true;
+    })
 }
 
 pub(super) fn stream_error(failure: Failure, client: &Client) -> CommandError {

@@ -272,66 +272,31 @@ impl Condition {
 
     /// Evaluates the condition for one of its nodes. `node` is unused if the condition names none.
     fn evaluate_for(&self, node: &str, status: &Status, cluster: &Cluster) -> Result<String, String> {
-        // Resolves a node's name or number to its name.
-        let member = |wanted: &str| {
-            let named = find_by_name(&cluster.nodes, |node| &node.name, wanted);
-            let by_number = || cluster.nodes.iter().find(|node| matches_node(&node.name, node.num, wanted));
-            let found = named.or_else(by_number);
-            let names = cluster.nodes.iter().map(|node| &node.name);
-            found.map(|node| node.name.as_str()).ok_or_else(|| does_not_exist("node", wanted, names))
-        };
         let (holds, description) = match self {
             Self::Up(NodeInRegion { region, .. }) | Self::Down(NodeInRegion { region, .. }) => {
-                let node = member(node)?;
-                let wanted = matches!(self, Self::Up(_));
-                let regions = match region.as_deref().map(|name| find_region(status, name)) {
-                    None => &status.regions[..],
-                    Some(Ok(region)) => std::slice::from_ref(region),
-                    // If the region does not exist, `up` is false and `down` is true.
-                    Some(Err(unknown)) if wanted => return Err(unknown),
-                    Some(Err(_)) => &[],
-                };
-                let is_up = regions.iter().flat_map(|region| &region.up).any(|up| up.name == node);
-                let not = if is_up { "" } else { "not " };
-                let name = region.as_deref().map(display_name);
-                let in_region = name.map_or_else(String::new, |region| format!(" in region {region}"));
-                (is_up == wanted, format!("{node} is {not}up{in_region}"))
+                let wants_up = matches!(self, Self::Up(_));
+                evaluate_membership(wants_up, resolve_node(cluster, node)?, region.as_deref(), status)?
             }
-            Self::Steady { region } => {
-                let region = find_region(status, region)?;
-                let name = &region.name;
-                match &region.phase {
-                    None => (true, format!("region {name} exists")),
-                    Some(phase) => (
-                        *phase == RegionPhase::Steady,
-                        format!("region {name} is {}", describe_region(region)),
-                    ),
-                }
-            }
-            Self::Connected { .. } => {
-                let node = member(node)?;
-                let peer = status.net.peers.iter().find(|peer| peer.name.as_deref() == Some(node));
-                let why = "it is down, it is the local node, or no local node is set";
-                let peer = peer.ok_or_else(|| format!("{node} is not a peer ({why})"))?;
-                (peer.phase == PeerPhase::Connected, format!("{node} is {}", describe_connection(peer)))
-            }
+            Self::Steady { region } => evaluate_steady(find_region(status, region)?),
+            Self::Connected { .. } => evaluate_connection(resolve_node(cluster, node)?, status)?,
             Self::Quorum { state } => evaluate_quorum(*state, status, cluster)?,
             Self::Event { node: names, region, .. } => {
-                let mut reasons = vec!["no matching event has occurred".to_owned()];
-                if names.is_some() {
-                    reasons.extend(member(node).err());
-                }
-                match region.as_deref().map(|name| find_region(status, name)) {
-                    Some(Ok(region)) if region.phase.is_some() => {
-                        reasons.push("disk heartbeat events have no region; omit it".into())
-                    }
-                    Some(Err(unknown)) => reasons.push(unknown),
-                    _ => {}
-                }
-                (false, reasons.join("; "))
+                let node = if names.is_some() { Some(node) } else { None };
+                (false, explain_missing_event(node, region.as_deref(), status, cluster))
             }
         };
+
         if holds { Ok(description) } else { Err(description) }
+    }
+}
+
+/// Resolves a node's name or number to its name.
+fn resolve_node<'a>(cluster: &'a Cluster, wanted: &str) -> Result<&'a str, String> {
+    let named = find_by_name(&cluster.nodes, |node| &node.name, wanted);
+    let by_number = || cluster.nodes.iter().find(|node| matches_node(&node.name, node.num, wanted));
+    match named.or_else(by_number) {
+        Some(node) => Ok(&node.name),
+        None => Err(does_not_exist("node", wanted, cluster.nodes.iter().map(|node| &node.name))),
     }
 }
 
@@ -342,6 +307,67 @@ fn find_region<'a>(status: &'a Status, name: &str) -> Result<&'a Region, String>
 
 fn does_not_exist<'a>(kind: &str, name: &str, existing: impl Iterator<Item = &'a String>) -> String {
     format!("{kind} {} does not exist ({kind}s: {})", display_name(name), join_or_none(existing, ", "))
+}
+
+/// Returns whether `node` is up or down as wanted, together with a description of its state.
+fn evaluate_membership(
+    wants_up: bool,
+    node: &str,
+    region: Option<&str>,
+    status: &Status,
+) -> Result<(bool, String), String> {
+    let regions = match region.map(|name| find_region(status, name)) {
+        None => &status.regions[..],
+        Some(Ok(region)) => std::slice::from_ref(region),
+        // If the region does not exist, `up` is false and `down` is true.
+        Some(Err(unknown)) if wants_up => return Err(unknown),
+        Some(Err(_)) => &[],
+    };
+    let is_up = regions.iter().flat_map(|region| &region.up).any(|up| up.name == node);
+
+    let not = if is_up { "" } else { "not " };
+    let in_region = region.map_or_else(String::new, |name| format!(" in region {}", display_name(name)));
+    Ok((is_up == wants_up, format!("{node} is {not}up{in_region}")))
+}
+
+/// Returns whether `region` is steady, together with a description of its state.
+fn evaluate_steady(region: &Region) -> (bool, String) {
+    let name = &region.name;
+    match &region.phase {
+        None => (true, format!("region {name} exists")),
+        Some(phase) => {
+            (*phase == RegionPhase::Steady, format!("region {name} is {}", describe_region(region)))
+        }
+    }
+}
+
+/// Returns whether `node` is connected, together with a description of its connection.
+fn evaluate_connection(node: &str, status: &Status) -> Result<(bool, String), String> {
+    let peer = status.net.peers.iter().find(|peer| peer.name.as_deref() == Some(node));
+    let why = "it is down, it is the local node, or no local node is set";
+    let peer = peer.ok_or_else(|| format!("{node} is not a peer ({why})"))?;
+    Ok((peer.phase == PeerPhase::Connected, format!("{node} is {}", describe_connection(peer))))
+}
+
+/// Says that no event has matched, and names each argument that keeps events from matching.
+fn explain_missing_event(
+    node: Option<&str>,
+    region: Option<&str>,
+    status: &Status,
+    cluster: &Cluster,
+) -> String {
+    let mut reasons = vec!["no matching event has occurred".to_owned()];
+    if let Some(Err(unknown)) = node.map(|name| resolve_node(cluster, name)) {
+        reasons.push(unknown);
+    }
+    match region.map(|name| find_region(status, name)) {
+        Some(Ok(region)) if region.phase.is_some() => {
+            reasons.push("disk heartbeat events have no region; omit it".into())
+        }
+        Some(Err(unknown)) => reasons.push(unknown),
+        _ => {}
+    }
+    reasons.join("; ")
 }
 
 /// Returns whether quorum is in the `wanted` state, together with a description of the current state.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use uo2cb::control::running;
-use uo2cb::protocol::{Event, WaitResult, make};
+use uo2cb::protocol::{Event, Line, WaitResult, make};
 use uo2cb_process::{Progress, json_line, print_text};
 use uo2cb_sys::error::{CommandError, warn};
 use uo2cb_sys::fast_clock::Waiter;
@@ -164,67 +164,76 @@ impl Wait {
         waiter: &mut Waiter,
         on_progress: &mut dyn FnMut(&str, Duration),
     ) -> Result<Satisfied, CommandError> {
-        let (mut watcher, mut next_poll) = (self.connect(waiter, on_progress)?, Instant::now());
+        let mut watcher = self.connect(waiter, on_progress)?;
+        let mut next_poll = Instant::now();
         let mut options = self.options.clone();
         let mut has_seen_region = false;
+
         loop {
             let line = watcher.next(next_poll).map_err(|failure| stream_error(failure, &watcher.client))?;
             if let Some(why) = &line.ended {
-                if !is_evicted(&line) {
-                    return Err(CommandError::new(format!("the node exited during the wait: {why}")));
-                }
-                if let Condition::Event { .. } = self.condition {
-                    return Err(CommandError::new(format!(
-                        "events were missed because this command was too slow ({why})"
-                    )));
-                }
-                // The node has disconnected this client for being too slow. Reconnect, because this condition
-                // depends only on the status and not on the missed events.
-                (watcher, next_poll) = (self.connect(waiter, on_progress)?, Instant::now());
-            } else if let Some(event) = line.event {
+                self.check_can_reconnect(&line, why)?;
+                watcher = self.connect(waiter, on_progress)?;
+                next_poll = Instant::now();
+                continue;
+            }
+            if let Some(event) = line.event {
                 if self.condition.matches_event(&event) {
                     return Ok(Satisfied { text: event.text.clone(), event: Some(event), warning: None });
                 }
                 next_poll = Instant::now();
-            } else if let Some(status) = line.status {
-                if status.clock.is_some() && waiter.clock().is_none() {
-                    options.set_fast_default();
-                    if let Some(clock) = open_clock_for_waiting(status.clock.as_ref()) {
-                        // The state may have changed before this waiter joined the clock, so query it again.
-                        waiter.switch_to(&clock);
-                        continue;
-                    }
-                }
-                let deadline = options.deadline(waiter);
+                continue;
+            }
+            let Some(status) = line.status else { continue };
 
-                // A region may have the name of a node, and may be created or removed during the wait.
-                has_seen_region |= self.condition.has_region(&status);
-                let advice = if has_seen_region { None } else { self.condition.node_list_advice(&status) };
-                let result = match (self.condition.evaluate(&status), advice) {
-                    (Ok(_), Some(advice)) => return Err(CommandError::new(advice)),
-                    (Err(_), Some(advice)) => Err(advice),
-                    (result, None) => result,
-                };
-
-                match result {
-                    Ok(text) => {
-                        return Ok(Satisfied { text, event: None, warning: self.condition.warning(&status) });
-                    }
-                    Err(current) if waiter.now() >= deadline => {
-                        return Err(options.timeout_error(&current, &self.condition, waiter));
-                    }
-                    Err(current) => {
-                        on_progress(&current, waiter.elapsed());
-                        // On a fast clock, pause so that time can be skipped. In real time, block on the
-                        // socket instead, so that events are acknowledged immediately.
-                        match waiter.clock() {
-                            Some(_) => waiter.pause(POLL_INTERVAL, deadline),
-                            None => next_poll = deadline.min(Instant::now() + POLL_INTERVAL),
-                        }
-                    }
+            if status.clock.is_some() && waiter.clock().is_none() {
+                options.set_fast_default();
+                if let Some(clock) = open_clock_for_waiting(status.clock.as_ref()) {
+                    // The state may have changed before this waiter joined the clock, so query it again.
+                    waiter.switch_to(&clock);
+                    continue;
                 }
             }
+            let deadline = options.deadline(waiter);
+
+            // A region may have the name of a node, and may be created or removed during the wait.
+            has_seen_region |= self.condition.has_region(&status);
+            let advice = if has_seen_region { None } else { self.condition.node_list_advice(&status) };
+            let current = match (self.condition.evaluate(&status), advice) {
+                (Ok(text), None) => {
+                    return Ok(Satisfied { text, event: None, warning: self.condition.warning(&status) });
+                }
+                (Ok(_), Some(advice)) => return Err(CommandError::new(advice)),
+                (Err(_), Some(advice)) => advice,
+                (Err(current), None) => current,
+            };
+
+            if waiter.now() >= deadline {
+                return Err(options.timeout_error(&current, &self.condition, waiter));
+            }
+            on_progress(&current, waiter.elapsed());
+
+            // On a fast clock, pause so that time can be skipped. In real time, block on the
+            // socket instead, so that events are acknowledged immediately.
+            match waiter.clock() {
+                Some(_) => waiter.pause(POLL_INTERVAL, deadline),
+                None => next_poll = deadline.min(Instant::now() + POLL_INTERVAL),
+            }
         }
+    }
+
+    /// The node has ended the stream with the line `last`. The wait can continue only if the node has disconnected
+    /// this client for being too slow, and the condition does not depend on the missed events.
+    fn check_can_reconnect(&self, last: &Line, why: &str) -> Result<(), CommandError> {
+        if !is_evicted(last) {
+            return Err(CommandError::new(format!("the node exited during the wait: {why}")));
+        }
+        if let Condition::Event { .. } = self.condition {
+            return Err(CommandError::new(format!(
+                "events were missed because this command was too slow ({why})"
+            )));
+        }
+        Ok(())
     }
 
     fn connect(
