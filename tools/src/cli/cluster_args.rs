@@ -497,11 +497,13 @@ mod tests {
             device: device.map(Into::into),
         };
         let parse = |text: &[u8]| NewRegion::parse(OsStr::from_bytes(text));
+
         assert_eq!(parse(b"R"), Ok(region("R", None)));
         assert_eq!(parse(b"R=/dev/a=b"), Ok(region("R", Some("/dev/a=b"))));
         let uuid = "8F3C0D9A4B7E4C21A6D55E0B9C1F7A32";
         assert_eq!(parse(b"8f3c0d9a-4b7e-4c21-a6d5-5e0b9c1f7a32=v"), Ok(region(uuid, Some("v"))));
         assert_eq!(parse(b"R=\xff").unwrap().device.unwrap().as_os_str().as_bytes(), b"\xff");
+
         for invalid in ["", "=", "R=", "=/dev/a", "a/b"] {
             parse(invalid.as_bytes()).unwrap_err();
         }

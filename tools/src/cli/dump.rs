@@ -256,9 +256,13 @@ mod tests {
 
     #[test]
     fn skew_is_zero_within_the_sampling_window() {
-        let skew = |seq| clock_skew(seq, Duration::from_millis(1_000_200), Duration::from_millis(1_002_700));
         // The samples are at 1000.2 s and 1002.7 s. In between, a correct clock reads 1000, 1001 or 1002.
-        assert_eq!([0, 998, 1000, 1001, 1002, 1003, 2001].map(skew), [-1000, -2, 0, 0, 0, 2, 1000]);
+        let first = Duration::from_millis(1_000_200);
+        let last = Duration::from_millis(1_002_700);
+
+        for (seq, skew) in [(0, -1000), (998, -2), (1000, 0), (1001, 0), (1002, 0), (1003, 2), (2001, 1000)] {
+            assert_eq!(clock_skew(seq, first, last), skew, "the skew of a clock that reads {seq}");
+        }
     }
 
     #[test]
@@ -271,6 +275,7 @@ mod tests {
         other.slots.push((4, found(1, 7, true)));
         let text = format_table(&dump(&AREA, None, &other));
         assert!(text.starts_with("1 sample; a node whose slot is written may be alive or silent"), "{text}");
-        assert!(text.contains("4     written       -   ") && text.contains(", written by node 3"), "{text}");
+        assert!(text.contains("4     written       -   "), "{text}");
+        assert!(text.contains(", written by node 3"), "{text}");
     }
 }

@@ -123,7 +123,10 @@ mod tests {
     #[test]
     fn every_example_file_is_embedded() {
         let mut found = BTreeSet::new();
-        ["examples", "ocf", "systemd"].iter().for_each(|dir| collect_files(&mut found, dir));
+        for dir in ["examples", "ocf", "systemd"] {
+            collect_files(&mut found, dir);
+        }
+
         assert_eq!(found, FILES.iter().map(|file| file.path.to_owned()).collect());
     }
 }

@@ -188,8 +188,7 @@ fn label(name: &str, value: &str) -> String {
 mod tests {
     use super::*;
 
-    #[test]
-    fn every_value_has_its_type_and_escaped_labels() {
+    fn example_status() -> Status {
         let status = serde_json::json!({
             "version": "1", "heartbeat_mode": "disk", "events": 7, "refused": 3,
             "cluster": {"nodes": [{"name": "n1", "local": true, "up": true}, {"name": "n2", "up": false}]},
@@ -198,15 +197,32 @@ mod tests {
             "net": {"peers": [{"num": 2, "phase": "connected", "sent": 4}]},
             "quorum": {"holds": [{"name": "n2", "num": 2, "for_ms": 1500}]},
         });
-        let status = serde_json::from_value(status).unwrap();
+        serde_json::from_value(status).unwrap()
+    }
+
+    #[test]
+    fn a_node_that_does_not_respond_has_only_the_up_metric() {
         assert_eq!(
             format_metrics(None, Some("mount=\"/a\"")),
             "# HELP uo2cb_up Whether the node responds.\n# TYPE uo2cb_up gauge\nuo2cb_up{mount=\"/a\"} 0\n"
         );
-        let labelled = format_metrics(Some(&status), Some("mount=\"/a\""));
-        let samples = labelled.lines().filter(|line| !line.starts_with('#'));
-        assert!(samples.clone().count() > 10 && samples.clone().all(|line| line.contains("mount=\"/a\"} ")));
-        let text = format_metrics(Some(&status), None);
+    }
+
+    #[test]
+    fn every_sample_has_the_common_label() {
+        let text = format_metrics(Some(&example_status()), Some("mount=\"/a\""));
+
+        let samples: Vec<_> = text.lines().filter(|line| !line.starts_with('#')).collect();
+        assert!(samples.len() > 10, "too few samples: {samples:#?}");
+        for sample in samples {
+            assert!(sample.contains("mount=\"/a\"} "), "no mount label in: {sample}");
+        }
+    }
+
+    #[test]
+    fn every_value_has_its_type_and_escaped_labels() {
+        let text = format_metrics(Some(&example_status()), None);
+
         for lines in [
             "# TYPE uo2cb_up gauge\nuo2cb_up 1\n",
             "# TYPE uo2cb_info gauge\nuo2cb_info{version=\"1\",node=\"n1\",heartbeat_mode=\"disk\"} 1\n",
@@ -216,7 +232,7 @@ mod tests {
             "uo2cb_peer_connected{node=\"2\"} 1\n",
             "uo2cb_quorum_hold_seconds{node=\"n2\"} 1.5\n",
         ] {
-            assert!(text.contains(lines), "{lines}{text}");
+            assert!(text.contains(lines), "missing:\n{lines}in:\n{text}");
         }
     }
 }

@@ -124,6 +124,9 @@ mod tests {
                 assert!(names.insert(name), "{name} is defined twice");
             }
         }
-        assert!(names.contains("Node") && names.contains("DEFAULT_TIMEOUT"));
+
+        for name in ["Node", "DEFAULT_TIMEOUT"] {
+            assert!(names.contains(name), "{name} is not among the definitions: {names:?}");
+        }
     }
 }

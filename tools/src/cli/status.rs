@@ -224,6 +224,7 @@ mod tests {
             "refusals": [{"time": time, "line": "rmdir x: no", "times": 1}, {"time": time, "line": "mkdir y: no", "times": 3}],
             "last_fence": {"time": time, "pid": 9, "why": "fenced: heartbeat write timeout"},
         });
+
         let text = "\
 uo2cb 0.1.0, pid 7, running since TIME
 config     /c

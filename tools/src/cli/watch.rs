@@ -280,11 +280,14 @@ mod tests {
 
     #[test]
     fn stream_lines_are_formatted_as_text() {
-        let (time, node) = ("2026-01-02T03:04:05.000Z", json!({"name": "n1", "num": 1}));
+        let time = "2026-01-02T03:04:05.000Z";
+        let node = json!({"name": "n1", "num": 1});
         let up = |region: Option<&str>| json!([{"region": region, "node": node, "since": time}]);
         let note = |left_out: u32| json!({"note": {"time": time, "about": "hold", "text": "x", "left_out": left_out}});
-        let linked = json!({"event": {"time": time, "region": "R", "node": node, "edge": "up", "cause": "linked", "pid": 7}});
+        let linked = json!({"event":
+            {"time": time, "region": "R", "node": node, "edge": "up", "cause": "linked", "pid": 7}});
         let silent = json!({"event": {"time": time, "node": node, "edge": "down", "cause": "silent"}});
+
         for (line, label, text) in [
             (&note(0), "", "TIME hold: x\n"),
             (&note(3), "", "TIME hold: x (3 earlier lines were dropped)\n"),

@@ -151,10 +151,12 @@ mod tests {
                 let double = begin == "'" && rest.starts_with('\'') || begin == "\"" && rest.starts_with('"');
                 let line = format!("{}{rest}", if double { "" } else { begin });
                 let read = Lexer::new(Dialect::Bash).read(line.as_bytes());
+
                 assert_eq!((read.quote, read.last()), (Quote::None, name), "{line}");
                 assert!(!line.contains(char::is_control), "{line:?}");
             }
         }
+
         assert_eq!(quoted(b"a b", Quote::None), r"a\ b");
         assert_eq!(quoted(b"a b/", Quote::Double), "a b/");
     }

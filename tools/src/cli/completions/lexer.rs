@@ -148,6 +148,7 @@ mod tests {
             assert_eq!(read.quote, quote, "{line}");
             assert_eq!(read.into_words(), words, "{line}");
         }
+
         assert_eq!(Lexer::new(Dialect::Bash).read(b"ab \"cd").quoted_from, 4);
     }
 }

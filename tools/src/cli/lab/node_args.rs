@@ -298,6 +298,7 @@ mod tests {
             assert_eq!(parse_nodes(text), Ok(NodeList::Listed(all.into())), "{text}");
         }
         assert_eq!(parse_nodes("all"), Ok(NodeList::All));
+
         for invalid in ["", ",", "1,x", "1;2", "n", "0", "n0", "255x", "256", "nn1", "-1", "1,all"] {
             parse_nodes(invalid).unwrap_err();
         }
@@ -305,7 +306,9 @@ mod tests {
 
     #[test]
     fn a_short_delay_does_not_become_zero() {
-        assert_eq!(["0s", "0.4ms", "1.5s"].map(parse_millis), [Ok(0), Ok(1), Ok(1500)]);
+        assert_eq!(parse_millis("0s"), Ok(0));
+        assert_eq!(parse_millis("0.4ms"), Ok(1));
+        assert_eq!(parse_millis("1.5s"), Ok(1500));
     }
 
     #[test]
@@ -315,6 +318,7 @@ mod tests {
             let fault = make!(Fault { kind: FaultKind::Lose, ppm: Some(ppm) });
             assert_eq!(fault.command(), format!("loss {text}"));
         }
+
         for invalid in ["", "%", "20", "0.2", "101%", "-1%", "NaN%", "inf%", "x%"] {
             parse_ppm(invalid).unwrap_err();
         }

@@ -275,6 +275,7 @@ mod tests {
         for name in ["uo2cb", "uo2cb-lab-up", "uo2cb-wait-up", "uo2cb-configfs"] {
             assert!(pages.iter().any(|page| page.name == name), "{name}");
         }
+
         let mut missing = Vec::new();
         for page in &pages {
             let titles = ["NAME", "SYNOPSIS", "DESCRIPTION", "EXAMPLES", "SEE ALSO"].into_iter();

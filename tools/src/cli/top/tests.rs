@@ -8,6 +8,13 @@ use super::draw::{Size, draw};
 use super::model::{Daemons, Health, Update};
 use super::styled_text::{Span, fit};
 
+/// The positions of lines on a screen that is too full for blank lines.
+const TABS_LINE: usize = 0;
+const DAEMON_LINE: usize = 1;
+const REGION_NAMES_LINE: usize = 2;
+const REGION_PHASES_LINE: usize = 3;
+const FIRST_NODE_LINE: usize = 5;
+
 struct Fixture {
     nodes: Daemons,
     begin: Instant,
@@ -45,6 +52,11 @@ impl Fixture {
         lines.iter().map(|line| text(line).trim_end().to_owned()).collect()
     }
 
+    /// The line of tabs on a screen of the usual size.
+    fn tabs(&mut self) -> String {
+        self.screen(80, 24).remove(TABS_LINE)
+    }
+
     #[track_caller]
     fn assert_screen(&mut self, size: (u16, u16), expected: &str) {
         let screen = self.screen(size.0, size.1).join("\n");
@@ -55,6 +67,11 @@ impl Fixture {
         let node = self.nodes.sorted().into_iter().find(|(id, _)| *id == node);
         node.map(|(_, node)| node.health(self.now))
     }
+}
+
+#[track_caller]
+fn assert_has_line(screen: &[String], expected: &str) {
+    assert!(screen.iter().any(|line| line == expected), "no line {expected:?} in {screen:#?}");
 }
 
 /// The status that node `local` reports. The cluster has `count` nodes, and the nodes in `up` are up in every
@@ -97,6 +114,7 @@ fn a_silent_peer_is_shown_with_its_hold_and_events() {
     let mut fixture = Fixture::new();
     fixture.found(1, "/a/node1");
     fixture.found(2, "/a/node2");
+
     let mut response = status(1, 3, &["R", "S"], &[1, 2, 3]);
     response["regions"][0]["up"][2]["beat_ms_ago"] = json!(9_100);
     response["regions"][1] = json!({"name": "S", "phase": "starting", "up": [],
@@ -109,6 +127,7 @@ fn a_silent_peer_is_shown_with_its_hold_and_events() {
     response["refusals"] = json!([{"time": "2026-01-02T03:04:06.000Z", "line": "mkdir x: no", "times": 2}]);
     fixture.status(1, response);
     fixture.status(2, status(2, 3, &["R"], &[1, 2]));
+
     let node = json!({"name": "n3", "num": 3});
     let up = json!([{"region": null, "node": node, "since": "2026-01-02T03:04:05.000Z"}]);
     fixture.line(1, json!({"watching": {"up": up}}));
@@ -118,6 +137,7 @@ fn a_silent_peer_is_shown_with_its_hold_and_events() {
     let event = json!({"time": "2026-01-02T03:04:08.000Z", "region": null, "node": node, "edge": "down",
         "cause": "silent", "pid": null});
     fixture.line(1, json!({"event": event}));
+
     // Ages keep growing between two responses.
     fixture.set_time(1_000);
     fixture.assert_screen(
@@ -150,30 +170,45 @@ q: quit   Tab: next node   arrows: scroll",
     );
 }
 
-#[test]
-fn many_nodes_and_regions_can_be_scrolled() {
+/// Sixteen nodes that are all up in five regions.
+fn large_cluster() -> Fixture {
     let mut fixture = Fixture::new();
     let all: Vec<_> = (1..=16).collect();
     for node in 1..=16 {
         fixture.found(node, &format!("/a/node{node}"));
         fixture.status(node, status(node as u64, 16, &["R1", "R2", "R3", "R4", "R5"], &all));
     }
+    fixture
+}
+
+#[test]
+fn many_nodes_and_regions_can_be_scrolled() {
+    let mut fixture = large_cluster();
+
     let screen = fixture.screen(80, 24);
     let names = (2..=16).map(|num| format!(" n{num} ")).collect::<String>();
-    assert_eq!(screen[0], format!("Seen by [n1]{names}").trim_end());
-    assert!(screen[2].ends_with("REGION R1           REGION R2"));
-    assert!(screen[3].trim_start().starts_with("regions 1-2 of 5"));
-    assert!(screen[5].starts_with("n1 (1)") && screen[20].starts_with("n16 (16)"), "{screen:#?}");
-    (fixture.nodes.row, fixture.nodes.region) = (100, 100);
+    assert_eq!(screen[TABS_LINE], format!("Seen by [n1]{names}").trim_end());
+    assert!(screen[REGION_NAMES_LINE].ends_with("REGION R1           REGION R2"), "{screen:#?}");
+    assert!(screen[REGION_PHASES_LINE].trim_start().starts_with("regions 1-2 of 5"), "{screen:#?}");
+    assert!(screen[FIRST_NODE_LINE].starts_with("n1 (1)"), "{screen:#?}");
+    assert!(screen[FIRST_NODE_LINE + 15].starts_with("n16 (16)"), "{screen:#?}");
+
+    // Scroll past the last node and the last region.
+    fixture.nodes.row = 100;
+    fixture.nodes.region = 100;
     let screen = fixture.screen(80, 12);
-    assert!(screen[2].ends_with("REGION R4           REGION R5"), "{screen:#?}");
-    assert!(screen.iter().any(|line| line.starts_with("n16 (16)")));
-    assert!(screen.iter().any(|line| line.contains("nodes ") && line.ends_with("-16 of 16")), "{screen:#?}");
+    assert!(screen[REGION_NAMES_LINE].ends_with("REGION R4           REGION R5"), "{screen:#?}");
+    assert!(screen.iter().any(|line| line.starts_with("n16 (16)")), "{screen:#?}");
+    let range = screen.iter().find(|line| line.contains("nodes ")).expect("no range of nodes is shown");
+    assert!(range.ends_with("-16 of 16"), "the range does not end at the last node: {range}");
+
     // The tab of the selected node is always visible.
     fixture.nodes.move_selection(-1);
-    assert!(fixture.screen(40, 12)[0].ends_with("[n16]"));
+    let tabs = &fixture.screen(40, 12)[TABS_LINE];
+    assert!(tabs.ends_with("[n16]"), "the selected tab is not visible: {tabs}");
+
     for (width, height) in [(1, 1), (5, 3), (20, 2), (200, 100)] {
-        assert_eq!(fixture.screen(width, height).len(), usize::from(height));
+        assert_eq!(fixture.screen(width, height).len(), usize::from(height), "lines at {width}x{height}");
     }
 }
 
@@ -188,18 +223,21 @@ fn nodes_of_the_user_heartbeat_are_up_or_down() {
         1,
         json!({"heartbeat_mode": "user", "cluster": {"name": "c", "nodes": nodes}, "regions": regions}),
     );
+
     let screen = fixture.screen(80, 12);
-    assert_eq!(screen[1], "no local node yet, cluster c, user heartbeat, pid 101, /a/node1");
+    assert_eq!(screen[DAEMON_LINE], "no local node yet, cluster c, user heartbeat, pid 101, /a/node1");
     for line in [
         "n1 (1)            -                             up",
         "n2 (2)            -                             down",
         "old (3), removed  -                             up",
         "n4 (-)            -                             down",
     ] {
-        assert!(screen.iter().any(|one| one == line), "{line}: {screen:#?}");
+        assert_has_line(&screen, line);
     }
+
     let tall = fixture.screen(80, 40).join("\n");
-    assert!(tall.contains("idle timeout of the connection") && !tall.contains("dead"), "{tall}");
+    assert!(tall.contains("idle timeout of the connection"), "the legend is missing:\n{tall}");
+    assert!(!tall.contains("dead"), "the user heartbeat has no dead time:\n{tall}");
 }
 
 #[test]
@@ -211,13 +249,16 @@ fn hung_stopped_dead_and_restarted_daemons_are_marked() {
         fixture.status(node, status(node as u64, 3, &["R"], &[1, 2, 3]));
         assert_eq!(fixture.health(node), Some(Health::Responsive));
     }
+
+    // n1 responds again, n2 stays silent, and n3 stops.
     fixture.set_time(4_000);
     fixture.status(1, status(1, 3, &["R"], &[1, 2, 3]));
     fixture.apply(3, Update::Exited(Health::Stopped));
     assert_eq!(fixture.health(1), Some(Health::Responsive));
     assert_eq!(fixture.health(2), Some(Health::Unresponsive(Duration::from_secs(4))));
     assert_eq!(fixture.health(3), Some(Health::Stopped));
-    assert_eq!(fixture.screen(80, 24)[0], "Seen by [n1] n2 unresponsive  n3 stopped");
+    assert_eq!(fixture.tabs(), "Seen by [n1] n2 unresponsive  n3 stopped");
+
     fixture.nodes.move_selection(1);
     fixture.apply(2, Update::Unresponsive("it is stopped".into()));
     let screen = fixture.screen(80, 24).join("\n");
@@ -227,13 +268,16 @@ fn hung_stopped_dead_and_restarted_daemons_are_marked() {
     );
     // The ages in the last response of an unresponsive daemon stop growing.
     assert!(screen.contains("n1 (1)    connected  0 s ago   5 s      1 s ago   14 s"), "{screen}");
+
     fixture.apply(2, Update::Exited(Health::Dead));
-    assert_eq!(fixture.screen(80, 24)[0], "Seen by  n1 [n2 dead] n3 stopped");
+    assert_eq!(fixture.tabs(), "Seen by  n1 [n2 dead] n3 stopped");
+
     // A new daemon on the same mount point is shown instead of the dead one.
     fixture.found(4, "/a/node2");
-    assert_eq!((fixture.health(2), fixture.health(4)), (None, Some(Health::New)));
+    assert_eq!(fixture.health(2), None, "the dead daemon is still listed");
+    assert_eq!(fixture.health(4), Some(Health::New));
     assert_eq!(fixture.nodes.selected(), Some(4));
-    assert_eq!(fixture.screen(80, 24)[0], "Seen by  n1  n3 stopped [node2]");
+    assert_eq!(fixture.tabs(), "Seen by  n1  n3 stopped [node2]");
 }
 
 #[test]
@@ -245,19 +289,25 @@ fn kernel_recoveries_and_membership_mismatches_are_shown() {
     let time = "2026-01-02T03:04:05.000Z";
     let recovery = json!({"name": "n3", "num": 3, "time": time, "took_ms": null});
     response["kernel"] = json!([{"region": "R", "live": live, "mounted": time, "recoveries": [recovery]}]);
+
     fixture.status(1, response.clone());
     let screen = fixture.screen(100, 24);
-    assert!(screen[0].contains("[n1!]") && screen[4].ends_with("steady, mounted"), "{screen:#?}");
-    let has = |screen: &[String], line: &str| screen.iter().any(|one| one == line);
-    let waits =
-        "R: recovery of n3 (3) at 2026-01-02T03:04:05.000Z: in progress, most I/O on the volume is blocked";
-    assert!(has(&screen, waits), "{screen:#?}");
+    assert!(screen[TABS_LINE].contains("[n1!]"), "the tab has no warning: {screen:#?}");
+    // This screen has room for a blank line above the table.
+    assert!(screen[REGION_PHASES_LINE + 1].ends_with("steady, mounted"), "{screen:#?}");
+    assert_has_line(
+        &screen,
+        "R: recovery of n3 (3) at 2026-01-02T03:04:05.000Z: in progress, most I/O on the volume is blocked",
+    );
+
+    // The recovery ends, and the kernel's live nodes no longer match the region.
     response["kernel"][0]["recoveries"][0]["took_ms"] = json!(3_100);
     response["kernel"][0]["live"][1]["num"] = json!(3);
     fixture.status(1, response);
     let screen = fixture.screen(100, 24);
-    assert!(screen[0].contains("[n1!]") && !screen.join("").contains("recovery"), "{screen:#?}");
-    assert!(has(&screen, "R: live nodes in the kernel: 1 3"), "{screen:#?}");
+    assert!(screen[TABS_LINE].contains("[n1!]"), "the tab has no warning: {screen:#?}");
+    assert!(!screen.join("").contains("recovery"), "a finished recovery is shown: {screen:#?}");
+    assert_has_line(&screen, "R: live nodes in the kernel: 1 3");
 }
 
 /// A slow node, for example on a busy host, is polled less often.
@@ -267,8 +317,10 @@ fn a_node_is_not_unresponsive_during_poll_backoff() {
     fixture.found(1, "/a/node1");
     fixture.status(1, status(1, 3, &["R"], &[1, 2, 3]));
     fixture.apply(1, Update::NextPollIn(Duration::from_secs(10)));
+
     fixture.set_time(12_000);
     assert_eq!(fixture.health(1), Some(Health::Responsive));
+
     fixture.set_time(14_000);
     assert_eq!(fixture.health(1), Some(Health::Unresponsive(Duration::from_secs(14))));
 }

@@ -53,7 +53,13 @@ mod tests {
         let (reader, writer) = UnixStream::pair().unwrap();
         let notices = BootNotices::write_to(writer, "booting".into(), Duration::from_millis(20));
         let mut lines = BufReader::new(reader).lines().map(Result::unwrap);
-        assert_eq!(lines.by_ref().take(2).filter(|line| line.starts_with("booting ... ")).count(), 2);
+
+        for _ in 0..2 {
+            let line = lines.next().expect("the notices ended early");
+            assert!(line.starts_with("booting ... "), "{line}");
+        }
+
+        // The reader reaches the end of the stream only if the drop stops the notices.
         std::thread::scope(|scope| {
             scope.spawn(|| lines.count());
             drop(notices);

@@ -423,6 +423,7 @@ mod tests {
             "quorum": {"decided": null, "holds": [{"num": 1, "why": "x"}, {"num": 2, "name": "n2", "why": "lost"}]},
         });
         let status = serde_json::from_value(status).unwrap();
+
         for (line, result) in [
             ("up n1 R", Ok("n1 is up in region R")),
             ("up n1", Ok("n1 is up")),
@@ -461,6 +462,7 @@ mod tests {
             let evaluated = condition(line).evaluate(&status);
             assert_eq!(evaluated.as_ref().map(String::as_str).map_err(String::as_str), result, "{line}");
         }
+
         assert_eq!(condition("up n1").evaluate(&Status::default()), Err("no cluster is configured".into()));
     }
 
@@ -468,6 +470,7 @@ mod tests {
     fn event_conditions_match_by_kind_node_and_region() {
         let event = json!({"edge": "up", "cause": "linked", "region": "R", "node": {"name": "n1", "num": 1}});
         let event = serde_json::from_value(event).unwrap();
+
         for line in [
             "event up",
             "event linked",
@@ -479,9 +482,11 @@ mod tests {
         ] {
             assert!(condition(line).matches_event(&event), "{line}");
         }
+
         for line in ["event down", "event silent", "event up n2", "event up n1 S", "up n1 R"] {
             assert!(!condition(line).matches_event(&event), "{line}");
         }
+
         let error = TestCli::try_parse_from(["wait", "event", "likned"]).map(drop).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidValue);
     }
