@@ -18,8 +18,10 @@ fn main() {
     if let Err(why) = uo2cb::mountpoint::may_mount(false) {
         return println!("not run: {why}");
     }
+
     let dir = tempfile::tempdir().unwrap();
-    let (mount, socket) = (dir.path().join("config"), dir.path().join("socket"));
+    let mount = dir.path().join("config");
+    let socket = dir.path().join("socket");
     fs::create_dir(&mount).unwrap();
     let node = Node::builder().user_heartbeat().mount(&mount).control(&socket).start().unwrap();
     let port = uo2cb_test_support::port::reserve();
@@ -40,7 +42,9 @@ fn main() {
         };
         (0..EVENTS).map(|_| receive_event()).collect::<Vec<_>>()
     });
-    let (target, link) = (mount.join("cluster/c/node/n2"), mount.join("cluster/c/heartbeat/R/n2"));
+
+    let target = mount.join("cluster/c/node/n2");
+    let link = mount.join("cluster/c/heartbeat/R/n2");
     let calls: Vec<_> = (0..EVENTS)
         .map(|index| {
             let begin = Instant::now();
@@ -49,14 +53,16 @@ fn main() {
         })
         .collect();
     let received = received.join().unwrap();
+
     let mut event_latencies: Vec<_> =
         calls.iter().zip(&received).map(|((begin, _), received)| *received - *begin).collect();
     let mut call_durations: Vec<_> = calls.iter().map(|(begin, end)| *end - *begin).collect();
-    let show = |what: &str, times: &mut Vec<Duration>| {
-        times.sort_unstable();
-        let at = |part: f64| times[(times.len() as f64 * part) as usize].as_secs_f64() * 1e6;
-        println!("{what}: median {:.0} us, 99 of 100 within {:.0} us", at(0.5), at(0.99));
-    };
-    show("from the call to the holder's event", &mut event_latencies);
-    show("the whole call", &mut call_durations);
+    print_percentiles("from the call to the holder's event", &mut event_latencies);
+    print_percentiles("the whole call", &mut call_durations);
+}
+
+fn print_percentiles(what: &str, times: &mut [Duration]) {
+    times.sort_unstable();
+    let at = |part: f64| times[(times.len() as f64 * part) as usize].as_secs_f64() * 1e6;
+    println!("{what}: median {:.0} us, 99 of 100 within {:.0} us", at(0.5), at(0.99));
 }

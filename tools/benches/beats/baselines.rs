@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 use io_uring::{IoUring, opcode, types};
 
 pub(crate) const SLOT: usize = 512;
+/// The `user_data` of a read is the index of its disk. A write adds this offset.
+const WRITE_TAG: u64 = 1000;
 
 pub(crate) fn create_disks(dir: &Path, count: usize) -> Vec<PathBuf> {
     let paths: Vec<PathBuf> = (0..count).map(|number| dir.join(number.to_string())).collect();
@@ -80,6 +82,7 @@ impl BareLoop {
         let files: Vec<File> = paths.iter().map(|path| open_direct(path)).collect();
         let mut buffers: Vec<AlignedBuffer> = files.iter().map(|_| AlignedBuffer::new(256 * SLOT)).collect();
         let ring = IoUring::builder().setup_coop_taskrun().build(512).unwrap();
+
         let table: Vec<libc::iovec> = buffers
             .iter_mut()
             .map(|buffer| buffer.slice(256 * SLOT))
@@ -87,6 +90,7 @@ impl BareLoop {
             .collect();
         // SAFETY: the buffers live as long as the ring.
         unsafe { ring.submitter().register_buffers(&table) }.unwrap();
+
         let fds: Vec<i32> = files.iter().map(AsRawFd::as_raw_fd).collect();
         ring.submitter().register_files(&fds).unwrap();
         Self { ring, files, buffers }
@@ -101,25 +105,28 @@ impl BareLoop {
             // SAFETY: the buffer is not accessed until the read has completed.
             unsafe { ring.submission().push(&read.build().user_data(index as u64)) }.unwrap();
         }
+
         let mut pending = 2 * files.len();
         let mut completions = Vec::with_capacity(files.len());
         while pending > 0 {
             ring.submit_and_wait(1).unwrap();
             completions.clear();
             completions.extend(ring.completion().map(|entry| (entry.user_data(), entry.result())));
+
             for &(data, result) in &completions {
                 pending -= 1;
-                let index = data as usize % 1000;
-                if data >= 1000 {
+                let index = (data % WRITE_TAG) as usize;
+                if data >= WRITE_TAG {
                     assert_eq!(result, SLOT as i32);
                     continue;
                 }
+
                 assert_eq!(result as usize, slots * SLOT);
                 checksum_slots(buffers[index].slice(slots * SLOT));
                 let block = buffers[index].slice(256 * SLOT)[255 * SLOT..].as_mut_ptr();
                 let write =
                     opcode::WriteFixed::new(types::Fixed(index as u32), block, SLOT as u32, index as u16);
-                let write = write.build().user_data(1000 + data);
+                let write = write.build().user_data(WRITE_TAG + data);
                 // SAFETY: the buffer is not accessed until the write has completed.
                 unsafe { ring.submission().push(&write) }.unwrap();
             }
@@ -148,15 +155,18 @@ pub(crate) fn thread_per_disk(
     let stagger = if phases == Phases::Staggered { period / paths.len() as u32 } else { Duration::ZERO };
     let start = Barrier::new(paths.len() + 1);
     let end = Barrier::new(paths.len() + 1);
+
     thread::scope(|scope| {
         for (number, path) in paths.iter().enumerate() {
-            let (start, end) = (&start, &end);
+            let start = &start;
+            let end = &end;
             scope.spawn(move || {
                 let file = open_direct(path);
                 let mut buffer = AlignedBuffer::new(256 * SLOT);
                 // One unmeasured warm-up round, as in the other variants.
                 file.read_exact_at(buffer.slice(slots * SLOT), 0).unwrap();
                 checksum_slots(buffer.slice(slots * SLOT));
+
                 start.wait();
                 let started = Instant::now() + stagger * number as u32;
                 for round in 0..rounds {
@@ -168,6 +178,7 @@ pub(crate) fn thread_per_disk(
                 end.wait();
             });
         }
+
         start.wait();
         let before = cpu_time();
         end.wait();

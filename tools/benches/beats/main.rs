@@ -44,6 +44,7 @@ fn main() {
     if let Ok(role) = std::env::var(ROLE_VAR) {
         return run_role(&role, Path::new(&std::env::var(DIR_VAR).unwrap()));
     }
+
     let filters: Vec<String> = std::env::args().skip(1).filter(|filter| !filter.starts_with("--")).collect();
     let wanted =
         |name: &str| filters.is_empty() || filters.iter().any(|filter| name.contains(filter.as_str()));
@@ -58,19 +59,24 @@ fn main() {
 /// Runs in a child process. `role` has the form `KIND DISKS SLOTS`.
 fn run_role(role: &str, dir: &Path) {
     let fields: Vec<&str> = role.split(' ').collect();
-    let (disks, slots) = (fields[1].parse().unwrap(), fields[2].parse().unwrap());
-    match fields[0] {
+    let [kind, disks, slots] = fields[..] else { panic!("invalid role: {role}") };
+    let disks = disks.parse().unwrap();
+    let slots = slots.parse().unwrap();
+
+    match kind {
         "nodes" => node::run_many(dir, disks),
         "node" => node::measure_one(&baselines::create_disks(dir, disks), slots),
         "threads" | "threads-at-once" => {
-            let phases = if fields[0] == "threads" { Phases::Staggered } else { Phases::Simultaneous };
+            let phases = if kind == "threads" { Phases::Staggered } else { Phases::Simultaneous };
             let paths = baselines::create_disks(dir, disks);
             report(baselines::thread_per_disk(&paths, phases, PERIOD, BEATS, slots), "");
         }
         _ => {
             let mut bare = baselines::BareLoop::new(&baselines::create_disks(dir, disks));
             bare.beat(slots);
-            let (before, started) = (baselines::cpu_time(), std::time::Instant::now());
+
+            let before = baselines::cpu_time();
+            let started = std::time::Instant::now();
             for round in 0..BEATS {
                 baselines::sleep_until(started, PERIOD, round);
                 bare.beat(slots);
@@ -103,28 +109,58 @@ fn line(child: &mut Child) -> String {
     line
 }
 
-/// The rows of the cost table: label, `KIND` for `run_role`, number of disks and number of slots.
-const ROWS: [(&str, &str, usize, usize); 6] = [
-    ("bare io_uring loop", "bare", 200, 255),
-    ("thread per disk", "threads", 200, 255),
-    ("  all at once", "threads-at-once", 200, 255),
-    ("uo2cb, a whole node", "node", 200, 255),
-    ("uo2cb, a whole node", "node", 200, 32),
-    ("uo2cb, a whole node", "node", 1000, 255),
+/// A row of the cost table.
+struct Row {
+    name: &'static str,
+    /// The `KIND` for [`run_role`].
+    kind: &'static str,
+    disks: usize,
+    slots: usize,
+}
+
+/// The first three rows are the baselines, with which every row is compared.
+const ROWS: [Row; 6] = [
+    Row { name: "bare io_uring loop", kind: "bare", disks: 200, slots: 255 },
+    Row { name: "thread per disk", kind: "threads", disks: 200, slots: 255 },
+    Row { name: "  all at once", kind: "threads-at-once", disks: 200, slots: 255 },
+    Row { name: "uo2cb, a whole node", kind: "node", disks: 200, slots: 255 },
+    Row { name: "uo2cb, a whole node", kind: "node", disks: 200, slots: 32 },
+    Row { name: "uo2cb, a whole node", kind: "node", disks: 1000, slots: 255 },
 ];
 
+/// The result that a child has passed to [`report`].
+struct Trial {
+    cpu_secs: f64,
+    remark: String,
+}
+
 fn costs() {
-    let mut trials: [Vec<(f64, String)>; ROWS.len()] = Default::default();
+    let mut trials: [Vec<Trial>; ROWS.len()] = Default::default();
     for _ in 0..TRIALS {
-        for ((_, kind, disks, slots), trials) in ROWS.iter().zip(&mut trials) {
-            let dir = new_temp_dir(&std::env::temp_dir());
-            let mut child = start(&format!("{kind} {disks} {slots}"), dir.path(), &[]);
-            let line = line(&mut child);
-            assert!(child.wait().unwrap().success());
-            let (spent, remark) = line.trim().split_once(' ').unwrap_or((line.trim(), ""));
-            trials.push((spent.parse().unwrap(), remark.to_owned()));
+        for (row, trials) in ROWS.iter().zip(&mut trials) {
+            trials.push(run_trial(row));
         }
     }
+
+    for trials in &mut trials {
+        trials.sort_by(|one, other| one.cpu_secs.total_cmp(&other.cpu_secs));
+    }
+    print_costs(&trials);
+}
+
+fn run_trial(row: &Row) -> Trial {
+    let Row { kind, disks, slots, .. } = row;
+    let dir = new_temp_dir(&std::env::temp_dir());
+    let mut child = start(&format!("{kind} {disks} {slots}"), dir.path(), &[]);
+    let line = line(&mut child);
+    assert!(child.wait().unwrap().success());
+
+    let (spent, remark) = line.trim().split_once(' ').unwrap_or((line.trim(), ""));
+    Trial { cpu_secs: spent.parse().unwrap(), remark: remark.to_owned() }
+}
+
+/// `trials` has the trials of each row, sorted by CPU time.
+fn print_costs(trials: &[Vec<Trial>]) {
     println!(
         "{BEATS} beats of every disk, one each {PERIOD:?}: CPU time, and what of one core that is; the median of"
     );
@@ -133,23 +169,22 @@ fn costs() {
         "{:<20} {:>5} {:>5} {:>12} {:>16} {:>6} {:>6} {:>6} {:>9}  mean period",
         "", "disks", "slots", "s/1000 beats", "", "x bare", "x per", "x all", "% of core"
     );
-    for trials in &mut trials {
-        trials.sort_by(|(one, _), (other, _)| one.total_cmp(other));
-    }
+
     let secs_per_1000_beats =
-        |row: usize, trial: usize| trials[row][trial].0 * 1000.0 / (BEATS * ROWS[row].2) as f64;
-    for (row, (name, _, disks, slots)) in ROWS.iter().enumerate() {
+        |row: usize, trial: usize| trials[row][trial].cpu_secs * 1000.0 / (BEATS * ROWS[row].disks) as f64;
+    for (row, Row { name, disks, slots, .. }) in ROWS.iter().enumerate() {
         let median = secs_per_1000_beats(row, TRIALS / 2);
-        let (spent, remark) = &trials[row][TRIALS / 2];
+        let Trial { cpu_secs, remark } = &trials[row][TRIALS / 2];
         let range =
             format!("{:.4} to {:.4}", secs_per_1000_beats(row, 0), secs_per_1000_beats(row, TRIALS - 1));
         let [bare, threads, at_once] = [0, 1, 2].map(|other| median / secs_per_1000_beats(other, TRIALS / 2));
-        let share = 100.0 * spent / (BEATS as f64 * PERIOD.as_secs_f64());
+        let share = 100.0 * cpu_secs / (BEATS as f64 * PERIOD.as_secs_f64());
         println!(
             "{name:<20} {disks:>5} {slots:>5} {median:>12.4} {range:>16} {bare:>6.2} {threads:>6.2} {at_once:>6.2} \
              {share:>9.2}  {remark}"
         );
     }
+
     println!(
         "\nwanted of a node: 200 disks: at most 1.1 x bare, 0.25 x thread per disk; 32 slots at most 0.7 x 255; 1000 \
          disks: at most 2 % of a core; mean period: off by at most 0.1 %"
@@ -161,56 +196,68 @@ fn lateness() {
     println!(
         "\nbeats of {LATENESS_NODES} nodes of each kind: how much later than {PERIOD:?} after the one before, in ms\n"
     );
-    let without_realtime: &[&str] = &["setpriv", "--bounding-set=-sys_nice"];
-    let cpus = std::thread::available_parallelism().map_or(2, usize::from);
-    let stress =
+    let has_stress_ng =
         Command::new("stress-ng").arg("--version").output().is_ok_and(|output| output.status.success());
-    if !stress {
+    if !has_stress_ng {
         println!("not measured under load: no stress-ng (package stress-ng)");
     }
+
     println!(
         "{:<10} {:<22} {:>6} {:>9} {:>9} {:>9} {:>9} {:>12}",
         "load", "", "beats", "p50", "p90", "p99", "max", "mean period"
     );
-    for load in [false, true].into_iter().take(if stress { 2 } else { 1 }) {
-        let dirs = [new_temp_dir(Path::new(TMPFS_DIR)), new_temp_dir(Path::new(TMPFS_DIR))];
-        let role = format!("nodes {LATENESS_NODES} 2");
-        let mut nodes = [start(&role, dirs[0].path(), &[]), start(&role, dirs[1].path(), without_realtime)];
-        let kinds: Vec<String> = nodes.iter_mut().map(|child| line(child).trim().to_owned()).collect();
-        let stress = load.then(|| {
-            let mut command = Command::new("stress-ng");
-            command.args(["--cpu", &(2 * cpus).to_string(), "--switch", "2"]);
-            command.args(["--vm", "1", "--vm-bytes", "64M"]);
-            command.args(["--quiet", "--timeout", &(LATENESS_DURATION.as_secs() + 20).to_string()]);
-            command.stdout(Stdio::null()).spawn().unwrap()
-        });
-        let paths: Vec<_> = dirs
-            .iter()
-            .flat_map(|dir| (0..LATENESS_NODES).map(|number| dir.path().join(number.to_string())))
-            .collect();
-        let mut watch = WriteTimes::new(&paths);
-        write_times::raise_priority();
-        watch.run(LATENESS_DURATION);
-        if let Some(mut stress) = stress {
-            let _ = stress.kill();
-            let _ = stress.wait();
-        }
-        for (number, (child, kind)) in nodes.iter_mut().zip(kinds).enumerate() {
-            let files = number * LATENESS_NODES..(number + 1) * LATENESS_NODES;
-            let late = watch.lateness(files.clone());
-            let percentile_ms = |share: f64| late[((late.len() - 1) as f64 * share) as usize] * 1e3;
-            println!(
-                "{:<10} {kind:<22} {:>6} {:>9.3} {:>9.3} {:>9.3} {:>9.3} {:>+10.4} %",
-                if load { "stress-ng" } else { "none" },
-                late.len(),
-                percentile_ms(0.5),
-                percentile_ms(0.9),
-                percentile_ms(0.99),
-                percentile_ms(1.0),
-                100.0 * watch.mean_error(files)
-            );
-            drop(child.stdin.take());
-            assert!(child.wait().unwrap().success());
-        }
+    measure_lateness(false);
+    if has_stress_ng {
+        measure_lateness(true);
     }
+}
+
+/// Prints one row of the lateness table for each kind of node. With `load`, stress-ng runs meanwhile.
+fn measure_lateness(load: bool) {
+    let without_realtime: &[&str] = &["setpriv", "--bounding-set=-sys_nice"];
+    let dirs = [new_temp_dir(Path::new(TMPFS_DIR)), new_temp_dir(Path::new(TMPFS_DIR))];
+    let role = format!("nodes {LATENESS_NODES} 2");
+    let mut nodes = [start(&role, dirs[0].path(), &[]), start(&role, dirs[1].path(), without_realtime)];
+    let kinds: Vec<String> = nodes.iter_mut().map(|child| line(child).trim().to_owned()).collect();
+
+    let stress = load.then(start_stress_ng);
+    let paths: Vec<_> = dirs
+        .iter()
+        .flat_map(|dir| (0..LATENESS_NODES).map(|number| dir.path().join(number.to_string())))
+        .collect();
+    let mut watch = WriteTimes::new(&paths);
+    write_times::raise_priority();
+    watch.run(LATENESS_DURATION);
+    if let Some(mut stress) = stress {
+        let _ = stress.kill();
+        let _ = stress.wait();
+    }
+
+    for (number, (child, kind)) in nodes.iter_mut().zip(kinds).enumerate() {
+        let files = number * LATENESS_NODES..(number + 1) * LATENESS_NODES;
+        let late = watch.lateness(files.clone());
+        let percentile_ms = |share: f64| late[((late.len() - 1) as f64 * share) as usize] * 1e3;
+        println!(
+            "{:<10} {kind:<22} {:>6} {:>9.3} {:>9.3} {:>9.3} {:>9.3} {:>+10.4} %",
+            if load { "stress-ng" } else { "none" },
+            late.len(),
+            percentile_ms(0.5),
+            percentile_ms(0.9),
+            percentile_ms(0.99),
+            percentile_ms(1.0),
+            100.0 * watch.mean_error(files)
+        );
+
+        drop(child.stdin.take());
+        assert!(child.wait().unwrap().success());
+    }
+}
+
+fn start_stress_ng() -> Child {
+    let cpus = std::thread::available_parallelism().map_or(2, usize::from);
+    let mut command = Command::new("stress-ng");
+    command.args(["--cpu", &(2 * cpus).to_string(), "--switch", "2"]);
+    command.args(["--vm", "1", "--vm-bytes", "64M"]);
+    command.args(["--quiet", "--timeout", &(LATENESS_DURATION.as_secs() + 20).to_string()]);
+    command.stdout(Stdio::null()).spawn().unwrap()
 }

@@ -41,19 +41,23 @@ fn start_regions(node: &Node, paths: &[PathBuf]) {
 pub(crate) fn measure_one(paths: &[PathBuf], nodes: usize) {
     let node = start_node(nodes);
     start_regions(&node, paths);
+
     // Watch only a few files, because inotify adds to the cost.
     let mut watch = WriteTimes::new(&paths[..4]);
     // Do not measure the first two periods. During that time, each region starts one heartbeat early to align
     // with the other regions.
     watch.run(PERIOD * 2);
     watch.clear();
+
     let before = baselines::cpu_time();
     watch.run(PERIOD * BEATS as u32);
     let spent = baselines::cpu_time() - before;
+
     let error = watch.mean_error(0..4);
     let up = node.state().regions.iter().filter(|region| region.up.len() == 1).count();
     assert_eq!(up, paths.len(), "the node must be up in all regions");
     report(spent, &format!("{:+.4} %", 100.0 * error));
+
     // Exit without stopping the node. A clean shutdown of this many regions is slow, and it is not measured.
     std::process::exit(0);
 }
@@ -69,6 +73,7 @@ pub(crate) fn run_many(dir: &Path, count: usize) {
             thread::sleep(Duration::from_millis(170));
         }
     });
+
     println!("{}", if has_realtime_priority() { "real-time priority" } else { "no real-time priority" });
     let _ = std::io::stdin().read_line(&mut String::new());
 }

@@ -42,6 +42,7 @@ impl WriteTimes {
             if poll(&mut [PollFd::new(&self.inotify, PollFlags::IN)], Some(&remaining)).unwrap() == 0 {
                 return;
             }
+
             let now = Instant::now();
             let mut buffer = [MaybeUninit::uninit(); 64 * 1024];
             let mut reader = Reader::new(&self.inotify, &mut buffer);

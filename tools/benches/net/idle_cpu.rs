@@ -20,7 +20,9 @@ pub(super) fn measure() {
         connected.push(run_trial(true));
         alone.push(run_trial(false));
     }
-    let (connected, alone) = (median(&mut connected), median(&mut alone));
+
+    let connected = median(&mut connected);
+    let alone = median(&mut alone);
     println!(
         "\n{NODES} quiet nodes on one disk, CPU use of each, median of {TRIALS} trials of {} s:",
         IDLE_DURATION.as_secs()
@@ -36,12 +38,14 @@ fn run_trial(connected: bool) -> f64 {
     let disk = dir.path().join("disk");
     std::fs::write(&disk, vec![0; 512 * (NODES + 1)]).unwrap();
     let port = uo2cb_test_support::port::reserve();
+
     let nodes: Vec<_> = (0..NODES).map(|own| start_node(own, port, connected)).collect();
     thread::scope(|scope| {
         for node in &nodes {
             scope.spawn(|| node.start_region("cluster/c/heartbeat/R", &disk).unwrap());
         }
     });
+
     let peers = if connected { NODES - 1 } else { 0 };
     let ready = |node: &Node| {
         let status = node.state();
@@ -50,6 +54,7 @@ fn run_trial(connected: bool) -> f64 {
             && count == peers + 1
     };
     uo2cb_test_support::poll::until("all nodes are up and connected", || nodes.iter().all(ready));
+
     let before = cpu_time();
     thread::sleep(IDLE_DURATION);
     let spent = cpu_time() - before;
@@ -70,6 +75,7 @@ fn start_node(own: usize, port: u16, connected: bool) -> Node {
         cluster.settings = "reconnect_delay_ms=4000000000".parse().unwrap();
     }
     cluster.apply(&node, &format!("n{own}")).unwrap();
+
     node.mkdir("cluster/c/heartbeat/R").unwrap();
     for (file, value) in [("block_bytes", "512"), ("start_block", "1"), ("blocks", &NODES.to_string())] {
         node.write(format!("cluster/c/heartbeat/R/{file}"), value).unwrap();

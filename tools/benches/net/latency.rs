@@ -23,13 +23,18 @@ pub(super) fn measure() {
     let mut echo = connect_to_echo_thread();
     let mut keepalive = [0; HEADER_BYTES];
     keepalive[..2].copy_from_slice(&KEEPALIVE.to_be_bytes());
-    let (mut node_times, mut echo_times, mut ratios) = (Vec::new(), Vec::new(), Vec::new());
+
+    let mut node_times = Vec::new();
+    let mut echo_times = Vec::new();
+    let mut ratios = Vec::new();
     for _ in 0..TRIALS {
-        let (one, other) = (run_trial(&mut peer, &keepalive), run_trial(&mut echo, &keepalive));
-        node_times.push(one);
-        echo_times.push(other);
-        ratios.push(one / other);
+        let node_time = run_trial(&mut peer, &keepalive);
+        let echo_time = run_trial(&mut echo, &keepalive);
+        node_times.push(node_time);
+        echo_times.push(echo_time);
+        ratios.push(node_time / echo_time);
     }
+
     println!(
         "\nround trip of {HEADER_BYTES} bytes on one machine, median of {TRIALS} turns of {ROUND_TRIPS}:"
     );
@@ -85,10 +90,12 @@ fn connect_to_node() -> (Node, TcpStream) {
     for num in [1, 2] {
         node.symlink(format!("cluster/c/node/n{num}"), format!("cluster/c/heartbeat/R/n{num}")).unwrap();
     }
+
     let socket = socket(AddressFamily::INET, SocketType::STREAM, None).unwrap();
     bind(&socket, &SocketAddr::from((Ipv4Addr::new(127, 0, 0, 2), 0))).unwrap();
     connect(&socket, &SocketAddr::from((Ipv4Addr::LOCALHOST, port))).unwrap();
     let mut stream = configure_stream(TcpStream::from(socket));
+
     // Echo the node's handshake, because both sides must send the same values.
     let mut handshake = [0; HANDSHAKE_BYTES];
     stream.read_exact(&mut handshake).unwrap();
