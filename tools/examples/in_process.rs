@@ -37,6 +37,7 @@ fn main() -> Result<(), Error> {
     if let Err(refusal) = node.rmdir("cluster/c/heartbeat/R") {
         println!("rmdir of R: {refusal}");
     }
+
     drop(watch);
     for event in events.lock().unwrap_or_else(PoisonError::into_inner).iter() {
         println!("event: {event}");

@@ -20,6 +20,7 @@ pub(crate) fn main() -> Result<(), Error> {
     node.write("cluster/c/node/n1/ipv4_port", "7777")?;
     node.write("cluster/c/node/n1/num", "1")?;
     node.mkdir("cluster/c/heartbeat/R")?;
+
     // The log records up and down events, and rejected operations such as the last write below.
     node.symlink("cluster/c/node/n1", "cluster/c/heartbeat/R/n1")?;
     node.unlink("cluster/c/heartbeat/R/n1")?;
