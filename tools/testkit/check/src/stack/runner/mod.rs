@@ -176,6 +176,20 @@ fn clean_up(
     Ok(())
 }
 
+/// Why a run ends before its last phase.
+enum Abort {
+    /// The stack has violated a rule. The run's outcome has the violation.
+    Violation,
+    /// The lab or the check has failed, or the check was cancelled.
+    Error(CommandError),
+}
+
+impl From<CommandError> for Abort {
+    fn from(error: CommandError) -> Self {
+        Self::Error(error)
+    }
+}
+
 struct Runner<'a> {
     check: &'a StackContext<'a>,
     run: &'a Run,
@@ -279,7 +293,7 @@ impl<'a> Runner<'a> {
     fn run_and_verify(&mut self) -> Result<(), CommandError> {
         let result = self.run();
         let recorded = self.record_unfinished_holds();
-        if let Err(Some(error)) = result {
+        if let Err(Abort::Error(error)) = result {
             return Err(error);
         }
         recorded?;
@@ -296,8 +310,8 @@ impl<'a> Runner<'a> {
         logs.and(writable)
     }
 
-    /// Returns `Err(None)` if a violation ended the run early.
-    fn run(&mut self) -> Result<(), Option<CommandError>> {
+    /// Goes through the phases of the run.
+    fn run(&mut self) -> Result<(), Abort> {
         let Run { faults, last_phase, .. } = self.run;
         if let Some(step) = self.run.renumbering() {
             self.record_effect(step.number, unix_now(None))?;
@@ -360,7 +374,7 @@ impl<'a> Runner<'a> {
     }
 
     /// Runs until all `steps` have started, and those that end have ended.
-    fn run_steps(&mut self, steps: Vec<ScheduledFault>) -> Result<(), Option<CommandError>> {
+    fn run_steps(&mut self, steps: Vec<ScheduledFault>) -> Result<(), Abort> {
         let idle_time = if self.run.faults.is_empty() { self.run.idle_time } else { Duration::ZERO };
         let length = steps.iter().map(end_of).max().unwrap_or(idle_time);
         self.start_stage(steps.clone(), idle_time)?;
@@ -381,7 +395,7 @@ impl<'a> Runner<'a> {
 
     /// Waits for the requests and for the cluster, and removes the faults at actions. Those stay in place for the last
     /// joins and leaves, and for the rejoin after the last fault.
-    fn await_recovery(&mut self) -> Result<(), Option<CommandError>> {
+    fn await_recovery(&mut self) -> Result<(), Abort> {
         self.is_awaiting_stack = true;
         self.await_mounts(self.timeout_for(Goal::Recovery))?;
         let earlier_interruptions = self.aimed.finished_interruptions();
@@ -441,7 +455,7 @@ impl<'a> Runner<'a> {
     }
 
     /// Sets a deadline for the liveness goal and runs until the supervisor has decided whether it was met.
-    fn await_goal(&mut self, goal: Goal) -> Result<(), Option<CommandError>> {
+    fn await_goal(&mut self, goal: Goal) -> Result<(), Abort> {
         let timeout = self.timeout_for(goal);
         let region = self.launcher.region.clone();
         let ms = timeout.as_millis() as u64;
@@ -481,7 +495,7 @@ impl<'a> Runner<'a> {
         let Some((node, _)) = stalled_writer(self) else { return Ok(()) };
         let timeout = timeout.as_secs();
         let console = escape_path(&self.lab_dir.node_path(node, "console"));
-        Err(Some(CommandError::new(format!(
+        Err(Abort::Error(CommandError::new(format!(
             "n{node} did not write a file to the volume within {timeout} s; see {console}"
         ))))
     }
@@ -517,8 +531,8 @@ impl<'a> Runner<'a> {
     }
 
     /// Runs the event loop until `done` returns true. After a violation, continues briefly and returns
-    /// `Err(None)`.
-    fn run_until(&mut self, done: impl Fn(&Self) -> bool) -> Result<(), Option<CommandError>> {
+    /// [`Abort::Violation`].
+    fn run_until(&mut self, done: impl Fn(&Self) -> bool) -> Result<(), Abort> {
         let post_violation_time =
             if self.check.config.vm { VM_POST_VIOLATION_TIME } else { POST_VIOLATION_TIME };
         let mut deadline = None;
@@ -537,16 +551,16 @@ impl<'a> Runner<'a> {
             let now = Instant::now();
             if !self.outcome.violations.is_empty() {
                 if now >= *deadline.get_or_insert(now + post_violation_time) {
-                    return Err(None);
+                    return Err(Abort::Violation);
                 }
             } else if let Some(gap) = self.snapshot.observation_gaps.first() {
                 let nodes = gap.nodes.join(", ");
                 let why = format!("the check missed events on {nodes}; the host may be overloaded");
-                return Err(Some(CommandError::new(why)));
+                return Err(Abort::Error(CommandError::new(why)));
             } else if let Some(why) = &self.snapshot.misnamed_node {
-                return Err(Some(CommandError::new(why)));
+                return Err(Abort::Error(CommandError::new(why)));
             } else if let Some(reason) = self.clock_error.get() {
-                return Err(Some(CommandError::new(reason)));
+                return Err(Abort::Error(CommandError::new(reason)));
             } else if done(self) {
                 return Ok(());
             }

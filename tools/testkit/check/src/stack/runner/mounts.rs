@@ -13,8 +13,8 @@ use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_sys::psi::cpu_stall_time;
 
-use super::Runner;
 use super::deadlines::has_expired;
+use super::{Abort, Runner};
 use crate::journal_writer::record_fault;
 use crate::stack::config::REGION;
 use crate::stack::coverage::probe_request;
@@ -588,7 +588,7 @@ impl Runner<'_> {
     }
 
     /// Runs until all joins and leaves have finished. Time spent waiting for a CPU extends `timeout`.
-    pub(super) fn await_mounts(&mut self, timeout: Duration) -> Result<(), Option<CommandError>> {
+    pub(super) fn await_mounts(&mut self, timeout: Duration) -> Result<(), Abort> {
         self.start_phase("joins and leaves", timeout);
         let started = Instant::now();
         let earlier_stalls = cpu_stall_time();
@@ -617,7 +617,10 @@ impl Runner<'_> {
                     continue;
                 }
                 let why = format!("the check could not start {what}; the host may be overloaded");
-                return Err(Some(CommandError::new(format!("{why}; see {}", escape_path(&self.run.dir)))));
+                return Err(Abort::Error(CommandError::new(format!(
+                    "{why}; see {}",
+                    escape_path(&self.run.dir)
+                ))));
             };
 
             let repeated = if kind == RequestKind::RepeatedJoin { ", which is already a member" } else { "" };
