@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use uo2cb_lab::rpc::Goal;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 
@@ -61,6 +62,10 @@ impl Runner<'_> {
     pub(super) fn start_phase(&mut self, name: &str, expected: Duration) {
         self.phase = Phase::new(name, expected, Instant::now());
         self.check.progress.start_phase(&self.run.dir, name);
+    }
+
+    pub(super) fn timeout_for(&self, goal: Goal) -> Duration {
+        self.check.timeout_for(goal).saturating_add(self.extra_time)
     }
 
     /// Fails if the run must end without a result.

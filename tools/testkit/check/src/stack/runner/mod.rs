@@ -6,7 +6,9 @@
 
 mod aimed_faults;
 mod deadlines;
+mod event_loop;
 mod fences;
+mod goals;
 mod injector;
 mod mounts;
 mod service_manager;
@@ -22,18 +24,16 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{Subscription, query_status, send_request};
-use uo2cb_lab::rpc::{Goal, InjectedFault, LabRequest, LabSnapshot, ScheduledFault};
+use uo2cb_lab::rpc::{Goal, LabRequest, LabSnapshot, ScheduledFault};
 use uo2cb_lab::volume::{self, VolumeSpec};
 use uo2cb_protocol::{Fault, FaultKind, LinkSet, StackRule, Time, Violation, make};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_timeline::recorded_faults;
 
-use self::aimed_faults::{AimedFaults, Hit};
+use self::aimed_faults::AimedFaults;
 use self::deadlines::Phase;
 use self::fences::{FenceWatch, unprovoked_fences};
 use self::mounts::NodeMounts;
@@ -55,13 +55,6 @@ use crate::owned_files::{claim, clear};
 use crate::stack_output::OutputPipes;
 use crate::stack_process::{StackLauncher, StackProcess};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(300);
-const DISARM_POLL_INTERVAL: Duration = Duration::from_millis(10);
-const RESTART_DELAY: Duration = Duration::from_millis(500);
-/// How long a run continues after a violation, so that the logs show its consequences.
-const POST_VIOLATION_TIME: Duration = Duration::from_secs(1);
-/// Replaces `POST_VIOLATION_TIME` for VM nodes, whose file systems need more time to react.
-const VM_POST_VIOLATION_TIME: Duration = Duration::from_secs(20);
 /// A fence that follows a fault within the grace period is attributed to that fault. This is the minimum
 /// grace period. The stack needs time to detect the failure, wait for the reboot, and detect the node's
 /// return.
@@ -422,10 +415,6 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    fn timeout_for(&self, goal: Goal) -> Duration {
-        self.check.timeout_for(goal).saturating_add(self.extra_time)
-    }
-
     fn finish(mut self) -> (RunOutcome, Stacks) {
         self.launcher.output.flush();
         for (num, node) in &self.nodes {
@@ -452,210 +441,5 @@ impl<'a> Runner<'a> {
             RunOutcome { links, unlinks, regions, fences, ..self.outcome },
             Stacks { nodes: self.nodes, output: self.launcher.output },
         )
-    }
-
-    /// Sets a deadline for the liveness goal and runs until the supervisor has decided whether it was met.
-    fn await_goal(&mut self, goal: Goal) -> Result<(), Abort> {
-        let timeout = self.timeout_for(goal);
-        let region = self.launcher.region.clone();
-        let ms = timeout.as_millis() as u64;
-        let name = match goal {
-            Goal::Start => "the cluster to form".into(),
-            Goal::Recovery => "the cluster to recover".into(),
-            Goal::Dead(node) => format!("the removal of dead node n{node}"),
-            Goal::Survivors(_) => "the survivors to continue".into(),
-        };
-        self.start_phase(&name, timeout);
-
-        let earlier_goals = self.snapshot.goals;
-        send_request(&self.lab_dir, LabRequest::Expect { goal, region, ms, mounted: self.mounted_nodes() })?;
-        // The same goal may have been decided before.
-        self.run_until(|runner| runner.snapshot.goals > earlier_goals)?;
-
-        let rule = match goal {
-            Goal::Start => Some(StackRule::Start),
-            Goal::Recovery => Some(StackRule::Rest),
-            Goal::Dead(_) | Goal::Survivors(_) => None,
-        };
-        let is_enforced = rule.is_some_and(|rule| !self.check.config.ignored_rules.contains(&rule));
-        self.crash_loops = is_enforced.then(|| self.check.crash_loops());
-        self.goal = Some(goal);
-        self.run_until(|runner| runner.snapshot.decided == Some(goal))?;
-        self.crash_loops = None;
-        self.goal = None;
-
-        // If there is a workload, each member must write at least one more file before the run continues.
-        self.start_phase("writes to the volume", timeout);
-        let written = self.synced_counts();
-        let deadline = self.start_time.elapsed() + timeout;
-        let stalled_writer =
-            |runner: &Self| runner.synced_counts().into_iter().find(|count| written.contains(count));
-        self.run_until(|runner| stalled_writer(runner).is_none() || runner.start_time.elapsed() >= deadline)?;
-
-        let Some((node, _)) = stalled_writer(self) else { return Ok(()) };
-        let timeout = timeout.as_secs();
-        let console = escape_path(&self.lab_dir.node_path(node, "console"));
-        Err(Abort::Error(CommandError::new(format!(
-            "n{node} did not write a file to the volume within {timeout} s; see {console}"
-        ))))
-    }
-
-    fn synced_counts(&self) -> Vec<(u8, u64)> {
-        let counts = |workload: &Workload| {
-            self.snapshot.members.iter().map(|node| (*node, workload.synced_count(*node))).collect()
-        };
-        self.workload.as_ref().map(counts).unwrap_or_default()
-    }
-
-    /// Kills all nodes together, like a power failure, and checks their volume for data loss. Does nothing
-    /// without a workload.
-    fn verify_volume(&mut self) -> Result<(), CommandError> {
-        let Some(workload) = &mut self.workload else { return Ok(()) };
-        let nodes: Vec<_> = self.nodes.keys().map(u8::to_string).collect();
-        run_lab_command(self.lab_dir.path(), &["kill", &nodes.join(",")])?;
-        let Some(text) = workload.find_data_loss()? else { return Ok(()) };
-        let region = self.launcher.region.clone();
-        let rule = StackRule::Data.to_string();
-        let violation = make!(Violation { region, rule, text, time: unix_now(None).into() });
-        self.record_violation(violation)
-    }
-
-    /// Adds a violation that the supervisor cannot detect to the outcome and the journal.
-    fn record_violation(&mut self, violation: Violation) -> Result<(), CommandError> {
-        if self.check.config.ignored_rules.contains(&violation.stack_rule()) {
-            return Ok(());
-        }
-        self.own_violations.push(violation.clone());
-        self.outcome.violations.push(violation.clone());
-        send_request(&self.lab_dir, LabRequest::RecordViolation { violation }).map(drop)
-    }
-
-    /// Runs the event loop until `done` returns true. After a violation, continues briefly and returns
-    /// [`Abort::Violation`].
-    fn run_until(&mut self, done: impl Fn(&Self) -> bool) -> Result<(), Abort> {
-        let post_violation_time =
-            if self.check.config.vm { VM_POST_VIOLATION_TIME } else { POST_VIOLATION_TIME };
-        let mut deadline = None;
-        loop {
-            self.check_phase()?;
-            self.watch_joins();
-            self.supervise_aimed_faults()?;
-            self.supervise_timed_steps()?;
-            self.supervise_stacks()?;
-            self.supervise_mounts()?;
-            self.record_slow_faults()?;
-            self.check_rejoins()?;
-            self.check_first_fence()?;
-            self.end_hopeless_wait()?;
-
-            let now = Instant::now();
-            if !self.outcome.violations.is_empty() {
-                if now >= *deadline.get_or_insert(now + post_violation_time) {
-                    return Err(Abort::Violation);
-                }
-            } else if let Some(gap) = self.snapshot.observation_gaps.first() {
-                let nodes = gap.nodes.join(", ");
-                let why = format!("the check missed events on {nodes}; the host may be overloaded");
-                return Err(Abort::Error(CommandError::new(why)));
-            } else if let Some(why) = &self.snapshot.misnamed_node {
-                return Err(Abort::Error(CommandError::new(why)));
-            } else if let Some(reason) = self.clock_error.get() {
-                return Err(Abort::Error(CommandError::new(reason)));
-            } else if done(self) {
-                return Ok(());
-            }
-
-            self.wait(deadline)?;
-        }
-    }
-
-    /// Tells the supervisor that the time for the goal is up, if a node is in a crash loop or a trial is stuck.
-    fn end_hopeless_wait(&mut self) -> Result<(), CommandError> {
-        let is_looping = self.crash_loops.as_mut().is_some_and(|loops| loops.detect(&self.snapshot));
-        let is_hopeless = is_looping || self.has_exceeded_idle_limit();
-        let Some(goal) = self.goal.take_if(|_| is_hopeless) else { return Ok(()) };
-
-        let region = self.launcher.region.clone();
-        send_request(&self.lab_dir, LabRequest::Expect { goal, region, ms: 0, mounted: self.mounted_nodes() })
-            .map(drop)
-    }
-
-    fn wait(&mut self, deadline: Option<Instant>) -> Result<(), CommandError> {
-        let timers = self.nodes.values().flat_map(|node| {
-            [node.start_at, node.shutdown_deadline, node.term_deadline, node.mounts.next_retry()]
-        });
-        let disarmed = self.aimed.is_disarming().then(|| Instant::now() + DISARM_POLL_INTERVAL);
-        let due = timers.chain([deadline, disarmed, self.aimed.next_release()]).flatten().min();
-        let timeout =
-            due.map_or(POLL_INTERVAL, |due| due.saturating_duration_since(Instant::now()).min(POLL_INTERVAL));
-
-        let stacks = self.nodes.values().filter_map(|node| node.stack.as_ref()?.pending_process());
-        let mut fds: Vec<_> = stacks.map(|process| PollFd::new(process, PollFlags::IN)).collect();
-        let helpers = self.nodes.values().filter_map(|node| node.mounts.helper.as_ref());
-        fds.extend(helpers.map(|helper| PollFd::new(helper, PollFlags::IN)));
-        fds.push(PollFd::new(&self.aimed.wake, PollFlags::IN));
-        fds.push(PollFd::new(&self.subscription_socket, PollFlags::IN));
-        // `EINTR` is harmless because the caller polls again.
-        let _ = poll(&mut fds, Timespec::try_from(timeout).ok().as_ref());
-        let has_update = fds.pop().is_some_and(|socket| !socket.revents().is_empty());
-        drop(fds);
-
-        if has_update {
-            let mut newest = None;
-            while let Some(snapshot) = self.subscription.next(Duration::from_millis(1))? {
-                newest = Some(snapshot);
-            }
-            // Check for cancellation before applying the snapshot. Ctrl-C also reaches the stacks, so the
-            // snapshot may contain violations that the signal caused.
-            self.cancel.check()?;
-            if let Some(snapshot) = newest {
-                self.apply_snapshot(snapshot)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Records a new snapshot, and injects or heals the faults that the supervisor delegates to the check.
-    fn apply_snapshot(&mut self, snapshot: LabSnapshot) -> Result<(), CommandError> {
-        let old = &self.snapshot;
-        let has_lost_a_node = old.running.iter().any(|(node, pid)| snapshot.running.get(node) != Some(pid));
-        if has_lost_a_node && snapshot.fences.is_empty() {
-            self.fence_watch.end();
-        }
-        if (&old.running, old.links, old.unlinks) != (&snapshot.running, snapshot.links, snapshot.unlinks) {
-            self.record_progress();
-        }
-
-        let previous = std::mem::replace(&mut self.snapshot, snapshot);
-        let is_enforced =
-            |violation: &&Violation| !self.check.config.ignored_rules.contains(&violation.stack_rule());
-        self.outcome.violations = self.snapshot.violations.iter().filter(is_enforced).cloned().collect();
-        self.outcome.violations.extend(self.own_violations.iter().cloned());
-        self.outcome.violations.sort_by_key(|violation| violation.time);
-
-        let injected = self.snapshot.injected.clone();
-        for (index, InjectedFault { number, time, healed, skipped, effective, hits }) in
-            injected.iter().enumerate()
-        {
-            let planned = self.run.faults.iter().find(|planned| planned.number == *number);
-            let (Some(planned), false) = (planned, skipped) else { continue };
-
-            let known = previous.injected.get(index);
-            if known.is_none() {
-                self.inject(planned)?;
-            }
-            if *effective {
-                self.record_effect(*number, time.unix())?;
-            }
-            for &(node, time) in &hits[known.map_or(0, |known| known.hits.len())..] {
-                if let Some(&incarnation) = self.snapshot.running.get(&node) {
-                    self.handle_hit(Hit { number: *number, node, incarnation, time, keep_rule: None })?;
-                }
-            }
-            if *healed && known.is_none_or(|known| !known.healed) {
-                self.heal(planned)?;
-            }
-        }
-        Ok(())
     }
 }

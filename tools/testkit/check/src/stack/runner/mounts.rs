@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use uo2cb_lab::client::send_request;
 use uo2cb_lab::rpc::{Fence, LabAnswer, LabRequest, Membership, ScheduledFault};
 use uo2cb_node::control::Client;
-use uo2cb_protocol::{Fault, FaultKind, LinkSet, StackRule, Violation, make};
+use uo2cb_protocol::{Fault, FaultKind, LinkSet, StackRule, make};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::unix_now;
@@ -636,24 +636,6 @@ impl Runner<'_> {
             )?;
         }
         self.run_until(|_| true)
-    }
-
-    pub(super) fn report_violation(
-        &mut self,
-        rule: StackRule,
-        num: u8,
-        region: &str,
-        text: String,
-    ) -> Result<(), CommandError> {
-        let node = format!("n{num}");
-        self.record_violation(make!(Violation {
-            by: Some(node.clone()),
-            nodes: vec![node],
-            region: region.to_owned(),
-            rule: rule.to_string(),
-            text,
-            time: unix_now(None).into(),
-        }))
     }
 }
 

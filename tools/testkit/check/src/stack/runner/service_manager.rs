@@ -1,18 +1,20 @@
 //! Acts as the service manager of each node: starts and restarts its stack, and its consumer or workload.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use uo2cb_lab::client::{send_request, send_without_reply};
 use uo2cb_lab::rpc::{Goal, LabRequest, NodeAction};
 use uo2cb_protocol::FaultKind;
 use uo2cb_sys::error::CommandError;
 
-use super::{RESTART_DELAY, Runner};
+use super::Runner;
 use crate::artifact_paths::output_path;
 use crate::stack::config::REGION;
 use crate::stack::simulated_mount::Consumer;
 use crate::stack_process::{StackExit, StackProcess};
+
+const RESTART_DELAY: Duration = Duration::from_millis(500);
 
 impl Runner<'_> {
     /// Creates one sandbox per node, which all commands on that node share. Any failure is fatal. A fence

@@ -1,0 +1,168 @@
+//! The loop in which a run waits. It lets each part do its work, and receives the supervisor's snapshots.
+
+use std::time::{Duration, Instant};
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use uo2cb_lab::client::send_request;
+use uo2cb_lab::rpc::{InjectedFault, LabRequest, LabSnapshot};
+use uo2cb_protocol::{StackRule, Violation, make};
+use uo2cb_sys::error::CommandError;
+use uo2cb_sys::fast_clock::unix_now;
+
+use super::aimed_faults::Hit;
+use super::{Abort, Runner};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+const DISARM_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How long a run continues after a violation, so that the logs show its consequences.
+const POST_VIOLATION_TIME: Duration = Duration::from_secs(1);
+/// Replaces `POST_VIOLATION_TIME` for VM nodes, whose file systems need more time to react.
+const VM_POST_VIOLATION_TIME: Duration = Duration::from_secs(20);
+
+impl Runner<'_> {
+    /// Runs the event loop until `done` returns true. After a violation, continues briefly and returns
+    /// [`Abort::Violation`].
+    pub(super) fn run_until(&mut self, done: impl Fn(&Self) -> bool) -> Result<(), Abort> {
+        let post_violation_time =
+            if self.check.config.vm { VM_POST_VIOLATION_TIME } else { POST_VIOLATION_TIME };
+        let mut deadline = None;
+        loop {
+            self.check_phase()?;
+            self.watch_joins();
+            self.supervise_aimed_faults()?;
+            self.supervise_timed_steps()?;
+            self.supervise_stacks()?;
+            self.supervise_mounts()?;
+            self.record_slow_faults()?;
+            self.check_rejoins()?;
+            self.check_first_fence()?;
+            self.end_hopeless_wait()?;
+
+            let now = Instant::now();
+            if !self.outcome.violations.is_empty() {
+                if now >= *deadline.get_or_insert(now + post_violation_time) {
+                    return Err(Abort::Violation);
+                }
+            } else if let Some(gap) = self.snapshot.observation_gaps.first() {
+                let nodes = gap.nodes.join(", ");
+                let why = format!("the check missed events on {nodes}; the host may be overloaded");
+                return Err(Abort::Error(CommandError::new(why)));
+            } else if let Some(why) = &self.snapshot.misnamed_node {
+                return Err(Abort::Error(CommandError::new(why)));
+            } else if let Some(reason) = self.clock_error.get() {
+                return Err(Abort::Error(CommandError::new(reason)));
+            } else if done(self) {
+                return Ok(());
+            }
+
+            self.wait(deadline)?;
+        }
+    }
+
+    pub(super) fn wait(&mut self, deadline: Option<Instant>) -> Result<(), CommandError> {
+        let timers = self.nodes.values().flat_map(|node| {
+            [node.start_at, node.shutdown_deadline, node.term_deadline, node.mounts.next_retry()]
+        });
+        let disarmed = self.aimed.is_disarming().then(|| Instant::now() + DISARM_POLL_INTERVAL);
+        let due = timers.chain([deadline, disarmed, self.aimed.next_release()]).flatten().min();
+        let timeout =
+            due.map_or(POLL_INTERVAL, |due| due.saturating_duration_since(Instant::now()).min(POLL_INTERVAL));
+
+        let stacks = self.nodes.values().filter_map(|node| node.stack.as_ref()?.pending_process());
+        let mut fds: Vec<_> = stacks.map(|process| PollFd::new(process, PollFlags::IN)).collect();
+        let helpers = self.nodes.values().filter_map(|node| node.mounts.helper.as_ref());
+        fds.extend(helpers.map(|helper| PollFd::new(helper, PollFlags::IN)));
+        fds.push(PollFd::new(&self.aimed.wake, PollFlags::IN));
+        fds.push(PollFd::new(&self.subscription_socket, PollFlags::IN));
+        // `EINTR` is harmless because the caller polls again.
+        let _ = poll(&mut fds, Timespec::try_from(timeout).ok().as_ref());
+        let has_update = fds.pop().is_some_and(|socket| !socket.revents().is_empty());
+        drop(fds);
+
+        if has_update {
+            let mut newest = None;
+            while let Some(snapshot) = self.subscription.next(Duration::from_millis(1))? {
+                newest = Some(snapshot);
+            }
+            // Check for cancellation before applying the snapshot. Ctrl-C also reaches the stacks, so the
+            // snapshot may contain violations that the signal caused.
+            self.cancel.check()?;
+            if let Some(snapshot) = newest {
+                self.apply_snapshot(snapshot)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Records a new snapshot, and injects or heals the faults that the supervisor delegates to the check.
+    fn apply_snapshot(&mut self, snapshot: LabSnapshot) -> Result<(), CommandError> {
+        let old = &self.snapshot;
+        let has_lost_a_node = old.running.iter().any(|(node, pid)| snapshot.running.get(node) != Some(pid));
+        if has_lost_a_node && snapshot.fences.is_empty() {
+            self.fence_watch.end();
+        }
+        if (&old.running, old.links, old.unlinks) != (&snapshot.running, snapshot.links, snapshot.unlinks) {
+            self.record_progress();
+        }
+
+        let previous = std::mem::replace(&mut self.snapshot, snapshot);
+        let is_enforced =
+            |violation: &&Violation| !self.check.config.ignored_rules.contains(&violation.stack_rule());
+        self.outcome.violations = self.snapshot.violations.iter().filter(is_enforced).cloned().collect();
+        self.outcome.violations.extend(self.own_violations.iter().cloned());
+        self.outcome.violations.sort_by_key(|violation| violation.time);
+
+        let injected = self.snapshot.injected.clone();
+        for (index, InjectedFault { number, time, healed, skipped, effective, hits }) in
+            injected.iter().enumerate()
+        {
+            let planned = self.run.faults.iter().find(|planned| planned.number == *number);
+            let (Some(planned), false) = (planned, skipped) else { continue };
+
+            let known = previous.injected.get(index);
+            if known.is_none() {
+                self.inject(planned)?;
+            }
+            if *effective {
+                self.record_effect(*number, time.unix())?;
+            }
+            for &(node, time) in &hits[known.map_or(0, |known| known.hits.len())..] {
+                if let Some(&incarnation) = self.snapshot.running.get(&node) {
+                    self.handle_hit(Hit { number: *number, node, incarnation, time, keep_rule: None })?;
+                }
+            }
+            if *healed && known.is_none_or(|known| !known.healed) {
+                self.heal(planned)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn report_violation(
+        &mut self,
+        rule: StackRule,
+        num: u8,
+        region: &str,
+        text: String,
+    ) -> Result<(), CommandError> {
+        let node = format!("n{num}");
+        self.record_violation(make!(Violation {
+            by: Some(node.clone()),
+            nodes: vec![node],
+            region: region.to_owned(),
+            rule: rule.to_string(),
+            text,
+            time: unix_now(None).into(),
+        }))
+    }
+
+    /// Adds a violation that the supervisor cannot detect to the outcome and the journal.
+    pub(super) fn record_violation(&mut self, violation: Violation) -> Result<(), CommandError> {
+        if self.check.config.ignored_rules.contains(&violation.stack_rule()) {
+            return Ok(());
+        }
+        self.own_violations.push(violation.clone());
+        self.outcome.violations.push(violation.clone());
+        send_request(&self.lab_dir, LabRequest::RecordViolation { violation }).map(drop)
+    }
+}

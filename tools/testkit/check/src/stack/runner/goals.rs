@@ -1,0 +1,91 @@
+//! Waits for the liveness goals of a run, and checks that VM nodes keep writing and lose no data.
+
+use uo2cb_lab::client::send_request;
+use uo2cb_lab::rpc::{Goal, LabRequest};
+use uo2cb_protocol::{StackRule, Violation, make};
+use uo2cb_sys::error::CommandError;
+use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::fast_clock::unix_now;
+
+use super::{Abort, Runner};
+use crate::lab_command::run_lab_command;
+use crate::stack::workload::Workload;
+
+impl Runner<'_> {
+    /// Sets a deadline for the liveness goal and runs until the supervisor has decided whether it was met.
+    pub(super) fn await_goal(&mut self, goal: Goal) -> Result<(), Abort> {
+        let timeout = self.timeout_for(goal);
+        let region = self.launcher.region.clone();
+        let ms = timeout.as_millis() as u64;
+        let name = match goal {
+            Goal::Start => "the cluster to form".into(),
+            Goal::Recovery => "the cluster to recover".into(),
+            Goal::Dead(node) => format!("the removal of dead node n{node}"),
+            Goal::Survivors(_) => "the survivors to continue".into(),
+        };
+        self.start_phase(&name, timeout);
+
+        let earlier_goals = self.snapshot.goals;
+        send_request(&self.lab_dir, LabRequest::Expect { goal, region, ms, mounted: self.mounted_nodes() })?;
+        // The same goal may have been decided before.
+        self.run_until(|runner| runner.snapshot.goals > earlier_goals)?;
+
+        let rule = match goal {
+            Goal::Start => Some(StackRule::Start),
+            Goal::Recovery => Some(StackRule::Rest),
+            Goal::Dead(_) | Goal::Survivors(_) => None,
+        };
+        let is_enforced = rule.is_some_and(|rule| !self.check.config.ignored_rules.contains(&rule));
+        self.crash_loops = is_enforced.then(|| self.check.crash_loops());
+        self.goal = Some(goal);
+        self.run_until(|runner| runner.snapshot.decided == Some(goal))?;
+        self.crash_loops = None;
+        self.goal = None;
+
+        // If there is a workload, each member must write at least one more file before the run continues.
+        self.start_phase("writes to the volume", timeout);
+        let written = self.synced_counts();
+        let deadline = self.start_time.elapsed() + timeout;
+        let stalled_writer =
+            |runner: &Self| runner.synced_counts().into_iter().find(|count| written.contains(count));
+        self.run_until(|runner| stalled_writer(runner).is_none() || runner.start_time.elapsed() >= deadline)?;
+
+        let Some((node, _)) = stalled_writer(self) else { return Ok(()) };
+        let timeout = timeout.as_secs();
+        let console = escape_path(&self.lab_dir.node_path(node, "console"));
+        Err(Abort::Error(CommandError::new(format!(
+            "n{node} did not write a file to the volume within {timeout} s; see {console}"
+        ))))
+    }
+
+    /// Tells the supervisor that the time for the goal is up, if a node is in a crash loop or a trial is stuck.
+    pub(super) fn end_hopeless_wait(&mut self) -> Result<(), CommandError> {
+        let is_looping = self.crash_loops.as_mut().is_some_and(|loops| loops.detect(&self.snapshot));
+        let is_hopeless = is_looping || self.has_exceeded_idle_limit();
+        let Some(goal) = self.goal.take_if(|_| is_hopeless) else { return Ok(()) };
+
+        let region = self.launcher.region.clone();
+        send_request(&self.lab_dir, LabRequest::Expect { goal, region, ms: 0, mounted: self.mounted_nodes() })
+            .map(drop)
+    }
+
+    fn synced_counts(&self) -> Vec<(u8, u64)> {
+        let counts = |workload: &Workload| {
+            self.snapshot.members.iter().map(|node| (*node, workload.synced_count(*node))).collect()
+        };
+        self.workload.as_ref().map(counts).unwrap_or_default()
+    }
+
+    /// Kills all nodes together, like a power failure, and checks their volume for data loss. Does nothing
+    /// without a workload.
+    pub(super) fn verify_volume(&mut self) -> Result<(), CommandError> {
+        let Some(workload) = &mut self.workload else { return Ok(()) };
+        let nodes: Vec<_> = self.nodes.keys().map(u8::to_string).collect();
+        run_lab_command(self.lab_dir.path(), &["kill", &nodes.join(",")])?;
+        let Some(text) = workload.find_data_loss()? else { return Ok(()) };
+        let region = self.launcher.region.clone();
+        let rule = StackRule::Data.to_string();
+        let violation = make!(Violation { region, rule, text, time: unix_now(None).into() });
+        self.record_violation(violation)
+    }
+}
