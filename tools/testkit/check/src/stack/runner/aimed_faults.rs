@@ -58,13 +58,13 @@ pub(super) struct AimedFaults {
     spent: BTreeSet<(usize, u8)>,
     holds: Vec<Hold>,
     /// By how much a fault may hold its caller longer than planned, by number.
-    pub(super) extensions: BTreeMap<usize, Duration>,
+    extensions: BTreeMap<usize, Duration>,
     /// `None` once the faults are being removed.
     armed: Option<Armed>,
     /// Disconnected once all threads have exited.
     hits: Receiver<Hit>,
     /// Readable after a hit.
-    pub(super) wake: EventFd,
+    wake: EventFd,
     have_threads_exited: bool,
 }
 
@@ -89,6 +89,16 @@ impl AimedFaults {
             wake,
             have_threads_exited: false,
         })
+    }
+
+    /// A descriptor that is readable after a hit.
+    pub(super) fn wake_fd(&self) -> &EventFd {
+        &self.wake
+    }
+
+    /// Lets the fault with this number hold its caller up to `extension` longer than planned.
+    pub(super) fn extend_hold(&mut self, number: usize, extension: Duration) {
+        self.extensions.insert(number, extension);
     }
 
     /// The step with the longest hold that it can have.
@@ -163,9 +173,9 @@ impl Runner<'_> {
         }
 
         let node = self.nodes.entry(hit.node).or_default();
-        match (&step.fault.kind, node.stack.as_mut().filter(|stack| stack.is_running())) {
+        match (&step.fault.kind, node.services.running_stack()) {
             (FaultKind::CrashAtCall, _) => {
-                node.mounts.is_taken_down = true;
+                node.mounts.expect_node_exit();
                 let kill = LabRequest::Node { request: NodeAction::Kill, node: hit.node, after_ms: None };
                 send_without_reply(&self.lab_dir, &kill);
             }
@@ -191,7 +201,7 @@ impl Runner<'_> {
         }
         let mut peers = self.nodes.keys().filter(|node| **node != hit.node);
         earliest_end.is_some_and(|end| now >= end)
-            && peers.all(|peer| self.joins.has_had_chance_to_join(*peer, now))
+            && peers.all(|peer| self.timed.joins().has_had_chance_to_join(*peer, now))
     }
 
     /// Adds an extended hold to the journal. Its entry includes its length, which is known only at its end.
@@ -227,7 +237,7 @@ impl Runner<'_> {
                 send_request(&self.lab_dir, LabRequest::EndFault { number: step.number })?;
             }
             record_heal(&self.lab_dir, &step, unix_now(None))?;
-            self.phase.restart_idle_time(Instant::now());
+            self.deadlines.restart_idle_time();
             self.resume_stack(hit.node);
             drop(hit.keep_rule);
         }

@@ -15,7 +15,44 @@ const PHASE_MARGIN: Duration = Duration::from_secs(60);
 /// A trial that is never idle, for example because the stack keeps retrying, may take this many idle limits.
 const BUSY_HANG_FACTOR: u32 = 4;
 
-pub(super) struct Phase {
+pub(super) struct Deadlines {
+    phase: Phase,
+    /// Whether the faults have healed, and the run waits for the stack to recover or to answer.
+    is_awaiting_stack: bool,
+    /// How long the faults at actions may still disturb the cluster after a deadline has begun.
+    extra_time: Duration,
+}
+
+impl Deadlines {
+    pub(super) fn new() -> Self {
+        let phase = Phase::new("", Duration::MAX, Instant::now());
+        Self { phase, is_awaiting_stack: false, extra_time: Duration::ZERO }
+    }
+
+    /// Extends each deadline by `extra_time` until the cluster has recovered.
+    pub(super) fn start_faults(&mut self, extra_time: Duration) {
+        self.extra_time = extra_time;
+        self.is_awaiting_stack = false;
+    }
+
+    pub(super) fn start_recovery(&mut self) {
+        self.is_awaiting_stack = true;
+    }
+
+    pub(super) fn end_recovery(&mut self) {
+        self.extra_time = Duration::ZERO;
+    }
+
+    pub(super) fn extra_time(&self) -> Duration {
+        self.extra_time
+    }
+
+    pub(super) fn restart_idle_time(&mut self) {
+        self.phase.restart_idle_time(Instant::now());
+    }
+}
+
+struct Phase {
     /// What the run waits for.
     name: String,
     started: Instant,
@@ -26,12 +63,12 @@ pub(super) struct Phase {
 
 impl Phase {
     /// `expected` is the longest time that the phase takes on an idle host.
-    pub(super) fn new(name: &str, expected: Duration, now: Instant) -> Self {
+    fn new(name: &str, expected: Duration, now: Instant) -> Self {
         let limit = expected.saturating_mul(MAX_EXTENSION).saturating_add(PHASE_MARGIN);
         Self { name: name.into(), started: now, limit, last_progress: now }
     }
 
-    pub(super) fn restart_idle_time(&mut self, now: Instant) {
+    fn restart_idle_time(&mut self, now: Instant) {
         self.last_progress = now;
     }
 
@@ -60,12 +97,12 @@ pub(super) fn has_expired(timeout: Duration, elapsed: Duration, stalled: Duratio
 impl Runner<'_> {
     /// `expected` is the longest time that the phase takes on an idle host.
     pub(super) fn start_phase(&mut self, name: &str, expected: Duration) {
-        self.phase = Phase::new(name, expected, Instant::now());
+        self.deadlines.phase = Phase::new(name, expected, Instant::now());
         self.check.progress.start_phase(&self.run.dir, name);
     }
 
     pub(super) fn timeout_for(&self, goal: Goal) -> Duration {
-        self.check.timeout_for(goal).saturating_add(self.extra_time)
+        self.check.timeout_for(goal).saturating_add(self.deadlines.extra_time)
     }
 
     /// Fails if the run must end without a result.
@@ -73,8 +110,8 @@ impl Runner<'_> {
         self.cancel.check()?;
         self.check.progress.tick();
 
-        let Phase { name, limit, .. } = &self.phase;
-        if !self.phase.is_overdue(Instant::now()) {
+        let Phase { name, limit, .. } = &self.deadlines.phase;
+        if !self.deadlines.phase.is_overdue(Instant::now()) {
             return Ok(());
         }
         let why = format!("waited {} s for {name}; the host may be overloaded", limit.as_secs());
@@ -83,11 +120,11 @@ impl Runner<'_> {
 
     /// Call this before `snapshot` shows the change.
     pub(super) fn record_progress(&mut self) {
-        if self.is_awaiting_stack && self.can_make_progress() {
+        if self.deadlines.is_awaiting_stack && self.can_make_progress() {
             self.outcome.longest_idle_time =
-                self.outcome.longest_idle_time.max(self.phase.last_progress.elapsed());
+                self.outcome.longest_idle_time.max(self.deadlines.phase.last_progress.elapsed());
         }
-        self.phase.restart_idle_time(Instant::now());
+        self.deadlines.restart_idle_time();
     }
 
     fn can_make_progress(&self) -> bool {
@@ -98,9 +135,13 @@ impl Runner<'_> {
 
     /// Whether the short deadline of a trial has expired.
     pub(super) fn has_exceeded_idle_limit(&self) -> bool {
-        let Some(limit) = self.run.idle_limit.filter(|_| self.is_awaiting_stack) else { return false };
-        let outage = self.check.boot_time() + self.extra_time;
-        self.phase.is_stuck(limit, outage, self.can_make_progress(), Instant::now())
+        let Some(limit) = self.run.idle_limit else { return false };
+        if !self.deadlines.is_awaiting_stack {
+            return false;
+        }
+
+        let outage = self.check.boot_time() + self.deadlines.extra_time;
+        self.deadlines.phase.is_stuck(limit, outage, self.can_make_progress(), Instant::now())
     }
 }
 

@@ -1,9 +1,10 @@
 //! The loop in which a run waits. It lets each part do its work, and receives the supervisor's snapshots.
 
+use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use uo2cb_lab::client::send_request;
+use uo2cb_lab::client::{Subscription, send_request};
 use uo2cb_lab::rpc::{InjectedFault, LabRequest, LabSnapshot};
 use uo2cb_protocol::{StackRule, Violation, make};
 use uo2cb_sys::error::CommandError;
@@ -18,6 +19,21 @@ const DISARM_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const POST_VIOLATION_TIME: Duration = Duration::from_secs(1);
 /// Replaces `POST_VIOLATION_TIME` for VM nodes, whose file systems need more time to react.
 const VM_POST_VIOLATION_TIME: Duration = Duration::from_secs(20);
+
+pub(super) struct EventLoop {
+    /// Delivers snapshots of the lab state.
+    subscription: Subscription,
+    /// A duplicate of the subscription's socket, for poll(2).
+    socket: UnixStream,
+    /// The violations that the check itself has found. They are added to those of each snapshot.
+    own_violations: Vec<Violation>,
+}
+
+impl EventLoop {
+    pub(super) fn new(subscription: Subscription) -> Result<Self, CommandError> {
+        Ok(Self { socket: subscription.stream()?, subscription, own_violations: Vec::new() })
+    }
+}
 
 impl Runner<'_> {
     /// Runs the event loop until `done` returns true. After a violation, continues briefly and returns
@@ -49,7 +65,7 @@ impl Runner<'_> {
                 return Err(Abort::Error(CommandError::new(why)));
             } else if let Some(why) = &self.snapshot.misnamed_node {
                 return Err(Abort::Error(CommandError::new(why)));
-            } else if let Some(reason) = self.clock_error.get() {
+            } else if let Some(reason) = self.injector.clock_error() {
                 return Err(Abort::Error(CommandError::new(reason)));
             } else if done(self) {
                 return Ok(());
@@ -60,20 +76,19 @@ impl Runner<'_> {
     }
 
     pub(super) fn wait(&mut self, deadline: Option<Instant>) -> Result<(), CommandError> {
-        let timers = self.nodes.values().flat_map(|node| {
-            [node.start_at, node.shutdown_deadline, node.term_deadline, node.mounts.next_retry()]
-        });
+        let timers =
+            self.nodes.values().flat_map(|node| [node.services.next_timer(), node.mounts.next_retry()]);
         let disarmed = self.aimed.is_disarming().then(|| Instant::now() + DISARM_POLL_INTERVAL);
         let due = timers.chain([deadline, disarmed, self.aimed.next_release()]).flatten().min();
         let timeout =
             due.map_or(POLL_INTERVAL, |due| due.saturating_duration_since(Instant::now()).min(POLL_INTERVAL));
 
-        let stacks = self.nodes.values().filter_map(|node| node.stack.as_ref()?.pending_process());
+        let stacks = self.nodes.values().filter_map(|node| node.services.pending_process());
         let mut fds: Vec<_> = stacks.map(|process| PollFd::new(process, PollFlags::IN)).collect();
-        let helpers = self.nodes.values().filter_map(|node| node.mounts.helper.as_ref());
+        let helpers = self.nodes.values().filter_map(|node| node.mounts.helper());
         fds.extend(helpers.map(|helper| PollFd::new(helper, PollFlags::IN)));
-        fds.push(PollFd::new(&self.aimed.wake, PollFlags::IN));
-        fds.push(PollFd::new(&self.subscription_socket, PollFlags::IN));
+        fds.push(PollFd::new(self.aimed.wake_fd(), PollFlags::IN));
+        fds.push(PollFd::new(&self.events.socket, PollFlags::IN));
         // `EINTR` is harmless because the caller polls again.
         let _ = poll(&mut fds, Timespec::try_from(timeout).ok().as_ref());
         let has_update = fds.pop().is_some_and(|socket| !socket.revents().is_empty());
@@ -81,7 +96,7 @@ impl Runner<'_> {
 
         if has_update {
             let mut newest = None;
-            while let Some(snapshot) = self.subscription.next(Duration::from_millis(1))? {
+            while let Some(snapshot) = self.events.subscription.next(Duration::from_millis(1))? {
                 newest = Some(snapshot);
             }
             // Check for cancellation before applying the snapshot. Ctrl-C also reaches the stacks, so the
@@ -109,7 +124,7 @@ impl Runner<'_> {
         let is_enforced =
             |violation: &&Violation| !self.check.config.ignored_rules.contains(&violation.stack_rule());
         self.outcome.violations = self.snapshot.violations.iter().filter(is_enforced).cloned().collect();
-        self.outcome.violations.extend(self.own_violations.iter().cloned());
+        self.outcome.violations.extend(self.events.own_violations.iter().cloned());
         self.outcome.violations.sort_by_key(|violation| violation.time);
 
         let injected = self.snapshot.injected.clone();
@@ -161,7 +176,7 @@ impl Runner<'_> {
         if self.check.config.ignored_rules.contains(&violation.stack_rule()) {
             return Ok(());
         }
-        self.own_violations.push(violation.clone());
+        self.events.own_violations.push(violation.clone());
         self.outcome.violations.push(violation.clone());
         send_request(&self.lab_dir, LabRequest::RecordViolation { violation }).map(drop)
     }

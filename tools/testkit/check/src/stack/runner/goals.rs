@@ -1,5 +1,7 @@
 //! Waits for the liveness goals of a run, and checks that VM nodes keep writing and lose no data.
 
+use std::time::Instant;
+
 use uo2cb_lab::client::send_request;
 use uo2cb_lab::rpc::{Goal, LabRequest};
 use uo2cb_protocol::{StackRule, Violation, make};
@@ -9,7 +11,24 @@ use uo2cb_sys::fast_clock::unix_now;
 
 use super::{Abort, Runner};
 use crate::lab_command::run_lab_command;
+use crate::stack::crash_loop_detector::CrashLoops;
 use crate::stack::workload::Workload;
+
+#[derive(Default)]
+pub(super) struct GoalWait {
+    /// The liveness goal that the check is waiting for, until the check ends that wait early.
+    goal: Option<Goal>,
+    /// Set only while the check waits for all nodes to join.
+    crash_loops: Option<CrashLoops>,
+}
+
+impl GoalWait {
+    pub(super) fn record_stack_exit(&mut self, node: u8, now: Instant) {
+        if let Some(loops) = &mut self.crash_loops {
+            loops.record_exit(node, now);
+        }
+    }
+}
 
 impl Runner<'_> {
     /// Sets a deadline for the liveness goal and runs until the supervisor has decided whether it was met.
@@ -36,11 +55,11 @@ impl Runner<'_> {
             Goal::Dead(_) | Goal::Survivors(_) => None,
         };
         let is_enforced = rule.is_some_and(|rule| !self.check.config.ignored_rules.contains(&rule));
-        self.crash_loops = is_enforced.then(|| self.check.crash_loops());
-        self.goal = Some(goal);
+        self.goal_wait.crash_loops = is_enforced.then(|| self.check.crash_loops());
+        self.goal_wait.goal = Some(goal);
         self.run_until(|runner| runner.snapshot.decided == Some(goal))?;
-        self.crash_loops = None;
-        self.goal = None;
+        self.goal_wait.crash_loops = None;
+        self.goal_wait.goal = None;
 
         // If there is a workload, each member must write at least one more file before the run continues.
         self.start_phase("writes to the volume", timeout);
@@ -60,9 +79,10 @@ impl Runner<'_> {
 
     /// Tells the supervisor that the time for the goal is up, if a node is in a crash loop or a trial is stuck.
     pub(super) fn end_hopeless_wait(&mut self) -> Result<(), CommandError> {
-        let is_looping = self.crash_loops.as_mut().is_some_and(|loops| loops.detect(&self.snapshot));
+        let is_looping =
+            self.goal_wait.crash_loops.as_mut().is_some_and(|loops| loops.detect(&self.snapshot));
         let is_hopeless = is_looping || self.has_exceeded_idle_limit();
-        let Some(goal) = self.goal.take_if(|_| is_hopeless) else { return Ok(()) };
+        let Some(goal) = self.goal_wait.goal.take_if(|_| is_hopeless) else { return Ok(()) };
 
         let region = self.launcher.region.clone();
         send_request(&self.lab_dir, LabRequest::Expect { goal, region, ms: 0, mounted: self.mounted_nodes() })

@@ -1,10 +1,11 @@
 //! Injects and heals the faults that the lab supervisor delegates to the check: stack, consumer and clock
 //! faults. Records the faults that have an effect.
 
+use std::collections::BTreeSet;
 use std::process::Stdio;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use uo2cb_lab::rpc::{ScheduledFault, is_delegated};
 use uo2cb_process::spawn;
@@ -14,9 +15,52 @@ use uo2cb_sys::fast_clock::unix_now;
 
 use super::Runner;
 use crate::journal_writer::{record_fault, record_heal};
+use crate::stack::simulated_mount::Slowness;
 
-/// How long a stack may take to exit after SIGTERM.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
+#[derive(Default)]
+pub(super) struct Injector {
+    /// The numbers of the faults whose start the check has written to the journal, but not their end.
+    journaled: BTreeSet<usize>,
+    clock_error: Arc<OnceLock<String>>,
+}
+
+impl Injector {
+    /// Why a `clock` fault could not be injected.
+    pub(super) fn clock_error(&self) -> Option<&String> {
+        self.clock_error.get()
+    }
+}
+
+/// The `slow` faults of one node.
+#[derive(Default)]
+pub(super) struct SlowFault {
+    slowness: Arc<Slowness>,
+    /// When the latest one started, as Unix time.
+    started: Option<Duration>,
+    /// The number of calls that were delayed before that.
+    earlier_calls: usize,
+}
+
+impl SlowFault {
+    /// The state that the node's consumers share.
+    pub(super) fn slowness(&self) -> Arc<Slowness> {
+        Arc::clone(&self.slowness)
+    }
+
+    pub(super) fn delayed_calls(&self) -> usize {
+        self.slowness.delayed_calls.load(Ordering::Relaxed)
+    }
+
+    fn start(&mut self, now: Duration) {
+        self.started = Some(now);
+        self.earlier_calls = self.delayed_calls();
+        self.slowness.is_slow.store(true, Ordering::Relaxed);
+    }
+
+    fn end(&self) {
+        self.slowness.is_slow.store(false, Ordering::Relaxed);
+    }
+}
 
 impl<'a> Runner<'a> {
     /// The faults and mounts that have started and not ended.
@@ -48,13 +92,13 @@ impl<'a> Runner<'a> {
     /// Like [`count_effect`](Self::count_effect), but also adds the fault to the journal unless the supervisor does.
     pub(super) fn record_effect(&mut self, number: usize, time: Duration) -> Result<(), CommandError> {
         let Some(planned) = self.count_effect(number, time) else { return Ok(()) };
-        if !is_delegated(&planned.fault) || !self.journaled.insert(number) {
+        if !is_delegated(&planned.fault) || !self.injector.journaled.insert(number) {
             return Ok(());
         }
 
         record_fault(&self.lab_dir, planned, time)?;
         if matches!(planned.fault.kind, FaultKind::KillStack | FaultKind::TermStack) {
-            self.journaled.remove(&number);
+            self.injector.journaled.remove(&number);
             record_heal(&self.lab_dir, planned, time)?;
         }
         Ok(())
@@ -63,7 +107,7 @@ impl<'a> Runner<'a> {
     /// Ends a fault that [`record_effect`](Self::record_effect) has added to the journal.
     pub(super) fn record_end(&mut self, number: usize) -> Result<(), CommandError> {
         match self.run.faults.iter().find(|planned| planned.number == number) {
-            Some(planned) if self.journaled.remove(&number) => {
+            Some(planned) if self.injector.journaled.remove(&number) => {
                 record_heal(&self.lab_dir, planned, unix_now(None))
             }
             _ => Ok(()),
@@ -73,11 +117,14 @@ impl<'a> Runner<'a> {
     /// Records the `slow` faults that have delayed a call.
     pub(super) fn record_slow_faults(&mut self) -> Result<(), CommandError> {
         for planned in self.active_faults() {
-            let node = planned.fault.cables.node.and_then(|num| self.nodes.get(&num));
-            let Some(node) = node.filter(|_| planned.fault.kind == FaultKind::Slow) else { continue };
-            let Some((since, earlier_calls)) = node.slow_since else { continue };
-            if node.slowness.delayed_calls.load(Ordering::Relaxed) > earlier_calls {
-                self.record_effect(planned.number, since)?;
+            if planned.fault.kind != FaultKind::Slow {
+                continue;
+            }
+
+            let Some(node) = planned.fault.cables.node.and_then(|num| self.nodes.get(&num)) else { continue };
+            let Some(started) = node.slow.started else { continue };
+            if node.slow.delayed_calls() > node.slow.earlier_calls {
+                self.record_effect(planned.number, started)?;
             }
         }
         Ok(())
@@ -90,16 +137,20 @@ impl<'a> Runner<'a> {
         let is_killed = self.has_active_fault(num, &FaultKind::Kill);
         let Some(node) = self.nodes.get_mut(&num) else { return Ok(()) };
         let now = unix_now(None);
-        node.mounts.is_taken_down |= matches!(fault.kind, FaultKind::Kill | FaultKind::Stop);
+        if matches!(fault.kind, FaultKind::Kill | FaultKind::Stop) {
+            node.mounts.expect_node_exit();
+        }
 
-        match (&fault.kind, node.stack.as_mut().filter(|stack| !is_killed && stack.is_running())) {
+        let stack = if is_killed { None } else { node.services.running_stack() };
+        match (&fault.kind, stack) {
             (FaultKind::Stop, stack) => {
-                node.shutdown_deadline = Some(Instant::now() + SHUTDOWN_TIMEOUT);
-                for consumer in node.consumer.iter().chain(node.mounts.consumers()) {
+                let is_stack_running = stack.is_some();
+                node.services.start_shutdown();
+                for consumer in node.consumers() {
                     consumer.release();
                 }
-                if let Some(stack) = stack {
-                    stack.terminate();
+                if is_stack_running {
+                    node.services.terminate_stack();
                 }
             }
             (FaultKind::KillStack, Some(stack)) => {
@@ -108,17 +159,14 @@ impl<'a> Runner<'a> {
             }
             (FaultKind::TermStack, Some(stack)) => {
                 stack.terminate();
-                node.term_deadline = Some(Instant::now() + SHUTDOWN_TIMEOUT);
+                node.services.kill_stack_after_timeout();
                 self.record_effect(planned.number, now)?;
             }
             (FaultKind::HangStack, Some(stack)) => {
                 stack.set_paused(true);
                 self.record_effect(planned.number, now)?;
             }
-            (FaultKind::Slow, _) => {
-                node.slow_since = Some((now, node.slowness.delayed_calls.load(Ordering::Relaxed)));
-                node.slowness.is_slow.store(true, Ordering::Relaxed);
-            }
+            (FaultKind::Slow, _) => node.slow.start(now),
             (FaultKind::Clock, _) => self.set_clock(num, fault.seconds.unwrap_or_default()),
             _ => {}
         }
@@ -138,7 +186,7 @@ impl<'a> Runner<'a> {
         let Some(node) = self.nodes.get_mut(&num) else { return Ok(()) };
         match fault.kind {
             FaultKind::HangStack => self.resume_stack(num),
-            FaultKind::Slow => node.slowness.is_slow.store(false, Ordering::Relaxed),
+            FaultKind::Slow => node.slow.end(),
             FaultKind::Clock => self.set_clock(num, 0),
             _ => {}
         }
@@ -150,8 +198,8 @@ impl<'a> Runner<'a> {
         if self.has_active_fault(num, &FaultKind::HangStack) || self.aimed.is_stalling(num) {
             return;
         }
-        if let Some(stack) = self.nodes.get_mut(&num).and_then(|node| node.stack.as_mut()) {
-            stack.set_paused(false);
+        if let Some(node) = self.nodes.get_mut(&num) {
+            node.services.resume_stack();
         }
     }
 
@@ -159,7 +207,7 @@ impl<'a> Runner<'a> {
     /// and starts with the correct time.
     fn set_clock(&self, num: u8, offset_secs: i64) {
         let time = format!("@{}", unix_now(None).as_secs() as i64 + offset_secs);
-        let error = Arc::clone(&self.clock_error);
+        let error = Arc::clone(&self.injector.clock_error);
         let report = move |why: String| {
             let _ = error.set(format!("cannot set the clock of n{num}: {why}"));
         };

@@ -3,6 +3,21 @@
 //!
 //! The lab supervisor injects node and network faults and runs the checker. This module starts the stacks and
 //! injects the faults that target a stack, a consumer or a clock.
+//!
+//! This file has the phases of a run. Each phase waits in the [`event_loop`], which calls the other parts. A part keeps
+//! its state in a type with private fields, so the other files reach that state only through the part's methods.
+//!
+//! | Part | State | Job |
+//! |---|---|---|
+//! | [`event_loop`] | [`EventLoop`] | Receives snapshots, and collects violations. |
+//! | [`deadlines`] | [`Deadlines`] | Limits the time of each phase. |
+//! | [`goals`] | [`GoalWait`] | Waits for the cluster to form or to recover. |
+//! | [`timed_steps`] | [`TimedSteps`] | Sends the steps of a stage to the supervisor. |
+//! | [`injector`] | [`Injector`], [`SlowFault`] | Injects stack, consumer and clock faults. |
+//! | [`aimed_faults`] | [`AimedFaults`] | Injects the faults at actions. |
+//! | [`service_manager`] | [`Services`] | Starts and restarts stacks and consumers. |
+//! | [`mounts`] | [`NodeMounts`], [`FinalRequests`] | Requests joins and leaves, and checks the answers. |
+//! | [`fences`] | [`FenceWatch`] | Finds needless fences. |
 
 mod aimed_faults;
 mod deadlines;
@@ -14,37 +29,35 @@ mod mounts;
 mod service_manager;
 mod timed_steps;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::File;
-use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::process::ExitStatus;
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{Subscription, query_status, send_request};
 use uo2cb_lab::rpc::{Goal, LabRequest, LabSnapshot, ScheduledFault};
 use uo2cb_lab::volume::{self, VolumeSpec};
-use uo2cb_protocol::{Fault, FaultKind, LinkSet, StackRule, Time, Violation, make};
+use uo2cb_protocol::{Fault, FaultKind, LinkSet, StackRule, Time, make};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_timeline::recorded_faults;
 
 use self::aimed_faults::AimedFaults;
-use self::deadlines::Phase;
+use self::deadlines::Deadlines;
+use self::event_loop::EventLoop;
 use self::fences::{FenceWatch, unprovoked_fences};
-use self::mounts::NodeMounts;
-use self::timed_steps::StageProgress;
+use self::goals::GoalWait;
+use self::injector::{Injector, SlowFault};
+use self::mounts::{FinalRequests, NodeMounts};
+use self::service_manager::Services;
+use self::timed_steps::TimedSteps;
 use super::actions::is_interruption;
 use super::context::StackContext;
-use super::crash_loop_detector::CrashLoops;
 use super::outcome::{LastPhase, Run, RunOutcome};
 use super::schedule::{PERMANENT, end_of, last_requesters, stages};
-use super::simulated_mount::{Consumer, Slowness};
-use super::trial_timing::JoinWatch;
+use super::simulated_mount::Consumer;
 use super::workload::Workload;
 use crate::artifact_paths::{LAB_SUBDIR, check_writable, output_path, volume_path, write_merged_log};
 use crate::cancel::Cancel;
@@ -53,7 +66,7 @@ use crate::journal_writer::record_run_start;
 use crate::lab_command::{check_logs, run_lab_command, stop_with_timeline};
 use crate::owned_files::{claim, clear};
 use crate::stack_output::OutputPipes;
-use crate::stack_process::{StackLauncher, StackProcess};
+use crate::stack_process::StackLauncher;
 
 /// A fence that follows a fault within the grace period is attributed to that fault. This is the minimum
 /// grace period. The stack needs time to detect the failure, wait for the reboot, and detect the node's
@@ -64,30 +77,19 @@ const TRIAL_TAIL_TIME: Duration = Duration::from_secs(2);
 /// How long a trial run waits for joins and leaves.
 const TRIAL_MOUNT_TIME: Duration = Duration::from_secs(5);
 
+/// The state that the parts keep for one node.
 #[derive(Default)]
 struct Node {
-    stack: Option<StackProcess>,
-    /// When the node's stack is due to start.
-    start_at: Option<Instant>,
-    stack_incarnation: Option<u32>,
-    /// The node's incarnation when its current sandbox was created. All commands on the node share that
-    /// sandbox.
-    sandbox_incarnation: Option<u32>,
-    /// The deadline of a clean shutdown that is in progress. When it passes, the node is stopped even if its
-    /// stack is still running.
-    shutdown_deadline: Option<Instant>,
-    /// When a stack that has got SIGTERM while its node stays up is killed.
-    term_deadline: Option<Instant>,
-    /// The incarnation for which the check has sent a stop request to the supervisor.
-    stopped_incarnation: Option<u32>,
-    consumer: Option<Consumer>,
-    slowness: Arc<Slowness>,
-    /// When the latest `slow` fault started, as Unix time, and the number of delayed calls until then.
-    slow_since: Option<(Duration, usize)>,
+    services: Services,
+    slow: SlowFault,
     mounts: NodeMounts,
-    /// The stack's last exit status. An exit does not count if the whole node went down. The status therefore
-    /// waits here, and moves to `outcome.exits` only if the node is still running.
-    exit: Option<ExitStatus>,
+}
+
+impl Node {
+    /// The consumers of all regions.
+    fn consumers(&self) -> impl Iterator<Item = &Consumer> {
+        self.services.consumer().into_iter().chain(self.mounts.consumers())
+    }
 }
 
 /// The stacks of a finished run. Keep them until the lab is down. Dropping them earlier would kill the stacks, and the
@@ -184,41 +186,29 @@ impl From<CommandError> for Abort {
 }
 
 struct Runner<'a> {
+    // The input and the lab, which all parts read.
     check: &'a StackContext<'a>,
     run: &'a Run,
     cancel: &'a Cancel,
-    phase: Phase,
-    /// Whether the faults have healed, and the run waits for the stack to recover or to answer.
-    is_awaiting_stack: bool,
-    fence_watch: FenceWatch,
+    start_time: Instant,
     lab_dir: LabDir,
     launcher: StackLauncher,
-    start_time: Instant,
-    /// Delivers snapshots of the lab state. `subscription_socket` is a duplicate of its socket, for poll(2).
-    subscription: Subscription,
-    subscription_socket: UnixStream,
+    /// The supervisor's latest view of the lab. Only the event loop replaces it.
     snapshot: LabSnapshot,
+
+    // The state of the parts.
+    events: EventLoop,
+    deadlines: Deadlines,
+    goal_wait: GoalWait,
+    timed: TimedSteps,
+    injector: Injector,
     nodes: BTreeMap<u8, Node>,
     workload: Option<Workload>,
     aimed: AimedFaults,
-    stage: StageProgress,
-    joins: JoinWatch,
-    /// How long the faults at actions may still disturb the cluster after a deadline has begun.
-    extra_time: Duration,
-    /// The node that the last phase of the run has killed permanently.
-    dead_node: Option<u8>,
-    /// The nodes that must now be members of exactly the regions that the schedule has not mounted on them.
-    reversed_nodes: Vec<u8>,
-    /// The numbers of the faults whose start the check has written to the journal, but not their end.
-    journaled: BTreeSet<usize>,
-    /// The violations that the check itself has found.
-    own_violations: Vec<Violation>,
-    /// The liveness goal that the check is waiting for, until the check ends that wait early.
-    goal: Option<Goal>,
-    /// Set only while the check waits for all nodes to join.
-    crash_loops: Option<CrashLoops>,
-    /// Why a `clock` fault could not be injected.
-    clock_error: Arc<OnceLock<String>>,
+    final_requests: FinalRequests,
+    fence_watch: FenceWatch,
+
+    /// The history of the run, to which all parts add.
     outcome: RunOutcome,
 }
 
@@ -257,29 +247,21 @@ impl<'a> Runner<'a> {
             check,
             run,
             cancel,
-            phase: Phase::new("", Duration::MAX, Instant::now()),
-            is_awaiting_stack: false,
-            fence_watch: FenceWatch::default(),
-            goal: None,
-            launcher,
             start_time: Instant::now(),
-            subscription_socket: subscription.stream()?,
-            subscription,
+            lab_dir,
+            launcher,
             snapshot: LabSnapshot::default(),
+            events: EventLoop::new(subscription)?,
+            deadlines: Deadlines::new(),
+            goal_wait: GoalWait::default(),
+            timed: TimedSteps::default(),
+            injector: Injector::default(),
             nodes: lab.nodes.iter().map(|node| (node.num, Node::default())).collect(),
             workload: if check.config.vm { Some(Workload::new(dir)) } else { None },
             aimed: AimedFaults::new()?,
-            stage: StageProgress::default(),
-            joins: JoinWatch::default(),
-            extra_time: Duration::ZERO,
-            dead_node: None,
-            reversed_nodes: Vec::new(),
-            journaled: BTreeSet::new(),
-            own_violations: Vec::new(),
-            crash_loops: None,
-            clock_error: Arc::default(),
+            final_requests: FinalRequests::default(),
+            fence_watch: FenceWatch::default(),
             outcome: RunOutcome { start_time, ..RunOutcome::default() },
-            lab_dir,
         })
     }
 
@@ -341,7 +323,7 @@ impl<'a> Runner<'a> {
         let killed_at = unix_now(None);
         send_request(&self.lab_dir, LabRequest::Schedule { faults: vec![kill] })?;
         self.outcome.killed_permanently = true;
-        self.dead_node = Some(target);
+        self.final_requests.exclude_dead_node(target);
 
         // A request that starts now must stop waiting for the dead node. After other crashes, the reboot would end it.
         let [early_requester, late_requester] = last_requesters(target, self.check.config.nodes);
@@ -349,7 +331,7 @@ impl<'a> Runner<'a> {
         if must_survive && early_requester != target && self.check.config.regions > 0 {
             self.start_phase("the final crash", self.check.detection_time());
             self.run_until(|runner| !runner.snapshot.running.contains_key(&target))?;
-            self.reversed_nodes.push(early_requester);
+            self.final_requests.reverse_mounts_of(early_requester);
         }
         self.await_goal(Goal::Dead(target))?;
 
@@ -359,7 +341,7 @@ impl<'a> Runner<'a> {
             return Ok(());
         }
 
-        self.reversed_nodes.push(late_requester);
+        self.final_requests.reverse_mounts_of(late_requester);
         self.await_mounts(self.check.timeout_for(Goal::Survivors(target)))?;
         self.await_goal(Goal::Survivors(target))?;
         self.outcome.has_checked_survivors = true;
@@ -374,27 +356,27 @@ impl<'a> Runner<'a> {
 
         // A node may be fenced at the end of a hold, and then has to reboot.
         let outage = self.check.detection_time() + self.check.boot_time();
-        let interruptions = steps.iter().filter(|step| is_interruption(&step.fault));
-        self.extra_time = interruptions
-            .map(|step| {
-                Duration::from_millis(self.aimed.extended(step).fault.ms.unwrap_or_default()) + outage
-            })
-            .sum();
+        let mut extra_time = Duration::ZERO;
+        for step in steps.iter().filter(|step| is_interruption(&step.fault)) {
+            let hold_ms = self.aimed.extended(step).fault.ms.unwrap_or_default();
+            extra_time += Duration::from_millis(hold_ms) + outage;
+        }
+        self.deadlines.start_faults(extra_time);
 
-        self.is_awaiting_stack = false;
-        self.start_phase("the faults to end", length + self.joins.join_limit());
+        self.start_phase("the faults to end", length + self.timed.joins().join_limit());
         self.run_until(Self::have_steps_ended)
     }
 
     /// Waits for the requests and for the cluster, and removes the faults at actions. Those stay in place for the last
     /// joins and leaves, and for the rejoin after the last fault.
     fn await_recovery(&mut self) -> Result<(), Abort> {
-        self.is_awaiting_stack = true;
+        self.deadlines.start_recovery();
         self.await_mounts(self.timeout_for(Goal::Recovery))?;
         let earlier_interruptions = self.aimed.finished_interruptions();
         self.await_goal(Goal::Recovery)?;
 
-        self.start_phase("the end of the faults at actions", self.check.detection_time() + self.extra_time);
+        let disarm_time = self.check.detection_time() + self.deadlines.extra_time();
+        self.start_phase("the end of the faults at actions", disarm_time);
         self.aimed.disarm();
         send_request(&self.lab_dir, LabRequest::EndActionFaults)?;
         self.run_until(|runner| {
@@ -410,7 +392,7 @@ impl<'a> Runner<'a> {
             self.await_goal(Goal::Recovery)?;
         }
         self.aimed = AimedFaults::new()?;
-        self.extra_time = Duration::ZERO;
+        self.deadlines.end_recovery();
         self.end_stage();
         Ok(())
     }
@@ -422,11 +404,8 @@ impl<'a> Runner<'a> {
                 self.outcome.last_errors.insert(*num, last_error_in(&output_path(&self.run.dir, *num)));
             }
 
-            let is_current = node.stack_incarnation == self.snapshot.running.get(num).copied();
-            if is_current {
-                if let Some(status) = node.exit {
-                    self.outcome.exits.entry(*num).or_default().add(status);
-                }
+            if let Some(status) = node.services.uncounted_exit(self.snapshot.running.get(num).copied()) {
+                self.outcome.exits.entry(*num).or_default().add(status);
             }
         }
 
@@ -435,8 +414,7 @@ impl<'a> Runner<'a> {
         let grace_period = FENCE_GRACE_PERIOD.max(self.check.detection_time() + self.check.boot_time() * 2);
         self.outcome.unprovoked_fences = unprovoked_fences(&self.outcome, &fences, grace_period);
         self.outcome.duration = self.start_time.elapsed();
-        self.outcome.delayed_calls =
-            self.nodes.values().map(|node| node.slowness.delayed_calls.load(Ordering::Relaxed)).sum();
+        self.outcome.delayed_calls = self.nodes.values().map(|node| node.slow.delayed_calls()).sum();
         (
             RunOutcome { links, unlinks, regions, fences, ..self.outcome },
             Stacks { nodes: self.nodes, output: self.launcher.output },

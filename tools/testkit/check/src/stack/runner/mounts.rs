@@ -34,6 +34,26 @@ const MAX_SELF_FENCES: usize = 3;
 /// If a node goes down by itself this soon after it has refused to leave, the request is repeated.
 const REFUSAL_WATCH_TIME: Duration = Duration::from_secs(5);
 
+/// The joins and leaves around the final kill, which are not in the schedule.
+#[derive(Default)]
+pub(super) struct FinalRequests {
+    /// The node that the last phase of the run has killed permanently.
+    dead_node: Option<u8>,
+    /// The nodes that must now be members of exactly the regions that the schedule has not mounted on them.
+    reversed_nodes: Vec<u8>,
+}
+
+impl FinalRequests {
+    pub(super) fn exclude_dead_node(&mut self, node: u8) {
+        self.dead_node = Some(node);
+    }
+
+    /// Makes `node` leave the regions that it has mounted, and join the others.
+    pub(super) fn reverse_mounts_of(&mut self, node: u8) {
+        self.reversed_nodes.push(node);
+    }
+}
+
 /// The workload on one node.
 #[derive(Default)]
 pub(super) struct NodeMounts {
@@ -41,9 +61,9 @@ pub(super) struct NodeMounts {
     incarnation: Option<u32>,
     /// When the check learned of that process, as Unix time.
     boot_time: Duration,
-    pub(super) helper: Option<MountHelper>,
+    helper: Option<MountHelper>,
     /// Whether a fault of the check ends the node's current boot.
-    pub(super) is_taken_down: bool,
+    is_taken_down: bool,
     regions: BTreeMap<String, Mount>,
 }
 
@@ -176,6 +196,15 @@ impl NodeMounts {
         }
     }
 
+    /// Records that a fault of the check ends the node's current boot.
+    pub(super) fn expect_node_exit(&mut self) {
+        self.is_taken_down = true;
+    }
+
+    pub(super) fn helper(&self) -> Option<&MountHelper> {
+        self.helper.as_ref()
+    }
+
     /// Kills the running helpers. Their requests are repeated.
     pub(super) fn abort_requests(&mut self) {
         self.helper = None;
@@ -212,7 +241,7 @@ impl Runner<'_> {
         let mut active = self.active_faults().into_iter();
         let found = active
             .find(|one| one.fault.cables.node == Some(node) && one.fault.region.as_deref() == Some(region));
-        let is_reversed = self.reversed_nodes.contains(&node);
+        let is_reversed = self.final_requests.reversed_nodes.contains(&node);
         match found {
             Some(planned) if !is_reversed => Some(planned.number),
             None if is_reversed => Some(UNSCHEDULED_MOUNT),
@@ -265,14 +294,10 @@ impl Runner<'_> {
     }
 
     fn supervise_mounts_on(&mut self, num: u8, mounts: &mut NodeMounts) -> Result<(), CommandError> {
-        let node = &self.nodes[&num];
-        let has_stack = node.stack.is_some();
-        let is_stopping =
-            |pid: &u32| node.shutdown_deadline.is_some() || node.stopped_incarnation == Some(*pid);
-        let incarnation = self.snapshot.running.get(&num).copied().filter(|pid| !is_stopping(pid));
-        let has_current_stack = has_stack && node.stack_incarnation == incarnation;
-
-        let is_region_in_use = node.consumer.as_ref().is_some_and(Consumer::is_holding);
+        let services = &self.nodes[&num].services;
+        let incarnation = self.snapshot.running.get(&num).copied().filter(|pid| !services.is_stopping(*pid));
+        let has_current_stack = incarnation.is_some_and(|pid| services.has_stack_in(pid));
+        let is_region_in_use = services.consumer().is_some_and(Consumer::is_holding);
 
         if mounts.incarnation != incarnation {
             self.reset_mounts(num, mounts)?;
@@ -329,7 +354,7 @@ impl Runner<'_> {
     /// Forgets all but the steps of a node that has gone down.
     fn reset_mounts(&mut self, num: u8, mounts: &mut NodeMounts) -> Result<(), CommandError> {
         let down_at = mounts.down_at(num, &self.snapshot.fences, unix_now(None));
-        let own_exit = mounts.own_exit(num, &self.snapshot.fences, self.dead_node);
+        let own_exit = mounts.own_exit(num, &self.snapshot.fences, self.final_requests.dead_node);
         mounts.helper = None;
 
         for (region, mount) in &mut mounts.regions {
@@ -513,8 +538,7 @@ impl Runner<'_> {
     pub(super) fn check_rejoins(&mut self) -> Result<(), CommandError> {
         let mut rejoins = Vec::new();
         for (num, node) in &self.nodes {
-            let consumers = node.consumer.iter().chain(node.mounts.consumers());
-            rejoins.extend(consumers.filter_map(Consumer::take_rejoin).map(|region| (*num, region)));
+            rejoins.extend(node.consumers().filter_map(Consumer::take_rejoin).map(|region| (*num, region)));
         }
 
         for (num, region) in rejoins {
@@ -544,7 +568,9 @@ impl Runner<'_> {
     fn pending_mounts(&self) -> Vec<Pending> {
         let unmounted = Mount::default();
         let mut pending = Vec::new();
-        for (&node, state) in self.nodes.iter().filter(|(num, _)| self.dead_node != Some(**num)) {
+        for (&node, state) in
+            self.nodes.iter().filter(|(num, _)| self.final_requests.dead_node != Some(**num))
+        {
             for region in self.workload_regions() {
                 let mount = state.mounts.regions.get(&region).unwrap_or(&unmounted);
                 let request = mount.request.map(|index| &self.outcome.requests[index]);

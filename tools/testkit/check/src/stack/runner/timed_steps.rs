@@ -10,11 +10,23 @@ use uo2cb_sys::error::CommandError;
 
 use super::Runner;
 use crate::stack::schedule::{PERMANENT, end_of, is_disturbance};
-use crate::stack::trial_timing::Timing;
+use crate::stack::trial_timing::{JoinWatch, Timing};
+
+#[derive(Default)]
+pub(super) struct TimedSteps {
+    stage: StageProgress,
+    joins: JoinWatch,
+}
+
+impl TimedSteps {
+    pub(super) fn joins(&self) -> &JoinWatch {
+        &self.joins
+    }
+}
 
 /// The progress of the current [stage](crate::stack::schedule::Stage). Times count from its start.
 #[derive(Default)]
-pub(super) struct StageProgress {
+struct StageProgress {
     /// The start of the stage, counted from the start of the run.
     start: Duration,
     /// The earliest end of the stage.
@@ -48,7 +60,7 @@ impl Runner<'_> {
     fn hold_extension(&self, step: &ScheduledFault) -> Option<Duration> {
         let is_timed = matches!(self.timing(step), Some((_, Timing::HoldsUntilRejoin)));
         let is_allowed = step.fault.kind != FaultKind::StallAtCall || self.may_extend_silence();
-        (is_timed && is_allowed).then(|| self.check.detection_time() + self.joins.join_limit())
+        (is_timed && is_allowed).then(|| self.check.detection_time() + self.timed.joins.join_limit())
     }
 
     /// Sends the steps to the supervisor, except those that wait for the hit. The stage lasts at least `idle_time`.
@@ -57,20 +69,20 @@ impl Runner<'_> {
         steps: Vec<ScheduledFault>,
         idle_time: Duration,
     ) -> Result<(), CommandError> {
-        self.stage.start = self.start_time.elapsed();
-        self.stage.end = idle_time;
+        self.timed.stage.start = self.start_time.elapsed();
+        self.timed.stage.end = idle_time;
 
         let mut faults = Vec::new();
         for step in steps {
             if let Some(extension) = self.hold_extension(&step) {
-                self.aimed.extensions.insert(step.number, extension);
+                self.aimed.extend_hold(step.number, extension);
             }
 
             match self.timing(&step) {
-                Some((_, Timing::StartsAfterHit)) => self.stage.waiting.push(step),
+                Some((_, Timing::StartsAfterHit)) => self.timed.stage.waiting.push(step),
                 Some((_, Timing::EndsAfterHit(_) | Timing::EndsAfterRestart(_))) => {
                     faults.push(ScheduledFault { duration: PERMANENT, ..step.clone() });
-                    self.stage.waiting.push(step);
+                    self.timed.stage.waiting.push(step);
                 }
                 _ => faults.push(self.aimed.extended(&step)),
             }
@@ -80,8 +92,8 @@ impl Runner<'_> {
 
     fn send_steps(&mut self, faults: Vec<ScheduledFault>, now: Duration) -> Result<(), CommandError> {
         for step in &faults {
-            self.stage.sent.push(step.number);
-            self.stage.end = self.stage.end.max(now + end_of(step));
+            self.timed.stage.sent.push(step.number);
+            self.timed.stage.end = self.timed.stage.end.max(now + end_of(step));
         }
         send_request(&self.lab_dir, LabRequest::Schedule { faults }).map(drop)
     }
@@ -90,14 +102,14 @@ impl Runner<'_> {
     /// was sent as permanent, but is awaited, because `active_faults` returns the planned steps.
     pub(super) fn have_steps_ended(&self) -> bool {
         let has_started = |number: &usize| self.snapshot.injected.iter().any(|one| one.number == *number);
-        self.stage.sent.iter().all(has_started)
+        self.timed.stage.sent.iter().all(has_started)
             && self.active_faults().iter().all(|one| one.duration == PERMANENT)
-            && self.start_time.elapsed() >= self.stage.start + self.stage.end
+            && self.start_time.elapsed() >= self.timed.stage.start + self.timed.stage.end
     }
 
     pub(super) fn end_stage(&mut self) {
-        self.stage =
-            StageProgress { offset: self.stage.offset + self.stage.delay, ..StageProgress::default() };
+        let offset = self.timed.stage.offset + self.timed.stage.delay;
+        self.timed.stage = StageProgress { offset, ..StageProgress::default() };
     }
 
     pub(super) fn watch_joins(&mut self) {
@@ -105,23 +117,24 @@ impl Runner<'_> {
         let is_disturbed = self.snapshot.running.len() < self.nodes.len()
             || self.aimed.next_release().is_some()
             || self.active_faults().iter().any(disturbs);
-        self.joins.observe(&self.snapshot, is_disturbed, Instant::now());
+        self.timed.joins.observe(&self.snapshot, is_disturbed, Instant::now());
     }
 
     pub(super) fn supervise_timed_steps(&mut self) -> Result<(), CommandError> {
-        let now = self.start_time.elapsed() - self.stage.start;
-        let extension = if self.may_extend_silence() { self.joins.join_limit() } else { Duration::ZERO };
+        let now = self.start_time.elapsed() - self.timed.stage.start;
+        let extension =
+            if self.may_extend_silence() { self.timed.joins.join_limit() } else { Duration::ZERO };
 
-        for step in std::mem::take(&mut self.stage.waiting) {
+        for step in std::mem::take(&mut self.timed.stage.waiting) {
             let Some((subject, timing)) = self.timing(&step) else { continue };
             if self.has_had_effect(subject) {
-                self.stage.hits.entry(subject).or_insert(now);
+                self.timed.stage.hits.entry(subject).or_insert(now);
             }
-            let hit = self.stage.hits.get(&subject).copied();
+            let hit = self.timed.stage.hits.get(&subject).copied();
 
-            let is_done = match timing.due(&step, hit, self.joins.join_time, extension) {
+            let is_done = match timing.due(&step, hit, self.timed.joins.join_time, extension) {
                 Some(due) if timing == Timing::StartsAfterHit => {
-                    self.stage.delay = due - step.at;
+                    self.timed.stage.delay = due - step.at;
                     self.send_steps(
                         vec![ScheduledFault { at: due.saturating_sub(now), ..step.clone() }],
                         now,
@@ -132,7 +145,7 @@ impl Runner<'_> {
                 None => false,
             };
             if !is_done {
-                self.stage.waiting.push(step);
+                self.timed.stage.waiting.push(step);
             }
         }
         Ok(())
@@ -157,7 +170,7 @@ impl Runner<'_> {
         if injected.healed || now < due {
             return Ok(injected.healed);
         }
-        self.stage.end = self.stage.end.max(end_of(&ScheduledFault { duration, ..step.clone() }));
+        self.timed.stage.end = self.timed.stage.end.max(end_of(&ScheduledFault { duration, ..step.clone() }));
         send_request(&self.lab_dir, LabRequest::EndFault { number: step.number })?;
         Ok(true)
     }
@@ -165,6 +178,6 @@ impl Runner<'_> {
     /// The start time of a step of the current stage in the saved schedule.
     pub(super) fn saved_start(&self, step: &ScheduledFault) -> Duration {
         let is_postponed = matches!(self.timing(step), Some((_, Timing::StartsAfterHit)));
-        step.at + self.stage.offset + if is_postponed { self.stage.delay } else { Duration::ZERO }
+        step.at + self.timed.stage.offset + if is_postponed { self.timed.stage.delay } else { Duration::ZERO }
     }
 }
