@@ -37,6 +37,10 @@ pub(super) struct Run {
 }
 
 impl Run {
+    pub(super) fn step(&self, number: usize) -> Option<&ScheduledFault> {
+        self.faults.iter().find(|step| step.number == number)
+    }
+
     /// The step that gives the nodes other numbers. It applies from the start, whatever its time.
     pub(super) fn renumbering(&self) -> Option<&ScheduledFault> {
         self.faults.iter().find(|step| step.fault.kind == FaultKind::Renumber)

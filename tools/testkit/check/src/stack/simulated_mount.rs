@@ -124,7 +124,8 @@ impl Consumer {
     /// Starts a consumer on `node`, whose process has the PID `process`.
     pub(super) fn start(
         lab_dir: &LabDir,
-        (node, process): (u8, u32),
+        node: u8,
+        process: u32,
         region: &str,
         slowness: Arc<Slowness>,
     ) -> Result<Self, Failure> {
@@ -141,6 +142,7 @@ impl Consumer {
             connection,
             state: Mutex::default(),
         });
+
         let served = Arc::clone(&volume);
         let serve = move || {
             let _ = served.serve(client, &slowness);

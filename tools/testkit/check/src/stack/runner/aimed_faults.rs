@@ -70,21 +70,24 @@ pub(super) struct AimedFaults {
 
 struct Armed {
     hits: Sender<Hit>,
-    /// Dropping the sender tells the threads to remove their rules.
-    disarm: (Release, Receiver<()>),
+    /// Dropping this disconnects `disarmed`, which tells the threads to remove their rules.
+    _keep_armed: Release,
+    disarmed: Receiver<()>,
 }
 
 impl AimedFaults {
     pub(super) fn new() -> Result<Self, CommandError> {
         let (sender, hits) = unbounded();
+        let (_keep_armed, disarmed) = unbounded();
         let wake = EventFd::new()
             .map_err(|errno| CommandError::new(format!("cannot create an eventfd: {errno}")))?;
+
         Ok(Self {
             installed: BTreeSet::new(),
             spent: BTreeSet::new(),
             holds: Vec::new(),
             extensions: BTreeMap::new(),
-            armed: Some(Armed { hits: sender, disarm: unbounded() }),
+            armed: Some(Armed { hits: sender, _keep_armed, disarmed }),
             hits,
             wake,
             have_threads_exited: false,
@@ -153,12 +156,13 @@ impl Runner<'_> {
     }
 
     pub(super) fn handle_hit(&mut self, hit: Hit) -> Result<(), CommandError> {
-        let Some(planned) = self.run.faults.iter().find(|planned| planned.number == hit.number) else {
+        let Some(planned) = self.run.step(hit.number) else {
             return Ok(());
         };
         if !is_interruption(&planned.fault) {
             return self.record_effect(hit.number, hit.time.unix());
         }
+
         let is_same_boot = self.snapshot.running.get(&hit.node) == Some(&hit.incarnation);
         if !is_same_boot || !self.aimed.spent.insert((hit.number, hit.node)) {
             return Ok(());
@@ -172,27 +176,33 @@ impl Runner<'_> {
             record_fault(&self.lab_dir, &step, hit.time.unix())?;
         }
 
-        let node = self.nodes.entry(hit.node).or_default();
-        match (&step.fault.kind, node.services.running_stack()) {
+        self.apply_effect(&step.fault.kind, hit.node);
+
+        // The rule of a crash stays until the node is down, so that the caller cannot continue.
+        if step.fault.kind == FaultKind::KillStackAtCall {
+            return record_heal(&self.lab_dir, &step, hit.time.unix());
+        }
+
+        let elapsed = unix_now(None).saturating_sub(hit.time.unix());
+        let end = Instant::now() + hold_time(&step.fault).saturating_sub(elapsed);
+        let until = end + extension.unwrap_or_default();
+        self.aimed.holds.push(Hold { hit, step, until, earliest_end: extension.map(|_| end) });
+        Ok(())
+    }
+
+    /// Crashes the node, or kills or pauses its stack, while the caller is held.
+    fn apply_effect(&mut self, kind: &FaultKind, num: u8) {
+        let node = self.nodes.entry(num).or_default();
+        match (kind, node.services.running_stack()) {
             (FaultKind::CrashAtCall, _) => {
                 node.mounts.expect_node_exit();
-                let kill = LabRequest::Node { request: NodeAction::Kill, node: hit.node, after_ms: None };
+                let kill = LabRequest::Node { request: NodeAction::Kill, node: num, after_ms: None };
                 send_without_reply(&self.lab_dir, &kill);
             }
             (FaultKind::KillStackAtCall, Some(stack)) => stack.kill(),
             (FaultKind::StallAtCall, Some(stack)) => stack.set_paused(true),
             _ => {}
         }
-
-        // The rule of a crash stays until the node is down, so that the caller cannot continue.
-        if step.fault.kind == FaultKind::KillStackAtCall {
-            return record_heal(&self.lab_dir, &step, hit.time.unix());
-        }
-        let elapsed = unix_now(None).saturating_sub(hit.time.unix());
-        let end = Instant::now() + hold_time(&step.fault).saturating_sub(elapsed);
-        let until = end + extension.unwrap_or_default();
-        self.aimed.holds.push(Hold { hit, step, until, earliest_end: extension.map(|_| end) });
-        Ok(())
     }
 
     fn is_over(&self, Hold { hit, until, earliest_end, .. }: &Hold, now: Instant) -> bool {
@@ -236,6 +246,7 @@ impl Runner<'_> {
                 self.aimed.disarm();
                 send_request(&self.lab_dir, LabRequest::EndFault { number: step.number })?;
             }
+
             record_heal(&self.lab_dir, &step, unix_now(None))?;
             self.deadlines.restart_idle_time();
             self.resume_stack(hit.node);
@@ -258,7 +269,7 @@ impl Runner<'_> {
                 }
 
                 let socket = self.lab_dir.control_socket(incarnation);
-                let disarm = armed.disarm.1.clone();
+                let disarm = armed.disarmed.clone();
                 let hits = armed.hits.clone();
                 let wake = self.aimed.wake.clone();
                 let interval = if is_interruption(&planned.fault) {
@@ -266,6 +277,7 @@ impl Runner<'_> {
                 } else {
                     DELAY_POLL_INTERVAL
                 };
+
                 spawn("aimed-fault", move || {
                     let report = |time| {
                         let (keep_rule, released) = unbounded();

@@ -44,29 +44,15 @@ impl Runner<'_> {
         let mut deadline = None;
         loop {
             self.check_phase()?;
-            self.watch_joins();
-            self.supervise_aimed_faults()?;
-            self.supervise_timed_steps()?;
-            self.supervise_stacks()?;
-            self.supervise_mounts()?;
-            self.record_slow_faults()?;
-            self.check_rejoins()?;
-            self.check_first_fence()?;
-            self.end_hopeless_wait()?;
+            self.supervise()?;
 
             let now = Instant::now();
             if !self.outcome.violations.is_empty() {
                 if now >= *deadline.get_or_insert(now + post_violation_time) {
                     return Err(Abort::Violation);
                 }
-            } else if let Some(gap) = self.snapshot.observation_gaps.first() {
-                let nodes = gap.nodes.join(", ");
-                let why = format!("the check missed events on {nodes}; the host may be overloaded");
-                return Err(Abort::Error(CommandError::new(why)));
-            } else if let Some(why) = &self.snapshot.misnamed_node {
-                return Err(Abort::Error(CommandError::new(why)));
-            } else if let Some(reason) = self.injector.clock_error() {
-                return Err(Abort::Error(CommandError::new(reason)));
+            } else if let Some(error) = self.lab_error() {
+                return Err(Abort::Error(error));
             } else if done(self) {
                 return Ok(());
             }
@@ -75,13 +61,35 @@ impl Runner<'_> {
         }
     }
 
+    /// Lets each part do the work that is due.
+    fn supervise(&mut self) -> Result<(), CommandError> {
+        self.watch_joins();
+        self.supervise_aimed_faults()?;
+        self.supervise_timed_steps()?;
+        self.supervise_stacks()?;
+        self.supervise_mounts()?;
+        self.record_slow_faults()?;
+        self.check_rejoins()?;
+        self.check_first_fence()?;
+        self.end_hopeless_wait()
+    }
+
+    /// A problem that makes the run inconclusive.
+    fn lab_error(&self) -> Option<CommandError> {
+        if let Some(gap) = self.snapshot.observation_gaps.first() {
+            let nodes = gap.nodes.join(", ");
+            let why = format!("the check missed events on {nodes}; the host may be overloaded");
+            return Some(CommandError::new(why));
+        }
+        if let Some(why) = &self.snapshot.misnamed_node {
+            return Some(CommandError::new(why));
+        }
+        self.injector.clock_error().map(CommandError::new)
+    }
+
+    /// Sleeps until a part has work to do, or until `deadline`.
     pub(super) fn wait(&mut self, deadline: Option<Instant>) -> Result<(), CommandError> {
-        let timers =
-            self.nodes.values().flat_map(|node| [node.services.next_timer(), node.mounts.next_retry()]);
-        let disarmed = self.aimed.is_disarming().then(|| Instant::now() + DISARM_POLL_INTERVAL);
-        let due = timers.chain([deadline, disarmed, self.aimed.next_release()]).flatten().min();
-        let timeout =
-            due.map_or(POLL_INTERVAL, |due| due.saturating_duration_since(Instant::now()).min(POLL_INTERVAL));
+        let timeout = self.poll_timeout(deadline);
 
         let stacks = self.nodes.values().filter_map(|node| node.services.pending_process());
         let mut fds: Vec<_> = stacks.map(|process| PollFd::new(process, PollFlags::IN)).collect();
@@ -89,22 +97,39 @@ impl Runner<'_> {
         fds.extend(helpers.map(|helper| PollFd::new(helper, PollFlags::IN)));
         fds.push(PollFd::new(self.aimed.wake_fd(), PollFlags::IN));
         fds.push(PollFd::new(&self.events.socket, PollFlags::IN));
+
         // `EINTR` is harmless because the caller polls again.
         let _ = poll(&mut fds, Timespec::try_from(timeout).ok().as_ref());
         let has_update = fds.pop().is_some_and(|socket| !socket.revents().is_empty());
         drop(fds);
 
         if has_update {
-            let mut newest = None;
-            while let Some(snapshot) = self.events.subscription.next(Duration::from_millis(1))? {
-                newest = Some(snapshot);
-            }
-            // Check for cancellation before applying the snapshot. Ctrl-C also reaches the stacks, so the
-            // snapshot may contain violations that the signal caused.
-            self.cancel.check()?;
-            if let Some(snapshot) = newest {
-                self.apply_snapshot(snapshot)?;
-            }
+            self.receive_snapshots()?;
+        }
+        Ok(())
+    }
+
+    fn poll_timeout(&self, deadline: Option<Instant>) -> Duration {
+        let timers =
+            self.nodes.values().flat_map(|node| [node.services.next_timer(), node.mounts.next_retry()]);
+        let disarmed = self.aimed.is_disarming().then(|| Instant::now() + DISARM_POLL_INTERVAL);
+        let due = timers.chain([deadline, disarmed, self.aimed.next_release()]).flatten().min();
+
+        due.map_or(POLL_INTERVAL, |due| due.saturating_duration_since(Instant::now()).min(POLL_INTERVAL))
+    }
+
+    /// Reads the waiting snapshots, and applies the newest one.
+    fn receive_snapshots(&mut self) -> Result<(), CommandError> {
+        let mut newest = None;
+        while let Some(snapshot) = self.events.subscription.next(Duration::from_millis(1))? {
+            newest = Some(snapshot);
+        }
+
+        // Check for cancellation before applying the snapshot. Ctrl-C also reaches the stacks, so the
+        // snapshot may contain violations that the signal caused.
+        self.cancel.check()?;
+        if let Some(snapshot) = newest {
+            self.apply_snapshot(snapshot)?;
         }
         Ok(())
     }
@@ -127,12 +152,18 @@ impl Runner<'_> {
         self.outcome.violations.extend(self.events.own_violations.iter().cloned());
         self.outcome.violations.sort_by_key(|violation| violation.time);
 
+        self.apply_fault_changes(&previous)
+    }
+
+    /// Handles the faults that have started, hit or healed since the `previous` snapshot.
+    fn apply_fault_changes(&mut self, previous: &LabSnapshot) -> Result<(), CommandError> {
         let injected = self.snapshot.injected.clone();
-        for (index, InjectedFault { number, time, healed, skipped, effective, hits }) in
-            injected.iter().enumerate()
-        {
-            let planned = self.run.faults.iter().find(|planned| planned.number == *number);
-            let (Some(planned), false) = (planned, skipped) else { continue };
+        for (index, fault) in injected.iter().enumerate() {
+            let InjectedFault { number, time, healed, skipped, effective, hits } = fault;
+            if *skipped {
+                continue;
+            }
+            let Some(planned) = self.run.step(*number) else { continue };
 
             let known = previous.injected.get(index);
             if known.is_none() {
@@ -141,11 +172,14 @@ impl Runner<'_> {
             if *effective {
                 self.record_effect(*number, time.unix())?;
             }
-            for &(node, time) in &hits[known.map_or(0, |known| known.hits.len())..] {
+
+            let known_hits = known.map_or(0, |known| known.hits.len());
+            for &(node, time) in &hits[known_hits..] {
                 if let Some(&incarnation) = self.snapshot.running.get(&node) {
                     self.handle_hit(Hit { number: *number, node, incarnation, time, keep_rule: None })?;
                 }
             }
+
             if *healed && known.is_none_or(|known| !known.healed) {
                 self.heal(planned)?;
             }
@@ -176,6 +210,7 @@ impl Runner<'_> {
         if self.check.config.ignored_rules.contains(&violation.stack_rule()) {
             return Ok(());
         }
+
         self.events.own_violations.push(violation.clone());
         self.outcome.violations.push(violation.clone());
         send_request(&self.lab_dir, LabRequest::RecordViolation { violation }).map(drop)

@@ -141,17 +141,26 @@ pub(super) fn unprovoked_fences(
     grace_period: Duration,
 ) -> Vec<(Duration, Fence)> {
     let offset_of = |fence: &Fence| fence.time.unix().saturating_sub(outcome.start_time);
-    let is_unprovoked = |fence: &&Fence| {
+    let mut unprovoked = Vec::new();
+    for fence in fences {
         let time = offset_of(fence);
-        let is_cause = |fault: &Fault| is_fault(fault) && may_affect(fault, fence.node);
-        let faults = outcome.faults.iter().filter(|(_, planned)| is_cause(&planned.fault));
-        let earlier_fences =
-            fences.iter().filter(|other| other.node == fence.node && other.time < fence.time);
-        let faults = faults.map(|(begin, planned)| (*begin, *begin + planned.duration));
-        let mut causes = faults.chain(earlier_fences.map(|other| (offset_of(other), offset_of(other))));
-        !causes.any(|(begin, end)| begin <= time && end + grace_period > time)
-    };
-    fences.iter().filter(is_unprovoked).map(|fence| (offset_of(fence), fence.clone())).collect()
+        let is_recent = |begin: Duration, end: Duration| begin <= time && end + grace_period > time;
+
+        let follows_fault = outcome.faults.iter().any(|(begin, step)| {
+            is_fault(&step.fault)
+                && may_affect(&step.fault, fence.node)
+                && is_recent(*begin, *begin + step.duration)
+        });
+        let follows_fence = fences.iter().any(|other| {
+            other.node == fence.node
+                && other.time < fence.time
+                && is_recent(offset_of(other), offset_of(other))
+        });
+        if !follows_fault && !follows_fence {
+            unprovoked.push((time, fence.clone()));
+        }
+    }
+    unprovoked
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Waits for the liveness goals of a run, and checks that VM nodes keep writing and lose no data.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use uo2cb_lab::client::send_request;
 use uo2cb_lab::rpc::{Goal, LabRequest};
@@ -12,7 +12,6 @@ use uo2cb_sys::fast_clock::unix_now;
 use super::{Abort, Runner};
 use crate::lab_command::run_lab_command;
 use crate::stack::crash_loop_detector::CrashLoops;
-use crate::stack::workload::Workload;
 
 #[derive(Default)]
 pub(super) struct GoalWait {
@@ -55,13 +54,16 @@ impl Runner<'_> {
             Goal::Dead(_) | Goal::Survivors(_) => None,
         };
         let is_enforced = rule.is_some_and(|rule| !self.check.config.ignored_rules.contains(&rule));
-        self.goal_wait.crash_loops = is_enforced.then(|| self.check.crash_loops());
-        self.goal_wait.goal = Some(goal);
+        let crash_loops = is_enforced.then(|| self.check.crash_loops());
+        self.goal_wait = GoalWait { goal: Some(goal), crash_loops };
         self.run_until(|runner| runner.snapshot.decided == Some(goal))?;
-        self.goal_wait.crash_loops = None;
-        self.goal_wait.goal = None;
+        self.goal_wait = GoalWait::default();
 
-        // If there is a workload, each member must write at least one more file before the run continues.
+        self.await_writes(timeout)
+    }
+
+    /// If there is a workload, each member must write at least one more file before the run continues.
+    fn await_writes(&mut self, timeout: Duration) -> Result<(), Abort> {
         self.start_phase("writes to the volume", timeout);
         let written = self.synced_counts();
         let deadline = self.start_time.elapsed() + timeout;
@@ -81,19 +83,20 @@ impl Runner<'_> {
     pub(super) fn end_hopeless_wait(&mut self) -> Result<(), CommandError> {
         let is_looping =
             self.goal_wait.crash_loops.as_mut().is_some_and(|loops| loops.detect(&self.snapshot));
-        let is_hopeless = is_looping || self.has_exceeded_idle_limit();
-        let Some(goal) = self.goal_wait.goal.take_if(|_| is_hopeless) else { return Ok(()) };
+        if !is_looping && !self.has_exceeded_idle_limit() {
+            return Ok(());
+        }
+        let Some(goal) = self.goal_wait.goal.take() else { return Ok(()) };
 
         let region = self.launcher.region.clone();
         send_request(&self.lab_dir, LabRequest::Expect { goal, region, ms: 0, mounted: self.mounted_nodes() })
             .map(drop)
     }
 
+    /// Each member, with the number of files that it has synced.
     fn synced_counts(&self) -> Vec<(u8, u64)> {
-        let counts = |workload: &Workload| {
-            self.snapshot.members.iter().map(|node| (*node, workload.synced_count(*node))).collect()
-        };
-        self.workload.as_ref().map(counts).unwrap_or_default()
+        let Some(workload) = &self.workload else { return Vec::new() };
+        self.snapshot.members.iter().map(|node| (*node, workload.synced_count(*node))).collect()
     }
 
     /// Kills all nodes together, like a power failure, and checks their volume for data loss. Does nothing
@@ -102,6 +105,7 @@ impl Runner<'_> {
         let Some(workload) = &mut self.workload else { return Ok(()) };
         let nodes: Vec<_> = self.nodes.keys().map(u8::to_string).collect();
         run_lab_command(self.lab_dir.path(), &["kill", &nodes.join(",")])?;
+
         let Some(text) = workload.find_data_loss()? else { return Ok(()) };
         let region = self.launcher.region.clone();
         let rule = StackRule::Data.to_string();

@@ -81,10 +81,10 @@ impl<'a> Runner<'a> {
 
     /// Counts a fault or mount that has taken effect at `time`.
     pub(super) fn count_effect(&mut self, number: usize, time: Duration) -> Option<&'a ScheduledFault> {
-        let planned = self.run.faults.iter().find(|planned| planned.number == number)?;
+        let planned = self.run.step(number)?;
         if !self.has_had_effect(number) {
-            let step = ScheduledFault { at: self.saved_start(planned), ..planned.clone() };
-            self.outcome.faults.push((time.saturating_sub(self.outcome.start_time), step));
+            let recorded = ScheduledFault { at: self.saved_start(planned), ..planned.clone() };
+            self.outcome.faults.push((time.saturating_sub(self.outcome.start_time), recorded));
         }
         Some(planned)
     }
@@ -106,12 +106,11 @@ impl<'a> Runner<'a> {
 
     /// Ends a fault that [`record_effect`](Self::record_effect) has added to the journal.
     pub(super) fn record_end(&mut self, number: usize) -> Result<(), CommandError> {
-        match self.run.faults.iter().find(|planned| planned.number == number) {
-            Some(planned) if self.injector.journaled.remove(&number) => {
-                record_heal(&self.lab_dir, planned, unix_now(None))
-            }
-            _ => Ok(()),
+        let Some(planned) = self.run.step(number) else { return Ok(()) };
+        if self.injector.journaled.remove(&number) {
+            record_heal(&self.lab_dir, planned, unix_now(None))?;
         }
+        Ok(())
     }
 
     /// Records the `slow` faults that have delayed a call.
@@ -180,9 +179,11 @@ impl<'a> Runner<'a> {
             self.record_end(planned.number)?;
         }
 
-        let Some(num) = fault.cables.node.filter(|num| !self.has_active_fault(*num, &fault.kind)) else {
+        let Some(num) = fault.cables.node else { return Ok(()) };
+        if self.has_active_fault(num, &fault.kind) {
             return Ok(());
-        };
+        }
+
         let Some(node) = self.nodes.get_mut(&num) else { return Ok(()) };
         match fault.kind {
             FaultKind::HangStack => self.resume_stack(num),

@@ -118,21 +118,7 @@ pub(super) fn execute_run(
     claim(dir, check.config.layout())?;
 
     let lab = dir.join(LAB_SUBDIR);
-    let nodes = check.config.nodes.to_string();
-    let mut up =
-        ["up", "--nodes", &nodes, "--mode", "user", "--die-with-parent"].map(OsString::from).to_vec();
-    if check.config.vm {
-        volume::create(volume_path(dir), &VolumeSpec { nodes: check.config.nodes, ..VolumeSpec::default() })?;
-        up.extend(["--vm".into(), "--disk".into(), volume_path(dir).into()]);
-        up.extend(check.config.vm_options.iter().cloned());
-    } else {
-        up.extend(["--net", check.network()].map(Into::into));
-    }
-    if run.renumbering().is_some() {
-        let numbers: Vec<_> = (0..check.config.nodes).rev().map(|number| number.to_string()).collect();
-        up.extend(["--numbers".into(), numbers.join(",").into()]);
-    }
-    run_lab_command(&lab, &up)?;
+    start_lab(check, run, &lab)?;
 
     let (mut outcome, stacks) = match Runner::new(check, &lab, run, cancel) {
         Ok(mut runner) => {
@@ -148,6 +134,28 @@ pub(super) fn execute_run(
         Some(error) if outcome.violations.is_empty() => Err(error),
         error => Ok(RunOutcome { error, ..outcome }),
     }
+}
+
+fn start_lab(check: &StackContext<'_>, run: &Run, lab: &Path) -> Result<(), CommandError> {
+    let dir = &run.dir;
+    let nodes = check.config.nodes.to_string();
+    let mut up =
+        ["up", "--nodes", &nodes, "--mode", "user", "--die-with-parent"].map(OsString::from).to_vec();
+
+    if check.config.vm {
+        volume::create(volume_path(dir), &VolumeSpec { nodes: check.config.nodes, ..VolumeSpec::default() })?;
+        up.extend(["--vm".into(), "--disk".into(), volume_path(dir).into()]);
+        up.extend(check.config.vm_options.iter().cloned());
+    } else {
+        up.extend(["--net", check.network()].map(Into::into));
+    }
+
+    if run.renumbering().is_some() {
+        let numbers: Vec<_> = (0..check.config.nodes).rev().map(|number| number.to_string()).collect();
+        up.extend(["--numbers".into(), numbers.join(",").into()]);
+    }
+
+    run_lab_command(lab, &up)
 }
 
 fn clean_up(
@@ -167,6 +175,7 @@ fn clean_up(
     } else {
         return clear(&run.dir);
     }
+
     outcome.recorded = recorded_faults(&LabDir::open(&lab)?.fault_log())?;
     Ok(())
 }
@@ -304,19 +313,28 @@ impl<'a> Runner<'a> {
             self.run_steps(stage.steps)?;
         }
 
-        if *last_phase == LastPhase::Faults {
-            self.start_phase("the last requests", TRIAL_MOUNT_TIME + TRIAL_TAIL_TIME);
-            let deadline = self.start_time.elapsed() + TRIAL_MOUNT_TIME;
-            self.run_until(|runner| !runner.has_pending_mounts() || runner.start_time.elapsed() >= deadline)?;
-            let deadline = self.start_time.elapsed() + TRIAL_TAIL_TIME;
-            return self.run_until(|runner| runner.start_time.elapsed() >= deadline);
+        match last_phase {
+            LastPhase::Faults => self.await_last_requests(),
+            LastPhase::Recovery => self.await_recovery(),
+            LastPhase::FinalKill => {
+                self.await_recovery()?;
+                self.run_final_kill()
+            }
         }
+    }
 
-        self.await_recovery()?;
-        if *last_phase == LastPhase::Recovery {
-            return Ok(());
-        }
+    /// Gives the last joins and leaves some time, without enforcing a deadline.
+    fn await_last_requests(&mut self) -> Result<(), Abort> {
+        self.start_phase("the last requests", TRIAL_MOUNT_TIME + TRIAL_TAIL_TIME);
+        let deadline = self.start_time.elapsed() + TRIAL_MOUNT_TIME;
+        self.run_until(|runner| !runner.has_pending_mounts() || runner.start_time.elapsed() >= deadline)?;
 
+        let deadline = self.start_time.elapsed() + TRIAL_TAIL_TIME;
+        self.run_until(|runner| runner.start_time.elapsed() >= deadline)
+    }
+
+    /// Kills one node permanently. The survivors must remove it, and continue without it.
+    fn run_final_kill(&mut self) -> Result<(), Abort> {
         let target = self.run.final_kill;
         let fault = make!(Fault { kind: FaultKind::Kill, cables: make!(LinkSet { node: Some(target) }) });
         let kill = ScheduledFault { number: 0, fault, at: Duration::ZERO, duration: PERMANENT };
@@ -391,6 +409,7 @@ impl<'a> Runner<'a> {
             self.await_mounts(self.timeout_for(Goal::Recovery))?;
             self.await_goal(Goal::Recovery)?;
         }
+
         self.aimed = AimedFaults::new()?;
         self.deadlines.end_recovery();
         self.end_stage();
@@ -415,9 +434,9 @@ impl<'a> Runner<'a> {
         self.outcome.unprovoked_fences = unprovoked_fences(&self.outcome, &fences, grace_period);
         self.outcome.duration = self.start_time.elapsed();
         self.outcome.delayed_calls = self.nodes.values().map(|node| node.slow.delayed_calls()).sum();
-        (
-            RunOutcome { links, unlinks, regions, fences, ..self.outcome },
-            Stacks { nodes: self.nodes, output: self.launcher.output },
-        )
+
+        let outcome = RunOutcome { links, unlinks, regions, fences, ..self.outcome };
+        let stacks = Stacks { nodes: self.nodes, output: self.launcher.output };
+        (outcome, stacks)
     }
 }

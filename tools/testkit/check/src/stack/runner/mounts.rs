@@ -133,7 +133,7 @@ impl Mount {
         down_at: Duration,
     ) -> Option<StackRule> {
         let index = self.request;
-        let mut kind = index.filter(|_| is_by_itself).map(|index| requests[index].kind);
+        let mut kind = if is_by_itself { index.map(|index| requests[index].kind) } else { None };
 
         let has_just_refused = |step: &Step| is_by_itself && step.has_just_refused(down_at);
         let step = self.step.take().or(self.finished.take().filter(has_just_refused));
@@ -252,6 +252,10 @@ impl Runner<'_> {
     /// Like [`wanted_mount`](Self::wanted_mount), but an exact run first makes up for the steps whose time has passed
     /// while the node was busy or down.
     fn next_mount(&self, node: u8, region: &str, mount: &Mount) -> Option<usize> {
+        if mount.step.is_some() {
+            return self.wanted_mount(node, region);
+        }
+
         let is_missed = |step: &&ScheduledFault| {
             step.fault.cables.node == Some(node)
                 && step.fault.region.as_deref() == Some(region)
@@ -259,7 +263,7 @@ impl Runner<'_> {
                 && !self.has_had_effect(step.number)
         };
         let mut steps = self.run.faults.iter().filter(|step| self.is_exact(step.number));
-        let missed = steps.find(is_missed).filter(|_| mount.step.is_none());
+        let missed = steps.find(is_missed);
         missed.map(|step| step.number).or_else(|| self.wanted_mount(node, region))
     }
 
@@ -283,6 +287,7 @@ impl Runner<'_> {
         if self.check.config.regions == 0 {
             return Ok(());
         }
+
         for num in 1..=self.check.config.nodes {
             let Some(node) = self.nodes.get_mut(&num) else { continue };
             let mut mounts = std::mem::take(&mut node.mounts);
@@ -307,20 +312,7 @@ impl Runner<'_> {
         }
         let Some(pid) = incarnation else { return Ok(()) };
 
-        match mounts.helper.as_mut().map(MountHelper::replies) {
-            Some(Some(replies)) => {
-                for (region, reply) in replies {
-                    if let Some(mount) = mounts.regions.get_mut(&region) {
-                        self.handle_reply((num, pid), &region, mount, reply)?;
-                    }
-                }
-            }
-            Some(None) => {
-                mounts.abort_requests();
-                mounts.regions.entry(REGION.into()).or_default().retry_after(RETRY_DELAY);
-            }
-            None => {}
-        }
+        self.read_replies(num, pid, mounts)?;
 
         if mounts.helper.is_none() {
             let is_paused = self.has_active_fault(num, &FaultKind::Pause);
@@ -331,13 +323,38 @@ impl Runner<'_> {
                 MountHelper::start(&self.launcher, num, pid, &self.check.config.helper(), &self.run.dir);
             mounts.helper = Some(helper.map_err(|error| CommandError::at(&self.run.dir, error))?);
         }
+
+        self.send_requests(num, mounts, is_region_in_use);
+        Ok(())
+    }
+
+    fn read_replies(&mut self, num: u8, pid: u32, mounts: &mut NodeMounts) -> Result<(), CommandError> {
         let Some(helper) = &mut mounts.helper else { return Ok(()) };
+        let Some(replies) = helper.replies() else {
+            // The shell that starts the helpers has exited.
+            mounts.abort_requests();
+            mounts.regions.entry(REGION.into()).or_default().retry_after(RETRY_DELAY);
+            return Ok(());
+        };
+
+        for (region, reply) in replies {
+            if let Some(mount) = mounts.regions.get_mut(&region) {
+                self.handle_reply(num, pid, &region, mount, reply)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends the requests that are due. `is_region_in_use` refers to [`REGION`].
+    fn send_requests(&mut self, num: u8, mounts: &mut NodeMounts, is_region_in_use: bool) {
+        let Some(helper) = &mut mounts.helper else { return };
 
         for region in self.workload_regions().chain([REGION.into()]) {
             let mount = mounts.regions.entry(region.clone()).or_default();
             if !mount.is_due() {
                 continue;
             }
+
             let request = if region == REGION {
                 (!self.snapshot.members.contains(&num) && !is_region_in_use).then_some(RequestKind::Join)
             } else {
@@ -348,7 +365,6 @@ impl Runner<'_> {
                 helper.request(request.action(), &region);
             }
         }
-        Ok(())
     }
 
     /// Forgets all but the steps of a node that has gone down.
@@ -399,6 +415,7 @@ impl Runner<'_> {
             mount.retry_after(HOLD_POLL_INTERVAL);
             return None;
         }
+
         let step = mount.step.as_mut()?;
         // A reboot must not let the stack evade the answer.
         step.needs_mount |= is_probe;
@@ -428,7 +445,8 @@ impl Runner<'_> {
 
     fn handle_reply(
         &mut self,
-        (num, pid): (u8, u32),
+        num: u8,
+        pid: u32,
         region: &str,
         mount: &mut Mount,
         reply: Reply,
@@ -441,13 +459,14 @@ impl Runner<'_> {
             (Reply::Started, None) => return Ok(()),
             (Reply::Exited(status), _) => status,
         };
+
         let Some(attempt) = mount.attempt.take() else { return Ok(()) };
         // The stack may join R by itself, so the answers for R do not matter.
         let Some(index) = mount.request else {
             mount.retry_after(RETRY_DELAY);
             return Ok(());
         };
-        let MountRequest { kind, step, started, .. } = self.outcome.requests[index];
+        let kind = self.outcome.requests[index].kind;
 
         if kind == RequestKind::BusyLeave {
             // The region was in use throughout only if it still is.
@@ -460,12 +479,26 @@ impl Runner<'_> {
             mount.retry_after(RETRY_DELAY);
             return Ok(());
         } else if kind != RequestKind::RepeatedJoin {
-            self.check_success((num, pid), region, kind, attempt)?;
+            self.check_success(num, pid, region, kind, attempt)?;
         }
 
+        self.complete_request(num, pid, region, mount, index)
+    }
+
+    /// Records the answer to the request at `index` in the history, and advances `mount`.
+    fn complete_request(
+        &mut self,
+        num: u8,
+        pid: u32,
+        region: &str,
+        mount: &mut Mount,
+        index: usize,
+    ) -> Result<(), CommandError> {
+        let MountRequest { kind, step, started, .. } = self.outcome.requests[index];
         self.outcome.requests[index].latency = Some(unix_now(None).saturating_sub(started));
         self.record_progress();
         mount.request = None;
+
         match (kind, &mut mount.step) {
             (RequestKind::Join, Some(state)) => {
                 state.needs_mount &= state.probe.is_some();
@@ -491,7 +524,8 @@ impl Runner<'_> {
     /// Reports a join or leave whose success the tree contradicts. `attempt` is when the helper was asked.
     fn check_success(
         &mut self,
-        (num, pid): (u8, u32),
+        num: u8,
+        pid: u32,
         region: &str,
         kind: RequestKind,
         attempt: Duration,
@@ -522,6 +556,7 @@ impl Runner<'_> {
             self.check.detection_time(),
             self.start_time.elapsed(),
         );
+
         let text = if status == 0 {
             format!("`leave {region}` succeeded on n{num} while the region was in use")
         } else if has_lost_membership && !is_excused {
@@ -568,9 +603,11 @@ impl Runner<'_> {
     fn pending_mounts(&self) -> Vec<Pending> {
         let unmounted = Mount::default();
         let mut pending = Vec::new();
-        for (&node, state) in
-            self.nodes.iter().filter(|(num, _)| self.final_requests.dead_node != Some(**num))
-        {
+        for (&node, state) in &self.nodes {
+            if self.final_requests.dead_node == Some(node) {
+                continue;
+            }
+
             for region in self.workload_regions() {
                 let mount = state.mounts.regions.get(&region).unwrap_or(&unmounted);
                 let request = mount.request.map(|index| &self.outcome.requests[index]);
@@ -630,38 +667,38 @@ impl Runner<'_> {
         pending.sort_by_key(|pending| {
             pending.delivered.as_ref().map_or(Duration::MAX, |request| request.started)
         });
-        for Pending { node, region, kind, delivered } in pending {
-            let what = format!("`{} {region}` on n{node}", kind.action());
+        for request in pending {
             if !self.outcome.violations.is_empty() {
                 break;
             }
-            let Some(request) = delivered else {
-                // A stack that keeps exiting or fencing causes this itself, and then misses the next goal.
-                if self.outcome.exits.contains_key(&node)
-                    || self.snapshot.fences.iter().any(|fence| fence.node == node)
-                {
-                    continue;
-                }
-                let why = format!("the check could not start {what}; the host may be overloaded");
-                return Err(Abort::Error(CommandError::new(format!(
-                    "{why}; see {}",
-                    escape_path(&self.run.dir)
-                ))));
-            };
-
-            let repeated = if kind == RequestKind::RepeatedJoin { ", which is already a member" } else { "" };
-            let why =
-                request.failure.map(|status| format!(" (last exit status: {status})")).unwrap_or_default();
-            let rule = if kind.is_join() { StackRule::Join } else { StackRule::Leave };
-            self.outcome.hung_since = Some(request.started);
-            self.report_violation(
-                rule,
-                node,
-                &region,
-                format!("timed out waiting for {what}{repeated}{why}"),
-            )?;
+            self.report_timeout(request)?;
         }
+
+        // This ends the run if there is a violation.
         self.run_until(|_| true)
+    }
+
+    /// Reports a request that has missed its deadline. Fails if the check itself has not delivered the request.
+    fn report_timeout(&mut self, pending: Pending) -> Result<(), CommandError> {
+        let Pending { node, region, kind, delivered } = pending;
+        let what = format!("`{} {region}` on n{node}", kind.action());
+
+        let Some(request) = delivered else {
+            // A stack that keeps exiting or fencing causes this itself, and then misses the next goal.
+            if self.outcome.exits.contains_key(&node)
+                || self.snapshot.fences.iter().any(|fence| fence.node == node)
+            {
+                return Ok(());
+            }
+            let why = format!("the check could not start {what}; the host may be overloaded");
+            return Err(CommandError::new(format!("{why}; see {}", escape_path(&self.run.dir))));
+        };
+
+        let repeated = if kind == RequestKind::RepeatedJoin { ", which is already a member" } else { "" };
+        let why = request.failure.map(|status| format!(" (last exit status: {status})")).unwrap_or_default();
+        let rule = if kind.is_join() { StackRule::Join } else { StackRule::Leave };
+        self.outcome.hung_since = Some(request.started);
+        self.report_violation(rule, node, &region, format!("timed out waiting for {what}{repeated}{why}"))
     }
 }
 

@@ -105,6 +105,7 @@ impl Runner<'_> {
             self.check_phase()?;
             self.wait(None)?;
         }
+
         for (num, node) in &mut self.nodes {
             self.launcher.create_namespaces(*num).map_err(|error| CommandError::new(error.to_string()))?;
             node.services.sandbox_incarnation = self.snapshot.running.get(num).copied();
@@ -237,6 +238,6 @@ impl Runner<'_> {
     /// Returns `None` if the node has just gone down, or if its stack is exiting and may be leaving unused regions.
     pub(super) fn start_consumer(&self, num: u8, incarnation: u32, region: &str) -> Option<Consumer> {
         let node = self.nodes.get(&num).filter(|node| node.services.term_deadline.is_none())?;
-        Consumer::start(&self.lab_dir, (num, incarnation), region, node.slow.slowness()).ok()
+        Consumer::start(&self.lab_dir, num, incarnation, region, node.slow.slowness()).ok()
     }
 }
