@@ -54,7 +54,7 @@ pub(super) fn selected_effects(config: &StackConfig) -> Vec<FaultType> {
     // Each run also has a short delay, so `slow-call` is of use without the faults that its trials need.
     let allows_long_delays = has(FaultType::Kill) && has(FaultType::Pause);
     let is_selected = |effect: &FaultType| {
-        config.adds(*effect, true) && (*effect != FaultType::SlowCall || allows_long_delays)
+        config.allows_extra(*effect) && (*effect != FaultType::SlowCall || allows_long_delays)
     };
     EFFECTS.into_iter().filter(is_selected).collect()
 }
@@ -102,7 +102,8 @@ impl<'a> Trials<'a> {
 
     /// The trials of 0.7.0, whose times are fixed.
     pub(super) fn released_steps(&self) -> Vec<ScheduledFault> {
-        self.arrange(self.action_trials(), FIRST_TRIAL).0
+        let (steps, _) = self.arrange(self.action_trials(), FIRST_TRIAL);
+        steps
     }
 
     fn action_trials(&self) -> Vec<Trial> {
@@ -137,9 +138,7 @@ impl<'a> Trials<'a> {
         // The final crash then shows whether the stack can still remove this node.
         let victim = final_kill(self.seed, self.config.nodes);
         let next = |node: u8| 1 + node % self.config.nodes;
-        let failure = |kind: FaultType, duration| {
-            vec![step(kind.to_fault(victim, victim, (0, 0)), ARMING_TIME, duration)]
-        };
+        let failure = |kind: FaultType, duration| vec![step(kind.on(victim), ARMING_TIME, duration)];
 
         // The actor is the node whose action is hit.
         let (actor, causes) = match cause {
@@ -166,7 +165,7 @@ impl<'a> Trials<'a> {
         let mut steps: Trial = causes.into_iter().map(|step| (step, timing)).collect();
 
         let mut call = action.to_call(after);
-        let mut fault = effect.to_fault(actor, actor, (0, 0));
+        let mut fault = effect.on(actor);
         if effect == FaultType::KillStackAtCall {
             // Otherwise a peer could do the work of the killed stack.
             fault.cables.node = None;
@@ -186,15 +185,15 @@ impl<'a> Trials<'a> {
             // A peer reboots meanwhile, so that the stack continues with outdated knowledge. A fenced one does anyway.
             if needs_reboot {
                 let peer = if actor == victim { next(victim) } else { victim };
-                let reboot = FaultType::Kill.to_fault(peer, peer, (0, 0));
+                let reboot = FaultType::Kill.on(peer);
                 let reboot = step(reboot, self.detection_time + MARGIN * 2, QUICK_REBOOT);
                 steps.push((reboot, Some(Timing::StartsAfterHit)));
             }
         }
 
         fault.call = Some(call);
-        steps
-            .insert(0, (step(fault, Duration::ZERO, PERMANENT), is_hold.then_some(Timing::HoldsUntilRejoin)));
+        let subject = step(fault, Duration::ZERO, PERMANENT);
+        steps.insert(0, (subject, is_hold.then_some(Timing::HoldsUntilRejoin)));
         steps
     }
 
@@ -222,11 +221,8 @@ impl<'a> Trials<'a> {
 
         let mount = |node, at, duration| {
             let cables = make!(LinkSet { node: Some(node) });
-            step(
-                make!(Fault { kind: FaultKind::Mount, cables, region: Some(region_name(region)) }),
-                at,
-                duration,
-            )
+            let fault = make!(Fault { kind: FaultKind::Mount, cables, region: Some(region_name(region)) });
+            step(fault, at, duration)
         };
         let mut steps = Vec::new();
         if !has_members(region) {

@@ -8,49 +8,81 @@ use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_protocol::{Fault, FaultKind, LinkSet, TreeCall, make};
 use uo2cb_sys::random::Random;
 
-use super::actions::Action;
+use self::CallPoint::{After, Before};
+use super::actions::Action::{self, Mkdir, Rmdir, SymlinkOwn, SymlinkPeer, UnlinkOwn, UnlinkPeer};
 use super::fault_numbers::{FIRST_CRASH, FIRST_DELAY};
+use super::generator::entry_for_seed;
 use super::schedule::PERMANENT;
 
-/// The steps of the protocol: the action, and whether the fault follows it. The order determines the fault numbers.
-const STEPS: [(Action, bool); 10] = [
-    (Action::UnlinkOwn, false),
-    (Action::SymlinkPeer, false),
-    (Action::SymlinkOwn, false),
-    (Action::UnlinkPeer, false),
-    (Action::SymlinkOwn, true),
-    (Action::SymlinkPeer, true),
-    (Action::UnlinkOwn, true),
-    (Action::UnlinkPeer, true),
-    (Action::Mkdir, false),
-    (Action::Rmdir, false),
-];
-/// This many steps at the start of [`STEPS`] hide most races.
-pub(super) const RACY_STEPS: usize = 4;
-/// The step that each seed delays, as an index into [`STEPS`]. The [`RACY_STEPS`] come twice. A run delays
-/// only one step, because delays on both sides of a race would cancel out.
-const DELAYED_STEPS: [usize; 14] = [8, 0, 1, 2, 3, 4, 5, 6, 7, 0, 1, 2, 3, 9];
-
-fn tree_call(step: usize) -> Option<TreeCall> {
-    let (action, after) = STEPS[step];
-    Some(action.to_call(after))
+/// The point at which a fault holds the caller.
+#[derive(Clone, Copy, PartialEq)]
+enum CallPoint {
+    Before(Action),
+    After(Action),
 }
 
-/// Returns a `slow-call` fault for each step. They last for the whole run.
+/// The order determines the fault numbers.
+const STEPS: [CallPoint; 10] = [
+    Before(UnlinkOwn),
+    Before(SymlinkPeer),
+    Before(SymlinkOwn),
+    Before(UnlinkPeer),
+    After(SymlinkOwn),
+    After(SymlinkPeer),
+    After(UnlinkOwn),
+    After(UnlinkPeer),
+    Before(Mkdir),
+    Before(Rmdir),
+];
+/// This many points at the start of [`STEPS`] hide most races.
+pub(super) const RACY_STEPS: usize = 4;
+/// This many points at the start of [`STEPS`] create or remove a symlink.
+const SYMLINK_POINTS: u64 = 8;
+/// The [`RACY_STEPS`] come twice. A run has a delay at only one point, because delays on both sides of a race would
+/// cancel out.
+const DELAYED_POINT_BY_SEED: [CallPoint; 14] = [
+    Before(Mkdir),
+    Before(UnlinkOwn),
+    Before(SymlinkPeer),
+    Before(SymlinkOwn),
+    Before(UnlinkPeer),
+    After(SymlinkOwn),
+    After(SymlinkPeer),
+    After(UnlinkOwn),
+    After(UnlinkPeer),
+    Before(UnlinkOwn),
+    Before(SymlinkPeer),
+    Before(SymlinkOwn),
+    Before(UnlinkPeer),
+    Before(Rmdir),
+];
+
+impl CallPoint {
+    fn to_call(self) -> TreeCall {
+        let (Before(action) | After(action)) = self;
+        action.to_call(matches!(self, After(_)))
+    }
+
+    fn to_delay(self, detection_time: Duration) -> ScheduledFault {
+        let earlier_points = STEPS.iter().take_while(|point| **point != self).count();
+        let ms = Some((detection_time.as_millis() as u64 / 4).min(2_000));
+        ScheduledFault {
+            number: FIRST_DELAY + earlier_points,
+            fault: make!(Fault { kind: FaultKind::SlowCall, call: Some(self.to_call()), ms }),
+            at: Duration::ZERO,
+            duration: PERMANENT,
+        }
+    }
+}
+
+/// Returns a `slow-call` fault for each point. They last for the whole run.
 pub(super) fn all_delays(detection_time: Duration) -> Vec<ScheduledFault> {
-    let ms = Some((detection_time.as_millis() as u64 / 4).min(2_000));
-    let delay = |(step, number)| ScheduledFault {
-        number,
-        fault: make!(Fault { kind: FaultKind::SlowCall, call: tree_call(step), ms }),
-        at: Duration::ZERO,
-        duration: PERMANENT,
-    };
-    (0..STEPS.len()).zip(FIRST_DELAY..).map(delay).collect()
+    STEPS.iter().map(|point| point.to_delay(detection_time)).collect()
 }
 
 /// Returns the `slow-call` fault of a seed.
 pub(super) fn delay(seed: u64, detection_time: Duration) -> ScheduledFault {
-    all_delays(detection_time).swap_remove(DELAYED_STEPS[(seed % DELAYED_STEPS.len() as u64) as usize])
+    entry_for_seed(&DELAYED_POINT_BY_SEED, seed).to_delay(detection_time)
 }
 
 /// Returns two `crash-at-call` faults. Each hits the first matching call after its start. Only `--only-faults`
@@ -58,7 +90,7 @@ pub(super) fn delay(seed: u64, detection_time: Duration) -> ScheduledFault {
 pub(super) fn crashes(random: &mut Random, nodes: u8, length: Duration) -> Vec<ScheduledFault> {
     let crash = |(index, number): (u32, usize)| {
         let cables = make!(LinkSet { node: Some(1 + random.below(nodes.into()) as u8) });
-        let call = tree_call(random.below(8) as usize);
+        let call = Some(STEPS[random.below(SYMLINK_POINTS) as usize].to_call());
         ScheduledFault {
             number,
             fault: make!(Fault { kind: FaultKind::CrashAtCall, cables, call }),

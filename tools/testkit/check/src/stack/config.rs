@@ -106,6 +106,11 @@ impl StackConfig {
         self.faults.contains(&kind) && (is_alone || self.max_concurrent_faults.is_none() && is_drawn)
     }
 
+    /// Like [`adds`](Self::adds), for a fault that does not depend on a random draw.
+    pub(super) fn allows_extra(&self, kind: FaultType) -> bool {
+        self.adds(kind, true)
+    }
+
     pub(super) fn minimizes(&self) -> bool {
         self.minimize && !self.vm && !self.repeats()
     }

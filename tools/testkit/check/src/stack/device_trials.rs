@@ -8,7 +8,7 @@ use uo2cb_protocol::{Fault, FaultKind, make};
 use super::action_trials::{ARMING_TIME, QUICK_REBOOT, SEEDS_PER_TABLE, Trial, step};
 use super::config::StackConfig;
 use super::episodes::fence_delay;
-use super::fault_type::FaultType;
+use super::fault_type::{FaultType, Severity};
 use super::generator::final_kill;
 use super::trial_timing::{MARGIN, Timing};
 
@@ -53,8 +53,9 @@ fn entry(seed: u64, config: &StackConfig) -> Option<(FaultType, Situation)> {
         Situation::VictimReboots => config.faults.contains(&FaultType::Kill),
         Situation::PeerStacksRestart => config.faults.contains(&FaultType::KillStack),
     };
-    let entries =
-        TABLE.into_iter().filter(|(device, situation)| config.adds(*device, true) && is_allowed(*situation));
+    let entries = TABLE
+        .into_iter()
+        .filter(|(device, situation)| config.allows_extra(*device) && is_allowed(*situation));
     entries.cycle().nth(index)
 }
 
@@ -68,7 +69,7 @@ pub(super) fn device_trial(seed: u64, config: &StackConfig, detection_time: Dura
     let victim = final_kill(seed, config.nodes);
     let peers = (1..=config.nodes).filter(|node| *node != victim);
     let delay = fence_delay(detection_time);
-    let fault = |kind: FaultType, node| kind.to_fault(node, node, (delay.as_millis() as u64, 0));
+    let fault = |kind: FaultType, node| kind.with_severity(node, Severity::delay(delay));
 
     let cause = match situation {
         Situation::VictimIsPartitioned if splits_into_groups(config) => {

@@ -7,8 +7,8 @@ use uo2cb_protocol::FaultKind;
 use uo2cb_sys::random::Random;
 
 use super::config::StackConfig;
-use super::fault_numbers;
-use super::fault_type::FaultType;
+use super::fault_numbers::{self, FenceNumbers};
+use super::fault_type::{FaultType, Severity};
 use super::schedule::PERMANENT;
 
 /// A slow fence device takes the failure detection time, within these bounds.
@@ -24,7 +24,7 @@ pub(super) fn fence_delay(detection_time: Duration) -> Duration {
 /// Returns a fault of the fence device, and a fault that makes the stack use the device on `node` while it is alive.
 pub(super) fn fence_episode(
     random: &mut Random,
-    [cause_number, device_number]: [usize; 2],
+    numbers: FenceNumbers,
     device: FaultType,
     node: u8,
     at: Duration,
@@ -33,10 +33,10 @@ pub(super) fn fence_episode(
 ) -> [ScheduledFault; 2] {
     let is_partition = random.below(2) == 0 && config.faults.contains(&FaultType::Cut);
     let cause = if is_partition { FaultType::Cut } else { FaultType::Pause };
-    let delay_ms = fence_delay(detection_time).as_millis() as u64;
+    let severity = Severity::delay(fence_delay(detection_time));
 
-    [(cause_number, cause), (device_number, device)].map(|(number, kind)| {
-        let fault = kind.to_fault(node, node, (delay_ms, 0));
+    [(numbers.cause, cause), (numbers.device, device)].map(|(number, kind)| {
+        let fault = kind.with_severity(node, severity);
         ScheduledFault { number, fault, at, duration: detection_time * 2 + MIN_FENCE_DELAY }
     })
 }
@@ -65,13 +65,13 @@ pub(super) fn interrupted_join(
 
     let pause = ScheduledFault {
         number: fault_numbers::PAUSE_DURING_JOIN,
-        fault: FaultType::HangStack.to_fault(peer, peer, (0, 0)),
+        fault: FaultType::HangStack.on(peer),
         at: join.at - margin / 8,
         duration: margin * 2,
     };
     let kill = ScheduledFault {
         number: fault_numbers::KILL_DURING_JOIN,
-        fault: FaultType::KillStack.to_fault(node, node, (0, 0)),
+        fault: FaultType::KillStack.on(node),
         at: join.at + margin,
         duration: Duration::ZERO,
     };
@@ -96,7 +96,7 @@ pub(super) fn loss_during_last_change(
 
     Some(ScheduledFault {
         number: fault_numbers::LOSS_DURING_LAST_CHANGE,
-        fault: FaultType::Loss.to_fault(node, node, (0, LAST_CHANGE_LOSS_PPM)),
+        fault: FaultType::Loss.with_severity(node, Severity::loss(LAST_CHANGE_LOSS_PPM)),
         at,
         duration: detection_time,
     })

@@ -1,5 +1,7 @@
 //! The types of fault that the stack check injects.
 
+use std::time::Duration;
+
 use uo2cb_protocol::{Fault, FaultKind, LinkSet, Word, make};
 
 use super::actions::EFFECTS;
@@ -55,6 +57,25 @@ pub enum FaultType {
     StallAtCall,
     /// Number the nodes in reverse, from 0.
     Renumber,
+}
+
+/// How strong a fault is. Each type of fault uses at most one of the values.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Severity {
+    /// The latency of the network or the fence device. A clock is stepped by this many seconds.
+    pub(super) delay_ms: u64,
+    /// The packet loss, in parts per million.
+    pub(super) loss_ppm: u32,
+}
+
+impl Severity {
+    pub(super) fn delay(delay: Duration) -> Self {
+        Self { delay_ms: delay.as_millis() as u64, loss_ppm: 0 }
+    }
+
+    pub(super) fn loss(loss_ppm: u32) -> Self {
+        Self { delay_ms: 0, loss_ppm }
+    }
 }
 
 impl FaultType {
@@ -160,10 +181,29 @@ impl FaultType {
         self <= Self::Clock
     }
 
-    /// Builds a fault of this type on `node`. `other` is the peer for a fault between two nodes. `delay_ms`
-    /// and `loss_ppm` are its severity.
-    pub(super) fn to_fault(self, node: u8, other: u8, (delay_ms, loss_ppm): (u64, u32)) -> Fault {
+    /// Builds a fault of this type on `node`, for a type that has neither a peer nor a severity.
+    pub(super) fn on(self, node: u8) -> Fault {
+        self.with_severity(node, Severity::default())
+    }
+
+    /// Builds a fault of this type on `node`, for a type that has no peer.
+    pub(super) fn with_severity(self, node: u8, severity: Severity) -> Fault {
+        self.to_fault(node, node, severity)
+    }
+
+    /// Builds a fault of this type that names no node.
+    pub(super) fn without_node(self) -> Fault {
+        let any_node = 1;
+        let mut fault = self.on(any_node);
+        fault.cables = LinkSet::default();
+        fault
+    }
+
+    /// Builds a fault of this type on `node`. `other` is the peer for a fault between two nodes.
+    pub(super) fn to_fault(self, node: u8, other: u8, severity: Severity) -> Fault {
+        let Severity { delay_ms, loss_ppm } = severity;
         let all = make!(LinkSet { node: Some(node) });
+
         let (kind, cables) = match self {
             Self::Kill => (FaultKind::Kill, all),
             Self::Stop => (FaultKind::Stop, all),

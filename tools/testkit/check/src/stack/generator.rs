@@ -13,7 +13,8 @@ use uo2cb_sys::random::Random;
 use super::action_trials::{Trials, is_permanent_mount};
 use super::config::StackConfig;
 use super::episodes::{fence_episode, loss_during_last_change};
-use super::fault_type::FaultType;
+use super::fault_numbers::FenceNumbers;
+use super::fault_type::{FaultType, Severity};
 use super::schedule::{PERMANENT, last_requesters};
 use super::trial_timing::Timings;
 use super::{call_faults, fault_numbers, mount_generator};
@@ -26,9 +27,68 @@ const SCHEDULE_LENGTH_FACTOR: u32 = 5;
 const SHORT_DURATIONS_MS: [u64; 2] = [50, 500];
 /// The durations of long faults, in percent of the failure detection time.
 const DURATION_PERCENTS: [u32; 4] = [65, 120, 180, 250];
-/// The severity levels of a network impairment, as pairs of latency in milliseconds and packet loss in parts
-/// per million.
-const SEVERITIES: [(u64, u32); 4] = [(100, 50_000), (300, 200_000), (800, 400_000), (2_000, 700_000)];
+/// The severity levels of a network impairment.
+const SEVERITIES: [Severity; 4] = [
+    Severity { delay_ms: 100, loss_ppm: 50_000 },
+    Severity { delay_ms: 300, loss_ppm: 200_000 },
+    Severity { delay_ms: 800, loss_ppm: 400_000 },
+    Severity { delay_ms: 2_000, loss_ppm: 700_000 },
+];
+
+/// The types from which a run draws its basic faults.
+#[derive(Clone, Copy)]
+enum FaultMix {
+    NodesAndStacks,
+    Everything,
+    KillsRestartsAndOneMore,
+    /// Looks for bugs caused by stale state after a stack restart. It omits node faults, because a reboot would
+    /// erase that state.
+    NetworkAndRestarts,
+    KillsAndNetwork,
+    KillsAndRestarts,
+}
+
+const FAULT_MIX_BY_SEED: [FaultMix; 6] = [
+    FaultMix::NodesAndStacks,
+    FaultMix::Everything,
+    FaultMix::KillsRestartsAndOneMore,
+    FaultMix::NetworkAndRestarts,
+    FaultMix::KillsAndNetwork,
+    FaultMix::KillsAndRestarts,
+];
+
+/// Which of its basic faults a run with a workload keeps. Joins and leaves make progress only in a cluster that works,
+/// so most such runs get fewer faults.
+#[derive(Clone, Copy, PartialEq)]
+enum FaultShare {
+    None,
+    OneIn(usize),
+    All,
+}
+
+const FAULT_SHARE_BY_SEED: [FaultShare; 5] =
+    [FaultShare::None, FaultShare::OneIn(3), FaultShare::OneIn(2), FaultShare::OneIn(3), FaultShare::All];
+
+/// A part of a schedule that has its own random [`sequence`]. Changing a value changes the steps of every seed.
+#[derive(Clone, Copy)]
+pub(super) enum Part {
+    Mounts = 1,
+    GroupPartition = 2,
+    Crashes = 3,
+    TermStack = 4,
+    FenceEpisode = 5,
+    HasGroupPartition = 6,
+    HasTermStack = 7,
+    HasEarlyDeviceFault = 8,
+    DeviceIndex = 9,
+    HasLateFenceFailure = 10,
+    HasRenumbering = 11,
+}
+
+/// Returns the entry of `table` for `seed`. Consecutive seeds cycle through the table.
+pub(super) fn entry_for_seed<T: Copy>(table: &[T], seed: u64) -> T {
+    table[(seed % table.len() as u64) as usize]
+}
 
 /// Chooses the fault types for a run, arranged in groups. Each fault is later drawn from a random group, and
 /// all groups are equally likely. A run uses only some types, because rare bugs surface when few other faults
@@ -43,15 +103,13 @@ fn choose_fault_mix(seed: u64, kinds: &[FaultType], random: &mut Random) -> Vec<
     let restart = select(&[FaultType::KillStack]);
     let one = vec![*random.pick(kinds)];
 
-    let mut groups = match seed % 6 {
-        0 => vec![nodes, stacks],
-        1 => vec![nodes, stacks, networks],
-        2 => vec![kill, restart, one],
-        // This mix looks for bugs caused by stale state after a stack restart. It omits node faults, because
-        // a reboot would erase that state.
-        3 => vec![networks, restart],
-        4 => vec![kill, networks],
-        _ => vec![kill, restart],
+    let mut groups = match entry_for_seed(&FAULT_MIX_BY_SEED, seed) {
+        FaultMix::NodesAndStacks => vec![nodes, stacks],
+        FaultMix::Everything => vec![nodes, stacks, networks],
+        FaultMix::KillsRestartsAndOneMore => vec![kill, restart, one],
+        FaultMix::NetworkAndRestarts => vec![networks, restart],
+        FaultMix::KillsAndNetwork => vec![kill, networks],
+        FaultMix::KillsAndRestarts => vec![kill, restart],
     };
 
     groups.retain(|group| !group.is_empty());
@@ -87,17 +145,18 @@ pub(super) fn plan(seed: u64, config: &StackConfig, detection_time: Duration) ->
 /// Returns the timings of the steps in [`plan`]. They also apply to the steps that `--only-faults` selects.
 pub(super) fn timings(seed: u64, config: &StackConfig, detection_time: Duration) -> Timings {
     let steps = random_steps(seed, config, detection_time, &Extras::draw(seed, config));
-    Trials::new(seed, config, detection_time, &steps).steps().1
+    let (_, timings) = Trials::new(seed, config, detection_time, &steps).steps();
+    timings
 }
 
 /// A separate random sequence for each part of a schedule keeps it independent of the others.
-pub(super) fn sequence(seed: u64, part: u64) -> Random {
-    Random(seed ^ part << 56)
+pub(super) fn sequence(seed: u64, part: Part) -> Random {
+    Random(seed ^ ((part as u64) << 56))
 }
 
 /// Whether the run has a workload and no basic faults.
 pub(super) fn is_calm(seed: u64, config: &StackConfig) -> bool {
-    config.regions > 0 && seed % 5 == 0
+    config.regions > 0 && entry_for_seed(&FAULT_SHARE_BY_SEED, seed) == FaultShare::None
 }
 
 /// The faults that a seed adds to the basic ones, if the options allow them.
@@ -109,8 +168,7 @@ pub(super) struct Extras {
     /// Chooses among the selected faults of the fence device, modulo their number.
     pub(super) device_index: u64,
     pub(super) has_late_fence_failure: bool,
-    /// The fault numbers of the reason for the fence and of the device's fault.
-    pub(super) fence_numbers: [usize; 2],
+    pub(super) fence_numbers: FenceNumbers,
 }
 
 impl Extras {
@@ -118,12 +176,12 @@ impl Extras {
     fn draw(seed: u64, config: &StackConfig) -> Self {
         let one_in = |count, part| sequence(seed, part).below(count) == 0;
         Self {
-            has_group_partition: one_in(3, 6),
-            has_term_stack: one_in(2, 7) && !is_calm(seed, config),
-            has_early_device_fault: one_in(2, 8) && !is_calm(seed, config),
-            device_index: sequence(seed, 9).below(u64::MAX),
-            has_late_fence_failure: one_in(3, 10),
-            has_renumbering: one_in(4, 11),
+            has_group_partition: one_in(3, Part::HasGroupPartition),
+            has_term_stack: one_in(2, Part::HasTermStack) && !is_calm(seed, config),
+            has_early_device_fault: one_in(2, Part::HasEarlyDeviceFault) && !is_calm(seed, config),
+            device_index: sequence(seed, Part::DeviceIndex).below(u64::MAX),
+            has_late_fence_failure: one_in(3, Part::HasLateFenceFailure),
+            has_renumbering: one_in(4, Part::HasRenumbering),
             fence_numbers: fault_numbers::FENCE_EPISODE,
         }
     }
@@ -140,33 +198,21 @@ pub(super) fn random_steps(
     let max_concurrent = config.max_concurrent_faults.unwrap_or(u64::MAX) as usize;
     let length = schedule_length(detection_time);
     let mut faults = schedule(seed, config.nodes, &config.faults, max_concurrent, detection_time);
-    let random = |part| sequence(seed, part);
 
-    // Joins and leaves make progress only in a cluster that works, so most runs with them get fewer faults.
     if config.regions > 0 {
-        let stride = [usize::MAX, 3, 2, 3, 1][(seed % 5) as usize];
-        faults = faults.into_iter().skip(stride - 1).step_by(stride).collect();
-        faults.extend(mount_generator::mounts(&mut random(1), config.nodes, config.regions, length, &faults));
-
-        // The extra request precedes the unmount, and only some survivors unmount after the schedule.
-        let dead = final_kill(seed, config.nodes);
-        let unmounts_last = |node| node != dead && last_requesters(dead, config.nodes).contains(&node);
-        for step in &mut faults {
-            if step.duration == PERMANENT && !step.fault.cables.node.is_some_and(unmounts_last) {
-                step.fault.probe = None;
-            }
-        }
+        faults = with_workload(seed, config, length, faults);
     }
 
     if config.adds(FaultType::CutGroups, extras.has_group_partition) && config.nodes >= 4 {
-        faults.push(group_partition(&mut random(2), config.nodes, length, detection_time));
+        let random = &mut sequence(seed, Part::GroupPartition);
+        faults.push(group_partition(random, config.nodes, length, detection_time));
     }
-    if config.adds(FaultType::SlowCall, true) {
+    if config.allows_extra(FaultType::SlowCall) {
         faults.push(call_faults::delay(seed, detection_time));
     }
 
     if config.adds(FaultType::Renumber, extras.has_renumbering) {
-        let fault = FaultType::Renumber.to_fault(0, 0, (0, 0));
+        let fault = FaultType::Renumber.without_node();
         faults.push(ScheduledFault {
             number: fault_numbers::RENUMBER,
             fault,
@@ -176,23 +222,17 @@ pub(super) fn random_steps(
     }
 
     if config.adds(FaultType::TermStack, extras.has_term_stack) {
-        faults.push(term_stack(&mut random(4), config.nodes, length));
+        faults.push(term_stack(&mut sequence(seed, Part::TermStack), config.nodes, length));
     }
-    // The fence is for the node of the final crash, which shows whether the stack still fences it after a failure.
-    let episode = |device, start| {
+    if let Some((device, start)) = choose_device_fault(config, extras, length) {
+        // The fence is for the node of the final crash, which shows whether the stack still fences it after a failure.
         let node = final_kill(seed, config.nodes);
-        fence_episode(&mut random(5), extras.fence_numbers, device, node, start, config, detection_time)
-    };
-    let mut devices = FaultType::OF_FENCE_DEVICE.to_vec();
-    devices.retain(|kind| config.adds(*kind, extras.has_early_device_fault));
-    if !devices.is_empty() {
-        // An early episode precedes the faults that cost the cluster its quorum.
-        faults.extend(episode(devices[(extras.device_index % devices.len() as u64) as usize], length / 20));
-    } else if config.adds(FaultType::FenceFails, extras.has_late_fence_failure) {
-        // After a late one, no restart clears what the failure has left in the stack. In a calm run, no earlier fault
-        // can keep the node down either.
-        faults.extend(episode(FaultType::FenceFails, length));
+        let random = &mut sequence(seed, Part::FenceEpisode);
+        let episode =
+            fence_episode(random, extras.fence_numbers, device, node, start, config, detection_time);
+        faults.extend(episode);
     }
+
     if config.adds(FaultType::Loss, !is_calm(seed, config)) {
         faults.extend(loss_during_last_change(&faults, detection_time));
     }
@@ -201,11 +241,60 @@ pub(super) fn random_steps(
     faults
 }
 
+/// Thins out the basic `faults`, and adds the mounts.
+fn with_workload(
+    seed: u64,
+    config: &StackConfig,
+    length: Duration,
+    faults: Vec<ScheduledFault>,
+) -> Vec<ScheduledFault> {
+    let mut steps = match entry_for_seed(&FAULT_SHARE_BY_SEED, seed) {
+        FaultShare::None => Vec::new(),
+        FaultShare::OneIn(stride) => faults.into_iter().skip(stride - 1).step_by(stride).collect(),
+        FaultShare::All => faults,
+    };
+
+    let random = &mut sequence(seed, Part::Mounts);
+    steps.extend(mount_generator::mounts(random, config.nodes, config.regions, length, &steps));
+
+    // The extra request precedes the unmount, and only some survivors unmount after the schedule.
+    let dead = final_kill(seed, config.nodes);
+    let requesters = last_requesters(dead, config.nodes);
+    let unmounts_last = |node| node != dead && (node == requesters.early || node == requesters.late);
+    for step in &mut steps {
+        if step.duration == PERMANENT && !step.fault.cables.node.is_some_and(unmounts_last) {
+            step.fault.probe = None;
+        }
+    }
+    steps
+}
+
+/// Returns the fault of the fence device for the run's fence episode, with its start time.
+fn choose_device_fault(
+    config: &StackConfig,
+    extras: &Extras,
+    length: Duration,
+) -> Option<(FaultType, Duration)> {
+    let mut devices = FaultType::OF_FENCE_DEVICE.to_vec();
+    devices.retain(|kind| config.adds(*kind, extras.has_early_device_fault));
+
+    if !devices.is_empty() {
+        // An early episode precedes the faults that cost the cluster its quorum.
+        Some((entry_for_seed(&devices, extras.device_index), length / 20))
+    } else if config.adds(FaultType::FenceFails, extras.has_late_fence_failure) {
+        // After a late one, no restart clears what the failure has left in the stack. In a calm run, no earlier fault
+        // can keep the node down either.
+        Some((FaultType::FenceFails, length))
+    } else {
+        None
+    }
+}
+
 fn term_stack(random: &mut Random, nodes: u8, length: Duration) -> ScheduledFault {
     let node = 1 + random.below(nodes.into()) as u8;
     ScheduledFault {
         number: fault_numbers::TERM_STACK,
-        fault: FaultType::TermStack.to_fault(node, node, (0, 0)),
+        fault: FaultType::TermStack.on(node),
         at: length * (3 + random.below(25) as u32) / 100,
         duration: Duration::ZERO,
     }
@@ -221,6 +310,7 @@ fn group_partition(
     while group.len() > usize::from(nodes / 2) {
         group.remove(random.below(group.len() as u64) as usize);
     }
+
     ScheduledFault {
         number: fault_numbers::GROUP_PARTITION,
         fault: make!(Fault { kind: FaultKind::Cut, group: Some(group) }),
@@ -241,6 +331,7 @@ pub(super) fn schedule(
     if kinds.is_empty() {
         return Vec::new();
     }
+
     let mut random = Random(seed);
     let groups = choose_fault_mix(seed, &kinds, &mut random);
     let length = schedule_length(detection_time);
@@ -258,10 +349,7 @@ pub(super) fn schedule(
         let node = 1 + random.below(nodes.into()) as u8;
         let other = 1 + (u64::from(node) + random.below(u64::from(nodes) - 1)) % u64::from(nodes);
         let severity = *random.pick(&SEVERITIES);
-        let short = SHORT_DURATIONS_MS.map(Duration::from_millis);
-        let durations =
-            [&short[..], &DURATION_PERCENTS.map(|percent| detection_time * percent / 100)].concat();
-        let duration = *random.pick(&durations) * (80 + random.below(50) as u32) / 100;
+        let duration = draw_duration(&mut random, detection_time);
         let group = random.pick(&groups);
         let kind = *random.pick(group);
         // A killed stack is restarted automatically, so this fault has no duration.
@@ -273,6 +361,16 @@ pub(super) fn schedule(
             faults.push(ScheduledFault { number, fault, at, duration });
         }
     }
+}
+
+/// Picks a short or a long duration, and varies it a little.
+fn draw_duration(random: &mut Random, detection_time: Duration) -> Duration {
+    let mut durations = SHORT_DURATIONS_MS.map(Duration::from_millis).to_vec();
+    durations.extend(DURATION_PERCENTS.map(|percent| detection_time * percent / 100));
+
+    let duration = *random.pick(&durations);
+    let percent = 80 + random.below(50) as u32;
+    duration * percent / 100
 }
 
 #[cfg(test)]
@@ -343,7 +441,7 @@ mod tests {
                 let steps = random_steps(*seed, &config, DETECTION_TIME, &Extras::draw(*seed, &config));
                 let late: Vec<_> = steps.iter().filter(|step| step.at >= MIN_SCHEDULE_LENGTH).collect();
                 let is_cause = |step: &&ScheduledFault| {
-                    step.number == fault_numbers::FENCE_EPISODE[0]
+                    step.number == fault_numbers::FENCE_EPISODE.cause
                         && step.fault.concerns(final_kill(*seed, 3))
                 };
                 late.iter().any(is_cause) && late.iter().any(|step| step.fault.kind == FaultKind::FenceFails)

@@ -32,16 +32,12 @@ pub(super) fn mounts(
     length: Duration,
     faults: &[ScheduledFault],
 ) -> Vec<ScheduledFault> {
-    // The times at which each node toggles between mounted and unmounted, by region and node.
-    let mut toggles = BTreeMap::<(u8, u8), Vec<Duration>>::new();
-    let mut toggle = |region, node, at| toggles.entry((region, node)).or_default().push(at);
-    let pick = |random: &mut Random, count: u8| 1 + random.below(count.into()) as u8;
-    let up_to = |random: &mut Random, ms| Duration::from_millis(random.below(ms));
+    let mut toggles = Toggles::default();
 
     for region in 1..=regions {
         for node in 1..=nodes {
             if random.below(3) > 0 {
-                toggle(region, node, Duration::from_millis(100));
+                toggles.add(region, node, Duration::from_millis(100));
             }
         }
     }
@@ -49,22 +45,7 @@ pub(super) fn mounts(
     for episode in 1..=EPISODES {
         let at = length * episode / EPISODES;
         let region = pick(random, regions);
-        let first = pick(random, nodes);
-        toggle(region, first, at);
-        let others = match random.below(5) {
-            0 => 0,
-            // The node changes its mind, possibly before the first request has finished.
-            1 => {
-                toggle(region, first, at + MIN_GAP + up_to(random, 200));
-                0
-            }
-            2 | 3 => 1,
-            _ => (nodes - 1).min(3),
-        };
-        for offset in 0..others {
-            let lag = if random.below(2) == 0 { Duration::ZERO } else { up_to(random, 200) };
-            toggle(region, 1 + (first + offset) % nodes, at + lag);
-        }
+        toggles.add_burst(random, nodes, region, at);
     }
 
     for fault in faults {
@@ -72,31 +53,79 @@ pub(super) fn mounts(
         let node = fault.fault.cables.node.unwrap_or(1);
         match random.below(4) {
             // The fault interrupts the node's own request.
-            0 => toggle(region, node, fault.at.saturating_sub(up_to(random, 200))),
+            0 => toggles.add(region, node, fault.at.saturating_sub(up_to(random, 200))),
             // Another node's request meets the fault before the stack has detected it.
-            1 => toggle(region, 1 + node % nodes, fault.at + up_to(random, 500)),
+            1 => toggles.add(region, 1 + node % nodes, fault.at + up_to(random, 500)),
             _ => {}
         }
     }
 
-    let mut mounts = Vec::new();
-    for ((region, node), mut times) in toggles {
-        times.sort();
-        times.dedup_by(|later, earlier| *later < *earlier + MIN_GAP);
-        for period in times.chunks(2) {
-            let cables = make!(LinkSet { node: Some(node) });
-            let fault = make!(Fault { kind: FaultKind::Mount, cables, region: Some(region_name(region)) });
-            let duration = period.get(1).map_or(PERMANENT, |end| *end - period[0]);
-            mounts.push(ScheduledFault { number: 0, fault, at: period[0], duration });
+    toggles.into_mounts()
+}
+
+/// Draws a number from 1 to `count`.
+fn pick(random: &mut Random, count: u8) -> u8 {
+    1 + random.below(count.into()) as u8
+}
+
+fn up_to(random: &mut Random, ms: u64) -> Duration {
+    Duration::from_millis(random.below(ms))
+}
+
+/// The times at which each node toggles between mounted and unmounted, by region and node.
+#[derive(Default)]
+struct Toggles(BTreeMap<(u8, u8), Vec<Duration>>);
+
+impl Toggles {
+    fn add(&mut self, region: u8, node: u8, at: Duration) {
+        self.0.entry((region, node)).or_default().push(at);
+    }
+
+    /// Makes up to four nodes toggle `region` at about the same time.
+    fn add_burst(&mut self, random: &mut Random, nodes: u8, region: u8, at: Duration) {
+        let first = pick(random, nodes);
+        self.add(region, first, at);
+
+        let others = match random.below(5) {
+            0 => 0,
+            // The node changes its mind, possibly before the first request has finished.
+            1 => {
+                self.add(region, first, at + MIN_GAP + up_to(random, 200));
+                0
+            }
+            2 | 3 => 1,
+            _ => (nodes - 1).min(3),
+        };
+
+        for offset in 0..others {
+            let lag = if random.below(2) == 0 { Duration::ZERO } else { up_to(random, 200) };
+            self.add(region, 1 + (first + offset) % nodes, at + lag);
         }
     }
 
-    mounts.sort_by_key(|mount| mount.at);
-    for (mount, (number, probe)) in mounts.iter_mut().zip((FIRST_MOUNT..).zip(PROBES.into_iter().cycle())) {
-        mount.number = number;
-        mount.fault.probe = probe;
+    /// Turns each pair of toggles into a mount, and numbers the mounts by their start times.
+    fn into_mounts(self) -> Vec<ScheduledFault> {
+        let mut mounts = Vec::new();
+        for ((region, node), mut times) in self.0 {
+            times.sort();
+            times.dedup_by(|later, earlier| *later < *earlier + MIN_GAP);
+            for period in times.chunks(2) {
+                let cables = make!(LinkSet { node: Some(node) });
+                let fault =
+                    make!(Fault { kind: FaultKind::Mount, cables, region: Some(region_name(region)) });
+                let duration = period.get(1).map_or(PERMANENT, |end| *end - period[0]);
+                mounts.push(ScheduledFault { number: 0, fault, at: period[0], duration });
+            }
+        }
+
+        mounts.sort_by_key(|mount| mount.at);
+        for (mount, (number, probe)) in mounts.iter_mut().zip((FIRST_MOUNT..).zip(PROBES.into_iter().cycle()))
+        {
+            mount.number = number;
+            mount.fault.probe = probe;
+        }
+        mounts
     }
-    mounts
 }
 
 #[cfg(test)]

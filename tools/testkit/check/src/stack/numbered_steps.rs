@@ -11,7 +11,7 @@ use super::actions::is_repeated_delay;
 use super::config::StackConfig;
 use super::episodes::interrupted_join;
 use super::fault_type::FaultType;
-use super::generator::{Extras, final_kill, is_calm, plan, random_steps, schedule_length, sequence};
+use super::generator::{Extras, Part, final_kill, is_calm, plan, random_steps, schedule_length, sequence};
 use super::schedule::shift_to_start;
 use super::{call_faults, fault_numbers, variants};
 
@@ -46,6 +46,7 @@ pub(super) fn select(
             if known.is_empty() { "none".into() } else { known.join(",") }
         )));
     }
+
     faults.sort_by_key(|fault| fault.at);
     Ok(shift_to_start(faults))
 }
@@ -65,18 +66,18 @@ fn released_steps(seed: u64, config: &StackConfig, detection_time: Duration) -> 
     let mut steps = random_steps(seed, config, detection_time, &extras);
     let trials = Trials::new(seed, config, detection_time, &steps).released_steps();
 
-    if config.adds(FaultType::CrashAtCall, seed % 5 == 2 || config.regions > 0 && seed % 5 == 1) {
-        steps.extend(call_faults::crashes(
-            &mut sequence(seed, 3),
-            config.nodes,
-            schedule_length(detection_time),
-        ));
+    let has_crashes = seed % 5 == 2 || config.regions > 0 && seed % 5 == 1;
+    if config.adds(FaultType::CrashAtCall, has_crashes) {
+        let random = &mut sequence(seed, Part::Crashes);
+        steps.extend(call_faults::crashes(random, config.nodes, schedule_length(detection_time)));
     }
     if config.adds(FaultType::HangStack, is_even) && config.adds(FaultType::KillStack, is_even) {
-        steps.extend(
-            interrupted_join(&steps, final_kill(seed, config.nodes), detection_time).into_iter().flatten(),
-        );
+        let peer = final_kill(seed, config.nodes);
+        if let Some(episode) = interrupted_join(&steps, peer, detection_time) {
+            steps.extend(episode);
+        }
     }
+
     steps.extend(trials);
     steps
 }

@@ -83,10 +83,16 @@ pub(super) fn may_affect(step: &Fault, node: u8) -> bool {
     step.concerns(node) || is_interruption(step) && step.cables.node.is_none()
 }
 
-/// The two nodes that end a run by leaving the regions that they have mounted, and joining the others. The first does
-/// so at the final crash, and the second once the dead node has been removed. With two nodes, the first is the dead one.
-pub(super) fn last_requesters(final_kill: u8, nodes: u8) -> [u8; 2] {
-    [1 + (final_kill + 1) % nodes, 1 + final_kill % nodes]
+/// The two nodes that end a run by leaving the regions that they have mounted, and joining the others.
+pub(super) struct LastRequesters {
+    /// Makes its requests at the final crash. With two nodes, this is the dead one.
+    pub(super) early: u8,
+    /// Makes its requests once the dead node has been removed.
+    pub(super) late: u8,
+}
+
+pub(super) fn last_requesters(final_kill: u8, nodes: u8) -> LastRequesters {
+    LastRequesters { early: 1 + (final_kill + 1) % nodes, late: 1 + final_kill % nodes }
 }
 
 /// Removes the idle time before the first fault. The faults that apply to the whole run stay at the start.

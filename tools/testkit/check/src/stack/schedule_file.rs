@@ -306,7 +306,7 @@ impl Schedule {
     fn parse_fault_at_action(&self, kind: FaultType, words: &mut Words<'_>) -> Result<Fault, String> {
         let is_any = words.skip("any");
         let node = if is_any || words.skip("all") { None } else { Some(words.node(self.nodes)?) };
-        let mut fault = kind.to_fault(0, 0, (0, 0));
+        let mut fault = kind.without_node();
         fault.cables.node = node;
 
         let mut call = words.call()?;
@@ -329,18 +329,17 @@ impl Schedule {
         let nodes = self.nodes;
         let needs_node = !matches!(kind, FaultType::CutGroups | FaultType::Renumber)
             && !FaultType::OF_FENCE_DEVICE.contains(&kind);
-        let node = if needs_node { words.node(nodes)? } else { 0 };
-        let mut fault = kind.to_fault(node, 0, (0, 0));
-        if !needs_node {
-            fault.cables = LinkSet::default();
-        }
+        let node = if needs_node { Some(words.node(nodes)?) } else { None };
+        let mut fault = match node {
+            Some(node) => kind.on(node),
+            None => kind.without_node(),
+        };
 
         match kind {
             FaultType::CutPair => {
                 let expected = format!("another node from n1 to n{nodes}");
-                fault.cables.other = Some(
-                    words.parse(&expected, |word| parse_node(word, nodes).filter(|other| *other != node))?,
-                );
+                let parse = |word| parse_node(word, nodes).filter(|other| Some(*other) != node);
+                fault.cables.other = Some(words.parse(&expected, parse)?);
             }
             FaultType::CutGroups => {
                 let parse = |word: &str| {

@@ -344,12 +344,12 @@ impl<'a> Runner<'a> {
         self.final_requests.exclude_dead_node(target);
 
         // A request that starts now must stop waiting for the dead node. After other crashes, the reboot would end it.
-        let [early_requester, late_requester] = last_requesters(target, self.check.config.nodes);
+        let requesters = last_requesters(target, self.check.config.nodes);
         let must_survive = !self.check.config.ignored_rules.contains(&StackRule::Survivors);
-        if must_survive && early_requester != target && self.check.config.regions > 0 {
+        if must_survive && requesters.early != target && self.check.config.regions > 0 {
             self.start_phase("the final crash", self.check.detection_time());
             self.run_until(|runner| !runner.snapshot.running.contains_key(&target))?;
-            self.final_requests.reverse_mounts_of(early_requester);
+            self.final_requests.reverse_mounts_of(requesters.early);
         }
         self.await_goal(Goal::Dead(target))?;
 
@@ -359,7 +359,7 @@ impl<'a> Runner<'a> {
             return Ok(());
         }
 
-        self.final_requests.reverse_mounts_of(late_requester);
+        self.final_requests.reverse_mounts_of(requesters.late);
         self.await_mounts(self.check.timeout_for(Goal::Survivors(target)))?;
         self.await_goal(Goal::Survivors(target))?;
         self.outcome.has_checked_survivors = true;
