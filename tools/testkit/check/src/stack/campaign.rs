@@ -41,7 +41,8 @@ use crate::{owned_files, stack_process};
 /// check created.
 pub(crate) fn clear_results(common: &CommonConfig, config: &StackConfig) -> Result<(), CommandError> {
     let (first, runs) = config.seeds();
-    let (seeds, repetitions) = if config.repeats() { (1, runs) } else { (runs, 1) };
+    let seeds = if config.repeats() { 1 } else { runs };
+    let repetitions = if config.repeats() { runs } else { 1 };
     let number = |text: &str| text.parse::<u64>().ok().filter(|number| number.to_string() == text);
     let failed = |error| CommandError::at(&common.output, error);
 
@@ -51,8 +52,10 @@ pub(crate) fn clear_results(common: &CommonConfig, config: &StackConfig) -> Resu
         // The directory of a run is named `SEED`. Its repetitions and minimization trials use directories
         // named `SEED-N`.
         let name = entry.file_name().to_string_lossy().into_owned();
-        let (seed, suffix) =
-            name.split_once('-').map_or((&*name, None), |(seed, suffix)| (seed, Some(suffix)));
+        let (seed, suffix) = match name.split_once('-') {
+            Some((seed, suffix)) => (seed, Some(suffix)),
+            None => (&*name, None),
+        };
         let is_planned = match config.replay {
             Some(_) => seed == config.run_name(first),
             None => number(seed).is_some_and(|seed| seed.wrapping_sub(first) < seeds),
@@ -108,25 +111,31 @@ impl Campaign<'_> {
         let proceed = !needs_measurement || self.measure_detection_time(first, report)?;
         report.detection_time = self.check.config.detection_time;
 
+        report.requested = self.requested(first)?;
+
+        self.run_seeds(first, if proceed { count } else { 0 }, report)
+    }
+
+    /// What the options ask the runs to exercise.
+    fn requested(&self, first_seed: u64) -> Result<Requested, CommandError> {
         let config = &self.check.config;
         let steps = match (&config.replay, &config.only) {
             (Some(schedule), _) => Some(schedule.steps.clone()),
             (None, Some(numbers)) => {
-                Some(numbered_steps::select(first, config, self.check.detection_time(), numbers)?)
+                Some(numbered_steps::select(first_seed, config, self.check.detection_time(), numbers)?)
             }
             (None, None) => None,
         };
+
         let mut types = config.faults.clone();
         types.retain(|kind| *kind != FaultType::CutGroups || config.nodes >= 4);
-        report.requested = Requested {
+        Ok(Requested {
             steps,
             types,
             has_chosen_types: self.check.has_chosen_faults,
             has_workload: config.regions > 0,
             effects: selected_effects(config),
-        };
-
-        self.run_seeds(first, if proceed { count } else { 0 }, report)
+        })
     }
 
     /// Measures the stack's failure detection time in a run without generated faults. Returns false if that
@@ -134,6 +143,7 @@ impl Campaign<'_> {
     fn measure_detection_time(&mut self, first_seed: u64, report: &mut Report) -> Result<bool, CommandError> {
         self.check.progress.set_summary("measuring the stack's failure detection time");
         let run = Run { idle_time: Duration::ZERO, ..self.plan_run(first_seed, 0, Some(&[])) };
+
         let mut detection_time = None;
         let mut violated = false;
         execute_runs(
@@ -178,10 +188,8 @@ impl Campaign<'_> {
                 }
                 if minimizer.is_none() && self.check.config.minimizes() {
                     let started = thread::Builder::new().spawn_scoped(scope, || minimize(failure));
-                    minimizer = Some(
-                        started
-                            .map_err(|error| CommandError::new(format!("cannot start a thread: {error}")))?,
-                    );
+                    let failed = |error| CommandError::new(format!("cannot start a thread: {error}"));
+                    minimizer = Some(started.map_err(failed)?);
                 }
                 Ok::<_, CommandError>(())
             };
@@ -194,6 +202,7 @@ impl Campaign<'_> {
                 }
             };
             show_progress(report);
+
             let runs = (0..count).map(|run| self.plan_run(first_seed, run, steps.as_deref()));
             let wait_for_minimizer = || drop(minimizing.lock());
             let mut result = execute_runs(
@@ -226,12 +235,16 @@ impl Campaign<'_> {
     /// reports an error.
     fn minimize(&self, failure: &Failure) -> Option<Reproducer> {
         let run = &failure.run;
-        let (reproducer, error) = shrink(&self.check, failure);
+        let (mut reproducer, mut error) = shrink(&self.check, failure);
         self.check.progress.set_summary("");
-        let saved = reproducer.as_ref().map(|reproducer| self.save_reproducer(run, reproducer)).transpose();
 
-        let reproducer = reproducer.filter(|_| saved.is_ok());
-        let error = error.or(saved.err());
+        if let Some(found) = &reproducer {
+            if let Err(save_error) = self.save_reproducer(run, found) {
+                reproducer = None;
+                error.get_or_insert(save_error);
+            }
+        }
+
         if let Some(error) = &error {
             CommandError::new(format!("minimization stopped: {}", error.message)).report();
         }
@@ -245,6 +258,7 @@ impl Campaign<'_> {
             clear_minimal(&run.dir, self.check.config.nodes);
             Ok(())
         });
+
         let why = if error.is_some() {
             "the minimization stopped before the violation recurred"
         } else {
@@ -272,11 +286,12 @@ impl Campaign<'_> {
         report: &mut Report,
     ) -> Result<(), CommandError> {
         self.check_start(report, run, outcome)?;
+
         // Choose the timeline that the report refers to. If this run will be minimized, `TIMELINE_FILE` will
         // be overwritten, and only `FULL_TIMELINE_FILE` will match the times printed now.
         let will_minimize = self.check.config.minimizes() && report.first_failure.is_none();
         let page = if will_minimize { FULL_TIMELINE_FILE } else { TIMELINE_FILE };
-        let Some((text, violation)) = report.add(run, outcome, page) else {
+        let Some((mut text, violation)) = report.add(run, outcome, page) else {
             owned_files::seal(&run.dir);
             self.reporter.print_if_noninteractive(&pass_line(run, outcome));
             return self.reporter.update_junit(&report.summary(), false);
@@ -285,9 +300,11 @@ impl Campaign<'_> {
         let steps = outcome.violations.first().map(|first| outcome.steps_before(first)).unwrap_or_default();
         let saved = self.save_violation(run, &violation, &steps, page);
         owned_files::seal(&run.dir);
-        let can_replay = !will_minimize && self.check.config.replay.is_none();
-        self.reporter
-            .print(&(text + &if can_replay { replay_line(&self.check, run) } else { String::new() }));
+
+        if !will_minimize && self.check.config.replay.is_none() {
+            text += &replay_line(&self.check, run);
+        }
+        self.reporter.print(&text);
         let updated = self.reporter.update_junit(&report.summary(), false);
         saved.and(updated)
     }
@@ -323,22 +340,22 @@ impl Campaign<'_> {
         let Err(error) = supported.and_then(|()| probe_lab(&self.check.common.output, "namespaces")) else {
             return Ok(());
         };
+
         // If a loopback lab fails as well, the problem is unrelated to network namespaces.
         probe_lab(&self.check.common.output, "loopback")?;
         self.check.loopback = true;
+
         if self.check.may_skip_network_faults {
             self.check.config.faults.retain(|kind| !kind.is_network_fault());
         }
         if !self.check.config.faults.iter().any(|kind| kind.is_network_fault()) {
             return Ok(());
         }
-        if self.check.config.replay.is_some() {
-            return Err(CommandError::new(format!(
-                "cannot inject the schedule's network faults: {}",
-                error.message
-            )));
-        }
+
         let why = error.message;
+        if self.check.config.replay.is_some() {
+            return Err(CommandError::new(format!("cannot inject the schedule's network faults: {why}")));
+        }
         Err(CommandError::new(format!(
             "cannot inject network faults: {why}; to skip them, use --faults available"
         )))
@@ -349,16 +366,18 @@ impl Campaign<'_> {
         let config = &self.check.config;
         let repetition = if config.repeats() { index } else { 0 };
         let seed = first_seed.wrapping_add(index - repetition);
+
         let faults = match steps {
             Some(steps) => steps.to_vec(),
             None => generator::plan(seed, config, self.check.detection_time()),
         };
-        let (final_kill, timings) = match &config.replay {
-            Some(schedule) => (schedule.final_kill, Timings::new()),
-            None => (
-                generator::final_kill(seed, config.nodes),
-                generator::timings(seed, config, self.check.detection_time()),
-            ),
+        let final_kill = match &config.replay {
+            Some(schedule) => schedule.final_kill,
+            None => generator::final_kill(seed, config.nodes),
+        };
+        let timings = match &config.replay {
+            Some(_) => Timings::new(),
+            None => generator::timings(seed, config, self.check.detection_time()),
         };
 
         let name = config.run_name(seed);
@@ -389,6 +408,7 @@ impl Campaign<'_> {
             }
             _ => false,
         };
+
         let Some(first) = outcome.violations.first().filter(is_start) else { return Ok(()) };
         let why = startup_failure(first, run, outcome, self.check.config.nodes);
         Err(CommandError::new(format!("{why}; see {}", escape_path(&run.dir))))

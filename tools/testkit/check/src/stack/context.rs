@@ -50,8 +50,10 @@ impl<'a> StackContext<'a> {
         if config.available_faults || !has_chosen_faults && config.replay.is_none() {
             config.faults = FaultType::all(config.vm);
         }
+
         config.timeout = common.timeout.or(config.timeout);
         config.reboot_delay = common.reboot_delay.or(config.reboot_delay);
+
         Self {
             common,
             has_chosen_detection_time: config.detection_time.is_some(),
@@ -78,13 +80,19 @@ impl<'a> StackContext<'a> {
     }
 
     pub(super) fn timeout_for(&self, goal: Goal) -> Duration {
-        self.config.timeout.unwrap_or(match goal {
-            _ if self.config.vm => VM_TIMEOUT,
+        if let Some(timeout) = self.config.timeout {
+            return timeout;
+        }
+        if self.config.vm {
+            return VM_TIMEOUT;
+        }
+
+        match goal {
             Goal::Start => STARTUP_TIMEOUT,
             Goal::Recovery | Goal::Dead(_) | Goal::Survivors(_) => {
                 RECOVERY_TIMEOUT.max(self.detection_time() * 4)
             }
-        })
+        }
     }
 
     pub(super) fn detection_time(&self) -> Duration {

@@ -86,23 +86,28 @@ impl Exercised {
             self.types.extend(FaultType::of(&step.fault));
             self.faults.insert(step.number);
         }
+
         for request in &outcome.requests {
             if request.latency.is_some() || request.is_interrupted {
                 self.answered.insert((request.kind, request.step));
             }
-            if let Some(latency) = request.latency.filter(|_| !request.is_trivial) {
+            if request.is_trivial {
+                continue;
+            }
+            if let Some(latency) = request.latency {
                 self.latencies.push((request.kind, latency));
             }
         }
+
         self.has_checked_survivors |= outcome.has_checked_survivors;
     }
 
     pub(super) fn count(&self, kind: RequestKind) -> usize {
-        self.latencies.iter().filter(|request| request.0 == kind).count()
+        self.latencies.iter().filter(|(other, _)| *other == kind).count()
     }
 
     pub(super) fn latency(&self, kind: RequestKind) -> Option<Latency> {
-        let requests = self.latencies.iter().filter(|request| request.0 == kind);
+        let requests = self.latencies.iter().filter(|(other, _)| *other == kind);
         let mut times: Vec<_> = requests.map(|(_, latency)| latency.as_millis() as u64).collect();
         times.sort_unstable();
         Some(make!(Latency { max_ms: *times.last()?, median_ms: times[times.len() / 2] }))

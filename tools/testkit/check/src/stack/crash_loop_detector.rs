@@ -71,12 +71,14 @@ impl CrashLoops {
 
     pub(super) fn detect(&mut self, lab: &LabSnapshot) -> bool {
         self.streaks.retain(|node, _| !lab.members.contains(node));
+
         // While a node is down, the other nodes' stacks may exit only because they cannot reach it. So reset
         // the counts, unless the stack on that node was exiting too.
         if (1..=self.nodes).any(|node| !lab.running.contains_key(&node) && !self.streaks.contains_key(&node))
         {
             self.streaks.clear();
         }
+
         let looping = || self.streaks.values().filter(|streak| streak.exits >= MIN_EXITS);
         let limit =
             if looping().count() == usize::from(self.nodes) { self.limit } else { self.limit_with_peers };

@@ -170,8 +170,10 @@ impl RunOutcome {
         let is_suspension = matches!(kind, FaultKind::Pause | FaultKind::HangStack);
 
         let mut ends = vec![*begin + step.duration];
-        for fence in self.fences.iter().filter(|fence| is_suspension && Some(fence.node) == cables.node) {
-            ends.push(fence.time.unix().saturating_sub(self.start_time));
+        if is_suspension {
+            for fence in self.fences.iter().filter(|fence| Some(fence.node) == cables.node) {
+                ends.push(fence.time.unix().saturating_sub(self.start_time));
+            }
         }
 
         // On each link, the latest loss or delay replaces the earlier ones.
@@ -186,8 +188,11 @@ impl RunOutcome {
                 }
                 _ => false,
             };
-            ends.extend(is_cancelled.then_some(*at));
+            if is_cancelled {
+                ends.push(*at);
+            }
         }
+
         ends.iter().filter_map(|end| end.checked_sub(*begin)).min().unwrap_or_default()
     }
 

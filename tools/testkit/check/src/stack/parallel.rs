@@ -45,7 +45,11 @@ pub(super) fn execute_runs(
     let runs = runs.take_while(|_| !is_dropped());
     run_parallel(jobs, Some(admission), runs, work, |finished| {
         let Some((run, mut outcome)) = finished else { return Ok(()) };
-        let error = outcome.error.take().filter(|_| !is_dropped());
+        let mut error = outcome.error.take();
+        if is_dropped() {
+            error = None;
+        }
+
         let collected = on_result(run, outcome);
         match error {
             Some(error) => Err(error),

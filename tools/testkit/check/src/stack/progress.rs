@@ -55,6 +55,7 @@ impl Progress {
         if !state.summary.is_empty() {
             line = format!("{}; {line}", state.summary);
         }
+
         if stderr().is_terminal() {
             set_progress_line(&line);
         } else {

@@ -25,6 +25,27 @@ use crate::text_format::{INDENT, format_elapsed};
 const MAX_LISTED_MOUNTS: usize = 6;
 const NETWORK_UNTESTED: &str = "network faults, because the nodes had no network namespaces";
 
+/// What the stack has done in all runs.
+#[derive(Default)]
+struct Activity {
+    /// The number of symlinks created.
+    links: usize,
+    /// The number of symlinks removed.
+    unlinks: usize,
+    fences: usize,
+    /// The number of calls that a slow file system has delayed.
+    delayed_calls: usize,
+}
+
+impl Activity {
+    fn add(&mut self, outcome: &RunOutcome) {
+        self.links += outcome.links;
+        self.unlinks += outcome.unlinks;
+        self.fences += outcome.fences.len();
+        self.delayed_calls += outcome.delayed_calls;
+    }
+}
+
 pub(super) struct Report {
     start_time: Instant,
     nodes: u8,
@@ -32,9 +53,7 @@ pub(super) struct Report {
     /// The stack's failure detection time, if known. `long_faults` counts the faults that lasted longer.
     pub(super) detection_time: Option<Duration>,
     long_faults: usize,
-    /// Counters of stack activity: symlinks created, symlinks removed, nodes fenced, and calls delayed by a
-    /// slow file system.
-    activity: [usize; 4],
+    activity: Activity,
     pub(super) requested: Requested,
     pub(super) exercised: Exercised,
     /// The highest [`RunOutcome::longest_idle_time`] so far.
@@ -63,7 +82,7 @@ impl Report {
             faults: 0,
             detection_time: None,
             long_faults: 0,
-            activity: [0; 4],
+            activity: Activity::default(),
             requested: Requested::default(),
             exercised: Exercised::default(),
             longest_idle_time: Duration::ZERO,
@@ -87,29 +106,10 @@ impl Report {
         outcome: &RunOutcome,
         page: &str,
     ) -> Option<(String, CheckViolation)> {
-        self.started |= outcome.started;
-        self.faults += outcome.real_faults().count();
-        self.exercised.add(outcome, self.nodes);
-        self.longest_idle_time = self.longest_idle_time.max(outcome.longest_idle_time);
-        self.regions.extend(outcome.regions.iter().cloned());
-        let is_longer = |planned: &&ScheduledFault| {
-            planned.duration != PERMANENT
-                && !planned.fault.is_of_fence_device()
-                && self.detection_time.is_some_and(|time| outcome.actual_duration(planned, self.nodes) > time)
-        };
-        self.long_faults += outcome.real_faults().filter(is_longer).count();
-        let activity = [outcome.links, outcome.unlinks, outcome.fences.len(), outcome.delayed_calls];
-        for (sum, new) in self.activity.iter_mut().zip(activity) {
-            *sum += new;
-        }
-        self.hints.extend(outcome.unprovoked_fences.iter().map(|(at, Fence { by, node, .. })| {
-            let text = format!("n{by} fenced healthy node n{node}");
-            make!(Hint { at_ms: at.as_millis() as u64, seed: run.seed, text })
-        }));
+        self.add_totals(run, outcome);
 
         let mut failure = None;
         if let Some(violation) = outcome.violations.first() {
-            let offset = violation.time.unix().saturating_sub(outcome.start_time);
             if self.first_failure.is_none() {
                 self.first_failure = Some(Failure::new(
                     run,
@@ -120,22 +120,41 @@ impl Report {
                 ));
             }
 
-            let Violation { nodes, region, rule, text, .. } = violation.clone();
-            let record = make!(CheckViolation {
-                at_ms: offset.as_millis() as u64,
-                folder: escape_path(&run.dir),
-                nodes,
-                region,
-                rule,
-                seed: run.seed,
-                text,
-                why: Some(causes(violation, outcome)).filter(|causes| !causes.is_empty()),
-            });
+            let record = violation_record(violation, run, outcome);
             failure = Some((failure_text(violation, run, outcome, page), record));
         }
 
         let name = format!("seed {}", run.seed);
         let violations: Vec<_> = failure.iter().map(|(_, record)| record.clone()).collect();
+        let evidence = self.evidence_of(outcome);
+        self.runs.push(TestCase::of_lab_run(name, outcome.duration, evidence, &violations));
+        self.violations.extend(violations);
+        failure
+    }
+
+    fn add_totals(&mut self, run: &Run, outcome: &RunOutcome) {
+        self.started |= outcome.started;
+        self.faults += outcome.real_faults().count();
+        self.exercised.add(outcome, self.nodes);
+        self.longest_idle_time = self.longest_idle_time.max(outcome.longest_idle_time);
+        self.regions.extend(outcome.regions.iter().cloned());
+
+        let is_longer = |planned: &&ScheduledFault| {
+            planned.duration != PERMANENT
+                && !planned.fault.is_of_fence_device()
+                && self.detection_time.is_some_and(|time| outcome.actual_duration(planned, self.nodes) > time)
+        };
+        self.long_faults += outcome.real_faults().filter(is_longer).count();
+        self.activity.add(outcome);
+
+        for (at, Fence { by, node, .. }) in &outcome.unprovoked_fences {
+            let text = format!("n{by} fenced healthy node n{node}");
+            self.hints.push(make!(Hint { at_ms: at.as_millis() as u64, seed: run.seed, text }));
+        }
+    }
+
+    /// What a run has checked.
+    fn evidence_of(&self, outcome: &RunOutcome) -> Evidence {
         let mut evidence = Evidence::default();
         if outcome.started {
             let limit = if self.ignored_rules.is_empty() { "" } else { ", except the ignored ones" };
@@ -144,9 +163,7 @@ impl Report {
         if outcome.completed(RequestKind::Leave).next().is_some() {
             evidence.observe("joins and leaves");
         }
-        self.runs.push(TestCase::of_lab_run(name, outcome.duration, evidence, &violations));
-        self.violations.extend(violations);
-        failure
+        evidence
     }
 
     pub(super) fn set_reproducer(&mut self, seed: u64, record: Reproducer) {
@@ -167,7 +184,8 @@ impl Report {
     fn region_summary(&self) -> String {
         let names: Vec<_> = self.regions.iter().map(String::as_str).collect();
         let names = if names.is_empty() { "none".into() } else { names.join(", ") };
-        let [joins, leaves] = [RequestKind::Join, RequestKind::Leave].map(|kind| self.exercised.count(kind));
+        let joins = self.exercised.count(RequestKind::Join);
+        let leaves = self.exercised.count(RequestKind::Leave);
         if joins == 0 {
             return format!("regions checked: {names}\n");
         }
@@ -185,13 +203,14 @@ impl Report {
     /// Summarizes the stack's activity, so that the user can see if a stack passed only because it did
     /// nothing.
     fn activity_summary(&self) -> String {
-        let [links, unlinks, fences, delayed_calls] = self.activity;
+        let Activity { links, unlinks, fences, delayed_calls } = self.activity;
         let links = plural(links, "symlink");
         let fences = plural(fences, "node");
         let delayed_calls = plural(delayed_calls, "call");
         let mut text = format!(
             "stack activity: {links} created, {unlinks} removed, {fences} fenced, {delayed_calls} delayed by a slow file system\n"
         );
+
         if let Some(time) = self.detection_time {
             let time = time.as_secs_f64();
             let longer = self.long_faults;
@@ -231,7 +250,7 @@ impl Report {
     }
 
     fn json(&self) -> CheckResult {
-        let [links, unlinks, fences, delayed_calls] = self.activity;
+        let Activity { links, unlinks, fences, delayed_calls } = self.activity;
         make!(CheckResult {
             actions: self.exercised.action_coverage(&self.requested),
             broken: self.violations.clone(),
@@ -259,6 +278,7 @@ impl Report {
             + &self.region_summary()
             + &self.exercised.action_summary(&self.requested, self.runs.len())
             + &self.activity_summary();
+
         let mut evidence = Evidence::default();
         for exclusion in self.exclusions() {
             evidence.not_tested(exclusion);
@@ -268,6 +288,7 @@ impl Report {
             self.exercised.require(&self.requested, &mut evidence);
             self.exercised.list_untested(&self.requested, &mut evidence);
         }
+
         Summary { json: self.json(), tests: self.runs.clone(), evidence, notes, totals: self.totals() }
     }
 }
@@ -275,6 +296,22 @@ impl Report {
 /// Formats the first line of a violation, for example `live node evicted [live-eviction]: n1 removed n2 ...`.
 pub(super) fn headline(rule: &str, details: &str) -> String {
     format!("{}: {details}", stack_violation(rule))
+}
+
+/// The entry of a violation in the JSON output.
+fn violation_record(violation: &Violation, run: &Run, outcome: &RunOutcome) -> CheckViolation {
+    let offset = violation.time.unix().saturating_sub(outcome.start_time);
+    let Violation { nodes, region, rule, text, .. } = violation.clone();
+    make!(CheckViolation {
+        at_ms: offset.as_millis() as u64,
+        folder: escape_path(&run.dir),
+        nodes,
+        region,
+        rule,
+        seed: run.seed,
+        text,
+        why: Some(causes(violation, outcome)).filter(|causes| !causes.is_empty()),
+    })
 }
 
 /// Lists all faults and fences that took effect before `violation`, because even the oldest can be its cause.
@@ -311,9 +348,11 @@ fn causes(violation: &Violation, outcome: &RunOutcome) -> Vec<String> {
         return loops;
     }
 
-    let is_relevant = matches!(violation.stack_rule(), StackRule::Start | StackRule::Rest | StackRule::Ended);
-    let exits =
-        outcome.exits.iter().filter(|(node, _)| is_relevant && violation.nodes.contains(&format!("n{node}")));
+    if !matches!(violation.stack_rule(), StackRule::Start | StackRule::Rest | StackRule::Ended) {
+        return Vec::new();
+    }
+
+    let exits = outcome.exits.iter().filter(|(node, _)| violation.nodes.contains(&format!("n{node}")));
     exits
         .map(|(node, exits)| format!("the stack on n{node} {exits}; {}", last_output(outcome, [*node])))
         .collect()

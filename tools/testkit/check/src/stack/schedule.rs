@@ -43,10 +43,8 @@ pub(super) fn stages(steps: &[ScheduledFault]) -> Vec<Stage> {
     let mut start = Duration::ZERO;
     for step in steps {
         if step.fault.kind == FaultKind::Recover {
-            stages.push(std::mem::replace(
-                &mut stage,
-                Stage { recovery: Some(step.number), steps: Vec::new() },
-            ));
+            stages.push(stage);
+            stage = Stage { recovery: Some(step.number), steps: Vec::new() };
             start = step.at;
         } else {
             stage.steps.push(ScheduledFault { at: step.at.saturating_sub(start), ..step.clone() });
@@ -58,8 +56,11 @@ pub(super) fn stages(steps: &[ScheduledFault]) -> Vec<Stage> {
 
 /// The time at which a step no longer affects the stack. For a permanent step, this is its start.
 pub(super) fn end_of(step: &ScheduledFault) -> Duration {
+    if step.duration == PERMANENT {
+        return step.at;
+    }
+
     match step.fault.kind {
-        _ if step.duration == PERMANENT => step.at,
         // A fence that starts at the last moment still takes the whole delay.
         FaultKind::FenceSlow => {
             step.at + step.duration + Duration::from_millis(step.fault.ms.unwrap_or_default())

@@ -57,6 +57,7 @@ pub(super) fn format_step(ScheduledFault { fault, at, duration, .. }: &Scheduled
 
     words.extend([fault.cables.node, fault.cables.other].iter().flatten().map(name));
     words.extend(fault.group.iter().map(|group| group.iter().map(name).collect::<Vec<_>>().join(",")));
+
     let once = fault.call.as_ref().filter(|call| call.once == Some(true));
     let is_any = fault.cables.node.is_none() && once.and_then(Action::of) == Some(Action::Fence);
     if let Some(call) = &fault.call {
@@ -66,6 +67,7 @@ pub(super) fn format_step(ScheduledFault { fault, at, duration, .. }: &Scheduled
         words.push(if call.after { "after" } else { "before" }.into());
         words.extend(Action::of(call).map(|action| action.name().into()));
     }
+
     words.extend(fault.ms.or(fault.jitter_ms).map(|ms| seconds(Duration::from_millis(ms))));
     if once.is_some() && !is_any {
         words.push("once".into());
@@ -88,11 +90,13 @@ impl fmt::Display for Schedule {
         writeln!(f, "# `uo2cb help schedule-files` describes this file.")?;
         writeln!(f, "nodes {nodes}\nregions {regions}\nseed {seed}")?;
         writeln!(f, "detection-time {}\nfinal-kill n{final_kill}", seconds(*detection_time))?;
+
         for (setting, time) in [("timeout", self.timeout), ("reboot-delay", self.reboot_delay)] {
             if let Some(time) = time {
                 writeln!(f, "{setting} {}", seconds(time.min(MAX_TIME)))?;
             }
         }
+
         let ignored = STACK.iter().filter(|rule| self.ignored_rules.contains(&rule.key.into()));
         let ignored: Vec<_> = ignored.map(|rule| rule.name).collect();
         if !ignored.is_empty() {
@@ -100,7 +104,10 @@ impl fmt::Display for Schedule {
         }
 
         writeln!(f)?;
-        steps.iter().try_for_each(|step| writeln!(f, "{}", format_step(step)))
+        for step in steps {
+            writeln!(f, "{}", format_step(step))?;
+        }
+        Ok(())
     }
 }
 
@@ -221,6 +228,7 @@ impl Schedule {
             seen.push(MAGIC);
             return Ok(());
         }
+
         if words.0.peek().is_some_and(|word| !word.starts_with(char::is_alphabetic)) {
             require_settings(seen)?;
             return self.parse_step(words, supported);
@@ -233,6 +241,7 @@ impl Schedule {
             return Err(format!("{setting} is set twice"));
         }
         seen.push(setting);
+
         match setting {
             "nodes" => self.nodes = words.number(2..=MAX_NODES)?,
             "regions" => self.regions = words.number(0..=MAX_REGIONS)?,
@@ -274,9 +283,11 @@ impl Schedule {
             None if fault.kind == FaultKind::Mount && words.0.peek().is_none() => PERMANENT,
             None => {
                 words.parse("`for` and a duration", |word| (word == "for").then_some(()))?;
-                Some(words.time(MAX_TIME)?)
-                    .filter(|time| !time.is_zero())
-                    .ok_or("the duration must not be 0")?
+                let duration = words.time(MAX_TIME)?;
+                if duration.is_zero() {
+                    return Err("the duration must not be 0".into());
+                }
+                duration
             }
         };
 
@@ -288,6 +299,7 @@ impl Schedule {
         if let Some(other) = self.steps.iter().find(overlaps) {
             return Err(format!("this mount overlaps `{}`", format_step(other)));
         }
+
         self.steps.push(ScheduledFault { number: self.steps.len() + 1, fault, at, duration });
         Ok(())
     }

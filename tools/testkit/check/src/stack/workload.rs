@@ -44,6 +44,7 @@ impl Workload {
         if self.writers.get_mut(&node).is_some_and(|writer| matches!(writer.try_wait(), Ok(None))) {
             return Ok(());
         }
+
         let next = (self.synced_count(node) + 1).to_string();
         let append = |path| File::options().create(true).append(true).open(path);
         let mut command =
@@ -70,10 +71,12 @@ impl Workload {
             // `wait` fails only if the process has already been reaped.
             let _ = writer.wait();
         }
+
         let disk = volume_path(&self.dir);
         if let Some(damage) = volume::recover(&disk)? {
             return Ok(Some(format!("the volume is corrupted: {damage}")));
         }
+
         let copy = TempDir::create(&self.dir, ".tmp").map_err(|error| CommandError::at(&self.dir, error))?;
         volume::copy(&disk, "files", copy.path())?;
         let written = self.writers.keys().map(|node| Ok((*node, self.read_synced_count(*node)?)));
