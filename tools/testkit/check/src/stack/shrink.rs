@@ -77,6 +77,7 @@ impl Failure {
             LastPhase::Faults
         };
         let idle_time = if rule == StackRule::NeedlessFence { run.idle_time } else { Duration::ZERO };
+
         Self {
             run: Run {
                 faults,
@@ -176,13 +177,8 @@ fn shrink_with(
     };
     let error = minimizer.search().err();
 
-    let Minimizer {
-        best: Candidate { faults, rule, failures, runs },
-        sample,
-        is_minimal,
-        needs_full_deadline,
-        ..
-    } = minimizer;
+    let Minimizer { best, sample, is_minimal, needs_full_deadline, .. } = minimizer;
+    let Candidate { faults, rule, failures, runs } = best;
     let mut numbers: Vec<_> = faults.iter().map(|fault| fault.number).collect();
     numbers.sort_unstable();
     let record = make!(Reproducer { breaks: failures, faults: numbers, of: runs, rule: rule.to_string() });
@@ -225,6 +221,7 @@ impl<'a, R: TrialRunner> Minimizer<'a, R> {
 
         let larger_set = self.reduce(&reduction)?;
         self.make_reliable(larger_set, &whole)?;
+
         self.needs_full_deadline |= self.best.rule != self.failure.rule && is_liveness_rule(&self.best.rule);
         if self.needs_full_deadline && self.sample.is_some() {
             self.confirm_hang()?;
@@ -270,6 +267,7 @@ impl<'a, R: TrialRunner> Minimizer<'a, R> {
                 let first = sets.len().min(FIRST_SUBSETS);
                 sets.splice(first..first, extra);
             }
+
             // Mounts are tried only once. There are many of them, and a few too many do little harm.
             let attempts = if self.best.faults.iter().any(is_mount) { 1 } else { ATTEMPTS_PER_SET };
             sets.retain(|set| tried.iter().filter(|other| *other == set).count() < attempts);
@@ -302,7 +300,9 @@ impl<'a, R: TrialRunner> Minimizer<'a, R> {
                 Ok(())
             })?;
         }
-        self.check.cancel.check().map(|()| replaced)
+
+        self.check.cancel.check()?;
+        Ok(replaced)
     }
 
     /// Measures how often `best` fails. If it sometimes passes, looks for a set that fails more often.
@@ -330,11 +330,13 @@ impl<'a, R: TrialRunner> Minimizer<'a, R> {
 
             let is_best = candidate.faults == self.best.faults;
             let is_better = candidate.failures > self.best.failures;
-            if let Some(violation) =
-                violation.filter(|_| if is_best { self.sample.is_none() } else { is_better })
-            {
-                self.sample = Some(self.runner.save_sample(trial, outcome, violation)?);
+            let needs_sample = if is_best { self.sample.is_none() } else { is_better };
+            if let Some(violation) = violation {
+                if needs_sample {
+                    self.sample = Some(self.runner.save_sample(trial, outcome, violation)?);
+                }
             }
+
             if is_best || is_better {
                 self.best = candidate.clone();
             }
@@ -353,13 +355,16 @@ impl<'a, R: TrialRunner> Minimizer<'a, R> {
 
         let mut failed = Vec::new();
         self.short_trials(cancel).run(sets.iter().cloned(), |trial, outcome, violation| {
+            let Some(violation) = violation else { return Ok(()) };
+
             // A delay of a call that the stack never makes would keep a replay from passing after the fix.
             let has_delayed = outcome.faults.iter().any(|(_, step)| is_repeated_delay(&step.fault));
-            if let Some(violation) = violation.filter(|_| has_delayed) {
+            if has_delayed {
                 failed.push(Candidate::new(trial.faults.clone(), violation.stack_rule()));
             }
             Ok(())
         })?;
+
         failed.sort_by_key(|candidate| sets.iter().position(|set| *set == candidate.faults));
         failed.truncate(MAX_ALTERNATIVE_DELAYS);
         Ok(failed)
@@ -381,8 +386,12 @@ impl<'a, R: TrialRunner> Minimizer<'a, R> {
         let attempts = if self.best.failures == self.best.runs { 2 } else { CONFIRMATION_RUNS };
         let mut passes = 0;
         trials.run(repeat_n(self.best.faults.clone(), attempts), |trial, outcome, violation| {
-            passes += usize::from(violation.is_none());
-            if let Some(violation) = violation.filter(|_| self.needs_full_deadline) {
+            let Some(violation) = violation else {
+                passes += 1;
+                return Ok(());
+            };
+
+            if self.needs_full_deadline {
                 cancel.request();
                 self.sample = Some(self.runner.save_sample(trial, outcome, violation)?);
                 self.needs_full_deadline = false;

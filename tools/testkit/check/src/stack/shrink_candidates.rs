@@ -73,94 +73,148 @@ fn is_delay(planned: &ScheduledFault) -> bool {
 ///
 /// The `slow-call` fault is dropped only at the end, because it makes the other trials more reliable.
 pub(super) fn candidate_sets(all: &[ScheduledFault], clues: &Clues, failed: &[Steps]) -> Vec<Steps> {
-    let delays = select(all, is_delay);
-    let mounts = select(all, is_mount);
-    let faults = select(all, |step| !is_delay(step) && !is_mount(step));
-    let early_mounts = clues.by_age(&mounts);
-    let local_mounts = select(&early_mounts, |step| step.fault.region.as_ref() == Some(&clues.region));
-    let latest = |steps: &[ScheduledFault], count: usize| steps[..count.min(steps.len())].to_vec();
-
-    let mut fault_sets = subsets(&faults);
-    // A fault of the fence device matters only together with the reason for the fence.
-    for device in faults.iter().filter(|step| step.fault.is_of_fence_device()) {
-        let causes = faults.iter().filter(|step| *step != device && step.at <= device.at + device.duration);
-        fault_sets.extend(causes.map(|cause| vec![device.clone(), cause.clone()]));
-    }
-
-    let with_delays =
-        |faults: &[ScheduledFault], mounts: &[ScheduledFault]| [&delays[..], faults, mounts].concat();
-    let likely_faults = if faults.len() <= FEW_FAULTS { faults.clone() } else { Vec::new() };
+    let groups = StepGroups::new(all, clues);
 
     // A busy host runs few trials in parallel, so begin with the large cuts that are likely to keep the cause.
-    let near_faults = select(&faults, |step| clues.near.contains(&step.number));
-    let last_recovery = all.iter().rposition(|step| step.fault.kind == FaultKind::Recover);
-    let last_stage = &all[last_recovery.map_or(0, |index| index + 1)..];
-    let mut likely = vec![
-        // A trial does not depend on the steps before it, except for the mounts that stay.
-        last_stage.to_vec(),
-        select(all, |step| last_stage.contains(step) || is_mount(step) && step.duration == PERMANENT),
-        // If each of several steps can be omitted, all of them probably can.
-        select(all, |step| failed.iter().all(|set| set.iter().any(|other| other.number == step.number))),
-        with_delays(&likely_faults, &latest(&local_mounts, 3)),
-        with_delays(&likely_faults, &latest(&early_mounts, 4)),
-        with_delays(&latest(&clues.by_age(&faults), 2), &local_mounts),
-        // A fault can interrupt a request, so it need not precede the trouble.
-        with_delays(&near_faults, &latest(&local_mounts, 1)),
-        with_delays(&near_faults, &latest(&local_mounts, 3)),
-        with_delays(&[], &early_mounts),
-        with_delays(&faults, &local_mounts),
-    ];
+    let mut sets = groups.likely_sets(all, clues, failed);
+    sets.extend(groups.other_sets());
+    sets.retain(|set| set.len() < all.len());
 
-    let mut others: Vec<_> =
-        fault_sets.iter().map(|fewer_faults| with_delays(fewer_faults, &local_mounts)).collect();
-    others.extend([
-        with_delays(&faults, &[]),
-        with_delays(&faults, &early_mounts),
-        with_delays(&[], &mounts),
-    ]);
-    for count in [2, 3, 4] {
-        others.extend(
-            [&local_mounts, &early_mounts].map(|mounts| with_delays(&likely_faults, &latest(mounts, count))),
-        );
-    }
-    // Reduce the mounts further once few faults are left.
-    if faults.len() <= FEW_FAULTS {
-        others.extend(
-            mount_subsets(&mounts, &early_mounts)
-                .iter()
-                .map(|fewer_mounts| with_delays(&faults, fewer_mounts)),
-        );
-        if mounts.is_empty() {
-            others.push(faults);
-        }
-    } else {
-        // An earlier fault may have left the state on which the last faults and requests act.
-        for earlier in faults.iter().filter(|step| !near_faults.contains(step)) {
-            let mut fewer_faults = near_faults.clone();
-            fewer_faults.push(earlier.clone());
-            others.push(with_delays(&fewer_faults, &latest(&local_mounts, 4)));
-        }
-        others.extend([2, 4].map(|count| with_delays(&faults, &latest(&local_mounts, count))));
-
-        // The other regions may be needed as well as some faults.
-        if local_mounts.len() < early_mounts.len() {
-            for part in faults.chunks(faults.len().div_ceil(3)) {
-                others.push(with_delays(part, &early_mounts));
-                others.push(with_delays(&select(&faults, |step| !part.contains(step)), &early_mounts));
-            }
-        }
-    }
-
-    others.sort_by_key(Vec::len);
-    likely.append(&mut others);
     let mut distinct = Vec::new();
-    for set in likely.into_iter().filter(|set| set.len() < all.len()) {
+    for set in sets {
         let set = shift_to_start(select(all, |step| set.contains(step)));
         if !distinct.contains(&set) {
             distinct.push(set);
         }
     }
     distinct
+}
+
+/// The steps of a schedule, in the groups from which the candidates are assembled.
+struct StepGroups {
+    delays: Steps,
+    /// The steps that are neither delays nor mounts.
+    faults: Steps,
+    /// All faults if there are few, or else none.
+    likely_faults: Steps,
+    /// The faults that began shortly before or after the trouble.
+    near_faults: Steps,
+    mounts: Steps,
+    /// The mounts that began before the trouble, the most recent one first.
+    early_mounts: Steps,
+    /// The early mounts of the violation's region.
+    local_mounts: Steps,
+}
+
+impl StepGroups {
+    fn new(all: &[ScheduledFault], clues: &Clues) -> Self {
+        let delays = select(all, is_delay);
+        let faults = select(all, |step| !is_delay(step) && !is_mount(step));
+        let likely_faults = if faults.len() <= FEW_FAULTS { faults.clone() } else { Vec::new() };
+        let near_faults = select(&faults, |step| clues.near.contains(&step.number));
+
+        let mounts = select(all, is_mount);
+        let early_mounts = clues.by_age(&mounts);
+        let local_mounts = select(&early_mounts, |step| step.fault.region.as_ref() == Some(&clues.region));
+
+        Self { delays, faults, likely_faults, near_faults, mounts, early_mounts, local_mounts }
+    }
+
+    fn with_delays(&self, faults: &[ScheduledFault], mounts: &[ScheduledFault]) -> Steps {
+        [&self.delays[..], faults, mounts].concat()
+    }
+
+    fn likely_sets(&self, all: &[ScheduledFault], clues: &Clues, failed: &[Steps]) -> Vec<Steps> {
+        let Self { faults, likely_faults, near_faults, early_mounts, local_mounts, .. } = self;
+        let last_recovery = all.iter().rposition(|step| step.fault.kind == FaultKind::Recover);
+        let last_stage = &all[last_recovery.map_or(0, |index| index + 1)..];
+
+        vec![
+            // A trial does not depend on the steps before it, except for the mounts that stay.
+            last_stage.to_vec(),
+            select(all, |step| last_stage.contains(step) || is_mount(step) && step.duration == PERMANENT),
+            // If each of several steps can be omitted, all of them probably can.
+            select(all, |step| failed.iter().all(|set| set.iter().any(|other| other.number == step.number))),
+            self.with_delays(likely_faults, &latest(local_mounts, 3)),
+            self.with_delays(likely_faults, &latest(early_mounts, 4)),
+            self.with_delays(&latest(&clues.by_age(faults), 2), local_mounts),
+            // A fault can interrupt a request, so it need not precede the trouble.
+            self.with_delays(near_faults, &latest(local_mounts, 1)),
+            self.with_delays(near_faults, &latest(local_mounts, 3)),
+            self.with_delays(&[], early_mounts),
+            self.with_delays(faults, local_mounts),
+        ]
+    }
+
+    /// The less likely sets, the smallest first.
+    fn other_sets(&self) -> Vec<Steps> {
+        let Self { faults, likely_faults, mounts, early_mounts, local_mounts, .. } = self;
+        let mut sets = Vec::new();
+        for fewer_faults in fault_subsets(faults) {
+            sets.push(self.with_delays(&fewer_faults, local_mounts));
+        }
+
+        sets.push(self.with_delays(faults, &[]));
+        sets.push(self.with_delays(faults, early_mounts));
+        sets.push(self.with_delays(&[], mounts));
+        for count in [2, 3, 4] {
+            sets.push(self.with_delays(likely_faults, &latest(local_mounts, count)));
+            sets.push(self.with_delays(likely_faults, &latest(early_mounts, count)));
+        }
+
+        // Reduce the mounts further once few faults are left.
+        if faults.len() <= FEW_FAULTS {
+            for fewer_mounts in mount_subsets(mounts, early_mounts) {
+                sets.push(self.with_delays(faults, &fewer_mounts));
+            }
+            if mounts.is_empty() {
+                sets.push(faults.clone());
+            }
+        } else {
+            sets.extend(self.sets_for_many_faults());
+        }
+
+        sets.sort_by_key(Vec::len);
+        sets
+    }
+
+    fn sets_for_many_faults(&self) -> Vec<Steps> {
+        let Self { faults, near_faults, early_mounts, local_mounts, .. } = self;
+        let mut sets = Vec::new();
+
+        // An earlier fault may have left the state on which the last faults and requests act.
+        for earlier in faults.iter().filter(|step| !near_faults.contains(step)) {
+            let mut fewer_faults = near_faults.clone();
+            fewer_faults.push(earlier.clone());
+            sets.push(self.with_delays(&fewer_faults, &latest(local_mounts, 4)));
+        }
+        sets.extend([2, 4].map(|count| self.with_delays(faults, &latest(local_mounts, count))));
+
+        // The other regions may be needed as well as some faults.
+        if local_mounts.len() < early_mounts.len() {
+            for part in faults.chunks(faults.len().div_ceil(3)) {
+                sets.push(self.with_delays(part, early_mounts));
+                sets.push(self.with_delays(&select(faults, |step| !part.contains(step)), early_mounts));
+            }
+        }
+        sets
+    }
+}
+
+/// Returns up to `count` steps of a list that has the most recent one first.
+fn latest(by_age: &[ScheduledFault], count: usize) -> Steps {
+    by_age.iter().take(count).cloned().collect()
+}
+
+fn fault_subsets(faults: &[ScheduledFault]) -> Vec<Steps> {
+    let mut sets = subsets(faults);
+
+    // A fault of the fence device matters only together with the reason for the fence.
+    for device in faults.iter().filter(|step| step.fault.is_of_fence_device()) {
+        let causes = faults.iter().filter(|step| *step != device && step.at <= device.at + device.duration);
+        sets.extend(causes.map(|cause| vec![device.clone(), cause.clone()]));
+    }
+    sets
 }
 
 /// `by_age` are the mounts that began before the trouble, the most recent one first.
@@ -189,12 +243,20 @@ fn mount_subsets(mounts: &[ScheduledFault], by_age: &[ScheduledFault]) -> Vec<St
 /// fault. Later faults are preferred because they are the likelier cause.
 fn subsets(faults: &[ScheduledFault]) -> Vec<Vec<ScheduledFault>> {
     let count = faults.len();
-    let singles = faults.iter().rev().map(|fault| vec![fault.clone()]);
-    let last = [2, 3, 5].into_iter().filter(|last| *last < count).map(|last| faults[count - last..].to_vec());
-    let all_but_one =
-        (0..count).filter(|_| count > 2).map(|index| [&faults[..index], &faults[index + 1..]].concat());
-    let sets = [Vec::new()].into_iter().chain(singles).chain(last).chain(all_but_one);
-    let mut sets: Vec<_> = sets.filter(|set| set.len() < count).collect();
+    let mut sets = vec![Vec::new()];
+    sets.extend(faults.iter().rev().map(|fault| vec![fault.clone()]));
+    for last in [2, 3, 5] {
+        if last < count {
+            sets.push(faults[count - last..].to_vec());
+        }
+    }
+    if count > 2 {
+        for omitted in 0..count {
+            sets.push([&faults[..omitted], &faults[omitted + 1..]].concat());
+        }
+    }
+
+    sets.retain(|set| set.len() < count);
     sets.sort_by_key(Vec::len);
     sets.dedup();
     sets
@@ -224,8 +286,8 @@ pub(super) fn delayed_sets(faults: &[ScheduledFault], detection_time: Duration) 
     let nodes: BTreeSet<_> = undelayed.iter().filter_map(|planned| planned.fault.cables.node).collect();
 
     let mut sets = Vec::new();
-    for (step, delay) in delays.iter().enumerate() {
-        if step < RACY_STEPS || faults.contains(delay) {
+    for (point, delay) in delays.iter().enumerate() {
+        if point < RACY_STEPS || faults.contains(delay) {
             for &node in nodes.iter().take(MAX_DELAYED_NODES) {
                 sets.push([&[on_one_node(delay, node)], &in_order[..]].concat());
             }

@@ -4,7 +4,7 @@ use std::fs;
 
 use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_process::plural;
-use uo2cb_protocol::{FaultKind, Reproducer, Violation};
+use uo2cb_protocol::{Reproducer, Violation};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_timeline::{Link, Subject, Timeline, seconds_since};
@@ -13,6 +13,8 @@ use super::context::StackContext;
 use super::outcome::{Run, RunOutcome};
 use super::report::{fault_lines, headline};
 use super::repro_script::replay_command;
+use super::schedule::is_fault;
+use super::shrink_candidates::is_mount;
 use crate::artifact_paths::{
     FULL_TIMELINE_FILE, LAB_SUBDIR, MERGED_LOG_FILE, MINIMAL_DIR, SCHEDULE_FILE, TIMELINE_FILE, log_paths,
     output_path, write_merged_log,
@@ -58,23 +60,35 @@ pub(super) fn save_sample(
     Ok(format!("{}{INDENT}violation at {at}: {headline}\n", fault_lines(outcome, violation)))
 }
 
+struct StepCounts {
+    faults: usize,
+    mounts: usize,
+}
+
+impl StepCounts {
+    fn of(steps: &[ScheduledFault]) -> Self {
+        Self {
+            faults: steps.iter().filter(|step| is_fault(&step.fault)).count(),
+            mounts: steps.iter().filter(|step| is_mount(step)).count(),
+        }
+    }
+}
+
 impl MinimizedRun {
     pub(super) fn title(&self, original: &Run) -> String {
         let Reproducer { breaks, of, .. } = self.record;
-        let count = |faults: &[ScheduledFault], is_mount: bool| {
-            let steps = faults.iter().filter(|planned| planned.fault.kind != FaultKind::Recover);
-            steps.filter(|planned| (planned.fault.kind == FaultKind::Mount) == is_mount).count()
-        };
-        let mut faults = match count(&self.faults, false) {
+        let remaining = StepCounts::of(&self.faults);
+        let all = StepCounts::of(&original.faults);
+
+        let mut counts = match remaining.faults {
             0 => "no scheduled fault needed".to_owned(),
             // The minimizer may have added a delay.
-            remaining => {
-                format!("{remaining} of {}", plural(count(&original.faults, false).max(remaining), "fault"))
-            }
+            faults => format!("{faults} of {}", plural(all.faults.max(faults), "fault")),
         };
-        if let all @ 1.. = count(&original.faults, true) {
-            faults += &format!(", {} of {}", count(&self.faults, true), plural(all, "mount"));
+        if all.mounts > 0 {
+            counts += &format!(", {} of {}", remaining.mounts, plural(all.mounts, "mount"));
         }
+
         let kind = match self.faults.len() {
             0 => "minimal",
             steps if steps >= original.faults.len() => "unreduced",
@@ -83,7 +97,7 @@ impl MinimizedRun {
         };
         let doubt = if self.needs_full_deadline { " with a short deadline" } else { "" };
         format!(
-            "{kind} reproducer for seed {}: {faults}, failed in {breaks} of {of} runs{doubt}",
+            "{kind} reproducer for seed {}: {counts}, failed in {breaks} of {of} runs{doubt}",
             original.seed
         )
     }
@@ -110,6 +124,7 @@ pub(super) fn write_timelines(check: &StackContext<'_>, original: &Run) -> Resul
         let timeline = Timeline::new(logs, original.dir.join(page), Some(name), Subject::Nodes);
         timeline.with_link(link).write().map(drop)
     };
+
     let to_minimal = Link { file: TIMELINE_FILE, text: "Show the reproducer" };
     let to_full = Link { file: FULL_TIMELINE_FILE, text: "Show the full run" };
     write(LAB_SUBDIR, FULL_TIMELINE_FILE, "full run", to_minimal)?;
