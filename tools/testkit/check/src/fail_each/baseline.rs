@@ -51,16 +51,15 @@ pub(super) struct Baseline {
 impl Baseline {
     pub(super) fn new(controls: &[Trial], command: &[OsString]) -> Self {
         let commands: Vec<_> = controls.iter().map(|control| &control.command).collect();
+        let stdouts: Vec<_> = commands.iter().map(|run| without_valgrind(&run.stdout)).collect();
+        let stderrs: Vec<_> = commands.iter().map(|run| without_valgrind(&run.stderr)).collect();
+
         let mut baseline = Self {
             fixed_names: BTreeMap::new(),
             expected: BTreeMap::new(),
             common_calls: BTreeSet::new(),
-            stdout: ExpectedText::learn(
-                &commands.iter().map(|run| without_valgrind(&run.stdout)).collect::<Vec<_>>(),
-            ),
-            stderr: ExpectedText::learn(
-                &commands.iter().map(|run| without_valgrind(&run.stderr)).collect::<Vec<_>>(),
-            ),
+            stdout: ExpectedText::learn(&stdouts),
+            stderr: ExpectedText::learn(&stderrs),
             is_stdout_truncated: commands.iter().any(|run| run.is_truncated),
             names: Names::new(controls, command),
             crash_reports: most_lines(controls.iter().flat_map(crash_reports::find)),
@@ -90,7 +89,11 @@ impl Baseline {
                 for path in paths.chain(control.calls.iter().map(|call| &call.path)) {
                     let slashes = path.matches('/').count();
                     is_deepest &= slashes <= depth;
-                    if let Some((dir, name)) = path.rsplit_once('/').filter(|_| slashes == depth) {
+                    if slashes != depth {
+                        continue;
+                    }
+
+                    if let Some((dir, name)) = path.rsplit_once('/') {
                         let empty = || vec![BTreeSet::new(); controls.len()];
                         names.entry(self.generic(dir)).or_insert_with(empty)[index].insert(name);
                     }
@@ -120,6 +123,7 @@ impl Baseline {
             if self.expected.contains_key(path) {
                 continue;
             }
+
             let groups: Vec<_> = after.iter().map(|state| state.get(path)).collect();
             let counts: Vec<_> = groups.iter().map(|group| group.map_or(0, |group| group.count)).collect();
             let texts: Vec<_> = groups.iter().map(|group| group.map_or("", |group| &group.text)).collect();

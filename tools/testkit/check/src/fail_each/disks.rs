@@ -69,12 +69,14 @@ fn copy(from: &Path, to: &Path, cancel: &Cancel) -> Result<(), CommandError> {
         if ioctl_ficlone(&copy, &source).is_ok() {
             return Ok(());
         }
+
         copy.set_len(source.seek(io::SeekFrom::End(0))?)?;
         for_each_data_block(&mut source, |offset, block| {
             cancel.check().map_err(|error| io::Error::other(error.message))?;
             copy.write_all_at(block, offset)
         })
     };
+
     copy_data().map_err(|error| {
         CommandError::at(
             from,
@@ -90,6 +92,7 @@ fn for_each_data_block(
 ) -> io::Result<()> {
     let size = file.seek(io::SeekFrom::End(0))?;
     let mut buffer = vec![0; READ_BYTES];
+
     let mut offset = 0;
     while offset < size {
         offset = match seek(&*file, SeekFrom::Data(offset)) {
@@ -98,6 +101,7 @@ fn for_each_data_block(
             // A block device knows no holes.
             Err(_) => offset,
         };
+
         let data = &mut buffer[..(size - offset).min(READ_BYTES as u64) as usize];
         file.read_exact_at(data, offset)?;
         for block in data.chunks(BLOCK_BYTES) {

@@ -99,21 +99,28 @@ pub(super) fn execute(command: &mut Command, timeout: Duration) -> Result<Execut
         Exit::Timeout
     };
 
-    // A child such as the tee(1) of a process substitution can outlive the program for a moment.
+    wait_for_children(&earlier, &stdout, &stderr);
+
+    let is_truncated = stdout.kept.lock().is_truncated;
+    Ok(Execution { exit, stdout: stdout.text(), stderr: stderr.text(), is_truncated })
+}
+
+/// A child such as the tee(1) of a process substitution can outlive the program for a moment. The `earlier` processes
+/// are not awaited.
+fn wait_for_children(earlier: &[(Pid, char)], stdout: &Capture, stderr: &Capture) {
     let exited = Instant::now();
     loop {
         let mut children = running_descendants();
         children.retain(|(pid, _)| earlier.iter().all(|(old, _)| old != pid));
+
         let is_busy = children.is_empty() || children.iter().any(|(_, state)| matches!(state, 'R' | 'D'));
         let is_done = children.is_empty() && stdout.reader.is_finished() && stderr.reader.is_finished();
-        if is_done || exited.elapsed() > if is_busy { BUSY_GRACE_PERIOD } else { EXIT_GRACE_PERIOD } {
+        let grace_period = if is_busy { BUSY_GRACE_PERIOD } else { EXIT_GRACE_PERIOD };
+        if is_done || exited.elapsed() > grace_period {
             break;
         }
         thread::sleep(POLL_INTERVAL);
     }
-
-    let is_truncated = stdout.kept.lock().is_truncated;
-    Ok(Execution { exit, stdout: stdout.text(), stderr: stderr.text(), is_truncated })
 }
 
 /// The descendants of this process that have not exited, with their state letters.
@@ -122,6 +129,7 @@ pub(super) fn running_descendants() -> Vec<(Pid, char)> {
     if procfs::children(getpid()).is_some_and(|children| children.is_empty()) {
         return Vec::new();
     }
+
     let mut running = Vec::new();
     for pid in process_tree::descendants(vec![getpid()]) {
         match procfs::state_and_parent(Path::new("/proc").join(pid.to_string())) {
@@ -147,6 +155,7 @@ impl Kept {
                 Ok(0) | Err(_) => return,
                 Ok(count) => count,
             };
+
             let mut kept = kept.lock();
             kept.bytes.extend_from_slice(&buffer[..count]);
             let length = kept.bytes.len();

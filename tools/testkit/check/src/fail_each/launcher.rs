@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 use std::{env, thread};
@@ -42,6 +42,7 @@ impl<'a> Launcher<'a> {
         let has_default = env::var_os("TMPDIR").is_none() && tempfile::tempfile_in("/var/tmp").is_ok();
         let parent = if has_default { PathBuf::from("/var/tmp") } else { env::temp_dir() };
         let failed = |error| CommandError::at(&parent, error);
+
         // Remove the directories of checks that were killed.
         for leftover in TempDir::abandoned(&parent, DIR_PREFIX) {
             drop(leftover);
@@ -71,15 +72,41 @@ impl<'a> Launcher<'a> {
     pub(super) fn run(&self, fault: Option<&Fault>) -> Result<Trial, CommandError> {
         self.cancel.check()?;
         self.check_images()?;
-        let sandbox = &self.config.sandbox;
+
         let temp_dir = TempDir::create(self.dir.path(), "run-")
             .map_err(|error| CommandError::at(self.dir.path(), error))?;
         let dir = RunDir::new(temp_dir.path().into());
 
-        disks::copy_for_run(sandbox.disks.len(), &RunDir::new(self.dir.path().into()), &dir, self.cancel)?;
+        self.prepare(&dir, fault)?;
+
+        let (status, errors) = self.run_sandbox(&dir)?;
+        self.check_images()?;
+
+        if self.config.sandbox.traces && !errors.is_empty() {
+            let heading = format!("uo2cb: run with {}\n", fault.map_or("no fault".into(), Fault::rules));
+            let _ = io::Write::write_all(&mut io::stderr(), (heading + &errors).as_bytes());
+        }
+
+        match dir.read::<Result<Trial, String>>(Trial::FILE) {
+            Ok(result) => result.map_err(CommandError::new),
+            Err(_) => {
+                let why = errors.lines().last().unwrap_or_default().trim_start_matches("uo2cb: ");
+                Err(match status.code() {
+                    Some(2) => CommandError::usage(why),
+                    _ => CommandError::new(format!("the sandbox failed ({status}): {why}")),
+                })
+            }
+        }
+    }
+
+    /// Puts the disks, the configuration and the plan of a run into `dir`.
+    fn prepare(&self, dir: &RunDir, fault: Option<&Fault>) -> Result<(), CommandError> {
+        let sandbox = &self.config.sandbox;
+        disks::copy_for_run(sandbox.disks.len(), &RunDir::new(self.dir.path().into()), dir, self.cancel)?;
         if let Some(conf) = &self.piped_conf {
             fs::write(dir.cluster_conf(), conf).map_err(|error| CommandError::at(dir.path(), error))?;
         }
+
         let ignored_read = fault.and_then(|fault| fault.ignored_read.as_deref()).map(Fault::rule);
         let plan = Plan {
             number: self.started_runs.fetch_add(1, Ordering::Relaxed),
@@ -92,8 +119,11 @@ impl<'a> Launcher<'a> {
                 .collect(),
             uses_hooks: self.uses_hooks,
         };
-        dir.write(Plan::FILE, &plan)?;
+        dir.write(Plan::FILE, &plan)
+    }
 
+    /// Returns the exit status and the standard error of the sandbox.
+    fn run_sandbox(&self, dir: &RunDir) -> Result<(ExitStatus, String), CommandError> {
         let failed = |error| CommandError::new(format!("cannot run uo2cb: {error}"));
         let mut command = Command::new(env::current_exe().map_err(failed)?);
         command.args(["fail-each", "--trial"]).arg(dir.path()).args(&self.config.arguments);
@@ -111,27 +141,12 @@ impl<'a> Launcher<'a> {
             thread::sleep(POLL_INTERVAL);
         };
         self.cancel.check()?;
+
         while !errors.reader.is_finished() {
             self.cancel.check()?;
             thread::sleep(POLL_INTERVAL);
         }
-
-        self.check_images()?;
-        let errors = errors.text();
-        if sandbox.traces && !errors.is_empty() {
-            let heading = format!("uo2cb: run with {}\n", fault.map_or("no fault".into(), Fault::rules));
-            let _ = io::Write::write_all(&mut io::stderr(), (heading + &errors).as_bytes());
-        }
-        match dir.read::<Result<Trial, String>>(Trial::FILE) {
-            Ok(result) => result.map_err(CommandError::new),
-            Err(_) => {
-                let why = errors.lines().last().unwrap_or_default().trim_start_matches("uo2cb: ");
-                Err(match status.code() {
-                    Some(2) => CommandError::usage(why),
-                    _ => CommandError::new(format!("the sandbox failed ({status}): {why}")),
-                })
-            }
-        }
+        Ok((status, errors.text()))
     }
 
     /// Fails if a command has changed one of the user's images. Only the fallback cannot prevent that.

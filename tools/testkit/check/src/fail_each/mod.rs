@@ -60,6 +60,7 @@ pub fn run(config: &Config, cancel: &Cancel) -> Result<(), CommandError> {
     let reporter = Reporter { json: config.json, junit: config.junit.clone() };
     let mut summary = Summary::default();
     let mut report = Report::new(config);
+
     let result = reporter
         .start_junit::<FailEachResult>()
         .and_then(|()| run_all(config, cancel, &mut report, &mut summary));
@@ -95,14 +96,16 @@ fn run_all(
     if targets.is_empty() {
         return Err(CommandError::new("the command made no matching call on the tree"));
     }
+
     let mut only = None;
     if let Some(rules) = &config.only {
-        let fault = Fault::find(&targets, rules);
-        let fault = fault
-            .ok_or_else(|| CommandError::new(format!("--only {rules}: the command makes no such call")))?;
+        let Some(fault) = Fault::find(&targets, rules) else {
+            return Err(CommandError::new(format!("--only {rules}: the command makes no such call")));
+        };
         targets = vec![fault.target.clone()];
         only = Some(fault);
     }
+
     if targets.len() > MAX_CALLS {
         return Err(CommandError::new(format!(
             "the command made {} calls, and the limit is {MAX_CALLS}; select some with --calls",
@@ -138,10 +141,11 @@ fn run_all(
     }
 
     report::add_memory_checker_limits(summary);
-    for rule in unused_faults.iter().filter(|_| config.only.is_none()) {
-        summary
-            .evidence
-            .request(false, || format!("the call fault {rule} was never injected; correct or remove it"));
+    if config.only.is_none() {
+        for rule in unused_faults {
+            let why = || format!("the call fault {rule} was never injected; correct or remove it");
+            summary.evidence.request(false, why);
+        }
     }
     Ok(())
 }
@@ -241,10 +245,11 @@ impl Experiment<'_> {
         // The first control runs can agree by chance, as on the minute. So confirm a difference with a new one.
         let mut rules = run.findings.iter().flatten().map(|finding| finding.rule);
         let has_disks = !self.config.sandbox.disks.is_empty();
-        if rules.any(|rule| {
+        let needs_confirmation = |rule| {
             !self.config.ignores(rule, &run.fault)
                 && (has_disks || matches!(rule, Rule::WrongState | Rule::WrongOutput))
-        }) {
+        };
+        if rules.any(needs_confirmation) {
             // A run that has damaged a shared file can make the control run fail. Its findings still stand.
             if let Ok(control) = control_run(&self.launcher) {
                 let mut controls = self.controls.lock();
@@ -254,6 +259,7 @@ impl Experiment<'_> {
             self.launcher.cancel.check()?;
             self.judge(&mut run);
         }
+
         run.duration = started.elapsed();
         Ok(run)
     }

@@ -108,6 +108,7 @@ fn judge_result(baseline: &Baseline, fault: &Fault, trial: &Trial) -> Vec<Findin
             findings.push(Finding { rule, text });
         }
     };
+
     if command.exit == Exit::Status(0) {
         if !fault.target.misleads() {
             add(Rule::WrongState, ", but the state differs", state_differences(baseline, trial));
@@ -118,6 +119,7 @@ fn judge_result(baseline: &Baseline, fault: &Fault, trial: &Trial) -> Vec<Findin
         add(Rule::Destruction, " and damaged what a successful run keeps", damage.destroyed);
         add(Rule::Leftovers, " and left items behind", damage.left);
         add(Rule::PartialChange, " and did not undo its changes", damage.changed);
+
         if fault.target.call == "read" && !fault.target.misleads() {
             add(
                 Rule::WrongOutput,
@@ -256,7 +258,8 @@ fn state_differences(baseline: &Baseline, trial: &Trial) -> Vec<String> {
             continue;
         }
 
-        let (group, expected) = (actual.get(path), baseline.expected.get(path));
+        let group = actual.get(path);
+        let expected = baseline.expected.get(path);
         let kind = group.map(|group| group.kind).or(expected.map(|expected| expected.kind));
         if count_of(path) != wanted {
             found.push(match kind {
@@ -293,15 +296,20 @@ impl Damage {
         let mut reported: Vec<&str> = Vec::new();
 
         for path in trial.before.keys().chain(trial.after.keys()).collect::<BTreeSet<_>>() {
-            let (before, after) = (trial.before.get(path), trial.after.get(path));
-            let is_changed = before.map(|entry| &entry.text) != after.map(|entry| &entry.text);
-            let Some(&Entry { kind, .. }) = before.or(after).filter(|_| is_changed) else { continue };
+            let before = trial.before.get(path);
+            let after = trial.after.get(path);
+            if before.map(|entry| &entry.text) == after.map(|entry| &entry.text) {
+                continue;
+            }
+            let Some(&Entry { kind, .. }) = before.or(after) else { continue };
+
             let generic = baseline.generic(path);
             let expected = baseline.expected.get(&generic);
             let Some(count) = expected.map_or(Some(0), |expected| expected.count) else { continue };
             let is_untouched = expected.is_none_or(|expected| expected.is_untouched);
             let varies = expected.is_some_and(|expected| expected.text.varies());
             let survives = count >= counts_before.get(&generic).map_or(0, |group| group.count);
+
             let matches_success = |entry: Option<&Entry>| match (entry, expected) {
                 (Some(entry), Some(expected)) => {
                     count > 0 && (count > 1 || expected.text.compare(&entry.text).is_empty())
@@ -320,6 +328,7 @@ impl Damage {
             {
                 continue;
             }
+
             match (kind, before, after) {
                 // The node writes here by itself, even if the control runs were too short to show it.
                 (Kind::Heartbeat, ..) if varies => {}
@@ -331,7 +340,11 @@ impl Damage {
                 (Kind::Disk | Kind::Heartbeat, ..) | (_, Some(_), Some(_)) => {
                     let [old, new] = [before, after].map(|entry| entry.map_or("", |entry| &entry.text));
                     let text = describe_value(path, kind, &ExpectedText::learn(&[old]).compare(new));
-                    if is_untouched { &mut damage.destroyed } else { &mut damage.changed }.push(text);
+                    if is_untouched {
+                        damage.destroyed.push(text);
+                    } else {
+                        damage.changed.push(text);
+                    }
                 }
                 // An attribute comes and goes with its directory.
                 (Kind::Attribute, ..) => {}
@@ -370,18 +383,19 @@ impl<'a> Excuses<'a> {
     fn new(fault: &Fault, trial: &'a Trial) -> Self {
         let mut excuses = Self::default();
         let is_rollback_failed = fault.persistence == Persistence::Lasting && trial.injected > 1;
+
         for path in fault.failed_paths(trial).into_iter().collect::<BTreeSet<_>>() {
             match &*fault.target.call {
                 call @ ("rmdir" | "unlink") => {
                     excuses.unremovable.push(path);
                     excuses.cleanup_failed |= !trial.before.contains_key(path);
-                    if let Some(link) = trial.after.get(path).filter(|_| call == "unlink") {
-                        let cluster = parent(parent(parent(path)));
-                        excuses.linked_nodes.push(format!("{cluster}/node/{}", link.text));
+                    if call == "unlink" {
+                        excuses.add_linked_node(path, trial);
                     }
                 }
                 "write" => {
                     excuses.add_write(path, trial);
+
                     let dir = parent(path);
                     let is_recreated =
                         trial.calls.iter().any(|call| call.call == "rmdir" && call.path == dir);
@@ -394,6 +408,12 @@ impl<'a> Excuses<'a> {
             }
         }
         excuses
+    }
+
+    fn add_linked_node(&mut self, symlink: &str, trial: &Trial) {
+        let Some(link) = trial.after.get(symlink) else { return };
+        let cluster = parent(parent(parent(symlink)));
+        self.linked_nodes.push(format!("{cluster}/node/{}", link.text));
     }
 
     fn add_write(&mut self, path: &'a str, trial: &Trial) {
@@ -409,6 +429,7 @@ impl<'a> Excuses<'a> {
         if repetitions.count() >= writes.len() - failed {
             self.unrestorable.push(path);
         }
+
         let old_value = trial.before.get(path).map(|entry| entry.text.as_str());
         self.cleanup_failed |=
             writes[0].injected.is_none() && value.as_deref().map(str::trim_end) == old_value;

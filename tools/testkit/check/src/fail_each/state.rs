@@ -123,8 +123,10 @@ pub(super) fn observe(tree: Vec<TreeEntry>, dir: &RunDir, disks: &[Disk]) -> Res
 fn heartbeat_areas(state: &State) -> Vec<Range<u64>> {
     let mut areas = Vec::new();
     for (path, entry) in state {
-        let is_set = entry.kind == Kind::Attribute && !entry.text.is_empty();
-        let Some(region) = path.strip_suffix("/dev").filter(|_| is_set) else { continue };
+        if entry.kind != Kind::Attribute || entry.text.is_empty() {
+            continue;
+        }
+        let Some(region) = path.strip_suffix("/dev") else { continue };
 
         let number = |name| state.get(&format!("{region}/{name}"))?.text.parse::<u64>().ok();
         let [size, first, count] =
@@ -158,6 +160,7 @@ fn add_files(path: &Path, kind: Kind, device: u64, state: &mut State) {
         contents = escape_path(&target).into();
     }
     let text = String::from_utf8_lossy(&contents).into_owned();
+
     // Directories, lock files and backups hold no configuration.
     let has_suffix = [".lock", ".bak", ".old", "~"].iter().any(|end| path.to_string_lossy().ends_with(end));
     let is_auxiliary = metadata.is_dir() || (kind == Kind::Configuration && has_suffix);

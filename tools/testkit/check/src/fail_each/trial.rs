@@ -113,8 +113,9 @@ pub fn perform_trial(dir: &RunDir) -> Result<(), CommandError> {
 }
 
 fn perform(dir: &RunDir, plan: &Plan) -> Result<Trial, CommandError> {
-    let Commands { setup, command, check, timeout } = &plan.commands;
+    let Commands { setup, check, timeout, .. } = &plan.commands;
     prepare_sandbox(dir, plan)?;
+
     // Remember the socket, because the commands may start other nodes.
     let socket = running().pop().ok_or_else(|| CommandError::new("the sandbox has no node"))?.socket;
     let node = || {
@@ -130,6 +131,7 @@ fn perform(dir: &RunDir, plan: &Plan) -> Result<Trial, CommandError> {
             return Err(CommandError::new(format!("the setup command {}", setup.summary())));
         }
     }
+
     let start = node()?.snapshot()?;
     let before = state::observe(start.entries, dir, &plan.disks)?;
 
@@ -148,15 +150,7 @@ fn perform(dir: &RunDir, plan: &Plan) -> Result<Trial, CommandError> {
     }
     node()?.add_call_faults(&faults)?;
 
-    let hooks_failed = |error| CommandError::at(Path::new(runtime_hooks::DIR), error);
-    let mut tested = program(&command[0]);
-    runtime_hooks::install().map_err(hooks_failed)?;
-    if plan.uses_hooks {
-        runtime_hooks::enable(&mut tested);
-    }
-    let mut command = execute(tested.args(&command[1..]), *timeout)?;
-    runtime_hooks::collect_reports(&mut command).map_err(hooks_failed)?;
-    let hooked_python_files = runtime_hooks::hooked_python_files().map_err(hooks_failed)?;
+    let (command, hooked_python_files) = run_command(plan)?;
 
     let end = node()?.snapshot()?;
     let fault = node()?.clear_call_faults()?.into_iter().find(|state| state.rule == rule).unwrap_or_default();
@@ -179,6 +173,22 @@ fn perform(dir: &RunDir, plan: &Plan) -> Result<Trial, CommandError> {
         before,
         after,
     })
+}
+
+/// Runs the command under test. Also returns the Python files that ran with the hook.
+fn run_command(plan: &Plan) -> Result<(Execution, BTreeSet<String>), CommandError> {
+    let Commands { command, timeout, .. } = &plan.commands;
+    let hooks_failed = |error| CommandError::at(Path::new(runtime_hooks::DIR), error);
+    let mut tested = program(&command[0]);
+    runtime_hooks::install().map_err(hooks_failed)?;
+    if plan.uses_hooks {
+        runtime_hooks::enable(&mut tested);
+    }
+
+    let mut execution = execute(tested.args(&command[1..]), *timeout)?;
+    runtime_hooks::collect_reports(&mut execution).map_err(hooks_failed)?;
+    let hooked_python_files = runtime_hooks::hooked_python_files().map_err(hooks_failed)?;
+    Ok((execution, hooked_python_files))
 }
 
 fn prepare_sandbox(dir: &RunDir, plan: &Plan) -> Result<(), CommandError> {
