@@ -48,6 +48,7 @@ impl AdmissionControl {
         while self.running.load(Ordering::SeqCst) >= self.min_labs && !has_spare_cpu() {}
         self.running.fetch_add(1, Ordering::SeqCst);
         drop(guard);
+
         let result = lab();
         self.running.fetch_sub(1, Ordering::SeqCst);
         result

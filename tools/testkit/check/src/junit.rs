@@ -57,6 +57,7 @@ impl TestCase {
             failure_type.clone_from(&worst.rule);
             details += &format!("timeline: {}/{TIMELINE_FILE}", worst.folder);
         }
+
         let verdict = evidence.verdict("the cluster never formed, so no rule was checked");
         Self { name, duration, verdict, failure_type, details }
     }
@@ -74,6 +75,7 @@ impl TestCase {
                 format!("<error type=\"inconclusive\" message=\"{}\"/>", escape_xml(&reasons.join("; ")))
             }
         };
+
         let name = escape_xml(&self.name);
         let duration = self.duration.as_secs_f64();
         format!(

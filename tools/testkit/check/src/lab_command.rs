@@ -18,11 +18,13 @@ pub(crate) fn run_lab_command(lab: &Path, args: &[impl AsRef<OsStr>]) -> Result<
     let failed =
         |error: std::io::Error| CommandError::new(format!("uo2cb lab {}: {error}", subcommand.display()));
     let mut command = client::command(lab).map_err(failed)?;
+
     // The check's observer may be starved of CPU and acknowledge events late. Raise the acknowledgement
     // timeout, so that the nodes do not disconnect the observer.
     if [ACK_TIMEOUT_VAR, "UO2CB_PATIENCE"].iter().all(|name| std::env::var_os(name).is_none()) {
         command.env(ACK_TIMEOUT_VAR, "60s");
     }
+
     client::run(command.args(args)).map_err(failed)?.map_err(|failure| {
         match failure.message_without_progress() {
             "" => CommandError::new(format!("uo2cb lab {}: {}", subcommand.display(), failure.status)),

@@ -68,6 +68,7 @@ impl StackLauncher {
         let failure = failure_path(dir, node);
         let mut options = vec!["--failure".into(), failure.clone().into_os_string()];
         options.extend(self.shared_dirs.iter().flat_map(|dir| ["--share".into(), dir.into()]));
+
         let mut command = self.command(node, &options, &self.command)?;
         let output = self.open_output(node, dir)?;
         let child = command.stdout(output.try_clone()?).stderr(output).spawn()?;
@@ -156,15 +157,21 @@ impl StackProcess {
         if self.pending_process().is_some() {
             return None;
         }
+
         // `try_wait` fails only if the child was reaped elsewhere.
         let status = self.child.try_wait().ok()??;
         let why = self.take_failure();
-        Some(match status.code() {
-            _ if self.killed.is_some() => StackExit::Expected,
-            _ if why.is_empty() => StackExit::Unprompted,
-            Some(code) if EXEC_FAILURE_STATUSES.contains(&code) => StackExit::ExecFailed(why),
-            _ => StackExit::Expected,
-        })
+        let is_exec_failure = status.code().is_some_and(|code| EXEC_FAILURE_STATUSES.contains(&code));
+
+        if self.killed.is_some() {
+            Some(StackExit::Expected)
+        } else if why.is_empty() {
+            Some(StackExit::Unprompted)
+        } else if is_exec_failure {
+            Some(StackExit::ExecFailed(why))
+        } else {
+            Some(StackExit::Expected)
+        }
     }
 
     /// Reads and removes the failure file.
@@ -200,6 +207,7 @@ impl StackProcess {
             self.killed.get_or_insert_default();
             return process_tree::signal(self.descendants(), Signal::KILL);
         }
+
         // Stop the processes first, so that they cannot fork children that would survive the kill.
         let killed = process_tree::stop(|| self.descendants()).kill();
         // A `lab run` that is still starting would go on to start the stack.

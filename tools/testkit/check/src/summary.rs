@@ -159,6 +159,21 @@ impl Reporter {
         written.map_err(|error| CommandError::at(path, error))
     }
 
+    /// Prints the JSON result, or the last line of a check without violations.
+    fn print_verdict(&self, summary: &Summary<impl JsonResult>, verdict: &Verdict) {
+        let totals = &summary.totals;
+        if self.json {
+            print_text(&json_line(&summary.json));
+        } else if verdict.result() == Outcome::Pass {
+            self.print(&format!(
+                "PASS  no violations in {totals}; checked: {}\n",
+                verdict.checked().join("; ")
+            ));
+        } else if summary.verdict(None).result() == Outcome::Pass {
+            self.print(&format!("stopped early: no violations in {totals}\n"));
+        }
+    }
+
     /// Reports the result in all formats. `error` is the reason why the check stopped early.
     ///
     /// The verdict is FAIL if there is a violation, even after an error. Otherwise, an inconclusive run or an
@@ -194,17 +209,7 @@ impl Reporter {
         let gap = summary.own_gap(error.as_ref()).or_else(|| summary.gap_in_runs());
         summary.json.conclude(verdict.clone(), gap.clone());
 
-        let totals = &summary.totals;
-        if self.json {
-            print_text(&json_line(&summary.json));
-        } else if verdict.result() == Outcome::Pass {
-            self.print(&format!(
-                "PASS  no violations in {totals}; checked: {}\n",
-                verdict.checked().join("; ")
-            ));
-        } else if summary.verdict(None).result() == Outcome::Pass {
-            self.print(&format!("stopped early: no violations in {totals}\n"));
-        }
+        self.print_verdict(&summary, &verdict);
         if let (Err(write_error), None) = (check_stdout(), &error) {
             error = Some(self.update_junit(&summary, false).err().unwrap_or(write_error));
         }
@@ -219,7 +224,7 @@ impl Reporter {
                 }
                 match junit::count(&summary.tests, Outcome::Fail) {
                     0 => verdict.reasons().join("; "),
-                    failed => format!("violations in {failed} of {totals}"),
+                    failed => format!("violations in {failed} of {}", summary.totals),
                 }
             }
         };

@@ -85,6 +85,7 @@ pub(crate) fn run(
     };
     let tools = Tools { root };
     let progress = ProgressLine::new();
+
     let corosync = config.corosync.unwrap_or_else(|| tools.path(COROSYNC_CONF_PATH));
     let files = ClusterFiles::read(&corosync, &config.cib.unwrap_or_else(|| tools.path(CIB_PATH)), &tools)?;
     let mut model = ClusterModel::new(&files, &tools)?;
@@ -92,14 +93,8 @@ pub(crate) fn run(
 
     let is_wanted = |scenario: &Scenario| config.scenarios.is_empty() || config.scenarios.contains(scenario);
     let scenarios = Scenario::ALL.into_iter().filter(is_wanted);
-    // Clear the directories of all possible runs, because an earlier check may have injected faults on more
-    // nodes than this one will.
-    let all_nodes: Vec<_> = (0..model.nodes().len()).collect();
-    for earlier in scenarios.clone().flat_map(|scenario| plan_runs(scenario, &all_nodes)) {
-        for number in 1..=MAX_VERIFICATIONS {
-            owned_files::clear(&common.output.join(earlier.rerun_name(number)))?;
-        }
-        owned_files::clear(&common.output.join(earlier.name))?;
+    for scenario in scenarios.clone() {
+        clear_results(common, &model, scenario)?;
     }
 
     let runs: Vec<_> = scenarios.flat_map(|scenario| plan_runs(scenario, &model.targets(scenario))).collect();
@@ -129,6 +124,23 @@ pub(crate) fn run(
     let result = run_parallel(jobs, None, 0..check.runs.len(), |index| check.run_and_verify(index), Ok);
     *summary = check.summarize(&check.results.lock());
     result
+}
+
+/// Clears the directories of all possible runs, because an earlier check may have injected faults on more nodes than
+/// this one will.
+fn clear_results(
+    common: &CommonConfig,
+    model: &ClusterModel,
+    scenario: Scenario,
+) -> Result<(), CommandError> {
+    let all_nodes: Vec<_> = (0..model.nodes().len()).collect();
+    for earlier in plan_runs(scenario, &all_nodes) {
+        for number in 1..=MAX_VERIFICATIONS {
+            owned_files::clear(&common.output.join(earlier.rerun_name(number)))?;
+        }
+        owned_files::clear(&common.output.join(earlier.name))?;
+    }
+    Ok(())
 }
 
 #[derive(Default)]
@@ -182,6 +194,7 @@ impl PacemakerCheck<'_> {
         let model = &self.model;
         let mut outcome = self.run_scenario(model, run, &run.name)?;
         let error = outcome.error.take();
+
         let verdict = &outcome.verdict;
         let diagnoses: Vec<_> =
             verdict.violations.iter().map(|violation| model.diagnose(verdict, violation, &[])).collect();
@@ -189,6 +202,7 @@ impl PacemakerCheck<'_> {
             diagnoses.iter().map(|diagnosis| diagnosis.as_ref().map(|found| found.cause.clone())).collect();
         let worst_rule = verdict.violations.first().map(|violation| violation.rule.name());
         let worst = worst_rule.zip(diagnoses.into_iter().next().flatten());
+
         let dir = escape_path(&self.common.output.join(&run.name));
         let verification = Verification::default();
         let result = ScenarioResult { scenario: run.scenario, outcome, dir, causes, verification };
@@ -197,6 +211,7 @@ impl PacemakerCheck<'_> {
 
         let mut results = self.results.lock();
         results.finished.insert(index, result);
+
         let has_room = self.verify_fixes && results.verified.len() < MAX_VERIFICATIONS;
         let mut fix = None;
         if let Some((rule, diagnosis)) = worst {
@@ -207,6 +222,7 @@ impl PacemakerCheck<'_> {
                 }
             }
         }
+
         let is_complete = results.finished.len() == self.runs.len() && error.is_none();
         let saved = self.reporter.update_junit(&self.summarize(&results), is_complete);
         drop(results);
@@ -263,6 +279,7 @@ impl PacemakerCheck<'_> {
         let model = &self.model;
         let start = self.progress.start_time;
         let results: Vec<_> = results.finished.values().collect();
+
         let warnings = model.warnings();
         let untested = model.untested();
         let notes: String = warnings.iter().map(|text| format!("warning: {text}\n")).collect();

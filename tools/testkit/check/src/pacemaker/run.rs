@@ -2,6 +2,7 @@
 //! timeline.
 
 use std::fs;
+use std::path::Path;
 
 use uo2cb_pacemaker::ClusterModel;
 use uo2cb_sys::error::CommandError;
@@ -45,16 +46,7 @@ impl ScenarioRun<'_> {
         write_scenario_files(model, scenario, &dir)?;
 
         let lab = dir.join(LAB_SUBDIR);
-        let mut names = model.nodes().to_vec();
-        if model.network().quorum_device {
-            names.push("quorum-device".to_owned());
-        }
-        let up = format!(
-            "up --mode user --net namespaces --die-with-parent --no-link-check --nodes {} --names {}",
-            names.len(),
-            names.join(",")
-        );
-        run_lab_command(&lab, &up.split(' ').collect::<Vec<_>>())?;
+        start_lab(model, &lab)?;
 
         // Keep the driver alive until the lab has stopped. The stack processes must exit together with the
         // lab, and dropping the driver would kill them earlier.
@@ -71,13 +63,7 @@ impl ScenarioRun<'_> {
             }
             let mut outcome = result
                 .unwrap_or_else(|_| ScenarioOutcome { target: self.target, ..ScenarioOutcome::default() });
-            let violations = outcome.verdict.violations.drain(..);
-            let last_violations: String =
-                violations.map(|one| format!("; in the last one, {}", one.text)).collect();
-            let reason = format!(
-                "this host is too busy, so try --jobs 1: all {MAX_ATTEMPTS} attempts were disturbed ({why}){last_violations}"
-            );
-            outcome.verdict.inconclusive_reasons.insert(0, reason);
+            mark_as_disturbed(&mut outcome, why);
             result = Ok(outcome);
         }
 
@@ -98,4 +84,30 @@ impl ScenarioRun<'_> {
             error => Ok(Some(ScenarioOutcome { error, ..outcome })),
         }
     }
+}
+
+fn start_lab(model: &ClusterModel, lab: &Path) -> Result<(), CommandError> {
+    let mut names = model.nodes().to_vec();
+    if model.network().quorum_device {
+        names.push("quorum-device".to_owned());
+    }
+
+    let up = format!(
+        "up --mode user --net namespaces --die-with-parent --no-link-check --nodes {} --names {}",
+        names.len(),
+        names.join(",")
+    );
+    run_lab_command(lab, &up.split(' ').collect::<Vec<_>>())
+}
+
+/// Makes the last attempt inconclusive. Its violations become a part of the reason.
+fn mark_as_disturbed(outcome: &mut ScenarioOutcome, why: &str) {
+    let violations = outcome.verdict.violations.drain(..);
+    let last_violations: String = violations.map(|one| format!("; in the last one, {}", one.text)).collect();
+
+    let reason = format!(
+        "this host is too busy, so try --jobs 1: all {MAX_ATTEMPTS} attempts were disturbed \
+         ({why}){last_violations}"
+    );
+    outcome.verdict.inconclusive_reasons.insert(0, reason);
 }

@@ -9,8 +9,14 @@ use crate::text_format::format_elapsed;
 
 pub(super) struct ProgressLine {
     pub(super) start_time: Instant,
-    /// The number of finished runs, the total number of runs, and the latest event.
-    state: Mutex<(usize, usize, String)>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    finished_runs: usize,
+    total_runs: usize,
+    latest_event: String,
 }
 
 impl ProgressLine {
@@ -19,19 +25,22 @@ impl ProgressLine {
     }
 
     pub(super) fn add_runs(&self, runs: usize) {
-        self.state.lock().1 += runs;
+        self.state.lock().total_runs += runs;
     }
 
     pub(super) fn finish_run(&self) {
-        self.state.lock().0 += 1;
+        self.state.lock().finished_runs += 1;
     }
 
     /// Redraws the line. `None` keeps the previous event.
     pub(super) fn show(&self, event: Option<String>) {
-        let (done, total, last) = &mut *self.state.lock();
-        *last = event.unwrap_or_else(|| std::mem::take(last));
+        let State { finished_runs, total_runs, latest_event } = &mut *self.state.lock();
+        if let Some(event) = event {
+            *latest_event = event;
+        }
+
         let elapsed = format_elapsed(self.start_time);
-        set_progress_line(&format!("{elapsed}, {done} of {total} runs done; {last}"));
+        set_progress_line(&format!("{elapsed}, {finished_runs} of {total_runs} runs done; {latest_event}"));
     }
 
     /// Calls `print` while updates of the progress line are blocked.

@@ -208,7 +208,8 @@ impl Report {
         let fences = plural(fences, "node");
         let delayed_calls = plural(delayed_calls, "call");
         let mut text = format!(
-            "stack activity: {links} created, {unlinks} removed, {fences} fenced, {delayed_calls} delayed by a slow file system\n"
+            "stack activity: {links} created, {unlinks} removed, {fences} fenced, \
+             {delayed_calls} delayed by a slow file system\n"
         );
 
         if let Some(time) = self.detection_time {

@@ -185,6 +185,7 @@ impl<'a> Driver<'a> {
             if !self.stabilize()? || self.replay.roles().is_empty() {
                 return Ok(());
             }
+
             if scenario == Scenario::StopFailure {
                 self.outcome.target = self.replay.choose_target(self.outcome.target);
             }
@@ -198,16 +199,7 @@ impl<'a> Driver<'a> {
         }
 
         if self.stabilize()? && self.keeps_nodes_off && !self.off_since.is_empty() {
-            self.keeps_nodes_off = false;
-            self.record("released")?;
-            // Shorten the reboots. They were slow only to let the other nodes detect the failure, which has
-            // now happened.
-            for (_, boot_time) in self.off_since.values_mut() {
-                *boot_time = MIN_BOOT_TIME;
-            }
-            if self.off_since.keys().any(|node| !self.stays_off(*node)) {
-                self.stabilize()?;
-            }
+            self.release_fenced_nodes()?;
         }
 
         self.keeps_nodes_off = false;
@@ -225,6 +217,23 @@ impl<'a> Driver<'a> {
         let needs_tickets = scenario == Scenario::PartitionedStart && !model.tickets().is_empty();
         if !is_decided && self.stabilize()? && needs_tickets {
             self.grant_tickets()?;
+            self.stabilize()?;
+        }
+        Ok(())
+    }
+
+    /// Lets the fenced nodes reboot, and waits until they have rejoined.
+    fn release_fenced_nodes(&mut self) -> Result<(), CommandError> {
+        self.keeps_nodes_off = false;
+        self.record("released")?;
+
+        // Shorten the reboots. They were slow only to let the other nodes detect the failure, which has
+        // now happened.
+        for (_, boot_time) in self.off_since.values_mut() {
+            *boot_time = MIN_BOOT_TIME;
+        }
+
+        if self.off_since.keys().any(|node| !self.stays_off(*node)) {
             self.stabilize()?;
         }
         Ok(())
@@ -269,13 +278,16 @@ impl<'a> Driver<'a> {
     fn boot(&mut self, node: usize) -> Result<(), CommandError> {
         let number = lab_number(node);
         let Some(node_pid) = self.snapshot.running.get(&number).copied() else { return Ok(()) };
+
         let mut args =
             vec!["bash".into(), self.dir.join("node.sh").into(), self.dir.into(), number.to_string().into()];
         args.extend(self.params.root.map(Into::into));
         self.launcher.command = args;
+
         let path = output_path(self.dir, number);
         let failed = |error: std::io::Error| CommandError::at(&path, error);
         File::options().create(true).append(true).open(&path).map_err(failed)?;
+
         let _ = self.launcher.create_namespaces(number);
         let stack = self.launcher.spawn(number, node_pid, self.dir).map_err(failed)?;
         self.stacks.insert(node, stack);

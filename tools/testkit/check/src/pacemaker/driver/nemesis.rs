@@ -74,8 +74,10 @@ impl Driver<'_> {
                 self.record(&fault)?;
                 self.request_on_target(NodeAction::Pause)?;
                 self.record("paused")?;
+
                 let sbd = self.params.model.sbd.as_ref();
                 let Some(sbd) = sbd.filter(|sbd| sbd.nodes.contains(&target)) else { return Ok(()) };
+
                 // Simulate sbd's hardware watchdog, which resets a hung node, by scheduling a kill after the
                 // watchdog timeout.
                 let fault = make!(uo2cb_protocol::Fault { kind: FaultKind::Kill, by: Some(number), cables });
@@ -121,7 +123,8 @@ impl Driver<'_> {
 
         // The instances of a globally unique clone have their number as a suffix.
         let instance = format!("{name}:{}", started.unwrap_or(0));
-        let script = "[ -e \"/run/resource.$2\" ] || set -- \"$1\" \"$1\" \"$3\"; : >\"/run/broken.$1\" && crm_resource --fail -r \"$2\" -N \"$3\"";
+        let script = "[ -e \"/run/resource.$2\" ] || set -- \"$1\" \"$1\" \"$3\"; \
+            : >\"/run/broken.$1\" && crm_resource --fail -r \"$2\" -N \"$3\"";
         self.record(&format!("{fault} {name}"))?;
         // Ignore the result. The command fails if the monitor action detected the failure first and the node
         // has already been fenced. The verdict checks separately that the fault took effect.

@@ -16,8 +16,10 @@ use crate::stack_process::StackProcess;
 impl Driver<'_> {
     /// Runs a command in Pacemaker's namespaces on a node. Returns its stdout, or `None` if it fails.
     pub(super) fn run_on_node(&self, node: usize, args: &[&str]) -> Option<String> {
-        let enter = "read -r anchor </run/anchor; PATH=$PATH:/usr/sbin:/sbin CIB_shadow_dir=/run exec timeout 60 nsenter -t \"$anchor\" -m -u -r \"$@\"";
+        let enter = "read -r anchor </run/anchor; PATH=$PATH:/usr/sbin:/sbin CIB_shadow_dir=/run \
+            exec timeout 60 nsenter -t \"$anchor\" -m -u -r \"$@\"";
         let argv: Vec<_> = ["sh", "-c", enter, "in"].iter().chain(args).map(Into::into).collect();
+
         let mut command = self.launcher.command(lab_number(node), &[], &argv).ok()?;
         let output = clear_cib_env(&mut command).stderr(Stdio::null()).output().ok()?;
         if !output.status.success() {
@@ -52,7 +54,8 @@ impl Driver<'_> {
     /// Returns the transition graph that the scheduler computes for the group's live CIB. `options` are passed to
     /// `crm_simulate`.
     pub(super) fn transition_graph(&self, group: &Group, options: &[&str]) -> Option<String> {
-        let script = "crm_simulate --live-check --run --save-graph=/run/graph.xml \"$@\" >/dev/null && cat /run/graph.xml";
+        let script = "crm_simulate --live-check --run --save-graph=/run/graph.xml \"$@\" >/dev/null \
+            && cat /run/graph.xml";
         self.run_on_node(self.observer(group)?, &[&["sh", "-c", script, "simulate"], options].concat())
     }
 
@@ -80,17 +83,20 @@ impl Driver<'_> {
         if self.is_up || !self.snapshot.fences.is_empty() {
             return Ok(());
         }
+
         // Ignore exit statuses of 128 and above, which report a signal. The signal may be the SIGKILL of a
         // fence that the driver has not seen yet.
         let exit = |(node, stack): (&usize, &mut StackProcess)| {
             Some((lab_number(*node), stack.own_exit_status()?.code().filter(|code| *code < 128)?))
         };
         let Some((node, code)) = self.stacks.iter_mut().find_map(exit) else { return Ok(()) };
+
         let log = output_path(&self.params.common.output.join(self.params.name), node);
         let why = last_error_in(&log);
         let log = escape_path(&log);
         Err(CommandError::new(format!(
-            "the cluster did not start in the lab: the boot script of n{node} exited with status {code}: {why}; see {log}"
+            "the cluster did not start in the lab: the boot script of n{node} exited with status {code}: {why}; \
+             see {log}"
         )))
     }
 

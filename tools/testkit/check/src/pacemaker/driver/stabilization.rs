@@ -152,16 +152,8 @@ impl Driver<'_> {
                 continue;
             }
 
-            let mut groups = self.groups();
-            groups.retain(|group| {
-                !self.replay.is_fault_active()
-                    || !group.iter().all(|node| self.replay.has_lost_storage_race(*node))
-            });
-            let settled_state = |group| {
-                let state = self.stable_state(group)?;
-                if self.is_in_transition(group) { None } else { Some(state) }
-            };
-            let states = groups.iter().map(settled_state).collect::<Option<Vec<_>>>();
+            let groups = self.groups_to_query();
+            let states: Option<Vec<_>> = groups.iter().map(|group| self.settled_state(group)).collect();
             let unchanged = stable.take().filter(|(before, _)| Some(before) == states.as_ref());
             let since = unchanged.map_or_else(Instant::now, |(_, since)| since);
             last_query = Instant::now();
@@ -182,5 +174,20 @@ impl Driver<'_> {
 
         let has_acted = self.replay.has_fenced() || !self.replay.roles().is_empty();
         if self.is_up || has_acted { Ok(None) } else { Err(self.startup_error()) }
+    }
+
+    /// During the fault, a group whose nodes have all lost the race for the storage is not queried.
+    fn groups_to_query(&self) -> Vec<Group> {
+        let mut groups = self.groups();
+        if self.replay.is_fault_active() {
+            groups.retain(|group| !group.iter().all(|node| self.replay.has_lost_storage_race(*node)));
+        }
+        groups
+    }
+
+    /// The state of a group that is stable and runs no transition.
+    fn settled_state(&self, group: &Group) -> Option<StableState> {
+        let state = self.stable_state(group)?;
+        if self.is_in_transition(group) { None } else { Some(state) }
     }
 }
