@@ -81,8 +81,18 @@ mod tests {
     fn minimum_number_of_labs_is_admitted_regardless_of_load() {
         let admission = AdmissionControl { min_labs: 2, ..AdmissionControl::new() };
         let running = || admission.running.load(Ordering::SeqCst);
-        assert_eq!((admission.run(|| admission.run(running)), running()), (2, 0));
+
+        let running_in_second_lab = admission.run(|| admission.run(running));
+
+        assert_eq!(running_in_second_lab, 2);
+        assert_eq!(running(), 0, "labs that still count as running");
+    }
+
+    #[test]
+    fn idle_time_is_a_part_of_the_total_cpu_time() {
         let (idle, total) = cpu_times().unwrap();
-        assert!(0 < idle && idle <= total);
+
+        assert_ne!(idle, 0);
+        assert!(idle <= total, "{idle} of {total} ticks were idle");
     }
 }

@@ -63,11 +63,13 @@ mod tests {
             (&"\u{e9}".repeat(100_000), &("\u{e9}".repeat(MAX_CHARS) + "...")),
             ("no such cluster\nends\n", "no such cluster"),
             (
-                "retry after an error\nTraceback (most recent call last):\n  File \"x\", line 1, in <module>\n    raise Late(1)\nstack.Late: n2\n",
+                "retry after an error\nTraceback (most recent call last):\n  File \"x\", line 1, in <module>\n    \
+                 raise Late(1)\nstack.Late: n2\n",
                 "stack.Late: n2",
             ),
             (
-                "thread 'main' panicked at src/main.rs:2:5:\nboom\nnote: run with `RUST_BACKTRACE=1` to display an error\n",
+                "thread 'main' panicked at src/main.rs:2:5:\nboom\n\
+                 note: run with `RUST_BACKTRACE=1` to display an error\n",
                 "thread 'main' panicked at src/main.rs:2:5: boom",
             ),
             (

@@ -84,12 +84,15 @@ mod tests {
     fn the_lock_is_exclusive_under_any_name_of_the_directory() {
         let parent = tempfile::tempdir().unwrap();
         let [output, alias] = ["check", "alias"].map(|name| parent.path().join(name));
+
         let lock = OutputLock::acquire(&output).unwrap();
         std::os::unix::fs::symlink(&output, &alias).unwrap();
-        assert!(OutputLock::try_acquire(&alias).unwrap().is_none());
-        assert!(output.exists());
+        assert!(OutputLock::try_acquire(&alias).unwrap().is_none(), "the directory was locked twice");
+        assert!(output.exists(), "the failed attempt removed the directory");
+
         drop(lock);
         assert!(!output.exists(), "the check created the directory, and it is empty");
+
         fs::create_dir(&output).unwrap();
         drop(OutputLock::acquire(&output).unwrap());
         assert!(output.exists(), "the user created the directory");

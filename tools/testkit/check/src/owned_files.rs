@@ -353,10 +353,10 @@ mod tests {
     fn list(dir: &Path) -> Vec<String> {
         let expand = |entry: fs::DirEntry| {
             let name = name_of(&entry.path());
-            match is_directory(&entry.path()) {
-                true => list(&entry.path()).iter().map(|inner| format!("{name}/{inner}")).collect(),
-                false => vec![name],
+            if !is_directory(&entry.path()) {
+                return vec![name];
             }
+            list(&entry.path()).iter().map(|inner| format!("{name}/{inner}")).collect()
         };
         let mut all: Vec<_> = fs::read_dir(dir).unwrap().flatten().flat_map(expand).collect();
         all.sort();
@@ -371,13 +371,17 @@ mod tests {
         write(&dir, "n1.out n2.out minimal/n1.log timeline.html", TIMELINE);
         seal(&dir);
         write(&dir, "n2.out n3.out volume minimal/n2.log minimal/a/notes", &TIMELINE.to_uppercase());
+
         let copy = output.path().join("1-2");
         fs::rename(&dir, &copy).unwrap();
         clear(&copy).unwrap();
         assert!(copy.join("n1.out").exists(), "a renamed directory belongs to the user");
+
         fs::rename(&copy, &dir).unwrap();
-        assert!(claim(&dir, STACK).unwrap_err().message.contains("1/n2.out: not created by a check"));
+        let message = claim(&dir, STACK).unwrap_err().message;
+        assert!(message.contains("1/n2.out: not created by a check"), "{message}");
         assert_eq!(list(&dir), ["minimal/a/notes", "minimal/n2.log", "n2.out", "n3.out", "volume"]);
+
         fs::remove_file(dir.join("n2.out")).unwrap();
         fs::remove_file(dir.join("minimal/n2.log")).unwrap();
         claim(&dir, STACK).unwrap();
@@ -397,7 +401,8 @@ mod tests {
         write(&dir, "n1.out", "mine");
 
         let refused = rewrite(&dir, &["n1.out"], || unreachable!()).unwrap_err();
-        assert!(refused.message.contains("n1.out: modified during the check"));
+        assert!(refused.message.contains("n1.out: modified during the check"), "{}", refused.message);
+
         let minimize = || {
             write(&dir, "n2.out minimal/n1.log", "shorter");
             Ok(())
@@ -410,7 +415,8 @@ mod tests {
     #[test]
     fn foreign_entries_and_symbolic_links_are_refused_and_kept() {
         let parent = tempfile::tempdir().unwrap();
-        let (target, dir) = (parent.path().join("other/1"), parent.path().join("1"));
+        let dir = parent.path().join("1");
+        let target = parent.path().join("other/1");
         claim(&target, STACK).unwrap();
         write(&target, "n1.out", "output");
         let refused = |name: &str| {
@@ -418,6 +424,7 @@ mod tests {
             assert!(message.contains(&format!("/{name}: not created by a check")), "{message}");
             assert_eq!(list(&target), [MANIFEST, "n1.out"]);
         };
+
         for name in ["1", "1/lab", "1/minimal", "1/n1.out"] {
             if name != "1" {
                 claim(&dir, STACK).unwrap();
@@ -427,6 +434,7 @@ mod tests {
             refused(name);
             fs::remove_file(link).unwrap();
         }
+
         for name in ["1/n1.out", "1/timeline.html", "1/lab/notes", "1/.uo2cb-check"] {
             write(parent.path(), name, "mine");
             refused(name);
@@ -444,10 +452,12 @@ mod tests {
         let mine =
             "1/faults.sh 1/volume cut/fail/notes cut/ready.txt cut/timeline.html stop/events stop/node.sh";
         write(output, mine, "mine");
+
         for name in ["1", "2", "cut", "stop"] {
             clear(&output.join(name)).unwrap();
         }
+
         assert_eq!(list(output).join(" "), mine);
-        assert!(!output.join("2").exists());
+        assert!(!output.join("2").exists(), "the empty directory of seed 2 remains");
     }
 }

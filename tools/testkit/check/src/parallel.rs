@@ -88,11 +88,14 @@ mod tests {
         for (failure, message) in failures {
             let mut collected = Vec::new();
             let work = |item| if item == 3 { Err(failure()) } else { Ok(item) };
+
             let result = run_parallel(1, None, 1..=5, work, |item| {
                 collected.push(item);
                 Ok(())
             });
-            assert!(result.unwrap_err().message.starts_with(message));
+
+            let error = result.unwrap_err().message;
+            assert!(error.starts_with(message), "{error}");
             assert_eq!(collected, [1, 2]);
         }
     }

@@ -84,15 +84,22 @@ fn parse(before: State, record: &str, run: usize) -> Trial {
 }
 
 /// A command under test, with the records of its setup and of a successful run.
-struct Tool<'a>(&'a str, &'a str);
+struct Tool<'a> {
+    setup: &'a str,
+    success: &'a str,
+}
+
+fn tool<'a>(setup: &'a str, success: &'a str) -> Tool<'a> {
+    Tool { setup, success }
+}
 
 impl Tool<'_> {
     fn trial(&self, record: &str, run: usize) -> Trial {
-        parse(parse(State::new(), self.0, run + 10).after, record, run)
+        parse(parse(State::new(), self.setup, run + 10).after, record, run)
     }
 
     fn baseline(&self) -> Baseline {
-        Baseline::new(&[1, 2].map(|run| self.trial(self.1, run)), &[])
+        Baseline::new(&[1, 2].map(|run| self.trial(self.success, run)), &[])
     }
 
     /// Compares each finding's rule and details, with `'` for `"`. If `record` has no failed call, an unrelated one fails.
@@ -131,7 +138,7 @@ impl Tool<'_> {
 
 #[test]
 fn crashes_hangs_and_the_check_command() {
-    Tool("", "")
+    tool("", "")
         .expect("signal 11; item c", "crash: was killed by signal 11; leftovers: c")
         .expect("exit 139", "crash: exited with 139")
         .fails("err Segmentation fault", "crash: exited with 1 and printed 'Segmentation fault'")
@@ -148,7 +155,7 @@ fn crashes_hangs_and_the_check_command() {
 #[test]
 fn a_report_in_the_control_runs_hides_no_other_report() {
     let report = "err t.c:3:5: runtime error: x";
-    Tool("", report)
+    tool("", report)
         .fails(report, "")
         .fails(&[report; 2].join("; "), "crash: exited with 1 and printed 't.c:3:5: runtime error: x'")
         .fails(
@@ -160,14 +167,16 @@ fn a_report_in_the_control_runs_hides_no_other_report() {
 #[test]
 fn suspicious_output_is_noted_unless_it_is_usual_or_a_crash_is_proven() {
     let note = |tool: Tool, record| possible_crash(&tool.baseline(), &tool.trial(record, 3));
-    assert!(note(Tool("", ""), "err panicked at x").unwrap().contains("\"panicked at x\""));
-    assert_eq!(note(Tool("", ""), "err panicked at x; signal 6"), None);
-    assert_eq!(note(Tool("", "err panicked at x"), "err panicked at x"), None);
+
+    let text = note(tool("", ""), "err panicked at x").unwrap();
+    assert!(text.contains("\"panicked at x\""), "{text}");
+    assert_eq!(note(tool("", ""), "err panicked at x; signal 6"), None);
+    assert_eq!(note(tool("", "err panicked at x"), "err panicked at x"), None);
 }
 
 #[test]
 fn the_usual_result_needs_the_state_and_the_calls() {
-    let tool = Tool("", "item c; read c/a; out ok");
+    let tool = tool("", "item c; read c/a; out ok");
     let is_usual = |record| has_usual_result(&tool.baseline(), &tool.trial(record, 3));
 
     assert!(is_usual("item c; read c/a; out ok"));
@@ -178,27 +187,27 @@ fn the_usual_result_needs_the_state_and_the_calls() {
 
 #[test]
 fn success_needs_the_state_of_the_control_runs() {
-    Tool("", "item c; attr c/a=1")
+    tool("", "item c; attr c/a=1")
         .expect("", "wrong-state: c is missing")
         .expect("item c; attr c/a=0; item d; item d/e", "wrong-state: c/a is '0' instead of '1', d is extra")
         .expect("errno EEXIST", "");
-    Tool("item c", "item c/$$").expect("item c/$$", "").expect("", "wrong-state: c/* is missing");
-    Tool("", "disk d=1").expect("", "wrong-state: d has other data");
+    tool("item c", "item c/$$").expect("item c/$$", "").expect("", "wrong-state: c/* is missing");
+    tool("", "disk d=1").expect("", "wrong-state: d has other data");
 }
 
 #[test]
 fn success_needs_the_output_of_the_control_runs() {
-    Tool("", "out pid $$; out took 1 s")
+    tool("", "out pid $$; out took 1 s")
         .expect("out retrying; out; out pid $$; out took 2 s", "")
         .expect("", "wrong-output: no line 'pid *'")
         .expect("out failed", "wrong-output: 'failed' instead of 'pid *'")
         .expect("out pid $$; out x", "wrong-output: an extra line 'x'");
-    Tool("", "out x; truncated").expect("out y", "").fails("!read a; out y", "");
+    tool("", "out x; truncated").expect("out y", "").fails("!read a; out y", "");
 }
 
 #[test]
 fn an_answer_in_place_of_an_error_is_found() {
-    Tool("", "out on")
+    tool("", "out on")
         .fails("!read a; out off", "wrong-output: 'off' instead of 'on'")
         .fails("!read a; out cannot read the mode", "")
         .fails("!read a; out off; err why", "")
@@ -211,7 +220,7 @@ fn an_answer_in_place_of_an_error_is_found() {
 #[test]
 fn the_name_of_a_cluster_is_no_error_message_or_duration() {
     for name in ["failover", "error"] {
-        Tool(&format!("item {name}"), "out on")
+        tool(&format!("item {name}"), "out on")
             .fails(
                 &format!("!read a; out {name}: off"),
                 &format!("wrong-output: '{name}: off' instead of 'on'"),
@@ -219,12 +228,12 @@ fn the_name_of_a_cluster_is_no_error_message_or_duration() {
             .fails(&format!("!read a; out {name}: read failed"), "")
             .fails(&format!("!read a; out {name}: error: ENOMEM"), "");
     }
-    Tool("item elapsed", "out elapsed: on").expect("", "wrong-output: no line 'elapsed: on'");
+    tool("item elapsed", "out elapsed: on").expect("", "wrong-output: no line 'elapsed: on'");
 }
 
 #[test]
 fn failure_must_keep_what_success_keeps() {
-    Tool("item c; item c/n; attr c/a=1; item old; attr old/a=1; disk d=1; file pid=$$", "gone old")
+    tool("item c; item c/n; attr c/a=1; item old; attr old/a=1; disk d=1; file pid=$$", "gone old")
         .fails("gone c", "destruction: c is gone")
         .fails("attr c/a=2", "destruction: c/a is '2' instead of '1'")
         .fails("gone d", "destruction: d has other data")
@@ -235,7 +244,7 @@ fn failure_must_keep_what_success_keeps() {
 
 #[test]
 fn failure_may_leave_only_the_lock_and_pid_files_of_success() {
-    Tool("", "file refs=1; file pid=$$; file lock; aux dir")
+    tool("", "file refs=1; file pid=$$; file lock; aux dir")
         .fails("file pid=$$; file lock; aux dir", "")
         .fails("file refs=1", "leftovers: refs")
         .fails("item c; item c/n; item c2", "leftovers: c, c2")
@@ -244,44 +253,44 @@ fn failure_may_leave_only_the_lock_and_pid_files_of_success() {
 
 #[test]
 fn failure_must_restore_values() {
-    Tool("attr a=1", "attr a=2").fails("attr a=2", "partial-change: a is '2' instead of '1'").fails("", "");
+    tool("attr a=1", "attr a=2").fails("attr a=2", "partial-change: a is '2' instead of '1'").fails("", "");
     for success in ["file f=0", "gone f"] {
-        Tool("file f=1", success).fails("file f=0", "partial-change: f has '0' instead of '1'").fails("", "");
+        tool("file f=1", success).fails("file f=0", "partial-change: f has '0' instead of '1'").fails("", "");
     }
-    Tool("aux f=1", "aux f=2")
+    tool("aux f=1", "aux f=2")
         .fails("aux f=2", "")
         .fails("aux f=3", "partial-change: f has '3' instead of '1'");
-    Tool("aux f=1", "gone f").fails("aux f", "");
-    Tool("conf f=a\nb", "").fails("conf f=b\na", "destruction: f has another order");
+    tool("aux f=1", "gone f").fails("aux f", "");
+    tool("conf f=a\nb", "").fails("conf f=b\na", "destruction: f has another order");
 }
 
 #[test]
 fn varying_data_need_not_be_restored() {
-    Tool("file f=up $$", "file f=down $$")
+    tool("file f=up $$", "file f=down $$")
         .fails("file f=down $$", "partial-change: f has 'down 3' instead of 'up 13'")
         .fails("file f=up $$", "");
     for (setup, change) in [("file f=$$", "file f=$$"), ("file f", "file f=$$"), ("", "disk d=$$")] {
-        Tool(setup, change).fails(change, "");
+        tool(setup, change).fails(change, "");
     }
-    Tool("beat d=$$", "").fails("beat d=0", "");
-    Tool("beat d=1", "").fails("beat d=0", "destruction: d has other data");
+    tool("beat d=$$", "").fails("beat d=0", "");
+    tool("beat d=1", "").fails("beat d=0", "destruction: d has other data");
 }
 
 #[test]
 fn the_failed_cleanup_call_is_no_leftover() {
-    Tool("item old", "item new")
+    tool("item old", "item new")
         .fails("!rmdir c/a; item c; item c/a; item new", "")
         .fails("!rmdir c/a; item c; item c/a; item c/b", "leftovers: c/b")
         .fails("!rmdir old; item new", "leftovers: new")
         .fails("!rmdir tmp; gone old", "destruction: old is gone")
         .fails("!unlink c/hb/R/x; item c/hb/R/x=n; item c/node/n; item c/node/x", "leftovers: c/node/x");
-    Tool("disk d=1", "gone d").fails("!rmdir tmp; gone d", "");
-    Tool("", "file d/a$$=x; file d/b$$=y").fails("!rmdir tmp; file d/a$$=x", "");
+    tool("disk d=1", "gone d").fails("!rmdir tmp; gone d", "");
+    tool("", "file d/a$$=x; file d/b$$=y").fails("!rmdir tmp; file d/a$$=x", "");
 }
 
 #[test]
 fn only_a_lasting_fault_excuses_a_failed_rollback() {
-    Tool("item n; attr n/a=1", "")
+    tool("item n; attr n/a=1", "")
         .fails("lasting; !mkdir n; !mkdir n; gone n", "")
         .fails("lasting; !mkdir n; gone n", "destruction: n is gone")
         .fails("lasting; rmdir n; !write n/a; !write n/a; gone n", "")
@@ -293,7 +302,7 @@ fn only_a_lasting_fault_excuses_a_failed_rollback() {
 #[test]
 fn a_rollback_must_write_the_old_value() {
     let changed = "partial-change: a is '2' instead of '1'";
-    Tool("attr a=1", "attr a=2; item new")
+    tool("attr a=1", "attr a=2; item new")
         .fails("!write a=2; write a=2; write b; read a; attr a=2", "")
         .fails("!write a=3; write a=2; attr a=2", changed)
         .fails("!write a=2; read b; write a=2; attr a=2", changed)
@@ -305,10 +314,10 @@ fn a_rollback_must_write_the_old_value() {
 
 #[test]
 fn lines_of_valgrind_are_not_output() {
-    Tool("", "out online==$$== ; out ==$$== total heap usage: 1 allocs")
+    tool("", "out online==$$== ; out ==$$== total heap usage: 1 allocs")
         .expect("out online==$$== ; out ==$$== total heap usage: 2 allocs; out --$$-- REDIR: free", "")
         .expect("out offline==$$== ", "wrong-output: 'offline' instead of 'online'");
-    Tool("", "out --1-- up").expect("out --1-- down", "wrong-output: '--1-- down' instead of '--1-- up'");
-    Tool("", "out ==node 1== up")
+    tool("", "out --1-- up").expect("out --1-- down", "wrong-output: '--1-- down' instead of '--1-- up'");
+    tool("", "out ==node 1== up")
         .expect("out ==node 1== down", "wrong-output: '==node 1== down' instead of '==node 1== up'");
 }

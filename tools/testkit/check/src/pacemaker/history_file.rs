@@ -71,6 +71,7 @@ mod tests {
         let fence =
             (include_str!("fence.sh"), "printf 'action=off\\nnodename=a\\nlab_device=d\\n' | bash agent");
         let env = [("LAB_RUN", "."), ("LAB_TREE", "."), ("LAB_NODE", "n1"), ("OCF_RESOURCE_INSTANCE", "web")];
+
         for (script, call) in [resource, fence] {
             let dir = tempfile::tempdir().unwrap();
             let at = |name| dir.path().join(name);
@@ -82,16 +83,25 @@ mod tests {
                 (EVENTS_FILE, ""),
                 (INTACT_MARKER, ""),
             ];
-            files.into_iter().for_each(|(name, text)| fs::write(at(name), text).unwrap());
+            for (name, text) in files {
+                fs::write(at(name), text).unwrap();
+            }
             let run = || Command::new("sh").args(["-c", call]).envs(env).current_dir(&dir).output().unwrap();
+
             run();
-            assert!(fs::read_to_string(at(EVENTS_FILE)).unwrap().contains(" n1 "));
-            assert!(at(INTACT_MARKER).exists());
-            fs::remove_file(at(EVENTS_FILE)).and_then(|()| symlink("missing/file", at(EVENTS_FILE))).unwrap();
+            let events = fs::read_to_string(at(EVENTS_FILE)).unwrap();
+            assert!(events.contains(" n1 "), "`{call}` recorded {events:?}");
+            assert!(at(INTACT_MARKER).exists(), "`{call}` removed the marker after a successful write");
+
+            // A dangling symlink makes the next write fail.
+            fs::remove_file(at(EVENTS_FILE)).unwrap();
+            symlink("missing/file", at(EVENTS_FILE)).unwrap();
             run();
-            fs::remove_file(at(EVENTS_FILE)).and_then(|()| fs::write(at(EVENTS_FILE), "")).unwrap();
+            fs::remove_file(at(EVENTS_FILE)).unwrap();
+            fs::write(at(EVENTS_FILE), "").unwrap();
+
             let error = HistoryFile::new(dir.path(), &ClusterModel::default()).update().unwrap_err();
-            assert!(error.message.contains("the history is incomplete"));
+            assert!(error.message.contains("the history is incomplete"), "{}", error.message);
         }
     }
 
@@ -104,8 +114,14 @@ mod tests {
             fs::write(dir.path().join(EVENTS_FILE), text).unwrap();
             file.update().map_err(|error| error.message)
         };
-        assert_eq!((update("\n1.5 n1 bo"), update("\n1.5 n1 boo")), (Ok(true), Ok(false)));
-        assert!(update("\n1.5 n1 boo\n").unwrap_err().ends_with("invalid event: 1.5 n1 boo"));
-        assert!(update("").unwrap_err().contains("the history is incomplete"));
+
+        assert_eq!(update("\n1.5 n1 bo"), Ok(true), "the empty line is complete");
+        assert_eq!(update("\n1.5 n1 boo"), Ok(false), "a partial line must wait");
+
+        let invalid = update("\n1.5 n1 boo\n").unwrap_err();
+        assert!(invalid.ends_with("invalid event: 1.5 n1 boo"), "{invalid}");
+
+        let truncated = update("").unwrap_err();
+        assert!(truncated.contains("the history is incomplete"), "{truncated}");
     }
 }

@@ -275,7 +275,8 @@ mod tests {
         exercised.latencies.push((RequestKind::Leave, Duration::ZERO));
         exercised.types.insert(FaultType::Kill);
         let verdict = verdict(&exercised, &requested);
-        assert_eq!((verdict.result(), verdict.untested().len()), (Outcome::Pass, GUIDELINES.len()));
+        assert_eq!(verdict.result(), Outcome::Pass);
+        assert_eq!(verdict.untested().len(), GUIDELINES.len(), "{:?}", verdict.untested());
     }
 
     #[test]

@@ -388,10 +388,12 @@ mod tests {
     fn schedule_is_deterministic_for_a_seed() {
         let all = &FaultType::all(false);
         let faults = |seed| schedule(seed, 3, all, usize::MAX, DETECTION_TIME);
+
         assert_eq!(faults(7), faults(7));
         assert_ne!(faults(8), faults(7));
         // Users have recorded the numbers of these faults.
         assert_eq!(faults(7)[4].fault.to_string(), "stack on n1 hung");
+
         for planned in (0..200).flat_map(faults) {
             let LinkSet { node, other, .. } = planned.fault.cables;
             assert!([node, other].into_iter().flatten().all(|node| (1..=3).contains(&node)), "{planned:?}");
@@ -420,6 +422,7 @@ mod tests {
     fn the_default_seeds_have_the_faults_that_expose_the_buggy_stacks() {
         let config = StackConfig { nodes: 3, faults: FaultType::all(false), ..StackConfig::default() };
         let steps: Vec<_> = (1..=20).flat_map(|seed| plan(seed, &config, DETECTION_TIME)).collect();
+
         for (kind, is_long) in [
             (FaultType::Pause, true),
             (FaultType::Cut, true),
@@ -491,9 +494,12 @@ mod tests {
             names.collect::<BTreeSet<_>>().len()
         };
         let counts: Vec<_> = (0..20).map(kinds).collect();
-        assert!(counts.contains(&2) && counts.iter().any(|count| *count > 5), "{counts:?}");
+
+        assert!(counts.contains(&2), "no seed has exactly two kinds: {counts:?}");
+        assert!(counts.iter().any(|count| *count > 5), "no seed has more than five kinds: {counts:?}");
+
         let chosen = schedule(3, 3, &[FaultType::Kill], usize::MAX, DETECTION_TIME);
-        assert!(chosen.iter().all(|planned| planned.fault.kind == FaultKind::Kill));
+        assert!(chosen.iter().all(|planned| planned.fault.kind == FaultKind::Kill), "{chosen:?}");
     }
 
     #[test]
@@ -505,8 +511,10 @@ mod tests {
             (FaultType::Loss, vec![(1, 2), (2, 1), (2, 3), (3, 2)]),
         ] {
             let fault = kind.to_fault(2, 3, SEVERITIES[0]);
-            assert!(selected_links(&fault.cables, 1..=3).into_iter().eq(expected), "{kind:?}");
-            assert!(fault.is_of_network() && kind.is_network_fault());
+
+            assert_eq!(Vec::from_iter(selected_links(&fault.cables, 1..=3)), expected, "{kind:?}");
+            assert!(fault.is_of_network(), "{fault:?} is not a network fault");
+            assert!(kind.is_network_fault(), "{kind:?} is not a network type");
         }
         assert!(!FaultType::Kill.to_fault(2, 3, SEVERITIES[0]).is_of_network());
     }
@@ -515,7 +523,8 @@ mod tests {
     fn concurrent_fault_limit_is_respected() {
         for faults in (0..200).map(|seed| schedule(seed, 2, &[FaultType::Cut], 1, DETECTION_TIME)) {
             let is_over = |one: &ScheduledFault, next: &ScheduledFault| one.at + one.duration <= next.at;
-            assert!(faults.len() > 1 && faults.is_sorted_by(is_over), "{faults:?}");
+            assert!(faults.len() > 1, "too few faults: {faults:?}");
+            assert!(faults.is_sorted_by(is_over), "faults overlap: {faults:?}");
         }
     }
 
@@ -542,6 +551,7 @@ mod tests {
             for delay in call_faults::all_delays(DETECTION_TIME) {
                 kinds.push((FaultType::SlowCall, Combination::of(&delay.fault)));
             }
+
             for &one in &kinds {
                 for &other in &kinds {
                     let are_devices =

@@ -106,7 +106,8 @@ mod tests {
                     && step.fault.cables == kill.fault.cables
                     && (pause.at..kill.at).contains(&step.at)
             };
-            assert!(steps.iter().any(is_interrupted) && kill.at < pause.at + pause.duration, "{steps:?}");
+            assert!(steps.iter().any(is_interrupted), "no join is interrupted: {steps:?}");
+            assert!(kill.at < pause.at + pause.duration, "{kill:?} follows the end of {pause:?}");
             count += 1;
         }
         assert!(count >= 4, "{count}");
@@ -119,13 +120,10 @@ mod tests {
 
         let texts: Vec<_> = select(&[5, 20_082]).unwrap().iter().map(|step| step.fault.to_string()).collect();
         assert_eq!(texts, ["n2 waits 500 ms before symlink of a peer", "stack on n1 hung"]);
+
         for unknown in [55, 101, 40_082] {
-            assert!(
-                select(&[5, unknown])
-                    .unwrap_err()
-                    .message
-                    .contains(&format!("has no fault {unknown}, but 1,2,"))
-            );
+            let message = select(&[5, unknown]).unwrap_err().message;
+            assert!(message.contains(&format!("has no fault {unknown}, but 1,2,")), "{message}");
         }
     }
 

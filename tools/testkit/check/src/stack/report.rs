@@ -420,9 +420,11 @@ mod tests {
     fn junit_report_lists_passes_failures_and_errors() {
         let mut report = Report::new(3);
         let run = |seed| Run { seed, dir: "a&b".into(), ..Run::default() };
+
         let passed =
             RunOutcome { duration: Duration::from_millis(21_340), started: true, ..RunOutcome::default() };
         assert_eq!(report.add(&run(1), &passed, TIMELINE_FILE), None);
+
         let violations = vec![make!(Violation {
             nodes: vec!["n2".to_owned()],
             rule: "ended".to_owned(),
@@ -434,6 +436,7 @@ mod tests {
             text.starts_with("FAIL  stack exited [stack-exit]: the stack on n2 exited\n      seed 2, at "),
             "{text}"
         );
+
         let junit = report.summary().junit(None);
         assert!(junit.contains("tests=\"2\" failures=\"1\""), "{junit}");
         assert!(junit.contains("name=\"seed 1\" time=\"21.3\"></testcase>"), "{junit}");
@@ -442,9 +445,11 @@ mod tests {
             "{junit}"
         );
         assert!(junit.contains("timeline: a&amp;b/timeline.html"), "{junit}");
+
         let junit = report.summary().junit(Some("no <lab>"));
         assert!(junit.contains("tests=\"3\" failures=\"1\" errors=\"1\""), "{junit}");
         assert!(junit.contains("<error message=\"no &lt;lab&gt;\"/>"), "{junit}");
+
         assert_eq!(report.json().broken[0].nodes, ["n2"]);
     }
 
@@ -491,7 +496,9 @@ mod tests {
         let requested = Requested { effects: vec![FaultType::CrashAtCall], ..Requested::default() };
         let outcome = history(&steps("0s crash-at-call n1 after symlink-own"));
         let actions = summary_of(requested, &outcome).json.actions.unwrap();
-        assert_eq!((actions.exercised, actions.not_exercised.len()), (1, 55));
+
+        assert_eq!(actions.exercised, 1);
+        assert_eq!(actions.not_exercised.len(), 55);
         assert!(!actions.not_exercised.contains(&"crash-at-call after symlink-own".into()));
     }
 
@@ -520,7 +527,8 @@ mod tests {
         let summary = report.summary();
 
         let text = "the rule live-eviction, which was ignored";
-        assert!(summary.junit(None).contains(&format!("<system-out>not tested: {text}\n")));
+        let junit = summary.junit(None);
+        assert!(junit.contains(&format!("<system-out>not tested: {text}\n")), "{junit}");
         assert_eq!(summary.json.untested.unwrap(), [text]);
         assert_eq!(summary.evidence.verdict("").untested()[0], text);
     }
@@ -544,6 +552,10 @@ mod tests {
             cause(&[(3, 3_000), (1, 4_000), (3, 5_000)]),
             "n3 was fenced after each of 3 boots, at 3.0 s by n3, 4.0 s by n1, 5.0 s by n3"
         );
-        assert!(cause(&[(3, 4_000); 6]).ends_with(" s") && cause(&[(3, 4_000); 7]).ends_with(" s, ..."));
+
+        let six_fences = cause(&[(3, 4_000); 6]);
+        assert!(six_fences.ends_with(" s"), "a list of six fences is cut: {six_fences}");
+        let seven_fences = cause(&[(3, 4_000); 7]);
+        assert!(seven_fences.ends_with(" s, ..."), "a list of seven fences is not cut: {seven_fences}");
     }
 }

@@ -483,7 +483,8 @@ mod tests {
             (&"1s kill-stack n1\n".repeat(MAX_STEPS + 1), "at most 1000 steps"),
         ] {
             let error = parse(&format!("{HEADER}{step}")).unwrap_err();
-            assert!(error.starts_with("line ") && error.contains(message), "{error}");
+            assert!(error.starts_with("line "), "no line number in: {error}");
+            assert!(error.contains(message), "no {message:?} in: {error}");
         }
     }
 

@@ -315,6 +315,7 @@ mod tests {
             let numbers = |set: Vec<ScheduledFault>| set.iter().map(|fault| fault.number).collect();
             subsets(&faults[..count]).into_iter().map(numbers).collect()
         };
+
         assert_eq!(parts(0).len(), 0);
         assert_eq!(parts(2), [vec![], vec![2], vec![1]]);
         assert_eq!(parts(3), [vec![], vec![3], vec![2], vec![1], vec![2, 3], vec![1, 3], vec![1, 2]]);
@@ -334,10 +335,8 @@ mod tests {
         let delays: BTreeSet<_> = sets.iter().map(|set| select(set, is_delay)[0].number).collect();
         assert_eq!(delays.len(), RACY_STEPS);
         for set in sets {
-            assert!(
-                set.len() == 1 + FEW_MOUNTS && set.iter().any(|step| step.number == hung.number),
-                "{set:?}"
-            );
+            assert_eq!(set.len(), 1 + FEW_MOUNTS, "{set:?}");
+            assert!(set.iter().any(|step| step.number == hung.number), "the hung mount is not in {set:?}");
         }
     }
 

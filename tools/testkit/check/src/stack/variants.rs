@@ -74,10 +74,9 @@ mod tests {
         for mount in mounts {
             let variant = staggered(&mount, DETECTION_TIME);
             let lag = [0, 250, 500][usize::from(mount.fault.cables.node.unwrap()) - 1];
-            assert_eq!(
-                (variant.at - mount.at, variant.duration),
-                (Duration::from_millis(lag), mount.duration)
-            );
+
+            assert_eq!(variant.at - mount.at, Duration::from_millis(lag), "the lag of {mount:?}");
+            assert_eq!(variant.duration, mount.duration, "the duration of {mount:?}");
         }
     }
 }

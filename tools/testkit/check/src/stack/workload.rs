@@ -111,8 +111,12 @@ mod tests {
         }
         let lost = |last| find_lost_files(dir.path(), &[(1, last), (2, 1)]);
         assert_eq!(lost(2), None);
-        assert!(lost(4).unwrap().starts_with("synced file n1-3 is missing or corrupted (2 in total)"));
+
+        let missing = lost(4).unwrap();
+        assert!(missing.starts_with("synced file n1-3 is missing or corrupted (2 in total)"), "{missing}");
+
         fs::write(path("n2-1".into()), expected_content(1, 1)).unwrap();
-        assert!(lost(2).unwrap().starts_with("synced file n2-1 "));
+        let corrupted = lost(2).unwrap();
+        assert!(corrupted.starts_with("synced file n2-1 "), "{corrupted}");
     }
 }

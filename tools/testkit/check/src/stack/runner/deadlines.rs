@@ -154,7 +154,10 @@ mod tests {
     fn a_phase_outlasts_the_longest_extension_of_its_deadline() {
         let start = Instant::now();
         let phase = Phase::new("", ms(3_000), start);
-        assert_eq!([0, 90_000, 90_001].map(|at| phase.is_overdue(start + ms(at))), [false, false, true]);
+
+        for (at, is_overdue) in [(0, false), (90_000, false), (90_001, true)] {
+            assert_eq!(phase.is_overdue(start + ms(at)), is_overdue, "whether it is overdue at {at} ms");
+        }
     }
 
     #[test]
@@ -165,17 +168,17 @@ mod tests {
 
         for (can_make_progress, limit) in [(true, 4_000), (false, 17_000)] {
             let is_stuck = |at| phase.is_stuck(ms(3_000), ms(5_000), can_make_progress, start + ms(at));
-            assert_eq!([limit - 1, limit].map(is_stuck), [false, true]);
+            assert!(!is_stuck(limit - 1), "stuck before {limit} ms");
+            assert!(is_stuck(limit), "not stuck at {limit} ms");
         }
     }
 
     #[test]
     fn cpu_stalls_extend_a_deadline_up_to_a_limit() {
         for (stalled, limit) in [(0, 2_000), (500, 2_500), (99_000, 20_000)] {
-            assert_eq!(
-                [limit - 1, limit].map(|at| has_expired(ms(2_000), ms(at), ms(stalled))),
-                [false, true]
-            );
+            let is_expired = |at| has_expired(ms(2_000), ms(at), ms(stalled));
+            assert!(!is_expired(limit - 1), "expired before {limit} ms, with stalls of {stalled} ms");
+            assert!(is_expired(limit), "not expired at {limit} ms, with stalls of {stalled} ms");
         }
     }
 }

@@ -200,8 +200,10 @@ mod tests {
 
         assert!(!is_starved(&[(1, 300), (8, 300), (1, 300)]));
         assert!(is_starved(&[(8, 300), (8, 300), (1, 300)]));
-        assert!(is_starved(&[(1, 300), (1, 800)]) && !is_starved(&[(1, 799)]));
-        assert!(is_starved(&[(4, 300); 3]) && !is_starved(&[(4, 300), (4, 300), (3, 300)]));
+        assert!(is_starved(&[(1, 300), (1, 800)]));
+        assert!(!is_starved(&[(1, 799)]));
+        assert!(is_starved(&[(4, 300); 3]));
+        assert!(!is_starved(&[(4, 300), (4, 300), (3, 300)]));
         assert!(is_starved(&[]));
     }
 
@@ -218,10 +220,9 @@ mod tests {
             (false, 100, 6_501, true),
         ] {
             let outcome = RunOutcome { started, schedule_start: START + ms(100), ..history(&[]) };
-            assert_eq!(
-                watch.explains(&fence(1, 2, at), &outcome, ms(3_000), ms(500), start + ms(now)),
-                expected
-            );
+            let is_explained =
+                watch.explains(&fence(1, 2, at), &outcome, ms(3_000), ms(500), start + ms(now));
+            assert_eq!(is_explained, expected, "a fence at {at} ms, seen at {now} ms, started: {started}");
         }
     }
 
@@ -233,10 +234,10 @@ mod tests {
                 unprovoked_fences(&outcome, fences, ms(10_000)).iter().map(|(at, _)| at.as_millis()),
             )
         };
-        assert_eq!(
-            [1_999, 2_000, 14_999, 15_000].map(|at| unprovoked(&[fence(1, 2, at)]).len()),
-            [1, 0, 0, 1]
-        );
+
+        for (at, count) in [(1_999, 1), (2_000, 0), (14_999, 0), (15_000, 1)] {
+            assert_eq!(unprovoked(&[fence(1, 2, at)]).len(), count, "unprovoked fences at {at} ms");
+        }
 
         let fences = [fence(1, 3, 20_000), fence(1, 2, 21_000), fence(1, 3, 29_999), fence(1, 2, 31_000)];
         assert_eq!(unprovoked(&fences), [20_000, 21_000, 31_000]);

@@ -69,7 +69,8 @@ impl TrialRunner for SimulatedTrials<'_> {
 }
 
 impl Search {
-    /// Minimizes a run of `schedule` that has violated `rule`. Returns the steps of the sample with the title, and the error.
+    /// Minimizes a run of `schedule` that has violated `rule`. Returns the steps of the sample with the title, and
+    /// the error.
     fn run(&self, schedule: &str, rule: StackRule, stack: impl Fn(&Run) -> RunOutcome) -> String {
         let common = CommonConfig {
             output: "check".into(),
@@ -148,15 +149,14 @@ fn exactly_the_needed_faults_remain() {
     ] {
         let search = Search { may_delay: true, ..Search::default() };
         let result = search.run(FAULTS, Alive, |run| violates(Alive, run, has(run, cause)));
+
         assert_eq!(result, format!("{cause:?} {title}, failed in 5 of 5 runs"));
         assert_eq!(search.full_deadlines(), 0);
-        assert!(
-            search
-                .trials
-                .borrow()
-                .iter()
-                .all(|run| run.is_exact && !run.keep && run.dir.starts_with("check"))
-        );
+        for run in search.trials.borrow().iter() {
+            assert!(run.is_exact, "may skip mounts: {run:?}");
+            assert!(!run.keep, "keeps its directory: {run:?}");
+            assert!(run.dir.starts_with("check"), "outside the output directory: {run:?}");
+        }
     }
 }
 
@@ -281,7 +281,9 @@ fn a_stack_that_is_only_slow_has_no_reproducer() {
         let result = search.run(ONE_FAULT, Rest, |run| {
             violates(Rest, run, is_slow(run) && search.attempts(&[1]) <= failures)
         });
-        assert_eq!((&*result, search.full_deadlines()), ("", full_deadlines));
+
+        assert_eq!(result, "", "the reproducer after {failures} failures");
+        assert_eq!(search.full_deadlines(), full_deadlines, "full deadlines after {failures} failures");
     }
 
     // The original violation is a wrong answer, but the trials miss a deadline.
@@ -314,7 +316,8 @@ fn a_trial_has_only_the_steps_and_phases_that_the_failure_needed() {
         |outcome: &RunOutcome, rule| Failure::new(&run, outcome, &violation(&rule, 5_000), ms(0), ms(0)).run;
     let plain = history(&steps(FAULTS));
     assert_eq!(numbers(&trial(&plain, Alive)), [1, 2, 3]);
-    assert_eq!([Alive, NeedlessFence].map(|rule| trial(&plain, rule).idle_time), [ms(0), ms(9)]);
+    assert_eq!(trial(&plain, Alive).idle_time, ms(0));
+    assert_eq!(trial(&plain, NeedlessFence).idle_time, ms(9));
 
     let looping = RunOutcome { fences: vec![fence(1, 1, 0); 3], ..history(&[]) };
     for (outcome, rule, phase) in [

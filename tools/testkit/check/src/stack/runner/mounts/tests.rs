@@ -22,13 +22,14 @@ fn request(kind: RequestKind) -> MountRequest {
 
 #[test]
 fn a_node_joins_for_a_step_and_leaves_before_the_next_one() {
-    assert_eq!([None, Some(1)].map(|wanted| Mount::default().next_request(wanted)), [None, Some(Join)]);
+    let unmounted = Mount::default();
+    assert_eq!(unmounted.next_request(None), None);
+    assert_eq!(unmounted.next_request(Some(1)), Some(Join));
 
     let mount = Mount { step: Some(step(None)), ..Mount::default() };
-    assert_eq!(
-        [Some(1), Some(2), None].map(|wanted| mount.next_request(wanted)),
-        [Join, Leave, Leave].map(Some)
-    );
+    assert_eq!(mount.next_request(Some(1)), Some(Join), "the same step is active");
+    assert_eq!(mount.next_request(Some(2)), Some(Leave), "the next step is active");
+    assert_eq!(mount.next_request(None), Some(Leave), "no step is active");
 }
 
 #[test]
@@ -53,7 +54,9 @@ fn an_own_exit_soon_after_a_refusal_repeats_the_request() {
     for (delay, is_by_itself, is_repeated) in [(5_000, true, true), (5_001, true, false), (0, false, false)] {
         let mut mount =
             Mount { finished: Some(Step { refused_at: Some(refused), ..step(None) }), ..Mount::default() };
+
         mount.reset(&mut [], is_by_itself, false, refused + ms(delay));
+
         assert_eq!(mount.next_request(None), is_repeated.then_some(Join));
         assert_eq!(
             mount.step.map(|step| (step.probe, step.self_fences)),
@@ -95,8 +98,12 @@ fn a_node_joins_again_only_for_an_extra_request_that_it_has_evaded_or_missed() {
     ] {
         let mut mount = Mount { step: Some(step(Some(RepeatedJoin))), request: Some(0), ..Mount::default() };
         let mut requests = [request];
+
         mount.reset(&mut requests, is_by_itself, is_exact, START);
-        assert_eq!((mount.next_request(None), requests[0].is_interrupted), (Some(next), is_interrupted));
+
+        let case = format!("{:?}, own exit: {is_by_itself}, exact: {is_exact}", requests[0].kind);
+        assert_eq!(mount.next_request(None), Some(next), "the request after {case}");
+        assert_eq!(requests[0].is_interrupted, is_interrupted, "the interruption of {case}");
     }
 }
 
