@@ -49,7 +49,7 @@ pub(crate) fn clear_results(common: &CommonConfig, config: &StackConfig) -> Resu
     let mut result = Ok(());
     for entry in fs::read_dir(&common.output).map_err(failed)? {
         let entry = entry.map_err(failed)?;
-        // The directory of a run is named `SEED`. Its repetitions and minimization trials use directories
+        // The directory of a run is named `SEED`. Its repetitions and minimization reruns use directories
         // named `SEED-N`.
         let name = entry.file_name().to_string_lossy().into_owned();
         let (seed, suffix) = match name.split_once('-') {

@@ -83,7 +83,7 @@ impl StackConfig {
         }
     }
 
-    /// The name of the directory of a seed's first run. Repetitions and trials append `-N`.
+    /// The name of the directory of a seed's first run. Repetitions and reruns append `-N`.
     pub(super) fn run_name(&self, seed: u64) -> String {
         if self.replay.is_some() { REPLAY_DIR.into() } else { seed.to_string() }
     }

@@ -23,7 +23,7 @@ pub(super) struct Run {
     /// The node that the last phase of a full run kills permanently.
     pub(super) final_kill: u8,
     pub(super) dir: PathBuf,
-    /// A trial of the minimizer omits the phases that the failed run did not need.
+    /// A rerun of the minimizer omits the phases that the failed run did not need.
     pub(super) last_phase: LastPhase,
     /// Whether every mount and its requests must take place, even late. A random schedule may skip some.
     pub(super) is_exact: bool,

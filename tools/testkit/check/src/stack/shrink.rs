@@ -25,7 +25,7 @@ use crate::owned_files::clear;
 
 /// How many times each set of faults is tried. A single run may pass by chance.
 const ATTEMPTS_PER_SET: usize = 2;
-/// How many times the minimal set is re-run at the end, to measure how reliably it fails.
+/// How many times the minimal set is rerun at the end, to measure how reliably it fails.
 const CONFIRMATION_RUNS: usize = 4;
 const MAX_ALTERNATIVE_DELAYS: usize = 3;
 /// The time limit is this many times the failure detection time, which is several full runs, and at least
@@ -101,7 +101,7 @@ fn clues_from(outcome: &RunOutcome, violation: &Violation, detection_time: Durat
 }
 
 /// The minimizer's access to labs, files and the clock.
-trait TrialRunner {
+trait Executor {
     /// Returns a token that is cancelled after `time`, or together with the check.
     fn budget(&self, time: Duration) -> Cancel;
 
@@ -113,21 +113,21 @@ trait TrialRunner {
         on_result: impl FnMut(&Run, &RunOutcome) -> Result<(), CommandError>,
     ) -> Result<(), CommandError>;
 
-    /// Keeps the logs of a failed trial, and returns its console lines.
+    /// Keeps the logs of a failed rerun, and returns its console lines.
     fn save_sample(
         &self,
-        trial: &Run,
+        rerun: &Run,
         outcome: &RunOutcome,
         violation: &Violation,
     ) -> Result<String, CommandError>;
 }
 
-struct LabTrials<'a> {
+struct LabExecutor<'a> {
     check: &'a StackContext<'a>,
     original: &'a Run,
 }
 
-impl TrialRunner for LabTrials<'_> {
+impl Executor for LabExecutor<'_> {
     fn budget(&self, time: Duration) -> Cancel {
         self.check.cancel.child(Instant::now().checked_add(time))
     }
@@ -144,30 +144,30 @@ impl TrialRunner for LabTrials<'_> {
 
     fn save_sample(
         &self,
-        trial: &Run,
+        rerun: &Run,
         outcome: &RunOutcome,
         violation: &Violation,
     ) -> Result<String, CommandError> {
-        save_sample(self.check, self.original, trial, outcome, violation)
+        save_sample(self.check, self.original, rerun, outcome, violation)
     }
 }
 
-/// Re-runs a failed run with fewer and fewer steps. Returns the best result so far, even after an error or a signal.
+/// Reruns a failed run with fewer and fewer steps. Returns the best result so far, even after an error or a signal.
 /// There is none if the violation did not recur.
 pub(super) fn shrink(
     check: &StackContext<'_>,
     failure: &Failure,
 ) -> (Option<MinimizedRun>, Option<CommandError>) {
-    shrink_with(&LabTrials { check, original: &failure.run }, check, failure)
+    shrink_with(&LabExecutor { check, original: &failure.run }, check, failure)
 }
 
 fn shrink_with(
-    runner: &impl TrialRunner,
+    executor: &impl Executor,
     check: &StackContext<'_>,
     failure: &Failure,
 ) -> (Option<MinimizedRun>, Option<CommandError>) {
     let mut minimizer = Minimizer {
-        runner,
+        executor,
         check,
         failure,
         best: Candidate::new(shift_to_start(failure.run.faults.clone()), failure.rule.clone()),
@@ -200,8 +200,8 @@ impl Candidate {
     }
 }
 
-struct Minimizer<'a, R> {
-    runner: &'a R,
+struct Minimizer<'a, E> {
+    executor: &'a E,
     check: &'a StackContext<'a>,
     failure: &'a Failure,
     best: Candidate,
@@ -213,11 +213,11 @@ struct Minimizer<'a, R> {
     needs_full_deadline: bool,
 }
 
-impl<'a, R: TrialRunner> Minimizer<'a, R> {
+impl<'a, E: Executor> Minimizer<'a, E> {
     fn search(&mut self) -> Result<(), CommandError> {
         let limit = MIN_SHRINK_TIME.max(self.check.detection_time() * SHRINK_TIME_FACTOR);
-        let reduction = self.runner.budget(limit * REDUCTION_PERCENT / 100);
-        let whole = self.runner.budget(limit);
+        let reduction = self.executor.budget(limit * REDUCTION_PERCENT / 100);
+        let whole = self.executor.budget(limit);
 
         let larger_set = self.reduce(&reduction)?;
         self.make_reliable(larger_set, &whole)?;
@@ -229,12 +229,12 @@ impl<'a, R: TrialRunner> Minimizer<'a, R> {
         Ok(())
     }
 
-    /// Trials with a deadline that is derived from how long the stack has been seen idle.
-    fn short_trials(&self, cancel: &Cancel) -> Trials<'a, R> {
+    /// Reruns with a deadline that is derived from how long the stack has been seen idle.
+    fn short_reruns(&self, cancel: &Cancel) -> Reruns<'a, E> {
         let idle_limit = self.failure.longest_idle_time.max(self.check.detection_time()) * 2 + IDLE_MARGIN;
         let template = Run { idle_limit: Some(idle_limit), keep: false, ..self.failure.run.clone() };
-        Trials {
-            runner: self.runner,
+        Reruns {
+            executor: self.executor,
             check: self.check,
             template,
             rule: self.best.rule.clone(),
@@ -281,8 +281,8 @@ impl<'a, R: TrialRunner> Minimizer<'a, R> {
             let found = AtomicBool::new(false);
             let sets = sets.into_iter().take_while(|_| !found.load(Ordering::Relaxed));
             failed.clear();
-            self.short_trials(cancel).run(sets, |trial, outcome, violation| {
-                tried.push(trial.faults.clone());
+            self.short_reruns(cancel).run(sets, |rerun, outcome, violation| {
+                tried.push(rerun.faults.clone());
                 let Some(violation) = violation else { return Ok(()) };
 
                 // A step without an effect is not needed, and would keep a replay from passing after the fix.
@@ -293,7 +293,7 @@ impl<'a, R: TrialRunner> Minimizer<'a, R> {
                 }
                 if steps.len() < self.best.faults.len() {
                     clues = clues_from(outcome, violation, detection_time);
-                    self.sample = Some(self.runner.save_sample(trial, outcome, violation)?);
+                    self.sample = Some(self.executor.save_sample(rerun, outcome, violation)?);
                     self.best = Candidate::new(steps, violation.stack_rule());
                     replaced = Some(before.clone());
                 }
@@ -321,10 +321,10 @@ impl<'a, R: TrialRunner> Minimizer<'a, R> {
         Ok(())
     }
 
-    /// Re-runs a candidate, and makes it the best one if it fails more often.
+    /// Reruns a candidate, and makes it the best one if it fails more often.
     fn confirm(&mut self, mut candidate: Candidate, cancel: &Cancel) -> Result<(), CommandError> {
         let sets = repeat_n(candidate.faults.clone(), CONFIRMATION_RUNS);
-        self.short_trials(cancel).run(sets, |trial, outcome, violation| {
+        self.short_reruns(cancel).run(sets, |rerun, outcome, violation| {
             candidate.runs += 1;
             candidate.failures += usize::from(violation.is_some());
 
@@ -333,7 +333,7 @@ impl<'a, R: TrialRunner> Minimizer<'a, R> {
             let needs_sample = if is_best { self.sample.is_none() } else { is_better };
             if let Some(violation) = violation {
                 if needs_sample {
-                    self.sample = Some(self.runner.save_sample(trial, outcome, violation)?);
+                    self.sample = Some(self.executor.save_sample(rerun, outcome, violation)?);
                 }
             }
 
@@ -354,13 +354,13 @@ impl<'a, R: TrialRunner> Minimizer<'a, R> {
         let sets = delayed_sets(&self.best.faults, self.check.detection_time());
 
         let mut failed = Vec::new();
-        self.short_trials(cancel).run(sets.iter().cloned(), |trial, outcome, violation| {
+        self.short_reruns(cancel).run(sets.iter().cloned(), |rerun, outcome, violation| {
             let Some(violation) = violation else { return Ok(()) };
 
             // A delay of a call that the stack never makes would keep a replay from passing after the fix.
             let has_delayed = outcome.faults.iter().any(|(_, step)| is_repeated_delay(&step.fault));
             if has_delayed {
-                failed.push(Candidate::new(trial.faults.clone(), violation.stack_rule()));
+                failed.push(Candidate::new(rerun.faults.clone(), violation.stack_rule()));
             }
             Ok(())
         })?;
@@ -379,13 +379,13 @@ impl<'a, R: TrialRunner> Minimizer<'a, R> {
             .timeout_for(Goal::Recovery)
             .saturating_mul(2)
             .saturating_add(self.check.detection_time() * 10);
-        let cancel = self.runner.budget(limit);
-        let mut trials = self.short_trials(&cancel);
-        trials.template.idle_limit = None;
+        let cancel = self.executor.budget(limit);
+        let mut reruns = self.short_reruns(&cancel);
+        reruns.template.idle_limit = None;
 
         let attempts = if self.best.failures == self.best.runs { 2 } else { CONFIRMATION_RUNS };
         let mut passes = 0;
-        trials.run(repeat_n(self.best.faults.clone(), attempts), |trial, outcome, violation| {
+        reruns.run(repeat_n(self.best.faults.clone(), attempts), |rerun, outcome, violation| {
             let Some(violation) = violation else {
                 passes += 1;
                 return Ok(());
@@ -393,7 +393,7 @@ impl<'a, R: TrialRunner> Minimizer<'a, R> {
 
             if self.needs_full_deadline {
                 cancel.request();
-                self.sample = Some(self.runner.save_sample(trial, outcome, violation)?);
+                self.sample = Some(self.executor.save_sample(rerun, outcome, violation)?);
                 self.needs_full_deadline = false;
             }
             Ok(())
@@ -407,28 +407,28 @@ impl<'a, R: TrialRunner> Minimizer<'a, R> {
 }
 
 /// Runs that look for a violation of `rule`.
-struct Trials<'a, R> {
-    runner: &'a R,
+struct Reruns<'a, E> {
+    executor: &'a E,
     check: &'a StackContext<'a>,
     template: Run,
     rule: StackRule,
     cancel: Cancel,
 }
 
-impl<R: TrialRunner> Trials<'_, R> {
+impl<E: Executor> Reruns<'_, E> {
     /// Calls `on_result` for each run that finishes in time, with the violation if it has recurred.
     fn run(
         &self,
         sets: impl Iterator<Item = Vec<ScheduledFault>> + Send,
         mut on_result: impl FnMut(&Run, &RunOutcome, Option<&Violation>) -> Result<(), CommandError>,
     ) -> Result<(), CommandError> {
-        let Self { runner, check, template, rule, cancel } = self;
+        let Self { executor, check, template, rule, cancel } = self;
         let runs = sets.zip(0..).map(|(faults, number)| {
             let dir = check.common.output.join(format!("{}-{number}", template.seed));
             Run { faults, dir, ..template.clone() }
         });
 
-        runner.execute(cancel, runs, |run, outcome| {
+        executor.execute(cancel, runs, |run, outcome| {
             let recurred =
                 outcome.violations.iter().find(|found| counts_as_reproduction(&found.stack_rule(), rule));
             match unrelated_startup_failure(outcome, rule) {
@@ -442,7 +442,7 @@ impl<R: TrialRunner> Trials<'_, R> {
     }
 }
 
-/// Whether a trial reproduces the original violation. The trial violated `found`, and the original run
+/// Whether a rerun reproduces the original violation. The rerun violated `found`, and the original run
 /// violated `rule`. Any rule against data loss also counts as a match, because one bug can violate several
 /// rules. A stack that is stuck misses whichever deadline comes first, so those rules match each other.
 fn counts_as_reproduction(found: &StackRule, rule: &StackRule) -> bool {
@@ -459,8 +459,8 @@ fn is_liveness_rule(rule: &StackRule) -> bool {
     matches!(rule, Join | Leave | Rest | Dead | Survivors | Left)
 }
 
-/// Returns the violation of a trial in which the stack did not start. Such a trial injected no faults, so it
-/// does not show which faults are needed. Returns `None` if that violation is of `rule`, which the trial was
+/// Returns the violation of a rerun in which the stack did not start. Such a rerun injected no faults, so it
+/// does not show which faults are needed. Returns `None` if that violation is of `rule`, which the rerun was
 /// meant to reproduce.
 fn unrelated_startup_failure<'a>(outcome: &'a RunOutcome, rule: &StackRule) -> Option<&'a Violation> {
     let first = outcome.violations.first()?;

@@ -71,11 +71,11 @@ fn is_delay(planned: &ScheduledFault) -> bool {
 
 /// Returns the sets to try instead of `all`, the most promising first. `failed` are other sets that have failed.
 ///
-/// The `slow-call` fault is dropped only at the end, because it makes the other trials more reliable.
+/// The `slow-call` fault is dropped only at the end, because it makes the other reruns more reliable.
 pub(super) fn candidate_sets(all: &[ScheduledFault], clues: &Clues, failed: &[Steps]) -> Vec<Steps> {
     let groups = StepGroups::new(all, clues);
 
-    // A busy host runs few trials in parallel, so begin with the large cuts that are likely to keep the cause.
+    // A busy host runs few reruns in parallel, so begin with the large cuts that are likely to keep the cause.
     let mut sets = groups.likely_sets(all, clues, failed);
     sets.extend(groups.other_sets());
     sets.retain(|set| set.len() < all.len());

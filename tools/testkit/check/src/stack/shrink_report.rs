@@ -35,24 +35,24 @@ pub(super) struct MinimizedRun {
     pub(super) needs_full_deadline: bool,
 }
 
-/// Copies the logs of `trial` into the directory of `original`, replacing the logs of any earlier sample.
-/// Returns the console lines that list the trial's faults and its violation.
+/// Copies the logs of `rerun` into the directory of `original`, replacing the logs of any earlier sample.
+/// Returns the console lines that list the rerun's faults and its violation.
 pub(super) fn save_sample(
     check: &StackContext<'_>,
     original: &Run,
-    trial: &Run,
+    rerun: &Run,
     outcome: &RunOutcome,
     violation: &Violation,
 ) -> Result<String, CommandError> {
     let minimal = original.dir.join(MINIMAL_DIR);
     owned_files::rewrite(&original.dir, &[MINIMAL_DIR], || {
         fs::create_dir_all(&minimal).map_err(|error| CommandError::at(&minimal, error))?;
-        let outputs = (1..=check.config.nodes).map(|node| output_path(&trial.dir, node));
-        for file in log_paths(&trial.dir.join(LAB_SUBDIR), check.config.nodes).into_iter().chain(outputs) {
+        let outputs = (1..=check.config.nodes).map(|node| output_path(&rerun.dir, node));
+        for file in log_paths(&rerun.dir.join(LAB_SUBDIR), check.config.nodes).into_iter().chain(outputs) {
             let copy = minimal.join(file.file_name().unwrap_or_default());
             fs::copy(&file, &copy).map_err(|error| CommandError::at(&copy, error))?;
         }
-        write_merged_log(&trial.dir.join(LAB_SUBDIR), &minimal)
+        write_merged_log(&rerun.dir.join(LAB_SUBDIR), &minimal)
     })?;
 
     let at = seconds_since(outcome.start_time, violation.time.unix());

@@ -12,7 +12,7 @@ use super::Runner;
 /// A shortage of CPU time extends a deadline by up to this factor.
 const MAX_EXTENSION: u32 = 10;
 const PHASE_MARGIN: Duration = Duration::from_secs(60);
-/// A trial that is never idle, for example because the stack keeps retrying, may take this many idle limits.
+/// A rerun that is never idle, for example because the stack keeps retrying, may take this many idle limits.
 const BUSY_HANG_FACTOR: u32 = 4;
 
 pub(super) struct Deadlines {
@@ -76,7 +76,7 @@ impl Phase {
         now - self.started > self.limit
     }
 
-    /// Whether a trial has been idle or busy for too long. `outage` is the time that reboots and holds may take.
+    /// Whether a rerun has been idle or busy for too long. `outage` is the time that reboots and holds may take.
     fn is_stuck(
         &self,
         idle_limit: Duration,
@@ -133,7 +133,7 @@ impl Runner<'_> {
             && self.nodes.keys().all(|node| self.snapshot.running.contains_key(node) || is_dead(*node))
     }
 
-    /// Whether the short deadline of a trial has expired.
+    /// Whether the short deadline of a rerun has expired.
     pub(super) fn has_exceeded_idle_limit(&self) -> bool {
         let Some(limit) = self.run.idle_limit else { return false };
         if !self.deadlines.is_awaiting_stack {
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_trial_is_stuck_when_it_is_idle_or_busy_for_too_long() {
+    fn a_rerun_is_stuck_when_it_is_idle_or_busy_for_too_long() {
         let start = Instant::now();
         let mut phase = Phase::new("", Duration::MAX, start);
         phase.restart_idle_time(start + ms(1_000));

@@ -79,7 +79,7 @@ impl Runner<'_> {
         ))))
     }
 
-    /// Tells the supervisor that the time for the goal is up, if a node is in a crash loop or a trial is stuck.
+    /// Tells the supervisor that the time for the goal is up, if a node is in a crash loop or a rerun is stuck.
     pub(super) fn end_hopeless_wait(&mut self) -> Result<(), CommandError> {
         let is_looping =
             self.goal_wait.crash_loops.as_mut().is_some_and(|loops| loops.detect(&self.snapshot));

@@ -72,10 +72,10 @@ use crate::stack_process::StackLauncher;
 /// grace period. The stack needs time to detect the failure, wait for the reboot, and detect the node's
 /// return.
 const FENCE_GRACE_PERIOD: Duration = Duration::from_secs(10);
-/// How long a trial run continues after its last fault is healed.
-const TRIAL_TAIL_TIME: Duration = Duration::from_secs(2);
-/// How long a trial run waits for joins and leaves.
-const TRIAL_MOUNT_TIME: Duration = Duration::from_secs(5);
+/// How long a rerun continues after its last fault is healed.
+const RERUN_TAIL_TIME: Duration = Duration::from_secs(2);
+/// How long a rerun waits for joins and leaves.
+const RERUN_MOUNT_TIME: Duration = Duration::from_secs(5);
 
 /// The state that the parts keep for one node.
 #[derive(Default)]
@@ -325,11 +325,11 @@ impl<'a> Runner<'a> {
 
     /// Gives the last joins and leaves some time, without enforcing a deadline.
     fn await_last_requests(&mut self) -> Result<(), Abort> {
-        self.start_phase("the last requests", TRIAL_MOUNT_TIME + TRIAL_TAIL_TIME);
-        let deadline = self.start_time.elapsed() + TRIAL_MOUNT_TIME;
+        self.start_phase("the last requests", RERUN_MOUNT_TIME + RERUN_TAIL_TIME);
+        let deadline = self.start_time.elapsed() + RERUN_MOUNT_TIME;
         self.run_until(|runner| !runner.has_pending_mounts() || runner.start_time.elapsed() >= deadline)?;
 
-        let deadline = self.start_time.elapsed() + TRIAL_TAIL_TIME;
+        let deadline = self.start_time.elapsed() + RERUN_TAIL_TIME;
         self.run_until(|runner| runner.start_time.elapsed() >= deadline)
     }
 

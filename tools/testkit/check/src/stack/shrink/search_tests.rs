@@ -19,22 +19,22 @@ const END: u64 = 60_000;
 
 #[derive(Default)]
 struct Search {
-    trial_time: Duration,
+    rerun_time: Duration,
     detection_time: Duration,
     longest_idle_time: Duration,
     may_delay: bool,
     signal: Cancel,
     now: Cell<Duration>,
     deadlines: RefCell<Vec<(Duration, Cancel)>>,
-    trials: RefCell<Vec<Run>>,
+    reruns: RefCell<Vec<Run>>,
 }
 
-struct SimulatedTrials<'a> {
+struct SimulatedExecutor<'a> {
     search: &'a Search,
     stack: &'a dyn Fn(&Run) -> RunOutcome,
 }
 
-impl TrialRunner for SimulatedTrials<'_> {
+impl Executor for SimulatedExecutor<'_> {
     fn budget(&self, time: Duration) -> Cancel {
         let budget = self.search.signal.child(None);
         self.search.deadlines.borrow_mut().push((self.search.now.get() + time, budget.clone()));
@@ -47,13 +47,13 @@ impl TrialRunner for SimulatedTrials<'_> {
         runs: impl Iterator<Item = Run> + Send,
         mut on_result: impl FnMut(&Run, &RunOutcome) -> Result<(), CommandError>,
     ) -> Result<(), CommandError> {
-        let Search { now, trial_time, deadlines, trials, signal, .. } = self.search;
+        let Search { now, rerun_time, deadlines, reruns, signal, .. } = self.search;
         for run in runs.take_while(|_| !budget.is_cancelled()) {
-            assert!(trials.borrow().len() < 500, "the search does not end");
-            trials.borrow_mut().push(run.clone());
+            assert!(reruns.borrow().len() < 500, "the search does not end");
+            reruns.borrow_mut().push(run.clone());
             on_result(&run, &(self.stack)(&run))?;
 
-            now.set(now.get() + *trial_time);
+            now.set(now.get() + *rerun_time);
             for (deadline, budget) in deadlines.borrow().iter() {
                 if now.get() >= *deadline {
                     budget.request();
@@ -63,8 +63,8 @@ impl TrialRunner for SimulatedTrials<'_> {
         signal.check()
     }
 
-    fn save_sample(&self, trial: &Run, _: &RunOutcome, _: &Violation) -> Result<String, CommandError> {
-        Ok(format!("{:?}", numbers(trial)))
+    fn save_sample(&self, rerun: &Run, _: &RunOutcome, _: &Violation) -> Result<String, CommandError> {
+        Ok(format!("{:?}", numbers(rerun)))
     }
 }
 
@@ -100,7 +100,8 @@ impl Search {
             self.longest_idle_time,
             check.detection_time(),
         );
-        let (result, error) = shrink_with(&SimulatedTrials { search: self, stack: &stack }, &check, &failure);
+        let (result, error) =
+            shrink_with(&SimulatedExecutor { search: self, stack: &stack }, &check, &failure);
 
         let mut lines = Vec::new();
         if let Some(result) = result {
@@ -114,13 +115,13 @@ impl Search {
         lines.join("; ")
     }
 
-    /// The number of trials of these steps, including the current one.
+    /// The number of reruns of these steps, including the current one.
     fn attempts(&self, steps: &[usize]) -> usize {
-        self.trials.borrow().iter().filter(|run| numbers(run) == steps).count()
+        self.reruns.borrow().iter().filter(|run| numbers(run) == steps).count()
     }
 
     fn full_deadlines(&self) -> usize {
-        self.trials.borrow().iter().filter(|run| run.idle_limit.is_none()).count()
+        self.reruns.borrow().iter().filter(|run| run.idle_limit.is_none()).count()
     }
 }
 
@@ -152,7 +153,7 @@ fn exactly_the_needed_faults_remain() {
 
         assert_eq!(result, format!("{cause:?} {title}, failed in 5 of 5 runs"));
         assert_eq!(search.full_deadlines(), 0);
-        for run in search.trials.borrow().iter() {
+        for run in search.reruns.borrow().iter() {
             assert!(run.is_exact, "may skip mounts: {run:?}");
             assert!(!run.keep, "keeps its directory: {run:?}");
             assert!(run.dir.starts_with("check"), "outside the output directory: {run:?}");
@@ -179,10 +180,10 @@ fn a_step_without_effect_is_dropped() {
     let search = Search::default();
     let result = search.run(FAULTS, Alive, |run| RunOutcome {
         faults: Vec::new(),
-        ..violates(Alive, run, search.trials.borrow().len() > 1)
+        ..violates(Alive, run, search.reruns.borrow().len() > 1)
     });
     assert_eq!(result, "[3, 4] minimal: no scheduled fault needed, failed in 5 of 5 runs");
-    assert_eq!(search.trials.borrow().len(), 2 + CONFIRMATION_RUNS, "the first failure ends the round");
+    assert_eq!(search.reruns.borrow().len(), 2 + CONFIRMATION_RUNS, "the first failure ends the round");
 }
 
 #[test]
@@ -197,13 +198,13 @@ fn the_time_limits_follow_the_detection_time_and_the_idle_time() {
         };
         search.run(FAULTS, Rest, |run| violates(Rest, run, true));
         assert_eq!(Vec::from_iter(search.deadlines.borrow().iter().map(|(at, _)| at.as_secs())), budgets);
-        assert_eq!(search.trials.borrow()[0].idle_limit, Some(ms(idle_limit)));
+        assert_eq!(search.reruns.borrow()[0].idle_limit, Some(ms(idle_limit)));
     }
 }
 
 #[test]
 fn the_best_result_survives_the_end_of_the_budget_and_a_signal() {
-    let search = Search { trial_time: ms(84_000), ..Search::default() };
+    let search = Search { rerun_time: ms(84_000), ..Search::default() };
     let result = search.run(FAULTS, Alive, |run| violates(Alive, run, true));
     assert!(result.ends_with("failed in 2 of 2 runs"), "{result}");
 
@@ -247,10 +248,10 @@ fn a_race_gets_a_delay_only_if_delays_are_selected_and_take_effect() {
             continue;
         }
 
-        let first_delayed = search.trials.borrow().iter().map(numbers).find(|set| set.len() == 2).unwrap();
+        let first_delayed = search.reruns.borrow().iter().map(numbers).find(|set| set.len() == 2).unwrap();
         assert_eq!(result, format!("{first_delayed:?} unreduced: 2 of 2 faults, failed in 5 of 5 runs"));
         assert_eq!(
-            search.trials.borrow().last().map(numbers),
+            search.reruns.borrow().last().map(numbers),
             Some(first_delayed),
             "a reliable set ends the search"
         );
@@ -286,10 +287,10 @@ fn a_stack_that_is_only_slow_has_no_reproducer() {
         assert_eq!(search.full_deadlines(), full_deadlines, "full deadlines after {failures} failures");
     }
 
-    // The original violation is a wrong answer, but the trials miss a deadline.
+    // The original violation is a wrong answer, but the reruns miss a deadline.
     assert_eq!(Search::default().run(FAULTS, StackRule::Join, |run| violates(Rest, run, is_slow(run))), "");
 
-    let search = Search { trial_time: ms(200_000), ..Search::default() };
+    let search = Search { rerun_time: ms(200_000), ..Search::default() };
     let result = search.run(ONE_FAULT, Rest, |run| violates(Rest, run, run.idle_limit.is_some()));
     assert!(result.ends_with("1 of 1 runs with a short deadline"), "{result}");
 }
@@ -310,14 +311,14 @@ fn only_an_unrelated_startup_failure_stops_the_search() {
 }
 
 #[test]
-fn a_trial_has_only_the_steps_and_phases_that_the_failure_needed() {
+fn a_rerun_has_only_the_steps_and_phases_that_the_failure_needed() {
     let run = Run { idle_time: ms(9), ..Run::default() };
-    let trial =
+    let rerun =
         |outcome: &RunOutcome, rule| Failure::new(&run, outcome, &violation(&rule, 5_000), ms(0), ms(0)).run;
     let plain = history(&steps(FAULTS));
-    assert_eq!(numbers(&trial(&plain, Alive)), [1, 2, 3]);
-    assert_eq!(trial(&plain, Alive).idle_time, ms(0));
-    assert_eq!(trial(&plain, NeedlessFence).idle_time, ms(9));
+    assert_eq!(numbers(&rerun(&plain, Alive)), [1, 2, 3]);
+    assert_eq!(rerun(&plain, Alive).idle_time, ms(0));
+    assert_eq!(rerun(&plain, NeedlessFence).idle_time, ms(9));
 
     let looping = RunOutcome { fences: vec![fence(1, 1, 0); 3], ..history(&[]) };
     for (outcome, rule, phase) in [
@@ -329,6 +330,6 @@ fn a_trial_has_only_the_steps_and_phases_that_the_failure_needed() {
         (&history(&steps("0s crash-at-call any after fence")), Alive, LastPhase::Recovery),
         (&RunOutcome { killed_permanently: true, ..history(&[]) }, Alive, LastPhase::FinalKill),
     ] {
-        assert_eq!(trial(outcome, rule).last_phase, phase);
+        assert_eq!(rerun(outcome, rule).last_phase, phase);
     }
 }
