@@ -135,7 +135,7 @@ impl<'a> Trials<'a> {
     }
 
     fn trial(&self, Combination { action, after, effect }: Combination, cause: Cause) -> Trial {
-        // The final crash then shows whether the stack can still remove this node.
+        // The final kill then shows whether the stack can still remove this node.
         let victim = final_kill(self.seed, self.config.nodes);
         let next = |node: u8| 1 + node % self.config.nodes;
         let failure = |kind: FaultType, duration| vec![step(kind.on(victim), ARMING_TIME, duration)];

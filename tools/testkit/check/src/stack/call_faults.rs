@@ -22,7 +22,7 @@ enum CallPoint {
 }
 
 /// The order determines the fault numbers.
-const STEPS: [CallPoint; 10] = [
+const CALL_POINTS: [CallPoint; 10] = [
     Before(UnlinkOwn),
     Before(SymlinkPeer),
     Before(SymlinkOwn),
@@ -34,11 +34,11 @@ const STEPS: [CallPoint; 10] = [
     Before(Mkdir),
     Before(Rmdir),
 ];
-/// This many points at the start of [`STEPS`] hide most races.
-pub(super) const RACY_STEPS: usize = 4;
-/// This many points at the start of [`STEPS`] create or remove a symlink.
+/// This many points at the start of [`CALL_POINTS`] hide most races.
+pub(super) const RACY_POINTS: usize = 4;
+/// This many points at the start of [`CALL_POINTS`] create or remove a symlink.
 const SYMLINK_POINTS: u64 = 8;
-/// The [`RACY_STEPS`] come twice. A run has a delay at only one point, because delays on both sides of a race would
+/// The [`RACY_POINTS`] come twice. A run has a delay at only one point, because delays on both sides of a race would
 /// cancel out.
 const DELAYED_POINT_BY_SEED: [CallPoint; 14] = [
     Before(Mkdir),
@@ -64,7 +64,7 @@ impl CallPoint {
     }
 
     fn to_delay(self, detection_time: Duration) -> ScheduledFault {
-        let earlier_points = STEPS.iter().take_while(|point| **point != self).count();
+        let earlier_points = CALL_POINTS.iter().take_while(|point| **point != self).count();
         let ms = Some((detection_time.as_millis() as u64 / 4).min(2_000));
         ScheduledFault {
             number: FIRST_DELAY + earlier_points,
@@ -77,7 +77,7 @@ impl CallPoint {
 
 /// Returns a `slow-call` fault for each point. They last for the whole run.
 pub(super) fn all_delays(detection_time: Duration) -> Vec<ScheduledFault> {
-    STEPS.iter().map(|point| point.to_delay(detection_time)).collect()
+    CALL_POINTS.iter().map(|point| point.to_delay(detection_time)).collect()
 }
 
 /// Returns the `slow-call` fault of a seed.
@@ -90,7 +90,7 @@ pub(super) fn delay(seed: u64, detection_time: Duration) -> ScheduledFault {
 pub(super) fn crashes(random: &mut Random, nodes: u8, length: Duration) -> Vec<ScheduledFault> {
     let crash = |(index, number): (u32, usize)| {
         let cables = make!(LinkSet { node: Some(1 + random.below(nodes.into()) as u8) });
-        let call = Some(STEPS[random.below(SYMLINK_POINTS) as usize].to_call());
+        let call = Some(CALL_POINTS[random.below(SYMLINK_POINTS) as usize].to_call());
         ScheduledFault {
             number,
             fault: make!(Fault { kind: FaultKind::CrashAtCall, cables, call }),
@@ -109,6 +109,6 @@ mod tests {
     fn the_default_seeds_delay_every_step() {
         let numbers: std::collections::BTreeSet<_> =
             (1..=20).map(|seed| delay(seed, Duration::ZERO).number).collect();
-        assert_eq!(numbers.len(), STEPS.len());
+        assert_eq!(numbers.len(), CALL_POINTS.len());
     }
 }

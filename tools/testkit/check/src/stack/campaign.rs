@@ -273,7 +273,7 @@ impl Campaign<'_> {
         let title = headline(&reproducer.record.rule, &reproducer.title(run));
         let files = [SCHEDULE_FILE, REPRO_SCRIPT_FILE, TIMELINE_FILE, FULL_TIMELINE_FILE];
         owned_files::rewrite(&run.dir, &files, || {
-            self.write_schedule(run, &reproducer.faults, &title)?;
+            self.write_schedule(run, &reproducer.steps, &title)?;
             write_timelines(&self.check, run)
         })
     }
@@ -361,13 +361,13 @@ impl Campaign<'_> {
         )))
     }
 
-    /// `index` is zero-based. `steps` replace the generated ones.
-    fn plan_run(&self, first_seed: u64, index: u64, steps: Option<&[ScheduledFault]>) -> Run {
+    /// `index` is zero-based. `chosen_steps` replace the generated ones.
+    fn plan_run(&self, first_seed: u64, index: u64, chosen_steps: Option<&[ScheduledFault]>) -> Run {
         let config = &self.check.config;
         let repetition = if config.repeats() { index } else { 0 };
         let seed = first_seed.wrapping_add(index - repetition);
 
-        let faults = match steps {
+        let steps = match chosen_steps {
             Some(steps) => steps.to_vec(),
             None => generator::plan(seed, config, self.check.detection_time()),
         };
@@ -384,11 +384,11 @@ impl Campaign<'_> {
         let dir = if repetition > 0 { format!("{name}-{}", repetition + 1) } else { name };
         Run {
             seed,
-            faults,
+            steps,
             timings,
             final_kill,
             dir: self.check.common.output.join(dir),
-            is_exact: steps.is_some(),
+            is_exact: chosen_steps.is_some(),
             idle_time: generator::schedule_length(self.check.detection_time()),
             keep: true,
             ..Run::default()

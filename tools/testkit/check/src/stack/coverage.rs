@@ -201,13 +201,13 @@ impl Exercised {
             evidence.not_tested(format!("faults that had no effect: {}", names(&unused, ", ")));
         }
         for (guideline, needs) in &GUIDELINES {
-            if let Some(why) = self.lack(needs, &requested.types) {
+            if let Some(why) = self.unmet_need(needs, &requested.types) {
                 evidence.not_tested(format!("guideline \"{guideline}\" ({why})"));
             }
         }
     }
 
-    fn lack(&self, needs: &Needs, selected: &[FaultType]) -> Option<String> {
+    fn unmet_need(&self, needs: &Needs, selected: &[FaultType]) -> Option<String> {
         match needs {
             Needs::Faults(lists) => {
                 let missing = lists.iter().find(|list| !list.iter().any(|kind| self.types.contains(kind)))?;

@@ -65,7 +65,7 @@ fn splits_into_groups(config: &StackConfig) -> bool {
 
 pub(super) fn device_trial(seed: u64, config: &StackConfig, detection_time: Duration) -> Option<Trial> {
     let (device, situation) = entry(seed, config)?;
-    // The final crash then shows whether the stack still fences this node.
+    // The final kill then shows whether the stack still fences this node.
     let victim = final_kill(seed, config.nodes);
     let peers = (1..=config.nodes).filter(|node| *node != victim);
     let delay = fence_delay(detection_time);

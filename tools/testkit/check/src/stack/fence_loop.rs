@@ -18,9 +18,9 @@ const MAX_LISTED_FENCES: usize = 6;
 pub(super) fn fence_loops(outcome: &RunOutcome, violation: &Violation) -> Vec<String> {
     let mut loops = Vec::new();
     for node in outcome.fences.iter().map(|fence| fence.node).collect::<BTreeSet<_>>() {
-        let calm_since = outcome.start_time + last_fault_end(outcome, node);
+        let fault_free_since = outcome.start_time + last_fault_end(outcome, node);
         let is_in_loop = |fence: &&Fence| {
-            fence.node == node && fence.time.unix() >= calm_since && fence.time <= violation.time
+            fence.node == node && fence.time.unix() >= fault_free_since && fence.time <= violation.time
         };
         let mut fences: Vec<_> = outcome.fences.iter().filter(is_in_loop).collect();
 
@@ -37,7 +37,7 @@ pub(super) fn fence_loops(outcome: &RunOutcome, violation: &Violation) -> Vec<St
 
 fn last_fault_end(outcome: &RunOutcome, node: u8) -> Duration {
     let mut end = Duration::ZERO;
-    for (begin, step) in &outcome.faults {
+    for (begin, step) in &outcome.steps {
         if is_disturbance(&step.fault) && may_affect(&step.fault, node) {
             end = end.max(if step.duration == PERMANENT { *begin } else { *begin + step.duration });
         }

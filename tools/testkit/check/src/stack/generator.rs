@@ -155,7 +155,7 @@ pub(super) fn sequence(seed: u64, part: Part) -> Random {
 }
 
 /// Whether the run has a workload and no basic faults.
-pub(super) fn is_calm(seed: u64, config: &StackConfig) -> bool {
+pub(super) fn omits_basic_faults(seed: u64, config: &StackConfig) -> bool {
     config.regions > 0 && entry_for_seed(&FAULT_SHARE_BY_SEED, seed) == FaultShare::None
 }
 
@@ -177,8 +177,8 @@ impl Extras {
         let one_in = |count, part| sequence(seed, part).below(count) == 0;
         Self {
             has_group_partition: one_in(3, Part::HasGroupPartition),
-            has_term_stack: one_in(2, Part::HasTermStack) && !is_calm(seed, config),
-            has_early_device_fault: one_in(2, Part::HasEarlyDeviceFault) && !is_calm(seed, config),
+            has_term_stack: one_in(2, Part::HasTermStack) && !omits_basic_faults(seed, config),
+            has_early_device_fault: one_in(2, Part::HasEarlyDeviceFault) && !omits_basic_faults(seed, config),
             device_index: sequence(seed, Part::DeviceIndex).below(u64::MAX),
             has_late_fence_failure: one_in(3, Part::HasLateFenceFailure),
             has_renumbering: one_in(4, Part::HasRenumbering),
@@ -197,23 +197,23 @@ pub(super) fn random_steps(
 ) -> Vec<ScheduledFault> {
     let max_concurrent = config.max_concurrent_faults.unwrap_or(u64::MAX) as usize;
     let length = schedule_length(detection_time);
-    let mut faults = schedule(seed, config.nodes, &config.faults, max_concurrent, detection_time);
+    let mut steps = basic_faults(seed, config.nodes, &config.faults, max_concurrent, detection_time);
 
     if config.regions > 0 {
-        faults = with_workload(seed, config, length, faults);
+        steps = with_workload(seed, config, length, steps);
     }
 
     if config.adds(FaultType::CutGroups, extras.has_group_partition) && config.nodes >= 4 {
         let random = &mut sequence(seed, Part::GroupPartition);
-        faults.push(group_partition(random, config.nodes, length, detection_time));
+        steps.push(group_partition(random, config.nodes, length, detection_time));
     }
     if config.allows_extra(FaultType::SlowCall) {
-        faults.push(call_faults::delay(seed, detection_time));
+        steps.push(call_faults::delay(seed, detection_time));
     }
 
     if config.adds(FaultType::Renumber, extras.has_renumbering) {
         let fault = FaultType::Renumber.without_node();
-        faults.push(ScheduledFault {
+        steps.push(ScheduledFault {
             number: fault_numbers::RENUMBER,
             fault,
             at: Duration::ZERO,
@@ -222,23 +222,23 @@ pub(super) fn random_steps(
     }
 
     if config.adds(FaultType::TermStack, extras.has_term_stack) {
-        faults.push(term_stack(&mut sequence(seed, Part::TermStack), config.nodes, length));
+        steps.push(term_stack(&mut sequence(seed, Part::TermStack), config.nodes, length));
     }
     if let Some((device, start)) = choose_device_fault(config, extras, length) {
-        // The fence is for the node of the final crash, which shows whether the stack still fences it after a failure.
+        // The fence is for the node of the final kill, which shows whether the stack still fences it after a failure.
         let node = final_kill(seed, config.nodes);
         let random = &mut sequence(seed, Part::FenceEpisode);
         let episode =
             fence_episode(random, extras.fence_numbers, device, node, start, config, detection_time);
-        faults.extend(episode);
+        steps.extend(episode);
     }
 
-    if config.adds(FaultType::Loss, !is_calm(seed, config)) {
-        faults.extend(loss_during_last_change(&faults, detection_time));
+    if config.adds(FaultType::Loss, !omits_basic_faults(seed, config)) {
+        steps.extend(loss_during_last_change(&steps, detection_time));
     }
 
-    faults.sort_by_key(|fault| fault.at);
-    faults
+    steps.sort_by_key(|step| step.at);
+    steps
 }
 
 /// Thins out the basic `faults`, and adds the mounts.
@@ -282,7 +282,7 @@ fn choose_device_fault(
         // An early episode precedes the faults that cost the cluster its quorum.
         Some((entry_for_seed(&devices, extras.device_index), length / 20))
     } else if config.adds(FaultType::FenceFails, extras.has_late_fence_failure) {
-        // After a late one, no restart clears what the failure has left in the stack. In a calm run, no earlier fault
+        // After a late one, no restart clears what the failure has left in the stack. Without basic faults, nothing
         // can keep the node down either.
         Some((FaultType::FenceFails, length))
     } else {
@@ -320,7 +320,7 @@ fn group_partition(
 }
 
 /// Generates the faults of the basic types in `kinds`, ordered by start time.
-pub(super) fn schedule(
+pub(super) fn basic_faults(
     seed: u64,
     nodes: u8,
     kinds: &[FaultType],
@@ -355,7 +355,7 @@ pub(super) fn schedule(
         // A killed stack is restarted automatically, so this fault has no duration.
         let duration = if kind == FaultType::KillStack { Duration::ZERO } else { duration };
 
-        if faults.iter().filter(|planned| planned.at + planned.duration > at).count() < max_concurrent {
+        if faults.iter().filter(|step| step.at + step.duration > at).count() < max_concurrent {
             let fault = kind.to_fault(node, other as u8, severity);
             let number = fault_numbers::FIRST_BASIC_FAULT + faults.len();
             faults.push(ScheduledFault { number, fault, at, duration });
@@ -387,16 +387,16 @@ mod tests {
     #[test]
     fn schedule_is_deterministic_for_a_seed() {
         let all = &FaultType::all(false);
-        let faults = |seed| schedule(seed, 3, all, usize::MAX, DETECTION_TIME);
+        let faults = |seed| basic_faults(seed, 3, all, usize::MAX, DETECTION_TIME);
 
         assert_eq!(faults(7), faults(7));
         assert_ne!(faults(8), faults(7));
         // Users have recorded the numbers of these faults.
         assert_eq!(faults(7)[4].fault.to_string(), "stack on n1 hung");
 
-        for planned in (0..200).flat_map(faults) {
-            let LinkSet { node, other, .. } = planned.fault.cables;
-            assert!([node, other].into_iter().flatten().all(|node| (1..=3).contains(&node)), "{planned:?}");
+        for step in (0..200).flat_map(faults) {
+            let LinkSet { node, other, .. } = step.fault.cables;
+            assert!([node, other].into_iter().flatten().all(|node| (1..=3).contains(&node)), "{step:?}");
             assert_ne!(node, other);
         }
     }
@@ -478,9 +478,9 @@ mod tests {
     #[test]
     fn fault_durations_straddle_the_detection_time() {
         for detection_time in [2, 30].map(Duration::from_secs) {
-            let faults = |seed| schedule(seed, 3, &[FaultType::Cut], usize::MAX, detection_time);
+            let faults = |seed| basic_faults(seed, 3, &[FaultType::Cut], usize::MAX, detection_time);
             let all: Vec<_> = (0..20).flat_map(faults).collect();
-            let longer = all.iter().filter(|planned| planned.duration > detection_time).count();
+            let longer = all.iter().filter(|step| step.duration > detection_time).count();
             assert!((all.len() / 3..all.len() * 2 / 3).contains(&longer), "{longer} of {}", all.len());
             assert!((150..300).contains(&all.len()), "{}", all.len());
         }
@@ -489,8 +489,8 @@ mod tests {
     #[test]
     fn fault_mix_varies_between_seeds() {
         let kinds = |seed| {
-            let faults = schedule(seed, 3, &FaultType::all(false), usize::MAX, DETECTION_TIME);
-            let names = faults.iter().map(|planned| planned.fault.kind.to_string());
+            let faults = basic_faults(seed, 3, &FaultType::all(false), usize::MAX, DETECTION_TIME);
+            let names = faults.iter().map(|step| step.fault.kind.to_string());
             names.collect::<BTreeSet<_>>().len()
         };
         let counts: Vec<_> = (0..20).map(kinds).collect();
@@ -498,8 +498,8 @@ mod tests {
         assert!(counts.contains(&2), "no seed has exactly two kinds: {counts:?}");
         assert!(counts.iter().any(|count| *count > 5), "no seed has more than five kinds: {counts:?}");
 
-        let chosen = schedule(3, 3, &[FaultType::Kill], usize::MAX, DETECTION_TIME);
-        assert!(chosen.iter().all(|planned| planned.fault.kind == FaultKind::Kill), "{chosen:?}");
+        let chosen = basic_faults(3, 3, &[FaultType::Kill], usize::MAX, DETECTION_TIME);
+        assert!(chosen.iter().all(|step| step.fault.kind == FaultKind::Kill), "{chosen:?}");
     }
 
     #[test]
@@ -521,7 +521,7 @@ mod tests {
 
     #[test]
     fn concurrent_fault_limit_is_respected() {
-        for faults in (0..200).map(|seed| schedule(seed, 2, &[FaultType::Cut], 1, DETECTION_TIME)) {
+        for faults in (0..200).map(|seed| basic_faults(seed, 2, &[FaultType::Cut], 1, DETECTION_TIME)) {
             let is_over = |one: &ScheduledFault, next: &ScheduledFault| one.at + one.duration <= next.at;
             assert!(faults.len() > 1, "too few faults: {faults:?}");
             assert!(faults.is_sorted_by(is_over), "faults overlap: {faults:?}");

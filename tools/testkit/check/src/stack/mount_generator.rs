@@ -16,7 +16,7 @@ use super::schedule::PERMANENT;
 const PROBES: [Option<MountProbe>; 4] =
     [Some(MountProbe::BusyLeave), None, Some(MountProbe::BusyLeave), Some(MountProbe::RepeatedJoin)];
 /// The number of moments at which nodes mount or unmount, apart from those that accompany a fault.
-const EPISODES: u32 = 14;
+const BURSTS: u32 = 14;
 /// The minimum time between two requests to one node for one region.
 const MIN_GAP: Duration = Duration::from_millis(20);
 
@@ -42,8 +42,8 @@ pub(super) fn mounts(
         }
     }
 
-    for episode in 1..=EPISODES {
-        let at = length * episode / EPISODES;
+    for burst in 1..=BURSTS {
+        let at = length * burst / BURSTS;
         let region = pick(random, regions);
         toggles.add_burst(random, nodes, region, at);
     }

@@ -11,7 +11,9 @@ use super::actions::is_repeated_delay;
 use super::config::StackConfig;
 use super::episodes::interrupted_join;
 use super::fault_type::FaultType;
-use super::generator::{Extras, Part, final_kill, is_calm, plan, random_steps, schedule_length, sequence};
+use super::generator::{
+    Extras, Part, final_kill, omits_basic_faults, plan, random_steps, schedule_length, sequence,
+};
 use super::schedule::shift_to_start;
 use super::{call_faults, fault_numbers, variants};
 
@@ -53,11 +55,11 @@ pub(super) fn select(
 
 /// All steps that had a number in 0.7.0.
 fn released_steps(seed: u64, config: &StackConfig, detection_time: Duration) -> Vec<ScheduledFault> {
-    let is_even = seed % 2 == 0 && !is_calm(seed, config);
+    let is_even = seed % 2 == 0 && !omits_basic_faults(seed, config);
     let extras = Extras {
         has_group_partition: seed % 3 == 1,
         has_renumbering: seed % 4 == 3,
-        has_term_stack: seed % 2 == 1 && !is_calm(seed, config),
+        has_term_stack: seed % 2 == 1 && !omits_basic_faults(seed, config),
         has_early_device_fault: is_even,
         device_index: seed / 2,
         has_late_fence_failure: seed % 3 == 0,

@@ -17,7 +17,7 @@ use super::trial_timing::Timings;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Run {
     pub(super) seed: u64,
-    pub(super) faults: Vec<ScheduledFault>,
+    pub(super) steps: Vec<ScheduledFault>,
     /// Empty in a replay and in the minimizer, whose steps have the times that occurred.
     pub(super) timings: Timings,
     /// The node that the last phase of a full run kills permanently.
@@ -38,12 +38,12 @@ pub(super) struct Run {
 
 impl Run {
     pub(super) fn step(&self, number: usize) -> Option<&ScheduledFault> {
-        self.faults.iter().find(|step| step.number == number)
+        self.steps.iter().find(|step| step.number == number)
     }
 
     /// The step that gives the nodes other numbers. It applies from the start, whatever its time.
     pub(super) fn renumbering(&self) -> Option<&ScheduledFault> {
-        self.faults.iter().find(|step| step.fault.kind == FaultKind::Renumber)
+        self.steps.iter().find(|step| step.fault.kind == FaultKind::Renumber)
     }
 }
 
@@ -106,7 +106,7 @@ pub(super) struct RunOutcome {
     /// Whether the stack started on all nodes.
     pub(super) started: bool,
     /// The faults and mounts that had an effect, each with its time relative to the start of the run.
-    pub(super) faults: Vec<(Duration, ScheduledFault)>,
+    pub(super) steps: Vec<(Duration, ScheduledFault)>,
     /// The faults as the timeline shows them. Empty if the run's directory was removed.
     pub(super) recorded: Vec<RecordedFault>,
     pub(super) violations: Vec<Violation>,
@@ -146,7 +146,7 @@ pub(super) struct RunOutcome {
 impl RunOutcome {
     /// The record of a step, if it has taken effect.
     pub(super) fn step_mut(&mut self, number: usize) -> Option<&mut ScheduledFault> {
-        self.faults.iter_mut().map(|(_, step)| step).find(|step| step.number == number)
+        self.steps.iter_mut().map(|(_, step)| step).find(|step| step.number == number)
     }
 
     /// The steps that took effect before `violation`, in the order of the schedule.
@@ -154,7 +154,7 @@ impl RunOutcome {
         let offset = violation.time.unix().saturating_sub(self.start_time);
         // The check learns of a delayed call a little late, possibly after the violation that the delay has exposed.
         let earlier =
-            self.faults.iter().filter(|(begin, step)| *begin <= offset || is_repeated_delay(&step.fault));
+            self.steps.iter().filter(|(begin, step)| *begin <= offset || is_repeated_delay(&step.fault));
         let mut steps: Vec<_> = earlier.map(|(_, step)| step.clone()).collect();
         steps.sort_by_key(|step| step.at);
         steps
@@ -162,7 +162,7 @@ impl RunOutcome {
 
     /// How long a fault lasted until later steps or a fence had cancelled it. `nodes` is the size of the cluster.
     pub(super) fn actual_duration(&self, step: &ScheduledFault, nodes: u8) -> Duration {
-        let Some((begin, _)) = self.faults.iter().find(|(_, other)| other == step) else {
+        let Some((begin, _)) = self.steps.iter().find(|(_, other)| other == step) else {
             return Duration::ZERO;
         };
         let Fault { kind, cables, .. } = &step.fault;
@@ -178,7 +178,7 @@ impl RunOutcome {
 
         // On each link, the latest loss or delay replaces the earlier ones.
         let mut links = affected_links(&step.fault, 1..=nodes);
-        for (at, later) in self.faults.iter().filter(|(at, _)| at > begin) {
+        for (at, later) in self.steps.iter().filter(|(at, _)| at > begin) {
             let is_cancelled = match later.fault.kind {
                 FaultKind::Kill | FaultKind::CrashAtCall => is_suspension && is_on_node(&later.fault),
                 FaultKind::KillStack => *kind == FaultKind::HangStack && is_on_node(&later.fault),
@@ -205,6 +205,6 @@ impl RunOutcome {
 
     /// The faults that had an effect, without the mounts.
     pub(super) fn real_faults(&self) -> impl Iterator<Item = &ScheduledFault> {
-        self.faults.iter().map(|(_, planned)| planned).filter(|planned| is_fault(&planned.fault))
+        self.steps.iter().map(|(_, step)| step).filter(|step| is_fault(&step.fault))
     }
 }

@@ -68,7 +68,7 @@ fn execute_with_retries(
     // A delayed call or a fault on another node may or may not explain a fence. A run without faults decides that.
     if outcome.has_suspicious_fence && outcome.violations.is_empty() && run.keep && !check.config.repeats() {
         let mut control = run.clone();
-        control.faults.retain(|step| {
+        control.steps.retain(|step| {
             step.number < FIRST_TRIAL && matches!(step.fault.kind, FaultKind::Mount | FaultKind::Renumber)
         });
         let control_outcome = execute_run(check, &control, cancel)?;

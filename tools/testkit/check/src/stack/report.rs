@@ -139,10 +139,10 @@ impl Report {
         self.longest_idle_time = self.longest_idle_time.max(outcome.longest_idle_time);
         self.regions.extend(outcome.regions.iter().cloned());
 
-        let is_longer = |planned: &&ScheduledFault| {
-            planned.duration != PERMANENT
-                && !planned.fault.is_of_fence_device()
-                && self.detection_time.is_some_and(|time| outcome.actual_duration(planned, self.nodes) > time)
+        let is_longer = |step: &&ScheduledFault| {
+            step.duration != PERMANENT
+                && !step.fault.is_of_fence_device()
+                && self.detection_time.is_some_and(|time| outcome.actual_duration(step, self.nodes) > time)
         };
         self.long_faults += outcome.real_faults().filter(is_longer).count();
         self.activity.add(outcome);

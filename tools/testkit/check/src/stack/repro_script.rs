@@ -15,20 +15,20 @@ use crate::artifact_paths::{LAB_SUBDIR, TIMELINE_FILE};
 /// Returns the command line that replays the schedule in `file` with the check's other settings.
 pub(super) fn replay_command(check: &StackContext<'_>, file: &Path, options: &[&str]) -> String {
     let config = &check.config;
-    let mut words: Vec<OsString> = ["uo2cb", "lab", "check", "--replay"].map(Into::into).into();
-    words.push(file.into());
-    words.extend(options.iter().map(Into::into));
+    let mut args: Vec<OsString> = ["uo2cb", "lab", "check", "--replay"].map(Into::into).into();
+    args.push(file.into());
+    args.extend(options.iter().map(Into::into));
 
     if let Some(helper) = &config.mount_helper {
-        words.extend(["--mount-helper".into(), helper.clone()]);
+        args.extend(["--mount-helper".into(), helper.clone()]);
     }
     if config.vm {
-        words.push("--vm".into());
-        words.extend(config.vm_options.iter().cloned());
+        args.push("--vm".into());
+        args.extend(config.vm_options.iter().cloned());
     }
 
-    words.push("--".into());
-    shell_quote(words.iter().chain(&config.command))
+    args.push("--".into());
+    shell_quote(args.iter().chain(&config.command))
 }
 
 /// Returns a script that replays `schedule`. It contains the schedule, so that it can be copied elsewhere.

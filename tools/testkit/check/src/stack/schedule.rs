@@ -86,7 +86,7 @@ pub(super) fn may_affect(step: &Fault, node: u8) -> bool {
 
 /// The two nodes that end a run by leaving the regions that they have mounted, and joining the others.
 pub(super) struct LastRequesters {
-    /// Makes its requests at the final crash. With two nodes, this is the dead one.
+    /// Makes its requests at the final kill. With two nodes, this is the dead one.
     pub(super) early: u8,
     /// Makes its requests once the dead node has been removed.
     pub(super) late: u8,
@@ -97,12 +97,12 @@ pub(super) fn last_requesters(final_kill: u8, nodes: u8) -> LastRequesters {
 }
 
 /// Removes the idle time before the first fault. The faults that apply to the whole run stay at the start.
-pub(super) fn shift_to_start(mut faults: Vec<ScheduledFault>) -> Vec<ScheduledFault> {
+pub(super) fn shift_to_start(mut steps: Vec<ScheduledFault>) -> Vec<ScheduledFault> {
     let is_timed =
-        |fault: &ScheduledFault| !is_repeated_delay(&fault.fault) && fault.fault.kind != FaultKind::Renumber;
-    let first = faults.iter().filter(|fault| is_timed(fault)).map(|fault| fault.at).min().unwrap_or_default();
-    for fault in faults.iter_mut().filter(|fault| is_timed(fault)) {
-        fault.at = fault.at - first + FIRST_FAULT_DELAY;
+        |step: &ScheduledFault| !is_repeated_delay(&step.fault) && step.fault.kind != FaultKind::Renumber;
+    let first = steps.iter().filter(|step| is_timed(step)).map(|step| step.at).min().unwrap_or_default();
+    for step in steps.iter_mut().filter(|step| is_timed(step)) {
+        step.at = step.at - first + FIRST_FAULT_DELAY;
     }
-    faults
+    steps
 }

@@ -59,7 +59,7 @@ impl Failure {
         longest_idle_time: Duration,
         detection_time: Duration,
     ) -> Self {
-        let faults = outcome.steps_before(violation);
+        let steps = outcome.steps_before(violation);
         let rule = violation.stack_rule();
         let is_hang = outcome.hung_since.is_some()
             || is_liveness_rule(&rule) && !fence_loops(outcome, violation).is_empty()
@@ -70,7 +70,7 @@ impl Failure {
             LastPhase::FinalKill
         } else if is_hang
             || rule == StackRule::BusyLeave
-            || faults.iter().any(|step| is_interruption(&step.fault))
+            || steps.iter().any(|step| is_interruption(&step.fault))
         {
             LastPhase::Recovery
         } else {
@@ -79,14 +79,7 @@ impl Failure {
         let idle_time = if rule == StackRule::NeedlessFence { run.idle_time } else { Duration::ZERO };
 
         Self {
-            run: Run {
-                faults,
-                timings: Timings::new(),
-                last_phase,
-                is_exact: true,
-                idle_time,
-                ..run.clone()
-            },
+            run: Run { steps, timings: Timings::new(), last_phase, is_exact: true, idle_time, ..run.clone() },
             rule,
             is_hang,
             longest_idle_time,
@@ -170,7 +163,7 @@ fn shrink_with(
         executor,
         check,
         failure,
-        best: Candidate::new(shift_to_start(failure.run.faults.clone()), failure.rule.clone()),
+        best: Candidate::new(shift_to_start(failure.run.steps.clone()), failure.rule.clone()),
         sample: None,
         is_minimal: false,
         needs_full_deadline: failure.is_hang,
@@ -178,25 +171,25 @@ fn shrink_with(
     let error = minimizer.search().err();
 
     let Minimizer { best, sample, is_minimal, needs_full_deadline, .. } = minimizer;
-    let Candidate { faults, rule, failures, runs } = best;
-    let mut numbers: Vec<_> = faults.iter().map(|fault| fault.number).collect();
+    let Candidate { steps, rule, failures, runs } = best;
+    let mut numbers: Vec<_> = steps.iter().map(|step| step.number).collect();
     numbers.sort_unstable();
     let record = make!(Reproducer { breaks: failures, faults: numbers, of: runs, rule: rule.to_string() });
-    (sample.map(|sample| MinimizedRun { faults, record, sample, is_minimal, needs_full_deadline }), error)
+    (sample.map(|sample| MinimizedRun { steps, record, sample, is_minimal, needs_full_deadline }), error)
 }
 
 /// A set of faults that has violated `rule` at least once.
 #[derive(Clone)]
 struct Candidate {
-    faults: Vec<ScheduledFault>,
+    steps: Vec<ScheduledFault>,
     rule: StackRule,
     failures: usize,
     runs: usize,
 }
 
 impl Candidate {
-    fn new(faults: Vec<ScheduledFault>, rule: StackRule) -> Self {
-        Self { faults, rule, failures: 1, runs: 1 }
+    fn new(steps: Vec<ScheduledFault>, rule: StackRule) -> Self {
+        Self { steps, rule, failures: 1, runs: 1 }
     }
 }
 
@@ -243,8 +236,8 @@ impl<'a, E: Executor> Minimizer<'a, E> {
     }
 
     fn show(&self, activity: &str) {
-        let Run { seed, faults, .. } = &self.failure.run;
-        let counts = format!("{} of {} steps", self.best.faults.len(), faults.len());
+        let Run { seed, steps, .. } = &self.failure.run;
+        let counts = format!("{} of {} steps", self.best.steps.len(), steps.len());
         self.check.progress.set_summary(&format!("minimizing seed {seed}: {activity} {counts}"));
     }
 
@@ -257,19 +250,19 @@ impl<'a, E: Executor> Minimizer<'a, E> {
         let detection_time = self.check.detection_time();
 
         while !cancel.is_cancelled() {
-            let mut sets = candidate_sets(&self.best.faults, &clues, &failed);
+            let mut sets = candidate_sets(&self.best.steps, &clues, &failed);
             if tried.is_empty() && !sets.is_empty() {
                 // The whole schedule may fail earlier than before, or in another region, which gives better clues.
-                let mut extra = vec![self.best.faults.clone()];
+                let mut extra = vec![self.best.steps.clone()];
                 if self.check.config.faults.contains(&FaultType::SlowCall) {
-                    extra.extend(race_sets(&self.best.faults, &clues, detection_time));
+                    extra.extend(race_sets(&self.best.steps, &clues, detection_time));
                 }
                 let first = sets.len().min(FIRST_SUBSETS);
                 sets.splice(first..first, extra);
             }
 
             // Mounts are tried only once. There are many of them, and a few too many do little harm.
-            let attempts = if self.best.faults.iter().any(is_mount) { 1 } else { ATTEMPTS_PER_SET };
+            let attempts = if self.best.steps.iter().any(is_mount) { 1 } else { ATTEMPTS_PER_SET };
             sets.retain(|set| tried.iter().filter(|other| *other == set).count() < attempts);
             if sets.is_empty() {
                 self.is_minimal = true;
@@ -282,16 +275,16 @@ impl<'a, E: Executor> Minimizer<'a, E> {
             let sets = sets.into_iter().take_while(|_| !found.load(Ordering::Relaxed));
             failed.clear();
             self.short_reruns(cancel).run(sets, |rerun, outcome, violation| {
-                tried.push(rerun.faults.clone());
+                tried.push(rerun.steps.clone());
                 let Some(violation) = violation else { return Ok(()) };
 
                 // A step without an effect is not needed, and would keep a replay from passing after the fix.
                 let steps = shift_to_start(outcome.steps_before(violation));
-                if steps.len() < before.faults.len() {
+                if steps.len() < before.steps.len() {
                     found.store(true, Ordering::Relaxed);
                     failed.push(steps.clone());
                 }
-                if steps.len() < self.best.faults.len() {
+                if steps.len() < self.best.steps.len() {
                     clues = clues_from(outcome, violation, detection_time);
                     self.sample = Some(self.executor.save_sample(rerun, outcome, violation)?);
                     self.best = Candidate::new(steps, violation.stack_rule());
@@ -323,12 +316,12 @@ impl<'a, E: Executor> Minimizer<'a, E> {
 
     /// Reruns a candidate, and makes it the best one if it fails more often.
     fn confirm(&mut self, mut candidate: Candidate, cancel: &Cancel) -> Result<(), CommandError> {
-        let sets = repeat_n(candidate.faults.clone(), CONFIRMATION_RUNS);
+        let sets = repeat_n(candidate.steps.clone(), CONFIRMATION_RUNS);
         self.short_reruns(cancel).run(sets, |rerun, outcome, violation| {
             candidate.runs += 1;
             candidate.failures += usize::from(violation.is_some());
 
-            let is_best = candidate.faults == self.best.faults;
+            let is_best = candidate.steps == self.best.steps;
             let is_better = candidate.failures > self.best.failures;
             let needs_sample = if is_best { self.sample.is_none() } else { is_better };
             if let Some(violation) = violation {
@@ -351,21 +344,21 @@ impl<'a, E: Executor> Minimizer<'a, E> {
             return Ok(Vec::new());
         }
         self.show("adding delays to");
-        let sets = delayed_sets(&self.best.faults, self.check.detection_time());
+        let sets = delayed_sets(&self.best.steps, self.check.detection_time());
 
         let mut failed = Vec::new();
         self.short_reruns(cancel).run(sets.iter().cloned(), |rerun, outcome, violation| {
             let Some(violation) = violation else { return Ok(()) };
 
             // A delay of a call that the stack never makes would keep a replay from passing after the fix.
-            let has_delayed = outcome.faults.iter().any(|(_, step)| is_repeated_delay(&step.fault));
+            let has_delayed = outcome.steps.iter().any(|(_, step)| is_repeated_delay(&step.fault));
             if has_delayed {
-                failed.push(Candidate::new(rerun.faults.clone(), violation.stack_rule()));
+                failed.push(Candidate::new(rerun.steps.clone(), violation.stack_rule()));
             }
             Ok(())
         })?;
 
-        failed.sort_by_key(|candidate| sets.iter().position(|set| *set == candidate.faults));
+        failed.sort_by_key(|candidate| sets.iter().position(|set| *set == candidate.steps));
         failed.truncate(MAX_ALTERNATIVE_DELAYS);
         Ok(failed)
     }
@@ -385,7 +378,7 @@ impl<'a, E: Executor> Minimizer<'a, E> {
 
         let attempts = if self.best.failures == self.best.runs { 2 } else { CONFIRMATION_RUNS };
         let mut passes = 0;
-        reruns.run(repeat_n(self.best.faults.clone(), attempts), |rerun, outcome, violation| {
+        reruns.run(repeat_n(self.best.steps.clone(), attempts), |rerun, outcome, violation| {
             let Some(violation) = violation else {
                 passes += 1;
                 return Ok(());
@@ -423,9 +416,9 @@ impl<E: Executor> Reruns<'_, E> {
         mut on_result: impl FnMut(&Run, &RunOutcome, Option<&Violation>) -> Result<(), CommandError>,
     ) -> Result<(), CommandError> {
         let Self { executor, check, template, rule, cancel } = self;
-        let runs = sets.zip(0..).map(|(faults, number)| {
+        let runs = sets.zip(0..).map(|(steps, number)| {
             let dir = check.common.output.join(format!("{}-{number}", template.seed));
-            Run { faults, dir, ..template.clone() }
+            Run { steps, dir, ..template.clone() }
         });
 
         executor.execute(cancel, runs, |run, outcome| {

@@ -7,7 +7,7 @@ use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_protocol::FaultKind;
 
 use super::actions::is_repeated_delay;
-use super::call_faults::{RACY_STEPS, all_delays};
+use super::call_faults::{RACY_POINTS, all_delays};
 use super::schedule::{PERMANENT, shift_to_start};
 use super::variants::{on_one_node, staggered};
 
@@ -61,12 +61,12 @@ fn select(steps: &[ScheduledFault], is_wanted: impl Fn(&ScheduledFault) -> bool)
     steps.iter().filter(|step| is_wanted(step)).cloned().collect()
 }
 
-pub(super) fn is_mount(planned: &ScheduledFault) -> bool {
-    planned.fault.kind == FaultKind::Mount
+pub(super) fn is_mount(step: &ScheduledFault) -> bool {
+    step.fault.kind == FaultKind::Mount
 }
 
-fn is_delay(planned: &ScheduledFault) -> bool {
-    is_repeated_delay(&planned.fault)
+fn is_delay(step: &ScheduledFault) -> bool {
+    is_repeated_delay(&step.fault)
 }
 
 /// Returns the sets to try instead of `all`, the most promising first. `failed` are other sets that have failed.
@@ -272,7 +272,7 @@ pub(super) fn race_sets(all: &[ScheduledFault], clues: &Clues, detection_time: D
     }
 
     let mounts = shift_to_start(select(all, |step| latest.contains(step)));
-    let delays = all_delays(detection_time).into_iter().take(RACY_STEPS);
+    let delays = all_delays(detection_time).into_iter().take(RACY_POINTS);
     delays.map(|delay| [&[delay], &mounts[..]].concat()).collect()
 }
 
@@ -280,14 +280,13 @@ pub(super) fn race_sets(all: &[ScheduledFault], clues: &Clues, detection_time: D
 /// only one node, and have no simultaneous mounts.
 pub(super) fn delayed_sets(faults: &[ScheduledFault], detection_time: Duration) -> Vec<Vec<ScheduledFault>> {
     let delays = all_delays(detection_time);
-    let undelayed: Vec<_> = faults.iter().filter(|planned| !is_delay(planned)).cloned().collect();
-    let in_order =
-        shift_to_start(undelayed.iter().map(|planned| staggered(planned, detection_time)).collect());
-    let nodes: BTreeSet<_> = undelayed.iter().filter_map(|planned| planned.fault.cables.node).collect();
+    let undelayed: Vec<_> = faults.iter().filter(|step| !is_delay(step)).cloned().collect();
+    let in_order = shift_to_start(undelayed.iter().map(|step| staggered(step, detection_time)).collect());
+    let nodes: BTreeSet<_> = undelayed.iter().filter_map(|step| step.fault.cables.node).collect();
 
     let mut sets = Vec::new();
     for (point, delay) in delays.iter().enumerate() {
-        if point < RACY_STEPS || faults.contains(delay) {
+        if point < RACY_POINTS || faults.contains(delay) {
             for &node in nodes.iter().take(MAX_DELAYED_NODES) {
                 sets.push([&[on_one_node(delay, node)], &in_order[..]].concat());
             }
@@ -305,12 +304,12 @@ mod tests {
 
     use super::super::config::StackConfig;
     use super::super::fault_type::FaultType;
-    use super::super::generator::{plan, schedule};
+    use super::super::generator::{basic_faults, plan};
     use super::*;
 
     #[test]
     fn candidate_subsets_are_ordered_smallest_first() {
-        let faults = schedule(1, 3, &FaultType::ALL, usize::MAX, Duration::from_secs(2));
+        let faults = basic_faults(1, 3, &FaultType::ALL, usize::MAX, Duration::from_secs(2));
         let parts = |count: usize| -> Vec<Vec<usize>> {
             let numbers = |set: Vec<ScheduledFault>| set.iter().map(|fault| fault.number).collect();
             subsets(&faults[..count]).into_iter().map(numbers).collect()
@@ -333,7 +332,7 @@ mod tests {
 
         let sets = race_sets(&steps, &Clues::new(&steps, "V1", hung.at, detection_time), detection_time);
         let delays: BTreeSet<_> = sets.iter().map(|set| select(set, is_delay)[0].number).collect();
-        assert_eq!(delays.len(), RACY_STEPS);
+        assert_eq!(delays.len(), RACY_POINTS);
         for set in sets {
             assert_eq!(set.len(), 1 + FEW_MOUNTS, "{set:?}");
             assert!(set.iter().any(|step| step.number == hung.number), "the hung mount is not in {set:?}");

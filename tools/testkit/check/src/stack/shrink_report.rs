@@ -24,10 +24,10 @@ use crate::text_format::INDENT;
 
 /// The smallest set of faults that still caused a violation.
 pub(super) struct MinimizedRun {
-    pub(super) faults: Vec<ScheduledFault>,
+    pub(super) steps: Vec<ScheduledFault>,
     /// The reproducer's entry in the JSON output.
     pub(super) record: Reproducer,
-    /// The console lines of one failed run that injected `faults`. The timeline shows the same run.
+    /// The console lines of one failed run that injected `steps`. The timeline shows the same run.
     pub(super) sample: String,
     /// Whether all smaller sets were tried.
     pub(super) is_minimal: bool,
@@ -77,8 +77,8 @@ impl StepCounts {
 impl MinimizedRun {
     pub(super) fn title(&self, original: &Run) -> String {
         let Reproducer { breaks, of, .. } = self.record;
-        let remaining = StepCounts::of(&self.faults);
-        let all = StepCounts::of(&original.faults);
+        let remaining = StepCounts::of(&self.steps);
+        let all = StepCounts::of(&original.steps);
 
         let mut counts = match remaining.faults {
             0 => "no scheduled fault needed".to_owned(),
@@ -89,9 +89,9 @@ impl MinimizedRun {
             counts += &format!(", {} of {}", remaining.mounts, plural(all.mounts, "mount"));
         }
 
-        let kind = match self.faults.len() {
+        let kind = match self.steps.len() {
             0 => "minimal",
-            steps if steps >= original.faults.len() => "unreduced",
+            steps if steps >= original.steps.len() => "unreduced",
             _ if self.is_minimal => "minimal",
             _ => "reduced",
         };

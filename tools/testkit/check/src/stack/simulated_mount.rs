@@ -28,7 +28,7 @@ pub(super) struct Slowness {
 }
 
 #[derive(Clone, Copy, PartialEq, Default)]
-enum Stage {
+enum Status {
     #[default]
     Mounting,
     Mounted,
@@ -37,7 +37,7 @@ enum Stage {
 
 #[derive(Default)]
 struct State {
-    stage: Stage,
+    status: Status,
     /// When the node's own symlink was removed, as Unix time.
     lost_membership: Option<Duration>,
     has_rejoined: bool,
@@ -55,32 +55,32 @@ struct Volume {
 
 impl Volume {
     /// Tells the supervisor, whose checker treats a mounted node as a writer. If that fails, the run ends anyway.
-    fn report(&self, stage: Stage) {
+    fn report(&self, status: Status) {
         let Self { node, process, .. } = *self;
         let request = LabRequest::Mount {
             node,
             process,
             region: self.region.clone(),
-            mounted: stage == Stage::Mounted,
+            mounted: status == Status::Mounted,
         };
         let _ = send_request(&self.lab_dir, request);
     }
 
     fn mount(&self) {
         let mut state = self.state.lock();
-        if state.stage == Stage::Mounting {
-            self.report(Stage::Mounted);
-            state.stage = Stage::Mounted;
+        if state.status == Status::Mounting {
+            self.report(Status::Mounted);
+            state.status = Status::Mounted;
         }
     }
 
     /// The checker learns of the unmount before the stack can.
     fn unmount(&self) {
         let mut state = self.state.lock();
-        if state.stage == Stage::Mounted {
-            self.report(Stage::Unmounted);
+        if state.status == Status::Mounted {
+            self.report(Status::Unmounted);
         }
-        state.stage = Stage::Unmounted;
+        state.status = Status::Unmounted;
         // This fails if the node has already exited.
         let _ = self.connection.shutdown(Shutdown::Both);
     }
@@ -99,14 +99,14 @@ impl Volume {
             let Some(event) = client.receive_line()?.event else { continue };
             if event.node.name == name {
                 let mut state = self.state.lock();
-                state.has_rejoined |= event.edge == Edge::Up && state.stage == Stage::Mounted;
+                state.has_rejoined |= event.edge == Edge::Up && state.status == Status::Mounted;
                 state.lost_membership.get_or_insert_with(|| unix_now(None));
             }
 
             if slowness.is_slow.load(Ordering::Relaxed) {
                 slowness.delayed_calls.fetch_add(1, Ordering::Relaxed);
             }
-            while slowness.is_slow.load(Ordering::Relaxed) && self.state.lock().stage == Stage::Mounted {
+            while slowness.is_slow.load(Ordering::Relaxed) && self.state.lock().status == Status::Mounted {
                 thread::sleep(POLL_INTERVAL);
             }
             client.send(&json!({"delivered": event.number}))?;
@@ -157,7 +157,7 @@ impl Consumer {
 
     /// Whether the node has confirmed that the region is in use, and it still is.
     pub(super) fn is_holding(&self) -> bool {
-        self.volume.state.lock().stage == Stage::Mounted
+        self.volume.state.lock().status == Status::Mounted
     }
 
     /// When the stack removed the node's own symlink under the mount, as Unix time.

@@ -24,8 +24,8 @@ pub(super) fn steps(lines: &str) -> Vec<ScheduledFault> {
 
 /// A run in which each step took effect on time.
 pub(super) fn history(steps: &[ScheduledFault]) -> RunOutcome {
-    let faults = steps.iter().map(|step| (step.at, step.clone())).collect();
-    RunOutcome { start_time: START, schedule_start: START, started: true, faults, ..RunOutcome::default() }
+    let steps = steps.iter().map(|step| (step.at, step.clone())).collect();
+    RunOutcome { start_time: START, schedule_start: START, started: true, steps, ..RunOutcome::default() }
 }
 
 pub(super) fn fence(by: u8, node: u8, at: u64) -> Fence {

@@ -11,10 +11,10 @@ use super::fault_numbers;
 /// Returns the variants of all entries of `faults`.
 pub(super) fn all(faults: &[ScheduledFault], nodes: u8, detection_time: Duration) -> Vec<ScheduledFault> {
     let mut variants = Vec::new();
-    for planned in faults {
-        match planned.fault.kind {
-            FaultKind::SlowCall => variants.extend((1..=nodes).map(|node| on_one_node(planned, node))),
-            FaultKind::Mount => variants.push(staggered(planned, detection_time)),
+    for step in faults {
+        match step.fault.kind {
+            FaultKind::SlowCall => variants.extend((1..=nodes).map(|node| on_one_node(step, node))),
+            FaultKind::Mount => variants.push(staggered(step, detection_time)),
             _ => {}
         }
     }
@@ -31,10 +31,10 @@ pub(super) fn on_one_node(delay: &ScheduledFault, node: u8) -> ScheduledFault {
 
 /// Postpones a mount in proportion to its node's number. Simultaneous requests then reach the stacks in a fixed
 /// order, instead of the order in which the helpers happen to start. Other entries are returned unchanged.
-pub(super) fn staggered(planned: &ScheduledFault, detection_time: Duration) -> ScheduledFault {
-    let mut variant = planned.clone();
-    if let (FaultKind::Mount, Some(node)) = (&planned.fault.kind, planned.fault.cables.node) {
-        variant.number = fault_numbers::of_variant(planned.number, node);
+pub(super) fn staggered(step: &ScheduledFault, detection_time: Duration) -> ScheduledFault {
+    let mut variant = step.clone();
+    if let (FaultKind::Mount, Some(node)) = (&step.fault.kind, step.fault.cables.node) {
+        variant.number = fault_numbers::of_variant(step.number, node);
         variant.at += detection_time / 8 * u32::from(node - 1);
     }
     variant
@@ -57,7 +57,7 @@ mod tests {
         faults.extend(mount_generator::mounts(&mut Random(1), 254, 16, Duration::from_secs(12), &[]));
         faults.extend(all(&faults, 254, DETECTION_TIME));
 
-        let numbers: BTreeSet<_> = faults.iter().map(|planned| planned.number).collect();
+        let numbers: BTreeSet<_> = faults.iter().map(|step| step.number).collect();
         assert_eq!(numbers.len(), faults.len());
     }
 

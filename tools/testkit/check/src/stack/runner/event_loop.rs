@@ -10,7 +10,7 @@ use uo2cb_protocol::{StackRule, Violation, make};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::unix_now;
 
-use super::aimed_faults::Hit;
+use super::action_faults::Hit;
 use super::{Abort, Runner};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -64,7 +64,7 @@ impl Runner<'_> {
     /// Lets each part do the work that is due.
     fn supervise(&mut self) -> Result<(), CommandError> {
         self.watch_joins();
-        self.supervise_aimed_faults()?;
+        self.supervise_action_faults()?;
         self.supervise_timed_steps()?;
         self.supervise_stacks()?;
         self.supervise_mounts()?;
@@ -95,7 +95,7 @@ impl Runner<'_> {
         let mut fds: Vec<_> = stacks.map(|process| PollFd::new(process, PollFlags::IN)).collect();
         let helpers = self.nodes.values().filter_map(|node| node.mounts.helper());
         fds.extend(helpers.map(|helper| PollFd::new(helper, PollFlags::IN)));
-        fds.push(PollFd::new(self.aimed.wake_fd(), PollFlags::IN));
+        fds.push(PollFd::new(self.action_faults.wake_fd(), PollFlags::IN));
         fds.push(PollFd::new(&self.events.socket, PollFlags::IN));
 
         // `EINTR` is harmless because the caller polls again.
@@ -112,8 +112,8 @@ impl Runner<'_> {
     fn poll_timeout(&self, deadline: Option<Instant>) -> Duration {
         let timers =
             self.nodes.values().flat_map(|node| [node.services.next_timer(), node.mounts.next_retry()]);
-        let disarmed = self.aimed.is_disarming().then(|| Instant::now() + DISARM_POLL_INTERVAL);
-        let due = timers.chain([deadline, disarmed, self.aimed.next_release()]).flatten().min();
+        let disarmed = self.action_faults.is_disarming().then(|| Instant::now() + DISARM_POLL_INTERVAL);
+        let due = timers.chain([deadline, disarmed, self.action_faults.next_release()]).flatten().min();
 
         due.map_or(POLL_INTERVAL, |due| due.saturating_duration_since(Instant::now()).min(POLL_INTERVAL))
     }
@@ -163,11 +163,11 @@ impl Runner<'_> {
             if *skipped {
                 continue;
             }
-            let Some(planned) = self.run.step(*number) else { continue };
+            let Some(step) = self.run.step(*number) else { continue };
 
             let known = previous.injected.get(index);
             if known.is_none() {
-                self.inject(planned)?;
+                self.inject(step)?;
             }
             if *effective {
                 self.record_effect(*number, time.unix())?;
@@ -181,7 +181,7 @@ impl Runner<'_> {
             }
 
             if *healed && known.is_none_or(|known| !known.healed) {
-                self.heal(planned)?;
+                self.heal(step)?;
             }
         }
         Ok(())

@@ -96,7 +96,7 @@ impl Runner<'_> {
         }
 
         let has_begun = |number| self.snapshot.injected.iter().any(|fault| fault.number == number);
-        let steps = self.run.faults.iter().filter(|step| has_begun(step.number));
+        let steps = self.run.steps.iter().filter(|step| has_begun(step.number));
         match excuse(&fence, steps.map(|step| &step.fault)) {
             Excuse::Fault => Ok(()),
             Excuse::Doubtful => {
@@ -146,7 +146,7 @@ pub(super) fn unprovoked_fences(
         let time = offset_of(fence);
         let is_recent = |begin: Duration, end: Duration| begin <= time && end + grace_period > time;
 
-        let follows_fault = outcome.faults.iter().any(|(begin, step)| {
+        let follows_fault = outcome.steps.iter().any(|(begin, step)| {
             is_fault(&step.fault)
                 && may_affect(&step.fault, fence.node)
                 && is_recent(*begin, *begin + step.duration)

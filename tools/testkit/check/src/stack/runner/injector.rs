@@ -64,73 +64,71 @@ impl SlowFault {
 
 impl<'a> Runner<'a> {
     /// The faults and mounts that have started and not ended.
-    pub(super) fn active_faults(&self) -> Vec<&'a ScheduledFault> {
+    pub(super) fn active_steps(&self) -> Vec<&'a ScheduledFault> {
         let is_active = |number| self.snapshot.injected.iter().any(|one| one.number == number && !one.healed);
-        self.run.faults.iter().filter(|planned| is_active(planned.number)).collect()
+        self.run.steps.iter().filter(|step| is_active(step.number)).collect()
     }
 
     pub(super) fn has_active_fault(&self, num: u8, kind: &FaultKind) -> bool {
-        self.active_faults()
-            .iter()
-            .any(|planned| planned.fault.kind == *kind && planned.fault.cables.node == Some(num))
+        self.active_steps().iter().any(|step| step.fault.kind == *kind && step.fault.cables.node == Some(num))
     }
 
     pub(super) fn has_had_effect(&self, number: usize) -> bool {
-        self.outcome.faults.iter().any(|(_, planned)| planned.number == number)
+        self.outcome.steps.iter().any(|(_, step)| step.number == number)
     }
 
     /// Counts a fault or mount that has taken effect at `time`.
     pub(super) fn count_effect(&mut self, number: usize, time: Duration) -> Option<&'a ScheduledFault> {
-        let planned = self.run.step(number)?;
+        let step = self.run.step(number)?;
         if !self.has_had_effect(number) {
-            let recorded = ScheduledFault { at: self.saved_start(planned), ..planned.clone() };
-            self.outcome.faults.push((time.saturating_sub(self.outcome.start_time), recorded));
+            let recorded = ScheduledFault { at: self.saved_start(step), ..step.clone() };
+            self.outcome.steps.push((time.saturating_sub(self.outcome.start_time), recorded));
         }
-        Some(planned)
+        Some(step)
     }
 
     /// Like [`count_effect`](Self::count_effect), but also adds the fault to the journal unless the supervisor does.
     pub(super) fn record_effect(&mut self, number: usize, time: Duration) -> Result<(), CommandError> {
-        let Some(planned) = self.count_effect(number, time) else { return Ok(()) };
-        if !is_delegated(&planned.fault) || !self.injector.journaled.insert(number) {
+        let Some(step) = self.count_effect(number, time) else { return Ok(()) };
+        if !is_delegated(&step.fault) || !self.injector.journaled.insert(number) {
             return Ok(());
         }
 
-        record_fault(&self.lab_dir, planned, time)?;
-        if matches!(planned.fault.kind, FaultKind::KillStack | FaultKind::TermStack) {
+        record_fault(&self.lab_dir, step, time)?;
+        if matches!(step.fault.kind, FaultKind::KillStack | FaultKind::TermStack) {
             self.injector.journaled.remove(&number);
-            record_heal(&self.lab_dir, planned, time)?;
+            record_heal(&self.lab_dir, step, time)?;
         }
         Ok(())
     }
 
     /// Ends a fault that [`record_effect`](Self::record_effect) has added to the journal.
     pub(super) fn record_end(&mut self, number: usize) -> Result<(), CommandError> {
-        let Some(planned) = self.run.step(number) else { return Ok(()) };
+        let Some(step) = self.run.step(number) else { return Ok(()) };
         if self.injector.journaled.remove(&number) {
-            record_heal(&self.lab_dir, planned, unix_now(None))?;
+            record_heal(&self.lab_dir, step, unix_now(None))?;
         }
         Ok(())
     }
 
     /// Records the `slow` faults that have delayed a call.
     pub(super) fn record_slow_faults(&mut self) -> Result<(), CommandError> {
-        for planned in self.active_faults() {
-            if planned.fault.kind != FaultKind::Slow {
+        for step in self.active_steps() {
+            if step.fault.kind != FaultKind::Slow {
                 continue;
             }
 
-            let Some(node) = planned.fault.cables.node.and_then(|num| self.nodes.get(&num)) else { continue };
+            let Some(node) = step.fault.cables.node.and_then(|num| self.nodes.get(&num)) else { continue };
             let Some(started) = node.slow.started else { continue };
             if node.slow.delayed_calls() > node.slow.earlier_calls {
-                self.record_effect(planned.number, started)?;
+                self.record_effect(step.number, started)?;
             }
         }
         Ok(())
     }
 
-    pub(super) fn inject(&mut self, planned: &ScheduledFault) -> Result<(), CommandError> {
-        let fault = &planned.fault;
+    pub(super) fn inject(&mut self, step: &ScheduledFault) -> Result<(), CommandError> {
+        let fault = &step.fault;
         let Some(num) = fault.cables.node else { return Ok(()) };
         // On a busy host, the supervisor may already have carried out a later kill.
         let is_killed = self.has_active_fault(num, &FaultKind::Kill);
@@ -154,16 +152,16 @@ impl<'a> Runner<'a> {
             }
             (FaultKind::KillStack, Some(stack)) => {
                 stack.kill();
-                self.record_effect(planned.number, now)?;
+                self.record_effect(step.number, now)?;
             }
             (FaultKind::TermStack, Some(stack)) => {
                 stack.terminate();
                 node.services.kill_stack_after_timeout();
-                self.record_effect(planned.number, now)?;
+                self.record_effect(step.number, now)?;
             }
             (FaultKind::HangStack, Some(stack)) => {
                 stack.set_paused(true);
-                self.record_effect(planned.number, now)?;
+                self.record_effect(step.number, now)?;
             }
             (FaultKind::Slow, _) => node.slow.start(now),
             (FaultKind::Clock, _) => self.set_clock(num, fault.seconds.unwrap_or_default()),
@@ -172,11 +170,11 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    pub(super) fn heal(&mut self, planned: &ScheduledFault) -> Result<(), CommandError> {
-        let fault = &planned.fault;
+    pub(super) fn heal(&mut self, step: &ScheduledFault) -> Result<(), CommandError> {
+        let fault = &step.fault;
         // A mount ends only when the node has left the region.
         if fault.kind != FaultKind::Mount {
-            self.record_end(planned.number)?;
+            self.record_end(step.number)?;
         }
 
         let Some(num) = fault.cables.node else { return Ok(()) };
@@ -196,7 +194,7 @@ impl<'a> Runner<'a> {
 
     /// Resumes the stack on a node, unless another fault keeps it paused.
     pub(super) fn resume_stack(&mut self, num: u8) {
-        if self.has_active_fault(num, &FaultKind::HangStack) || self.aimed.is_stalling(num) {
+        if self.has_active_fault(num, &FaultKind::HangStack) || self.action_faults.is_stalling(num) {
             return;
         }
         if let Some(node) = self.nodes.get_mut(&num) {

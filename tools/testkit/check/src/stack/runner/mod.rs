@@ -14,12 +14,12 @@
 //! | [`goals`] | [`GoalWait`] | Waits for the cluster to form or to recover. |
 //! | [`timed_steps`] | [`TimedSteps`] | Sends the steps of a stage to the supervisor. |
 //! | [`injector`] | [`Injector`], [`SlowFault`] | Injects stack, consumer and clock faults. |
-//! | [`aimed_faults`] | [`AimedFaults`] | Injects the faults at actions. |
+//! | [`action_faults`] | [`ActionFaults`] | Injects the faults at actions. |
 //! | [`service_manager`] | [`Services`] | Starts and restarts stacks and consumers. |
 //! | [`mounts`] | [`NodeMounts`], [`FinalRequests`] | Requests joins and leaves, and checks the answers. |
 //! | [`fences`] | [`FenceWatch`] | Finds needless fences. |
 
-mod aimed_faults;
+mod action_faults;
 mod deadlines;
 mod event_loop;
 mod fences;
@@ -44,7 +44,7 @@ use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_timeline::recorded_faults;
 
-use self::aimed_faults::AimedFaults;
+use self::action_faults::ActionFaults;
 use self::deadlines::Deadlines;
 use self::event_loop::EventLoop;
 use self::fences::{FenceWatch, unprovoked_fences};
@@ -213,7 +213,7 @@ struct Runner<'a> {
     injector: Injector,
     nodes: BTreeMap<u8, Node>,
     workload: Option<Workload>,
-    aimed: AimedFaults,
+    action_faults: ActionFaults,
     final_requests: FinalRequests,
     fence_watch: FenceWatch,
 
@@ -267,7 +267,7 @@ impl<'a> Runner<'a> {
             injector: Injector::default(),
             nodes: lab.nodes.iter().map(|node| (node.num, Node::default())).collect(),
             workload: if check.config.vm { Some(Workload::new(dir)) } else { None },
-            aimed: AimedFaults::new()?,
+            action_faults: ActionFaults::new()?,
             final_requests: FinalRequests::default(),
             fence_watch: FenceWatch::default(),
             outcome: RunOutcome { start_time, ..RunOutcome::default() },
@@ -296,7 +296,7 @@ impl<'a> Runner<'a> {
 
     /// Goes through the phases of the run.
     fn run(&mut self) -> Result<(), Abort> {
-        let Run { faults, last_phase, .. } = self.run;
+        let Run { steps, last_phase, .. } = self.run;
         if let Some(step) = self.run.renumbering() {
             self.record_effect(step.number, unix_now(None))?;
         }
@@ -305,7 +305,7 @@ impl<'a> Runner<'a> {
         self.outcome.started = true;
         self.outcome.schedule_start = unix_now(None);
 
-        for stage in stages(faults) {
+        for stage in stages(steps) {
             if let Some(number) = stage.recovery {
                 self.await_recovery()?;
                 self.count_effect(number, unix_now(None));
@@ -368,7 +368,7 @@ impl<'a> Runner<'a> {
 
     /// Runs until all `steps` have started, and those that end have ended.
     fn run_steps(&mut self, steps: Vec<ScheduledFault>) -> Result<(), Abort> {
-        let idle_time = if self.run.faults.is_empty() { self.run.idle_time } else { Duration::ZERO };
+        let idle_time = if self.run.steps.is_empty() { self.run.idle_time } else { Duration::ZERO };
         let length = steps.iter().map(end_of).max().unwrap_or(idle_time);
         self.start_stage(steps.clone(), idle_time)?;
 
@@ -376,7 +376,7 @@ impl<'a> Runner<'a> {
         let outage = self.check.detection_time() + self.check.boot_time();
         let mut extra_time = Duration::ZERO;
         for step in steps.iter().filter(|step| is_interruption(&step.fault)) {
-            let hold_ms = self.aimed.extended(step).fault.ms.unwrap_or_default();
+            let hold_ms = self.action_faults.extended(step).fault.ms.unwrap_or_default();
             extra_time += Duration::from_millis(hold_ms) + outage;
         }
         self.deadlines.start_faults(extra_time);
@@ -390,27 +390,27 @@ impl<'a> Runner<'a> {
     fn await_recovery(&mut self) -> Result<(), Abort> {
         self.deadlines.start_recovery();
         self.await_mounts(self.timeout_for(Goal::Recovery))?;
-        let earlier_interruptions = self.aimed.finished_interruptions();
+        let earlier_interruptions = self.action_faults.finished_interruptions();
         self.await_goal(Goal::Recovery)?;
 
         let disarm_time = self.check.detection_time() + self.deadlines.extra_time();
         self.start_phase("the end of the faults at actions", disarm_time);
-        self.aimed.disarm();
+        self.action_faults.disarm();
         send_request(&self.lab_dir, LabRequest::EndActionFaults)?;
         self.run_until(|runner| {
-            let is_armed = runner.active_faults().iter().any(|step| step.fault.call.is_some());
+            let is_armed = runner.active_steps().iter().any(|step| step.fault.call.is_some());
             !is_armed
-                && !runner.aimed.is_disarming()
-                && runner.aimed.next_release().is_none()
+                && !runner.action_faults.is_disarming()
+                && runner.action_faults.next_release().is_none()
                 && runner.have_steps_ended()
         })?;
 
-        if self.aimed.finished_interruptions() > earlier_interruptions {
+        if self.action_faults.finished_interruptions() > earlier_interruptions {
             self.await_mounts(self.timeout_for(Goal::Recovery))?;
             self.await_goal(Goal::Recovery)?;
         }
 
-        self.aimed = AimedFaults::new()?;
+        self.action_faults = ActionFaults::new()?;
         self.deadlines.end_recovery();
         self.end_stage();
         Ok(())
@@ -428,7 +428,7 @@ impl<'a> Runner<'a> {
             }
         }
 
-        self.outcome.faults.sort_by_key(|(at, _)| *at);
+        self.outcome.steps.sort_by_key(|(at, _)| *at);
         let LabSnapshot { fences, links, unlinks, regions, .. } = self.snapshot;
         let grace_period = FENCE_GRACE_PERIOD.max(self.check.detection_time() + self.check.boot_time() * 2);
         self.outcome.unprovoked_fences = unprovoked_fences(&self.outcome, &fences, grace_period);

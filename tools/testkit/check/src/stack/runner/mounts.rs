@@ -25,7 +25,7 @@ use crate::stack::outcome::{MountRequest, RequestKind, RunOutcome};
 use crate::stack::schedule::{PERMANENT, is_disturbance};
 use crate::stack::simulated_mount::Consumer;
 
-/// The step number of the mounts at and after the final crash, which are not in the schedule.
+/// The step number of the mounts at and after the final kill, which are not in the schedule.
 const UNSCHEDULED_MOUNT: usize = 0;
 const RETRY_DELAY: Duration = Duration::from_millis(300);
 const HOLD_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -69,7 +69,7 @@ pub(super) struct NodeMounts {
 
 /// A step that the node has been asked to join for, and has not left yet. A stack may remember its regions, so this
 /// outlasts a reboot.
-struct Step {
+struct StepProgress {
     number: usize,
     /// The extra request that is still to be made before the leave.
     probe: Option<RequestKind>,
@@ -81,7 +81,7 @@ struct Step {
     refused_at: Option<Duration>,
 }
 
-impl Step {
+impl StepProgress {
     fn has_just_refused(&self, time: Duration) -> bool {
         self.refused_at.is_some_and(|at| time <= at + REFUSAL_WATCH_TIME)
     }
@@ -89,9 +89,9 @@ impl Step {
 
 #[derive(Default)]
 struct Mount {
-    step: Option<Step>,
+    step: Option<StepProgress>,
     /// The step of the last completed leave.
-    finished: Option<Step>,
+    finished: Option<StepProgress>,
     /// Keeps the region in use after a successful join.
     consumer: Option<Consumer>,
     /// Whether a join has succeeded since the node booted.
@@ -135,7 +135,7 @@ impl Mount {
         let index = self.request;
         let mut kind = if is_by_itself { index.map(|index| requests[index].kind) } else { None };
 
-        let has_just_refused = |step: &Step| is_by_itself && step.has_just_refused(down_at);
+        let has_just_refused = |step: &StepProgress| is_by_itself && step.has_just_refused(down_at);
         let step = self.step.take().or(self.finished.take().filter(has_just_refused));
         *self = Self { step, ..Self::default() };
         let step = self.step.as_mut()?;
@@ -238,12 +238,12 @@ impl Runner<'_> {
 
     /// The number of the active step that mounts `region` on `node`.
     fn wanted_mount(&self, node: u8, region: &str) -> Option<usize> {
-        let mut active = self.active_faults().into_iter();
+        let mut active = self.active_steps().into_iter();
         let found = active
             .find(|one| one.fault.cables.node == Some(node) && one.fault.region.as_deref() == Some(region));
         let is_reversed = self.final_requests.reversed_nodes.contains(&node);
         match found {
-            Some(planned) if !is_reversed => Some(planned.number),
+            Some(step) if !is_reversed => Some(step.number),
             None if is_reversed => Some(UNSCHEDULED_MOUNT),
             _ => None,
         }
@@ -262,7 +262,7 @@ impl Runner<'_> {
                 && self.snapshot.injected.iter().any(|one| one.number == step.number && one.healed)
                 && !self.has_had_effect(step.number)
         };
-        let mut steps = self.run.faults.iter().filter(|step| self.is_exact(step.number));
+        let mut steps = self.run.steps.iter().filter(|step| self.is_exact(step.number));
         let missed = steps.find(is_missed);
         missed.map(|step| step.number).or_else(|| self.wanted_mount(node, region))
     }
@@ -399,7 +399,7 @@ impl Runner<'_> {
             let number = wanted?;
             let probe =
                 self.count_effect(number, now).and_then(|step| step.fault.probe.as_ref().map(probe_request));
-            mount.step = Some(Step {
+            mount.step = Some(StepProgress {
                 number,
                 probe,
                 needs_mount: self.is_exact(number),
@@ -716,10 +716,9 @@ fn may_have_lost_quorum(
     now: Duration,
 ) -> bool {
     let since = now.saturating_sub(detection_time * 3);
-    let is_recent = |(at, planned): &(Duration, ScheduledFault)| {
-        is_disturbance(&planned.fault) && *at + planned.duration >= since
-    };
-    outcome.faults.iter().any(is_recent)
+    let is_recent =
+        |(at, step): &(Duration, ScheduledFault)| is_disturbance(&step.fault) && *at + step.duration >= since;
+    outcome.steps.iter().any(is_recent)
         || fences.iter().any(|fence| fence.time.unix() >= outcome.start_time + since)
 }
 

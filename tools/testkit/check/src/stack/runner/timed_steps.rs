@@ -47,7 +47,7 @@ impl Runner<'_> {
     /// The subject and the timing of a step. Its times are fixed if `--only-faults` has omitted the subject.
     fn timing(&self, step: &ScheduledFault) -> Option<(usize, Timing)> {
         let timing = self.run.timings.get(&step.number).copied();
-        timing.filter(|(subject, _)| self.run.faults.iter().any(|step| step.number == *subject))
+        timing.filter(|(subject, _)| self.run.steps.iter().any(|step| step.number == *subject))
     }
 
     /// A stack that waits instead of fencing relies on `--detection-time` to limit how long a live node is silent.
@@ -75,7 +75,7 @@ impl Runner<'_> {
         let mut faults = Vec::new();
         for step in steps {
             if let Some(extension) = self.hold_extension(&step) {
-                self.aimed.extend_hold(step.number, extension);
+                self.action_faults.extend_hold(step.number, extension);
             }
 
             match self.timing(&step) {
@@ -84,7 +84,7 @@ impl Runner<'_> {
                     faults.push(ScheduledFault { duration: PERMANENT, ..step.clone() });
                     self.timed.stage.waiting.push(step);
                 }
-                _ => faults.push(self.aimed.extended(&step)),
+                _ => faults.push(self.action_faults.extended(&step)),
             }
         }
         self.send_steps(faults, Duration::ZERO)
@@ -99,11 +99,11 @@ impl Runner<'_> {
     }
 
     /// Whether all steps that were sent have started, and those that end have ended. A step that the check ends
-    /// was sent as permanent, but is awaited, because `active_faults` returns the planned steps.
+    /// was sent as permanent, but is awaited, because `active_steps` returns the planned steps.
     pub(super) fn have_steps_ended(&self) -> bool {
         let has_started = |number: &usize| self.snapshot.injected.iter().any(|one| one.number == *number);
         self.timed.stage.sent.iter().all(has_started)
-            && self.active_faults().iter().all(|one| one.duration == PERMANENT)
+            && self.active_steps().iter().all(|one| one.duration == PERMANENT)
             && self.start_time.elapsed() >= self.timed.stage.start + self.timed.stage.end
     }
 
@@ -115,8 +115,8 @@ impl Runner<'_> {
     pub(super) fn watch_joins(&mut self) {
         let disturbs = |step: &&ScheduledFault| is_disturbance(&step.fault) && step.fault.call.is_none();
         let is_disturbed = self.snapshot.running.len() < self.nodes.len()
-            || self.aimed.next_release().is_some()
-            || self.active_faults().iter().any(disturbs);
+            || self.action_faults.next_release().is_some()
+            || self.active_steps().iter().any(disturbs);
         self.timed.joins.observe(&self.snapshot, is_disturbed, Instant::now());
     }
 

@@ -90,9 +90,9 @@ impl Search {
         };
         let check = StackContext::new(&common, config, &self.signal);
 
-        let run = Run { faults: steps(schedule), keep: true, ..Run::default() };
+        let run = Run { steps: steps(schedule), keep: true, ..Run::default() };
         let outcome =
-            RunOutcome { hung_since: (rule == Leave).then_some(START + ms(4_000)), ..history(&run.faults) };
+            RunOutcome { hung_since: (rule == Leave).then_some(START + ms(4_000)), ..history(&run.steps) };
         let failure = Failure::new(
             &run,
             &outcome,
@@ -126,7 +126,7 @@ impl Search {
 }
 
 fn numbers(run: &Run) -> Vec<usize> {
-    run.faults.iter().map(|step| step.number).collect()
+    run.steps.iter().map(|step| step.number).collect()
 }
 
 fn has(run: &Run, steps: &[usize]) -> bool {
@@ -134,10 +134,7 @@ fn has(run: &Run, steps: &[usize]) -> bool {
 }
 
 fn violates(rule: StackRule, run: &Run, condition: bool) -> RunOutcome {
-    RunOutcome {
-        violations: Vec::from_iter(condition.then(|| violation(&rule, END))),
-        ..history(&run.faults)
-    }
+    RunOutcome { violations: Vec::from_iter(condition.then(|| violation(&rule, END))), ..history(&run.steps) }
 }
 
 #[test]
@@ -179,7 +176,7 @@ fn a_set_of_faults_is_tried_twice_and_a_set_of_mounts_once() {
 fn a_step_without_effect_is_dropped() {
     let search = Search::default();
     let result = search.run(FAULTS, Alive, |run| RunOutcome {
-        faults: Vec::new(),
+        steps: Vec::new(),
         ..violates(Alive, run, search.reruns.borrow().len() > 1)
     });
     assert_eq!(result, "[3, 4] minimal: no scheduled fault needed, failed in 5 of 5 runs");
@@ -227,7 +224,7 @@ fn a_larger_set_wins_only_if_it_fails_more_often() {
     ] {
         let search = Search::default();
         let result = search.run(ONE_FAULT, Alive, |run| {
-            let limit = if run.faults.is_empty() { 2 } else { failures };
+            let limit = if run.steps.is_empty() { 2 } else { failures };
             violates(Alive, run, search.attempts(&numbers(run)) <= limit)
         });
         assert_eq!(result, expected);
@@ -239,8 +236,8 @@ fn a_race_gets_a_delay_only_if_delays_are_selected_and_take_effect() {
     for (may_delay, has_effect) in [(true, true), (true, false), (false, true)] {
         let search = Search { may_delay, ..Search::default() };
         let result = search.run(ONE_FAULT, Alive, |run| {
-            let mut outcome = violates(Alive, run, run.faults.len() == 2);
-            outcome.faults.retain(|(_, step)| has_effect || step.number == 1);
+            let mut outcome = violates(Alive, run, run.steps.len() == 2);
+            outcome.steps.retain(|(_, step)| has_effect || step.number == 1);
             outcome
         });
         if !(may_delay && has_effect) {

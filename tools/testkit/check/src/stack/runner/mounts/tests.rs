@@ -3,8 +3,8 @@ use RequestKind::{BusyLeave, Join, Leave, RepeatedJoin};
 use super::*;
 use crate::stack::test_history::{START, fence, history, ms, steps};
 
-fn step(probe: Option<RequestKind>) -> Step {
-    Step { number: 1, probe, needs_mount: probe.is_some(), self_fences: 0, refused_at: None }
+fn step(probe: Option<RequestKind>) -> StepProgress {
+    StepProgress { number: 1, probe, needs_mount: probe.is_some(), self_fences: 0, refused_at: None }
 }
 
 fn request(kind: RequestKind) -> MountRequest {
@@ -52,8 +52,10 @@ fn the_third_own_exit_during_a_leave_is_a_violation() {
 fn an_own_exit_soon_after_a_refusal_repeats_the_request() {
     let refused = START;
     for (delay, is_by_itself, is_repeated) in [(5_000, true, true), (5_001, true, false), (0, false, false)] {
-        let mut mount =
-            Mount { finished: Some(Step { refused_at: Some(refused), ..step(None) }), ..Mount::default() };
+        let mut mount = Mount {
+            finished: Some(StepProgress { refused_at: Some(refused), ..step(None) }),
+            ..Mount::default()
+        };
 
         mount.reset(&mut [], is_by_itself, false, refused + ms(delay));
 
@@ -67,7 +69,7 @@ fn an_own_exit_soon_after_a_refusal_repeats_the_request() {
 
 #[test]
 fn a_fence_soon_after_a_refusal_counts_however_late_the_exit_is_seen() {
-    let step = Step { refused_at: Some(START + ms(1_000)), ..step(None) };
+    let step = StepProgress { refused_at: Some(START + ms(1_000)), ..step(None) };
     let mounts = NodeMounts { boot_time: START + ms(100), ..NodeMounts::default() };
     for (fences, now, expected) in [
         (vec![fence(1, 1, 6_000), fence(2, 1, 7_000)], 9_000, true),

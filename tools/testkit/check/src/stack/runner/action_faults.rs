@@ -51,7 +51,7 @@ struct Hold {
 }
 
 /// The faults at actions of one stage of a run.
-pub(super) struct AimedFaults {
+pub(super) struct ActionFaults {
     /// The number of each installed fault, with the PID of the node.
     installed: BTreeSet<(usize, u32)>,
     /// The number of each interruption that has hit, with the node.
@@ -75,7 +75,7 @@ struct Armed {
     disarmed: Receiver<()>,
 }
 
-impl AimedFaults {
+impl ActionFaults {
     pub(super) fn new() -> Result<Self, CommandError> {
         let (sender, hits) = unbounded();
         let (_keep_armed, disarmed) = unbounded();
@@ -139,20 +139,20 @@ impl AimedFaults {
 
 impl Runner<'_> {
     /// Handles the hits, ends the holds that are over, and installs the active faults on the nodes that lack them.
-    pub(super) fn supervise_aimed_faults(&mut self) -> Result<(), CommandError> {
-        self.aimed.wake.clear();
+    pub(super) fn supervise_action_faults(&mut self) -> Result<(), CommandError> {
+        self.action_faults.wake.clear();
         loop {
-            match self.aimed.hits.try_recv() {
+            match self.action_faults.hits.try_recv() {
                 Ok(hit) => self.handle_hit(hit)?,
                 Err(error) => {
-                    self.aimed.have_threads_exited = error.is_disconnected();
+                    self.action_faults.have_threads_exited = error.is_disconnected();
                     break;
                 }
             }
         }
 
         self.end_holds()?;
-        self.install_aimed_faults()
+        self.install_action_faults()
     }
 
     pub(super) fn handle_hit(&mut self, hit: Hit) -> Result<(), CommandError> {
@@ -164,14 +164,14 @@ impl Runner<'_> {
         }
 
         let is_same_boot = self.snapshot.running.get(&hit.node) == Some(&hit.incarnation);
-        if !is_same_boot || !self.aimed.spent.insert((hit.number, hit.node)) {
+        if !is_same_boot || !self.action_faults.spent.insert((hit.number, hit.node)) {
             return Ok(());
         }
 
         let mut step = planned.clone();
         step.fault.cables.node = Some(hit.node);
         self.count_effect(hit.number, hit.time.unix());
-        let extension = self.aimed.extensions.get(&hit.number).copied();
+        let extension = self.action_faults.extensions.get(&hit.number).copied();
         if extension.is_none() {
             record_fault(&self.lab_dir, &step, hit.time.unix())?;
         }
@@ -186,7 +186,7 @@ impl Runner<'_> {
         let elapsed = unix_now(None).saturating_sub(hit.time.unix());
         let end = Instant::now() + hold_time(&step.fault).saturating_sub(elapsed);
         let until = end + extension.unwrap_or_default();
-        self.aimed.holds.push(Hold { hit, step, until, earliest_end: extension.map(|_| end) });
+        self.action_faults.holds.push(Hold { hit, step, until, earliest_end: extension.map(|_| end) });
         Ok(())
     }
 
@@ -225,7 +225,7 @@ impl Runner<'_> {
     }
 
     pub(super) fn record_unfinished_holds(&mut self) -> Result<(), CommandError> {
-        for Hold { hit, mut step, earliest_end, .. } in std::mem::take(&mut self.aimed.holds) {
+        for Hold { hit, mut step, earliest_end, .. } in std::mem::take(&mut self.action_faults.holds) {
             if earliest_end.is_some() {
                 self.record_extended_hold(&hit, &mut step)?;
             }
@@ -235,15 +235,15 @@ impl Runner<'_> {
 
     fn end_holds(&mut self) -> Result<(), CommandError> {
         let now = Instant::now();
-        let holds = std::mem::take(&mut self.aimed.holds).into_iter();
+        let holds = std::mem::take(&mut self.action_faults.holds).into_iter();
         let (ended, lasting) = holds.partition::<Vec<_>, _>(|hold| self.is_over(hold, now));
-        self.aimed.holds = lasting;
+        self.action_faults.holds = lasting;
 
         for Hold { hit, mut step, earliest_end, .. } in ended {
             if earliest_end.is_some() {
                 self.record_extended_hold(&hit, &mut step)?;
                 // The node or the supervisor would hold the caller for the whole extension.
-                self.aimed.disarm();
+                self.action_faults.disarm();
                 send_request(&self.lab_dir, LabRequest::EndFault { number: step.number })?;
             }
 
@@ -255,15 +255,15 @@ impl Runner<'_> {
         Ok(())
     }
 
-    fn install_aimed_faults(&mut self) -> Result<(), CommandError> {
-        let Some(armed) = &self.aimed.armed else { return Ok(()) };
+    fn install_action_faults(&mut self) -> Result<(), CommandError> {
+        let Some(armed) = &self.action_faults.armed else { return Ok(()) };
 
-        for planned in self.active_faults() {
+        for planned in self.active_steps() {
             for (&node, &incarnation) in &self.snapshot.running {
                 let number = planned.number;
-                let Some(rule) = rule(&self.aimed.extended(planned).fault, node) else { continue };
-                if self.aimed.spent.contains(&(number, node))
-                    || !self.aimed.installed.insert((number, incarnation))
+                let Some(rule) = rule(&self.action_faults.extended(planned).fault, node) else { continue };
+                if self.action_faults.spent.contains(&(number, node))
+                    || !self.action_faults.installed.insert((number, incarnation))
                 {
                     continue;
                 }
@@ -271,7 +271,7 @@ impl Runner<'_> {
                 let socket = self.lab_dir.control_socket(incarnation);
                 let disarm = armed.disarmed.clone();
                 let hits = armed.hits.clone();
-                let wake = self.aimed.wake.clone();
+                let wake = self.action_faults.wake.clone();
                 let interval = if is_interruption(&planned.fault) {
                     INTERRUPTION_POLL_INTERVAL
                 } else {
