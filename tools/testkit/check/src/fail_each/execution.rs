@@ -101,7 +101,7 @@ pub(super) fn execute(command: &mut Command, timeout: Duration) -> Result<Execut
 
     wait_for_children(&earlier, &stdout, &stderr);
 
-    let is_truncated = stdout.kept.lock().is_truncated;
+    let is_truncated = stdout.output.lock().is_truncated;
     Ok(Execution { exit, stdout: stdout.text(), stderr: stderr.text(), is_truncated })
 }
 
@@ -141,13 +141,13 @@ pub(super) fn running_descendants() -> Vec<(Pid, char)> {
 }
 
 #[derive(Default)]
-struct Kept {
+struct BoundedOutput {
     bytes: Vec<u8>,
     is_truncated: bool,
 }
 
-impl Kept {
-    fn fill(kept: &Mutex<Self>, mut source: impl Read) {
+impl BoundedOutput {
+    fn fill(output: &Mutex<Self>, mut source: impl Read) {
         let mut buffer = vec![0; KEPT_BYTES];
         loop {
             let count = match source.read(&mut buffer) {
@@ -156,13 +156,13 @@ impl Kept {
                 Ok(count) => count,
             };
 
-            let mut kept = kept.lock();
-            kept.bytes.extend_from_slice(&buffer[..count]);
-            let length = kept.bytes.len();
+            let mut output = output.lock();
+            output.bytes.extend_from_slice(&buffer[..count]);
+            let length = output.bytes.len();
             if length > 2 * KEPT_BYTES {
-                kept.bytes.copy_within(length - KEPT_BYTES.., KEPT_BYTES);
-                kept.bytes.truncate(2 * KEPT_BYTES);
-                kept.is_truncated = true;
+                output.bytes.copy_within(length - KEPT_BYTES.., KEPT_BYTES);
+                output.bytes.truncate(2 * KEPT_BYTES);
+                output.is_truncated = true;
             }
         }
     }
@@ -178,27 +178,27 @@ impl Kept {
 
 /// Returns the start and the end of a file.
 pub(super) fn read_bounded(file: impl Read) -> String {
-    let kept = Mutex::default();
-    Kept::fill(&kept, file);
-    kept.into_inner().text()
+    let output = Mutex::default();
+    BoundedOutput::fill(&output, file);
+    output.into_inner().text()
 }
 
 /// Reads a pipe until it closes, and keeps its start and its end.
 pub(super) struct Capture {
-    kept: Arc<Mutex<Kept>>,
+    output: Arc<Mutex<BoundedOutput>>,
     pub(super) reader: JoinHandle<()>,
 }
 
 impl Capture {
     pub(super) fn start(pipe: Option<impl Read + Send + 'static>) -> io::Result<Self> {
         let pipe = pipe.ok_or(io::ErrorKind::BrokenPipe)?;
-        let kept = Arc::<Mutex<Kept>>::default();
-        let shared = Arc::clone(&kept);
-        let reader = thread::Builder::new().spawn(move || Kept::fill(&shared, pipe))?;
-        Ok(Self { kept, reader })
+        let output = Arc::<Mutex<BoundedOutput>>::default();
+        let shared = Arc::clone(&output);
+        let reader = thread::Builder::new().spawn(move || BoundedOutput::fill(&shared, pipe))?;
+        Ok(Self { output, reader })
     }
 
     pub(super) fn text(&self) -> String {
-        self.kept.lock().text()
+        self.output.lock().text()
     }
 }

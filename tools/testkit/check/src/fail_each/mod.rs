@@ -240,7 +240,7 @@ impl Experiment<'_> {
             note: None,
             duration: Duration::ZERO,
         };
-        self.judge(&mut run);
+        self.apply_rules(&mut run);
 
         // The first control runs can agree by chance, as on the minute. So confirm a difference with a new one.
         let mut rules = run.findings.iter().flatten().map(|finding| finding.rule);
@@ -257,18 +257,18 @@ impl Experiment<'_> {
                 controls.push(control);
             }
             self.launcher.cancel.check()?;
-            self.judge(&mut run);
+            self.apply_rules(&mut run);
         }
 
         run.duration = started.elapsed();
         Ok(run)
     }
 
-    fn judge(&self, run: &mut Run) {
+    fn apply_rules(&self, run: &mut Run) {
         let Ok(trial) = &run.trial else { return };
         let baseline = Baseline::new(&self.controls.lock(), &self.config.commands.command);
         if run.fault.was_reached(trial, &baseline) {
-            run.findings = Some(rules::judge(&baseline, &run.fault, trial));
+            run.findings = Some(rules::check_trial(&baseline, &run.fault, trial));
             run.note = rules::possible_crash(&baseline, trial);
         }
     }

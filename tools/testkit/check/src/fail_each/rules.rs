@@ -72,7 +72,7 @@ pub(super) struct Finding {
     pub(super) text: String,
 }
 
-pub(super) fn judge(baseline: &Baseline, fault: &Fault, trial: &Trial) -> Vec<Finding> {
+pub(super) fn check_trial(baseline: &Baseline, fault: &Fault, trial: &Trial) -> Vec<Finding> {
     let command = &trial.command;
     let mut findings = Vec::new();
     if let Some(text) = crash(baseline, trial) {
@@ -86,7 +86,7 @@ pub(super) fn judge(baseline: &Baseline, fault: &Fault, trial: &Trial) -> Vec<Fi
         };
         findings.push(Finding { rule: Rule::Hang, text });
     } else {
-        findings.extend(judge_result(baseline, fault, trial));
+        findings.extend(check_result(baseline, fault, trial));
     }
 
     if let Some(check) = trial.failed_check() {
@@ -99,7 +99,7 @@ pub(super) fn judge(baseline: &Baseline, fault: &Fault, trial: &Trial) -> Vec<Fi
 }
 
 /// Applies the rules about the state and the output of a command that has exited.
-fn judge_result(baseline: &Baseline, fault: &Fault, trial: &Trial) -> Vec<Finding> {
+fn check_result(baseline: &Baseline, fault: &Fault, trial: &Trial) -> Vec<Finding> {
     let command = &trial.command;
     let mut findings = Vec::new();
     let mut add = |rule, what: &str, details: Vec<String>| {
@@ -117,7 +117,7 @@ fn judge_result(baseline: &Baseline, fault: &Fault, trial: &Trial) -> Vec<Findin
     } else {
         let damage = Damage::assess(baseline, fault, trial);
         add(Rule::Destruction, " and damaged what a successful run keeps", damage.destroyed);
-        add(Rule::Leftovers, " and left items behind", damage.left);
+        add(Rule::Leftovers, " and left items behind", damage.leftovers);
         add(Rule::PartialChange, " and did not undo its changes", damage.changed);
 
         if fault.target.call == "read" && !fault.target.misleads() {
@@ -283,7 +283,7 @@ fn state_differences(baseline: &Baseline, trial: &Trial) -> Vec<String> {
 #[derive(Default)]
 struct Damage {
     destroyed: Vec<String>,
-    left: Vec<String>,
+    leftovers: Vec<String>,
     changed: Vec<String>,
 }
 
@@ -352,7 +352,7 @@ impl Damage {
                 (Kind::Auxiliary, None, _) if count > 0 => {}
                 (Kind::File, None, Some(file)) if count > 0 && (file.text.is_empty() || varies) => {}
                 (_, None, _) => {
-                    damage.left.push(path.clone());
+                    damage.leftovers.push(path.clone());
                     reported.push(path);
                 }
                 (_, _, None) if survives => {

@@ -19,7 +19,7 @@ use serde_json::json;
 use super::baseline::Baseline;
 use super::execution::{Execution, Exit};
 use super::fault::{Persistence, Target, selection};
-use super::rules::{has_usual_result, judge, possible_crash};
+use super::rules::{check_trial, has_usual_result, possible_crash};
 use super::state::{Entry, Kind, State};
 use super::trial::Trial;
 
@@ -120,7 +120,7 @@ impl Tool<'_> {
         }
 
         let mut found = Vec::new();
-        for finding in judge(&baseline, &fault, &trial) {
+        for finding in check_trial(&baseline, &fault, &trial) {
             let text = finding.text.replace('"', "'");
             let details = text.split_once(": ").filter(|(start, _)| !start.contains('\''));
             found.push(format!("{}: {}", finding.rule.name(), details.map_or(&*text, |parts| parts.1)));
