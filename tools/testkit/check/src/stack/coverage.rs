@@ -23,8 +23,8 @@ enum Needs {
     Survivors,
 }
 
-/// The design guidelines of docs/stacks/writing-a-stack.md that depend on the options. The manual names those that the check
-/// cannot test.
+/// The design guidelines of docs/stacks/writing-a-stack.md that depend on the options. The manual names those that
+/// the check cannot test.
 const GUIDELINES: [(&str, Needs); 11] = {
     use FaultType::*;
     use Needs::{BusyLeave, Faults, Survivors};

@@ -176,7 +176,8 @@ impl Mount {
 }
 
 impl NodeMounts {
-    /// The fence that ends the node's current boot. On a busy host, a peer may also fence a node that is already exiting.
+    /// The fence that ends the node's current boot. On a busy host, a peer may also fence a node that is already
+    /// exiting.
     fn first_fence<'a>(&self, num: u8, fences: &'a [Fence]) -> Option<&'a Fence> {
         fences.iter().find(|fence| fence.node == num && fence.time.unix() >= self.boot_time)
     }
