@@ -80,7 +80,9 @@ pub(super) struct QuorumModel {
 
 /// Defines a struct of function pointers for a shared library, and a `load` function that resolves them.
 macro_rules! library {
-    ($(#[$doc:meta])* $name:ident of $file:literal, $package:literal { $($function:ident = $symbol:literal ($($type:ty),*)),* $(,)? }) => {
+    ($(#[$doc:meta])* $name:ident of $file:literal, $package:literal {
+        $($function:ident = $symbol:literal ($($type:ty),*)),* $(,)?
+    }) => {
         $(#[$doc])*
         pub(super) struct $name {
             $(pub(super) $function: unsafe extern "C" fn($($type),*) -> c_int),*
@@ -154,7 +156,8 @@ fn find_symbol(library: *mut c_void, symbol: &CStr, file: &CStr) -> Result<*mut 
     // SAFETY: the library handle is valid and is never closed.
     let found = unsafe { libc::dlsym(library, symbol.as_ptr()) };
     if found.is_null() {
-        let (symbol, file) = (symbol.to_string_lossy(), file.to_string_lossy());
+        let symbol = symbol.to_string_lossy();
+        let file = file.to_string_lossy();
         return Err(CommandError::new(format!(
             "{file} is too old (missing symbol {symbol}); install Corosync 3.1 or later"
         )));
@@ -164,7 +167,8 @@ fn find_symbol(library: *mut c_void, symbol: &CStr, file: &CStr) -> Result<*mut 
 
 /// Retries while Corosync is busy or still starting.
 pub(super) fn call_with_retry(service: &str, mut call: impl FnMut() -> c_int) -> Result<(), CommandError> {
-    let (start, _guard) = (Instant::now(), BlockingCallGuard::new());
+    let start = Instant::now();
+    let _guard = BlockingCallGuard::new();
     let error = loop {
         match call() {
             CS_OK => return Ok(()),
@@ -174,6 +178,7 @@ pub(super) fn call_with_retry(service: &str, mut call: impl FnMut() -> c_int) ->
         }
         std::thread::sleep(RETRY_INTERVAL);
     };
+
     Err(CommandError::new(match error {
         CS_ERR_ACCESS => access_denied_message(),
         CS_ERR_LIBRARY => "Corosync is not running or not ready on this node; start it first".into(),

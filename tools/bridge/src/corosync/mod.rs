@@ -25,6 +25,13 @@ use self::ffi::{
 use super::daemon_keepalive::BlockingCallGuard;
 
 const CS_DISPATCH_ALL: c_int = 2;
+/// Requests a callback with the current quorum state.
+const CS_TRACK_CURRENT: u32 = 1;
+/// Requests a callback for each change of the quorum state.
+const CS_TRACK_CHANGES: u32 = 2;
+const CPG_REASON_LEAVE: u32 = 2;
+const CPG_REASON_NODEDOWN: u32 = 3;
+const CPG_REASON_NODEUP: u32 = 4;
 /// Agreed ordering: all members receive the messages in the same order.
 const CPG_TYPE_AGREED: c_int = 2;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(12);
@@ -66,8 +73,12 @@ impl Corosync {
     }
 
     fn open() -> Result<Self, CommandError> {
-        let (cpg, quorum) = (Arc::new(Cpg::load()?), Quorum::load()?);
-        let (mut handle, mut kind, mut descriptor) = (0, 0, 0);
+        let cpg = Arc::new(Cpg::load()?);
+        let quorum = Quorum::load()?;
+
+        let mut handle = 0;
+        let mut kind = 0;
+        let mut descriptor = 0;
         let mut model = QuorumModel { model: 1, quorum: Some(on_quorum_change), nodes: None };
         // SAFETY: all pointers are to live values of the declared types; the library copies the model.
         call_with_retry("quorum", || unsafe {
@@ -77,12 +88,13 @@ impl Corosync {
         call_with_retry("quorum", || unsafe { (quorum.fd_get)(handle, &raw mut descriptor) })?;
         if kind == 0 {
             return Err(CommandError::new(
-                "Corosync has no quorum provider; set `provider: corosync_votequorum` in the quorum section of corosync.conf",
+                "Corosync has no quorum provider; set `provider: corosync_votequorum` in the quorum section \
+                 of corosync.conf",
             ));
         }
-        // `CS_TRACK_CURRENT` (1) reports the current state, and `CS_TRACK_CHANGES` (2) reports each change.
+
         // SAFETY: the handle is open.
-        call_with_retry("quorum", || unsafe { (quorum.track)(handle, 1 | 2) })?;
+        call_with_retry("quorum", || unsafe { (quorum.track)(handle, CS_TRACK_CURRENT | CS_TRACK_CHANGES) })?;
         Ok(Self { cpg, quorum, handle, descriptor })
     }
 
@@ -96,6 +108,7 @@ impl Corosync {
         let mut name = GroupName { length: group.len() as u32, value: [0; CPG_MAX_NAME_LENGTH] };
         let too_long = || CommandError::new("the region name is too long");
         name.value.get_mut(..group.len()).ok_or_else(too_long)?.copy_from_slice(group.as_bytes());
+
         let mut model = CpgModel {
             model: 1,
             deliver: Some(on_message),
@@ -104,21 +117,26 @@ impl Corosync {
             flags: 1,
         };
         let cpg = Arc::clone(&self.cpg);
-        let (mut handle, mut descriptor, mut node) = (0, 0, 0);
+        let mut handle = 0;
+        let mut descriptor = 0;
+        let mut node = 0;
         // SAFETY: all pointers are to live values of the declared types; the library copies the model.
         call_with_retry("cpg", || unsafe {
             (cpg.initialize)(&raw mut handle, 1, &raw mut model, std::ptr::null_mut())
         })?;
         let mut connection = GroupConnection { cpg, name, handle, node, descriptor };
+
         let cpg = &connection.cpg;
         // SAFETY: the handle is open, and the pointer is to a live value.
         call_with_retry("cpg", || unsafe { (cpg.fd_get)(handle, &raw mut descriptor) })?;
         // SAFETY: the handle is open, and the pointer is to a live value.
         call_with_retry("cpg", || unsafe { (cpg.local_get)(handle, &raw mut node) })?;
         check(node)?;
+
         // SAFETY: the handle is open, and the pointer is to a live value.
         call_with_retry("cpg", || unsafe { (cpg.join)(handle, &raw const connection.name) })?;
-        (connection.node, connection.descriptor) = (node, descriptor);
+        connection.node = node;
+        connection.descriptor = descriptor;
         Ok(connection)
     }
 
@@ -244,16 +262,17 @@ extern "C" fn on_membership_change(
     // SAFETY: the library passes each array with its length.
     let [members, left, joined] = [(members, member_count), (left, left_count), (joined, joined_count)]
         .map(|(first, count)| unsafe { slice_from_raw(first, count) });
+
     let member = |address: &GroupMember| Member { node: address.node, pid: address.pid };
     let departure = |address: &GroupMember| match address.reason {
-        2 => Departure::Left,
-        3 => Departure::NodeDown,
+        CPG_REASON_LEAVE => Departure::Left,
+        CPG_REASON_NODEDOWN => Departure::NodeDown,
         _ => Departure::Died,
     };
     let input = Input::Members {
         members: members.iter().map(member).collect(),
         left: left.iter().map(|address| (member(address), departure(address))).collect(),
-        joined: joined.iter().map(|address| (member(address), address.reason == 4)).collect(),
+        joined: joined.iter().map(|address| (member(address), address.reason == CPG_REASON_NODEUP)).collect(),
     };
     push_event(CorosyncEvent::Group(handle, input));
 }

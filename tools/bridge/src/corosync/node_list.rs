@@ -25,7 +25,8 @@ pub(crate) struct NodeList {
 
 impl NodeList {
     pub(crate) fn load() -> Result<Self, CommandError> {
-        let (cmap, names) = (Cmap::load()?, BTreeMap::new());
+        let cmap = Cmap::load()?;
+        let names = BTreeMap::new();
         let mut nodes = Self { cmap, names, count: 0, two_node: false, ring_timeout: Duration::ZERO };
         nodes.update()?;
         Ok(nodes)
@@ -33,31 +34,41 @@ impl NodeList {
 
     pub(crate) fn update(&mut self) -> Result<(), CommandError> {
         let _guard = BlockingCallGuard::new();
-        let (mut handle, cmap) = (0, &self.cmap);
+        let mut handle = 0;
+        let cmap = &self.cmap;
         // SAFETY: the pointer is to a live value.
         call_with_retry("cmap", || unsafe { (cmap.initialize)(&raw mut handle) })?;
+
         let keys = self.keys(handle);
         let mut two_node = 0;
         // SAFETY: the handle is open, the key is NUL-terminated, and the pointer is to a live integer.
         unsafe { (cmap.get_u8)(handle, c"runtime.votequorum.two_node".as_ptr(), &raw mut two_node) };
+
         let ids = keys.iter().filter(|key| key.to_bytes().ends_with(b".nodeid"));
         let ids: Vec<_> = ids.filter_map(|key| Some((key, self.get_u32(handle, key)?))).collect();
+
+        let timeouts = [c"runtime.config.totem.token", c"runtime.config.totem.consensus"];
+        let ring_timeout = timeouts.iter().filter_map(|key| self.get_u32(handle, key)).map(u64::from).sum();
+
         let name = |key: &CStr| {
             let key = key.to_str().ok()?.strip_suffix("nodeid")?;
             self.get_string(handle, &CString::new(format!("{key}name")).ok()?)
         };
-        let timeouts = [c"runtime.config.totem.token", c"runtime.config.totem.consensus"];
-        let ring_timeout = timeouts.iter().filter_map(|key| self.get_u32(handle, key)).map(u64::from).sum();
         let names = ids.iter().filter_map(|(key, number)| Some((*number, name(key)?))).collect();
         let count = ids.len();
+
         // SAFETY: the handle is open, and not used after this.
         unsafe { (cmap.finalize)(handle) };
+
         if count == 0 {
             return Err(CommandError::new(
                 "corosync.conf has no nodelist; the bridge needs it for the node names",
             ));
         }
-        (self.names, self.count, self.two_node) = (names, count, two_node != 0);
+
+        self.names = names;
+        self.count = count;
+        self.two_node = two_node != 0;
         self.ring_timeout = Duration::from_millis(ring_timeout);
         Ok(())
     }
@@ -75,13 +86,17 @@ impl NodeList {
     }
 
     fn keys(&self, handle: u64) -> Vec<CString> {
-        let (mut iter, mut keys) = (0, Vec::new());
+        let mut iter = 0;
+        let mut keys = Vec::new();
         // SAFETY: the handle is open, and the prefix is NUL-terminated.
         let result = unsafe { (self.cmap.iter_init)(handle, c"nodelist.node.".as_ptr(), &raw mut iter) };
         if result != CS_OK {
             return keys;
         }
-        let (mut key, mut length, mut kind) = ([0 as c_char; KEY_BUFFER_SIZE], 0, 0);
+
+        let mut key = [0 as c_char; KEY_BUFFER_SIZE];
+        let mut length = 0;
+        let mut kind = 0;
         // SAFETY: the buffer has the size that the library requires for a key.
         while unsafe { (self.cmap.iter_next)(handle, iter, key.as_mut_ptr(), &raw mut length, &raw mut kind) }
             == CS_OK
@@ -89,6 +104,7 @@ impl NodeList {
             // SAFETY: the library has written a NUL-terminated key.
             keys.push(unsafe { CStr::from_ptr(key.as_ptr()) }.to_owned());
         }
+
         // SAFETY: the iteration is open, and not used after this.
         unsafe { (self.cmap.iter_finalize)(handle, iter) };
         keys
@@ -108,6 +124,7 @@ impl NodeList {
         if found != CS_OK || text.is_null() {
             return None;
         }
+
         // SAFETY: the library returns a NUL-terminated string, which the caller owns.
         let owned = unsafe { CStr::from_ptr(text) }.to_string_lossy().into_owned();
         // SAFETY: the string was allocated with malloc(3) and is not used again.
