@@ -89,8 +89,11 @@ impl BlockingCallGuard {
 
 impl Drop for BlockingCallGuard {
     fn drop(&mut self) {
-        SESSION
-            .with_borrow(|session| session.iter().for_each(|session| *session.pending_call.lock() = self.0));
+        SESSION.with_borrow(|session| {
+            if let Some(session) = session {
+                *session.pending_call.lock() = self.0;
+            }
+        });
     }
 }
 
@@ -100,10 +103,12 @@ thread_local! {
 
 /// Makes the daemon monitor this process. Sends an event to the event loop if the daemon exits or hangs.
 pub(super) fn start(node: &BridgedNode, reporter: &Reporter) -> Result<(), CommandError> {
-    let (mut client, reporter) = (Client::connect(&node.socket)?, reporter.clone());
+    let mut client = Client::connect(&node.socket)?;
+    let reporter = reporter.clone();
     let (requests, receiver) = unbounded();
     let pending_call = Arc::new(Mutex::new(None));
     let current_call = Arc::clone(&pending_call);
+
     let forward = move || loop {
         let request = match receiver.recv_timeout(KEEPALIVE_INTERVAL) {
             Ok(request) => request,
@@ -119,7 +124,9 @@ pub(super) fn start(node: &BridgedNode, reporter: &Reporter) -> Result<(), Comma
         }
     };
     spawn("keepalive", forward)?;
-    let (links, last_keepalive) = (BTreeSet::new(), Instant::now());
+
+    let links = BTreeSet::new();
+    let last_keepalive = Instant::now();
     let mut session = DaemonSession { requests, pending_call, links, expiry: None, last_keepalive };
     session.send_keepalive();
     SESSION.set(Some(session));
@@ -131,6 +138,7 @@ pub(super) fn start(node: &BridgedNode, reporter: &Reporter) -> Result<(), Comma
 pub(super) fn update(links: BTreeSet<String>, expiry: Option<Instant>) {
     SESSION.with_borrow_mut(|session| {
         let Some(session) = session else { return };
+
         let changed = session.links != links;
         for link in links.difference(&session.links) {
             session.send(Request::Tie { link: link.clone().into() });
@@ -138,7 +146,9 @@ pub(super) fn update(links: BTreeSet<String>, expiry: Option<Instant>) {
         for link in session.links.difference(&links) {
             session.send(Request::Untie { link: link.clone().into() });
         }
-        (session.links, session.expiry) = (links, expiry);
+
+        session.links = links;
+        session.expiry = expiry;
         if changed || session.last_keepalive.elapsed() >= KEEPALIVE_INTERVAL {
             session.send_keepalive();
         }

@@ -57,9 +57,11 @@ pub fn run(mount: Option<&Path>, regions: &[String], fence: Fence) -> Result<(),
         // wait time is over. That is false for kernel file systems, which keep running if the daemon is
         // killed.
         return Err(CommandError::new(
-            "--fence-policy wait is unsafe on a node started with --kernel, because its volumes stay mounted if the daemon dies; use --fence-policy confirm",
+            "--fence-policy wait is unsafe on a node started with --kernel, because its volumes stay mounted \
+             if the daemon dies; use --fence-policy confirm",
         ));
     }
+
     let (reporter, inbox) = Reporter::new()?;
     let (corosync, nodes) = Corosync::connect()?;
     if risks_split_brain(&nodes, fence) {
@@ -68,12 +70,14 @@ pub fn run(mount: Option<&Path>, regions: &[String], fence: Fence) -> Result<(),
     if let Some(why) = check_fence_wait(fence, nodes.ring_timeout) {
         return Err(CommandError::new(why));
     }
+
     let socket = node.socket.with_extension("bridge");
     serve_requests(&socket, &reporter)?;
     let result = (|| {
         handle_signals(&reporter)?;
         daemon_keepalive::start(&node, &reporter)?;
         watch_ring_timeout(nodes.ring_timeout, &reporter)?;
+
         let mut bridge = Bridge {
             node,
             corosync,
@@ -91,6 +95,7 @@ pub fn run(mount: Option<&Path>, regions: &[String], fence: Fence) -> Result<(),
             bridge.join(region)?.required = true;
         }
         notify_ready();
+
         let result = bridge.run_loop();
         bridge.reporter.flush();
         if result.is_err() {
@@ -100,6 +105,7 @@ pub fn run(mount: Option<&Path>, regions: &[String], fence: Fence) -> Result<(),
         }
         result
     })();
+
     let _ = std::fs::remove_file(socket);
     result
 }
@@ -109,16 +115,20 @@ fn serve_requests(socket: &Path, reporter: &Reporter) -> Result<(), CommandError
     let listener = listen(socket).map_err(|error| match Client::connect(socket) {
         Ok(other) if error.kind() == ErrorKind::AlreadyExists => {
             let pid = other.pid().unwrap_or_default();
-            CommandError::new(format!("a bridge is already running on this node (pid {pid}); use `uo2cb bridge join` to add a region"))
+            CommandError::new(format!(
+                "a bridge is already running on this node (pid {pid}); use `uo2cb bridge join` to add a region"
+            ))
         }
         _ => CommandError::new(format!("cannot create the bridge's control socket: {error}")),
     })?;
+
     let reporter = reporter.clone();
     json_server::serve(listener, move |request, stream| reporter.send(BridgeEvent::Request(request, stream)))
 }
 
 fn handle_signals(reporter: &Reporter) -> Result<(), CommandError> {
-    let (reporter, signalled) = (reporter.clone(), AtomicBool::new(false));
+    let reporter = reporter.clone();
+    let signalled = AtomicBool::new(false);
     signals::ignore_stop_signals();
     signals::on_termination(move || {
         // A second signal exits immediately without leaving the regions. The other nodes see a failure.
@@ -143,13 +153,15 @@ fn risks_split_brain(nodes: &NodeList, fence: Fence) -> bool {
 fn check_fence_wait(fence: Fence, ring_timeout: Duration) -> Option<String> {
     let Fence::Wait(time) = fence else { return None };
     let minimum = Fence::least_wait(ring_timeout);
-    (time <= minimum).then(|| {
-        format!(
-            "the --fence-policy wait time must be longer than {:.0}s: Corosync needs up to {ring_timeout:?} to form a new ring, so one \
-             node failure would make all nodes give up their regions",
-            minimum.as_secs_f64()
-        )
-    })
+    if time > minimum {
+        return None;
+    }
+
+    Some(format!(
+        "the --fence-policy wait time must be longer than {:.0}s: Corosync needs up to {ring_timeout:?} to \
+         form a new ring, so one node failure would make all nodes give up their regions",
+        minimum.as_secs_f64()
+    ))
 }
 
 /// Sends an event whenever an administrator changes Corosync's ring timeout. Polls in a separate thread,
@@ -172,78 +184,125 @@ fn watch_ring_timeout(mut known: Duration, reporter: &Reporter) -> Result<(), Co
 impl Bridge {
     fn run_loop(&mut self) -> Result<(), CommandError> {
         loop {
-            let has_unsent = self.regions.values_mut().fold(false, |unsent, region| region.flush() | unsent);
+            let mut has_unsent = false;
+            for region in self.regions.values_mut() {
+                has_unsent |= region.flush();
+            }
             self.wait(has_unsent);
-            let membership = self.regions.values().filter_map(ManagedRegion::membership);
-            let groups = membership.filter_map(|membership| membership.connection.as_ref()?.dispatch().err());
-            // `groups` dispatches the connections lazily. Use `last`, so that all of them are dispatched even
-            // after a failure.
-            if let Some(fail) = self.corosync.dispatch().err().into_iter().chain(groups).last() {
-                self.on_corosync_lost(fail);
-            }
-            for event in Corosync::take_events() {
-                self.on_corosync_event(event);
-            }
+
+            self.dispatch_corosync();
             while let Ok(event) = self.inbox.try_recv() {
                 self.on_event(event)?;
             }
-            let mut context = ConfirmationContext {
-                name: &self.name,
-                regions: &mut self.regions,
-                nodes: &mut self.nodes,
-                reporter: &self.reporter,
-            };
-            self.confirmations.retain_mut(|confirmation| confirmation.poll(&mut context));
-            let time = now();
-            for region in self.regions.values_mut() {
-                let due = region.membership().and_then(|membership| membership.group.poll_timeout());
-                if due.is_some_and(|due| due <= time) {
-                    region.handle(None, &self.nodes, &self.reporter);
-                }
-                region.reply_to_waiters(&self.nodes, None);
-                region.log_slow_join(&self.nodes, &self.reporter);
-            }
-            let silent = |region: &ManagedRegion| {
-                matches!(
-                    region.state,
-                    RegionState::Clearing(Some(Reason::Silent)) | RegionState::Out(Some(Reason::Silent))
-                )
-            };
-            if self.exit_result.is_none() && self.regions.values().any(silent) {
-                self.on_corosync_lost(CommandError::new(Reason::Silent.to_string()));
-            }
+
+            self.poll_confirmations();
+            self.poll_regions();
+            self.check_corosync_responds();
             if let Some(fail) = self.startup_failure() {
                 self.shut_down(Err(fail));
             }
             self.update_ephemeral_links();
-            let all_left = self.regions.values().all(|region| matches!(region.state, RegionState::Out(_)));
-            if let Some(result) = self.exit_result.take_if(|_| all_left) {
-                // A consumer may have started using a region while the local node was leaving it.
-                let used =
-                    |region: &&ManagedRegion| matches!(region.state, RegionState::Out(Some(Reason::InUse)));
-                let Some(region) = self.regions.values().find(used) else { return result };
-                return result.and(Err(CommandError::new(Reason::InUse.to_string()).in_region(&region.name)));
+
+            if let Some(result) = self.take_exit_result() {
+                return result;
             }
+        }
+    }
+
+    /// Handles the events of all Corosync connections, even if one of the connections has failed.
+    fn dispatch_corosync(&mut self) {
+        let mut last_failure = self.corosync.dispatch().err();
+        for membership in self.regions.values().filter_map(ManagedRegion::membership) {
+            let Some(connection) = &membership.connection else { continue };
+            if let Err(failure) = connection.dispatch() {
+                last_failure = Some(failure);
+            }
+        }
+        if let Some(failure) = last_failure {
+            self.on_corosync_lost(failure);
+        }
+
+        for event in Corosync::take_events() {
+            self.on_corosync_event(event);
+        }
+    }
+
+    fn poll_confirmations(&mut self) {
+        let mut context = ConfirmationContext {
+            name: &self.name,
+            regions: &mut self.regions,
+            nodes: &mut self.nodes,
+            reporter: &self.reporter,
+        };
+        self.confirmations.retain_mut(|confirmation| confirmation.poll(&mut context));
+    }
+
+    /// Handles each region's expired timers, and answers its waiting clients.
+    fn poll_regions(&mut self) {
+        let time = now();
+        for region in self.regions.values_mut() {
+            let due = region.membership().and_then(|membership| membership.group.poll_timeout());
+            if due.is_some_and(|due| due <= time) {
+                region.handle(None, &self.nodes, &self.reporter);
+            }
+            region.reply_to_waiters(&self.nodes, None);
+            region.log_slow_join(&self.nodes, &self.reporter);
+        }
+    }
+
+    /// Gives up all regions if one of them has found Corosync unresponsive.
+    fn check_corosync_responds(&mut self) {
+        let silent = |region: &ManagedRegion| {
+            matches!(
+                region.state,
+                RegionState::Clearing(Some(Reason::Silent)) | RegionState::Out(Some(Reason::Silent))
+            )
+        };
+        if self.exit_result.is_none() && self.regions.values().any(silent) {
+            self.on_corosync_lost(CommandError::new(Reason::Silent.to_string()));
+        }
+    }
+
+    /// Returns `None` until the bridge is shutting down and has left all regions.
+    fn take_exit_result(&mut self) -> Option<Result<(), CommandError>> {
+        let all_left = self.regions.values().all(|region| matches!(region.state, RegionState::Out(_)));
+        if !all_left {
+            return None;
+        }
+        let result = self.exit_result.take()?;
+
+        // A consumer may have started using a region while the local node was leaving it.
+        let used = |region: &&ManagedRegion| matches!(region.state, RegionState::Out(Some(Reason::InUse)));
+        match self.regions.values().find(used) {
+            Some(region) if result.is_ok() => {
+                Some(Err(CommandError::new(Reason::InUse.to_string()).in_region(&region.name)))
+            }
+            _ => Some(result),
         }
     }
 
     /// Starts leaving all regions. The bridge then exits with `result`.
     fn shut_down(&mut self, result: Result<(), CommandError>) {
         self.exit_result.get_or_insert(result);
-        self.regions.values().for_each(|region| region.queue_job(LinkJob::CheckUnused(true)));
+        for region in self.regions.values() {
+            region.queue_job(LinkJob::CheckUnused { shutting_down: true });
+        }
     }
 
     /// Returns an error if the bridge could not join a region named on the command line. Returns `None`
     /// during shutdown, or if the local node has been up in some region.
     fn startup_failure(&self) -> Option<CommandError> {
+        if self.exit_result.is_some() || self.regions.values().any(|region| region.was_up) {
+            return None;
+        }
+
         let refused = |region: &ManagedRegion| match region.state {
             RegionState::Out(Some(why)) if region.required => Some(
                 CommandError::new(why.words(|node| self.nodes.display_name(node))).in_region(&region.name),
             ),
             _ => None,
         };
-        let is_starting = self.exit_result.is_none() && !self.regions.values().any(|region| region.was_up);
-        self.regions.values().find_map(refused).filter(|_| is_starting)
+        self.regions.values().find_map(refused)
     }
 
     /// Blocks until an event arrives or a deadline passes.
@@ -261,6 +320,7 @@ impl Bridge {
             let until = region.next_deadline().map(|until| until.saturating_duration_since(Instant::now()));
             timeout = timeout.min(until.unwrap_or(timeout));
         }
+
         let timeout = Timespec::try_from(timeout).ok();
         // EINTR is harmless, because the loop finds no work and polls again.
         let _ = poll(&mut fds, timeout.as_ref());
@@ -282,6 +342,7 @@ impl Bridge {
                     // no name, the error is reported later, when the bridge tries to create its symlink.
                     let _ = self.nodes.update();
                 }
+
                 let whole = nodes.len() >= self.nodes.count;
                 // An administrator may have enabled `two_node` since the bridge started.
                 if !whole && risks_split_brain(&self.nodes, self.fence) {
@@ -292,6 +353,7 @@ impl Bridge {
             }
             CorosyncEvent::Group(handle, input) => (handle, input),
         };
+
         let has_handle =
             |region: &&mut ManagedRegion| region.membership().and_then(Membership::handle) == Some(handle);
         if let Some(region) = self.regions.values_mut().find(has_handle) {
@@ -319,14 +381,16 @@ impl Bridge {
                     region.on_cleared(remaining, self.exit_result.is_none());
                 }
             }
-            BridgeEvent::UsageChecked(region, unused, shutting_down) => {
+            BridgeEvent::UsageChecked { region, unused, shutting_down } => {
                 self.leave(&region, unused, shutting_down)
             }
             BridgeEvent::Request(request, stream) => self.serve(request, stream),
             BridgeEvent::RingTimeoutChanged(time) => {
                 self.nodes.ring_timeout = time;
                 if let Some(why) = check_fence_wait(self.fence, time) {
-                    self.regions.keys().for_each(|region| self.reporter.log(region, &why));
+                    for region in self.regions.keys() {
+                        self.reporter.log(region, &why);
+                    }
                 }
             }
             // Exit without leaving the regions cleanly. The local consumers may not have received the local
@@ -370,6 +434,7 @@ impl Bridge {
             let jobs = symlink_worker::start(name, &self.node, &self.reporter)?;
             self.regions.insert(name.to_owned(), ManagedRegion::new(name, jobs));
         }
+
         let region = self.regions.get_mut(name).ok_or_else(|| CommandError::new("no such region"))?;
         if matches!(region.state, RegionState::Out(_) | RegionState::Clearing(_)) {
             region.prepare();
@@ -387,16 +452,18 @@ impl Bridge {
             own = self.nodes.name(node).ok_or_else(|| CommandError::new(unnamed))?.to_owned();
             self.node.check_local_name(&own)
         })?;
+
         let Some(region) = self.regions.get_mut(name) else { return Ok(()) };
         let rejoining = rejoining || region.previous_reason.is_some();
         let membership = Membership::new(connection, self.fence, dir.join(&own), rejoining);
         self.name = own;
         region.state = RegionState::InGroup(Box::new(membership));
+
         if let Some((ring, quorate)) = self.quorum {
             region.handle(Some(Input::Quorum(ring, quorate)), &self.nodes, &self.reporter);
         }
         if self.exit_result.is_some() {
-            region.queue_job(LinkJob::CheckUnused(true));
+            region.queue_job(LinkJob::CheckUnused { shutting_down: true });
         }
         Ok(())
     }
@@ -409,8 +476,10 @@ impl Bridge {
         if region.required && self.exit_result.is_none() {
             return Err(fail.in_region(name));
         }
+
         self.reporter.log(name, &fail.message);
         region.reply_to_waiters(&self.nodes, Some(&fail.message));
+
         // Forget the region, unless it still has symlinks from before this join. The status output must keep
         // showing those symlinks.
         if region.remaining_links.is_empty() {
@@ -440,6 +509,7 @@ impl Bridge {
             let now = Instant::now();
             now.checked_add(Duration::from_millis(ms)).unwrap_or_else(|| now + Duration::from_secs(86_400))
         };
+
         let answer = match request {
             BridgeRequest::Status => json!({"status": self.describe()}),
             BridgeRequest::Join { .. } if self.exit_result.is_some() => error("the bridge is shutting down"),
@@ -452,7 +522,7 @@ impl Bridge {
                     error(&format!("region {name}: cannot leave while a join is in progress"))
                 }
                 Some(region) => {
-                    region.queue_job(LinkJob::CheckUnused(false));
+                    region.queue_job(LinkJob::CheckUnused { shutting_down: false });
                     return region.add_waiter(stream, false, deadline(timeout_ms));
                 }
                 None => json!({"left": name}),
@@ -461,6 +531,7 @@ impl Bridge {
                 return self.confirmations.push(FenceConfirmation::new(node, region, stream));
             }
         };
+
         reply(&stream, &answer);
     }
 

@@ -52,9 +52,13 @@ pub(super) enum BridgeEvent {
     Prepared(String, Result<(PathBuf, bool), CommandError>),
     /// A change in the configfs tree, as an input for the named region's membership state machine.
     Tree(String, Input),
-    /// The bridge wants to leave the named region, and has checked it for consumers. The result is an error
-    /// if the region is in use. The flag is true if the bridge is shutting down.
-    UsageChecked(String, Result<(), CommandError>, bool),
+    /// The bridge wants to leave the region, and has checked it for consumers.
+    UsageChecked {
+        region: String,
+        /// An error if the region is in use.
+        unused: Result<(), CommandError>,
+        shutting_down: bool,
+    },
     /// The bridge has tried to remove all symlinks from the named region after leaving it. The list holds the
     /// symlinks that remain.
     Cleared(String, Vec<String>),

@@ -30,9 +30,8 @@ pub(super) enum LinkJob {
     Link(Incarnation, Option<String>),
     /// Remove the symlink of the node with this ID and name. The flag is true for the local node.
     Unlink(u32, String, bool),
-    /// Check whether the region is still in use, because the local node wants to leave. The flag is true if
-    /// the bridge is shutting down.
-    CheckUnused(bool),
+    /// Check whether the region is still in use, because the local node wants to leave.
+    CheckUnused { shutting_down: bool },
     /// After the local node has left, remove the other nodes' symlinks, unless the region is still in use.
     Clear,
 }
@@ -116,8 +115,8 @@ impl RegionLinks {
                     }
                 }
             }
-            LinkJob::CheckUnused(shutting_down) => {
-                BridgeEvent::UsageChecked(region, self.ensure_unused(), shutting_down)
+            LinkJob::CheckUnused { shutting_down } => {
+                BridgeEvent::UsageChecked { region, unused: self.ensure_unused(), shutting_down }
             }
             LinkJob::Clear => {
                 // `clear` fails if the region is still in use. The symlinks then stay until the next request
