@@ -42,9 +42,10 @@ impl FenceConfirmation {
     /// Replies to the client once the outcome is known. Returns true while the confirmation is still pending.
     pub(super) fn poll(&mut self, bridge: &mut ConfirmationContext<'_>) -> bool {
         let answer = if self.submitted_at.is_none() { self.submit(bridge) } else { None };
-        let answer = answer.or_else(|| self.outcome(bridge));
-        answer.iter().for_each(|answer| reply(&self.stream, answer));
-        answer.is_none()
+        let Some(answer) = answer.or_else(|| self.outcome(bridge)) else { return true };
+
+        reply(&self.stream, &answer);
+        false
     }
 
     fn applies_to(&self, region: &ManagedRegion) -> bool {
@@ -60,12 +61,15 @@ impl FenceConfirmation {
                 "{name} is the local node and is still running; confirm fencing on another node"
             )));
         }
+
         let ConfirmationContext { regions, nodes, reporter, .. } = bridge;
         if nodes.node_id(name).is_none() {
             let _ = nodes.update();
         }
         let listed = nodes.node_id(name);
-        let (mut submitted, mut has_rejoined) = (false, false);
+
+        let mut submitted = false;
+        let mut has_rejoined = false;
         for region in regions.values_mut().filter(|region| self.applies_to(region)) {
             let Some(membership) = region.membership() else { continue };
             // Look up the name among the region's symlinks first. The node may have been removed from
@@ -78,20 +82,28 @@ impl FenceConfirmation {
                 has_rejoined = true;
             }
         }
+
         if submitted {
             self.submitted_at = Some(Instant::now());
             return None;
         }
+
         // Keep retrying if the node has rejoined since it was last fenced. It may have failed again, and
         // Corosync needs up to the ring timeout to detect that.
         if has_rejoined && self.received_at.elapsed() < nodes.ring_timeout + REFUTATION_TIMEOUT {
             return None;
         }
-        Some(error(&if has_rejoined {
+        Some(error(&self.rejection_message(has_rejoined, listed.is_some())))
+    }
+
+    /// Explains why no group has accepted the confirmation.
+    fn rejection_message(&self, has_rejoined: bool, is_in_node_list: bool) -> String {
+        let name = &self.name;
+        if has_rejoined {
             format!(
                 "{name} has rejoined since it was last fenced; retry when `uo2cb bridge status` shows it as dead"
             )
-        } else if listed.is_none() {
+        } else if !is_in_node_list {
             format!("{name}: no such node in the Corosync nodelist")
         } else {
             let region =
@@ -99,16 +111,18 @@ impl FenceConfirmation {
             format!(
                 "cannot confirm fencing of {name}: this node is not in {region}; run the command on a member node"
             )
-        }))
+        }
     }
 
     /// The reply for a submitted confirmation, or `None` while the outcome is unknown.
     fn outcome(&self, bridge: &ConfirmationContext<'_>) -> Option<Value> {
-        let (name, submitted_at) = (&self.name, self.submitted_at?);
+        let name = &self.name;
+        let submitted_at = self.submitted_at?;
         let regions = bridge.regions.values().filter(|region| self.applies_to(region));
         let membership = regions.filter_map(ManagedRegion::membership);
         let still_pending = membership
             .filter_map(|membership| Some(membership.group.has_fence_of(membership.node_id(name)?)));
+
         match still_pending.reduce(|all, one| all && one) {
             // The node that was reported as fenced has proved that it is alive, and still has its symlink.
             Some(false) => {

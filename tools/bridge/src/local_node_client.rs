@@ -27,9 +27,11 @@ impl BridgedNode {
         let mut client = found.client();
         if client.state()?.clock.is_some() {
             return Err(CommandError::new(
-                "the node was started with --fast-clock, but Corosync keeps real time; start the node without --fast-clock",
+                "the node was started with --fast-clock, but Corosync keeps real time; start the node \
+                 without --fast-clock",
             ));
         }
+
         let about =
             About::deserialize(client.node()?).map_err(|error| CommandError::new(error.to_string()))?;
         // Prefer the user's mount point to the one that the daemon reports. Only the user's path is known to
@@ -61,6 +63,7 @@ impl BridgedNode {
                 "no such region; create it with mkdir {quote}{dir}{quote}"
             )));
         }
+
         let mode = fs::read_to_string(self.tree.join("cluster/heartbeat_mode")).unwrap_or_default();
         match mode.trim() {
             "user" => Ok(dir),
@@ -83,6 +86,7 @@ impl BridgedNode {
             fs::read_to_string(node.path().join("local")).is_ok_and(|local| local.trim() == "1")
         };
         let local = fs::read_dir(&nodes).into_iter().flatten().flatten().find(is_local);
+
         let why = match local.map(|node| node.file_name()) {
             Some(name) if name == corosync_name => return Ok(()),
             Some(name) => {

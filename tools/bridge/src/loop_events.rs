@@ -94,12 +94,14 @@ impl Reporter {
         let (sender, inbox) = unbounded();
         let waker = EventFd::new()
             .map_err(|errno| CommandError::new(format!("cannot create an eventfd: {errno}")))?;
+
         let (lines, queue) = bounded(MAX_QUEUED_LINES);
         let dropped = Arc::new(AtomicUsize::new(0));
         let unreported = Arc::clone(&dropped);
         let print = move || {
             for line in queue {
-                if let count @ 1.. = unreported.swap(0, Ordering::Relaxed) {
+                let count = unreported.swap(0, Ordering::Relaxed);
+                if count > 0 {
                     print_text(&format!(
                         "{count} lines were dropped because the output was read too slowly\n"
                     ));

@@ -29,9 +29,10 @@ pub(super) struct ManagedRegion {
     /// Why the local node's previous membership in the region ended. `None` unless the node gave up the
     /// region.
     pub(super) previous_reason: Option<Reason>,
-    /// The condition that blocks the join, and when it began. The time is cleared once the condition has been
-    /// logged.
-    join_blocker: (String, Option<Instant>),
+    /// The condition that blocks the join.
+    join_blocker: String,
+    /// When `join_blocker` began. Cleared once the condition has been logged.
+    blocked_since: Option<Instant>,
     /// Whether the local node has been up in the region since it last joined.
     pub(super) was_up: bool,
     /// Symlinks that remain after the local node has left, because the region is still in use.
@@ -75,8 +76,14 @@ impl Membership {
         if rejoining {
             group = group.after_giving_up();
         }
-        let (connection, unsent, names) = (Some(connection), VecDeque::new(), BTreeMap::new());
-        Self { connection, group, unsent, own_link, names }
+
+        Self {
+            connection: Some(connection),
+            group,
+            unsent: VecDeque::new(),
+            own_link,
+            names: BTreeMap::new(),
+        }
     }
 
     pub(super) fn handle(&self) -> Option<u64> {
@@ -115,7 +122,8 @@ impl ManagedRegion {
             state: RegionState::Out(None),
             required: false,
             previous_reason: None,
-            join_blocker: Default::default(),
+            join_blocker: String::new(),
+            blocked_since: None,
             was_up: false,
             remaining_links: Vec::new(),
             waiters: Vec::new(),
@@ -140,25 +148,33 @@ impl ManagedRegion {
     /// timeout. Does nothing unless the local node is in the group.
     pub(super) fn handle(&mut self, input: Option<Input>, nodes: &NodeList, reporter: &Reporter) {
         let RegionState::InGroup(membership) = &mut self.state else { return };
-        let (time, before) = (now(), membership.group.phase());
+
+        let time = now();
+        let before = membership.group.phase();
         match input {
             Some(input) => membership.group.handle(time, input),
             None => membership.group.handle_timeout(time),
         }
+
         let own = membership.own_link.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let (mut departed, mut unlinked) = (None, Vec::new());
+        let mut departed = None;
+        let mut unlinked = Vec::new();
         while let Some(action) = membership.group.poll_action() {
             let name = |node: u32| membership.name(node, nodes);
             match action {
                 Action::Link(incarnation) => {
                     let name = nodes.name(incarnation.node).map(str::to_owned);
-                    membership.names.extend(name.clone().map(|name| (incarnation.node, name)));
+                    if let Some(name) = &name {
+                        membership.names.insert(incarnation.node, name.clone());
+                    }
                     unlinked.retain(|node| *node != incarnation.node);
                     let _ = self.jobs.send(LinkJob::Link(incarnation, name));
                 }
                 Action::Unlink(node) => {
                     unlinked.push(node);
-                    let _ = self.jobs.send(LinkJob::Unlink(node, name(node), name(node) == own));
+                    let name = name(node);
+                    let is_local = name == own;
+                    let _ = self.jobs.send(LinkJob::Unlink { node, name, is_local });
                 }
                 Action::Send(message) => membership.unsent.push_back(message),
                 Action::Depart(departure) => departed = Some(departure),
@@ -167,12 +183,17 @@ impl ManagedRegion {
                 }
             }
         }
+
         // Remove the names only now, because log records in the loop above may still refer to these nodes.
-        unlinked.iter().for_each(|node| drop(membership.names.remove(node)));
+        for node in unlinked {
+            membership.names.remove(&node);
+        }
         membership.flush();
+
         if before != Phase::Up && membership.group.phase() == Phase::Up {
             reporter.log(&self.name, "this node is up");
-            (self.was_up, self.required) = (true, false);
+            self.was_up = true;
+            self.required = false;
         }
         if let Some(departure) = departed {
             self.depart(departure);
@@ -183,7 +204,8 @@ impl ManagedRegion {
         if let RegionState::Out(why) | RegionState::Clearing(why) = self.state {
             self.previous_reason = why;
         }
-        (self.state, self.was_up) = (RegionState::Preparing, false);
+        self.state = RegionState::Preparing;
+        self.was_up = false;
         self.queue_job(LinkJob::Prepare);
     }
 
@@ -215,6 +237,7 @@ impl ManagedRegion {
     fn depart(&mut self, departure: Departure) {
         let RegionState::InGroup(membership) = &mut self.state else { return };
         let Phase::Ended(reason) = membership.group.phase() else { return };
+
         match (membership.connection.take(), reason) {
             // Corosync is unresponsive, so closing the connection might hang.
             (Some(connection), Some(Reason::EngineLost | Reason::Silent)) => std::mem::forget(connection),
@@ -222,6 +245,7 @@ impl ManagedRegion {
             // Disconnect without leaving, so that the other nodes see a failure.
             (connection, _) => drop(connection),
         }
+
         self.state = RegionState::Clearing(reason);
         self.queue_job(LinkJob::Clear);
     }
@@ -236,14 +260,18 @@ impl ManagedRegion {
 
     /// Marks the pending leave requests as having passed the usage check.
     pub(super) fn allow_leave(&mut self) {
-        self.waiters.iter_mut().for_each(|waiter| waiter.check_pending = false);
+        for waiter in &mut self.waiters {
+            waiter.check_pending = false;
+        }
     }
 
     pub(super) fn reject_leave(&mut self, why: &str) {
         let refused = error(&format!("region {}: {why}", self.name));
         let (joining, leaving) = std::mem::take(&mut self.waiters).into_iter().partition(|one| one.join);
         self.waiters = joining;
-        leaving.iter().for_each(|waiter: &Waiter| reply(&waiter.stream, &refused));
+        for waiter in &leaving {
+            reply(&waiter.stream, &refused);
+        }
     }
 
     /// Replies to the clients whose request has completed or timed out. `failed` is the reason why the region
@@ -252,6 +280,7 @@ impl ManagedRegion {
         if self.waiters.is_empty() {
             return;
         }
+
         let (up, out, why) = match &self.state {
             RegionState::InGroup(membership) => (membership.group.phase() == Phase::Up, false, None),
             RegionState::Out(why) => (false, true, *why),
@@ -260,6 +289,7 @@ impl ManagedRegion {
         let name = &self.name;
         let refused = |why: &str| error(&format!("region {name}: {why}"));
         let blocker = self.describe_join_blocker(nodes);
+
         self.waiters.retain(|waiter| {
             let answer = match (waiter.join, failed) {
                 (_, Some(why)) => refused(why),
@@ -285,9 +315,12 @@ impl ManagedRegion {
         let is_joining =
             self.membership().is_some_and(|membership| membership.group.phase() == Phase::Joining);
         let blocker = if is_joining { self.describe_join_blocker(nodes) } else { String::new() };
-        if blocker != self.join_blocker.0 {
-            self.join_blocker = (blocker, is_joining.then(Instant::now));
-        } else if self.join_blocker.1.take_if(|since| since.elapsed() >= SLOW_JOIN_THRESHOLD).is_some() {
+
+        if blocker != self.join_blocker {
+            self.join_blocker = blocker;
+            self.blocked_since = is_joining.then(Instant::now);
+        } else if self.blocked_since.is_some_and(|since| since.elapsed() >= SLOW_JOIN_THRESHOLD) {
+            self.blocked_since = None;
             reporter.log(&self.name, &format!("not up yet: {blocker}"));
         }
     }
@@ -301,6 +334,7 @@ impl ManagedRegion {
             Some((_, false)) => return "no quorum".into(),
             Some((_, true)) => {}
         }
+
         let name = |node: &u32| nodes.name(*node).unwrap_or("an unnamed node");
         let others = membership.group.waits_for().iter().map(name).collect::<Vec<_>>().join(", ");
         let unlinked: Vec<_> = membership.group.unlinked().map(|node| membership.name(node, nodes)).collect();
@@ -330,6 +364,7 @@ impl ManagedRegion {
             RegionState::Clearing(None) | RegionState::Out(None) => ("left", None),
             RegionState::Clearing(why) | RegionState::Out(why) => ("given up", why.map(reason_text)),
         };
+
         let (links, unfenced) = match self.membership() {
             Some(membership) => {
                 let link =
@@ -343,6 +378,7 @@ impl ManagedRegion {
                 (links.collect(), BTreeSet::new())
             }
         };
+
         make!(BridgedRegion { links, name: self.name.clone(), state: state.to_owned(), unfenced, why })
     }
 }

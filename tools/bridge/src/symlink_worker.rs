@@ -28,8 +28,8 @@ pub(super) enum LinkJob {
     Prepare,
     /// Create a node's symlink. The name is `None` if Corosync's node list has no name for the node.
     Link(Incarnation, Option<String>),
-    /// Remove the symlink of the node with this ID and name. The flag is true for the local node.
-    Unlink(u32, String, bool),
+    /// Remove the symlink of the node with this ID and name.
+    Unlink { node: u32, name: String, is_local: bool },
     /// Check whether the region is still in use, because the local node wants to leave.
     CheckUnused { shutting_down: bool },
     /// After the local node has left, remove the other nodes' symlinks, unless the region is still in use.
@@ -75,7 +75,9 @@ impl RegionLinks {
                 Err(RecvTimeoutError::Timeout) => self.check_links(),
                 Err(RecvTimeoutError::Disconnected) => return,
             };
-            event.into_iter().for_each(|event| self.reporter.send(event));
+            if let Some(event) = event {
+                self.reporter.send(event);
+            }
         }
     }
 
@@ -83,38 +85,10 @@ impl RegionLinks {
         let region = self.region.clone();
         Some(match job {
             LinkJob::Prepare => BridgeEvent::Prepared(region, self.prepare()),
-            LinkJob::Link(incarnation, name) => match self.link(incarnation.node, name.as_deref()) {
-                Ok(()) => {
-                    self.failed_nodes.remove(&incarnation.node);
-                    BridgeEvent::Tree(region, Input::Linked(incarnation))
-                }
-                Err(error) => {
-                    if self.failed_nodes.insert(incarnation.node) {
-                        self.reporter.log(&region, &error.message);
-                    }
-                    BridgeEvent::Tree(region, Input::Refused(incarnation))
-                }
-            },
-            LinkJob::Unlink(node, name, own) => {
-                // Keep the symlink if it belongs to another node. That happens when `node` has reused the
-                // name of a dead node, and so never got a symlink of its own.
-                if self.created.get(&name).is_some_and(|other| *other != node) {
-                    return None;
-                }
-                match self.unlink(&name) {
-                    // A consumer may have started using the region since the leave request.
-                    Ok(()) if own => {
-                        BridgeEvent::Tree(region, Input::Unlinked { used: self.ensure_unused().is_err() })
-                    }
-                    // The local node's symlink remains, so its consumers have received no down event. The
-                    // other nodes must therefore see a failure and not a clean leave.
-                    Err(error) if own => BridgeEvent::NodeLost(error.message),
-                    other => {
-                        other.err().iter().for_each(|error| self.reporter.log(&region, &error.message));
-                        return None;
-                    }
-                }
+            LinkJob::Link(incarnation, name) => {
+                BridgeEvent::Tree(region, self.run_link_job(incarnation, name.as_deref()))
             }
+            LinkJob::Unlink { node, name, is_local } => return self.run_unlink_job(node, &name, is_local),
             LinkJob::CheckUnused { shutting_down } => {
                 BridgeEvent::UsageChecked { region, unused: self.ensure_unused(), shutting_down }
             }
@@ -125,6 +99,43 @@ impl RegionLinks {
                 BridgeEvent::Cleared(region, list_links(&self.dir).unwrap_or_default())
             }
         })
+    }
+
+    fn run_link_job(&mut self, incarnation: Incarnation, name: Option<&str>) -> Input {
+        if let Err(error) = self.link(incarnation.node, name) {
+            if self.failed_nodes.insert(incarnation.node) {
+                self.reporter.log(&self.region, &error.message);
+            }
+            return Input::Refused(incarnation);
+        }
+
+        self.failed_nodes.remove(&incarnation.node);
+        Input::Linked(incarnation)
+    }
+
+    /// Returns an event only for the local node's symlink.
+    fn run_unlink_job(&mut self, node: u32, name: &str, is_local: bool) -> Option<BridgeEvent> {
+        // Keep the symlink if it belongs to another node. That happens when `node` has reused the
+        // name of a dead node, and so never got a symlink of its own.
+        if self.created.get(name).is_some_and(|other| *other != node) {
+            return None;
+        }
+
+        match self.unlink(name) {
+            Ok(()) if is_local => {
+                // A consumer may have started using the region since the leave request.
+                let used = self.ensure_unused().is_err();
+                Some(BridgeEvent::Tree(self.region.clone(), Input::Unlinked { used }))
+            }
+            Ok(()) => None,
+            // The local node's symlink remains, so its consumers have received no down event. The
+            // other nodes must therefore see a failure and not a clean leave.
+            Err(error) if is_local => Some(BridgeEvent::NodeLost(error.message)),
+            Err(error) => {
+                self.reporter.log(&self.region, &error.message);
+                None
+            }
+        }
     }
 
     /// Gives up the region if another process has removed one of the bridge's symlinks. Such a removal sends
@@ -143,16 +154,19 @@ impl RegionLinks {
     fn prepare(&mut self) -> Result<(PathBuf, bool), CommandError> {
         let dir = self.node.region(&self.region)?;
         self.dir.clone_from(&dir);
+
         let links = list_links(&dir)?;
         if !recorded_regions(&self.node).contains(&self.region) {
             if links.is_empty() {
                 return Ok((dir, false));
             }
-            let (names, dir) = (links.join(", "), escape_path(&dir));
+            let names = links.join(", ");
+            let dir = escape_path(&dir);
             return Err(CommandError::new(format!(
                 "found symlinks of another cluster stack ({names}); stop that stack and remove them from {dir}"
             )));
         }
+
         self.clear()?;
         // Another process may have removed symlinks along with the region's directory. `clear` does not find
         // those symlinks, so they are still listed in `created`.
@@ -187,6 +201,7 @@ impl RegionLinks {
     fn link(&mut self, node: u32, name: Option<&str>) -> Result<(), CommandError> {
         let unknown = || CommandError::new(format!("the Corosync nodelist has no `name` for nodeid {node}"));
         let name = name.ok_or_else(unknown)?;
+
         // The region directory is `DIR/cluster/NAME/heartbeat/REGION`.
         let cluster = self.dir.ancestors().nth(2).unwrap_or(&self.dir);
         let target = cluster.join("node").join(name);
@@ -198,14 +213,16 @@ impl RegionLinks {
         }
         if let Some(other) = self.created.get(name).filter(|other| **other != node) {
             return Err(CommandError::new(format!(
-                "cannot link {name} for nodeid {node}: it is already linked for nodeid {other}; either two nodes share this name, or \
-                 nodeid {other} is dead and has not been fenced yet"
+                "cannot link {name} for nodeid {node}: it is already linked for nodeid {other}; either two \
+                 nodes share this name, or nodeid {other} is dead and has not been fenced yet"
             )));
         }
+
         if let Err(error) = update_record(&self.node, &self.region, true) {
             let why = format!("{error}; after a restart, the bridge will not recognize its own symlinks");
             self.reporter.log(&self.region, &CommandError::at(&self.node.record_path(), why).message);
         }
+
         let result = symlink(&target, self.dir.join(name));
         result.map_err(|error| CommandError::new(format!("cannot create the symlink {name}: {error}")))?;
         self.created.insert(name.to_owned(), node);
@@ -257,12 +274,18 @@ fn update_record(node: &BridgedNode, region: &str, linked: bool) -> io::Result<(
     if !changed {
         return Ok(());
     }
-    let (path, new) = (node.record_path(), node.socket.with_extension("regions-new"));
+
+    let path = node.record_path();
+    let new = node.socket.with_extension("regions-new");
     if regions.is_empty() {
         return fs::remove_file(path);
     }
+
     // Write and rename, so that the old record survives if the disk is full.
     let text = serde_json::to_vec(&LinkRecord { regions, since: node.since })?;
     let written = fs::write(&new, text).and_then(|()| fs::rename(&new, path));
-    written.inspect_err(|_| drop(fs::remove_file(new)))
+    if written.is_err() {
+        let _ = fs::remove_file(new);
+    }
+    written
 }
