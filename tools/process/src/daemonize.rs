@@ -84,10 +84,12 @@ pub fn start_with_timeout(
         parent_death::set_owner(&mut command, owner);
     }
     command.arg(subcommand).args(["--report", mount_ids]).args(arguments);
+
     let progress = Progress::show(activity);
     let started = launch_with(timeout, input, &mut command);
     drop(progress);
     let (_, ready) = started?;
+
     if let Some(owner) = owner.filter(|owner| test_kill_process(*owner) == Err(Errno::SRCH)) {
         return Err(CommandError::new(format!(
             "the daemon is stopping because its owner (pid {owner}) has exited"
@@ -111,7 +113,10 @@ pub fn runnable_exe(program: PathBuf) -> PathBuf {
 /// example by an upgrade, this is the path of the new file.
 pub fn installed_exe(program: PathBuf) -> PathBuf {
     let old = program.as_os_str().as_bytes().strip_suffix(b" (deleted)").map(OsStr::from_bytes);
-    old.filter(|_| !program.exists()).map_or_else(|| program.clone(), Into::into)
+    match old {
+        Some(old) if !program.exists() => old.into(),
+        _ => program,
+    }
 }
 
 /// Spawns a daemon from a command that includes `--report`, and waits until it is ready. Returns the child
@@ -130,6 +135,7 @@ fn launch_with(
     unsafe { command.pre_exec(|| Ok(nix::sys::signal::SigSet::empty().thread_set_mask()?)) };
     let mut child =
         close_inherited(command).stdin(input).stdout(Stdio::piped()).spawn().map_err(start_error)?;
+
     let pid = child.id();
     let Some(line) = child.stdout.take().and_then(|out| first_line(out, pid, timeout)) else {
         return Err(CommandError::new(format!(
@@ -145,6 +151,7 @@ fn launch_with(
         // The daemon exited without a report.
         Ok(Report::LogFailed { .. }) | Err(_) => {}
     }
+
     let status = child.wait().map_err(start_error)?;
     let how = match status.signal() {
         Some(signal) => format!("killed by signal {signal}"),
@@ -160,6 +167,7 @@ fn first_line(mut out: ChildStdout, pid: u32, limit: Duration) -> Option<Vec<u8>
     let mut buffer = [0; 4096];
     let mut deadline = Instant::now() + limit;
     let mut extension = AdaptiveTimeout::new(WaitTarget::Process(pid), limit);
+
     while !line.contains(&b'\n') {
         let remaining = deadline.saturating_duration_since(Instant::now());
         let mut fds = [PollFd::new(&out, PollFlags::IN)];
@@ -170,6 +178,7 @@ fn first_line(mut out: ChildStdout, pid: u32, limit: Duration) -> Option<Vec<u8>
         if fds[0].revents().is_empty() {
             continue;
         }
+
         match out.read(&mut buffer) {
             Ok(0) | Err(_) => break,
             Ok(count) => line.extend_from_slice(&buffer[..count]),
@@ -187,10 +196,13 @@ pub fn run_daemon<T>(
 ) -> Result<(), CommandError> {
     // Fails only if this process leads a process group already.
     let _ = rustix::process::setsid();
+
     // Duplicate standard output and open /dev/null before calling `start`, which may use up all descriptors.
     // Once the daemon has started, it must not fail for lack of these two.
     let streams = || {
-        Ok((std::io::stdout().as_fd().try_clone_to_owned()?, File::options().write(true).open("/dev/null")?))
+        let report = std::io::stdout().as_fd().try_clone_to_owned()?;
+        let null = File::options().write(true).open("/dev/null")?;
+        Ok((report, null))
     };
     let ready = streams().map_err(start_error).and_then(|streams| Ok((start()?, streams)));
     let (mut ready, (report, null)) = match ready {
@@ -202,17 +214,20 @@ pub fn run_daemon<T>(
             std::process::exit(error.code.into());
         }
     };
+
     // The daemon must not keep the file system of the caller's directory busy.
     let _ = std::env::set_current_dir("/");
     let redirected = rustix::stdio::dup2_stdout(&null)
         .and_then(|()| rustix::stdio::dup2_stderr(ready.log.take().as_ref().unwrap_or(&null)));
     redirected.map_err(|errno| CommandError::new(format!("cannot redirect standard output: {errno}")))?;
+
     // No startup step can fail after this point.
     let message = json_line(&Report::Ready { ready: ready.text.clone(), pid: std::process::id() });
     if File::from(report).write_all(message.as_bytes()).is_err() {
         // The process that requested the mount has exited, so the mount would never be used or removed.
         return Err(CommandError::new("the command that started this daemon has exited"));
     }
+
     drop(null);
     run(ready)
 }

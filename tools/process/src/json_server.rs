@@ -45,6 +45,7 @@ fn handle_connection<R: DeserializeOwned>(stream: UnixStream, handler: impl Fn(R
     if limits.is_err() || BufReader::new((&stream).take(MAX_REQUEST_BYTES)).read_line(&mut line).is_err() {
         return;
     }
+
     match serde_json::from_str(&line) {
         Ok(request) => handler(request, stream),
         Err(error) if error.is_data() => {

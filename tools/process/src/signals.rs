@@ -94,25 +94,20 @@ pub fn on_termination(mut handler: impl FnMut() + Send + 'static) -> Result<(), 
 /// request termination.
 pub fn on_signal(
     discarded: &'static [libc::c_int],
-    mut handler: impl FnMut(SignalRequest) + Send + 'static,
+    handler: impl FnMut(SignalRequest) + Send + 'static,
 ) -> Result<(), CommandError> {
     // Terminate on a hangup only if this process has a terminal and does not ignore SIGHUP. A process that
     // lacks a terminal or ignores SIGHUP, as under nohup(1), is meant to outlive its session.
     let mut on_terminal = !is_ignored(libc::SIGHUP) && has_terminal();
+
     let real_time = libc::SIGRTMIN()..=libc::SIGRTMAX();
     let all = || {
         TERMINATION_SIGNALS.into_iter().chain(IGNORED_SIGNALS).chain([libc::SIGHUP]).chain(real_time.clone())
     };
     let mut signals = Signals::new(all())
         .map_err(|error| CommandError::new(format!("cannot install a signal handler: {error}")))?;
-    let mut last: Option<Instant> = None;
-    let dispatch = Arc::new(Mutex::new(move |request| {
-        if request != SignalRequest::Terminate
-            || last.replace(Instant::now()).is_none_or(|last| last.elapsed() > COALESCE_WINDOW)
-        {
-            handler(request);
-        }
-    }));
+
+    let dispatch = Arc::new(Mutex::new(coalesce_terminations(handler)));
     let interrupted = Arc::clone(&dispatch);
     let on_interrupt = move || {
         if !discarded.contains(&libc::SIGINT) {
@@ -121,6 +116,7 @@ pub fn on_signal(
     };
     ctrlc::set_handler(on_interrupt)
         .map_err(|error| CommandError::new(format!("cannot install a signal handler: {error}")))?;
+
     spawn("termination", move || {
         for signal in signals.forever() {
             let mut terminates = TERMINATION_SIGNALS.contains(&signal);
@@ -135,6 +131,7 @@ pub fn on_signal(
             }
         }
     })?;
+
     ignore_reserved();
     // SAFETY: the signal set is a temporary that outlives the call.
     unsafe {
@@ -143,13 +140,28 @@ pub fn on_signal(
     Ok(())
 }
 
+/// Wraps `handler` so that it skips a termination request within [`COALESCE_WINDOW`] of the previous one.
+fn coalesce_terminations(mut handler: impl FnMut(SignalRequest)) -> impl FnMut(SignalRequest) {
+    let mut last_termination: Option<Instant> = None;
+    move |request| {
+        if request == SignalRequest::Terminate {
+            let previous = last_termination.replace(Instant::now());
+            if previous.is_some_and(|previous| previous.elapsed() <= COALESCE_WINDOW) {
+                return;
+            }
+        }
+        handler(request);
+    }
+}
+
 /// Ignores each real-time signal that the C library reserves, unless the library has installed a handler for
 /// it. The library does not let programs handle these signals, and by default they would terminate this
 /// process.
 fn ignore_reserved() {
     for signal in 32..libc::SIGRTMIN() {
         // The kernel's `struct sigaction`, which begins with the handler.
-        let (mut now, ignore) = ([0_usize; 4], [libc::SIG_IGN, 0, 0, 0]);
+        let mut now = [0_usize; 4];
+        let ignore = [libc::SIG_IGN, 0, 0, 0];
         let none = std::ptr::null_mut::<usize>();
         // SAFETY: both arrays are as large as the kernel's structure, and `SIG_IGN` installs no handler
         // function.

@@ -49,7 +49,8 @@ impl Progress {
 
     /// Shows `label` and the elapsed time on the terminal until the returned guard is dropped.
     pub fn show(label: impl Into<String>) -> ElapsedTicker {
-        let (label, begin) = (label.into(), Instant::now());
+        let label = label.into();
+        let begin = Instant::now();
         let (sender, stop) = bounded::<()>(0);
         let work = move || {
             let mut progress = Self::on_terminal();
@@ -57,29 +58,41 @@ impl Progress {
                 progress.update(&format!("{label} ... {} s", begin.elapsed().as_secs()));
             }
         };
-        let thread = stderr().is_terminal().then(|| Builder::new().name("progress".into()).spawn(work));
+
+        if !stderr().is_terminal() {
+            return ElapsedTicker(None);
+        }
         // If the thread cannot be started, no progress is shown.
-        ElapsedTicker(thread.and_then(Result::ok).map(|thread| (sender, thread)))
+        let thread = Builder::new().name("progress".into()).spawn(work).ok();
+        ElapsedTicker(thread.map(|thread| (sender, thread)))
     }
 
     /// Shows `text` as the current progress.
     pub fn update(&mut self, text: &str) {
         let now = Instant::now();
-        let is_due = match (&self.last, self.line_interval) {
-            _ if now < self.show_after => false,
-            (Some((last, _)), _) if last == text => false,
-            _ if self.terminal => true,
-            (last, Some(interval)) => last.as_ref().is_none_or(|(_, at)| now >= *at + interval),
-            (_, None) => false,
-        };
-        if is_due {
-            if self.terminal {
-                set_progress_line(text);
-            } else {
-                let _ = writeln!(stderr(), "{}", escape_control_chars(text));
-            }
-            self.last = Some((text.to_owned(), now));
+        if !self.is_update_due(text, now) {
+            return;
         }
+
+        if self.terminal {
+            set_progress_line(text);
+        } else {
+            let _ = writeln!(stderr(), "{}", escape_control_chars(text));
+        }
+        self.last = Some((text.to_owned(), now));
+    }
+
+    fn is_update_due(&self, text: &str, now: Instant) -> bool {
+        let is_unchanged = self.last.as_ref().is_some_and(|(last, _)| last == text);
+        if now < self.show_after || is_unchanged {
+            return false;
+        }
+        if self.terminal {
+            return true;
+        }
+
+        let Some(interval) = self.line_interval else { return false };
+        self.last.as_ref().is_none_or(|(_, shown_at)| now >= *shown_at + interval)
     }
 }
 
