@@ -89,6 +89,7 @@ impl Fault {
     pub fn describe(&self, name: &dyn Fn(u8) -> String) -> String {
         let node = endpoint(self.cables.node, name);
         let region = self.region.as_deref().unwrap_or_default();
+
         let text = match &self.kind {
             FaultKind::Kill => format!("{node} killed"),
             FaultKind::Stop => format!("{node} shut down"),
@@ -125,6 +126,7 @@ impl Fault {
             FaultKind::Recover => "cluster recovers".into(),
             _ => format!("{} {}", self.order(), self.describe_ends(name)),
         };
+
         match self.by {
             Some(by) => format!("{text} by {}", name(by)),
             None => text,

@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Broken;
+use crate::Violation;
 
 /// Defines string enums. An unknown value from a newer version becomes `Other`.
 /// docs/reference/json-output.md describes the values.
@@ -174,7 +174,7 @@ string_enums! {
     }
 }
 
-impl Broken {
+impl Violation {
     /// The violated rule, if the stack check reported this violation.
     #[doc(hidden)]
     pub fn stack_rule(&self) -> StackRule {

@@ -24,14 +24,17 @@ impl Time {
     /// Formats the timestamp. Years after 9999 are clamped, so the length is constant. This does not
     /// allocate, because one status can contain 250,000 timestamps.
     fn text(self) -> [u8; TEXT_LEN] {
-        let (ms, seconds) = ((self.0 % 1000) as u32, self.0 / 1000);
+        let ms = (self.0 % 1000) as u32;
+        let seconds = self.0 / 1000;
         let (year, month, day) = civil_from_days(seconds / SECS_PER_DAY);
         let second = (seconds % SECS_PER_DAY) as u32;
+
         let mut text = *b"0000-00-00T00:00:00.000Z";
         let mut put = |index: usize, two: u32| {
             text[index] += (two / 10 % 10) as u8;
             text[index + 1] += (two % 10) as u8;
         };
+
         let year = year.min(9999) as u32;
         put(0, year / 100);
         put(2, year % 100);
@@ -80,9 +83,11 @@ impl FromStr for Time {
                 text.get(index..index + digits).filter(|part| part.bytes().all(|c| c.is_ascii_digit()));
             digits.and_then(|part| part.parse::<u64>().ok()).ok_or(ParseTimeError)
         };
+
         let day = days_from_civil(number(0, 4)?, number(5, 2)?, number(8, 2)?).ok_or(ParseTimeError)?;
         let second = number(11, 2)? * 3600 + number(14, 2)? * 60 + number(17, 2)?;
         let time = Self((day * SECS_PER_DAY + second) * 1000 + number(20, 3)?);
+
         // Format the parsed time and compare it with the input. This validates the separators and the range
         // of each field.
         if time.text() == text.as_bytes() { Ok(time) } else { Err(ParseTimeError) }
@@ -105,13 +110,21 @@ impl<'de> Deserialize<'de> for Time {
 /// and years that begin in March so that the leap day comes last.
 fn civil_from_days(days: u64) -> (u64, u64, u64) {
     let days = days + 719_468;
-    let (cycle, day) = (days / 146_097, days % 146_097);
-    let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day_of_month = day - (153 * month + 2) / 5 + 1;
-    let (month, later) = if month < 10 { (month + 3, 0) } else { (month - 9, 1) };
-    (cycle * 400 + year + later, month, day_of_month)
+    let cycle = days / 146_097;
+    let day_of_cycle = days % 146_097;
+
+    let year_of_cycle =
+        (day_of_cycle - day_of_cycle / 1460 + day_of_cycle / 36_524 - day_of_cycle / 146_096) / 365;
+    let day_of_year = day_of_cycle - (365 * year_of_cycle + year_of_cycle / 4 - year_of_cycle / 100);
+    let year = cycle * 400 + year_of_cycle;
+
+    let months_since_march = (5 * day_of_year + 2) / 153;
+    let day = day_of_year - (153 * months_since_march + 2) / 5 + 1;
+    if months_since_march < 10 {
+        (year, months_since_march + 3, day)
+    } else {
+        (year + 1, months_since_march - 9, day)
+    }
 }
 
 /// The inverse of [`civil_from_days`]. Returns `None` for a date before 1970 or an invalid month.
