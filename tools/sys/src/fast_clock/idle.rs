@@ -4,7 +4,7 @@
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use super::shared_memory::{FREE, MAX_FLOWS, Memory, NODE_SLOTS, PAUSED, SLOTS, Slot};
+use super::shared_memory::{FREE, FlowRecord, MAX_FLOWS, Memory, NODE_SLOTS, PAUSED, SLOTS, Slot};
 use super::{FastClock, nanos};
 use crate::range_lock;
 
@@ -33,6 +33,15 @@ pub(super) enum Traffic {
     InFlight,
 }
 
+/// One end of a connection, with a snapshot of its addresses.
+struct ConnectionEnd<'a> {
+    local: u64,
+    peer: u64,
+    flow: &'a FlowRecord,
+    /// The slot of the node that has published this end.
+    slot: &'a Slot,
+}
+
 impl<'a> Participants<'a> {
     pub(super) fn of(clock: &'a FastClock) -> Self {
         let memory = clock.memory();
@@ -47,6 +56,7 @@ impl<'a> Participants<'a> {
             .map(|index| (index, &memory.slots[index]))
             .filter(|(index, slot)| slot.role.load(SeqCst) != FREE && is_alive(*index))
             .collect();
+
         let mut is_node_missing = false;
         for entry in memory.supervised.iter().map(|entry| entry.load(SeqCst)).filter(|entry| *entry != 0) {
             let is_process = |slot: &Slot| slot.pid.load(SeqCst) == entry & !PAUSED;
@@ -56,6 +66,7 @@ impl<'a> Participants<'a> {
                 is_node_missing = true;
             }
         }
+
         let (stopped, slots) = slots.into_iter().partition(|(_, slot)| slot.stopped.load(SeqCst) != 0);
         Self { memory, slots, stopped, is_node_missing }
     }
@@ -63,42 +74,73 @@ impl<'a> Participants<'a> {
     /// Determines whether data is in flight, by comparing the byte counts at the two ends of each connection.
     /// The result is valid only if no node is busy.
     pub(super) fn traffic(&self, real_time: Duration) -> Traffic {
-        let nodes = || self.slots.iter().take_while(|(index, _)| *index < NODE_SLOTS);
-        let mut ends = Vec::new();
-        for (index, slot) in nodes() {
-            let records =
-                &self.memory.flows[*index][..(slot.flow_count.load(SeqCst) as usize).min(MAX_FLOWS)];
-            ends.extend(
-                records.iter().map(|end| ((end.local.load(SeqCst), end.peer.load(SeqCst)), end, slot)),
-            );
-        }
-        ends.sort_unstable_by_key(|(addresses, ..)| *addresses);
+        let ends = self.connection_ends();
+        let is_cut = |from: usize, to: usize| self.memory.partitioned[from][to].load(SeqCst) != 0;
         let mut uncertain_until = 0;
-        for ((local, peer), end, slot) in &ends {
-            let other_end = ends.binary_search_by_key(&(*peer, *local), |(addresses, ..)| *addresses);
-            let (from, to) = (usize::from((local >> 16) as u8), usize::from((peer >> 16) as u8));
-            let is_cut = |from: usize, to: usize| self.memory.partitioned[from][to].load(SeqCst) != 0;
+
+        for &ConnectionEnd { local, peer, flow, slot } in &ends {
+            let from = host_index(local);
+            let to = host_index(peer);
+
             // If the peer has not published its end, the connection is being opened or closed.
-            let other_end = other_end.ok().filter(|_| end.connecting.load(SeqCst) == 0).map(|at| ends[at].1);
+            let other_end = match ends.binary_search_by_key(&(peer, local), |end| (end.local, end.peer)) {
+                Ok(index) if flow.connecting.load(SeqCst) == 0 => Some(ends[index].flow),
+                _ => None,
+            };
             let bytes =
-                other_end.map(|other| end.sent.load(SeqCst).wrapping_sub(other.received.load(SeqCst)));
-            if bytes == Some(0) {
+                other_end.map(|other| flow.sent.load(SeqCst).wrapping_sub(other.received.load(SeqCst)));
+            if bytes == Some(0) || self.is_delayed(from, to, bytes) {
                 continue;
             }
-            let delayed = |from: usize, to: usize| self.memory.delayed[from][to].load(SeqCst);
-            if bytes.map_or(delayed(from, to) > 0 || delayed(to, from) > 0, |bytes| bytes < delayed(from, to))
-            {
-                continue;
-            }
+
             // A partition in either direction stalls TCP, because it also drops the acknowledgements.
             let is_peer_running = other_end.is_some()
-                || nodes().any(|(_, node)| u64::from(node.address.load(SeqCst)) == peer >> 16);
+                || self.nodes().any(|(_, node)| u64::from(node.address.load(SeqCst)) == peer >> 16);
             if is_peer_running && !is_cut(from, to) && !is_cut(to, from) {
                 return Traffic::InFlight;
             }
             uncertain_until = uncertain_until
                 .max(slot.flows_changed.load(SeqCst).saturating_add(nanos(UNCERTAIN_DATA_TIME)));
         }
+
         Duration::from_nanos(uncertain_until).checked_sub(real_time).map_or(Traffic::None, Traffic::Uncertain)
     }
+
+    fn nodes(&self) -> impl Iterator<Item = (usize, &Slot)> {
+        self.slots.iter().copied().take_while(|(index, _)| *index < NODE_SLOTS)
+    }
+
+    /// The ends that the nodes have published, sorted by local and then peer address.
+    fn connection_ends(&self) -> Vec<ConnectionEnd<'_>> {
+        let mut ends = Vec::new();
+        for (index, slot) in self.nodes() {
+            let count = (slot.flow_count.load(SeqCst) as usize).min(MAX_FLOWS);
+            for flow in &self.memory.flows[index][..count] {
+                ends.push(ConnectionEnd {
+                    local: flow.local.load(SeqCst),
+                    peer: flow.peer.load(SeqCst),
+                    flow,
+                    slot,
+                });
+            }
+        }
+
+        ends.sort_unstable_by_key(|end| (end.local, end.peer));
+        ends
+    }
+
+    /// Whether the network is holding back all outstanding `bytes`. If their number is unknown, a delayed
+    /// frame in either direction counts.
+    fn is_delayed(&self, from: usize, to: usize, bytes: Option<u32>) -> bool {
+        let delayed = |from: usize, to: usize| self.memory.delayed[from][to].load(SeqCst);
+        match bytes {
+            Some(bytes) => bytes < delayed(from, to),
+            None => delayed(from, to) > 0 || delayed(to, from) > 0,
+        }
+    }
+}
+
+/// The last octet of an address in a [`FlowRecord`], which indexes the tables of network faults.
+fn host_index(address: u64) -> usize {
+    usize::from((address >> 16) as u8)
 }

@@ -218,7 +218,8 @@ impl FastClock {
     #[doc(hidden)]
     pub fn deadline(&self, at: Instant) -> Duration {
         // With the clocks read in this order, the deadline can be late by a few nanoseconds but never early.
-        let (now, since_boot) = (Instant::now(), self.real_time());
+        let now = Instant::now();
+        let since_boot = self.real_time();
         (since_boot + at.saturating_duration_since(now)).saturating_sub(now.saturating_duration_since(at))
     }
 

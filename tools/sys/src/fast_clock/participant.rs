@@ -64,12 +64,15 @@ impl Participant {
 
     fn take_slot(clock: &FastClock, is_node: bool, role: u32) -> io::Result<Self> {
         let range = if is_node { 0..NODE_SLOTS } else { NODE_SLOTS..SLOTS };
-        let (memory, mut own) = (clock.memory(), clock.0.own_slots.lock());
+        let memory = clock.memory();
+        let mut own = clock.0.own_slots.lock();
+
         for index in range.clone() {
             if own.contains(&index) || !range_lock::try_lock(&clock.0.mapping.file, index as u64)? {
                 continue;
             }
             own.insert(index);
+
             // The slot may still have the state of a process that was killed.
             let slot = &memory.slots[index];
             slot.busy.store(1, SeqCst);
@@ -80,10 +83,12 @@ impl Participant {
             slot.pid_namespace.store(pid_namespace("/proc/self".as_ref()).unwrap_or(0), SeqCst);
             slot.stopped.store(0, SeqCst);
             slot.role.store(role, SeqCst);
+
             memory.used_slots[usize::from(!is_node)].fetch_max((index - range.start + 1) as u32, SeqCst);
             memory.activity.fetch_add(1, SeqCst);
             return Ok(Self { clock: clock.clone(), index, stopped: AtomicBool::new(false) });
         }
+
         let what = if is_node { "nodes" } else { "waiting commands" };
         Err(io::Error::other(format!("a fast clock supports at most {} {what}", range.len())))
     }
@@ -111,13 +116,17 @@ impl Participant {
     /// since boot, measured on the fast clock. An expired deadline counts as work in progress. Calls must not
     /// overlap.
     pub fn publish(&self, busy: bool, deadline: Option<Duration>) {
-        let (memory, slot, deadline) = (self.clock.memory(), self.slot(), deadline.map_or(NEVER, nanos));
+        let memory = self.clock.memory();
+        let slot = self.slot();
+        let deadline = deadline.map_or(NEVER, nanos);
+
         self.set_busy();
         let previous = slot.deadline.swap(deadline, SeqCst);
         let was_woken = slot.woken_for.swap(NEVER, SeqCst) != NEVER;
         if deadline < previous || was_woken {
             shared_memory::wake(&slot.wakeups);
         }
+
         if !busy {
             // Increment `activity` first, so that a waiter restarts its scan of the slots. The scan may be
             // out of date: this participant may have just given work to a participant that was idle.
@@ -143,6 +152,7 @@ impl Participant {
             record.received.store(flow.received, SeqCst);
             record.connecting.store(flow.connecting.into(), SeqCst);
         }
+
         let slot = self.slot();
         slot.address.store(address.map_or(0, Ipv4Addr::to_bits), SeqCst);
         slot.flow_count.store(flows.len().min(MAX_FLOWS) as u32, SeqCst);
@@ -159,12 +169,14 @@ impl Participant {
             if self.stopped.load(SeqCst) {
                 return;
             }
+
             let deadline = slot.deadline.load(SeqCst);
             let remaining = Duration::from_nanos(deadline).saturating_sub(since_boot(Some(&self.clock)));
             if remaining.is_zero() {
                 slot.woken_for.store(deadline, SeqCst);
                 on_due();
             }
+
             let timeout = if remaining.is_zero() { MAX_TIMER_SLEEP } else { remaining.min(MAX_TIMER_SLEEP) };
             shared_memory::sleep(&slot.wakeups, wakeups, timeout);
         }

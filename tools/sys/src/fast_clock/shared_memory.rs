@@ -184,6 +184,7 @@ impl Mapping {
         // Opening a FIFO or a terminal must neither block nor have side effects.
         options.read(true).write(true).custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY);
         let file = options.create(mode == OpenMode::Create).truncate(false).mode(0o600).open(path)?;
+
         let invalid = || {
             let why = "not a clock file of this uo2cb version; use the name of a new file";
             io::Error::new(io::ErrorKind::InvalidData, why)
@@ -191,6 +192,7 @@ impl Mapping {
         if !file.metadata()?.is_file() {
             return Err(invalid());
         }
+
         // flock(2) serializes nodes that create the clock at the same time. Reject a file that is not a clock
         // before taking that lock, because another program may hold a lock on it indefinitely.
         let has_magic = || {
@@ -211,6 +213,7 @@ impl Mapping {
                 "the clock file was truncated or overwritten while in use; restart the nodes that use it";
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));
         }
+
         match mode {
             OpenMode::Create if length == 0 => initialize(&file).inspect_err(|_| drop(file.set_len(0)))?,
             _ if !is_complete => return Err(invalid()),
@@ -218,6 +221,7 @@ impl Mapping {
             OpenMode::InUse if !is_in_use => return Err(io::Error::other("the clock file was replaced")),
             _ => {}
         }
+
         if mode != OpenMode::Existing {
             range_lock::try_lock_shared(&file, IN_USE_BYTE)?;
         }

@@ -117,19 +117,26 @@ impl Drop for Waiter {
         if let Some(participant) = self.participant.take() {
             let clock = participant.clock().clone();
             drop(participant);
-            Participants::of(&clock).slots.iter().for_each(|(_, slot)| shared_memory::wake(&slot.wakeups));
+            for (_, slot) in Participants::of(&clock).slots {
+                shared_memory::wake(&slot.wakeups);
+            }
         }
     }
 }
 
 /// Skips time until `until`, or until a change is announced.
 fn skip(waiter: &Participant, until: Instant) {
-    let (clock, own, end) = (waiter.clock(), waiter.slot(), waiter.clock().deadline(until));
+    let clock = waiter.clock();
+    let own = waiter.slot();
+    let end = waiter.clock().deadline(until);
     let memory = clock.memory();
     waiter.publish(false, Some(end));
+
     loop {
-        let (activity, wakeups) = (memory.activity.load(SeqCst), own.wakeups.load(SeqCst));
-        let (changes, now) = (memory.changes.load(SeqCst), since_boot(Some(clock)));
+        let activity = memory.activity.load(SeqCst);
+        let wakeups = own.wakeups.load(SeqCst);
+        let changes = memory.changes.load(SeqCst);
+        let now = since_boot(Some(clock));
         if now >= end || changes != own.seen_changes.load(SeqCst) {
             return waiter.set_busy();
         }
@@ -147,15 +154,18 @@ fn skip(waiter: &Participant, until: Instant) {
             shared_memory::sleep(&own.wakeups, wakeups, MAX_SLEEP.min(end - now));
             continue;
         }
+
         let mut is_idle = !all.is_node_missing;
         if let Some(damage) = clock.damage() {
             clock.warn(&damage);
             is_idle = false;
         }
+
         let mut next = NEVER;
         for (_, slot) in &all.slots {
             // Read `busy` first, because a participant sets its deadline before it becomes idle.
-            let (is_busy, deadline) = (slot.busy.load(SeqCst) != 0, slot.deadline.load(SeqCst));
+            let is_busy = slot.busy.load(SeqCst) != 0;
+            let deadline = slot.deadline.load(SeqCst);
             let is_due = slot.is_due(deadline, nanos(now), changes);
             if !is_due {
                 next = next.min(deadline);
@@ -164,6 +174,7 @@ fn skip(waiter: &Participant, until: Instant) {
             }
             is_idle &= !is_busy && !is_due;
         }
+
         let next = Duration::from_nanos(next).min(end);
         let timeout = match is_idle.then(|| all.traffic(clock.real_time())) {
             Some(Traffic::None) => {
