@@ -66,6 +66,7 @@ pub fn check(program: &OsStr, path: &OsStr) -> Result<(), ExecError> {
     let file = find(program, path).ok_or(Errno::NOENT);
     let failed = |errno: Errno| not_started(program, path, &errno.into());
     let file = file.and_then(|file| access(&file, Access::EXEC_OK).map(|()| file)).map_err(failed)?;
+
     let script = File::open(file).ok().and_then(|file| parse_shebang(&read_head(&file)));
     match script.filter(Shebang::uses_env).and_then(|script| script.missing_interpreter(path)) {
         Some(why) => Err(ExecError { status: 127, why: format!("{}: {why}", escape_path(program.as_ref())) }),
@@ -82,6 +83,7 @@ pub fn check_interpreter(program: &File, path: &OsStr) -> Result<(), String> {
     if let Some(script) = parse_shebang(&head) {
         return script.missing_interpreter(path).map_or(Ok(()), Err);
     }
+
     let Some(loader) = elf_interpreter(program, &head) else { return Ok(()) };
     access(&loader, Access::EXEC_OK).map_err(|errno| {
         format!(
@@ -124,6 +126,7 @@ impl Shebang {
     fn missing_interpreter(&self, path: &OsStr) -> Option<String> {
         let first = self.args.first().map_or(Path::new(""), Path::new);
         let mut missing = access(first, Access::EXEC_OK).err().map(|errno| (first.as_os_str(), errno));
+
         // The first argument of env(1) may also be an option or a variable assignment.
         let is_program =
             |arg: &&OsString| !arg.as_bytes().starts_with(b"-") && !arg.as_bytes().contains(&b'=');
@@ -131,6 +134,7 @@ impl Shebang {
             let by_env = self.args.get(1).filter(is_program).filter(|arg| find(arg, path).is_none());
             missing = by_env.map(|arg| (arg.as_os_str(), Errno::NOENT));
         }
+
         let (name, errno) = missing?;
         let name = name.to_string_lossy();
         Some(match name.strip_suffix('\r') {
@@ -143,31 +147,70 @@ impl Shebang {
     }
 }
 
+/// The sizes and field offsets that differ between 32-bit and 64-bit files. The fields are named as in elf(5).
+struct ElfLayout {
+    word_size: usize,
+    program_header_size: usize,
+    e_phoff: usize,
+    e_phentsize: usize,
+    e_phnum: usize,
+    p_offset: usize,
+    p_filesz: usize,
+}
+
+const ELF32: ElfLayout = ElfLayout {
+    word_size: 4,
+    program_header_size: 0x20,
+    e_phoff: 0x1c,
+    e_phentsize: 0x2a,
+    e_phnum: 0x2c,
+    p_offset: 4,
+    p_filesz: 0x10,
+};
+
+const ELF64: ElfLayout = ElfLayout {
+    word_size: 8,
+    program_header_size: 0x38,
+    e_phoff: 0x20,
+    e_phentsize: 0x36,
+    e_phnum: 0x38,
+    p_offset: 8,
+    p_filesz: 0x20,
+};
+
 fn elf_interpreter(file: &File, head: &[u8]) -> Option<PathBuf> {
-    let is_64_bit = match head.get(..6)? {
-        [0x7f, b'E', b'L', b'F', 2, 1] => true,
-        [0x7f, b'E', b'L', b'F', 1, 1] => false,
+    let layout = match head.get(..6)? {
+        [0x7f, b'E', b'L', b'F', 2, 1] => ELF64,
+        [0x7f, b'E', b'L', b'F', 1, 1] => ELF32,
         _ => return None,
     };
-    let number = |bytes: &[u8], at: usize, length: usize| {
-        let bytes = bytes.get(at..at + length)?;
-        Some(bytes.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte)))
-    };
-    // The offsets of `e_phoff`, `e_phentsize` and `e_phnum` in the ELF header, the offsets of `p_offset` and
-    // `p_filesz` in a program header, and the word size.
-    let (phoff, phentsize, phnum, at, length, word) =
-        if is_64_bit { (0x20, 0x36, 0x38, 8, 0x20, 8) } else { (0x1c, 0x2a, 0x2c, 4, 0x10, 4) };
-    let (phoff, phentsize) = (number(head, phoff, word)?, number(head, phentsize, 2)?);
-    (0..number(head, phnum, 2)?.min(MAX_PROGRAM_HEADERS)).find_map(|segment| {
-        let mut header = [0; 0x38];
-        let header = &mut header[..if is_64_bit { 0x38 } else { 0x20 }];
-        file.read_exact_at(header, phoff.checked_add(segment * phentsize)?).ok()?;
-        (number(header, 0, 4)? == u64::from(PT_INTERP)).then_some(())?;
-        let mut name = vec![0; usize::try_from(number(header, length, word)?).ok()?.min(4096)];
-        file.read_exact_at(&mut name, number(header, at, word)?).ok()?;
-        let name = name.split(|byte| *byte == 0).next()?;
-        Some(Path::new(OsStr::from_bytes(name)).to_owned())
-    })
+
+    let table_offset = little_endian(head, layout.e_phoff, layout.word_size)?;
+    let entry_size = little_endian(head, layout.e_phentsize, 2)?;
+    let count = little_endian(head, layout.e_phnum, 2)?.min(MAX_PROGRAM_HEADERS);
+    (0..count)
+        .find_map(|index| segment_interpreter(file, &layout, table_offset.checked_add(index * entry_size)?))
+}
+
+/// Returns the dynamic loader if the program header at `offset` names one.
+fn segment_interpreter(file: &File, layout: &ElfLayout, offset: u64) -> Option<PathBuf> {
+    let mut buffer = [0; ELF64.program_header_size];
+    let header = &mut buffer[..layout.program_header_size];
+    file.read_exact_at(header, offset).ok()?;
+    if little_endian(header, 0, 4)? != u64::from(PT_INTERP) {
+        return None;
+    }
+
+    let length = little_endian(header, layout.p_filesz, layout.word_size)?;
+    let mut name = vec![0; usize::try_from(length).ok()?.min(4096)];
+    file.read_exact_at(&mut name, little_endian(header, layout.p_offset, layout.word_size)?).ok()?;
+    let name = name.split(|byte| *byte == 0).next()?;
+    Some(Path::new(OsStr::from_bytes(name)).to_owned())
+}
+
+fn little_endian(bytes: &[u8], at: usize, length: usize) -> Option<u64> {
+    let bytes = bytes.get(at..at + length)?;
+    Some(bytes.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte)))
 }
 
 #[doc(hidden)]

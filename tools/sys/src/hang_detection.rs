@@ -42,9 +42,13 @@ thread_local! {
 /// `call` must not wait for a file system, and must not call this function again.
 pub(crate) fn waiting_for_kernel_lock<T>(call: impl FnOnce() -> T) -> T {
     let count = || {
-        CURRENT_WORKER
-            .with(|worker| worker.get().map(|worker| worker.0.lock_wait_seq.fetch_add(1, Ordering::Relaxed)))
+        CURRENT_WORKER.with(|worker| {
+            if let Some(worker) = worker.get() {
+                worker.0.lock_wait_seq.fetch_add(1, Ordering::Relaxed);
+            }
+        });
     };
+
     count();
     let result = call();
     count();
@@ -103,9 +107,11 @@ impl AdaptiveTimeout {
         if self.remaining.is_zero() {
             return None;
         }
+
         let now = SchedSample::take(&self.target);
         let busy = self.last.as_ref().is_none_or(|last| now.was_starved(last, self.round));
         self.last = Some(now);
+
         self.remaining = if busy { self.remaining.saturating_sub(self.round) } else { Duration::ZERO };
         Some(if self.remaining.is_zero() { LAST_ROUND } else { self.round })
     }
@@ -137,6 +143,7 @@ pub fn run_on_thread<T: Send + 'static>(
     if spawn(Box::new(body)).is_err() {
         return Some(None);
     }
+
     wait(timeout, &target, |time| match result.recv_timeout(time) {
         Ok(result) => Some(Some(result)),
         Err(RecvTimeoutError::Timeout) => None,
@@ -161,6 +168,7 @@ pub fn parallel_map<I: Send + 'static, T: Send + 'static>(
             (item, thread::Builder::new().name("parallel-map".into()).spawn_scoped(scope, body))
         });
         let started: Vec<_> = start.collect();
+
         let results = started.into_iter().filter_map(|(item, thread)| match thread {
             Ok(thread) => thread.join().unwrap_or_else(|panic| resume_unwind(panic)),
             Err(_) => item.lock().take().map(&work),
@@ -179,6 +187,7 @@ pub fn wait<T>(
     if let Some(result) = wait(timeout) {
         return Some(result);
     }
+
     let mut extension = AdaptiveTimeout::new(target.clone(), timeout);
     while let Some(round) = extension.more() {
         if let Some(result) = wait(round) {
@@ -225,6 +234,7 @@ impl SchedSample {
                 Some(threads.filter_map(|thread| read_thread_times(Path::new(&task_dir), thread)).collect())
             }
         };
+
         let lock_wait_seq = match target {
             WaitTarget::Thread(worker) => worker.0.lock_wait_seq.load(Ordering::Relaxed),
             WaitTarget::Process(_) => 0,
@@ -240,6 +250,7 @@ impl SchedSample {
         if self.lock_wait_seq % 2 == 1 || self.lock_wait_seq != last.lock_wait_seq {
             return true;
         }
+
         // The waiting thread itself was starved if it woke up late.
         let late = elapsed.saturating_sub(round) >= round / 2;
         late || threads.iter().any(|(thread, now)| {
@@ -263,7 +274,8 @@ fn read_thread_times(dir: &Path, thread: i32) -> Option<(i32, ThreadTimes)> {
     let dir = dir.join(thread.to_string());
     let schedstat = fs::read_to_string(dir.join("schedstat")).ok()?;
     let mut numbers = schedstat.split_whitespace().map_while(|number| number.parse().ok());
-    let (ran, waited) = (Duration::from_nanos(numbers.next()?), Duration::from_nanos(numbers.next()?));
+    let ran = Duration::from_nanos(numbers.next()?);
+    let waited = Duration::from_nanos(numbers.next()?);
     let runnable = state_and_parent(dir)?.0 == 'R';
     Some((thread, ThreadTimes { ran, waited, runnable }))
 }

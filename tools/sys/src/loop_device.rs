@@ -68,6 +68,7 @@ pub fn attach(control: &File, file: &File, options: Options) -> Result<(PathBuf,
     if options.scan_partitions {
         config.info.lo_flags |= Flags::LO_FLAGS_PARTSCAN as u32;
     }
+
     for _ in 0..MAX_ATTEMPTS {
         // SAFETY: `LOOP_CTL_GET_FREE` takes no argument.
         let number = unsafe { libc::ioctl(control.as_raw_fd(), LOOP_CTL_GET_FREE as libc::Ioctl) };
@@ -76,6 +77,7 @@ pub fn attach(control: &File, file: &File, options: Options) -> Result<(PathBuf,
         }
         let path = PathBuf::from(format!("/dev/loop{number}"));
         let device = File::options().read(true).write(true).open(&path)?;
+
         // SAFETY: the kernel reads a `loop_config`, which lives until the call returns.
         if unsafe { libc::ioctl(device.as_raw_fd(), LOOP_CONFIGURE as libc::Ioctl, &raw const config) } == 0 {
             return Ok((path, device));

@@ -208,10 +208,15 @@ impl Mounts {
 fn parse_line(line: &[u8]) -> Option<Mount> {
     let mut fields = line.split(|byte| *byte == b' ');
     let mut text = || std::str::from_utf8(fields.next()?).ok();
-    let (id, parent, device) = (text()?.parse().ok()?, text()?.parse().ok()?, text()?.parse().ok()?);
-    let (root, point) = (unescape(fields.next()?), unescape(fields.next()?));
+    let id = text()?.parse().ok()?;
+    let parent = text()?.parse().ok()?;
+    let device = text()?.parse().ok()?;
+    let root = unescape(fields.next()?);
+    let point = unescape(fields.next()?);
+
     let mut fields = fields.skip_while(|field| field != b"-").skip(1);
-    let (kind, source) = (String::from_utf8_lossy(fields.next()?).into_owned(), fields.next());
+    let kind = String::from_utf8_lossy(fields.next()?).into_owned();
+    let source = fields.next();
     let ours = match kind.strip_prefix("fuse.") {
         Some(subtype) => subtype == SUBTYPE,
         // uo2cb's first release set no subtype when it mounted as root. Only the source identifies such a

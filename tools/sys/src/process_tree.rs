@@ -54,6 +54,7 @@ pub fn descendants(mut parents: Vec<Pid>) -> HashSet<Pid> {
             children.entry(parent).or_default().push(pid);
         }
     }
+
     let mut all = HashSet::new();
     while let Some(parent) = parents.pop() {
         let new = children.remove(&parent).unwrap_or_default();
@@ -103,6 +104,7 @@ pub fn stop(list: impl Fn() -> HashSet<Pid>) -> Stopped {
             drop(Stopped(others.into_iter().filter_map(|(_, process)| process).collect()));
             return Stopped(ours.into_iter().filter_map(|(_, process)| process).collect());
         }
+
         for pid in new {
             let process = ProcessHandle::open(pid).ok().flatten();
             if let Some(process) = &process {

@@ -67,15 +67,14 @@ impl SignalSets {
     /// A set that `status` lacks is empty.
     #[must_use]
     pub fn parse(status: &str) -> Self {
-        let [thread_pending, process_pending, blocked, ignored, caught] =
-            ["SigPnd", "ShdPnd", "SigBlk", "SigIgn", "SigCgt"]
-                .map(|name| set(status, name).unwrap_or_default());
+        let signals = |name| set(status, name).unwrap_or_default();
+        let caught = signals("SigCgt");
         Self {
-            thread_pending,
-            process_pending,
-            blocked,
+            thread_pending: signals("SigPnd"),
+            process_pending: signals("ShdPnd"),
+            blocked: signals("SigBlk"),
             caught,
-            ignored: ignored | (IGNORED_BY_DEFAULT & !caught),
+            ignored: signals("SigIgn") | (IGNORED_BY_DEFAULT & !caught),
         }
     }
 
@@ -154,6 +153,7 @@ pub fn is_own(proc: impl AsFd) -> bool {
     let is_proc = is_proc(&proc) == Ok(true);
     let Ok(status) = read(proc, "self/status") else { return false };
     let status = String::from_utf8_lossy(&status);
+
     // `NSpid` lists one PID per namespace, from the namespace of /proc down to that of the process. If it
     // lists only one PID, /proc belongs to the process's own namespace.
     let pids = field(&status, "NSpid").or_else(|| field(&status, "Pid"));

@@ -55,8 +55,11 @@ fn fcntl(file: impl AsFd, command: i32, kind: i32, bytes: Range<u64>) -> io::Res
     let offset = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
     // SAFETY: `flock` contains only integers, for which zero is valid.
     let mut lock: libc::flock = unsafe { std::mem::zeroed() };
-    (lock.l_type, lock.l_whence) = (kind as i16, libc::SEEK_SET as i16);
-    (lock.l_start, lock.l_len) = (offset(bytes.start), offset(bytes.end - bytes.start));
+    lock.l_type = kind as i16;
+    lock.l_whence = libc::SEEK_SET as i16;
+    lock.l_start = offset(bytes.start);
+    lock.l_len = offset(bytes.end - bytes.start);
+
     // SAFETY: the kernel accesses only `lock`, which is a writable `flock` that outlives the call.
     let result = unsafe { libc::fcntl(file.as_fd().as_raw_fd(), command, &raw mut lock) };
     if result == 0 { Ok(lock) } else { Err(io::Error::last_os_error()) }

@@ -114,6 +114,7 @@ pub fn step(dir: impl AsFd, name: &[u8]) -> io::Result<(OwnedFd, FileId)> {
     if !ident.automount {
         return Ok((fd, ident));
     }
+
     // Opening the name with `O_DIRECTORY` triggers the automount.
     let fd = open(dir, name, OFlags::NOFOLLOW | OFlags::DIRECTORY)?;
     let ident = FileId::of(&fd)?;
