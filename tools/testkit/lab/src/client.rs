@@ -34,11 +34,13 @@ pub fn send_request(lab_dir: &LabDir, request: LabRequest) -> Result<LabAnswer, 
         );
         return Err(CommandError::at(lab_dir.path(), why));
     };
+
     let action = action_timeout(&request);
     let answer = supervisor.send(&to_json(&request)).and_then(|()| match action {
         Some((_, timeout)) => supervisor.receive_within(timeout),
         None => supervisor.receive().map(Some),
     });
+
     Err(match answer {
         Ok(Some(answer)) => return from_value(answer).map_err(invalid_reply),
         Ok(None) => {

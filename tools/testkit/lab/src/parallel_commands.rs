@@ -121,8 +121,27 @@ fn run(commands: Vec<(u8, Command)>, output: &OutputOptions, are_relays: bool) -
     let last_signal = unhandled_signal(&events, &queue).or(last_signal);
     let input_result = input.finish();
 
+    let mut first_failure = collect_failures(&all);
+    if let Err(error) = input_result {
+        CommandError::new(format!("cannot read standard input: {error}")).report();
+        first_failure.get_or_insert(ExitStatus::from_raw(WRAPPER_FAILED << 8));
+    }
+    // The signal counts as the end of the commands that it has kept from starting.
+    let not_started = if all.len() < count { last_signal.map(ExitStatus::from_raw) } else { None };
+
+    let status = first_failure.or(not_started).unwrap_or_default();
+    match status.signal() {
+        Some(signal) if count == 1 || Some(signal) == last_signal => reraise_signal(signal),
+        Some(signal) => Ok(128 + signal),
+        None => Ok(status.code().unwrap_or(WRAPPER_FAILED)),
+    }
+}
+
+/// Returns the status of the first failed command. A command whose output was lost is reported, and counts
+/// as failed.
+fn collect_failures(all: &[Running]) -> Option<ExitStatus> {
     let mut first_failure = None;
-    for running in &all {
+    for running in all {
         let mut status = running.status.unwrap_or_default();
         if status.success() {
             if let Some(error) = &running.write_error {
@@ -135,20 +154,7 @@ fn run(commands: Vec<(u8, Command)>, output: &OutputOptions, are_relays: bool) -
             first_failure.get_or_insert(status);
         }
     }
-
-    if let Err(error) = input_result {
-        CommandError::new(format!("cannot read standard input: {error}")).report();
-        first_failure.get_or_insert(ExitStatus::from_raw(WRAPPER_FAILED << 8));
-    }
-    // The signal counts as the end of the commands that it has kept from starting.
-    let not_started = last_signal.filter(|_| all.len() < count).map(ExitStatus::from_raw);
-
-    let status = first_failure.or(not_started).unwrap_or_default();
-    match status.signal() {
-        Some(signal) if count == 1 || Some(signal) == last_signal => reraise_signal(signal),
-        Some(signal) => Ok(128 + signal),
-        None => Ok(status.code().unwrap_or(WRAPPER_FAILED)),
-    }
+    first_failure
 }
 
 /// Starts a thread that turns signals into events, until the sender is taken away.
@@ -241,7 +247,8 @@ fn start(
 }
 
 fn is_same_file(one: impl AsFd, other: impl AsFd) -> bool {
-    matches!((fstat(one), fstat(other)), (Ok(one), Ok(other)) if (one.st_dev, one.st_ino) == (other.st_dev, other.st_ino))
+    let (Ok(one), Ok(other)) = (fstat(one), fstat(other)) else { return false };
+    one.st_dev == other.st_dev && one.st_ino == other.st_ino
 }
 
 fn start_copying(

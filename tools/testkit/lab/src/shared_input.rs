@@ -58,9 +58,11 @@ impl SharedInput {
     }
 
     pub(crate) fn start(self) -> io::Result<Copier> {
-        let Some(input) = Peekable::new(stdin()).filter(|_| !self.readers.is_empty()) else {
+        let Some(input) = Peekable::new(stdin()) else { return Ok(Copier(None)) };
+        if self.readers.is_empty() {
             return Ok(Copier(None));
-        };
+        }
+
         let (stop, running) = pipe_with(PipeFlags::CLOEXEC)?;
         let mut copy = InputCopy {
             input,

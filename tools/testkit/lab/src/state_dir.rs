@@ -251,7 +251,12 @@ impl LabDir {
         let mut text = match lab {
             None => json!({"made": created, "version": 1}),
             Some(Lab { cluster, heartbeat_mode, net, regions, .. }) => json!({
-                "cluster": cluster, "heartbeat_mode": heartbeat_mode, "made": created, "net": net, "regions": regions, "version": 1,
+                "cluster": cluster,
+                "heartbeat_mode": heartbeat_mode,
+                "made": created,
+                "net": net,
+                "regions": regions,
+                "version": 1,
             }),
         };
         text[FILES_KEY] = json!(files);

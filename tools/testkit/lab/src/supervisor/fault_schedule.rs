@@ -41,26 +41,34 @@ impl FaultSchedule {
     /// Returns the next step if one is due.
     pub(super) fn next(&mut self, now: Instant, down: &BTreeSet<u8>) -> Option<Step> {
         self.mark_effective(down);
+        self.next_heal(now, down)
+            .or_else(|| self.next_injection(now, down))
+            .or_else(|| self.next_boot(now, down))
+    }
 
+    fn next_heal(&mut self, now: Instant, down: &BTreeSet<u8>) -> Option<Step> {
         let is_over = |(end, ScheduledFault { fault, .. }): &(Instant, ScheduledFault)| {
             let is_pause = matches!(fault.kind, FaultKind::Pause | FaultKind::HangStack);
             *end <= now && can_heal(fault, down) || is_pause && is_down(fault, down)
         };
-        if let Some(at) = self.active.iter().position(is_over) {
-            let ScheduledFault { number, fault, duration, .. } = self.active.remove(at).1;
-            for injected in self.injected.iter_mut().filter(|injected| injected.number == number) {
-                injected.healed = true;
-            }
-            // If the fault kept a node down, reboot that node immediately. A delayed fence is a kill with a
-            // duration of zero. After such a fault, the node waits for the normal reboot delay instead.
-            if !duration.is_zero() {
-                if let Some(node) = downed_node(&fault) {
-                    self.reboot_times.insert(node, now);
-                }
-            }
-            return Some(Step::Heal(fault));
+        let at = self.active.iter().position(is_over)?;
+
+        let ScheduledFault { number, fault, duration, .. } = self.active.remove(at).1;
+        for injected in self.injected.iter_mut().filter(|injected| injected.number == number) {
+            injected.healed = true;
         }
 
+        // If the fault kept a node down, reboot that node immediately. A delayed fence is a kill with a
+        // duration of zero. After such a fault, the node waits for the normal reboot delay instead.
+        if !duration.is_zero() {
+            if let Some(node) = downed_node(&fault) {
+                self.reboot_times.insert(node, now);
+            }
+        }
+        Some(Step::Heal(fault))
+    }
+
+    fn next_injection(&mut self, now: Instant, down: &BTreeSet<u8>) -> Option<Step> {
         while let Some(at) = self.pending.iter().position(|(start, _)| *start <= now) {
             let scheduled = self.pending.remove(at).1;
             let number = scheduled.number;
@@ -86,7 +94,10 @@ impl FaultSchedule {
             self.mark_effective(down);
             return Some(Step::Inject(fault));
         }
+        None
+    }
 
+    fn next_boot(&mut self, now: Instant, down: &BTreeSet<u8>) -> Option<Step> {
         let delay = self.reboot_delay?;
         // A delayed fence reports success as soon as its node is down, so it must not hit the next boot.
         self.pending.retain(|(_, ScheduledFault { fault, .. })| fault.by.is_none() || !is_down(fault, down));

@@ -132,7 +132,8 @@ impl Node {
 
     /// The error for a node that has booted without its cluster because of a bad file.
     pub(super) fn boot_error(&self) -> Option<String> {
-        let (num, error) = (self.num, self.boot.error.as_ref()?);
+        let num = self.num;
+        let error = self.boot.error.as_ref()?;
         Some(format!(
             "n{num} booted without a cluster: {error}; correct the file with `uo2cb lab run {num}`, then stop and \
              start the node"

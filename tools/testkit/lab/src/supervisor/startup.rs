@@ -116,18 +116,7 @@ impl Supervisor {
         let in_user_namespace = needs_user_namespace(lab_dir, config);
         let fallback = usable_fallback(lab_dir, config);
         if in_user_namespace {
-            // unshare(2) can create a user namespace only in a single-threaded process. Threads that
-            // inspected the mounts of an earlier lab may still be running.
-            let deadline = Instant::now() + THREAD_EXIT_TIMEOUT;
-            let threads = || fs::read_dir("/proc/self/task").map_or(1, Iterator::count);
-            while threads() > 1 && Instant::now() < deadline {
-                std::thread::sleep(Duration::from_millis(1));
-            }
-            namespaces::enter_user(UnshareFlags::NEWNS)
-                .map_err(|error| CommandError::new(namespaces::explain_error(&error)))?;
-            // Make this process dumpable, so that the user's other processes can open its namespaces in
-            // /proc.
-            let _ = set_dumpable_behavior(DumpableBehavior::Dumpable);
+            Self::enter_user_namespace()?;
         }
 
         let (sender, events) = unbounded();
@@ -207,6 +196,23 @@ impl Supervisor {
             fallback,
             vm_snapshot: None,
         })
+    }
+
+    fn enter_user_namespace() -> Result<(), CommandError> {
+        // unshare(2) can create a user namespace only in a single-threaded process. Threads that
+        // inspected the mounts of an earlier lab may still be running.
+        let deadline = Instant::now() + THREAD_EXIT_TIMEOUT;
+        let threads = || fs::read_dir("/proc/self/task").map_or(1, Iterator::count);
+        while threads() > 1 && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+
+        namespaces::enter_user(UnshareFlags::NEWNS)
+            .map_err(|error| CommandError::new(namespaces::explain_error(&error)))?;
+        // Make this process dumpable, so that the user's other processes can open its namespaces in
+        // /proc.
+        let _ = set_dumpable_behavior(DumpableBehavior::Dumpable);
+        Ok(())
     }
 
     fn start_nodes(

@@ -55,34 +55,43 @@ pub(super) fn describe_violation(verdict: &Verdict, members: NodeSet) -> String 
             format!("n{came} joined region {region} with a symlink to n{of} from before n{of} rebooted")
         }
         Violation::Late(aim, unmet) => {
-            let summary = match aim {
-                _ if is_about_former_members(&verdict.breach) => {
-                    "timed out waiting for the removal of a node that is not a member".to_owned()
-                }
-                LivenessGoal::Start => "timed out waiting for all nodes to join".to_owned(),
-                LivenessGoal::Rest => {
-                    "timed out waiting for all nodes to rejoin after the last fault".to_owned()
-                }
-                LivenessGoal::Dead(node) => format!("timed out waiting for the removal of dead node n{node}"),
-                LivenessGoal::Survivors(node) => {
-                    format!("timed out waiting for the survivors to continue without n{node}")
-                }
+            let summary = if is_about_former_members(&verdict.breach) {
+                "timed out waiting for the removal of a node that is not a member".to_owned()
+            } else {
+                describe_missed_goal(aim)
             };
-            let describe = |condition: &UnmetCondition| match condition {
-                UnmetCondition::Off(node) => format!("n{node} is not running"),
-                UnmetCondition::Out(node) => format!("n{node} is not a member of region {region}"),
-                UnmetCondition::Missing(on, of) => {
-                    format!("n{on} has no symlink to n{of} in region {region}")
-                }
-                UnmetCondition::Left(on, of) => {
-                    format!("n{on} still has a symlink to n{of} in region {region}")
-                }
-            };
-            let unmet: Vec<_> = unmet.iter().take(MAX_LISTED_CONDITIONS).map(describe).collect();
+
+            let listed = unmet.iter().take(MAX_LISTED_CONDITIONS);
+            let unmet: Vec<_> =
+                listed.map(|condition| describe_condition(condition, &region.to_string())).collect();
             format!("{summary} ({})", unmet.join(", "))
         }
         Violation::Ended { on } => {
             format!("the stack on n{on} exited while the node was a member of region {region}")
+        }
+    }
+}
+
+fn describe_missed_goal(goal: &LivenessGoal) -> String {
+    match goal {
+        LivenessGoal::Start => "timed out waiting for all nodes to join".to_owned(),
+        LivenessGoal::Rest => "timed out waiting for all nodes to rejoin after the last fault".to_owned(),
+        LivenessGoal::Dead(node) => format!("timed out waiting for the removal of dead node n{node}"),
+        LivenessGoal::Survivors(node) => {
+            format!("timed out waiting for the survivors to continue without n{node}")
+        }
+    }
+}
+
+fn describe_condition(condition: &UnmetCondition, region: &str) -> String {
+    match condition {
+        UnmetCondition::Off(node) => format!("n{node} is not running"),
+        UnmetCondition::Out(node) => format!("n{node} is not a member of region {region}"),
+        UnmetCondition::Missing(on, of) => {
+            format!("n{on} has no symlink to n{of} in region {region}")
+        }
+        UnmetCondition::Left(on, of) => {
+            format!("n{on} still has a symlink to n{of} in region {region}")
         }
     }
 }

@@ -93,18 +93,7 @@ impl VmNode {
         let pid = vm.pid();
         let agent_socket = lab_dir.runtime_dir().join(format!("{pid}.agent"));
 
-        let mut task = Task::new(GUEST_EXE, ["mount", "--report", ""]);
-        task.words.extend([tree.into(), "--log".into(), lab_dir.node_path(num, "log").into()]);
-        task.words.extend(options);
-        let args = ["--kernel", "--fence", "reboot", "--allow-other", "--changeable-faults"];
-        task.words.extend(args.map(Into::into));
-        task.environment.retain(|(name, _)| name != "UO2CB_MOUNT" && name != "UO2CB_BELONGS_TO");
-        task.environment.push(("UO2CB_RUNTIME_DIR".into(), lab_dir.runtime_dir().into()));
-        // The record of a self-fence must outlive the VM, so the daemon's state is in the lab directory.
-        task.environment.push(("UO2CB_STATE_DIR".into(), lab_dir.node_path(num, "state").into()));
-        task.folder = "/".into();
-        task.stay = KillScope::System;
-
+        let task = Self::daemon_task(lab_dir, num, tree, options);
         let identity = Identity {
             hostname: Some(format!("n{num}")),
             node: Some(num),
@@ -132,6 +121,24 @@ impl VmNode {
             on_change(session.exit_state(exit, fenced, &console_name));
         })?;
         Ok((vm_node, net_socket))
+    }
+
+    /// The `uo2cb mount` command that runs in the guest.
+    fn daemon_task(lab_dir: &LabDir, num: u8, tree: PathBuf, options: Vec<OsString>) -> Task {
+        let mut task = Task::new(GUEST_EXE, ["mount", "--report", ""]);
+        task.words.extend([tree.into(), "--log".into(), lab_dir.node_path(num, "log").into()]);
+        task.words.extend(options);
+        let args = ["--kernel", "--fence", "reboot", "--allow-other", "--changeable-faults"];
+        task.words.extend(args.map(Into::into));
+
+        task.environment.retain(|(name, _)| name != "UO2CB_MOUNT" && name != "UO2CB_BELONGS_TO");
+        task.environment.push(("UO2CB_RUNTIME_DIR".into(), lab_dir.runtime_dir().into()));
+        // The record of a self-fence must outlive the VM, so the daemon's state is in the lab directory.
+        task.environment.push(("UO2CB_STATE_DIR".into(), lab_dir.node_path(num, "state").into()));
+
+        task.folder = "/".into();
+        task.stay = KillScope::System;
+        task
     }
 }
 
