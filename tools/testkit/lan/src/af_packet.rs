@@ -22,16 +22,20 @@ pub(super) fn open(device: u32) -> io::Result<File> {
     for option in [PACKET_IGNORE_OUTGOING, PACKET_AUXDATA] {
         set_option(&socket, option, &1_u32)?;
     }
+
     // Forcing a size above `rmem_max` requires `CAP_NET_ADMIN` in the initial user namespace. Without that
     // capability, fall back to the capped size.
     let _ = set_socket_recv_buffer_size_force(&socket, RECV_BUFFER_BYTES)
         .or_else(|_| set_socket_recv_buffer_size(&socket, RECV_BUFFER_BYTES));
+
     // SAFETY: the struct contains only integers, for which zero is valid.
     let mut address: libc::sockaddr_ll = unsafe { zeroed() };
     address.sll_family = libc::AF_PACKET as libc::c_ushort;
     address.sll_protocol = (libc::ETH_P_ALL as u16).to_be();
     address.sll_ifindex = device as libc::c_int;
-    let (pointer, length) = ((&raw const address).cast(), size_of_val(&address) as libc::socklen_t);
+
+    let pointer = (&raw const address).cast();
+    let length = size_of_val(&address) as libc::socklen_t;
     // SAFETY: the kernel reads the address only during the call.
     check(unsafe { libc::bind(socket.as_raw_fd(), pointer, length) } as isize)?;
     Ok(socket.into())
@@ -39,7 +43,8 @@ pub(super) fn open(device: u32) -> io::Result<File> {
 
 /// Sets a `SOL_PACKET` option whose value is an integer or an array of integers.
 pub(super) fn set_option<T: Copy>(socket: &impl AsRawFd, option: libc::c_int, value: &T) -> io::Result<()> {
-    let (pointer, length) = ((&raw const *value).cast(), size_of_val(value) as libc::socklen_t);
+    let pointer = (&raw const *value).cast();
+    let length = size_of_val(value) as libc::socklen_t;
     // SAFETY: the kernel reads the value only during the call.
     let done = unsafe { libc::setsockopt(socket.as_raw_fd(), libc::SOL_PACKET, option, pointer, length) };
     check(done as isize).map(drop)

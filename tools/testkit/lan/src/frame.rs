@@ -48,12 +48,15 @@ pub fn ipv4(frame: &[u8]) -> Option<(&[u8], usize)> {
 
 /// Returns 0 if the frame is not a TCP segment.
 pub(super) fn tcp_payload_len(frame: &[u8]) -> usize {
-    let length = |(packet, header): (&[u8], usize)| {
-        let total = usize::from(u16::from_be_bytes([packet[2], packet[3]]));
-        let tcp_header = usize::from(packet.get(header + 12)? >> 4) * 4;
-        total.checked_sub(header + tcp_header).filter(|_| i32::from(packet[9]) == libc::IPPROTO_TCP)
-    };
-    ipv4(frame).and_then(length).unwrap_or(0)
+    let Some((packet, header)) = ipv4(frame) else { return 0 };
+    let Some(data_offset) = packet.get(header + 12) else { return 0 };
+    if i32::from(packet[9]) != libc::IPPROTO_TCP {
+        return 0;
+    }
+
+    let total = usize::from(u16::from_be_bytes([packet[2], packet[3]]));
+    let tcp_header = usize::from(data_offset >> 4) * 4;
+    total.saturating_sub(header + tcp_header)
 }
 
 /// Reads the IPv4 address at offset `at` of a packet.

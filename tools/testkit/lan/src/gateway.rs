@@ -60,14 +60,17 @@ fn answer(frame: &[u8]) -> Option<Vec<u8>> {
     /// The ICMP code for "network administratively prohibited". Programs get an immediate error, as if there
     /// were no route.
     const FORBIDDEN: u8 = 9;
+
     if let Some(answer) = arp_reply(frame) {
         return Some(answer);
     }
+
     let (request, header) = ipv4(frame)?;
     let is_first = request[6] & 0x1f == 0 && request[7] == 0;
     if frame[..6] != mac(PORT) || !is_first {
         return None;
     }
+
     let length = usize::from(u16::from_be_bytes([request[2], request[3]]));
     let content = request.get(header..length)?;
     match (request[9], *content.first()?, ip(request, 16) == GATEWAY) {
@@ -89,9 +92,14 @@ fn arp_reply(frame: &[u8]) -> Option<Vec<u8>> {
     // Match the ARP EtherType, the Ethernet and IPv4 address formats, and the request opcode.
     let is_for_gateway =
         request[12..22] == [8, 6, 0, 1, 8, 0, 6, 4, 0, 1] && request[38..] == GATEWAY.octets();
-    let (requester, formats) = (&request[22..32], &request[12..20]);
+    if !is_for_gateway {
+        return None;
+    }
+
+    let requester = &request[22..32];
+    let formats = &request[12..20];
     let own = [&mac(PORT)[..], &GATEWAY.octets()].concat();
-    is_for_gateway.then(|| [&request[6..12], &own[..6], formats, &[0, 2], &own, requester].concat())
+    Some([&request[6..12], &own[..6], formats, &[0, 2], &own, requester].concat())
 }
 
 #[cfg(test)]

@@ -232,18 +232,27 @@ impl Shared {
 
     fn run(&self, inspector: Option<Box<dyn Inspector>>) {
         let mut frame = vec![0; frame::MAX];
-        // The seed is fixed, so that a test that sends the same frames sees the same losses.
-        let (delayed, addresses) = (DelayedFrames::default(), AddressTable::default());
-        let mut traffic = Traffic { inspector, delayed, random: Random(0), addresses };
+        let mut traffic = Traffic {
+            inspector,
+            delayed: DelayedFrames::default(),
+            // The seed is fixed, so that a test that sends the same frames sees the same losses.
+            random: Random(0),
+            addresses: AddressTable::default(),
+        };
+
         while !self.stop.load(Ordering::Relaxed) {
             let ports = self.ports.lock().clone();
             let mut fds = vec![PollFd::new(&self.waker, PollFlags::IN)];
             fds.extend(ports.iter().map(|port| PollFd::from_borrowed_fd(port.fd(), PollFlags::IN)));
+
             traffic.delayed.deliver(self.now(), |from, to| {
                 let plugged = |port| ports.iter().any(|known| Arc::ptr_eq(known, port));
                 plugged(from) && plugged(to) && !self.wire(from, to).cut
             });
-            self.clock.iter().for_each(|clock| clock.publish_delays(&mut traffic.delayed));
+            if let Some(clock) = &self.clock {
+                clock.publish_delays(&mut traffic.delayed);
+            }
+
             let full_ports = ports.iter().filter(|port| !port.flush()).count();
             let retry = (full_ports > 0).then_some(RETRY_INTERVAL);
             let until_due = traffic.delayed.next().map(|due| due.saturating_duration_since(self.now()));
@@ -251,6 +260,7 @@ impl Shared {
             // EINTR is harmless, because the reads below do not block.
             let _ = poll(&mut fds, timeout.and_then(|timeout| Timespec::try_from(timeout).ok()).as_ref());
             self.waker.clear();
+
             for port in &ports {
                 for _ in 0..MAX_BATCH {
                     match port.receive(&mut frame) {
@@ -276,6 +286,7 @@ impl Shared {
         let Some((receiver, sender)) = frame::addresses(frame) else { return };
         let is_cut = |to| self.wires.lock().get(&(from.node, to)).is_some_and(|wire| wire.cut);
         addresses.learn(sender, from.node, |other| !is_cut(other));
+
         let mut verdicts = Vec::new();
         let is_for = |node| frame::is_for(frame, node) || addresses.is_at(receiver, node);
         for to in ports.iter().filter(|to| to.node != from.node && is_for(to.node)) {
@@ -287,18 +298,21 @@ impl Shared {
             };
             verdicts.push((to, wire, verdict));
         }
+
         if let Some(inspector) = inspector {
             // Notify the inspector before delivery, so that no node receives a frame before the inspector has
             // seen it.
             let any = |delivered| verdicts.iter().any(|(.., one)| (*one == Verdict::Deliver) == delivered);
             inspector.seen(frame, any(true), any(false));
         }
+
         for (to, wire, verdict) in verdicts {
             match verdict {
                 Verdict::Deliver if wire.is_late() => {
                     // The frame is dropped if its due time overflows `Instant`.
-                    let due = self.now().checked_add(wire.sample_delay(random));
-                    due.into_iter().for_each(|due| delayed.add(due, from, to, frame));
+                    if let Some(due) = self.now().checked_add(wire.sample_delay(random)) {
+                        delayed.add(due, from, to, frame);
+                    }
                 }
                 Verdict::Deliver => to.send(frame),
                 Verdict::Drop => {}

@@ -92,6 +92,7 @@ impl Link for RingPort {
         // SAFETY: each slot begins with an aligned status word, which is shared with the kernel and accessed
         // only atomically here.
         let status = unsafe { AtomicU32::from_ptr(slot.cast()) };
+
         // `TP_STATUS_USER` means that the slot holds a frame, and `TP_STATUS_COPY` that the complete frame is
         // in the socket's buffer.
         let flags = status.load(Ordering::Acquire);
@@ -100,13 +101,15 @@ impl Link for RingPort {
             socket_error(&self.socket)??;
             return Err(io::ErrorKind::WouldBlock.into());
         }
+
         let length = if flags & TP_STATUS_COPY != 0 {
             af_packet::receive(&self.socket, into)
         } else {
             // SAFETY: the header follows the status word, and the kernel does not modify a slot that holds a
             // frame.
             let header = unsafe { slot.add(4).cast::<Header>().read_unaligned() };
-            let (start, length) = (usize::from(header.start), header.captured as usize);
+            let start = usize::from(header.start);
+            let length = header.captured as usize;
             if header.captured < header.length || start + length > SLOT_SIZE || length > into.len() {
                 // The frame is truncated or does not fit, so drop it.
                 Ok(0)
@@ -118,6 +121,7 @@ impl Link for RingPort {
                 Ok(tag.restore(into, length))
             }
         };
+
         status.store(TP_STATUS_KERNEL, Ordering::Release);
         *next = (*next + 1) % SLOT_COUNT;
         length
