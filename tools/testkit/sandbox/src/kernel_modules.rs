@@ -243,7 +243,11 @@ fn remove_heartbeat_modules() -> io::Result<()> {
 /// Of the two heartbeat modules, leaves only the one for the node's mode loaded, or none with `--mainline`.
 pub(super) fn load_active_heartbeat() -> io::Result<()> {
     remove_heartbeat_modules()?;
-    let mode = heartbeat_mode().filter(|_| module_files::has_legacy_interface());
+
+    let mode = match heartbeat_mode() {
+        Some(mode) if module_files::has_legacy_interface() => Some(mode),
+        _ => None,
+    };
     match heartbeat_modules().find(|module| module.heartbeat_mode() == mode.as_deref()) {
         Some(module) => module.apply(true),
         None => Ok(()),

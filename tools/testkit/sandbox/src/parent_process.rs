@@ -51,7 +51,7 @@ impl Parent {
 
         // Under nohup(1) or setsid(1), the command must outlive the caller, so do not watch the caller.
         let is_leader = getsid(None) == Ok(getpid());
-        let caller = getppid().filter(|_| !is_leader && !is_ignored(libc::SIGHUP));
+        let caller = if is_leader || is_ignored(libc::SIGHUP) { None } else { getppid() };
         let caller = caller.and_then(|caller| ProcessHandle::open(caller).ok().flatten());
         Ok(Self { signals, group, caller, lab_node })
     }
@@ -165,17 +165,7 @@ impl Session {
                 self.parent.signals.wait_for_group_signal();
             }
 
-            let had_started = self.has_started;
-            self.read_messages();
-            while let Some(mut signal) = self.parent.signals.take() {
-                // A signal that arrives together with the news of the start may be older than the command's process.
-                if self.parent.group == CommandGroup::Callers {
-                    signal.was_sent_to_group &= had_started;
-                }
-                self.has_received_sigterm |= signal.number == libc::SIGTERM;
-                self.read_messages();
-                is_killed |= self.handle_signal(signal);
-            }
+            is_killed |= self.handle_messages_and_signals();
             if self.supervisor.has_detached {
                 break false;
             }
@@ -214,6 +204,24 @@ impl Session {
             None => terminated("its init process was killed"),
         });
         End { reason, was_killed }
+    }
+
+    /// Returns true if a signal requires killing the supervisor.
+    fn handle_messages_and_signals(&mut self) -> bool {
+        let had_started = self.has_started;
+        self.read_messages();
+
+        let mut is_killed = false;
+        while let Some(mut signal) = self.parent.signals.take() {
+            // A signal that arrives together with the news of the start may be older than the command's process.
+            if self.parent.group == CommandGroup::Callers {
+                signal.was_sent_to_group &= had_started;
+            }
+            self.has_received_sigterm |= signal.number == libc::SIGTERM;
+            self.read_messages();
+            is_killed |= self.handle_signal(signal);
+        }
+        is_killed
     }
 
     /// Waits for the next events. Once the supervisor has been killed, only its exit and signals matter.

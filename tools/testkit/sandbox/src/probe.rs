@@ -27,8 +27,8 @@ use crate::namespaces::{IdMaps, started_by_root, unshare};
 use crate::{Net, Sandbox, TreeSource, statfs};
 
 /// The options of `docker run` and `podman run` with which root gets the sandbox and network faults.
-pub(crate) const CONTAINER_OPTIONS: &str = "--device /dev/fuse --cap-add SYS_ADMIN --cap-add NET_ADMIN --cap-add NET_RAW \
-                                 --security-opt seccomp=unconfined --security-opt apparmor=unconfined";
+pub(crate) const CONTAINER_OPTIONS: &str = "--device /dev/fuse --cap-add SYS_ADMIN --cap-add NET_ADMIN \
+    --cap-add NET_RAW --security-opt seccomp=unconfined --security-opt apparmor=unconfined";
 
 /// Each entry has the path of a sysctl, the value that forbids user namespaces, and the command that allows
 /// them again.

@@ -116,19 +116,7 @@ pub(super) fn install(program: &Path, sandbox: &Sandbox) -> io::Result<()> {
     others.dedup();
     others.retain(|dir| *dir != sbin);
 
-    let mut scripts = vec![
-        ("mount.configfs", mount_tree_script(CONFIGFS, CONFIG)),
-        ("mount.debugfs", mount_tree_script("debugfs", DEBUGFS)),
-        ("mount.ocfs2_dlmfs", mount_dlmfs_script()),
-        ("umount.fuse.dlmfs", umount_dlmfs_script()),
-    ];
-    let is_unprivileged = is_setgroups_denied();
-    if is_unprivileged {
-        scripts.push(("su", include_str!("su.sh").into()));
-    }
-    if is_unprivileged || which::find("sudo").is_none() {
-        scripts.push(("sudo", include_str!("sudo.sh").into()));
-    }
+    let mut scripts = standalone_scripts();
     for (name, _) in HELPERS {
         // Make the host's program available under its usual name. The name matters, because kmod is a
         // multi-call binary that selects its function by name.
@@ -149,16 +137,7 @@ pub(super) fn install(program: &Path, sandbox: &Sandbox) -> io::Result<()> {
         mount_bind_recursive(&private, &sbin)?;
     }
 
-    if program.exists() {
-        bind(program, Path::new(EXECUTABLE), false)?;
-    } else {
-        // The executable was replaced after this process started, for example by an upgrade.
-        fs::copy("/proc/self/exe", EXECUTABLE)?;
-    }
-    // Make `uo2cb` available even if it is not on the caller's PATH.
-    if !sbin.join("uo2cb").exists() {
-        symlink(if program.exists() { program } else { Path::new(EXECUTABLE) }, sbin.join("uo2cb"))?;
-    }
+    install_executable(program, &sbin)?;
 
     for (name, script) in scripts {
         let path = sbin.join(name);
@@ -184,6 +163,40 @@ pub(super) fn install(program: &Path, sandbox: &Sandbox) -> io::Result<()> {
         None => fs::create_dir(STATE)?,
     }
     services::set_up(&sandbox.trees)
+}
+
+/// The name and text of each replacement that is not one of the [`HELPERS`].
+fn standalone_scripts() -> Vec<(&'static str, String)> {
+    let mut scripts = vec![
+        ("mount.configfs", mount_tree_script(CONFIGFS, CONFIG)),
+        ("mount.debugfs", mount_tree_script("debugfs", DEBUGFS)),
+        ("mount.ocfs2_dlmfs", mount_dlmfs_script()),
+        ("umount.fuse.dlmfs", umount_dlmfs_script()),
+    ];
+
+    let is_unprivileged = is_setgroups_denied();
+    if is_unprivileged {
+        scripts.push(("su", include_str!("su.sh").into()));
+    }
+    if is_unprivileged || which::find("sudo").is_none() {
+        scripts.push(("sudo", include_str!("sudo.sh").into()));
+    }
+    scripts
+}
+
+fn install_executable(program: &Path, sbin: &Path) -> io::Result<()> {
+    if program.exists() {
+        bind(program, Path::new(EXECUTABLE), false)?;
+    } else {
+        // The executable was replaced after this process started, for example by an upgrade.
+        fs::copy("/proc/self/exe", EXECUTABLE)?;
+    }
+
+    // Make `uo2cb` available even if it is not on the caller's PATH.
+    if !sbin.join("uo2cb").exists() {
+        symlink(if program.exists() { program } else { Path::new(EXECUTABLE) }, sbin.join("uo2cb"))?;
+    }
+    Ok(())
 }
 
 /// If a replacement script has started this process, emulates the replaced program and returns its exit

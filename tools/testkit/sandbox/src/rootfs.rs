@@ -1,7 +1,7 @@
 //! Builds the sandbox's root directory: the host's root, with the paths of the cluster stack replaced.
 
 use std::ffi::OsString;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
 use rustix::fs::{CWD, OFlags};
@@ -46,17 +46,7 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     if sandbox.log.persistent {
         named.push(sandbox.log.path.clone());
     }
-    let mut shared = shared_paths::paths(&named);
-    shared_paths::warn_if_cwd_is_private(&shared);
-    // Do not share a host disk if the sandbox needs its path for a `--device` disk or partition. The host
-    // disk would hide the sandbox's device.
-    shared.retain(|path| {
-        let name = path.strip_prefix("/dev").unwrap_or(path).to_string_lossy();
-        !disks.iter().any(|disk| name.strip_prefix(&disk.name).is_some_and(is_partition_suffix))
-    });
-    for link in disks.iter().filter_map(|disk| disk.link.as_ref()) {
-        shared.retain(|path| !link.starts_with(path));
-    }
+    let shared = paths_to_share(&named, disks);
     let host_mounts = HostMounts::open(&shared)?;
     let host_mount_table = HostMountTable::open()?;
 
@@ -106,14 +96,7 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     }
     kernel_modules::mount_dlmfs(root, &sandbox.trees).map_err(with_path(Path::new(DLM)))?;
 
-    if let TreeSource::Mounted { config, sysfs, debugfs, runtime, data, .. } = &sandbox.trees {
-        bind(&data.0, &in_root(root, &data.1), true)?;
-        bind(runtime, &in_root(root, backup_mount(RUNTIME_DIR)), true)?;
-        for (from, to) in [(config, CONFIG), (sysfs, SYSFS), (debugfs, DEBUGFS)] {
-            mount_bind_recursive(from, in_root(root, to)).map_err(with_path(from))?;
-            bind(from, &in_root(root, backup_mount(to)), true)?;
-        }
-    }
+    bind_mounted_trees(root, &sandbox.trees)?;
 
     switch_root(root)?;
 
@@ -151,6 +134,36 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     file_server.attach_in(Path::new("/"), "/proc")?;
     proc_files::cover_module_list()?;
     Ok(file_server.pid)
+}
+
+/// The host paths that stay visible in the sandbox, given those that the user has `named`.
+fn paths_to_share(named: &[PathBuf], disks: &[Disk]) -> Vec<PathBuf> {
+    let mut shared = shared_paths::paths(named);
+    shared_paths::warn_if_cwd_is_private(&shared);
+
+    // Do not share a host disk if the sandbox needs its path for a `--device` disk or partition. The host
+    // disk would hide the sandbox's device.
+    shared.retain(|path| {
+        let name = path.strip_prefix("/dev").unwrap_or(path).to_string_lossy();
+        !disks.iter().any(|disk| name.strip_prefix(&disk.name).is_some_and(is_partition_suffix))
+    });
+    for link in disks.iter().filter_map(|disk| disk.link.as_ref()) {
+        shared.retain(|path| !link.starts_with(path));
+    }
+    shared
+}
+
+/// If the node is already running, binds its trees and directories into the new root.
+fn bind_mounted_trees(root: &Path, trees: &TreeSource) -> io::Result<()> {
+    let TreeSource::Mounted { config, sysfs, debugfs, runtime, data, .. } = trees else { return Ok(()) };
+
+    bind(&data.0, &in_root(root, &data.1), true)?;
+    bind(runtime, &in_root(root, backup_mount(RUNTIME_DIR)), true)?;
+    for (from, to) in [(config, CONFIG), (sysfs, SYSFS), (debugfs, DEBUGFS)] {
+        mount_bind_recursive(from, in_root(root, to)).map_err(with_path(from))?;
+        bind(from, &in_root(root, backup_mount(to)), true)?;
+    }
+    Ok(())
 }
 
 fn mount_proc(path: &Path) -> io::Result<()> {

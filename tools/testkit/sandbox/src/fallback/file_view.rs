@@ -105,9 +105,10 @@ impl<'a> FileView<'a> {
         }
 
         // realpath(3) examines each directory on the way. Only the daemon may create one in a tree.
-        let between = path.parent().and_then(|parent| parent.strip_prefix(visible).ok());
-        if let Some(between) = between.filter(|_| !path.starts_with("/sys")) {
-            let _ = DirBuilder::new().recursive(true).mode(0o700).create(real.join(between));
+        if !path.starts_with("/sys") {
+            if let Some(between) = path.parent().and_then(|parent| parent.strip_prefix(visible).ok()) {
+                let _ = DirBuilder::new().recursive(true).mode(0o700).create(real.join(between));
+            }
         }
         self.redirect(path.clone(), path);
     }

@@ -115,6 +115,7 @@ impl SystemctlOptions {
     fn apply(&self, service: Service) -> Result<u8, CommandError> {
         let unit = &service.unit;
         let command = self.command.as_str();
+
         match command {
             "is-active" | "is-failed" => {
                 let (wanted, otherwise) =

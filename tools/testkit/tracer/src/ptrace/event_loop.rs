@@ -192,6 +192,7 @@ impl Tracer {
     fn handle_stop(&mut self, tracee: Tracee, status: libc::c_int) -> Result<(), Error> {
         let signal = libc::WSTOPSIG(status);
         let mut delivered = 0;
+
         match status >> 16 {
             libc::PTRACE_EVENT_SECCOMP => return self.handle_call(tracee),
             0 if signal == libc::SIGTRAP | 0x80 => {
@@ -218,6 +219,7 @@ impl Tracer {
             libc::PTRACE_EVENT_VFORK | libc::PTRACE_EVENT_CLONE => self.share_scratch_pool(tracee),
             _ => {}
         }
+
         self.resume(tracee, delivered);
         Ok(())
     }
@@ -506,6 +508,7 @@ impl Tracer {
 
     fn complete(&mut self, id: u64, result: Result<Success, i32>) -> Result<(), Error> {
         let Some(Waiting { tracee, registers, completion }) = self.waiting.remove(&id) else { return Ok(()) };
+
         let action = match (result, completion) {
             (Err(_), Completion::Stat { text_bytes: Some(_), .. }) => Ok(Action::Continue),
             (Err(errno), _) => Err(Errno::from_raw_os_error(errno).into()),
@@ -533,6 +536,7 @@ impl Tracer {
             }
             (Ok(_), _) => Err(Errno::IO.into()),
         };
+
         self.perform(tracee, registers, action)
     }
 }

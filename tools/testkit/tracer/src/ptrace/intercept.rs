@@ -37,14 +37,16 @@ impl Intercepted<'_> {
         match call {
             Syscall::File(operation, operand) => self.file_call(operation, operand),
             Syscall::Link(from, to) => {
-                let (source, destination) = (self.find(from)?, self.find(to)?);
+                let source = self.find(from)?;
+                let destination = self.find(to)?;
                 match shadow_calls::link(&source, &destination)? {
                     Some(action) => Ok(action),
                     None => Ok(redirect(&[(from, source), (to, destination)]).into_action()),
                 }
             }
             Syscall::Rename(from, to, flags) => {
-                let (source, destination) = (self.find(from)?, self.find(to)?);
+                let source = self.find(from)?;
+                let destination = self.find(to)?;
                 let flags = flags.map_or(0, |index| self.args[index] as u32);
                 match shadow_calls::rename(&source, &destination, flags)? {
                     Some(action) => Ok(action),
@@ -150,9 +152,12 @@ impl Intercepted<'_> {
             },
             (Operation::Readlink { buffer }, Place::Outside) if is_in_process_dir(&found.real) => {
                 let size = usize::try_from(self.args[buffer + 1] as i32).unwrap_or(0);
-                if let Some(mut text) = self.lookup.visible_target(&found.real).filter(|_| size > 0) {
-                    text.truncate(size);
-                    return self.return_bytes(self.args[buffer], &text);
+                match self.lookup.visible_target(&found.real) {
+                    Some(mut text) if size > 0 => {
+                        text.truncate(size);
+                        return self.return_bytes(self.args[buffer], &text);
+                    }
+                    _ => {}
                 }
             }
             _ => {}

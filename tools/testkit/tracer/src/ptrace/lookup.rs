@@ -144,7 +144,8 @@ impl Lookup<'_> {
     /// The text that the thread should get for a link in /proc/PID, if it differs from the kernel's.
     pub(super) fn visible_target(&self, link: &[u8]) -> Option<Vec<u8>> {
         let text = read_link(link).ok()?;
-        self.map.to_visible(&text).filter(|_| !self.is_deleted(link, &text))
+        let visible = self.map.to_visible(&text)?;
+        if self.is_deleted(link, &text) { None } else { Some(visible) }
     }
 
     /// Finds the file of a descriptor, or the working directory. The result's `real` is the link in /proc.
