@@ -160,6 +160,7 @@ mod tests {
             assert_eq!(time.to_string(), text);
             assert_eq!(text.parse(), Ok(time));
         }
+
         for day in 0..150_000 {
             let (year, month, of_month) = civil_from_days(day);
             assert_eq!(days_from_civil(year, month, of_month), Some(day));
@@ -182,6 +183,7 @@ mod tests {
         ] {
             assert_eq!(text.parse::<Time>(), Err(ParseTimeError), "{text}");
         }
+
         assert_eq!(Time(u64::MAX).to_string().len(), TEXT_LEN);
     }
 }

@@ -206,10 +206,12 @@ mod tests {
             }
 
             let verdict = evidence.verdict("nothing");
-            let expected = match (is_violated, is_observed && is_exercised && !has_gap) {
-                (true, _) => Outcome::Fail,
-                (false, true) => Outcome::Pass,
-                (false, false) => Outcome::Inconclusive,
+            let expected = if is_violated {
+                Outcome::Fail
+            } else if is_observed && is_exercised && !has_gap {
+                Outcome::Pass
+            } else {
+                Outcome::Inconclusive
             };
             assert_eq!(verdict.result(), expected, "{verdict:?}");
             assert!(!verdict.reasons().is_empty(), "{verdict:?}");
@@ -225,9 +227,8 @@ mod tests {
     fn json_without_a_result_does_not_pass() {
         let verdict: Verdict =
             serde_json::from_str(r#"{"missing": [{"kind": "new", "text": "x"}]}"#).unwrap();
-        assert_eq!(
-            (verdict.result(), verdict.missing()[0].kind),
-            (Outcome::Inconclusive, MissingKind::NotObserved)
-        );
+
+        assert_eq!(verdict.result(), Outcome::Inconclusive);
+        assert_eq!(verdict.missing()[0].kind, MissingKind::NotObserved);
     }
 }

@@ -224,13 +224,16 @@ mod tests {
     fn error_names_the_missing_interpreter() {
         let dir = tempfile::tempdir().unwrap();
         let path = OsStr::new("/usr/bin:/bin");
+
         let shell = std::fs::read("/bin/sh").unwrap();
         let file = File::open("/bin/sh").unwrap();
         let loader_path = elf_interpreter(&file, &read_head(&file)).unwrap().to_str().unwrap().to_owned();
         assert!(Path::new(&loader_path).exists(), "{loader_path}");
+
         let at = shell.windows(loader_path.len()).position(|part| part == loader_path.as_bytes()).unwrap();
-        let mut other = shell.clone();
-        other[at..at + 4].copy_from_slice(b"/no/");
+        let mut without_loader = shell.clone();
+        without_loader[at..at + 4].copy_from_slice(b"/no/");
+
         for (content, expected) in [
             (&b"#!/bin/sh\n"[..], None),
             (b"#!/bin/sh\r\n", Some("the script has Windows line endings")),
@@ -240,15 +243,20 @@ mod tests {
             (b"#!/usr/bin/env -S x=1 sh\n", None),
             (b"#!/usr/bin/env sh", None),
             (&shell, None),
-            (&other, Some("cannot run the dynamic loader /no/")),
+            (&without_loader, Some("cannot run the dynamic loader /no/")),
             (b"\x7fELF\x02\x01", None),
             (b"", None),
         ] {
             let file = dir.path().join("program");
             std::fs::write(&file, content).unwrap();
+
             let found = check_interpreter(&File::open(&file).unwrap(), path).err();
-            assert_eq!(found.is_some(), expected.is_some(), "{found:?} {expected:?}");
-            assert!(found.unwrap_or_default().contains(expected.unwrap_or_default()), "{expected:?}");
+            match (found.as_deref(), expected) {
+                (Some(found), Some(expected)) => {
+                    assert!(found.contains(expected), "{found:?} lacks {expected:?}")
+                }
+                (found, expected) => assert_eq!(found, expected),
+            }
         }
     }
 }

@@ -294,23 +294,31 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_millis(100);
 
     #[test]
-    fn hang_times_out_and_panic_returns_immediately() {
-        let (go, hangs) = channel::<()>();
-        assert_eq!(run_with_timeout(TIMEOUT, move || hangs.recv().is_ok()), None);
+    fn hung_thread_times_out() {
+        let (_sender, receiver) = channel::<()>();
+        assert_eq!(run_with_timeout(TIMEOUT, move || receiver.recv().is_ok()), None);
+    }
+
+    #[test]
+    fn panic_ends_the_wait_immediately() {
         let work = || panic!("as expected by this test");
         let waiter = thread::spawn(move || run_with_timeout::<()>(Duration::from_secs(3600), work));
+
         uo2cb_test_support::poll::until("the panic ends the wait", || waiter.is_finished());
         assert_eq!(waiter.join().unwrap(), None);
-        let stopped = std::process::Command::new("sleep").arg("1000").spawn().map(|mut child| {
-            let given_up = wait(TIMEOUT, &WaitTarget::Process(child.id()), |time| {
-                thread::sleep(time);
-                child.try_wait().ok().flatten()
-            });
-            let _ = child.kill().and_then(|()| child.wait());
-            given_up
+    }
+
+    #[test]
+    fn sleeping_process_times_out() {
+        let mut child = std::process::Command::new("sleep").arg("1000").spawn().unwrap();
+
+        let status = wait(TIMEOUT, &WaitTarget::Process(child.id()), |time| {
+            thread::sleep(time);
+            child.try_wait().ok().flatten()
         });
-        assert!(stopped.is_ok_and(|status| status.is_none()));
-        drop(go);
+        let _ = child.kill().and_then(|()| child.wait());
+
+        assert_eq!(status, None);
     }
 
     #[test]
@@ -332,6 +340,7 @@ mod tests {
             all.wait();
             number * 2
         };
+
         assert_eq!(parallel_map(0..8, work), (0..8).map(|number| number * 2).collect::<Vec<_>>());
         assert!(parallel_map(Vec::<u8>::new(), |item| item).is_empty());
     }
@@ -343,6 +352,7 @@ mod tests {
             assert_ne!(number, 1);
             sender.send(number).unwrap();
         };
+
         std::panic::catch_unwind(|| parallel_map([0, 1, 2], work)).unwrap_err();
         let mut finished: Vec<_> = finished.try_iter().collect();
         finished.sort_unstable();
@@ -355,11 +365,13 @@ mod tests {
         let allowed = sched_getaffinity(None).unwrap();
         let mut one = CpuSet::new();
         one.set((0..CpuSet::MAX_CPU).find(|cpu| allowed.is_set(*cpu)).unwrap());
+
         let (stop, over) = channel::<()>();
         let busy = thread::spawn(move || {
             sched_setaffinity(None, &one).unwrap();
             while over.try_recv() == Err(std::sync::mpsc::TryRecvError::Empty) {}
         });
+
         let begin = Instant::now();
         let work = move || {
             sched_setaffinity(None, &one).unwrap();
@@ -368,8 +380,10 @@ mod tests {
             let ran = || rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime) - begin;
             while ran().tv_nsec < 5_000_000 && ran().tv_sec == 0 {}
         };
+
         assert_eq!(run_with_timeout(TIMEOUT, work), Some(()));
         println!("waited for {:?}", begin.elapsed());
+
         drop(stop);
         busy.join().unwrap();
     }

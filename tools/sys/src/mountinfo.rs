@@ -246,29 +246,52 @@ pub fn unescape(mut field: &[u8]) -> PathBuf {
 mod tests {
     use super::*;
 
-    #[test]
-    fn parses_mountinfo_lines() {
+    /// The mount point of mount 36, on which mount 37 is stacked.
+    const STACKED_POINT: &str = "/mnt/a b\\";
+
+    fn example_mounts() -> Mounts {
         let table =
             b"36 35 98:0 / /mnt/a\\040b\\134 rw,nosuid shared:1 master:2 - fuse.uo2cb configfs rw,user_id=0\n\
             37 36 0:52 /c\\x /mnt/a\\040b\\134 rw - tmpfs none rw\n\
             38 35 98:0 / /mnt rw - ext4 uo2cb rw\n\
             39 36 0:54 / /mnt/a\\040b\\134/c rw - fuse sshfs rw\n\
             40 35 0:55 / /old rw - fuse uo2cb rw\nnot a line\n";
-        let mounts = Mounts::parse(table);
+        Mounts::parse(table)
+    }
+
+    #[test]
+    fn parses_mountinfo_lines() {
+        let mounts = example_mounts();
+
         let all: Vec<_> = mounts.iter().map(|mount| (mount.id, mount.ours)).collect();
         assert_eq!(all, [(36, true), (37, false), (38, false), (39, false), (40, true)]);
-        let path = Path::new("/mnt/a b\\");
+
         let under = mounts.get(Id { mountinfo_id: 36, unique: None }).unwrap();
-        assert_eq!((under.point.as_path(), under.device), (path, Device { major: 98, minor: 0 }));
-        assert_eq!(mounts.top(path).unwrap().id, 37);
-        assert_eq!(mounts.cover(under).unwrap().id, 37);
-        assert_eq!((mounts.bottom(37), mounts.bottom(39).map(|mount| mount.id)), (Some(under), Some(39)));
+        assert_eq!(under.point, Path::new(STACKED_POINT));
+        assert_eq!(under.device, Device { major: 98, minor: 0 });
+
         let over = mounts.find(37).unwrap();
-        assert_eq!((over.root.as_path(), over.kind.as_str()), (Path::new("/c\\x"), "tmpfs"));
+        assert_eq!(over.root, Path::new("/c\\x"));
+        assert_eq!(over.kind, "tmpfs");
+    }
+
+    #[test]
+    fn stacked_mounts_are_found() {
+        let mounts = example_mounts();
+        let path = Path::new(STACKED_POINT);
+        let under = mounts.find(36).unwrap();
+
+        assert_eq!(mounts.top(path).unwrap().id, 37);
+        assert_eq!(mounts.top(Path::new("/mnt/a")), None);
+        assert_eq!(mounts.bottom(37), Some(under));
+        assert_eq!(mounts.bottom(39).unwrap().id, 39);
+
+        assert_eq!(mounts.cover(under).unwrap().id, 37);
         assert_eq!(mounts.over(Id { mountinfo_id: 35, unique: None }, path).unwrap().id, 37);
         assert_eq!(mounts.over(Id { mountinfo_id: 37, unique: None }, path), None);
-        assert!(mounts.carries(under) && !mounts.carries(mounts.top(path).unwrap()));
-        assert_eq!(mounts.top(Path::new("/mnt/a")), None);
+
+        assert!(mounts.carries(under), "mounts 37 and 39 are on mount 36");
+        assert!(!mounts.carries(mounts.top(path).unwrap()), "nothing is mounted on mount 37");
     }
 
     #[test]
@@ -283,7 +306,8 @@ mod tests {
     #[test]
     fn device_numbers_round_trip_as_text() {
         let device: Device = "0:51".parse().unwrap();
-        assert_eq!((device, device.to_string().as_str()), (Device { major: 0, minor: 51 }, "0:51"));
+        assert_eq!(device, Device { major: 0, minor: 51 });
+        assert_eq!(device.to_string(), "0:51");
         assert!("51".parse::<Device>().is_err());
     }
 }

@@ -80,8 +80,10 @@ mod tests {
             let input = Peekable::new(reader.as_fd()).unwrap();
             let mut buffer = [0; 8];
             assert_eq!(input.peek(&mut buffer).unwrap(), 3);
+
             input.consume(1).unwrap();
-            assert_eq!((input.peek(&mut buffer).unwrap(), &buffer[..2]), (2, &b"bc"[..]));
+            assert_eq!(input.peek(&mut buffer).unwrap(), 2);
+            assert_eq!(&buffer[..2], b"bc");
 
             let mut rest = String::new();
             reader.read_to_string(&mut rest).unwrap();

@@ -197,15 +197,19 @@ mod tests {
         let mut child = Command::new("sleep").arg("100").spawn().unwrap();
         let pid = Pid::from_child(&child);
         let state = || state_and_parent(format!("/proc/{pid}")).map(|(state, _)| state);
+
         let is_listed = Cell::new(true);
         let stopped = stop(|| if is_listed.replace(false) { HashSet::from([pid]) } else { HashSet::new() });
         assert!(stopped.0.is_empty());
         until("the process resumes", || state() == Some('S'));
+
         let stopped = stop(|| HashSet::from([pid]));
         until("the process is stopped", || state() == Some('T'));
+
         // Dropping `stopped` resumes the process without searching the process tree again.
         drop(stopped);
         until("the process resumes", || state() == Some('S'));
+
         child.kill().and_then(|()| child.wait()).unwrap();
     }
 }

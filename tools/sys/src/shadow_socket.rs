@@ -293,6 +293,7 @@ mod tests {
             sender.flush().unwrap();
             assert_eq!(receiver.receive::<(i32, Vec<u8>)>().unwrap().unwrap().0, expected);
         }
+
         drop(sender);
         assert!(receiver.receive::<i32>().is_err());
     }

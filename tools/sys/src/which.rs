@@ -46,8 +46,8 @@ mod tests {
         assert!(path().to_string_lossy().ends_with(":/usr/sbin:/sbin"));
         assert_eq!(find("sh").map(|sh| sh.is_file()), Some(true));
         assert_eq!(find("no such program"), None);
-        assert!(
-            command("sh").args(["-c", "echo $PATH"]).output().unwrap().stdout.ends_with(b"/usr/sbin:/sbin\n")
-        );
+
+        let output = command("sh").args(["-c", "echo $PATH"]).output().unwrap();
+        assert!(output.stdout.ends_with(b"/usr/sbin:/sbin\n"), "{output:?}");
     }
 }

@@ -62,8 +62,11 @@ fn directory_that_took_the_name_of_a_temporary_one_is_kept() {
     fs::rename(dir.path(), parent.path().join("saved")).unwrap();
     let project = user_dir(dir.path().into());
 
-    assert!(dir.remove().unwrap_err().to_string().contains("another directory has replaced it"));
-    assert!(project.join("notes").exists() && parent.path().join("saved/result").exists());
+    let error = dir.remove().unwrap_err().to_string();
+
+    assert!(error.contains("another directory has replaced it"), "{error}");
+    assert!(project.join("notes").exists(), "the user's directory was emptied");
+    assert!(parent.path().join("saved/result").exists(), "the renamed directory was emptied");
 }
 
 #[test]
@@ -77,8 +80,11 @@ fn older_directory_that_was_moved_in_is_kept() {
     let own = user_dir(dir.path().join("own"));
     fs::rename(project, own.join("project")).unwrap();
 
-    assert!(dir.remove().unwrap_err().to_string().contains("own/project: this directory was moved here"));
-    assert!(own.join("project/notes").exists() && !own.join("notes").exists());
+    let error = dir.remove().unwrap_err().to_string();
+
+    assert!(error.contains("own/project: this directory was moved here"), "{error}");
+    assert!(own.join("project/notes").exists(), "the older directory was emptied");
+    assert!(!own.join("notes").exists(), "the file beside the older directory was kept");
 }
 
 #[test]
