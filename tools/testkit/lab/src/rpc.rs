@@ -472,12 +472,14 @@ mod tests {
         ] {
             assert_eq!(to_json(&serde_json::from_str::<LabRequest>(message).unwrap()).to_string(), message);
         }
+
         let entry =
             r#"{"ipc":9,"json":true,"keeper":5,"network":null,"node":6,"private":false,"settings":"a=1"}"#;
         for answer in [r#"{"done":"up"}"#, entry] {
             let message = to_json(&serde_json::from_str::<LabAnswer>(answer).unwrap()).to_string();
             assert_eq!(message.replace(r#""hosts":"","#, ""), answer);
         }
+
         let full_entry = concat!(
             r#"{"data":"/d","hosts":"h","ipc":9,"json":true,"keeper":5,"machine":"/m","network":8,"node":6,"#,
             r#""private":true,"settings":"a=1","shares":true,"shm":10}"#,
@@ -486,6 +488,7 @@ mod tests {
         for answer in [full_entry, &status] {
             assert_eq!(to_json(&serde_json::from_str::<LabAnswer>(answer).unwrap()).to_string(), answer);
         }
+
         let snapshot = concat!(
             r#"{"blind":[{"from":"2026-11-22T07:55:31.123Z","nodes":["n1"],"to":null}],"broken":[],"#,
             r#""decided":"start","fences":[{"by":1,"node":2,"time":"2026-11-22T07:55:31.123Z"}],"links":4,"#,

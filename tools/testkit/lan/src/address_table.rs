@@ -50,17 +50,23 @@ mod tests {
 
     #[test]
     fn virtual_address_moves_between_ports() {
-        let (mut table, address) = (AddressTable::default(), [0, 0, 0x5e, 0, 1, 51]);
+        let mut table = AddressTable::default();
+        let address = [0, 0, 0x5e, 0, 1, 51];
         let ports = |table: &AddressTable, address| [1, 2, 3].map(|port| table.is_at(address, port));
         assert_eq!(ports(&table, address), [true; 3], "the address has not been learned yet");
+
         table.learn(address, 1, |_| true);
         assert_eq!(ports(&table, address), [true, false, false]);
+
         table.learn(address, 2, |other| other != 1);
         assert_eq!(ports(&table, address), [true, true, false], "partitioned nodes can share an address");
+
         table.learn(address, 2, |_| true);
         assert_eq!(ports(&table, address), [false, true, false]);
+
         table.learn(mac(3), 1, |_| true);
         assert_eq!(ports(&table, mac(3)), [false; 3], "a node's own address is never learned");
+
         for number in 0..2 * MAX_ADDRESSES as u32 {
             let [a, b, c, d] = number.to_be_bytes();
             table.learn([2, 0, a, b, c, d], 1, |_| true);

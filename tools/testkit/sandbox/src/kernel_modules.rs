@@ -367,8 +367,10 @@ mod tests {
     fn emulated_modules_replace_the_hosts_in_proc_modules() {
         let fuse = "fuse 176128 3 - Live 0x0000000000000000\n";
         let text = proc_modules(&format!("ocfs2_dlm 241664 9 other, Live 0x0000000000000000\n{fuse}"));
+
         let dlm: Vec<_> = text.lines().filter(|line| line.starts_with("ocfs2_dlm ")).collect();
         assert_eq!(dlm, ["ocfs2_dlm 0 2 ocfs2_stack_o2cb, Live 0x0000000000000000"]);
-        assert!(text.ends_with(fuse) && text.lines().count() == MODULES.len() + 1, "{text}");
+        assert!(text.ends_with(fuse), "{text}");
+        assert_eq!(text.lines().count(), MODULES.len() + 1, "{text}");
     }
 }

@@ -290,8 +290,10 @@ mod tests {
             ("O2CB_KEEPALIVE_DELAY_MS=30000", "must be greater"),
         ] {
             let error = O2cbDefaults::read(format!("{CLEAN}{line}\n").as_bytes()).unwrap_err();
-            assert!(error.line == Some(4) && error.what.contains(why), "{line}: {error:?}");
+            assert_eq!(error.line, Some(4), "{line}: {error:?}");
+            assert!(error.what.contains(why), "{line}: {error:?}");
         }
+
         assert!(O2cbDefaults::read(b"\xff\xfeO\x002\0").unwrap_err().what.contains("UTF-16"));
     }
 }

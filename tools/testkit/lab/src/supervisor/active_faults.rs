@@ -158,22 +158,31 @@ mod tests {
 
     #[test]
     fn an_older_scheduled_fault_applies_again_when_a_newer_one_ends() {
-        let (older, newer) = (scheduled(1, loss(1, 10)), scheduled(2, loss(2, 20)));
+        let older = scheduled(1, loss(1, 10));
+        let newer = scheduled(2, loss(2, 20));
         let mut faults = ActiveFaults::default();
+
         faults.sync_schedule(&[&older, &newer], PORTS);
         assert_eq!(faults.link_table()[&(1, 2)].loss, 20);
+
         faults.sync_schedule(&[&older], PORTS);
         assert_eq!(faults.link_table()[&(1, 2)].loss, 10);
     }
 
     #[test]
     fn a_healed_scheduled_fault_stays_healed() {
-        let (first, second) = (scheduled(1, cut(1)), scheduled(2, loss(2, 20)));
+        let first = scheduled(1, cut(1));
+        let second = scheduled(2, loss(2, 20));
         let mut faults = ActiveFaults::default();
         faults.sync_schedule(&[&first], PORTS);
+
         faults.heal(&selected_links(&LinkSet::default(), PORTS));
         faults.sync_schedule(&[&first, &second], PORTS);
-        assert!(faults.link_table().values().all(|wire| !wire.cut && wire.loss == 20));
+
+        for (link, wire) in faults.link_table().iter() {
+            assert!(!wire.cut, "link {link:?} is partitioned again");
+            assert_eq!(wire.loss, 20, "link {link:?}");
+        }
     }
 
     #[test]

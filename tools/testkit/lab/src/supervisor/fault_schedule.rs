@@ -243,19 +243,24 @@ mod tests {
 
     #[test]
     fn an_overdue_step_is_due_at_once_unless_it_is_blocked() {
-        let (mut schedule, start, second) =
-            (FaultSchedule::default(), Instant::now(), Duration::from_secs(1));
+        let mut schedule = FaultSchedule::default();
+        let start = Instant::now();
+        let second = Duration::from_secs(1);
         let at = |seconds| start + second * seconds;
-        let (up, down) = (BTreeSet::new(), BTreeSet::from([2]));
+        let up = BTreeSet::new();
+        let down = BTreeSet::from([2]);
         let kill = make!(Fault { kind: FaultKind::Kill, cables: make!(LinkSet { node: Some(2) }) });
         let scheduled = ScheduledFault { number: 1, fault: kill.clone(), at: second, duration: second };
         schedule.add(start, vec![scheduled]);
+
         assert_eq!(schedule.due(at(2), &up), Some(Duration::ZERO), "the injection");
         assert_eq!(schedule.next(at(2), &up), Some(Step::Inject(kill.clone())));
+
         assert_eq!(schedule.due(at(4), &up), None, "the supervisor must not spin while the node exits");
         assert_eq!(schedule.due(at(4), &down), Some(Duration::ZERO), "the heal");
         assert_eq!(schedule.next(at(4), &down), Some(Step::Heal(kill)));
         assert_eq!(schedule.due(at(5), &down), None, "nodes are not rebooted");
+
         schedule.set_reboot_delay(Some(second));
         assert_eq!(schedule.due(at(5), &down), Some(Duration::ZERO), "the reboot");
         assert_eq!(schedule.next(at(5), &down), Some(Step::Boot(2)));
@@ -286,30 +291,40 @@ mod tests {
 
     #[test]
     fn a_node_reboots_when_no_fault_keeps_it_down() {
-        let (mut schedule, start) = (FaultSchedule::default(), Instant::now());
+        let mut schedule = FaultSchedule::default();
+        let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let scheduled = |number, kind, at, duration| {
             let fault = make!(Fault { kind, cables: make!(LinkSet { node: Some(2) }) });
-            let (at, duration) = (Duration::from_millis(at), Duration::from_millis(duration));
+            let at = Duration::from_millis(at);
+            let duration = Duration::from_millis(duration);
             ScheduledFault { number, fault, at, duration }
         };
-        let (kill, stop) = (scheduled(1, FaultKind::Kill, 10, 100), scheduled(2, FaultKind::Stop, 50, 200));
-        let (up, down) = (BTreeSet::new(), BTreeSet::from([2]));
+        let kill = scheduled(1, FaultKind::Kill, 10, 100);
+        let stop = scheduled(2, FaultKind::Stop, 50, 200);
+        let up = BTreeSet::new();
+        let down = BTreeSet::from([2]);
+
         schedule.add(start, vec![kill.clone(), stop.clone()]);
         assert_eq!(schedule.next(start, &down), None);
         assert_eq!(schedule.due(start, &down), Some(Duration::from_millis(10)));
+
         schedule.set_reboot_delay(Some(Duration::from_millis(40)));
         assert_eq!(schedule.next(at(10), &up), Some(Step::Inject(kill.fault.clone())));
         assert_eq!(schedule.next(at(60), &up), Some(Step::Inject(stop.fault.clone())));
+
         assert_eq!(schedule.next(at(110), &up), None, "the node has not exited yet");
         assert_eq!(schedule.next(at(115), &down), Some(Step::Heal(kill.fault)));
         assert_eq!(schedule.next(at(200), &down), None, "the other fault is still active");
         assert_eq!(schedule.due(at(200), &down), Some(Duration::from_millis(60)));
+
         assert_eq!(schedule.next(at(260), &down), Some(Step::Heal(stop.fault)));
         assert_eq!(schedule.next(at(260), &down), Some(Step::Boot(2)));
         assert!(schedule.injected().iter().all(|injected| injected.healed));
+
         // The node is killed outside the schedule, so the reboot delay applies.
-        assert_eq!((schedule.next(at(300), &down), schedule.next(at(339), &down)), (None, None));
+        assert_eq!(schedule.next(at(300), &down), None);
+        assert_eq!(schedule.next(at(339), &down), None);
         assert_eq!(schedule.next(at(340), &down), Some(Step::Boot(2)));
     }
 

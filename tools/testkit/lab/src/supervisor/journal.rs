@@ -214,10 +214,12 @@ mod tests {
         let file = NamedTempFile::new().unwrap();
         let mut journal = journal(&file);
         let cut = make!(Fault { kind: FaultKind::Cut, cables: make!(LinkSet { node: Some(2) }) });
-        let (mut schedule, start, second) =
-            (FaultSchedule::default(), Instant::now(), Duration::from_secs(1));
+        let mut schedule = FaultSchedule::default();
+        let start = Instant::now();
+        let second = Duration::from_secs(1);
         schedule
             .add(start, vec![ScheduledFault { number: 1, fault: cut.clone(), at: second, duration: second }]);
+
         for elapsed in 1..=2 {
             assert!(schedule.next(start + second * elapsed, &BTreeSet::new()).is_some());
             journal.record_schedule(&schedule);
@@ -226,6 +228,7 @@ mod tests {
             }
         }
         journal.record_healed(|_, _| false);
+
         assert_eq!(entries(&file), [(Some(1), false), (None, false), (Some(1), true), (None, true)]);
     }
 
@@ -234,8 +237,9 @@ mod tests {
         let file = NamedTempFile::new().unwrap();
         let mut journal = journal(&file);
         let cut = make!(Fault { kind: FaultKind::Cut, cables: make!(LinkSet { node: Some(2) }) });
-        let (mut schedule, start, second) =
-            (FaultSchedule::default(), Instant::now(), Duration::from_secs(1));
+        let mut schedule = FaultSchedule::default();
+        let start = Instant::now();
+        let second = Duration::from_secs(1);
         let scheduled = |number| ScheduledFault {
             number,
             fault: cut.clone(),
@@ -243,6 +247,7 @@ mod tests {
             duration: second * 2,
         };
         schedule.add(start, vec![scheduled(1), scheduled(2)]);
+
         for elapsed in 1..=4 {
             assert!(schedule.next(start + second * elapsed, &BTreeSet::new()).is_some());
             journal.record_schedule(&schedule);
@@ -251,6 +256,7 @@ mod tests {
                 journal.record_fault(cut.clone(), (0, 0));
             }
         }
+
         assert_eq!(entries(&file), [(Some(1), false), (Some(2), false), (Some(1), true), (Some(2), true)]);
     }
 }

@@ -150,15 +150,25 @@ mod tests {
     #[test]
     fn a_new_delay_replaces_only_the_delay() {
         let delay = |ms, jitter_ms| make!(Fault { kind: FaultKind::Delay, ms: Some(ms), jitter_ms });
-        let (first, second) = (delay(100, Some(300)), delay(100, None));
+        let first = delay(100, Some(300));
+        let second = delay(100, None);
         let cut = make!(Fault { kind: FaultKind::Cut });
         let loss = make!(Fault { kind: FaultKind::Lose, ppm: Some(1) });
+
         let mut wire = Impairment::default();
-        [&first, &cut, &loss].into_iter().for_each(|fault| impair(&mut wire, fault));
-        let has_all = |wire, faults: [&Fault; 3]| faults.into_iter().all(|fault| is_impaired(wire, fault));
-        assert!(has_all(wire, [&first, &cut, &loss]) && !is_impaired(wire, &second));
+        for fault in [&first, &cut, &loss] {
+            impair(&mut wire, fault);
+        }
+        for fault in [&first, &cut, &loss] {
+            assert!(is_impaired(wire, fault), "{fault} is missing");
+        }
+        assert!(!is_impaired(wire, &second), "the second delay applies before its injection");
+
         impair(&mut wire, &second);
-        assert!(has_all(wire, [&second, &cut, &loss]) && !is_impaired(wire, &first));
+        for fault in [&second, &cut, &loss] {
+            assert!(is_impaired(wire, fault), "{fault} is missing after the second delay");
+        }
+        assert!(!is_impaired(wire, &first), "the first delay was not replaced");
     }
 
     #[test]

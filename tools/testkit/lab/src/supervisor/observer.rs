@@ -467,8 +467,11 @@ mod tests {
         let observer = Observer::new(&[], |_| {});
         // No handle can be opened for PID 0.
         observer.observe(2, 0, Path::new("/none"));
+
         let gaps = observer.snapshot("R").observation_gaps;
-        assert!(matches!(&gaps[..], [gap] if gap.nodes == ["n2"] && gap.to.is_none()));
+        assert_eq!(gaps.len(), 1, "{gaps:?}");
+        assert_eq!(gaps[0].nodes, ["n2"]);
+        assert_eq!(gaps[0].to, None, "the gap is still open");
     }
 
     #[test]
@@ -486,18 +489,19 @@ mod tests {
             });
             process
         });
+
         observer.record_kill(None, 1);
         observer.stack_exited(1, nodes[0].id());
         observer.stack_exited(2, nodes[1].id());
+
         let violations = || observer.snapshot("R2").violations;
         uo2cb_test_support::poll::until("a violation is reported", || !violations().is_empty());
-        let violations = violations();
-        assert!(
-            violations.len() == 1 && violations[0].region == "R2",
-            "only the stack exit on the surviving node is a violation"
-        );
+        let regions: Vec<_> = violations().into_iter().map(|violation| violation.region).collect();
+        assert_eq!(regions, ["R2"], "only the stack exit on the surviving node is a violation");
+
         observer.stack_exited(2, 1);
         assert!(observer.snapshot("R2").observation_gaps.is_empty());
+
         for process in &mut nodes {
             process.kill().and_then(|()| process.wait()).unwrap();
         }

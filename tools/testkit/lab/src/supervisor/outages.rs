@@ -81,15 +81,15 @@ mod tests {
 
     /// Partitions and heals a pair in turn at these times. Returns the times of the heals that are uncertain.
     fn uncertain_heals(seconds: &[u64]) -> Vec<u64> {
-        let (mut outages, start) = (Outages::default(), Instant::now());
+        let mut outages = Outages::default();
+        let start = Instant::now();
         let limit = silence_limit(&Settings::default());
+
         let mut found = Vec::new();
         for (index, time) in seconds.iter().enumerate() {
             let partitioned = if index % 2 == 0 { BTreeSet::from([(1, 2)]) } else { BTreeSet::new() };
-            if !outages
-                .update(start + Duration::from_secs(*time), &partitioned, |_, _| Some(limit))
-                .is_empty()
-            {
+            let now = start + Duration::from_secs(*time);
+            if !outages.update(now, &partitioned, |_, _| Some(limit)).is_empty() {
                 found.push(*time);
             }
         }

@@ -346,7 +346,9 @@ mod tests {
 
     #[test]
     fn a_crash_is_reported_however_the_guest_goes_down() {
-        let (crash, lost) = (|| Some("Oops".to_owned()), || Err("the VM exited".to_owned()));
+        let crash = || Some("Oops".to_owned());
+        let lost = || Err("the VM exited".to_owned());
+
         for (killed, daemon) in [
             (None, lost()),
             (None, Ok(Exit::Exited(0))),
@@ -354,6 +356,7 @@ mod tests {
         ] {
             assert!(matches!(final_state(killed, None, crash(), daemon), StateChange::Crashed(_)));
         }
+
         let fenced = final_state(None, Some("no quorum".into()), crash(), lost());
         assert!(matches!(fenced, StateChange::Down(LabNodeState::Fenced, _)));
         assert!(matches!(final_state(None, None, None, lost()), StateChange::Down(LabNodeState::Failed, _)));

@@ -159,19 +159,25 @@ mod tests {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, text).unwrap();
         };
-        ["sys/class/block/x", "sys/dev/block/x"].iter().for_each(|path| create(path, ""));
+
+        create("sys/class/block/x", "");
+        create("sys/dev/block/x", "");
         for (minor, path) in ["sda", "sda/sda1", "sda/sda2", "sdb", "sdc", "sdd", "spare"].iter().enumerate()
         {
             create(&format!("sys/devices/{path}/dev"), &format!("8:{minor}\n"));
-            let (dir, name) = (host.path().join("sys/devices").join(path), path.rsplit('/').next().unwrap());
+            let dir = host.path().join("sys/devices").join(path);
+            let name = path.rsplit('/').next().unwrap();
             symlink(&dir, host.path().join("sys/class/block").join(name)).unwrap();
             symlink(&dir, host.path().join(format!("sys/dev/block/8:{minor}"))).unwrap();
         }
-        ["sda1", "sda2"].iter().for_each(|name| create(&format!("sys/devices/sda/{name}/partition"), "1\n"));
+        create("sys/devices/sda/sda1/partition", "1\n");
+        create("sys/devices/sda/sda2/partition", "1\n");
+
         create("sys/fs/ext4/sda1/errors_count", "0\n");
         create("sys/devices/sdb/holders/dm-0", "");
         create("sys/fs/btrfs/1234/devices/sdc", "");
         create("proc/swaps", "Filename Type\n/dev/sdd   partition\n/var/spare  file\n");
+
         let expected = [0, 1, 3, 4, 5].map(|minor| makedev(8, minor));
         assert_eq!(DisksInUse::find(host.path(), &Mounts::default()).devices, expected.into());
     }

@@ -214,6 +214,12 @@ mod tests {
         Definition::of(&Unit::from_text(text), &[])
     }
 
+    #[track_caller]
+    fn assert_rejected(text: &str, expected: &str) {
+        let Err(error) = validate(text) else { panic!("the unit was accepted:\n{text}") };
+        assert!(error.contains(expected), "{error:?} lacks {expected:?} for the unit:\n{text}");
+    }
+
     #[test]
     fn units_outside_the_subset_are_rejected() {
         for (text, error) in [
@@ -223,8 +229,9 @@ mod tests {
             ("[Service]\nType=oneshot", "it has no ExecStart="),
             ("[Service]\nType=oneshot\nExecStop=/bin/true", "it has no ExecStart="),
         ] {
-            assert!(validate(text).is_err_and(|found| found.contains(error)), "{text}");
+            assert_rejected(text, error);
         }
+
         for (addition, error) in [
             ("ExecStart=", "it has no ExecStart="),
             ("Restart=always", "Restart=always is not supported"),
@@ -246,10 +253,7 @@ mod tests {
             ("[Unit]\nConditionPathExists=/x", "ConditionPathExists= is not supported"),
             ("[Install]\nExecStart=/bin/false", "ExecStart= is not supported in [Install]"),
         ] {
-            assert!(
-                validate(&format!("{VALID}{addition}")).is_err_and(|found| found.contains(error)),
-                "{addition}"
-            );
+            assert_rejected(&format!("{VALID}{addition}"), error);
         }
     }
 
@@ -259,12 +263,14 @@ mod tests {
                     [Service]\r\nType=oneshot\r\nRemainAfterExit=True\r\nExecStop=-rm /run/x\r\n\
                     TimeoutStopSec=1\r\nTimeoutSec=2min\r\nTimeoutStartSec=infinity\r\n\
                     [X-Notes]\r\nExecStart=/bin/false\r\n";
+
         let definition = validate(text).unwrap();
-        assert!(definition.remains_active && definition.start.is_empty());
-        assert!(definition.stop[0].ignore_failure && definition.stop[0].program == "rm");
-        assert_eq!(
-            (definition.start_timeout, definition.stop_timeout),
-            (None, Some(Duration::from_secs(120)))
-        );
+
+        assert!(definition.remains_active);
+        assert!(definition.start.is_empty(), "ExecStart= was read from [X-Notes]");
+        assert!(definition.stop[0].ignore_failure);
+        assert_eq!(definition.stop[0].program, "rm");
+        assert_eq!(definition.start_timeout, None);
+        assert_eq!(definition.stop_timeout, Some(Duration::from_secs(120)));
     }
 }

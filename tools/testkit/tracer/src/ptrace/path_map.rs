@@ -117,6 +117,7 @@ mod tests {
         assert_eq!(map.to_real(b"/runner"), None);
         assert_eq!(map.to_visible(b"/s/config/cluster").unwrap(), b"/sys/kernel/config/cluster");
         assert_eq!(map.tree_of(b"/s/config/cluster"), Some((Tree::Config, &b"/cluster"[..])));
-        assert!(map.leads_to_pair(b"/sys/kernel") && !map.leads_to_pair(b"/sys/kernel/config"));
+        assert!(map.leads_to_pair(b"/sys/kernel"));
+        assert!(!map.leads_to_pair(b"/sys/kernel/config"));
     }
 }
