@@ -29,7 +29,7 @@ fn table() {
 
 fn row(buggy: &BuggyStack, first: u64) -> String {
     let prefix = format!("| {} | {} |", buggy.guideline, buggy.name);
-    let Some(labs) = labs_with_example(User::Current, buggy.patch) else {
+    let Some(labs) = labs_with_example(User::Current, &[&buggy.patch]) else {
         return format!("{prefix} skipped |");
     };
 

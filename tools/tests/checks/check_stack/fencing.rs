@@ -7,7 +7,6 @@ use super::replay::{labs_with_long_silence, replay};
 use super::{NO_FALSE_TIMEOUTS, in_parallel, labs_with_example};
 use crate::common::{User, assert_contains_all};
 
-const FENCE: &str = r#"-    return subprocess.run(["uo2cb", "lab", "kill", node]).returncode == 0"#;
 /// n2 stays paused for long enough that its peers fence it even on a busy host.
 const PAUSE: &str = "0s pause n2 for 15s";
 
@@ -15,17 +14,17 @@ const PAUSE: &str = "0s pause n2 for 15s";
 #[ignore = "host tier: needs python3"]
 fn each_fault_of_the_fence_device_tells_a_broken_stack_from_a_correct_one() {
     let cases = [
-        ("fence-fails", "return bool(subprocess.run(KILL))", "[live-eviction]"),
-        ("fence-slow 5s", "return bool(subprocess.Popen(KILL)) and not time.sleep(1)", "[live-eviction]"),
-        ("fence-misreports", "return subprocess.run(KILL, check=True).returncode == 0", "[stack-exit]"),
+        ("fence-fails", include_str!("patches/fence-status-ignored.patch"), "[live-eviction]"),
+        ("fence-slow 5s", include_str!("patches/fence-assumed-done.patch"), "[live-eviction]"),
+        ("fence-misreports", include_str!("patches/fence-error-is-fatal.patch"), "[stack-exit]"),
     ];
-    in_parallel(3, &cases, |(fault, bug, rule)| {
+
+    in_parallel(3, &cases, |&(fault, patch, rule)| {
         let steps = format!("0s {fault} for 15s\n{PAUSE}");
-        let patch = format!("{FENCE}\n+    {}", bug.replace("KILL", r#"["uo2cb", "lab", "kill", node]"#));
-        let Some(broken) = labs_with_long_silence(&patch) else { return };
+        let Some(broken) = labs_with_long_silence(&[patch]) else { return };
         assert_contains_all(&replay(&broken, &steps, "-- ./stack.py", 1), &[rule, "fault: fence device "]);
 
-        let Some(correct) = labs_with_long_silence("") else { return };
+        let Some(correct) = labs_with_long_silence(&[]) else { return };
         replay(&correct, &steps, "-- ./stack.py", 0);
     });
 }
@@ -33,10 +32,8 @@ fn each_fault_of_the_fence_device_tells_a_broken_stack_from_a_correct_one() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_stack_may_use_a_delayed_kill() {
-    let patch = format!(
-        "{FENCE}\n+    return subprocess.run([\"uo2cb\", \"lab\", \"kill\", node, \"--after\", \"300ms\"]).returncode == 0"
-    );
-    let Some(labs) = labs_with_long_silence(&patch) else { return };
+    let patch = include_str!("patches/delayed-fence.patch");
+    let Some(labs) = labs_with_long_silence(&[patch]) else { return };
     replay(&labs, PAUSE, "-- ./stack.py", 0);
 }
 
@@ -45,26 +42,21 @@ fn a_stack_may_use_a_delayed_kill() {
 fn a_node_that_leaves_under_a_mount_must_be_fenced() {
     let cases = [
         (
-            "[unlink(node) for node in [ME, *OTHERS]]",
+            include_str!("patches/sigterm-unlinks-all.patch"),
             1,
             "with its file system mounted, and then removed live member",
         ),
         (
-            "unlink(ME)",
+            include_str!("patches/sigterm-unlinks-self.patch"),
             1,
             "[busy-leave]: n2 left region R with its file system mounted, and rejoined without a fence",
         ),
-        // The fence may take longer than a stack has after SIGTERM, so the restarted stack repeats it.
-        ("os.mkdir('/run/fence'); unlink(ME); fence(ME)", 0, "PASS  no violations"),
+        (include_str!("patches/sigterm-fences-self.patch"), 0, "PASS  no violations"),
     ];
-    in_parallel(3, &cases, |(on_sigterm, status, expected)| {
-        let patch = format!(
-            "{NO_FALSE_TIMEOUTS}\n+if os.path.exists('/run/fence'): fence(ME)\n\
-             +import signal\n+def on_sigterm(*_):\n+    {on_sigterm}; os._exit(0)\n+signal.signal(signal.SIGTERM, on_sigterm)\n \
-             known = linked()\n threading.Thread(target=beat, daemon=True).start()"
-        );
-        let Some(labs) = labs_with_example(User::Current, &patch) else { return };
-        let report = replay(&labs, "2s term-stack n2", "-- ./stack.py", *status);
+
+    in_parallel(3, &cases, |&(patch, status, expected)| {
+        let Some(labs) = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS, patch]) else { return };
+        let report = replay(&labs, "2s term-stack n2", "-- ./stack.py", status);
         assert_contains_all(&report, &[expected]);
     });
 }
@@ -73,13 +65,8 @@ fn a_node_that_leaves_under_a_mount_must_be_fenced() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_fence_without_a_fault_is_reported() {
-    let patch = r#"
-         link(ME, state["life"])
-+        if ME == "n1" and os.path.exists("/sys/kernel/config/cluster/c/heartbeat/V1") and not os.path.exists("done"):
-+            open("done", "w").close()
-+            fence("n2")
-"#;
-    let Some(labs) = labs_with_long_silence(patch) else { return };
+    let patch = include_str!("patches/needless-fence.patch");
+    let Some(labs) = labs_with_long_silence(&[patch]) else { return };
     // The helper never answers, so the run lasts until the deadline.
     create_executable::script(
         &labs.path("helper"),

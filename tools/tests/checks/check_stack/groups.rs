@@ -1,11 +1,9 @@
 //! The stack check with several regions, and with the workload of `--regions`.
 
-use std::fs;
-
 use uo2cb::protocol::CheckResult;
 use uo2cb_test_support::create_executable;
 
-use super::buggy_stacks::apply_patch;
+use super::patch::{apply_patches, header_field, read_bugs};
 use super::replay::replay;
 use super::{
     NO_FALSE_TIMEOUTS, PARALLEL_LABS, assert_replay, in_parallel, labs_with_example, labs_with_shell_stack,
@@ -15,42 +13,28 @@ use crate::common::labs::Labs;
 use crate::common::{User, assert_contains_all};
 
 const EXAMPLE: &str = include_str!("../../../examples/groups.py");
-/// Each `##` heading is a bug, followed by its patch.
-const BUGS: &str = include_str!("buggy_groups.txt");
+const SLOW_LEAVE: &str = include_str!("patches/groups-slow-leave.patch");
 
-/// Evicts a peer if the removal of the node's own symlink is slow. Unlike a race between nodes, this fails whatever the
-/// load.
-const SLOW_LEAVE: &str = r#"
-     if os.path.isdir(path(region)):
-+        started = time.monotonic()
-+        unlink(region, ME)
-+        if time.monotonic() - started > 1.9:
-+            unlink("R", OTHERS[0])
-         for node in [ME, *OTHERS]:
-"#;
-
-pub(super) fn labs_with_groups(patch: &str) -> Option<Labs> {
-    let labs = labs_with_example(User::Current, "")?;
-    create_executable::script(&labs.path("groups.py"), &apply_patch(EXAMPLE.into(), patch));
+pub(super) fn labs_with_groups(patches: &[&str]) -> Option<Labs> {
+    let labs = labs_with_example(User::Current, &[])?;
+    create_executable::script(&labs.path("groups.py"), &apply_patches(EXAMPLE, patches));
     Some(labs)
-}
-
-fn bugs() -> Vec<(&'static str, &'static str)> {
-    BUGS.split("\n## ").skip(1).map(|bug| bug.split_once('\n').unwrap()).collect()
 }
 
 #[test]
 fn all_bug_patches_apply_to_the_example() {
-    assert_eq!(bugs().len(), 12);
-    for (name, patch) in bugs().into_iter().chain([("slow leave", SLOW_LEAVE)]) {
-        assert_ne!(apply_patch(EXAMPLE.into(), patch), EXAMPLE, "{name}");
+    let bugs = read_bugs("groups");
+    assert_eq!(bugs.len(), 12);
+
+    for patch in bugs.iter().map(String::as_str).chain([SLOW_LEAVE]) {
+        assert_ne!(apply_patches(EXAMPLE, &[patch]), EXAMPLE, "{patch}");
     }
 }
 
 #[test]
 #[ignore = "host tier: needs python3"]
 fn group_example_stack_passes() {
-    let Some(labs) = labs_with_groups("") else { return };
+    let Some(labs) = labs_with_groups(&[]) else { return };
     let result: CheckResult =
         labs.json("lab check --json --regions 2 --runs 3 --jobs 2 --timeout 120s -- ./groups.py");
     assert_eq!(Vec::from_iter(result.regions.unwrap()), ["R", "V1", "V2"]);
@@ -67,7 +51,7 @@ fn group_example_stack_passes() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_delayed_leave_is_minimized_and_recurs() {
-    let Some(labs) = labs_with_groups(SLOW_LEAVE) else { return };
+    let Some(labs) = labs_with_groups(&[SLOW_LEAVE]) else { return };
     let check = "lab check --regions 1 --seed 15 --detection-time 8s";
     let (report, _) = labs.expect_exit(&format!("{check} -- ./groups.py --timeout 10"), 1);
     assert_contains_all(
@@ -94,39 +78,27 @@ fn a_delayed_leave_is_minimized_and_recurs() {
 #[ignore = "host tier: needs python3"]
 fn wrong_answers_and_leftovers_are_detected() {
     let cases = [
-        ("busy-leave", "-            return \"the region is in use\"\n+            return \"ok\""),
-        (
-            "leave-failure",
-            "-            reply(client, leave(region) if action == \"leave\" else \"unknown request\")\n+            reply(client, \"never\")",
-        ),
-        (
-            "join-failure",
-            "-            joining.append((region, client))\n+            joining.append((region, client)) if region != \"V1\" else reply(client, \"no\")",
-        ),
-        (
-            "left-not-removed",
-            "-        else:\n-            unlink(region, node)\n+        elif peer[\"dead\"]:\n+            unlink(region, node)",
-        ),
+        ("busy-leave", include_str!("patches/groups-busy-leave.patch")),
+        ("leave-failure", include_str!("patches/groups-leave-failure.patch")),
+        ("join-failure", include_str!("patches/groups-join-failure.patch")),
+        ("left-not-removed", include_str!("patches/groups-left-not-removed.patch")),
     ];
-    in_parallel(PARALLEL_LABS, &cases, |(rule, patch)| {
-        let Some(labs) = labs_with_groups(&format!("{NO_FALSE_TIMEOUTS}\n{patch}")) else { return };
+
+    in_parallel(PARALLEL_LABS, &cases, |&(rule, patch)| {
+        let Some(labs) = labs_with_groups(&[NO_FALSE_TIMEOUTS, patch]) else { return };
         assert_replay(&labs, "groups.py", "leave", timeout_secs(rule), Some(rule));
     });
 
-    let Some(correct) = labs_with_groups(NO_FALSE_TIMEOUTS) else { return };
+    let Some(correct) = labs_with_groups(&[NO_FALSE_TIMEOUTS]) else { return };
     assert_replay(&correct, "groups.py", "leave", timeout_secs("leave-failure"), None);
 }
 
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_dead_node_must_be_removed_from_a_second_region() {
-    let Some(labs) = labs_with_example(User::Current, NO_FALSE_TIMEOUTS) else { return };
+    let Some(labs) = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS]) else { return };
     let second = labs.read("stack.py").replace("PORT = 7000", "PORT = 7001").replace("stack.json", "a.json");
-    fs::write(
-        labs.path("a.py"),
-        apply_patch(second, "             dead.add(node)\n-            unlink(node)"),
-    )
-    .unwrap();
+    labs.write("a.py", apply_patches(&second, &[include_str!("bugs/stack/never-removes-a-link.patch")]));
     create_executable::script(
         &labs.path("both"),
         "#!/bin/sh\nUO2CB_REGION=A /usr/bin/python3 a.py & exec ./stack.py\n",
@@ -155,8 +127,10 @@ exec sleep 999"#;
 #[test]
 #[ignore = "manual: a measurement that takes a quarter of an hour"]
 fn detection_table() {
-    for (name, patch) in bugs() {
-        let Some(labs) = labs_with_groups(patch) else { return };
+    for patch in read_bugs("groups") {
+        let name = header_field(&patch, "Bug");
+        let kind = header_field(&patch, "Kind");
+        let Some(labs) = labs_with_groups(&[&patch]) else { return };
         let check = |options: &str| -> CheckResult {
             serde_json::from_slice(&labs.run(&format!("lab check --json {options} -- ./groups.py")).stdout)
                 .unwrap()
@@ -168,7 +142,7 @@ fn detection_table() {
             check(&format!("--replay {}/schedule.txt --repeat 10", violation.folder)).broken.len()
         });
         println!(
-            "{name}: {} of {} runs failed, {recurrences:?} of 10 re-runs",
+            "{name} | {kind}: {} of {} runs failed, {recurrences:?} of 10 re-runs",
             result.broken.len(),
             result.runs
         );

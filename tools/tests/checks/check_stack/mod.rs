@@ -6,6 +6,7 @@ mod buggy_stacks;
 mod detection_rate;
 mod fencing;
 mod groups;
+mod patch;
 mod renumbered;
 mod replay;
 mod timelines;
@@ -27,34 +28,18 @@ use uo2cb_protocol::violation_names::stack_violation;
 use uo2cb_test_support::create_executable;
 use uo2cb_test_support::poll::until;
 
+use patch::apply_patches;
+
 /// The number of labs that a test with many cases runs in parallel. .config/nextest.toml has the same number.
 const PARALLEL_LABS: usize = 4;
 const EXAMPLE_STACK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/stack.py");
 const SCHEDULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/checks/check_stack/schedules");
 
 /// A patch that makes the example stack declare a silent node dead without fencing it.
-pub(crate) const NO_FENCING: &str = r#"
--    return subprocess.run(["uo2cb", "lab", "kill", node]).returncode == 0
-+    return True
-"#;
+pub(crate) const NO_FENCING: &str = include_str!("patches/no-fencing.patch");
 
-/// A patch for both examples that keeps a busy host from causing a fence. Silence counts only between n3 and its peers,
-/// while n3 is paused, isolated or finally killed. While a stack stalls at a call, it stays below the timeout.
-const NO_FALSE_TIMEOUTS: &str = r#"
-     now = time.monotonic()
-+    with open(os.environ["UO2CB_LAB"] + "/faults.log") as journal:
-+        lines = [json.loads(line) for line in journal if line.endswith("\n")]
-+    faults = {line["fault_number"]: line.get("fault") for line in lines if "fault_number" in line}.values()
-+    has_failed = "n3 paused" in faults or "cut n3 <-> all" in faults
-+    has_failed |= any(line.get("fault") == "n3 killed" and "fault_number" not in line for line in lines)
-+    is_stalled = any("stalls" in fault for fault in faults if fault)
-+    for other in OTHERS:
-+        if "n3" not in (ME, other):
-+            heard[other] = now
-+        elif not has_failed:
-+            heard[other] = max(heard[other], now - 0.6) if is_stalled else now
-+    time.sleep(0.2)  # polling less often saves CPU time
-"#;
+/// A patch for both examples that keeps a busy host from causing a fence.
+const NO_FALSE_TIMEOUTS: &str = include_str!("patches/no-false-timeouts.patch");
 
 /// Removes the lines that a check prints only if it takes long.
 fn without_progress(errors: &str) -> String {
@@ -74,16 +59,17 @@ fn in_parallel<T: Sync>(jobs: usize, items: &[T], work: impl Fn(&T) + Sync) {
     });
 }
 
-/// Applies `patch` to the example stack and saves the result as `stack.py`. Returns `None` if the test cannot
+/// Applies `patches` to the example stack and saves the result as `stack.py`. Returns `None` if the test cannot
 /// run on this host.
-fn labs_with_example(user: User, patch: &str) -> Option<Labs> {
+fn labs_with_example(user: User, patches: &[&str]) -> Option<Labs> {
     let labs = Labs::of(user).filter(|_| has_file(PYTHON, "a stack in Python") && can_unshare(user))?;
-    create_executable::script(&labs.path("stack.py"), &patched_example(patch));
+    let example = fs::read_to_string(EXAMPLE_STACK).unwrap();
+    create_executable::script(&labs.path("stack.py"), &apply_patches(&example, patches));
     Some(labs)
 }
 
 pub(crate) fn patched_example(patch: &str) -> String {
-    buggy_stacks::apply_patch(fs::read_to_string(EXAMPLE_STACK).unwrap(), patch)
+    apply_patches(&fs::read_to_string(EXAMPLE_STACK).unwrap(), &[patch])
 }
 
 fn labs_with_shell_stack(script: &str) -> Option<Labs> {
@@ -93,7 +79,7 @@ fn labs_with_shell_stack(script: &str) -> Option<Labs> {
 }
 
 fn assert_example_passes(user: User, options: &str) {
-    let Some(labs) = labs_with_example(user, "") else { return };
+    let Some(labs) = labs_with_example(user, &[]) else { return };
     let output = labs.ok(&format!("lab check --runs 2 --jobs 2 --timeout 120s {options} -- ./stack.py"));
     let (untested, lines): (Vec<_>, Vec<_>) =
         output.lines().partition(|line| line.starts_with("not tested: "));
@@ -138,7 +124,7 @@ sleep 999"#;
 #[test]
 #[ignore = "host tier: needs python3"]
 fn faults_on_a_node_that_is_off_are_not_counted() {
-    let Some(labs) = labs_with_example(User::Current, NO_FALSE_TIMEOUTS) else { return };
+    let Some(labs) = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS]) else { return };
     // A killed node is not off until its process has exited, which can take seconds on a busy host.
     let steps = "0s kill n2 for 20s
         10s kill n2 for 1s
@@ -160,7 +146,7 @@ fn faults_on_a_node_that_is_off_are_not_counted() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn example_stack_passes_a_partition_into_groups() {
-    let Some(labs) = labs_with_example(User::Current, "") else { return };
+    let Some(labs) = labs_with_example(User::Current, &[]) else { return };
     labs.ok("lab check --nodes 5 --seed 1 --faults partition-groups --detection-time 2s --timeout 120s --keep -- ./stack.py");
     assert_contains_all(&labs.read("check/1/merged.log"), &["fault: partition n", " <-> others\n"]);
 }
@@ -187,13 +173,8 @@ fn example_stack_passes_without_root() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn node_boots_only_after_its_shutdown_completes() {
-    let patch = r#"
-+import signal, sys, time
- import os
-+if os.path.exists("/run/told"): sys.exit("its node still lives")
-+signal.signal(signal.SIGTERM, lambda *_: (open("/run/told", "w"), time.sleep(60)))
-"#;
-    let Some(labs) = labs_with_example(User::Current, patch) else { return };
+    let patch = include_str!("patches/slow-shutdown.patch");
+    let Some(labs) = labs_with_example(User::Current, &[patch]) else { return };
     labs.ok("lab check --seed 1 --faults stop --max-concurrent-faults 1 --no-minimize -- ./stack.py");
 }
 
@@ -228,15 +209,14 @@ fn assert_replay(
 fn buggy_stacks_are_detected() {
     // The stacks that wait for a deadline take longest, so they start first.
     let mut stacks = buggy_stacks::all();
-    stacks.sort_by_key(|buggy| timeout_secs(buggy.rule));
+    stacks.sort_by_key(|buggy| timeout_secs(&buggy.rule));
 
     in_parallel(PARALLEL_LABS, &stacks, |buggy| {
-        let patch = format!("{NO_FALSE_TIMEOUTS}\n{}", buggy.patch);
-        let Some(labs) = labs_with_example(User::Current, &patch) else { return };
+        let Some(labs) = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS, &buggy.patch]) else { return };
         let stack = buggy.name.replace(' ', "-");
         fs::rename(labs.path("stack.py"), labs.path(&stack)).unwrap();
         let checked =
-            assert_replay(&labs, &stack, buggy.schedule, timeout_secs(buggy.rule), Some(buggy.rule));
+            assert_replay(&labs, &stack, &buggy.schedule, timeout_secs(&buggy.rule), Some(&buggy.rule));
 
         let broken = &checked.broken[0];
         let page = labs.read(&format!("{}/timeline.html", broken.folder));
@@ -255,23 +235,26 @@ fn buggy_stacks_are_detected() {
 #[ignore = "host tier: needs python3"]
 fn correct_stack_passes_the_schedules_of_the_buggy_stacks() {
     let mut cases: Vec<_> =
-        buggy_stacks::all().iter().map(|buggy| (buggy.schedule, timeout_secs(buggy.rule))).collect();
+        buggy_stacks::all().into_iter().map(|buggy| (buggy.schedule, timeout_secs(&buggy.rule))).collect();
     cases.sort_unstable();
-    cases.dedup_by_key(|(schedule, _)| *schedule);
+    cases.dedup_by_key(|(schedule, _)| schedule.clone());
 
     in_parallel(PARALLEL_LABS, &cases, |(schedule, timeout)| {
-        let Some(labs) = labs_with_example(User::Current, NO_FALSE_TIMEOUTS) else { return };
+        let Some(labs) = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS]) else { return };
         assert_replay(&labs, "stack.py", schedule, *timeout, None);
     });
 }
 
-/// `apply_patch` panics if a patch no longer matches. This test is in the default tier, so an incompatible
+/// `apply_patches` panics if a patch no longer matches. This test is in the default tier, so an incompatible
 /// edit of the example is noticed early.
 #[test]
 fn all_bug_patches_apply_to_the_example() {
     let stack = patched_example(NO_FALSE_TIMEOUTS);
-    for buggy in buggy_stacks::all() {
-        assert_ne!(buggy_stacks::apply_patch(stack.clone(), buggy.patch), stack, "{}", buggy.name);
+    let bugs = buggy_stacks::all();
+    assert_eq!(bugs.len(), 25);
+
+    for buggy in bugs {
+        assert_ne!(apply_patches(&stack, &[&buggy.patch]), stack, "{}", buggy.name);
     }
 }
 
@@ -299,14 +282,8 @@ exec sleep 1000"#;
 #[test]
 #[ignore = "host tier: needs python3"]
 fn some_faults_outlast_the_failure_detection_time() {
-    let patch = r#"
--SILENT = 1.5  # seconds of silence after which a peer is fenced
-+SILENT = 6  # counts from the last heartbeat, which precedes the crash
-
--    return subprocess.run(["uo2cb", "lab", "kill", node]).returncode == 0
-+    return ME in known
-"#;
-    let Some(labs) = labs_with_example(User::Current, patch) else { return };
+    let patch = include_str!("patches/timeout-instead-of-fence.patch");
+    let Some(labs) = labs_with_example(User::Current, &[patch]) else { return };
     let options = "--json --runs 6 --jobs 4 --no-minimize --faults partition,pause";
     let output = labs.run(&format!("lab check {options} -- ./stack.py"));
     let checked: CheckResult = serde_json::from_slice(&output.stdout).unwrap();
@@ -322,11 +299,8 @@ fn some_faults_outlast_the_failure_detection_time() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn stack_exit_with_status_125_is_a_violation() {
-    let patch = r#"
--            lives[node] += 1
-+            os._exit(125)
-"#;
-    let Some(labs) = labs_with_example(User::Current, &format!("{NO_FALSE_TIMEOUTS}{patch}")) else { return };
+    let patch = include_str!("patches/exit-125.patch");
+    let Some(labs) = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS, patch]) else { return };
     let output = labs.run("lab check --json --runs 1 -- ./stack.py");
     let checked: CheckResult = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(checked.broken.first().map(|broken| &*broken.rule), Some("ended"), "{checked:?}");
@@ -340,8 +314,8 @@ fn stack_exit_with_status_125_is_a_violation() {
 #[ignore = "host tier: needs python3"]
 fn verdict_is_written_before_shrinking() {
     // A timeout during a slow start would violate another rule.
-    let patch = NO_FENCING.replace("return True", "return ME in known");
-    let Some(labs) = labs_with_example(User::Current, &patch) else { return };
+    let patch = include_str!("patches/no-fencing-once-joined.patch");
+    let Some(labs) = labs_with_example(User::Current, &[patch]) else { return };
     let mut check = labs.command(
         "lab check --json --runs 4 --detection-time 2s --faults partition --junit tests.xml -- ./stack.py",
     );
@@ -369,7 +343,7 @@ fn verdict_is_written_before_shrinking() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn keep_option_retains_run_directories() {
-    let Some(labs) = labs_with_example(User::Current, NO_FALSE_TIMEOUTS) else { return };
+    let Some(labs) = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS]) else { return };
     replay::replay(&labs, "0s recover", "--timeout 120s --keep -- ./stack.py", 0);
     let page = labs.read("check/replay/timeline.html");
     assert!(page.contains("killed") && labs.path("check/replay/n1.out").exists());
@@ -379,14 +353,8 @@ fn keep_option_retains_run_directories() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn warns_if_a_minority_fences_the_majority() {
-    let patch = r#"
--SILENT = 1.5  # seconds of silence after which a peer is fenced
-+SILENT = 5
-
--    if not majority and (len(OTHERS) > 1 or ME not in known):
-+    if False:
-"#;
-    let Some(labs) = labs_with_example(User::Current, patch) else { return };
+    let patch = include_str!("patches/no-quorum.patch");
+    let Some(labs) = labs_with_example(User::Current, &[patch]) else { return };
     let report = replay::replay(&labs, "0s partition-in n3 for 10s", "--json -- ./stack.py", 0);
     let checked: CheckResult = serde_json::from_str(report.lines().next().unwrap()).unwrap();
     assert!(checked.hints.iter().any(|hint| hint.text.contains(" fenced healthy node n")), "{checked:?}");
@@ -453,7 +421,7 @@ fn error_of_a_crashed_stack_is_quoted() {
 #[ignore = "host tier: needs python3"]
 fn missing_namespaces_are_not_blamed_on_the_stack() {
     let what = "lab check without namespaces";
-    let Some(labs) = labs_with_example(User::Nobody, "").filter(|_| is_root(what)) else { return };
+    let Some(labs) = labs_with_example(User::Nobody, &[]).filter(|_| is_root(what)) else { return };
     fs::create_dir(labs.path("root")).unwrap();
     let (dir, nobody) = (labs.env.dir.path().display().to_string(), AS_NOBODY.join(" "));
     let script = format!(

@@ -23,15 +23,15 @@ pub(super) fn replay(labs: &Labs, steps: &str, arguments: &str, status: i32) -> 
     output + &errors
 }
 
-/// `stack.py` with `patch`, and with a timeout that keeps a busy host from causing unintended fences.
-pub(super) fn labs_with_long_silence(patch: &str) -> Option<Labs> {
-    let silence = "-SILENT = 1.5  # seconds of silence after which a peer is fenced\n+SILENT = 5";
-    labs_with_example(User::Current, format!("{silence}\n\n{}", patch.trim_matches('\n')).trim_end())
+/// `stack.py` with `patches`, and with a timeout that keeps a busy host from causing unintended fences.
+pub(super) fn labs_with_long_silence(patches: &[&str]) -> Option<Labs> {
+    let long_silence = include_str!("patches/long-silence.patch");
+    labs_with_example(User::Current, &[&[long_silence], patches].concat())
 }
 
 /// `groups.py` with a mount helper that first runs `script`.
 fn labs_with_helper(script: &str) -> Option<Labs> {
-    let labs = labs_with_groups("")?;
+    let labs = labs_with_groups(&[])?;
     create_executable::script(
         &labs.path("helper"),
         &format!("#!/bin/sh\n{script}\nexec ./groups.py \"$@\"\n"),
@@ -106,18 +106,8 @@ fn a_node_that_crashes_at_every_leave_fails() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_stack_may_remember_its_regions() {
-    let patch = r#"
--    state = {"boot": time.time_ns(), "tickets": {}, "links": {}, "peers": {}}
-+    kept = [name for name in os.listdir(os.environ["UO2CB_DATA"]) if name.startswith("V")]
-+    state = {"boot": time.time_ns(), "tickets": {name: time.time_ns() for name in kept}, "links": {}, "peers": {}}
-
-     state["tickets"].pop(region, None)
-+    subprocess.run(["rm", "-f", os.environ["UO2CB_DATA"] + "/" + region])
-
-             joining.append((region, client))
-+            open(os.environ["UO2CB_DATA"] + "/" + region, "w").close()
-"#;
-    let Some(labs) = labs_with_groups(patch) else { return };
+    let patch = include_str!("patches/groups-remembered-regions.patch");
+    let Some(labs) = labs_with_groups(&[patch]) else { return };
     let steps = "0s mount n1 V1 for 9s\n0s mount n3 V1\n8s kill n1 for 2s";
     assert_contains_all(&replay(&labs, steps, "-- ./groups.py --timeout 4", 0), &["join latency: median "]);
 }
@@ -126,12 +116,8 @@ fn a_stack_may_remember_its_regions() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_crash_during_a_busy_leave_exposes_a_stale_symlink() {
-    let patch = r#"
-             link(region, node, peer["tickets"][region])
--        else:
-+        elif peer["dead"] or state["links"].get(region, {}).get(node, 0) >= peer["version"][0]:
-"#;
-    let Some(labs) = labs_with_groups(patch) else { return };
+    let patch = include_str!("patches/groups-stale-symlink.patch");
+    let Some(labs) = labs_with_groups(&[patch]) else { return };
     let helper = "#!/bin/sh\n[ $1 = join ] || ! mkdir leaving || sleep 999\nexec ./groups.py \"$@\"\n";
     create_executable::script(&labs.path("helper"), helper);
 
@@ -143,7 +129,7 @@ fn a_crash_during_a_busy_leave_exposes_a_stale_symlink() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_replay_of_a_single_failing_join_fails() {
-    let Some(labs) = labs_with_long_silence("") else { return };
+    let Some(labs) = labs_with_long_silence(&[]) else { return };
     let report = replay(&labs, "0s mount n1 V1", "--timeout 10s --mount-helper false -- ./stack.py", 1);
     assert_contains_all(&report, &["[join-failure]"]);
 }
@@ -151,7 +137,7 @@ fn a_replay_of_a_single_failing_join_fails() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn the_longest_schedule_can_be_replayed() {
-    let Some(labs) = labs_with_long_silence("") else { return };
+    let Some(labs) = labs_with_long_silence(&[]) else { return };
     let steps = "0s fence-misreports for 1s\n".repeat(999) + "0s delay n1 1ms for 1s";
     let errors = replay(&labs, &steps, "-- ./stack.py", 3);
     assert_contains_all(&errors, &["the step `0s fence-misreports for 1s` never took full effect"]);
@@ -161,18 +147,8 @@ fn the_longest_schedule_can_be_replayed() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_join_must_not_wait_for_a_node_that_has_just_died() {
-    let patch = r#"
-             state["tickets"].setdefault(region, time.time_ns())
-+            awaited[region] = [node for node, peer in state["peers"].items() if not peer["dead"]]
-
--    return bool(peer and (peer["dead"] or peer["acks"].get(ME, {}).get(region) == state["tickets"][region]))
-+    is_excused = peer and peer["dead"] and node not in awaited.get(region, [])
-+    return bool(peer and (is_excused or peer["acks"].get(ME, {}).get(region) == state["tickets"][region]))
-
-+awaited: dict[str, list[str]] = {}
- joining: list[tuple[str, socket.socket]] = []
-"#;
-    let Some(labs) = labs_with_groups(patch) else { return };
+    let patch = include_str!("patches/groups-join-awaits-dead-node.patch");
+    let Some(labs) = labs_with_groups(&[patch]) else { return };
     let report = replay(&labs, "0s mount n1 V1", "--timeout 20s -- ./groups.py --timeout 10", 1);
     assert_contains_all(&report, &["[join-failure]", "`join V1` on n2"]);
 }
@@ -180,7 +156,7 @@ fn a_join_must_not_wait_for_a_node_that_has_just_died() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn fail_fast_ends_the_runs_and_a_signal_prints_the_best_result() {
-    let Some(labs) = labs_with_long_silence(NO_FENCING) else { return };
+    let Some(labs) = labs_with_long_silence(&[NO_FENCING]) else { return };
     // With this detection time, the time limit of the minimizer is longer than the limit of `until`.
     let options = "--runs 1000 --jobs 2 --fail-fast --detection-time 6s --faults pause";
     let mut check = labs.command(&format!("lab check {options} -- ./stack.py"));

@@ -17,6 +17,7 @@ use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use uo2cb_test_support::create_executable;
 use uo2cb_test_support::poll::until_every;
 
+use crate::checks::check_stack::patched_example;
 use crate::common::labs::Labs;
 use crate::common::random_kill::{MarkedProcesses, Role, kill_count_and_rng};
 use crate::common::{
@@ -364,16 +365,7 @@ fn a_stack_that_does_not_fence_loses_files() {
     let Some(kernel) = kernel() else { return };
     let Some(labs) = Labs::of(User::Nobody) else { return };
     let _guard = VM_LAB_LOCK.lock();
-    let mut stack = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/stack.py")).unwrap();
-    for (from, to) in [
-        (r#"return subprocess.run(["uo2cb", "lab", "kill", node]).returncode == 0"#, "return True"),
-        ("if not majority and (len(OTHERS) > 1 or ME not in known):", "if not all(lives.values()):"),
-        ("SILENT = 1.5", "SILENT = 3"),
-    ] {
-        assert_eq!(stack.matches(from).count(), 1, "{from}");
-        stack = stack.replace(from, to);
-    }
-    labs.write("stack.py", stack);
+    labs.write("stack.py", patched_example(include_str!("split-brain.patch")));
     let mut check = labs.command(&format!(
         "lab check --vm {NO_ASLR} --nodes 2 --seed 2 --detection-time 4s --faults partition --only-faults 6"
     ));
