@@ -9,32 +9,9 @@ const DATAGRAM_COUNT: usize = 1_000;
 
 /// Reads a TCP stream to its end and prints whether it is intact. Then prints the numbers of the datagrams
 /// that have arrived.
-const RECEIVER: &str = r#"
-import socket
-datagrams = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-datagrams.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 20)
-datagrams.bind(("", 7000))
-server = socket.create_server(("", 7000))
-print("ready", flush=True)
-stream = server.accept()[0].makefile("rb").read()
-print(stream == bytes(range(250)) * 32)
-datagrams.setblocking(False)
-try:
-    while True:
-        print(int(datagrams.recv(99)))
-except BlockingIOError:
-    pass
-"#;
+const RECEIVER: &str = include_str!("impairment_receiver.py");
 
-const SENDER: &str = r#"
-import socket, sys, time
-datagrams = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-for number in range(int(sys.argv[1])):
-    datagrams.sendto(str(number).encode(), ("n2", 7000))
-    if number % 20 == 0:
-        time.sleep(0.001)
-socket.create_connection(("n2", 7000)).sendall(bytes(range(250)) * 32)
-"#;
+const SENDER: &str = include_str!("impairment_sender.py");
 
 #[test]
 #[ignore = "host tier: needs python3"]

@@ -9,40 +9,9 @@ use crate::common::{PYTHON, User, assert_contains_all, for_each_user, has_file, 
 /// Finds the local address through the default route, as many cluster programs do, and checks that the
 /// outside is unreachable. Then sends an unfragmented jumbo datagram to the other node, and a frame tagged
 /// with VLAN 5.
-const SENDER: &str = r#"
-import errno, socket
-probe = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-probe.connect(("192.0.2.1", 9))
-print(probe.getsockname()[0])
-world = socket.socket()
-world.settimeout(60)
-print(errno.errorcode[world.connect_ex(("192.0.2.1", 9))])
-IP_MTU_DISCOVER, IP_PMTUDISC_DO = 10, 2
-probe = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-probe.setsockopt(socket.IPPROTO_IP, IP_MTU_DISCOVER, IP_PMTUDISC_DO)
-probe.sendto(bytes(8000), ("n2", 7000))
-frames = socket.socket(socket.AF_PACKET, socket.SOCK_RAW)
-frames.bind(("eth0", 0))
-frames.send(bytes.fromhex("ffffffffffff" "020000000007" "81000005" "88b5") + b"tagged")
-"#;
+const SENDER: &str = include_str!("network_interfaces_sender.py");
 
-const RECEIVER: &str = r#"
-import socket, sys
-datagrams = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-datagrams.bind(("", 7000))
-datagrams.settimeout(60)
-SOL_PACKET, PACKET_AUXDATA, ALL = 263, 8, 3
-frames = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(ALL))
-frames.bind(("eth0", ALL))
-frames.setsockopt(SOL_PACKET, PACKET_AUXDATA, 1)
-frames.settimeout(60)
-print("ready", flush=True)
-print(len(datagrams.recv(9000)))
-frame = b""
-while frame[14:] != b"tagged":
-    frame, [(_, _, beside)], _, _ = frames.recvmsg(9000, 99)
-print(int.from_bytes(beside[16:18], sys.byteorder))
-"#;
+const RECEIVER: &str = include_str!("network_interfaces_receiver.py");
 
 fn interface_behaves_like_a_real_one(user: User) {
     let has_python = |_: &Labs| has_file(PYTHON, "network interfaces");

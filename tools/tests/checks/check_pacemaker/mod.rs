@@ -336,22 +336,7 @@ fn diskless_sbd_needs_more_than_two_nodes() {
 
 /// Gives the mock sbd the answers of an overloaded host. As soon as Corosync has quorum, one query times out, and
 /// Pacemaker then seems to start slowly. After the fault, every query times out.
-const SLOW_CRM_MON: &str = r#"#!/bin/sh
-case $* in *--include=dc,nodes*)
-    if grep -q ' fault ' "$LAB_RUN/events"; then exit 124; fi
-    corosync-quorumtool -s | grep -q 'Quorate: *Yes' || exit 102
-    echo >>/run/queries
-    case $(wc -l </run/queries) in 1) exit 124 ;; ? | 1[0-2]) exit 102 ;; esac
-    /usr/sbin/crm_mon "$@" | tee /run/answer
-    if grep -q 'with_quorum="true"' /run/answer; then : >"$UO2CB_DATA/armed"; fi
-    exit
-esac
-# Fail the driver's queries, which holds back the fault, until both watchdogs are armed.
-if [ -e /run/anchor ]; then
-    for node in n1 n2; do [ -e "$UO2CB_LAB/$node.data/armed" ] || exit 102; done
-fi
-exec /usr/sbin/crm_mon "$@"
-"#;
+const SLOW_CRM_MON: &str = include_str!("slow_crm_mon.sh");
 
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]

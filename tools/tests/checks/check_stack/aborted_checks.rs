@@ -13,17 +13,7 @@ use super::{labs_with_shell_stack, without_progress};
 use crate::common::{KillOnDrop, assert_contains_all, expect_exit, is_root};
 
 /// A stack for two nodes that passes a run without faults. It detects the death of its peer through a file lock.
-const STACK: &str = r#"[ "$UO2CB_NODE" = n1 ] && peer=n2 || peer=n1
-cd /sys/kernel/config/cluster/c
-exec 9>"$UO2CB_DATA/lock"
-flock 9
-ln -s "$PWD/node/$peer" heartbeat/R/$peer
-touch "$UO2CB_DATA/ready"
-until [ -e "$UO2CB_LAB/$peer.data/ready" ]; do sleep 0.2; done
-ln -s "$PWD/node/$UO2CB_NODE" "heartbeat/R/$UO2CB_NODE"
-flock "$UO2CB_LAB/$peer.data/lock" true
-uo2cb lab kill $peer && rm heartbeat/R/$peer
-exec sleep 1000"#;
+const STACK: &str = include_str!("two_node_stack.sh");
 
 #[test]
 fn a_crash_loop_is_reported_long_before_the_deadline() {

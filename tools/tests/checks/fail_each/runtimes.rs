@@ -35,17 +35,7 @@ const WRAPPERS: [(Hidden, &str); 5] = [
     (Hidden::Both, "{ PROGRAM; exit 1; } 2>/dev/null"),
 ];
 
-const C: &str = r#"
-#include <errno.h>
-#include <stdio.h>
-#include <stdlib.h>
-int main(int argc, char **argv) {
-    if (argv[1][0] == 'c') { BUG; }
-    errno = ENOMEM;
-    perror("runtime error: double free avoided after Segmentation fault");
-    perror("malloc()");
-    return 1;
-}"#;
+const C: &str = include_str!("crash.c");
 const GO: &str = r#"
 package main
 import ("fmt"; "os"; "runtime/debug")
@@ -59,17 +49,7 @@ fn main() -> Result<(), &'static str> {
     assert!(std::env::args().all(|argument| argument != "crash"));
     Err("the peer panicked at startup")
 }"#;
-const PYTHON: &str = r#"
-import logging, sys, threading
-def fail(): raise OSError("no cluster")
-def main():
-    try: fail()
-    except OSError: logging.exception("cannot create the cluster")
-if sys.argv[1] == "crash":
-    if "thread" in sys.argv: threading.Thread(target=fail).start()
-    else: fail()
-main()
-sys.exit(1)"#;
+const PYTHON: &str = include_str!("crash.py");
 const NODE: &str = r#"
 try { require('fs').mkdirSync('/'); } catch (error) { console.error(error); process.exitCode = 1; }
 require('fs').mkdir('/', (error) => process.argv[2] === 'crash' && error.details.text);"#;

@@ -402,22 +402,7 @@ fn regions_of_disk_heartbeat_are_left_alone() {
 
 /// A mock of the Corosync bridge. It records its calls and reports that n2 is waiting to be fenced. `$2` is
 /// the subcommand and `$3` its argument.
-const MOCK_BRIDGE: &str = r#"#!/bin/sh
-cd FOLDER
-case $2 in
-join) ln -s CLUSTER/node/n1 CLUSTER/node/n2 CLUSTER/heartbeat/R ;;
-leave) rm CLUSTER/heartbeat/R/* ;;
-fenced) rm "CLUSTER/heartbeat/R/$3" ;;
-status)
-    cat why >&2 && exit 2
-    links='{"name":"n1","unfenced":false},{"name":"n2","unfenced":true}' dead=
-    [ ! -h CLUSTER/heartbeat/R/n2 ] || dead='"n2"'
-    echo "{\"fence\":\"$(cat fence)\",\"node\":\"n1\",\"pid\":$(cat pid),\"regions\":[{\"links\":[$links],\"name\":\"R\",\"unfenced\":[$dead]}]}"
-    exit
-    ;;
-esac
-echo "$2 $3" >>told
-"#;
+const MOCK_BRIDGE: &str = include_str!("mock_bridge.sh");
 
 #[test]
 #[ignore = "host tier: needs resource-agents"]

@@ -231,33 +231,7 @@ fn charts_in_the_documentation_are_up_to_date() {
 }
 
 /// A script that replaces the page with a JSON report of its texts and layout problems.
-const LAYOUT_PROBE: &str = r#"<script>{
-const all = [...document.querySelectorAll("svg text, svg .mark, h1, h2, tr")].filter(
-    element => !element.closest(".mark") || element.matches(".mark"));
-const place = element => element.getBoundingClientRect();
-const svg = place(document.querySelector("svg"));
-const texts = all.map(element => element.textContent);
-const wrong = [];
-for (const [index, element] of all.entries()) {
-    const one = place(element);
-    if (!one.width || !one.height) wrong.push(`${texts[index]} is not to be seen`);
-    if (element.closest("svg") && (one.left < svg.left || one.right > svg.right || one.bottom > svg.bottom))
-        wrong.push(`${texts[index]} is cut off`);
-    for (let next = index + 1; next < all.length; next++) {
-        const other = place(all[next]), near = 2.5;  // Lines may touch: letters do not fill them.
-        if (one.right > other.left + near && other.right > one.left + near
-            && one.bottom > other.top + near && other.bottom > one.top + near)
-            wrong.push(`${texts[index]} and ${texts[next]} overlap`);
-    }
-}
-// The page must not scroll sideways. Only a chart that is wider than the window may scroll.
-if (document.documentElement.scrollWidth > WIDTH) wrong.push("the page scrolls");
-const count = selector => document.querySelectorAll(selector).length;
-const seen = { texts, wrong, marks: count("svg .mark"), rows: count("tr") };
-// Escape the characters that the browser would turn into HTML entities.
-const plain = JSON.stringify(seen).replace(/[<>&]/g, letter => "\\u00" + letter.charCodeAt().toString(16));
-document.documentElement.innerHTML = "<pre>" + plain + "</pre>";
-}</script>"#;
+const LAYOUT_PROBE: &str = include_str!("layout_probe.html");
 
 #[derive(Deserialize)]
 struct LayoutReport {

@@ -7,17 +7,7 @@ use crate::common::{TestEnv, User, text};
 
 /// A mock QEMU. It appends the name of its accelerator to the file `starts`. Then it runs the shell commands
 /// in `$kvm` or `$tcg`, depending on that accelerator.
-const QEMU: &str = r#"#!/bin/bash
-[[ $* =~ id=agent,fd=([0-9]+) ]] && agent=${BASH_REMATCH[1]}
-[[ $* =~ -initrd\ ([^ ]+) ]] && initrd=${BASH_REMATCH[1]}
-[[ $* =~ -gdb ]] && echo "$2 -gdb" >>starts || echo "$2" >>starts
-send() { printf "$1" >&"$agent"; }
-receive() { set -- $(head -c 9 <&"$agent" | od -An -tu1); head -c $(($6 + ($7 << 8) + ($8 << 16))) <&"$agent"; }
-hang() { exec perl -e 'sleep 300; mkdir "hang-ended"'; }
-boot() { send '\0\0\0\0B\0\0\0\0\0\0\0\0B\0\0\0\0'; receive; send '\0\0\0\0H\0\0\0\0'; receive; }
-succeed() { send '\1\0\0\0D\2\0\0\0\1x\1\0\0\0E\4\0\0\0\0\0\0\0'; hang; }
-eval "${!2}"
-"#;
+const QEMU: &str = include_str!("mock_qemu.sh");
 
 /// Shell commands that replace /dev in a private mount namespace. The new /dev/kvm is an empty file, so it
 /// can be opened on every host.
