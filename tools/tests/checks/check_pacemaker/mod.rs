@@ -13,16 +13,23 @@ use uo2cb_test_support::{create_executable, poll};
 const CIB: &str = include_str!("../../../examples/cib.xml");
 const CONF: &str = include_str!("../../../examples/corosync.conf");
 
-/// Runs the check and returns its exit status, stdout and stderr. The output directory deliberately has a
-/// space in its name.
-fn check(labs: &Labs, [conf, cib]: [&str; 2], options: &str) -> (Option<i32>, String, String) {
+#[derive(Debug)]
+struct CheckOutput {
+    status: Option<i32>,
+    output: String,
+    errors: String,
+}
+
+/// Runs the check. The output directory deliberately has a space in its name.
+fn check(labs: &Labs, [conf, cib]: [&str; 2], options: &str) -> CheckOutput {
     labs.write("corosync.conf", conf);
     labs.write("cib.xml", cib);
+
     let args = format!("lab check-pacemaker cib.xml --corosync corosync.conf {options}");
     // Cluster administrators may have these variables set. They must not affect the check.
     let variables = [("HOSTNAME", "desk"), ("CIB_file", "/nowhere"), ("CIB_shadow", "draft")];
     let output = labs.command(&args).args(["--output", "my check"]).envs(variables).output().unwrap();
-    (output.status.code(), text(&output.stdout), text(&output.stderr))
+    CheckOutput { status: output.status.code(), output: text(&output.stdout), errors: text(&output.stderr) }
 }
 
 fn cib_without_fencing() -> String {
@@ -33,24 +40,38 @@ fn cib_without_fencing() -> String {
 
 fn pacemaker_labs(user: User) -> Option<Labs> {
     let labs = Labs::with_namespaces(user)?;
-    let all = has_file("/usr/sbin/pacemakerd", "Pacemaker") && has_file("/usr/sbin/corosync", "Corosync");
-    all.then_some(labs)
+    if !has_file("/usr/sbin/pacemakerd", "Pacemaker") || !has_file("/usr/sbin/corosync", "Corosync") {
+        return None;
+    }
+    Some(labs)
 }
 
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn detects_a_fencing_race_without_a_fencing_delay() {
     let Some(labs) = pacemaker_labs(User::Current) else { return };
-    let (status, output, errors) =
+
+    let CheckOutput { status, output, errors } =
         check(&labs, [CONF, CIB], "--scenarios partition,kill --junit tests.xml --json");
+
     assert_eq!(status, Some(1), "{output}{errors}");
     let checked: CheckResult = serde_json::from_str(&output).unwrap();
     assert_eq!(rules(&checked), ["cut all-dead"; 2], "{output}");
+
     // The JSON does not say why a re-run with the suggested fix has failed.
     let reruns = ["cut", "cut-2"].map(|run| labs.read_or_empty(&format!("my check/{run}-again-1/events")));
     let proved = checked.broken.iter().filter(|broken| broken.proved == Some(true));
     assert_eq!(proved.count(), 1, "{reruns:?}\n{output}");
     assert_eq!(checked.broken[0].why.as_deref(), Some(&["no fence device has a delay".to_owned()][..]));
+    assert_timeline_shows_the_race(&labs);
+
+    assert_contains_all(
+        &labs.read("tests.xml"),
+        &["tests=\"4\" failures=\"2\"", "node crash on nord", "cause: no fence device has a delay"],
+    );
+}
+
+fn assert_timeline_shows_the_race(labs: &Labs) {
     let page = labs.read("my check/cut/timeline.html");
     assert_contains_all(
         &page,
@@ -58,15 +79,13 @@ fn detects_a_fencing_race_without_a_fencing_delay() {
     );
     assert_contains_all(&page, &["FAIL: fencing race [fencing-race]", "time since fault"]);
     assert_contains_all(&page, &["<td>nord</td><td>shop-web started</td>", "<td>sued fenced by nord</td>"]);
+
     for word in ["region", "linked", "heartbeat", "o2hb", "the daemon", "mounted on", "Blind faith"] {
         let page = page.replace(&*labs.path("").to_string_lossy(), "");
         let line = page.lines().find(|line| line.contains(word));
         assert_eq!(line, None, "the page mentions `{word}`, which is internal to the lab");
     }
     assert!(!page.contains("clock jumped back"), "a late verdict must not look like a clock jump");
-    let tests = labs.read("tests.xml");
-    assert!(tests.contains("tests=\"4\" failures=\"2\"") && tests.contains("node crash on nord"), "{tests}");
-    assert!(tests.contains("cause: no fence device has a delay"), "{tests}");
 }
 
 /// The configuration in `grown.xml` and `grown.conf` is full of features that need special handling. A
@@ -75,14 +94,17 @@ fn detects_a_fencing_race_without_a_fencing_delay() {
 #[ignore = "cluster tier: needs Pacemaker"]
 fn complex_cluster_passes_and_does_not_affect_the_host() {
     let Some(labs) = pacemaker_labs(User::Current) else { return };
-    let (alert, ran) = (labs.path("alert"), tempfile::NamedTempFile::new_in("/var/tmp").unwrap());
+    let alert = labs.path("alert");
+    let ran = tempfile::NamedTempFile::new_in("/var/tmp").unwrap();
     fs::write(&alert, format!("#!/bin/sh\necho ran >>{}\n", ran.path().display())).unwrap();
     for (path, mode) in [(&*alert, 0o755), (ran.path(), 0o666), (&labs.path(""), 0o755)] {
         fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
     }
     let cib = include_str!("grown.xml").replace("/usr/local/bin/alert", alert.to_str().unwrap());
-    let (status, output, errors) =
+
+    let CheckOutput { status, output, errors } =
         check(&labs, [include_str!("grown.conf"), &cib], "--scenarios partition --keep");
+
     assert_eq!(status, Some(0), "{output}{errors}");
     assert_contains_all(
         &output,
@@ -93,6 +115,7 @@ fn complex_cluster_passes_and_does_not_affect_the_host() {
             "not tested: shop-cache and shop-web, which never started because target-role=Stopped (cib.xml:14) is set\n",
         ],
     );
+
     assert_eq!(fs::read_to_string(ran.path()).unwrap(), "", "no real agent runs");
     let (secrets, _) = expect_exit(labs.external("grep").args(["-r", "top-secret", "my check"]), 1);
     assert_eq!(secrets, "", "passwords are not copied to the output directory");
@@ -104,7 +127,8 @@ fn run_is_repeated_if_the_lab_itself_fails() {
     let Some(labs) = pacemaker_labs(User::Current) else { return };
     let read = |name: &str| labs.read_or_empty(&format!("my check/power/{name}"));
     let marker = labs.path("my check/power/notes");
-    let (status, output, errors) = thread::scope(|scope| {
+
+    let CheckOutput { status, output, errors } = thread::scope(|scope| {
         let checked = scope.spawn(|| check(&labs, [CONF, CIB], "--scenarios kill --no-verify-fixes --keep"));
         // Partition the network, to simulate a switch that is starved of CPU. The partition must come well
         // before the check's own fault, so do not wait for Pacemaker to start the resources.
@@ -112,30 +136,38 @@ fn run_is_repeated_if_the_lab_itself_fails() {
             checked.is_finished() || read("n1.out").contains("Members[2]: 1 2")
         });
         assert!(!checked.is_finished(), "{:?}", checked.join());
+
         fs::write(&marker, "").unwrap();
         ok(labs.command("lab partition 1").args(["--dir", "my check/power/lab"]));
         checked.join().unwrap()
     });
+
     assert_eq!(status, Some(0), "{output}{errors}");
     assert_contains_all(&output, &["\nPASS  node crash on ", "\nPASS  no violations in 2 scenarios ("]);
+
     assert!(marker.exists(), "the user's file was removed with the first run");
     let modified = |path| fs::metadata(path).and_then(|found| found.modified()).unwrap();
     assert!(
         modified(labs.path("my check/power/node.sh")) > modified(marker),
         "the first run was not discarded"
     );
+
     // The directory must hold the second run. That run had the node crash, but not the partition that this
     // test injected.
     let journal = read("lab/faults.log");
-    assert!(journal.contains("killed") && !journal.contains("cut"), "{journal}");
+    assert!(journal.contains("killed"), "{journal}");
+    assert!(!journal.contains("cut"), "{journal}");
 }
 
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn detects_split_brain_without_fencing_as_an_ordinary_user() {
     let Some(labs) = pacemaker_labs(User::Nobody) else { return };
-    let off = cib_without_fencing();
-    let (status, output, errors) = check(&labs, [CONF, &off], "--scenarios partition --no-verify-fixes");
+    let cib = cib_without_fencing();
+
+    let CheckOutput { status, output, errors } =
+        check(&labs, [CONF, &cib], "--scenarios partition --no-verify-fixes");
+
     assert_eq!(status, Some(1), "{output}{errors}");
     assert!(output.starts_with("nord, sued: shop (2 resources), 2 fence devices\n"), "{output}");
     assert_contains_all(
@@ -146,6 +178,7 @@ fn detects_split_brain_without_fencing_as_an_ordinary_user() {
             " isolated): no node was fenced; shop moved to sued\n      cause: fencing is disabled: stonith-enabled=false (cib.xml:6)\n",
         ],
     );
+
     let end = "not tested: even splits, and any other partition than one isolated node\n\
                not tested: dependencies between resources, such as a missing order or colocation constraint\n\
                not tested: the real fence devices, resource agents and disks\n";
@@ -156,14 +189,15 @@ fn detects_split_brain_without_fencing_as_an_ordinary_user() {
 #[ignore = "cluster tier: needs Pacemaker"]
 fn quorum_without_fencing_does_not_prevent_split_brain() {
     let Some(labs) = pacemaker_labs(User::Current) else { return };
-    let off = cib_without_fencing();
+    let cib = cib_without_fencing();
     // The node that runs the service loses quorum, and is still stopping the service when the other node
     // starts it.
     let conf = CONF.replace("two_node: 1", "auto_tie_breaker: 1\nauto_tie_breaker_node: highest");
     assert_ne!(conf, CONF);
     let options = "--scenarios partition --jobs 1 --no-verify-fixes --json --junit tests.xml";
-    let (status, output, errors) = thread::scope(|scope| {
-        let checked = scope.spawn(|| check(&labs, [&conf, &off], options));
+
+    let CheckOutput { status, output, errors } = thread::scope(|scope| {
+        let checked = scope.spawn(|| check(&labs, [&conf, &cib], options));
         // Create a file that prevents the second scenario from starting. The resulting error must not hide
         // the result of the first scenario.
         poll::until("the first scenario has started", || {
@@ -172,15 +206,16 @@ fn quorum_without_fencing_does_not_prevent_split_brain() {
         labs.write("my check/cut-2", "mine");
         checked.join().unwrap()
     });
+
     assert_eq!(status, Some(1), "{output}{errors}");
     let checked: CheckResult = serde_json::from_str(&output).unwrap();
     // The mock agent must delay its stop on the isolated node, so the split brain must last at least 4 s.
     // Without that delay, the two resources would stop in a second each.
-    assert!(checked.broken[0].rule == "twice" && checked.broken[0].seconds >= Some(4), "{output}");
-    assert!(
-        checked.runs == 1 && checked.error.is_some_and(|why| why.starts_with("my check/cut-2: ")),
-        "{output}"
-    );
+    assert_eq!(checked.broken[0].rule, "twice", "{output}");
+    assert!(checked.broken[0].seconds >= Some(4), "{output}");
+    assert_eq!(checked.runs, 1, "{output}");
+    assert!(checked.error.is_some_and(|why| why.starts_with("my check/cut-2: ")), "{output}");
+
     assert_contains_all(
         &labs.read("tests.xml"),
         &["tests=\"2\" failures=\"1\" errors=\"1\"", "<failure type=\"twice\""],
@@ -189,7 +224,8 @@ fn quorum_without_fencing_does_not_prevent_split_brain() {
 
 /// Runs the check with `--json`. Returns the exit status, the result, and one line for each run.
 fn check_json(labs: &Labs, files: [&str; 2], options: &str) -> (Option<i32>, CheckResult, Vec<String>) {
-    let (status, output, errors) = check(labs, files, &format!("--no-verify-fixes --json {options}"));
+    let CheckOutput { status, output, errors } =
+        check(labs, files, &format!("--no-verify-fixes --json {options}"));
     let checked: CheckResult = serde_json::from_str(&output).unwrap_or_else(|_| panic!("{output}{errors}"));
     let line = |run: &CheckedScenario| format!("{} {} {}: {}", run.result, run.fault, run.node, run.text);
     let lines = checked.scenarios.iter().flatten().map(line).collect();
@@ -205,7 +241,7 @@ fn rules(checked: &CheckResult) -> Vec<String> {
 fn cib_with(cib: &str, parent: &str, xml: &str) -> String {
     let end = format!("</{parent}>");
     let cib = cib.replace(&format!("<{parent}/>"), &format!("<{parent}>{end}"));
-    assert!(cib.contains(&end));
+    assert!(cib.contains(&end), "no {end} in {cib}");
     cib.replacen(&end, &format!("{xml}{end}"), 1)
 }
 
@@ -216,8 +252,10 @@ fn safe_cluster_passes_hang_corosync_crash_stop_failure_and_cold_start() {
     let Some(labs) = pacemaker_labs(User::Current) else { return };
     let sticky = "<rsc_defaults><meta_attributes id='d'><nvpair id='s' name='resource-stickiness' value='1'/></meta_attributes></rsc_defaults>";
     let files = [&*CONF.replace("knet", "udpu"), &cib_with(CIB, "configuration", sticky)];
+
     let (status, checked, runs) =
         check_json(&labs, files, "--scenarios pause,kill-corosync,stop-failure,partitioned-start --jobs 3");
+
     let failover = "nord: sued fenced nord with power-nord; shop moved to sued";
     let idle = "sued: nord fenced sued with power-sued; shop kept running";
     let cold = "no node was fenced; nothing started until the partition was healed";
@@ -230,27 +268,33 @@ fn safe_cluster_passes_hang_corosync_crash_stop_failure_and_cold_start() {
         format!("pass cold nord: {cold}"),
         format!("pass cold sued: {cold}"),
     ];
-    assert_eq!((status, &runs[..]), (Some(0), &expected[..]), "{checked:?}");
+    assert_eq!(runs, expected, "{checked:?}");
+    assert_eq!(status, Some(0), "{checked:?}");
+
     let transport = "the Corosync transport as configured (the lab used no encryption)";
-    assert!(checked.untested.unwrap().contains(&transport.into()));
-    assert!(checked.hints[0].text.starts_with("if nord or sued loses power, so does its BMC"));
+    assert!(checked.untested.as_ref().unwrap().contains(&transport.into()), "{checked:?}");
+    assert!(checked.hints[0].text.starts_with("if nord or sued loses power, so does its BMC"), "{checked:?}");
 }
 
 /// The configuration is in crmsh syntax.
 #[test]
 #[ignore = "cluster tier: needs Pacemaker and crmsh"]
 fn cluster_without_fencing_fails_corosync_crash_stop_failure_and_cold_start() {
-    let Some(labs) = pacemaker_labs(User::Current).filter(|_| has_file("/usr/sbin/crm", "crmsh")) else {
+    let Some(labs) = pacemaker_labs(User::Current) else { return };
+    if !has_file("/usr/sbin/crm", "crmsh") {
         return;
-    };
+    }
+
     let cib = "node 1: nord\nnode 2: sued\nprimitive ip IPaddr2 \\\n\tparams ip=192.0.2.9\nprimitive old Dummy\n\
                location a old -inf: nord\nlocation b old -inf: sued\n\
                property cib-bootstrap-options: \\\n\tstonith-enabled=false \\\n\tno-quorum-policy=ignore\n";
+
     let (status, checked, _) = check_json(
         &labs,
         [CONF, cib],
         "--scenarios kill-corosync,stop-failure,partitioned-start --jobs 3 --junit tests.xml",
     );
+
     let expected = [
         "daemon twice",
         "cold twice",
@@ -262,12 +306,14 @@ fn cluster_without_fencing_fails_corosync_crash_stop_failure_and_cold_start() {
         "cold start",
         "cold start",
     ];
-    assert_eq!((status, rules(&checked)), (Some(1), expected.map(String::from).to_vec()), "{checked:?}");
+    assert_eq!(status, Some(1), "{checked:?}");
+    assert_eq!(rules(&checked), expected, "{checked:?}");
     assert_eq!(
         checked.broken[0].why,
         Some(vec!["fencing is disabled: stonith-enabled=false (cib.xml:9)".into()])
     );
     assert_eq!(checked.broken[3].text, "ip failed and was not recovered on any node");
+
     assert_contains_all(
         &labs.read("tests.xml"),
         &["failures=\"5\"", "<failure type=\"twice\"", "[start-failure]: old did not start"],
@@ -284,8 +330,11 @@ fn faults_target_every_node_that_runs_a_resource() {
         <rsc_location id='b' rsc='scratch' node='sued' score='-INFINITY' resource-discovery='never'/>
         <rsc_location id='cli-ban-ledger' rsc='ledger' node='nord' score='-INFINITY'/>";
     let cib = cib_with(&cib_with(CIB, "resources", &resources.concat()), "constraints", constraints);
+
     let (status, checked, runs) = check_json(&labs, [CONF, &cib], "--scenarios kill --may-stop scratch");
-    assert_eq!((status, rules(&checked)), (Some(1), vec!["power nobody".into()]), "{checked:?}");
+
+    assert_eq!(status, Some(1), "{checked:?}");
+    assert_eq!(rules(&checked), ["power nobody"], "{checked:?}");
     assert_eq!(
         runs[0],
         "pass power nord: sued fenced nord with power-nord; shop moved to sued; scratch stopped because --may-stop allows it"
@@ -302,7 +351,9 @@ fn faults_target_every_node_that_runs_a_resource() {
 fn idle_node_is_crashed_and_must_be_fenced() {
     let Some(labs) = pacemaker_labs(User::Current) else { return };
     let cib = CIB.replace(r#"name="hostname" value="sued""#, r#"name="hostname" value="other""#);
+
     let (status, checked, runs) = check_json(&labs, [CONF, &cib], "--scenarios kill");
+
     assert_eq!(status, Some(3), "{checked:?}");
     assert!(runs[0].starts_with("pass power nord: "), "{runs:?}");
     assert_eq!(runs[1], "inconclusive power sued: sued stayed unclean; shop kept running");
@@ -310,7 +361,8 @@ fn idle_node_is_crashed_and_must_be_fenced() {
 
 /// The example cluster with watchdog fencing instead of its fence devices.
 fn diskless_sbd_cib() -> String {
-    let (start, end) = (CIB.find("<primitive id=\"power-nord\"").unwrap(), CIB.find("</resources>").unwrap());
+    let start = CIB.find("<primitive id=\"power-nord\"").unwrap();
+    let end = CIB.find("</resources>").unwrap();
     let timeout = "<nvpair id='watchdog' name='stonith-watchdog-timeout' value='10s'/>";
     cib_with(&[&CIB[..start], &CIB[end..]].concat(), "cluster_property_set", timeout)
 }
@@ -320,7 +372,8 @@ fn diskless_sbd_cib() -> String {
 fn diskless_sbd_needs_more_than_two_nodes() {
     let Some(labs) = pacemaker_labs(User::Current) else { return };
     let (status, checked, _) = check_json(&labs, [CONF, &diskless_sbd_cib()], "--scenarios kill");
-    assert_eq!((status, rules(&checked)), (Some(1), vec!["power nobody".into(); 2]), "{checked:?}");
+    assert_eq!(status, Some(1), "{checked:?}");
+    assert_eq!(rules(&checked), ["power nobody"; 2], "{checked:?}");
     assert_eq!(checked.broken[0].text, "sued reset itself, so shop did not run on any node");
 
     let third = "nodelist {\nnode {\nname: west\nnodeid: 3\nring0_addr: 10.61.0.3\n}";
@@ -362,18 +415,26 @@ fn slow_queries_neither_cause_nor_prevent_a_watchdog_reset() {
 #[test]
 #[ignore = "cluster tier: needs Pacemaker and a quorum device"]
 fn unknown_fence_agent_makes_a_scenario_inconclusive() {
-    let has_qnetd = |_: &Labs| has_file("/usr/bin/corosync-qnetd", "a quorum device");
-    let Some(labs) = pacemaker_labs(User::Current).filter(has_qnetd) else { return };
+    let Some(labs) = pacemaker_labs(User::Current) else { return };
+    if !has_file("/usr/bin/corosync-qnetd", "a quorum device") {
+        return;
+    }
+
     let conf = CONF.replace(
         "two_node: 1",
         "device {\nmodel: net\nvotes: 1\nnet {\nhost: 192.0.2.9\nalgorithm: ffsplit\n}\n}",
     );
     let cib = CIB.replace("fence_ipmilan", "fence_homemade");
+
     let (status, checked, runs) = check_json(&labs, [&conf, &cib], "--scenarios kill --junit tests.xml");
+
     let expected = "inconclusive power nord: sued fenced nord with power-nord; shop moved to sued";
-    assert_eq!((status, &*runs[0]), (Some(3), expected), "{checked:?}");
+    assert_eq!(status, Some(3), "{checked:?}");
+    assert_eq!(runs[0], expected, "{checked:?}");
+
     let reason = "the check does not know what fence_homemade does";
-    assert!(checked.broken.is_empty() && checked.error.is_some_and(|error| error.ends_with(reason)));
+    assert!(checked.broken.is_empty(), "{checked:?}");
+    assert!(checked.error.as_ref().is_some_and(|error| error.ends_with(reason)), "{checked:?}");
     assert_contains_all(&labs.read("tests.xml"), &["failures=\"0\" errors=\"1\"", reason]);
 }
 
@@ -385,8 +446,11 @@ fn storage_fencing_leaves_the_node_running() {
         .replace("fence_ipmilan", "fence_scsi")
         .replace("external/ipmi", "fence_scsi")
         .replace("\"hostname\"", "\"pcmk_host_list\"");
+
     let (status, checked, runs) = check_json(&labs, [CONF, &cib], "--scenarios pause");
-    assert_eq!((status, &*checked.broken[0].rule), (Some(1), "twice"), "{checked:?}");
+
+    assert_eq!(status, Some(1), "{checked:?}");
+    assert_eq!(checked.broken[0].rule, "twice", "{checked:?}");
     assert!(checked.broken[0].text.starts_with("shop-web was active on nord and sued"), "{checked:?}");
     assert!(
         runs[0].contains("sued cut nord off from storage with power-nord, and nord kept running"),
@@ -400,6 +464,7 @@ fn unusable_configurations_are_rejected_early() {
     let Some(labs) = pacemaker_labs(User::Current) else { return };
     labs.write("corosync.conf", CONF);
     labs.write("cib.xml", "node 1: nord\nprimitive x Dummy\nlocation l x top-secret passwd=top-secret\n");
+
     for (args, why) in [
         ("check-pacemaker cib.xml --corosync corosync.conf", "cib.xml: crmsh cannot convert this text: "),
         ("check-pacemaker none.xml --corosync corosync.conf", "none.xml: No such file or directory"),
@@ -410,8 +475,10 @@ fn unusable_configurations_are_rejected_early() {
     ] {
         labs.fails(&format!("lab {args}"), why);
     }
+
     let errors = stderr_of(&mut labs.command("lab check-pacemaker cib.xml --corosync corosync.conf"));
-    assert!(!errors.contains("top-secret"));
+    assert!(!errors.contains("top-secret"), "{errors}");
+
     let token = CONF.replace("version: 2", "token: 5s");
     let maintenance = CIB.replace("stonith-enabled", "maintenance-mode");
     let invalid = CIB.replace("<group id", "<group colour=\"red\" id");
@@ -426,17 +493,25 @@ fn unusable_configurations_are_rejected_early() {
         ),
         ([CONF, &invalid], "cib.xml: Pacemaker rejected the CIB: line 11: "),
     ] {
-        let (status, _, errors) = check(&labs, files, "--scenarios partitioned-start");
-        assert!(
-            status == Some(3) && errors.contains(why) && errors.lines().count() == 1,
-            "{status:?}: {errors}"
-        );
+        let CheckOutput { status, errors, .. } = check(&labs, files, "--scenarios partitioned-start");
+        assert_eq!(status, Some(3), "{status:?}: {errors}");
+        assert!(errors.contains(why), "{status:?}: {errors}");
+        assert_eq!(errors.lines().count(), 1, "{status:?}: {errors}");
     }
-    // Make the boot script of each node fail.
+}
+
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn a_failed_boot_script_is_reported() {
+    let Some(labs) = pacemaker_labs(User::Current) else { return };
+    labs.write("corosync.conf", CONF);
     labs.write("cib.xml", CIB);
+
+    // Make the boot script of each node fail.
     fs::create_dir(labs.path("bin")).unwrap();
     create_executable::script(&labs.path("bin/setpriv"), "#!/bin/sh\necho setpriv failed; exit 5\n");
     let path = format!("{}:{}", labs.path("bin").display(), std::env::var("PATH").unwrap());
+
     let mut broken = labs.command(
         "lab check-pacemaker cib.xml --corosync corosync.conf --scenarios partitioned-start --timeout 60m --jobs 1",
     );

@@ -18,10 +18,13 @@ const STACK: &str = include_str!("two_node_stack.sh");
 #[test]
 fn a_crash_loop_is_reported_long_before_the_deadline() {
     let Some(labs) = labs_with_shell_stack("echo cannot read x.conf; exit 7") else { return };
+
     let args = "lab check --nodes 2 --timeout 60m --output=-out --json --junit=-x -- ./stack.sh";
     let (output, errors) = labs.expect_exit(args, 3);
+
     let errors = without_progress(&errors);
     assert_eq!(errors.lines().count(), 1, "{errors}");
+
     let checked: CheckResult = serde_json::from_str(&output).unwrap();
     for report in [errors, checked.error.unwrap(), labs.read("-x")] {
         assert_contains_all(
@@ -46,6 +49,7 @@ fn a_running_check_shows_its_results_and_protects_its_directory() {
         KillOnDrop(check.spawn().unwrap())
     };
     let read = |name| labs.read_or_empty(name);
+
     let mut check = start("./stack.sh");
     until("the first run is reported and the second has started", || {
         assert_eq!(check.0.try_wait().unwrap(), None, "{}", read("check/tests.xml"));
@@ -53,6 +57,7 @@ fn a_running_check_shows_its_results_and_protects_its_directory() {
             && read("check/tests.xml").contains("tests=\"2\" failures=\"0\" errors=\"1\"")
             && read("check/1-2/n1.out") == "hung\n"
     });
+
     for second in [format!("{options} -- ./stack.sh"), "--pacemaker cib.xml".into()] {
         labs.fails(&format!("lab check {second}"), "INCONCLUSIVE: check: in use by another check");
     }
@@ -68,17 +73,21 @@ fn a_running_check_shows_its_results_and_protects_its_directory() {
     );
 
     for name in ["check/1-2/notes", "check/1-mine/n1.out"].map(|name| labs.path(name)) {
-        fs::create_dir_all(name.parent().unwrap()).and_then(|()| fs::write(name, "mine")).unwrap();
+        fs::create_dir_all(name.parent().unwrap()).unwrap();
+        fs::write(name, "mine").unwrap();
     }
+
     let killed = start("./stack.sh hang");
     until("the next check has started the stack", || {
         ["check/1/n1.out", "check/1/n2.out"].map(read) == ["hung\n"; 2]
     });
     drop(killed);
+
     labs.fails(&format!("lab check {options} -- ./nothing"), "./nothing: No such file or directory");
     assert!(!labs.path("check/1").exists(), "the files of the killed check are removed");
     assert_eq!(labs.path("check/1-2").read_dir().unwrap().count(), 1);
-    assert_eq!([read("check/1-2/notes"), read("check/1-mine/n1.out")], ["mine", "mine"]);
+    assert_eq!(read("check/1-2/notes"), "mine");
+    assert_eq!(read("check/1-mine/n1.out"), "mine");
 }
 
 #[test]
@@ -86,6 +95,7 @@ fn usage_errors_are_reported_before_any_run() {
     let Some(labs) = labs_with_shell_stack("touch started") else { return };
     fs::create_dir_all(labs.path("check/20")).unwrap();
     labs.write("check/20/n1.out", "mine");
+
     for (arguments, status, message) in [
         ("./stack.sh", 2, "put `--` before the command: uo2cb lab check -- ./stack.sh\n"),
         ("--runs 2 sh -e ./stack.sh --port 1", 2, ": uo2cb lab check -- sh -e ./stack.sh --port 1\n"),
@@ -97,6 +107,7 @@ fn usage_errors_are_reported_before_any_run() {
     ] {
         labs.expect_error(&format!("lab check {arguments}"), status, message);
     }
+
     assert!(!labs.path("started").exists());
     assert_eq!(labs.read("check/20/n1.out"), "mine");
 }
@@ -114,13 +125,16 @@ starts=$(wc -l <"$UO2CB_DATA/starts")
 {STACK}"#
     );
     let Some(labs) = labs_with_shell_stack(&stack) else { return };
+
     let args =
         "lab check --json --nodes 2 --seed 1 --faults kill --only-faults 1 --detection-time 1s -- ./stack.sh";
     let checked: CheckResult = serde_json::from_str(&labs.expect_exit(args, 1).0).unwrap();
+
     assert_eq!(checked.broken[0].rule, "rest", "{checked:?}");
     let mut causes = checked.broken[0].why.iter().flatten();
     let suffix = " times, last with status 9; stack output: cannot parse the state file";
     let exits = causes.find_map(|cause| cause.strip_suffix(suffix)?.rsplit(' ').next()?.parse::<u32>().ok());
+
     // The check must stop well before its deadline of 60 s. By then, the stack would have exited about 120
     // times, because it is restarted at most every 0.5 s.
     assert!(exits.is_some_and(|exits| exits < 70), "{checked:?}");
@@ -134,14 +148,16 @@ cd /sys/kernel/config/cluster/c
 ln -s "$PWD/node/$UO2CB_NODE" "heartbeat/R/$UO2CB_NODE"
 exec sleep 1000"#;
     let Some(labs) = labs_with_shell_stack(stack) else { return };
+
     let args = "lab check --nodes 2 --seed 1 --detection-time 1s --jobs 1 --timeout 60m -- ./stack.sh";
     let (output, errors) = labs.expect_exit(args, 1);
+
     assert_contains_all(&output, &["FAIL  premature join [premature-join]: "]);
     assert_contains_all(
         &errors,
         &["minimization stopped: the stack no longer starts: ", "status 7; ", "cannot read x.conf"],
     );
-    assert_eq!(labs.path("check").read_dir().unwrap().count(), 1, "the trial runs are removed");
+    assert_eq!(labs.path("check").read_dir().unwrap().count(), 1, "the minimizer's runs are removed");
 }
 
 #[test]
@@ -150,11 +166,14 @@ fn a_run_whose_logs_or_report_cannot_be_written_does_not_pass() {
     // The disk fills up just before the end of the run, and the stack does not notice.
     let fill = r#"[ ! -e "$OLDPWD/fill" ] || cat /dev/zero >"$UO2CB_DATA/zeros"; uo2cb lab kill"#;
     let stack = STACK.replace("uo2cb lab kill", fill);
-    let Some(labs) = labs_with_shell_stack(&stack).filter(|_| is_root("a check on a full disk")) else {
+    let Some(labs) = labs_with_shell_stack(&stack) else { return };
+    if !is_root("a check on a full disk") {
         return;
-    };
+    }
+
     fs::create_dir(labs.path("check")).unwrap();
     let check = format!("{} lab check --nodes 2 --seed 1 --only-faults none", labs.quoted_program());
+
     for (script, message) in [
         (format!("{check} --junit /dev/full -- ./stack.sh"), "/dev/full: No space left"),
         (
@@ -168,6 +187,7 @@ fn a_run_whose_logs_or_report_cannot_be_written_does_not_pass() {
         assert!(errors.contains(message), "{script}: {errors}");
         assert!(!output.contains("PASS  no violations"), "{script}");
     }
+
     assert_contains_all(&labs.read("tests.xml"), &["errors=\"1\""]);
 }
 
@@ -182,6 +202,7 @@ echo 'fatal: why'
 touch printed
 exec sleep 1000"#;
     let Some(labs) = labs_with_shell_stack(stack) else { return };
+
     let mut check = labs.command("lab check --nodes 2 --seed 1 --timeout 60m -- ./stack.sh");
     let mut check = KillOnDrop(check.stderr(Stdio::null()).spawn().unwrap());
     let output = until_some("the output file exists", || File::open(labs.path("check/1/n1.out")).ok());

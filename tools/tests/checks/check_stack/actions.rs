@@ -18,6 +18,7 @@ fn each_effect_hits_a_fence_and_a_call() {
         ("stall-at-call n1 before unlink-peer 1s", "stack on n1 stalls for 1000 ms before unlink of a peer"),
         ("kill-stack-at-call all after symlink-own", "stack on n3 killed after symlink of the local node"),
     ];
+
     in_parallel(2, &cases, |(step, text)| {
         let Some(labs) = labs_with_long_silence(&[]) else { return };
         let steps = format!("0s recover\n0s {step}\n1s pause n3 for 15s");
@@ -32,7 +33,9 @@ fn each_effect_hits_a_fence_and_a_call() {
 fn a_fence_completes_although_its_victim_reboots_immediately() {
     let patch = include_str!("patches/hang-at-shutdown.patch");
     let Some(labs) = labs_with_example(User::Current, &[patch]) else { return };
+
     replay(&labs, "0s stop n3 for 0.1s", "--keep --timeout 60s -- ./stack.py", 0);
+
     for output in ["n1.out", "n2.out"].map(|name| labs.read(&format!("check/replay/{name}"))) {
         assert!(!output.contains("did not finish"), "{output}");
     }
@@ -42,8 +45,10 @@ fn a_fence_completes_although_its_victim_reboots_immediately() {
 #[ignore = "host tier: needs python3"]
 fn a_seed_finds_a_stack_that_dies_while_it_fences() {
     let Some(labs) = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS, PENDING_FENCE]) else { return };
+
     let options = "--seed 1 --faults kill-stack-at-call --detection-time 4s --timeout 10s --no-minimize";
     let (report, _) = labs.expect_exit(&format!("lab check {options} -- ./stack.py"), 1);
+
     assert_contains_all(&report, &["[dead-not-removed]", "killed before fence of a peer"]);
     assert_contains_all(
         &labs.read("check/1/schedule.txt"),
@@ -71,7 +76,8 @@ fn other_node_numbers_expose_a_stack_that_derives_them_from_names() {
     labs.write("schedule", labs.read("schedule").replace("kill-stack n1", "renumber"));
     let output = labs.run("lab check --replay schedule --timeout 10s -- ./stack.py");
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    assert!(!output.status.success() && text.contains("nodes numbered in reverse"), "{text}");
+    assert!(!output.status.success(), "{text}");
+    assert!(text.contains("nodes numbered in reverse"), "{text}");
 }
 
 #[test]
@@ -79,6 +85,7 @@ fn other_node_numbers_expose_a_stack_that_derives_them_from_names() {
 fn a_node_must_survive_a_request_to_leave_a_busy_region() {
     let patch = include_str!("patches/groups-self-fence-at-busy-leave.patch");
     let Some(labs) = labs_with_groups(&[patch]) else { return };
+
     // These are the steps of the seed's trial of a busy leave.
     let trial = "--regions 1 --seed 1 --only-faults 2002,2003 --detection-time 2s";
     let options = "--reboot-delay 500ms --ignore-rule needless-fence --timeout 120s";
@@ -93,6 +100,7 @@ fn a_node_must_survive_a_request_to_leave_a_busy_region() {
 fn a_wait_at_an_action_outlasts_a_slow_rejoin() {
     let patch = include_str!("patches/late-unlink-after-fence.patch");
     let Some(labs) = labs_with_example(User::Current, &[patch]) else { return };
+
     let options = "--seed 2 --only-faults 2002,2003 --detection-time 3s --reboot-delay 100ms --timeout 120s";
     let (report, _) = labs.expect_exit(&format!("lab check {options} -- ./stack.py"), 1);
     assert_contains_all(&report, &["[live-eviction]"]);

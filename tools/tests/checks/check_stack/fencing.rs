@@ -72,6 +72,7 @@ fn a_fence_without_a_fault_is_reported() {
         &labs.path("helper"),
         "#!/bin/sh\n[ $2 = R ] || { mkdir /sys/kernel/config/cluster/c/heartbeat/$2; sleep 999; }",
     );
+
     let report =
         replay(&labs, "1s mount n1 V1", "--json --timeout 10s --mount-helper ./helper -- ./stack.py", 1);
 
@@ -81,6 +82,9 @@ fn a_fence_without_a_fault_is_reported() {
         "needless-fence" => {
             assert_eq!(result.broken[0].text, "n1 fenced n2, although no fault had been injected")
         }
-        rule => assert!(rule == "join-failure" && is_warning, "{result:?}"),
+        rule => {
+            assert_eq!(rule, "join-failure", "{result:?}");
+            assert!(is_warning, "no warning about the fence: {result:?}");
+        }
     }
 }

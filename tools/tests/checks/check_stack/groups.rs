@@ -37,14 +37,12 @@ fn group_example_stack_passes() {
     let Some(labs) = labs_with_groups(&[]) else { return };
     let result: CheckResult =
         labs.json("lab check --json --regions 2 --runs 3 --jobs 2 --timeout 120s -- ./groups.py");
+
     assert_eq!(Vec::from_iter(result.regions.unwrap()), ["R", "V1", "V2"]);
-    assert!(result.leave_latency.is_some_and(|latency| latency.median_ms <= latency.max_ms));
-    assert!(
-        result.joins > result.leaves && result.leaves > Some(0),
-        "{:?} {:?}",
-        result.joins,
-        result.leaves
-    );
+    let latency = result.leave_latency.unwrap();
+    assert!(latency.median_ms <= latency.max_ms, "{latency:?}");
+    assert!(result.joins > result.leaves, "{:?} joins, {:?} leaves", result.joins, result.leaves);
+    assert!(result.leaves > Some(0), "{:?} leaves", result.leaves);
 }
 
 /// Seed 15 delays the removal of each node's own symlink.
@@ -52,8 +50,10 @@ fn group_example_stack_passes() {
 #[ignore = "host tier: needs python3"]
 fn a_delayed_leave_is_minimized_and_recurs() {
     let Some(labs) = labs_with_groups(&[SLOW_LEAVE]) else { return };
+
     let check = "lab check --regions 1 --seed 15 --detection-time 8s";
     let (report, _) = labs.expect_exit(&format!("{check} -- ./groups.py --timeout 10"), 1);
+
     assert_contains_all(
         &report,
         &["FAIL  live node evicted", "fault: all nodes wait 2000 ms before unlink of the local node"],
@@ -118,6 +118,7 @@ until [ -e n1.5 ] && [ -e n2.5 ]; do sleep 0.1; done
 ln -s $c/node/$UO2CB_NODE $c/heartbeat/R/$UO2CB_NODE
 exec sleep 999"#;
     let Some(labs) = labs_with_shell_stack(stack) else { return };
+
     let options =
         "--nodes 2 --regions 1 --seed 5 --faults kill --detection-time 2s --timeout 10s --mount-helper false";
     labs.expect_error(&format!("lab check {options} -- ./stack.sh"), 3, "(last exit status: 1)");

@@ -62,7 +62,11 @@ fn in_parallel<T: Sync>(jobs: usize, items: &[T], work: impl Fn(&T) + Sync) {
 /// Applies `patches` to the example stack and saves the result as `stack.py`. Returns `None` if the test cannot
 /// run on this host.
 fn labs_with_example(user: User, patches: &[&str]) -> Option<Labs> {
-    let labs = Labs::of(user).filter(|_| has_file(PYTHON, "a stack in Python") && can_unshare(user))?;
+    let labs = Labs::of(user)?;
+    if !has_file(PYTHON, "a stack in Python") || !can_unshare(user) {
+        return None;
+    }
+
     let example = fs::read_to_string(EXAMPLE_STACK).unwrap();
     create_executable::script(&labs.path("stack.py"), &apply_patches(&example, patches));
     Some(labs)
@@ -80,18 +84,20 @@ fn labs_with_shell_stack(script: &str) -> Option<Labs> {
 
 fn assert_example_passes(user: User, options: &str) {
     let Some(labs) = labs_with_example(user, &[]) else { return };
+
     let output = labs.ok(&format!("lab check --runs 2 --jobs 2 --timeout 120s {options} -- ./stack.py"));
+
     let (untested, lines): (Vec<_>, Vec<_>) =
         output.lines().partition(|line| line.starts_with("not tested: "));
     assert!(untested.iter().any(|line| line.contains("Identify nodes by name")), "{output}");
-    assert!(
-        !output.contains("Monitor your own agent") && output.contains("; 20 runs try them all"),
-        "{output}"
-    );
+    assert!(!output.contains("Monitor your own agent"), "{output}");
+    assert!(output.contains("; 20 runs try them all"), "{output}");
+
     // On a busy host, a starved node may be fenced, which adds a warning before these lines.
     let [.., activity, detection_time, verdict] = lines[..] else { panic!("{output}") };
     assert!(verdict.starts_with("PASS  no violations in 2 runs ("), "{output}");
-    assert!(activity.starts_with("stack activity: ") && !activity.contains(": 0 symlinks"), "{output}");
+    assert!(activity.starts_with("stack activity: "), "{output}");
+    assert!(!activity.contains(": 0 symlinks"), "{output}");
     assert!(detection_time.starts_with("failure detection time: "), "{output}");
     assert!(detection_time.ends_with(" faults lasted longer)"), "{output}");
     assert!(!labs.path("check").exists(), "the output directory is removed");
@@ -108,6 +114,7 @@ until [ -e "$UO2CB_LAB/n1.data/ready" ] && [ -e "$UO2CB_LAB/n2.data/ready" ]; do
 ln -s $c/node/$UO2CB_NODE $c/heartbeat/R/$UO2CB_NODE
 sleep 999"#;
     let Some(labs) = labs_with_shell_stack(stack) else { return };
+
     labs.expect_exit(
         "lab check --nodes 2 --seed 1 --only-faults none --timeout 5s --no-minimize -- ./stack.sh",
         1,
@@ -117,8 +124,10 @@ sleep 999"#;
         .map(|node| labs.read("check/1/lab/lab.log").contains(&format!("{node} is down: killed")));
     let (replay, _) = expect_exit(&mut labs.external("check/1/faults.sh"), 1);
     let replayed = ["n1", "n2"].map(|node| replay.contains(&format!("the removal of dead node {node}")));
-    assert!(killed.contains(&true) && replayed == killed, "{killed:?}, {replay}");
-    assert!(labs.path("by-hand.html").exists() && labs.path("by-hand").symlink_metadata().is_err());
+    assert!(killed.contains(&true), "{killed:?}, {replay}");
+    assert_eq!(replayed, killed, "{killed:?}, {replay}");
+    assert!(labs.path("by-hand.html").exists());
+    assert!(labs.path("by-hand").symlink_metadata().is_err());
 }
 
 #[test]
@@ -132,7 +141,9 @@ fn faults_on_a_node_that_is_off_are_not_counted() {
         10s pause n2 for 1s
         10s kill-stack n2
         10s partition n2 for 1s";
+
     let report = replay::replay(&labs, steps, "--json --timeout 120s --keep -- ./stack.py", 3);
+
     let result: CheckResult = serde_json::from_str(report.lines().next().unwrap()).unwrap();
     assert_eq!(result.faults, 1, "{report}");
     assert_contains_all(&report, &["the step `10s kill n2 for 1s` never took full effect"]);
@@ -215,6 +226,7 @@ fn buggy_stacks_are_detected() {
         let Some(labs) = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS, &buggy.patch]) else { return };
         let stack = buggy.name.replace(' ', "-");
         fs::rename(labs.path("stack.py"), labs.path(&stack)).unwrap();
+
         let checked =
             assert_replay(&labs, &stack, &buggy.schedule, timeout_secs(&buggy.rule), Some(&buggy.rule));
 
@@ -226,7 +238,7 @@ fn buggy_stacks_are_detected() {
         let mut printed = Keys::new();
         collect_keys(&mut printed, "", &serde_json::to_value(&checked).unwrap());
         assert!(printed.is_subset(&documented_keys("lab check --json")), "{printed:?}");
-        assert!(labs.read("tests.xml").contains("failures=\"1\""));
+        assert_contains_all(&labs.read("tests.xml"), &["failures=\"1\""]);
     });
 }
 
@@ -270,11 +282,13 @@ for node in $UO2CB_NODES; do until [ -e "$OLDPWD/$node.ready" ]; do sleep 0.1; d
 link "$UO2CB_NODE"
 exec sleep 1000"#;
     let Some(labs) = labs_with_shell_stack(stack) else { return };
+
     let (output, _) =
         labs.expect_exit("lab check --json --seed 1 --only-faults none --timeout 15s -- ./stack.sh", 1);
+
     let checked: CheckResult = serde_json::from_str(&output).unwrap();
     assert_eq!(checked.broken[0].rule, "dead", "{checked:?}");
-    assert!(labs.read("check/1/timeline.html").contains(&checked.broken[0].text));
+    assert_contains_all(&labs.read("check/1/timeline.html"), &[&checked.broken[0].text]);
 }
 
 /// The stack waits for a timeout instead of fencing. Only a fault that outlasts the timeout exposes this bug,
@@ -284,14 +298,15 @@ exec sleep 1000"#;
 fn some_faults_outlast_the_failure_detection_time() {
     let patch = include_str!("patches/timeout-instead-of-fence.patch");
     let Some(labs) = labs_with_example(User::Current, &[patch]) else { return };
+
     let options = "--json --runs 6 --jobs 4 --no-minimize --faults partition,pause";
     let output = labs.run(&format!("lab check {options} -- ./stack.py"));
+
     let checked: CheckResult = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(checked.broken.first().map(|broken| &*broken.rule), Some("alive"), "{checked:?}");
-    assert!(
-        checked.notice_ms > Some(4_000) && checked.longer > 0 && checked.longer < checked.faults,
-        "{checked:?}"
-    );
+    assert!(checked.notice_ms > Some(4_000), "{checked:?}");
+    assert!(checked.longer > 0, "{checked:?}");
+    assert!(checked.longer < checked.faults, "{checked:?}");
 }
 
 /// Status 125 usually means that a wrapper, such as `uo2cb lab run`, docker or timeout(1), has failed. If the
@@ -301,12 +316,16 @@ fn some_faults_outlast_the_failure_detection_time() {
 fn stack_exit_with_status_125_is_a_violation() {
     let patch = include_str!("patches/exit-125.patch");
     let Some(labs) = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS, patch]) else { return };
+
     let output = labs.run("lab check --json --runs 1 -- ./stack.py");
+
     let checked: CheckResult = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(checked.broken.first().map(|broken| &*broken.rule), Some("ended"), "{checked:?}");
+
     // The node crash at the end of every run reproduces the violation without any other fault.
     let reproducer = checked.broken[0].enough.as_ref().unwrap();
-    assert!(reproducer.faults.is_empty() && reproducer.breaks > 1, "{reproducer:?}");
+    assert!(reproducer.faults.is_empty(), "{reproducer:?}");
+    assert!(reproducer.breaks > 1, "{reproducer:?}");
 }
 
 /// The user may not want to wait until the failed run has been shrunk.
@@ -316,10 +335,12 @@ fn verdict_is_written_before_shrinking() {
     // A timeout during a slow start would violate another rule.
     let patch = include_str!("patches/no-fencing-once-joined.patch");
     let Some(labs) = labs_with_example(User::Current, &[patch]) else { return };
+
     let mut check = labs.command(
         "lab check --json --runs 4 --detection-time 2s --faults partition --junit tests.xml -- ./stack.py",
     );
     let mut check = check.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+
     let read = |name: &str| labs.read_or_empty(name);
     let verdict =
         || (1..=4).map(|seed| read(&format!("check/{seed}/broken.json"))).find(|text| !text.is_empty());
@@ -328,25 +349,30 @@ fn verdict_is_written_before_shrinking() {
     });
     let broken: CheckViolation = serde_json::from_str(&verdict().unwrap()).unwrap();
     assert_eq!(broken.rule, "alive");
+
     until("runs are replayed", || {
         let runs = fs::read_dir(labs.path("check")).unwrap().flatten();
         runs.into_iter().any(|run| run.file_name().to_string_lossy().contains('-'))
     });
+
     // The verdict is also printed if the check is terminated by a signal.
     kill_process(Pid::from_child(&check), Signal::TERM).unwrap();
     let mut output = String::new();
     check.stdout.take().unwrap().read_to_string(&mut output).unwrap();
     assert_eq!(check.wait().unwrap().code(), Some(1), "{output}");
-    assert!(!serde_json::from_str::<CheckResult>(&output).unwrap().broken.is_empty());
+    let checked: CheckResult = serde_json::from_str(&output).unwrap();
+    assert!(!checked.broken.is_empty(), "{output}");
 }
 
 #[test]
 #[ignore = "host tier: needs python3"]
 fn keep_option_retains_run_directories() {
     let Some(labs) = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS]) else { return };
+
     replay::replay(&labs, "0s recover", "--timeout 120s --keep -- ./stack.py", 0);
-    let page = labs.read("check/replay/timeline.html");
-    assert!(page.contains("killed") && labs.path("check/replay/n1.out").exists());
+
+    assert_contains_all(&labs.read("check/replay/timeline.html"), &["killed"]);
+    assert!(labs.path("check/replay/n1.out").exists());
 }
 
 /// A minority that fences the majority is safe but reduces availability, so it causes only a warning.
@@ -355,7 +381,9 @@ fn keep_option_retains_run_directories() {
 fn warns_if_a_minority_fences_the_majority() {
     let patch = include_str!("patches/no-quorum.patch");
     let Some(labs) = labs_with_example(User::Current, &[patch]) else { return };
+
     let report = replay::replay(&labs, "0s partition-in n3 for 10s", "--json -- ./stack.py", 0);
+
     let checked: CheckResult = serde_json::from_str(report.lines().next().unwrap()).unwrap();
     assert!(checked.hints.iter().any(|hint| hint.text.contains(" fenced healthy node n")), "{checked:?}");
 }
@@ -379,6 +407,7 @@ fn stack_that_does_not_start_is_inconclusive() {
 fn inconclusive_check_replaces_stale_results() {
     let Some(labs) = labs_with_shell_stack("touch started") else { return };
     labs.write("file", "");
+
     for (command, why) in [
         ("-- ./nothing", "run: ./nothing: No such file or directory"),
         ("-- no-such-command", "run: no-such-command: No such file or directory"),
@@ -389,18 +418,28 @@ fn inconclusive_check_replaces_stale_results() {
         labs.write("tests.xml", "<testsuite tests=\"1\" failures=\"0\"/>");
         fs::create_dir_all(labs.path("check/1")).unwrap();
         labs.write("check/1/timeline.html", "<title>uo2cb: lab check, seed 1");
+
         let status = if command.starts_with("--faults") { 2 } else { 3 };
         let (_, printed) =
             labs.expect_exit(&format!("lab check --seed 1 --junit tests.xml {command}"), status);
-        assert!(printed.trim_end().ends_with(why) && printed.lines().count() == 1, "{printed}");
+
+        assert!(printed.trim_end().ends_with(why), "{printed}");
+        assert_eq!(printed.lines().count(), 1, "{printed}");
         assert!(!labs.path("check/1/lab").exists(), "no lab must be started");
         let tests = labs.read("tests.xml");
-        assert!(tests.contains("errors=\"1\"") && tests.contains(why), "{tests}");
+        assert!(tests.contains("errors=\"1\""), "{tests}");
+        assert!(tests.contains(why), "{tests}");
         let still_exists = labs.path("check/1/timeline.html").exists();
         assert_eq!(still_exists, command.starts_with("--output"), "{command}");
     }
+
     labs.fails("lab check --junit none/tests.xml -- ./stack.sh", "none/tests.xml: No such file or directory");
     assert!(!labs.path("started").exists(), "the error is reported before the runs");
+}
+
+#[test]
+fn help_does_not_offer_a_lab_directory() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
     let help = labs.ok("lab check --help");
     assert!(!help.contains("--dir "), "each run has its own directory: {help}");
 }
@@ -412,7 +451,7 @@ fn error_of_a_crashed_stack_is_quoted() {
     let Some(labs) = labs_with_shell_stack(stack) else { return };
     let why = "; stack output: it cannot read x.conf; see check/1";
     labs.expect_error("lab check --seed 1 --junit tests.xml -- ./stack.sh", 3, why);
-    assert!(labs.read("tests.xml").contains("it cannot read x.conf"));
+    assert_contains_all(&labs.read("tests.xml"), &["it cannot read x.conf"]);
 }
 
 /// The check runs in a chroot, where user namespaces cannot be created. The nodes still start, because they
@@ -421,16 +460,23 @@ fn error_of_a_crashed_stack_is_quoted() {
 #[ignore = "host tier: needs python3"]
 fn missing_namespaces_are_not_blamed_on_the_stack() {
     let what = "lab check without namespaces";
-    let Some(labs) = labs_with_example(User::Nobody, &[]).filter(|_| is_root(what)) else { return };
+    let Some(labs) = labs_with_example(User::Nobody, &[]) else { return };
+    if !is_root(what) {
+        return;
+    }
+
     fs::create_dir(labs.path("root")).unwrap();
-    let (dir, nobody) = (labs.env.dir.path().display().to_string(), AS_NOBODY.join(" "));
+    let dir = labs.env.dir.path().display().to_string();
+    let nobody = AS_NOBODY.join(" ");
     let script = format!(
         "mount --make-rprivate /; mount --rbind / root; mount -t tmpfs none root/dev/net; exec chroot root {nobody} \
          sh -c 'cd {dir}; export UO2CB_FALLBACK=never; \
          exec ./uo2cb lab check --seed 1 --faults kill --timeout 600s --junit tests.xml -- ./stack.py'"
     );
+
     let started_at = Instant::now();
     let (_, printed) = expect_exit(labs.external("unshare").args(["--mount", "sh", "-ec", &script]), 3);
+
     assert!(printed.contains("cannot create namespaces"), "{printed}");
     assert!(!printed.contains("cluster did not form"), "{printed}");
     // If the check had started the stack, it would have waited for the whole `--timeout` time.

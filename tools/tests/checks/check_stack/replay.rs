@@ -75,6 +75,7 @@ fn a_replay_makes_the_extra_requests() {
     };
     let report =
         replay(&labs, "0s mount n1 V1 repeated-join for 1s", &format!("--timeout 10s {WITH_HELPER}"), 1);
+
     assert_contains_all(
         &report,
         &[
@@ -165,7 +166,7 @@ fn fail_fast_ends_the_runs_and_a_signal_prints_the_best_result() {
 
     let has_sample = |seed| labs.path(format!("check/{seed}/minimal/merged.log")).exists();
     until("a violation is reported", || labs.read("out").contains("FAIL"));
-    until("a trial has failed", || (1..=10).any(has_sample));
+    until("a run of the minimizer has failed", || (1..=10).any(has_sample));
     kill_process(Pid::from_child(&check.0), Signal::TERM).unwrap();
     assert_eq!(check.0.wait().unwrap().code(), Some(1));
 
@@ -188,6 +189,7 @@ fn reports_and_logs_keep_the_end_of_much_output() {
     kill_process(Pid::from_child(&check.0), Signal::TERM).unwrap();
     assert_eq!(check.0.wait().unwrap().code(), Some(3));
 
-    assert!(labs.read("check/1/n1.out").len() <= 8 << 20);
+    let size = labs.read("check/1/n1.out").len();
+    assert!(size <= 8 << 20, "n1.out has {size} bytes");
     assert!(labs.read("check/1/merged.log").contains("| fatal: why\n"));
 }

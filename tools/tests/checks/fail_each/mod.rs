@@ -51,6 +51,7 @@ fn check(labs: &Labs, options: &str, setup: &str, script: &str) -> FailEachResul
     let in_tree = |script| format!("cd /sys/kernel/config/cluster; {script}");
     let mut command = labs.command(&format!("fail-each --json {options} --setup-command"));
     let output = command.args([&in_tree(setup), "--", "sh", "-c", &in_tree(script)]).output().unwrap();
+
     let result: FailEachResult =
         serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
     assert_eq!(output.status.code(), Some(verdict_status(&result)), "{result:#?}");
@@ -71,7 +72,13 @@ fn assert_findings(result: &FailEachResult, rules: &[&str]) {
 
 /// Defines a test in which the first script violates only `rule`, and the second script passes.
 macro_rules! broken_and_correct {
-    ($($test:ident: $rule:literal, $options:literal, $setup:literal, $broken:literal, $correct:literal;)+) => {$(
+    ($($test:ident {
+        rule: $rule:literal,
+        options: $options:literal,
+        setup: $setup:literal,
+        broken: $broken:literal,
+        correct: $correct:literal,
+    })+) => {$(
         #[test]
         fn $test() {
             let Some(labs) = Labs::with_namespaces(User::Current) else { return };
@@ -83,40 +90,93 @@ macro_rules! broken_and_correct {
 
 // One pair for each rule and each kind of observation. The unit tests of the rules have the other cases.
 broken_and_correct! {
-    a_shell_error_is_a_crash: "crash", "", ":",
-        "mkdir c || { undo; exit 1; }",
-        "mkdir c || { echo 'c: not found' >&2; exit 1; }";
-    an_ignored_write_to_sysfs_is_found: "wrong-state", "", ":",
-        "echo pcmk >/sys/fs/ocfs2/cluster_stack; true",
-        "echo pcmk >/sys/fs/ocfs2/cluster_stack";
-    a_lasting_fault_exhausts_the_retries: "wrong-state", "", "mkdir c",
-        "r=c/heartbeat/$$; mkdir $r || mkdir $r; echo created $r",
-        "r=c/heartbeat/$$; mkdir $r || { echo retrying; mkdir $r; } && echo created $r";
-    a_wrong_answer_is_found: "wrong-output", "", ":",
-        "echo pid $$ mode $(cat heartbeat_mode)",
-        "mode=$(cat heartbeat_mode || cat heartbeat_mode) && echo pid $$ mode $mode";
-    a_symlink_keeps_its_target_whatever_its_name: "leftovers",
-        "--heartbeat-mode user --nodes n1=127.0.0.1 --local n1 --region R --calls unlink:*", ":",
-        "cd c; mkdir node/x; ln -s $PWD/node/n1 heartbeat/R/x; rm heartbeat/R/x && rmdir node/x",
-        "cd c; mkdir node/x; ln -s $PWD/node/n1 heartbeat/R/x; rm heartbeat/R/x; s=$?; rmdir node/x; exit $s";
-    a_rollback_must_keep_what_existed: "destruction", "--calls mkdir:*", "mkdir c c/node/old",
-        "rmdir c/node/old; mkdir c/node/old",
-        "rmdir c/node/old; mkdir c/node/old || { mkdir c/node/old; exit 1; }";
-    a_lock_file_is_a_leftover: "leftovers", "", ":",
-        "touch /var/lock/tool; mkdir c && rm /var/lock/tool",
-        "flock /var/lock/tool mkdir c";
-    a_process_is_a_leftover: "leftovers", "", ":",
-        "sleep 1000 & mkdir c && kill $!",
-        "sleep 1000 & trap \"kill $!\" EXIT; mkdir c";
-    a_rollback_must_write_the_old_value: "partial-change", "", "mkdir c; echo 40 >c/heartbeat/dead_threshold",
-        "cd c/heartbeat; echo 50 >dead_threshold || { echo 31 >dead_threshold; exit 1; }",
-        "cd c/heartbeat; echo 50 >dead_threshold || { echo 50 >dead_threshold; exit 1; }";
-    a_state_file_with_a_process_id_must_be_restored: "partial-change", "", "echo up $$ >/run/state",
-        "echo down $$ >/run/state; mkdir c",
-        "echo down $$ >/run/state; mkdir c || { echo up $$ >/run/state; exit 1; }";
-    cluster_conf_must_be_restored: "partial-change", "--nodes n1=127.0.0.1 --local n1", ":",
-        "echo '# n' >>/etc/ocfs2/cluster.conf; mkdir c/node/n",
-        "mkdir c/node/n && echo '# n' >>/etc/ocfs2/cluster.conf";
+    a_shell_error_is_a_crash {
+        rule: "crash",
+        options: "",
+        setup: ":",
+        broken: "mkdir c || { undo; exit 1; }",
+        correct: "mkdir c || { echo 'c: not found' >&2; exit 1; }",
+    }
+
+    an_ignored_write_to_sysfs_is_found {
+        rule: "wrong-state",
+        options: "",
+        setup: ":",
+        broken: "echo pcmk >/sys/fs/ocfs2/cluster_stack; true",
+        correct: "echo pcmk >/sys/fs/ocfs2/cluster_stack",
+    }
+
+    a_lasting_fault_exhausts_the_retries {
+        rule: "wrong-state",
+        options: "",
+        setup: "mkdir c",
+        broken: "r=c/heartbeat/$$; mkdir $r || mkdir $r; echo created $r",
+        correct: "r=c/heartbeat/$$; mkdir $r || { echo retrying; mkdir $r; } && echo created $r",
+    }
+
+    a_wrong_answer_is_found {
+        rule: "wrong-output",
+        options: "",
+        setup: ":",
+        broken: "echo pid $$ mode $(cat heartbeat_mode)",
+        correct: "mode=$(cat heartbeat_mode || cat heartbeat_mode) && echo pid $$ mode $mode",
+    }
+
+    a_symlink_keeps_its_target_whatever_its_name {
+        rule: "leftovers",
+        options: "--heartbeat-mode user --nodes n1=127.0.0.1 --local n1 --region R --calls unlink:*",
+        setup: ":",
+        broken: "cd c; mkdir node/x; ln -s $PWD/node/n1 heartbeat/R/x; rm heartbeat/R/x && rmdir node/x",
+        correct: "cd c; mkdir node/x; ln -s $PWD/node/n1 heartbeat/R/x; rm heartbeat/R/x; s=$?; rmdir node/x; exit $s",
+    }
+
+    a_rollback_must_keep_what_existed {
+        rule: "destruction",
+        options: "--calls mkdir:*",
+        setup: "mkdir c c/node/old",
+        broken: "rmdir c/node/old; mkdir c/node/old",
+        correct: "rmdir c/node/old; mkdir c/node/old || { mkdir c/node/old; exit 1; }",
+    }
+
+    a_lock_file_is_a_leftover {
+        rule: "leftovers",
+        options: "",
+        setup: ":",
+        broken: "touch /var/lock/tool; mkdir c && rm /var/lock/tool",
+        correct: "flock /var/lock/tool mkdir c",
+    }
+
+    a_process_is_a_leftover {
+        rule: "leftovers",
+        options: "",
+        setup: ":",
+        broken: "sleep 1000 & mkdir c && kill $!",
+        correct: "sleep 1000 & trap \"kill $!\" EXIT; mkdir c",
+    }
+
+    a_rollback_must_write_the_old_value {
+        rule: "partial-change",
+        options: "",
+        setup: "mkdir c; echo 40 >c/heartbeat/dead_threshold",
+        broken: "cd c/heartbeat; echo 50 >dead_threshold || { echo 31 >dead_threshold; exit 1; }",
+        correct: "cd c/heartbeat; echo 50 >dead_threshold || { echo 50 >dead_threshold; exit 1; }",
+    }
+
+    a_state_file_with_a_process_id_must_be_restored {
+        rule: "partial-change",
+        options: "",
+        setup: "echo up $$ >/run/state",
+        broken: "echo down $$ >/run/state; mkdir c",
+        correct: "echo down $$ >/run/state; mkdir c || { echo up $$ >/run/state; exit 1; }",
+    }
+
+    cluster_conf_must_be_restored {
+        rule: "partial-change",
+        options: "--nodes n1=127.0.0.1 --local n1",
+        setup: ":",
+        broken: "echo '# n' >>/etc/ocfs2/cluster.conf; mkdir c/node/n",
+        correct: "mkdir c/node/n && echo '# n' >>/etc/ocfs2/cluster.conf",
+    }
 }
 
 #[test]
@@ -131,7 +191,9 @@ fn the_check_command_decides_too() {
 fn a_report_in_the_control_runs_is_listed_as_untested() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
     let report = "t.c:3:5: runtime error: load of null pointer";
+
     let result = check(&labs, "", ":", &format!("echo '{report}' >&2; mkdir c"));
+
     assert_findings(&result, &[]);
     assert_contains_all(&result.verdict.untested().join("\n"), &["also appears without a fault"]);
 }
@@ -156,6 +218,7 @@ fn each_bug_is_reported_in_text_and_junit() {
     let Some(labs) = labs_with_tool(&tool) else { return };
 
     let (report, verdict) = labs.expect_exit("fail-each --junit report.xml -- ./tool", 1);
+
     assert_contains_all(
         &report,
         &[
@@ -177,9 +240,12 @@ fn an_ignored_rule_is_reported_but_passes() {
     let result = check(&labs, "--ignore-rule leftovers --calls mkdir:n", ":", script);
 
     let run = &result.runs[0];
-    assert_eq!((verdict_status(&result), run.status, run.findings[0].ignored), (0, Some(4), true));
-    assert!(!result.verdict.checked().contains(&"leftovers".into()));
-    assert!(run.stdout.len() < 3000 && run.stderr.contains("mkdir"), "{run:?}");
+    assert_eq!(verdict_status(&result), 0);
+    assert_eq!(run.status, Some(4));
+    assert!(run.findings[0].ignored);
+    assert!(!result.verdict.checked().contains(&"leftovers".into()), "{:?}", result.verdict);
+    assert!(run.stdout.len() < 3000, "{run:?}");
+    assert!(run.stderr.contains("mkdir"), "{run:?}");
 
     let mut keys = Keys::new();
     collect_keys(&mut keys, "", &serde_json::to_value(&result).unwrap());
@@ -262,7 +328,7 @@ fn a_region_can_be_on_a_device() {
         slots() { head -c 4096 /dev/mapper/x | cksum; }; old=$(slots)
         while [ \"$(slots)\" = \"$old\" ]; do sleep 0.1; done; exit 1";
     assert_findings(&check(&labs, options, ":", script), &[]);
-    assert!(fs::read(labs.path("disk")).unwrap() == image);
+    assert!(fs::read(labs.path("disk")).unwrap() == image, "the original image has changed");
 }
 
 #[test]
@@ -316,9 +382,8 @@ fn the_fallback_finds_the_same() {
 
 #[test]
 fn the_fallback_stops_after_a_write_to_the_original_image() {
-    let Some(labs) = labs_with_tool("#!/bin/sh\necho x >>disk; mkdir /sys/kernel/config/cluster/c\n") else {
-        return;
-    };
+    let tool = "#!/bin/sh\necho x >>disk; mkdir /sys/kernel/config/cluster/c\n";
+    let Some(labs) = labs_with_tool(tool) else { return };
     File::create(labs.path("disk")).unwrap().set_len(1 << 20).unwrap();
     let mut command = labs.command("fail-each --device disk=sdx -- ./tool");
 
@@ -342,7 +407,7 @@ fn errors_with_a_meaning_are_judged_accordingly() {
 
     let believed = check(&labs, "--errno EEXIST", ":", "mkdir c; true");
     assert_findings(&believed, &[]);
-    assert!(!believed.verdict.checked().contains(&"wrong-state".into()));
+    assert!(!believed.verdict.checked().contains(&"wrong-state".into()), "{:?}", believed.verdict);
 }
 
 #[test]
@@ -368,11 +433,9 @@ fn an_ignored_hang_hides_no_other_rule() {
 
 #[test]
 fn an_untested_command_does_not_pass() {
-    let Some(labs) =
-        labs_with_tool("#!/bin/sh\n[ -e ran ] || { touch ran; mkdir /sys/kernel/config/cluster/c; }\n")
-    else {
-        return;
-    };
+    let tool = "#!/bin/sh\n[ -e ran ] || { touch ran; mkdir /sys/kernel/config/cluster/c; }\n";
+    let Some(labs) = labs_with_tool(tool) else { return };
+
     for (arguments, status, why) in [
         ("-- true", 3, "the command made no matching call"),
         ("-- false", 3, "even without a fault, the command exited with 1"),
@@ -404,6 +467,7 @@ fn o2cb_register_cluster_is_tested() {
     let setup = "o2cb add-cluster c; o2cb add-node --ip 10.0.0.1 c n1";
     let mut command = labs.command("fail-each --hostname n1 --calls mkdir,write:* --setup-command");
     command.args([setup, "--", "o2cb", "register-cluster", "c"]);
+
     let (report, _) = expect_exit(&mut command, 1);
     assert_contains_all(
         &report,

@@ -59,39 +59,119 @@ if [ "$1" = crash ]; then undo; exit; fi
 echo "15:56:34 cluster c: not found, syntax error in line 3" >&2
 exit 1"#;
 
-#[rustfmt::skip]
 const RUNTIMES: [Runtime; 14] = [
-    Runtime { name: "C", file: "t.c", source: C, build: "gcc -o c '-DBUG=*(char *)0 = 0' t.c",
-        run: "./c MODE", noticed_despite: Hidden::Stderr },
-    Runtime { name: "ASan", file: "t.c", source: C,
+    Runtime {
+        name: "C",
+        file: "t.c",
+        source: C,
+        build: "gcc -o c '-DBUG=*(char *)0 = 0' t.c",
+        run: "./c MODE",
+        noticed_despite: Hidden::Stderr,
+    },
+    Runtime {
+        name: "ASan",
+        file: "t.c",
+        source: C,
         build: "gcc -o asan -fsanitize=address '-DBUG=char *p = malloc(1); p[1] = 0' t.c",
-        run: "./asan MODE", noticed_despite: Hidden::Status },
-    Runtime { name: "UBSan", file: "t.c", source: C,
+        run: "./asan MODE",
+        noticed_despite: Hidden::Status,
+    },
+    Runtime {
+        name: "UBSan",
+        file: "t.c",
+        source: C,
         build: "gcc -o ubsan -fsanitize=undefined '-DBUG=argc += 0x7fffffff' t.c",
-        run: "./ubsan MODE", noticed_despite: Hidden::Status },
-    Runtime { name: "valgrind", file: "t.c", source: C,
+        run: "./ubsan MODE",
+        noticed_despite: Hidden::Status,
+    },
+    Runtime {
+        name: "valgrind",
+        file: "t.c",
+        source: C,
         build: "gcc -o overflow '-DBUG=char *p = malloc(1); p[1] = 0' t.c",
-        run: "valgrind -q --read-inline-info=no ./overflow MODE", noticed_despite: Hidden::Status },
-    Runtime { name: "Go", file: "t.go", source: GO, build: "GOCACHE=$PWD/cache CGO_ENABLED=0 go build -o go t.go",
-        run: "./go MODE", noticed_despite: Hidden::Stderr },
-    Runtime { name: "Rust", file: "t.rs", source: RUST, build: "rustc -o rust t.rs",
-        run: "./rust MODE", noticed_despite: Hidden::Status },
-    Runtime { name: "Python", file: "t.py", source: PYTHON, build: "",
-        run: "/usr/bin/python3 t.py MODE", noticed_despite: Hidden::Both },
-    Runtime { name: "Python thread", file: "t.py", source: PYTHON, build: "",
-        run: "/usr/bin/python3 t.py MODE thread", noticed_despite: Hidden::Both },
-    Runtime { name: "Python -I", file: "t.py", source: PYTHON, build: "",
-        run: "/usr/bin/python3 -I t.py MODE", noticed_despite: Hidden::Status },
-    Runtime { name: "Node.js", file: "t.js", source: NODE, build: "",
-        run: "node t.js MODE", noticed_despite: Hidden::Both },
-    Runtime { name: "Perl", file: "t.pl", source: PERL, build: "",
-        run: "perl t.pl MODE", noticed_despite: Hidden::Status },
-    Runtime { name: "Bash", file: "t.sh", source: SHELL, build: "",
-        run: "bash t.sh MODE", noticed_despite: Hidden::Stderr },
-    Runtime { name: "dash", file: "t.sh", source: SHELL, build: "",
-        run: "dash t.sh MODE", noticed_despite: Hidden::Stderr },
-    Runtime { name: "zsh", file: "t.sh", source: SHELL, build: "",
-        run: "zsh -f t.sh MODE", noticed_despite: Hidden::Stderr },
+        run: "valgrind -q --read-inline-info=no ./overflow MODE",
+        noticed_despite: Hidden::Status,
+    },
+    Runtime {
+        name: "Go",
+        file: "t.go",
+        source: GO,
+        build: "GOCACHE=$PWD/cache CGO_ENABLED=0 go build -o go t.go",
+        run: "./go MODE",
+        noticed_despite: Hidden::Stderr,
+    },
+    Runtime {
+        name: "Rust",
+        file: "t.rs",
+        source: RUST,
+        build: "rustc -o rust t.rs",
+        run: "./rust MODE",
+        noticed_despite: Hidden::Status,
+    },
+    Runtime {
+        name: "Python",
+        file: "t.py",
+        source: PYTHON,
+        build: "",
+        run: "/usr/bin/python3 t.py MODE",
+        noticed_despite: Hidden::Both,
+    },
+    Runtime {
+        name: "Python thread",
+        file: "t.py",
+        source: PYTHON,
+        build: "",
+        run: "/usr/bin/python3 t.py MODE thread",
+        noticed_despite: Hidden::Both,
+    },
+    Runtime {
+        name: "Python -I",
+        file: "t.py",
+        source: PYTHON,
+        build: "",
+        run: "/usr/bin/python3 -I t.py MODE",
+        noticed_despite: Hidden::Status,
+    },
+    Runtime {
+        name: "Node.js",
+        file: "t.js",
+        source: NODE,
+        build: "",
+        run: "node t.js MODE",
+        noticed_despite: Hidden::Both,
+    },
+    Runtime {
+        name: "Perl",
+        file: "t.pl",
+        source: PERL,
+        build: "",
+        run: "perl t.pl MODE",
+        noticed_despite: Hidden::Status,
+    },
+    Runtime {
+        name: "Bash",
+        file: "t.sh",
+        source: SHELL,
+        build: "",
+        run: "bash t.sh MODE",
+        noticed_despite: Hidden::Stderr,
+    },
+    Runtime {
+        name: "dash",
+        file: "t.sh",
+        source: SHELL,
+        build: "",
+        run: "dash t.sh MODE",
+        noticed_despite: Hidden::Stderr,
+    },
+    Runtime {
+        name: "zsh",
+        file: "t.sh",
+        source: SHELL,
+        build: "",
+        run: "zsh -f t.sh MODE",
+        noticed_despite: Hidden::Stderr,
+    },
 ];
 
 /// Runs each script as the error path of one call, and returns whether it has crashed. The control runs start none.
@@ -111,7 +191,8 @@ fn crashes(labs: &Labs, variables: &[(&str, &str)], scripts: &[String]) -> Vec<b
     let output = command.envs(variables.iter().copied()).output().unwrap();
     let mut result: FailEachResult =
         serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
-    assert_eq!((&result.error, result.runs.len()), (&None, scripts.len()));
+    assert_eq!(result.error, None);
+    assert_eq!(result.runs.len(), scripts.len());
 
     result.runs.sort_by_key(|run| run.number);
     let mut crashes = Vec::new();
@@ -184,8 +265,13 @@ fn the_users_own_settings_and_handlers_work() {
         ("/usr/bin/python3 -c 'import sys; sys.excepthook = print; other'", true),
         ("/usr/bin/python3 -c 'import logging\ntry: other\nexcept NameError: logging.exception(1)'", false),
     ];
+
     let scripts = cases.map(|(script, _)| format!("{script}; exit 1"));
-    assert_eq!(crashes(&labs, &variables, &scripts), cases.map(|(_, must_crash)| must_crash));
+    let verdicts = crashes(&labs, &variables, &scripts);
+
+    for ((script, must_crash), crashed) in cases.into_iter().zip(verdicts) {
+        assert_eq!(crashed, must_crash, "{script}");
+    }
 }
 
 /// The oracle is the exit status of valgrind or the sanitizer without uo2cb.
@@ -209,7 +295,8 @@ fn memory_checkers_decide_as_in_a_direct_run() {
     ];
     let direct =
         scripts.each_ref().map(|script| labs.shell(script).output().unwrap().status.code() == Some(99));
-    assert!(direct.contains(&true) && direct.contains(&false));
+    assert!(direct.contains(&true));
+    assert!(direct.contains(&false));
     assert_eq!(crashes(&labs, &[], &scripts.map(|script| script + "; exit 1")), direct);
 
     let mut traced = labs.command("fail-each --timeout 2m -- ./asan handle");
