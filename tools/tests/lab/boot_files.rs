@@ -29,6 +29,7 @@ fn a_rolling_timeout_change_splits_the_cluster(user: User) {
     labs.ok(UP);
     labs.ok("lab wait connected n1 --on 2");
     assert_eq!(sh(&labs, SHOW), UNEDITED);
+
     assert_eq!(restart(&labs, 0), "");
     assert_eq!(sh(&labs, SHOW), UNEDITED);
     labs.ok("lab wait connected n1 --on 2");
@@ -39,6 +40,7 @@ fn a_rolling_timeout_change_splits_the_cluster(user: User) {
     // The node may be fenced as soon as it is up.
     labs.run("lab start 2");
     labs.ok("lab sleep 10s");
+
     assert!(!labs.run("lab wait connected n2 --on 1 --timeout 10s").status.success());
     assert_contains_all(&labs.ok("lab logs"), &["9000 ms", "5000 ms"]);
 }
@@ -52,6 +54,7 @@ fn edits_are_applied(labs: &Labs) {
         mv $conf $conf.new; ln -s $conf.new $conf"#;
     labs.ok("lab stop 1");
     sh(labs, edit);
+
     labs.ok("lab kill 2");
     let (_, warnings) = labs.expect_exit("lab start 2", 0);
     assert_contains_all(&warnings, &["warning: n2: /etc/", "o2cb:1: the file begins with a byte-order mark"]);

@@ -13,6 +13,7 @@ fn variables_are_the_same_in_all_run_modes() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.ok("lab up --mode user --nodes 3");
     let lab = std::fs::canonicalize(labs.path("lab")).unwrap();
+
     for mode in ["", "--no-sandbox", "--shared-namespaces"] {
         let run = |region: &str| {
             let mut command = labs.command(&format!("lab run 2 {mode} -- sh -c"));
@@ -20,8 +21,10 @@ fn variables_are_the_same_in_all_run_modes() {
             command.env("UO2CB_NODE", "n1").env("UO2CB_REGION", region);
             ok(command.env("PATH", "/usr/bin:/bin").arg(PRINT_ENV))
         };
+
         let expected = |region| format!("{} n2 of n1 n2 n3 in {region}\n", lab.display());
-        assert_eq!([run(""), run("R2")], [expected("R"), expected("R2")], "{mode}");
+        assert_eq!(run(""), expected("R"), "{mode}");
+        assert_eq!(run("R2"), expected("R2"), "{mode}");
     }
 }
 
@@ -30,12 +33,15 @@ fn variables_are_the_same_in_all_run_modes() {
 fn like_option_applies_to_the_nodes() {
     let Some(labs) = Labs::of(User::Current) else { return };
     let last = || ok(labs.command("lab run 1 -- sh -c").arg("ls -U /sys/kernel/config/cluster | tail -n 1"));
+
     labs.ok("lab up --mode user --nodes 1 --kernel-version 7.3");
     let cluster = last();
     assert!(!cluster.starts_with("heartbeat_"), "{cluster}");
+
     labs.ok("lab kill 1");
     labs.ok("lab start 1");
     assert_eq!(last(), cluster, "after a restart");
+
     labs.ok("lab down");
     labs.ok("lab up --mode user --nodes 1");
     assert_eq!(last(), "heartbeat_mode\n");
@@ -47,12 +53,15 @@ fn data_directory_survives_a_node_restart() {
     labs.ok("lab up --mode user --nodes 2");
     let sh = |mode: &str, script: &str| ok(labs.command(&format!("lab run 2 {mode} -- sh -ec")).arg(script));
     sh("--shared-namespaces", "echo kept >$UO2CB_DATA/file; touch /run/lost");
+
     labs.ok("lab kill 2");
     labs.ok("lab start 2");
     for mode in ["--shared-namespaces", "--no-sandbox", ""] {
         assert_eq!(sh(mode, "cat $UO2CB_DATA/file; test ! -e /run/lost"), "kept\n", "{mode}");
     }
+
     assert_ne!(sh("", "echo $UO2CB_DATA"), ok(labs.command("lab run 1 -- sh -c").arg("echo $UO2CB_DATA")));
+
     labs.ok("lab down");
     labs.ok("lab up --mode user --nodes 2");
     assert_eq!(sh("", "ls $UO2CB_DATA"), "", "a new lab has new disks");
@@ -66,12 +75,16 @@ fn example_stack_can_be_started_manually() {
     let Some(labs) = Labs::requiring(PYTHON, "the example stack") else { return };
     labs.ok("lab up --mode user --nodes 2");
     labs.write("stack.py", labs.ok("examples stack.py"));
+
     let start = |node| {
         labs.command(&format!("lab run {node} --shared-namespaces -- python3 stack.py")).spawn().unwrap()
     };
     let mut stacks = [1, 2].map(start);
     let agreed = labs.run("lab wait agreed R --timeout 60s");
     labs.ok("lab down");
-    stacks.iter_mut().for_each(|stack| drop(stack.wait()));
+    for stack in &mut stacks {
+        let _ = stack.wait();
+    }
+
     assert!(agreed.status.success(), "{}", text(&agreed.stderr));
 }

@@ -19,7 +19,8 @@ fn a_failed_request_is_reported() {
     for request in ["kill 1,9", "stop 1,9", "pause 1,9", "run 1,9 -- touch ran", "run 9 -- true"] {
         labs.fails(&format!("lab {request}"), "unknown node n9; the lab has nodes n1 to n3");
     }
-    assert!(!labs.path("ran").exists() && !labs.path("lab/n9.data").exists());
+    assert!(!labs.path("ran").exists());
+    assert!(!labs.path("lab/n9.data").exists());
     for (page, why) in
         [(".", "Is a directory"), ("new/", "No such file"), ("lab/lab.log/page", "lab.log/page: ")]
     {
@@ -49,7 +50,8 @@ fn a_failed_request_is_reported() {
 
     // The symlink below makes the supervisor's observer panic (`--panic-at observer`). The supervisor must
     // then exit. Otherwise it would miss violations and report that there were none.
-    let (supervisor, cluster) = (labs.supervisor_pid(), labs.path("lab/n1/cluster/c"));
+    let supervisor = labs.supervisor_pid();
+    let cluster = labs.path("lab/n1/cluster/c");
     // The node may exit before it replies.
     let _ = symlink(cluster.join("node/n1"), cluster.join("heartbeat/R/n1"));
     until("the supervisor has exited", || has_terminated(supervisor));
@@ -62,13 +64,16 @@ fn incomplete_logs_are_reported() {
     // With SIGXFSZ ignored, a file size limit makes writes fail as a full disk does.
     ok(&mut labs.shell("trap '' XFSZ; exec \"$0\" lab up --mode user --nodes 2"));
     assert_eq!(labs.status("lab").log_error, None);
+
     let limit = Rlimit { current: Some(0), maximum: Some(0) };
     prlimit(Pid::from_raw(labs.supervisor_pid()), Resource::Fsize, limit).unwrap();
     labs.ok("lab kill 2");
+
     let why = "logs are incomplete: cannot write lab.log";
     assert_contains_all(&labs.ok("lab status"), &[&format!("{why}: File too large")]);
     labs.fails("lab down --timeline page", &format!("the lab is down, but its {why}"));
-    assert!(labs.path("page").exists() && !labs.path("lab").exists());
+    assert!(labs.path("page").exists());
+    assert!(!labs.path("lab").exists());
 }
 
 #[test]

@@ -21,6 +21,7 @@ fn user_files_are_not_removed() {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, "precious").unwrap();
     };
+
     // `lab run all` passes the directory name to child processes. The name starts with a dash, to check that
     // they do not parse it as an option.
     labs.ok("lab --dir=-lab up --mode user --nodes 1 --log-format text");
@@ -42,7 +43,9 @@ fn user_files_are_not_removed() {
         ".uo2cb-config/file",
         ".etc-backup/file",
     ];
-    foreign.into_iter().for_each(create);
+    for name in foreign {
+        create(name);
+    }
     labs.ok("lab --dir=-lab down --keep");
     create("cluster.conf");
 
@@ -55,7 +58,9 @@ fn user_files_are_not_removed() {
     create("run/script");
     labs.ok("lab --dir=-lab down");
     let expected: Vec<_> = foreign.into_iter().chain(["my.conf", "run/script"]).collect();
-    expected.iter().for_each(|name| assert_eq!(labs.read(&format!("-lab/{name}")), "precious"));
+    for name in &expected {
+        assert_eq!(labs.read(&format!("-lab/{name}")), "precious", "{name}");
+    }
     assert_eq!(fs::read_dir(labs.path("-lab")).unwrap().count(), expected.len());
 }
 
@@ -90,6 +95,7 @@ fn a_service_account_reaches_only_its_data() {
 #[test]
 fn a_lab_that_is_slow_to_start_is_not_killed_by_another() {
     let Some(labs) = Labs::of(User::Current) else { return };
+
     // This mock supervisor locks the directory as the real one does, but never listens.
     fs::create_dir(labs.path("slow")).unwrap();
     let dir = fs::File::open(labs.path("slow")).unwrap();
@@ -99,7 +105,10 @@ fn a_lab_that_is_slow_to_start_is_not_killed_by_another() {
     // SAFETY: between fork and exec, the closure only makes one system call.
     unsafe { mock.pre_exec(|| Ok(flock(rustix::stdio::stdin(), FlockOperation::LockExclusive)?)) };
     let mut mock = mock.spawn().unwrap();
+
     labs.fails("lab --dir slow up --mode user --nodes 1", "a lab is already running");
     assert_eq!(mock.try_wait().unwrap(), None);
-    mock.kill().and_then(|()| mock.wait()).unwrap();
+
+    mock.kill().unwrap();
+    mock.wait().unwrap();
 }

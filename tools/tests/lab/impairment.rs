@@ -16,17 +16,22 @@ const SENDER: &str = include_str!("impairment_sender.py");
 #[test]
 #[ignore = "host tier: needs python3"]
 fn frames_are_lost_and_reordered() {
-    let has_python = |_: &Labs| has_file(PYTHON, "packet loss and latency");
-    let Some(labs) = Labs::with_namespaces(User::Current).filter(has_python) else { return };
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    if !has_file(PYTHON, "packet loss and latency") {
+        return;
+    }
+
     labs.ok("lab up --mode user --nodes 2 --net namespaces");
     let python = |node: u8, script: &str| {
         let mut command = labs.command(&format!("lab run {node} -- {PYTHON} -c"));
         command.arg(script).stdout(Stdio::piped());
         command
     };
+
     let mut receiver = python(2, RECEIVER).spawn().unwrap();
     let mut lines = stdout_lines(&mut receiver);
     assert_eq!(lines.next().unwrap(), "ready");
+
     // Fill the ARP caches of both nodes with a connection attempt. It fails, because nothing listens on port
     // 1.
     assert!(!labs.run("lab run 1 -- bash -c :</dev/tcp/n2/1").status.success());
@@ -43,12 +48,14 @@ fn frames_are_lost_and_reordered() {
     let numbers: Vec<usize> = lines.map(|line| line.parse().unwrap()).collect();
     let share = numbers.len() as f64 / DATAGRAM_COUNT as f64;
     assert!((0.62..0.78).contains(&share), "{share} have arrived");
-    assert!(!numbers.is_sorted());
+    assert!(!numbers.is_sorted(), "no datagram was reordered");
     assert!(receiver.wait().unwrap().success());
 
     labs.ok("lab heal 1");
     let lab = labs.status("lab");
-    assert!(lab.lost.is_empty() && lab.late.is_empty());
+    assert!(lab.lost.is_empty(), "{:?}", lab.lost);
+    assert!(lab.late.is_empty(), "{:?}", lab.late);
+
     labs.ok("lab down --timeline page.html");
     let page = labs.read("page.html");
     assert_contains_all(&page, &["loss 30% n1 -&gt; n2", "delay 50ms --jitter 100ms n1 &lt;-&gt; n2"]);

@@ -57,6 +57,7 @@ fn the_higher_of_two_partitioned_nodes_is_fenced() {
     labs.ok("lab up --nodes 2 --net namespaces --set dead_threshold=11,idle_timeout_ms=3000");
     labs.ok("lab wait connected n2 --on 1");
     labs.ok("lab wait connected n1 --on 2");
+
     labs.ok("lab partition 2");
     wait_until_n2_is_fenced(&labs);
 }
@@ -70,6 +71,7 @@ fn one_node_is_killed_and_another_is_isolated() {
     labs.ok("lab wait agreed R");
     assert_eq!(labs.node(2), ("up".into(), vec!["n1".into(), "n2".into(), "n3".into()]));
     labs.ok("lab wait connected n2 --on 1");
+
     labs.ok("lab kill 3");
     labs.ok("lab wait down n3");
     assert_eq!(labs.node(3).0, "killed");
@@ -83,6 +85,7 @@ fn one_node_is_killed_and_another_is_isolated() {
     labs.ok("lab heal 2");
     labs.ok("lab start n2");
     until("n1 sees both", || labs.node(1) == ("up".into(), vec!["n1".into(), "n2".into()]));
+
     labs.ok("lab down --timeline page.html");
     assert!(!labs.path("lab").exists());
     let page = labs.read("page.html");
@@ -101,21 +104,27 @@ fn links_control_membership(user: User) {
         labs.sh(node, "for n in 1 2 3; do ln -s $PWD/node/n$n heartbeat/R/n$n; done");
     }
     labs.ok("lab wait connected n1 --on 2");
+
     let mut running = labs.command("lab run 3 -- sh -ec");
     let mut running = running.arg("echo here; sleep 600").stdout(Stdio::piped()).spawn().unwrap();
     BufReader::new(running.stdout.take().unwrap()).read_line(&mut String::new()).unwrap();
     labs.ok("lab kill 3");
     assert!(!running.wait().unwrap().success(), "the command dies with its node");
+
     for node in 1..=2 {
         labs.sh(node, "rm heartbeat/R/n3");
     }
     labs.ok("lab wait down n3 --timeout 0");
-    assert_eq!(labs.sh(1, "ls heartbeat/R; hostname"), "n1\nn2\nn1\n");
-    assert!(!labs.ok("lab status").contains("FAIL"), "a dead node need not be linked");
+    assert_eq!(labs.sh(1, "ls heartbeat/R"), "n1\nn2\n");
+    assert_eq!(labs.sh(1, "hostname"), "n1\n");
+    let status = labs.ok("lab status");
+    assert!(!status.contains("FAIL"), "a dead node need not be linked: {status}");
+
     labs.sh(1, "rm heartbeat/R/n2");
     let status = labs.ok("lab status");
     let violation = "\nFAIL  live node evicted [live-eviction]: n1 removed n2 from region R while n2 was still a live member (at 20";
     assert!(status.contains(violation), "{status}");
+
     labs.expect_exit("lab run 1 -- false", 1);
     labs.expect_exit("lab run 1 --no-sandbox -- /none", 127);
     let plain = labs.ok("lab run 2 --no-sandbox -- env");
@@ -131,11 +140,19 @@ fn find_watcher(command: u32) -> i32 {
     until_some("the process that watches the command", || processes::all().find(is_watcher))
 }
 
+/// Whether a `cat` runs in the test's directory.
+fn is_cat_running(labs: &Labs) -> bool {
+    let is_cat = |pid| processes::cmdline(pid).trim_end().trim_start_matches("/bin/") == "cat";
+    let is_here = |pid| fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|cwd| cwd == labs.dir.path());
+    processes::all().any(|pid| is_cat(pid) && is_here(pid))
+}
+
 /// A command must die with its node even if the process that watches the node for it cannot act.
 #[test]
 fn commands_are_killed_with_their_node() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.ok("lab up --mode user --nodes 2");
+
     for args in ["lab run 1 -- cat", "lab run 1 --no-sandbox -- /bin/cat"] {
         let mut command = labs.command(args);
         let mut running = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
@@ -152,27 +169,24 @@ fn commands_are_killed_with_their_node() {
             kill(pid, libc::SIGSTOP);
         }
         labs.ok("lab kill 1");
-        until("the command is dead", || {
-            let is_cat =
-                |other: &i32| processes::cmdline(*other).trim_end().trim_start_matches("/bin/") == "cat";
-            let is_here = |other: &i32| {
-                fs::read_link(format!("/proc/{other}/cwd")).is_ok_and(|cwd| cwd == labs.dir.path())
-            };
-            !processes::all().any(|other| is_cat(&other) && is_here(&other))
-        });
+        until("the command is dead", || !is_cat_running(&labs));
 
         kill(pid, libc::SIGCONT);
         assert!(!running.wait().unwrap().success(), "{args}");
         labs.ok("lab start 1");
     }
+
     // `lab start` reports an error if the node is killed while it starts.
     labs.ok("lab kill 1");
     let starting = labs.command("lab start 1").stderr(Stdio::piped()).spawn().unwrap();
     until("n1 is starting", || labs.node(1).0 == "starting" || labs.node(1).0 == "up");
     let killed = labs.run("lab kill 1");
     let output = starting.wait_with_output().unwrap();
-    let in_time = output.status.success() || text(&output.stderr).contains("n1 was killed");
-    assert!(killed.status.success() && in_time, "{output:?}");
+
+    assert!(killed.status.success(), "{killed:?}");
+    if !output.status.success() {
+        assert_contains_all(&text(&output.stderr), &["n1 was killed"]);
+    }
 }
 
 #[test]
@@ -182,22 +196,31 @@ fn labs_run_in_parallel() {
         let mut command = labs.command(&format!("lab --dir {dir} up --mode user"));
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
     };
+
     // Two of the labs have the same directory.
     let all = ["a", "b", "b", "c"].map(start).map(|child| child.wait_with_output().unwrap());
     let failed: Vec<_> = all.iter().filter(|output| !output.status.success()).collect();
     assert_eq!(failed.len(), 1, "{failed:?}");
     let why = text(&failed[0].stderr);
-    assert!(why.lines().count() == 1 && why.contains("a lab is already running"), "{why}");
+    assert_eq!(why.lines().count(), 1, "{why}");
+    assert!(why.contains("a lab is already running"), "{why}");
+
     let address = |dir: &str| labs.status(dir).nodes[0].lab.address.clone();
-    assert!(address("a") != address("b") && address("b") != address("c") && address("c") != address("a"));
+    assert_ne!(address("a"), address("b"));
+    assert_ne!(address("b"), address("c"));
+    assert_ne!(address("c"), address("a"));
+
     labs.ok("lab --dir a down");
     assert_eq!(labs.status("b").nodes[2].lab.state, LabNodeState::Up);
+
     labs.ok("lab --dir b down --keep");
     assert!(labs.path("b/n1.log").exists());
+
     labs.write("b/R.disk", "");
     let why = "b/R.disk: `lab up` would delete this file as a leftover of the previous lab";
     labs.fails("lab --dir b up --disk b/R.disk", why);
     labs.fails("lab --dir c down --timeline c/n9.log", "c/n9.log: this file would be removed with the lab");
+
     labs.ok("lab --dir b up --mode user --nodes 1");
     assert!(!labs.path("b/n2.log").exists(), "`lab up` removes the old logs");
 }
@@ -212,7 +235,7 @@ fn a_lab_dies_with_its_parent() {
         assert_eq!(job.wait().unwrap().code(), None, "{start}");
 
         until("the lab has exited", || labs.processes("lab").is_empty());
-        assert!(labs.mounts().is_empty());
+        assert!(labs.mounts().is_empty(), "{:?}", labs.mounts());
         let reason = format!("its owner, sh (pid {}), has exited", job.id());
         labs.fails("lab status", &reason);
         assert_contains_all(&labs.read("lab/lab.log"), &[&reason]);
@@ -226,10 +249,13 @@ fn lab_stops_when_its_directory_is_removed() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.ok("lab up --mode user --nodes 2");
     let supervisor = labs.supervisor_pid();
+
     // rm fails because it cannot remove the mounted trees.
     assert!(!labs.external("rm").args(["-rf", "lab"]).output().unwrap().status.success());
+
     until("the lab has exited", || has_terminated(supervisor));
-    assert!(labs.mounts().is_empty());
+    assert!(labs.mounts().is_empty(), "{:?}", labs.mounts());
+
     labs.ok("lab up --mode user --nodes 1");
     labs.fails("lab disk-fault 1 eio", "this lab has no disks");
 }
@@ -238,11 +264,14 @@ fn lab_stops_when_its_directory_is_removed() {
 fn injected_disk_hang_fences_only_that_node() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.up_fast("--nodes 2");
+
     labs.expect_exit("lab disk-fault 2 hanging", 2);
     labs.ok("lab disk-fault 2 delay=1ms");
     labs.ok("lab disk-fault 2 none");
+
     labs.ok("lab disk-fault 2 hang");
     labs.ok("lab wait down n2 --on 1");
+
     until("n2 is reported as fenced", || labs.node(2).0 == "fenced");
     let why = &labs.status("lab").nodes[1].lab.why;
     assert!(why.contains("heartbeat write timeout on region R"), "{why}");
@@ -253,6 +282,7 @@ fn injected_disk_hang_fences_only_that_node() {
 fn pausing_a_node_pauses_its_commands() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.ok("lab up --mode user --nodes 2");
+
     let size = |name: &str| labs.read_or_empty(name).len();
     let count = |name: &str| format!("while sleep 0.02; do echo >>{name}; done");
     // With `--no-sandbox`, a node controls only the command itself and not its children. That script must
@@ -262,18 +292,24 @@ fn pausing_a_node_pauses_its_commands() {
     let mut commands = scripts.map(|(run, script)| {
         labs.command(&format!("lab {run} --")).args(["sh", "-c", &script]).spawn().unwrap()
     });
-    let grows = |name: &str| {
+
+    let wait_for_growth = |name: &str| {
         let before = size(name);
         until(&format!("{name} resumes"), || size(name) > before);
     };
-    ["plain", "sandbox"].into_iter().for_each(grows);
+    wait_for_growth("plain");
+    wait_for_growth("sandbox");
+
     labs.ok("lab pause 2");
     let before = ["plain", "sandbox"].map(size);
     // The paused node makes no progress while another node keeps running.
     labs.ok("lab run 1 -- sleep 0.5");
     assert_eq!(["plain", "sandbox"].map(size), before);
+
     labs.ok("lab resume 2");
-    ["plain", "sandbox"].into_iter().for_each(grows);
+    wait_for_growth("plain");
+    wait_for_growth("sandbox");
+
     labs.ok("lab pause 2");
     labs.ok("lab down");
     for command in &mut commands {
@@ -284,9 +320,11 @@ fn pausing_a_node_pauses_its_commands() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_pause_stops_all_threads_while_one_waits_for_the_tree() {
-    let Some(labs) = Labs::with_namespaces(User::Current).filter(|_| has_file(PYTHON, "threads")) else {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    if !has_file(PYTHON, "threads") {
         return;
-    };
+    }
+
     let program = r#"
 import os, threading, time
 threading.Thread(target=time.sleep, args=[600], daemon=True).start()
@@ -320,7 +358,9 @@ fn faults_can_be_injected_and_healed() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
     labs.up_fast("--nodes 2 --net namespaces --disks 2");
     let status = labs.status("lab").nodes.swap_remove(0).status.unwrap();
-    assert!(status.regions.iter().map(|region| &*region.name).eq(["R", "R2"]));
+    let regions: Vec<_> = status.regions.iter().map(|region| &*region.name).collect();
+    assert_eq!(regions, ["R", "R2"]);
+
     labs.ok("lab wait connected n2 --on 1");
     for (fault, undo, observer) in [("partition 1 2 --one-way", "heal", 2), ("pause 2", "resume 2", 1)] {
         labs.ok(&format!("lab {fault}"));
@@ -328,59 +368,89 @@ fn faults_can_be_injected_and_healed() {
         labs.ok(&format!("lab {undo}"));
         labs.ok(&format!("lab wait quorum released --on {observer}"));
     }
+
     labs.ok("lab delay 2s 1 2");
     let begin = Instant::now();
     labs.ok("lab run 1 --no-sandbox -- bash -c :</dev/tcp/10.9.0.2/7777");
     assert!(begin.elapsed() >= Duration::from_secs(4), "a round trip has twice the delay");
+
     labs.ok("lab heal");
     assert_eq!([1, 2].map(|num| labs.node(num).0), ["up", "up"]);
     labs.ok("lab down");
-    labs.ok("format shared");
-    labs.ok(&format!("lab up --nodes 1 --disk shared {O2CB_TIMEOUTS}"));
-    assert!(labs.ok("dump shared --once").contains("\n1     written"));
 }
 
 #[test]
-fn errors_are_reported_in_one_line() {
+fn a_lab_heartbeats_on_the_users_disk() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    labs.ok("format shared");
+    labs.ok(&format!("lab up --nodes 1 --disk shared {O2CB_TIMEOUTS}"));
+    assert_contains_all(&labs.ok("dump shared --once"), &["\n1     written"]);
+}
+
+#[test]
+fn a_missing_lab_or_unusable_path_is_reported_in_one_line() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.fails("lab status", "lab: no lab found; start one with `uo2cb lab up`");
     labs.fails("lab --dir . up", "directory is not empty");
     labs.fails("lab up --disk none", "none: no such file; create it with: uo2cb format none");
+}
+
+#[test]
+fn the_directory_is_private_only_while_the_lab_runs() {
+    let Some(labs) = Labs::of(User::Current) else { return };
     // An interrupted `lab up` may leave `lab.json.new` behind. That file does not count as a lab.
     fs::create_dir_all(labs.path("begun")).unwrap();
     labs.write("begun/lab.json.new", "{");
     let mode = |dir: &str| fs::metadata(labs.path(dir)).unwrap().permissions().mode() & 0o7777;
     let before = mode("begun");
+
     labs.ok("lab --dir begun up --mode user --nodes 1");
     assert_eq!(mode("begun") & 0o777, 0o700, "other users cannot enter the trees or lock the directory");
     labs.ok("lab --dir begun down --keep");
     assert_eq!(mode("begun"), before, "the directory's mode is restored");
+
     fs::set_permissions(labs.path("begun"), Permissions::from_mode(0o2750)).unwrap();
     labs.ok("lab --dir begun up --mode user --nodes 1");
     assert_eq!(mode("begun"), 0o700);
+
     // The directory's original mode is restored even after the supervisor is killed.
     kill(labs.status("begun").pid as i32, libc::SIGKILL);
     until("the nodes have exited", || labs.processes("begun").is_empty());
     labs.ok("lab --dir begun up --mode user --nodes 1");
     labs.ok("lab --dir begun down");
     assert_eq!(mode("begun"), 0o2750);
+}
+
+#[test]
+fn a_directory_that_only_resembles_a_lab_is_left_alone() {
+    let Some(labs) = Labs::of(User::Current) else { return };
     fs::create_dir_all(labs.path("mine/run")).unwrap();
     labs.write("mine/lab.json", "");
     labs.write("mine/run/precious", "");
+
     labs.fails("lab --dir mine down", "mine: no lab found");
     labs.fails("lab --dir mine up", "directory is not empty");
     assert!(labs.path("mine/run/precious").exists());
+}
+
+#[test]
+fn errors_are_reported_in_one_line() {
+    let Some(labs) = Labs::of(User::Current) else { return };
     labs.write("text", "no disk");
     labs.fails("lab up --disk text --nodes 1", "n1 failed to start: ");
-    assert!(labs.processes("lab").is_empty());
+    let leftovers = labs.processes("lab");
+    assert!(leftovers.is_empty(), "{leftovers:?}");
+
     labs.ok("lab up --mode user");
     labs.fails("lab up", "a lab is already running in this directory; stop it with: uo2cb lab down");
     labs.fails("lab partition 1 2", "start the lab with --net namespaces");
     labs.fails("lab kill 4", "unknown node n4; the lab has nodes n1 to n3");
     labs.fails("lab down --timeline /none/page", "/none/page: ");
     assert_eq!(labs.node(1).0, "up");
+
     labs.ok("lab down --keep");
     labs.fails("lab status", "the lab supervisor has exited");
+
     labs.up_fast("");
     labs.fails("lab start 1", "n1 is already running");
     labs.fails("lab wait up n1 --on 9", "unknown node n9; the lab has nodes n1 to n3");
@@ -390,6 +460,7 @@ fn errors_are_reported_in_one_line() {
     for condition in ["down n1 Rr", "steady r"] {
         labs.fails(&format!("lab wait {condition}"), "; the lab has: R");
     }
+
     for nodes in ["1", "1,2", "all"] {
         let hint = format!("put `--` before the command: uo2cb lab run {nodes} -- ls -l '*'");
         labs.fails(&format!("lab run {nodes} ls -l *"), &hint);
@@ -397,9 +468,14 @@ fn errors_are_reported_in_one_line() {
     labs.fails("lab run 1 --no-sandbox", "uo2cb lab run 1 --no-sandbox -- COMMAND");
     labs.fails("lab up 3", "uo2cb lab up --nodes 3");
     labs.fails("lab up other", "uo2cb lab --dir other up");
-    // A node that was not started by a lab rejects fault injection.
+}
+
+#[test]
+fn a_node_outside_a_lab_rejects_fault_injection() {
+    let Some(labs) = Labs::of(User::Current) else { return };
     labs.mount();
     let mut client = labs.client();
+
     let response = send_request(&mut client, json!({"request": "faults", "faults": "hang"}));
     assert!(response["error"].as_str().unwrap().contains("--changeable-faults"), "{response}");
 }
@@ -411,6 +487,7 @@ fn the_directory_of_another_user_is_refused() {
     fs::create_dir(labs.path("theirs")).unwrap();
     std::os::unix::fs::chown(labs.path("theirs"), Some(65_534), None).unwrap();
     labs.fails("lab --dir theirs up", "theirs: belongs to another user (UID 65534)");
+
     // Root must not shut down another user's lab, because that user could swap the lab's directory for
     // another one while root deletes its contents.
     labs.write("theirs/lab.json", r#"{"made":true}"#);
@@ -424,12 +501,26 @@ fn slow_commands_show_progress_on_a_terminal() {
     let program = labs.quoted_program();
     let node = format!("mount config --nodes n=127.0.0.1:{} --local n --region R=shared", reserve());
     let commands = [("lab up --nodes 1", "starting 1 node ... "), (&node, "waiting until R is steady ... ")];
+
     let terminals = commands.map(|(args, what)| (Terminal::new(&labs, &format!("{program} {args}")), what));
     for (terminal, what) in terminals {
         until("the elapsed time is printed", || terminal.output().contains(what));
         let end = ["\r\x1b[K1 node is up", "\r\x1b[Kmounted on "];
         until("the command has finished", || end.iter().any(|end| terminal.output().contains(end)));
     }
+}
+
+/// n1 must have the files of the host's /etc/default, except those that this user may not read.
+fn assert_etc_default_is_a_copy(labs: &Labs) {
+    let names =
+        |out: String| out.lines().filter(|name| *name != "o2cb").map(str::to_owned).collect::<Vec<_>>();
+    let mut outside = names(ok(Command::new("ls").arg("/etc/default")));
+    outside.retain(|name| {
+        !fs::File::open(format!("/etc/default/{name}"))
+            .is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
+    });
+
+    assert_eq!(names(labs.ok("lab run 1 -- ls /etc/default")), outside);
 }
 
 #[test]
@@ -439,28 +530,30 @@ fn commands_on_a_node_share_its_state() {
     // `--net`.
     let net = if User::Current.is_root() { "" } else { "--net namespaces" };
     labs.ok(&format!("lab up --mode user --nodes 1 {net} --set idle_timeout_ms=7000"));
+
     let semaphores = || labs.ok("lab run 1 -- ipcs -s").lines().filter(|line| line.starts_with("0x")).count();
     labs.ok("lab run 1 -- ipcmk -S 1");
     assert_eq!(semaphores(), 1);
-    let defaults = labs.ok("lab run 1 -- cat /etc/default/o2cb");
-    assert_contains_all(&defaults, &["O2CB_IDLE_TIMEOUT_MS=7000\n"]);
-    let names =
-        |out: String| out.lines().filter(|name| *name != "o2cb").map(str::to_owned).collect::<Vec<_>>();
-    let mut outside = names(ok(Command::new("ls").arg("/etc/default")));
-    // The node has a copy of /etc/default. The copy lacks the files that this user may not read.
-    outside.retain(|name| {
-        !fs::File::open(format!("/etc/default/{name}"))
-            .is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
-    });
-    assert_eq!(names(labs.ok("lab run 1 -- ls /etc/default")), outside);
-    let again = "umount /sys/kernel/config; mount -t configfs none /sys/kernel/config; ls /sys/kernel/config";
-    assert_eq!(labs.sh(1, &format!("cd /; {again}")), "cluster\n");
+
+    assert_etc_default_is_a_copy(&labs);
+    assert_contains_all(&labs.ok("lab run 1 -- cat /etc/default/o2cb"), &["O2CB_IDLE_TIMEOUT_MS=7000\n"]);
+
+    let remount =
+        "umount /sys/kernel/config; mount -t configfs none /sys/kernel/config; ls /sys/kernel/config";
+    assert_eq!(labs.sh(1, &format!("cd /; {remount}")), "cluster\n");
+
     labs.ok("lab stop 1");
     labs.ok("lab start 1");
-    assert_eq!(semaphores(), 0);
+    assert_eq!(semaphores(), 0, "a reboot removes the semaphores");
+
     let mut stops = [0; 2].map(|_| labs.command("lab stop 1").spawn().unwrap());
-    assert!(stops.iter_mut().any(|stop| stop.wait().unwrap().success()));
+    assert!(stops.iter_mut().any(|stop| stop.wait().unwrap().success()), "both concurrent stops failed");
     assert_eq!(labs.node(1).0, "stopped");
+}
+
+#[test]
+fn global_heartbeat_is_written_to_cluster_conf() {
+    let Some(labs) = Labs::of(User::Current) else { return };
     labs.ok(&format!("lab --dir global up --nodes 1 --fast-clock {O2CB_TIMEOUTS},mode=global"));
-    assert!(labs.read("global/cluster.conf").contains("heartbeat_mode = global"));
+    assert_contains_all(&labs.read("global/cluster.conf"), &["heartbeat_mode = global"]);
 }

@@ -14,8 +14,11 @@ const SENDER: &str = include_str!("network_interfaces_sender.py");
 const RECEIVER: &str = include_str!("network_interfaces_receiver.py");
 
 fn interface_behaves_like_a_real_one(user: User) {
-    let has_python = |_: &Labs| has_file(PYTHON, "network interfaces");
-    let Some(labs) = Labs::with_namespaces(user).filter(has_python) else { return };
+    let Some(labs) = Labs::with_namespaces(user) else { return };
+    if !has_file(PYTHON, "network interfaces") {
+        return;
+    }
+
     labs.ok("lab up --mode user --nodes 2 --net namespaces");
     let interface = labs.ok("lab run 1 -- ip address show dev eth0");
     assert_contains_all(
@@ -23,7 +26,8 @@ fn interface_behaves_like_a_real_one(user: User) {
         &["BROADCAST,MULTICAST,UP,LOWER_UP", "state UP", "10.9.0.1/24 brd 10.9.0.255", "inet6 fe80:"],
     );
     let routes = labs.ok("lab run 1 -- ip route");
-    assert!(routes.starts_with("default via ") && routes.contains(" dev eth0 "), "{routes}");
+    assert!(routes.starts_with("default via "), "{routes}");
+    assert!(routes.contains(" dev eth0 "), "{routes}");
 
     // The MAC address can be changed as well.
     labs.ok("lab run 1 -- ip link set eth0 address 02:00:00:00:00:07");
@@ -33,11 +37,13 @@ fn interface_behaves_like_a_real_one(user: User) {
         command.arg(script).stdout(Stdio::piped());
         command
     };
+
     let mut receiver = python(2, RECEIVER).spawn().unwrap();
     let mut lines = stdout_lines(&mut receiver);
     assert_eq!(lines.next().unwrap(), "ready");
     assert_eq!(ok(&mut python(1, SENDER)), "10.9.0.1\nENETUNREACH\n");
-    assert_eq!([lines.next().unwrap(), lines.next().unwrap()], ["8000", "5"]);
+    assert_eq!(lines.next().unwrap(), "8000", "the size of the jumbo datagram");
+    assert_eq!(lines.next().unwrap(), "5", "the VLAN tag");
     assert!(receiver.wait().unwrap().success());
 }
 for_each_user!(interface_behaves_like_a_real_one, ignore = "host tier: needs iproute2 and python3");
@@ -73,10 +79,14 @@ fn has_address(labs: &Labs, node: u8) -> bool {
 #[ignore = "host tier: needs iproute2 and keepalived"]
 fn keepalived_takes_over() {
     const KEEPALIVED: &str = "/usr/sbin/keepalived";
-    let has_keepalived = |_: &Labs| has_file(KEEPALIVED, "keepalived");
-    let Some(labs) = Labs::with_namespaces(User::Current).filter(has_keepalived) else { return };
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    if !has_file(KEEPALIVED, "keepalived") {
+        return;
+    }
+
     labs.ok("lab up --mode user --nodes 3 --net namespaces");
-    let start = |node: u8| {
+
+    for node in 1..=3 {
         let text = format!(
             "vrrp_instance V {{\nstate BACKUP\ninterface eth0\nvirtual_router_id 51\npriority {node}\nadvert_int 0.3\n\
              virtual_ipaddress {{\n10.9.0.200/24\n}}\n}}\n"
@@ -84,16 +94,20 @@ fn keepalived_takes_over() {
         let path = labs.path(format!("{node}.conf"));
         fs::write(&path, text).unwrap();
         ok(labs.command(&format!("lab run {node} --shared-namespaces -- {KEEPALIVED} -f")).arg(path));
-    };
-    (1..=3).for_each(start);
+    }
+
     let only = |node: u8| [1, 2].map(|other| has_address(&labs, other)) == [node == 1, node == 2];
     until("n3 is elected", || has_address(&labs, 3) && only(3));
+
     labs.ok("lab partition 3");
     until("n2 takes over from an isolated node", || only(2));
+
     labs.ok("lab heal 3");
     until("n3 is elected again", || has_address(&labs, 3) && only(3));
+
     labs.ok("lab kill 3");
     until("n2 takes over from a dead node", || only(2));
+
     labs.ok("lab kill 2");
     until("n1 takes over as the last node", || has_address(&labs, 1));
 }

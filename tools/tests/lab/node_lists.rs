@@ -67,6 +67,7 @@ fn a_duration_without_a_unit_warns_once() {
 fn common_mistakes_get_a_remedy() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.write("my-stack", "#!/bin/sh\n");
+
     for (line, remedy) in [
         ("lab check -- ./my-stack", "Permission denied; make it executable with: chmod +x ./my-stack"),
         ("run -- ./my-stack", "chmod +x ./my-stack"),
@@ -77,6 +78,7 @@ fn common_mistakes_get_a_remedy() {
     ] {
         labs.fails(line, remedy);
     }
+
     assert_contains_all(&labs.ok("lab top --help"), &["\n  uo2cb lab top\n"]);
     assert_contains_all(&labs.ok("help --help"), &["Pages of the manual"]);
 }

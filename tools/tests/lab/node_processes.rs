@@ -54,13 +54,16 @@ fn no_process_outlives_its_node_or_supervisor() {
     let Some(labs) = Labs::of(User::Current) else { return };
     for (paused, kill_supervisor) in [(false, false), (true, false), (false, true), (true, true)] {
         labs.ok("lab up --mode user --nodes 2");
-        assert_eq!((labs.processes("lab").len(), labs.mounts().len()), (3, 6));
+        assert_eq!(labs.processes("lab").len(), 3);
+        assert_eq!(labs.mounts().len(), 6);
+
         let mut command = labs.command("lab run 1 --no-sandbox -- sh -c");
         let script = "sleep 600 & echo $! >started.new; mv started.new started; wait";
         let mut running = command.arg(script).spawn().unwrap();
         until("the command has started a child", || labs.path("started").exists());
         let started = labs.read("started").trim().parse().unwrap();
         fs::remove_file(labs.path("started")).unwrap();
+
         if paused {
             labs.ok("lab pause 1");
         }
@@ -71,15 +74,18 @@ fn no_process_outlives_its_node_or_supervisor() {
             kill(labs.status("lab").nodes[0].lab.pid.unwrap() as i32, libc::SIGKILL);
             until("n1 is reported as killed", || labs.node(1).0 == "killed");
         }
+
         assert!(!running.wait().unwrap().success());
         until("the command's child has exited", || has_terminated(started));
         // The trees of a dead node are unmounted.
         assert_eq!(labs.mounts().len(), if kill_supervisor { 0 } else { 3 });
+
         if kill_supervisor && paused {
             labs.ok("lab up --mode user --nodes 1");
         }
         labs.ok("lab down");
-        assert!(!labs.path("lab").exists() && labs.mounts().is_empty());
+        assert!(!labs.path("lab").exists());
+        assert!(labs.mounts().is_empty());
     }
 }
 
@@ -88,6 +94,7 @@ fn no_process_outlives_its_node_or_supervisor() {
 fn starting_command_fails_if_its_node_is_killed() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.ok("lab up --mode user --nodes 1");
+
     for _ in 0..10 {
         let start =
             || labs.command("lab run 1 --no-sandbox -- sleep 600").stderr(Stdio::piped()).spawn().unwrap();
@@ -95,11 +102,14 @@ fn starting_command_fails_if_its_node_is_killed() {
         let mut killing = labs.command("lab kill 1").spawn().unwrap();
         starting.extend((0..3).map(|_| start()));
         assert!(killing.wait().unwrap().success());
+
         for command in starting {
             let output = command.wait_with_output().unwrap();
             let why = text(&output.stderr);
-            assert!(!output.status.success() && !why.contains("No such process"), "{why}");
+            assert!(!output.status.success(), "{why}");
+            assert!(!why.contains("No such process"), "{why}");
         }
+
         labs.ok("lab start 1");
     }
 }
@@ -113,6 +123,7 @@ fn a_node_starts_on_top_of_a_stale_mount() {
     labs.ok("lab kill 1");
     labs.ok("mount lab/n1");
     kill_and_wait(labs.pid_at("lab/n1"), libc::SIGKILL);
+
     labs.ok("lab start 1");
     assert_eq!(labs.mounts().len(), 3);
 }
@@ -122,21 +133,31 @@ fn commands_accept_lists_of_nodes() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.ok("lab up --mode user --nodes 3");
     let states = || [1, 2, 3].map(|num| labs.node(num).0);
+
     labs.ok("lab kill 1, 2");
     assert_eq!(states(), ["killed", "killed", "up"]);
     labs.ok("lab kill n1,n2");
+
     labs.ok("lab start 1,n2");
     labs.ok("lab stop n2 3");
     assert_eq!(states(), ["up", "stopped", "stopped"]);
     labs.ok("lab stop 2");
     labs.ok("lab start 2");
+
     ok(labs.command("lab wait steady R --on").arg("n1, 2"));
     labs.fails("lab wait steady R --on 1,3", "cannot query n3 (state: stopped)");
+
     // On the timeline, a killed node's last state must end at the time of the kill, although the node cannot
     // log that it was killed.
     labs.ok("lab down --timeline page");
-    let killed = ["<td>lab</td><td>fault injected: n1 killed</td>", "; until: n1 killed"];
-    assert_contains_all(&labs.read("page"), &[killed[0], killed[1], "<td>lab</td><td>n1 started</td>"]);
+    assert_contains_all(
+        &labs.read("page"),
+        &[
+            "<td>lab</td><td>fault injected: n1 killed</td>",
+            "; until: n1 killed",
+            "<td>lab</td><td>n1 started</td>",
+        ],
+    );
 }
 
 /// A real power switch also completes a request after the requesting node has died.
@@ -144,11 +165,13 @@ fn commands_accept_lists_of_nodes() {
 fn delayed_kill_outlives_the_requesting_node() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.ok("lab up --nodes 3 --mode user");
+
     let mut fence = labs.command("lab run 1 -- uo2cb lab kill --after 2s 2").spawn().unwrap();
     until("the kill has been requested", || labs.read("lab/lab.log").contains("n2 killed by n1 in 2s"));
     labs.ok("lab kill 1");
     fence.wait().unwrap();
     until("n2 is killed although n1 has died", || labs.node(2).0 == "killed");
+
     labs.ok("lab kill 3 --after 100ms");
     assert_eq!(labs.node(3).0, "killed", "the command returns after the kill");
 }

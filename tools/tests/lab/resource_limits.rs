@@ -18,10 +18,9 @@ fn assert_start_result_is_accurate(labs: &Labs, start: &str, query: &str, stop: 
             labs.ok(stop);
             return;
         }
-        assert!(
-            stderr.starts_with("uo2cb: ") && stderr.lines().count() == 1,
-            "{files} descriptors: {stderr}"
-        );
+
+        assert!(stderr.starts_with("uo2cb: "), "{files} descriptors: {stderr}");
+        assert_eq!(stderr.lines().count(), 1, "{files} descriptors: {stderr}");
         assert!(!labs.run(query).status.success(), "{files} descriptors: nothing is left");
     }
 }

@@ -4,7 +4,7 @@
 use std::fs;
 
 use crate::common::labs::Labs;
-use crate::common::{User, for_each_user, ok, processes, until};
+use crate::common::{User, assert_contains_all, for_each_user, ok, processes, until};
 
 /// Starts a background daemon, with `$0` in its command line so that the test can find it. On request, the
 /// daemon reports the file system type of /sys/kernel/config.
@@ -20,40 +20,45 @@ const TOOL: &str = "echo >/run/ask; cat /run/answer";
 fn daemons_are_found_by_later_commands(user: User) {
     let Some(labs) = Labs::of(user) else { return };
     labs.ok("lab up --mode user --nodes 2");
-    let run = |how: &str, args: &[&str]| {
-        let mut command = labs.command(&format!("lab run {how} --"));
-        command.args(args);
+    let shell = |script: &str| {
+        let mut command = labs.command("lab run 1 --shared-namespaces -- sh -c");
+        command.arg(script);
         command
     };
     let mark = labs.path("mark").display().to_string();
+
     // Concurrent `--shared-namespaces` commands must enter the same sandbox.
-    let concurrent =
-        labs.command("lab run 1 --shared-namespaces -- sh -c").arg("echo >/run/also").spawn().unwrap();
-    ok(&mut run("1 --shared-namespaces", &["sh", "-c", DAEMON, &mark]));
-    assert!({ concurrent }.wait().unwrap().success());
-    // A stack's library reads these files first.
-    let mode = ok(&mut run(
-        "1 --shared-namespaces",
-        &["cat", "/sys/o2cb/interface_revision", "/sys/o2cb/heartbeat_mode"],
-    ));
-    assert_eq!(mode, "5\nuser\n");
-    let alive = ["sh", "-c", "kill -0 $(cat /run/daemon.pid) && ls /run/also && hostname"];
-    assert_eq!(ok(&mut run("1 --shared-namespaces", &alive)), "/run/also\nn1\n");
-    // The daemon's statfs(2) must still return the configfs magic, although the `lab run` that started the
-    // daemon has exited.
-    assert_eq!(ok(&mut run("1 --shared-namespaces", &["sh", "-c", TOOL])), "62656570\n");
-    assert_eq!(run("1 --shared-namespaces", &["sh", "-c", "exit 7"]).status().unwrap().code(), Some(7));
-    let here = fs::canonicalize(labs.path(".")).unwrap();
-    assert_eq!(ok(&mut run("1 --shared-namespaces", &["pwd"])).trim(), here.to_str().unwrap());
-    for elsewhere in ["1", "2 --shared-namespaces"] {
-        let listing = run(elsewhere, &["ls", "/run/daemon.pid"]).output().unwrap();
-        assert!(!listing.status.success(), "{elsewhere}");
+    let mut concurrent = shell("echo >/run/also").spawn().unwrap();
+    ok(shell(DAEMON).arg(&mark));
+    assert!(concurrent.wait().unwrap().success());
+
+    for (script, expected) in [
+        // A stack's library reads these files first.
+        ("cat /sys/o2cb/interface_revision", "5\n"),
+        ("cat /sys/o2cb/heartbeat_mode", "user\n"),
+        ("kill -0 $(cat /run/daemon.pid)", ""),
+        ("ls /run/also", "/run/also\n"),
+        ("hostname", "n1\n"),
+        // The daemon's statfs(2) must still return the configfs magic, although the `lab run` that started the
+        // daemon has exited.
+        (TOOL, "62656570\n"),
+    ] {
+        assert_eq!(ok(&mut shell(script)), expected, "{script}");
     }
+    assert_eq!(shell("exit 7").status().unwrap().code(), Some(7));
+    let here = fs::canonicalize(labs.path(".")).unwrap();
+    assert_eq!(labs.ok("lab run 1 --shared-namespaces -- pwd").trim(), here.to_str().unwrap());
+
+    let sees_pid_file =
+        |options: &str| labs.run(&format!("lab run {options} -- ls /run/daemon.pid")).status.success();
+    assert!(!sees_pid_file("1"));
+    assert!(!sees_pid_file("2 --shared-namespaces"));
+
     // As on a real host, the daemon dies with the node, and /run is empty after the next boot.
     labs.ok("lab kill 1");
     until("the daemon has exited", || !processes::all().any(|pid| processes::cmdline(pid).contains(&mark)));
     labs.ok("lab start 1");
-    assert!(!run("1 --shared-namespaces", &["ls", "/run/daemon.pid"]).output().unwrap().status.success());
+    assert!(!sees_pid_file("1 --shared-namespaces"));
 }
 for_each_user!(daemons_are_found_by_later_commands);
 
@@ -62,9 +67,10 @@ fn node_names_resolve_to_their_addresses() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.ok("lab up --mode user --nodes 2");
     let address = &labs.status("lab").nodes[1].lab.address;
+
     let found = labs.ok("lab run 1 -- getent hosts n2");
     assert_eq!(found.split_whitespace().collect::<Vec<_>>(), [address.split(':').next().unwrap(), "n2"]);
-    assert!(labs.ok("lab run 1 -- getent hosts localhost").contains("localhost"));
+    assert_contains_all(&labs.ok("lab run 1 -- getent hosts localhost"), &["localhost"]);
 }
 
 /// The first `--shared-namespaces` command starts a process that lives as long as the node.

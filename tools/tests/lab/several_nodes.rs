@@ -37,11 +37,13 @@ fn a_closed_pipe_ends_the_commands() {
 fn the_commands_can_handle_a_signal() {
     let Some(labs) = two_nodes() else { return };
     let script = "trap 'sleep 0.1; echo cleaned up; exit 7' TERM INT HUP; ready; while :; do sleep 0.1; done";
+
     for (options, signal) in
         [("", libc::SIGTERM), ("--shared-namespaces", libc::SIGINT), ("--no-sandbox", libc::SIGHUP)]
     {
         let mut run = start(&labs, options, script);
         kill(run.id() as i32, signal);
+
         assert_eq!(wait_for_exit(&mut run).code(), Some(7), "{options}");
         let output = text(&run.wait_with_output().unwrap().stdout);
         assert_contains_all(&output, &["n1: cleaned up\n", "n2: cleaned up\n"]);

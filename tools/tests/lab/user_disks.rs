@@ -21,6 +21,21 @@ fn read_superblock(path: &Path) -> Superblock {
     superblock(|at, into| file.read_at(into, at)).unwrap()
 }
 
+/// Creates a truncated copy of the volume `plain`, and three paths that are not volumes.
+fn create_unusable_disks(labs: &Labs) {
+    fs::copy(labs.path("plain"), labs.path("short")).unwrap();
+    File::options().write(true).open(labs.path("short")).unwrap().set_len(30 << 20).unwrap();
+
+    // A disk whose first partition begins at sector 2048.
+    let mut disk = vec![0; 4 << 20];
+    disk[446..462].copy_from_slice(&[0x80, 0, 0, 0, 0x83, 0, 0, 0, 0, 8, 0, 0, 0, 16, 0, 0]);
+    disk[510..512].copy_from_slice(&[0x55, 0xaa]);
+    labs.write("parts", disk);
+
+    labs.write("text", "no disk");
+    fs::create_dir(labs.path("folder")).unwrap();
+}
+
 /// `lab up` must check the superblock before it starts any node.
 #[test]
 #[ignore = "host tier: needs ocfs2-tools"]
@@ -30,9 +45,14 @@ fn unsuitable_volumes_are_rejected_by_their_superblock() {
     if !create_volume(&labs, "plain", "-N 2 -L shop") {
         return;
     }
+
     let plain = read_superblock(&at("plain"));
-    assert_eq!((plain.label.as_str(), plain.node_slots, plain.bytes), ("shop", 2, 64 << 20));
-    assert_eq!((plain.users, plain.unfinished), (Users::AnyCluster, false));
+    assert_eq!(plain.label, "shop");
+    assert_eq!(plain.node_slots, 2);
+    assert_eq!(plain.bytes, 64 << 20);
+    assert_eq!(plain.users, Users::AnyCluster);
+    assert!(!plain.unfinished);
+
     let cluster =
         |stack: &str, name: &str, global| Users::Cluster { stack: stack.into(), name: name.into(), global };
     for (name, options, users) in [
@@ -47,17 +67,9 @@ fn unsuitable_volumes_are_rejected_by_their_superblock() {
         ("other", "--cluster-stack=pcmk --cluster-name=hacluster", cluster("pcmk", "hacluster", false)),
     ] {
         assert!(create_volume(&labs, name, options));
-        assert_eq!(read_superblock(&at(name)).users, users);
+        assert_eq!(read_superblock(&at(name)).users, users, "{name}");
     }
-    fs::copy(at("plain"), at("short")).unwrap();
-    File::options().write(true).open(at("short")).unwrap().set_len(30 << 20).unwrap();
-    // A disk whose first partition begins at sector 2048.
-    let mut disk = vec![0; 4 << 20];
-    disk[446..462].copy_from_slice(&[0x80, 0, 0, 0, 0x83, 0, 0, 0, 0, 8, 0, 0, 0, 16, 0, 0]);
-    disk[510..512].copy_from_slice(&[0x55, 0xaa]);
-    fs::write(at("parts"), disk).unwrap();
-    fs::write(at("text"), "no disk").unwrap();
-    fs::create_dir(at("folder")).unwrap();
+    create_unusable_disks(&labs);
 
     let partitions = "disk has a partition table; specify one of its partitions";
     for (options, why) in [
@@ -87,6 +99,7 @@ fn unsuitable_volumes_are_rejected_by_their_superblock() {
         assert!(!at("lab").exists(), "{options}");
     }
     labs.fails("lab up --disk parts", partitions);
+
     // These volumes are accepted, so the only error is the missing kernel.
     for options in
         ["--disk plain --mount", "--disk web --mount --mode user", "--disk global --mount", "--disk beats"]
@@ -103,12 +116,14 @@ fn a_mounted_disk_is_refused() {
     let Some(labs) = Labs::for_root("a disk that is mounted") else { return };
     let mount = "mkdir m; mkfs.ext4 -q ext && mount -o loop ext m || exit 77; \"$0\" lab up --disk ext";
     File::create(labs.path("ext")).unwrap().set_len(8 << 20).unwrap();
+
     let mut unshare = labs.external("unshare");
     let output = unshare.args(["-m", "sh", "-c", mount]).arg(program()).output().unwrap();
+
     let stderr = text(&output.stderr);
     match output.status.code() {
         Some(77) => skip(&format!("a disk that is mounted here: {stderr}")),
-        _ => assert!(stderr.contains("/m; run `umount /") && stderr.contains("ext: loop"), "{stderr}"),
+        _ => assert_contains_all(&stderr, &["/m; run `umount /", "ext: loop"]),
     }
 }
 
@@ -130,9 +145,8 @@ fn mount_command(labs: &Labs, dir: &str, nodes: &str, local: &str) -> Command {
 
 /// The `--nodes` arguments of two different clusters.
 fn two_clusters() -> (String, String) {
-    let ports = [(); 5].map(|()| reserve());
-    let nodes = format!("a=127.0.0.1:{},b=127.0.0.2:{},c=127.0.0.3:{}", ports[0], ports[1], ports[2]);
-    let others = format!("x=127.0.0.4:{},y=127.0.0.5:{}", ports[3], ports[4]);
+    let nodes = format!("a=127.0.0.1:{},b=127.0.0.2:{},c=127.0.0.3:{}", reserve(), reserve(), reserve());
+    let others = format!("x=127.0.0.4:{},y=127.0.0.5:{}", reserve(), reserve());
     (nodes, others)
 }
 
@@ -146,23 +160,29 @@ fn second_cluster_on_a_disk_is_rejected() {
         ok(&mut mount_command(&labs, dir, &nodes, local));
         labs.pid_at(dir)
     };
+
     // Start the nodes one after the other, as an administrator would.
     let first = up("first", "a");
     up("second", "b");
+
     let taken = "this node's slot is in use by another node 1 (last heartbeat at 20";
     fails(&mut mount_command(&labs, "other", &others, "x"), 1, taken);
+
     // Node `y` of the second cluster has a free slot on the disk. It must still be rejected, because it would
     // mistake the first cluster's node `a` for its own peer `x`.
     let mut third = mount_command(&labs, "other", &others.replace("y=", "y:3="), "y");
     fails(&mut third, 1, "is heartbeating on this device for another cluster (its node 1 is at 127.0.0.1:");
     labs.fails("lab up --disk disk --nodes 1", "disk: device is in use by heartbeating node ");
+
     // A killed node may reuse its own slot.
     kill_and_wait(first, libc::SIGKILL);
     labs.run("umount first");
     up("first", "a");
+
     for dir in ["first", "second"] {
         let log = labs.log(labs.pid_at(dir));
-        assert!(!log.contains("mismatch") && !log.contains("Another node"), "{log}");
+        assert!(!log.contains("mismatch"), "{log}");
+        assert!(!log.contains("Another node"), "{log}");
         labs.ok(&format!("umount {dir}"));
     }
 }
@@ -172,14 +192,15 @@ fn one_of_two_nodes_that_start_in_the_same_slot_is_refused() {
     let Some(labs) = Labs::of(User::Current) else { return };
     let (nodes, others) = two_clusters();
     labs.ok("format new");
-    let both =
-        [(&nodes, "c", "third"), (&others.replace("x=", "x:3="), "x", "other")].map(|(nodes, local, dir)| {
-            fs::create_dir_all(labs.path(dir)).unwrap();
-            let mut mount =
-                labs.command(&format!("mount {dir} --nodes {nodes} --local {local} --region R=new"));
-            mount.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap()
-        });
+    let start = |dir: &str, nodes: &str, local: &str| {
+        fs::create_dir_all(labs.path(dir)).unwrap();
+        let mut mount = labs.command(&format!("mount {dir} --nodes {nodes} --local {local} --region R=new"));
+        mount.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap()
+    };
+
+    let both = [start("third", &nodes, "c"), start("other", &others.replace("x=", "x:3="), "x")];
     let both = both.map(|mount| mount.wait_with_output().unwrap());
+
     let refused = both.iter().find(|output| !output.status.success()).expect("one is refused");
     let why = text(&refused.stderr);
     assert!(
@@ -187,6 +208,7 @@ fn one_of_two_nodes_that_start_in_the_same_slot_is_refused() {
         "{why}"
     );
     assert!(both.iter().any(|output| output.status.success()), "{both:?}");
+
     labs.run("umount third");
     labs.run("umount other");
 }
@@ -197,13 +219,16 @@ fn second_lab_on_a_disk_is_rejected() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.ok("format disk");
     labs.ok(&format!("lab --dir one up --nodes 1 --disk disk {O2CB_TIMEOUTS}"));
+
     let dir = fs::canonicalize(labs.path("one")).unwrap();
     let why = format!("disk: disk is in use by the lab in {};", dir.display());
     labs.fails("lab --dir two up --nodes 1 --disk disk", &why);
     labs.fails("lab --dir two up --vm --nodes 1 --mode user --disk disk", &why);
+
     // The lab's own nodes can still use the disk, also after a restart.
     labs.ok("lab --dir one kill 1");
     labs.ok("lab --dir one start 1");
+
     labs.ok("lab --dir one down");
     labs.ok(&format!("lab --dir two up --nodes 1 --disk disk {O2CB_TIMEOUTS}"));
 }
@@ -238,19 +263,24 @@ fn lab_and_qemu_exclude_each_other_from_a_disk() {
         qemu.args(["-device", "virtio-blk-pci,drive=d"]).stderr(Stdio::piped());
         qemu
     };
+
     let started = guest().args(["-qmp", "stdio"]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
     let Ok(mut running) = started else {
         return skip("disks of guests: there is no qemu-system-x86_64");
     };
+
     // Wait for a QMP reply, which QEMU sends only after it has taken all its locks on the disk. Waiting for
     // the first lock is not enough, because the lock for write access comes later.
     writeln!(running.stdin.as_mut().unwrap(), r#"{{"execute": "qmp_capabilities"}}"#).unwrap();
     let mut replies = BufReader::new(running.stdout.as_mut().unwrap()).lines();
     assert!(replies.any(|reply| reply.unwrap().contains(r#""return""#)), "QEMU has exited");
+
     // The kernel path is invalid, so no VM can start even if the lock check fails.
     let refused = text(&labs.run("lab up --vm --kernel-image /none --disk disk").stderr);
     assert_contains_all(&refused, &["disk is in use by pid ", "(qemu-system-x86);"]);
-    running.kill().and_then(|()| running.wait()).unwrap();
+    running.kill().unwrap();
+    running.wait().unwrap();
+
     labs.ok(&format!("lab up --nodes 1 --disk disk {O2CB_TIMEOUTS}"));
     fails(&mut guest(), 1, "Failed to lock byte");
     labs.ok("lab down");

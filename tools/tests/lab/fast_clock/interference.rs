@@ -32,7 +32,9 @@ fn unmount(env: &TestEnv, nodes: &[&str]) {
 fn assert_waits_in_real_time(env: &TestEnv, why: &str) {
     let skipped = || env.status_at("n1").clock.unwrap().skipped_ms;
     let before = skipped();
+
     let (_, err) = env.expect_exit("wait down n2 --mount n1 --timeout 300ms", 1);
+
     assert_contains_all(
         &err,
         &["warning: cannot use the fast clock", why, "waiting in real time", "n2 is up"],
@@ -132,7 +134,8 @@ fn start_waiter(labs: &Labs, command: &str, stderr: Stdio) -> KillOnDrop {
 fn assert_skips(labs: &Labs, command: &str) {
     let before = skipped_ms(labs);
     labs.ok(command);
-    assert!(skipped_ms(labs) > before + 5000, "{command}");
+    let after = skipped_ms(labs);
+    assert!(after > before + 5000, "{command}: the skipped time went from {before} to {after} ms");
 }
 
 /// The second command is in a sandbox, from which it cannot see the processes of n3.

@@ -44,8 +44,12 @@ fn lab_time(labs: &Labs) -> f64 {
 /// three keepalive or heartbeat periods, plus the real time that passes.
 #[track_caller]
 fn assert_takes(labs: &Labs, commands: &[&str], seconds: f64) {
-    let (real, before) = (std::time::Instant::now(), lab_time(labs));
-    commands.iter().for_each(|command| drop(labs.ok(&format!("lab {command}"))));
+    let real = std::time::Instant::now();
+    let before = lab_time(labs);
+    for command in commands {
+        labs.ok(&format!("lab {command}"));
+    }
+
     let elapsed = lab_time(labs) - before;
     assert!(
         (seconds..seconds + 6.5 + real.elapsed().as_secs_f64()).contains(&elapsed),
@@ -59,13 +63,16 @@ fn states(labs: &Labs) -> Vec<String> {
 
 fn partition_has_the_same_outcome_and_timing_as_in_real_time(user: User) {
     let Some(labs) = start_lab(user) else { return };
+
     assert_takes(&labs, &["partition 3", "wait fenced n3", "wait down n3"], 154.0);
     assert_eq!(states(&labs), ["up", "up", "fenced"]);
     assert_contains_all(&labs.ok("lab status"), &["s ahead of real time", "2 is needed to make a quorum"]);
     assert!(labs.status("lab").clock.unwrap().skipped_ms > 0);
+
     labs.ok("lab heal");
     labs.ok("lab start 3");
     labs.ok("lab wait agreed R");
+
     labs.ok("lab down --timeline page.html");
     assert_contains_all(&labs.read("page.html"), &["partition n3", "2 is needed to make a quorum"]);
 }
@@ -74,12 +81,15 @@ for_each_user!(partition_has_the_same_outcome_and_timing_as_in_real_time);
 #[test]
 fn kill_pause_and_delayed_kill_use_the_lab_clock() {
     let Some(labs) = start_lab(User::Current) else { return };
+
     assert_takes(&labs, &["kill 3 --after 100s"], 100.0);
     let waited: WaitResult = labs.json("lab wait down n3 --on 1 --json");
     assert!(waited.after_ms > 30_000, "{waited:?}");
+
     labs.fails("lab wait fenced n3", "n3 is down, but was not fenced (state: killed)");
     labs.fails("lab wait fenced n1 --timeout 100s", "n1 is up (timed out after 100s");
     labs.fails("lab wait fenced n9", "n9");
+
     assert_takes(&labs, &["pause 2", "wait down n2"], 60.0);
     labs.ok("lab resume 2");
     labs.ok("lab wait fenced n2");
@@ -113,10 +123,15 @@ fn watch_and_hold_end_on_the_lab_clock() {
 
 #[test]
 fn a_sandbox_in_real_time_keeps_fast_nodes_off_its_image() {
-    let Some(env) = env_with_disk().filter(|_| can_unshare(User::Current)) else { return };
+    let Some(env) = env_with_disk() else { return };
+    if !can_unshare(User::Current) {
+        return;
+    }
+
     let mut sandbox = env.command("run --device disk -- sh -c");
     let mut sandbox = sandbox.arg("echo; cat").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     sandbox.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+
     env.fails(&mount("n1", reserve(), "--fast-clock"), 1, OTHER_CLOCK);
     assert!(sandbox.wait().unwrap().success());
 }
@@ -126,6 +141,7 @@ fn a_sandbox_in_real_time_keeps_fast_nodes_off_its_image() {
 #[test]
 fn transient_faults_fence_no_node() {
     let Some(labs) = start_lab(User::Current) else { return };
+
     for (fault, time, repair) in [
         ("partition 3", "10s", "heal"),
         ("partition 1 2 --one-way", "10s", "heal"),
@@ -138,9 +154,11 @@ fn transient_faults_fence_no_node() {
         for command in [fault, &format!("sleep {time}"), repair, "sleep 40s"] {
             labs.ok(&format!("lab {command}"));
         }
+
         assert_eq!(states(&labs), ["up"; 3], "{fault}");
         assert!(!labs.read("lab/n1.log").contains("has been idle"), "{fault}");
     }
+
     labs.ok("lab wait agreed R --timeout 0");
     assert!(labs.status("lab").clock.unwrap().skipped_ms > 0);
 }
@@ -209,11 +227,17 @@ for_each_user!(commands_on_a_node_also_skip_time);
 
 #[test]
 fn a_sandbox_shares_a_clock_file_with_a_node_on_the_host() {
-    let Some(env) = env_with_disk().filter(|_| can_unshare(User::Current)) else { return };
+    let Some(env) = env_with_disk() else { return };
+    if !can_unshare(User::Current) {
+        return;
+    }
+
     let port = reserve();
     env.ok(&mount("n1", port, "--fast-clock=clock"));
+
     let node = mount("n2", port, "--fast-clock=clock --net host").replace("mount n2", "run");
     ok(env.command(&node).arg("--").arg(env.program()).args(["wait", "connected", "n1"]));
+
     env.ok("wait down n2 --mount n1");
     assert_eq!(env.status_at("n1").regions[0].up.len(), 1);
     env.ok("umount n1");
@@ -221,20 +245,24 @@ fn a_sandbox_shares_a_clock_file_with_a_node_on_the_host() {
 
 #[test]
 fn the_clock_waits_for_a_slow_consumer() -> Result<(), Box<dyn Error>> {
-    let (env, clock) = (TestEnv::new(), FastClock::new()?);
+    let env = TestEnv::new();
+    let clock = FastClock::new()?;
     env.ok("format disk");
     let node = Node::builder().clock(&clock).start()?;
     format!("n1=127.0.0.1:{}", reserve()).parse::<uo2cb::setup::Cluster>()?.apply(&node, "n1")?;
+
     let (sender, skipped) = std::sync::mpsc::channel();
     let _watch = node.watch(move |_| {
         let before = clock.skipped();
         clock.sleep(Duration::from_millis(200));
         sender.send(clock.skipped() - before).unwrap();
     })?;
+
     node.mkdir("cluster/c/heartbeat/R")?;
     for (name, value) in [("block_bytes", "512"), ("start_block", "1"), ("blocks", "8")] {
         node.write(format!("cluster/c/heartbeat/R/{name}"), value)?;
     }
+
     node.start_region("cluster/c/heartbeat/R", env.path("disk"))?;
     assert_eq!(skipped.recv()?, Duration::ZERO);
     Ok(())
@@ -253,31 +281,40 @@ fn typed_lab_methods_run_their_commands() -> Result<(), Box<dyn Error>> {
     if !can_mount() || !can_unshare(User::Current) {
         return Ok(());
     }
+
     let mut lab =
         Lab::builder().program(program()).up(&format!("--fast-clock --net namespaces {O2CB_TIMEOUTS}"))?;
     lab.wait_connected(3)?;
+
     lab.partition_pair(1, 2)?;
     lab.delay(3, Duration::from_millis(5))?;
     lab.loss(3, 0.5)?;
     let status = lab.status()?;
-    assert_eq!((status.cut.len(), status.late[0].ms, status.lost[0].ppm), (2, 5, 5000));
+    assert_eq!(status.cut.len(), 2);
+    assert_eq!(status.late[0].ms, 5);
+    assert_eq!(status.lost[0].ppm, 5000);
     lab.heal()?;
+
     lab.pause(2)?;
     lab.sleep(Duration::from_secs(1))?;
     lab.resume(2)?;
+
     lab.set_disk_faults(3, &"hang=write".parse()?)?;
     lab.wait_fenced(3)?;
     lab.wait_down(3)?;
+
     lab.start(3)?;
     lab.wait_up(3)?;
     lab.wait_agreed("R")?;
+
     lab.partition(3)?;
     lab.kill(3)?;
     lab.stop(2)?;
     let states: Vec<_> = lab.status()?.nodes.into_iter().map(|node| node.state).collect();
     assert_eq!(states, [LabNodeState::Up, LabNodeState::Stopped, LabNodeState::Killed]);
+
     lab.set_timeout(Duration::from_secs(7));
-    assert!(lab.wait_down(1).unwrap_err().to_string().contains("timed out after 7s"));
+    assert_contains_all(&lab.wait_down(1).unwrap_err().to_string(), &["timed out after 7s"]);
     Ok(())
 }
 
@@ -285,11 +322,15 @@ fn typed_lab_methods_run_their_commands() -> Result<(), Box<dyn Error>> {
 fn lab_sleep_and_wait_fenced_also_work_in_real_time() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
     labs.ok("lab up --mode user");
+
     let start = std::time::Instant::now();
     labs.ok("lab sleep 300ms");
-    assert!(start.elapsed() >= Duration::from_millis(300) && labs.status("lab").clock.is_none());
+    let elapsed = start.elapsed();
+    assert!(elapsed >= Duration::from_millis(300), "{elapsed:?}");
+    assert!(labs.status("lab").clock.is_none());
+
     labs.ok("lab run 1 -- uo2cb lab kill 3");
-    assert!(labs.ok("lab wait fenced 3 --json").contains("n3 was fenced by n1"));
+    assert_contains_all(&labs.ok("lab wait fenced 3 --json"), &["n3 was fenced by n1"]);
 }
 
 /// The arguments that mount `node` on the directory of the same name.
@@ -311,16 +352,21 @@ fn mounted_nodes_share_a_clock_file_and_keep_other_clocks_off_their_disk() {
     let port = reserve();
     env.ok(&mount("n1", port, "--fast-clock=clock"));
     env.ok(&mount("n2", port, "--fast-clock=clock"));
+
     for options in ["", "--fast-clock", "--fast-clock=other"] {
         env.fails(&mount("n3", port, options), 1, OTHER_CLOCK);
     }
     env.fails("run --device disk -- true", 125, OTHER_CLOCK);
+
     env.ok("wait connected n2 --mount n1");
-    assert!(env.ok("dump disk").lines().any(|line| line.contains("2 ") && line.contains("alive")));
+    let dump = env.ok("dump disk");
+    assert!(dump.lines().any(|line| line.contains("2 ") && line.contains("alive")), "{dump}");
+
     kill(env.pid_at("n2"), libc::SIGKILL);
     let waited: WaitResult = env.json("wait down n2 --mount n1 --json");
     assert!(waited.after_ms > 30_000, "{waited:?}");
     assert!(env.status_at("n1").clock.unwrap().skipped_ms > 0);
+
     env.ok(&mount("n2", port, "--fast-clock=clock"));
     env.ok("umount n1");
     env.ok("umount n2");
@@ -338,10 +384,12 @@ fn a_fast_node_detects_the_heartbeats_of_a_node_in_real_time() {
 fn blocked_write_to_dev_skips_time_and_umount_removes_the_private_clock() {
     let Some(env) = env_with_disk() else { return };
     env.ok(&format!("mount config --fast-clock --nodes n1=127.0.0.1:{} --local n1", reserve()));
+
     let started: StartResult = env.json("region start R disk --json");
     assert!(started.after_ms >= env.status().clock.unwrap().skipped_ms.min(2000), "{started:?}");
     let clock = env.status().clock.unwrap();
     assert!(clock.skipped_ms > 0, "{clock:?}");
+
     env.ok("umount config");
     until("the clock is removed", || fs::metadata(clock.file.as_ref().unwrap()).is_err());
 }
@@ -350,13 +398,19 @@ fn blocked_write_to_dev_skips_time_and_umount_removes_the_private_clock() {
 #[ignore = "host tier: needs root and ocfs2-tools"]
 fn unmodified_tools_start_a_heartbeat_on_a_loop_device() {
     let what = "o2cb start-heartbeat on a fast clock";
-    let Some(env) = TestEnv::for_root(what).filter(|_| has_file("/sbin/mkfs.ocfs2", what)) else { return };
+    let Some(env) = TestEnv::for_root(what) else { return };
+    if !has_file("/sbin/mkfs.ocfs2", what) {
+        return;
+    }
+
     fs::File::create(env.path("disk")).unwrap().set_len(64 << 20).unwrap();
     let script = "o2cb add-cluster c; o2cb add-node --ip 192.168.7.1 c n1; o2cb heartbeat-mode c global
         mkfs.ocfs2 -q -N 2 -J size=4M --cluster-stack=o2cb --cluster-name=c --global-heartbeat /dev/sdx </dev/null
         o2cb add-heartbeat c /dev/sdx; o2cb register-cluster c; o2cb start-heartbeat c
         o2cb cluster-status c; uo2cb status; o2cb stop-heartbeat c";
+
     let out = ok(env.command("run --fast-clock --hostname n1 --device disk=sdx -- sh -ec").arg(script));
+
     assert_contains_all(&out, &["is online", "s ahead of real time"]);
     assert!(!out.contains("fast, 0.0 s"), "{out}");
 }
@@ -365,6 +419,7 @@ fn unmodified_tools_start_a_heartbeat_on_a_loop_device() {
 fn options_that_need_real_time_are_rejected() {
     let Some(env) = env_with_disk() else { return };
     env.write("notes", "text");
+
     for (command, status, why) in [
         ("lab up --fast-clock --vm", 2, "a real kernel keeps real time"),
         ("lab up --fast-clock --mode user", 2, "a cluster stack keeps real time"),
@@ -385,11 +440,13 @@ fn options_that_need_real_time_are_rejected() {
         env.fails(command, status, why);
     }
     assert_eq!(env.read("notes"), "text");
+
     env.ok("mount config --fast-clock --heartbeat-mode user");
     env.fails("bridge corosync --region R", 1, "Corosync keeps real time");
     env.ok("umount config");
+
     let builder = || Node::builder().fence(FenceAction::Watchdog(env.path("none")));
     let error = builder().clock(&FastClock::new().unwrap()).start().unwrap_err();
     assert!(error.to_string().contains("a watchdog, which keeps real time"), "{error}");
-    assert!(builder().stop_on_fence(true).start().unwrap_err().to_string().contains("stop_on_fence"));
+    assert_contains_all(&builder().stop_on_fence(true).start().unwrap_err().to_string(), &["stop_on_fence"]);
 }

@@ -53,18 +53,22 @@ fn logs(journal: &[Value]) -> TempDir {
         let lines: String = entries.iter().map(|entry| format!("{entry}\n")).collect();
         fs::write(dir.path().join(name), lines).unwrap();
     };
+
     for node in 1..=3 {
         let link = |peer: u8, edge: &str, at: u64| {
             json!({"level": "INFO", "about": "node", "node": format!("n{node}"), "node_num": node, "region": "R",
                 "peer": format!("n{peer}"), "peer_num": peer, "edge": edge, "time": time(at)})
         };
         let mut log: Vec<_> = (1..=3).map(|peer| link(peer, "up", 1_000)).collect();
-        log.extend((node == 2).then(|| link(1, "down", 9_900)));
+        if node == 2 {
+            log.push(link(1, "down", 9_900));
+        }
         if !journal.iter().any(|entry| entry["fault"] == format!("n{node} killed")) {
             log.push(json!({"level": "INFO", "about": "daemon", "what": "stopped", "time": time(20_000)}));
         }
         write(&format!("n{node}.log"), &log);
     }
+
     write("faults.log", journal);
     dir
 }
@@ -73,10 +77,12 @@ fn logs(journal: &[Value]) -> TempDir {
 #[allow(clippy::zombie_processes, reason = "wait4 reaps the child")]
 fn cpu_time(command: &mut Command) -> Duration {
     let pid = command.spawn().unwrap().id() as i32;
-    let (mut status, mut usage) = (0, MaybeUninit::<libc::rusage>::uninit());
+    let mut status = 0;
+    let mut usage = MaybeUninit::<libc::rusage>::uninit();
     // SAFETY: both pointers are valid for writes.
     assert_eq!(unsafe { libc::wait4(pid, &raw mut status, 0, usage.as_mut_ptr()) }, pid);
     assert_eq!(status, 0, "{command:?}");
+
     // SAFETY: wait4 has succeeded, so it has filled the structure.
     let usage = unsafe { usage.assume_init() };
     let duration = |time: libc::timeval| Duration::new(time.tv_sec as u64, time.tv_usec as u32 * 1000);
@@ -94,19 +100,26 @@ struct Element {
 
 /// The chart's elements that have the CSS class `class`, excluding those in the legend.
 fn elements(page: &str, class: &str) -> Vec<Element> {
-    let element = |source: &str| {
-        let after = |start: &str| source.split_once('>')?.0.split_once(start).map(|(_, rest)| rest);
-        let number = |text: &str| text.split(['"', ' ', ')']).next()?.parse().ok();
-        let (x, y) = match after("translate(") {
-            Some(rest) => (number(rest)?, number(rest.split_once(' ')?.1)?),
-            None => (number(after(" x=\"")?)?, number(after(" y=\"")?)?),
-        };
-        let content = source.split_once('>')?.1;
-        let text = content.trim_start_matches("<title>").split('<').next()?.trim().to_owned();
-        let width = after(" width=\"").and_then(number).unwrap_or_default();
-        Some(Element { x, y, width, text }).filter(|element| !element.text.is_empty())
+    page.split(&format!(" class=\"{class}\"")).skip(1).filter_map(parse_element).collect()
+}
+
+/// Parses the source that follows an element's `class` attribute. Returns `None` if it has no position or text.
+fn parse_element(source: &str) -> Option<Element> {
+    let after = |start: &str| source.split_once('>')?.0.split_once(start).map(|(_, rest)| rest);
+    let number = |text: &str| text.split(['"', ' ', ')']).next()?.parse().ok();
+    let (x, y) = match after("translate(") {
+        Some(rest) => (number(rest)?, number(rest.split_once(' ')?.1)?),
+        None => (number(after(" x=\"")?)?, number(after(" y=\"")?)?),
     };
-    page.split(&format!(" class=\"{class}\"")).skip(1).filter_map(element).collect()
+
+    let content = source.split_once('>')?.1;
+    let text = content.trim_start_matches("<title>").split('<').next()?.trim().to_owned();
+    if text.is_empty() {
+        return None;
+    }
+
+    let width = after(" width=\"").and_then(number).unwrap_or_default();
+    Some(Element { x, y, width, text })
 }
 
 fn texts(page: &str, class: &str) -> Vec<String> {
@@ -116,14 +129,16 @@ fn texts(page: &str, class: &str) -> Vec<String> {
 /// Converts the position `x` to a time, using the labels of the axis.
 fn read_axis(page: &str, x: f64) -> String {
     let ticks = elements(page, "time");
-    let [first, last] = [&ticks[0], ticks.last().unwrap()];
+    let first = &ticks[0];
+    let last = ticks.last().unwrap();
     let seconds = |tick: &Element| tick.text.trim_end_matches(" s").parse::<f64>().unwrap();
     format!("{:.1} s", seconds(first) + (x - first.x) * (seconds(last) - seconds(first)) / (last.x - first.x))
 }
 
 /// The group and the row of each violation marker, from top to bottom.
 fn marked_rows(page: &str) -> Vec<String> {
-    let (groups, rows) = (elements(page, "log"), elements(page, "row"));
+    let groups = elements(page, "log");
+    let rows = elements(page, "row");
     let location = |marker: &Element| {
         let group = groups.iter().rfind(|group| group.y < marker.y + 10.0).unwrap();
         let row = rows.iter().find(|row| (row.y - marker.y).abs() < 10.0);
@@ -154,6 +169,7 @@ fn each_fault_has_its_own_labeled_bar() {
         fault("n3 killed by n1", 8_000),
         healed("n3 killed by n1", 12_000),
     ]);
+
     let labels = [
         "cut, 2.0 s to 5.0 s",
         "cut, 3.0 s to 7.0 s",
@@ -162,14 +178,18 @@ fn each_fault_has_its_own_labeled_bar() {
         "n3 killed by n1, 8.0 s to 12.0 s",
     ];
     assert_eq!(texts(&page, "name-of-fault"), labels);
+
     let bars = elements(&page, "fault");
     let period = |bar: &Element| [bar.x, bar.x + bar.width].map(|x| read_axis(&page, x)).join(" to ");
     let periods: Vec<_> = bars.iter().map(period).collect();
     assert_eq!(periods, ["2.0 s to 5.0 s", "3.0 s to 7.0 s", "6.0 s to 20.0 s"]);
     assert_separate(&bars);
+
     let position =
         |class| elements(&page, class).iter().map(|one| read_axis(&page, one.x)).collect::<Vec<_>>();
-    assert_eq!(["instant", "unhealed", "fence"].map(position), [["4.0 s"], ["20.0 s"], ["8.0 s"]]);
+    assert_eq!(position("instant"), ["4.0 s"]);
+    assert_eq!(position("unhealed"), ["20.0 s"]);
+    assert_eq!(position("fence"), ["8.0 s"]);
 }
 
 #[test]
@@ -231,9 +251,14 @@ fn a_violation_is_marked_on_its_row() {
         ("kernel", None, &["n1"], "seen by n1 (1)", "kernel crash [kernel-crash]"),
         ("data", None, &[], "whole cluster", "data loss [data-loss]"),
     ] {
-        let crash = (rule == "dead").then(|| fault("n3 killed", 12_000));
-        let journal = [time_zero()].into_iter().chain(crash).chain([violation(rule, by, nodes, 15_000)]);
-        let page = page(&journal.collect::<Vec<_>>());
+        let mut journal = vec![time_zero()];
+        if rule == "dead" {
+            journal.push(fault("n3 killed", 12_000));
+        }
+        journal.push(violation(rule, by, nodes, 15_000));
+
+        let page = page(&journal);
+
         assert_eq!(marked_rows(&page), [row], "{rule}");
         assert_eq!(texts(&page, "violation-name"), [format!("{name} at 15.0 s")]);
     }
@@ -243,9 +268,12 @@ fn a_violation_is_marked_on_its_row() {
 fn the_axis_and_the_table_use_the_clock_of_the_console() {
     let alive = violation("alive", Some("n2"), &["n1", "n2"], 9_900);
     let page = page(&[time_zero(), fault("cut", 6_500), healed("cut", 9_800), alive]);
-    let (bar, marker) = (&elements(&page, "fault")[0], &elements(&page, "violation")[0]);
-    let times = [bar.x, bar.x + bar.width, marker.x].map(|x| read_axis(&page, x));
-    assert_eq!(times, ["6.5 s", "9.8 s", "9.9 s"]);
+
+    let bar = &elements(&page, "fault")[0];
+    let marker = &elements(&page, "violation")[0];
+    assert_eq!(read_axis(&page, bar.x), "6.5 s");
+    assert_eq!(read_axis(&page, bar.x + bar.width), "9.8 s");
+    assert_eq!(read_axis(&page, marker.x), "9.9 s");
     assert_contains_all(
         &page,
         &[
@@ -277,7 +305,8 @@ fn faults_and_violations_are_escaped() {
         healed(hostile, 3_000),
         violation(hostile, Some(hostile), &[hostile], 4_000),
     ]);
-    assert!(!page.contains("<script") && page.contains("&lt;script&gt;&quot;, 2.0 s"), "{page}");
+    assert!(!page.contains("<script"), "{page}");
+    assert!(page.contains("&lt;script&gt;&quot;, 2.0 s"), "{page}");
 }
 
 /// Half of the faults are never healed, which is the worst case for pairing entries and assigning lanes.
@@ -294,9 +323,13 @@ fn thousands_of_faults_take_linear_time_and_space() {
         let time = cpu_time(&mut timeline(dir.path(), &[&LAB[..], &["-o", "page"]].concat()));
         (time, fs::read_to_string(dir.path().join("page")).unwrap())
     };
-    let ((short, small), (long, large)) = (render(500), render(5_000));
+
+    let (short, small) = render(500);
+    let (long, large) = render(5_000);
+
     let bars = elements(&large, "fault");
-    assert_eq!((bars.len(), elements(&large, "violation").len()), (5_000, 1_250));
+    assert_eq!(bars.len(), 5_000);
+    assert_eq!(elements(&large, "violation").len(), 1_250);
     assert_separate(&bars);
     assert!(large.len() < small.len() * 12, "{} and {} bytes", small.len(), large.len());
     assert!(long < short * 25, "{short:?} and {long:?}");
@@ -307,15 +340,20 @@ fn thousands_of_faults_take_linear_time_and_space() {
 fn labels_do_not_overlap_in_a_browser() {
     let mut journal = vec![time_zero()];
     for index in 0..20 {
-        let (name, from) = (format!("lose 20% n{} <-> all", index + 1), index * 990);
+        let name = format!("lose 20% n{} <-> all", index + 1);
+        let from = index * 990;
         journal.push(fault(&name, from));
-        journal.extend((index % 5 < 4).then(|| healed(&name, (from + index % 5 * 1_300).min(20_000))));
+        if index % 5 < 4 {
+            journal.push(healed(&name, (from + index % 5 * 1_300).min(20_000)));
+        }
     }
     journal.extend([9_900, 9_950, 20_000].map(|at| violation("alive", Some("n2"), &["n1", "n2"], at)));
     journal.sort_by_key(|entry| entry["time"].to_string());
+
     let Some(report) = in_browser(&page(&journal), "1300") else { return };
     let count = |start: &str| report.texts.iter().filter(|text| text.starts_with(start)).count();
-    assert_eq!((count("lose 20% "), count("live node evicted [live-eviction] at ")), (20, 3));
+    assert_eq!(count("lose 20% "), 20);
+    assert_eq!(count("live node evicted [live-eviction] at "), 3);
 }
 
 /// Renders the chart of a lab that is not a check. n2 is killed at 2 s, boots at 5 s, and is steady at 9 s. The last
@@ -360,7 +398,8 @@ fn html_under_the_name_of_an_image_gets_a_warning() {
         [("t.png", true), ("t.JPG", true), ("t.SVG", true), ("t.svg", false), ("t.html", false)]
     {
         let output = timeline(dir.path(), &["n1.log", "-o", name]).output().unwrap();
-        assert!(output.status.success() && dir.path().join(name).exists(), "{output:?}");
+        assert!(output.status.success(), "{output:?}");
+        assert!(dir.path().join(name).exists(), "{output:?}");
         assert_eq!(String::from_utf8_lossy(&output.stderr).contains("contains HTML"), warns, "{name}");
     }
 }

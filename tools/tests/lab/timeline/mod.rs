@@ -32,15 +32,18 @@ fn page_shows_the_events_of_a_log_or_watch() {
     env.ok("mount config --heartbeat-mode user --log log --log-format json");
     env.create_cluster();
     let mut watch = env.subscribe("watch --json");
+
     fs::create_dir(env.at("cluster/c/heartbeat/<script>")).unwrap();
     let link = env.at("cluster/c/heartbeat/<script>/n1");
     std::os::unix::fs::symlink(env.at("cluster/c/node/n1"), &link).unwrap();
     env.link("n2");
     env.unlink("n2");
     fs::write(env.at("cluster/c/idle_timeout_ms"), "soon").unwrap_err();
+
     env.ok("umount config");
     watch.wait_for_exit();
     env.write("watch", watch.lines().join("\n"));
+
     for log in ["log", "watch"] {
         env.ok(&format!("timeline {log} -o page.html"));
         let page = env.read("page.html");
@@ -67,6 +70,7 @@ fn clock_skew_is_detected_from_a_connection() {
         }
         node
     });
+
     let line = |log: &str, what: &str| {
         let text = fs::read_to_string(dir.path().join(log)).unwrap();
         let mut lines = text.lines().filter_map(|line| serde_json::from_str::<LogLine>(line).ok());
@@ -75,19 +79,26 @@ fn clock_skew_is_detected_from_a_connection() {
     let accepted = until_some("n1 has accepted", || line("n1", "accepted"));
     let connected = until_some("n2 has connected", || line("n2", "connected")).details.facts;
     let facts = &accepted.details.facts;
-    assert_eq!((facts.peer.as_deref(), accepted.node.as_deref()), (Some("n2"), Some("n1")));
-    assert_eq!((accepted.node_num, connected.peer_num, connected.port), (Some(1), Some(1), facts.port));
+    assert_eq!(facts.peer.as_deref(), Some("n2"));
+    assert_eq!(accepted.node.as_deref(), Some("n1"));
+    assert_eq!(accepted.node_num, Some(1));
+    assert_eq!(connected.peer_num, Some(1));
+    assert_eq!(connected.port, facts.port);
     drop(nodes);
+
     let page = || {
         ok(&mut timeline(dir.path(), &["n1", "n2", "-o", "page"]));
         fs::read_to_string(dir.path().join("page")).unwrap()
     };
-    assert!(page().contains("connected") && !page().contains("ahead of"), "{}", page());
+    let without_skew = page();
+    assert_contains_all(&without_skew, &["connected"]);
+    assert!(!without_skew.contains("ahead of"), "{without_skew}");
+
     // Rewrite one log as if its node's clock were years ahead.
     let year = &accepted.time.to_string()[..5];
     let log = fs::read_to_string(dir.path().join("n1")).unwrap();
     fs::write(dir.path().join("n1"), log.replace(&format!("\"{year}"), "\"2099-")).unwrap();
-    assert!(page().contains("<li>The clock of n1 (1) is "), "{}", page());
+    assert_contains_all(&page(), &["<li>The clock of n1 (1) is "]);
 }
 
 #[test]
@@ -102,6 +113,7 @@ fn invalid_input_is_reported_in_one_line() {
     write("dull", br#"{"time":"2026-11-22T07:55:31Z","level":"INFO","message":"of another program"}"#);
     let good = br#"{"time":"2026-11-22T07:55:31.123Z","level":"WARN","message":"m"}"#;
     write("good", good);
+
     // A failed command removes an existing output file only if it is an earlier timeline page or chart.
     write("notes", b"<!doctype html>");
     ok(&mut timeline(dir.path(), &["good", "-o", "chart.svg"]));
@@ -109,6 +121,7 @@ fn invalid_input_is_reported_in_one_line() {
         fails(&mut timeline(dir.path(), &["none", "-o", output]), 1, "none: No such file or directory");
         assert_eq!(dir.path().join(output).exists(), stays, "{output}");
     }
+
     let earlier_page = page_of(good);
     for (arguments, status, with) in [
         (&["empty", "-o", "page"][..], 1, "empty: the file is empty"),
@@ -132,6 +145,7 @@ fn invalid_input_is_reported_in_one_line() {
         assert!(!dir.path().join("page").exists(), "{arguments:?}");
     }
     assert_eq!(fs::read(dir.path().join("good")).unwrap(), good);
+
     // The readable logs are shown, with a warning for each unreadable one.
     ok(&mut timeline(dir.path(), &["text", "good", "empty", "-o", "page"]));
     let page = fs::read_to_string(dir.path().join("page")).unwrap();
@@ -151,9 +165,11 @@ fn collected_logs_are_unwrapped() {
     let log = include_str!("alpha.json");
     let plain = page_of(log.as_bytes());
     assert!(plain.contains("seen by alpha (0)"), "{plain}");
+
     let each = |wrap: &dyn Fn(&str) -> String| log.lines().map(wrap).collect::<Vec<_>>().join("\n");
     let docker = |line: &str| json!({"log": format!("{line}\n"), "stream": "stderr"}).to_string();
     let values: Vec<_> = log.lines().map(|line| json!(["1767225600000000000", line])).collect();
+
     for (what, text) in [
         ("journalctl -o json", each(&|line| json!({"MESSAGE": line, "PRIORITY": "6"}).to_string())),
         ("with bytes", each(&|line| json!({"MESSAGE": line.as_bytes(), "PRIORITY": "6"}).to_string())),
@@ -182,6 +198,7 @@ fn many_faults_do_not_displace_node_events() {
         let time = format!("2026-01-01T{:02}:{:02}:{:02}", second / 3600, second / 60 % 60, second % 60);
         format!("{{\"time\":\"{time}Z\",\"fault\":\"cut\"}}\n{{\"time\":\"{time}.5Z\",\"healed\":\"cut\"}}\n")
     };
+
     let log = format!("{up}\n{}", (0..6_000).map(fault).collect::<String>());
     assert!(page_of(log.as_bytes()).contains(">n1 (1) in R<"));
 }
@@ -193,11 +210,13 @@ fn dates_are_shown_if_the_log_spans_midnight() {
     let line = |time: &str, text: &str| format!(r#"{{"time":"{time}","level":"WARN","message":"{text}"}}"#);
     let log = [line("2026-11-23T00:59:50+0100", "before"), line("20261123T000010,5Z", "after")].join("\r\n");
     fs::write(dir.path().join("log"), log).unwrap();
+
     ok(&mut timeline(dir.path(), &["log", "-o", "page"]));
     let page = fs::read_to_string(dir.path().join("page")).unwrap();
     assert_eq!(ok(&mut timeline(dir.path(), &["log", "-o", "-"])), page);
+
     let log = File::open(dir.path().join("log")).unwrap();
-    assert!(ok(timeline(dir.path(), &["-", "-o", "-"]).stdin(log)).contains("<td>after</td>"));
+    assert_contains_all(&ok(timeline(dir.path(), &["-", "-o", "-"]).stdin(log)), &["<td>after</td>"]);
     assert_contains_all(
         &page,
         &["<td>2026-11-22 23:59:50.000</td>", "<td>2026-11-23 00:00:10.500</td>", ">11-22 23:59:50<"],
@@ -220,6 +239,7 @@ fn charts_in_the_documentation_are_up_to_date() {
         let path = temp_dir.path().join(chart);
         let output = ok(&mut timeline(&dir, &[logs, &["-o", path.to_str().unwrap()]].concat()));
         assert_eq!(output, "");
+
         let committed = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(chart);
         assert!(
             fs::read(path).unwrap() == fs::read(committed).unwrap(),
@@ -247,6 +267,7 @@ fn in_browser(page: &str, width: &str) -> Option<LayoutReport> {
     let at = |name: &str| dir.path().join(name);
     let with_script = page.replace("default-src 'none'; ", "") + &LAYOUT_PROBE.replace("WIDTH", width);
     fs::write(at("page.html"), with_script).unwrap();
+
     let mut browser = Command::new("chromium");
     browser
         .args(["--headless=new", "--no-sandbox", "--disable-gpu", "--dump-dom"])
@@ -259,6 +280,7 @@ fn in_browser(page: &str, width: &str) -> Option<LayoutReport> {
         return None;
     };
     wait_for_exit(&mut browser);
+
     let dom = fs::read_to_string(at("dom")).unwrap();
     let report = dom.split_once("<pre>").and_then(|(_, rest)| rest.split_once("</pre>"));
     let report: LayoutReport = serde_json::from_str(report.unwrap_or_else(|| panic!("{dom}")).0).unwrap();
@@ -271,6 +293,7 @@ fn in_browser(page: &str, width: &str) -> Option<LayoutReport> {
 fn nothing_overlaps_in_a_browser() {
     let logs = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/lab/timeline");
     let page = ok(&mut timeline(&logs, &[&PARTITION_LOGS[..], &["-o", "-"]].concat()));
+
     for width in ["1300", "600"] {
         let Some(report) = in_browser(&page, width) else { return };
         for wanted in [
@@ -284,7 +307,7 @@ fn nothing_overlaps_in_a_browser() {
         ] {
             assert!(report.texts.iter().any(|text| text.starts_with(wanted)), "{width}: no {wanted}");
         }
-        let LayoutReport { marks, rows, .. } = report;
-        assert!(marks >= 3 && rows > 40, "{width}: {marks} marks, {rows} rows");
+        assert!(report.marks >= 3, "{width}: {} marks", report.marks);
+        assert!(report.rows > 40, "{width}: {} rows", report.rows);
     }
 }

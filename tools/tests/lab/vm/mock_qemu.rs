@@ -3,7 +3,7 @@
 use uo2cb_test_support::create_executable::script;
 
 use crate::common::labs::can_unshare;
-use crate::common::{TestEnv, User, text};
+use crate::common::{TestEnv, User, assert_contains_all, text};
 
 /// A mock QEMU. It appends the name of its accelerator to the file `starts`. Then it runs the shell commands
 /// in `$kvm` or `$tcg`, depending on that accelerator.
@@ -15,7 +15,11 @@ const WITH_KVM: &str = "mkdir -p dev && touch dev/null dev/full dev/kvm && mount
                         mount --bind /dev/full dev/full && mount --rbind dev /dev";
 
 fn mock() -> Option<TestEnv> {
-    let env = can_unshare(User::Current).then(TestEnv::new)?;
+    if !can_unshare(User::Current) {
+        return None;
+    }
+
+    let env = TestEnv::new();
     script(&env.path("qemu-system-x86_64"), QEMU);
     env.write("bzImage", "");
     Some(env)
@@ -38,6 +42,7 @@ fn a_failed_boot_is_reported_while_kvm_hangs() {
     let Some(env) = mock() else { return };
     let panic = "Kernel panic - not syncing: no init";
     let crash = format!("the VM exited: {panic}; the console output is in vm.console");
+
     for (tcg, expected) in [
         (format!("echo '{panic}' >&2"), crash.as_str()),
         // With panic=0, QEMU does not exit.
@@ -47,7 +52,7 @@ fn a_failed_boot_is_reported_while_kvm_hangs() {
         assert_eq!(run(&env, "", "hang", &tcg), (125, format!("uo2cb: run --vm: {expected}\n")));
         assert!(!env.path("hang-ended").exists(), "uo2cb has waited for a hung QEMU");
     }
-    assert!(env.read("vm.console").contains(panic));
+    assert_contains_all(&env.read("vm.console"), &[panic]);
 }
 
 #[test]
@@ -64,6 +69,7 @@ fn a_command_does_not_succeed_after_an_oops_or_lost_output() {
     let oops = "boot; echo '[ 1.0] divide error: 0000 [#1] SMP' >&2; succeed";
     let crash = "kernel crashed: divide error: 0000 [#1] SMP; the console output is in vm.console";
     assert_eq!(run(&env, "", "hang", oops), (125, format!("uo2cb: run --vm: {crash}\n")));
+
     let full = "uo2cb: cannot write the command's output: No space left on device\n";
     assert_eq!(run(&env, ">/dev/full", "hang", "boot; succeed"), (125, full.into()));
 }

@@ -85,12 +85,14 @@ fn command_sees_host_files_on_the_guest_kernel() {
     let script = "uname -r >&2; echo made there > made; mkdir tree; mount -t configfs none tree && ls -d tree >&2; \
                   /lib64/ld-linux-x86-64.so.2 --help | grep -o 'x86-64-v2 (supported' >&2; cat; exit 7";
     let mut vm = start(&env, &kernel, script);
+
     let sent: Vec<u8> = (0..1_000_000_u32).map(|at| (at.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
     let mut input = vm.stdin.take().unwrap();
     let output = std::thread::scope(|scope| {
         scope.spawn(|| std::io::Write::write_all(&mut input, &sent).map(|()| drop(input)));
         vm.wait_with_output().unwrap()
     });
+
     let release = uo2cb::vm::Kernel::below(&kernel).unwrap().release().to_owned();
     let stderr = without_boot_notices(&text(&output.stderr));
     assert_eq!(stderr, format!("{release}\ntree\nx86-64-v2 (supported\n"));
@@ -108,29 +110,46 @@ fn vm_options_take_effect() {
     env.write("probe.pl", include_str!("../../sandbox/run/dlm/probe.pl"));
     fs::write(env.path("disk"), vec![0; 1 << 20]).unwrap();
     std::os::unix::fs::chown(env.path("disk"), Some(65534), Some(65534)).unwrap();
+
     let options = "--cpus 2 --memory 300M --append one=1 --append two --disk disk --cache";
     let mut command = with_kernel(&env, &format!("run --vm {options}"), &kernel);
     command.args(["--qemu", "-name n%n", "--", "sh", "-c"]).arg(
-        "nproc; grep -o 'one=1 two' /proc/cmdline; free -m | awk '/Mem/ { print ($2 < 300) }'; \
-         blockdev --getsize64 /dev/vda; echo kept > kept; sh online.sh && perl probe.pl > dlmfs.txt",
+        r#"echo "CPUs: $(nproc)"
+        echo "command line: $(grep -o 'one=1 two' /proc/cmdline)"
+        echo "less than 300 MiB: $(free -m | awk '/Mem/ { print ($2 < 300) }')"
+        echo "disk size: $(blockdev --getsize64 /dev/vda)"
+        echo kept > kept
+        sh online.sh && perl probe.pl > dlmfs.txt"#,
     );
     copy_library_under_another_name(&env);
     command.env("LD_LIBRARY_PATH", env.path("lib"));
-    assert_eq!(ok(&mut command), "2\none=1 two\n1\n1048576\n");
+
+    assert_eq!(
+        ok(&mut command),
+        "CPUs: 2\ncommand line: one=1 two\nless than 300 MiB: 1\ndisk size: 1048576\n"
+    );
     assert_eq!(env.read("kept"), "kept\n");
     // Check that the recorded output of the kernel's dlmfs is still current. Other tests compare the emulated
     // dlmfs with that recording.
     assert_eq!(env.read("dlmfs.txt"), include_str!("../../sandbox/run/dlm/kernel.txt"));
+
     if has_file("/sbin/modprobe", "modules in a VM") {
-        // Create a variant of the kernel that has a second copy of the module nbd in updates/.
-        let rebuilt = r#"set -e; cd "$1"/lib/modules/*; stock=$PWD; new=$2/lib/modules/${stock##*/}
-            mkdir -p "$new/updates"; ln -s "$1/boot" "$2"; ln -s "$stock"/* "$new"
-            cp kernel/drivers/block/nbd.ko* "$new/updates""#;
-        ok(env.shell(rebuilt).arg(&kernel).arg(env.path("rebuilt")));
-        let script = "modprobe nbd && lsmod | grep -o ^nbd && modinfo -n nbd | grep -o updates/";
-        let output = start(&env, &env.path("rebuilt"), script).wait_with_output().unwrap();
-        assert!(output.status.success() && output.stdout == b"nbd\nupdates/\n", "{output:?}");
+        assert_updated_module_is_preferred(&env, &kernel);
     }
+}
+
+fn assert_updated_module_is_preferred(env: &TestEnv, kernel: &Path) {
+    // Create a variant of the kernel that has a second copy of the module nbd in updates/.
+    let rebuilt = r#"set -e; cd "$1"/lib/modules/*; stock=$PWD; new=$2/lib/modules/${stock##*/}
+        mkdir -p "$new/updates"; ln -s "$1/boot" "$2"; ln -s "$stock"/* "$new"
+        cp kernel/drivers/block/nbd.ko* "$new/updates""#;
+    ok(env.shell(rebuilt).arg(kernel).arg(env.path("rebuilt")));
+
+    let script = "modprobe nbd && lsmod | grep -o ^nbd && modinfo -n nbd | grep -o updates/";
+    let output = start(env, &env.path("rebuilt"), script).wait_with_output().unwrap();
+
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(text(&output.stdout), "nbd\nupdates/\n", "{output:?}");
 }
 
 #[test]
@@ -142,9 +161,11 @@ fn signals_reach_the_command_and_nothing_outlives_its_caller() {
     let mut vm = start(&env, &kernel, script);
     let mut lines = stdout_lines(&mut vm);
     assert_eq!(lines.next().unwrap(), "up");
+
     let pid = i32::try_from(vm.id()).unwrap();
     kill(pid, libc::SIGUSR1);
     assert_eq!(lines.next().unwrap(), "got it");
+
     let children = fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
     let children = children.map(|task| fs::read_to_string(task.path().join("children")).unwrap());
     let qemu: i32 = children.collect::<String>().trim().parse().unwrap();
@@ -165,12 +186,15 @@ fn a_missing_kernel_is_reported_in_one_line() {
 fn a_kernel_panic_is_reported_in_one_line() {
     let Some(kernel) = kernel() else { return };
     let env = TestEnv::owned_by_nobody();
+
     let output = start(&env, &kernel, &format!("{}; sleep 60", panic_command())).wait_with_output().unwrap();
+
     let panicked = "Kernel panic - not syncing: sysrq triggered crash";
     let expected =
         format!("uo2cb: run --vm: the VM exited: {panicked}; the console output is in vm.console\n");
-    assert_eq!((output.status.code(), without_boot_notices(&text(&output.stderr))), (Some(125), expected));
-    assert!(env.read("vm.console").contains(panicked));
+    assert_eq!(output.status.code(), Some(125));
+    assert_eq!(without_boot_notices(&text(&output.stderr)), expected);
+    assert_contains_all(&env.read("vm.console"), &[panicked]);
 }
 
 const KILLS: usize = 2;
@@ -193,15 +217,18 @@ fn lab_cleans_up_after_any_kill() {
     let Some(kernel) = kernel() else { return };
     let _guard = VM_LAB_LOCK.lock();
     let (kills, mut rng) = kill_count_and_rng(KILLS);
+
     for role in [Role::Keeper, Role::Qemu, Role::Parent].into_iter().cycle().take(kills) {
         let Some(labs) = Labs::of(User::Nobody) else { return };
         let mut started = MarkedProcesses::new(&labs.env);
         let up = format!("lab up --vm {NO_ASLR} --nodes 2");
         let mut up = started.spawn(&mut with_kernel(&labs, &up, &kernel));
+
         std::thread::sleep(Duration::from_millis(rng.below(MAX_DELAY_MS)));
         started.kill(role, &up);
         let down = labs.run("lab down");
         up.wait().unwrap();
+
         // If the kill prevented the lab from starting, there is no lab to shut down.
         assert!(down.status.success() || text(&down.stderr).contains("no lab found"), "{down:?}");
         started.assert_cleaned_up();
@@ -214,6 +241,7 @@ fn vm_lab_runs_commands_and_survives_faults() {
     let Some(kernel) = kernel() else { return };
     let Some(labs) = Labs::of(User::Nobody) else { return };
     let _guard = VM_LAB_LOCK.lock();
+
     let inner = labs.path("inner");
     fs::create_dir(&inner).unwrap();
     std::os::unix::fs::chown(&inner, Some(65534), Some(65534)).unwrap();
@@ -229,50 +257,82 @@ fn vm_lab_runs_commands_and_survives_faults() {
         labs.ok("lab run 2 -- cat /proc/sys/kernel/hostname /sys/kernel/config/cluster/c/heartbeat/R/dev");
     assert_eq!(printed, "n2\nvda\n");
     working_directory_is_shared(&labs, &inner);
-    let mut all: Vec<_> = labs.ok("lab run all -- hostname").lines().map(str::to_owned).collect();
-    all.sort();
-    assert_eq!(all, ["n1: n1", "n2: n2", "n3: n3"]);
-    let mut command = labs.command("lab run 1 -- sh -c");
-    let output = command.arg("ssh -o Some=thing root@n3 'hostname; exit 7'; echo $?").output().unwrap();
-    assert_eq!(text(&output.stdout), "n3\n7\n", "{output:?}");
+    commands_reach_all_nodes(&labs);
     ssh_and_scp_reach_other_nodes(&labs);
     the_data_directory_supports_shared_mappings(&labs);
     changed_programs_are_not_served_from_cache(&labs);
     labs.fails("lab run 2 -- ./uo2cb bridge corosync --region R", "use --fence-policy confirm");
+
+    a_guest_kills_n3(&labs, &vms[2]);
+    an_isolated_node_is_fenced_and_rejoins(&labs);
+    a_node_with_a_background_process_stops(&labs);
+    assert_contains_all(&labs.read("lab/n2.console"), &["sysrq: Resetting"]);
+    a_kernel_panic_is_a_violation(&labs);
+    a_killed_daemon_is_noticed(&labs);
+    a_crash_during_a_shutdown_is_reported(&labs);
+
+    labs.ok("lab down");
+    assert!(vms.iter().all(has_exited));
+}
+
+fn commands_reach_all_nodes(labs: &Labs) {
+    let mut all: Vec<_> = labs.ok("lab run all -- hostname").lines().map(str::to_owned).collect();
+    all.sort();
+    assert_eq!(all, ["n1: n1", "n2: n2", "n3: n3"]);
+
+    let mut command = labs.command("lab run 1 -- sh -c");
+    let output = command.arg("ssh -o Some=thing root@n3 'hostname; exit 7'; echo $?").output().unwrap();
+    assert_eq!(text(&output.stdout), "n3\n7\n", "{output:?}");
+}
+
+fn a_guest_kills_n3(labs: &Labs, qemu_of_n3: &OwnedFd) {
     let job = labs.command("lab run 3 -- sleep 1000").spawn().unwrap();
+
     labs.ok("lab run 1 -- ./uo2cb lab kill 3");
-    assert!(has_exited(&vms[2]));
+
+    assert!(has_exited(qemu_of_n3));
     assert_contains_all(&labs.read("lab/faults.log"), &[r#""by":1"#]);
     assert_eq!(job.wait_with_output().unwrap().status.to_string(), "signal: 9 (SIGKILL)");
     labs.ok("lab wait down n3");
+}
 
+/// Isolates n2. Afterwards, all three nodes run again.
+fn an_isolated_node_is_fenced_and_rejoins(labs: &Labs) {
     labs.ok("lab partition 2");
     until_every(POLL_INTERVAL, "n2 is fenced", || labs.node(2).0 == "fenced");
     let why = &labs.status("lab").nodes[1].lab.why;
     assert!(why.contains("doesn't include the lowest active node 1"), "{why}");
+
     labs.ok("lab heal");
     labs.ok("lab start 2, 3");
     until_every(POLL_INTERVAL, "n2 and n3 have rejoined", || labs.node(1).1.len() == 3);
+}
 
+fn a_node_with_a_background_process_stops(labs: &Labs) {
     ok(labs.command("lab run 1 --shared-namespaces -- sh -c").arg("sleep 1000 >/dev/null 2>&1 &"));
     labs.ok("lab run 1 -- pgrep -x sleep");
+
     labs.ok("lab stop 1");
     labs.ok("lab wait down n1 --on 2,3");
-    assert!(labs.read("lab/n2.console").contains("sysrq: Resetting"));
+}
+
+fn a_kernel_panic_is_a_violation(labs: &Labs) {
     let script = format!("{}; sleep 60", panic_command());
     let (_, printed) = expect_exit(labs.command("lab run 2 -- sh -c").arg(script), 137);
     let crash = "kernel crashed: Kernel panic - not syncing: sysrq triggered crash; see ";
     assert_contains_all(&printed, &[crash, "n2.console"]);
+
     let status = labs.status("lab");
     assert!(status.nodes[1].lab.why.starts_with(crash), "{status:?}");
-    let broken = status.broken;
-    assert!(matches!(&broken[..], [one] if one.rule == "kernel" && one.nodes == ["n2"]), "{broken:?}");
-    // The VM keeps running when its daemon is killed.
+    let [violation] = &status.broken[..] else { panic!("{:?}", status.broken) };
+    assert_eq!(violation.rule, "kernel");
+    assert_eq!(violation.nodes, ["n2"]);
+}
+
+/// The VM keeps running when its daemon is killed.
+fn a_killed_daemon_is_noticed(labs: &Labs) {
     let _ = labs.command("lab run 3 -- sh -c").arg("kill -9 $(pgrep -of 'mount --report')").output().unwrap();
     until_every(POLL_INTERVAL, "a daemon's death is noticed", || labs.node(3).0 == "failed");
-    a_crash_during_a_shutdown_is_reported(&labs);
-    labs.ok("lab down");
-    assert!(vms.iter().all(has_exited));
 }
 
 /// Uses pidfds, because a PID could be reused during a test of several minutes.
@@ -305,11 +365,15 @@ fn a_crash_during_a_shutdown_is_reported(labs: &Labs) {
     labs.ok("lab start 1,3");
     create_executable::script(&labs.path("umount"), &format!("#!/bin/sh\n{}\n", panic_command()));
     labs.ok("lab run 1,3 -- mount --bind umount /usr/bin/umount");
+
     labs.fails("lab stop 1", "kernel crashed: Kernel panic");
     let broken = labs.status("lab").broken;
-    assert!(matches!(&broken[..], [_, last] if last.rule == "kernel" && last.nodes == ["n1"]), "{broken:?}");
+    let [_, violation] = &broken[..] else { panic!("{broken:?}") };
+    assert_eq!(violation.rule, "kernel");
+    assert_eq!(violation.nodes, ["n1"]);
+
     labs.fails("lab down", "n3 failed: kernel crashed: Kernel panic");
-    assert!(labs.read("lab/n3.console").contains("Kernel panic"));
+    assert_contains_all(&labs.read("lab/n3.console"), &["Kernel panic"]);
 }
 
 /// Outside the shared directories, a guest caches the host's files. If the host changes such a file, the
@@ -321,6 +385,7 @@ fn changed_programs_are_not_served_from_cache(labs: &Labs) {
     let run =
         || labs.command("lab run 1 -- sh -c").arg(format!("{} 2>&1", program.display())).output().unwrap();
     assert!(!run().status.success());
+
     for word in ["there", "changed, and longer", "new"] {
         if word == "new" {
             fs::remove_file(&program).unwrap();
@@ -335,7 +400,8 @@ fn changed_programs_are_not_served_from_cache(labs: &Labs) {
 fn working_directory_is_shared(labs: &Labs, inner: &Path) {
     // A working directory in /dev/shm is a special case, because guests have their own /dev.
     let in_memory = tempfile::tempdir_in("/dev/shm").unwrap();
-    let (outer, lab) = (labs.env.dir.path(), fs::canonicalize(labs.path("lab")).unwrap());
+    let outer = labs.env.dir.path();
+    let lab = fs::canonicalize(labs.path("lab")).unwrap();
     let later = labs.path("later");
     fs::create_dir(&later).unwrap();
     for dir in [&later, in_memory.path()] {
@@ -366,6 +432,7 @@ fn a_stack_that_does_not_fence_loses_files() {
     let Some(labs) = Labs::of(User::Nobody) else { return };
     let _guard = VM_LAB_LOCK.lock();
     labs.write("stack.py", patched_example(include_str!("split-brain.patch")));
+
     let mut check = labs.command(&format!(
         "lab check --vm {NO_ASLR} --nodes 2 --seed 2 --detection-time 4s --faults partition --only-faults 6"
     ));
@@ -373,6 +440,7 @@ fn a_stack_that_does_not_fence_loses_files() {
     // directory has a space in its name.
     check.args(["--output", "my check", "--", "python3", "stack.py"]);
     let output = check.env("UO2CB_KERNEL_IMAGE", kernel).output().unwrap();
+
     let printed = text(&output.stdout);
     assert!(printed.starts_with("FAIL  live node evicted [live-eviction]: "), "{output:?}");
     assert_contains_all(&printed, &["\n      seed 2, at ", "\n      data loss [data-loss]: synced file n"]);

@@ -31,20 +31,24 @@ fn shell(env: &TestEnv, script: &str) -> Command {
     env.shell(&format!(r#"PATH=$PWD/bin:$PATH; umask 022; scp() {{ "$0" vm scp -- "$@"; }}; {script}"#))
 }
 
+/// Runs ssh with `input` on stdin, and returns its output and errors. The output shows what the remote command
+/// printed, then the exit status of ssh in brackets, and then the input that ssh left unread.
+fn run_ssh(env: &TestEnv, arguments: &str) -> (String, String) {
+    let mut command = shell(env, &format!("ssh {arguments}; echo \"[$?]\"; cat"));
+    let mut child =
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    child.stdin.take().unwrap().write_all(b"input\n").unwrap();
+
+    let output = child.wait_with_output().unwrap();
+    (text(&output.stdout).replace('\n', " "), text(&output.stderr))
+}
+
 #[test]
 fn ssh_parses_its_arguments_like_openssh() {
     let env = mock_lab();
-    // Runs ssh with `input` on stdin. The output shows what the remote command printed, then the exit status
-    // of ssh in brackets, and then the input that ssh left unread.
-    let run = |arguments: &str| {
-        let mut command = shell(&env, &format!("ssh {arguments}; echo \"[$?]\"; cat"));
-        let mut child =
-            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        child.stdin.take().unwrap().write_all(b"input\n").unwrap();
-        let output = child.wait_with_output().unwrap();
-        (text(&output.stdout).replace('\n', " "), text(&output.stderr))
-    };
+    let run = |arguments: &str| run_ssh(&env, arguments);
     let command = "echo '$UO2CB_NODE' -n -- '$(cat)'";
+
     for arguments in [
         "n2",
         "root@n2",
@@ -60,14 +64,18 @@ fn ssh_parses_its_arguments_like_openssh() {
         "-o HostName=n2 other",
     ] {
         let (output, errors) = run(&format!("{arguments} {command}"));
-        assert_eq!((&*output, &*errors), ("n2 -n -- input [0] ", ""), "{arguments}");
+        assert_eq!(output, "n2 -n -- input [0] ", "{arguments}");
+        assert_eq!(errors, "", "{arguments}");
     }
+
     for arguments in ["-n n2", "n2 -n", "-qnl root n2", "n2 -l root -xn", "-o stdinnull=Yes n2"] {
         assert_eq!(run(&format!("{arguments} {command}")).0, "n2 -n -- [0] input ", "{arguments}");
     }
+
     assert_eq!(run("-n n2 exit 7").0, "[7] input ");
     // After `--`, an option is part of the command.
     assert_eq!(run("-- n2 -n").0, "[2] input ");
+
     for (arguments, error) in [
         ("", "no host given"),
         ("-Z n2 true", "unknown option -Z"),
@@ -78,8 +86,10 @@ fn ssh_parses_its_arguments_like_openssh() {
         ("elsewhere true", "could not resolve hostname elsewhere"),
     ] {
         let (output, errors) = run(arguments);
-        assert!(output == "[255] input " && errors.contains(error), "{arguments}: {output} {errors}");
+        assert_eq!(output, "[255] input ", "{arguments}: {output} {errors}");
+        assert!(errors.contains(error), "{arguments}: {output} {errors}");
     }
+
     // The remote command cannot finish until ssh has returned.
     let background = "mkfifo n2/fifo; echo input | ssh -f n2 cat - fifo; echo returned >n2/fifo";
     assert_eq!(ok(&mut shell(&env, background)), "returned\n");
@@ -88,22 +98,35 @@ fn ssh_parses_its_arguments_like_openssh() {
 #[test]
 fn scp_copies_files_and_directories_in_all_directions() {
     let env = mock_lab();
-    let script = r#"set -e
+    let create_files = r#"set -e
         mkdir -p tree/empty 'tree/a b' back
         seq 50000 >tree/large; echo odd >"tree/a b/it's \$x"; ln -s large tree/link; seq 9 >n2/longer
-        chmod 776 tree/large; chmod 750 'tree/a b'; touch -d @1000000000 tree/large 'tree/a b'
-        attributes() { stat -c '%a %Y' "$@" | sed 's/ 1000000000$/ old/; s/ [0-9]*$/ new/'; }
+        chmod 776 tree/large; chmod 750 'tree/a b'; touch -d @1000000000 tree/large 'tree/a b'"#;
+    ok(&mut shell(&env, create_files));
 
-        scp tree/large root@n2:; cmp tree/large n2/large; attributes n2/large
-        scp -qrp -P 22 -oBatchMode=yes tree n2:copy; diff -r tree n2/copy; attributes n2/copy/link 'n2/copy/a b'
-        scp -r n2:copy back; diff -r tree back/copy; attributes back/copy/large
-        scp -p -- 'n2:copy/a b/it*' 'n2:copy/l[a]rge' back; attributes back/large; cat back/it*
-        scp "n2:copy/a b/it's \$x" 'scp://n1:22/new name'; cat 'n1/new name'
-        scp 'n1:new name' n2:longer; cat n2/longer
-        scp -r tree/. n1:; cmp tree/large n1/large
-        scp n2/large n2:large; cmp tree/large n2/large
-    "#;
-    assert_eq!(ok(&mut shell(&env, script)), "754 new\n776 old\n750 old\n754 new\n776 old\nodd\nodd\nodd\n");
+    // Prints the mode of a file, and whether it has the modification time that was set above.
+    let attributes =
+        r#"attributes() { stat -c '%a %Y' "$@" | sed 's/ 1000000000$/ old/; s/ [0-9]*$/ new/'; }"#;
+    for (script, expected) in [
+        ("scp tree/large root@n2:; cmp tree/large n2/large", ""),
+        ("attributes n2/large", "754 new\n"),
+        ("scp -qrp -P 22 -oBatchMode=yes tree n2:copy; diff -r tree n2/copy", ""),
+        ("attributes n2/copy/link", "776 old\n"),
+        ("attributes 'n2/copy/a b'", "750 old\n"),
+        ("scp -r n2:copy back; diff -r tree back/copy", ""),
+        ("attributes back/copy/large", "754 new\n"),
+        ("scp -p -- 'n2:copy/a b/it*' 'n2:copy/l[a]rge' back", ""),
+        ("attributes back/large", "776 old\n"),
+        ("cat back/it*", "odd\n"),
+        (r#"scp "n2:copy/a b/it's \$x" 'scp://n1:22/new name'; cat 'n1/new name'"#, "odd\n"),
+        ("scp 'n1:new name' n2:longer; cat n2/longer", "odd\n"),
+        ("scp -r tree/. n1:; cmp tree/large n1/large", ""),
+        ("scp n2/large n2:large; cmp tree/large n2/large", ""),
+    ] {
+        let output = ok(&mut shell(&env, &format!("set -e; {attributes}; {script}")));
+        assert_eq!(output, expected, "{script}");
+    }
+
     for (arguments, error) in [
         ("missing tree/link n2:", "missing: No such file"),
         ("n2:missing .", "missing: No such file"),
