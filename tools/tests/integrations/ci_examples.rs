@@ -69,6 +69,7 @@ pub(crate) fn copy_examples(env: &TestEnv) -> PathBuf {
 fn run_job(wrapper: &[&str], job: &[&str]) {
     let env = TestEnv::owned_by_nobody();
     let job_dir = &copy_examples(&env);
+
     // The path of a CI job's directory can be too long for a Unix socket address.
     let deep = job_dir.join("d".repeat(100));
     fs::create_dir(&deep).unwrap();
@@ -79,6 +80,7 @@ fn run_job(wrapper: &[&str], job: &[&str]) {
         // The Rust examples are compiled into this test executable.
         copy(&std::env::current_exe().unwrap(), &job_dir.join("tests"));
     }
+
     let mut command = Command::new(AS_NOBODY[0]);
     command.args(&AS_NOBODY[1..]).args(wrapper).args(job);
     // The job's loopback subnet is derived from a reserved port. No other job on this host can reserve the
@@ -87,10 +89,12 @@ fn run_job(wrapper: &[&str], job: &[&str]) {
     let net = format!("127.{high}.{low}");
     let path = env.search_path();
     let environment = [("PATH", path.as_str()), ("JOB_NET", &net), ("TMPDIR", deep.to_str().unwrap())];
+
     let (out, err) = expect_exit(command.current_dir(job_dir).env_clear().envs(environment), 0);
     let printed = out + &err;
     assert!(printed.contains("passed") || printed.contains("\nOK\n"), "{job:?}: {printed}");
-    assert!(!printed.contains(" 0 passed") && !printed.contains("skipped"), "{job:?}: {printed}");
+    assert!(!printed.contains(" 0 passed"), "{job:?}: {printed}");
+    assert!(!printed.contains("skipped"), "{job:?}: {printed}");
     assert_eq!(mounts_below(job_dir), Vec::<PathBuf>::new());
 }
 
@@ -126,29 +130,37 @@ const LINK_ALL: &str = "cd /sys/kernel/config/cluster/c; for n in $UO2CB_NODES; 
 
 #[test]
 fn lab_can_be_controlled_from_rust() {
-    let Some(env) = TestEnv::mountable().filter(|_| can_unshare(User::Current)) else { return };
+    let Some(env) = TestEnv::mountable() else { return };
+    if !can_unshare(User::Current) {
+        return;
+    }
+
     let dir = env.path("lab");
     let lab = Lab::builder().program(program()).dir(&dir).up("--nodes 2 --mode user").unwrap();
     for node in [1, 2] {
         assert!(lab.command(node, "sh").args(["-ec", LINK_ALL]).status().unwrap().success());
     }
+
     lab.call("wait agreed R").unwrap();
     lab.check_rules().unwrap();
+
     lab.call(EVICT_LIVE_NODE).unwrap();
     let error = lab.check_rules().unwrap_err().to_string();
-    assert!(
-        error.starts_with("FAIL  live node evicted [live-eviction]: n1 removed n2 from region R while n2 was still a live member (at 20"),
-        "{error}"
-    );
+    let violation = "FAIL  live node evicted [live-eviction]: \
+                     n1 removed n2 from region R while n2 was still a live member (at 20";
+    assert!(error.starts_with(violation), "{error}");
+
     let error = lab.call("wait agreed R --timeout 0").unwrap_err().to_string();
     assert_eq!(
         error,
         "lab wait agreed R --timeout 0: n1 sees n1 as up in region R; the running nodes are: n1 n2"
     );
+
     // A stack can fence by running `uo2cb`, wherever the binary is installed.
     assert!(lab.command(1, "uo2cb").args(["lab", "kill", "n2"]).status().unwrap().success());
     lab.call("wait agreed R --on 1").unwrap();
     assert_eq!(lab.status().unwrap().nodes[1].state, LabNodeState::Killed);
+
     drop(lab);
     assert!(!dir.join("keeper").exists(), "the lab has stopped");
     assert!(dir.join("n1.log").exists(), "the lab's logs are kept");
@@ -158,6 +170,7 @@ fn lab_can_be_controlled_from_rust() {
     assert!(temporary.exists());
     drop(lab);
     assert!(!temporary.exists());
+
     let missing = Lab::builder().program("/nowhere/uo2cb").up("").unwrap_err();
     assert_eq!(missing.to_string(), "/nowhere/uo2cb: No such file or directory");
 }
@@ -169,7 +182,11 @@ fn lab_errors_have_a_kind() {
     let cause = missing.source().unwrap().downcast_ref::<std::io::Error>().unwrap();
     assert_eq!(cause.kind(), std::io::ErrorKind::NotFound);
 
-    let Some(env) = TestEnv::mountable().filter(|_| can_unshare(User::Current)) else { return };
+    let Some(env) = TestEnv::mountable() else { return };
+    if !can_unshare(User::Current) {
+        return;
+    }
+
     let lab = Lab::builder().program(program()).dir(env.path("lab")).up("--nodes 2 --mode user").unwrap();
     for (command, kind) in [
         ("wait agreed R --timeout 0", ErrorKind::Timeout),
@@ -197,7 +214,11 @@ fn lab_errors_have_a_kind() {
 #[test]
 #[ignore = "host tier: needs pytest"]
 fn violation_fails_a_pytest_test() {
-    let Some(env) = TestEnv::mountable().filter(|_| has_pytest()) else { return };
+    let Some(env) = TestEnv::mountable() else { return };
+    if !has_pytest() {
+        return;
+    }
+
     let dir = copy_examples(&env);
     let test = format!(
         "import pytest, subprocess\n\n@pytest.mark.lab('--nodes 2 --mode user')\ndef test_wrong(lab):\n    \
@@ -205,9 +226,11 @@ fn violation_fails_a_pytest_test() {
          lab.call('{EVICT_LIVE_NODE}')\n"
     );
     fs::write(dir.join("test_wrong.py"), test).unwrap();
+
     let mut pytest = env.external(PYTHON);
     pytest.args(&PYTEST[1..]).arg("test_wrong.py").current_dir(&dir).env("PATH", env.search_path());
     let stdout = stdout_of(pytest.env("TMPDIR", &dir));
+
     assert!(
         stdout.contains("\nFAIL  live node evicted [live-eviction]: n1 removed n2 from region R"),
         "{stdout}"
@@ -227,16 +250,22 @@ fn compare_fixture_graphs(env: &TestEnv, first_seed: u32, count: u32, options: &
 #[test]
 #[ignore = "host tier: needs pytest"]
 fn fixture_graphs_match_a_direct_run() {
-    let env = TestEnv::mountable().filter(|_| has_pytest() && can_unshare(User::Current));
-    let Some(env) = env else { return };
+    let Some(env) = TestEnv::mountable() else { return };
+    if !has_pytest() || !can_unshare(User::Current) {
+        return;
+    }
+
     compare_fixture_graphs(&env, 0, 25, "");
 }
 
 #[test]
 #[ignore = "host tier: needs pytest"]
 fn fixture_graphs_match_a_direct_run_with_a_disk_region() {
-    let env = TestEnv::mountable().filter(|_| has_pytest() && can_unshare(User::Current));
-    let Some(env) = env else { return };
+    let Some(env) = TestEnv::mountable() else { return };
+    if !has_pytest() || !can_unshare(User::Current) {
+        return;
+    }
+
     env.ok("format disk");
     compare_fixture_graphs(&env, 25, 5, "--fast-clock --region R=disk");
 }
@@ -249,17 +278,16 @@ fn conftest_ignores_pytest_items_without_fixtures() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
-    let plugin = "import pytest\nclass Item(pytest.Item):\n    def runtest(self): pass\nclass File(pytest.File):\n    \
-                  def collect(self): yield Item.from_parent(self, name='own')\n\
-                  def pytest_collect_file(parent, file_path):\n    \
-                  if file_path.suffix == '.own': return File.from_parent(parent, path=file_path)\n";
+    let plugin = include_str!("plugin_without_fixtures.py");
     for (name, text) in [("plugin.py", plugin), ("x.own", ""), ("doc.py", "\"\"\"\n>>> 1 + 1\n2\n\"\"\"\n")] {
         fs::write(dir.path().join(name), text).unwrap();
     }
     fs::write(dir.path().join("conftest.py"), plugin_as_one_file()).unwrap();
+
     let mut pytest = Command::new(PYTHON);
     pytest.args(&PYTEST[1..]).args(["-p", "plugin", "--doctest-modules"]).current_dir(dir.path());
     let stdout = stdout_of(pytest.env("PYTHONDONTWRITEBYTECODE", "1"));
+
     assert!(stdout.contains("= 2 passed in "), "{stdout}");
 }
 
@@ -268,7 +296,11 @@ fn conftest_ignores_pytest_items_without_fixtures() {
 #[test]
 #[ignore = "host tier: needs pytest"]
 fn missing_stack_fails_its_test_immediately() {
-    let Some(env) = TestEnv::mountable().filter(|_| has_pytest()) else { return };
+    let Some(env) = TestEnv::mountable() else { return };
+    if !has_pytest() {
+        return;
+    }
+
     for name in ["conftest.py", "test_lab.py"] {
         env.write(name, env.ok(&format!("examples ci/{name}")));
     }
@@ -281,9 +313,11 @@ fn missing_stack_fails_its_test_immediately() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn lab_check_commands_of_the_ci_jobs_pass() {
-    let env =
-        TestEnv::mountable().filter(|_| has_file(PYTHON, "a stack in Python") && can_unshare(User::Current));
-    let Some(env) = env else { return };
+    let Some(env) = TestEnv::mountable() else { return };
+    if !has_file(PYTHON, "a stack in Python") || !can_unshare(User::Current) {
+        return;
+    }
+
     symlink(Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap(), env.path("uo2cb")).unwrap();
     for name in ["workflow.yml", "gitlab.yml"] {
         let job = fs::read_to_string(Path::new(EXAMPLES).join(name)).unwrap();
@@ -309,10 +343,12 @@ fn jobs_pass_in_a_container() {
     if !nobody_can_mount("the examples for CI in a container") {
         return;
     }
+
     let container = ["setpriv", "--no-new-privs", "unshare", "--user", "--map-root-user", "--mount"];
     if !succeeds(&[&AS_NOBODY[..], &container, &["true"]].concat()) {
         return skip("the examples for CI in a container: the user nobody cannot create a user namespace");
     }
+
     let script = "set -e; mount --bind . .; cd \"$PWD\"; mount -o remount,bind,ro /; if touch /var/tmp/x; then exit 9; fi; exec \"$@\"";
     run_all_jobs(&[&container[..], &["sh", "-c", script, "sh"]].concat());
 }
@@ -323,5 +359,7 @@ fn files_named_by_the_workflow_exist() {
     let named = workflow.split_whitespace().filter_map(|word| word.strip_prefix("uo2cb/tools/examples/ci/"));
     let named: Vec<_> = named.collect();
     assert_eq!(named, ["job.sh", "test_stack.py", "test_lab.py", "test_tool.py"]);
-    assert!(named.iter().all(|name| Path::new(EXAMPLES).join(name).exists()));
+    for name in named {
+        assert!(Path::new(EXAMPLES).join(name).exists(), "{name}");
+    }
 }

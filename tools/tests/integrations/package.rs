@@ -43,9 +43,11 @@ fn man_pages_render_without_warnings() {
     if !has_file("/usr/bin/man", "rendering the man pages") {
         return;
     }
+
     let env = stage();
     let pages = [files(&env.path("usr/share/man/man1")), files(&env.path("usr/share/man/man5"))].concat();
     assert!(pages.len() > 40, "{pages:?}");
+
     for page in pages {
         let mut man = env.external("/usr/bin/man");
         let output =

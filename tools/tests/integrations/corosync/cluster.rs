@@ -40,7 +40,11 @@ pub(crate) fn can_run(user: User) -> bool {
 impl Cluster {
     /// Starts three nodes with Corosync and waits for quorum. Starts no bridges.
     pub(crate) fn start(user: User, fence: &'static str) -> Option<Self> {
-        let labs = Labs::of(user).filter(|_| can_run(user))?;
+        let labs = Labs::of(user)?;
+        if !can_run(user) {
+            return None;
+        }
+
         labs.ok("lab up --nodes 3 --net namespaces --mode user");
         let mut cluster = Self { labs, shells: vec![None, None, None], user, fence };
         for node in 1..=3 {
@@ -59,7 +63,7 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn set_up_node(&mut self, node: usize) {
+    fn write_corosync_conf(&self) {
         // The timeouts are in milliseconds. They are longer for an ordinary user, whose Corosync and lab
         // switch may be starved of CPU for seconds. As root, those processes have real-time priority.
         let (token, consensus) = if self.user == User::Nobody { ("3000", "3600") } else { ("1000", "1200") };
@@ -67,11 +71,18 @@ impl Cluster {
         let conf = conf.replace("token: 1000", &format!("token: {token}"));
         let conf = conf.replace("consensus: 1200", &format!("consensus: {consensus}"));
         self.labs.write("corosync.conf", conf);
+    }
+
+    pub(crate) fn set_up_node(&mut self, node: usize) {
+        self.write_corosync_conf();
+
         let mut command = self.labs.command(&format!("lab run {node} -- sh"));
         let log = std::fs::File::create(self.labs.path(format!("shell{node}"))).unwrap();
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log).spawn().unwrap();
-        let (stdin, stdout) = (child.stdin.take().unwrap(), BufReader::new(child.stdout.take().unwrap()));
+        let stdin = child.stdin.take().unwrap();
+        let stdout = BufReader::new(child.stdout.take().unwrap());
         self.shells[node - 1] = Some(Shell { child: KillOnDrop(child), stdin, stdout });
+
         let setup = format!(
             r#"export PATH=/usr/sbin:/usr/bin:/sbin:/bin
 uo2cb() {{ {} "$@"; }}
@@ -92,6 +103,7 @@ cat corosync.conf >/etc/corosync/corosync.conf"#,
     pub(crate) fn on(&mut self, node: usize, command: &str) -> String {
         let shell = self.shells[node - 1].as_mut().unwrap();
         writeln!(shell.stdin, "{command}\necho; echo END").unwrap();
+
         let mut out = String::new();
         loop {
             let mut line = String::new();
@@ -216,7 +228,8 @@ impl Drop for Cluster {
 /// The milliseconds from one time of day to another, allowing for midnight. Returns 0 if `to` is earlier.
 pub(crate) fn elapsed_ms(from: u64, to: u64) -> u64 {
     const DAY: u64 = 24 * 60 * 60 * 1000;
-    Some((to + DAY - from) % DAY).filter(|passed| *passed < DAY / 2).unwrap_or(0)
+    let elapsed = (to + DAY - from) % DAY;
+    if elapsed < DAY / 2 { elapsed } else { 0 }
 }
 
 /// Converts a timestamp such as `2026-11-22T07:55:31.123Z` to milliseconds since midnight.

@@ -25,6 +25,11 @@ enum FailedState {
 impl Cluster {
     /// Checks that the other nodes unlink n3 after it is fenced, and not before. Then makes n3 rejoin.
     fn fence_and_rejoin(&mut self, state: &FailedState, why: &str) {
+        self.assert_n3_is_unlinked_after_fencing(why);
+        self.rejoin_n3(state, why);
+    }
+
+    fn assert_n3_is_unlinked_after_fencing(&mut self, why: &str) {
         let died = self.wait_for_log(1, "n3 is dead or unreachable");
         self.wait_for_log(2, "n3 is dead or unreachable");
         if self.fence == "confirm" {
@@ -32,13 +37,17 @@ impl Cluster {
             self.on(1, "uo2cb bridge fenced n3");
             self.on(2, "uo2cb bridge fenced n3");
         }
+
         self.wait_for_links(&[1, 2], "n1 n2");
         let gone = self.wait_for_event(1, "down n3");
         let after = elapsed_ms(died, gone);
         println!("{why}: n1 unlinked n3 {after} ms after detecting its loss");
         // In `wait=12s` mode, n1 waits 12 s before it removes the symlink to n3. This gives n3 time to give
         // up the region. Require only 9 s, because on a busy host n1's bridge may log the loss of n3 late.
-        assert!(self.fence == "confirm" || after >= 9000, "{why}: {after} ms");
+        if self.fence != "confirm" {
+            assert!(after >= 9000, "{why}: {after} ms");
+        }
+
         // The consumers on n1 and n2 must have received only alternating down and up events for n3.
         for node in [1, 2] {
             let events = self.events(node);
@@ -47,6 +56,9 @@ impl Cluster {
             assert_eq!(events.len() % 2, 1, "{why}: {events:?}");
             self.clear_log(node);
         }
+    }
+
+    fn rejoin_n3(&mut self, state: &FailedState, why: &str) {
         match state {
             FailedState::RegionGivenUp => {
                 for command in ["join", "leave"] {
@@ -69,6 +81,7 @@ impl Cluster {
                 self.start_bridge(3);
             }
         }
+
         self.wait_for_links(&[1, 2, 3], ALL_NODES);
         self.clear_log(3);
         self.hold(3);
@@ -94,21 +107,26 @@ fn check_clean_leave(cluster: &mut Cluster) {
         "uo2cb: region R: still in use by 1 consumer; stop it first (for example, unmount the volume)"
     );
     assert_eq!(cluster.links(3), ALL_NODES);
-    let (mut fastest, mut attempts) = (u64::MAX, 0);
+
+    let mut fastest = u64::MAX;
+    let mut attempts = 0;
     while attempts < 3 || (fastest > 100 && attempts < 20) {
         attempts += 1;
         cluster.on(3, "kill $HOLDER; wait $HOLDER");
         cluster.start_consumer(3, "watch");
+
         assert_eq!(cluster.on(3, "uo2cb bridge leave R 2>&1"), "");
         cluster.wait_for_links(&[1, 2], "n1 n2");
         let left = cluster.wait_for_event(3, "down n3");
         let last = [1, 2].map(|node| elapsed_ms(left, cluster.wait_for_event(node, "down n3")));
         fastest = fastest.min(last[0].max(last[1]));
+
         cluster.on(3, "kill $HOLDER; wait $HOLDER; uo2cb bridge join R");
         let links = [1, 2, 3].map(|node| cluster.links(node));
         assert_eq!(links, [ALL_NODES; 3], "`join` returns only when all nodes have linked n3");
         cluster.hold(3);
     }
+
     println!("clean leave: {fastest} ms from the event on n3 to the last event on its peers");
     // On an idle host this takes less than 10 ms.
     assert!(fastest <= 1000, "{fastest} ms");
@@ -123,6 +141,7 @@ fn check_total_quorum_loss(cluster: &mut Cluster) {
         let others = ALL_NODES.replace(&format!("n{node}"), "").replace("  ", " ");
         cluster.wait_for_links(&[node], others.trim());
     }
+
     if cluster.fence != "confirm" {
         // Without quorum, `join` must keep waiting even after the period of `--fence-policy wait=` has passed. With
         // quorum, the bridge would unlink a dead peer at that point.
@@ -130,6 +149,7 @@ fn check_total_quorum_loss(cluster: &mut Cluster) {
         let waited = cluster.on(1, "uo2cb bridge join R --timeout 15s 2>&1");
         assert_eq!(waited, "uo2cb: region R: no quorum");
     }
+
     cluster.lab_command("heal");
     cluster.wait_for_quorum();
     for node in 1..=3 {
@@ -137,16 +157,23 @@ fn check_total_quorum_loss(cluster: &mut Cluster) {
         assert_eq!(cluster.on(node, "uo2cb bridge join R 2>&1"), "");
         cluster.clear_log(node);
     }
+
     cluster.wait_for_links(&[1, 2, 3], ALL_NODES);
-    (1..=3).for_each(|node| cluster.hold(node));
+    for node in 1..=3 {
+        cluster.hold(node);
+    }
 }
 
 fn run_failure_scenarios(user: User, fence: &'static str) {
     let Some(mut cluster) = Cluster::start(user, fence) else { return };
     let cluster = &mut cluster;
-    (1..=3).for_each(|node| cluster.start_bridge(node));
+    for node in 1..=3 {
+        cluster.start_bridge(node);
+    }
     cluster.wait_for_links(&[1, 2, 3], ALL_NODES);
-    (1..=3).for_each(|node| cluster.hold(node));
+    for node in 1..=3 {
+        cluster.hold(node);
+    }
     check_clean_leave(cluster);
 
     cluster.on(3, "kill -KILL $BRIDGE");
@@ -208,6 +235,7 @@ fn run_failure_scenarios(user: User, fence: &'static str) {
 /// Replaces n3 by a host with the same Corosync node name and a different node ID.
 fn check_node_replacement(cluster: &mut Cluster) {
     cluster.on(3, "kill $COROSYNC; wait $COROSYNC");
+
     for change in ["/node {/{N;/n3/{N;N;N;d}}", "s/nodeid: 3/nodeid: 5/"] {
         let list = "/etc/corosync/corosync.conf";
         let edit = format!("[ -e /run/list ] || cp {list} /run/list; sed '{change}' /run/list >{list}");
@@ -216,10 +244,12 @@ fn check_node_replacement(cluster: &mut Cluster) {
         }
         cluster.on(1, "corosync-cfgtool -R");
     }
+
     cluster.start_corosync(3);
     cluster.wait_for_quorum();
     cluster.start_bridge(3);
     cluster.wait_for_links(&[1, 2, 3], ALL_NODES);
+
     cluster.clear_log(1);
     cluster.on(3, "kill -KILL $BRIDGE");
     cluster.wait_for_log(1, "n3 is dead or unreachable");
@@ -247,7 +277,11 @@ fn failures_without_fencing_and_without_root() {
 #[test]
 #[ignore = "cluster tier: needs Corosync"]
 fn bridge_example_passes_the_stack_check() {
-    let Some(labs) = Labs::of(User::Current).filter(|_| cluster::can_run(User::Current)) else { return };
+    let Some(labs) = Labs::of(User::Current) else { return };
+    if !cluster::can_run(User::Current) {
+        return;
+    }
+
     // `wait=6s` is safe only if no node is paused for longer than 6 s. A fault lasts up to about three times
     // the `--detection-time` time. With `--detection-time 1500ms`, a pause therefore ends within about 4.5 s.
     // Seed 3 numbers the nodes from 0.
@@ -256,6 +290,7 @@ fn bridge_example_passes_the_stack_check() {
     {
         let check = format!("lab check --runs 1 --timeout 120s --no-minimize {options} --");
         let output = labs.command(&check).args([EXAMPLE, "--fence-policy", fence]).output().unwrap();
+
         // The verdict does not give the cause, so show the output of the nodes.
         let why = || {
             let logs = (1..=3).map(|node| labs.path(format!("check/1/n{node}.out")));
@@ -274,24 +309,35 @@ fn bridge_example_passes_the_stack_check() {
 #[ignore = "cluster tier: needs Corosync"]
 fn no_healthy_node_is_declared_down_while_a_partition_heals() {
     let heals = std::env::var("UO2CB_HEALS").ok().and_then(|heals| heals.parse().ok());
-    let (under_load, heals) = (heals.is_some(), heals.unwrap_or(2));
+    let under_load = heals.is_some();
+    let heals = heals.unwrap_or(2);
     let Some(mut cluster) = Cluster::start(User::Current, "confirm") else { return };
-    (1..=3).for_each(|node| cluster.start_bridge(node));
+    for node in 1..=3 {
+        cluster.start_bridge(node);
+    }
     cluster.wait_for_links(&[1, 2, 3], ALL_NODES);
-    [1, 2].into_iter().for_each(|node| cluster.hold(node));
+    for node in [1, 2] {
+        cluster.hold(node);
+    }
+
     if under_load {
         cluster.on(1, "for loop in $(seq $(($(nproc) * 3 / 2))); do (while :; do :; done) & done");
     }
+
     for _ in 0..heals {
         cluster.lab_command("partition 3");
         cluster.wait_for_log(3, "gave up the region: ");
         cluster.wait_for_log(1, "n3 is dead or unreachable");
         cluster.on(1, "uo2cb bridge fenced n3");
+
         cluster.lab_command("heal");
         cluster.wait_for_quorum();
         assert_eq!(cluster.on(3, "uo2cb bridge join R 2>&1"), "");
-        (1..=3).for_each(|node| cluster.clear_log(node));
+        for node in 1..=3 {
+            cluster.clear_log(node);
+        }
     }
+
     for node in [1, 2] {
         let events = cluster.events(node);
         assert!(events.iter().all(|(event, _)| event.ends_with("n3")), "{events:?}");

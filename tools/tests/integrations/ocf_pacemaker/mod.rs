@@ -33,6 +33,7 @@ impl NodeShell {
         let program = crate::common::program();
         let path = format!("{}:/usr/sbin:/usr/bin:/sbin:/bin", program.parent().unwrap().display());
         command.env("PATH", path).stdin(Stdio::piped()).stdout(Stdio::piped());
+
         let mut child = command.spawn().unwrap();
         let stdout = BufReader::new(child.stdout.take().unwrap());
         Self { child, stdout }
@@ -41,6 +42,7 @@ impl NodeShell {
     #[track_caller]
     fn run(&mut self, command: &str) -> String {
         writeln!(self.child.stdin.as_mut().unwrap(), "{command}").unwrap();
+
         let mut output = String::new();
         loop {
             let mut line = String::new();
@@ -76,6 +78,7 @@ impl Cluster {
             fs::write(labs.path(path.file_name().unwrap().to_str().unwrap()), content).unwrap();
         }
         fs::copy(AGENT, labs.path("group")).unwrap();
+
         labs.ok("lab up --mode user --net namespaces");
         let shells = (1..=3).map(|num| NodeShell::new(&labs, num, mode)).collect();
         Self { mode, shells, checked_events: [0; 3], labs, begin: Instant::now() }
@@ -155,9 +158,12 @@ impl Drop for Cluster {
             {
                 let lines = self.labs.read_or_empty(log);
                 let lines = lines.lines().filter(|line| patterns.iter().any(|kind| line.contains(kind)));
-                lines.for_each(|line| eprintln!("{log}: {line}"));
+                for line in lines {
+                    eprintln!("{log}: {line}");
+                }
             }
         }
+
         // The shells exit with their nodes.
         self.labs.run("lab down");
         for shell in &mut self.shells {
@@ -206,15 +212,17 @@ const N3_LEFT: Expected = ("n1 n2", &["n3 down"]);
 const STOPPED: Expected = ("", &["unmounted"]);
 const DEAD: Expected = ("", &[]);
 
+const BAN_N3: &str = "crm_resource --ban --resource groups --node n3";
+const CLEAR_BANS: &str = "crm_resource --clear --resource groups";
+
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn nodes_leave_and_rejoin() {
     let Some(mut cluster) = start_cluster("notify") else { return };
-    let (ban, clear) =
-        ("crm_resource --ban --resource groups --node n3", "crm_resource --clear --resource groups");
-    cluster.on(1, ban);
+
+    cluster.on(1, BAN_N3);
     cluster.expect_state("n3 is banned", [N3_LEFT, N3_LEFT, STOPPED]);
-    cluster.on(1, clear);
+    cluster.on(1, CLEAR_BANS);
     cluster.expect_state("n3 is allowed again", [N3_JOINED, N3_JOINED, ALL]);
 
     cluster.on(3, "stop_pacemaker");
@@ -222,6 +230,13 @@ fn nodes_leave_and_rejoin() {
     cluster.on(3, "start_pacemaker");
     cluster.expect_state("Pacemaker starts on n3", [N3_JOINED, N3_JOINED, ALL]);
 
+    check_lost_notifications(&mut cluster);
+    check_killed_controller(&mut cluster);
+    check_simultaneous_leave_and_join(&mut cluster);
+    check_refused_starts(&mut cluster);
+}
+
+fn check_lost_notifications(cluster: &mut Cluster) {
     // Make the agent's notify action fail on n1. Pacemaker continues anyway, so the next monitor action on n1
     // must correct the heartbeat symlinks. n3 may mount only after that correction.
     cluster.on(1, "cd /usr/lib/ocf/resource.d/uo2cb; mv group agent");
@@ -229,12 +244,16 @@ fn nodes_leave_and_rejoin() {
         1,
         r#"printf '#!/bin/sh\n[ "$1" != notify ] && exec "${0%%/*}/agent" "$@"\n' >group; chmod +x group"#,
     );
-    cluster.on(2, ban);
-    cluster.expect_state("n3 is banned, and n1 not notified", [N3_LEFT, N3_LEFT, STOPPED]);
-    cluster.on(2, clear);
-    cluster.expect_state("n3 is allowed again, and n1 not notified", [N3_JOINED, N3_JOINED, ALL]);
-    cluster.on(1, "mv agent group");
 
+    cluster.on(2, BAN_N3);
+    cluster.expect_state("n3 is banned, and n1 not notified", [N3_LEFT, N3_LEFT, STOPPED]);
+    cluster.on(2, CLEAR_BANS);
+    cluster.expect_state("n3 is allowed again, and n1 not notified", [N3_JOINED, N3_JOINED, ALL]);
+
+    cluster.on(1, "mv agent group");
+}
+
+fn check_killed_controller(cluster: &mut Cluster) {
     // Kill pacemaker-controld on the DC (Designated Controller). Any other node would be fenced by the DC,
     // unless its controller restarted immediately.
     cluster.on(1, "crm_resource --wait");
@@ -244,21 +263,31 @@ fn nodes_leave_and_rejoin() {
     until_every(POLL_INTERVAL, "the controller has restarted", || {
         !cluster.on(dc, "pidof pacemaker-controld || true").is_empty()
     });
+
     cluster.on(1, "crm_resource --wait");
     cluster.expect_state("a controller was killed", [UNCHANGED, UNCHANGED, UNCHANGED]);
-    cluster.on(1, ban);
+}
+
+/// Afterwards, n2 is banned.
+fn check_simultaneous_leave_and_join(cluster: &mut Cluster) {
+    cluster.on(1, BAN_N3);
     cluster.expect_state("n3 is banned once more", [N3_LEFT, N3_LEFT, STOPPED]);
+
     cluster.on(1, r#"cibadmin --modify --xml-text '<rsc_location id="cli-ban-groups-on-n3" node="n2"/>'"#);
     let change = ("n1 n3", &["n2 down", "n3 up"][..]);
     cluster.expect_state("n3 takes the place of n2", [change, STOPPED, ("n1 n3", &["mounted with n1 n3"])]);
+}
 
+/// Lets n2 start without fencing, and then without notifications.
+fn check_refused_starts(cluster: &mut Cluster) {
     cluster.on(1, "crm_attribute --type crm_config --name stonith-enabled --update Off");
-    cluster.on(1, clear);
+    cluster.on(1, CLEAR_BANS);
     until_every(POLL_INTERVAL, "the agent refuses to start", || {
         cluster.on(1, "crm_mon --one-shot").contains("fencing is disabled")
     });
     let failed = ("n1 n3", &["n2 up", "n2 down"][..]);
     cluster.expect_state("n2 does not start without fencing", [failed, DEAD, failed]);
+
     cluster.on(1, r#"cibadmin --delete --xml-text '<nvpair id="groups-notify"/>'"#);
     cluster.on(1, "crm_attribute --type crm_config --name stonith-enabled --update true");
     cluster.on(1, "crm_resource --cleanup --resource groups --node n2");
@@ -279,22 +308,25 @@ fn failed_nodes_are_unlinked_only_after_fencing() {
     let query_incarnation = "attrd_updater --name uo2cb-R --node n3 --query";
     let before = cluster.on(1, query_incarnation);
     assert!(before.contains(r#"host="n3" value=""#), "{before}");
+
     cluster.delay_fences();
     cluster.labs.ok("lab kill 3");
     cluster.expect_before_fence("n3 has died", [UNCHANGED, UNCHANGED, DEAD]);
     cluster.expect_state("n3 is fenced", [N3_LEFT, N3_LEFT, DEAD]);
+
     cluster.boot(3);
     cluster.expect_state("n3 is back", [N3_JOINED, N3_JOINED, ALL]);
     let after = cluster.on(1, query_incarnation);
-    assert!(after.contains(r#"host="n3" value=""#) && after != before, "{before} {after}");
+    assert!(after.contains(r#"host="n3" value=""#), "{before} {after}");
+    assert_ne!(after, before, "{before} {after}");
 
     // A process unknown to Pacemaker holds the region on n3, so the resource cannot stop.
     cluster.delay_fences();
     cluster.on(3, "uo2cb hold R >/run/held & until [ -s /run/held ]; do sleep 0.1; done");
-    cluster.on(1, "crm_resource --ban --resource groups --node n3");
+    cluster.on(1, BAN_N3);
     cluster.expect_before_fence("n3 cannot stop", [UNCHANGED, UNCHANGED, ("n1 n2 n3", &["unmounted"])]);
     cluster.expect_state("n3 could not stop, and is fenced", [N3_LEFT, N3_LEFT, DEAD]);
-    cluster.on(1, "crm_resource --clear --resource groups");
+    cluster.on(1, CLEAR_BANS);
     cluster.boot(3);
     cluster.expect_state("n3 is back again", [N3_JOINED, N3_JOINED, ALL]);
 
@@ -310,9 +342,9 @@ fn failed_nodes_are_unlinked_only_after_fencing() {
 #[ignore = "cluster tier: needs Pacemaker"]
 fn bridge_manages_the_links() {
     let Some(mut cluster) = start_cluster("cpg") else { return };
-    cluster.on(1, "crm_resource --ban --resource groups --node n3");
+    cluster.on(1, BAN_N3);
     cluster.expect_state("n3 is banned", [N3_LEFT, N3_LEFT, STOPPED]);
-    cluster.on(1, "crm_resource --clear --resource groups");
+    cluster.on(1, CLEAR_BANS);
     cluster.expect_state("n3 is allowed again", [N3_JOINED, N3_JOINED, ALL]);
 
     cluster.delay_fences();
@@ -346,17 +378,23 @@ fn bridge_manages_the_links() {
 fn check_maintenance_mode(mode: &'static str) {
     let Some(mut cluster) = start_cluster(mode) else { return };
     cluster.on(1, "crm_attribute --type crm_config --name maintenance-mode --update true");
+
     for command in ["stop_pacemaker", "start_pacemaker"] {
-        (1..=3).for_each(|num| _ = cluster.on(num, command));
+        for num in 1..=3 {
+            cluster.on(num, command);
+        }
     }
     cluster.wait_until_all_are_online();
     cluster.expect_state("Pacemaker was replaced", [UNCHANGED, UNCHANGED, UNCHANGED]);
+
     cluster.labs.ok("lab kill 3");
     cluster.on(1, "until crm_mon --one-shot | grep -q 'n3: UNCLEAN'; do sleep 0.5; done");
     cluster.expect_state("n3 has died", [UNCHANGED, UNCHANGED, DEAD]);
+
     cluster.boot(3);
     cluster.wait_until_all_are_online();
     cluster.expect_state("n3 is back, and not started", [UNCHANGED, UNCHANGED, DEAD]);
+
     cluster.on(1, "crm_attribute --type crm_config --name maintenance-mode --update false");
     let back = ("n1 n2 n3", &["n3 down", "n3 up"][..]);
     cluster.expect_state("maintenance mode is off", [back, back, ALL]);

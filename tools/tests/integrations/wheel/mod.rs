@@ -53,6 +53,7 @@ print(steps[0]['run'], steps[-1]['run'])";
     let script = format!(
         "sudo() {{ [ \"$1\" != sysctl ]; }}; {steps} PATH=$(cat \"$GITHUB_PATH\"):$PATH; pytest --fixtures"
     );
+
     let mut bash = env.external("bash");
     bash.args(["-ec", &script]).env("PATH", "/usr/bin:/bin").env("RUNNER_TEMP", env.path("runner"));
     bash.env("GITHUB_PATH", env.path("runner/path")).env("GITHUB_OUTPUT", env.path("runner/output"));
@@ -67,6 +68,7 @@ fn installed_wheel_runs_the_examples_and_the_plugin_tests() {
     if !has_file(PYTHON, "the wheel") || !can_unshare(User::Current) {
         return;
     }
+
     let wheel = built_wheel();
     assert_action_installs_the_plugin(&env, &wheel);
 
