@@ -30,7 +30,7 @@ fn variables_are_the_same_in_all_run_modes() {
 
 /// With `--kernel-version 7.3`, readdir lists attributes before directories, as Linux 7.3 does.
 #[test]
-fn like_option_applies_to_the_nodes() {
+fn kernel_version_option_applies_to_the_nodes() {
     let Some(labs) = Labs::of(User::Current) else { return };
     let last = || ok(labs.command("lab run 1 -- sh -c").arg("ls -U /sys/kernel/config/cluster | tail -n 1"));
 
