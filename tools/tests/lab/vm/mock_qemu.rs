@@ -2,6 +2,7 @@
 
 use uo2cb_test_support::create_executable::script;
 
+use super::fixture::{copy_library_under_another_name, without_boot_notices};
 use crate::common::labs::can_unshare;
 use crate::common::{TestEnv, User, assert_contains_all, text};
 
@@ -34,7 +35,7 @@ fn run(env: &TestEnv, options: &str, kvm: &str, tcg: &str) -> (i32, String) {
     let mut command = env.external("unshare");
     command.args(["--map-root-user", "--mount", "sh", "-c", &line]).arg(env.program_for_user_namespace());
     let output = command.env("kvm", kvm).env("tcg", tcg).output().unwrap();
-    (output.status.code().unwrap(), super::without_boot_notices(&text(&output.stderr)))
+    (output.status.code().unwrap(), without_boot_notices(&text(&output.stderr)))
 }
 
 #[test]
@@ -77,7 +78,7 @@ fn a_command_does_not_succeed_after_an_oops_or_lost_output() {
 #[test]
 fn libraries_are_stored_under_the_names_that_the_loader_uses() {
     let Some(env) = mock() else { return };
-    super::copy_library_under_another_name(&env);
+    copy_library_under_another_name(&env);
     let list = "grep -aoE 'lib/libgcc_s[-.a-z0-9]*' $initrd >libraries; boot; succeed";
     assert_eq!(run(&env, "", "hang", list), (0, String::new()));
     assert_eq!(env.read("libraries"), "lib/libgcc_s.so.1\n");
