@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use uo2cb::protocol::CheckResult;
 use uo2cb_test_support::poll::{until, until_some};
 
-use super::{labs_with_shell_stack, without_progress};
+use super::fixture::{labs_with_shell_stack, without_progress};
 use crate::common::{KillOnDrop, assert_contains_all, expect_exit, is_root};
 
 /// A stack for two nodes that passes a run without faults. It detects the death of its peer through a file lock.

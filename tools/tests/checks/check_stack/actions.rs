@@ -1,8 +1,8 @@
 //! The stack check's faults at actions, and its reports about a node that keeps going down.
 
+use super::fixture::{NO_FALSE_TIMEOUTS, in_parallel, labs_with_example};
 use super::groups::labs_with_groups;
 use super::replay::{labs_with_long_silence, replay};
-use super::{NO_FALSE_TIMEOUTS, in_parallel, labs_with_example};
 use crate::common::{User, assert_contains_all};
 
 const PENDING_FENCE: &str = include_str!("patches/pending-fence.patch");

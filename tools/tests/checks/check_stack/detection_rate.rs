@@ -8,7 +8,7 @@
 use uo2cb::protocol::CheckResult;
 
 use super::buggy_stacks::{self, BuggyStack};
-use super::{in_parallel, labs_with_example};
+use super::fixture::{in_parallel, labs_with_example};
 use crate::common::{User, text};
 
 const PARALLEL_LABS: usize = 4;

@@ -3,8 +3,8 @@
 use uo2cb::protocol::CheckResult;
 use uo2cb_test_support::create_executable;
 
+use super::fixture::{NO_FALSE_TIMEOUTS, in_parallel, labs_with_example};
 use super::replay::{labs_with_long_silence, replay};
-use super::{NO_FALSE_TIMEOUTS, in_parallel, labs_with_example};
 use crate::common::{User, assert_contains_all};
 
 /// n2 stays paused for long enough that its peers fence it even on a busy host.

@@ -3,12 +3,12 @@
 use uo2cb::protocol::CheckResult;
 use uo2cb_test_support::create_executable;
 
-use super::patch::{apply_patches, header_field, read_bugs};
-use super::replay::replay;
-use super::{
+use super::fixture::{
     NO_FALSE_TIMEOUTS, PARALLEL_LABS, assert_replay, in_parallel, labs_with_example, labs_with_shell_stack,
     timeout_secs,
 };
+use super::patch::{apply_patches, header_field, read_bugs};
+use super::replay::replay;
 use crate::common::labs::Labs;
 use crate::common::{User, assert_contains_all};
 

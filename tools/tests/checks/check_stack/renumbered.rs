@@ -2,7 +2,7 @@
 
 use uo2cb_test_support::create_executable;
 
-use super::NO_FENCING;
+use super::fixture::NO_FENCING;
 use super::groups::labs_with_groups;
 use super::replay::labs_with_long_silence;
 use crate::common::assert_contains_all;

@@ -7,8 +7,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use uo2cb_test_support::create_executable;
 use uo2cb_test_support::poll::until;
 
+use super::fixture::{NO_FENCING, labs_with_example, labs_with_shell_stack};
 use super::groups::labs_with_groups;
-use super::{NO_FENCING, labs_with_example, labs_with_shell_stack};
 use crate::common::labs::Labs;
 use crate::common::{KillOnDrop, User, assert_contains_all};
 

@@ -1,7 +1,7 @@
 //! The timelines of a failed check agree with its console output.
 
+use super::fixture::{NO_FENCING, without_progress};
 use super::replay::labs_with_long_silence;
-use super::{NO_FENCING, without_progress};
 use crate::common::{assert_contains_all, text};
 
 /// Reads the timeline file that is named in `block`, a part of the console output. Asserts that both show the
