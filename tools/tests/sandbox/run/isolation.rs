@@ -11,7 +11,8 @@ mod nodes;
 
 use std::process::Command;
 
-use super::{assert_outputs, parse_table, wrap_in_shell};
+use super::wrap_in_shell;
+use crate::common::table::{SEPARATOR, assert_outputs, parse_table};
 use crate::common::{User, text};
 
 /// Runs `script` in new mount, network and IPC namespaces, which simulate a host. The script has the right to
@@ -38,7 +39,7 @@ fn check_on_host(setup: &str, command: &Command, table: &str) {
     let script = format!("uo() {{ {uo} \"$@\"; }}\n{setup}\nset +e\n{steps}");
     let output = on_host(&script, command).output().unwrap();
     let stdout = text(&output.stdout);
-    let outputs: Vec<_> = stdout.split_terminator(super::SEPARATOR).collect();
+    let outputs: Vec<_> = stdout.split_terminator(SEPARATOR).collect();
     assert_eq!(outputs.len(), rows.len(), "{stdout}{}", text(&output.stderr));
     assert_outputs(&rows, outputs.into_iter());
 }

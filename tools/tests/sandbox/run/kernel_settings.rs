@@ -3,8 +3,9 @@
 use std::fs;
 use std::path::PathBuf;
 
-use super::{assert_outputs, can_run, parse_table, run_scripts};
+use super::can_run;
 use crate::common::labs::Labs;
+use crate::common::table::{assert_outputs, parse_table, run_scripts};
 use crate::common::{PYTHON, User, for_each_user, has_file, ok, text};
 
 /// The settings that the test changes. If a change leaks to the host, the test restores the host's value.
@@ -37,21 +38,34 @@ impl HostSettings {
 
 /// Typical steps from setup guides, as `SCRIPT => OUTPUT` rows.
 const STEPS: &str = r#"
-sysctl kernel.panic=30 kernel.panic_on_oops=1 && sysctl -n kernel.panic && cat /proc/sys/kernel/panic => kernel.panic = 30 kernel.panic_on_oops = 1 30 30
+sysctl kernel.panic=30 kernel.panic_on_oops=1 || echo failed => kernel.panic = 30 kernel.panic_on_oops = 1
+sysctl -n kernel.panic => 30
+cat /proc/sys/kernel/panic => 30
 sysctl -q -w vm.swappiness=17 && cat /proc/sys/vm/swappiness => 17
 echo 0x11 >/proc/sys/kernel/panic && cat /proc/sys/kernel/panic => 17
 echo text 2>/dev/null >/proc/sys/kernel/panic || cat /proc/sys/kernel/panic => 17
-printf 'kernel.panic = 31\nfs.dir-notify-enable = 0\n' >/etc/sysctl.d/x.conf; sysctl -q -p /etc/sysctl.d/x.conf; sysctl -n kernel.panic fs.dir-notify-enable => 31 0
+
+printf 'kernel.panic = 31\nfs.dir-notify-enable = 0\n' >/etc/sysctl.d/x.conf; echo $? => 0
+sysctl -q -p /etc/sysctl.d/x.conf; sysctl -n kernel.panic => 31
+sysctl -n fs.dir-notify-enable => 0
 sysctl -q kernel.panic=1; sysctl --system >/dev/null 2>&1; sysctl -n kernel.panic => 31
+
 echo never >/sys/kernel/mm/transparent_hugepage/enabled; cat /sys/kernel/mm/transparent_hugepage/enabled => always madvise [never]
 echo 10001 >/sys/kernel/mm/transparent_hugepage/khugepaged/scan_sleep_millisecs; cat /sys/kernel/mm/transparent_hugepage/khugepaged/scan_sleep_millisecs => 10001
 for disk in /sys/block/*/queue; do echo 77 >$disk/read_ahead_kb; cat $disk/read_ahead_kb; done | sort -u => 77
-hostname other; cat /proc/sys/kernel/hostname; echo third >/proc/sys/kernel/hostname; cat /proc/sys/kernel/hostname => other third
-sysctl -n -w net.ipv4.ip_forward=1; unshare --net cat /proc/sys/net/ipv4/ip_forward | wc -l; ls /sys/class/net => 1 1 eth0 lo uo2cb-peer
+
+hostname other; cat /proc/sys/kernel/hostname => other
+echo third >/proc/sys/kernel/hostname; cat /proc/sys/kernel/hostname => third
+sysctl -n -w net.ipv4.ip_forward=1 => 1
+unshare --net cat /proc/sys/net/ipv4/ip_forward | wc -l => 1
+ls /sys/class/net => eth0 lo uo2cb-peer
+
 touch /proc/sys/kernel/new /sys/kernel/mm/new 2>/dev/null || mkdir /sys/block/new 2>/dev/null || ls /sys/kernel/mm | grep -c new => 0
 a=$(cat /proc/sys/kernel/random/uuid); test $a != $(cat /proc/sys/kernel/random/uuid) && echo live => live
-stat -f -c %t /proc/sys/kernel /sys/devices => 9fa0 62656572
-awk '$2 ~ "^/(sys|proc)$" { print $2, $3 }' /proc/mounts; grep -c apart /proc/mounts => /proc proc /sys sysfs 0
+stat -f -c %t /proc/sys/kernel => 9fa0
+stat -f -c %t /sys/devices => 62656572
+awk '$2 ~ "^/(sys|proc)$" { print $2, $3 }' /proc/mounts => /proc proc /sys sysfs
+grep -c apart /proc/mounts => 0
 "#;
 
 fn kernel_settings_are_private_to_the_sandbox(user: User) {

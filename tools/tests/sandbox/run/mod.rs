@@ -22,15 +22,16 @@ use std::fs;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, Output, Stdio};
 
+use uo2cb::protocol::Dump;
+use uo2cb_test_support::create_executable;
+
 use crate::common::labs::can_unshare;
 use crate::common::processes::{KillOnDrop, wait_for_exit};
-use crate::common::table::{SEPARATOR, assert_outputs, check_rows, check_table, parse_table, run_scripts};
+use crate::common::table::{check_rows, check_table};
 use crate::common::{
     TestEnv, User, collapse_whitespace, expect_error, expect_exit, for_each_user, has_file, is_root, kill,
     nobody_can_mount, ok, stdout_lines, text, until, wait_for_termination,
 };
-use uo2cb::protocol::Dump;
-use uo2cb_test_support::create_executable;
 
 /// Whether `user` can mount and create namespaces. Reports a skip if not.
 fn can_run(user: User) -> bool {
@@ -75,34 +76,60 @@ impl User {
 
 /// `SCRIPT => OUTPUT` rows that check the kernel paths in the sandbox.
 const KERNEL_PATHS: &str = r#"
-cat /sys/fs/o2cb/interface_revision /sys/o2cb/interface_revision => 5 5
-cat /sys/fs/ocfs2/cluster_stack /sys/o2cb/heartbeat_mode => o2cb disk
-stat -f -c %t /sys/kernel/config /sys/kernel/debug => 62656570 64626720
+cat /sys/fs/o2cb/interface_revision => 5
+cat /sys/o2cb/interface_revision => 5
+cat /sys/fs/ocfs2/cluster_stack => o2cb
+cat /sys/o2cb/heartbeat_mode => disk
+stat -f -c %t /sys/kernel/config => 62656570
+stat -f -c %t /sys/kernel/debug => 64626720
 ls /sys/kernel/config /sys/kernel/debug/o2hb | head -2 => /sys/kernel/config: cluster
+
 grep -c -E 'configfs|ocfs2_dlmfs' /proc/filesystems => 2
 awk '$2 == "/sys/kernel/config" { print $1, $3 }' /proc/mounts => configfs configfs
 mount | grep -c '^debugfs on /sys/kernel/debug ' => 1
+
 modprobe -s ocfs2_dlmfs && mount -t configfs none /sys/kernel/config && ls /sys/kernel/config => cluster
 modprobe no-such-module 2>/dev/null || echo refused => refused
-modprobe ocfs2 && grep -c -w ocfs2 /proc/filesystems && ls -d /sys/module/ocfs2 => 1 /sys/module/ocfs2
+modprobe ocfs2 && grep -c -w ocfs2 /proc/filesystems => 1
+ls -d /sys/module/ocfs2 => /sys/module/ocfs2
 modprobe ocfs2_stack_user 2>/dev/null || cat /sys/fs/ocfs2/loaded_cluster_plugins => o2cb
 cat /sys/module/ocfs2_dlmfs/parameters/capabilities => bast stackglue
-cd /proc/sys/fs/ocfs2/nm; cat hb_ctl_path; echo /x >hb_ctl_path; cat hb_ctl_path => /sbin/ocfs2_hb_ctl /x
-mount -t ocfs2_dlmfs dlm /dlm && grep -c ' /dlm ocfs2_dlmfs ' /proc/mounts && umount /dlm; grep -c dlm /proc/mounts; true => 1 0
-mount -t ocfs2_dlmfs dlm /dlm; mkdir -p /dlm/d; stat -f -c %t /dlm /dlm/d /dlm/; umount /dlm; mount -t ocfs2_dlmfs dlm /dlm; ls /dlm => 76a9f425 76a9f425 76a9f425
+cat /proc/sys/fs/ocfs2/nm/hb_ctl_path => /sbin/ocfs2_hb_ctl
+cd /proc/sys/fs/ocfs2/nm; echo /x >hb_ctl_path; cat hb_ctl_path => /x
+
+mount -t ocfs2_dlmfs dlm /dlm && grep -c ' /dlm ocfs2_dlmfs ' /proc/mounts && umount /dlm => 1
+grep -c dlm /proc/mounts; true => 0
+mount -t ocfs2_dlmfs dlm /dlm; mkdir -p /dlm/d; stat -f -c %t /dlm => 76a9f425
+stat -f -c %t /dlm/d => 76a9f425
+stat -f -c %t /dlm/ => 76a9f425
+umount /dlm; mount -t ocfs2_dlmfs dlm /dlm; ls /dlm | wc -l => 0
 mkdir /tmp/x$$; mount -t tmpfs none /tmp/x$$; grep -c /tmp/x$$ /proc/mounts; umount /tmp/x$$; rmdir /tmp/x$$ => 1
+
 echo 'O2CB_ENABLED=true' > /etc/default/o2cb && touch /etc/ocfs2/x /run/lock/x /var/lock/y && ls /etc/ocfs2/x => /etc/ocfs2/x
-id -u; cat /proc/net/dev | grep -c : => 0 3
-uo2cb status --json | grep -c heartbeat_mode; test -d /sys/class -a -d /sys/devices && echo there => 1 there
+id -u => 0
+cat /proc/net/dev | grep -c : => 3
+uo2cb status --json | grep -c heartbeat_mode => 1
+test -d /sys/class -a -d /sys/devices && echo there => there
 hostname => n1
 "#;
 
 /// `SCRIPT => OUTPUT` rows for sysctl(8) and ps(1).
 const PROCPS: &str = r#"
-sysctl -n fs.ocfs2.nm.hb_ctl_path; echo /x >/proc/sys/fs/ocfs2/nm/hb_ctl_path; sysctl -n fs.ocfs2.nm.hb_ctl_path => /sbin/ocfs2_hb_ctl /x
-sysctl -n fs.file-max | grep -c [0-9]; sysctl -a 2>/dev/null | grep -c ^fs.inotify.max_user_watches => 1 1
+sysctl -n fs.ocfs2.nm.hb_ctl_path => /sbin/ocfs2_hb_ctl
+echo /x >/proc/sys/fs/ocfs2/nm/hb_ctl_path; sysctl -n fs.ocfs2.nm.hb_ctl_path => /x
+sysctl -n fs.file-max | grep -c [0-9] => 1
+sysctl -a 2>/dev/null | grep -c ^fs.inotify.max_user_watches => 1
 ps -e -o comm= | grep -v -E '^(ps|grep|sort|sh)$' | sort => file-server uo2cb uo2cb
 "#;
+
+/// Like [`check_table`], but each row can call the shell functions that `functions` defines.
+#[track_caller]
+fn check_table_with_functions(mut command: Command, functions: &str, table: &str) {
+    command.env("FUNCTIONS", functions);
+    let rows = table.lines().filter(|row| !row.trim().is_empty());
+    let table: String = rows.map(|row| format!("eval \"$FUNCTIONS\"; {row}\n")).collect();
+    check_table(command, &table);
+}
 
 fn procps_sees_the_sandbox(user: User) {
     if can_run(user) && has_file("/bin/ps", "procps in the sandbox") {

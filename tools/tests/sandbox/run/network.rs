@@ -4,8 +4,9 @@ use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::Stdio;
 
-use super::{can_run, check_table, root_can_run, wrap_in_shell};
+use super::{can_run, root_can_run, wrap_in_shell};
 use crate::common::processes::{KillOnDrop, has_terminated};
+use crate::common::table::check_table;
 use crate::common::{User, fails, for_each_user, text, until};
 
 /// Each row has the form `SCRIPT => OUTPUT`.
@@ -14,7 +15,8 @@ use crate::common::{User, fails, for_each_user, text, until};
 ///   default ARP settings, the ten attempts would take 30 s.
 const ROWS: &str = r#"
 test -d /sys/class/net/uo2cb-peer || kill -KILL $$; ls /sys/class/net => eth0 lo uo2cb-peer
-cat /sys/kernel/config/cluster/c/node/n1/local; bash -c ': </dev/tcp/192.0.2.21/7777' && echo connected => 1 connected
+cat /sys/kernel/config/cluster/c/node/n1/local => 1
+bash -c ': </dev/tcp/192.0.2.21/7777' && echo connected => connected
 grep -c '^eth0.00000000' /proc/net/route => 1
 perl -MIO::Socket::INET -e 'print IO::Socket::INET->new(Proto=>"udp", PeerAddr=>"203.0.113.1:9")->sockhost' => 192.0.2.21
 LC_ALL=C timeout 20 bash -c 'for host in 192.0.2.{22..26} 203.0.113.{1..5}; do : </dev/tcp/$host/7777; done' 2>&1 | grep -c 'connect: No route to host' => 10

@@ -1,7 +1,8 @@
 //! Runs Debian's unmodified ocfs2-tools in the sandbox.
 
-use super::{can_run, create_disk, root_can_run, run_scripts, text};
-use crate::common::{User, for_each_user, has_file, ok};
+use super::{can_run, create_disk, root_can_run};
+use crate::common::table::run_scripts;
+use crate::common::{User, for_each_user, has_file, ok, text};
 
 /// Whether a command must succeed, and a text that its output must contain.
 #[derive(Clone, Copy)]

@@ -3,7 +3,8 @@
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 
-use super::{can_run, check_table, create_disk, root_can_run};
+use super::{can_run, create_disk, root_can_run};
+use crate::common::table::check_table;
 use crate::common::{TestEnv, User, has_file, stderr_of};
 
 /// Writes an MBR with one partition of 1 MiB.
@@ -15,15 +16,28 @@ fn write_partition_table(env: &TestEnv) {
 }
 
 const ROWS: &str = r#"
-echo /dev/sdb*; blockdev --getsz /dev/sdb1 => /dev/sdb /dev/sdb1 2048
+echo /dev/sdb* => /dev/sdb /dev/sdb1
+blockdev --getsz /dev/sdb1 => 2048
 echo data >/dev/sdb1; sync /dev/sdb1; dd if=disk bs=1M skip=1 count=1 status=none | head -c 4 => data
-parted -s /dev/sdb mklabel gpt mkpart a 1MiB 3MiB mkpart b 3MiB 6MiB 2>/dev/null; blockdev --getsz /dev/sdb1 /dev/sdb2 => 4096 6144
-grep -o 'sdb.*' /proc/partitions; lsblk -nro NAME,TYPE /dev/sdb; cat /sys/block/sdb/sdb2/start => sdb sdb1 sdb2 sdb disk sdb1 part sdb2 part 6144
-cd /sys/class/block; ls -d sdb*; grep DEVNAME sdb2/uevent; readlink -f /sys/dev/block/$(cat sdb2/dev) => sdb sdb1 sdb2 DEVNAME=sdb2 /sys/devices/virtual/block/sdb/sdb2
-parted -s /dev/sdb rm 2 2>/dev/null; ls -d /dev/sdb2 /sys/class/block/sdb2 /sys/block/sdb/sdb2 2>/dev/null; grep -o 'sdb.*' /proc/partitions => sdb sdb1
-delpart /dev/sdb 1; echo /dev/sdb*; partprobe /dev/sdb 2>/dev/null; echo /dev/sdb* => /dev/sdb /dev/sdb /dev/sdb1
+
+parted -s /dev/sdb mklabel gpt mkpart a 1MiB 3MiB mkpart b 3MiB 6MiB 2>/dev/null; blockdev --getsz /dev/sdb1 => 4096
+blockdev --getsz /dev/sdb2 => 6144
+grep -o 'sdb.*' /proc/partitions => sdb sdb1 sdb2
+lsblk -nro NAME,TYPE /dev/sdb => sdb disk sdb1 part sdb2 part
+cat /sys/block/sdb/sdb2/start => 6144
+cd /sys/class/block; ls -d sdb* => sdb sdb1 sdb2
+grep DEVNAME /sys/class/block/sdb2/uevent => DEVNAME=sdb2
+readlink -f /sys/dev/block/$(cat /sys/class/block/sdb2/dev) => /sys/devices/virtual/block/sdb/sdb2
+
+parted -s /dev/sdb rm 2 2>/dev/null; ls -d /dev/sdb2 /sys/class/block/sdb2 /sys/block/sdb/sdb2 2>/dev/null | wc -l => 0
+grep -o 'sdb.*' /proc/partitions => sdb sdb1
+
+delpart /dev/sdb 1; echo /dev/sdb* => /dev/sdb
+partprobe /dev/sdb 2>/dev/null; echo /dev/sdb* => /dev/sdb /dev/sdb1
 delpart /dev/sdb 1; blockdev --rereadpt /dev/sdb; echo /dev/sdb* => /dev/sdb /dev/sdb1
-exec 3</dev/sdb1; LC_ALL=C delpart /dev/sdb 1 2>&1 | grep -o busy; echo /dev/sdb* => busy /dev/sdb /dev/sdb1
+
+exec 3</dev/sdb1; LC_ALL=C delpart /dev/sdb 1 2>&1 | grep -o busy => busy
+echo /dev/sdb* => /dev/sdb /dev/sdb1
 wipefs -qaf /dev/sdb; blockdev --rereadpt /dev/sdb; echo /dev/sdb* => /dev/sdb
 "#;
 

@@ -1,8 +1,9 @@
 //! systemctl, service and invoke-rc.d in the sandbox.
 
-use super::{can_run, check_table};
+use super::{can_run, check_table_with_functions};
 use crate::common::labs::Labs;
-use crate::common::{TestEnv, User, collapse_whitespace, for_each_user, has_file, is_root, ok};
+use crate::common::table::check_table;
+use crate::common::{TestEnv, User, for_each_user, has_file, is_root, ok};
 
 /// Hides the host's units, and installs mock init scripts. Like the real script, the mock `o2cb` always exits with 0.
 const MOCK_SCRIPTS: &str = r#"
@@ -24,35 +25,81 @@ END
 printf '#!/bin/sh\n' >/etc/init.d/ocfs2; chmod +x /etc/init.d/o2cb /etc/init.d/ocfs2
 "#;
 
+const OCFS2_UNIT: &str = r#"[Unit]
+Requires=o2cb.service
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+Environment=A=b
+ExecStartPre=-/bin/false
+ExecStart=/bin/sh -c "printenv A >/run/up"
+ExecStop=/bin/rm /run/up
+[Install]
+WantedBy=multi-user.target
+"#;
+
 const ROWS: &str = r#"
 cd /root && pwd => /root
 sh -ec "$MOCK_SCRIPTS"; echo O2CB_ENABLED=false >/etc/default/o2cb; systemctl is-active o2cb; echo $? => inactive 3
-systemctl start o2cb; echo $?; systemctl is-failed o2cb => uo2cb: systemctl: cannot start o2cb.service: the cluster is offline; set O2CB_ENABLED=true in /etc/default/o2cb 1 failed
+systemctl start o2cb; echo $? => uo2cb: systemctl: cannot start o2cb.service: the cluster is offline; set O2CB_ENABLED=true in /etc/default/o2cb 1
+systemctl is-failed o2cb => failed
 systemctl reset-failed o2cb; service o2cb status; echo $? => script: status 3
 echo O2CB_ENABLED=true >/etc/default/o2cb; touch /run/no-local; service o2cb start 2>&1 | grep -o 'needs a node named n1'; rm /run/no-local => needs a node named n1
-systemctl restart o2cb.service && systemctl start o2cb && cat /run/calls /sys/kernel/config/cluster/c/node/n1/local => start stop start 1
-systemctl show o2cb -p ActiveState,LoadState; systemctl --no-pager status o2cb | grep Active:; service o2cb load c => LoadState=loaded ActiveState=active Active: active (running) script: load c
-systemctl list-units --type service --no-legend 'o2cb*'; cat /proc/1/comm => o2cb.service loaded active running o2cb systemd
-touch /run/no-stop; systemctl stop o2cb 2>&1 | grep -o 'still registered'; rm /run/no-stop; systemctl is-active o2cb => still registered active
-/etc/init.d/o2cb stop; systemctl is-active o2cb; service o2cb stop; echo $? => inactive 0
-systemctl is-enabled o2cb; invoke-rc.d o2cb start 2>/dev/null; echo $? => disabled 101
-systemctl enable --now o2cb && systemctl is-enabled o2cb && ls /etc/rc3.d | grep o2cb; systemctl is-active o2cb => enabled S01o2cb active
-invoke-rc.d o2cb stop && ls /sys/kernel/config/cluster | grep -cx c; invoke-rc.d o2cb start && systemctl is-active o2cb => 0 active
-systemctl disable --now o2cb; ls /etc/rc3.d | grep o2cb; systemctl is-active o2cb; systemctl list-unit-files --no-legend o2cb.service => K01o2cb inactive o2cb.service disabled
-systemctl mask o2cb; systemctl start o2cb 2>/dev/null; echo $?; systemctl is-enabled o2cb; systemctl unmask o2cb => 1 masked
-echo '/dev/sdb /srv ocfs2 _netdev 0 0' >/etc/fstab; systemctl start ocfs2 2>&1 | grep -o '/srv is not mounted'; systemctl is-active ocfs2 => /srv is not mounted failed
+
+systemctl restart o2cb.service && systemctl start o2cb && cat /run/calls => start stop start
+cat /sys/kernel/config/cluster/c/node/n1/local => 1
+systemctl show o2cb -p ActiveState,LoadState => LoadState=loaded ActiveState=active
+systemctl --no-pager status o2cb | grep Active: => Active: active (running)
+service o2cb load c => script: load c
+systemctl list-units --type service --no-legend 'o2cb*' => o2cb.service loaded active running o2cb
+cat /proc/1/comm => systemd
+
+touch /run/no-stop; systemctl stop o2cb 2>&1 | grep -o 'still registered' => still registered
+rm /run/no-stop; systemctl is-active o2cb => active
+/etc/init.d/o2cb stop; systemctl is-active o2cb => inactive
+service o2cb stop; echo $? => 0
+
+systemctl is-enabled o2cb => disabled
+invoke-rc.d o2cb start 2>/dev/null; echo $? => 101
+systemctl enable --now o2cb && systemctl is-enabled o2cb || echo failed => enabled
+ls /etc/rc3.d | grep o2cb => S01o2cb
+systemctl is-active o2cb => active
+invoke-rc.d o2cb stop && ls /sys/kernel/config/cluster | grep -cx c => 0
+invoke-rc.d o2cb start && systemctl is-active o2cb => active
+
+systemctl disable --now o2cb; ls /etc/rc3.d | grep o2cb => K01o2cb
+systemctl is-active o2cb => inactive
+systemctl list-unit-files --no-legend o2cb.service => o2cb.service disabled
+systemctl mask o2cb; systemctl start o2cb 2>/dev/null; echo $? => 1
+systemctl is-enabled o2cb; systemctl unmask o2cb => masked
+
+echo '/dev/sdb /srv ocfs2 _netdev 0 0' >/etc/fstab; systemctl start ocfs2 2>&1 | grep -o '/srv is not mounted' => /srv is not mounted
+systemctl is-active ocfs2 => failed
 sed -i s/_netdev/noauto/ /etc/fstab; service ocfs2 start; systemctl is-active ocfs2; systemctl stop ocfs2 => active
-cd /etc/systemd/system; printf '[Unit]\nRequires=o2cb.service\n[Service]\nType=oneshot\nRemainAfterExit=yes\nEnvironment=A=b\nExecStartPre=-/bin/false\nExecStart=/bin/sh -c "printenv A >/run/up"\nExecStop=/bin/rm /run/up\n[Install]\nWantedBy=multi-user.target\n' >ocfs2.service; systemctl daemon-reload && systemctl enable --now ocfs2; cat /run/up; ls multi-user.target.wants/ocfs2*; systemctl is-active o2cb => b multi-user.target.wants/ocfs2.service active
-systemctl stop o2cb; ls /run | grep -cx up; systemctl is-active ocfs2 => 0 inactive
+
+printf %s "$OCFS2_UNIT" >/etc/systemd/system/ocfs2.service; systemctl daemon-reload; echo $? => 0
+systemctl enable --now ocfs2; cat /run/up => b
+cd /etc/systemd/system; ls multi-user.target.wants/ocfs2* => multi-user.target.wants/ocfs2.service
+systemctl is-active o2cb => active
+systemctl stop o2cb; ls /run | grep -cx up => 0
+systemctl is-active ocfs2 => inactive
+
 cd /etc/systemd/system; mkdir o2cb.service.d; printf '[Service]\nUser=x\n' >o2cb.service.d/a.conf; systemctl start o2cb 2>&1 | grep -o 'User= is not supported' => User= is not supported
 printf '[Service]\nExecStart=/bin/sleep 9\n' >/etc/systemd/system/a.service; systemctl start a 2>&1 | grep -o 'systemd does not run' => systemd does not run
-for words in 'start none' 'status none' 'is-enabled none' 'kill o2cb' '--user start o2cb' 'show -p Tasks o2cb' reboot; do systemctl $words 2>/dev/null; echo $?; done => 5 4 1 1 1 1 1
+
+systemctl start none 2>/dev/null; echo $? => 5
+systemctl status none 2>/dev/null; echo $? => 4
+systemctl is-enabled none 2>/dev/null; echo $? => 1
+systemctl kill o2cb 2>/dev/null; echo $? => 1
+systemctl --user start o2cb 2>/dev/null; echo $? => 1
+systemctl show -p Tasks o2cb 2>/dev/null; echo $? => 1
+systemctl reboot 2>/dev/null; echo $? => 1
 "#;
 
 fn service_commands_report_the_actual_state(user: User) {
     if can_run(user) {
         let (_env, mut command) = user.command(&["--hostname", "n1"]);
-        command.env("MOCK_SCRIPTS", MOCK_SCRIPTS);
+        command.env("MOCK_SCRIPTS", MOCK_SCRIPTS).env("OCFS2_UNIT", OCFS2_UNIT);
         check_table(command, ROWS);
     }
 }
@@ -67,23 +114,43 @@ ran() { cat /run/notes; : >/run/notes; }
 
 const LIFE_CYCLE: &str = r#"
 sh -ec "$MOCK_SCRIPTS"; echo O2CB_ENABLED=true >/etc/default/o2cb; printf '#!/bin/sh\necho $1 >>/run/notes' >/etc/note; chmod +x /etc/note; ls -d /run/systemd/system => /run/systemd/system
-eval "$UNIT_FUNCTIONS"; unit a 'ExecStart=/etc/note start\nExecStop=/etc/note stop\nExecStopPost=/etc/note post'; systemctl start a && ran; systemctl is-active a => start stop post inactive
-eval "$UNIT_FUNCTIONS"; unit b 'ExecStart=false\nExecStop=/etc/note stop\nExecStopPost=/etc/note post'; systemctl start b 2>/dev/null; echo $?; ran; systemctl is-active b => 1 post failed
-eval "$UNIT_FUNCTIONS"; unit c 'TimeoutStartSec=100ms\nExecStart=-/bin/sleep 600'; systemctl start c 2>&1 | grep -o 'timed out'; systemctl is-active c => timed out failed
-eval "$UNIT_FUNCTIONS"; unit d 'RemainAfterExit=True\nExecStart=true\nExecStop=false\nExecStopPost=/etc/note post'; systemctl start d; systemctl is-active d; systemctl stop d 2>/dev/null; echo $?; ran; systemctl is-active d => active 0 post failed
-eval "$UNIT_FUNCTIONS"; unit e 'RemainAfterExit=yes\nExecStart=/etc/note start\nExecStop=/etc/note stop\n[Unit]\nRequires=o2cb.service'; systemctl start e; systemctl restart o2cb; ran; systemctl stop o2cb; ran; systemctl is-active e => start stop start stop inactive
-eval "$UNIT_FUNCTIONS"; unit f 'ExecStartPre=/etc/note pre\nExecStart=bin/true\n[Unit]\nRequires=o2cb.service'; systemctl start f 2>/dev/null; echo $?; ran; systemctl is-active o2cb => 1 inactive
-eval "$UNIT_FUNCTIONS"; unit g 'ExecStart=true\n[Unit]\nWants=a.service'; systemctl start g 2>&1 | grep -o 'Wants=a.service is not supported' => Wants=a.service is not supported
-eval "$UNIT_FUNCTIONS"; unit h@ 'ExecStart=true'; systemctl start h@ 2>/dev/null; echo $? => 1
-printf '#!/bin/sh\nsystemctl show i >/dev/null; exec systemctl $1 i' >/etc/init.d/i; chmod +x /etc/init.d/i; systemctl is-active i; systemctl start i 2>&1 | grep -o 'one of its own commands' => inactive one of its own commands
+
+unit a 'ExecStart=/etc/note start\nExecStop=/etc/note stop\nExecStopPost=/etc/note post'; systemctl start a && ran => start stop post
+systemctl is-active a => inactive
+
+unit b 'ExecStart=false\nExecStop=/etc/note stop\nExecStopPost=/etc/note post'; systemctl start b 2>/dev/null; echo $? => 1
+ran => post
+systemctl is-active b => failed
+
+unit c 'TimeoutStartSec=100ms\nExecStart=-/bin/sleep 600'; systemctl start c 2>&1 | grep -o 'timed out' => timed out
+systemctl is-active c => failed
+
+unit d 'RemainAfterExit=True\nExecStart=true\nExecStop=false\nExecStopPost=/etc/note post'; systemctl start d; systemctl is-active d => active
+systemctl stop d 2>/dev/null; echo $? => 0
+ran => post
+systemctl is-active d => failed
+
+unit e 'RemainAfterExit=yes\nExecStart=/etc/note start\nExecStop=/etc/note stop\n[Unit]\nRequires=o2cb.service'; systemctl start e; systemctl restart o2cb; ran => start stop start
+systemctl stop o2cb; ran => stop
+systemctl is-active e => inactive
+
+unit f 'ExecStartPre=/etc/note pre\nExecStart=bin/true\n[Unit]\nRequires=o2cb.service'; systemctl start f 2>/dev/null; echo $? => 1
+ran | wc -l => 0
+systemctl is-active o2cb => inactive
+
+unit g 'ExecStart=true\n[Unit]\nWants=a.service'; systemctl start g 2>&1 | grep -o 'Wants=a.service is not supported' => Wants=a.service is not supported
+unit h@ 'ExecStart=true'; systemctl start h@ 2>/dev/null; echo $? => 1
+
+printf '#!/bin/sh\nsystemctl show i >/dev/null; exec systemctl $1 i' >/etc/init.d/i; chmod +x /etc/init.d/i; systemctl is-active i => inactive
+systemctl start i 2>&1 | grep -o 'one of its own commands' => one of its own commands
 printf '[service]\nExecStart=/bin/true\n' >/etc/systemd/system/o2cb.service; systemctl start o2cb 2>/dev/null; echo $? => 1
 "#;
 
 fn oneshot_units_behave_as_under_systemd_or_fail(user: User) {
     if can_run(user) {
         let (_env, mut command) = user.command(&["--hostname", "n1"]);
-        command.env("MOCK_SCRIPTS", MOCK_SCRIPTS).env("UNIT_FUNCTIONS", UNIT_FUNCTIONS);
-        check_table(command, LIFE_CYCLE);
+        command.env("MOCK_SCRIPTS", MOCK_SCRIPTS);
+        check_table_with_functions(command, UNIT_FUNCTIONS, LIFE_CYCLE);
     }
 }
 for_each_user!(oneshot_units_behave_as_under_systemd_or_fail);
@@ -95,19 +162,29 @@ for_each_user!(oneshot_units_behave_as_under_systemd_or_fail);
 fn service_and_module_state_persists_on_a_lab_node() {
     let Some(labs) = Labs::requiring("/etc/init.d/o2cb", "services on a lab node") else { return };
     labs.ok("lab up --nodes 2 --mode user");
-    let state = |node| {
-        let script = "set +e; systemctl is-active o2cb ocfs2; systemctl is-enabled ocfs2; lsmod | grep -c '^ocfs2 '; true";
-        collapse_whitespace(&labs.sh(node, script))
-    };
+
     labs.sh(2, "systemctl enable ocfs2");
     labs.sh(1, "systemctl disable ocfs2 && systemctl start ocfs2 && rmmod ocfs2");
-    assert_eq!(state(1), "active active disabled 0");
-    assert_eq!(state(2), "active inactive enabled 1");
+
+    let first_node = "
+        systemctl is-active o2cb => active
+        systemctl is-active ocfs2 => active
+        systemctl is-enabled ocfs2 => disabled
+        lsmod | grep -c '^ocfs2 ' => 0";
+    check_table(labs.command("lab run 1"), first_node);
+
+    let second_node = "
+        systemctl is-active o2cb => active
+        systemctl is-active ocfs2 => inactive
+        systemctl is-enabled ocfs2 => enabled
+        lsmod | grep -c '^ocfs2 ' => 1";
+    check_table(labs.command("lab run 2"), second_node);
 }
 
 const START_WHILE_DISABLED: &str = r#"
 sh -ec "$MOCK_SCRIPTS"; echo O2CB_ENABLED=false >/etc/default/o2cb; DPKG_MAINTSCRIPT_PACKAGE=a invoke-rc.d --force o2cb start 2>/dev/null; echo $? => 0
-echo 'export O2CB_ENABLED="true"' >/etc/default/o2cb; systemctl start o2cb 2>&1 | grep -o 'use `restart`'; systemctl is-active o2cb => use `restart` active
+echo 'export O2CB_ENABLED="true"' >/etc/default/o2cb; systemctl start o2cb 2>&1 | grep -o 'use `restart`' => use `restart`
+systemctl is-active o2cb => active
 systemctl stop o2cb; systemctl start o2cb; systemctl stop o2cb; echo $? => 0
 echo >/etc/default/o2cb; service o2cb start 2>/dev/null; echo O2CB_ENABLED=true >/etc/default/o2cb; service o2cb restart; echo $? => 0
 "#;
@@ -124,7 +201,9 @@ for_each_user!(a_start_that_systemd_would_ignore_gets_a_warning);
 const RESTART_WHILE_INACTIVE: &str = r#"
 sh -ec "$MOCK_SCRIPTS"; echo O2CB_ENABLED=true >/etc/default/o2cb; /etc/init.d/o2cb start; cat /run/calls => start
 touch /run/no-stop; echo O2CB_ENABLED=false >/etc/default/o2cb; systemctl is-active o2cb => inactive
-service o2cb force-reload; echo $?; systemctl is-active o2cb; cat /run/calls => 0 active start
+service o2cb force-reload; echo $? => 0
+systemctl is-active o2cb => active
+cat /run/calls => start
 "#;
 
 fn a_restart_does_not_stop_an_inactive_service(user: User) {
@@ -137,23 +216,24 @@ fn a_restart_does_not_stop_an_inactive_service(user: User) {
 for_each_user!(a_restart_does_not_stop_an_inactive_service);
 
 const BOOT_UNIT: &str = r#"
-eval "$UNIT_FUNCTIONS"; unit a 'ExecStart=true\n[Unit]\nWants=systemd-modules-load.service'; echo $? => 0
+unit a 'ExecStart=true\n[Unit]\nWants=systemd-modules-load.service'; echo $? => 0
 systemctl start a; echo $? => 0
 "#;
 
 fn a_unit_can_depend_on_a_boot_unit(user: User) {
     if can_run(user) {
-        let (_env, mut command) = user.command(&[]);
-        command.env("UNIT_FUNCTIONS", UNIT_FUNCTIONS);
-        check_table(command, BOOT_UNIT);
+        let (_env, command) = user.command(&[]);
+        check_table_with_functions(command, UNIT_FUNCTIONS, BOOT_UNIT);
     }
 }
 for_each_user!(a_unit_can_depend_on_a_boot_unit);
 
 const BOOT_CLUSTER: &str = r#"
-/etc/init.d/o2cb status | grep 'O2CB cluster'; systemctl is-active o2cb => Checking O2CB cluster "web": Online active
+/etc/init.d/o2cb status | grep 'O2CB cluster' => Checking O2CB cluster "web": Online
+systemctl is-active o2cb => active
 systemctl restart o2cb >/dev/null; cat /sys/kernel/config/cluster/web/idle_timeout_ms => 7000
-systemctl stop o2cb >/dev/null; /etc/init.d/o2cb online-status; systemctl is-active o2cb => offline inactive
+systemctl stop o2cb >/dev/null; /etc/init.d/o2cb online-status => offline
+systemctl is-active o2cb => inactive
 systemctl start o2cb >/dev/null; /etc/init.d/o2cb online-status => online
 "#;
 

@@ -1,8 +1,9 @@
 //! Changes to system configuration files are private to the sandbox, wherever a distribution keeps those
 //! files.
 
-use super::{can_run, root_can_run, run_scripts, wrap_in_shell};
+use super::{can_run, root_can_run, wrap_in_shell};
 use crate::common::labs::Labs;
+use crate::common::table::run_scripts;
 use crate::common::{User, for_each_user, has_file, ok};
 
 /// A script that simulates a host with the configuration files and service links of Debian, Red Hat, SUSE,

@@ -3,8 +3,9 @@
 use std::fs;
 use std::os::unix::process::CommandExt;
 
-use super::super::{can_run, check_table};
+use super::super::can_run;
 use super::on_host;
+use crate::common::table::check_table;
 use crate::common::{User, for_each_user};
 
 /// A script that simulates a container with writable bind mounts in its system directories. The sources of
@@ -39,12 +40,18 @@ sort before after | uniq -u | cut -d' ' -f1 | uniq >changed
 const STEPS: &str = r#"
 echo 127.0.0.2 store2 >>/etc/hosts && getent hosts store2 => 127.0.0.2 store2
 sed -i s/store2/store3/ /etc/hosts && getent hosts store3 => 127.0.0.2 store3
-getent hosts a b | sort; getent hosts $(hostname) | wc -l => 127.0.0.1 a 127.0.0.5 b 1
+getent hosts a b | sort => 127.0.0.1 a 127.0.0.5 b
+getent hosts $(hostname) | wc -l => 1
 cp /etc/passwd /etc/new && echo 'x:x:77:77::/:/bin/sh' >>/etc/new && mv /etc/new /etc/passwd && id -u x => 77
-for file in /boot/kernel /boot/efi/loader /var/backups/other/file; do cat $file; echo x >>$file; rm $file; done 2>/dev/null => 127.0.0.1 localhost 127.0.0.1 localhost 127.0.0.1 localhost
+
+file=/boot/kernel; cat $file; { echo x >>$file; rm $file; } 2>/dev/null => 127.0.0.1 localhost
+file=/boot/efi/loader; cat $file; { echo x >>$file; rm $file; } 2>/dev/null => 127.0.0.1 localhost
+file=/var/backups/other/file; cat $file; { echo x >>$file; rm $file; } 2>/dev/null => 127.0.0.1 localhost
 for dir in /dev /usr /usr/lib /var /var/lib /opt /usr/games /var/backups /boot/efi; do touch $dir/$PROBE; done 2>/dev/null; echo done => done
 touch /$PROBE && rm /$PROBE && mkdir /$PROBE && touch /$PROBE/file && echo private => private
-touch /dev/shm/x /run/x && ls /dev/shm && stat -f -c %T /dev/shm => x tmpfs
+
+touch /dev/shm/x /run/x && ls /dev/shm => x
+stat -f -c %T /dev/shm => tmpfs
 test -S /run/user/7/bus || test -S /run/user/7/daemon/private || test ! -S /run/user/7/named || echo hidden => hidden
 touch new $PWD/absolute ~/new /var/backups/named/new /run/user/7/new $DATA/new && echo shared => shared
 "#;
@@ -99,8 +106,13 @@ fn system_directories_are_copy_on_write_in_an_overlay_container() {
         "$@"
         test -z "$(find /usr/lib /usr/sbin /var/lib /var/a:b,c -maxdepth 1 -name probe)"; grep -q before /run/resolve/conf"#;
     let steps = "
-        for dir in /usr/lib /usr/sbin /var/lib /var/a:b,c; do echo x >$dir/probe; cat $dir/probe; done => x x x x
-        stat -c %a /var/a:b,c; cat /etc/resolv.conf; echo after >/etc/resolv.conf; cat /etc/resolv.conf => 1733 before after";
+        echo x >/usr/lib/probe; cat /usr/lib/probe => x
+        echo x >/usr/sbin/probe; cat /usr/sbin/probe => x
+        echo x >/var/lib/probe; cat /var/lib/probe => x
+        echo x >/var/a:b,c/probe; cat /var/a:b,c/probe => x
+        stat -c %a /var/a:b,c => 1733
+        cat /etc/resolv.conf => before
+        echo after >/etc/resolv.conf; cat /etc/resolv.conf => after";
     let (_env, command) = User::Current.command(&[]);
     check_table(on_host(&format!("mount -n -t tmpfs none /run; {host}"), &command), steps);
 }

@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use super::super::check_table;
+use crate::common::table::check_table;
 use crate::common::{TestEnv, kernel};
 
 /// Runs in the guest before each test's own script. `./call NAME ARGUMENT...` makes a system call and prints
@@ -52,16 +52,23 @@ true"#;
 
 const PROC_STEPS: &str = r#"
 mount --bind /proc m && ./set m && umount m && echo unmounted => refused unmounted
-cd /proc; $W/call mount /proc/self/cwd /proc/self/fd/3 0 4096 0 3<$W/m; cd $W; ./set m; umount m => done refused
-./call open_tree -100 /proc 1; ./call open_tree 3 '' 4097 3</proc; ./call open_tree -100 m 1 => Function not implemented Function not implemented done
+cd /proc; $W/call mount /proc/self/cwd /proc/self/fd/3 0 4096 0 3<$W/m => done
+cd $W; ./set m; umount m => refused
+
+./call open_tree -100 /proc 1 => Function not implemented
+./call open_tree 3 '' 4097 3</proc => Function not implemented
+./call open_tree -100 m 1 => done
+
 mount --bind /proc m; unshare -Urpf --mount-proc ./set /proc 2>/dev/null || echo failed; umount m => failed
 unshare -Urnm mount -t sysfs sysfs m 2>/dev/null || echo failed => failed
 mount -t proc proc m; mount -o remount,rw m 2>/dev/null; mount -o remount,bind,rw m 2>/dev/null; ./set m; umount m => refused
 unshare -nm sh -c 'mount -t sysfs sysfs m; mount -o remount,rw m 2>/dev/null; test -d m/kernel -a ! -w m/kernel/profiling && echo read-only' => read-only
 mount --rbind /proc m; umount -R m && ls m && echo unmounted => unmounted
+
 unshare -m sh -c 'umount /proc/sys; umount /proc/sys; umount -l /proc/sysrq-trigger; umount -R /proc; ./set /proc' 2>/dev/null => refused
 unshare -m sh -c 'umount /proc/sys; mount -o remount,rw /proc/sys; mount -o remount,bind,rw /proc/sysrq-trigger; mount --move /proc/sys m; ./set /proc' 2>/dev/null => refused
 unshare -m sh -c 'umount /proc/sys; mount --make-rshared /; mount --rbind /proc m; umount -l m; ./set /proc' => refused
+
 echo 5 >/proc/self/oom_score_adj && echo writable => writable
 echo 17 >/proc/sys/vm/swappiness; cat /proc/sys/vm/swappiness => 17
 umount -l /proc; mount -t proc proc /proc; ./set /proc => refused
@@ -98,13 +105,27 @@ touch data/file late/file"#;
 /// The flags 33 of mount(2) are `MS_REMOUNT | MS_RDONLY`. For umount2(2), 1 is `MNT_FORCE` and 2 is
 /// `MNT_DETACH`.
 const FILE_SYSTEM_STEPS: &str = r#"
-for path in data /proc/self/fd/3 /dev/fd/3 /proc/thread-self/cwd/data; do ./call mount 0 $path 0 33 0 3<data; done | uniq => Operation not permitted
-cd data; ../call mount 0 /proc/self/cwd 0 33 0; ../call umount2 /proc/self/cwd 1; ../call fspick -100 /proc/self/cwd 0 => Operation not permitted Operation not permitted Operation not permitted
-./call mount 0 missing 0 33 0; ./call umount2 missing 0 => No such file or directory No such file or directory
-ROOT=data ./call umount2 / 0; ROOT=data ./call umount2 /lost+found/.. 0 => Operation not permitted Operation not permitted
-mount --bind data m; ROOT=m ./call umount2 / 0; ROOT=m ./call umount2 / 2 => Operation not permitted done
+./call mount 0 data 0 33 0 3<data => Operation not permitted
+./call mount 0 /proc/self/fd/3 0 33 0 3<data => Operation not permitted
+./call mount 0 /dev/fd/3 0 33 0 3<data => Operation not permitted
+./call mount 0 /proc/thread-self/cwd/data 0 33 0 3<data => Operation not permitted
+
+cd data; ../call mount 0 /proc/self/cwd 0 33 0 => Operation not permitted
+cd data; ../call umount2 /proc/self/cwd 1 => Operation not permitted
+cd data; ../call fspick -100 /proc/self/cwd 0 => Operation not permitted
+
+./call mount 0 missing 0 33 0 => No such file or directory
+./call umount2 missing 0 => No such file or directory
+
+ROOT=data ./call umount2 / 0 => Operation not permitted
+ROOT=data ./call umount2 /lost+found/.. 0 => Operation not permitted
+mount --bind data m; ROOT=m ./call umount2 / 0 => Operation not permitted
+ROOT=m ./call umount2 / 2 => done
 cd m; mount --bind ../data $W/m; ROOT=$W/m $W/call umount2 . 0; umount $W/m => Invalid argument
-mount -t tmpfs none m; ./call mount 0 /proc/self/fd/3 0 33 0 3<m; ROOT=m ./call umount2 / 0; umount m => done done
+
+mount -t tmpfs none m; ./call mount 0 /proc/self/fd/3 0 33 0 3<m => done
+ROOT=m ./call umount2 / 0; umount m => done
+
 echo >request; read line <reply; ./call mount 0 late 0 33 0 => Operation not permitted
 mount --bind data m; umount data; ./call mount 0 m 0 33 0 => Operation not permitted
 "#;
