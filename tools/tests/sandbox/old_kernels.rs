@@ -45,22 +45,13 @@ const NEW_CALLS: [(&str, c_long); 16] = [
 const END_OF_CALLS: c_long = 512;
 
 /// Uses a mount, a node with a disk, and a lab with each kind of command.
-const TOUR: &str = r#"
-    c=/sys/kernel/config/cluster/c
-    if [ -n "$CAN_MOUNT" ]; then mkdir tree; uo2cb mount tree --die-with-parent >/dev/null; uo2cb umount tree; fi
-
-    uo2cb format disk >/dev/null
-    uo2cb run --fast-clock --nodes n1=127.0.0.1:$PORT --local n1 --device disk=sdx -- sh -ec "
-        uo2cb region start R /dev/sdx >/dev/null; stat -f -c %t $c; cd $c; cat node/n1/local; uo2cb reset"
-
-    uo2cb lab up --mode user --nodes 2 --die-with-parent >/dev/null
-    uo2cb lab run 1 -- sh -c "cd $c; mkdir heartbeat/R; ln -s /proc/self/cwd/node/n2 heartbeat/R; ls heartbeat/R | grep n2"
-    uo2cb lab run 2 --shared-namespaces -- sh -c 'touch ready; exec sleep 600' &
-    until [ -e ready ]; do kill -0 $!; sleep 0.05; done
-    uo2cb lab pause 2; uo2cb lab resume 2; uo2cb lab kill 2
-    wait $! || echo $?
-    uo2cb lab down >/dev/null"#;
-const TOUR_OUTPUT: &str = "62656570\n1\nn2\n137\n";
+const TOUR: &str = include_str!("old_kernels/tour.sh");
+const TOUR_OUTPUT: &str = "\
+file system type: 62656570
+local: 1
+linked: n2
+status after the kill: 137
+";
 
 #[derive(Clone, Copy)]
 enum Kernel {
@@ -147,21 +138,7 @@ fn symlink_targets_resolve_without_the_mount_id_of_statx() {
     if !has_file("/usr/bin/strace", "an old statx(2)") {
         return;
     }
-    env.write(
-        "links",
-        r#"top=$PWD; c=tree/cluster/c; mkdir tree bound private
-        uo2cb mount tree --heartbeat-mode user --nodes n1=127.0.0.1:$PORT,n2=127.0.0.2:$PORT --local n1 \
-            --die-with-parent >/dev/null
-        mkdir $c/heartbeat/R; mount --bind $c/heartbeat bound
-        link() { (cd $1; ln -s "$2" .; readlink n2; rm n2); }
-
-        link $c/heartbeat/R "$top/$c/node/n2"
-        link $c/heartbeat/R ../../node/n2
-        link $c/heartbeat/R ../../../../../$c/node/n2
-        link bound/R ../../$c/node/n2
-        unshare -m sh -ec 'mount --bind $0 private; ln -s "$PWD/private/node/n2" bound/R; readlink bound/R/n2' $c
-        umount bound; uo2cb umount tree"#,
-    );
+    env.write("links", include_str!("old_kernels/links.sh"));
 
     // Sets stx_mask to STATX_BASIC_STATS, stx_blksize to 4096 and stx_attributes to 0.
     let old_statx = "strace -f -o /dev/null -e trace=statx \

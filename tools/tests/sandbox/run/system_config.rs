@@ -1,6 +1,8 @@
 //! Changes to system configuration files are private to the sandbox, wherever a distribution keeps those
 //! files.
 
+use std::process::Command;
+
 use super::{can_run, root_can_run, wrap_in_shell};
 use crate::common::labs::Labs;
 use crate::common::table::run_scripts;
@@ -11,20 +13,14 @@ use crate::common::{User, for_each_user, has_file, ok};
 ///
 /// The script works on copies of the real host's /etc, /var/lib/systemd and /var/cache/debconf. It exits with
 /// 99 if the command has changed the copies.
-const MOCK_HOST: &str = r#"unshare --mount sh -ec '
-    rm -rf etc lib cache spool boot elsewhere; mkdir -p lib cache spool/cron/crontabs boot/grub elsewhere; cp -a /etc etc; cp -a /var/lib/systemd/. lib; cp -a /var/cache/debconf/. cache
-    mkdir -p etc/default etc/sysconfig/scripts etc/conf.d etc/runlevels/default etc/rc3.d etc/systemd/system
-    rm -rf etc/ocfs2; mkdir etc/ocfs2; echo OUTSIDE=1 >etc/ocfs2/cluster.conf; echo OUTSIDE=1 >elsewhere/conf
-    for name in etc/default/o2cb etc/conf.d/ocfs2 elsewhere/o2cb; do echo OUTSIDE=1 >$name; done
-    rm -f etc/sysconfig/o2cb; ln -s $PWD/elsewhere/o2cb etc/sysconfig/o2cb; ln -sf ../init.d/o2cb etc/rc3.d/S01o2cb
-    chmod 711 .; mount --bind etc /etc; mount --bind lib /var/lib/systemd; mount --bind cache /var/cache/debconf
-    mount --bind spool /var/spool; mount --bind boot /boot
-    MOUNTS
-    list() { find etc lib cache spool boot elsewhere -printf "%p %y %l %m %s %T@\n" | sort; find elsewhere etc/*/o2cb etc/*/ocfs2 etc/ocfs2 -type f | xargs cat; }
-    list >before
-    code=0; (cd WHERE; exec "$@") || code=$?
-    list >after; diff before after >&2 || code=99
-    exit $code' sh "$@""#;
+const MOCK_HOST: &str = include_str!("system_config/mock_host.sh");
+
+/// Runs `command` in the directory `dir` of the [`MOCK_HOST`], after the shell commands `mounts`.
+fn on_mock_host(mounts: &str, dir: &str, command: &Command) -> Command {
+    let mut host = wrap_in_shell(r#"unshare --mount sh -ec "$MOCK_HOST" sh "$@""#, command);
+    host.env("MOCK_HOST", MOCK_HOST).env("EXTRA_MOUNTS", mounts).env("COMMAND_DIR", dir);
+    host
+}
 
 /// Commands that change the files that ocfs2-tools and its package scripts write. For some of those files, an
 /// equivalent file is changed instead.
@@ -56,15 +52,14 @@ fn host_configuration_is_not_modified(user: User) {
     for mounts in
         ["", "mount --bind elsewhere/conf /etc/ocfs2/cluster.conf; mount --bind etc/hosts /etc/hosts"]
     {
-        let script = MOCK_HOST.replace("MOUNTS", mounts).replace("WHERE", ".");
         let (_env, command) = user.command(&[]);
-        let results = run_scripts(wrap_in_shell(&script, &command), CHANGES.into_iter());
+        let results = run_scripts(on_mock_host(mounts, ".", &command), CHANGES.into_iter());
         for (change, (output, success)) in CHANGES.iter().zip(results) {
             assert!(success, "{user:?} {mounts:?} {change}: {output}");
         }
         // A relative path from inside /etc must reach the same private copy.
         let (_env, command) = user.command(&["--", "sh", "-c", "echo x >o2cb; cat /etc/default/o2cb"]);
-        let out = ok(&mut wrap_in_shell(&script.replace("cd .", "cd /etc/default"), &command));
+        let out = ok(&mut on_mock_host(mounts, "/etc/default", &command));
         assert_eq!(out, "x\n", "{user:?} {mounts:?}");
     }
 }
@@ -82,9 +77,9 @@ fn package_scripts_do_not_modify_the_host(user: User) {
         "PATH=$PATH:/usr/sbin; sed -i s/OUTSIDE=1/O2CB_BOOTCLUSTER=web/ /etc/default/o2cb; \
          dpkg-reconfigure -f noninteractive ocfs2-tools; grep O2CB_BOOTCLUSTER=web /etc/default/o2cb && wc -l </etc/default/o2cb",
     ];
-    let script = MOCK_HOST.replace("MOUNTS", "").replace("WHERE", ".");
+
     let (_env, command) = user.command(&[]);
-    let results = run_scripts(wrap_in_shell(&script, &command), scripts.into_iter());
+    let results = run_scripts(on_mock_host("", ".", &command), scripts.into_iter());
     assert!(results.iter().all(|(_, success)| *success), "{user:?} {results:?}");
 }
 for_each_user!(
@@ -99,8 +94,7 @@ for_each_user!(
 fn node_settings_persist_across_commands() {
     let Some(labs) = Labs::of(User::Current).filter(|_| root_can_run()) else { return };
     labs.up_fast("--nodes 1");
-    let script = MOCK_HOST.replace("MOUNTS", "").replace("WHERE", ".");
-    let run = |line: &str| ok(&mut wrap_in_shell(&script, labs.command("lab run 1 -- sh -c").arg(line)));
+    let run = |line: &str| ok(&mut on_mock_host("", ".", labs.command("lab run 1 -- sh -c").arg(line)));
     let settings = run("cat /etc/sysconfig/o2cb; echo O2CB_STACK=o2cb >>/etc/sysconfig/o2cb");
     assert!(settings.starts_with("O2CB_ENABLED=true\nO2CB_BOOTCLUSTER=c\n"), "{settings}");
     assert_eq!(run("cat /etc/sysconfig/o2cb"), settings + "O2CB_STACK=o2cb\n");

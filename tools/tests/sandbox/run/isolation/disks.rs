@@ -6,17 +6,7 @@ use super::check_on_host;
 use crate::common::TestEnv;
 
 /// Prepares a host with two loop devices: `$used` is mounted, and `$spare` is attached but unused.
-const SETUP: &str = r#"
-truncate -s 4M used spare inner; mkfs.ext2 -q used; cp used inner; mkdir data m
-mount -o loop used data; used=$(findmnt -n -o SOURCE data); spare=$(losetup -f --show spare)
-trap 'losetup -d $spare; uo lab down' EXIT
-export used spare
-perl -e 'socket S, 2, 2, 0; ioctl S, 0x8914, $up = pack "Z16 s x22", "lo", 1 or die $!'
-uo lab up --nodes 1 --mode user --die-with-parent >/dev/null
-run() { uo run -- sh -c "$*"; }
-join() { uo lab run 1 --shared-namespaces -- sh -c "$*"; }
-detached() { for try in $(seq 600); do [ -n "$(losetup -j inner)" ] || { echo detached; break; }; sleep 0.1; done; }
-"#;
+const SETUP: &str = include_str!("disks_host.sh");
 
 const STEPS: &str = r#"
 run 'test -b $used && ! (: >>$used) 2>/dev/null && ! mount $used m 2>/dev/null && echo refused' => refused

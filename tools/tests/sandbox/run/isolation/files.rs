@@ -11,31 +11,7 @@ use crate::common::{User, for_each_user};
 /// A script that simulates a container with writable bind mounts in its system directories. The sources of
 /// these mounts are below `./host`. After running the tested command, the script writes the names of the
 /// modified files below `./host` to `./changed`.
-const HOST: &str = r#"
-chmod 755 .
-mkdir -p host/boot/efi host/games/app host/backups/home host/backups/named host/backups/other host/shm \
-    host/run/user/7/daemon host/run/resolve host/efi
-for file in hosts passwd boot/kernel efi/loader backups/other/file backups/log run/resolve/conf; do
-    echo '127.0.0.1 localhost' >host/$file
-done
-cp /etc/passwd host/passwd
-for socket in run/user/7/bus run/user/7/daemon/private run/user/7/named; do
-    perl -MSocket -e 'socket S, AF_UNIX, SOCK_STREAM, 0; bind S, pack_sockaddr_un shift or die $!' host/$socket
-done
-chmod -R a+rwX host
-[ "$1" != setpriv ] || chown -R 65534:65534 host
-list() { find host ! -type d -printf '%p %m %s %T@\n' | sort; }
-list >before
-here=$PWD
-[ ! -e /etc/hosts ] || mount -n --bind host/hosts /etc/hosts
-for mount in passwd:/etc/passwd boot:/boot efi:/boot/efi games:/usr/games backups:/var/backups \
-    shm:/dev/shm run:/run; do
-    mount -n --bind host/${mount%:*} ${mount#*:}
-done
-(cd /usr/games/app; HOME=/var/backups/home DATA=$here/host "$@")
-list >after
-sort before after | uniq -u | cut -d' ' -f1 | uniq >changed
-"#;
+const HOST: &str = include_str!("files_host.sh");
 
 const STEPS: &str = r#"
 echo 127.0.0.2 store2 >>/etc/hosts && getent hosts store2 => 127.0.0.2 store2
@@ -95,16 +71,8 @@ fn system_directories_are_copy_on_write_in_an_overlay_container() {
     if !super::super::root_can_run() {
         return;
     }
-    let host = r#"
-        mkdir layers; mount -t tmpfs none layers
-        for dir in usr var etc; do
-            mkdir layers/$dir layers/$dir.work
-            mount -t overlay -o lowerdir=/$dir,upperdir=layers/$dir,workdir=layers/$dir.work none /$dir
-        done
-        mkdir -p /var/a:b,c /run/resolve; mount -t tmpfs -o mode=1733 none /var/a:b,c
-        echo before >/run/resolve/conf; ln -sf /run/resolve/conf /etc/resolv.conf
-        "$@"
-        test -z "$(find /usr/lib /usr/sbin /var/lib /var/a:b,c -maxdepth 1 -name probe)"; grep -q before /run/resolve/conf"#;
+
+    let host = include_str!("overlay_host.sh");
     let steps = "
         echo x >/usr/lib/probe; cat /usr/lib/probe => x
         echo x >/usr/sbin/probe; cat /usr/sbin/probe => x
@@ -114,7 +82,7 @@ fn system_directories_are_copy_on_write_in_an_overlay_container() {
         cat /etc/resolv.conf => before
         echo after >/etc/resolv.conf; cat /etc/resolv.conf => after";
     let (_env, command) = User::Current.command(&[]);
-    check_table(on_host(&format!("mount -n -t tmpfs none /run; {host}"), &command), steps);
+    check_table(on_host(host, &command), steps);
 }
 
 #[test]

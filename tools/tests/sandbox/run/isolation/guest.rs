@@ -38,17 +38,7 @@ fn guest(script: &str) -> Option<(TestEnv, Command)> {
 }
 
 /// `./set DIR` tries to change the kernel through the proc mount at DIR.
-const PROC_HOST: &str = r#"
-cat >set <<'END'
-#!/bin/sh
-test -d $1/1 || exit
-{ echo 17 >$1/sys/vm/swappiness || echo h >$1/sysrq-trigger || echo refused; } 2>/dev/null
-END
-chmod +x set
-./uo2cb run "$@"
-test $(cat /proc/sys/vm/swappiness) = 60
-dmesg | grep 'sysrq: HELP' && exit 1
-true"#;
+const PROC_HOST: &str = include_str!("proc_host.sh");
 
 const PROC_STEPS: &str = r#"
 mount --bind /proc m && ./set m && umount m && echo unmounted => refused unmounted
@@ -85,7 +75,7 @@ fn no_mount_of_proc_changes_the_kernel() {
 #[test]
 #[ignore = "vm tier: needs QEMU"]
 fn chroot_recipes_are_safe_without_user_namespaces() {
-    let host = format!("echo 0 >/proc/sys/user/max_user_namespaces{PROC_HOST}");
+    let host = format!("echo 0 >/proc/sys/user/max_user_namespaces\n{PROC_HOST}");
     let steps = "
         mount --bind /proc m && ./set m && umount m && echo unmounted => refused unmounted
         mount -t proc proc m && ./set m && umount m && echo unmounted => refused unmounted
@@ -139,20 +129,7 @@ fn host_file_systems_stay_writable() {
 
 /// Builds a stack of devices for each kind of layer, and mounts the top of each stack. Each device gets a
 /// symlink whose name describes it.
-const DISK_HOST: &str = r#"
-modprobe -a dm_mod brd
-attach() { name=$1; shift; ln -s $(losetup -f --show "$@") $name; }
-use() { mkfs.ext4 -q $1; mkdir $1.mount; mount $1 $1.mount; }
-truncate -s 4M stacked.img mapped.img parted.img spare.img named.img
-ln -s /dev/ram0 disk; attach on-disk /dev/ram0; use on-disk
-attach lower stacked.img; attach upper lower; use upper; attach alias stacked.img; attach on-alias alias
-attach mapped mapped.img; dmsetup create --noudevsync map --table "0 8192 linear $(readlink mapped) 0"
-ln -s /dev/dm-0 map; use map
-attach parted -P parted.img; addpart parted 1 8 6000; addpart parted 2 7000 1000
-ln -s $(readlink parted)p1 first; ln -s $(readlink parted)p2 second; use first
-attach spare spare.img; attach on-spare spare
-attach named named.img; use named
-./uo2cb run --share named.img "$@""#;
+const DISK_HOST: &str = include_str!("layered_disks_host.sh");
 
 const DISK_STEPS: &str = r#"
 for name in disk on-disk lower upper alias on-alias mapped map parted first; do test -b $name && ! (: >>$name) 2>/dev/null || echo $name; done; echo refused => refused

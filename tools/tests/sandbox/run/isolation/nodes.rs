@@ -6,24 +6,7 @@ use crate::common::{TestEnv, User, for_each_user};
 
 /// A script that starts a lab on the host's loopback network. It also creates the helper `./ip [MTU]`, which
 /// prints the MTU of `lo`. If `MTU` is given, the helper first sets it with SIOCSIFMTU.
-const SETUP: &str = r#"
-cat >ip <<'END'
-#!/usr/bin/perl
-socket S, 2, 2, 0;
-$status = @ARGV && !ioctl(S, 0x8922, $request = pack "Z16 i x20", "lo", shift);
-ioctl S, 0x8921, $request = pack "Z40", "lo";
-print unpack("x16 i", $request), "\n";
-exit $status;
-END
-chmod 755 . ip
-perl -e 'socket S, 2, 2, 0; ioctl S, 0x8914, $up = pack "Z16 s x22", "lo", 1 or die $!'
-mkdir -p shm games/app games/named; chmod -R 777 shm games
-mount --bind shm /dev/shm; mount --bind games /usr/games
-export UO2CB_LAB=$PWD/lab
-uo lab up --nodes 2 --mode user --die-with-parent >/dev/null
-trap 'uo lab down' EXIT
-on() { options=$1; shift; uo lab run $options -- sh -c "$*"; }
-"#;
+const SETUP: &str = include_str!("nodes_host.sh");
 
 const STEPS: &str = r#"
 on 1 ./ip 2000 2>err => 65536
