@@ -97,7 +97,11 @@ fn nodes_and_labs_work_on_linux_5_4() {
 
 #[test]
 fn the_error_without_the_fallback_names_the_call() {
-    let Some(env) = TestEnv::mountable().filter(|_| can_unshare(User::Current)) else { return };
+    let Some(env) = TestEnv::mountable() else { return };
+    if !can_unshare(User::Current) {
+        return;
+    }
+
     let mut run = env.command("run -- true");
     let output = imitate(Kernel::Linux4_18, run.env("UO2CB_FALLBACK", "never")).output().unwrap();
     assert_eq!(output.status.code(), Some(125));
@@ -112,7 +116,11 @@ fn the_fallback_needs_no_seccomp_flag() {
 
 #[test]
 fn an_inherited_seccomp_listener_selects_the_fallback() {
-    let Some(env) = TestEnv::mountable().filter(|_| can_unshare(User::Current)) else { return };
+    let Some(env) = TestEnv::mountable() else { return };
+    if !can_unshare(User::Current) {
+        return;
+    }
+
     let labs = Labs { env };
     assert_eq!(ok(add_seccomp_listener(&mut tour(&labs))), TOUR_OUTPUT);
 
@@ -123,7 +131,11 @@ fn an_inherited_seccomp_listener_selects_the_fallback() {
 #[test]
 #[ignore = "host tier: slow"]
 fn a_lab_has_network_namespaces_under_an_inherited_seccomp_listener() {
-    let Some(env) = TestEnv::mountable().filter(|_| can_unshare(User::Current)) else { return };
+    let Some(env) = TestEnv::mountable() else { return };
+    if !can_unshare(User::Current) {
+        return;
+    }
+
     let labs = Labs { env };
     let steps = "uo2cb lab up --mode user --nodes 2 --net namespaces --die-with-parent >/dev/null
         uo2cb lab run 1 -- ls /sys/kernel/config; uo2cb lab down >/dev/null";
@@ -134,7 +146,11 @@ fn a_lab_has_network_namespaces_under_an_inherited_seccomp_listener() {
 #[test]
 #[ignore = "host tier: needs strace"]
 fn symlink_targets_resolve_without_the_mount_id_of_statx() {
-    let Some(env) = TestEnv::mountable().filter(|_| can_unshare(User::Current)) else { return };
+    let Some(env) = TestEnv::mountable() else { return };
+    if !can_unshare(User::Current) {
+        return;
+    }
+
     if !has_file("/usr/bin/strace", "an old statx(2)") {
         return;
     }
@@ -159,7 +175,8 @@ fn each_denied_call_is_replaced_or_named() {
 
             // Only the C library decides whether it can do without this call.
             if (name, errno) == ("clone3", EPERM) && !output.status.success() {
-                assert!(errors.lines().count() == 1 && errors.contains("clone3(2)"), "{errors}");
+                assert_eq!(errors.lines().count(), 1, "{errors}");
+                assert!(errors.contains("clone3(2)"), "missing `clone3(2)`: {errors}");
                 continue;
             }
             if !output.status.success() || text(&output.stdout) != TOUR_OUTPUT {
@@ -176,6 +193,7 @@ fn the_demos_and_the_checks_work_on_old_kernels() {
     if !has_file(PYTHON, "the examples") || !can_unshare(User::Current) {
         return;
     }
+
     // test_tool.py listens on a fixed address of the host. Other tests of the fallback take the same lock.
     let steps = format!(
         "uo2cb demo; uo2cb demo --partition
@@ -185,6 +203,7 @@ fn the_demos_and_the_checks_work_on_old_kernels() {
         uo2cb examples stack.py >stack.py
         uo2cb lab check --runs 1 --faults partition -- {PYTHON} stack.py"
     );
+
     for kernel in [Kernel::Linux4_18, Kernel::Linux5_4] {
         let labs = Labs { env: TestEnv::new() };
         let mut script = script(&labs, &steps);

@@ -137,6 +137,7 @@ pub(super) fn terminate(launcher: &Launcher<'_>, select: fn(Pid) -> Vec<Pid>) ->
         clean_up() { trap '' TERM; sleep 0.2; ls "$tree/" >/dev/null && exit 7; }
         trap clean_up TERM; steps=$(seq 600); echo ready; for i in $steps; do sleep 0.1; done"#;
     let mut child = start_job(launcher, &["sh", "-c", script]);
+
     for pid in select(Pid::from_child(&child)) {
         // The process may have exited.
         let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
@@ -148,7 +149,9 @@ fn kill_group(launcher: &Launcher<'_>) -> String {
     let mark = launcher.env.path("killed").display().to_string();
     let mut child =
         start_job(launcher, &[PERL, "-e", r#"fork or syswrite STDOUT, "ready\n"; sleep 1000"#, &mark]);
+
     Target::Group.send(&child, libc::SIGKILL);
+
     let status = wait_for_exit(&mut child);
     until("the command's child has exited", || {
         !processes::all().any(|pid| processes::cmdline(pid).contains(&mark))

@@ -69,7 +69,9 @@ impl<'a> Launcher<'a> {
             return lines.collect();
         }
 
-        let (mut first, mut second, mut caller) = (String::new(), String::new(), String::new());
+        let mut first = String::new();
+        let mut second = String::new();
+        let mut caller = String::new();
         for line in lines {
             match line.split_at_checked(4) {
                 Some(("n1: ", rest)) => first += rest,

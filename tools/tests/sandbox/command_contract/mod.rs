@@ -29,7 +29,8 @@ fn compare(launcher: &Launcher<'_>, kinds: &[&str]) {
 
     let mut differing = BTreeSet::new();
     for (name, case) in cases::ALL {
-        let (expected, found) = (case(&direct), case(launcher));
+        let expected = case(&direct);
+        let found = case(launcher);
         if expected == found {
             println!("same     {name}: {expected:?}");
         } else {
@@ -56,7 +57,11 @@ fn compare_lab_run(arguments: &str, kinds: &[&str]) {
 
 #[test]
 fn run() {
-    let Some(env) = TestEnv::mountable().filter(|_| can_unshare(User::Current)) else { return };
+    let Some(env) = TestEnv::mountable() else { return };
+    if !can_unshare(User::Current) {
+        return;
+    }
+
     compare(&Launcher::new(&env, "run"), RELAY);
 }
 
@@ -159,6 +164,7 @@ fn the_shared_sandbox_has_few_processes_and_survives_sigterm() {
         until("at most 7 processes support the command", || all.iter().filter(is_uo2cb).count() <= 7);
         all
     };
+
     assert_eq!(cases::terminate(&launcher, count_and_select), "status 7");
 }
 
@@ -170,6 +176,7 @@ fn a_handled_signal_does_not_cut_the_output() {
         "$@" sh -c 'finish() { yes x | head -n 50000; touch done; exit 0; }
             trap finish USR1; touch ready; while sleep 0.1; do :; done' >fifo &
         until [ -e ready ]; do sleep 0.1; done; kill -USR1 $!; wait"#;
+
     let mut command = Launcher::new(&labs, "lab run 1 --log").command(&["sh", "-c", script, "sh"], &[]);
     assert_eq!(ok(&mut command), "50000\n");
 }
@@ -180,5 +187,6 @@ fn a_reset_socket_is_an_empty_input() {
     let (mut input, peer) = UnixStream::pair().unwrap();
     input.write_all(b"unread").unwrap();
     drop(peer);
+
     assert_eq!(ok(labs.command("lab run all -- cat").stdin(OwnedFd::from(input))), "");
 }

@@ -88,7 +88,11 @@ fn check(env: &TestEnv, variables: &str, arguments: &str) {
 
 #[test]
 fn run() {
-    let Some(env) = TestEnv::mountable().filter(|_| can_unshare(User::Current)) else { return };
+    let Some(env) = TestEnv::mountable() else { return };
+    if !can_unshare(User::Current) {
+        return;
+    }
+
     check(&env, "", "run");
 }
 

@@ -109,11 +109,13 @@ fn the_remedy_for_disabled_user_namespaces_works() {
     else {
         return;
     };
+
     let script = r#"exec unshare --map-root-user sh -ec '
         run() { setpriv --bounding-set -sys_admin uo2cb run -- true; }
         sysctl user.max_user_namespaces=0
         message=$(! run 2>&1); remedy=${message#*"as root, run: "}; ${remedy%%;*}
         run'"#;
+
     assert_eq!(
         ok(&mut container.shell(script)),
         "user.max_user_namespaces = 0\nuser.max_user_namespaces = 10000\n"

@@ -152,13 +152,7 @@ fn apply_options(spec: &mut Value, engine: Engine, options: &str) {
                     json!({"type": "tmpfs", "source": "tmpfs", "destination": path, "options": flags});
                 push(&mut spec["mounts"], mount);
             }
-            ("--device", "/dev/fuse") => {
-                let linux = &mut spec["linux"];
-                linux["devices"] =
-                    json!([{"type": "c", "major": 10, "minor": 229, "path": "/dev/fuse", "fileMode": 0o666}]);
-                let rule = json!({"type": "c", "major": 10, "minor": 229, "allow": true, "access": "rwm"});
-                push(&mut linux["resources"]["devices"], rule);
-            }
+            ("--device", "/dev/fuse") => add_fuse_device(&mut spec["linux"]),
             ("--security-opt", "seccomp=unconfined") => has_seccomp = false,
             ("--security-opt", "apparmor=unconfined") => {}
             ("--security-opt", "no-new-privileges") => spec["process"]["noNewPrivileges"] = true.into(),
@@ -177,6 +171,13 @@ fn apply_options(spec: &mut Value, engine: Engine, options: &str) {
     }
 }
 
+fn add_fuse_device(linux: &mut Value) {
+    linux["devices"] =
+        json!([{"type": "c", "major": 10, "minor": 229, "path": "/dev/fuse", "fileMode": 0o666}]);
+    let rule = json!({"type": "c", "major": 10, "minor": 229, "allow": true, "access": "rwm"});
+    push(&mut linux["resources"]["devices"], rule);
+}
+
 /// Selects the rules of the engine's profile that apply to these capabilities on x86-64.
 fn seccomp_filter(engine: Engine, capabilities: &[String]) -> Value {
     let mut profile: Value = serde_json::from_slice(&fs::read(engine.seccomp_profile()).unwrap()).unwrap();
@@ -184,7 +185,8 @@ fn seccomp_filter(engine: Engine, capabilities: &[String]) -> Value {
     let is_held = |name: &Value| capabilities.iter().any(|held| name == held);
 
     profile["syscalls"].as_array_mut().unwrap().retain(|rule| {
-        let (includes, excludes) = (&rule["includes"], &rule["excludes"]);
+        let includes = &rule["includes"];
+        let excludes = &rule["excludes"];
         let architectures = list(&includes["arches"]);
         (architectures.is_empty() || architectures.contains(&"amd64".into()))
             && !list(&excludes["arches"]).contains(&"amd64".into())

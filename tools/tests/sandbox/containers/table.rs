@@ -158,7 +158,11 @@ table! {
 fn in_bubblewrap(options: &str, expected: Expected) {
     const BWRAP: &str = "/usr/bin/bwrap";
     let what = "tests in bubblewrap";
-    let Some(env) = TestEnv::for_nobody(what).filter(|_| has_file(BWRAP, what)) else { return };
+    let Some(env) = TestEnv::for_nobody(what) else { return };
+    if !has_file(BWRAP, what) {
+        return;
+    }
+
     chown(copy_examples(&env), Some(65534), Some(65534)).unwrap();
 
     let common = format!(

@@ -18,7 +18,11 @@ const CALL_FAULTS: &str = "--heartbeat-mode user --log log --call-fault mkdir:no
 /// Runs `uo2cb run OPTIONS -- COMMAND`, where the file `program` has the given text. Both fallbacks must print what
 /// the sandbox prints, and that must contain all of `expected`.
 fn compare(options: &str, command: &str, program: &str, expected: &[&str]) {
-    let Some(env) = TestEnv::mountable().filter(|_| can_unshare(User::Current)) else { return };
+    let Some(env) = TestEnv::mountable() else { return };
+    if !can_unshare(User::Current) {
+        return;
+    }
+
     let run = |env: &TestEnv, configure: &dyn Fn(&mut Command) -> &mut Command| {
         env.write("program", program);
         let mut shell = env.external("sh");
@@ -55,6 +59,7 @@ fn the_trees_are_in_every_mount_table() {
         done
         grep " $c " /proc/mounts; (cd /proc/$$; grep -c " $c " mountinfo mountstats)
         mount -t configfs none $c; uo2cb status >/dev/null"#;
+
     compare(
         "",
         "sh -e program",
@@ -69,11 +74,13 @@ fn a_scan_finds_the_disk() {
     if !has_file("/usr/sbin/mounted.ocfs2", "device scans") {
         return;
     }
+
     let script = "uuid=0123456789ABCDEF0123456789ABCDEF
         mkfs.ocfs2 -q -x -F -N 2 -L scanned -U $uuid --cluster-stack=o2cb --cluster-name=c /dev/sdx >&2
         mounted.ocfs2 -d | grep -o '/dev/sdx.*scanned' | tr -s ' '; grep -o '40960 sdx' /proc/partitions
         cat /sys/block/sdx/size /sys/class/block/sdx/removable
         ocfs2_hb_ctl -S -u $uuid test; ocfs2_hb_ctl -K -u $uuid test; ls /sys/kernel/config/cluster/c/heartbeat";
+
     let options = format!("--fast-clock --nodes n1=127.0.0.1:{} --local n1 --device disk=sdx", reserve());
     compare(&options, "sh -e program", script, &["scanned\n40960 sdx\n81920\n"]);
 }
@@ -84,6 +91,7 @@ fn all_sources_agree_on_the_host_name() {
     let script = "show() { hostname; uname -n; cat /proc/sys/kernel/hostname; }
         show; hostname second; show; echo third >/proc/sys/kernel/hostname; show
         cat /etc/hostname || :; echo fourth >/etc/hostname; cat /etc/hostname";
+
     compare(
         "--hostname first",
         "sh -e program",
@@ -134,10 +142,12 @@ fn another_nodes_paused_mount_does_not_block_other_processes() {
         while grep -q '^State:.[RS]' /proc/$1/task/*/status; do :; done
         stat config/missing/.. & until grep -q 'fuse\\|request_wait' /proc/$!/wchan; do :; done; echo meanwhile",
     );
+
     let mut shell = env.external("sh");
     shell
         .args(["-ec", &format!("uo2cb run -- sh -e program {}", env.mount())])
         .env("PATH", env.search_path());
+
     let (out, _) = expect_exit(Restriction::NoUserNamespaces.apply(&mut shell, (NOBODY, NOBODY)), 0);
     assert_eq!(out, "meanwhile\n");
 }

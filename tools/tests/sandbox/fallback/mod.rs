@@ -17,6 +17,7 @@ use uo2cb_test_support::restriction::deny_call;
 
 use crate::common::labs::Labs;
 use crate::common::random_kill::{MarkedProcesses, Role, kill_count_and_rng};
+use crate::common::table::{check_rows, check_table};
 use crate::common::{
     KillOnDrop, TestEnv, expect_error, expect_exit, kill, ok, processes, stdout_lines, until, wait_for_exit,
     wait_for_termination,
@@ -42,7 +43,8 @@ fn script(env: &TestEnv, options: &str, script: &str) -> Command {
 fn lab(options: &str) -> Labs {
     let labs = Labs { env: TestEnv::new() };
     let (out, err) = expect_exit(&mut forced(&labs, &format!("lab up {options}")), 0);
-    assert!(out.contains("uo2cb lab run") && err.contains(NOTICE), "{out}{err}");
+    assert!(out.contains("uo2cb lab run"), "missing `uo2cb lab run`: {out}{err}");
+    assert!(err.contains(NOTICE), "{out}{err}");
     labs
 }
 
@@ -53,14 +55,23 @@ fn the_engine_decides_every_change() {
         mkdir $c $c/node/n1 $c/heartbeat/R; cd $c/node/n1
         if echo 1 >num; then exit 1; fi
         echo 192.0.2.1 >ipv4_address; echo 7777 >ipv4_port; echo 1 >num
-        ln -s $PWD $c/heartbeat/R/; env pwd -P; cat $c/heartbeat/R/n1/num; readlink $c/heartbeat/R/n1
+        ln -s $PWD $c/heartbeat/R/
+        printf 'directory: '; env pwd -P
+        printf 'number: '; cat $c/heartbeat/R/n1/num
+        printf 'target: '; readlink $c/heartbeat/R/n1
         if rmdir ../n1 || touch new || mv num other || rm num; then exit 1; fi
         uo2cb wait up n1 R --timeout 0 >/dev/null; rm $c/heartbeat/R/n1; uo2cb region stop R; ls $c/heartbeat
-        stat -f -c %t .; cat /sys/fs/o2cb/interface_revision"#;
+        stat -f -c 'type: %t' .; printf 'revision: '; cat /sys/fs/o2cb/interface_revision"#;
     let (out, err) = expect_exit(&mut script(&env, "--heartbeat-mode user", steps), 0);
 
-    let expected = "/sys/kernel/config/cluster/c/node/n1\n1\n../../../../cluster/c/node/n1\n62656570\n5\n";
-    assert_eq!(out, expected);
+    let expected = [
+        "directory: /sys/kernel/config/cluster/c/node/n1",
+        "number: 1",
+        "target: ../../../../cluster/c/node/n1",
+        "type: 62656570",
+        "revision: 5",
+    ];
+    assert_eq!(out, expected.join("\n") + "\n");
     assert_eq!(err.matches(NOTICE).count(), 1, "{err}");
 }
 
@@ -69,14 +80,23 @@ fn private_files_do_not_reach_the_host() {
     let env = TestEnv::new();
     env.write("disk", "image\n");
     let name = env.dir.path().file_name().unwrap().to_str().unwrap();
-    let steps = format!(
-        "for dir in /run /var/run/lock /dev/shm /etc/ocfs2; do touch $dir/{name}; done; ls -A /run/lock
-        uname -n; grep -c n2 /etc/hosts; grep -c 'name = n2' /etc/ocfs2/cluster.conf; grep -c ^configfs /proc/self/mounts
-        cat /dev/sdx; rm /dev/sdx; mkdir -m 0 /run/closed; echo $UO2CB_RUNTIME_DIR >runtime"
-    );
-    let out = ok(&mut script(&env, &format!("{CLUSTER} --device disk=sdx"), &steps));
 
-    assert_eq!(out, format!("{name}\nn1\n1\n1\n1\nimage\n"));
+    let create_files =
+        format!("for dir in /run /var/run/lock /dev/shm /etc/ocfs2; do touch $dir/{name}; done");
+    let rows = [
+        (create_files.as_str(), ""),
+        ("ls -A /run/lock", name),
+        ("uname -n", "n1"),
+        ("grep -c n2 /etc/hosts", "1"),
+        ("grep -c 'name = n2' /etc/ocfs2/cluster.conf", "1"),
+        ("grep -c ^configfs /proc/self/mounts", "1"),
+        ("cat /dev/sdx", "image"),
+        ("rm /dev/sdx", ""),
+        ("mkdir -m 0 /run/closed", ""),
+        ("echo $UO2CB_RUNTIME_DIR >runtime", ""),
+    ];
+    check_rows(forced(&env, &format!("run {CLUSTER} --device disk=sdx")), &rows);
+
     for dir in ["/run", "/run/lock", "/dev/shm", "/etc/ocfs2"] {
         assert!(!Path::new(dir).join(name).exists(), "{dir}");
     }
@@ -87,10 +107,17 @@ fn private_files_do_not_reach_the_host() {
 #[test]
 fn the_shadow_cannot_be_changed_under_its_real_path() {
     let env = TestEnv::new();
-    let steps = "s=$UO2CB_RUNTIME_DIR/../shadow/config/cluster
-        mkdir $s/c; echo 9000 >$s/c/idle_timeout_ms; cat $c/idle_timeout_ms
-        if touch $s/file || mkdir $s/second || fallocate -l 9 $c/idle_timeout_ms; then exit 1; fi; ls $c/..";
-    assert_eq!(ok(&mut script(&env, "--mainline", steps)), "9000\nc\n");
+    let shadow = "$UO2CB_RUNTIME_DIR/../shadow/config/cluster";
+    let cluster = "/sys/kernel/config/cluster/c";
+
+    let rows = format!(
+        "mkdir {shadow}/c; echo 9000 >{shadow}/c/idle_timeout_ms; cat {cluster}/idle_timeout_ms => 9000
+        touch {shadow}/file 2>/dev/null || echo refused => refused
+        mkdir {shadow}/second 2>/dev/null || echo refused => refused
+        fallocate -l 9 {cluster}/idle_timeout_ms 2>/dev/null || echo refused => refused
+        ls {cluster}/.. => c"
+    );
+    check_table(forced(&env, "run --mainline"), &rows);
 }
 
 #[test]
@@ -108,6 +135,7 @@ fn exit_statuses_and_signals_are_those_of_a_sandbox() {
     let mut command = script(&env, "", "trap 'exit 9' TERM; sleep 1000 & echo $!; wait");
     let mut run = KillOnDrop(command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
     let background = stdout_lines(&mut run.0).next().unwrap().parse().unwrap();
+
     kill(run.0.id() as i32, libc::SIGTERM);
     assert_eq!(wait_for_exit(&mut run.0).code(), Some(9));
     wait_for_termination(background);
@@ -118,6 +146,7 @@ fn a_fence_ends_the_command() {
     let env = TestEnv::new();
     let port = reserve();
     env.ok("format disk");
+
     // The region is steady after five writes.
     let options = format!(
         "--fast-clock --nodes n1=127.0.0.1:{port} --local n1 --device disk=sdx --disk-fault eio=write@7.."
@@ -130,12 +159,14 @@ fn a_fence_ends_the_command() {
 fn killing_the_writer_cancels_the_start_of_a_region() {
     let env = TestEnv::new();
     env.ok("format disk");
+
     let steps = r#"r=$c/heartbeat/R; mkdir $r; echo 512 >$r/block_bytes; echo 1 >$r/start_block; echo 4 >$r/blocks
         for signal in KILL TERM KILL TERM; do
             sh -c "exec 3<>disk; echo 3 >$r/dev" &
             until grep -q . $r/pid; do sleep 0.01; done
             kill -$signal $!; wait $! || cat $r/dev
         done"#;
+
     let options = format!("--nodes n1=127.0.0.1:{} --local n1", reserve());
     assert_eq!(ok(&mut script(&env, &options, steps)), "");
 }
@@ -176,6 +207,7 @@ fn shared_commands_follow_their_node() {
     let on = |node: u8, script: &str| {
         ok(labs.command(&format!("lab run {node} --shared-namespaces -- sh -ec")).arg(script))
     };
+
     let daemon = on(1, "echo kept >/run/file; touch $UO2CB_DATA/data; sleep 1000 >/dev/null 2>&1 & echo $!");
     let daemon: i32 = daemon.trim().parse().unwrap();
     assert_eq!(on(1, "cat /run/file; uname -n"), "kept\nn1\n");
@@ -193,6 +225,7 @@ fn shared_commands_follow_their_node() {
     wait_for_termination(daemon);
     labs.ok("lab start 1");
     assert_eq!(on(1, "test ! -e /run/file; ls $UO2CB_DATA/"), "data\n");
+
     labs.fails("lab run 1 --no-sandbox -- true", "this lab runs without FUSE");
     expect_error(&mut forced(&labs, "lab --dir other up --net namespaces"), 1, "--vm");
 }
@@ -244,6 +277,7 @@ fn nothing_outlives_the_next_command_after_any_kill() {
         } else {
             started.spawn(&mut script(&labs, CLUSTER, &steps))
         };
+
         thread::sleep(Duration::from_millis(rng.below(300)));
         let roles = [Role::Keeper, Role::Parent, Role::Supervisor, Role::Daemon, Role::Command];
         let role = if has_lab { roles[round % 5] } else { roles[1 + round % 4] };

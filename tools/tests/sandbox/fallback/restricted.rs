@@ -67,7 +67,8 @@ macro_rules! for_each_restriction {
 fn the_demos_run(job: &Job) {
     for demo in ["uo2cb demo", "uo2cb demo --disk"] {
         let out = ok(job.shell(demo).env_remove("UO2CB_FALLBACK"));
-        assert!(out.matches(NOTICE).count() == 1 && out.contains("Demo complete"), "{out}");
+        assert_eq!(out.matches(NOTICE).count(), 1, "{out}");
+        assert!(out.contains("Demo complete"), "missing `Demo complete`: {out}");
     }
 }
 for_each_restriction!(the_demos_run);
@@ -81,8 +82,10 @@ fn ocfs2_tools_register_a_cluster_and_heartbeat(job: &Job) {
             ocfs2_hb_ctl -S -d /dev/sdx test; uo2cb wait up n1 >&2; ocfs2_hb_ctl -I -d /dev/sdx
             ocfs2_hb_ctl -K -d /dev/sdx test; o2cb unregister-cluster c; test ! -e /sys/kernel/config/cluster/c'"
     );
+
     let (out, err) = expect_exit(&mut job.shell(&script), 0);
-    assert!(out.ends_with(": 1 refs\n") && err.contains(NOTICE), "{out}{err}");
+    assert!(out.ends_with(": 1 refs\n"), "does not end with `: 1 refs`: {out}{err}");
+    assert!(err.contains(NOTICE), "{out}{err}");
 }
 for_each_restriction!(ocfs2_tools_register_a_cluster_and_heartbeat);
 
@@ -153,7 +156,9 @@ fn the_check_tells_a_stack_that_never_fences(job: &Job) {
 
     let failing = format!("{check} --json --runs 3 --jobs 1 --seed 1 --faults pause -- ./buggy.py");
     let result: CheckResult = serde_json::from_str(&expect_exit(&mut job.shell(&failing), 1).0).unwrap();
-    assert!(result.broken[0].rule == "alive" && result.untested.is_some(), "{result:?}");
+    assert_eq!(result.broken[0].rule, "alive", "{result:?}");
+    assert!(result.untested.is_some(), "{result:?}");
+
     let replay = job.env.path(&result.broken[0].folder).join("faults.sh");
     let (replayed, _) = expect_exit(&mut job.shell(replay.to_str().unwrap()), 1);
     assert_contains_all(&replayed, &["[live-eviction]", "\nnot tested: network faults"]);
@@ -201,6 +206,7 @@ fn the_mounts_of_a_killed_command_are_removed_by_the_next() {
         read -r tracer daemon <pids; kill -STOP $tracer; kill -KILL $! $daemon $tracer || :; wait $! || :
         grep -c " $PWD/" /proc/self/mounts
         uo2cb run -- true; find . -name 'uo2cb-fallback-*'"#;
+
     assert_eq!(ok(&mut job.shell(script)), "3\n");
     assert!(!job.env.has_mounts());
 }

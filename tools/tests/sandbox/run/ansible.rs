@@ -15,13 +15,16 @@ fn the_example_role_starts_the_cluster_and_is_idempotent() {
     if !can_run_ansible() || !can_run(User::Nobody) {
         return;
     }
+
     let env = TestEnv::owned_by_nobody();
     let script = "for file in $(uo2cb examples | grep -o '^ansible/[^ ]*'); do
             mkdir -p $(dirname $file) && uo2cb examples $file >$file
         done
         HOME=$PWD LC_ALL=C.UTF-8 bash ansible/test.sh";
+
     let mut shell = env.external(AS_NOBODY[0]);
     let output = ok(shell.args(&AS_NOBODY[1..]).args(["sh", "-ec", script]).env("PATH", env.search_path()));
+
     let changed: Vec<_> = output.split_whitespace().filter(|word| word.starts_with("changed=")).collect();
     assert_eq!(changed, ["changed=5", "changed=0"], "{output}");
     assert_contains_all(&output, &["Cluster 'files' is online", "o2cb   files", "shared"]);
@@ -49,10 +52,12 @@ fn service_facts_follow_the_systemd_module() {
     if !can_run_ansible() {
         return;
     }
+
     let script = "o2cb add-cluster c; o2cb add-node c n1 --ip 192.0.2.1
         printf 'O2CB_ENABLED=true\\nO2CB_BOOTCLUSTER=c\\n' >/etc/default/o2cb
         HOME=$PWD LC_ALL=C.UTF-8 ansible-playbook -c local -i n1, -e ansible_python_interpreter=/usr/bin/python3 play.yml";
     let (env, mut command) = User::Current.command(&["--hostname", "n1", "--", "sh", "-ec", script]);
     env.write("play.yml", PLAYBOOK);
+
     assert_contains_all(&ok(&mut command), &["ok=6 ", "failed=0 "]);
 }

@@ -16,6 +16,7 @@ fn exits_with_the_shell(env: &TestEnv, line: &str) {
     let mut lines = stdout_lines(&mut shell);
     assert!(lines.any(|printed| printed == "ready"), "{line}");
     let node = env.pid();
+
     shell.kill().unwrap();
     shell.wait().unwrap();
     until("the node has exited with the shell", || has_terminated(node) && env.mounts().is_empty());
@@ -70,7 +71,8 @@ fn a_node_exits_with_a_job_that_finishes() {
     // The reason does not apply to a later node.
     env.ok("mount config");
     env.ok("umount config");
-    assert!(!stderr_of(&mut env.command("status")).contains("owner"));
+    let error = stderr_of(&mut env.command("status"));
+    assert!(!error.contains("owner"), "{error}");
 }
 
 #[test]
@@ -89,8 +91,11 @@ fn a_node_exits_with_an_explicit_owner() {
 #[test]
 #[ignore = "host tier: needs make"]
 fn a_node_outlives_the_recipe_shell_of_make() {
-    let what = "a node that make starts";
-    let Some(env) = TestEnv::mountable().filter(|_| has_file("/usr/bin/make", what)) else { return };
+    let Some(env) = TestEnv::mountable() else { return };
+    if !has_file("/usr/bin/make", "a node that make starts") {
+        return;
+    }
+
     env.write("Makefile", "all:\n\t\"$(UO)\" mount config --die-with-parent || exit 1\n\t@echo ready; cat\n");
     exits_with_the_shell(&env, "exec make -s UO=\"$0\"");
 }
@@ -101,6 +106,7 @@ fn mount_fails_without_a_lasting_parent(user: User) {
     if !can_run(user) {
         return;
     }
+
     let (env, mut command) = user.command(&["--", "uo2cb", "mount", "o2cb", "--die-with-parent"]);
     fs::create_dir(env.path("o2cb")).unwrap();
     expect_error(&mut command, 1, "exits together with this command");

@@ -12,10 +12,13 @@ fn dlmfs_answers_like_the_kernel(user: User) {
     if !can_run(user) {
         return;
     }
+
     let probe = include_str!("dlm/probe.pl");
     let (_env, mut command) =
         user.command(&["--nodes", "n1=127.0.0.1", "--local", "n1", "--", "perl", "-e", probe]);
-    let (sandbox, kernel) = (ok(&mut command), include_str!("dlm/kernel.txt"));
+    let sandbox = ok(&mut command);
+    let kernel = include_str!("dlm/kernel.txt");
+
     for (sandbox, kernel) in sandbox.lines().zip(kernel.lines()) {
         assert_eq!(sandbox, kernel);
     }
@@ -31,6 +34,7 @@ fn a_domain_pins_regions(user: User) {
     if !can_run(user) {
         return;
     }
+
     for (mode, script, expected) in [
         ("local", "mkdir /dlm/R /dlm/pool; busy R; busy R2; rmdir /dlm/R; busy R", "busy removed removed"),
         (
@@ -45,6 +49,7 @@ fn a_domain_pins_regions(user: User) {
         let (env, mut command) = user.command(&["--fast-clock", "--nodes=n1=127.0.0.1", "--local=n1"]);
         env.ok("format r");
         env.ok("format s");
+
         command.args(["--region=R=r", "--region=R2=s", &format!("--set=mode={mode}"), "--", "sh", "-ec"]);
         assert_eq!(collapse_whitespace(&ok(command.arg(format!("{BUSY}; {script}")))), expected, "{script}");
     }
@@ -56,6 +61,7 @@ fn a_domain_on_a_lab_node_acknowledges_events_and_ends_with_its_sandbox() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.up_fast("");
     labs.ok("lab wait agreed R");
+
     let script = "mkdir /dlm/R; uo2cb lab kill 3 >&2; uo2cb wait down n3 >&2; busy R";
     assert_eq!(labs.sh(2, &format!("{BUSY}; {script}")), "busy\n");
 

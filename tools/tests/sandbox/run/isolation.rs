@@ -37,6 +37,7 @@ fn check_on_host(setup: &str, command: &Command, table: &str) {
     let steps: String = rows.iter().map(|(step, _)| format!("( {step}\n) 2>&1; printf '\\036'\n")).collect();
     let uo = uo2cb_sys::escape::shell_quote([command.get_program()].into_iter().chain(command.get_args()));
     let script = format!("uo() {{ {uo} \"$@\"; }}\n{setup}\nset +e\n{steps}");
+
     let output = on_host(&script, command).output().unwrap();
     let stdout = text(&output.stdout);
     let outputs: Vec<_> = stdout.split_terminator(SEPARATOR).collect();

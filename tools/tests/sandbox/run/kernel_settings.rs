@@ -72,11 +72,14 @@ fn kernel_settings_are_private_to_the_sandbox(user: User) {
     if !can_run(user) {
         return;
     }
+
     let rows = parse_table(STEPS);
     let host = HostSettings::read();
     let (_env, mut command) = user.command(&[]);
     command.env("PATH", "/usr/bin:/bin:/usr/sbin:/sbin");
+
     let results = run_scripts(command, rows.iter().map(|(script, _)| *script));
+
     host.assert_unchanged();
     assert_outputs(&rows, results.iter().map(|(output, _)| output));
 }
@@ -87,6 +90,7 @@ fn interfaces_without_a_namespace_are_denied(user: User) {
     if !can_run(user) {
         return;
     }
+
     let steps = [
         // The bounding set must lack `CAP_SYS_TIME` (bit 25) and `CAP_SYS_MODULE` (bit 16).
         ("echo $((0x$(sed -n 's/^CapBnd:\\t//p' /proc/self/status) & 0x2010000))", "0"),
@@ -95,6 +99,7 @@ fn interfaces_without_a_namespace_are_denied(user: User) {
         ("test -e /proc/sysrq-trigger && test -w /proc/sysrq-trigger || echo refused", "refused"),
         ("find /sys/fs/cgroup -maxdepth 1 -writable | wc -l", "0"),
     ];
+
     let (_env, command) = user.command(&[]);
     let results = run_scripts(command, steps.iter().map(|(step, _)| *step));
     for ((step, expected), (output, _)) in steps.iter().zip(results) {
@@ -109,12 +114,14 @@ fn system_calls_that_change_the_host_are_refused(user: User) {
     if !can_run(user) || !has_file(PYTHON, "system calls that change the host") {
         return;
     }
+
     let now = "import time; time.clock_settime(time.CLOCK_REALTIME, time.time())";
     let swap = "import ctypes, os; c = ctypes.CDLL(None, use_errno=True); c.swapoff(b'/none'); print(os.strerror(ctypes.get_errno()))";
     let steps = [
         (format!("python3 -c '{now}' 2>&1 | tail -1"), "PermissionError: [Errno 1] Operation not permitted"),
         (format!("python3 -c \"{swap}\""), "Operation not permitted"),
     ];
+
     let (_env, command) = user.command(&[]);
     let outputs = run_scripts(command, steps.iter().map(|(step, _)| step.as_str()));
     for ((step, expected), (output, _)) in steps.iter().zip(outputs) {
@@ -129,50 +136,107 @@ fn lab_node_has_its_own_kernel_settings(user: User) {
     let host = HostSettings::read();
     labs.ok("lab up --nodes 2 --mode user");
     let run = |line: &str| text(&labs.run(line).stdout);
+
     assert_eq!(run("lab run 1 -- sysctl kernel.panic=30"), "kernel.panic = 30\n");
     assert_eq!(run("lab run 1 -- sysctl -n kernel.panic"), "30\n");
     assert_eq!(run("lab run 1 --shared-namespaces -- sysctl -n -w kernel.panic=31"), "31\n");
-    let (same, other) =
-        (run("lab run 1 -- sysctl -n kernel.panic"), run("lab run 2 -- sysctl -n kernel.panic"));
+
+    let same_node = run("lab run 1 -- sysctl -n kernel.panic");
+    let other_node = run("lab run 2 -- sysctl -n kernel.panic");
     labs.ok("lab kill 1");
     labs.ok("lab start 1");
-    let next = run("lab run 1 -- sysctl -n kernel.panic");
+    let after_restart = run("lab run 1 -- sysctl -n kernel.panic");
+
     host.assert_unchanged();
-    let here = fs::read_to_string("/proc/sys/kernel/panic").unwrap();
-    assert_eq!([&*same, &other, &next], ["31\n", &here, &here]);
+    let on_host = fs::read_to_string("/proc/sys/kernel/panic").unwrap();
+    assert_eq!(same_node, "31\n", "on the same node");
+    assert_eq!(other_node, on_host, "on another node");
+    assert_eq!(after_restart, on_host, "after a restart");
 }
 for_each_user!(lab_node_has_its_own_kernel_settings, ignore = "host tier: needs procps");
 
+/// How a command on a lab node sees its host.
+struct Identity {
+    boot_id: String,
+    boot_time: String,
+    machine_id: String,
+    hostname: String,
+    /// The mount points of the trees in /proc/mounts.
+    trees: Vec<String>,
+    /// The number of uo2cb mounts that findmnt(8) lists.
+    mount_count: String,
+    uptime_seconds: u64,
+}
+
+impl Identity {
+    /// `node` is a node's number, optionally followed by options of `lab run`.
+    fn of(labs: &Labs, node: &str) -> Self {
+        let probe = "cat /proc/sys/kernel/random/boot_id
+            sed -n 's/btime //p' /proc/stat
+            cat /etc/machine-id /etc/hostname
+            findmnt -n -o TARGET -t fuse.uo2cb | wc -l
+            cut -d. -f1 /proc/uptime
+            awk '$3 ~ /^(configfs|debugfs|fuse.uo2cb)$/ { print $2 }' /proc/mounts";
+        let out = ok(labs.command(&format!("lab run {node} -- sh -c")).arg(probe));
+
+        let mut lines = out.lines().map(str::to_owned);
+        Self {
+            boot_id: lines.next().unwrap(),
+            boot_time: lines.next().unwrap(),
+            machine_id: lines.next().unwrap(),
+            hostname: lines.next().unwrap(),
+            mount_count: lines.next().unwrap(),
+            uptime_seconds: lines.next().unwrap().parse().unwrap(),
+            trees: lines.collect(),
+        }
+    }
+
+    #[track_caller]
+    fn assert_same_boot(&self, other: &Self) {
+        assert_eq!(self.boot_id, other.boot_id, "boot ID");
+        assert_eq!(self.boot_time, other.boot_time, "boot time");
+        assert_eq!(self.machine_id, other.machine_id, "machine ID");
+        assert_eq!(self.hostname, other.hostname, "host name");
+    }
+}
+
 /// Programs identify a host by its machine ID, and a boot by its boot ID and boot time.
 fn node_has_its_own_machine_id_and_boot_id(user: User) {
-    let probe = "cat /proc/sys/kernel/random/boot_id; sed -n 's/btime //p' /proc/stat; cat /etc/machine-id /etc/hostname; \
-                awk '$3 ~ /^(configfs|debugfs|fuse.uo2cb)$/ { print $2 }' /proc/mounts; findmnt -n -o TARGET -t fuse.uo2cb | wc -l; \
-                cut -d. -f1 /proc/uptime";
-    let unprivileged = !user.is_root();
     let Some(labs) = Labs::with_namespaces(user) else { return };
     // Start an unrelated lab first, so that its trees are already mounted on the host.
     let Some(others) = Labs::of(User::Current) else { return };
     others.ok("lab up --nodes 1 --mode user");
     labs.ok("lab up --nodes 2 --mode user");
-    let identity = |node: &str| {
-        let out = ok(labs.command(&format!("lab run {node} -- sh -c")).arg(probe));
-        out.lines().map(str::to_owned).collect::<Vec<_>>()
-    };
-    let (first, again, second) = (identity("1"), identity("1"), identity("2"));
-    let joined = ok(labs.command("lab run 1 --shared-namespaces -- sh -c").arg(probe));
+
+    let first = Identity::of(&labs, "1");
+    assert_eq!(first.hostname, "n1");
+    assert_eq!(first.trees[..2], ["/sys/kernel/config", "/sys/kernel/debug"]);
+    assert!(first.uptime_seconds < 300, "uptime: {}", first.uptime_seconds);
+
+    let again = Identity::of(&labs, "1");
+    again.assert_same_boot(&first);
+    assert_eq!(again.trees, first.trees);
+    // Without root, the count includes the mounts of other labs, which may disappear at any time.
+    if user.is_root() {
+        assert_eq!(again.mount_count, first.mount_count, "number of mounts");
+    }
+
+    let other_node = Identity::of(&labs, "2");
+    assert_ne!(other_node.boot_id, first.boot_id, "boot ID of another node");
+    assert_ne!(other_node.machine_id, first.machine_id, "machine ID of another node");
+
+    Identity::of(&labs, "1 --shared-namespaces").assert_same_boot(&first);
+
     labs.ok("lab kill 1");
     labs.ok("lab start 1");
-    let next = identity("1");
-    // Do not compare the last line, which is the uptime. Without root, also skip the line before it. That
-    // line counts the uo2cb mounts, including those of other labs, which may disappear at any time.
-    let same = first.len() - if unprivileged { 2 } else { 1 };
-    assert_eq!(first[..same], again[..same], "unprivileged: {unprivileged}");
-    assert!(joined.starts_with(&first[..4].join("\n")), "{joined} {first:?}");
-    assert_ne!((&first[0], &first[2]), (&second[0], &second[2]));
-    assert!(first[0] != next[0] && first[1] <= next[1] && first[2] == next[2], "{first:?} {next:?}");
-    assert_eq!(first[3], "n1");
-    assert_eq!(first[4..6], ["/sys/kernel/config", "/sys/kernel/debug"], "{first:?}");
-    let uptime: u64 = first.last().unwrap().parse().unwrap();
-    assert!(uptime < 300, "{first:?}");
+    let restarted = Identity::of(&labs, "1");
+    assert_ne!(restarted.boot_id, first.boot_id, "boot ID after a restart");
+    assert!(
+        restarted.boot_time >= first.boot_time,
+        "boot times: {}, {}",
+        first.boot_time,
+        restarted.boot_time
+    );
+    assert_eq!(restarted.machine_id, first.machine_id, "machine ID after a restart");
 }
 for_each_user!(node_has_its_own_machine_id_and_boot_id);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::{can_run, create_disk};
 use crate::common::labs::{Labs, O2CB_TIMEOUTS};
 use crate::common::random_kill::{MarkedProcesses, Role, kill_count_and_rng};
-use crate::common::{User, for_each_user, until};
+use crate::common::{TestEnv, User, for_each_user, until};
 
 /// The number of kills per user. `UO2CB_TEST_KILLS` overrides it.
 const KILLS: usize = 6;
@@ -20,10 +20,18 @@ const LAB_ROLES: [Role; 6] =
 /// An unusual mode that identifies this test's semaphore.
 const SEMAPHORE_MODE: &str = "421";
 
+/// Whether a file in the test's directory backs a loop device.
+fn has_loop_device(env: &TestEnv) -> bool {
+    let disks = fs::read_dir("/sys/block").into_iter().flatten().flatten();
+    let mut files = disks.flat_map(|disk| fs::read_to_string(disk.path().join("loop/backing_file")));
+    files.any(|file| file.starts_with(env.dir.path().to_str().unwrap()))
+}
+
 fn sandbox_cleans_up_after_any_kill(user: User) {
     if !can_run(user) {
         return;
     }
+
     let (kills, mut rng) = kill_count_and_rng(KILLS);
     for round in 0..kills {
         let (env, mut command) = user.command(&["--device", "disk=sdx", "--", "sh", "-c"]);
@@ -33,20 +41,19 @@ fn sandbox_cleans_up_after_any_kill(user: User) {
         command.env("UO2CB_FALLBACK", "never");
         let mut started = MarkedProcesses::new(&env);
         let mut run = started.spawn(&mut command);
+
         thread::sleep(Duration::from_millis(rng.below(MAX_DELAY_MS)));
         let role = SANDBOX_ROLES[round % SANDBOX_ROLES.len()];
         if matches!(role, Role::FileServer | Role::Daemon) {
             started.wait_for(Role::Command, &run);
         }
         started.kill(role, &run);
+
         let what = started.killed.clone();
         until(&format!("{what}: the sandbox exits"), || run.try_wait().unwrap().is_some());
         started.assert_cleaned_up();
-        until(&format!("{what}: no loop device is left"), || {
-            let disks = fs::read_dir("/sys/block").into_iter().flatten().flatten();
-            let mut files = disks.flat_map(|disk| fs::read_to_string(disk.path().join("loop/backing_file")));
-            !files.any(|file| file.starts_with(env.dir.path().to_str().unwrap()))
-        });
+        until(&format!("{what}: no loop device is left"), || !has_loop_device(&env));
+
         let semaphores = fs::read_to_string("/proc/sysvipc/sem").unwrap();
         let is_ours = |line: &str| line.split_whitespace().nth(2) == Some(SEMAPHORE_MODE);
         assert!(!semaphores.lines().any(is_ours), "{what}: semaphores");
@@ -59,6 +66,7 @@ fn lab_cleans_up_after_any_kill(user: User) {
     for round in 0..kills {
         let Some(labs) = Labs::with_namespaces(user) else { return };
         let mut started = MarkedProcesses::new(&labs.env);
+
         // Every third lab has disks and network namespaces, which take longer to set up. The offset gives
         // each role its turn in a long run.
         let with_disks = (round + round / LAB_ROLES.len()) % 3 == 2;
@@ -69,8 +77,10 @@ fn lab_cleans_up_after_any_kill(user: User) {
         };
         assert!(started.spawn(&mut labs.command(up)).wait().unwrap().success());
         let mut running = started.spawn(&mut labs.command("lab run 1 -- sleep 1000"));
+
         thread::sleep(Duration::from_millis(rng.below(MAX_DELAY_MS)));
         started.kill(LAB_ROLES[round % LAB_ROLES.len()], &running);
+
         labs.ok("lab down");
         running.wait().unwrap();
         started.assert_cleaned_up();

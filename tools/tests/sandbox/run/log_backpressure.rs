@@ -13,6 +13,7 @@ fn trace_is_complete_after(delay: Duration) {
     if !can_run(User::Current) {
         return;
     }
+
     let script = format!(
         r#"mkdir "/sys/kernel/config/cluster/c$_" and rmdir "/sys/kernel/config/cluster/c$_" or die for 1 .. {CALLS};
            use Socket; socket(LOG, AF_UNIX, SOCK_DGRAM, 0) or die;
@@ -23,12 +24,14 @@ fn trace_is_complete_after(delay: Duration) {
     let (reader, writer) = small_pipe();
     let mut run = command.stderr(writer).spawn().unwrap();
     drop(command);
+
     until("the command has run", || env.path("done").exists() || run.try_wait().unwrap().is_some());
     thread::sleep(delay);
     let trace = io::read_to_string(reader).unwrap();
+
     assert!(run.wait().unwrap().success(), "{trace}");
-    let counts = [" mkdir cluster/c", " syslog message "].map(|line| trace.matches(line).count());
-    assert_eq!(counts, [CALLS, 5], "{trace}");
+    assert_eq!(trace.matches(" mkdir cluster/c").count(), CALLS, "traced calls: {trace}");
+    assert_eq!(trace.matches(" syslog message ").count(), 5, "syslog messages: {trace}");
 }
 
 #[test]
@@ -49,9 +52,11 @@ fn run_warns_if_the_disk_of_the_log_is_full() {
     if !can_run(User::Current) {
         return;
     }
+
     let script = r#"use Socket; socket(LOG, AF_UNIX, SOCK_DGRAM, 0) or die;
                     send(LOG, "message", 0, pack_sockaddr_un("/dev/log")) or die for 1 .. 3; exit 7"#;
     let output = User::Current.run(&["--log", "/dev/full", "--", "perl", "-e", script]);
+
     assert_eq!(output.status.code(), Some(7), "{output:?}");
     assert_contains_all(
         &text(&output.stderr),

@@ -29,8 +29,8 @@ use crate::common::labs::can_unshare;
 use crate::common::processes::{KillOnDrop, wait_for_exit};
 use crate::common::table::{check_rows, check_table};
 use crate::common::{
-    TestEnv, User, collapse_whitespace, expect_error, expect_exit, for_each_user, has_file, is_root, kill,
-    nobody_can_mount, ok, stdout_lines, text, until, wait_for_termination,
+    TestEnv, User, expect_error, expect_exit, for_each_user, has_file, is_root, kill, nobody_can_mount, ok,
+    stdout_lines, text, until, wait_for_termination,
 };
 
 /// Whether `user` can mount and create namespaces. Reports a skip if not.
@@ -143,26 +143,37 @@ fn kernel_paths_are_emulated(user: User) {
     if !can_run(user) {
         return;
     }
+
     let (_env, command) = user.command(&["--hostname", "n1"]);
     check_table(command, KERNEL_PATHS);
+    assert!(!fs::exists("/etc/ocfs2/x").unwrap(), "a file of the sandbox has reached the host");
+}
+for_each_user!(kernel_paths_are_emulated);
+
+fn options_select_the_variant_of_the_tree(user: User) {
+    if !can_run(user) {
+        return;
+    }
+
     for (option, expected) in [("--mainline", ""), ("--heartbeat-mode=user", "user")] {
         let output =
             user.run(&[option, "--", "sh", "-c", "cat /sys/kernel/config/cluster/*_mode 2>/dev/null"]);
         assert_eq!(text(&output.stdout).trim_end(), expected, "{user:?} {option}");
     }
+
     let script = "cd /sys/kernel/config/cluster; mkdir c; ls -U | tail -n 1";
     for (option, last) in [("--kernel-version=6.12", "heartbeat_mode\n"), ("--kernel-version=7.3", "c\n")] {
         let output = user.run(&[option, "--", "sh", "-c", script]);
         assert_eq!(text(&output.stdout), last, "{user:?} {option}");
     }
-    assert!(!fs::exists("/etc/ocfs2/x").unwrap());
 }
-for_each_user!(kernel_paths_are_emulated);
+for_each_user!(options_select_the_variant_of_the_tree);
 
 fn exit_status_is_propagated(user: User) {
     if !can_run(user) {
         return;
     }
+
     for (arguments, status, message) in [
         // Background processes of the command do not delay the exit.
         (&["--", "sh", "-c", "sleep 1000 & exit 3"][..], 3, ""),
@@ -191,6 +202,7 @@ fn exit_status_is_propagated(user: User) {
     ] {
         user.expect_error(arguments, status, message);
     }
+
     let output = user.run(&["--", "sh", "-c", "kill -USR1 $$"]);
     assert_eq!(output.status.signal(), Some(libc::SIGUSR1), "{user:?}");
 }
@@ -200,18 +212,24 @@ fn rejected_devices_are_not_modified(user: User) {
     if !can_run(user) {
         return;
     }
+
     let (env, _) = user.command(&[]);
     let images = ["a", "b"].map(|dir| env.path(dir).join("disk.img"));
     for image in &images {
         fs::create_dir(image.parent().unwrap()).unwrap();
         fs::write(image, "something").unwrap();
     }
+
     let devices = images.each_ref().map(|image| format!("--device={}", image.display()));
     user.expect_error(&[&devices[0], &devices[1], "--", "true"], 2, "two disks are named disk.img");
+
     let output = user.run(&["--device", &format!("{}=fuse", images[0].display()), "--", "true"]);
     let err = text(&output.stderr);
     assert!(err.contains("/dev/fuse is already used for something other than a disk"), "{err}");
-    assert!(images.iter().all(|image| fs::read_to_string(image).unwrap() == "something"));
+
+    for image in &images {
+        assert_eq!(fs::read_to_string(image).unwrap(), "something", "{image:?}");
+    }
 }
 for_each_user!(rejected_devices_are_not_modified);
 
@@ -222,13 +240,18 @@ fn a_log_below_run_is_written_on_the_host() {
     if !root_can_run() {
         return;
     }
+
     let log = format!("/run/uo2cb-{}.log", std::process::id());
     // /var/run is a link to /run.
     let named = format!("/var{log}");
-    assert!(User::Current.run(&["--log", &named, "--", "logger", "hello"]).status.success());
+
+    let output = User::Current.run(&["--log", &named, "--", "logger", "hello"]);
+    assert!(output.status.success(), "{output:?}");
+
     let logged = fs::read_to_string(&log).unwrap();
     fs::remove_file(log).unwrap();
-    assert!(logged.contains("hello") && logged.ends_with("stopped\n"), "{logged}");
+    assert!(logged.contains("hello"), "missing `hello`: {logged}");
+    assert!(logged.ends_with("stopped\n"), "does not end with `stopped`: {logged}");
 }
 
 /// The uo2cb binary may be upgraded or rebuilt while a lab is running.
@@ -237,15 +260,21 @@ fn deleted_binary_is_available_in_the_sandbox() {
     if !can_run(User::Current) {
         return;
     }
+
     let env = TestEnv::new();
-    let (old, dir) = (env.path("old"), env.path("o"));
+    let old = env.path("old");
+    let dir = env.path("o");
     create_executable::copy(&crate::common::program(), &old);
     fs::create_dir(&dir).unwrap();
+
     let mut running = env.external(&old).arg("mount").arg(&dir).arg("--foreground").spawn().unwrap();
     until("mounted", || dir.join("cluster").exists());
+
     fs::remove_file(&old).unwrap();
     let replaced = format!("/proc/{}/exe", running.id());
-    assert!(ok(env.external(replaced).args(["run", "--", "uo2cb", "--version"])).starts_with("uo2cb "));
+    let version = ok(env.external(replaced).args(["run", "--", "uo2cb", "--version"]));
+    assert!(version.starts_with("uo2cb "), "{version}");
+
     env.ok("umount o");
     running.wait().unwrap();
 }
@@ -254,9 +283,12 @@ fn trace_logs_each_operation_of_a_tool(user: User) {
     if !can_run(user) {
         return;
     }
+
     let tool = "cd /sys/kernel/config/cluster; mkdir c; cat heartbeat_mode c/node/none; ls c; rmdir c/node";
     let output = user.run(&["--trace", "--", "sh", "-c", tool]);
-    let (stdout, stderr) = (text(&output.stdout), text(&output.stderr));
+
+    let stdout = text(&output.stdout);
+    let stderr = text(&output.stderr);
     assert_eq!(stdout.lines().next(), Some("disk"), "{user:?}: {stderr}");
     let mut calls = stderr.lines().filter(|line| line.contains(" from pid "));
     for (call, program) in [
@@ -277,16 +309,19 @@ fn disk_appears_under_its_given_name(user: User) {
     if !can_run(user) {
         return;
     }
+
     let steps = [
         ("awk '{ print $4 }' /proc/partitions | grep -c '^sdx$'", "1"),
         ("lsblk -n -o NAME,SIZE /dev/sdx 2>/dev/null || lsblk -n -o NAME,SIZE | grep sdx", "sdx 2M"),
-        ("cat /sys/block/sdx/size /sys/class/block/sdx/size", "4096 4096"),
+        ("cat /sys/block/sdx/size", "4096"),
+        ("cat /sys/class/block/sdx/size", "4096"),
         ("readlink -f /sys/dev/block/$(cat /sys/block/sdx/dev)", "/sys/devices/virtual/block/sdx"),
         ("grep DEVNAME /sys/block/sdx/uevent", "DEVNAME=sdx"),
         // The loop device behind sdx must not be listed.
         ("grep -h -s -x -F \"$PWD/disk\" /sys/block/loop*/loop/backing_file", ""),
         ("for disk in /sys/block/*; do test -e /dev/${disk##*/} || echo $disk; done", ""),
     ];
+
     let (env, command) = user.command(&["--device", "disk=sdx"]);
     create_disk(&env, user, 2 << 20);
     check_rows(command, &steps);
@@ -297,10 +332,12 @@ fn disk_name_may_include_directories(user: User) {
     if !can_run(user) {
         return;
     }
+
     let (env, command) = user.command(&["--device", "disk=mapper/uo2cb/mpatha"]);
     create_disk(&env, user, 2 << 20);
     let rows = "
-        readlink -f /dev/mapper/uo2cb/mpatha; cat /sys/block/mpatha/size => /dev/mpatha 4096
+        readlink -f /dev/mapper/uo2cb/mpatha => /dev/mpatha
+        cat /sys/block/mpatha/size => 4096
         printf text | dd of=/dev/mapper/uo2cb/mpatha conv=notrunc,fsync status=none; head -c 4 disk => text";
     check_table(command, rows);
     assert!(!fs::exists("/dev/mapper/uo2cb").unwrap());
@@ -323,6 +360,7 @@ fn a_missing_interpreter_is_named(user: User) {
     if !can_run(user) {
         return;
     }
+
     let (env, _) = user.command(&[]);
     for (content, why) in [
         ("#!/bin/sh\r\necho hello\r\n", "the script has Windows line endings"),
@@ -342,15 +380,18 @@ fn works_without_standard_directories() {
     if !root_can_run() {
         return;
     }
+
     let host = r#"unshare --mount sh -ec '
         mkdir -p root/proc root/dev root/run root/tmp root/usr root/etc; cp "$1" root/tmp/uo2cb; shift
         cp /etc/passwd root/etc; for dir in bin lib lib64; do mkdir root/usr/$dir; mount --bind /usr/$dir root/usr/$dir; ln -s usr/$dir root/$dir; done
         mount --rbind root root; mount -o remount,bind,ro root; mount --rbind /dev root/dev
         mount -t proc proc root/proc; exec /usr/sbin/chroot root /tmp/uo2cb "$@"' sh "$@""#;
-    let script = "modprobe ocfs2 && ls /sys/kernel/config; readlink /etc/mtab";
-    let (_env, command) = User::Current.command(&["--", "sh", "-c", script]);
-    let output = wrap_in_shell(host, &command).output().unwrap();
-    assert_eq!(text(&output.stdout), "cluster\n/proc/self/mounts\n", "{}", text(&output.stderr));
+
+    let rows = "
+        modprobe ocfs2 && ls /sys/kernel/config => cluster
+        readlink /etc/mtab => /proc/self/mounts";
+    let (_env, command) = User::Current.command(&[]);
+    check_table(wrap_in_shell(host, &command), rows);
 }
 
 /// In a container, root may have no capabilities and cannot create namespaces. Advice to run as root would be
@@ -361,15 +402,18 @@ fn root_without_capabilities_gets_useful_advice() {
     if !root_can_run() {
         return;
     }
+
     let (env, _) = User::Current.command(&[]);
     for args in ["demo --partition", "run -- true", "lab up --nodes 1"] {
         let script = "exec setpriv --bounding-set -all --inh-caps -all \"$@\"";
         let output = wrap_in_shell(script, &env.command(args)).output().unwrap();
+
         // Search both streams, because `uo2cb demo` does not separate errors from other output.
         let err = text(&output.stdout) + &text(&output.stderr);
         assert!(!output.status.success(), "{args}: {err}");
         assert!(err.contains("allow the container to create namespaces"), "{args}: {err}");
-        assert!(!err.contains("as root") && !err.contains("install"), "{args}: {err}");
+        assert!(!err.contains("as root"), "unexpected `as root`: {args}: {err}");
+        assert!(!err.contains("install"), "unexpected `install`: {args}: {err}");
     }
 }
 
@@ -381,6 +425,7 @@ fn node_leaves_cleanly_if_its_command_does_not_exist() {
     if !can_run(user) {
         return;
     }
+
     let (env, mut command) = user.command(&[
         "--nodes",
         "n1=127.0.0.1",
@@ -393,6 +438,7 @@ fn node_leaves_cleanly_if_its_command_does_not_exist() {
         "typo",
     ]);
     env.ok("format shared");
+
     expect_exit(&mut command, 127);
     let dump: Dump = env.json("dump --once --json shared");
     assert_eq!(dump.slots[0].state, "left", "{dump:?}");
@@ -402,11 +448,13 @@ fn signals_reach_the_command(user: User) {
     if !can_run(user) {
         return;
     }
+
     let script = "trap 'exit 9' TERM; echo ready; while :; do sleep 0.05; done";
     let (_env, mut command) = user.command(&["--", "sh", "-c", script]);
     let mut run = command.stdout(Stdio::piped()).spawn().unwrap();
     let mut out = stdout_lines(&mut run);
     assert_eq!(out.next().unwrap(), "ready");
+
     kill(run.id() as i32, libc::SIGTERM);
     assert_eq!(run.wait().unwrap().code(), Some(9), "{user:?}");
 }
@@ -417,11 +465,14 @@ fn inherited_signal_settings_do_not_prevent_a_clean_stop(user: User) {
     if !can_run(user) {
         return;
     }
+
     let (env, command) = user.command(&["--log", "log", "--", "sh", "-c", "exit 7"]);
-    let mut odd = wrap_in_shell("exec env --ignore-signal=CHLD --block-signal=TERM \"$@\"", &command);
-    expect_exit(&mut odd, 7);
+    let mut wrapped = wrap_in_shell("exec env --ignore-signal=CHLD --block-signal=TERM \"$@\"", &command);
+    expect_exit(&mut wrapped, 7);
+
     let log = env.read("log");
-    assert!(log.contains("stopping: received a signal") && log.ends_with("stopped\n"), "{user:?}: {log}");
+    assert!(log.contains("stopping: received a signal"), "{user:?}: no signal was logged: {log}");
+    assert!(log.ends_with("stopped\n"), "does not end with `stopped`: {user:?}: {log}");
 }
 for_each_user!(inherited_signal_settings_do_not_prevent_a_clean_stop);
 
@@ -429,11 +480,13 @@ fn stopped_daemon_blocks_only_its_tree(user: User) {
     if !can_run(user) {
         return;
     }
+
     // The daemon is the only process that has `mount` as an argument. The brackets keep grep from finding itself.
     let script = "daemon=$(grep -slzx 'moun[t]' /proc/[0-9]*/cmdline | cut -d/ -f3); kill -STOP $daemon || exit; \
                   until grep -q '^State:.T' /proc/$daemon/status; do sleep 0.01; done; \
                   stat -f -c %t / /sys/kernel/config; \
                   cat /proc/mounts /proc/self/mountinfo >/dev/null; cat /sys/kernel/config/cluster/heartbeat_mode & sleep 0.2; exit 4";
+
     let output = user.run(&["--", "sh", "-c", script]);
     assert_eq!(output.status.code(), Some(4), "{user:?} {}", text(&output.stderr));
     assert_eq!(text(&output.stdout).lines().nth(1), Some("62656570"), "{user:?}");
@@ -445,10 +498,12 @@ fn the_tree_of_another_node_stays_hidden_after_a_rename(user: User) {
     if !can_run(user) {
         return;
     }
+
     let script = "mv old new; grep -c ' configfs ' /proc/mounts; mv new old";
     let (env, mut command) = user.command(&["--", "sh", "-c", script]);
     ok(env.external("mkdir").args(["-p", "-m", "777", "old/tree"]));
     env.ok("mount old/tree");
+
     assert_eq!(ok(&mut command), "1\n", "{user:?}");
 }
 for_each_user!(the_tree_of_another_node_stays_hidden_after_a_rename);
@@ -459,12 +514,15 @@ fn a_tree_that_propagates_from_the_host_is_hidden() {
     if !(nobody_can_mount("shared mounts") && can_run(User::Current)) {
         return;
     }
-    let inside =
-        "echo >started; read _ <mounted; grep -c /late /proc/self/mounts; grep -c ' configfs ' /proc/mounts";
+
+    let inside = "echo >started; read _ <mounted
+        echo propagated: $(grep -c /late /proc/self/mounts)
+        echo configfs mounts: $(grep -c ' configfs ' /proc/mounts)";
     let (env, run) = User::Current.command(&["--", "sh", "-c", inside]);
     let outside = r#"mkdir late; mkfifo started mounted; exec unshare --mount --propagation shared sh -c '
         "$@" & read _ <started; "$1" mount late >&2; echo >mounted; wait; "$1" umount late >&2' sh "$@""#;
-    assert_eq!(ok(&mut wrap_in_shell(outside, &run)), "1\n1\n");
+
+    assert_eq!(ok(&mut wrap_in_shell(outside, &run)), "propagated: 1\nconfigfs mounts: 1\n");
     assert!(!env.has_mounts());
 }
 
@@ -475,6 +533,7 @@ fn a_stopped_process_of_the_caller_is_not_disturbed() {
     let script = r#"exec setsid -w sh -c 'sleep 1000 & kill -STOP $!
         until grep -q "^State:.T" /proc/$!/status; do sleep 0.01; done
         "$@"; grep -c "^State:.T" /proc/$!/status; kill -KILL $!' sh "$@""#;
+
     for policy in ["never", "force"] {
         if policy == "force" || can_run(User::Current) {
             let (_env, mut run) = User::Current.command(&["--", "sleep", "0.1"]);
@@ -496,11 +555,14 @@ fn strict_umask_does_not_affect_sandbox_modes(user: User) {
     if !can_run(user) {
         return;
     }
+
     let paths = "/sys /sys/kernel /sys/fs /etc /usr/sbin /proc/filesystems /run /dev";
     let (_env, run) = user.command(&["--", "sh", "-c", &format!("stat -c '%a %n' {paths}; umask")]);
     let modes_with = |mask: &str| ok(&mut wrap_in_shell(&format!("umask {mask}; exec \"$@\""), &run));
+
     let usual = modes_with("022");
-    assert!(usual.contains("/etc") && usual.ends_with("0022\n"), "{user:?}: {usual}");
+    assert!(usual.contains("/etc"), "missing `/etc`: {user:?}: {usual}");
+    assert!(usual.ends_with("0022\n"), "{user:?}: wrong umask: {usual}");
     assert_eq!(modes_with("077").replace("0077\n", "0022\n"), usual, "{user:?}");
 }
 for_each_user!(strict_umask_does_not_affect_sandbox_modes);
@@ -509,6 +571,7 @@ fn deleted_working_directory_is_kept(user: User) {
     if !can_run(user) {
         return;
     }
+
     let (_env, command) = user.command(&["--", "sh", "-c", "ls -A | wc -l"]);
     let count = ok(&mut wrap_in_shell("mkdir gone && cd gone && rmdir ../gone && exec \"$@\"", &command));
     assert_eq!(count, "0\n", "{user:?}");
@@ -519,14 +582,17 @@ fn sandbox_exits_with_its_parent(user: User) {
     if !can_run(user) {
         return;
     }
+
     let (_env, command) = user.command(&["--", "sh", "-c", "sleep 1000 & echo $$; wait"]);
     // The job's shell gets SIGKILL, so it cannot forward a signal.
     let mut job = wrap_in_shell("\"$@\" & echo $!; wait", &command).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = stdout_lines(&mut job);
     let run: i32 = lines.next().unwrap().parse().unwrap();
     lines.next().unwrap();
+
     job.kill().unwrap();
     job.wait().unwrap();
+
     wait_for_termination(run);
     // EOF shows that every process of the sandbox has exited.
     assert_eq!(lines.next(), None, "{user:?}");
@@ -539,32 +605,43 @@ fn other_subsystems_stay_visible(user: User) {
     if !root_can_run() || !can_run(user) {
         return;
     }
+
     // Any file system can simulate the host's configfs, because only its directories matter.
     let host = r#"unshare --mount sh -ec '
         mkdir -p made/config/target/iscsi made/config/nvmet made/config/cluster/of-the-kernel
         mount -t tmpfs none /sys/kernel; mkdir /sys/kernel/config; mount --bind made/config /sys/kernel/config
-        chmod 777 made/config/target made/config/nvmet; "$@"; ls made/config/target; ls made/config/nvmet' sh "$@""#;
-    let script = "ls /sys/kernel/config /sys/kernel/config/cluster; mkdir /sys/kernel/config/target/new; \
-                  mkdir /sys/kernel/config/nvmet/new 2>/dev/null; \
-                  stat -f -c %t /sys/kernel/config; grep -c /sys/kernel/config /proc/mounts; \
-                  rmdir /sys/kernel/config/nvmet 2>/dev/null || mkdir /sys/kernel/config/more 2>/dev/null || echo refused";
-    let (_env, command) =
-        user.command(&["--mainline", "--share=/sys/kernel/config/target", "--", "sh", "-c", script]);
-    let output = wrap_in_shell(host, &command).output().unwrap();
-    let out = collapse_whitespace(&text(&output.stdout));
-    let expected =
-        "/sys/kernel/config: cluster nvmet target /sys/kernel/config/cluster: 62656570 3 refused iscsi new";
-    assert_eq!(out, expected, "{user:?}: {}", text(&output.stderr));
+        chmod 777 made/config/target made/config/nvmet; "$@"' sh "$@""#;
+    let list_on_host =
+        |env: &TestEnv, subsystem: &str| ok(env.external("ls").arg(format!("made/config/{subsystem}")));
+
+    let rows = "
+        ls /sys/kernel/config => cluster nvmet target
+        ls /sys/kernel/config/cluster | wc -l => 0
+        mkdir /sys/kernel/config/target/new && echo created => created
+        mkdir /sys/kernel/config/nvmet/new 2>/dev/null || echo refused => refused
+        stat -f -c %t /sys/kernel/config => 62656570
+        grep -c /sys/kernel/config /proc/mounts => 3
+        rmdir /sys/kernel/config/nvmet 2>/dev/null || echo refused => refused
+        mkdir /sys/kernel/config/more 2>/dev/null || echo refused => refused";
+    let (env, command) = user.command(&["--mainline", "--share=/sys/kernel/config/target"]);
+    check_table(wrap_in_shell(host, &command), rows);
+    assert_eq!(list_on_host(&env, "target"), "iscsi\nnew\n");
+    assert_eq!(list_on_host(&env, "nvmet"), "");
 
     // The subsystems are also there without the o2cb modules, and stay read-only.
-    let script = "modprobe configfs; mount -t configfs none /sys/kernel/config; ls /sys/kernel/config/*; \
-                  mkdir /sys/kernel/config/nvmet/new 2>/dev/null; modprobe ocfs2; ls /sys/kernel/config/target; \
-                  mkdir /sys/kernel/config/nvmet/new 2>/dev/null; ls /sys/kernel/config";
-    let (_env, command) = user.command(&["--modules-unloaded", "--", "sh", "-c", script]);
-    let out = collapse_whitespace(&ok(&mut wrap_in_shell(host, &command)));
-    let expected =
-        "/sys/kernel/config/nvmet: /sys/kernel/config/target: iscsi iscsi cluster nvmet target iscsi";
-    assert_eq!(out, expected, "{user:?}");
+    let rows = "
+        modprobe configfs; mount -t configfs none /sys/kernel/config; ls /sys/kernel/config => nvmet target
+        ls /sys/kernel/config/nvmet | wc -l => 0
+        ls /sys/kernel/config/target => iscsi
+        mkdir /sys/kernel/config/nvmet/new 2>/dev/null || echo refused => refused
+
+        modprobe ocfs2; ls /sys/kernel/config/target => iscsi
+        mkdir /sys/kernel/config/nvmet/new 2>/dev/null || echo refused => refused
+        ls /sys/kernel/config => cluster nvmet target";
+    let (env, command) = user.command(&["--modules-unloaded"]);
+    check_table(wrap_in_shell(host, &command), rows);
+    assert_eq!(list_on_host(&env, "target"), "iscsi\n");
+    assert_eq!(list_on_host(&env, "nvmet"), "");
 }
 for_each_user!(
     other_subsystems_stay_visible,
@@ -578,12 +655,14 @@ fn user_without_a_passwd_entry_needs_no_writable_directory() {
     if !can_run(User::Nobody) {
         return;
     }
+
     let host = r#"unshare --mount sh -ec '
         chmod 755 .; mkdir empty; mount -t tmpfs -o ro none empty; mount -o remount,bind,ro /
         program=$PWD/uo2cb; cd empty
         exec env -u HOME -u TMPDIR setpriv --reuid=12345 --regid=12345 --clear-groups "$program" "$@"' sh "$@""#;
     let script = "pwd; ls /sys/kernel/config; echo x >/etc/default/o2cb; cat /etc/default/o2cb";
     let (_env, command) = User::Nobody.command(&[]);
+
     let out = ok(&mut wrap_in_shell(&format!("set -- run -- sh -c '{script}'; {host}"), &command));
     assert!(out.ends_with("/empty\ncluster\nx\n"), "{out}");
 }
@@ -595,15 +674,18 @@ fn warns_if_yama_prevents_statfs_emulation() {
     if !root_can_run() {
         return;
     }
+
     let host = r#"unshare --mount sh -ec '
         mount -t tmpfs none /proc/sys/kernel; mkdir /proc/sys/kernel/yama; echo 3 >/proc/sys/kernel/yama/ptrace_scope
         exec "$@"' sh "$@""#;
     let (_env, command) = User::Current.command(&["--", "ls", "/sys/kernel/config"]);
+
     let output = wrap_in_shell(host, &command).output().unwrap();
     let err = text(&output.stderr);
     assert_eq!(text(&output.stdout), "cluster\n", "{err}");
     let why = "yama/ptrace_scope is 3, so uo2cb cannot emulate statfs(2)";
-    assert!(err.contains(why) && err.lines().count() == 1, "{err}");
+    assert!(err.contains(why), "{err}");
+    assert_eq!(err.lines().count(), 1, "{err}");
 }
 
 /// The sandbox must work in a chroot, where / need not be a mount point. None of the sandbox's mounts may
@@ -615,6 +697,7 @@ fn works_in_a_chroot() {
     if !root_can_run() {
         return;
     }
+
     let chroot = r#"unshare --mount sh -ec '
         mount --make-rshared /
         mkdir -p jail/proc jail/sys jail/dev jail/run jail/tmp jail/etc jail/usr; cp "$1" jail/tmp/uo2cb; shift
@@ -622,6 +705,7 @@ fn works_in_a_chroot() {
         mount --bind /usr jail/usr; mount --rbind /dev jail/dev; mount -t proc proc jail/proc
         cat /proc/self/mountinfo >before; /usr/sbin/chroot jail tmp/uo2cb "$@"; cat /proc/self/mountinfo >after
         diff before after | grep "^>" || true' sh "$@""#;
+
     let (_env, command) =
         User::Current.command(&["--", "sh", "-c", "ls /sys/kernel/config; stat -f -c %t /sys/kernel/config"]);
     let output = wrap_in_shell(chroot, &command).output().unwrap();
@@ -634,15 +718,18 @@ fn mounts_below_etc_stay_visible(user: User) {
     if !root_can_run() || !can_run(user) {
         return;
     }
+
     let container = r#"unshare --mount sh -ec '
         cp -a /etc etc; rm -rf etc/ocfs2; mount --bind etc /etc
         echo 127.0.0.9 inside >hosts; mount --bind hosts /etc/hosts; mount --bind /bin/true /usr/sbin/chroot
         exec "$@"' sh "$@""#;
-    let script = "getent hosts inside; chroot && echo true; modprobe ocfs2 && echo loaded";
-    let (_env, command) = user.command(&["--", "sh", "-c", &format!("PATH=$PATH:/usr/sbin; {script}")]);
-    let output = wrap_in_shell(container, &command).output().unwrap();
-    let out = collapse_whitespace(&text(&output.stdout));
-    assert_eq!(out, "127.0.0.9 inside true loaded", "{user:?}: {}", text(&output.stderr));
+    let rows = "
+        getent hosts inside => 127.0.0.9 inside
+        PATH=$PATH:/usr/sbin; chroot && echo true => true
+        PATH=$PATH:/usr/sbin; modprobe ocfs2 && echo loaded => loaded";
+
+    let (_env, command) = user.command(&[]);
+    check_table(wrap_in_shell(container, &command), rows);
 }
 for_each_user!(
     mounts_below_etc_stay_visible,
@@ -657,6 +744,7 @@ fn init_does_not_deadlock_when_it_frees_memory() {
     if !root_can_run() {
         return;
     }
+
     for _ in 0..10 {
         let (_env, mut command) = User::Current.command(&["--", "uo2cb", "run", "--", "true"]);
         command.env("MALLOC_ARENA_MAX", "2").env("MALLOC_TRIM_THRESHOLD_", "0").env("MALLOC_TOP_PAD_", "0");
@@ -670,12 +758,15 @@ fn the_file_server_cannot_reach_its_own_file_systems(user: User) {
     if !can_run(user) {
         return;
     }
-    let script = "server=$(grep -slzx 'file-serve[r]' /proc/[0-9]*/cmdline | cut -d/ -f3); \
-                  grep -c ' - fuse[.]' /proc/$server/mountinfo; \
-                  ls -l /proc/1/fd /proc/1/task/*/fd | grep -c /dev/fuse; kill -KILL $server; sleep 1000";
+
+    let script = "server=$(grep -slzx 'file-serve[r]' /proc/[0-9]*/cmdline | cut -d/ -f3)
+        echo FUSE mounts of the server: $(grep -c ' - fuse[.]' /proc/$server/mountinfo)
+        echo FUSE descriptors of init: $(ls -l /proc/1/fd /proc/1/task/*/fd | grep -c /dev/fuse)
+        kill -KILL $server; sleep 1000";
     let (_env, mut command) = user.command(&["--", "sh", "-c", script]);
+
     let (out, err) = expect_exit(&mut command, 125);
-    assert_eq!(out, "0\n0\n", "{user:?}: {err}");
+    assert_eq!(out, "FUSE mounts of the server: 0\nFUSE descriptors of init: 0\n", "{user:?}: {err}");
     assert!(err.contains("its file server was killed"), "{user:?}: {err}");
 }
 for_each_user!(the_file_server_cannot_reach_its_own_file_systems);
@@ -684,6 +775,7 @@ fn sandboxes_can_share_a_network(user: User) {
     if !can_run(user) {
         return;
     }
+
     let (_env, mut command) = user.command(&["--", "sleep", "1000"]);
     let mut first = command.spawn().unwrap();
     // Deliberately do not wait for the first sandbox. `--net` must work even if that sandbox has not yet
@@ -694,10 +786,14 @@ fn sandboxes_can_share_a_network(user: User) {
         let (_env, mut command) = user.command(&["--net", net, "--", "readlink", "/proc/self/ns/net"]);
         expect_exit(&mut command, 0).0
     };
-    let (one, two, other) = (network(&net), network(&net), network("private"));
-    assert!(one.starts_with("net:[") && one == two && one != other, "{user:?}: {one} {two} {other}");
-    assert_ne!(one.trim(), own.to_str().unwrap());
+
+    let shared = network(&net);
+    assert!(shared.starts_with("net:["), "{user:?}: {shared}");
+    assert_eq!(network(&net), shared, "{user:?}: a second sandbox joins the same network");
+    assert_ne!(network("private"), shared, "{user:?}");
+    assert_ne!(shared.trim(), own.to_str().unwrap());
     assert_eq!(network("host").trim(), own.to_str().unwrap());
+
     // `--net PID` must reject a process outside any sandbox, such as a timeout(1) wrapper or this test.
     let output = user.run(&["--net", &std::process::id().to_string(), "--", "true"]);
     let stderr = text(&output.stderr);
@@ -707,7 +803,9 @@ fn sandboxes_can_share_a_network(user: User) {
     } else {
         "cannot open the network namespace"
     };
-    assert!(!output.status.success() && stderr.contains(why), "{stderr}");
+    assert!(!output.status.success(), "{stderr}");
+    assert!(stderr.contains(why), "{stderr}");
+
     first.kill().unwrap();
     first.wait().unwrap();
 }
@@ -721,6 +819,7 @@ fn library_refuses_to_start_a_sandbox_beside_other_threads() {
     if !can_unshare(User::Current) {
         return;
     }
+
     let sandbox = Sandbox {
         trees: TreeSource::Joined,
         hostname: None,

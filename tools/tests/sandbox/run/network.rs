@@ -35,16 +35,19 @@ fn nodes_with_real_addresses_share_a_network(user: User) {
     if !can_run(user) {
         return;
     }
+
     let node = |name| ["--nodes", "n1=192.0.2.21,n2=198.51.100.22", "--local", name];
     let (_env, mut first) = user.command(&node("n1"));
     first.args(["--", "sh", "-c", "echo ready; exec cat"]).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut first = first.spawn().unwrap();
     first.stdout.take().unwrap().read_exact(&mut [0; 6]).unwrap();
+
     let (_env, mut second) = user.command(&node("n2"));
     let script =
         "test -d /sys/class/net/uo2cb-peer && : </dev/tcp/192.0.2.21/7777 && : </dev/tcp/198.51.100.22/7777";
     let output =
         second.args(["--net", &first.id().to_string(), "--", "bash", "-c", script]).output().unwrap();
+
     // `wait` closes the first command's stdin, which makes it exit.
     first.wait().unwrap();
     assert!(output.status.success(), "{output:?}");
@@ -69,6 +72,7 @@ fn join_a_starting_sandbox(script: &str) {
     if !can_run(User::Current) {
         return;
     }
+
     let (_env, run) = User::Current.command(&["--", "sh", "-c", "readlink /proc/self/ns/net; read line"]);
     let first = wrap_in_shell(script, &run).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
     let mut first = KillOnDrop(first.unwrap());

@@ -117,21 +117,24 @@ fn check(user: User, rows: &[Row]) {
     if !root_can_run() || !can_run(user) || !installed() {
         return;
     }
+
     let rows = [CONFIGURE, rows].concat();
     let (env, mut command) = user.command(&["--hostname", "n1", "--device", "disk=sdx"]);
     command.env("MKFS", MKFS);
     create_disk(&env, user, DISK_BYTES);
+
     let results = run_scripts(command, rows.iter().map(|(command, _)| *command));
+
     for ((command, outcome), (output, success)) in rows.iter().zip(&results) {
         let other = UNPRIVILEGED_OVERRIDES.iter().find(|(other, _)| user == User::Nobody && other == command);
-        let (works, with) = match other.map_or(outcome, |(_, other)| other) {
-            Works(with) => (true, with),
-            Fails(with) => (false, with),
+        let (must_succeed, expected) = match other.map_or(outcome, |(_, other)| other) {
+            Works(expected) => (true, expected),
+            Fails(expected) => (false, expected),
         };
-        assert!(
-            *success == works && output.contains(with),
-            "{user:?} {command}: {output}\nall: {results:#?}"
-        );
+
+        let context = format!("{user:?} {command}: {output}\nall: {results:#?}");
+        assert_eq!(*success, must_succeed, "wrong exit status: {context}");
+        assert!(output.contains(expected), "{expected:?} is missing: {context}");
     }
 }
 
@@ -164,11 +167,13 @@ fn fsck_works_without_the_init_script(user: User) {
     if !can_run(user) || !installed() {
         return;
     }
+
     let (env, mut command) =
         user.command(&["--device", "disk=sdx", "--nodes", "n1=127.0.0.1", "--local", "n1"]);
     create_disk(&env, user, DISK_BYTES);
     let format = "mkfs.ocfs2 -q -x -F -J size=4M -N 4 --cluster-stack=o2cb --cluster-name=web disk";
     ok(env.external("sh").args(["-c", format]));
+
     ok(command.args(["--cluster", "web", "--", "fsck.ocfs2", "-f", "-y", "/dev/sdx"]));
 }
 for_each_user!(fsck_works_without_the_init_script, ignore = "host tier: needs root and ocfs2-tools");
@@ -182,6 +187,7 @@ fn failing_disk_causes_a_warning_and_then_a_fence() {
     if !can_run(user) || !installed() {
         return;
     }
+
     let script = "$MKFS /dev/sdx
         o2cb add-cluster c && o2cb add-node c n1 --ip 127.0.0.1 --port 7777 --number 1 && o2cb register-cluster c
         echo 7 > /sys/kernel/config/cluster/c/heartbeat/dead_threshold
@@ -193,8 +199,11 @@ fn failing_disk_causes_a_warning_and_then_a_fence() {
         ["--hostname", "n1", "--device", "disk=sdx", "--log", "log", "--disk-fault", "eio=write@7.."];
     let (env, mut command) = user.command(&options);
     create_disk(&env, user, DISK_BYTES);
+
     let output = command.env("MKFS", MKFS).args(["--", "sh", "-c", script]).output().unwrap();
-    let (log, err) = (env.read("log"), text(&output.stderr));
+
+    let log = env.read("log");
+    let err = text(&output.stderr);
     assert_eq!(output.status.code(), Some(86), "{err}{log}");
     assert!(err.contains("uo2cb: the node was fenced: heartbeat write timeout on region "), "{err}");
     assert!(log.contains("o2hbmonitor: Last ping "), "{log}");

@@ -58,6 +58,7 @@ fn without_root_a_partition_table_causes_a_warning() {
     if !can_run(User::Nobody) {
         return;
     }
+
     // The script runs twice. The first sandbox writes the partition table, and the second sandbox finds it at
     // startup.
     let script = "dd if=table of=/dev/sdb conv=notrunc status=none; echo done >&2";
@@ -66,6 +67,7 @@ fn without_root_a_partition_table_causes_a_warning() {
     write_partition_table(&env);
     std::fs::rename(env.path("disk"), env.path("table")).unwrap();
     create_disk(&env, User::Nobody, 4 << 20);
+
     let warning = "uo2cb: warning: /dev/sdb has a partition table, but partitions such as /dev/sdb1 need a loop \
                    device; run uo2cb as root\n";
     assert_eq!(stderr_of(&mut command), format!("done\n{warning}"));

@@ -236,6 +236,7 @@ fn a_restart_resumes_global_heartbeat() {
     if !can_run(User::Current) || !is_root(what) || !has_file("/etc/init.d/o2cb", what) {
         return;
     }
+
     let env = TestEnv::new();
     let uuid = "7649D3371F674712BC73FC0C75374F79";
     let run = "run --fast-clock --nodes a=127.0.0.1 --local a --device disk=sdx";
@@ -246,5 +247,6 @@ fn a_restart_resumes_global_heartbeat() {
 
     let mut command = env.command(&format!("{run} --set mode=global --region {uuid}=/dev/sdx -- sh -ec"));
     let script = "mkdir /dlm/a; systemctl restart o2cb >&2; ls /sys/kernel/config/cluster/c/heartbeat";
-    assert!(ok(command.arg(script)).contains(uuid));
+    let regions = ok(command.arg(script));
+    assert!(regions.contains(uuid), "{regions}");
 }

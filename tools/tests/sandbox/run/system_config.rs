@@ -48,6 +48,7 @@ fn host_configuration_is_not_modified(user: User) {
     if !root_can_run() || !can_run(user) {
         return;
     }
+
     // Containers bind-mount files into /etc.
     for mounts in
         ["", "mount --bind elsewhere/conf /etc/ocfs2/cluster.conf; mount --bind etc/hosts /etc/hosts"]
@@ -57,6 +58,7 @@ fn host_configuration_is_not_modified(user: User) {
         for (change, (output, success)) in CHANGES.iter().zip(results) {
             assert!(success, "{user:?} {mounts:?} {change}: {output}");
         }
+
         // A relative path from inside /etc must reach the same private copy.
         let (_env, command) = user.command(&["--", "sh", "-c", "echo x >o2cb; cat /etc/default/o2cb"]);
         let out = ok(&mut on_mock_host(mounts, "/etc/default", &command));
@@ -72,6 +74,7 @@ fn package_scripts_do_not_modify_the_host(user: User) {
     if !has_file("/var/lib/dpkg/info/ocfs2-tools.config", "run with package scripts") {
         return;
     }
+
     let scripts = [
         "PATH=$PATH:/usr/sbin; update-rc.d o2cb disable; ls /etc/rc3.d | grep K01o2cb",
         "PATH=$PATH:/usr/sbin; sed -i s/OUTSIDE=1/O2CB_BOOTCLUSTER=web/ /etc/default/o2cb; \
@@ -80,7 +83,10 @@ fn package_scripts_do_not_modify_the_host(user: User) {
 
     let (_env, command) = user.command(&[]);
     let results = run_scripts(on_mock_host("", ".", &command), scripts.into_iter());
-    assert!(results.iter().all(|(_, success)| *success), "{user:?} {results:?}");
+
+    for (script, (output, success)) in scripts.iter().zip(results) {
+        assert!(success, "{user:?} {script}: {output}");
+    }
 }
 for_each_user!(
     package_scripts_do_not_modify_the_host,
@@ -92,9 +98,14 @@ for_each_user!(
 #[test]
 #[ignore = "host tier: needs root and systemd"]
 fn node_settings_persist_across_commands() {
-    let Some(labs) = Labs::of(User::Current).filter(|_| root_can_run()) else { return };
+    let Some(labs) = Labs::of(User::Current) else { return };
+    if !root_can_run() {
+        return;
+    }
+
     labs.up_fast("--nodes 1");
     let run = |line: &str| ok(&mut on_mock_host("", ".", labs.command("lab run 1 -- sh -c").arg(line)));
+
     let settings = run("cat /etc/sysconfig/o2cb; echo O2CB_STACK=o2cb >>/etc/sysconfig/o2cb");
     assert!(settings.starts_with("O2CB_ENABLED=true\nO2CB_BOOTCLUSTER=c\n"), "{settings}");
     assert_eq!(run("cat /etc/sysconfig/o2cb"), settings + "O2CB_STACK=o2cb\n");
@@ -106,17 +117,21 @@ fn disks_and_logs_are_shared_with_the_host(user: User) {
     if !root_can_run() || !can_run(user) {
         return;
     }
+
     let script = r#"unshare --mount sh -ec '
         cp -a /etc etc; mkdir -p etc/ocfs2; cp shared etc/ocfs2; chmod -R a+rwX etc/ocfs2; mount --bind etc /etc
         cd /etc/ocfs2; "$@"' sh "$@""#;
     let options = ["--nodes=n1=127.0.0.1", "--local=n1", "--region=R=shared", "--log=log"];
     let (env, command) = user.command(&[&options[..], &["--", "sh", "-c", "echo x >new"]].concat());
     env.ok("format shared");
+
     ok(&mut wrap_in_shell(script, &command));
+
     let slots = env.ok("dump --once --json etc/ocfs2/shared");
     assert!(slots.contains("\"left\""), "{user:?}: {slots}");
     let exists = |name: &str| env.path("etc/ocfs2").join(name).exists();
-    assert!(exists("log") && !exists("new"), "{user:?}");
+    assert!(exists("log"), "{user:?}: the log is not on the host");
+    assert!(!exists("new"), "{user:?}: a private file is on the host");
 }
 for_each_user!(
     disks_and_logs_are_shared_with_the_host,

@@ -8,9 +8,11 @@ fn job_control_keys_reach_the_command(user: User) {
     if !can_run(user) || !has_file("/usr/bin/script", "run on a terminal") {
         return;
     }
+
     let (env, run) = user.command(&["--"]);
     let run = uo2cb_sys::escape::shell_quote([run.get_program()].into_iter().chain(run.get_args()));
     let mut terminal = Terminal::new(&env, "PS1='prompt ' exec bash --norc -i");
+
     // The terminal echoes input. Each expected word is therefore typed with quotes in the middle, so that
     // only the command's output matches it. Commands start with spaces because bash may lose the first
     // character typed right after its prompt.
@@ -20,6 +22,7 @@ fn job_control_keys_reach_the_command(user: User) {
             terminal.wait(expected);
         }
     };
+
     let interrupted =
         "trap \"echo inter\"\"rupted; exit 5\" INT; echo rea\"\"dy; while :; do sleep 0.05; done";
     interact(&[
@@ -37,6 +40,7 @@ fn job_control_keys_reach_the_command(user: User) {
         ("text\n", "read: text"),
         ("", "prompt "),
     ]);
+
     // When a sandbox exits in the background, the shell must keep the terminal.
     //
     // The test later finds the job by searching all command lines for `condition`. The absolute path keeps
@@ -50,10 +54,12 @@ fn job_control_keys_reach_the_command(user: User) {
         ("", "prompt "),
         ("  bg\n", "prompt "),
     ]);
+
     env.write("go", "");
     until("the process has exited", || {
         !processes::all().any(|pid| processes::cmdline(pid).contains(&condition))
     });
+
     interact(&[
         ("  echo on\"\"wards\n", "onwards"),
         ("", "prompt "),

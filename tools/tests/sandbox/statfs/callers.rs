@@ -4,8 +4,8 @@ use std::os::unix::fs::symlink;
 use std::process::Stdio;
 use std::time::Duration;
 
-use super::Fixture;
 use super::stopped_daemon::Stopped;
+use super::{CONFIGFS, Fixture};
 use crate::common::text;
 
 /// The errors must be the same as for a real kernel file system.
@@ -26,13 +26,17 @@ fn only_the_statfs_struct_is_written() {
     let output = fixture.sh("./ask whole config");
     let fields: Vec<u64> =
         output.split(' ').map(|field| u64::from_str_radix(field.trim(), 16).unwrap()).collect();
+
+    // The probe prints the return value, and then the struct between two canary words on each side.
     let canary = 0x5555_5555_5555_5555;
-    assert_eq!(fields[0], 0, "{output}");
-    assert_eq!([&fields[1..3], &fields[18..]], [[canary; 2]; 2], "{output}");
-    let page = rustix::param::page_size() as u64;
-    // Check `f_type`, `f_bsize`, the five zero counters and `f_namelen`.
-    assert_eq!(fields[3..10], [0x6265_6570, page, 0, 0, 0, 0, 0], "{output}");
-    assert_eq!(fields[11], 255, "{output}");
+    assert_eq!(fields[0], 0, "return value: {output}");
+    assert_eq!(fields[1..3], [canary; 2], "before the struct: {output}");
+    assert_eq!(fields[18..], [canary; 2], "after the struct: {output}");
+
+    assert_eq!(fields[3], 0x6265_6570, "f_type: {output}");
+    assert_eq!(fields[4], rustix::param::page_size() as u64, "f_bsize: {output}");
+    assert_eq!(fields[5..10], [0; 5], "block and inode counts: {output}");
+    assert_eq!(fields[11], 255, "f_namelen: {output}");
 }
 
 #[test]
@@ -51,11 +55,20 @@ fn path_limits_match_the_kernel() {
     for link in 2..=41 {
         symlink(format!("link{}", link - 1), fixture.env.path(format!("link{link}"))).unwrap();
     }
-    assert_eq!(fixture.sh("./ask path link1 link40 link41"), "62656570\n62656570\nELOOP\n");
     let path = |length: usize| format!("{}config", "/".repeat(length - 7).replacen('/', "./", 1));
     let name = |length: usize| format!("config/{}", "x".repeat(length));
-    let line = format!("./ask path {} {} {} {}", path(4095), path(4096), name(255), name(256));
-    assert_eq!(fixture.sh(&line), "62656570\nENAMETOOLONG\n62656570\nENAMETOOLONG\n");
+
+    for (path, expected) in [
+        ("link1", CONFIGFS),
+        ("link40", CONFIGFS),
+        ("link41", "ELOOP\n"),
+        (&path(4095), CONFIGFS),
+        (&path(4096), "ENAMETOOLONG\n"),
+        (&name(255), CONFIGFS),
+        (&name(256), "ENAMETOOLONG\n"),
+    ] {
+        assert_eq!(fixture.sh(&format!("./ask path {path}")), expected, "{} bytes: {path}", path.len());
+    }
 }
 
 /// An interrupted call is restarted, because the program's signal handler uses `SA_RESTART`.
@@ -94,10 +107,12 @@ fn hung_file_system_blocks_only_its_callers() {
     let stopped = Stopped::new(&other);
     let path = other.env.mount.join("cluster/new/x");
     let path = path.to_str().unwrap();
+
     let line =
         format!("for i in 1 2 3 4 5 6 7 8; do ./ask path {path} >/dev/null 2>&1 & done; ./ask path config");
     let (child, supervisor) = fixture.start(fixture.env.shell(&line).stdout(Stdio::piped()));
     assert_eq!(text(&child.wait_with_output().unwrap().stdout), "62656570\n");
+
     drop(stopped);
     supervisor.join().unwrap();
 }

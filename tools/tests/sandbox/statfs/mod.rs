@@ -30,7 +30,10 @@ struct Fixture {
 impl Fixture {
     /// For tests that run [`PROBE`]. Reports a skip if Python or FUSE is missing.
     fn new() -> Option<Self> {
-        has_file(PYTHON, "statfs emulation").then(Self::without_python)?
+        if !has_file(PYTHON, "statfs emulation") {
+            return None;
+        }
+        Self::without_python()
     }
 
     /// Reports a skip if FUSE is missing.
@@ -40,6 +43,7 @@ impl Fixture {
         env.create_dirs(&["sysfs", "debugfs"]);
         env.ok("mount config --heartbeat-mode user --sysfs sysfs --debugfs debugfs");
         env.create_cluster();
+
         let dir = env.mount.parent().unwrap();
         let views = [("config", Magic::Configfs), ("sysfs", Magic::Sysfs), ("debugfs", Magic::Debugfs)];
         let trees = views.map(|(name, magic)| TypedTree::at(&dir.join(name), magic).unwrap()).into();
@@ -64,7 +68,8 @@ impl Fixture {
     fn start(&self, command: &mut Command) -> (Child, JoinHandle<()>) {
         let handover = statfs::on_spawn(command, &[]).unwrap();
         let child = command.spawn().unwrap();
-        let (listener, trees) = (handover.listener().unwrap(), self.trees.clone());
+        let listener = handover.listener().unwrap();
+        let trees = self.trees.clone();
         (child, thread::spawn(|| statfs::serve(listener, trees, Box::new(|_| unreachable!())).unwrap()))
     }
 }

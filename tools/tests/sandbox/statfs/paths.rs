@@ -14,6 +14,7 @@ fn every_path_into_the_tree_is_emulated() {
     symlink(format!("{dir}/config/cluster"), fixture.env.path("absolute")).unwrap();
     symlink("/proc/self/cwd/relative", fixture.env.path("magic")).unwrap();
     fixture.env.link("n1");
+
     let stat = |path: &str| format!("stat -f -c %t {path}");
     for line in [
         stat("config"),
@@ -48,6 +49,7 @@ fn every_path_into_the_tree_is_emulated() {
 fn other_paths_are_not_affected() {
     let Some(fixture) = Fixture::without_python() else { return };
     symlink("loop", fixture.env.path("loop")).unwrap();
+
     for line in [
         "stat -f /",
         "stat -f .",
@@ -84,6 +86,7 @@ fn direct_calls_find_only_the_tree() {
     ] {
         assert_eq!(fixture.sh(line), CONFIGFS, "{line}");
     }
+
     symlink("loop", fixture.env.path("loop")).unwrap();
     for line in [
         "./ask path / /proc /dev loop missing ask/x",

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use uo2cb_test_support::create_executable;
 
-use super::Fixture;
+use super::{CONFIGFS, Fixture};
 use crate::common::{AS_NOBODY, is_root};
 
 /// When root runs the statfs(2) emulation, setuid programs must keep their privileges. The kernel's
@@ -18,16 +18,26 @@ fn root_supervisor_keeps_setuid_and_permission_checks() {
         return;
     }
     let Some(fixture) = Fixture::new() else { return };
+
     let dir = fixture.env.dir.path();
     fs::set_permissions(dir, Permissions::from_mode(0o711)).unwrap();
     fs::create_dir(dir.join("private")).unwrap();
     symlink("../config", dir.join("private/link")).unwrap();
     fs::set_permissions(dir.join("private"), Permissions::from_mode(0o700)).unwrap();
-    let output = fixture.sh("./ask path private/link; grep NoNewPrivs /proc/self/status");
-    assert_eq!(output, "62656570\nNoNewPrivs:\t0\n");
-    let paths = "config private/link config/cluster config/../private/link config/x/../../private/link";
-    let line = format!("{} ./ask path {paths}", AS_NOBODY.join(" "));
-    assert_eq!(fixture.sh(&line), "62656570\nEACCES\n62656570\nEACCES\nEACCES\n");
+
+    assert_eq!(fixture.sh("./ask path private/link"), CONFIGFS);
+    assert_eq!(fixture.sh("grep NoNewPrivs /proc/self/status"), "NoNewPrivs:\t0\n");
+
+    for (path, expected) in [
+        ("config", CONFIGFS),
+        ("private/link", "EACCES\n"),
+        ("config/cluster", CONFIGFS),
+        ("config/../private/link", "EACCES\n"),
+        ("config/x/../../private/link", "EACCES\n"),
+    ] {
+        let line = format!("{} ./ask path {path}", AS_NOBODY.join(" "));
+        assert_eq!(fixture.sh(&line), expected, "{line}");
+    }
 }
 
 /// Paths are resolved in the caller's own root directory and mount namespace.
@@ -38,6 +48,7 @@ fn paths_resolve_in_the_callers_root_and_namespace() {
         return;
     }
     let Some(fixture) = Fixture::new() else { return };
+
     let jail = fixture.env.path("jail");
     for dir in ["config", "etc", "usr"] {
         fs::create_dir_all(jail.join(dir)).unwrap();
@@ -47,24 +58,48 @@ fn paths_resolve_in_the_callers_root_and_namespace() {
     }
     create_executable::copy(&fixture.env.path("ask"), &jail.join("ask"));
     symlink("/config/cluster", jail.join("etc/link")).unwrap();
+
     let root = fixture.sh_unfiltered("./ask path jail");
     let binds = "mount --bind config jail/config; mount --bind /usr jail/usr";
     let in_namespace = |line: &str| fixture.sh(&format!("unshare -m sh -c '{binds}; {line}'"));
-    for (line, expected) in [
-        ("chroot jail /ask path /config config /../../config/ /etc/link", "C C C C "),
-        (
-            "chroot jail /ask path /config/.. /config/cluster/../../config /config/x/../../../.. /etc",
-            "R C R R ",
-        ),
-        ("chroot jail /ask path /config/../missing /jail/config", "ENOENT ENOENT "),
-        ("cd jail/config/cluster; ../../ask path . .. ../.. ../../config ../../../config", "C C R C C "),
-        ("cd jail/config/cluster/c/node; ../../../../ask path ../../../.. ../../../../config", "R C "),
-        ("all=$PWD; cd jail/config; umount -l .; $all/ask path . .. cluster/..", "C C C "),
+
+    let in_chroot = "chroot jail /ask";
+    let in_tree = "cd jail/config/cluster; ../../ask";
+    let deep_in_tree = "cd jail/config/cluster/c/node; ../../../../ask";
+    let in_detached_tree = "all=$PWD; cd jail/config; umount -l .; $all/ask";
+    for (ask, path, expected) in [
+        (in_chroot, "/config", CONFIGFS),
+        (in_chroot, "config", CONFIGFS),
+        (in_chroot, "/../../config/", CONFIGFS),
+        (in_chroot, "/etc/link", CONFIGFS),
+        (in_chroot, "/config/..", &root),
+        (in_chroot, "/config/cluster/../../config", CONFIGFS),
+        (in_chroot, "/config/x/../../../..", &root),
+        (in_chroot, "/etc", &root),
+        (in_chroot, "/config/../missing", "ENOENT\n"),
+        (in_chroot, "/jail/config", "ENOENT\n"),
+        (in_tree, ".", CONFIGFS),
+        (in_tree, "..", CONFIGFS),
+        (in_tree, "../..", &root),
+        (in_tree, "../../config", CONFIGFS),
+        (in_tree, "../../../config", CONFIGFS),
+        (deep_in_tree, "../../../..", &root),
+        (deep_in_tree, "../../../../config", CONFIGFS),
+        (in_detached_tree, ".", CONFIGFS),
+        (in_detached_tree, "..", CONFIGFS),
+        (in_detached_tree, "cluster/..", CONFIGFS),
     ] {
-        let found = in_namespace(line).replace("62656570", "C").replace(root.trim(), "R").replace('\n', " ");
-        assert_eq!(found, expected, "{line}");
+        let line = format!("{ask} path {path}");
+        assert_eq!(in_namespace(&line), expected, "{line}");
     }
-    let nested =
-        "unshare -pf --mount-proc ./ask path config /proc/self/cwd/config /proc/1/cwd/config /proc/self/fd";
-    assert_eq!(fixture.sh(nested), "62656570\n62656570\n62656570\n9fa0\n");
+
+    for (path, expected) in [
+        ("config", CONFIGFS),
+        ("/proc/self/cwd/config", CONFIGFS),
+        ("/proc/1/cwd/config", CONFIGFS),
+        ("/proc/self/fd", "9fa0\n"),
+    ] {
+        let line = format!("unshare -pf --mount-proc ./ask path {path}");
+        assert_eq!(fixture.sh(&line), expected, "{line}");
+    }
 }

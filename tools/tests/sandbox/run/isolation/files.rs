@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::unix::process::CommandExt;
+use std::process::Command;
 
 use super::super::can_run;
 use super::on_host;
@@ -36,18 +37,33 @@ fn only_the_users_data_is_shared(user: User) {
     if !can_run(user) {
         return;
     }
+
     let (env, mut command) = user.command(&["--nodes=a=127.0.0.1,b=127.0.0.5", "--local=a"]);
     command.args(["--share=/var/backups/named", "--share=/run/user/7/named", "--log=/var/backups/log"]);
     let probe = format!("uo2cb-test{}", env.dir.path().file_name().unwrap().to_str().unwrap());
+
     check_table(on_host(HOST, command.env("PROBE", &probe)), STEPS);
-    let leaked =
-        ["", "/dev", "/usr", "/usr/lib", "/var", "/var/lib", "/opt"].map(|dir| format!("{dir}/{probe}"));
-    let remove = |path: &&String| fs::remove_file(path).is_ok() || fs::remove_dir_all(path).is_ok();
-    assert_eq!(leaked.iter().filter(remove).count(), 0, "{leaked:?}");
-    let changed = env.read("changed").replace("host/", "").replace('\n', " ");
-    let shared =
-        "backups/home/new backups/log backups/named/new games/app/absolute games/app/new new run/user/7/new ";
-    assert_eq!(changed, shared);
+
+    let mut leaked = Vec::new();
+    for dir in ["", "/dev", "/usr", "/usr/lib", "/var", "/var/lib", "/opt"] {
+        let path = format!("{dir}/{probe}");
+        if fs::remove_file(&path).is_ok() || fs::remove_dir_all(&path).is_ok() {
+            leaked.push(path);
+        }
+    }
+    assert!(leaked.is_empty(), "created on the host: {leaked:?}");
+
+    let changed = env.read("changed").replace("host/", "");
+    let shared = [
+        "backups/home/new",
+        "backups/log",
+        "backups/named/new",
+        "games/app/absolute",
+        "games/app/new",
+        "new",
+        "run/user/7/new",
+    ];
+    assert_eq!(changed.lines().collect::<Vec<_>>(), shared);
 }
 for_each_user!(only_the_users_data_is_shared);
 
@@ -81,6 +97,7 @@ fn system_directories_are_copy_on_write_in_an_overlay_container() {
         stat -c %a /var/a:b,c => 1733
         cat /etc/resolv.conf => before
         echo after >/etc/resolv.conf; cat /etc/resolv.conf => after";
+
     let (_env, command) = User::Current.command(&[]);
     check_table(on_host(host, &command), steps);
 }
@@ -91,6 +108,7 @@ fn submounts_are_read_only_without_mount_setattr() {
     if !can_run(User::Nobody) {
         return;
     }
+
     let host = r#"
         mount -n -t tmpfs -o mode=755 none /usr/games; mkdir /usr/games/hidden; mount -n -t tmpfs none /usr/games/hidden
         mount -n -t tmpfs -o mode=755 none /usr/games; mkdir -m 700 /usr/games/closed
@@ -98,7 +116,13 @@ fn submounts_are_read_only_without_mount_setattr() {
         "$@""#;
     let (_env, command) = User::Nobody.command(&[]);
     let mut host = on_host(host, &command);
-    // This seccomp filter makes mount_setattr(2) fail with ENOSYS, as on Linux 5.11.
+    deny_mount_setattr(&mut host);
+
+    check_table(host, "for dir in /usr/games/a*; do test -w \"$dir\"; echo $?; done => 1 1");
+}
+
+/// Installs a seccomp filter that makes mount_setattr(2) fail with ENOSYS, as on Linux 5.11.
+fn deny_mount_setattr(command: &mut Command) {
     let filter = [
         (libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0),
         (libc::BPF_JMP | libc::BPF_JEQ, 1, libc::SYS_mount_setattr as u32),
@@ -106,15 +130,15 @@ fn submounts_are_read_only_without_mount_setattr() {
         (libc::BPF_RET, 0, libc::SECCOMP_RET_ALLOW),
     ];
     let mut filter = filter.map(|(code, jf, k)| libc::sock_filter { code: code as u16, jt: 0, jf, k });
+
     // SAFETY: between fork and exec, the closure only makes one system call, which reads the filter.
     unsafe {
-        host.pre_exec(move || {
+        command.pre_exec(move || {
             let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
             let result = libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER, &raw const program);
             if result == 0 { Ok(()) } else { Err(std::io::Error::last_os_error()) }
         })
     };
-    check_table(host, "for dir in /usr/games/a*; do test -w \"$dir\"; echo $?; done => 1 1");
 }
 
 #[test]
@@ -122,6 +146,7 @@ fn disks_and_programs_below_run_stay_usable() {
     if !can_run(User::Current) {
         return;
     }
+
     let setup = "
         mkdir -p store/bin disk; printf '#!/bin/sh\necho found\n' >store/bin/packaged; chmod +x store/bin/packaged
         mount -t tmpfs none /run; ln -s $PWD/store /run/current-system; PATH=/run/current-system/bin:$PATH

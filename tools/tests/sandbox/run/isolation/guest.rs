@@ -19,6 +19,7 @@ export W=/uo2cb-test; mkdir $W; mount -t tmpfs none $W; cp call $W; ln -s $PWD/u
 fn guest(script: &str) -> Option<(TestEnv, Command)> {
     let kernel = kernel()?;
     let env = TestEnv::owned_by_nobody();
+
     let calls = [
         ("mount", libc::SYS_mount),
         ("umount2", libc::SYS_umount2),
@@ -80,6 +81,7 @@ fn chroot_recipes_are_safe_without_user_namespaces() {
         mount --bind /proc m && ./set m && umount m && echo unmounted => refused unmounted
         mount -t proc proc m && ./set m && umount m && echo unmounted => refused unmounted
         umount /proc/sys; umount /proc/sys 2>/dev/null; ./set /proc => refused";
+
     let Some((_env, command)) = guest(&host) else { return };
     check_table(command, steps);
 }

@@ -32,7 +32,8 @@ on 1 getent hosts late => 127.0.0.8 late
 "#;
 
 fn a_node_changes_only_its_own_state(user: User) {
-    if let Some(env) = TestEnv::for_user(user).filter(|_| can_run(user)) {
+    let Some(env) = TestEnv::for_user(user) else { return };
+    if can_run(user) {
         check_on_host(SETUP, &env.command(""), STEPS);
     }
 }
