@@ -14,8 +14,8 @@ use crate::common::processes::marked;
 use crate::common::random_kill::MARKER_VAR;
 use crate::common::terminal::Terminal;
 use crate::common::{
-    Daemon, TestEnv, assert_contains_all, can_mount, configfs_setup, fails, kill, ok, program, skip,
-    stdout_lines, stdout_of, text, until, wait_for_exit, wait_for_termination,
+    Daemon, Subscriber, TestEnv, assert_contains_all, can_mount, configfs_setup, fails, kill, ok, program,
+    skip, stdout_lines, stdout_of, text, until, wait_for_exit, wait_for_termination,
 };
 use uo2cb::mountpoint;
 use uo2cb::protocol::{Line, View};
@@ -24,25 +24,30 @@ use uo2cb_test_support::port::reserve;
 #[test]
 fn mount_returns_when_the_tree_is_usable_and_umount_when_it_is_gone() {
     let Some(env) = TestEnv::mountable() else { return };
+
     // `ok` reads stdout until EOF, so it would hang if the daemon kept the pipe open.
     let out = env.ok("mount config");
     assert!(env.at("cluster/heartbeat_mode").exists());
+
     let status = env.status();
     let pid: i32 = status.pid.try_into().unwrap();
     assert!(out.contains(&format!("mounted on {}, pid {pid}", env.mount.display())), "{out}");
     assert_eq!(status.mounts[&View::Config], env.mount.to_str().unwrap());
     assert_eq!(status.heartbeat_mode.as_deref(), Some("disk"));
+
     let socket = env.run_dir().join(format!("{pid}.sock"));
     assert_eq!(fs::metadata(&socket).unwrap().permissions().mode() & 0o777, 0o600);
     assert_eq!(fs::read_link(format!("/proc/{pid}/cwd")).unwrap().to_str(), Some("/"));
 
     env.fails("mount config", 1, &format!("already mounted there (pid {pid})"));
+
     assert_eq!(env.ok("umount config/"), "");
     assert!(!mountpoint::ours(&env.mount));
     assert!(!socket.exists());
     wait_for_termination(pid);
     let log = env.log(pid);
     assert!(log.lines().last().unwrap().ends_with("INFO  stopped"), "{log}");
+
     env.fails("umount config", 1, "no uo2cb node of this user is mounted there");
     env.fails("status", 1, "no uo2cb node is running");
 }
@@ -53,6 +58,7 @@ fn invalid_mount_points_are_rejected() {
     env.write("file", "");
     fs::create_dir(env.path("full")).unwrap();
     env.write("full/file", "");
+
     env.fails("mount none", 1, "none: no such directory");
     env.fails("umount none", 1, "none: no such directory");
     if can_mount() {
@@ -62,6 +68,7 @@ fn invalid_mount_points_are_rejected() {
         env.fails("mount config --sysfs full", 1, "full: the directory is not empty");
         assert!(!mountpoint::ours(&env.mount));
     }
+
     // A daemon that did not start leaves neither socket nor log.
     assert_eq!(fs::read_dir(env.run_dir()).map_or(0, Iterator::count), 0);
 }
@@ -71,6 +78,7 @@ fn usage_errors_exit_with_2() {
     let env = TestEnv::new();
     env.fails("mount config --log -", 2, "--log - requires `uo2cb mount --foreground`");
     env.fails("mount config --mainline --heartbeat-mode user", 2, "--mainline");
+
     for line in [
         "mount config --kernel-version 5.10",
         "run --kernel-version 7.3.4-1 -- true",
@@ -80,6 +88,7 @@ fn usage_errors_exit_with_2() {
         let first = err.lines().next().unwrap();
         assert!(first.contains("expected a kernel version from 6.1 to 7.3"), "{line}");
     }
+
     for line in [
         "",
         "frobnicate",
@@ -105,12 +114,14 @@ fn usage_errors_exit_with_2() {
 fn format_writes_every_byte() {
     let env = TestEnv::new();
     env.ok("format disk --slots 100 --block-bytes 1024");
+
     let hole = |name: &str| {
         let file = fs::File::open(env.path(name)).unwrap();
         assert_eq!(file.metadata().unwrap().len(), 101 * 1024);
         file.sync_all().unwrap();
         rustix::fs::seek(&file, rustix::fs::SeekFrom::Hole(0)).unwrap()
     };
+
     // Some file systems store written zeros as holes. Write a file of zeros to detect such a file system, and
     // skip the comparison there.
     fs::write(env.path("zeros"), vec![0; 101 * 1024]).unwrap();
@@ -121,6 +132,7 @@ fn format_writes_every_byte() {
             "the allocation by `uo2cb format`: the temporary directory's file system turns zeros into holes",
         );
     }
+
     env.fails("format disk", 1, "File exists");
 }
 
@@ -130,10 +142,13 @@ fn unmounting_one_tree_stops_the_node() {
     env.create_dirs(&["sys", "debug"]);
     env.ok("mount config --sysfs sys --debugfs debug");
     let pid = env.pid();
+
     let debug = env.mount.with_file_name("debug");
     assert_eq!(fs::read_to_string(debug.join("o2hb/livenodes")).unwrap(), "\n");
     env.fails("mount debug", 1, &format!("already mounted there (pid {pid})"));
+
     mountpoint::detach(&debug).unwrap();
+
     wait_for_termination(pid);
     assert!(!mountpoint::ours(&env.mount));
     assert!(env.log(pid).contains("debug was unmounted"));
@@ -147,6 +162,7 @@ fn shutdown_is_clean_under_load() {
         let pid = env.mount();
         env.create_cluster();
         let _watch = env.subscribe("watch");
+
         std::thread::scope(|scope| {
             for node in ["n1", "n2"] {
                 let link = env.at("cluster/c/heartbeat/R").join(node);
@@ -163,10 +179,12 @@ fn shutdown_is_clean_under_load() {
                 Some(signal) => kill(pid, signal),
             }
         });
+
         wait_for_termination(pid);
         assert!(!mountpoint::ours(&env.mount));
         let log = env.log(pid);
-        assert!(!log.contains("left unanswered") && log.contains("INFO  stopped"), "{log}");
+        assert!(!log.contains("left unanswered"), "requests were left unanswered: {log}");
+        assert!(log.contains("INFO  stopped"), "the node did not stop cleanly: {log}");
         assert_eq!(log.contains("stopping: received a signal"), signal.is_some(), "{log}");
         assert_eq!(fs::read_dir(env.run_dir()).unwrap().count(), 1, "only the log remains");
     }
@@ -181,6 +199,7 @@ fn log_explains_errors_and_collapses_repeats() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port();
     fs::create_dir(env.at("cluster/c")).unwrap();
+
     // The first address is reserved for documentation (RFC 5737), so no host has it.
     for (number, address, errno) in
         [(1, "192.0.2.1", libc::EADDRNOTAVAIL), (2, "127.0.0.1", libc::EADDRINUSE)]
@@ -189,14 +208,17 @@ fn log_explains_errors_and_collapses_repeats() {
         configfs_setup::node(&node, number, address, port, false).unwrap();
         assert_eq!(fs::write(node.join("local"), "1").unwrap_err().raw_os_error(), Some(errno));
     }
+
     let open = fs::File::options().write(true).open(env.at("cluster/c/node/n2/num")).unwrap();
     fs::remove_dir(env.at("cluster/c/node/n2")).unwrap();
     (&open).write_all(b"7").unwrap_err();
+
     let file = env.at("cluster/c/node/n1/num");
     for _ in 0..5_000 {
         fs::write(&file, "300").unwrap_err();
     }
     env.ok("umount config");
+
     let log = env.log(pid);
     let in_use = format!("port {port} on 127.0.0.1 is in use by another process (EADDRINUSE), from pid");
     let lines = [
@@ -208,6 +230,7 @@ fn log_explains_errors_and_collapses_repeats() {
     for line in lines {
         assert_contains_all(&log, &[&format!("store cluster/c/node/{line}")]);
     }
+
     // Repeated messages are collapsed into one count per second.
     let counts =
         log.lines().filter_map(|line| line.split_once(" last message repeated ")?.1.split(' ').next());
@@ -222,11 +245,14 @@ fn foreground_node_can_log_to_stdout() {
         env.command("mount config --foreground --mainline --log -").stdout(Stdio::piped()).spawn().unwrap();
     until("mounted", || env.at("cluster").exists());
     assert_eq!(fs::read_dir(env.at("cluster")).unwrap().count(), 0);
+
     kill(child.id().try_into().unwrap(), libc::SIGTERM);
     let output = child.wait_with_output().unwrap();
+
     assert!(output.status.success());
     let log = text(&output.stdout);
-    assert!(log.contains("INFO  config mounted on") && log.contains("INFO  stopped"), "{log}");
+    assert!(log.contains("INFO  config mounted on"), "the mount was not logged: {log}");
+    assert!(log.contains("INFO  stopped"), "the node did not stop cleanly: {log}");
 }
 
 fn demo(env: &TestEnv, options: &str) -> Command {
@@ -237,7 +263,9 @@ fn demo(env: &TestEnv, options: &str) -> Command {
 
 #[track_caller]
 fn assert_no_files(env: &TestEnv) {
-    assert!(!env.has_mounts() && fs::read_dir(env.dir.path()).unwrap().count() == 1);
+    assert!(!env.has_mounts(), "still mounted: {:?}", env.mounts());
+    let entries: Vec<_> = fs::read_dir(env.dir.path()).unwrap().collect();
+    assert_eq!(entries.len(), 1, "only the fixture's mount point may remain: {entries:?}");
 }
 
 #[test]
@@ -252,42 +280,54 @@ fn demo_succeeds_and_cleans_up() {
     assert_no_files(&env);
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Interruption {
+    CtrlC,
+    ClosedOutput,
+    Kill,
+}
+
+/// Interrupts the demo once it has printed `after_line`, and checks that it cleans up.
+fn interrupt_demo(after_line: &str, how: Interruption) {
+    let env = TestEnv::new();
+    // The disk demo waits for heartbeats, so it is still running when it is interrupted.
+    let mut child = demo(&env, "--disk").stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut lines = stdout_lines(&mut child);
+    assert!(lines.any(|line| line.starts_with(after_line)), "the demo did not print {after_line:?}");
+
+    match how {
+        Interruption::CtrlC => kill(child.id() as i32, libc::SIGINT),
+        Interruption::ClosedOutput => drop(lines),
+        Interruption::Kill => child.kill().unwrap(),
+    }
+
+    let output = child.wait_with_output().unwrap();
+    let err = text(&output.stderr);
+    assert!(output.status.code().is_none() || err.contains("demo: interrupted"), "{how:?}: {err}");
+    until("the process has exited", || {
+        marked(&format!("{MARKER_VAR}={}", env.dir.path().display())).is_empty()
+    });
+    until("nothing is mounted", || !env.has_mounts());
+    if how != Interruption::Kill {
+        assert_no_files(&env);
+    }
+}
+
 #[test]
 fn interrupted_demo_cleans_up() {
     if !can_mount() {
         return;
     }
-    let interrupt = |after_line: &str, how: &str| {
-        let env = TestEnv::new();
-        // The disk demo waits for heartbeats, so it is still running when it is interrupted.
-        let mut child = demo(&env, "--disk").stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let mut lines = stdout_lines(&mut child);
-        assert!(lines.any(|line| line.starts_with(after_line)));
-        match how {
-            "Ctrl-C" => kill(child.id() as i32, libc::SIGINT),
-            "its output is closed" => drop(lines),
-            _ => child.kill().unwrap(),
-        }
-        let output = child.wait_with_output().unwrap();
-        let err = text(&output.stderr);
-        assert!(output.status.code().is_none() || err.contains("demo: interrupted"), "{how}: {err}");
-        until("the process has exited", || {
-            marked(&format!("{MARKER_VAR}={}", env.dir.path().display())).is_empty()
-        });
-        until("nothing is mounted", || !env.has_mounts());
-        if how != "it is killed" {
-            assert_no_files(&env);
-        }
-    };
+
     // Each case waits about 10 s for its nodes, so they run in parallel.
     std::thread::scope(|scope| {
         for (after_line, how) in [
-            ("$ uo2cb lab up", "Ctrl-C"),
-            ("3 nodes are up", "Ctrl-C"),
-            ("3 nodes are up", "its output is closed"),
-            ("3 nodes are up", "it is killed"),
+            ("$ uo2cb lab up", Interruption::CtrlC),
+            ("3 nodes are up", Interruption::CtrlC),
+            ("3 nodes are up", Interruption::ClosedOutput),
+            ("3 nodes are up", Interruption::Kill),
         ] {
-            scope.spawn(move || interrupt(after_line, how));
+            scope.spawn(move || interrupt_demo(after_line, how));
         }
     });
 }
@@ -302,6 +342,7 @@ fn help_fits_the_width_of_a_terminal() {
         let by_option = env.ok(&format!("{command} --help"));
         assert_eq!(by_option, env.ok(&format!("help {command}")));
     }
+
     let command_help =
         COMMANDS.iter().flat_map(|command| [format!("{command} --help"), format!("{command} -h")]);
     for args in command_help.chain(["help".into(), "--help".into()]) {
@@ -321,10 +362,12 @@ fn watch_and_hold_exit_when_their_pipe_is_closed() {
         let mut lines = stdout_lines(&mut child);
         let line = lines.next().unwrap();
         assert!(line.contains("up"), "{line}");
+
         drop(lines);
         // The command must exit even though no further event arrives.
         assert!(wait_for_exit(&mut child).success(), "{args}");
     }
+
     until("released", || env.status().regions[0].holds == 0);
     assert_eq!(env.status().consumers, 0);
 }
@@ -338,28 +381,34 @@ fn json_stream_ends_with_a_reason() {
         assert_eq!(subscriber.wait_for_exit(), Some(0));
         assert_eq!(subscriber.messages().pop().unwrap().ended.as_deref(), Some("released"));
     }
+
     let refused = |args: &str, why: &str| {
         let output = env.run(args);
         let line: Line = serde_json::from_slice(&output.stdout).unwrap();
         assert!(line.ended.is_some_and(|ended| ended.contains(why)), "{output:?}");
-        assert_eq!((output.status.code(), text(&output.stderr).lines().count()), (Some(1), 1));
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        assert_eq!(text(&output.stderr).lines().count(), 1, "{output:?}");
     };
     refused("hold S --json", "no such region (ENOENT)");
-    for (killed, why) in [(false, "the node is stopping"), (true, "killed, crashed or fenced")] {
-        let mut subscriber = env.subscribe("watch --json");
-        if killed {
-            kill(env.pid(), libc::SIGKILL);
-        } else {
-            env.ok("umount config");
-        }
+
+    let last_message = |mut subscriber: Subscriber, why: &str| {
         assert_eq!(subscriber.wait_for_exit(), Some(1));
         let last = subscriber.messages().pop().unwrap();
         assert!(last.ended.as_ref().is_some_and(|ended| ended.contains(why)), "{last:?}");
-        assert!(last.time.is_some() && (killed || last.what.as_deref() == Some("stopping")), "{last:?}");
-        if !killed {
-            env.mount();
-        }
-    }
+        assert!(last.time.is_some(), "no time in {last:?}");
+        last
+    };
+
+    let subscriber = env.subscribe("watch --json");
+    env.ok("umount config");
+    let last = last_message(subscriber, "the node is stopping");
+    assert_eq!(last.what.as_deref(), Some("stopping"), "{last:?}");
+
+    env.mount();
+    let subscriber = env.subscribe("watch --json");
+    kill(env.pid(), libc::SIGKILL);
+    last_message(subscriber, "killed, crashed or fenced");
+
     env.ok("umount config");
     refused("watch --json", "no uo2cb node is running");
 }
@@ -394,10 +443,12 @@ fn completes_options_regions_and_mounts(shell: &str) {
     if env.external(shell).arg("--version").output().is_err() {
         return skip(&format!("completions in {shell}: it is not installed"));
     }
+
     env.write("script", env.ok(&format!("completions {shell}")));
     fs::create_dir(env.at("cluster/c/heartbeat/8F3C0D9A")).unwrap();
     let mount = env.mount.to_str().unwrap();
     let shell = SHELLS.into_iter().find(|(name, _)| *name == shell).unwrap();
+
     for (line, wanted) in [
         ("uo2cb ho", "hold"),
         ("uo2cb mount --heartb", "--heartbeat-mode"),
@@ -441,6 +492,11 @@ fn help_pages_use_the_pager_on_a_terminal() {
         terminal.wait("paged: # ");
         terminal.wait_for_exit();
     }
+}
+
+#[test]
+fn demo_reports_a_full_output_device() {
+    let env = TestEnv::new();
     let mut full = env.shell("\"$0\" demo >/dev/full");
     fails(&mut full, 1, "standard output: No space left on device");
 }
@@ -457,12 +513,15 @@ fn node_notifies_systemd_and_exports_metrics() {
         };
         let socket = UnixDatagram::bind_addr(&address.unwrap()).unwrap();
         socket.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+
         let nodes = format!("n1=127.0.0.1:{}", reserve());
         let options = format!("--heartbeat-mode user --nodes {nodes} --local n1 --region R");
         let daemon = Daemon::spawn(env, &options, |command| _ = command.env("NOTIFY_SOCKET", name));
+
         let mut message = [0; 100];
         let length = socket.recv(&mut message).unwrap();
         assert_eq!(&message[..length], b"READY=1");
+
         daemon.env.link("n1");
         fs::create_dir(daemon.env.at("cluster/d")).unwrap_err();
         let metrics = daemon.env.ok("metrics");
@@ -485,20 +544,25 @@ fn metrics_report_a_dead_or_unstarted_node_as_down() {
         env.read(&file)
     };
     let up = |name: &str, value: u8| format!("uo2cb_up{{mount=\"{}\"}} {value}\n", env.path(name).display());
+
     assert!(write("a").ends_with(&up("a", 0)));
+
     env.ok("mount a --heartbeat-mode user");
     env.ok("mount b --heartbeat-mode user");
-    let (metrics_a, metrics_b) = (write("a"), write("b"));
+    let metrics_a = write("a");
+    let metrics_b = write("b");
     assert_contains_all(&metrics_a, &[&up("a", 1)]);
     let series = |text: &str| -> BTreeSet<String> {
         let lines = text.lines().filter(|line| !line.starts_with('#'));
         lines.map(|line| line.rsplit_once(' ').unwrap().0.to_owned()).collect()
     };
     assert!(series(&metrics_a).is_disjoint(&series(&metrics_b)), "{metrics_a}{metrics_b}");
+
     kill(env.pid_at("a"), libc::SIGKILL);
     until("a is dead", || write("a").ends_with(&up("a", 0)));
     assert!(write("b").contains(&up("b", 1)));
     assert!(env.ok("metrics --mount a").ends_with(&up("a", 0)));
+
     // `--output` must write to a pipe instead of replacing it.
     ok(env.external("mkfifo").arg("pipe"));
     let reader = env.external("cat").arg("pipe").stdout(Stdio::piped()).spawn().unwrap();

@@ -67,10 +67,15 @@ const FISH: Shell = Shell {
 
 impl Shell {
     fn open(&self) -> Option<(TestEnv, Terminal)> {
-        let env = TestEnv::mountable().filter(|_| has_file(self.requires, "completions in a shell"))?;
+        let env = TestEnv::mountable()?;
+        if !has_file(self.requires, "completions in a shell") {
+            return None;
+        }
+
         env.ok(&format!("mount config --heartbeat-mode user --nodes n1=127.0.0.1:{} --local n1", reserve()));
         install_recorder(&env);
         env.write(self.name, env.ok(&format!("completions {}", self.name)));
+
         let path = format!("{}:/usr/bin:/bin", env.path("bin").display());
         let environment =
             format!("HOME='{}' PATH='{path}' LC_ALL=C.UTF-8 HISTFILE=", env.dir.path().display());
@@ -113,6 +118,7 @@ fn is_offered(shell: &str, quote: &str, name: &[u8]) -> bool {
 fn assert_completions_are_quoted(shell: &Shell) {
     let Some((env, mut terminal)) = shell.open() else { return };
     let shell = shell.name;
+
     for name in NAMES {
         let region = env.at("cluster/c/heartbeat").join(OsStr::from_bytes(name));
         fs::create_dir(&region).unwrap();
@@ -120,14 +126,18 @@ fn assert_completions_are_quoted(shell: &Shell) {
             if !is_offered(shell, quote, name) {
                 continue;
             }
+
             let what = format!("{shell}: uo2cb hold -- {quote}<Tab> for {}", name.escape_ascii());
             terminal.press(&format!("uo2cb hold -- {quote}\t\r"));
-            let (args, wanted) = (recorded_args(&env, &what), [b"hold\0--\0", name, b"\0"].concat());
+
+            let args = recorded_args(&env, &what);
+            let wanted = [b"hold\0--\0", name, b"\0"].concat();
             assert_eq!(args.escape_ascii().to_string(), wanted.escape_ascii().to_string(), "{what}");
             assert!(!env.path("made").exists(), "{what}: the shell executed part of the name");
         }
         fs::remove_dir(&region).unwrap();
     }
+
     terminal.press("exit\r");
     terminal.wait_for_exit();
 }
@@ -140,6 +150,7 @@ fn assert_prefixes_are_completed(shell: &Shell) {
     for name in ["two words", "two worlds", "a:b=c", "$(touch made) 1", "$(touch made) 2"] {
         fs::create_dir(env.at("cluster/c/heartbeat").join(name)).unwrap();
     }
+
     for (typed, name) in [
         (r"two\ word\t", "two words"),
         (r"'two worl\t", "two worlds"),
@@ -152,11 +163,13 @@ fn assert_prefixes_are_completed(shell: &Shell) {
     ] {
         let what = format!("{shell}: uo2cb hold {typed}");
         terminal.press(&format!("uo2cb hold {}\r", typed.replace("\\t", "\t")));
+
         let args = recorded_args(&env, &what);
-        let matches = args == format!("hold\0{name}\0").as_bytes();
-        assert!(matches, "{what}: {}", args.escape_ascii());
+        let wanted = format!("hold\0{name}\0").into_bytes();
+        assert_eq!(args.escape_ascii().to_string(), wanted.escape_ascii().to_string(), "{what}");
         assert!(!env.path("made").exists(), "{what}: the shell executed part of the name");
     }
+
     terminal.press("exit\r");
     terminal.wait_for_exit();
 }

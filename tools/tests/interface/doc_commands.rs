@@ -25,22 +25,25 @@ fn sections(page: &str) -> Vec<(String, String)> {
     let page = fs::read_to_string(repository(page)).unwrap();
     let mut sections = vec![(String::new(), String::new())];
     let mut fenced = false;
+
     for line in page.lines() {
         fenced ^= line.starts_with("```");
         if fenced {
             continue;
         }
+
         if let Some(title) = line.strip_prefix("## ") {
             sections.push((title.to_owned(), String::new()));
         } else if let Some(command) = line.strip_prefix("    ") {
-            let section = sections.last_mut().unwrap();
-            section.1 += &match command.strip_prefix("! ") {
+            let (_, commands) = sections.last_mut().unwrap();
+            *commands += &match command.strip_prefix("! ") {
                 // `bash -e` ignores the status of a negated command.
                 Some(failing) => format!("if {failing}\nthen false; fi\n"),
                 None => format!("{command}\n"),
             };
         }
     }
+
     sections.retain(|(_, commands)| !commands.is_empty());
     sections
 }
@@ -84,6 +87,7 @@ fn every_page_with_commands_has_a_test() {
     };
     let pages = list("docs".into()).flat_map(list).filter(|page| page.ends_with(".md"));
     let with_commands: BTreeSet<_> = pages.filter(|page| !sections(page).is_empty()).collect();
+
     let tested = PLAIN_PAGES.iter().chain(&[TUTORIAL, USER_HEARTBEAT, COROSYNC]);
     assert_eq!(with_commands, tested.map(|page| (*page).to_owned()).collect());
 }
@@ -173,9 +177,11 @@ fn line_matches(shown: &str, printed: &str) -> bool {
 #[test]
 #[ignore = "host tier: needs pytest"]
 fn first_pytest_test() {
-    let Some(env) = TestEnv::mountable().filter(|_| can_unshare(User::Current) && has_pytest()) else {
+    let Some(env) = TestEnv::mountable() else { return };
+    if !can_unshare(User::Current) || !has_pytest() {
         return;
-    };
+    }
+
     let readme = fs::read_to_string(repository(README)).unwrap();
     let (_, rest) = readme.split_once("```python\n").unwrap();
     let (test, _) = rest.split_once("```").unwrap();
@@ -191,7 +197,11 @@ fn first_pytest_test() {
 #[test]
 #[ignore = "host tier: needs root and pytest"]
 fn tutorial() {
-    let Some(env) = TestEnv::for_nobody(TUTORIAL).filter(|_| has_file(PYTHON, TUTORIAL)) else { return };
+    let Some(env) = TestEnv::for_nobody(TUTORIAL) else { return };
+    if !has_file(PYTHON, TUTORIAL) {
+        return;
+    }
+
     // Use real-time scheduling, so that a busy host cannot starve a healthy node of CPU. The tutorial's
     // cluster stack would fence such a node after 1.5 s. All processes of the session inherit the scheduling
     // policy.
@@ -200,6 +210,7 @@ fn tutorial() {
         println!("real-time scheduling is not permitted here, so this test needs an idle host");
         real_time = &[];
     }
+
     let output = run_whole_page(&env, TUTORIAL, &[real_time, &AS_NOBODY].concat());
     assert_contains_all(
         &output,
@@ -214,6 +225,7 @@ fn tutorial() {
 fn run_whole_page(env: &TestEnv, page: &str, prefix: &[&str]) -> String {
     let listener = TcpListener::bind("127.0.0.1:7777");
     assert!(listener.as_ref().err().is_none_or(|error| error.kind() == ErrorKind::AddrInUse), "{listener:?}");
+
     let commands: String = sections(page).into_iter().map(|(_, commands)| commands).collect();
     assert!(!commands.is_empty(), "{page} has commands");
     let mut shell = env.external("env");
@@ -226,15 +238,18 @@ fn run_sections(page: &str, files: &[&str]) {
     if !can_mount() {
         return;
     }
+
     let port = uo2cb_test_support::port::reserve().to_string();
     let sections = sections(page);
     assert!(!sections.is_empty(), "{page} has commands");
+
     for (title, commands) in sections {
         let pairs =
             [("uo2cb mount ", "uo2cb umount "), ("uo2cb lab up", "uo2cb lab down"), ("uo2cb run ", "")];
         let is_self_contained =
             pairs.iter().any(|(begin, end)| commands.contains(begin) && commands.contains(end));
         assert!(is_self_contained, "{title}: must start and stop its own node");
+
         if commands.contains("mkfs.ocfs2") && !has_file("/sbin/mkfs.ocfs2", &format!("{page}, {title}")) {
             continue;
         }
@@ -242,6 +257,7 @@ fn run_sections(page: &str, files: &[&str]) {
         if needs_namespaces && !can_unshare(User::Current) {
             continue;
         }
+
         let env = TestEnv::new();
         let copies: String =
             files.iter().map(|file| format!("cp '{}' .\n", repository(file).display())).collect();
@@ -254,8 +270,10 @@ fn run(env: &TestEnv, mut shell: Command, commands: &str, title: &str) -> String
     let path = format!("{}:/usr/sbin:/sbin", env.search_path());
     shell.args(["-euxc", &format!("mkdir work; cd work\n{commands}")]).env("PATH", path);
     let (out, err) = expect_exit(&mut shell, 0);
+
     // Commands in the background may have failed without any effect on the exit status.
-    assert!(!err.contains("rror") && !err.contains("denied"), "{title}: {out}{err}");
+    assert!(!err.contains("rror"), "{title} printed an error: {out}{err}");
+    assert!(!err.contains("denied"), "{title} was denied access: {out}{err}");
     assert!(!env.has_mounts(), "{title}: left mounted");
     out
 }

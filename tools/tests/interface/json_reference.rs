@@ -56,6 +56,7 @@ impl Printed {
         let is_type_specific = |key: &str| {
             key.strip_prefix("note.").is_some_and(|key| message_types.contains(&format!("`{key}`")))
         };
+
         let mut problems = Vec::new();
         for (title, keys) in &self.0 {
             let documented = documented_keys(title);
@@ -83,19 +84,23 @@ fn collect_user_heartbeat(printed: &mut Printed) {
     env.ok(&format!("mount config --sysfs sys --debugfs debug {cluster} {log}"));
     env.link("n1");
     let mut subscribers = ["watch --json", "hold R --json"].map(|args| env.subscribe(args));
+
     // A subscriber that exits on a signal prints additional keys.
     let mut released = env.subscribe("hold R --json");
     released.signal(libc::SIGTERM);
     released.wait_for_exit();
     printed.add_lines(WATCH, released.lines().join("\n"));
+
     env.link("n2");
     printed.add_lines("wait --json", env.ok("wait up n2 --json"));
     printed.add_lines("start --json", text(&env.run("region start R none --json").stdout));
+
     // Cause the same error several times, so that the status prints the keys for an error's detail and its
     // repeat count.
     for _ in 0..3 {
         fs::write(env.at("cluster/c/node/n2/num"), "1").unwrap_err();
     }
+
     let mut socket = UnixStream::connect(env.socket().unwrap()).unwrap();
     writeln!(socket, r#"{{"request":"hold","region":"none"}}"#).unwrap();
     let mut refused = String::new();
@@ -105,24 +110,33 @@ fn collect_user_heartbeat(printed: &mut Printed) {
     printed.add_lines(STATUS, env.ok("status --json"));
     // Add the keys below `kernel` by hand, because only a host with the kernel modules prints them. The VM
     // tests of `mount --kernel` cover the real output.
-    let (live, recoveries) = (vec![Member::default()], vec![Recovery::default()]);
-    let followed = make!(MirroredRegion { live, recoveries });
-    printed.add_lines(STATUS, json!({"kernel": [followed]}).to_string());
+    let live = vec![Member::default()];
+    let recoveries = vec![Recovery::default()];
+    let mirrored = make!(MirroredRegion { live, recoveries });
+    printed.add_lines(STATUS, json!({"kernel": [mirrored]}).to_string());
+
     env.ok("umount config");
     for subscriber in &mut subscribers {
         subscriber.wait_for_exit();
         printed.add_lines(WATCH, subscriber.lines().join("\n"));
     }
     printed.add_lines("log-format json", env.read("log"));
-    env.ok("mount config --log trace --log-format json --trace --call-fault mkdir:*=EIO");
-    fs::read(env.at("cluster/heartbeat_mode")).unwrap();
-    fs::create_dir(env.at("cluster/c")).unwrap_err();
-    printed.add_lines("call-fault --json", env.ok("call-fault --json"));
-    env.ok("umount config");
-    printed.add_lines("log-format json", env.read("trace"));
+
+    collect_call_faults(&env, printed);
+
     env.ok("mount config --fast-clock");
     printed.add_lines(STATUS, env.ok("status --json"));
     env.ok("umount config");
+}
+
+fn collect_call_faults(env: &TestEnv, printed: &mut Printed) {
+    env.ok("mount config --log trace --log-format json --trace --call-fault mkdir:*=EIO");
+    fs::read(env.at("cluster/heartbeat_mode")).unwrap();
+    fs::create_dir(env.at("cluster/c")).unwrap_err();
+
+    printed.add_lines("call-fault --json", env.ok("call-fault --json"));
+    env.ok("umount config");
+    printed.add_lines("log-format json", env.read("trace"));
 }
 
 fn collect_covered_mount(printed: &mut Printed) {
@@ -140,22 +154,27 @@ fn collect_partition() -> Printed {
     let labs = Labs::of(User::Current).unwrap();
     labs.ok("lab up --nodes 2 --net namespaces --set dead_threshold=5,idle_timeout_ms=2500");
     labs.ok("lab wait connected n2 --on 1");
+
     let mut watch = labs.command("lab run 1 --no-sandbox -- sh -c");
     watch.arg(format!("{} watch --json", labs.quoted_program())).stdout(Stdio::piped());
     let watch = watch.spawn().unwrap();
     labs.ok("lab partition 1 2");
+
     let mut collect_status = |nodes: &[u8]| {
         for node in nodes {
             printed.add_lines(STATUS, labs.ok(&format!("lab run {node} -- uo2cb status --json")));
         }
     };
+
     labs.ok("lab wait quorum pending --on 1");
     collect_status(&[1, 2]);
     labs.ok("lab wait quorum decided --on 1");
     collect_status(&[1]);
+
     until("n2 is fenced", || labs.node(2).0 == "fenced");
     labs.ok("lab start 2");
     collect_status(&[2]);
+
     labs.ok("lab stop 1");
     printed.add_lines(WATCH, text(&watch.wait_with_output().unwrap().stdout));
     printed
@@ -169,6 +188,7 @@ fn collect_disk_problems() -> Printed {
     let nodes = format!("n1=127.0.0.1:{},n9:9=127.0.0.9", reserve());
     let faults = "--disk-fault eio=write@6 --changeable-faults";
     env.ok(&format!("mount config --nodes {nodes} --local n1 --region R=shared {faults}"));
+
     // Writes the next heartbeat of two other nodes, and overwrites the local node's slot.
     let mut seq = 1;
     let mut disturb = || {
@@ -180,28 +200,38 @@ fn collect_disk_problems() -> Printed {
         disk.write_all_at(&[0; 512], 512 * 2).unwrap();
         std::thread::sleep(Duration::from_millis(50));
     };
+
     let wanted = ["own_slot.time", "last_failure.time", "strangers[]", "other_dead_ms[].num", "warnings[]"];
     until("the status has all optional disk keys", || {
         disturb();
         printed.add_lines(STATUS, env.client().status().unwrap().to_string());
         wanted.iter().all(|key| printed.0[STATUS].contains(&format!("regions[].disk.{key}")))
     });
+
     fs::remove_dir(env.at("cluster/c/node/n9")).unwrap();
     printed.add_lines(STATUS, env.ok("status --json"));
     printed.add_lines("dump --json", env.ok("dump shared --json --once"));
+
     let region = env.status().regions.remove(0);
     let disk_status = region.disk.unwrap();
     assert_eq!(disk_status.strangers, [2], "{disk_status:?}");
     assert_eq!(disk_status.other_dead_ms[0].dead_ms, 8000, "{disk_status:?}");
     let unconfigured = "node 2 is heartbeating in this region but is not configured";
-    assert!(disk_status.warnings.iter().any(|warning| warning.contains(unconfigured)));
+    assert!(disk_status.warnings.iter().any(|warning| warning.contains(unconfigured)), "{disk_status:?}");
     assert!(region.up.iter().any(|node| node.name == "n9" && !node.configured), "{:?}", region.up);
-    // Block the region's final write until the status has shown the region as stopping.
+
+    collect_stopping_region(&env, &mut printed);
+    printed
+}
+
+/// Removes the region `R`, and blocks its final write until the status has shown the region as stopping.
+fn collect_stopping_region(env: &TestEnv, printed: &mut Printed) {
     let mut client = env.client();
     let mut faults = |faults: &str| {
         client.send(&json!({"request": "faults", "faults": faults})).unwrap();
         assert_eq!(client.receive().unwrap(), json!({"faults": faults}));
     };
+
     faults("hang=write");
     let region = env.at("cluster/c/heartbeat/R");
     let removal = std::thread::spawn(move || fs::remove_dir(region).unwrap());
@@ -209,9 +239,9 @@ fn collect_disk_problems() -> Printed {
         printed.add_lines(STATUS, env.ok("status --json"));
         printed.0[STATUS].contains("stopping[].region")
     });
+
     faults("none");
     removal.join().unwrap();
-    printed
 }
 
 fn collect_volume(printed: &mut Printed) {
@@ -228,21 +258,27 @@ fn collect_volume(printed: &mut Printed) {
 fn keys_of_a_lab_match_the_documentation() {
     // The test needs root. If an ordinary user starts a lab with network namespaces, its trees are mounted
     // where `cause_observation_gap` cannot reach them.
-    let what = "the keys of a lab";
-    let Some(labs) = Labs::with_namespaces(User::Current).filter(|_| is_root(what)) else { return };
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    if !is_root("the keys of a lab") {
+        return;
+    }
+
     let mut printed = Printed::default();
     ok(labs.command("lab up --nodes 2 --mode user --net namespaces").env("UO2CB_CONSUMER_TIMEOUT", "20s"));
     for fault in ["partition", "delay 5ms", "loss 5%"] {
         labs.ok(&format!("lab {fault} 1 2"));
     }
+
     labs.cause_observation_gap();
     labs.sh(1, "rm heartbeat/R/n2");
     // Each node links itself before its peer has linked it, which is a violation.
     for node in [1, 2] {
         labs.sh(node, "ln -s $PWD/node/$(hostname) heartbeat/R");
     }
+
     labs.ok("lab --dir fast up --fast-clock --nodes 2 --set dead_threshold=31");
     labs.ok("lab --dir fast run 1 -- uo2cb lab kill 2");
+
     for dir in ["lab", "fast"] {
         let mut lab: Value = labs.json(&format!("lab --dir {dir} status --json"));
         for node in lab["nodes"].as_array_mut().unwrap().iter_mut().filter(|node| node["fenced_by"].is_null())
@@ -273,11 +309,13 @@ fn keys_of_status_watch_and_dump_match_the_documentation() {
     if !(can_mount() && is_root(what) && has_file(MKFS, what) && can_unshare(User::Current)) {
         return;
     }
+
     let mut printed = Printed::default();
     let others = [collect_partition, collect_disk_problems].map(std::thread::spawn);
     collect_user_heartbeat(&mut printed);
     collect_covered_mount(&mut printed);
     collect_volume(&mut printed);
+
     for other in others {
         for (title, keys) in other.join().unwrap().0 {
             printed.0.entry(title).or_default().extend(keys);

@@ -113,6 +113,7 @@ fn old_and_new_rule_names_are_accepted() {
 fn the_session_uses_every_listed_name() {
     let names = table(PAGE, "Commands");
     assert!(names.len() > 30);
+
     for [command, old, _] in names {
         let is_used = |(line, ..): &(&str, i32, &str)| format!(" {line} ").contains(&format!(" {old} "));
         assert!(command == "Environment" || SESSION.iter().any(is_used), "{old}");
@@ -126,10 +127,12 @@ fn the_help_shows_no_old_option() {
         if !old.starts_with("--") || old.contains(' ') {
             continue;
         }
+
         for command in commands.split("`, `") {
             let help = text(&labs.run(&format!("{command} --help")).stdout);
             let words: BTreeSet<_> = help.split(|c: char| !c.is_alphanumeric() && c != '-').collect();
-            assert!(words.contains(new) && !words.contains(old), "{command}: {old}, {new}");
+            assert!(words.contains(new), "the help of {command} lacks {new}");
+            assert!(!words.contains(old), "the help of {command} shows {old}");
         }
     }
 }

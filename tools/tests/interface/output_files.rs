@@ -24,20 +24,21 @@ fn output_to_a_descriptor_keeps_the_other_output() {
             [("stdout", ">>job"), ("stdout", ">job"), ("/dev/fd/1", "| cat >job"), ("/dev/fd/7 7>&1", ">job")]
         {
             env.write("job", "");
-            ok(&mut env
-                .shell(&format!("{{ echo before; \"$0\" {command} {path}; echo after; }} {redirection}")));
+            let script = format!("{{ echo before; \"$0\" {command} {path}; echo after; }} {redirection}");
+            ok(&mut env.shell(&script));
+
             let job = env.read("job");
-            let is_complete = job.starts_with("before\n") && job.contains(output) && job.ends_with("after\n");
-            assert!(is_complete, "{command} {path} {redirection}: {job}");
+            assert!(job.starts_with("before\n"), "{script}: the earlier output is missing: {job}");
+            assert!(job.contains(output), "{script}: the command's output is missing: {job}");
+            assert!(job.ends_with("after\n"), "{script}: the later output is missing: {job}");
         }
 
         ok(&mut env.shell(&format!("exec >job; rm job; exec \"$0\" {command} stdout")));
         assert!(env.path("stdout").is_symlink());
 
         env.write("input", "kept");
-        assert!(
-            !env.shell(&format!("\"$0\" {command} /dev/fd/7 7<input")).output().unwrap().status.success()
-        );
+        let read_only = env.shell(&format!("\"$0\" {command} /dev/fd/7 7<input")).output().unwrap();
+        assert!(!read_only.status.success(), "{command}: {read_only:?}");
         assert_eq!(env.read("input"), "kept");
     }
 }
@@ -47,7 +48,8 @@ fn a_failed_timeline_keeps_the_link_to_standard_output() {
     let env = with_log();
     env.ok("timeline log -o page");
     fails(&mut env.shell("\"$0\" timeline missing -o stdout >>page"), 1, "missing: No such file");
-    assert!(env.path("stdout").is_symlink() && env.path("page").exists());
+    assert!(env.path("stdout").is_symlink());
+    assert!(env.path("page").exists());
 }
 
 #[test]
@@ -66,7 +68,8 @@ fn a_rewritten_file_keeps_its_mode_and_links() {
 
         symlink("file", env.path("link")).unwrap();
         env.ok(&format!("{command} link"));
-        assert!(env.path("link").is_symlink() && env.read("file").contains(output));
+        assert!(env.path("link").is_symlink());
+        assert!(env.read("file").contains(output));
 
         for wanted in [0o600, 0o444, 0o664] {
             fs::set_permissions(env.path("file"), Permissions::from_mode(wanted)).unwrap();
@@ -78,7 +81,8 @@ fn a_rewritten_file_keeps_its_mode_and_links() {
         fs::hard_link(env.path("file"), env.path("second")).unwrap();
         env.ok(&format!("{command} file"));
         let second = env.read("second");
-        assert!(second.contains(output) && !second.contains("old old"), "{command}");
+        assert!(second.contains(output), "{command}: the hard link lacks the new output");
+        assert!(!second.contains("old old"), "{command}: the hard link still has the old contents");
     }
 }
 
@@ -88,11 +92,13 @@ fn a_rewritten_file_keeps_its_owner() {
     if !is_root("the owner of an output file") {
         return;
     }
+
     let env = with_log();
     for (command, output) in COMMANDS {
         env.write("file", "");
         chown(env.path("file"), Some(65534), Some(65533)).unwrap();
         env.ok(&format!("{command} file"));
+
         let file = fs::metadata(env.path("file")).unwrap();
         assert_eq!((file.uid(), file.gid()), (65534, 65533));
         assert!(env.read("file").contains(output));

@@ -56,6 +56,27 @@ impl Section {
         let cells = |row: &str| row.split('|').skip(1).map(|cell| cell.trim().replace('`', "")).collect();
         table.unwrap_or_default().lines().skip(2).map(cells).collect()
     }
+
+    fn attributes(&self) -> Vec<AttributeRow> {
+        let parse = |cells: Vec<String>| {
+            let [name, mode, default, values, ..] = &cells[..] else { panic!("too few cells: {cells:?}") };
+            AttributeRow {
+                name: name.clone(),
+                mode: mode.clone(),
+                default: default.clone(),
+                values: values.clone(),
+            }
+        };
+        self.rows("Attribute").into_iter().map(parse).collect()
+    }
+}
+
+/// A row of a section's table of attributes.
+struct AttributeRow {
+    name: String,
+    mode: String,
+    default: String,
+    values: String,
 }
 
 /// A node with all three trees mounted, and with a cluster, a node and a region that have their default values.
@@ -91,13 +112,17 @@ impl Fixture {
 
     fn step(&mut self, step: &str) -> io::Result<()> {
         let at = |path: &str| self.dir.join(path);
-        let (node, region) = (self.env.path(NODE_DIR), self.env.path(REGION_DIR));
+        let node = self.env.path(NODE_DIR);
+        let region = self.env.path(REGION_DIR);
+
         match step.split(' ').collect::<Vec<_>>()[..] {
             ["mkdir", path] => fs::create_dir(at(path)),
             ["exceed-global-regions"] => {
                 fs::remove_dir(&region).unwrap();
                 fs::write(region.with_file_name("mode"), "global").unwrap();
-                (0..32).for_each(|n| fs::create_dir(region.with_file_name(format!("r{n}"))).unwrap());
+                for n in 0..32 {
+                    fs::create_dir(region.with_file_name(format!("r{n}"))).unwrap();
+                }
                 fs::create_dir(region)
             }
             ["rmdir", path] => fs::remove_dir(at(path)),
@@ -140,7 +165,8 @@ impl Fixture {
             // This step waits only until the device is open. Waiting until the region is steady would take 8
             // s.
             ["begin-start", disk] => {
-                let (dir, disk) = (region.clone(), self.env.path(disk));
+                let dir = region.clone();
+                let disk = self.env.path(disk);
                 self.starting.push(thread::spawn(move || start(&dir, &disk)));
                 until("the region has a heartbeat thread", || {
                     !fs::read(region.join("pid")).unwrap().is_empty()
@@ -157,7 +183,9 @@ impl Drop for Fixture {
         // A thread in `starting` may still be blocked writing to the configfs attribute `dev`. Unmounting
         // makes that write fail, so that the thread can be joined.
         self.env.run("umount config");
-        self.starting.drain(..).for_each(|writer| drop(writer.join()));
+        for writer in self.starting.drain(..) {
+            let _ = writer.join();
+        }
     }
 }
 
@@ -196,33 +224,43 @@ fn log_subjects() -> Vec<(&'static str, &'static str)> {
     items.flat_map(subjects).collect()
 }
 
+/// The attributes that the page lists for a heartbeat method.
+fn documented_attributes(env: &TestEnv, method: &str) -> Attributes {
+    let mut documented = Attributes::new();
+    for section in SECTIONS.iter().filter(|section| section.methods.contains(&method)) {
+        for row in section.attributes() {
+            let path = env.path(section.dir).join(&row.name);
+            let defaults = match row.default.as_str() {
+                "see below" => {
+                    log_subjects().iter().map(|(name, value)| (path.with_file_name(name), *value)).collect()
+                }
+                "empty" => vec![(path, "")],
+                // The fixture has replaced the default `disk` with `method`.
+                "disk" => vec![(path, method)],
+                value => vec![(path, value)],
+            };
+
+            for (path, value) in defaults {
+                documented.insert(path, (row.mode.clone(), value.into()));
+            }
+        }
+    }
+    documented
+}
+
 #[test]
 fn attributes_have_the_documented_modes_and_defaults() {
     if !can_mount() {
         return;
     }
+
     let titles = PAGE.lines().filter(|line| line.starts_with("## ") && *line != "## Examples");
     assert_eq!(titles.count(), SECTIONS.len(), "a section of the page is not tested");
+
     for method in BOTH {
         let fixture = Fixture::new(&GENERAL, method);
-        let mut documented = Attributes::new();
-        for section in SECTIONS.iter().filter(|section| section.methods.contains(method)) {
-            for row in section.rows("Attribute") {
-                let path = fixture.env.path(section.dir).join(&row[0]);
-                let defaults = match row[2].as_str() {
-                    "see below" => log_subjects()
-                        .iter()
-                        .map(|(name, value)| (path.with_file_name(name), *value))
-                        .collect(),
-                    "empty" => vec![(path, "")],
-                    // The fixture has replaced the default `disk` with `method`.
-                    "disk" => vec![(path, *method)],
-                    value => vec![(path, value)],
-                };
-                documented
-                    .extend(defaults.into_iter().map(|(path, value)| (path, (row[1].clone(), value.into()))));
-            }
-        }
+        let documented = documented_attributes(&fixture.env, method);
+
         let mut found = Attributes::new();
         for tree in ["config", "sys", "debug"] {
             collect(&fixture.env.path(tree), &mut found);
@@ -244,32 +282,38 @@ fn preparation(attribute: &str) -> &'static str {
     }
 }
 
+/// Returns valid and invalid values for the page's description of an attribute's values.
+fn sample_values(description: &str) -> (Vec<String>, Vec<String>) {
+    if let Some((min, max)) = description.split_once(" to ") {
+        let outside = [min.parse::<i128>().unwrap() - 1, max.parse::<i128>().unwrap() + 1];
+        return (vec![min.into(), max.into()], outside.iter().map(i128::to_string).collect());
+    }
+
+    match description {
+        "dotted quad" => (vec!["10.1.2.255".into()], vec!["10.1.2".into()]),
+        "four characters" => (vec!["pcmk".into()], vec!["pcm".into()]),
+        // The attribute `dev` does not read back what was written. `ERROR_CASES` covers it instead.
+        "file descriptor number" => (Vec::new(), Vec::new()),
+        list => (list.split(", ").map(str::to_owned).collect(), vec!["other".into()]),
+    }
+}
+
 #[test]
 fn attributes_store_the_documented_values_and_nothing_outside_their_range() {
     if !can_mount() {
         return;
     }
+
     for section in &SECTIONS {
-        for row in section.rows("Attribute").iter().filter(|row| row[1] == "0644") {
-            let attribute = row[0].replace("SUBJECT", "TCP");
+        for row in section.attributes().iter().filter(|row| row.mode == "0644") {
+            let attribute = row.name.replace("SUBJECT", "TCP");
             let stores = |value: &str| {
                 let mut fixture = Fixture::new(section, section.methods[0]);
                 let written = fixture.run(&format!("{}write {attribute} {value}", preparation(&attribute)));
                 written.is_ok() && fs::read_to_string(fixture.dir.join(&attribute)).unwrap().trim() == value
             };
-            let (valid, invalid): (Vec<String>, Vec<String>) =
-                match (row[3].as_str(), row[3].split_once(" to ")) {
-                    (_, Some((min, max))) => {
-                        let outside = [min.parse::<i128>().unwrap() - 1, max.parse::<i128>().unwrap() + 1];
-                        (vec![min.into(), max.into()], outside.iter().map(i128::to_string).collect())
-                    }
-                    ("dotted quad", _) => (vec!["10.1.2.255".into()], vec!["10.1.2".into()]),
-                    ("four characters", _) => (vec!["pcmk".into()], vec!["pcm".into()]),
-                    // The attribute `dev` does not read back what was written. `ERROR_CASES` covers it
-                    // instead.
-                    ("file descriptor number", _) => continue,
-                    (list, None) => (list.split(", ").map(str::to_owned).collect(), vec!["other".into()]),
-                };
+            let (valid, invalid) = sample_values(&row.values);
+
             for value in valid {
                 assert!(stores(&value), "{attribute} must store {value}");
             }
@@ -402,6 +446,7 @@ fn operations_fail_with_exactly_the_documented_errors() {
     if !can_mount() {
         return;
     }
+
     assert_eq!(ERROR_CASES.len(), SECTIONS.len());
     for (section, cases) in ERROR_CASES {
         let observe = |(operation, steps): &(&str, &str)| {
@@ -409,6 +454,7 @@ fn operations_fail_with_exactly_the_documented_errors() {
             format!("{operation}: {}", Errno(error.raw_os_error().unwrap()))
         };
         let observed: BTreeSet<_> = cases.iter().map(observe).collect();
+
         let rows = section.rows("Operation");
         let documented: BTreeSet<_> = rows.iter().map(|row| format!("{}: {}", row[0], row[1])).collect();
         assert_eq!(observed, documented, "{}", section.title);

@@ -34,7 +34,8 @@ fn usage_errors_name_the_working_form() {
         ("help xyzzy", "`uo2cb help` lists"),
     ] {
         let (_, error) = env.expect_exit(guess, 2);
-        assert!(error.contains(tip) && !error.contains("watch-node"), "{guess}: {error}");
+        assert!(error.contains(tip), "{guess}: {error}");
+        assert!(!error.contains("watch-node"), "{guess}: a hidden command is suggested: {error}");
     }
 
     env.create_dirs(&["lab"]);

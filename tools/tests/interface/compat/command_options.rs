@@ -18,42 +18,59 @@ fn help(args: &[&str]) -> Option<String> {
     output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
 }
 
+fn first_token(text: &str) -> &str {
+    text.split([' ', ',']).next().unwrap_or_default()
+}
+
+/// The subcommand that a line in the help's section "Commands" introduces, other than `help`.
+fn parse_subcommand(line: &str) -> Option<&str> {
+    let name = first_token(line.strip_prefix("  ")?);
+    if name.is_empty() || name == "help" { None } else { Some(name) }
+}
+
+/// The option or argument that a line of the help introduces, such as `--log VALUE`.
+fn parse_option(line: &str) -> Option<String> {
+    // Skip descriptions, which are indented further. A wrapped description line may begin with an
+    // option name.
+    if line.starts_with("       ") {
+        return None;
+    }
+
+    let line = line.trim_start();
+    let is_annotation = ["[default", "[env", "[possible"].iter().any(|start| line.starts_with(start));
+    let entry = if line.starts_with('-') {
+        &line[line.find("--")?..]
+    } else if line.starts_with(['<', '[']) && !is_annotation {
+        line
+    } else {
+        return None;
+    };
+
+    let value = if entry.contains(" <") { " VALUE" } else { "" };
+    Some(format!("{}{value}", first_token(entry)))
+}
+
 /// Adds a line for each option and argument of a command and its subcommands.
 fn add(found: &mut BTreeSet<String>, args: &[&str]) {
     let Some(help) = help(args) else { return };
     let name = args.join(" ");
+
     let mut section = "";
     for line in help.lines() {
         if line.ends_with(':') && !line.starts_with(' ') {
             section = line;
         }
-        let first_token = |text: &str| text.split([' ', ',']).next().unwrap_or_default().to_owned();
-        match section {
-            "Commands:"
-                if line.starts_with("  ")
-                    && !line.starts_with("   ")
-                    && first_token(line.trim()) != "help" =>
-            {
-                add(found, &[args, &[&first_token(line.trim())]].concat());
-            }
-            // Skip descriptions, which are indented further. A wrapped description line may begin with an
-            // option name.
-            _ if section != "Examples:" && !line.starts_with("       ") => {
-                let line = line.trim_start();
-                // Extract an option and its value name, such as `--log <FILE>`, without the help text.
-                let long = line.strip_prefix("-").and_then(|_| line.find("--")).map(|at| &line[at..]);
-                let entry = long.or_else(|| Some(line).filter(|line| line.starts_with(['<', '['])));
-                let entry = entry.filter(|entry| {
-                    !["[default", "[env", "[possible"].iter().any(|other| entry.starts_with(other))
-                });
-                if let Some(entry) = entry {
-                    let takes = if entry.contains(" <") { " VALUE" } else { "" };
-                    found.insert(format!("{name} {}{takes}", first_token(entry)));
-                }
-            }
-            _ => {}
+        if section == "Examples:" {
+            continue;
+        }
+
+        if let ("Commands:", Some(subcommand)) = (section, parse_subcommand(line)) {
+            add(found, &[args, &[subcommand]].concat());
+        } else if let Some(option) = parse_option(line) {
+            found.insert(format!("{name} {option}"));
         }
     }
+
     found.insert(name);
 }
 
@@ -83,6 +100,7 @@ fn commands_and_options_still_exist() {
     for release in RELEASED {
         let then = lines(&recorded(release, "options.txt"));
         assert!(then.len() > 40, "{release}");
+
         // Do not compare positional arguments, because they may be renamed or become repeatable.
         let argument = |line: &&String| line.contains(['<', '[']);
         let gone: Vec<_> =
@@ -104,7 +122,9 @@ fn first_readme_scripts(readme: &str) -> Vec<String> {
             .filter(|line| !line.starts_with("cargo ") && !line.starts_with("echo user "));
         lines.map(|line| format!("{line}\n")).collect::<String>()
     };
-    let (node, end) = (section("You want to see"), "cd /\nuo2cb umount /tmp/o2cb\n");
+
+    let node = section("You want to see");
+    let end = "cd /\nuo2cb umount /tmp/o2cb\n";
     let user = format!("541cf0a, user heartbeat\n{node}{}{end}", section("You write a cluster stack"));
     let node = node.replace(" --heartbeat-mode user", "");
     let disk = format!("541cf0a, disk heartbeat\n{node}{}{end}", section("You want nodes that heartbeat"));
@@ -124,6 +144,7 @@ fn commands_of_the_readme_work() {
         sections.extend(readme(release).split("## ").filter(own).map(str::to_owned));
     }
     assert!(sections.len() > 4);
+
     run_sections(&sections);
 }
 
@@ -133,6 +154,7 @@ fn sandbox_commands_of_the_readme_work() {
     if let Err(why) = Command::new("mkfs.ocfs2").arg("-V").output() {
         return skip(&format!("package ocfs2-tools: {why}"));
     }
+
     let readme = readme("5d85687");
     let section = readme.split("## ").find(|section| section.contains("mkfs.ocfs2")).unwrap();
     run_sections(&[section.to_owned()]);
@@ -143,27 +165,30 @@ fn run_sections(sections: &[String]) {
     if !can_mount() {
         return;
     }
-    let program = program();
-    let path = format!("{}:/usr/bin:/bin:/usr/sbin:/sbin", program.parent().unwrap().display());
-    let run = |section: &str| {
-        let (title, commands) = section.split_once('\n').unwrap();
-        let port = uo2cb_test_support::port::reserve().to_string();
-        let env = TestEnv::new();
-        let mut shell = env.external("bash");
-        // Redirect paths in /tmp to the test's directory. The README of the first release mounts at
-        // /tmp/o2cb, and that directory may already exist on this host.
-        let commands =
-            commands.replace("7777", &port).replace("/tmp/", &format!("{}/", env.dir.path().display()));
-        shell.args(["-euxc", &format!("umask 077; mkdir run work; cd work\n{commands}")]);
-        let output = shell.env("PATH", &path).output().unwrap();
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{title}: {stderr}");
-        assert!(!env.has_mounts(), "{title}");
-    };
-    let run = &run;
+
     thread::scope(|scope| {
         for section in sections {
-            scope.spawn(move || run(section));
+            scope.spawn(move || run_section(section));
         }
     });
+}
+
+fn run_section(section: &str) {
+    let program = program();
+    let path = format!("{}:/usr/bin:/bin:/usr/sbin:/sbin", program.parent().unwrap().display());
+    let (title, commands) = section.split_once('\n').unwrap();
+    let port = uo2cb_test_support::port::reserve().to_string();
+    let env = TestEnv::new();
+
+    let mut shell = env.external("bash");
+    // Redirect paths in /tmp to the test's directory. The README of the first release mounts at
+    // /tmp/o2cb, and that directory may already exist on this host.
+    let commands =
+        commands.replace("7777", &port).replace("/tmp/", &format!("{}/", env.dir.path().display()));
+    shell.args(["-euxc", &format!("umask 077; mkdir run work; cd work\n{commands}")]);
+    let output = shell.env("PATH", &path).output().unwrap();
+
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{title}: {stderr}");
+    assert!(!env.has_mounts(), "{title}");
 }

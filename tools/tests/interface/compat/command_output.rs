@@ -119,6 +119,13 @@ bridge fenced n1
 bridge corosync --fence frob
 ";
 
+/// On a host without user namespaces, the releases had no fallback to announce.
+fn without_fallback_notice(stderr: &[u8]) -> Vec<u8> {
+    let lines = stderr.split_inclusive(|byte| *byte == b'\n');
+    let is_notice = |line: &&[u8]| String::from_utf8_lossy(line).contains("using the ptrace fallback");
+    lines.filter(|line| !is_notice(line)).flatten().copied().collect()
+}
+
 /// Runs the commands in `LINES`. For each command, the result has the exit status, the output streams that
 /// were used, and the JSON keys.
 pub(crate) fn run_all() -> BTreeSet<String> {
@@ -127,6 +134,7 @@ pub(crate) fn run_all() -> BTreeSet<String> {
     env.create_dirs(&["o", "o2", "full"]);
     fs::DirBuilder::new().mode(0o700).create(env.run_dir()).unwrap();
     fs::write(env.path("full/x"), "x").unwrap();
+
     let mut results = BTreeSet::new();
     for (number, line) in LINES.lines().enumerate() {
         // The releases were refused the network of PID 1. Root may join it on some hosts, so name a missing process.
@@ -137,16 +145,16 @@ pub(crate) fn run_all() -> BTreeSet<String> {
             symlink(cluster.join("node").join(node), cluster.join("heartbeat/R").join(node)).unwrap();
             continue;
         }
+
         let mut output = env.command("").args(&args).output().unwrap();
-        // On a host without user namespaces, the releases had no fallback to announce.
-        let lines = output.stderr.split_inclusive(|byte| *byte == b'\n');
-        let is_notice = |line: &&[u8]| String::from_utf8_lossy(line).contains("using the ptrace fallback");
-        output.stderr = lines.filter(|line| !is_notice(line)).flatten().copied().collect();
+        output.stderr = without_fallback_notice(&output.stderr);
 
         let if_used = |stream: &[u8], name| if stream.is_empty() { "" } else { name };
-        let (out, err) = (if_used(&output.stdout, " out"), if_used(&output.stderr, " err"));
+        let out = if_used(&output.stdout, " out");
+        let err = if_used(&output.stderr, " err");
         let status = output.status.code().map_or("killed".into(), |status| status.to_string());
         results.insert(format!("{number:03} {line}: {status}{out}{err}"));
+
         if args.contains(&"--json") {
             for value in String::from_utf8_lossy(&output.stdout).lines() {
                 let value: Value = serde_json::from_str(value).unwrap();
@@ -166,11 +174,12 @@ fn command_results_are_unchanged() {
     if !can_mount() {
         return;
     }
+
     let now = run_all();
     for release in &RELEASED[1..] {
         let then = expected_keys(release, "answers.txt");
         assert!(then.len() > LINES.lines().count(), "{release}");
         let gone: Vec<_> = then.difference(&now).filter(|line| !CHANGED.contains(&line.as_str())).collect();
-        assert!(gone.is_empty(), "{release} answered so: {gone:#?}");
+        assert!(gone.is_empty(), "these results of {release} have changed: {gone:#?}");
     }
 }

@@ -21,6 +21,19 @@ pub(crate) fn rows(disk: &[u8]) -> String {
     sectors.map(|(number, bytes)| format!("{number} {}\n", hex(bytes).trim_end_matches('0'))).collect()
 }
 
+/// Creates a disk image from the text that [`rows`] returns.
+fn restore_disk(path: &Path, rows: &str) {
+    let disk = fs::OpenOptions::new().create_new(true).write(true).open(path).unwrap();
+    disk.set_len(256 * SECTOR as u64).unwrap();
+
+    for row in rows.lines() {
+        let (number, hex) = row.split_once(' ').unwrap();
+        let digits: Vec<_> = hex.chars().map(|digit| digit.to_digit(16).unwrap() as u8).collect();
+        let bytes: Vec<_> = digits.chunks(2).map(|pair| pair[0] * 16 + pair.get(1).unwrap_or(&0)).collect();
+        disk.write_all_at(&bytes, number.parse::<u64>().unwrap() * SECTOR as u64).unwrap();
+    }
+}
+
 /// Makes a node self-fence because of disk write errors, and returns its fence record.
 pub(crate) fn fence() -> String {
     let env = TestEnv::new();
@@ -28,12 +41,15 @@ pub(crate) fn fence() -> String {
     let mut node = node.unwrap();
     until("it is mounted", || env.at("cluster").exists());
     env.create_cluster();
+
     // `dead_threshold` can be changed only while no region exists.
     fs::remove_dir(env.at("cluster/c/heartbeat/R")).unwrap();
     fs::write(env.at("cluster/c/heartbeat/dead_threshold"), "4").unwrap();
     fs::create_dir(env.at("cluster/c/heartbeat/R")).unwrap();
+
     env.ok("format shared");
     start_region(&env);
+
     assert_eq!(node.wait().unwrap().code(), Some(86));
     fs::read_to_string(record_in(&env.path("run")).unwrap()).unwrap()
 }
@@ -49,26 +65,23 @@ fn disks_are_read_and_used() {
     if !can_mount() {
         return;
     }
+
     let check = |release: &str| {
         let env = TestEnv::new();
-        let disk = fs::OpenOptions::new().create_new(true).write(true).open(env.path("shared")).unwrap();
-        disk.set_len(256 * SECTOR as u64).unwrap();
-        for row in fs::read_to_string(recorded(release, "disk.txt")).unwrap().lines() {
-            let (number, hex) = row.split_once(' ').unwrap();
-            let digits: Vec<_> = hex.chars().map(|digit| digit.to_digit(16).unwrap() as u8).collect();
-            let bytes: Vec<_> =
-                digits.chunks(2).map(|pair| pair[0] * 16 + pair.get(1).unwrap_or(&0)).collect();
-            disk.write_all_at(&bytes, number.parse::<u64>().unwrap() * SECTOR as u64).unwrap();
-        }
+        restore_disk(&env.path("shared"), &fs::read_to_string(recorded(release, "disk.txt")).unwrap());
+
         let dump: Value = serde_json::from_str(&env.ok("dump shared --once --json")).unwrap();
-        assert_eq!((&dump["start_block"], &dump["blocks"]), (&1.into(), &255.into()), "{release}: {dump}");
+        assert_eq!(dump["start_block"], 1, "{release}: {dump}");
+        assert_eq!(dump["blocks"], 255, "{release}: {dump}");
         let slots = dump["slots"].as_array().unwrap();
         assert!(slots.iter().any(|slot| slot["node"] == 1), "{release}: {dump}");
+
         env.ok("mount config");
         env.create_cluster();
         start_region(&env);
         assert_eq!(env.json::<Value>("status --json")["regions"][0]["up"][0]["name"], "n1", "{release}");
     };
+
     // Each region takes eight seconds to become steady, so wait for all of them at the same time.
     thread::scope(|scope| {
         for release in RELEASED {
@@ -85,7 +98,9 @@ fn json_logs_make_a_timeline() {
         fs::copy(recorded(release, "log.json"), env.path("log")).unwrap();
         env.ok("timeline log -o page.html");
         let page = fs::read_to_string(env.path("page.html")).unwrap();
-        assert!(page.contains("n1") && page.contains("n2"), "{release}");
+        for node in ["n1", "n2"] {
+            assert!(page.contains(node), "{release}: the timeline lacks {node}");
+        }
     }
 }
 
@@ -94,22 +109,25 @@ fn old_fence_records_are_reported() {
     if !can_mount() {
         return;
     }
+
     for release in &RELEASED[1..] {
         let env = TestEnv::new();
         let record = fs::read_to_string(recorded(release, "fence.json")).unwrap();
         let mut record: Value = serde_json::from_str(record.lines().next().unwrap()).unwrap();
         record["place"] = fs::canonicalize(env.path("config")).unwrap().to_str().unwrap().into();
+
         // The name of the fence record file depends on the mount point. To learn the name, start a node and
         // see which file it creates.
         env.ok("mount config");
         let file = record_in(&env.path("run")).unwrap();
         env.ok("umount config");
+
         fs::write(file, format!("{record}\n")).unwrap();
         env.ok("mount config");
+
         let last = &env.json::<Value>("status --json")["last_fence"];
-        assert_eq!(
-            (&last["why"], &last["time"], &last["pid"]),
-            (&record["why"], &record["time"], &record["pid"])
-        );
+        for key in ["why", "time", "pid"] {
+            assert_eq!(last[key], record[key], "{release}: {key}");
+        }
     }
 }

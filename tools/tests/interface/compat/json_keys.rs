@@ -68,6 +68,7 @@ pub(crate) fn add(keys: &mut BTreeSet<String>, at: &str, value: &Value) {
     if !at.ends_with(' ') {
         keys.insert(format!("{at} {kind}"));
     }
+
     match value {
         Value::Array(all) => all.iter().for_each(|value| add(keys, &format!("{at}[]"), value)),
         Value::Object(members) => {
@@ -88,14 +89,32 @@ fn add_lines(keys: &mut BTreeSet<String>, at: &str, lines: &str) {
 fn spawn_logged(env: &TestEnv, arguments: &str) -> Child {
     let file = env.path(arguments.split(' ').next().unwrap());
     let child = env.command(arguments).stdout(File::create(&file).unwrap()).stderr(Stdio::null()).spawn();
-    until("it follows", || !fs::read_to_string(&file).unwrap().is_empty());
+    until("the command has printed a line", || !fs::read_to_string(&file).unwrap().is_empty());
     child.unwrap()
+}
+
+/// Sends the [`REQUESTS`], the last of which stops the node. Returns the responses, one per line.
+fn send_requests(env: &TestEnv) -> String {
+    let mut socket = UnixStream::connect(env.socket().unwrap()).unwrap();
+    let mut reader = BufReader::new(socket.try_clone().unwrap());
+
+    let mut responses = String::new();
+    for request in REQUESTS {
+        writeln!(socket, "{request}").unwrap();
+        reader.read_line(&mut responses).unwrap();
+    }
+
+    until("the connection ends with the node", || reader.read_line(&mut String::new()).unwrap() == 0);
+    responses
 }
 
 /// Runs a fixed sequence of commands in each heartbeat mode. Returns the JSON keys of both runs, the log of
 /// the `user` run, and the disk contents of the `disk` run.
 pub(crate) fn run_session() -> (BTreeSet<String>, String, Vec<u8>) {
-    let (mut keys, mut log, mut disk) = (BTreeSet::new(), String::new(), Vec::new());
+    let mut keys = BTreeSet::new();
+    let mut log = String::new();
+    let mut disk = Vec::new();
+
     for mode in ["user", "disk"] {
         let env = TestEnv::new();
         env.ok(&format!("mount config --heartbeat-mode {mode} --log log --log-format json"));
@@ -106,6 +125,7 @@ pub(crate) fn run_session() -> (BTreeSet<String>, String, Vec<u8>) {
             env.ok("format shared");
             start_region(&env);
         }
+
         let mut watch = spawn_logged(&env, "watch --json");
         let mut hold = spawn_logged(&env, "hold R --json");
         add(&mut keys, &format!("{mode} status "), &env.json::<Value>("status --json"));
@@ -117,19 +137,14 @@ pub(crate) fn run_session() -> (BTreeSet<String>, String, Vec<u8>) {
             disk = fs::read(env.path("shared")).unwrap();
         }
         fs::write(env.at("cluster/c/idle_timeout_ms"), "soon").unwrap_err();
+
         let pid = rustix::process::Pid::from_child(&hold);
         rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
         keys.insert(format!("{mode} hold ends with {}", hold.wait().unwrap().code().unwrap()));
-        let mut socket = UnixStream::connect(env.socket().unwrap()).unwrap();
-        let mut responses = BufReader::new(socket.try_clone().unwrap());
-        for request in REQUESTS {
-            writeln!(socket, "{request}").unwrap();
-            let mut response = String::new();
-            responses.read_line(&mut response).unwrap();
-            add_lines(&mut keys, &format!("{mode} socket"), &response);
-        }
-        until("the connection ends with the node", || responses.read_line(&mut String::new()).unwrap() == 0);
+
+        add_lines(&mut keys, &format!("{mode} socket"), &send_requests(&env));
         keys.insert(format!("{mode} watch ends with {}", watch.wait().unwrap().code().unwrap()));
+
         for name in ["watch", "hold"] {
             add_lines(&mut keys, &format!("{mode} {name}"), &fs::read_to_string(env.path(name)).unwrap());
         }
@@ -147,6 +162,7 @@ fn json_keys_are_unchanged() {
     if !can_mount() {
         return;
     }
+
     let (now, ..) = run_session();
     for release in RELEASED {
         let then = expected_keys(release, "keys.txt");
@@ -165,15 +181,16 @@ fn documented_keys_are_still_documented() {
     let mut title = "";
     let socket = fs::read_to_string(docs.join("control-socket.md")).unwrap();
     let output = fs::read_to_string(docs.join("json-output.md")).unwrap();
+
     for line in socket.lines().chain(output.lines()) {
         if line.starts_with("## ") {
             title = line;
         }
-        let row = line.strip_prefix("| `").and_then(|row| row.split(" | ").next());
-        now.extend(
-            row.into_iter().flat_map(|row| row.split('`').step_by(2)).map(|key| format!("{title}: {key}")),
-        );
+        let Some(row) = line.strip_prefix("| `") else { continue };
+        let first_cell = row.split(" | ").next().unwrap();
+        now.extend(first_cell.split('`').step_by(2).map(|key| format!("{title}: {key}")));
     }
+
     for release in &RELEASED[1..] {
         let then = lines(&recorded(release, "documented.txt"));
         let then: BTreeSet<_> = then.iter().map(|line| with_current_heading(line)).collect();

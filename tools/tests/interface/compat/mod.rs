@@ -54,10 +54,12 @@ fn record() {
         let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
         fs::write(recorded(&release, name), text).unwrap();
     };
+
     write("options.txt", command_options::options());
     let (keys, log, disk) = json_keys::run_session();
     write("keys.txt", keys);
     fs::write(recorded(&release, "disk.txt"), file_formats::rows(&disk)).unwrap();
+
     // The first release logged no events and wrote no fence records.
     if release != RELEASED[0] {
         write("answers.txt", command_output::run_all());

@@ -20,31 +20,39 @@ use uo2cb_test_support::poll::until;
 use crate::common::{TestEnv, can_mount, program};
 use crate::interface::compat::{lines, recorded};
 
+/// Removes the keys of a status response that the first release did not have.
+fn remove_newer_keys(response: &mut Value) {
+    let Some(status) = response.get_mut("status").and_then(Value::as_object_mut) else { return };
+    let known = lines(&recorded("541cf0a", "keys.txt"));
+    status.retain(|key, _| known.iter().any(|line| line.starts_with(&format!("user status {key} "))));
+
+    assert!(!status.contains_key("devices"), "{status:?}");
+    assert!(status.contains_key("mounts"), "{status:?}");
+}
+
 fn serve(client: UnixStream, node: &Path) {
     let node = UnixStream::connect(node).unwrap();
-    let (mut to_client, mut to_node) = (client.try_clone().unwrap(), node.try_clone().unwrap());
-    let ends = client.try_clone().unwrap();
+    let mut to_client = client.try_clone().unwrap();
+    let mut to_node = node.try_clone().unwrap();
+    let errors_to_client = client.try_clone().unwrap();
+
     let responses = thread::spawn(move || {
         for line in BufReader::new(node).lines().map_while(Result::ok) {
             let mut line: Value = serde_json::from_str(&line).unwrap();
-            if let Some(status) = line.get_mut("status").and_then(Value::as_object_mut) {
-                let known = lines(&recorded("541cf0a", "keys.txt"));
-                status.retain(|key, _| {
-                    known.iter().any(|line| line.starts_with(&format!("user status {key} ")))
-                });
-                assert!(!status.contains_key("devices") && status.contains_key("mounts"));
-            }
+            remove_newer_keys(&mut line);
             let _ = writeln!(to_client, "{line}");
         }
         let _ = to_client.shutdown(std::net::Shutdown::Both);
     });
+
     for line in BufReader::new(client).lines().map_while(Result::ok) {
         if line.contains(r#""node""#) {
-            let _ = writeln!(&ends, "{}", json!({"error": {"message": "unknown request"}}));
+            let _ = writeln!(&errors_to_client, "{}", json!({"error": {"message": "unknown request"}}));
         } else if writeln!(to_node, "{line}").is_err() {
             break;
         }
     }
+
     let _ = to_node.shutdown(std::net::Shutdown::Both);
     responses.join().unwrap();
 }
@@ -52,13 +60,17 @@ fn serve(client: UnixStream, node: &Path) {
 fn start_old_node() -> TestEnv {
     let env = TestEnv::new();
     env.ok("mount config --heartbeat-mode user");
-    let (socket, real_socket) = (env.socket().unwrap(), env.path("behind"));
+
+    let socket = env.socket().unwrap();
+    let real_socket = env.path("behind");
     fs::rename(&socket, &real_socket).unwrap();
     fs::remove_file(format!("{}.mounts", socket.display())).unwrap();
+
     let listener = UnixListener::bind(&socket).unwrap();
     thread::spawn(move || {
         for client in listener.incoming() {
-            let (client, real_socket) = (client.unwrap(), real_socket.clone());
+            let client = client.unwrap();
+            let real_socket = real_socket.clone();
             thread::spawn(move || serve(client, &real_socket));
         }
     });
@@ -92,12 +104,15 @@ fn find_and_end_old_nodes() {
         let mounted = || {
             fs::read_to_string("/proc/self/mountinfo").unwrap().contains(env.path("config").to_str().unwrap())
         };
+
         for which in ["status", "status --mount config", "status --mount config/cluster"] {
             assert!(env.ok(which).contains("heartbeat  user"), "{which:?}");
         }
+
         let again = env.run("mount config");
         assert!(String::from_utf8_lossy(&again.stderr).contains("already mounted there (pid"), "{again:?}");
         assert!(mounted());
+
         if all {
             env.ok("umount --all");
         } else {

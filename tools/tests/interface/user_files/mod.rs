@@ -114,8 +114,10 @@ fn a_file_that_is_edited_while_a_check_runs_is_kept() {
     let mut first = KillOnDrop(check(1000).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
     let mut lines = stdout_lines(&mut first.0);
     lines.find(|line| line.contains("replay:")).unwrap();
+
     let mut schedule = fs::File::options().append(true).open(labs.path("check/3/schedule.txt")).unwrap();
     writeln!(schedule, "# mine").unwrap();
+
     kill(first.0.id() as i32, libc::SIGTERM);
     lines.for_each(drop);
     wait_for_exit(&mut first.0);
@@ -135,6 +137,7 @@ fn output_in_a_private_working_directory_causes_a_warning() {
         command
             .args(["--map-root-user", "--mount", "sh", "-ec", &script])
             .arg(labs.program_for_user_namespace());
+
         let (_, errors) = expect_exit(&mut command, 0);
         assert_eq!(errors.contains(&format!("{dir} are discarded")), is_private, "{dir}: {errors}");
     }
