@@ -1,6 +1,6 @@
 //! Ansible in the sandbox.
 
-use super::{can_run, root_can_run};
+use super::fixture::{can_run, root_can_run};
 use crate::common::{AS_NOBODY, TestEnv, User, assert_contains_all, has_file, ok};
 
 fn can_run_ansible() -> bool {

@@ -4,7 +4,7 @@
 use std::fs;
 use std::process::Stdio;
 
-use super::can_run;
+use super::fixture::can_run;
 use crate::common::{
     TestEnv, User, expect_error, for_each_user, has_file, has_terminated, ok, stderr_of, stdout_lines, until,
 };

@@ -4,7 +4,7 @@
 //! still current. To regenerate it, run this command in `dlm/`, with an empty 1 MiB image: `uo2cb run --vm
 //! --disk IMAGE -- sh -c 'sh online.sh && perl probe.pl >kernel.txt'`.
 
-use super::can_run;
+use super::fixture::can_run;
 use crate::common::labs::Labs;
 use crate::common::{User, collapse_whitespace, for_each_user, ok, until};
 

@@ -2,7 +2,7 @@
 
 use uo2cb_sys::escape::shell_quote;
 
-use super::{can_run, create_disk};
+use super::fixture::{can_run, create_disk};
 use crate::common::terminal::Terminal;
 use crate::common::{TestEnv, User, has_file, program, text};
 

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use super::{can_run, create_disk};
+use super::fixture::{can_run, create_disk};
 use crate::common::labs::Labs;
 use crate::common::{User, for_each_user, ok, until};
 

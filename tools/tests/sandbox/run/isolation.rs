@@ -11,7 +11,7 @@ mod nodes;
 
 use std::process::Command;
 
-use super::wrap_in_shell;
+use super::fixture::wrap_in_shell;
 use crate::common::table::{SEPARATOR, assert_outputs, parse_table};
 use crate::common::{User, text};
 

@@ -1,6 +1,6 @@
 //! The emulated kernel modules look the same to every tool, and can be loaded and removed.
 
-use super::{can_run, check_table_with_functions};
+use super::fixture::{can_run, check_table_with_functions};
 use crate::common::labs::Labs;
 use crate::common::table::check_table;
 use crate::common::{User, for_each_user, has_file};

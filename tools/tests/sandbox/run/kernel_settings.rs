@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use super::can_run;
+use super::fixture::can_run;
 use crate::common::labs::Labs;
 use crate::common::table::{assert_outputs, parse_table, run_scripts};
 use crate::common::{PYTHON, User, for_each_user, has_file, ok, text};

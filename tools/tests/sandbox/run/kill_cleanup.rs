@@ -4,7 +4,7 @@ use std::fs;
 use std::thread;
 use std::time::Duration;
 
-use super::{can_run, create_disk};
+use super::fixture::{can_run, create_disk};
 use crate::common::labs::{Labs, O2CB_TIMEOUTS};
 use crate::common::random_kill::{MarkedProcesses, Role, kill_count_and_rng};
 use crate::common::{TestEnv, User, for_each_user, until};

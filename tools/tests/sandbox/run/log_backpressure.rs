@@ -4,7 +4,7 @@ use std::io;
 use std::thread;
 use std::time::Duration;
 
-use super::can_run;
+use super::fixture::can_run;
 use crate::common::small_pipe::{CALLS, small_pipe};
 use crate::common::{User, assert_contains_all, text, until};
 

@@ -4,10 +4,10 @@ use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::Stdio;
 
-use super::{can_run, root_can_run, wrap_in_shell};
+use super::fixture::{can_run, root_can_run, wrap_in_shell};
 use crate::common::processes::{KillOnDrop, has_terminated};
 use crate::common::table::check_table;
-use crate::common::{User, fails, for_each_user, text, until};
+use crate::common::{User, expect_exit, fails, for_each_user, text, until};
 
 /// Each row has the form `SCRIPT => OUTPUT`.
 /// - The first row checks that the network namespace is private, before later rows send any packet.
@@ -107,3 +107,43 @@ fn net_does_not_mistake_the_namespace_probe_for_init() {
         exec sh run "$@""#,
     );
 }
+
+fn sandboxes_can_share_a_network(user: User) {
+    if !can_run(user) {
+        return;
+    }
+
+    let (_env, mut command) = user.command(&["--", "sleep", "1000"]);
+    let mut first = command.spawn().unwrap();
+    // Deliberately do not wait for the first sandbox. `--net` must work even if that sandbox has not yet
+    // created its network namespace.
+    let net = first.id().to_string();
+    let own = fs::read_link("/proc/self/ns/net").unwrap();
+    let network = |net: &str| {
+        let (_env, mut command) = user.command(&["--net", net, "--", "readlink", "/proc/self/ns/net"]);
+        expect_exit(&mut command, 0).0
+    };
+
+    let shared = network(&net);
+    assert!(shared.starts_with("net:["), "{user:?}: {shared}");
+    assert_eq!(network(&net), shared, "{user:?}: a second sandbox joins the same network");
+    assert_ne!(network("private"), shared, "{user:?}");
+    assert_ne!(shared.trim(), own.to_str().unwrap());
+    assert_eq!(network("host").trim(), own.to_str().unwrap());
+
+    // `--net PID` must reject a process outside any sandbox, such as a timeout(1) wrapper or this test.
+    let output = user.run(&["--net", &std::process::id().to_string(), "--", "true"]);
+    let stderr = text(&output.stderr);
+    // The user `nobody` gets a different error, because it may not open the namespaces of the test process.
+    let why = if user == User::Current {
+        "is in the same network namespace as this command"
+    } else {
+        "cannot open the network namespace"
+    };
+    assert!(!output.status.success(), "{stderr}");
+    assert!(stderr.contains(why), "{stderr}");
+
+    first.kill().unwrap();
+    first.wait().unwrap();
+}
+for_each_user!(sandboxes_can_share_a_network);

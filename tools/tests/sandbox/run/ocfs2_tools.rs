@@ -1,6 +1,6 @@
 //! Runs Debian's unmodified ocfs2-tools in the sandbox.
 
-use super::{can_run, create_disk, root_can_run};
+use super::fixture::{can_run, create_disk, root_can_run};
 use crate::common::table::run_scripts;
 use crate::common::{User, for_each_user, has_file, ok, text};
 

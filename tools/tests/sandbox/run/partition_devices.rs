@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 
-use super::{can_run, create_disk, root_can_run};
+use super::fixture::{can_run, create_disk, root_can_run};
 use crate::common::table::check_table;
 use crate::common::{TestEnv, User, has_file, stderr_of};
 

@@ -1,6 +1,6 @@
 //! systemctl, service and invoke-rc.d in the sandbox.
 
-use super::{can_run, check_table_with_functions};
+use super::fixture::{can_run, check_table_with_functions};
 use crate::common::labs::Labs;
 use crate::common::table::check_table;
 use crate::common::{TestEnv, User, for_each_user, has_file, is_root, ok};

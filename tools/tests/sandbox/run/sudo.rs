@@ -1,6 +1,6 @@
 //! The replacement for sudo and su in an ordinary user's sandbox.
 
-use super::can_run;
+use super::fixture::can_run;
 use crate::common::table::check_table;
 use crate::common::{User, for_each_user};
 

@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use super::{can_run, root_can_run, wrap_in_shell};
+use super::fixture::{can_run, root_can_run, wrap_in_shell};
 use crate::common::labs::Labs;
 use crate::common::table::run_scripts;
 use crate::common::{User, for_each_user, has_file, ok};

@@ -1,6 +1,6 @@
 //! `uo2cb run` on a terminal.
 
-use super::can_run;
+use super::fixture::can_run;
 use crate::common::terminal::Terminal;
 use crate::common::{User, for_each_user, has_file, processes, until};
 

@@ -1,9 +1,9 @@
 //! Isolation of block devices. A sandbox may write to unused disks, which count as the user's data. It may
 //! not change disks that are in use, or detach the host's loop devices.
 
-use super::super::root_can_run;
 use super::check_on_host;
 use crate::common::TestEnv;
+use crate::sandbox::run::fixture::root_can_run;
 
 /// Prepares a host with two loop devices: `$used` is mounted, and `$spare` is attached but unused.
 const SETUP: &str = include_str!("disks_host.sh");

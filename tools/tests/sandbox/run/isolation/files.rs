@@ -4,10 +4,10 @@ use std::fs;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use super::super::can_run;
 use super::on_host;
 use crate::common::table::check_table;
 use crate::common::{User, for_each_user};
+use crate::sandbox::run::fixture::{can_run, root_can_run};
 
 /// A script that simulates a container with writable bind mounts in its system directories. The sources of
 /// these mounts are below `./host`. After running the tested command, the script writes the names of the
@@ -84,7 +84,7 @@ fn share_rejects_paths_that_the_sandbox_needs() {
 #[test]
 #[ignore = "host tier: needs root, to mount in a mount namespace"]
 fn system_directories_are_copy_on_write_in_an_overlay_container() {
-    if !super::super::root_can_run() {
+    if !root_can_run() {
         return;
     }
 

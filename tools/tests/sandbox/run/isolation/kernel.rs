@@ -1,9 +1,9 @@
 //! Checks that the sandbox cannot change kernel state that has no namespace.
 
-use super::super::can_run;
 use super::on_host;
 use crate::common::table::check_table;
 use crate::common::{User, for_each_user};
+use crate::sandbox::run::fixture::can_run;
 
 /// A script that simulates a host with a tmpfs at `data`, and runs the tested command. It then checks that
 /// `data` is still writable and that the command created no message queue on the host.

@@ -1,8 +1,8 @@
 //! Isolation of lab nodes: their network, /dev/shm, identity files and shared directories.
 
-use super::super::can_run;
 use super::check_on_host;
 use crate::common::{TestEnv, User, for_each_user};
+use crate::sandbox::run::fixture::can_run;
 
 /// A script that starts a lab on the host's loopback network. It also creates the helper `./ip [MTU]`, which
 /// prints the MTU of `lo`. If `MTU` is given, the helper first sets it with SIOCSIFMTU.

@@ -1,0 +1,82 @@
+//! Disks that `--device` adds to the sandbox.
+
+use std::fs;
+
+use super::fixture::{can_run, create_disk};
+use crate::common::table::{check_rows, check_table};
+use crate::common::{User, for_each_user, text};
+
+fn rejected_devices_are_not_modified(user: User) {
+    if !can_run(user) {
+        return;
+    }
+
+    let (env, _) = user.command(&[]);
+    let images = ["a", "b"].map(|dir| env.path(dir).join("disk.img"));
+    for image in &images {
+        fs::create_dir(image.parent().unwrap()).unwrap();
+        fs::write(image, "something").unwrap();
+    }
+
+    let devices = images.each_ref().map(|image| format!("--device={}", image.display()));
+    user.expect_error(&[&devices[0], &devices[1], "--", "true"], 2, "two disks are named disk.img");
+
+    let output = user.run(&["--device", &format!("{}=fuse", images[0].display()), "--", "true"]);
+    let err = text(&output.stderr);
+    assert!(err.contains("/dev/fuse is already used for something other than a disk"), "{err}");
+
+    for image in &images {
+        assert_eq!(fs::read_to_string(image).unwrap(), "something", "{image:?}");
+    }
+}
+for_each_user!(rejected_devices_are_not_modified);
+
+/// Tools that list disks must show the `--device` name, not the name of the loop device.
+fn disk_appears_under_its_given_name(user: User) {
+    if !can_run(user) {
+        return;
+    }
+
+    let steps = [
+        ("awk '{ print $4 }' /proc/partitions | grep -c '^sdx$'", "1"),
+        ("lsblk -n -o NAME,SIZE /dev/sdx 2>/dev/null || lsblk -n -o NAME,SIZE | grep sdx", "sdx 2M"),
+        ("cat /sys/block/sdx/size", "4096"),
+        ("cat /sys/class/block/sdx/size", "4096"),
+        ("readlink -f /sys/dev/block/$(cat /sys/block/sdx/dev)", "/sys/devices/virtual/block/sdx"),
+        ("grep DEVNAME /sys/block/sdx/uevent", "DEVNAME=sdx"),
+        // The loop device behind sdx must not be listed.
+        ("grep -h -s -x -F \"$PWD/disk\" /sys/block/loop*/loop/backing_file", ""),
+        ("for disk in /sys/block/*; do test -e /dev/${disk##*/} || echo $disk; done", ""),
+    ];
+
+    let (env, command) = user.command(&["--device", "disk=sdx"]);
+    create_disk(&env, user, 2 << 20);
+    check_rows(command, &steps);
+}
+for_each_user!(disk_appears_under_its_given_name);
+
+fn disk_name_may_include_directories(user: User) {
+    if !can_run(user) {
+        return;
+    }
+
+    let (env, command) = user.command(&["--device", "disk=mapper/uo2cb/mpatha"]);
+    create_disk(&env, user, 2 << 20);
+    let rows = "
+        readlink -f /dev/mapper/uo2cb/mpatha => /dev/mpatha
+        cat /sys/block/mpatha/size => 4096
+        printf text | dd of=/dev/mapper/uo2cb/mpatha conv=notrunc,fsync status=none; head -c 4 disk => text";
+    check_table(command, rows);
+    assert!(!fs::exists("/dev/mapper/uo2cb").unwrap());
+
+    for (name, message) in [
+        ("shm/x", "/dev/shm is already used"),
+        ("fd/x", "/dev/fd is already used"),
+        ("null/x", "/dev/null is already used"),
+        ("mapper/null", "/dev/null is already used"),
+        ("mapper/../../tmp/x", "NAME is relative to /dev"),
+    ] {
+        user.expect_error(&["--device", &format!("disk={name}"), "--", "true"], 2, message);
+    }
+}
+for_each_user!(disk_name_may_include_directories);
