@@ -4,7 +4,7 @@
 //! because bash may lose the first character after its prompt.
 
 use super::cases::{PERL, SIGNAL_COUNTER};
-use super::lab;
+use super::fixture::lab;
 use crate::common::labs::can_unshare;
 use crate::common::terminal::Terminal;
 use crate::common::{TestEnv, User, has_file, processes, until};

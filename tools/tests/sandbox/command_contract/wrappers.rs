@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use super::cases::{PERL, SIGNAL_COUNTER};
 use super::differences::assert_same_environment;
-use super::lab;
+use super::fixture::lab;
 use super::launcher::Launcher;
 use crate::common::labs::Labs;
 use crate::common::terminal::Terminal;
