@@ -5,7 +5,7 @@ use std::process::Command;
 use uo2cb_test_support::port::reserve;
 use uo2cb_test_support::restriction::Restriction;
 
-use super::NOTICE;
+use super::fixture::NOTICE;
 use crate::common::labs::can_unshare;
 use crate::common::{PYTHON, TestEnv, User, assert_contains_all, expect_exit, has_file};
 

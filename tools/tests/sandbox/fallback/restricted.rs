@@ -9,7 +9,7 @@ use uo2cb_test_support::create_executable;
 use uo2cb_test_support::port::reserve;
 use uo2cb_test_support::restriction::Restriction;
 
-use super::NOTICE;
+use super::fixture::NOTICE;
 use crate::checks::check_stack::{NO_FENCING, patched_example};
 use crate::common::{
     PYTHON, TestEnv, assert_contains_all, expect_error, expect_exit, has_file, nobody_can_mount, ok,
