@@ -91,7 +91,7 @@ impl Shell {
 fn install_recorder(env: &TestEnv) {
     fs::create_dir(env.path("bin")).unwrap();
     let script = format!(
-        "#!/bin/sh\nif [ -z \"$UO2CB_COMPLETE\" ] && [ \"$1\" = hold ]; then\n    printf '%s\\0' \"$@\" >new; mv new said\n\
+        "#!/bin/sh\nif [ -z \"$UO2CB_COMPLETE\" ] && [ \"$1\" = hold ]; then\n    printf '%s\\0' \"$@\" >new; mv new arguments\n\
          else exec '{}' \"$@\"\nfi\n",
         program().display()
     );
@@ -100,8 +100,8 @@ fn install_recorder(env: &TestEnv) {
 
 /// Waits for the next call of the wrapper and returns its NUL-terminated arguments.
 fn recorded_args(env: &TestEnv, what: &str) -> Vec<u8> {
-    let args = until_some(what, || fs::read(env.path("said")).ok());
-    fs::remove_file(env.path("said")).unwrap();
+    let args = until_some(what, || fs::read(env.path("arguments")).ok());
+    fs::remove_file(env.path("arguments")).unwrap();
     args
 }
 

@@ -78,12 +78,12 @@ fn start_old_node() -> TestEnv {
 }
 
 #[test]
-fn nodes_of_the_first_state_are_found_and_ended() {
-    let name = "interface::compat::upgrade::nodes_of_the_first_state_are_found_and_ended";
+fn nodes_of_the_first_release_are_found_and_stopped() {
+    let name = "interface::compat::upgrade::nodes_of_the_first_release_are_found_and_stopped";
     mapped_root::run(name, &program(), || {
         if can_mount() {
             hide_other_trees();
-            find_and_end_old_nodes();
+            find_and_stop_old_nodes();
         }
     });
 }
@@ -98,7 +98,7 @@ fn hide_other_trees() {
     }
 }
 
-fn find_and_end_old_nodes() {
+fn find_and_stop_old_nodes() {
     for all in [false, true] {
         let env = start_old_node();
         let mounted = || {

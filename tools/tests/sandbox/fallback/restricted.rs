@@ -143,7 +143,7 @@ fn the_gitlab_job_catches_a_stack_that_ignores_a_failed_fence() {
     expect_error(&mut job.shell(&required), 3, "cannot inject network faults");
 }
 
-fn the_check_tells_a_stack_that_never_fences(job: &Job) {
+fn the_check_catches_a_stack_that_never_fences(job: &Job) {
     create_executable::script(&job.env.path("stack.py"), &patched_example(""));
     create_executable::script(&job.env.path("buggy.py"), &patched_example(NO_FENCING));
 
@@ -163,7 +163,7 @@ fn the_check_tells_a_stack_that_never_fences(job: &Job) {
     let (replayed, _) = expect_exit(&mut job.shell(replay.to_str().unwrap()), 1);
     assert_contains_all(&replayed, &["[live-eviction]", "\nnot tested: network faults"]);
 }
-for_each_restriction!(the_check_tells_a_stack_that_never_fences);
+for_each_restriction!(the_check_catches_a_stack_that_never_fences);
 
 fn each_refusal_names_the_missing_facility(job: &Job) {
     let missing = match job.restriction {
