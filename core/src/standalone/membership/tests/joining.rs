@@ -119,3 +119,80 @@ fn node_rejoining_after_an_outage_waits() {
 
     assert!(run(&mut group, 4000, 60_000).is_some_and(|up| up >= 14_000));
 }
+
+/// Nodes 1 and 2 join. Node 3 is outside the ring but could still be up, so they must wait. Node 1 is
+/// partitioned during the wait. It must then not link itself, because other nodes may have joined unnoticed.
+#[test]
+fn node_partitioned_while_waiting_does_not_link_itself() {
+    for partitioned in [false, true] {
+        let mut group = newcomer(WAIT, &[1, 2], &[1, 2]);
+        // Node 2 has linked node 1, but not yet itself.
+        feed(&mut group, 0, with_fence(WAIT, view(2, R1, &[1], &[])));
+        let mut linked = None;
+        for now in (0..30_000).step_by(250) {
+            group.handle_timeout(at_ms(now));
+            while let Some(action) = group.poll_action() {
+                match action {
+                    Action::Send(message) if !partitioned || now < 5000 => {
+                        group.handle(at_ms(now), Input::Message(member(1), message));
+                    }
+                    Action::Link(_) => linked = linked.or(Some(now)),
+                    _ => {}
+                }
+            }
+        }
+        let in_time = linked.is_some_and(|at| (10_000..=11_250).contains(&at));
+        assert_eq!((linked.is_some(), in_time), (!partitioned, !partitioned), "{linked:?}");
+    }
+}
+
+#[test]
+fn a_second_process_of_the_node_is_refused() {
+    let second = Member { node: 1, pid: 2 };
+    let mut group = Group::new(second, 7, Fence::Confirm, at_ms(0));
+    let joins =
+        Input::Members { members: vec![member(1), second], left: vec![], joined: vec![(second, false)] };
+    group.handle(at_ms(0), joins);
+    assert_eq!(group.phase(), Phase::Ended(Some(Reason::Twice(1))));
+}
+
+#[test]
+fn joining_node_must_use_the_groups_fence_policy() {
+    let mut group = Group::new(member(1), incarnation(1).number, WAIT, at_ms(0));
+    feed(&mut group, 0, members(&[1, 2], &[], &[(1, false)]));
+    let why = Reason::OtherFence(2, Fence::Confirm);
+    let end = [Action::Note(Note::GivenUp(why)), Action::Depart(Departure::Left)];
+    assert_eq!(feed(&mut group, 0, view(2, R1, &[2], &[])), end);
+    // A node that is already up stays up when another node uses a different policy.
+    let mut group = three_up(Fence::Confirm);
+    feed(&mut group, 1, with_fence(WAIT, view(2, R1, &[1, 2, 3], &[])));
+    assert_eq!(group.phase(), Phase::Up);
+}
+
+/// A process joins the group and sends nothing. If the process was started in the same ring, the existing
+/// members stay up. A process from another ring may have evicted the members while it was there. In that
+/// case, they give up the region.
+#[test]
+fn silent_process_from_the_same_ring_is_harmless() {
+    for (node, stays) in [(false, true), (true, false)] {
+        let mut group = three_up(WAIT);
+        feed(&mut group, 1, members(&[1, 2, 3, 4], &[], &[(4, node)]));
+        feed(&mut group, 1, ring(R1, &[1, 2, 3, 4]));
+        run(&mut group, 250, 30_000);
+        assert_eq!(group.phase() == Phase::Up, stays);
+    }
+}
+
+/// While node 1 is joining, another node joins with a different fence policy. Node 1 must not give up,
+/// because it joined first.
+#[test]
+fn newcomer_with_other_fence_policy_does_not_affect_members() {
+    let mut group = newcomer(Fence::Confirm, &[1, 2, 3], &[1]);
+    feed(&mut group, 1, members(&[1, 2], &[], &[(2, false)]));
+    feed(&mut group, 1, with_fence(Fence::Wait(Duration::from_secs(9)), view(2, R1, &[], &[])));
+    assert_eq!(group.phase(), Phase::Up);
+    let mut group = joining(Fence::Confirm);
+    feed(&mut group, 1, members(&[1, 2, 3, 4], &[], &[(4, false)]));
+    feed(&mut group, 1, with_fence(Fence::Wait(Duration::from_secs(9)), view(4, R1, &[], &[])));
+    assert_eq!(group.phase(), Phase::Joining);
+}
