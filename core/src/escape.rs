@@ -174,6 +174,7 @@ mod tests {
             assert_eq!(escape_control_chars(text), escaped);
             assert!(escape_control_chars_json(text).is_ascii());
         }
+
         // Hebrew, Arabic with marks, Persian with a joiner, precomposed and combining accents, Chinese, and
         // emoji sequences.
         for text in [
@@ -188,6 +189,7 @@ mod tests {
             assert_eq!(escape_control_chars(text), text);
             assert_eq!(escape_control_chars_json(text), text);
         }
+
         assert_eq!(escape_control_chars_json("\u{e0041}\u{202e}"), "\\udb40\\udc41\\u202e");
     }
 }

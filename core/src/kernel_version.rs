@@ -184,6 +184,7 @@ mod tests {
         ] {
             assert_eq!(behavior(release), wanted, "{release}");
         }
+
         assert_eq!(Release::default().to_string(), "6.1");
         assert_eq!(KernelBehavior::default(), V6_1_191);
         assert!(HISTORY.is_sorted_by(|(one, _), (next, _)| one < next));

@@ -57,7 +57,8 @@ mod tests {
         timers.set(2usize, Some(at_secs(5)));
         assert_eq!(timers.next(), Some(at_secs(5)));
         assert!(timers.expired(2usize, at_secs(5)));
-        assert!(!timers.expired(2usize, at_secs(4)) && !timers.expired(1usize, at_secs(9)));
+        assert!(!timers.expired(2usize, at_secs(4)));
+        assert!(!timers.expired(1usize, at_secs(9)));
         timers.set(2usize, None);
         assert_eq!(timers.next(), Some(at_secs(9)));
         timers.bring_forward(0usize, at_secs(10));

@@ -30,8 +30,10 @@ fn event_without_region_reaches_all_consumers() {
         cause: Cause::Beats,
         at: Duration::ZERO,
     };
+
     assert_eq!(delivery.queue(edge(false), true), None, "joining a second region is not reported");
     assert!(delivery.queue(edge(true), true).is_some_and(|event| event.region.is_none()));
+
     for consumer in [ConsumerId(1), ConsumerId(2)] {
         let Some(Step::Deliver(to, _)) = delivery.step(Instant::default()) else { panic!() };
         assert_eq!(to, consumer);
@@ -40,6 +42,7 @@ fn event_without_region_reaches_all_consumers() {
     }
     assert_eq!(delivery.step(Instant::default()), None);
     assert_eq!(delivery.first_undelivered(), 1);
+
     // A consumer with `Scope::EachRegion` receives both events.
     register(&mut delivery, ConsumerId(3), Scope::EachRegion, -1);
     assert_eq!(delivery.queue(edge(false), true), None);

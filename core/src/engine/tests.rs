@@ -83,8 +83,13 @@ fn harness_for_release(release: &str) -> Harness {
 #[test]
 fn number_parsing_depends_on_kernel_version() {
     let releases = ["6.1", "6.13", "6.14", "7.1", "7.2"];
-    let (threshold, blocks, idle) = ("heartbeat/dead_threshold", "heartbeat/R/blocks", "idle_timeout_ms");
-    let (ok, invalid, range) = (None, Some(Errno::EINVAL), Some(Errno::ERANGE));
+    let threshold = "heartbeat/dead_threshold";
+    let blocks = "heartbeat/R/blocks";
+    let idle = "idle_timeout_ms";
+    let ok = None;
+    let invalid = Some(Errno::EINVAL);
+    let range = Some(Errno::ERANGE);
+
     for (path, value, answers) in [
         (threshold, "+9", [invalid, invalid, ok, ok, ok]),
         (threshold, "\n", [ok, ok, invalid, invalid, invalid]),
@@ -119,17 +124,20 @@ fn readdir_order_depends_on_kernel_version() {
             harness.mkdir(path).unwrap();
         }
         assert_eq!(harness.list(View::Config, "cluster/c/heartbeat").join(" "), wanted, "{release}");
+
         // Resuming a listing after an entry returns the remaining entries, even if that entry was removed.
-        let (dir, gone) = (harness.dir("cluster/c/heartbeat"), harness.dir("cluster/c/heartbeat/one"));
+        let dir = harness.dir("cluster/c/heartbeat");
+        let gone = harness.dir("cluster/c/heartbeat/one");
         let entries = |harness: &Harness, after| -> Vec<Object> {
             harness.engine.tree(View::Config).entries(dir, after).unwrap().map(|(object, _)| object).collect()
         };
-        let (all, end) =
-            (entries(&harness, None), harness.engine.tree(View::Config).end_cursor(dir).unwrap());
+        let all = entries(&harness, None);
+        let end = harness.engine.tree(View::Config).end_cursor(dir).unwrap();
         assert_eq!(all.last(), Some(&end), "{release}");
         for (at, object) in all.iter().enumerate() {
             assert_eq!(entries(&harness, Some(*object)), all[at + 1..], "{release}: {at}");
         }
+
         harness.rmdir("cluster/c/heartbeat/one").unwrap();
         let index = all.iter().position(|object| *object == Object::Dir(gone)).unwrap();
         assert_eq!(entries(&harness, Some(Object::Dir(gone))), all[index + 1..], "{release}");
@@ -176,7 +184,8 @@ fn mainline_shows_no_choice_of_methods() {
 #[test]
 fn a_held_region_uses_the_cluster_stack() {
     let mut harness = Harness::user();
-    let (label, plugin) = ("fs/ocfs2/cluster_stack", "fs/ocfs2/active_cluster_plugin");
+    let label = "fs/ocfs2/cluster_stack";
+    let plugin = "fs/ocfs2/active_cluster_plugin";
     harness.subscribe(Registration::all(1)).unwrap();
     assert_eq!(harness.read_in(View::Sysfs, plugin), "");
     harness.subscribe(Registration::of(2, "R")).unwrap();
@@ -233,7 +242,8 @@ fn change_names_its_request_and_precedes_the_reply() {
 
 #[test]
 fn direct_show_matches_show_input() {
-    let (mut harness, mut checked) = (Harness::user(), 0);
+    let mut harness = Harness::user();
+    let mut checked = 0;
     for view in [View::Config, View::Sysfs, View::Debugfs] {
         let mut dirs = Vec::from([ItemId::ROOT]);
         while let Some(dir) = dirs.pop() {
@@ -259,6 +269,7 @@ fn direct_show_matches_show_input() {
         }
     }
     assert!(checked > 20, "{checked}");
+
     let Some(Object::Attribute(item, attribute)) = harness.find(View::Config, "cluster/c/fence_method")
     else {
         panic!("no such file")

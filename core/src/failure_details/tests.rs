@@ -139,6 +139,7 @@ fn message_names_what_blocks_rmdir() {
             "rmdir cluster/c: the directory is not empty: it contains node/n3 and 4 more (ENOTEMPTY)",
         ],
     );
+
     harness.link("cluster/c/node/n2", "cluster/c/heartbeat/R/a").unwrap();
     assert_calls_log(
         &mut harness,
@@ -149,19 +150,23 @@ fn message_names_what_blocks_rmdir() {
              the node is already linked in this region: the existing symlink is a (EEXIST)",
         ],
     );
+
     harness.link("cluster/c/node/n1", "cluster/c/heartbeat/R/n1").unwrap();
     let connection = ConnectionId::Accepted(1);
     harness.input(Input::Net(NetEvent::Accepted { connection, from: Address([10, 0, 0, 1]), port: 9 }));
     let line = "rmdir cluster/c/node/n1: the item is in use: o2net has a connection to this node (EBUSY)";
     assert_calls_log(&mut harness, &[line]);
+
     harness.unlink("cluster/c/heartbeat/R/n1").unwrap();
     harness.subscribe(Registration::of(1, "R")).unwrap();
     harness.subscribe(Registration::of(2, "R")).unwrap();
     let line = "rmdir cluster/c/heartbeat/R: the item is in use: held by 2 consumers (EBUSY)";
     assert_calls_log(&mut harness, &[line]);
+
     harness.unsubscribe(1);
     let line = "rmdir cluster/c/node/n0: the item is in use: held by 1 consumer (EBUSY)";
     assert_calls_log(&mut harness, &[line]);
+
     harness.write_in(View::Sysfs, "fs/ocfs2/cluster_stack", "pcmk").unwrap_err();
     assert_eq!(
         harness.log_records()[0].to_string(),
@@ -205,6 +210,7 @@ fn message_names_the_removed_item() {
     let (node, num) = harness.attribute(View::Config, "cluster/c/node/n3/num");
     let group = harness.dir("cluster/c/heartbeat");
     harness.rmdir("cluster/c/node/n3").unwrap();
+
     let open = Op::Open { item: node, attribute: num, read: true, write: true };
     let mut refused = |op: &Op<'_>, line: &str| {
         harness.tree(View::Config, op.clone()).unwrap_err();
@@ -215,6 +221,7 @@ fn message_names_the_removed_item() {
     refused(&Op::Mkdir { dir: node, name: b"x" }, "mkdir cluster/c/node/n3/x");
     let change = Op::SetAttr(Object::Dir(node), SetAttr::default());
     refused(&change, "change of attributes cluster/c/node/n3");
+
     // After many more removals, the name of the removed item is forgotten.
     for _ in 0..65 {
         harness.mkdir("cluster/c/heartbeat/S").unwrap();
@@ -223,6 +230,7 @@ fn message_names_the_removed_item() {
     harness.log.clear();
     harness.tree(View::Config, open).unwrap_err();
     assert_logged(&mut harness, "open (removed)/(attribute): the item has been removed (ENOENT)");
+
     // A default group is removed together with its parent. The log message must still show the group's path.
     for item in [R, "cluster/c/node/n0", "cluster/c/node/n1", "cluster/c/node/n2", "cluster/c"] {
         harness.rmdir(item).unwrap();

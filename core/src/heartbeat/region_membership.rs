@@ -264,6 +264,7 @@ mod tests {
         let num = NodeNum::new(3).unwrap();
         let node = || NodeName { num, name: name("n3") };
         let at = Duration::from_secs;
+
         let join = |layer: &mut Layer, id, secs| {
             layer.join(ItemId(id), node(), Cause::Beats, at(secs)).map(|edge| edge.whole)
         };
@@ -273,10 +274,12 @@ mod tests {
         assert_eq!(join(&mut layer, 9, 13), None);
         assert_eq!(layer.live_since(num), Some(at(10)));
         assert_eq!(layer.by_name(b"R2").and_then(|region| region.up_since(num)), Some(at(12)));
+
         let leave = |layer: &mut Layer, id| layer.leave(ItemId(id), num, Cause::Silent, at(20));
         assert_eq!(leave(&mut layer, 1).map(|edge| edge.whole), Some(false));
         assert_eq!(leave(&mut layer, 1), None);
-        assert!(layer.check_node_status(None, num) && !layer.check_node_status(Some(ItemId(1)), num));
+        assert!(layer.check_node_status(None, num));
+        assert!(!layer.check_node_status(Some(ItemId(1)), num));
         assert_eq!(leave(&mut layer, 2).map(|edge| (edge.whole, edge.node)), Some((true, node())));
         assert!(layer.fill_node_map(None).is_empty());
     }
@@ -288,6 +291,7 @@ mod tests {
         let node = NodeName { num: NodeNum::new(0).unwrap(), name: name("n0") };
         layer.join(ItemId(1), node, Cause::Beats, Duration::ZERO);
         layer.remove(ItemId(1));
-        assert!(layer.by_name(b"R").is_none() && layer.fill_node_map(None).is_empty());
+        assert!(layer.by_name(b"R").is_none());
+        assert!(layer.fill_node_map(None).is_empty(), "{:?}", layer.fill_node_map(None));
     }
 }

@@ -24,7 +24,8 @@ fn healthy_cluster(own: u8, count: u8) -> Quorum {
         assert_eq!(decide_after(&mut quorum, Quorum::heartbeat_up, num), None);
         assert_eq!(decide_after(&mut quorum, Quorum::connection_up, num), None);
     }
-    assert!(quorum.held.is_empty() && !quorum.pending);
+    assert!(quorum.held.is_empty(), "{:?}", quorum.held);
+    assert!(!quorum.pending);
     quorum
 }
 
@@ -38,7 +39,8 @@ fn partition(groups: &[&[u8]]) -> Vec<(u8, Decision)> {
         lost.iter().for_each(|num| quorum.connection_error(node(*num)));
         let decisions: Vec<_> =
             lost.iter().filter_map(|num| decide_after(&mut quorum, Quorum::still_up, *num)).collect();
-        assert!(decisions.len() == 1 && !quorum.pending, "one decision: {decisions:?}");
+        assert_eq!(decisions.len(), 1, "{decisions:?}");
+        assert!(!quorum.pending, "another decision is pending after {decisions:?}");
         (own, decisions[0])
     };
     groups.iter().flat_map(|group| group.iter().map(|own| decide(*own, group))).collect()
@@ -116,7 +118,8 @@ fn a_standing_hold_blocks_every_decision() {
     quorum.connection_error(node(3));
     assert_eq!(decide_after(&mut quorum, Quorum::still_up, 1), None);
     assert_eq!(decide_after(&mut quorum, Quorum::still_up, 3), None);
-    assert!(quorum.pending && quorum.held.iter().eq([node(4)]));
+    assert!(quorum.pending);
+    assert_eq!(quorum.held.iter().collect::<Vec<_>>(), [node(4)]);
     let decision = decide_after(&mut quorum, Quorum::heartbeat_down, 4).unwrap();
     assert_eq!(decision.verdict, Verdict::FewerThanNeeded { needed: 2 });
     assert_eq!((decision.heartbeating, decision.connected), (3, 1));
@@ -149,6 +152,7 @@ fn simultaneous_deaths_are_all_applied_before_the_decision() {
         assert_eq!(decide_after(&mut quorum, Quorum::still_up, lost), None);
         quorum
     };
+
     // The decision must not depend on the order of the down events.
     let take_down = |quorum: Quorum, nodes: &[u8]| {
         let decide = |order: Vec<u8>| {
@@ -165,10 +169,12 @@ fn simultaneous_deaths_are_all_applied_before_the_decision() {
         assert_eq!(all.len(), 1, "{all:?}");
         all[0]
     };
+
     // First case: node 3 is the local node and stops cleanly. A stopping node gets a down event for every
     // node. Second case: only nodes 1 and 2 go down.
     assert_eq!(take_down(waiting(3, 3, 2), &[1, 2, 3]).0, Verdict::Stay);
     assert_eq!(take_down(waiting(3, 3, 2), &[1, 2]), (Verdict::Stay, 1, 1));
+
     // Nodes 4 and 5 remain, and are partitioned from each other.
     assert_eq!(take_down(waiting(5, 5, 4), &[1, 2, 3]), (Verdict::HalfWithoutLowest, 2, 1));
 }
@@ -204,7 +210,8 @@ fn last_heartbeating_node_is_not_fenced() {
 /// A peer whose port is firewalled stays on hold indefinitely.
 #[test]
 fn long_hold_is_logged_once() {
-    let (mut adapter, warn_after) = (QuorumAdapter::default(), Duration::from_secs(50));
+    let mut adapter = QuorumAdapter::default();
+    let warn_after = Duration::from_secs(50);
     adapter.start(node(1), at_secs(0), warn_after, &mut Effects::default());
     for num in [1, 2] {
         adapter.change(node(num), NodeChange::Up, at_secs(1), warn_after, &mut Effects::default());

@@ -14,7 +14,8 @@ fn unknown_node_record(port: u16) -> Note {
 /// Submits one log record for each time in `lines`, and runs the limiter until `end`. All times are in
 /// milliseconds. Returns the logged lines with their times, and the limiter.
 fn run(lines: impl IntoIterator<Item = u64>, end: u64) -> (Vec<(u64, String)>, RateLimiter) {
-    let (mut limiter, mut logged) = (RateLimiter::default(), Vec::new());
+    let mut limiter = RateLimiter::default();
+    let mut logged = Vec::new();
     let due = |limiter: &mut RateLimiter, now: u64, logged: &mut Vec<(u64, String)>| {
         while let Some(next) = limiter.next_timeout().filter(|next| *next <= at_ms(now)) {
             let ms = u64::try_from(next.since_start().as_millis()).unwrap();
@@ -40,8 +41,11 @@ fn kernel_reconnect_rate_is_not_limited() {
 fn flood_logs_first_messages_then_summaries() {
     // A thousand lines in each second, for a minute.
     let (logged, limiter) = run(0..60_000, 100_000);
-    assert!(logged[..20].iter().enumerate().all(|(port, (ms, line))| *ms == port as u64
-        && *line == alloc::format!("o2net: Attempt to connect from unknown node at 10.9.0.99:{port}")));
+    for (port, (ms, line)) in logged[..20].iter().enumerate() {
+        assert_eq!(*ms, port as u64);
+        assert_eq!(*line, alloc::format!("o2net: Attempt to connect from unknown node at 10.9.0.99:{port}"));
+    }
+
     let (times, lines): (Vec<_>, Vec<_>) = logged[20..].iter().cloned().unzip();
     assert_eq!(times, [10_000, 20_000, 30_000, 40_000, 50_000, 60_000]);
     assert_eq!(
@@ -61,13 +65,16 @@ fn logging_resumes_after_a_flood() {
     assert_eq!(logged.len(), 20 + 1 + 2);
     // At a rate slightly above the limit, each window logs up to the limit.
     let (logged, _) = run((0..1000).map(|n| n * 400), 500_000);
-    assert!(logged.len() < 1000 * 20 / 25 + 50 && logged.len() > 700, "{}", logged.len());
+    assert!(logged.len() < 1000 * 20 / 25 + 50, "{}", logged.len());
+    assert!(logged.len() > 700, "{}", logged.len());
 }
 
 #[test]
 fn counters_are_per_node_and_cause_and_expire() {
     let lost = |num: u8| {
-        let (name, num, address) = (name("n"), node(num), Address([10, 9, 0, num]));
+        let name = name("n");
+        let address = Address([10, 9, 0, num]);
+        let num = node(num);
         Note::Net(NetNote::NotConnected(Endpoint { id: crate::ItemId(1), name, num, address, port: 7777 }))
     };
     let silent = Note::Net(NetNote::NotEstablished(node(3), WINDOW));
@@ -77,7 +84,8 @@ fn counters_are_per_node_and_cause_and_expire() {
     }
     for _ in 0..20 {
         assert!(limiter.filter(at_ms(0), unknown_node_record(1)).is_some());
-        assert!(limiter.filter(at_ms(0), lost(1)).is_some() && limiter.filter(at_ms(0), lost(2)).is_some());
+        assert!(limiter.filter(at_ms(0), lost(1)).is_some());
+        assert!(limiter.filter(at_ms(0), lost(2)).is_some());
     }
     assert!(limiter.filter(at_ms(9_999), lost(2)).is_none());
     assert!(limiter.filter(at_ms(9_999), unknown_node_record(2)).is_none());
@@ -110,7 +118,8 @@ fn engine_logs_summary_on_its_timer() {
 #[test]
 fn negotiation_by_many_nodes_in_many_regions_is_not_limited() {
     let ask = |from: u8, region: u8, said: u8| {
-        let (region, from) = (Name::new(&[b'a' + region]).unwrap(), node(from));
+        let region = Name::new(&[b'a' + region]).unwrap();
+        let from = node(from);
         Note::Disk { region, device: "vda".into(), note: DiskNote::TimeAsked { said, from } }
     };
     let mut limiter = RateLimiter::default();

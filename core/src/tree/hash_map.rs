@@ -137,7 +137,8 @@ mod tests {
     #[test]
     fn agrees_with_a_btree_map() {
         for keys in [3, 9, 40, 500] {
-            let (mut map, mut model) = (HashMap::default(), BTreeMap::new());
+            let mut map = HashMap::default();
+            let mut model = BTreeMap::new();
             let mut random = 1u64;
             for step in 0..20_000 {
                 random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);

@@ -96,7 +96,8 @@ mod tests {
         const COUNT: u64 = 101;
         // Each stride removes all ids, in a different order.
         for stride in [1, 2, 7, 50, COUNT - 1] {
-            let (mut list, mut model) = (IdList::default(), (0..COUNT).map(ItemId).collect::<BTreeSet<_>>());
+            let mut list = IdList::default();
+            let mut model = (0..COUNT).map(ItemId).collect::<BTreeSet<_>>();
             model.iter().for_each(|id| list.push(*id));
             for id in (1..=COUNT).map(|step| ItemId(step * stride % COUNT)).flat_map(|id| [id, id]) {
                 list.remove(id);
@@ -105,7 +106,8 @@ mod tests {
                 assert!(list.range(ItemId(0)..id).eq(model.range(..id).copied()));
                 assert!(list.range(id..ItemId(u64::MAX)).rev().eq(model.range(id..).rev().copied()));
                 assert_eq!((list.first(), list.last()), (model.first().copied(), model.last().copied()));
-                assert!(list.len() == model.len() && list.slots.len() <= 2 * list.len());
+                assert_eq!(list.len(), model.len());
+                assert!(list.slots.len() <= 2 * list.len());
             }
         }
     }

@@ -210,7 +210,9 @@ mod tests {
         let mut corrupt = bytes(10, 7);
         corrupt[60] = 1;
         assert!(slot.can_skip(&corrupt));
-        assert!(!slot.can_skip(&bytes(11, 7)) && !slot.can_skip(&bytes(10, 8)) && !slot.can_skip(&[0; 27]));
+        assert!(!slot.can_skip(&bytes(11, 7)));
+        assert!(!slot.can_skip(&bytes(10, 8)));
+        assert!(!slot.can_skip(&[0; 27]));
         assert_eq!(feed_samples(&mut slot, &[11, 12]), Joined);
         assert!(!slot.can_skip(&bytes(12, 7)));
         // The node restarts one cycle after it joined. It rejoins at the next sample, although its slot is

@@ -131,7 +131,8 @@ mod tests {
 
     #[test]
     fn the_master_is_asked_again_only_after_its_answer() {
-        let (mut negotiation, live) = (Negotiation::default(), [2, 3].into_iter().map(node).collect());
+        let mut negotiation = Negotiation::default();
+        let live = [2, 3].into_iter().map(node).collect();
         let step =
             |negotiation: &mut Negotiation| negotiation.on_hung_write(at_secs(30), node(3), &live, TIMEOUT);
         let hung = DiskNote::Hung { node: node(3), half: TIMEOUT / 2, master: Some(node(2)) };
@@ -143,7 +144,8 @@ mod tests {
 
     #[test]
     fn master_approves_when_every_live_node_has_asked() {
-        let (mut negotiation, live) = (Negotiation::default(), [2, 3, 5].into_iter().map(node).collect());
+        let mut negotiation = Negotiation::default();
+        let live = [2, 3, 5].into_iter().map(node).collect();
         let step = |negotiation: &mut Negotiation, secs| {
             negotiation.on_hung_write(at_secs(secs), node(2), &live, TIMEOUT)
         };

@@ -28,6 +28,7 @@ fn kernel_messages_round_trip() {
         system: SystemStatus::Ok,
         status: 0,
     };
+
     for (hex, message) in [
         ("fa570000 00000000 00000000 00000000 00000000 00000000", Message::KeepaliveRequest),
         ("fa580000 00000000 00000000 00000000 00000000 00000000", Message::KeepaliveAnswer),
@@ -45,6 +46,7 @@ fn kernel_messages_round_trip() {
         let captured = bytes(hex);
         assert_eq!(Message::decode(&captured), Ok(Some((message, captured.len()))), "{hex}");
         assert_eq!([&message.header().unwrap(), message.payload()].concat(), captured, "{hex}");
+
         // Every truncation must decode as incomplete, and trailing bytes must not change the message's
         // length.
         for end in 0..captured.len() {
@@ -62,6 +64,7 @@ fn handshake_check_reports_first_mismatch_in_kernel_order() {
     theirs.reconnect_delay_ms = 1_500;
     theirs.connector = 7;
     assert_eq!(ours.check(&theirs), Ok(()));
+
     for (change, line) in [
         (
             (|theirs| theirs.heartbeat_timeout_ms = 16_000) as fn(&mut Handshake),

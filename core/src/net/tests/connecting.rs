@@ -15,7 +15,8 @@ fn the_higher_node_connects_when_it_sees_the_lower_one() {
     net.up(5);
     net.wait(0);
     let connection = ConnectionId::Made(1);
-    let (from, to) = (Address([10, 9, 0, 2]), Address([10, 9, 0, 1]));
+    let from = Address([10, 9, 0, 2]);
+    let to = Address([10, 9, 0, 1]);
     let connect = NetRequest::Connect { connection, from, to, port: 7777 };
     let asked: Vec<_> = net.effects.iter().filter(|(_, effect)| matches!(effect, Effect::Do(_))).collect();
     assert_eq!(asked, [&(9000, Effect::Do(Action::Net(connect)))]);
@@ -24,7 +25,9 @@ fn the_higher_node_connects_when_it_sees_the_lower_one() {
     // The handshake of a kernel with the same timeouts.
     let handshake = b"\0\0\0\0\0\0\0\x0b\0\0\0\0\0\0\0\x01\0\0\x2e\xe0\0\0\x13\x88\0\0\x03\xe8\0\0\x03\xe8";
     assert_eq!(net.sent(connection), handshake);
-    assert!(net.log_lines().is_empty() && net.edges().is_empty() && net.net.connected().is_empty());
+    assert!(net.log_lines().is_empty(), "{:?}", net.log_lines());
+    assert!(net.edges().is_empty(), "{:?}", net.edges());
+    assert!(net.net.connected().is_empty(), "{:?}", net.net.connected());
     net.receive_handshake(connection);
     assert_eq!(net.log_lines(), ["o2net: Connected to node n1 (num 1) at 10.9.0.1:7777"]);
     assert_eq!(net.edges(), [(9000, 1, ConnectionEdge::Up)]);
@@ -38,7 +41,8 @@ fn lower_node_accepts_and_sends_its_handshake_immediately() {
     net.wait(100);
     let connection = net.accept(7, 2);
     assert_eq!(net.sent(connection).len(), HANDSHAKE_BYTES);
-    assert!(net.log_lines().is_empty() && net.net.connected().is_empty());
+    assert!(net.log_lines().is_empty(), "{:?}", net.log_lines());
+    assert!(net.net.connected().is_empty(), "{:?}", net.net.connected());
     net.receive_handshake(connection);
     assert_eq!(net.log_lines(), ["o2net: Accepted connection from node n2 (num 2) at 10.9.0.2:7777"]);
     assert!(net.attempts().is_empty());
@@ -52,10 +56,13 @@ fn rejected_connection_is_closed_and_logged() {
         let before = net.net.socket_count();
         net.effects.clear();
         let rejected = net.accept(u64::from(from) + 10, from);
-        assert_eq!((net.closed(), net.net.socket_count()), (Vec::from([(0, rejected)]), before));
-        assert!(net.sent(rejected).is_empty() && net.pins().is_empty());
+        assert_eq!(net.closed(), [(0, rejected)]);
+        assert_eq!(net.net.socket_count(), before);
+        assert!(net.sent(rejected).is_empty(), "{:?}", net.sent(rejected));
+        assert!(net.pins().is_empty(), "{:?}", net.pins());
         assert_eq!(net.log_lines(), [line]);
     };
+
     refused(99, "o2net: Attempt to connect from unknown node at 10.9.0.99:40000");
     refused(
         2,
@@ -70,11 +77,13 @@ fn rejected_connection_is_closed_and_logged() {
         5,
         "o2net: Attempt to connect from node 'n5' at 10.9.0.5:40000 but it already has an open connection",
     );
+
     // Events of refused connections are ignored.
     net.effects.clear();
     net.receive(ConnectionId::Accepted(12), &[0; 64]);
     net.event(NetEvent::Closed(ConnectionId::Accepted(15), CloseCause::Ended));
     assert!(net.effects.is_empty());
+
     net.message(connection, WireMessage::KeepaliveRequest);
     assert_eq!(net.sent(connection).len(), 24);
 }
@@ -97,7 +106,8 @@ fn refused_connection_is_retried_and_logged_every_second() {
     let line = "o2net: Connection to node n1 (num 1) at 10.9.0.1:7777 shutdown, state 7";
     assert!(refused.iter().all(|(_, logged)| logged == line));
     assert!((1..=2).contains(&expired.len()), "{expired:?}");
-    assert!(net.closed().is_empty() && net.edges().is_empty());
+    assert!(net.closed().is_empty(), "{:?}", net.closed());
+    assert!(net.edges().is_empty(), "{:?}", net.edges());
 }
 
 #[test]
@@ -233,7 +243,8 @@ fn start_adds_live_peers_and_stop_disconnects_them() {
     net.with_net(|net, cx| net.stop(cx));
     net.up(1);
     net.accept(1, 5);
-    assert!(net.net.next_timeout().is_none() && net.net.socket_count() == 0);
+    assert!(net.net.next_timeout().is_none());
+    assert_eq!(net.net.socket_count(), 0);
     let up: NodeSet = [node(1), node(3), node(5)].into_iter().collect();
     net.with_net(|net, cx| net.start(node(3), &up, cx));
     net.wait(0);

@@ -17,7 +17,8 @@ fn quiet_peer_gets_keepalives_and_any_message_resets_the_idle_timer() {
         net.wait(1000);
     }
     assert_eq!(net.sent(connection), ask.repeat(101));
-    assert!(net.log_lines().is_empty() && net.edges().is_empty());
+    assert!(net.log_lines().is_empty(), "{:?}", net.log_lines());
+    assert!(net.edges().is_empty(), "{:?}", net.edges());
 }
 
 #[test]

@@ -510,10 +510,13 @@ mod tests {
     fn service_active_on_two_nodes_is_split_brain() {
         let [one, two] = [1, 2].map(node);
         let fault = Event::Fault(Fault { alone: Some(one), returns: false });
-        let (up, over, off) =
-            (Event::Active(one, DATA), Event::Active(two, DATA), Event::Off(one, Some(two)));
+        let up = Event::Active(one, DATA);
+        let over = Event::Active(two, DATA);
+        let off = Event::Off(one, Some(two));
+
         assert_eq!(violations(2, &[up, fault, off, over, Event::Healed]), []);
         assert_eq!(violations(2, &[up, fault, Event::Inactive(one, DATA), over, Event::Healed]), []);
+
         let on: NodeSet = [one, two].into_iter().collect();
         let split_brain = |since, seconds| Violation::Twice {
             services: vec![0],
@@ -523,6 +526,7 @@ mod tests {
             time: Duration::from_secs(seconds),
         };
         assert_eq!(violations(2, &[up, fault, over, off, Event::Healed]), [split_brain(2, 1)]);
+
         // A service on a paused node does not count as active until the node resumes.
         let pause = [
             up,
@@ -534,6 +538,7 @@ mod tests {
             Event::Inactive(one, DATA),
         ];
         assert_eq!(violations(2, &pause), [split_brain(5, 1)]);
+
         // A start or promotion that is reported after the node has lost power is ignored.
         assert_eq!(violations(2, &[up, fault, off, up, Event::Promoted(one, DATA), over, Event::Healed]), []);
         let fenced = [up, fault, Event::Pauses(one), off, over, Event::Healed];
@@ -545,6 +550,7 @@ mod tests {
         let [one, two, three] = [1, 2, 3].map(node);
         let fault = Event::Fault(Fault { alone: Some(one), returns: false });
         let up = Event::Active(one, DATA);
+
         let race = [
             up,
             fault,
@@ -554,21 +560,26 @@ mod tests {
             up,
             Event::Healed,
         ];
-        assert!(matches!(&violations(2, &race)[..], [Violation::AllDead(fences)] if fences.len() == 2));
+        let found = violations(2, &race);
+        assert!(matches!(&found[..], [Violation::AllDead(fences)] if fences.len() == 2), "{found:?}");
+
         let alone = [up, fault, Event::Off(three, Some(one)), Event::Boots(three), Event::Healed];
         assert_eq!(
             violations(3, &alone),
             [Violation::Minority { by: one, of: [three].into_iter().collect() }]
         );
+
         let rest = [Event::Boots(one), Event::Healed, Event::Healed, Event::Healed];
         let again = [
             &[up, fault, Event::Off(one, Some(two)), Event::Active(two, DATA)][..],
             &rest,
             &[Event::Off(two, Some(one))],
         ];
-        assert!(
-            matches!(&violations(2, &again.concat())[..], [Violation::Loop(fences), Violation::Nobody { back: false, .. }] if fences.len() == 2)
-        );
+        let found = violations(2, &again.concat());
+        let [Violation::Loop(fences), Violation::Nobody { back: false, .. }] = &found[..] else {
+            panic!("expected a fencing loop and no failover: {found:?}");
+        };
+        assert_eq!(fences.len(), 2, "{fences:?}");
     }
 
     #[test]
@@ -583,7 +594,8 @@ mod tests {
     #[test]
     fn two_power_supplies_are_one_fence() {
         let [one, two] = [1, 2].map(node);
-        let (fault, off) = (Event::Fault(Fault::default()), Event::Off(one, Some(two)));
+        let fault = Event::Fault(Fault::default());
+        let off = Event::Off(one, Some(two));
         let first = [Event::Active(two, DATA), fault, off];
         let later = [Event::Resumes(two); 6];
         assert_eq!(violations(2, &[&first[..], &later, &[off]].concat()), []);
@@ -628,7 +640,8 @@ mod tests {
     #[test]
     fn a_service_must_run_somewhere() {
         let one = node(1);
-        let (up, fault) = (Event::Active(one, DATA), Event::Fault(Fault::default()));
+        let up = Event::Active(one, DATA);
+        let fault = Event::Fault(Fault::default());
         assert_eq!(violations(2, &[Event::Boots(one), fault]), [Violation::Start(vec![0])]);
         assert_eq!(violations(2, &[fault, Event::Boots(one)]), [], "the fault preceded the first boot");
         let no_failover = |back| Violation::Nobody { services: vec![0], promoted: false, back };

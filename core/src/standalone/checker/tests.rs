@@ -169,7 +169,8 @@ fn goal_is_reached_only_after_the_settle_time() {
     checker.handle_timeout(at_ms(1_100));
     assert!(checker.expects());
     checker.handle_timeout(at_ms(1_599));
-    assert!(!checker.expects() && checker.poll_timeout().is_none());
+    assert!(!checker.expects());
+    assert_eq!(checker.poll_timeout(), None);
     assert_eq!(checker.poll_verdict(), None);
 }
 
@@ -179,14 +180,17 @@ fn missed_goal_lists_unmet_conditions() {
         let mut checker = two_members();
         checker.expect(at_ms(0), goal, name("R"), Duration::from_secs(1));
         events.iter().for_each(|event| checker.handle(at_ms(1), event.clone()));
+
         checker.handle_timeout(at_ms(999));
         assert!(checker.expects());
+
         checker.handle_timeout(at_ms(1_000));
         let violation = Violation::Late(goal, unmet.into());
         assert!(!violation.nodes().is_empty());
         assert_eq!(checker.poll_verdict().map(|verdict| verdict.breach), Some(violation));
         assert!(!checker.expects());
     };
+
     late(
         LivenessGoal::Start,
         &[Event::Started(node(3))],
@@ -219,7 +223,8 @@ fn cpu_starvation_extends_the_deadline() {
     checker.expect(at_ms(0), LivenessGoal::Rest, name("R"), Duration::from_secs(1));
     checker.delay(Duration::from_secs(4));
     checker.handle_timeout(at_ms(4_999));
-    assert!(checker.expects() && checker.poll_verdict().is_none());
+    assert!(checker.expects());
+    assert_eq!(checker.poll_verdict(), None);
     checker.handle(at_ms(4_999), Event::Linked(link(2, 2)));
     checker.handle_timeout(at_ms(5_499));
     assert_eq!((checker.expects(), checker.reached()), (false, Some(at_ms(4_999))));
@@ -240,7 +245,8 @@ fn observation_gap_causes_no_violation() {
     let verdict = checker.poll_verdict().unwrap();
     assert_eq!((verdict.breach.rule(), verdict.breach.by()), (Rule::Alive, Some(node(1))));
     checker.handle(at_ms(3), Event::Found(node(2), all(&[])));
-    assert!(checker.is_in(node(1)) && !checker.is_in(node(2)));
+    assert!(checker.is_in(node(1)));
+    assert!(!checker.is_in(node(2)));
 }
 
 /// Returns a checker in which nodes 1 and 2 of three are members of region A, and all are members of R.

@@ -105,7 +105,8 @@ fn uuid_parses_in_blkid_and_ocfs2_formats() {
     let uuid = Uuid(Image::large().find().0.unwrap().uuid);
     assert_eq!(volume_uuid(|at, into| Image::large().read(at, into)), Ok(uuid));
     let name = uuid.to_string();
-    assert!(name.starts_with("F79FCC26") && name.len() == 32, "{name}");
+    assert!(name.starts_with("F79FCC26"), "{name}");
+    assert_eq!(name.len(), 32, "{name}");
     let lower = name.to_lowercase();
     let dashed = [&lower[..8], &lower[8..12], &lower[12..16], &lower[16..20], &lower[20..]].join("-");
     for text in [&name, &lower, &dashed, &dashed.to_uppercase()] {
@@ -168,7 +169,8 @@ fn invalid_cluster_name_is_reported_as_corruption() {
 
 #[test]
 fn entries_are_found_in_every_extent() {
-    let (mut image, before) = (Image::small(), Image::small());
+    let mut image = Image::small();
+    let before = Image::small();
     let block = |at: u64| {
         let mut block = [0; 512];
         before.read(at * 512, &mut block).unwrap();
@@ -206,17 +208,21 @@ fn errors_identify_the_corruption() {
         image.put(at, bytes);
         image
     };
-    let (directory, heartbeat) = (6 * 4096, 10 * 4096);
+    let directory = 6 * 4096;
+    let heartbeat = 10 * 4096;
+
     large(8192, b"ocfsv2").fails("no ocfs2 superblock found");
     large(8192 + 0xfc, &[21]).fails("superblock, block 2): cluster size out of range");
     large(8192 + 0xf0, &[0]).fails("system directory, block 0): outside the volume");
     large(8192 + 0xf0, &[0xff; 8]).fails("outside the volume");
     large(8192 + 0xf0, &[7]).fails("system directory, block 7): invalid inode");
+
     large(directory + 0x28, &[0xa4, 0x81]).fails("system directory, block 6): invalid inode");
     large(directory + 0xc0, &[0xff; 2]).fails("inline data longer");
     large(directory + 0xc8 + 8, &[0]).fails("invalid directory entry length");
     large(directory + 0xc8 + 8, &[0xff; 2]).fails("invalid directory entry length");
     large(directory + 0x140, b"hortbiet").fails("no entry for the heartbeat file");
+
     large(heartbeat + 0x2c, &[0x11, 0]).fails("heartbeat file, block 10): invalid inode");
     large(heartbeat + 0xc0, &[1]).fails("expected a flat extent list");
     large(heartbeat + 0xc4, &[0]).fails("heartbeat file, block 10): empty");
@@ -224,6 +230,7 @@ fn errors_identify_the_corruption() {
     large(heartbeat + 0xd0, &[1]).fails("does not start with an extent");
     large(heartbeat + 0xd8, &[0xff; 8]).fails("heartbeat file, block 10): outside the volume");
     large(heartbeat + 0x20, &[0; 8]).fails("empty or not aligned to a cluster boundary");
+
     let mut short = Image::large();
     short.length = 7 * 4096;
     short.fails("heartbeat file, block 10): beyond the end of the device");
@@ -234,7 +241,7 @@ fn errors_identify_the_corruption() {
 #[test]
 fn random_damage_neither_panics_nor_loops() {
     let mut rng = Rng::new(1);
-    let mut found = [0u32; 2];
+    let mut intact = 0;
     for image in [Image::large(), Image::small()] {
         let area = image.find().0.unwrap();
         let sectors: Vec<u64> = image.sectors.keys().copied().collect();
@@ -246,23 +253,29 @@ fn random_damage_neither_panics_nor_loops() {
                 let bytes = rng.number().to_le_bytes();
                 image.put(sector * 512 + byte, &bytes[..1 + rng.below(8) as usize]);
             }
+
             if let Ok(Superblock { users: Users::Cluster { stack, name, .. }, .. }) =
                 superblock(|at, into| image.read(at, into))
             {
                 assert!(!name.is_empty());
                 assert!(stack != "o2cb" || name.bytes().all(|byte| byte.is_ascii_alphanumeric()));
             }
+
             let (result, reads) = image.find();
             assert!(reads <= MAX_DIRECTORY_BLOCKS + 6);
             match result {
                 Ok(other) => {
-                    found[usize::from(other == area)] += 1;
-                    assert!((512..=4096).contains(&other.block_size) && other.bytes > 0);
+                    if other == area {
+                        intact += 1;
+                    }
+                    assert!((512..=4096).contains(&other.block_size), "{other:?}");
+                    assert!(other.bytes > 0, "{other:?}");
                     assert!(other.slots(512).1 <= 255);
                 }
                 Err(fault) => assert_eq!(fault.to_string().lines().count(), 1),
             }
         }
     }
-    assert!(found[1] > 1000, "most damage leaves the heartbeat area intact: {found:?}");
+
+    assert!(intact > 1000, "most damage leaves the heartbeat area intact: {intact}");
 }

@@ -26,20 +26,25 @@ fn seq_rises_whatever_the_wall_clock_does() {
             }
         },
     ];
+
     for (number, clock) in clocks.into_iter().enumerate() {
         let mut sim = Sim::new();
         sim.harness.wall = clock;
         let mut last = 0;
+
         // The region is removed and immediately recreated. Its sequence number continues from the old block.
         for _ in 0..2 {
             let request = sim.start();
             for beat in 0..40 {
                 let seq = sim.slot(0).block.seq;
-                assert!(last < seq && seq < SEQ_LIMIT, "clock {number}, beat {beat}: {seq} after {last}");
+                assert!(last < seq, "clock {number}, beat {beat}: {seq} after {last}");
+                assert!(seq < SEQ_LIMIT, "clock {number}, beat {beat}: {seq} after {last}");
                 last = seq;
                 sim.wait(2000);
             }
-            assert_eq!((sim.harness.done(request), sim.fence_count()), (Some(Ok(())), 0), "{number}");
+            assert_eq!(sim.harness.done(request), Some(Ok(())), "clock {number}");
+            assert_eq!(sim.fence_count(), 0, "clock {number}");
+
             sim.remove('R');
             sim.add_region('R');
         }

@@ -72,6 +72,7 @@ fn down_event_reports_its_cause() {
         assert_eq!(sim.slot(0).block.dead_ms, 14_000);
         sim.harness.write_in(View::Sysfs, "fs/o2cb/logmask/HEARTBEAT", "allow").unwrap();
         sim.peer_heartbeats('R', 2, 3, 1..4);
+
         match cause {
             Cause::Restarted => sim.peer_heartbeats('R', 2, 4, 4..5),
             Cause::Stopped => sim.peer_heartbeats('R', 2, 0, 4..5),
@@ -81,12 +82,14 @@ fn down_event_reports_its_cause() {
                 sim.wait(2000);
             }
         }
+
         assert_eq!(sim.debugfs("livenodes"), "0 \n");
         let events = sim.harness.log_records().into_iter().filter_map(|note| match note {
             Note::Event(event) if event.node.num.get() == 2 => Some((event.edge, event.cause)),
             _ => None,
         });
         assert_eq!(events.collect::<Vec<_>>(), [(Edge::Up, Cause::Beats), (Edge::Down, cause)]);
+
         // The node is now down. If it went down because it restarted, its next heartbeat brings it back up.
         sim.wait(2000);
         assert_eq!(sim.debugfs("livenodes"), "0 \n");
@@ -145,7 +148,8 @@ fn slots_beyond_the_region_are_never_touched() {
 #[test]
 fn heartbeats_are_a_full_period_apart_despite_late_timers() {
     let mut sim = Sim::running();
-    let (mut last, writes) = (sim.harness.mono, sim.writes.len());
+    let mut last = sim.harness.mono;
+    let writes = sim.writes.len();
     for beat in 0..10_000u64 {
         // Advance to the next heartbeat, past any earlier wake-ups for the write timeout. Then fire the
         // heartbeat timer up to a second late, by a varying amount.

@@ -252,6 +252,7 @@ impl Sim {
         let Action::Disk(disk, DiskRequest::Slots(op, access)) = *action else { return };
         let region = self.ids[&disk];
         let fault = self.fault.get(&region);
+
         let result = match access {
             Access::Read { first, count } => {
                 self.reads.push((region, first, count));
@@ -270,6 +271,7 @@ impl Sim {
                 Ok(Vec::new())
             }
         };
+
         self.harness
             .input(Input::Disk(disk, DiskResult::Done(op, result.as_deref().map_err(|errno| *errno))));
     }

@@ -13,6 +13,7 @@ fn node_map_and_events_cover_all_regions() {
     sim.add_region('T');
     sim.steady('R');
     sim.steady('S');
+
     // Node 1 is live in R and S, and node 2 only in R. Region T is never started.
     for seq in 1..4 {
         sim.put_in('S', 1, block(1, seq, 3));
@@ -23,6 +24,7 @@ fn node_map_and_events_cover_all_regions() {
         let up = sim.harness.subscribe(Registration { region, ..Registration::all(consumer) }).unwrap();
         assert_eq!(up, [0, 1, 2], "{region:?}");
     }
+
     let deliveries = |sim: &mut Sim| {
         let mut deliveries = Vec::new();
         // A consumer receives an event only after the previous consumer has acknowledged it.
@@ -35,12 +37,14 @@ fn node_map_and_events_cover_all_regions() {
         deliveries
     };
     let all = |edge, num| [1, 2, 3, 4].map(|consumer| (consumer, edge, num));
+
     // Node 2 joins S but was already live. Nodes 1 and 2 leave R but stay live in S. None of this causes an
     // event.
     sim.peer_heartbeats('S', 2, 3, 1..4);
     sim.peer_heartbeats('R', 2, 0, 9..10);
     sim.peer_heartbeats('R', 1, 0, 9..10);
     assert_eq!(deliveries(&mut sim), []);
+
     sim.peer_heartbeats('S', 2, 0, 9..10);
     assert_eq!(deliveries(&mut sim), all(Edge::Down, 2));
     assert_eq!(sim.harness.subscribe(Registration::of(5, "R")).unwrap(), [0, 1]);
@@ -63,7 +67,8 @@ fn node_map_includes_live_unconfigured_node() {
 fn only_one_of_two_overlapping_regions_starts() {
     let mut sim = Sim::new();
     sim.add_region('S');
-    let (first, second) = (sim.harness.dir(REGION), sim.harness.dir(&Sim::path('S')));
+    let first = sim.harness.dir(REGION);
+    let second = sim.harness.dir(&Sim::path('S'));
     sim.ids.insert(second, 'R');
     let requests = [sim.write_dev('R'), sim.write_dev('S')];
     sim.serve();

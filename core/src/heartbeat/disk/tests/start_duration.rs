@@ -109,6 +109,7 @@ fn steady_region_joins_shared_tick_after_one_short_period() {
         let mut sim = with_second_region('S');
         sim.wait(after);
         sim.steady('S');
+
         let mut beats: BTreeMap<char, Vec<Duration>> = BTreeMap::new();
         sim.reads.clear();
         for _ in 0..20_000 {
@@ -117,13 +118,15 @@ fn steady_region_joins_shared_tick_after_one_short_period() {
                 beats.entry(region).or_default().push(sim.harness.mono);
             }
         }
+
         let periods = |region: char| {
             let beats = &beats[&region];
             beats.windows(2).map(|pair| (pair[1] - pair[0]).as_millis()).collect::<Vec<_>>()
         };
         assert!(periods('R').iter().all(|period| *period == 2000), "{after}: {beats:?}");
         let short: Vec<_> = periods('S').into_iter().filter(|period| *period != 2000).collect();
-        assert!(short.len() <= 1 && short.iter().all(|period| *period < 2000), "{after}: {beats:?}");
+        assert!(short.len() <= 1, "{after}: {beats:?}");
+        assert!(short.iter().all(|period| *period < 2000), "{after}: {beats:?}");
         assert_eq!(beats[&'R'].last(), beats[&'S'].last(), "{after}");
         // Region R heartbeated exactly once per period during these 20 s.
         assert_eq!(beats[&'R'].len(), 10);

@@ -42,18 +42,25 @@ fn status_reports_each_phase() {
         let regions = sim.harness.engine.status().regions;
         regions.into_iter().map(|region| region.phase.unwrap()).collect::<Vec<_>>()
     };
-    let (bare, numbered) = (DiskPhase::NoDevice { numbered: false }, DiskPhase::NoDevice { numbered: true });
+    let bare = DiskPhase::NoDevice { numbered: false };
+    let numbered = DiskPhase::NoDevice { numbered: true };
     assert_eq!(phases(&sim), [numbered, bare]);
     assert_eq!(sim.region_status().disk, None);
+
     let request = sim.write_dev('R');
     assert_eq!(phases(&sim), [DiskPhase::Opening, bare]);
+
     sim.fault.insert('R', Fault::Slow(500));
     sim.serve();
     assert_eq!(sim.phase(), DiskPhase::Reading);
+
     sim.wait(500);
     assert_eq!(sim.phase(), DiskPhase::Starting);
+
     let (_, result) = sim.until_done(request);
-    assert_eq!((result, sim.phase()), (Ok(()), DiskPhase::Steady));
+    assert_eq!(result, Ok(()));
+    assert_eq!(sim.phase(), DiskPhase::Steady);
+
     sim.fault.insert('R', Fault::Hang);
     sim.harness.submit_rmdir(REGION);
     sim.serve();
@@ -61,7 +68,8 @@ fn status_reports_each_phase() {
     let status = sim.harness.engine.status();
     let stopping: Vec<_> =
         status.stopping.iter().map(|of| (of.region.to_string(), of.device.as_str())).collect();
-    assert_eq!((status.regions.len(), &stopping[..]), (1, &[("R".to_string(), "vda")][..]));
+    assert_eq!(status.regions.len(), 1);
+    assert_eq!(stopping, [("R".to_string(), "vda")]);
 }
 
 #[test]
@@ -92,7 +100,9 @@ fn start_time_estimate_bounds_the_actual_time() {
     assert_eq!(sim.disk_status().remaining_start_time(sim.now()), None);
     for (at, (least, most)) in bounds {
         let left = Duration::from_millis(took - at);
-        assert!(least <= left && left <= most && most < Duration::from_secs(18), "{at}: {least:?} {most:?}");
+        assert!(least <= left, "{at}: {least:?} {most:?}");
+        assert!(left <= most, "{at}: {least:?} {most:?}");
+        assert!(most < Duration::from_secs(18), "{at}: {least:?} {most:?}");
         assert!(least + Duration::from_millis(2100) >= left, "{at}: {least:?} of {left:?}");
     }
 }
@@ -176,7 +186,9 @@ fn own_slot_mismatch_is_logged_with_both_values() {
         sim.put(0, found);
         // The next cycle detects the foreign block and overwrites it.
         sim.wait(2000);
-        let (seq, Block { seq: other, node, generation, .. }) = (expected.seq, found);
+
+        let seq = expected.seq;
+        let Block { seq: other, node, generation, .. } = found;
         let values =
             alloc::format!("expected(0:0xabcd, {seq:#x}), ondisk({node}:{generation:#x}, {other:#x})");
         assert_eq!(sim.log_lines(&alloc::format!("{line} on device (vda): {values}")).len(), 1, "{values}");
@@ -184,6 +196,7 @@ fn own_slot_mismatch_is_logged_with_both_values() {
         assert_eq!((status.own, status.found, status.beats), (own, found, beats));
         assert!(status.likely_cause().contains(meaning), "{}", status.likely_cause());
     }
+
     let at = sim.disk_status().findings.own_slot.unwrap().at;
     sim.wait(10_000);
     assert_eq!(
@@ -216,23 +229,28 @@ fn live_unconfigured_node_is_listed_and_marked() {
 fn unconfigured_writer_is_detected_within_the_read_range() {
     let mut sim = Sim::with_nodes("n0", &[0, 5]);
     sim.add_region('R');
+
     // A stale block does not indicate an active writer.
     sim.put(2, block(2, 5, 7));
     sim.steady('R');
     assert_eq!(sim.disk_status().findings.strangers, nodes(&[]));
+
     sim.peer_heartbeats('R', 2, 7, 100..101);
     sim.peer_heartbeats('R', 7, 7, 100..101);
     assert_eq!(sim.disk_status().findings.strangers, nodes(&[2]), "slot 7 is outside the range that is read");
+
     // The unconfigured node does not become live, and is dropped from the list after it stops writing.
     assert_eq!(sim.region_status().up.len(), 1);
     sim.wait(2000 * 8);
     assert_eq!(sim.disk_status().findings.strangers, nodes(&[]));
+
     // Neither a final block nor a corrupt block indicates an active writer.
     sim.put(3, block(3, 200, 0));
     sim.put(4, block(4, 200, 9));
     sim.corrupt(4);
     sim.wait(2000);
     assert_eq!(sim.disk_status().findings.strangers, nodes(&[]));
+
     // The node is dropped from the list as soon as it is configured.
     sim.peer_heartbeats('R', 2, 7, 101..102);
     assert_eq!(sim.disk_status().findings.strangers, nodes(&[2]));
@@ -284,9 +302,12 @@ fn heartbeat_age_reaches_dead_time_when_node_is_declared_dead() {
         let beats = sim.disk_status().beats;
         beats.iter().map(|(num, at)| (num.get(), now.since(*at).as_millis())).collect::<Vec<_>>()
     };
-    let (mut last, mut waited) = (0, 0);
+    let mut last = 0;
+    let mut waited = 0;
     while let [(0, own), (2, age)] = ages(&sim)[..] {
-        assert!(own <= 2000 && age >= last && age <= last + 1000, "{own} {age} {last}");
+        assert!(own <= 2000, "{own} {age} {last}");
+        assert!(age >= last, "{own} {age} {last}");
+        assert!(age <= last + 1000, "{own} {age} {last}");
         last = age;
         sim.wait(500);
         waited += 500;
@@ -315,7 +336,8 @@ fn regions_can_be_read_in_pages() {
     let names: Vec<_> = (0..10).map(|num| alloc::format!("cluster/c/heartbeat/R{num}")).collect();
     names.iter().for_each(|name| sim.harness.mkdir(name).unwrap());
     let engine = &sim.harness.engine;
-    let (mut all, mut after) = (Vec::new(), None);
+    let mut all = Vec::new();
+    let mut after = None;
     loop {
         let part = engine.regions_after(after, 3);
         let Some(last) = part.last() else { break };

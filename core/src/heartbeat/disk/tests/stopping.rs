@@ -226,6 +226,7 @@ fn stale_completions_are_ignored() {
     let disk = sim.harness.dir(REGION);
     let in_flight = sim.in_flight[0].1.clone();
     let Action::Disk(_, DiskRequest::Slots(op, _)) = in_flight else { panic!() };
+
     let log = sim.harness.log.len();
     for other in [OpId(0), OpId(op.0 - 1), OpId(op.0 + 1), OpId(u64::MAX)] {
         for disk in [disk, ItemId(u64::MAX)] {
@@ -234,16 +235,19 @@ fn stale_completions_are_ignored() {
         }
     }
     assert_eq!(sim.harness.log.len(), log);
+
     sim.complete_io(&in_flight);
     let log = sim.harness.log.len();
     sim.complete_io(&in_flight);
     assert_eq!(sim.harness.log.len(), log);
+
     let rmdir = sim.harness.submit_rmdir(REGION);
     sim.in_flight.clear();
     sim.fault.clear();
     sim.serve();
     // The rmdir had to wait for the write of the current cycle. That write has now completed.
     assert_eq!(sim.harness.done(rmdir), Some(Ok(())));
+
     let log = sim.harness.log.len();
     sim.complete_io(&in_flight);
     assert_eq!(sim.harness.log.len(), log);

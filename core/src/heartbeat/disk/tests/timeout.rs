@@ -99,19 +99,24 @@ fn node_resumed_after_timeout_fences_before_any_input() {
         sim.harness.mono += Duration::from_secs(12);
         sim.harness.log.clear();
         sim.next_action = 0;
+
         match first {
             0 => sim.harness.wait(0),
             1 => sim.complete_io(&late),
             2 => drop(sim.harness.submit_rmdir(REGION)),
             _ => sim.harness.input(Input::Shutdown),
         }
+
         let written = sim.harness.log.iter().any(Action::is_disk_write);
         // Only the log records that explain the fence may precede the fence action.
         let is_log_record = |action: &&Action| matches!(action, Action::Note(_) | Action::Watched(..));
         let records = sim.harness.log.iter().take_while(is_log_record).collect::<Vec<_>>();
         let fenced = matches!(sim.harness.log.get(records.len()), Some(Action::Fence { .. }));
         let watched = records.iter().any(|action| matches!(action, Action::Watched(crate::Topic::Fence, _)));
-        assert!(!written && fenced && watched, "{first}: {:?}", sim.harness.log);
+        let log = &sim.harness.log;
+        assert!(!written, "input {first} caused a disk write: {log:?}");
+        assert!(fenced, "input {first} did not cause a fence first: {log:?}");
+        assert!(watched, "input {first} did not report the fence to watchers: {log:?}");
     }
 }
 

@@ -74,7 +74,9 @@ fn run(group: &mut Group, from: u64, end: u64) -> Option<u64> {
             match action {
                 Action::Send(message) => group.handle(at_ms(now), Input::Message(member(1), message)),
                 Action::Link(one) => {
-                    linked = linked.or(Some(now).filter(|_| one == incarnation(1)));
+                    if linked.is_none() && one == incarnation(1) {
+                        linked = Some(now);
+                    }
                     group.handle(at_ms(now), Input::Linked(one));
                 }
                 _ => {}

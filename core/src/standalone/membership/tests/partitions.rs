@@ -10,7 +10,8 @@ type Messages = Vec<(Member, Message)>;
 impl TwoNodeCluster {
     /// Performs a node's pending actions. Returns the messages that it sends.
     fn act(&mut self, own: u32) -> Messages {
-        let (group, mut messages) = (&mut self.0[own as usize - 1], Vec::new());
+        let group = &mut self.0[own as usize - 1];
+        let mut messages = Vec::new();
         while let Some(action) = group.poll_action() {
             match action {
                 Action::Link(one) => group.handle(at_ms(1), Input::Linked(one)),
@@ -52,20 +53,25 @@ fn first_view_delivered_wins_after_two_node_partition() {
         let messages = [two.act(1), two.act(2)].concat();
         two.settle(messages);
         assert_eq!(two.0.each_ref().map(Group::phase), [Phase::Up; 2]);
+
         for (group, (own, other)) in two.0.iter_mut().zip([(1, 2), (2, 1)]) {
             let alone = Ring { node: own, seq: 8 };
             group.handle(at_ms(2), members(&[own], &[(other, Departure::NodeDown)], &[]));
             group.handle(at_ms(2), Input::Ring { ring: alone, nodes: vec![own], whole: false });
             group.handle(at_ms(2), Input::Quorum(alone, true));
         }
-        let (late_one, other) = (two.act(1), two.act(2));
+        let delayed_from_one = two.act(1);
+        let delayed_from_two = two.act(2);
+
         for (group, other) in two.0.iter_mut().zip([2, 1]) {
             group.handle(at_ms(3), members(&[1, 2], &[], &[(other, true)]));
             group.handle(at_ms(3), Input::Ring { ring: R3, nodes: vec![1, 2], whole: true });
             group.handle(at_ms(3), Input::Quorum(R3, true));
         }
-        let (first, second) = ([late_one, two.act(1)].concat(), [other, two.act(2)].concat());
+        let first = [delayed_from_one, two.act(1)].concat();
+        let second = [delayed_from_two, two.act(2)].concat();
         two.settle(if late { [second, first].concat() } else { [first, second].concat() });
+
         let phases = two.0.each_ref().map(Group::phase);
         let one = [Phase::Up, Phase::Ended(Some(Reason::Evicted(1)))];
         let other = [Phase::Ended(Some(Reason::Evicted(2))), Phase::Up];
