@@ -114,8 +114,8 @@ impl Sim {
         let now = self.now;
         let state = self.engine.state_mut(node);
         state.last_delivery = state.last_delivery.max(now + delay);
-        let (after, own) = (state.last_delivery - now, state.own);
-        if let Some((_, incarnation)) = own {
+        let after = state.last_delivery - now;
+        if let Some((_, incarnation)) = state.own {
             self.schedule(after, Event::Input(incarnation, input));
         }
     }
@@ -135,7 +135,8 @@ impl Sim {
         let state = self.engine.state_mut(incarnation.node);
         state.own = Some((member, incarnation));
         state.last_delivery = self.now;
-        let (ring, ring_nodes) = (state.ring, state.ring_nodes.clone());
+        let ring = state.ring;
+        let ring_nodes = state.ring_nodes.clone();
         // A new member first receives the ring membership. It then receives the quorum state, which Corosync
         // sends over a separate connection.
         self.notify(incarnation.node, self.engine.ring_input(ring, &ring_nodes));
@@ -195,7 +196,7 @@ impl Sim {
         if state.silent_member.is_some() == joins {
             return;
         }
-        state.silent_member = Some(silent).filter(|_| joins);
+        state.silent_member = joins.then_some(silent);
         for other in state.ring_nodes.clone() {
             if joins {
                 self.notify_members(other, Vec::new(), vec![(silent, false)]);
@@ -250,10 +251,13 @@ impl Sim {
         let ring = Ring { node: *first, seq: self.engine.seq };
         let quorate = self.engine.is_majority(nodes);
         self.log(|| format!("ring {ring:?} of {nodes:?}, final: {is_final}"));
+
         let before: BTreeMap<_, _> = nodes.iter().map(|node| (*node, self.engine.nodes[node].ring)).collect();
         for node in nodes {
             let state = self.engine.state_mut(*node);
-            (state.ring, state.ring_nodes) = (ring, nodes.clone());
+            state.ring = ring;
+            state.ring_nodes.clone_from(nodes);
+
             // Do not report a member as leaving or joining if it already shared this node's previous ring.
             let shared_ring = |member: &Member| before.get(&Corosync::host(*member)) == before.get(node);
             let left = state.reported.iter().filter(|member| !shared_ring(member));
@@ -262,6 +266,7 @@ impl Sim {
             let all =
                 all.flat_map(|state| state.own.map(|(own, _)| own).into_iter().chain(state.silent_member));
             let joined = all.filter(|member| !shared_ring(member)).map(|member| (member, true)).collect();
+
             self.notify_members(*node, left, Vec::new());
             self.notify_members(*node, Vec::new(), joined);
             self.notify(*node, self.engine.ring_input(ring, nodes));

@@ -53,6 +53,7 @@ impl Sim {
                 _ => (Fault::PowerOff(node), Some(Fault::PowerOn(node))),
             };
             self.schedule(time, Event::Fault(fault));
+
             let duration = match fault {
                 // Keep this fault short, so that it ends before the next ring change. After a ring change,
                 // healthy nodes cannot rule out that a silent member has evicted them. They would therefore
@@ -65,9 +66,11 @@ impl Sim {
             if let Some(end) = end {
                 self.schedule(time + duration, Event::Fault(end));
             }
+
             let soon = self.rng.chance(20);
             time += self.rng.below(if soon { 200 * MS } else { 12 * SEC });
         }
+
         self.schedule(HEAL_TIME, Event::Fault(Fault::HealAll));
     }
 
@@ -108,17 +111,7 @@ impl Sim {
             }
             Fault::KillBridge(node) => return self.kill_bridge(node),
             Fault::SilentMember(node, joins) => return self.set_silent_member(node, joins),
-            Fault::FreezeBridge(node, time) => {
-                let now = self.now;
-                let state = self.nodes.get_mut(&node).unwrap();
-                state.healthy = false;
-                if let Some(bridge) = &mut state.bridge {
-                    // Assume that the bridge reported to its watchdog just before it froze.
-                    bridge.last_report.0 = now;
-                    bridge.frozen_until = bridge.frozen_until.max(now + time);
-                }
-                return;
-            }
+            Fault::FreezeBridge(node, time) => return self.freeze_bridge(node, time),
             Fault::Leave(node) => return self.schedule_input(0, node, Input::Leave),
             Fault::PowerOff(node) => {
                 self.power_off(node);
@@ -137,35 +130,48 @@ impl Sim {
                 }
                 TOKEN_TIMEOUT
             }
-            // Repeat the fence confirmations that a node may have missed, as a resource agent's monitor
-            // action does.
-            Fault::ReconfirmFences => {
-                let bridges = self.nodes.iter().filter_map(|(by, state)| Some((*by, state.bridge.as_ref()?)));
-                let unfenced = bridges.flat_map(|(by, bridge)| {
-                    bridge.group.unfenced().map(move |incarnation| (incarnation, by))
-                });
-                if self.fence == Fence::Confirm {
-                    for (incarnation, by) in unfenced.collect::<Vec<_>>() {
-                        self.power_off_and_confirm(incarnation, by);
-                    }
-                }
-                return;
-            }
+            Fault::ReconfirmFences => return self.reconfirm_fences(),
             Fault::HealAll => {
                 self.healed = true;
                 self.schedule(10 * SEC, Event::Fault(Fault::ReconfirmFences));
                 for node in self.engine.nodes.keys().copied().collect::<Vec<_>>() {
                     self.power_on(node);
                     let state = self.engine.state_mut(node);
-                    (state.side, state.frozen) = (0, false);
+                    state.side = 0;
+                    state.frozen = false;
                 }
                 SEC
             }
         };
+
         // The fault may have separated some nodes from the majority, so they no longer count as healthy.
         self.mark_minority_unhealthy();
         let jitter = self.rng.below(100 * MS);
         self.schedule(detection_delay + jitter, Event::FormRings);
+    }
+
+    fn freeze_bridge(&mut self, node: u32, time: Micros) {
+        let now = self.now;
+        let state = self.nodes.get_mut(&node).unwrap();
+        state.healthy = false;
+        if let Some(bridge) = &mut state.bridge {
+            // Assume that the bridge reported to its watchdog just before it froze.
+            bridge.last_report.0 = now;
+            bridge.frozen_until = bridge.frozen_until.max(now + time);
+        }
+    }
+
+    /// Repeats the fence confirmations that a node may have missed, as a resource agent's monitor action
+    /// does.
+    fn reconfirm_fences(&mut self) {
+        let bridges = self.nodes.iter().filter_map(|(by, state)| Some((*by, state.bridge.as_ref()?)));
+        let unfenced = bridges
+            .flat_map(|(by, bridge)| bridge.group.unfenced().map(move |incarnation| (incarnation, by)));
+        if self.fence == Fence::Confirm {
+            for (incarnation, by) in unfenced.collect::<Vec<_>>() {
+                self.power_off_and_confirm(incarnation, by);
+            }
+        }
     }
 
     /// Marks the nodes outside the majority as unhealthy. Removing the symlink of an unhealthy node is not a

@@ -18,7 +18,8 @@ fn env_number(variable: &str, default: u64) -> u64 {
 
 #[test]
 fn invariants_hold_under_random_faults() {
-    let (first, count) = (env_number("UO2CB_MEMBERSHIP_FIRST", 0), env_number("UO2CB_MEMBERSHIP_RUNS", 600));
+    let first = env_number("UO2CB_MEMBERSHIP_FIRST", 0);
+    let count = env_number("UO2CB_MEMBERSHIP_RUNS", 600);
     let threads = std::thread::available_parallelism().map_or(1, |threads| threads.get() as u64);
     let part = |from: u64| {
         let seeds = (from..first + count).step_by(threads as usize);

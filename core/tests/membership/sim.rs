@@ -117,6 +117,7 @@ impl Sim {
             trace: Vec::new(),
             violation: None,
         };
+
         sim.schedule(0, Event::FormRings);
         for node in 1..=count {
             sim.schedule_within(2 * SEC, Event::Start(node));
@@ -195,12 +196,14 @@ impl Sim {
 
     fn start(&mut self, node: u32) {
         let number = self.last_incarnation + 1;
-        let (fence, now) = (self.fence, self.now);
+        let fence = self.fence;
+        let now = self.now;
         let Some(state) = self.nodes.get(&node).filter(|node| node.powered) else { return };
         let blocked = state.bridge.is_some() || !self.engine.is_free(node) || state.tree.contains_key(&node);
         if blocked || fence == Fence::Confirm && self.fence_missing(node) {
             return self.schedule(SEC, Event::Start(node));
         }
+
         let state = self.nodes.get_mut(&node).unwrap();
         self.last_incarnation = number;
         let incarnation = Incarnation { node, number };
@@ -217,6 +220,7 @@ impl Sim {
             frozen_until: 0,
             last_report: (now, None),
         });
+
         self.log(|| format!("n{node} joins as {number}"));
         self.join(incarnation, member);
         self.schedule(WATCHDOG_TIMEOUT, Event::Watchdog(incarnation));
@@ -244,6 +248,7 @@ impl Sim {
             self.queue.insert((thaw_time, self.current_seq), event);
             return;
         }
+
         match input {
             Some(input) => bridge.group.handle(instant(now), input),
             None => bridge.group.handle_timeout(instant(now)),
@@ -251,6 +256,7 @@ impl Sim {
         let actions: Vec<_> = std::iter::from_fn(|| bridge.group.poll_action()).collect();
         let timeout = bridge.group.poll_timeout().map(us);
         bridge.last_report = (now, bridge.group.good_until().map(us));
+
         self.log(|| format!("{line} -> {actions:?}"));
         for action in actions {
             self.perform(incarnation, action);
@@ -258,10 +264,14 @@ impl Sim {
         if timeout.is_some_and(|timeout| timeout <= now) {
             self.violation = Some(format!("n{} has a timeout in the past", incarnation.node));
         }
+
         let Some(bridge) = self.bridge(incarnation) else { return };
         // Schedule only one timeout event per deadline.
         let before = std::mem::replace(&mut bridge.timeout, timeout);
-        if let Some(timeout) = timeout.filter(|_| before != timeout) {
+        if timeout == before {
+            return;
+        }
+        if let Some(timeout) = timeout {
             self.schedule(timeout.saturating_sub(now), Event::Timeout(incarnation));
         }
     }
@@ -311,14 +321,17 @@ impl Sim {
         if self.fence == Fence::Confirm && self.nodes[&incarnation.node].tree.len() < self.nodes.len() {
             self.fence_missing(incarnation.node);
         }
+
         let refused = !self.healed && self.rng.chance(self.link_failure_percent);
-        let (now, delivers) = (self.now, self.engine.can_deliver(incarnation.node));
+        let now = self.now;
+        let delivers = self.engine.can_deliver(incarnation.node);
         let Some(bridge) = self.bridge(incarnation) else { return };
         // A bridge may have stale state if it has just been thawed, or if Corosync is not delivering messages
         // to it.
         let stale = now < bridge.frozen_until + 100 * MS || !delivers;
         let Some(action) = bridge.link_ops.pop_front() else { return };
         self.log(|| format!("n{} does {action:?}", incarnation.node));
+
         let node = self.nodes.get_mut(&incarnation.node).unwrap();
         let mut relinks_evicted = false;
         let answer = match action {
@@ -343,6 +356,7 @@ impl Sim {
             }
             _ => None,
         };
+
         if relinks_evicted {
             self.violation =
                 Some(format!("n{} linked an evicted incarnation, or linked a node twice", incarnation.node));

@@ -43,6 +43,7 @@ impl Stack {
     fn submit<'a>(&mut self, input: impl FnOnce(RequestId) -> Input<'a>) -> Option<Result<Reply, Refusal>> {
         self.requests += 1;
         let request = RequestId(self.requests);
+
         let mut answer = None;
         let mut inputs = vec![input(request)];
         let now = self.now();
@@ -75,7 +76,9 @@ impl Stack {
     ) -> Result<Answer, Refusal> {
         let (dir, name) = path.rsplit_once('/').unwrap_or(("", path));
         let Object::Dir(dir) = self.find(dir) else { panic!("{path}") };
-        let (caller, view, op) = (Caller::default(), View::Config, op(dir, name.as_bytes()));
+        let caller = Caller::default();
+        let view = View::Config;
+        let op = op(dir, name.as_bytes());
         match self.submit(|request| Input::Tree { request, caller, view, op }).expect("an answer")? {
             Reply::Tree(answer) => Ok(answer),
             Reply::Subscribed(up) => panic!("{up:?}"),
@@ -161,6 +164,7 @@ fn a_method_with_the_released_names_behaves_the_same() {
 fn check_symlink_method(mut stack: Stack) {
     assert_eq!(stack.engine.status().methods, ["disk", "user", "third"]);
     stack.create_region("third\n");
+
     let subscribe = |request| {
         Input::Subscribe(Subscribe {
             request,
@@ -174,13 +178,16 @@ fn check_symlink_method(mut stack: Stack) {
     };
     assert_eq!(stack.submit(subscribe), Some(Ok(Reply::Subscribed(Vec::new()))));
     assert_eq!(stack.engine.status().regions[0].method, "third");
+
     stack.link("cluster/c/heartbeat/R/l").unwrap();
     assert_eq!(stack.link("cluster/c/heartbeat/R/again"), Err(Refusal::NodeLinked));
     assert_eq!(stack.engine.status().regions[0].up.len(), 1);
     assert!(stack.engine.status().cluster.is_some_and(|cluster| cluster.up.len() == 1));
+
     stack.call("cluster/c/heartbeat/R/l", |dir, name| Op::Unlink { dir, name }).unwrap();
     let region = || Some("R".to_owned());
     assert_eq!(stack.events, [(Edge::Up, 4, region()), (Edge::Down, 4, region())]);
+
     // The consumer holds the region, which pins it as with any other method.
     let removed = stack.call("cluster/c/heartbeat/R", |dir, name| Op::Rmdir { dir, name });
     assert_eq!(removed, Err(Refusal::Depended));
