@@ -446,17 +446,17 @@ impl Bridge {
     fn join_group(&mut self, name: &str, dir: &Path, rejoining: bool) -> Result<(), CommandError> {
         // Refresh the node count, which determines whether a ring contains all nodes.
         self.nodes.update()?;
-        let mut own = String::new();
+        let mut local_name = String::new();
         let connection = self.corosync.join(&format!("ocfs2:{name}"), |node| {
             let unnamed = format!("the Corosync nodelist has no `name` for this node (nodeid {node})");
-            own = self.nodes.name(node).ok_or_else(|| CommandError::new(unnamed))?.to_owned();
-            self.node.check_local_name(&own)
+            local_name = self.nodes.name(node).ok_or_else(|| CommandError::new(unnamed))?.to_owned();
+            self.node.check_local_name(&local_name)
         })?;
 
         let Some(region) = self.regions.get_mut(name) else { return Ok(()) };
         let rejoining = rejoining || region.previous_reason.is_some();
-        let membership = Membership::new(connection, self.fence, dir.join(&own), rejoining);
-        self.name = own;
+        let membership = Membership::new(connection, self.fence, dir.join(&local_name), rejoining);
+        self.name = local_name;
         region.state = RegionState::InGroup(Box::new(membership));
 
         if let Some((ring, quorate)) = self.quorum {

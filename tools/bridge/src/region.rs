@@ -70,9 +70,9 @@ struct Waiter {
 impl Membership {
     /// `rejoining` is true if the local node was in the region before and did not leave it cleanly.
     pub(super) fn new(connection: GroupConnection, fence: Fence, own_link: PathBuf, rejoining: bool) -> Self {
-        let own = Member { node: connection.node, pid: std::process::id() };
+        let local_member = Member { node: connection.node, pid: std::process::id() };
         let random_number = RandomState::new().hash_one(());
-        let mut group = Group::new(own, random_number, fence, now());
+        let mut group = Group::new(local_member, random_number, fence, now());
         if rejoining {
             group = group.after_giving_up();
         }

@@ -276,16 +276,16 @@ fn update_record(node: &BridgedNode, region: &str, linked: bool) -> io::Result<(
     }
 
     let path = node.record_path();
-    let new = node.socket.with_extension("regions-new");
+    let temp_path = node.socket.with_extension("regions-new");
     if regions.is_empty() {
         return fs::remove_file(path);
     }
 
     // Write and rename, so that the old record survives if the disk is full.
     let text = serde_json::to_vec(&LinkRecord { regions, since: node.since })?;
-    let written = fs::write(&new, text).and_then(|()| fs::rename(&new, path));
+    let written = fs::write(&temp_path, text).and_then(|()| fs::rename(&temp_path, path));
     if written.is_err() {
-        let _ = fs::remove_file(new);
+        let _ = fs::remove_file(temp_path);
     }
     written
 }

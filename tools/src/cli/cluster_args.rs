@@ -314,19 +314,19 @@ impl ClusterSetup {
         let waiter = own_disks.then_some(waiter);
 
         // Check the disks in parallel, because each check may take a while.
-        let found = parallel_map(disks, move |(region, device)| {
-            let found = Disk::open(device).and_then(|mut disk| {
+        let checked_disks = parallel_map(disks, move |(region, device)| {
+            let checked_disk = Disk::open(device).and_then(|mut disk| {
                 if !own_disks {
                     disk.slot_claim =
                         disk.slots(clock.as_ref()).check(local_num, &nodes, std::process::id())?;
                 }
                 Ok(disk)
             });
-            found.map_err(|error| error.in_region(&region))
+            checked_disk.map_err(|error| error.in_region(&region))
         });
 
         let waiter = waiter.unwrap_or_else(|| Waiter::new(node.clock()));
-        start_all(node, &self.cluster.name, &self.regions, found, waiter, is_cancelled)
+        start_all(node, &self.cluster.name, &self.regions, checked_disks, waiter, is_cancelled)
     }
 }
 

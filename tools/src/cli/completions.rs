@@ -121,20 +121,20 @@ fn candidates(
     let typed = args[last].clone();
     let wants_help = last == 2 && args[1] == "help";
 
-    let mut found = complete(command, args, last, dir)?;
+    let mut candidates = complete(command, args, last, dir)?;
     if wants_help {
         let pages =
             embedded_docs::names().filter(|(name, _)| name.as_bytes().starts_with(typed.as_encoded_bytes()));
-        found.extend(pages.map(|(name, about)| CompletionCandidate::new(name).help(Some(about.into()))));
+        candidates.extend(pages.map(|(name, about)| CompletionCandidate::new(name).help(Some(about.into()))));
     }
 
     // A name that starts with a hyphen is valid only after `--`.
-    found.retain(|candidate| {
+    candidates.retain(|candidate| {
         after_separator
             || !common_args::is_name(candidate)
             || !candidate.get_value().as_encoded_bytes().starts_with(b"-")
     });
-    Ok(found)
+    Ok(candidates)
 }
 
 fn description(candidate: &CompletionCandidate) -> Option<String> {

@@ -53,7 +53,7 @@ pub(super) fn add(mut error: Error, root: &Command, args: &[OsString]) -> Error 
 
 /// The tip for a subcommand that has another name, or exists only for labs or only outside them.
 fn for_subcommand(root: &Command, path: &[&str], name: &str) -> Option<String> {
-    let other = match (path, name) {
+    let suggested_path = match (path, name) {
         ([], "events") => return Some("`uo2cb watch` prints the events".into()),
         (["lab"], "crash") => return Some("`uo2cb lab kill NODE` crashes a node".into()),
         (["lab"], "watch" | "hold" | "metrics" | "region") => {
@@ -63,9 +63,10 @@ fn for_subcommand(root: &Command, path: &[&str], name: &str) -> Option<String> {
         _ => [&["lab"], path, &[name]].concat(),
     };
 
-    let found = other.iter().try_fold(root, |command, name| command.find_subcommand(name))?;
-    let scope = if other[0] == "lab" { "only labs have this command" } else { "this is not a lab command" };
-    (!found.is_hide_set()).then(|| format!("{scope}: uo2cb {}", other.join(" ")))
+    let suggested = suggested_path.iter().try_fold(root, |command, name| command.find_subcommand(name))?;
+    let scope =
+        if suggested_path[0] == "lab" { "only labs have this command" } else { "this is not a lab command" };
+    (!suggested.is_hide_set()).then(|| format!("{scope}: uo2cb {}", suggested_path.join(" ")))
 }
 
 fn for_help_topic(word: &str) -> String {

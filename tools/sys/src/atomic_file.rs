@@ -141,11 +141,11 @@ pub fn check_contents_not_input(
 }
 
 fn create(path: &Path, text: &str, mode: Option<u32>) -> io::Result<()> {
-    let new = create_temporary(path, 0o666)?;
+    let temp_file = create_temporary(path, 0o666)?;
     if let Some(mode) = mode {
-        new.as_file().set_permissions(Permissions::from_mode(mode))?;
+        temp_file.as_file().set_permissions(Permissions::from_mode(mode))?;
     }
-    commit(new, path, text)
+    commit(temp_file, path, text)
 }
 
 fn rewrite(path: &Path, old: &Metadata, text: &str) -> io::Result<()> {
@@ -160,9 +160,9 @@ fn rewrite(path: &Path, old: &Metadata, text: &str) -> io::Result<()> {
 
 /// Replaces `path` with a new file that has the owner and permissions of `old`.
 fn replace(path: &Path, old: &Metadata, text: &str) -> io::Result<()> {
-    let new = create_temporary(path, 0o600)?;
+    let temp_file = create_temporary(path, 0o600)?;
 
-    let file = new.as_file();
+    let file = temp_file.as_file();
     if fchown(file, Some(old.uid()), Some(old.gid())).is_err() {
         if is_writable(path) {
             return overwrite(path, text);
@@ -183,7 +183,7 @@ fn replace(path: &Path, old: &Metadata, text: &str) -> io::Result<()> {
     if file.metadata()?.mode() != old.mode() {
         file.set_permissions(Permissions::from_mode(old.mode() & 0o777))?;
     }
-    commit(new, path, text)
+    commit(temp_file, path, text)
 }
 
 fn commit(mut new: NamedTempFile, path: &Path, text: &str) -> io::Result<()> {

@@ -55,13 +55,13 @@ pub fn descendants(mut parents: Vec<Pid>) -> HashSet<Pid> {
         }
     }
 
-    let mut all = HashSet::new();
+    let mut descendants = HashSet::new();
     while let Some(parent) = parents.pop() {
-        let new = children.remove(&parent).unwrap_or_default();
-        all.extend(&new);
-        parents.extend(new);
+        let direct_children = children.remove(&parent).unwrap_or_default();
+        descendants.extend(&direct_children);
+        parents.extend(direct_children);
     }
-    all
+    descendants
 }
 
 /// Processes that stay paused (SIGSTOP) until this value is dropped. The value holds their handles, because a

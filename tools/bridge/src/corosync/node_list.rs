@@ -113,15 +113,15 @@ impl NodeList {
     fn get_u32(&self, handle: u64, key: &CStr) -> Option<u32> {
         let mut number = 0;
         // SAFETY: the handle is open, the key is NUL-terminated, and the pointer is to a live integer.
-        let found = unsafe { (self.cmap.get_u32)(handle, key.as_ptr(), &raw mut number) };
-        (found == CS_OK).then_some(number)
+        let status = unsafe { (self.cmap.get_u32)(handle, key.as_ptr(), &raw mut number) };
+        (status == CS_OK).then_some(number)
     }
 
     fn get_string(&self, handle: u64, key: &CStr) -> Option<String> {
         let mut text = std::ptr::null_mut();
         // SAFETY: the handle is open, the key is NUL-terminated, and the output pointer is to a live value.
-        let found = unsafe { (self.cmap.get_string)(handle, key.as_ptr(), &raw mut text) };
-        if found != CS_OK || text.is_null() {
+        let status = unsafe { (self.cmap.get_string)(handle, key.as_ptr(), &raw mut text) };
+        if status != CS_OK || text.is_null() {
             return None;
         }
 

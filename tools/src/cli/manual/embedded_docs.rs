@@ -130,17 +130,17 @@ pub(in crate::cli) fn search(word: &str) -> Vec<&'static str> {
     const MAX_RESULTS: usize = 3;
 
     let word = word.to_lowercase();
-    let mut found = Vec::new();
+    let mut ranked_pages = Vec::new();
     for page in all() {
         let is_in_name = page.name.contains(&word);
         let count = page.markdown.to_lowercase().matches(&word).count();
         if is_in_name || count > 0 {
-            found.push((is_in_name, count, page.name));
+            ranked_pages.push((is_in_name, count, page.name));
         }
     }
 
-    found.sort_unstable();
-    found.into_iter().rev().take(MAX_RESULTS).map(|(.., name)| name).collect()
+    ranked_pages.sort_unstable();
+    ranked_pages.into_iter().rev().take(MAX_RESULTS).map(|(.., name)| name).collect()
 }
 
 /// Converts the target of a Markdown link into a URL or a uo2cb command, for readers who do not have the

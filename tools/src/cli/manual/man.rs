@@ -42,8 +42,9 @@ fn man_pages() -> Vec<ManPage> {
 
 /// `ancestors` are the page names of the command's parent commands, outermost first.
 fn add_command_pages(pages: &mut Vec<ManPage>, command: &Command, ancestors: &[String]) {
-    let own = command.get_name();
-    let name = ancestors.last().map_or_else(|| own.to_owned(), |parent| format!("{parent}-{own}"));
+    let command_name = command.get_name();
+    let name =
+        ancestors.last().map_or_else(|| command_name.to_owned(), |parent| format!("{parent}-{command_name}"));
     let subcommands: Vec<_> = command.get_subcommands().filter(|one| !one.is_hide_set()).collect();
     let about = |command: &Command| command.get_about().map(ToString::to_string).unwrap_or_default();
 

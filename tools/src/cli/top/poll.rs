@@ -44,25 +44,25 @@ fn scan(
     wanted: impl Fn(&Found) -> bool + Send + Sync + 'static,
 ) {
     let wanted = Arc::new(wanted);
-    let mut known = Vec::new();
-    let mut count = 0;
+    let mut polled_sockets = Vec::new();
+    let mut daemon_id = 0;
     loop {
         let sockets = list_sockets();
-        known.retain(|socket| sockets.contains(socket));
+        polled_sockets.retain(|socket| sockets.contains(socket));
 
         for socket in sockets {
-            if known.contains(&socket) {
+            if polled_sockets.contains(&socket) {
                 continue;
             }
 
-            count += 1;
+            daemon_id += 1;
             let nodes = Arc::clone(nodes);
             let wanted = Arc::clone(&wanted);
             let path = socket.clone();
-            let report = move |update| nodes.lock().apply(count, update, Instant::now());
+            let report = move |update| nodes.lock().apply(daemon_id, update, Instant::now());
             // If no thread can be started now, the next scan retries.
             if spawn("node", move || poll_node(&path, &*wanted, &report)).is_ok() {
-                known.push(socket);
+                polled_sockets.push(socket);
             }
         }
 

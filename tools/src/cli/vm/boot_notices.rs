@@ -15,17 +15,17 @@ const INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) struct BootNotices(Option<(Sender<()>, JoinHandle<()>)>);
 
 impl BootNotices {
-    pub(crate) fn start(what: String) -> Self {
-        if stderr().is_terminal() { Self(None) } else { Self::write_to(stderr(), what, INTERVAL) }
+    pub(crate) fn start(label: String) -> Self {
+        if stderr().is_terminal() { Self(None) } else { Self::write_to(stderr(), label, INTERVAL) }
     }
 
-    fn write_to(mut output: impl Write + Send + 'static, what: String, interval: Duration) -> Self {
+    fn write_to(mut output: impl Write + Send + 'static, label: String, interval: Duration) -> Self {
         let (sender, dropped) = bounded::<()>(0);
         let start = Instant::now();
         let print = move || {
             while dropped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
                 // The boot must continue even if the line cannot be written.
-                let _ = output.write_all(format!("{what} ... {} s\n", start.elapsed().as_secs()).as_bytes());
+                let _ = output.write_all(format!("{label} ... {} s\n", start.elapsed().as_secs()).as_bytes());
             }
         };
         Self(Builder::new().name("progress".into()).spawn(print).ok().map(|thread| (sender, thread)))

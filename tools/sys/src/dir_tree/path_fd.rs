@@ -26,9 +26,9 @@ pub(super) struct Identity {
 }
 
 impl Identity {
-    pub(super) fn of(found: &Metadata) -> Self {
-        let birth = found.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-        Self { device: found.dev(), inode: found.ino(), birth }
+    pub(super) fn of(metadata: &Metadata) -> Self {
+        let birth = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        Self { device: metadata.dev(), inode: metadata.ino(), birth }
     }
 }
 
@@ -65,8 +65,8 @@ impl PathFd {
     fn new(fd: OwnedFd, path: PathBuf) -> io::Result<Self> {
         let fd = File::from(fd);
         let mount = mountinfo::Id::of(&fd).map_err(|error| error_at(&path, error))?;
-        let found = fd.metadata().map_err(|error| error_at(&path, error))?;
-        let identity = Identity::of(&found);
+        let metadata = fd.metadata().map_err(|error| error_at(&path, error))?;
+        let identity = Identity::of(&metadata);
         Ok(Self { fd, path, identity, mount, mount_root: identity, earliest_birth: None })
     }
 
@@ -161,7 +161,7 @@ impl PathFd {
 
     /// Gives the owner full access, which a command may have taken away. If this fails, the next step reports it.
     pub(super) fn make_writable(&self) {
-        if self.fd.metadata().is_ok_and(|found| found.mode() & 0o700 != 0o700) {
+        if self.fd.metadata().is_ok_and(|metadata| metadata.mode() & 0o700 != 0o700) {
             let _ = fs::set_permissions(self.proc_path(), Permissions::from_mode(0o700));
         }
     }

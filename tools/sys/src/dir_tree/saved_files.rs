@@ -166,21 +166,21 @@ impl Entry {
 
     fn read_private(dir: &PathFd, name: &OsStr, shared: &[PathBuf]) -> io::Result<Self> {
         let Some(file) = dir.lookup(name)? else { return Ok(Self::Missing) };
-        let found = file.metadata()?;
-        if found.is_symlink() {
+        let metadata = file.metadata()?;
+        if metadata.is_symlink() {
             return read_link(dir, name).map(Self::Symlink);
         }
 
         let inode = Inode {
-            mode: found.mode() & MODE_BITS,
-            uid: found.uid(),
-            gid: found.gid(),
+            mode: metadata.mode() & MODE_BITS,
+            uid: metadata.uid(),
+            gid: metadata.gid(),
             mount: Mount::of(&file),
         };
-        if found.is_file() {
+        if metadata.is_file() {
             return Ok(Self::File(inode, read_file(dir, name)?));
         }
-        if !found.is_dir() {
+        if !metadata.is_dir() {
             return Ok(Self::Ignored);
         }
 
@@ -216,8 +216,9 @@ impl Entry {
 
 fn restore_file(dir: &PathFd, name: &OsStr, inode: &Inode, content: &[u8]) -> io::Result<()> {
     if let Some(file) = dir.lookup(name)? {
-        let found = file.metadata()?;
-        let is_similar = found.is_file() && found.len() == content.len() as u64 && inode.matches(&found);
+        let metadata = file.metadata()?;
+        let is_similar =
+            metadata.is_file() && metadata.len() == content.len() as u64 && inode.matches(&metadata);
         if is_similar && read_file(dir, name).is_ok_and(|current| current == content) {
             return inode.check_mount(&file);
         }
@@ -225,9 +226,9 @@ fn restore_file(dir: &PathFd, name: &OsStr, inode: &Inode, content: &[u8]) -> io
 
     // Even for a change of mode, replace the file, because it may be a hard link to one of the user's.
     remove_entries(dir, vec![name.into()])?;
-    let mut new = dir.open_file(name, OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)?;
-    new.write_all(content).map_err(dir.error_at(name))?;
-    inode.restore(&dir.child(new.into(), name)?)
+    let mut new_file = dir.open_file(name, OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)?;
+    new_file.write_all(content).map_err(dir.error_at(name))?;
+    inode.restore(&dir.child(new_file.into(), name)?)
 }
 
 fn restore_dir(
@@ -256,8 +257,8 @@ fn restore_dir(
 }
 
 impl Inode {
-    fn matches(&self, found: &Metadata) -> bool {
-        (found.mode() & MODE_BITS, found.uid(), found.gid()) == (self.mode, self.uid, self.gid)
+    fn matches(&self, metadata: &Metadata) -> bool {
+        (metadata.mode() & MODE_BITS, metadata.uid(), metadata.gid()) == (self.mode, self.uid, self.gid)
     }
 
     fn check_mount(&self, file: &PathFd) -> io::Result<()> {
@@ -271,15 +272,15 @@ impl Inode {
         self.check_mount(file)?;
         let failed = |error| error_at(&file.path, error);
 
-        let found = file.metadata()?;
-        if (found.uid(), found.gid()) != (self.uid, self.gid) {
+        let metadata = file.metadata()?;
+        if (metadata.uid(), metadata.gid()) != (self.uid, self.gid) {
             match chown(file.proc_path(), Some(self.uid), Some(self.gid)) {
                 // The owner has no ID in this user namespace.
                 Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {}
                 other => other.map_err(failed)?,
             }
         }
-        if found.mode() & MODE_BITS != self.mode {
+        if metadata.mode() & MODE_BITS != self.mode {
             fs::set_permissions(file.proc_path(), Permissions::from_mode(self.mode)).map_err(failed)?;
         }
         Ok(())

@@ -54,13 +54,13 @@ impl TempDir {
     /// Like [`create`](Self::create), but also locks the directory and puts a marker file into it. If this
     /// process is killed, [`abandoned`](Self::abandoned) finds the directory.
     pub fn create_marked(parent: &Path, prefix: &str) -> io::Result<Self> {
-        let mut new = Self::create(parent, prefix)?;
-        if let Err(error) = new.mark() {
+        let mut temp_dir = Self::create(parent, prefix)?;
+        if let Err(error) = temp_dir.mark() {
             // Unlike a recursive removal, rmdir(2) also works if this process has run out of descriptors.
-            new.remove_on_drop = std::fs::remove_dir(new.path()).is_err();
+            temp_dir.remove_on_drop = std::fs::remove_dir(temp_dir.path()).is_err();
             return Err(error);
         }
-        Ok(new)
+        Ok(temp_dir)
     }
 
     fn mark(&mut self) -> io::Result<()> {

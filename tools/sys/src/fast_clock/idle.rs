@@ -47,10 +47,10 @@ impl<'a> Participants<'a> {
         let memory = clock.memory();
         let used = |kind: usize| memory.used_slots[kind].load(SeqCst) as usize;
         let indices = (0..used(0).min(NODE_SLOTS)).chain(NODE_SLOTS..(NODE_SLOTS + used(1)).min(SLOTS));
-        let own = clock.0.own_slots.lock().clone();
+        let own_slots = clock.0.own_slots.lock().clone();
         let is_alive = |index: usize| {
             let lock = || range_lock::find(&clock.0.mapping.file, index as u64..index as u64 + 1);
-            own.contains(&index) || !matches!(lock(), Ok(None))
+            own_slots.contains(&index) || !matches!(lock(), Ok(None))
         };
         let mut slots: Vec<_> = indices
             .map(|index| (index, &memory.slots[index]))

@@ -122,13 +122,13 @@ impl FastClock {
 
     /// The total time that was skipped, which is how far this clock is ahead of real time.
     pub fn skipped(&self) -> Duration {
-        let known = self.0.skipped.load(SeqCst);
+        let last_seen = self.0.skipped.load(SeqCst);
         if self.0.is_detached.load(SeqCst) {
-            return Duration::from_nanos(known);
+            return Duration::from_nanos(last_seen);
         }
 
         let shared = self.memory().skipped.load(SeqCst);
-        if shared < known || self.memory().id.load(SeqCst) != self.id() {
+        if shared < last_seen || self.memory().id.load(SeqCst) != self.id() {
             if !self.0.is_detached.swap(true, SeqCst) {
                 self.0.mapping.detach();
             }

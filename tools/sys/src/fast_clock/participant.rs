@@ -65,13 +65,13 @@ impl Participant {
     fn take_slot(clock: &FastClock, is_node: bool, role: u32) -> io::Result<Self> {
         let range = if is_node { 0..NODE_SLOTS } else { NODE_SLOTS..SLOTS };
         let memory = clock.memory();
-        let mut own = clock.0.own_slots.lock();
+        let mut own_slots = clock.0.own_slots.lock();
 
         for index in range.clone() {
-            if own.contains(&index) || !range_lock::try_lock(&clock.0.mapping.file, index as u64)? {
+            if own_slots.contains(&index) || !range_lock::try_lock(&clock.0.mapping.file, index as u64)? {
                 continue;
             }
-            own.insert(index);
+            own_slots.insert(index);
 
             // The slot may still have the state of a process that was killed.
             let slot = &memory.slots[index];
@@ -196,8 +196,8 @@ impl Participant {
 impl Drop for Participant {
     fn drop(&mut self) {
         self.leave();
-        let mut own = self.clock.0.own_slots.lock();
+        let mut own_slots = self.clock.0.own_slots.lock();
         range_lock::unlock(&self.clock.0.mapping.file, self.index as u64);
-        own.remove(&self.index);
+        own_slots.remove(&self.index);
     }
 }

@@ -56,19 +56,19 @@ impl StallMonitor {
     }
 
     /// Removes the marks of processes that run again. Returns true if there were any.
-    pub(super) fn find_resumed(&mut self, all: &Participants<'_>) -> bool {
-        let mut found = false;
-        for (index, slot) in &all.stopped {
+    pub(super) fn find_resumed(&mut self, participants: &Participants<'_>) -> bool {
+        let mut any_resumed = false;
+        for (index, slot) in &participants.stopped {
             if self.is_stopped(*index, slot) == Some(false) {
                 slot.stopped.store(0, SeqCst);
-                found = true;
+                any_resumed = true;
             }
         }
-        found
+        any_resumed
     }
 
     /// Marks the stopped processes that block the clock, and warns of any other lasting stall.
-    pub(super) fn check(&mut self, clock: &FastClock, all: &Participants<'_>) {
+    pub(super) fn check(&mut self, clock: &FastClock, participants: &Participants<'_>) {
         if clock.skipped() != self.skipped {
             return self.restart(clock);
         }
@@ -80,7 +80,7 @@ impl StallMonitor {
         let now = nanos(since_boot(Some(clock)));
         let changes = clock.memory().changes.load(SeqCst);
         let earlier = std::mem::take(&mut self.blockers);
-        for (index, slot) in &all.slots {
+        for (index, slot) in &participants.slots {
             if slot.busy.load(SeqCst) == 0 && !slot.is_due(slot.deadline.load(SeqCst), now, changes) {
                 continue;
             }

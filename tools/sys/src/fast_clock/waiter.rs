@@ -127,21 +127,21 @@ impl Drop for Waiter {
 /// Skips time until `until`, or until a change is announced.
 fn skip(waiter: &Participant, until: Instant) {
     let clock = waiter.clock();
-    let own = waiter.slot();
+    let own_slot = waiter.slot();
     let end = waiter.clock().deadline(until);
     let memory = clock.memory();
     waiter.publish(false, Some(end));
 
     loop {
         let activity = memory.activity.load(SeqCst);
-        let wakeups = own.wakeups.load(SeqCst);
+        let wakeups = own_slot.wakeups.load(SeqCst);
         let changes = memory.changes.load(SeqCst);
         let now = since_boot(Some(clock));
-        if now >= end || changes != own.seen_changes.load(SeqCst) {
+        if now >= end || changes != own_slot.seen_changes.load(SeqCst) {
             return waiter.set_busy();
         }
 
-        own.stopped.store(0, SeqCst);
+        own_slot.stopped.store(0, SeqCst);
         let all = Participants::of(clock);
         let mut stalls = clock.0.stalls.lock();
         if stalls.find_resumed(&all) {
@@ -151,7 +151,7 @@ fn skip(waiter: &Participant, until: Instant) {
         drop(stalls);
 
         if all.slots.iter().any(|(index, slot)| *index < waiter.index() && slot.is_waiter()) {
-            shared_memory::sleep(&own.wakeups, wakeups, MAX_SLEEP.min(end - now));
+            shared_memory::sleep(&own_slot.wakeups, wakeups, MAX_SLEEP.min(end - now));
             continue;
         }
 
