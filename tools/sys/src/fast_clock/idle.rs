@@ -45,14 +45,18 @@ struct ConnectionEnd<'a> {
 impl<'a> Participants<'a> {
     pub(super) fn of(clock: &'a FastClock) -> Self {
         let memory = clock.memory();
-        let used = |kind: usize| memory.used_slots[kind].load(SeqCst) as usize;
-        let indices = (0..used(0).min(NODE_SLOTS)).chain(NODE_SLOTS..(NODE_SLOTS + used(1)).min(SLOTS));
+        let used_node_slots = memory.used_node_slots.load(SeqCst) as usize;
+        let used_other_slots = memory.used_other_slots.load(SeqCst) as usize;
+        let node_indices = 0..used_node_slots.min(NODE_SLOTS);
+        let other_indices = NODE_SLOTS..(NODE_SLOTS + used_other_slots).min(SLOTS);
+
         let own_slots = clock.0.own_slots.lock().clone();
         let is_alive = |index: usize| {
             let lock = || range_lock::find(&clock.0.mapping.file, index as u64..index as u64 + 1);
             own_slots.contains(&index) || !matches!(lock(), Ok(None))
         };
-        let mut slots: Vec<_> = indices
+        let mut slots: Vec<_> = node_indices
+            .chain(other_indices)
             .map(|index| (index, &memory.slots[index]))
             .filter(|(index, slot)| slot.role.load(SeqCst) != FREE && is_alive(*index))
             .collect();

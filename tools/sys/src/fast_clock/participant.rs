@@ -84,7 +84,8 @@ impl Participant {
             slot.stopped.store(0, SeqCst);
             slot.role.store(role, SeqCst);
 
-            memory.used_slots[usize::from(!is_node)].fetch_max((index - range.start + 1) as u32, SeqCst);
+            let used_slots = if is_node { &memory.used_node_slots } else { &memory.used_other_slots };
+            used_slots.fetch_max((index - range.start + 1) as u32, SeqCst);
             memory.activity.fetch_add(1, SeqCst);
             return Ok(Self { clock: clock.clone(), index, stopped: AtomicBool::new(false) });
         }

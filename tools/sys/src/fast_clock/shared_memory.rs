@@ -29,6 +29,8 @@ const MAGIC: [u8; 16] = *b"uo2cb clock 1\n\0\0";
 /// The number of slots that are reserved for nodes. They come first in `Memory::slots`.
 pub(super) const NODE_SLOTS: usize = 256;
 pub(super) const SLOTS: usize = 1024;
+/// The length of the tables that have an entry for each host. Their index is a `u8`.
+const HOSTS: usize = 256;
 /// The number of connections that a node can publish.
 pub(super) const MAX_FLOWS: usize = 256;
 /// The deadline of a participant that has none.
@@ -57,21 +59,22 @@ pub(super) struct Memory {
     pub(super) activity: AtomicU32,
     /// Incremented when the condition of a waiter may have changed.
     pub(super) changes: AtomicU32,
-    /// The number of slots that have ever been used. Index 0 counts the node slots, and index 1 all other
-    /// slots.
-    pub(super) used_slots: [AtomicU32; 2],
+    /// The number of node slots that have ever been used.
+    pub(super) used_node_slots: AtomicU32,
+    /// The number of other slots that have ever been used.
+    pub(super) used_other_slots: AtomicU32,
     /// The PIDs of supervised nodes, or 0.
-    pub(super) supervised: [AtomicU32; 256],
+    pub(super) supervised: [AtomicU32; HOSTS],
     pub(super) slots: [Slot; SLOTS],
     /// A ring buffer of the heartbeat generations that nodes on this clock have used. `generation_count`
     /// counts all entries ever added.
     pub(super) generations: [AtomicU64; 16 * 1024],
     pub(super) generation_count: AtomicU32,
     /// Whether all frames are dropped, indexed by sender and receiver.
-    pub(super) partitioned: [[AtomicU8; 256]; 256],
+    pub(super) partitioned: [[AtomicU8; HOSTS]; HOSTS],
     /// The data that the network is delaying, indexed by sender and receiver. The value is 1 plus the number
     /// of TCP payload bytes, or 0 if no frame is being delayed.
-    pub(super) delayed: [[AtomicU32; 256]; 256],
+    pub(super) delayed: [[AtomicU32; HOSTS]; HOSTS],
     /// The connections of the node in each slot.
     pub(super) flows: [[FlowRecord; MAX_FLOWS]; NODE_SLOTS],
 }
@@ -185,43 +188,19 @@ impl Mapping {
         options.read(true).write(true).custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY);
         let file = options.create(mode == OpenMode::Create).truncate(false).mode(0o600).open(path)?;
 
-        let invalid = || {
-            let why = "not a clock file of this uo2cb version; use the name of a new file";
-            io::Error::new(io::ErrorKind::InvalidData, why)
-        };
         if !file.metadata()?.is_file() {
-            return Err(invalid());
+            return Err(not_a_clock_error());
         }
 
         // flock(2) serializes nodes that create the clock at the same time. Reject a file that is not a clock
         // before taking that lock, because another program may hold a lock on it indefinitely.
-        let has_magic = || {
-            let mut magic = [0; MAGIC.len()];
-            file.read_exact_at(&mut magic, 0).is_ok() && magic == MAGIC
-        };
-        if file.metadata()?.len() > 0 && !has_magic() {
-            return Err(invalid());
+        if file.metadata()?.len() > 0 && !has_magic(&file) {
+            return Err(not_a_clock_error());
         }
 
         // Closing the file releases this lock after an error.
         flock(&file, FlockOperation::LockExclusive)?;
-        let is_in_use = is_locked(&file, 0..IN_USE_BYTE + 1);
-        let length = file.metadata()?.len();
-        let is_complete = has_magic() && length == size_of::<Memory>() as u64;
-        if is_in_use && !is_complete || is_locked(&file, DAMAGED_BYTE..DAMAGED_BYTE + 1) {
-            let why =
-                "the clock file was truncated or overwritten while in use; restart the nodes that use it";
-            return Err(io::Error::new(io::ErrorKind::InvalidData, why));
-        }
-
-        match mode {
-            OpenMode::Create if length == 0 => initialize(&file).inspect_err(|_| drop(file.set_len(0)))?,
-            _ if !is_complete => return Err(invalid()),
-            OpenMode::Create if !is_in_use => renew(&file)?,
-            OpenMode::InUse if !is_in_use => return Err(io::Error::other("the clock file was replaced")),
-            _ => {}
-        }
-
+        prepare_contents(&file, mode)?;
         if mode != OpenMode::Existing {
             range_lock::try_lock_shared(&file, IN_USE_BYTE)?;
         }
@@ -267,6 +246,43 @@ impl Drop for Mapping {
         // SAFETY: `map` created this mapping, and no reference to it outlives `self`.
         let _ = unsafe { munmap(self.memory.cast(), size_of::<Memory>()) };
     }
+}
+
+/// Checks that `mode` accepts the file. [`OpenMode::Create`] also initializes an empty file, and renews a clock
+/// that no process uses. The caller must hold the flock(2) on the file.
+fn prepare_contents(file: &File, mode: OpenMode) -> io::Result<()> {
+    let is_in_use = is_locked(file, 0..IN_USE_BYTE + 1);
+    let length = file.metadata()?.len();
+    let is_complete = has_magic(file) && length == size_of::<Memory>() as u64;
+    if (is_in_use && !is_complete) || is_locked(file, DAMAGED_BYTE..DAMAGED_BYTE + 1) {
+        let why = "the clock file was truncated or overwritten while in use; restart the nodes that use it";
+        return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+    }
+
+    match mode {
+        OpenMode::Create if length == 0 => {
+            if let Err(error) = initialize(file) {
+                // Unlike a partly written file, an empty one can still become a clock.
+                let _ = file.set_len(0);
+                return Err(error);
+            }
+        }
+        _ if !is_complete => return Err(not_a_clock_error()),
+        OpenMode::Create if !is_in_use => renew(file)?,
+        OpenMode::InUse if !is_in_use => return Err(io::Error::other("the clock file was replaced")),
+        _ => {}
+    }
+    Ok(())
+}
+
+fn has_magic(file: &File) -> bool {
+    let mut magic = [0; MAGIC.len()];
+    file.read_exact_at(&mut magic, 0).is_ok() && magic == MAGIC
+}
+
+fn not_a_clock_error() -> io::Error {
+    let why = "not a clock file of this uo2cb version; use the name of a new file";
+    io::Error::new(io::ErrorKind::InvalidData, why)
 }
 
 fn is_locked(file: &File, bytes: Range<u64>) -> bool {

@@ -24,8 +24,13 @@ const STOPPED_NODE_DELAY: Duration = Duration::from_secs(2);
 /// How long one participant may keep the clock from skipping before that is reported.
 const WARNING_DELAY: Duration = Duration::from_secs(5);
 
-/// The inode number of a PID namespace, and a PID in that namespace.
-type ProcessId = (u32, u32);
+/// Identifies a process across PID namespaces.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct ProcessId {
+    /// The inode number of the PID namespace in which `pid` is valid.
+    namespace: u32,
+    pid: u32,
+}
 
 /// The state that the waiters of one [`FastClock`] value share.
 pub(super) struct StallMonitor {
@@ -70,7 +75,8 @@ impl StallMonitor {
     /// Marks the stopped processes that block the clock, and warns of any other lasting stall.
     pub(super) fn check(&mut self, clock: &FastClock, participants: &Participants<'_>) {
         if clock.skipped() != self.skipped {
-            return self.restart(clock);
+            self.restart(clock);
+            return;
         }
         if Instant::now() < self.next_check {
             return;
@@ -110,11 +116,13 @@ impl StallMonitor {
 
     /// Returns `None` if this process cannot see the slot's process.
     fn is_stopped(&mut self, index: usize, slot: &Slot) -> Option<bool> {
-        let process = (slot.pid_namespace.load(SeqCst), slot.pid.load(SeqCst));
+        let process = ProcessId { namespace: slot.pid_namespace.load(SeqCst), pid: slot.pid.load(SeqCst) };
         if self.proc_dirs.get(&index).is_none_or(|(known, _)| *known != process) {
             self.proc_dirs.insert(index, (process, find_proc_dir(process)));
         }
-        let (state, _) = procfs::state_and_parent(self.proc_dirs.get(&index)?.1.as_ref()?)?;
+
+        let (_, proc_dir) = self.proc_dirs.get(&index)?;
+        let (state, _) = procfs::state_and_parent(proc_dir.as_ref()?)?;
         Some(state == 'T')
     }
 }
@@ -124,7 +132,7 @@ pub(super) fn pid_namespace(dir: &Path) -> Option<u32> {
     fs::metadata(dir.join("ns/pid")).ok()?.ino().try_into().ok()
 }
 
-fn find_proc_dir((namespace, pid): ProcessId) -> Option<PathBuf> {
+fn find_proc_dir(ProcessId { namespace, pid }: ProcessId) -> Option<PathBuf> {
     let pid = pid.to_string();
     let is_match = |dir: &PathBuf| {
         if pid_namespace(dir) != Some(namespace) {
