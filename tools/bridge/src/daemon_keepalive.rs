@@ -62,7 +62,10 @@ fn keepalive_request(expiry: Option<Instant>) -> Request<'static> {
 ///
 /// The blocked event loop cannot remove the ephemeral symlinks when they expire. The other thread therefore
 /// stops sending at that time, so that the daemon removes them.
-pub(super) struct BlockingCallGuard(Option<PendingCall>);
+pub(super) struct BlockingCallGuard {
+    /// The call that was pending when this guard was created. Dropping the guard restores it, so guards can nest.
+    outer_call: Option<PendingCall>,
+}
 
 #[derive(Clone, Copy)]
 struct PendingCall {
@@ -79,11 +82,12 @@ impl PendingCall {
 
 impl BlockingCallGuard {
     pub(super) fn new() -> Self {
-        let register = |session: &DaemonSession| {
+        let outer_call = SESSION.with_borrow(|session| {
+            let session = session.as_ref()?;
             let call = PendingCall { since: Instant::now(), expiry: session.expiry };
             session.pending_call.lock().replace(call)
-        };
-        Self(SESSION.with_borrow(|session| session.as_ref().and_then(register)))
+        });
+        Self { outer_call }
     }
 }
 
@@ -91,7 +95,7 @@ impl Drop for BlockingCallGuard {
     fn drop(&mut self) {
         SESSION.with_borrow(|session| {
             if let Some(session) = session {
-                *session.pending_call.lock() = self.0;
+                *session.pending_call.lock() = self.outer_call;
             }
         });
     }
@@ -120,7 +124,8 @@ pub(super) fn start(node: &BridgedNode, reporter: &Reporter) -> Result<(), Comma
             }
         };
         if let Err(failure) = client.request(&request).and_then(|()| client.receive()) {
-            return reporter.send(BridgeEvent::NodeLost(failure.to_string()));
+            reporter.send(BridgeEvent::NodeLost(failure.to_string()));
+            return;
         }
     };
     spawn("keepalive", forward)?;

@@ -195,18 +195,35 @@ fn timeout_of_group() -> Option<u32> {
     }
 
     let command_line = fs::read(format!("/proc/{leader}/cmdline")).ok()?;
-    let mut may_be_value = false;
-    for argument in command_line.split(|byte| *byte == 0).skip(1) {
-        match argument {
-            [b'-', b'-', b'f', ..] => return None,
-            [b'-', b'-', ..] => may_be_value = true,
-            [b'-', letters @ ..] if letters.contains(&b'f') => return None,
-            [b'-', ..] => may_be_value = true,
-            _ if may_be_value => may_be_value = false,
-            _ => break,
-        }
+    if has_foreground_option(&command_line) {
+        return None;
     }
     leader.as_raw().try_into().ok()
+}
+
+/// Whether the NUL-separated command line of timeout(1) has `-f` or `--foreground`, which may be abbreviated.
+fn has_foreground_option(command_line: &[u8]) -> bool {
+    let mut follows_option = false;
+    for argument in command_line.split(|byte| *byte == 0).skip(1) {
+        if let Some(long_name) = argument.strip_prefix(b"--") {
+            if long_name.starts_with(b"f") {
+                return true;
+            }
+            follows_option = true;
+        } else if let Some(letters) = argument.strip_prefix(b"-") {
+            if letters.contains(&b'f') {
+                return true;
+            }
+            follows_option = true;
+        } else if follows_option {
+            // This may be the option's value, as in `-s KILL`, so more options can follow.
+            follows_option = false;
+        } else {
+            // The options of timeout(1) have ended.
+            break;
+        }
+    }
+    false
 }
 
 impl AsFd for SignalQueue {

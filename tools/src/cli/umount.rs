@@ -86,15 +86,19 @@ fn stop_one(dir: &Path) -> Result<(), CommandError> {
 
     let tree = Tree::at(dir).ok().flatten();
     let mut may_be_exiting = true;
-    // A node that does not respond or rejects the request is not going to exit.
-    let mut record_failure = |failure: &Failure| {
-        may_be_exiting &= !matches!(failure, Failure::Silent { .. } | Failure::Refused(..))
+    let stopped = match choose(Some(dir)) {
+        Ok(node) => {
+            let result = node.client().stop();
+            if let Err(failure) = &result {
+                may_be_exiting = !keeps_running_after(failure);
+            }
+            result.map_err(|failure| CommandError::at(dir, failure))
+        }
+        Err(failure) => {
+            may_be_exiting = !keeps_running_after(&failure);
+            Err(CommandError::from(failure))
+        }
     };
-    let found = choose(Some(dir)).inspect_err(&mut record_failure).map_err(CommandError::from);
-    let stopped = found.and_then(|found| {
-        let result = found.client().stop().inspect_err(&mut record_failure);
-        result.map_err(|failure| CommandError::at(dir, failure))
-    });
     if stopped.is_err() && (tree.is_none() || !may_be_exiting) {
         return stopped;
     }
@@ -109,6 +113,11 @@ fn stop_one(dir: &Path) -> Result<(), CommandError> {
         thread::sleep(Duration::from_millis(10));
     }
     Ok(())
+}
+
+/// Whether the node did not respond or rejected the request. Such a node is not going to exit.
+fn keeps_running_after(failure: &Failure) -> bool {
+    matches!(failure, Failure::Silent { .. } | Failure::Refused(..))
 }
 
 /// Stops all nodes in parallel, so that an unresponsive node does not delay the others.

@@ -49,8 +49,9 @@ pub fn descendants(mut parents: Vec<Pid>) -> HashSet<Pid> {
     let mut children: HashMap<Pid, Vec<Pid>> = HashMap::new();
     for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
         let pid = entry.file_name().to_str().and_then(|name| Pid::from_raw(name.parse().ok()?));
-        let parent = || Pid::from_raw(state_and_parent(entry.path())?.1);
-        if let Some((pid, parent)) = pid.and_then(|pid| Some((pid, parent()?))) {
+        let Some(pid) = pid else { continue };
+        let Some((_, parent)) = state_and_parent(entry.path()) else { continue };
+        if let Some(parent) = Pid::from_raw(parent) {
             children.entry(parent).or_default().push(pid);
         }
     }

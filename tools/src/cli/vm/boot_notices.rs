@@ -12,7 +12,13 @@ use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
 const INTERVAL: Duration = Duration::from_secs(60);
 
 /// Prints a line to standard error at intervals, until it is dropped.
-pub(crate) struct BootNotices(Option<(Sender<()>, JoinHandle<()>)>);
+pub(crate) struct BootNotices(Option<Printer>);
+
+struct Printer {
+    /// Dropping this sender makes the thread exit.
+    stop: Sender<()>,
+    thread: JoinHandle<()>,
+}
 
 impl BootNotices {
     pub(crate) fn start(label: String) -> Self {
@@ -20,7 +26,7 @@ impl BootNotices {
     }
 
     fn write_to(mut output: impl Write + Send + 'static, label: String, interval: Duration) -> Self {
-        let (sender, dropped) = bounded::<()>(0);
+        let (stop, dropped) = bounded::<()>(0);
         let start = Instant::now();
         let print = move || {
             while dropped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
@@ -28,14 +34,14 @@ impl BootNotices {
                 let _ = output.write_all(format!("{label} ... {} s\n", start.elapsed().as_secs()).as_bytes());
             }
         };
-        Self(Builder::new().name("progress".into()).spawn(print).ok().map(|thread| (sender, thread)))
+        Self(Builder::new().name("progress".into()).spawn(print).ok().map(|thread| Printer { stop, thread }))
     }
 }
 
 impl Drop for BootNotices {
     fn drop(&mut self) {
-        if let Some((sender, thread)) = self.0.take() {
-            drop(sender);
+        if let Some(Printer { stop, thread }) = self.0.take() {
+            drop(stop);
             let _ = thread.join();
         }
     }

@@ -216,7 +216,8 @@ impl Condition {
 
     /// Whether the condition names a region that exists.
     pub(super) fn has_region(&self, status: &Status) -> bool {
-        self.names().1.is_some_and(|name| find_region(status, name).is_ok())
+        let (_, region) = self.names();
+        region.is_some_and(|name| find_region(status, name).is_ok())
     }
 
     /// Returns the correct form if the region argument names nodes, as in `down n1 n2`.
@@ -243,7 +244,7 @@ impl Condition {
     /// Returns a description of the current state, as `Ok` if the condition is true and as `Err` otherwise.
     pub(super) fn evaluate(&self, status: &Status) -> Result<String, String> {
         let cluster = status.cluster.as_ref().ok_or("no cluster is configured")?;
-        let Some(names) = self.names().0 else { return self.evaluate_for("", status, cluster) };
+        let (Some(names), _) = self.names() else { return self.evaluate_for("", status, cluster) };
 
         // A node's name may itself be `all` or contain a comma.
         let is_one_node = cluster.nodes.iter().any(|node| matches_node(&node.name, node.num, names));
