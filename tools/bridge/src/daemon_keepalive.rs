@@ -74,6 +74,7 @@ struct PendingCall {
 }
 
 impl PendingCall {
+    /// The keepalive to send during this call, or `None` if the symlinks have expired or the call counts as hung.
     fn keepalive(self) -> Option<Request<'static>> {
         let expired = self.expiry.is_some_and(|until| Instant::now() >= until);
         (!expired && self.since.elapsed() < MAX_CALL_DURATION).then(|| keepalive_request(self.expiry))

@@ -442,6 +442,8 @@ impl Bridge {
         Ok(region)
     }
 
+    /// Joins the Corosync process group of the region `name`.
+    ///
     /// `rejoining` is true if an earlier bridge on this node did not leave the region cleanly.
     fn join_group(&mut self, name: &str, dir: &Path, rejoining: bool) -> Result<(), CommandError> {
         // Refresh the node count, which determines whether a ring contains all nodes.

@@ -68,6 +68,8 @@ struct Waiter {
 }
 
 impl Membership {
+    /// Creates the local node's membership state for the group of `connection`.
+    ///
     /// `rejoining` is true if the local node was in the region before and did not leave it cleanly.
     pub(super) fn new(connection: GroupConnection, fence: Fence, own_link: PathBuf, rejoining: bool) -> Self {
         let local_member = Member { node: connection.node, pid: std::process::id() };

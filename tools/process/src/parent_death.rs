@@ -193,6 +193,8 @@ impl Watched {
         procfs::children(self.pid).map(BTreeSet::from_iter)
     }
 
+    /// Whether the process is blocked in an interruptible sleep.
+    ///
     /// The state alone is not enough: wait(2) sets it before it looks for children, and can be preempted then.
     /// `wchan` is 0 for a process that is still on a run queue.
     fn is_sleeping(&self) -> bool {

@@ -1,4 +1,12 @@
 //! Receives the signals of a process that represents a command to its caller, such as `uo2cb run`.
+//!
+//! A supervisor often sends a signal twice: to its child, and then to the child's process group. The kernel usually
+//! merges the two, but not if they are forwarded one by one. The queue therefore merges them itself in two cases:
+//!
+//! - If the sender is the timeout(1) that leads this process group, the first signal is returned at once, and its
+//!   copy is discarded.
+//! - A SIGTERM from another sender is held back briefly, and a second one within that time is discarded. A signal
+//!   from [`relay_group_signal`] is not held back.
 
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::process::CommandExt;
@@ -31,9 +39,8 @@ const OWN_SIGNALS: [Signal; 13] = [
     Signal::SIGTTOU,
 ];
 
-/// A supervisor often sends SIGTERM to its child, and then to the child's group. The kernel usually merges the two, but
-/// not if they are forwarded one by one. So the queue holds a SIGTERM back for this long, and merges a second one.
-/// It merges none later, because the sender may then be answering the command's output.
+/// How long a SIGTERM is held back to wait for its copy. A later SIGTERM counts as a new request, because its sender
+/// may have seen the command react to the first one.
 const SIGTERM_DELAY: Duration = Duration::from_millis(20);
 /// How long a supervisor may take between the signal to its child and the signal to the group.
 const GROUP_SIGNAL_TIMEOUT: Duration = Duration::from_millis(100);

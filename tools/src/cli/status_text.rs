@@ -98,6 +98,8 @@ pub(super) fn describe_quorum(status: &protocol::Status) -> Vec<(&'static str, S
     lines
 }
 
+/// Formats a node as `n1 (1)`, or as `node 1` without a name.
+///
 /// `name` is `None` if the node is no longer configured.
 pub(super) fn node_title(name: Option<&str>, num: u8) -> String {
     name.map_or_else(|| format!("node {num}"), |name| format!("{name} ({num})"))

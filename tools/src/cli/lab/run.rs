@@ -372,6 +372,8 @@ impl Run {
         Ok(run)
     }
 
+    /// Describes the sandbox in which the command runs on `node`.
+    ///
     /// `is_joined` is set if this process has entered the namespaces of an existing sandbox.
     fn sandbox(
         &self,

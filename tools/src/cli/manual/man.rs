@@ -40,6 +40,8 @@ fn man_pages() -> Vec<ManPage> {
     pages
 }
 
+/// Adds the man pages of `command` and of its visible subcommands, recursively.
+///
 /// `ancestors` are the page names of the command's parent commands, outermost first.
 fn add_command_pages(pages: &mut Vec<ManPage>, command: &Command, ancestors: &[String]) {
     let command_name = command.get_name();

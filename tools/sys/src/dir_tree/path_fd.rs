@@ -1,4 +1,4 @@
-//! An `O_PATH` descriptor, and the steps from it that follow no symlink and cross no mount.
+//! Walks a directory tree through `O_PATH` descriptors, so that no symlink or mount can redirect the walk.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, Metadata, Permissions};
@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::escape::escape_path;
 use crate::{mountinfo, statx};
 
-/// Identifies a file. The birth time tells apart files that had the same numbers one after the other.
+/// Identifies a file. It includes the birth time, because a new file can reuse the inode number of a deleted one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Identity {
     pub(super) device: u64,
@@ -32,13 +32,14 @@ impl Identity {
     }
 }
 
+/// An `O_PATH` descriptor of a file or directory that a walk has reached.
 #[derive(Debug)]
 pub(super) struct PathFd {
     pub(super) fd: File,
     /// The path for messages.
     pub(super) path: PathBuf,
     pub(super) identity: Identity,
-    /// The kernel does not reuse this ID while `fd` is open.
+    /// The mount that contains the file. The kernel does not reuse this ID while `fd` is open.
     pub(super) mount: mountinfo::Id,
     /// The first file on this mount that the walk has opened.
     pub(super) mount_root: Identity,
@@ -117,7 +118,9 @@ impl PathFd {
         Ok(Self { mount_root: self.mount_root, earliest_birth: self.earliest_birth, ..parent })
     }
 
-    /// Compares mounts, because a bind mount can have the same device. Sends no request to another mount.
+    /// Opens the directory `name`. If it is on another mount, fails with EBUSY and sends no request to that mount.
+    ///
+    /// The check uses mount IDs, because a bind mount can have the same device number.
     fn open_subdirectory(&self, name: &OsStr) -> io::Result<OwnedFd> {
         let fd =
             statx::open(&self.fd, name, OFlags::DIRECTORY | OFlags::NOFOLLOW).map_err(self.error_at(name))?;
@@ -151,7 +154,7 @@ impl PathFd {
         Ok(names)
     }
 
-    /// Removes one name. The kernel refuses that for a mount point. A missing name is not an error.
+    /// Removes the entry `name` from this directory, if it exists. Fails if it is a mount point.
     pub(super) fn unlink(&self, name: &OsStr, flags: AtFlags) -> io::Result<()> {
         match unlinkat(&self.fd, name, flags) {
             Err(Errno::NOENT) => Ok(()),

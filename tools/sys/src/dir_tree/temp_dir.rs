@@ -16,7 +16,7 @@ use crate::error::warn;
 
 /// The file that [`TempDir::create_marked`] puts into a directory.
 const MARKER_FILE: &str = ".uo2cb-temporary";
-/// More than any marker has.
+/// The limit for reading a marker file. Every valid marker is shorter.
 const MAX_MARKER_BYTES: u64 = 1024;
 
 /// A directory with mode 0700 that uo2cb has created. Dropping it removes the directory, and prints a warning if

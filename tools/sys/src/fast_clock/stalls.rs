@@ -105,7 +105,7 @@ impl StallMonitor {
         }
     }
 
-    /// Returns whether the slot was marked.
+    /// Marks the slot as stopped if a signal has stopped its process. Returns whether it did.
     pub(super) fn mark_if_stopped(&mut self, index: usize, slot: &Slot) -> bool {
         let is_stopped = self.is_stopped(index, slot) == Some(true);
         if is_stopped {
@@ -114,7 +114,7 @@ impl StallMonitor {
         is_stopped
     }
 
-    /// Returns `None` if this process cannot see the slot's process.
+    /// Whether a signal has stopped the slot's process. Returns `None` if that process is not visible in /proc.
     fn is_stopped(&mut self, index: usize, slot: &Slot) -> Option<bool> {
         let process = ProcessId { namespace: slot.pid_namespace.load(SeqCst), pid: slot.pid.load(SeqCst) };
         if self.proc_dirs.get(&index).is_none_or(|(known, _)| *known != process) {
