@@ -22,13 +22,20 @@ pub(super) type Event = Box<dyn FnOnce(&mut Simulation)>;
 pub(super) enum Completion {
     /// The input is not a completion.
     None,
-    /// An open has completed. The fields are the region and, on success, the generation.
-    Opened(usize, Option<u64>),
-    /// A read has completed. The fields are the region, the first slot, the data on success, and whether the
-    /// data is stale.
-    Read(usize, usize, Option<Vec<u8>>, bool),
-    /// A write has completed. The fields are the region and whether the write succeeded.
-    Written(usize, bool),
+    /// An open has completed. It has a `generation` only if it succeeded.
+    Opened { region: usize, generation: Option<u64> },
+    /// A read that starts at slot `first` has completed. It has `bytes` only if it succeeded.
+    Read { region: usize, first: usize, bytes: Option<Vec<u8>>, stale: bool },
+    /// A write has completed.
+    Written { region: usize, ok: bool },
+}
+
+/// The position of an event in the queue. The fields are compared in this order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct QueueKey {
+    at: Us,
+    node: usize,
+    sequence: u64,
 }
 
 /// Event counts of a run, by name.
@@ -39,7 +46,7 @@ pub type Counters = BTreeMap<&'static str, u64>;
 pub struct Simulation {
     pub(super) config: SimConfig,
     pub(super) now: Us,
-    queue: BTreeMap<(Us, usize, u64), Event>,
+    queue: BTreeMap<QueueKey, Event>,
     sequence: u64,
     pub(super) nodes: Vec<Node>,
     pub(super) rngs: Vec<Rng>,
@@ -165,7 +172,7 @@ impl Simulation {
     /// Handles the next event or timer, ordered by time and then by node. Returns false if none is due before
     /// the end of the run.
     fn step(&mut self) -> bool {
-        let queued = self.queue.keys().next().map(|(at, n, _)| (*at, *n));
+        let queued = self.queue.keys().next().map(|key| (key.at, key.node));
         let wake = self.nodes.iter().enumerate().filter_map(|(n, node)| Some((node.wake?, n))).min();
         let Some((at, n)) = queued.into_iter().chain(wake).min().filter(|(at, _)| *at < self.config.length)
         else {
@@ -188,7 +195,7 @@ impl Simulation {
     /// Schedules an event. The node `n` determines the order of simultaneous events.
     pub(super) fn schedule(&mut self, at: Us, n: usize, event: impl FnOnce(&mut Self) + 'static) {
         self.sequence += 1;
-        self.queue.insert((at, n, self.sequence), Box::new(event));
+        self.queue.insert(QueueKey { at, node: n, sequence: self.sequence }, Box::new(event));
     }
 
     pub(super) fn run_timers(&mut self, n: usize) {

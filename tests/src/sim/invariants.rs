@@ -40,7 +40,7 @@ impl Simulation {
             return self.on_self_fence(n);
         }
 
-        let beats = matches!(completion, Completion::Read(..) | Completion::Written(..));
+        let beats = matches!(completion, Completion::Read { .. } | Completion::Written { .. });
         self.check_completion(n, completion, &actions);
         if self.nodes[n].stopping {
             self.stop_removed_regions(n);
@@ -115,14 +115,14 @@ impl Simulation {
         let node = &mut self.nodes[n];
         match completion {
             Completion::None => {}
-            Completion::Opened(region, generation) => {
+            Completion::Opened { region, generation } => {
                 let region = &mut node.regions[region];
                 let slots = vec![Slot::default(); node.blocks as usize];
                 let started = |generation| ActiveRegion { generation, slots, ..ActiveRegion::default() };
                 region.active = if region.dev.is_some() { generation.map(started) } else { None };
             }
-            Completion::Written(region, ok) => self.record_write(n, region, ok),
-            Completion::Read(region, first, bytes, stale) => {
+            Completion::Written { region, ok } => self.record_write(n, region, ok),
+            Completion::Read { region, first, bytes, stale } => {
                 if let Some(active) = &mut node.regions[region].active {
                     active.completed = now;
                     active.failing |= bytes.is_none();
@@ -241,7 +241,9 @@ impl Simulation {
             Purpose::Call => node.reply = Some(result.clone()),
             Purpose::Link => assert!(result.is_ok(), "links can be made and removed: node {n}: {result:?}"),
             Purpose::Dev(region) => self.on_dev_reply(n, region, result),
-            Purpose::Rmdir(region, wait) => self.on_rmdir_reply(n, region, wait, result),
+            Purpose::Rmdir { region, recreate_after } => {
+                self.on_rmdir_reply(n, region, recreate_after, result)
+            }
         }
     }
 

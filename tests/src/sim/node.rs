@@ -12,6 +12,7 @@ use super::consumers::Consumer;
 use super::event_loop::Event;
 use super::quorum_model::QuorumModel;
 use super::region_model::{LastBlock, Region};
+use super::simulated_tcp::Side;
 use super::slot_model::LiveMap;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -22,8 +23,8 @@ pub(super) enum Purpose {
     Dev(usize),
     /// The creation or removal of a symlink.
     Link,
-    /// The removal of a region. The fields are the region's index and the delay after which it is recreated.
-    Rmdir(usize, Us),
+    /// The removal of a region, which is recreated later.
+    Rmdir { region: usize, recreate_after: Us },
 }
 
 #[derive(Default)]
@@ -76,8 +77,8 @@ pub(super) struct Node {
     /// The address and port on which the node listens.
     pub(super) listens: Option<([u8; 4], u16)>,
     /// The node's connections, keyed by the engine's ID. Each value is (the simulator's connection number,
-    /// the index of this node's endpoint in that connection).
-    pub(super) sockets: BTreeMap<ConnectionId, (u64, usize)>,
+    /// this node's side of that connection).
+    pub(super) sockets: BTreeMap<ConnectionId, (u64, Side)>,
     /// The connection whose closure the simulator is currently reporting to the engine. The engine may still
     /// send on it, because the engine runs its due timers before it handles the report.
     pub(super) closing: Option<ConnectionId>,

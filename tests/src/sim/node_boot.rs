@@ -135,7 +135,7 @@ impl Simulation {
         let Some(engine) = &node.engine else { return };
         let dir = tree_setup::dir(engine, HEARTBEAT);
         node.regions[region].removing = true;
-        let request = node.request(Purpose::Rmdir(region, wait));
+        let request = node.request(Purpose::Rmdir { region, recreate_after: wait });
         self.tree_op(n, request, View::Config, Op::Rmdir { dir, name: format!("R{region}").as_bytes() });
     }
 

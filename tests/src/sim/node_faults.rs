@@ -135,14 +135,14 @@ impl Simulation {
                 let pid = 1000 + region as u32;
                 let info = DiskInfo { name, sector_bytes: 512, regular_file: false, generation, pid };
                 let result = if fails { Err(Refusal::System(Errno::EIO)) } else { Ok(info) };
-                let completion = Completion::Opened(region, (!fails).then_some(generation));
+                let completion = Completion::Opened { region, generation: (!fails).then_some(generation) };
                 self.input(n, Input::Disk(disk, DiskResult::Opened(result)), completion)
             }
             IoKind::Slots(op, access) => {
                 let bytes = if fails { None } else { Some(found.unwrap_or_default()) };
                 let completion = match (access, node.last_blocks.get_mut(&disk)) {
                     (Access::Read { first, .. }, _) => {
-                        Completion::Read(region, first as usize, bytes.clone(), stale)
+                        Completion::Read { region, first: first as usize, bytes: bytes.clone(), stale }
                     }
                     (Access::Write { .. }, Some((_, last_block))) => {
                         if *last_block == LastBlock::Submitted {
@@ -150,7 +150,7 @@ impl Simulation {
                         }
                         Completion::None
                     }
-                    (Access::Write { .. }, None) => Completion::Written(region, !fails),
+                    (Access::Write { .. }, None) => Completion::Written { region, ok: !fails },
                 };
 
                 let result = bytes.as_deref().ok_or(Errno::EIO);

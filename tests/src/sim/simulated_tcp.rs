@@ -13,6 +13,7 @@
 //!   response, the SYN is retransmitted after 1, 3, 7 s and so on.
 
 use std::collections::VecDeque;
+use std::ops::{Index, IndexMut};
 
 use uo2cb_core::net::{CloseCause, NetEvent, NetRequest};
 use uo2cb_core::{ConnectionId, Errno, Input};
@@ -30,6 +31,38 @@ const NO_ROUTE: SocketEvent = SocketEvent::Closed(CloseCause::NotTried(Errno(lib
 const SYN_RETRIES: usize = 6;
 /// How long ARP resolution takes to fail with `EHOSTUNREACH`, as observed on kernels.
 const ARP_TIMEOUT: Us = 3_070 * MS;
+
+/// One end of a connection. The client connects, and the server accepts.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Side {
+    Client,
+    Server,
+}
+
+impl Side {
+    pub(super) const BOTH: [Self; 2] = [Self::Client, Self::Server];
+
+    pub(super) fn opposite(self) -> Self {
+        match self {
+            Self::Client => Self::Server,
+            Self::Server => Self::Client,
+        }
+    }
+}
+
+impl<T> Index<Side> for [T; 2] {
+    type Output = T;
+
+    fn index(&self, side: Side) -> &T {
+        &self[side as usize]
+    }
+}
+
+impl<T> IndexMut<Side> for [T; 2] {
+    fn index_mut(&mut self, side: Side) -> &mut T {
+        &mut self[side as usize]
+    }
+}
 
 /// An event on a socket, to be reported to its node.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -66,18 +99,27 @@ pub(super) struct Flow {
     pub(super) fin: bool,
     /// How much of `bytes` the receiver already has. This data is unacknowledged because the ACK was lost.
     pub(super) arrived: usize,
-    /// The retransmission state, as (time of the first loss, number of failed transmissions). `None` if no
-    /// data is lost.
-    pub(super) lost: Option<(Us, usize)>,
+    /// `None` unless the last transmission failed.
+    pub(super) lost: Option<Loss>,
     /// The arrival time of the latest data. Data sent later must not arrive earlier.
     pub(super) arrival: Us,
+}
+
+/// The retransmission state of a flow.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Loss {
+    /// When the first transmission failed.
+    pub(super) since: Us,
+    /// How many transmissions have failed.
+    pub(super) failures: usize,
 }
 
 /// A connection or a connection attempt.
 #[derive(Clone, Debug)]
 pub(super) struct Tcp {
-    /// The connecting endpoint, followed by the accepting endpoint.
+    /// The endpoint of each [`Side`].
     pub(super) ends: [Endpoint; 2],
+    /// The data that each [`Side`] sends.
     pub(super) flows: [Flow; 2],
     pub(super) established: bool,
     to: [u8; 4],
@@ -107,7 +149,7 @@ impl Simulation {
         }
     }
 
-    fn socket(&self, n: usize, connection: ConnectionId, what: &str) -> (u64, usize) {
+    fn socket(&self, n: usize, connection: ConnectionId, what: &str) -> (u64, Side) {
         let socket = self.nodes[n].sockets.get(&connection).copied();
         socket.unwrap_or_else(|| panic!("only open connections are used: node {n} {what} {connection:?}"))
     }
@@ -117,7 +159,7 @@ impl Simulation {
         let node = &mut self.nodes[n];
         self.last_connection += 1;
         let number = self.last_connection;
-        let new = node.sockets.insert(id, (number, 0)).is_none();
+        let new = node.sockets.insert(id, (number, Side::Client)).is_none();
         assert!(new, "connection IDs are unique: node {n}: {id:?}");
 
         let end = Endpoint { node: n, ..Endpoint::default() };
@@ -127,17 +169,18 @@ impl Simulation {
         self.connections.insert(number, tcp);
 
         if self.connect_filter(n, to) == Some(Filter::NoRoute) {
-            return self.schedule_arrival(number, 0, NO_ROUTE, self.now);
+            return self.schedule_arrival(number, Side::Client, NO_ROUTE, self.now);
         }
         self.schedule(self.now, n, move |sim| sim.syn(number, 0));
     }
 
     fn syn(&mut self, number: u64, retries: usize) {
-        let Some(tcp) = self.connections.get(&number).filter(|tcp| tcp.ends[0].open && !tcp.established)
+        let Some(tcp) =
+            self.connections.get(&number).filter(|tcp| tcp.ends[Side::Client].open && !tcp.established)
         else {
             return;
         };
-        let n = tcp.ends[0].node;
+        let n = tcp.ends[Side::Client].node;
         let to = tcp.to;
         let port = tcp.port;
         // Find the node that listens on the destination address. This is normally the node whose index is the
@@ -161,7 +204,7 @@ impl Simulation {
         let forward = self.latency(n, other);
         let back = self.latency(other, n);
         if target != Some(other) || filter.is_some() {
-            return self.schedule_arrival(number, 0, REFUSED, self.now + forward + back);
+            return self.schedule_arrival(number, Side::Client, REFUSED, self.now + forward + back);
         }
 
         let incarnation = self.nodes[other].incarnation;
@@ -169,35 +212,37 @@ impl Simulation {
         let accepted = self.now + forward + back + forward;
         if let Some(tcp) = self.connections.get_mut(&number) {
             tcp.established = true;
-            tcp.ends[1].node = other;
-            tcp.ends[1].incarnation = incarnation;
-            tcp.ends[1].open = true;
-            tcp.flows[0].arrival = accepted;
-            tcp.flows[1].arrival = known;
+            tcp.ends[Side::Server].node = other;
+            tcp.ends[Side::Server].incarnation = incarnation;
+            tcp.ends[Side::Server].open = true;
+            tcp.flows[Side::Client].arrival = accepted;
+            tcp.flows[Side::Server].arrival = known;
         }
-        self.schedule_arrival(number, 0, SocketEvent::Connected, known);
-        self.schedule_arrival(number, 1, SocketEvent::Accepted, accepted)
+        self.schedule_arrival(number, Side::Client, SocketEvent::Connected, known);
+        self.schedule_arrival(number, Side::Server, SocketEvent::Accepted, accepted)
     }
 
     /// Retransmits an unanswered SYN, or lets ARP resolution fail.
     fn on_syn_lost(&mut self, n: usize, number: u64, retries: usize, filter: Option<Filter>) {
         if retries == 0 && filter.is_none() && self.rngs[n].chance(30) {
-            self.schedule(self.now + ARP_TIMEOUT, n, move |sim| sim.on_arrival(number, 0, UNREACHABLE));
+            self.schedule(self.now + ARP_TIMEOUT, n, move |sim| {
+                sim.on_arrival(number, Side::Client, UNREACHABLE)
+            });
         } else if retries < SYN_RETRIES {
             self.schedule(self.now + (SEC << retries), n, move |sim| sim.syn(number, retries + 1));
         }
     }
 
-    pub(super) fn schedule_arrival(&mut self, number: u64, side: usize, event: SocketEvent, at: Us) {
+    pub(super) fn schedule_arrival(&mut self, number: u64, side: Side, event: SocketEvent, at: Us) {
         if let Some(n) = self.connections.get(&number).map(|tcp| tcp.ends[side].node) {
             self.schedule(at, n, move |sim| sim.on_arrival(number, side, event));
         }
     }
 
-    fn on_arrival(&mut self, number: u64, side: usize, event: SocketEvent) {
+    fn on_arrival(&mut self, number: u64, side: Side, event: SocketEvent) {
         let Some(tcp) = self.connections.get_mut(&number) else { return };
         let end = &tcp.ends[side];
-        let other = &tcp.ends[1 - side];
+        let other = &tcp.ends[side.opposite()];
         let n = end.node;
         let from = other.node;
         if tcp.established && !self.nodes[n].powered {
@@ -208,7 +253,7 @@ impl Simulation {
             // The process has closed this endpoint, so incoming data is answered with RST.
             if other.open && matches!(event, SocketEvent::Bytes(_)) && self.can_reach(n, from) {
                 let at = self.now + self.latency(n, from);
-                return self.schedule_arrival(number, 1 - side, RESET, at);
+                return self.schedule_arrival(number, side.opposite(), RESET, at);
             }
             return self.forget_if_closed(number);
         }
@@ -230,10 +275,10 @@ impl Simulation {
         }
     }
 
-    fn deliver_socket_event(&mut self, n: usize, number: u64, side: usize) {
+    fn deliver_socket_event(&mut self, n: usize, number: u64, side: Side) {
         let Some(tcp) = self.connections.get_mut(&number) else { return };
         let from = tcp.from;
-        let peer = self.nodes[tcp.ends[1 - side].node].own;
+        let peer = self.nodes[tcp.ends[side.opposite()].node].own;
         let end = &mut tcp.ends[side];
         let Some(next) = end.inbox.pop_front() else { return };
         if !end.open {

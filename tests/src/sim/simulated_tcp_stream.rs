@@ -3,7 +3,7 @@
 use uo2cb_core::net::CloseCause;
 
 use super::event_loop::Simulation;
-use super::simulated_tcp::{RESET, SocketEvent, Tcp};
+use super::simulated_tcp::{Loss, RESET, Side, SocketEvent, Tcp};
 use super::{MS, Us};
 
 /// The times at which TCP retransmits lost data, in milliseconds since the data was first lost. They were
@@ -14,7 +14,7 @@ const RETRANSMIT_TIMES: [Us; 15] = [
 ];
 
 impl Simulation {
-    pub(super) fn send(&mut self, number: u64, side: usize, mut bytes: Vec<u8>) {
+    pub(super) fn send(&mut self, number: u64, side: Side, mut bytes: Vec<u8>) {
         let Some(tcp) = self.connections.get_mut(&number) else { return };
         if tcp.ends[side].full {
             return;
@@ -24,9 +24,9 @@ impl Simulation {
             bytes.truncate(bytes.len() / 2);
             tcp.flows[side].bytes.append(&mut bytes);
             self.transmit(number, side);
-            for side in 0..2 {
+            for side in Side::BOTH {
                 let Some(tcp) = self.connections.get(&number) else { return };
-                let at = tcp.flows[1 - side].arrival.max(self.now);
+                let at = tcp.flows[side.opposite()].arrival.max(self.now);
                 self.schedule_arrival(number, side, RESET, at);
             }
             return;
@@ -44,7 +44,7 @@ impl Simulation {
     }
 
     /// Closes an endpoint. The peer receives RST if this endpoint has unread data, and FIN otherwise.
-    pub(super) fn close(&mut self, number: u64, side: usize) {
+    pub(super) fn close(&mut self, number: u64, side: Side) {
         let Some(tcp) = self.connections.get_mut(&number) else { return };
         let established = tcp.established;
         let end = &mut tcp.ends[side];
@@ -66,7 +66,7 @@ impl Simulation {
         }
     }
 
-    pub(super) fn send_fin(&mut self, number: u64, side: usize) {
+    pub(super) fn send_fin(&mut self, number: u64, side: Side) {
         let Some(tcp) = self.connections.get_mut(&number) else { return };
         tcp.flows[side].fin = true;
         if tcp.flows[side].lost.is_none() {
@@ -75,14 +75,14 @@ impl Simulation {
         self.forget_if_closed(number);
     }
 
-    fn send_reset(&mut self, number: u64, side: usize) {
+    fn send_reset(&mut self, number: u64, side: Side) {
         let Some(tcp) = self.connections.get(&number) else { return };
         let n = tcp.ends[side].node;
-        let other = tcp.ends[1 - side].node;
+        let other = tcp.ends[side.opposite()].node;
         let earliest = tcp.flows[side].arrival;
         if self.can_reach(n, other) {
             let at = (self.now + self.latency(n, other)).max(earliest);
-            self.schedule_arrival(number, 1 - side, RESET, at);
+            self.schedule_arrival(number, side.opposite(), RESET, at);
         }
     }
 
@@ -93,10 +93,10 @@ impl Simulation {
     }
 
     /// Transmits the unacknowledged data of one direction.
-    fn transmit(&mut self, number: u64, side: usize) {
+    fn transmit(&mut self, number: u64, side: Side) {
         let Some(tcp) = self.connections.get(&number) else { return };
         let n = tcp.ends[side].node;
-        let other = tcp.ends[1 - side].node;
+        let other = tcp.ends[side.opposite()].node;
         let forward = self.nodes[n].powered && self.nodes[other].powered && self.can_reach(n, other);
         let back = self.can_reach(other, n);
         let latency = self.latency(n, other);
@@ -130,16 +130,16 @@ impl Simulation {
             flow.fin = false;
             flow.bytes.clear();
         } else {
-            let (since, times) = flow.lost.unwrap_or((self.now, 0));
-            flow.lost = Some((since, times + 1));
-            if let Some(later) = RETRANSMIT_TIMES.get(times) {
+            let Loss { since, failures } = flow.lost.unwrap_or(Loss { since: self.now, failures: 0 });
+            flow.lost = Some(Loss { since, failures: failures + 1 });
+            if let Some(later) = RETRANSMIT_TIMES.get(failures) {
                 let at = (since + later * MS).max(self.now + 1);
                 self.schedule(at, n, move |sim| sim.transmit(number, side));
             }
         }
 
         for event in arrivals {
-            self.schedule_arrival(number, 1 - side, event, at);
+            self.schedule_arrival(number, side.opposite(), event, at);
         }
     }
 
@@ -148,7 +148,8 @@ impl Simulation {
     pub(super) fn drop_sockets(&mut self, n: usize, powered: bool) {
         self.nodes[n].powered = powered;
         self.nodes[n].listens = None;
-        let mine = |tcp: &Tcp| (0..2).find(|side| tcp.ends[*side].node == n && tcp.ends[*side].open);
+        let mine =
+            |tcp: &Tcp| Side::BOTH.into_iter().find(|side| tcp.ends[*side].node == n && tcp.ends[*side].open);
         let all: Vec<_> =
             self.connections.iter().filter_map(|(number, tcp)| Some((*number, mine(tcp)?))).collect();
 
@@ -170,7 +171,7 @@ impl Simulation {
     /// Makes the connection between two nodes reset in the middle of its next message.
     pub(super) fn break_next(&mut self, a: usize, b: usize) {
         let between = |tcp: &&mut Tcp| {
-            let nodes = [tcp.ends[0].node, tcp.ends[1].node];
+            let nodes = [tcp.ends[Side::Client].node, tcp.ends[Side::Server].node];
             tcp.established && (nodes == [a, b] || nodes == [b, a])
         };
         if let Some(tcp) = self.connections.values_mut().find(between) {
