@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use uo2cb_core::heartbeat::disk::{Access, Block};
 use uo2cb_core::{ItemId, OpId};
 
-use super::MS;
 use super::event_loop::Simulation;
-use super::run_config::{ALL, DiskFault, Fault, Kind};
+use super::run_config::{ALL, DiskFault, Kind};
+use super::{MS, Us};
 
 /// The size of a slot in bytes.
 pub(super) const SLOT: usize = 512;
@@ -70,58 +70,76 @@ pub(super) struct Io {
     pub(super) fails: bool,
 }
 
+/// A disk fault that is in effect when a request is submitted.
+struct ActiveFault {
+    kind: DiskFault,
+    /// The fault's index in the configuration.
+    index: usize,
+    end: Us,
+}
+
 impl Simulation {
+    /// The faults that currently affect the requests of node `n` to the disk of `region`.
+    fn active_disk_faults(&self, n: usize, region: usize) -> Vec<ActiveFault> {
+        let mut active = Vec::new();
+        for (index, fault) in self.config.faults.iter().enumerate() {
+            let Kind::Disk(disk, kind) = fault.kind else { continue };
+            let affects_node = fault.node == ALL || usize::from(fault.node) == n;
+            if usize::from(disk) == region && affects_node && (fault.at..fault.end).contains(&self.now) {
+                active.push(ActiveFault { kind, index, end: fault.end });
+            }
+        }
+        active
+    }
+
     /// Submits a request to its disk. For a write, returns whether other nodes will see it. They see a write
     /// only if the whole block reaches the disk and has a new sequence number.
     pub(super) fn submit(&mut self, n: usize, mut io: Io) -> bool {
-        let touches = |(number, fault): (usize, &Fault)| match fault.kind {
-            Kind::Disk(disk, kind) => {
-                let here =
-                    usize::from(disk) == io.region && (fault.node == ALL || usize::from(fault.node) == n);
-                (here && (fault.at..fault.end).contains(&self.now)).then_some((kind, number, fault.end))
-            }
-            _ => None,
-        };
-        let faults: Vec<_> = self.config.faults.iter().enumerate().filter_map(touches).collect();
-        let last = |kind| faults.iter().rfind(|(other, ..)| *other == kind);
+        let faults = self.active_disk_faults(n, io.region);
+        let last = |kind| faults.iter().rfind(|fault| fault.kind == kind);
         let has = |kind| last(kind).is_some();
-        let until = |kind| faults.iter().filter(|(other, ..)| *other == kind).map(|(.., end)| *end).max();
+        let until = |kind| faults.iter().filter(|fault| fault.kind == kind).map(|fault| fault.end).max();
         let delay = |kind| if let DiskFault::Slow(delay) = kind { delay } else { 0 };
-        let slow = faults.iter().map(|(kind, ..)| delay(*kind)).max().unwrap_or(0);
+        let slow = faults.iter().map(|fault| delay(fault.kind)).max().unwrap_or(0);
 
         let rng = &mut self.rngs[n];
-        let most = if rng.chance(90) { 5 * MS } else { 50 * MS };
-        let latency = MS / 10 + rng.below(most) + slow;
-        let torn = 1 + rng.below(27) as usize;
+        let max_jitter = if rng.chance(90) { 5 * MS } else { 50 * MS };
+        let latency = MS / 10 + rng.below(max_jitter) + slow;
+        let torn_bytes = 1 + rng.below(27) as usize;
         let ready = self.now.max(until(DiskFault::Hang).unwrap_or(0)) + latency;
         let ends = ready.max(until(DiskFault::HangDone).unwrap_or(0) + latency);
         io.fails = has(DiskFault::Error) || has(DiskFault::ErrorDone);
+
         let mut visible = true;
         let disk = &self.disks[io.region];
         match io.kind {
             IoKind::Open(_) => {}
             IoKind::Slots(_, Access::Read { first, count }) => {
-                let stale = last(DiskFault::StaleRead).map(|(_, number, _)| *number);
+                let stale = last(DiskFault::StaleRead).map(|fault| fault.index);
                 io.stale = stale.is_some();
                 if io.stale || has(DiskFault::HangDone) {
                     io.found = Some(disk.read(stale, first, count));
                 }
             }
             IoKind::Slots(_, Access::Write { slot, block }) => {
-                io.persists = match () {
-                    () if has(DiskFault::Error) || has(DiskFault::LostWrite) => 0,
-                    () if has(DiskFault::TornWrite) => torn,
-                    () => SLOT,
+                io.persists = if has(DiskFault::Error) || has(DiskFault::LostWrite) {
+                    0
+                } else if has(DiskFault::TornWrite) {
+                    torn_bytes
+                } else {
+                    SLOT
                 };
                 let before = Block::decode(&disk.read(None, slot, 1)).block;
                 visible = io.persists == SLOT && before.seq != block.seq;
                 if ready < ends {
-                    let mut now = io.clone();
-                    self.schedule(ready, n, move |sim| sim.apply(&mut now));
+                    // The data reaches the disk before the completion is reported.
+                    let mut early_write = io.clone();
+                    self.schedule(ready, n, move |sim| sim.apply(&mut early_write));
                     io.persists = 0;
                 }
             }
         }
+
         self.schedule(ends, n, move |sim| {
             // Apply any part of the request that has not taken effect yet.
             sim.apply(&mut io);
@@ -130,6 +148,7 @@ impl Simulation {
         visible
     }
 
+    /// Transfers a request's data to or from the disk.
     fn apply(&mut self, io: &mut Io) {
         let disk = &mut self.disks[io.region];
         match io.kind {

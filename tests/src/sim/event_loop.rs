@@ -63,7 +63,7 @@ pub struct Simulation {
     pub(super) checked_partition: Option<Us>,
     /// The trace of the run, if tracing is enabled. The same configuration always gives the same trace.
     pub trace: Option<String>,
-    /// The log lines of all nodes, if tracing is enabled.
+    /// The log lines of all nodes, as (time, node, text), if tracing is enabled.
     pub log: Vec<(Us, usize, String)>,
     /// How often engines have been called.
     pub(super) steps: u64,
@@ -85,17 +85,20 @@ pub fn run(config: &SimConfig) -> Result<Counters, String> {
     result.map(|()| sim.counters)
 }
 
+fn panic_message(panic: Box<dyn std::any::Any + Send>) -> String {
+    match panic.downcast::<String>() {
+        Ok(text) => *text,
+        Err(other) => other.downcast::<&str>().map_or_else(|_| "a panic".into(), |text| text.to_string()),
+    }
+}
+
 impl Simulation {
     /// Runs `body` on a new simulation. If a check fails, returns its message in the form `INVARIANT:
     /// DETAILS`.
     pub fn try_run(config: &SimConfig, traced: bool, body: fn(&mut Self)) -> (Self, Result<(), String>) {
         let mut sim = Self::new(config, traced);
         let result = catch_unwind(AssertUnwindSafe(|| body(&mut sim)));
-        let message = |panic: Box<dyn std::any::Any + Send>| match panic.downcast::<String>() {
-            Ok(text) => *text,
-            Err(other) => other.downcast::<&str>().map_or_else(|_| "a panic".into(), |text| text.to_string()),
-        };
-        (sim, result.map_err(message))
+        (sim, result.map_err(panic_message))
     }
 
     fn new(config: &SimConfig, traced: bool) -> Self {
@@ -108,6 +111,7 @@ impl Simulation {
 
         for own in 0..config.nodes {
             let mut rng = Rng::new(config.seed ^ (u64::from(own) + 1).wrapping_mul(0x9e6c_63d0_876a_68ee));
+            // Each wall clock is off by up to 3 s in either direction.
             let wall_offset = rng.below(7) as i64 - 3;
             sim.schedule(rng.below(config.start_spread), own.into(), move |sim| sim.boot(own.into()));
             sim.nodes.push(Node { own, wall_offset, ..Node::default() });
@@ -124,14 +128,14 @@ impl Simulation {
         sim
     }
 
-    pub(super) fn count(&mut self, what: &'static str) {
-        *self.counters.entry(what).or_default() += 1;
+    pub(super) fn count(&mut self, name: &'static str) {
+        *self.counters.entry(name).or_default() += 1;
     }
 
-    pub(super) fn trace(&mut self, n: usize, what: Arguments<'_>) {
+    pub(super) fn trace(&mut self, n: usize, message: Arguments<'_>) {
         if let Some(text) = &mut self.trace {
             // Writing to a string cannot fail.
-            let _ = writeln!(text, "{}.{:06} n{n} {what}", self.now / SEC, self.now % SEC);
+            let _ = writeln!(text, "{}.{:06} n{n} {message}", self.now / SEC, self.now % SEC);
         }
     }
 
@@ -174,10 +178,10 @@ impl Simulation {
     fn step(&mut self) -> bool {
         let queued = self.queue.keys().next().map(|key| (key.at, key.node));
         let wake = self.nodes.iter().enumerate().filter_map(|(n, node)| Some((node.wake?, n))).min();
-        let Some((at, n)) = queued.into_iter().chain(wake).min().filter(|(at, _)| *at < self.config.length)
-        else {
+        let Some((at, n)) = queued.into_iter().chain(wake).min() else { return false };
+        if at >= self.config.length {
             return false;
-        };
+        }
 
         self.steps_now = if at > self.now { 0 } else { self.steps_now + 1 };
         let livelock = self.steps_now > MAX_STEPS_PER_INSTANT;
@@ -214,6 +218,7 @@ impl Simulation {
         if self.trace.is_some() {
             match &input {
                 Input::Disk(disk, DiskResult::Done(op, result)) => {
+                    // Trace a checksum instead of whole blocks.
                     let sum = result.map(|bytes| {
                         bytes.iter().fold(0u64, |sum, byte| sum * 31 % 65_521 + u64::from(*byte))
                     });
@@ -226,10 +231,11 @@ impl Simulation {
         self.with_engine(n, completion, |engine| engine.handle(clocks, input));
     }
 
-    fn with_engine(&mut self, n: usize, completion: Completion, what: impl FnOnce(&mut Engine)) {
+    /// Calls the engine of node `n`, if the node is up. Then checks and performs the resulting actions.
+    fn with_engine(&mut self, n: usize, completion: Completion, call: impl FnOnce(&mut Engine)) {
         let must_fence = self.expire_write_timeouts(n);
         let Some(engine) = &mut self.nodes[n].engine else { return };
-        what(engine);
+        call(engine);
         let actions = std::iter::from_fn(|| engine.poll_action()).collect();
         self.check_and_perform(n, actions, completion, must_fence);
     }

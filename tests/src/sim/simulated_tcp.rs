@@ -31,6 +31,13 @@ const NO_ROUTE: SocketEvent = SocketEvent::Closed(CloseCause::NotTried(Errno(lib
 const SYN_RETRIES: usize = 6;
 /// How long ARP resolution takes to fail with `EHOSTUNREACH`, as observed on kernels.
 const ARP_TIMEOUT: Us = 3_070 * MS;
+/// How often an attempt to reach an unreachable host fails in ARP resolution, instead of being retried.
+const ARP_FAILURE_PERCENT: u64 = 30;
+/// How often data is delivered in two pieces.
+const FRAGMENT_PERCENT: u64 = 20;
+/// The client's port is within Linux's default range of ephemeral ports.
+const FIRST_EPHEMERAL_PORT: u16 = 32_768;
+const EPHEMERAL_PORTS: u64 = 28_000;
 
 /// One end of a connection. The client connects, and the server accepts.
 #[derive(Clone, Copy, Debug)]
@@ -83,7 +90,7 @@ pub(super) struct Endpoint {
     pub(super) id: Option<ConnectionId>,
     /// Whether the process has this endpoint open.
     pub(super) open: bool,
-    /// Whether the send buffer has overflowed. The process then receives `Closing::Full`, and any further
+    /// Whether the send buffer has overflowed. The process then receives `CloseCause::Full`, and any further
     /// data that it sends is discarded.
     pub(super) full: bool,
     /// Events that the process has not received yet.
@@ -149,9 +156,9 @@ impl Simulation {
         }
     }
 
-    fn socket(&self, n: usize, connection: ConnectionId, what: &str) -> (u64, Side) {
+    fn socket(&self, n: usize, connection: ConnectionId, verb: &str) -> (u64, Side) {
         let socket = self.nodes[n].sockets.get(&connection).copied();
-        socket.unwrap_or_else(|| panic!("only open connections are used: node {n} {what} {connection:?}"))
+        socket.unwrap_or_else(|| panic!("only open connections are used: node {n} {verb} {connection:?}"))
     }
 
     fn connect(&mut self, n: usize, id: ConnectionId, from: [u8; 4], to: [u8; 4], port: u16) {
@@ -159,8 +166,8 @@ impl Simulation {
         let node = &mut self.nodes[n];
         self.last_connection += 1;
         let number = self.last_connection;
-        let new = node.sockets.insert(id, (number, Side::Client)).is_none();
-        assert!(new, "connection IDs are unique: node {n}: {id:?}");
+        let is_unique = node.sockets.insert(id, (number, Side::Client)).is_none();
+        assert!(is_unique, "connection IDs are unique: node {n}: {id:?}");
 
         let end = Endpoint { node: n, ..Endpoint::default() };
         let ends = [Endpoint { incarnation: node.incarnation, id: Some(id), open: true, ..end.clone() }, end];
@@ -169,12 +176,14 @@ impl Simulation {
         self.connections.insert(number, tcp);
 
         if self.connect_filter(n, to) == Some(Filter::NoRoute) {
-            return self.schedule_arrival(number, Side::Client, NO_ROUTE, self.now);
+            self.schedule_arrival(number, Side::Client, NO_ROUTE, self.now);
+            return;
         }
-        self.schedule(self.now, n, move |sim| sim.syn(number, 0));
+        self.schedule(self.now, n, move |sim| sim.send_syn(number, 0));
     }
 
-    fn syn(&mut self, number: u64, retries: usize) {
+    /// Sends the SYN of a pending attempt, and schedules the outcome. `retries` is 0 for the first SYN.
+    fn send_syn(&mut self, number: u64, retries: usize) {
         let Some(tcp) =
             self.connections.get(&number).filter(|tcp| tcp.ends[Side::Client].open && !tcp.established)
         else {
@@ -183,53 +192,66 @@ impl Simulation {
         let n = tcp.ends[Side::Client].node;
         let to = tcp.to;
         let port = tcp.port;
-        // Find the node that listens on the destination address. This is normally the node whose index is the
-        // last octet. Search the other nodes too, because a misconfigured node may have taken the address.
-        let listens = |node: &super::node::Node| node.listens == Some((to, port));
-        let usual = Some(usize::from(to[3])).filter(|usual| *usual < self.nodes.len());
-        let target = usual
-            .filter(|usual| listens(&self.nodes[*usual]))
-            .or_else(|| self.nodes.iter().position(listens));
-        let host = if to[2] == 0 { target.or(usual) } else { target };
-        let reached = host.filter(|other| {
-            self.nodes[*other].powered && self.can_reach(n, *other) && self.can_reach(*other, n)
-        });
+
+        let listener = self.find_listener(to, port);
+        // Without a listener, the owner of the address can still refuse the attempt.
+        let has_owner = to[2] == 0;
+        let host = if has_owner { listener.or(self.default_owner(to)) } else { listener };
+        let reachable_host = host
+            .filter(|&host| self.nodes[host].powered && self.can_reach(n, host) && self.can_reach(host, n));
 
         let filter = self.connect_filter(n, to);
-        let other = match reached {
-            Some(other) if filter != Some(Filter::Drop) => other,
-            _ => return self.on_syn_lost(n, number, retries, filter),
+        let server = match reachable_host {
+            Some(server) if filter != Some(Filter::Drop) => server,
+            _ => {
+                self.on_syn_lost(n, number, retries, filter);
+                return;
+            }
         };
 
-        let forward = self.latency(n, other);
-        let back = self.latency(other, n);
-        if target != Some(other) || filter.is_some() {
-            return self.schedule_arrival(number, Side::Client, REFUSED, self.now + forward + back);
+        let forward = self.latency(n, server);
+        let back = self.latency(server, n);
+        if listener != Some(server) || filter.is_some() {
+            self.schedule_arrival(number, Side::Client, REFUSED, self.now + forward + back);
+            return;
         }
 
-        let incarnation = self.nodes[other].incarnation;
-        let known = self.now + forward + back;
-        let accepted = self.now + forward + back + forward;
+        let incarnation = self.nodes[server].incarnation;
+        let connected_at = self.now + forward + back;
+        let accepted_at = self.now + forward + back + forward;
         if let Some(tcp) = self.connections.get_mut(&number) {
             tcp.established = true;
-            tcp.ends[Side::Server].node = other;
+            tcp.ends[Side::Server].node = server;
             tcp.ends[Side::Server].incarnation = incarnation;
             tcp.ends[Side::Server].open = true;
-            tcp.flows[Side::Client].arrival = accepted;
-            tcp.flows[Side::Server].arrival = known;
+            tcp.flows[Side::Client].arrival = accepted_at;
+            tcp.flows[Side::Server].arrival = connected_at;
         }
-        self.schedule_arrival(number, Side::Client, SocketEvent::Connected, known);
-        self.schedule_arrival(number, Side::Server, SocketEvent::Accepted, accepted)
+        self.schedule_arrival(number, Side::Client, SocketEvent::Connected, connected_at);
+        self.schedule_arrival(number, Side::Server, SocketEvent::Accepted, accepted_at)
+    }
+
+    /// The node whose index is the last octet of `address`.
+    fn default_owner(&self, address: [u8; 4]) -> Option<usize> {
+        let index = usize::from(address[3]);
+        (index < self.nodes.len()).then_some(index)
+    }
+
+    /// Finds the node that listens on an address. This is normally the default owner, but a misconfigured
+    /// node may have taken the address.
+    fn find_listener(&self, address: [u8; 4], port: u16) -> Option<usize> {
+        let listens = |n: &usize| self.nodes[*n].listens == Some((address, port));
+        self.default_owner(address).filter(listens).or_else(|| (0..self.nodes.len()).find(listens))
     }
 
     /// Retransmits an unanswered SYN, or lets ARP resolution fail.
     fn on_syn_lost(&mut self, n: usize, number: u64, retries: usize, filter: Option<Filter>) {
-        if retries == 0 && filter.is_none() && self.rngs[n].chance(30) {
+        if retries == 0 && filter.is_none() && self.rngs[n].chance(ARP_FAILURE_PERCENT) {
             self.schedule(self.now + ARP_TIMEOUT, n, move |sim| {
                 sim.on_arrival(number, Side::Client, UNREACHABLE)
             });
         } else if retries < SYN_RETRIES {
-            self.schedule(self.now + (SEC << retries), n, move |sim| sim.syn(number, retries + 1));
+            self.schedule(self.now + (SEC << retries), n, move |sim| sim.send_syn(number, retries + 1));
         }
     }
 
@@ -239,6 +261,7 @@ impl Simulation {
         }
     }
 
+    /// Handles an event that reaches a host. If the endpoint is open, queues the event for the process.
     fn on_arrival(&mut self, number: u64, side: Side, event: SocketEvent) {
         let Some(tcp) = self.connections.get_mut(&number) else { return };
         let end = &tcp.ends[side];
@@ -253,13 +276,15 @@ impl Simulation {
             // The process has closed this endpoint, so incoming data is answered with RST.
             if other.open && matches!(event, SocketEvent::Bytes(_)) && self.can_reach(n, from) {
                 let at = self.now + self.latency(n, from);
-                return self.schedule_arrival(number, side.opposite(), RESET, at);
+                self.schedule_arrival(number, side.opposite(), RESET, at);
+                return;
             }
-            return self.forget_if_closed(number);
+            self.forget_if_closed(number);
+            return;
         }
 
         let pieces = match event {
-            SocketEvent::Bytes(bytes) if bytes.len() > 1 && self.rngs[n].chance(20) => {
+            SocketEvent::Bytes(bytes) if bytes.len() > 1 && self.rngs[n].chance(FRAGMENT_PERCENT) => {
                 let at = 1 + self.rngs[n].below(bytes.len() as u64 - 1) as usize;
                 let (first, second) = bytes.split_at(at);
                 vec![SocketEvent::Bytes(first.into()), SocketEvent::Bytes(second.into())]
@@ -275,6 +300,7 @@ impl Simulation {
         }
     }
 
+    /// Passes the oldest event in an endpoint's inbox to the engine.
     fn deliver_socket_event(&mut self, n: usize, number: u64, side: Side) {
         let Some(tcp) = self.connections.get_mut(&number) else { return };
         let from = tcp.from;
@@ -285,7 +311,7 @@ impl Simulation {
             return;
         }
 
-        let port = 32_768 + (number % 28_000) as u16;
+        let port = FIRST_EPHEMERAL_PORT + (number % EPHEMERAL_PORTS) as u16;
         let event = match (&next, end.id) {
             (SocketEvent::Accepted, _) => {
                 self.nodes[n].last_accepted += 1;

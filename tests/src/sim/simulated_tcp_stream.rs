@@ -21,6 +21,7 @@ impl Simulation {
         }
 
         if core::mem::take(&mut tcp.breaks) {
+            // Deliver half of the message, and then reset both ends.
             bytes.truncate(bytes.len() / 2);
             tcp.flows[side].bytes.append(&mut bytes);
             self.transmit(number, side);
@@ -35,7 +36,8 @@ impl Simulation {
         let flow = &mut tcp.flows[side];
         if flow.bytes.len() + bytes.len() > self.config.buffer {
             tcp.ends[side].full = true;
-            return self.schedule_arrival(number, side, SocketEvent::Closed(CloseCause::Full), self.now);
+            self.schedule_arrival(number, side, SocketEvent::Closed(CloseCause::Full), self.now);
+            return;
         }
         flow.bytes.append(&mut bytes);
         if flow.lost.is_none() {
@@ -112,8 +114,8 @@ impl Simulation {
         if forward {
             // If ACKs cannot get back to the sender, deliver only the first batch of data. Later data has to
             // wait until that batch is acknowledged.
-            let new = flow.arrived == 0 || back;
-            if new && flow.bytes.len() > flow.arrived {
+            let may_deliver = flow.arrived == 0 || back;
+            if may_deliver && flow.bytes.len() > flow.arrived {
                 arrivals.push(SocketEvent::Bytes(flow.bytes[flow.arrived..].to_vec()));
                 flow.arrived = flow.bytes.len();
             }
@@ -148,12 +150,12 @@ impl Simulation {
     pub(super) fn drop_sockets(&mut self, n: usize, powered: bool) {
         self.nodes[n].powered = powered;
         self.nodes[n].listens = None;
-        let mine =
+        let open_side =
             |tcp: &Tcp| Side::BOTH.into_iter().find(|side| tcp.ends[*side].node == n && tcp.ends[*side].open);
-        let all: Vec<_> =
-            self.connections.iter().filter_map(|(number, tcp)| Some((*number, mine(tcp)?))).collect();
+        let sockets: Vec<_> =
+            self.connections.iter().filter_map(|(number, tcp)| Some((*number, open_side(tcp)?))).collect();
 
-        for (number, side) in all {
+        for (number, side) in sockets {
             let Some(tcp) = self.connections.get_mut(&number) else { continue };
             tcp.ends[side].open = false;
             tcp.ends[side].inbox.clear();
