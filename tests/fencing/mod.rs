@@ -21,6 +21,10 @@ const SHELL_VARIABLES: &str =
 /// The maximum number of concurrent guests. With more, each would get only a few percent of a CPU and spend
 /// all of that on timer interrupts.
 const MAX_GUESTS: usize = 6;
+/// The fake peer's node number.
+const PEER_NODE: u8 = 1;
+/// The disk block that holds the fake peer's slot.
+const PEER_BLOCK: u64 = 2;
 
 #[test]
 #[ignore = "vm tier: needs QEMU"]
@@ -28,29 +32,33 @@ fn scenarios() {
     parallel::run_group("fencing", guest::can_boot(), |uo2cb| {
         let program = &Program::read(uo2cb, "uo2cb")?;
 
-        // Repeat a scenario only if softdog's last message is missing and the guest was starved of CPU.
-        //
-        // Starvation can cause the loss of that message. softdog logs it from a timer interrupt and then
-        // resets the guest immediately. A starved daemon may still be printing its exit messages at that
-        // moment. Its printk() holds the console lock, so softdog's message never appears.
-        let run = |name: &'static str| {
-            let lost_message = |result: &Result<(), guest::Error>| {
-                let error = result.as_ref().err().map(ToString::to_string);
-                let is_lost = |error: &String| error.contains(&format!("{MISSING_LAST_MESSAGE} \"softdog:"));
-                error.into_iter().filter(is_lost).collect()
-            };
-            repeat_if_starved(name, |monitor| Ok(run_once(name, uo2cb, program, monitor)), lost_message)?
-        };
-
-        let jobs = scenario::names(SCRIPT).map(|name| (name, move || run(name)));
+        let jobs = scenario::names(SCRIPT).map(|name| (name, move || run_scenario(name, uo2cb, program)));
         Ok(parallel::run_at_most(MAX_GUESTS, "fencing", &parallel::selectors(), jobs))
     });
+}
+
+/// Runs a scenario. Repeats it only if softdog's last message is missing and the guest was starved of CPU.
+///
+/// Starvation can cause the loss of that message. softdog logs it from a timer interrupt and then resets the
+/// guest immediately. A starved daemon may still be printing its exit messages at that moment. Its printk()
+/// holds the console lock, so softdog's message never appears.
+fn run_scenario(name: &str, uo2cb: &Path, program: &Program) -> Result<(), guest::Error> {
+    repeat_if_starved(name, |monitor| Ok(run_once(name, uo2cb, program, monitor)), lost_softdog_message)?
+}
+
+/// Returns the error of `result` if it reports that softdog's last message is missing.
+fn lost_softdog_message(result: &Result<(), guest::Error>) -> Vec<String> {
+    let marker = format!("{MISSING_LAST_MESSAGE} \"softdog:");
+    match result {
+        Err(error) if error.to_string().contains(&marker) => vec![error.to_string()],
+        _ => Vec::new(),
+    }
 }
 
 /// Runs one scenario on a new disk. `program` is the copy of `uo2cb` for the guest.
 fn run_once(name: &str, uo2cb: &Path, program: &Program, monitor: &Monitor) -> Result<(), guest::Error> {
     let cluster = Cluster::new(uo2cb, [0])?;
-    let others = Mutex::new(Vec::new());
+    let fake_peers = Mutex::new(Vec::new());
 
     // `options` is the text after `boots:` in the scenario. It lists kernel modules and then QEMU
     // arguments. In place of a module, `n1=THRESHOLD` starts a fake peer on the disk. `THRESHOLD` is
@@ -66,8 +74,8 @@ fn run_once(name: &str, uo2cb: &Path, program: &Program, monitor: &Monitor) -> R
         for module in modules.split_whitespace() {
             match module.strip_prefix("n1=") {
                 Some(threshold) => {
-                    let other = fake_peer(&cluster.image(), 2, 1, threshold.parse()?)?;
-                    others.lock().push(other);
+                    let peer = fake_peer(&cluster.image(), PEER_BLOCK, PEER_NODE, threshold.parse()?)?;
+                    fake_peers.lock().push(peer);
                 }
                 None => guest = guest.module(module),
             }

@@ -146,7 +146,7 @@ impl Harness {
 
     fn start(&mut self, region: usize) {
         if !self.fenced && !self.regions[region].removed {
-            self.fixture.call(&format!("cluster/c/heartbeat/{}/dev", REGIONS[region]), Some("3"));
+            self.fixture.write(&format!("cluster/c/heartbeat/{}/dev", REGIONS[region]), "3");
             self.check_actions();
         }
     }

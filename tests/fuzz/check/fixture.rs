@@ -21,16 +21,22 @@ pub struct Fixture {
 }
 
 impl Fixture {
-    /// `blocks` is the number of slots per region. `times` holds the idle timeout, keepalive delay and
-    /// reconnect delay in milliseconds.
-    pub fn new(own: u8, nodes: u8, times: [u32; 3], regions: &[&str], blocks: u32) -> Self {
+    /// Creates the engine of node `own` in a cluster of `nodes` nodes, and subscribes one consumer. The
+    /// `regions` are configured with `blocks` slots each, but are not started.
+    ///
+    /// `timeouts_ms` holds the idle timeout, keepalive delay and reconnect delay.
+    pub fn new(own: u8, nodes: u8, timeouts_ms: [u32; 3], regions: &[&str], blocks: u32) -> Self {
         let now = Now { mono: Instant::at(Duration::ZERO), unix: Duration::from_secs(EPOCH) };
         let engine = Engine::new(&Config::default(), uo2cb_core::heartbeat::methods(), now);
         let mut fixture = Self { engine, time: Duration::ZERO, actions: VecDeque::new(), requests: 0 };
-        let mut calls = tree_setup::cluster(nodes, own, times, None);
+
+        let mut calls = tree_setup::cluster(nodes, own, timeouts_ms, None);
         calls.push(("cluster/c/heartbeat/dead_threshold".into(), Some(DEAD_THRESHOLD.to_string())));
         calls.extend(regions.iter().flat_map(|region| tree_setup::region(region, blocks)));
-        calls.iter().for_each(|(path, text)| fixture.call(path, text.as_deref()));
+        for (path, text) in &calls {
+            fixture.tree(tree_setup::call(&fixture.engine, View::Config, path, text.as_deref()));
+        }
+
         fixture.input(Input::Subscribe(Subscribe {
             request: RequestId(u64::MAX),
             consumer: ConsumerId(1),
@@ -53,6 +59,7 @@ impl Fixture {
         self.drain();
     }
 
+    /// Advances the clock and runs the timers that are due.
     pub fn wait(&mut self, wait: Duration) {
         self.time += wait;
         self.engine.handle_timeout(self.now());
@@ -60,6 +67,7 @@ impl Fixture {
         assert!(self.engine.poll_timeout().is_none_or(|due| due > self.now().mono), "a timer in the past");
     }
 
+    /// Moves the engine's actions to `actions`, except requests to listen, which succeed immediately.
     fn drain(&mut self) {
         while let Some(action) = self.engine.poll_action() {
             if let Action::Listen { request, .. } = action {
@@ -70,9 +78,9 @@ impl Fixture {
         }
     }
 
-    /// Writes `text` to the file at `path`, or creates a directory there if `text` is `None`.
-    pub fn call(&mut self, path: &str, text: Option<&str>) {
-        self.tree(tree_setup::call(&self.engine, View::Config, path, text));
+    /// Writes `text` to the file at `path`.
+    pub fn write(&mut self, path: &str, text: &str) {
+        self.tree(tree_setup::call(&self.engine, View::Config, path, Some(text)));
     }
 
     pub fn rmdir(&mut self, dir: &str, name: &str) {

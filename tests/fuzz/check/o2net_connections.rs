@@ -92,7 +92,7 @@ impl Harness {
             fenced: false,
         };
 
-        harness.fixture.call("cluster/c/heartbeat/A/dev", Some("5"));
+        harness.fixture.write("cluster/c/heartbeat/A/dev", "5");
         harness.perform();
         (0..6).for_each(|_| harness.wait(2000));
         harness
@@ -101,7 +101,8 @@ impl Harness {
     fn run(input: &[u8]) -> Self {
         let mut input = Bytes::new(input);
         let mut harness = Self::new();
-        while let (false, Some(op)) = (harness.fenced, input.op()) {
+        while !harness.fenced {
+            let Some(op) = input.op() else { break };
             harness.step(op, &mut input);
             harness.check();
         }

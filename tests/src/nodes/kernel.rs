@@ -21,6 +21,7 @@ const FENCE_MESSAGE: &str = "ocfs2 is very sorry to be fencing this system";
 pub struct KernelNode {
     /// The guest. Its console remains readable after it has exited.
     guest: Guest,
+    /// The socket of QEMU's monitor.
     monitor: PathBuf,
     exit: Option<NodeExit>,
     /// Whether the guest self-fences by panicking instead of rebooting. If so, the test kills QEMU as soon as
@@ -39,9 +40,13 @@ impl KernelNode {
         let guest = guest.argument("-monitor").argument(&socket);
         let guest = cluster.switch.guest(cluster::port(node), guest)?.boot(BOOT_TIMEOUT)?;
         let mut kernel = Self { guest, monitor, exit: None, panics: false };
-        let (path, Region { start_block, blocks, .. }) = (cluster.region.path(), &cluster.region);
+
+        // Define the shell variables that `Node::run` documents.
+        let path = cluster.region.path();
+        let Region { start_block, blocks, .. } = &cluster.region;
         let variables = format!("r={TREE}/{path} disk=/dev/vda start={start_block} blocks={blocks}");
         kernel.run(&format!("c={TREE}/cluster/c debug={DEBUGFS} {variables}"))?;
+
         kernel.call(&cluster.setup_calls(node, dead_threshold))?;
         Ok(kernel)
     }
@@ -87,6 +92,7 @@ impl Node for KernelNode {
         // The first write after throttling starts still completes.
         let mut monitor = UnixStream::connect(&self.monitor)?;
         writeln!(monitor, "block_set_io_throttle disk0 0 0 {} 0 0 0", u8::from(hang))?;
+
         let mut response = BufReader::new(monitor);
         // The command has finished when QEMU prints its second `(qemu)` prompt.
         for _ in 0..2 {
@@ -110,12 +116,12 @@ impl Node for KernelNode {
     }
 
     fn lines(&self) -> Vec<Line> {
-        let text = |line: Line| {
+        let strip_prefixes = |line: Line| {
             let quorum = log_lines::quorum_message(&line.text);
             let text = quorum.or_else(|| log_lines::kernel_message(&line.text).map(str::to_owned))?;
             Some(Line { at: line.at, text })
         };
-        self.guest.console().into_iter().filter_map(text).collect()
+        self.guest.console().into_iter().filter_map(strip_prefixes).collect()
     }
 
     fn try_wait(&mut self) -> Result<Option<NodeExit>, Error> {

@@ -89,6 +89,7 @@ pub trait Node: Send {
         None
     }
 
+    /// The node's raw log so far. For a kernel, this is the console output.
     fn log(&self) -> Vec<Line>;
 
     /// The node's log so far, without timestamps and other prefixes.
