@@ -39,7 +39,9 @@ fn random_inputs() {
     let mut rng = uo2cb_tests::rng::Rng::new(7);
     for _ in 0..2000 {
         let input: Vec<u8> = (0..rng.below(200)).map(|_| rng.number() as u8).collect();
-        check::CHECKS.iter().for_each(|(_, check)| check(&input));
+        for (_, check) in check::CHECKS {
+            check(&input);
+        }
         check::fuzz_event_order(&input);
     }
 }

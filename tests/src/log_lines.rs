@@ -52,7 +52,9 @@ impl Lines {
         let lines = Arc::new(Mutex::new(Vec::new()));
         let shared = Arc::clone(&lines);
         let reader = std::thread::spawn(move || {
-            read_lines(output).for_each(|text| shared.lock().push(Line { at: Instant::now(), text }));
+            for text in read_lines(output) {
+                shared.lock().push(Line { at: Instant::now(), text });
+            }
         });
         Self { lines, reader }
     }

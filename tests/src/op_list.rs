@@ -108,7 +108,9 @@ pub(crate) fn expand(text: &str) -> String {
             add(line, &mut all);
         }
         for (at, value) in values.iter().enumerate() {
-            line.split(" ; ").for_each(|operation| add(&fill(operation, value, at), &mut all));
+            for operation in line.split(" ; ") {
+                add(&fill(operation, value, at), &mut all);
+            }
         }
     }
     all
@@ -123,7 +125,9 @@ fn add(operation: &str, all: &mut String) {
     };
     let long =
         args.zip(1..).fold((*long).to_owned(), |long, (word, at)| long.replace(&format!("${at}"), word));
-    long.split(" ; ").for_each(|operation| all.extend([operation, "\n"]));
+    for operation in long.split(" ; ") {
+        all.extend([operation, "\n"]);
+    }
 }
 
 /// Expands a range such as `5..8` to its numbers. Returns any other value unchanged.

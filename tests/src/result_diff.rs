@@ -186,7 +186,9 @@ impl Report {
             let counts = self.trees.entry(tree).or_default();
             *counts = (counts.0 + identical, counts.1 + all);
         }
-        other.known.into_iter().for_each(|(entry, count)| *self.known.entry(entry).or_default() += count);
+        for (entry, count) in other.known {
+            *self.known.entry(entry).or_default() += count;
+        }
         self.unknown.extend(other.unknown);
     }
 

@@ -253,7 +253,9 @@ impl Harness {
             let own = decode(&bytes[..SLOT]);
             let continues_seq = own.good && own.block.seq < 1 << 36;
             state.seq = if continues_seq { own.block.seq } else { 0 };
-            state.slots.iter_mut().zip(slots).for_each(|(slot, found)| *slot = Slot::new(&found));
+            for (slot, found) in state.slots.iter_mut().zip(slots) {
+                *slot = Slot::new(&found);
+            }
             state.baseline = true;
             return;
         }

@@ -102,7 +102,9 @@ pub fn corrupt(slot: &mut [u8], num: u8, input: &mut Bytes<'_>) {
         9 => {
             let from = input.below(256);
             let count = input.below(32);
-            slot[from..from + count].iter_mut().for_each(|byte| *byte = input.byte());
+            for byte in &mut slot[from..from + count] {
+                *byte = input.byte();
+            }
             return;
         }
         10 => return slot.fill(input.byte()),

@@ -94,7 +94,9 @@ impl Harness {
 
         harness.fixture.write("cluster/c/heartbeat/A/dev", "5");
         harness.perform();
-        (0..6).for_each(|_| harness.wait(2000));
+        for _ in 0..6 {
+            harness.wait(2000);
+        }
         harness
     }
 

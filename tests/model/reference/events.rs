@@ -43,7 +43,9 @@ impl Reference {
 
         let mut up = self.up();
         up.retain(|(in_region, ..)| region.as_ref().is_none_or(|region| region == in_region));
-        up.iter_mut().for_each(|(region, ..)| *region = leaf(region).to_owned());
+        for (region, ..) in &mut up {
+            *region = leaf(region).to_owned();
+        }
 
         let order = self.next_order;
         let from = self.next_event;

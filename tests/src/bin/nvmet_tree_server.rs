@@ -126,7 +126,9 @@ impl Service for Server {
             (tree.apply(nvmet, call, &op), tree.take_changes())
         };
         if let Some(mounted) = &*self.mounted.lock() {
-            changes.iter().for_each(|change| mounted.changed(change, true));
+            for change in changes.iter() {
+                mounted.changed(change, true);
+            }
         }
         if let Outcome::Ready(result) = outcome {
             respond(result);

@@ -85,7 +85,9 @@ fn sessions(with_seeds: bool) -> Result<Vec<Session>, Error> {
         if tree == Tree::O2cb && with_seeds {
             lists.extend((1..=SEEDS).map(|seed| op_generator::list(seed, op_generator::LENGTH)));
         }
-        lists.iter_mut().for_each(|list| list.name = format!("{}/{}", tree.name(), list.name));
+        for list in &mut lists {
+            list.name = format!("{}/{}", tree.name(), list.name);
+        }
         if tree == Tree::Regions {
             // Region lists mostly wait for heartbeats. Give each list its own session, so that they run in
             // parallel.

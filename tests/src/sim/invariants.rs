@@ -187,7 +187,9 @@ impl Simulation {
         if !active.baseline {
             active.baseline = true;
             active.steady_threshold = if self.config.global && regions == 1 { 5 } else { 3 };
-            active.slots.iter_mut().zip(samples.clone()).for_each(|(slot, found)| *slot = Slot::new(&found));
+            for (slot, found) in active.slots.iter_mut().zip(samples.clone()) {
+                *slot = Slot::new(&found);
+            }
             let own = samples.clone().nth(own.into()).unwrap_or_default();
             return self.record_initial_seq(n, region, &own);
         }

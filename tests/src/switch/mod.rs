@@ -98,7 +98,9 @@ impl Switch {
     /// Sets the filter on a node's TCP port [`PORT`]. `None` removes the filter.
     pub fn filter(&self, node: u8, filter: Option<Filter>) {
         if let Some(clock) = &self.clock {
-            (1..=u8::MAX).for_each(|from| clock.set_partitioned(from, node, filter == Some(Filter::Drop)));
+            for from in 1..=u8::MAX {
+                clock.set_partitioned(from, node, filter == Some(Filter::Drop));
+            }
         }
         let mut filters = self.filters.lock();
         match filter {
