@@ -1,4 +1,6 @@
 //! Generates a random simulation configuration from a seed.
+//!
+//! Changing a weight, the order of a table or the order of random draws changes the run that a seed produces.
 
 use super::run_config::{ALL, ClockFault, DiskFault, Fault, Filter, Kind, Misconfiguration, SimConfig};
 use super::{MS, SEC, Us};
@@ -8,8 +10,93 @@ const FIRST_FAULT: Us = 30 * SEC;
 /// The fault-free time at the end of a run, in which the cluster can recover.
 const RECOVERY: Us = 170 * SEC;
 
-/// Fault kinds below this number affect a node or its disks. The others affect the network.
-const FIRST_NETWORK_FAULT: u64 = 27;
+/// A flapping link adds outages only while the run has fewer faults than this.
+const MAX_FAULTS_WITH_FLAPPING: usize = 40;
+
+/// A fault of a node or its disks, before its random parameters are chosen.
+#[derive(Clone, Copy)]
+enum NodeFault {
+    Crash,
+    Shutdown,
+    Pause,
+    Slow,
+    ClockJump,
+    Disk(DiskFault),
+    SlowDisk,
+    Recreate,
+    Misconfigured,
+    ClockStopped,
+    ClockRepeats,
+    ClockReads,
+}
+
+/// Each kind with its relative frequency.
+const NODE_FAULTS: &[(NodeFault, u64)] = &[
+    (NodeFault::Crash, 3),
+    (NodeFault::Shutdown, 1),
+    (NodeFault::Pause, 3),
+    (NodeFault::Slow, 1),
+    (NodeFault::ClockJump, 1),
+    (NodeFault::Disk(DiskFault::Error), 2),
+    (NodeFault::Disk(DiskFault::ErrorDone), 1),
+    (NodeFault::Disk(DiskFault::Hang), 2),
+    (NodeFault::Disk(DiskFault::HangDone), 2),
+    (NodeFault::Disk(DiskFault::LostWrite), 1),
+    (NodeFault::Disk(DiskFault::TornWrite), 1),
+    (NodeFault::Disk(DiskFault::StaleRead), 1),
+    (NodeFault::SlowDisk, 2),
+    (NodeFault::Recreate, 2),
+    (NodeFault::Misconfigured, 1),
+    (NodeFault::ClockStopped, 1),
+    (NodeFault::ClockRepeats, 1),
+    (NodeFault::ClockReads, 1),
+];
+
+/// A fault of the network, before its random parameters are chosen.
+#[derive(Clone, Copy)]
+enum NetworkFault {
+    Partition,
+    TwoPartitions,
+    Isolation,
+    OneWayLoss,
+    TwoWayLoss,
+    Flapping,
+    Delay,
+    Reset,
+    Filter,
+}
+
+/// Each kind with its relative frequency.
+const NETWORK_FAULTS: &[(NetworkFault, u64)] = &[
+    (NetworkFault::Partition, 3),
+    (NetworkFault::TwoPartitions, 1),
+    (NetworkFault::Isolation, 1),
+    (NetworkFault::OneWayLoss, 2),
+    (NetworkFault::TwoWayLoss, 1),
+    (NetworkFault::Flapping, 1),
+    (NetworkFault::Delay, 1),
+    (NetworkFault::Reset, 2),
+    (NetworkFault::Filter, 1),
+];
+
+/// The node faults of runs with the user heartbeat, which needs no disk.
+const DISKLESS_FAULTS: [NodeFault; 5] =
+    [NodeFault::Crash, NodeFault::Shutdown, NodeFault::Pause, NodeFault::Slow, NodeFault::ClockJump];
+
+fn total_weight<T>(table: &[(T, u64)]) -> u64 {
+    table.iter().map(|(_, weight)| weight).sum()
+}
+
+/// Maps a random number below the table's total weight to a kind of fault.
+fn select<T: Copy>(table: &[(T, u64)], mut draw: u64) -> T {
+    for &(kind, weight) in table {
+        if draw < weight {
+            return kind;
+        }
+        draw -= weight;
+    }
+    panic!("the draw exceeds the total weight")
+}
 
 impl SimConfig {
     /// Generates the configuration for a seed. The run has 2 to 16 nodes and lasts ten minutes of virtual
@@ -41,18 +128,21 @@ impl SimConfig {
 
     fn add_mixed_faults(&mut self, rng: &mut Rng) {
         let count = 1 + rng.below(10);
+        let node_weight = total_weight(NODE_FAULTS);
         // Use only a few kinds in each run, so that faults of the same kind overlap.
-        let kinds = [0; 3].map(|_| rng.below(40));
+        let draws = [0; 3].map(|_| rng.below(node_weight + total_weight(NETWORK_FAULTS)));
+
         for _ in 0..count {
-            let kind = kinds[rng.below(3) as usize];
-            if kind < FIRST_NETWORK_FAULT {
-                self.add_node_fault(rng, kind);
+            let draw = draws[rng.below(3) as usize];
+            if draw < node_weight {
+                self.add_node_fault(rng, select(NODE_FAULTS, draw));
             } else {
-                self.add_network_fault(rng, kind);
+                self.add_network_fault(rng, select(NETWORK_FAULTS, draw - node_weight));
             }
         }
     }
 
+    /// Adds a partition that lasts beyond the quorum decision.
     fn add_long_partition(&mut self, rng: &mut Rng) {
         let at = 100 * SEC + rng.below(60 * SEC);
         let end = at + self.decision_delay() + 5 * SEC + rng.below(30 * SEC);
@@ -80,7 +170,7 @@ impl SimConfig {
         for _ in 0..1 + rng.below(8) {
             match rng.below(4) {
                 0 => {
-                    let kind = [0, 3, 4, 7, 8][rng.below(5) as usize];
+                    let kind = DISKLESS_FAULTS[rng.below(DISKLESS_FAULTS.len() as u64) as usize];
                     self.add_node_fault(rng, kind);
                 }
                 1 => {
@@ -90,7 +180,7 @@ impl SimConfig {
                     self.faults.push(Fault { node, at, end, kind: Kind::Leave(other) });
                 }
                 _ => {
-                    let kind = FIRST_NETWORK_FAULT + rng.below(13);
+                    let kind = select(NETWORK_FAULTS, rng.below(total_weight(NETWORK_FAULTS)));
                     self.add_network_fault(rng, kind);
                 }
             }
@@ -101,7 +191,7 @@ impl SimConfig {
         FIRST_FAULT + rng.below(self.length - RECOVERY - FIRST_FAULT)
     }
 
-    fn add_node_fault(&mut self, rng: &mut Rng, kind: u64) {
+    fn add_node_fault(&mut self, rng: &mut Rng, kind: NodeFault) {
         let nodes = u64::from(self.nodes);
         let node = rng.below(nodes) as u8;
         let region = rng.below(self.regions.into()) as u8;
@@ -118,37 +208,33 @@ impl SimConfig {
         };
         let end = at + length.min(longest);
 
-        let down = if rng.chance(50) { 5 * SEC } else { 60 * SEC };
-        let restart = at + 100 * MS + rng.below(down);
+        let max_downtime = if rng.chance(50) { 5 * SEC } else { 60 * SEC };
+        let restart = at + 100 * MS + rng.below(max_downtime);
         let affected = if rng.chance(70) { node } else { ALL };
         let disk = |kind| (affected, at, end, Kind::Disk(region, kind));
 
         let (node, at, end, kind) = match kind {
-            0..=2 => (node, at, restart, Kind::Crash),
-            3 => (node, at, restart, Kind::Shutdown),
-            4..=6 => (node, at, end, Kind::Pause),
-            7 => (node, at, end, Kind::Slow(MS + rng.below(3 * SEC))),
-            8 => {
-                let far = if rng.chance(60) { 21 } else { [200_000, 2_000_000_000][rng.below(2) as usize] };
-                let far = rng.below(far) as i64;
-                (node, at, at, Kind::ClockJump(if rng.chance(50) { far } else { -far }))
+            NodeFault::Crash => (node, at, restart, Kind::Crash),
+            NodeFault::Shutdown => (node, at, restart, Kind::Shutdown),
+            NodeFault::Pause => (node, at, end, Kind::Pause),
+            NodeFault::Slow => (node, at, end, Kind::Slow(MS + rng.below(3 * SEC))),
+            NodeFault::ClockJump => {
+                let limit = if rng.chance(60) { 21 } else { [200_000, 2_000_000_000][rng.below(2) as usize] };
+                let seconds = rng.below(limit) as i64;
+                (node, at, at, Kind::ClockJump(if rng.chance(50) { seconds } else { -seconds }))
             }
-            9..=10 => disk(DiskFault::Error),
-            11 => disk(DiskFault::ErrorDone),
-            12..=13 => disk(DiskFault::Hang),
-            14..=15 => disk(DiskFault::HangDone),
-            16 => disk(DiskFault::LostWrite),
-            17 => disk(DiskFault::TornWrite),
-            18 => disk(DiskFault::StaleRead),
-            19..=20 => disk(DiskFault::Slow(MS + rng.below(4 * SEC))),
-            21..=22 => (node, at, at + 10 * MS + rng.below(20 * SEC), Kind::Recreate(region)),
-            24 => (node, at, end, Kind::Clock(ClockFault::Stopped)),
-            25 => (node, at, end, Kind::Clock(ClockFault::Repeats(SEC + rng.below(10 * SEC)))),
-            26 => {
+            NodeFault::Disk(fault) => disk(fault),
+            NodeFault::SlowDisk => disk(DiskFault::Slow(MS + rng.below(4 * SEC))),
+            NodeFault::Recreate => (node, at, at + 10 * MS + rng.below(20 * SEC), Kind::Recreate(region)),
+            NodeFault::ClockStopped => (node, at, end, Kind::Clock(ClockFault::Stopped)),
+            NodeFault::ClockRepeats => {
+                (node, at, end, Kind::Clock(ClockFault::Repeats(SEC + rng.below(10 * SEC))))
+            }
+            NodeFault::ClockReads => {
                 let reads = [0, 1, rng.below(1 << 31), 1 << 34, u64::MAX][rng.below(5) as usize];
                 (node, at, end, Kind::Clock(ClockFault::Reads(reads)))
             }
-            _ => (node, 0, Us::MAX, Kind::Config(self.random_misconfiguration(rng))),
+            NodeFault::Misconfigured => (node, 0, Us::MAX, Kind::Config(self.random_misconfiguration(rng))),
         };
         self.faults.push(Fault { node, at, end, kind });
     }
@@ -164,7 +250,7 @@ impl SimConfig {
         }
     }
 
-    fn add_network_fault(&mut self, rng: &mut Rng, kind: u64) {
+    fn add_network_fault(&mut self, rng: &mut Rng, kind: NetworkFault) {
         let [a, b] = [0; 2].map(|_: u8| rng.below(self.nodes.into()) as u8);
         let at = self.random_start(rng);
         let longest = (self.length - RECOVERY - at).max(1);
@@ -181,34 +267,36 @@ impl SimConfig {
         let group = rng.number() as u32;
         let mut add = |node, kind| self.faults.push(Fault { node, at, end, kind });
         match kind {
-            27..=29 => add(ALL, Kind::Partition(group)),
-            30 => {
+            NetworkFault::Partition => add(ALL, Kind::Partition(group)),
+            NetworkFault::TwoPartitions => {
                 add(ALL, Kind::Partition(group));
                 add(ALL, Kind::Partition(rng.number() as u32));
             }
-            31 => add(ALL, Kind::Partition(1 << a)),
-            32..=33 => add(a, Kind::Blackhole(b)),
-            34 => {
+            NetworkFault::Isolation => add(ALL, Kind::Partition(1 << a)),
+            NetworkFault::OneWayLoss => add(a, Kind::Blackhole(b)),
+            NetworkFault::TwoWayLoss => {
                 add(a, Kind::Blackhole(b));
                 add(b, Kind::Blackhole(a));
             }
-            35 => {
+            NetworkFault::Flapping => {
                 let mut at = at;
                 let outage = 100 * MS + rng.below(9 * SEC);
                 let pause = 100 * MS + rng.below(9 * SEC);
-                while at + outage < end && self.faults.len() < 40 {
+                while at + outage < end && self.faults.len() < MAX_FAULTS_WITH_FLAPPING {
                     let kind = Kind::Partition(1 << a);
                     self.faults.push(Fault { node: ALL, at, end: at + outage, kind });
                     at += outage + pause;
                 }
             }
-            36 => {
+            NetworkFault::Delay => {
                 let delay = MS + rng.below(2 * SEC);
                 add(a, Kind::Delay(b, delay));
                 add(b, Kind::Delay(a, delay));
             }
-            37..=38 => self.faults.push(Fault { node: a, at, end: Us::MAX, kind: Kind::Break(b) }),
-            _ => {
+            NetworkFault::Reset => {
+                self.faults.push(Fault { node: a, at, end: Us::MAX, kind: Kind::Break(b) })
+            }
+            NetworkFault::Filter => {
                 let filter = [Filter::Drop, Filter::Refuse, Filter::NoRoute][rng.below(3) as usize];
                 add(a, Kind::Filtered(filter));
                 // A filter does not affect existing connections, so restart a node to force a new connection.
