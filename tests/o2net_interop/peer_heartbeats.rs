@@ -16,6 +16,8 @@ use uo2cb_tests::nodes::cluster::{BLOCK, DEAD_THRESHOLD, START_BLOCK};
 /// The time between two heartbeats of a peer. It is half the heartbeat period, so that every read by the node
 /// under test finds a new block.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// An arbitrary generation for the blocks of a second writer.
+const FOREIGN_GENERATION: u64 = 0x5b01_1ed0;
 
 /// Writes the heartbeats of the peers until it is dropped.
 pub(crate) struct PeerHeartbeats {
@@ -29,9 +31,16 @@ impl PeerHeartbeats {
     pub(crate) fn start(image: &Path) -> Result<Self, Error> {
         let image = Arc::new(File::options().write(true).open(image)?);
         let alive = Arc::<Mutex<BTreeMap<u8, u64>>>::default();
-        let to = Arc::clone(&image);
-        let all = Arc::clone(&alive);
-        let beat = move || all.lock().iter().for_each(|(node, generation)| write(&to, *node, *generation));
+
+        let beat = {
+            let image = Arc::clone(&image);
+            let alive = Arc::clone(&alive);
+            move || {
+                for (node, generation) in alive.lock().iter() {
+                    write(&image, *node, *generation);
+                }
+            }
+        };
         Ok(Self { image, alive, _beats: PeriodicJob::every(INTERVAL, beat) })
     }
 
@@ -40,7 +49,7 @@ impl PeerHeartbeats {
         self.alive.lock().insert(node, generation);
     }
 
-    /// Generation 0 marks a clean shutdown.
+    /// Simulates a clean shutdown, in which the final block has generation 0.
     pub(crate) fn leave(&self, node: u8) {
         let mut alive = self.alive.lock();
         if alive.remove(&node).is_some() {
@@ -57,7 +66,7 @@ impl PeerHeartbeats {
     pub(crate) fn overwrite(&self, node: u8, interval: Duration, duration: Duration) {
         let until = Instant::now() + duration;
         while Instant::now() < until {
-            write(&self.image, node, 0x5b01_1ed0);
+            write(&self.image, node, FOREIGN_GENERATION);
             std::thread::sleep(interval);
         }
     }

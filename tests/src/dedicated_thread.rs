@@ -20,8 +20,12 @@ pub struct DedicatedThread {
 impl DedicatedThread {
     /// Starts the thread. It exits when this value is dropped.
     pub fn new() -> Result<Self, Error> {
-        let (jobs, todo) = channel::<Job>();
-        let run_jobs = move || todo.into_iter().for_each(|job| job());
+        let (jobs, queue) = channel::<Job>();
+        let run_jobs = move || {
+            for job in queue {
+                job();
+            }
+        };
         let thread = std::thread::Builder::new().name("worker".into()).spawn(run_jobs)?;
         Ok(Self { jobs: Some(jobs), thread: Some(thread) })
     }
@@ -34,7 +38,7 @@ impl DedicatedThread {
             let _ = sender.send(job());
         });
         let sent = self.jobs.as_ref().is_some_and(|jobs| jobs.send(job).is_ok());
-        let done = sent.then(|| result.recv().ok()).flatten();
+        let done = if sent { result.recv().ok() } else { None };
         done.ok_or_else(|| "a worker has panicked".into())
     }
 }

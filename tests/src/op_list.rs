@@ -96,6 +96,7 @@ fn is_privileged(operation: &str) -> bool {
     }
 }
 
+/// Expands the templates and macros of a list, and drops its comments.
 pub(crate) fn expand(text: &str) -> String {
     let mut all = String::new();
     let mut lines = text.lines().filter(|line| is_operation(line)).peekable();
@@ -120,12 +121,16 @@ pub(crate) fn expand(text: &str) -> String {
 fn add(operation: &str, all: &mut String) {
     let mut args = operation.split(' ');
     let first = args.next();
-    let Some((_, long)) = MACROS.iter().find(|(short, _)| first == Some(short)) else {
-        return all.extend([operation, "\n"]);
+    let Some((_, body)) = MACROS.iter().find(|(name, _)| first == Some(name)) else {
+        all.extend([operation, "\n"]);
+        return;
     };
-    let long =
-        args.zip(1..).fold((*long).to_owned(), |long, (word, at)| long.replace(&format!("${at}"), word));
-    for operation in long.split(" ; ") {
+
+    let mut expanded = (*body).to_owned();
+    for (argument, position) in args.zip(1..) {
+        expanded = expanded.replace(&format!("${position}"), argument);
+    }
+    for operation in expanded.split(" ; ") {
         all.extend([operation, "\n"]);
     }
 }
@@ -144,8 +149,8 @@ fn fill(operation: &str, value: &str, index: usize) -> String {
     let mut filled = parts.next().unwrap_or_default().to_owned();
     while let (Some(placeholder), Some(rest)) = (parts.next(), parts.next()) {
         match placeholder.split_once('#') {
-            Some((times, more)) => {
-                filled += &(times.parse().unwrap_or(1) * index + more.parse().unwrap_or(0)).to_string();
+            Some((factor, offset)) => {
+                filled += &(factor.parse().unwrap_or(1) * index + offset.parse().unwrap_or(0)).to_string();
             }
             None => filled += value,
         }

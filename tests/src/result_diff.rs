@@ -143,12 +143,19 @@ fn result_at(results: &[String], at: usize) -> String {
 /// In the list of known differences, this prefix marks a difference that occurs only in some runs.
 const NOT_ALWAYS: &str = "not always: ";
 
+/// The number of compared results for one tree.
+#[derive(Clone, Debug, Default)]
+struct TreeCounts {
+    identical: usize,
+    all: usize,
+}
+
 /// The accumulated results of a comparison.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Report {
     total: usize,
-    /// The number of identical results and the total number of results, for each tree.
-    trees: BTreeMap<&'static str, (usize, usize)>,
+    trees: BTreeMap<&'static str, TreeCounts>,
+    /// How often each entry of the table has matched, by index.
     known: BTreeMap<usize, usize>,
     unknown: Vec<Difference>,
 }
@@ -165,7 +172,7 @@ impl Report {
     ) {
         for (at, (line, operation)) in list.operations().enumerate() {
             self.total += 1;
-            let (identical, all) = self.trees.entry(tree).or_default();
+            let TreeCounts { identical, all } = self.trees.entry(tree).or_default();
             *all += 1;
             let found = Difference::find(list, line, operation, &result_at(kernel, at), &result_at(ours, at));
             let Some(difference) = found else {
@@ -182,9 +189,10 @@ impl Report {
     /// Adds the results of another report that used the same table.
     pub(crate) fn merge(&mut self, other: Self) {
         self.total += other.total;
-        for (tree, (identical, all)) in other.trees {
+        for (tree, TreeCounts { identical, all }) in other.trees {
             let counts = self.trees.entry(tree).or_default();
-            *counts = (counts.0 + identical, counts.1 + all);
+            counts.identical += identical;
+            counts.all += all;
         }
         for (entry, count) in other.known {
             *self.known.entry(entry).or_default() += count;
@@ -219,7 +227,7 @@ impl Report {
             }
         }
 
-        for (tree, (identical, all)) in &self.trees {
+        for (tree, TreeCounts { identical, all }) in &self.trees {
             println!("{tree}: identical {identical} of {all}");
         }
         let known: usize = self.known.values().sum();

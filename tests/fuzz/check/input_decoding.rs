@@ -1,10 +1,14 @@
 //! Turns fuzzer input into choices. Also has an independent slot decoder, written from the specification
 //! alone.
 
+use std::ops::Range;
+
 use uo2cb_core::heartbeat::disk::{Block, DecodedBlock};
 
 /// The size of a slot in bytes.
 pub const SLOT: usize = 512;
+/// The bytes of a slot that hold its checksum.
+const CHECKSUM: Range<usize> = 12..16;
 
 /// A cursor over the fuzzer input. Reading past the end yields zeros.
 pub struct Bytes<'a>(&'a [u8]);
@@ -14,6 +18,7 @@ impl<'a> Bytes<'a> {
         Self(input)
     }
 
+    /// The next byte, or `None` at the end of the input.
     pub fn op(&mut self) -> Option<u8> {
         let (first, rest) = self.0.split_first()?;
         self.0 = rest;
@@ -53,9 +58,10 @@ const CRC32_TABLE: [u32; 256] = {
     table
 };
 
+/// Computes a slot's checksum, with the checksum field taken as zero.
 fn crc32_le(slot: &[u8]) -> u32 {
     slot.iter().enumerate().fold(0, |rest: u32, (at, byte)| {
-        let byte = if (12..16).contains(&at) { 0 } else { *byte };
+        let byte = if CHECKSUM.contains(&at) { 0 } else { *byte };
         rest >> 8 ^ CRC32_TABLE[usize::from(rest as u8 ^ byte)]
     })
 }
@@ -72,7 +78,7 @@ pub fn decode(slot: &[u8]) -> DecodedBlock {
         generation: read_le(slot, 16, 8),
         dead_ms: read_le(slot, 24, 4) as u32,
     };
-    let cksum = read_le(slot, 12, 4) as u32;
+    let cksum = read_le(slot, CHECKSUM.start, CHECKSUM.len()) as u32;
     let expected = DecodedBlock { block, cksum, good: cksum == crc32_le(slot) };
     let found = Block::decode(slot);
     assert_eq!(found, expected, "decoded");
@@ -92,8 +98,10 @@ pub fn corrupt(slot: &mut [u8], num: u8, input: &mut Bytes<'_>) {
             Block { seq, node, generation: input.number(), dead_ms: input.byte().into() }
         }
         5 => Block { generation: input.byte().into(), ..old },
+        // A clean shutdown.
         6 => Block { seq: old.seq.wrapping_add(1), generation: 0, ..old },
         7 => Block { node: input.byte(), ..old },
+        // Flip one bit. Its offset needs two bytes of input.
         8 => {
             let at = input.below(256) + 256 * input.below(2);
             slot[at] ^= 1 << input.below(8);
@@ -107,11 +115,14 @@ pub fn corrupt(slot: &mut [u8], num: u8, input: &mut Bytes<'_>) {
             }
             return;
         }
-        10 => return slot.fill(input.byte()),
+        10 => {
+            slot.fill(input.byte());
+            return;
+        }
         // Make the checksum valid for the slot's current contents.
         _ => {
             let cksum = crc32_le(slot);
-            slot[12..16].copy_from_slice(&cksum.to_le_bytes());
+            slot[CHECKSUM].copy_from_slice(&cksum.to_le_bytes());
             return;
         }
     };

@@ -60,7 +60,8 @@ impl Simulation {
         let exists = node.regions.iter().all(|region| !region.removing)
             && node.regions.get(region).is_some_and(|region| region.item.is_some());
         if !exists || node.stopping || node.consumers.contains_key(&HOLDER) {
-            return self.schedule_hold(n);
+            self.schedule_hold(n);
+            return;
         }
 
         let name = format!("R{region}");
@@ -99,7 +100,8 @@ impl Simulation {
         let consumer = node.consumers.get_mut(&id);
         let consumer =
             consumer.unwrap_or_else(|| panic!("only consumers receive events: node {n}, {id:?}: {event:?}"));
-        valid &= !std::mem::replace(&mut consumer.delivering, true);
+        valid &= !consumer.delivering;
+        consumer.delivering = true;
         valid &= match edge {
             Edge::Up => consumer.up.insert(num),
             Edge::Down => consumer.up.remove(&num),

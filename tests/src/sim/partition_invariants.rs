@@ -44,7 +44,8 @@ impl Simulation {
     /// cluster is unhealthy or another fault interferes. Partitions that start at the same instant share one
     /// check.
     pub(super) fn begin_partition(&mut self) {
-        let keepalive = Us::from(self.config.timeouts[1]) * MS;
+        let [_, keepalive_ms, _] = self.config.timeouts;
+        let keepalive = Us::from(keepalive_ms) * MS;
         let at = self.now;
         let decision = at + self.config.decision_delay();
         let until = decision + keepalive + LATENCY;
@@ -64,17 +65,18 @@ impl Simulation {
 
         let nodes = self.nodes.len();
         let reaches = |a: usize, b: usize| a == b || (self.can_reach(a, b) && self.can_reach(b, a));
-        let must_fence = |n: &usize| {
+        let lacks_quorum = |n: &usize| {
             let connected = (0..nodes).filter(|other| reaches(*n, *other)).count();
             connected * 2 < nodes || (connected * 2 == nodes && !reaches(*n, 0))
         };
         let window = (decision - keepalive - LATENCY, until);
-        let must_fence = (0..nodes).filter(must_fence).collect();
+        let must_fence = (0..nodes).filter(lacks_quorum).collect();
 
         self.checked_partition = Some(at);
         self.schedule(until + 1, 0, move |sim| sim.check_partition(at, must_fence, window));
     }
 
+    /// Whether every node meets the conditions in the module documentation at time `at`.
     fn is_healthy(&self, at: Us, heard: Us) -> bool {
         let nodes = self.nodes.len();
         self.nodes.iter().all(|node| {
@@ -94,15 +96,18 @@ impl Simulation {
         })
     }
 
+    /// Checks the quorum fences since the partition at `at`. They must all fall within `window`.
     fn check_partition(&mut self, at: Us, must_fence: Vec<usize>, window: (Us, Us)) {
         self.count("checked partitions");
         let mut fenced: Vec<_> = self.quorum_fences.iter().filter(|(when, _)| *when >= at).copied().collect();
         fenced.sort_by_key(|(_, n)| *n);
-        let in_time = fenced.iter().all(|(when, _)| (window.0..=window.1).contains(when));
-        let all = fenced.iter().map(|(_, n)| *n).eq(must_fence.iter().copied());
-        let first =
+
+        let (earliest, latest) = window;
+        let in_time = fenced.iter().all(|(when, _)| (earliest..=latest).contains(when));
+        let exactly_minority = fenced.iter().map(|(_, n)| *n).eq(must_fence.iter().copied());
+        let part_of_minority =
             fenced.iter().all(|(_, n)| must_fence.contains(n)) && fenced.is_empty() == must_fence.is_empty();
-        let ok = in_time && (all || (self.config.exits && first));
+        let ok = in_time && (exactly_minority || (self.config.exits && part_of_minority));
         assert!(
             ok,
             "exactly the nodes without quorum self-fence: {fenced:?}, not {must_fence:?} within {window:?}"
