@@ -1,4 +1,12 @@
 //! Shrinks the fault schedule of a failed run to a minimal set that still causes a violation.
+//!
+//! The search has three parts:
+//!
+//! 1. It reruns [subsets](super::shrink_candidates) of the steps, and keeps the smallest that reproduces the violation.
+//! 2. It measures how often that set fails. If some reruns pass, it tries other delays and the previous, larger set.
+//! 3. These reruns have a shortened deadline, so it confirms a hang with the full deadline.
+//!
+//! A rerun *fails* if it reproduces the violation.
 
 use std::iter::repeat_n;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,6 +35,7 @@ use crate::owned_files::clear;
 const ATTEMPTS_PER_SET: usize = 2;
 /// How many times the minimal set is rerun at the end, to measure how reliably it fails.
 const CONFIRMATION_RUNS: usize = 4;
+/// How many sets with other delays may be confirmed when the minimal set is unreliable.
 const MAX_ALTERNATIVE_DELAYS: usize = 3;
 /// The time limit is this many times the failure detection time, which is several full runs, and at least
 /// [`MIN_SHRINK_TIME`].
@@ -36,6 +45,7 @@ const MIN_SHRINK_TIME: Duration = Duration::from_secs(120);
 const REDUCTION_PERCENT: u32 = 70;
 /// In the first round, this many subsets are tried before the whole schedule and the sets with other delays.
 const FIRST_SUBSETS: usize = 6;
+/// Added to the time for which a rerun may be idle before it counts as hung.
 const IDLE_MARGIN: Duration = Duration::from_secs(1);
 
 /// A failed run, as the input of the minimizer.
@@ -235,7 +245,7 @@ impl<'a, E: Executor> Minimizer<'a, E> {
         }
     }
 
-    fn show(&self, activity: &str) {
+    fn show_progress(&self, activity: &str) {
         let Run { seed, steps, .. } = &self.failure.run;
         let counts = format!("{} of {} steps", self.best.steps.len(), steps.len());
         self.check.progress.set_summary(&format!("minimizing seed {seed}: {activity} {counts}"));
@@ -244,13 +254,13 @@ impl<'a, E: Executor> Minimizer<'a, E> {
     /// Replaces `best` by smaller and smaller subsets. Returns the last set that it has replaced.
     fn reduce(&mut self, cancel: &Cancel) -> Result<Option<Candidate>, CommandError> {
         let mut tried = Vec::<Vec<ScheduledFault>>::new();
-        let mut failed = Vec::new();
+        let mut reproducers = Vec::new();
         let mut replaced = None;
         let mut clues = self.failure.clues.clone();
         let detection_time = self.check.detection_time();
 
         while !cancel.is_cancelled() {
-            let mut sets = candidate_sets(&self.best.steps, &clues, &failed);
+            let mut sets = candidate_sets(&self.best.steps, &clues, &reproducers);
             if tried.is_empty() && !sets.is_empty() {
                 // The whole schedule may fail earlier than before, or in another region, which gives better clues.
                 let mut extra = vec![self.best.steps.clone()];
@@ -268,12 +278,12 @@ impl<'a, E: Executor> Minimizer<'a, E> {
                 self.is_minimal = true;
                 break;
             }
-            self.show("reducing");
+            self.show_progress("reducing");
 
             let before = self.best.clone();
-            let found = AtomicBool::new(false);
-            let sets = sets.into_iter().take_while(|_| !found.load(Ordering::Relaxed));
-            failed.clear();
+            let has_smaller_set = AtomicBool::new(false);
+            let sets = sets.into_iter().take_while(|_| !has_smaller_set.load(Ordering::Relaxed));
+            reproducers.clear();
             self.short_reruns(cancel).run(sets, |rerun, outcome, violation| {
                 tried.push(rerun.steps.clone());
                 let Some(violation) = violation else { return Ok(()) };
@@ -281,8 +291,8 @@ impl<'a, E: Executor> Minimizer<'a, E> {
                 // A step without an effect is not needed, and would keep a replay from passing after the fix.
                 let steps = shift_to_start(outcome.steps_before(violation));
                 if steps.len() < before.steps.len() {
-                    found.store(true, Ordering::Relaxed);
-                    failed.push(steps.clone());
+                    has_smaller_set.store(true, Ordering::Relaxed);
+                    reproducers.push(steps.clone());
                 }
                 if steps.len() < self.best.steps.len() {
                     clues = clues_from(outcome, violation, detection_time);
@@ -300,7 +310,7 @@ impl<'a, E: Executor> Minimizer<'a, E> {
 
     /// Measures how often `best` fails. If it sometimes passes, looks for a set that fails more often.
     fn make_reliable(&mut self, larger_set: Option<Candidate>, cancel: &Cancel) -> Result<(), CommandError> {
-        self.show("confirming");
+        self.show_progress("confirming");
         self.confirm(self.best.clone(), cancel)?;
         if self.best.failures == self.best.runs {
             return Ok(());
@@ -343,30 +353,30 @@ impl<'a, E: Executor> Minimizer<'a, E> {
         if !self.check.config.faults.contains(&FaultType::SlowCall) {
             return Ok(Vec::new());
         }
-        self.show("adding delays to");
+        self.show_progress("adding delays to");
         let sets = delayed_sets(&self.best.steps, self.check.detection_time());
 
-        let mut failed = Vec::new();
+        let mut reproducers = Vec::new();
         self.short_reruns(cancel).run(sets.iter().cloned(), |rerun, outcome, violation| {
             let Some(violation) = violation else { return Ok(()) };
 
             // A delay of a call that the stack never makes would keep a replay from passing after the fix.
             let has_delayed = outcome.steps.iter().any(|(_, step)| is_repeated_delay(&step.fault));
             if has_delayed {
-                failed.push(Candidate::new(rerun.steps.clone(), violation.stack_rule()));
+                reproducers.push(Candidate::new(rerun.steps.clone(), violation.stack_rule()));
             }
             Ok(())
         })?;
 
-        failed.sort_by_key(|candidate| sets.iter().position(|set| *set == candidate.steps));
-        failed.truncate(MAX_ALTERNATIVE_DELAYS);
-        Ok(failed)
+        reproducers.sort_by_key(|candidate| sets.iter().position(|set| *set == candidate.steps));
+        reproducers.truncate(MAX_ALTERNATIVE_DELAYS);
+        Ok(reproducers)
     }
 
     /// Repeats `best` with the full deadline until it fails once. Discards it if all these runs pass, because the
     /// stack was then only slow.
     fn confirm_hang(&mut self) -> Result<(), CommandError> {
-        self.show("waiting for the full deadline with");
+        self.show_progress("waiting for the full deadline with");
         let limit = self
             .check
             .timeout_for(Goal::Recovery)

@@ -1,4 +1,19 @@
 //! Chooses the schedules that the minimizer tries.
+//!
+//! The [minimizer](super::shrink) works in rounds. Each round reruns subsets of the smallest schedule that has caused
+//! the violation, until one of them reproduces it. Every rerun boots a lab, so [`candidate_sets`] starts with guesses
+//! that omit many steps at once. The guesses assume that the cause is a few steps close to the *onset*, which is the
+//! start of the hung request if there is one, and otherwise the time of the violation.
+//!
+//! The steps are reduced roughly in this order:
+//!
+//! 1. *Faults*, which here are all steps other than mounts and delays.
+//! 2. *Mounts*. Those in the violation's region and shortly before the onset are the likeliest to be needed.
+//! 3. *Delays*, the `slow-call` faults that last for the whole run. They widen races, so reruns fail more reliably.
+//!
+//! [`race_sets`] and [`delayed_sets`] add or replace a delay, for violations that depend on a race.
+//!
+//! All counts in this module are heuristics. A wrong guess only costs a rerun.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,8 +28,19 @@ use super::variants::{on_one_node, staggered};
 
 /// On how many nodes a delay is tried separately.
 const MAX_DELAYED_NODES: usize = 3;
+/// With at most this many faults, the guesses assume that all are needed, and the mounts are reduced one by one.
 const FEW_FAULTS: usize = 2;
+/// With at most this many mounts, each is tried alone. It is also the size of the usual guess at the needed mounts.
 const FEW_MOUNTS: usize = 3;
+/// The smaller and the larger guess at how many of the latest mounts are needed.
+const FEWER_MOUNTS: usize = FEW_MOUNTS - 1;
+const MORE_MOUNTS: usize = FEW_MOUNTS + 1;
+/// Many faults are split into at most this many parts. Each part is tried alone, and omitted.
+const FAULT_PARTS: usize = 3;
+/// Many mounts are split into at most this many parts. Each part is omitted in turn.
+const MOUNT_PARTS: usize = 4;
+/// How many faults from the end of the schedule are tried together.
+const FAULT_SUFFIX_LENGTHS: [usize; 3] = [2, 3, 5];
 
 type Steps = Vec<ScheduledFault>;
 
@@ -23,33 +49,36 @@ type Steps = Vec<ScheduledFault>;
 pub(super) struct Clues {
     /// The region of the violation.
     region: String,
-    /// For each step that began before the trouble, by number: how long before the trouble it last began or ended.
+    /// For each step that began before the onset, by number: how long before the onset it last began or ended.
     ages: BTreeMap<usize, Duration>,
-    /// The numbers of the steps that began shortly before or after the trouble.
+    /// The numbers of the steps that began within half the detection time of the onset, before or after it.
     near: BTreeSet<usize>,
 }
 
 impl Clues {
-    /// `onset` is the time of the violation or the start of the hung request, on the clock of the schedule.
+    /// Relates each of `steps` to the `onset`, which counts from the start of the schedule.
     pub(super) fn new(
         steps: &[ScheduledFault],
         region: &str,
         onset: Duration,
         detection_time: Duration,
     ) -> Self {
-        let age = |step: &ScheduledFault| {
-            let age = onset.checked_sub(step.at + step.duration).or(onset.checked_sub(step.at))?;
-            Some((step.number, age))
-        };
-        let near = steps.iter().filter(|step| step.at.abs_diff(onset) <= detection_time / 2);
-        Self {
-            region: region.into(),
-            ages: steps.iter().filter_map(age).collect(),
-            near: near.map(|step| step.number).collect(),
+        let mut ages = BTreeMap::new();
+        let mut near = BTreeSet::new();
+        for step in steps {
+            let since_end = onset.checked_sub(step.at + step.duration);
+            let since_start = onset.checked_sub(step.at);
+            if let Some(age) = since_end.or(since_start) {
+                ages.insert(step.number, age);
+            }
+            if step.at.abs_diff(onset) <= detection_time / 2 {
+                near.insert(step.number);
+            }
         }
+        Self { region: region.into(), ages, near }
     }
 
-    /// The steps that began before the trouble, the most recent one first.
+    /// The steps that began before the onset, the most recent one first.
     fn by_age(&self, steps: &[ScheduledFault]) -> Steps {
         let mut early = select(steps, |step| self.ages.contains_key(&step.number));
         early.sort_by_key(|step| self.ages.get(&step.number).copied());
@@ -69,17 +98,18 @@ fn is_delay(step: &ScheduledFault) -> bool {
     is_repeated_delay(&step.fault)
 }
 
-/// Returns the sets to try instead of `all`, the most promising first. `failed` are other sets that have failed.
+/// Returns the proper subsets of `all` to try in one round, the most promising first.
 ///
-/// The `slow-call` fault is dropped only at the end, because it makes the other reruns more reliable.
-pub(super) fn candidate_sets(all: &[ScheduledFault], clues: &Clues, failed: &[Steps]) -> Vec<Steps> {
+/// `reproducers` are the sets that reproduced the violation in the previous round.
+pub(super) fn candidate_sets(all: &[ScheduledFault], clues: &Clues, reproducers: &[Steps]) -> Vec<Steps> {
     let groups = StepGroups::new(all, clues);
 
     // A busy host runs few reruns in parallel, so begin with the large cuts that are likely to keep the cause.
-    let mut sets = groups.likely_sets(all, clues, failed);
+    let mut sets = groups.likely_sets(all, clues, reproducers);
     sets.extend(groups.other_sets());
     sets.retain(|set| set.len() < all.len());
 
+    // Restore the order of the schedule within each set, so that duplicates compare equal.
     let mut distinct = Vec::new();
     for set in sets {
         let set = shift_to_start(select(all, |step| set.contains(step)));
@@ -97,10 +127,10 @@ struct StepGroups {
     faults: Steps,
     /// All faults if there are few, or else none.
     likely_faults: Steps,
-    /// The faults that began shortly before or after the trouble.
+    /// The faults that began shortly before or after the onset.
     near_faults: Steps,
     mounts: Steps,
-    /// The mounts that began before the trouble, the most recent one first.
+    /// The mounts that began before the onset, the most recent one first.
     early_mounts: Steps,
     /// The early mounts of the violation's region.
     local_mounts: Steps,
@@ -120,28 +150,37 @@ impl StepGroups {
         Self { delays, faults, likely_faults, near_faults, mounts, early_mounts, local_mounts }
     }
 
+    /// Assembles a candidate from `faults`, `mounts` and all delays.
     fn with_delays(&self, faults: &[ScheduledFault], mounts: &[ScheduledFault]) -> Steps {
         [&self.delays[..], faults, mounts].concat()
     }
 
-    fn likely_sets(&self, all: &[ScheduledFault], clues: &Clues, failed: &[Steps]) -> Vec<Steps> {
+    /// The guesses with which a round starts, in the order in which they are tried.
+    fn likely_sets(&self, all: &[ScheduledFault], clues: &Clues, reproducers: &[Steps]) -> Vec<Steps> {
         let Self { faults, likely_faults, near_faults, early_mounts, local_mounts, .. } = self;
         let last_recovery = all.iter().rposition(|step| step.fault.kind == FaultKind::Recover);
         let last_stage = &all[last_recovery.map_or(0, |index| index + 1)..];
+        let is_in_every_reproducer = |step: &ScheduledFault| {
+            reproducers.iter().all(|set| set.iter().any(|other| other.number == step.number))
+        };
 
         vec![
             // A trial does not depend on the steps before it, except for the mounts that stay.
             last_stage.to_vec(),
             select(all, |step| last_stage.contains(step) || is_mount(step) && step.duration == PERMANENT),
             // If each of several steps can be omitted, all of them probably can.
-            select(all, |step| failed.iter().all(|set| set.iter().any(|other| other.number == step.number))),
-            self.with_delays(likely_faults, &latest(local_mounts, 3)),
-            self.with_delays(likely_faults, &latest(early_mounts, 4)),
-            self.with_delays(&latest(&clues.by_age(faults), 2), local_mounts),
-            // A fault can interrupt a request, so it need not precede the trouble.
+            select(all, is_in_every_reproducer),
+            // The latest mounts, first in the violation's region and then in any region.
+            self.with_delays(likely_faults, &latest(local_mounts, FEW_MOUNTS)),
+            self.with_delays(likely_faults, &latest(early_mounts, MORE_MOUNTS)),
+            // The latest faults.
+            self.with_delays(&latest(&clues.by_age(faults), FEW_FAULTS), local_mounts),
+            // A fault can interrupt a request, so it need not precede the onset.
             self.with_delays(near_faults, &latest(local_mounts, 1)),
-            self.with_delays(near_faults, &latest(local_mounts, 3)),
+            self.with_delays(near_faults, &latest(local_mounts, FEW_MOUNTS)),
+            // No fault is needed.
             self.with_delays(&[], early_mounts),
+            // No other region is needed.
             self.with_delays(faults, local_mounts),
         ]
     }
@@ -157,7 +196,7 @@ impl StepGroups {
         sets.push(self.with_delays(faults, &[]));
         sets.push(self.with_delays(faults, early_mounts));
         sets.push(self.with_delays(&[], mounts));
-        for count in [2, 3, 4] {
+        for count in [FEWER_MOUNTS, FEW_MOUNTS, MORE_MOUNTS] {
             sets.push(self.with_delays(likely_faults, &latest(local_mounts, count)));
             sets.push(self.with_delays(likely_faults, &latest(early_mounts, count)));
         }
@@ -168,6 +207,7 @@ impl StepGroups {
                 sets.push(self.with_delays(faults, &fewer_mounts));
             }
             if mounts.is_empty() {
+                // Finally, try without the delays.
                 sets.push(faults.clone());
             }
         } else {
@@ -178,6 +218,7 @@ impl StepGroups {
         sets
     }
 
+    /// Further sets for a schedule that still has more than [`FEW_FAULTS`] faults.
     fn sets_for_many_faults(&self) -> Vec<Steps> {
         let Self { faults, near_faults, early_mounts, local_mounts, .. } = self;
         let mut sets = Vec::new();
@@ -186,13 +227,15 @@ impl StepGroups {
         for earlier in faults.iter().filter(|step| !near_faults.contains(step)) {
             let mut fewer_faults = near_faults.clone();
             fewer_faults.push(earlier.clone());
-            sets.push(self.with_delays(&fewer_faults, &latest(local_mounts, 4)));
+            sets.push(self.with_delays(&fewer_faults, &latest(local_mounts, MORE_MOUNTS)));
         }
-        sets.extend([2, 4].map(|count| self.with_delays(faults, &latest(local_mounts, count))));
+        for count in [FEWER_MOUNTS, MORE_MOUNTS] {
+            sets.push(self.with_delays(faults, &latest(local_mounts, count)));
+        }
 
         // The other regions may be needed as well as some faults.
         if local_mounts.len() < early_mounts.len() {
-            for part in faults.chunks(faults.len().div_ceil(3)) {
+            for part in faults.chunks(faults.len().div_ceil(FAULT_PARTS)) {
                 sets.push(self.with_delays(part, early_mounts));
                 sets.push(self.with_delays(&select(faults, |step| !part.contains(step)), early_mounts));
             }
@@ -206,6 +249,7 @@ fn latest(by_age: &[ScheduledFault], count: usize) -> Steps {
     by_age.iter().take(count).cloned().collect()
 }
 
+/// Returns the [`subsets`] of `faults`, and each fault of the fence device paired with each possible cause of a fence.
 fn fault_subsets(faults: &[ScheduledFault]) -> Vec<Steps> {
     let mut sets = subsets(faults);
 
@@ -217,7 +261,9 @@ fn fault_subsets(faults: &[ScheduledFault]) -> Vec<Steps> {
     sets
 }
 
-/// `by_age` are the mounts that began before the trouble, the most recent one first.
+/// Returns the subsets of `mounts` to try, starting with those that omit a single mount.
+///
+/// `by_age` are the mounts that began before the onset, the most recent one first.
 fn mount_subsets(mounts: &[ScheduledFault], by_age: &[ScheduledFault]) -> Vec<Steps> {
     let mut sets: Vec<_> = mounts.iter().map(|omitted| select(mounts, |step| step != omitted)).collect();
     if mounts.len() <= FEW_MOUNTS {
@@ -225,11 +271,15 @@ fn mount_subsets(mounts: &[ScheduledFault], by_age: &[ScheduledFault]) -> Vec<St
         return sets;
     }
 
+    // Keep the latest mount, the latest third, or the latest two thirds.
     sets.extend(by_age.first().map(|mount| vec![mount.clone()]));
     sets.extend([1, 2].map(|thirds| by_age[..by_age.len() * thirds / 3].to_vec()));
-    sets.extend(
-        mounts.chunks(mounts.len().div_ceil(4)).map(|omitted| select(mounts, |step| !omitted.contains(step))),
-    );
+
+    for omitted in mounts.chunks(mounts.len().div_ceil(MOUNT_PARTS)) {
+        sets.push(select(mounts, |step| !omitted.contains(step)));
+    }
+
+    // Keep one node, omit one node, or omit one region.
     for mount in mounts {
         let is_same_node = |step: &ScheduledFault| step.fault.cables == mount.fault.cables;
         sets.push(select(mounts, is_same_node));
@@ -245,11 +295,13 @@ fn subsets(faults: &[ScheduledFault]) -> Vec<Vec<ScheduledFault>> {
     let count = faults.len();
     let mut sets = vec![Vec::new()];
     sets.extend(faults.iter().rev().map(|fault| vec![fault.clone()]));
-    for last in [2, 3, 5] {
-        if last < count {
-            sets.push(faults[count - last..].to_vec());
+    for length in FAULT_SUFFIX_LENGTHS {
+        if length < count {
+            sets.push(faults[count - length..].to_vec());
         }
     }
+
+    // Omit each fault in turn. With two faults, that would repeat the single faults above.
     if count > 2 {
         for omitted in 0..count {
             sets.push([&faults[..omitted], &faults[omitted + 1..]].concat());
@@ -262,7 +314,7 @@ fn subsets(faults: &[ScheduledFault]) -> Vec<Vec<ScheduledFault>> {
     sets
 }
 
-/// Returns the last mounts before the trouble with each delay that widens a common race. If the failed run has won such
+/// Returns the last mounts before the onset with each delay that widens a common race. If the failed run has won such
 /// a race by chance, no subset of its steps is likely to fail again.
 pub(super) fn race_sets(all: &[ScheduledFault], clues: &Clues, detection_time: Duration) -> Vec<Steps> {
     let mut latest = clues.by_age(&select(all, |step| step.fault.region.as_ref() == Some(&clues.region)));
@@ -276,23 +328,23 @@ pub(super) fn race_sets(all: &[ScheduledFault], clues: &Clues, detection_time: D
     delays.map(|delay| [&[delay], &mounts[..]].concat()).collect()
 }
 
-/// Returns `faults` with other `slow-call` faults. The sets that leave the least to chance come first: they delay
+/// Returns `steps` with other `slow-call` faults. The sets that leave the least to chance come first: they delay
 /// only one node, and have no simultaneous mounts.
-pub(super) fn delayed_sets(faults: &[ScheduledFault], detection_time: Duration) -> Vec<Vec<ScheduledFault>> {
+pub(super) fn delayed_sets(steps: &[ScheduledFault], detection_time: Duration) -> Vec<Vec<ScheduledFault>> {
     let delays = all_delays(detection_time);
-    let undelayed: Vec<_> = faults.iter().filter(|step| !is_delay(step)).cloned().collect();
+    let undelayed = select(steps, |step| !is_delay(step));
     let in_order = shift_to_start(undelayed.iter().map(|step| staggered(step, detection_time)).collect());
     let nodes: BTreeSet<_> = undelayed.iter().filter_map(|step| step.fault.cables.node).collect();
 
     let mut sets = Vec::new();
     for (point, delay) in delays.iter().enumerate() {
-        if point < RACY_POINTS || faults.contains(delay) {
+        if point < RACY_POINTS || steps.contains(delay) {
             for &node in nodes.iter().take(MAX_DELAYED_NODES) {
                 sets.push([&[on_one_node(delay, node)], &in_order[..]].concat());
             }
         }
     }
-    for delay in delays.into_iter().filter(|delay| !faults.contains(delay)) {
+    for delay in delays.into_iter().filter(|delay| !steps.contains(delay)) {
         sets.push([&[delay], &undelayed[..]].concat());
     }
     sets
