@@ -16,8 +16,10 @@ use crate::parallel::run_parallel;
 /// The default number of parallel runs per CPU. It is high because a run spends most of its time waiting.
 const LABS_PER_CPU: usize = 10;
 
-/// `wait_for_turn` is called before each run. `cancel` is the check's token or a child of it. If only the child is
-/// cancelled, the unfinished runs are dropped without an error.
+/// Executes `runs` in parallel, and passes each outcome to `on_result`. Calls `wait_for_turn` before each run.
+///
+/// `cancel` is the check's token or a child of it, such as the minimizer's time budget. Cancelling only the child
+/// *abandons* the remaining runs: no more of them start, and the errors of those in progress are ignored.
 pub(super) fn execute_runs(
     check: &StackContext<'_>,
     cancel: &Cancel,
@@ -31,46 +33,50 @@ pub(super) fn execute_runs(
     } else {
         check.common.jobs_or_per_cpu(LABS_PER_CPU)
     };
-    let is_dropped = || cancel.is_cancelled() && !check.cancel.is_cancelled();
+    let is_abandoned = || cancel.is_cancelled() && !check.cancel.is_cancelled();
 
     let work = |run: Run| {
         wait_for_turn();
         let dir = run.dir.clone();
-        match execute_with_retries(check, run, cancel) {
-            Err(_) if is_dropped() => clear(&dir).map(|()| None),
+        match execute_with_control_run(check, run, cancel) {
+            Err(_) if is_abandoned() => clear(&dir).map(|()| None),
             result => result.map(Some),
         }
     };
 
-    let runs = runs.take_while(|_| !is_dropped());
+    let runs = runs.take_while(|_| !is_abandoned());
     run_parallel(jobs, Some(admission), runs, work, |finished| {
         let Some((run, mut outcome)) = finished else { return Ok(()) };
-        let mut error = outcome.error.take();
-        if is_dropped() {
-            error = None;
+
+        // An error that followed a violation is returned only after `on_result` has seen the violation.
+        let mut late_error = outcome.error.take();
+        if is_abandoned() {
+            late_error = None;
         }
 
         let collected = on_result(run, outcome);
-        match error {
+        match late_error {
             Some(error) => Err(error),
             None => collected,
         }
     })
 }
 
-fn execute_with_retries(
+/// Executes `run`, followed by a control run if it is unclear whether the faults explain a fence.
+///
+/// A delayed call or a fault on another node may or may not be a reason to fence. The control run has the same workload
+/// without the faults and trials. If it violates a rule, it is returned instead of `run`.
+fn execute_with_control_run(
     check: &StackContext<'_>,
     run: Run,
     cancel: &Cancel,
 ) -> Result<(Run, RunOutcome), CommandError> {
-    let outcome = execute_or_repeat(check, &run, cancel)?;
+    let outcome = execute_with_retry(check, &run, cancel)?;
 
-    // A delayed call or a fault on another node may or may not explain a fence. A run without faults decides that.
-    if outcome.has_suspicious_fence && outcome.violations.is_empty() && run.keep && !check.config.repeats() {
-        let mut control = run.clone();
-        control.steps.retain(|step| {
-            step.number < FIRST_TRIAL && matches!(step.fault.kind, FaultKind::Mount | FaultKind::Renumber)
-        });
+    // The minimizer's reruns, which are not kept, and repetitions of an earlier run get no control run.
+    let is_original_run = run.keep && !check.config.repeats();
+    if outcome.has_suspicious_fence && outcome.violations.is_empty() && is_original_run {
+        let control = without_faults(&run);
         let control_outcome = execute_run(check, &control, cancel)?;
         if !control_outcome.violations.is_empty() {
             return Ok((control, control_outcome));
@@ -79,8 +85,17 @@ fn execute_with_retries(
     Ok((run, outcome))
 }
 
-/// Repeats a run once after an error, because an overloaded host may have caused the check to miss events.
-fn execute_or_repeat(
+/// Returns a copy of `run` that has only the renumbering and the mounts that precede the trials.
+fn without_faults(run: &Run) -> Run {
+    let mut control = run.clone();
+    control.steps.retain(|step| {
+        step.number < FIRST_TRIAL && matches!(step.fault.kind, FaultKind::Mount | FaultKind::Renumber)
+    });
+    control
+}
+
+/// Executes `run`, and retries once after an error, because an overloaded host can make the check miss events.
+fn execute_with_retry(
     check: &StackContext<'_>,
     run: &Run,
     cancel: &Cancel,
