@@ -92,6 +92,7 @@ impl<'a> Trials<'a> {
         Self { seed, config, detection_time, earlier }
     }
 
+    /// Returns the steps of all trials, and the timings of those that wait for a state.
     pub(super) fn steps(&self) -> (Vec<ScheduledFault>, Timings) {
         let mut trials = Vec::from_iter(self.busy_leave_trial());
         trials.extend(self.action_trials());
@@ -134,6 +135,7 @@ impl<'a> Trials<'a> {
         (steps, timings)
     }
 
+    /// Returns the trial in which `cause` makes a stack perform `action`, and `effect` hits it there.
     fn trial(&self, Combination { action, after, effect }: Combination, cause: Cause) -> Trial {
         // The final kill then shows whether the stack can still remove this node.
         let victim = final_kill(self.seed, self.config.nodes);
@@ -197,6 +199,8 @@ impl<'a> Trials<'a> {
         steps
     }
 
+    /// Returns a trial that asks a node to leave a region that is in use, if the seed has one.
+    ///
     /// A node that evades this request by crashing gets it again after each reboot, and no other fault interferes.
     fn busy_leave_trial(&self) -> Option<Trial> {
         if self.config.regions == 0 || self.seed % SEEDS_PER_BUSY_LEAVE != 1 {
@@ -215,6 +219,8 @@ impl<'a> Trials<'a> {
         let nodes = || 1..=self.config.nodes;
         let places = (1..=self.config.regions).flat_map(|region| nodes().map(move |node| (node, region)));
         let has_members = |region| nodes().any(|node| is_mounted(node, region));
+
+        // Prefer a node that does not keep the region mounted, and then a region that has a member.
         let (node, region) = places
             .min_by_key(|&(node, region)| (is_mounted(node, region), !has_members(region)))
             .unwrap_or((1, 1));

@@ -56,6 +56,10 @@ const DELAYED_POINT_BY_SEED: [CallPoint; 14] = [
     Before(UnlinkPeer),
     Before(Rmdir),
 ];
+const MAX_DELAY_MS: u64 = 2_000;
+/// Each of the [`crashes`] starts in its own window of time, which is given in percent of the schedule's length.
+const CRASH_WINDOW_START_PERCENTS: [u32; 2] = [0, 40];
+const CRASH_WINDOW_PERCENT: u64 = 30;
 
 impl CallPoint {
     fn to_call(self) -> TreeCall {
@@ -65,7 +69,7 @@ impl CallPoint {
 
     fn to_delay(self, detection_time: Duration) -> ScheduledFault {
         let earlier_points = CALL_POINTS.iter().take_while(|point| **point != self).count();
-        let ms = Some((detection_time.as_millis() as u64 / 4).min(2_000));
+        let ms = Some((detection_time.as_millis() as u64 / 4).min(MAX_DELAY_MS));
         ScheduledFault {
             number: FIRST_DELAY + earlier_points,
             fault: make!(Fault { kind: FaultKind::SlowCall, call: Some(self.to_call()), ms }),
@@ -86,19 +90,22 @@ pub(super) fn delay(seed: u64, detection_time: Duration) -> ScheduledFault {
 }
 
 /// Returns two `crash-at-call` faults. Each hits the first matching call after its start. Only `--only-faults`
-/// selects them, because the table has replaced them.
+/// selects them, because the table of actions has replaced them.
 pub(super) fn crashes(random: &mut Random, nodes: u8, length: Duration) -> Vec<ScheduledFault> {
-    let crash = |(index, number): (u32, usize)| {
+    let mut crashes = Vec::new();
+    for (index, earliest_percent) in CRASH_WINDOW_START_PERCENTS.into_iter().enumerate() {
         let cables = make!(LinkSet { node: Some(1 + random.below(nodes.into()) as u8) });
         let call = Some(CALL_POINTS[random.below(SYMLINK_POINTS) as usize].to_call());
-        ScheduledFault {
-            number,
+        let percent = earliest_percent + random.below(CRASH_WINDOW_PERCENT) as u32;
+
+        crashes.push(ScheduledFault {
+            number: FIRST_CRASH + index,
             fault: make!(Fault { kind: FaultKind::CrashAtCall, cables, call }),
-            at: length * (40 * index + random.below(30) as u32) / 100,
+            at: length * percent / 100,
             duration: PERMANENT,
-        }
-    };
-    (0..2).zip(FIRST_CRASH..).map(crash).collect()
+        });
+    }
+    crashes
 }
 
 #[cfg(test)]

@@ -361,7 +361,7 @@ impl Campaign<'_> {
         )))
     }
 
-    /// `index` is zero-based. `chosen_steps` replace the generated ones.
+    /// Plans the run with the zero-based `index`. `chosen_steps` replace the generated ones.
     fn plan_run(&self, first_seed: u64, index: u64, chosen_steps: Option<&[ScheduledFault]>) -> Run {
         let config = &self.check.config;
         let repetition = if config.repeats() { index } else { 0 };

@@ -22,6 +22,8 @@ enum Situation {
     PeerStacksRestart,
 }
 
+/// The trials, each a fault of the device in one situation.
+///
 /// A device that only misreports kills its victim immediately, so fewer situations apply to it.
 const TABLE: [(FaultType, Situation); 12] = [
     (FaultType::FenceFails, Situation::VictimIsPaused),
@@ -38,6 +40,8 @@ const TABLE: [(FaultType, Situation); 12] = [
     (FaultType::FenceSlow, Situation::VictimIsPaused),
 ];
 
+/// Returns the entry of [`TABLE`] that `seed` tries, if any.
+///
 /// The first seeds of every [`SEEDS_PER_TABLE`] each try an entry that the options allow.
 fn entry(seed: u64, config: &StackConfig) -> Option<(FaultType, Situation)> {
     let index = (seed.wrapping_sub(1) % SEEDS_PER_TABLE) as usize;
@@ -63,6 +67,8 @@ fn splits_into_groups(config: &StackConfig) -> bool {
     config.nodes >= 4 && config.faults.contains(&FaultType::CutGroups)
 }
 
+/// Returns the seed's trial, if it has one: a fault of the device, a fault that makes the stack fence, and any faults
+/// that interrupt the fence.
 pub(super) fn device_trial(seed: u64, config: &StackConfig, detection_time: Duration) -> Option<Trial> {
     let (device, situation) = entry(seed, config)?;
     // The final kill then shows whether the stack still fences this node.

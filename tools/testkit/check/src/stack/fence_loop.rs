@@ -11,6 +11,7 @@ use uo2cb_timeline::seconds_since;
 use super::outcome::RunOutcome;
 use super::schedule::{PERMANENT, is_disturbance, may_affect};
 
+/// This many fences of one node count as a loop.
 const MIN_FENCES: usize = 3;
 const MAX_LISTED_FENCES: usize = 6;
 
@@ -35,6 +36,8 @@ pub(super) fn fence_loops(outcome: &RunOutcome, violation: &Violation) -> Vec<St
     loops
 }
 
+/// When the last fault that may have disturbed `node` ended, since the start of the run. For a permanent fault, its
+/// start counts.
 fn last_fault_end(outcome: &RunOutcome, node: u8) -> Duration {
     let mut end = Duration::ZERO;
     for (begin, step) in &outcome.steps {
@@ -56,6 +59,6 @@ fn describe(node: u8, fences: &[&Fence], start_time: Duration) -> String {
         times.push("...".into());
     }
 
-    let what = if is_by_itself { "fenced itself" } else { "was fenced" };
-    format!("fence loop: n{node} {what} after each of {} boots, at {}", fences.len(), times.join(", "))
+    let verb = if is_by_itself { "fenced itself" } else { "was fenced" };
+    format!("fence loop: n{node} {verb} after each of {} boots, at {}", fences.len(), times.join(", "))
 }

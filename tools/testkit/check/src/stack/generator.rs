@@ -101,12 +101,12 @@ fn choose_fault_mix(seed: u64, kinds: &[FaultType], random: &mut Random) -> Vec<
     let networks: Vec<_> = kinds.iter().copied().filter(|kind| kind.is_network_fault()).collect();
     let kill = select(&[FaultType::Kill]);
     let restart = select(&[FaultType::KillStack]);
-    let one = vec![*random.pick(kinds)];
+    let random_type = vec![*random.pick(kinds)];
 
     let mut groups = match entry_for_seed(&FAULT_MIX_BY_SEED, seed) {
         FaultMix::NodesAndStacks => vec![nodes, stacks],
         FaultMix::Everything => vec![nodes, stacks, networks],
-        FaultMix::KillsRestartsAndOneMore => vec![kill, restart, one],
+        FaultMix::KillsRestartsAndOneMore => vec![kill, restart, random_type],
         FaultMix::NetworkAndRestarts => vec![networks, restart],
         FaultMix::KillsAndNetwork => vec![kill, networks],
         FaultMix::KillsAndRestarts => vec![kill, restart],
@@ -149,7 +149,7 @@ pub(super) fn timings(seed: u64, config: &StackConfig, detection_time: Duration)
     timings
 }
 
-/// A separate random sequence for each part of a schedule keeps it independent of the others.
+/// Returns the random sequence for one part of a schedule. Separate sequences keep the parts independent.
 pub(super) fn sequence(seed: u64, part: Part) -> Random {
     Random(seed ^ ((part as u64) << 56))
 }
@@ -290,6 +290,7 @@ fn choose_device_fault(
     }
 }
 
+/// Returns a `term-stack` fault on a random node, at 3 to 27 % of the schedule's `length`.
 fn term_stack(random: &mut Random, nodes: u8, length: Duration) -> ScheduledFault {
     let node = 1 + random.below(nodes.into()) as u8;
     ScheduledFault {
@@ -300,6 +301,8 @@ fn term_stack(random: &mut Random, nodes: u8, length: Duration) -> ScheduledFaul
     }
 }
 
+/// Returns a partition that cuts off a random half of the nodes. It starts in the first 70 % of the schedule's
+/// `length`, and lasts longer than the detection time.
 fn group_partition(
     random: &mut Random,
     nodes: u8,
@@ -347,7 +350,7 @@ pub(super) fn basic_faults(
         }
 
         let node = 1 + random.below(nodes.into()) as u8;
-        let other = 1 + (u64::from(node) + random.below(u64::from(nodes) - 1)) % u64::from(nodes);
+        let peer = 1 + (u64::from(node) + random.below(u64::from(nodes) - 1)) % u64::from(nodes);
         let severity = *random.pick(&SEVERITIES);
         let duration = draw_duration(&mut random, detection_time);
         let group = random.pick(&groups);
@@ -356,14 +359,14 @@ pub(super) fn basic_faults(
         let duration = if kind == FaultType::KillStack { Duration::ZERO } else { duration };
 
         if faults.iter().filter(|step| step.at + step.duration > at).count() < max_concurrent {
-            let fault = kind.to_fault(node, other as u8, severity);
+            let fault = kind.to_fault(node, peer as u8, severity);
             let number = fault_numbers::FIRST_BASIC_FAULT + faults.len();
             faults.push(ScheduledFault { number, fault, at, duration });
         }
     }
 }
 
-/// Picks a short or a long duration, and varies it a little.
+/// Picks a short or a long duration, and scales it to between 80 and 129 %.
 fn draw_duration(random: &mut Random, detection_time: Duration) -> Duration {
     let mut durations = SHORT_DURATIONS_MS.map(Duration::from_millis).to_vec();
     durations.extend(DURATION_PERCENTS.map(|percent| detection_time * percent / 100));

@@ -19,6 +19,12 @@ const PROBES: [Option<MountProbe>; 4] =
 const BURSTS: u32 = 14;
 /// The minimum time between two requests to one node for one region.
 const MIN_GAP: Duration = Duration::from_millis(20);
+/// When the mounts at the start of a run begin.
+const INITIAL_MOUNT_TIME: Duration = Duration::from_millis(100);
+/// The bound on the random offset between two events that are meant to overlap.
+const MAX_OVERLAP_OFFSET_MS: u64 = 200;
+/// The bound on the time from a fault to a request that is meant to precede its detection.
+const MAX_UNDETECTED_MS: u64 = 500;
 
 pub(super) fn region_name(index: u8) -> String {
     format!("V{index}")
@@ -34,10 +40,11 @@ pub(super) fn mounts(
 ) -> Vec<ScheduledFault> {
     let mut toggles = Toggles::default();
 
+    // Each node starts with about two thirds of the regions mounted.
     for region in 1..=regions {
         for node in 1..=nodes {
             if random.below(3) > 0 {
-                toggles.add(region, node, Duration::from_millis(100));
+                toggles.add(region, node, INITIAL_MOUNT_TIME);
             }
         }
     }
@@ -48,14 +55,15 @@ pub(super) fn mounts(
         toggles.add_burst(random, nodes, region, at);
     }
 
+    // About half of the faults coincide with a request.
     for fault in faults {
         let region = pick(random, regions);
         let node = fault.fault.cables.node.unwrap_or(1);
         match random.below(4) {
             // The fault interrupts the node's own request.
-            0 => toggles.add(region, node, fault.at.saturating_sub(up_to(random, 200))),
+            0 => toggles.add(region, node, fault.at.saturating_sub(up_to(random, MAX_OVERLAP_OFFSET_MS))),
             // Another node's request meets the fault before the stack has detected it.
-            1 => toggles.add(region, 1 + node % nodes, fault.at + up_to(random, 500)),
+            1 => toggles.add(region, 1 + node % nodes, fault.at + up_to(random, MAX_UNDETECTED_MS)),
             _ => {}
         }
     }
@@ -68,6 +76,7 @@ fn pick(random: &mut Random, count: u8) -> u8 {
     1 + random.below(count.into()) as u8
 }
 
+/// Draws a duration of less than `ms` milliseconds.
 fn up_to(random: &mut Random, ms: u64) -> Duration {
     Duration::from_millis(random.below(ms))
 }
@@ -86,19 +95,23 @@ impl Toggles {
         let first = pick(random, nodes);
         self.add(region, first, at);
 
-        let others = match random.below(5) {
+        let other_nodes = match random.below(5) {
+            // The node acts alone.
             0 => 0,
             // The node changes its mind, possibly before the first request has finished.
             1 => {
-                self.add(region, first, at + MIN_GAP + up_to(random, 200));
+                self.add(region, first, at + MIN_GAP + up_to(random, MAX_OVERLAP_OFFSET_MS));
                 0
             }
+            // It races with one other node.
             2 | 3 => 1,
+            // It races with up to three.
             _ => (nodes - 1).min(3),
         };
 
-        for offset in 0..others {
-            let lag = if random.below(2) == 0 { Duration::ZERO } else { up_to(random, 200) };
+        for offset in 0..other_nodes {
+            let lag =
+                if random.below(2) == 0 { Duration::ZERO } else { up_to(random, MAX_OVERLAP_OFFSET_MS) };
             self.add(region, 1 + (first + offset) % nodes, at + lag);
         }
     }
@@ -119,10 +132,9 @@ impl Toggles {
         }
 
         mounts.sort_by_key(|mount| mount.at);
-        for (mount, (number, probe)) in mounts.iter_mut().zip((FIRST_MOUNT..).zip(PROBES.into_iter().cycle()))
-        {
-            mount.number = number;
-            mount.fault.probe = probe;
+        for (index, mount) in mounts.iter_mut().enumerate() {
+            mount.number = FIRST_MOUNT + index;
+            mount.fault.probe = PROBES[index % PROBES.len()].clone();
         }
         mounts
     }

@@ -131,7 +131,8 @@ pub(super) struct RunOutcome {
     pub(super) requests: Vec<MountRequest>,
     /// Whether the survivors of the final kill were checked.
     pub(super) has_checked_survivors: bool,
-    /// Whether a node was fenced although the only faults were delayed calls, and the host was not starved.
+    /// Whether a node was fenced although the faults only delayed calls or concerned other nodes, and the host was not
+    /// starved.
     pub(super) has_suspicious_fence: bool,
     /// When the schedule began, as Unix time.
     pub(super) schedule_start: Duration,

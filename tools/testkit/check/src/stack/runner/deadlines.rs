@@ -62,7 +62,7 @@ struct Phase {
 }
 
 impl Phase {
-    /// `expected` is the longest time that the phase takes on an idle host.
+    /// Starts a phase. Its time limit derives from `expected`, the longest time that it takes on an idle host.
     fn new(name: &str, expected: Duration, now: Instant) -> Self {
         let limit = expected.saturating_mul(MAX_EXTENSION).saturating_add(PHASE_MARGIN);
         Self { name: name.into(), started: now, limit, last_progress: now }
@@ -95,7 +95,7 @@ pub(super) fn has_expired(timeout: Duration, elapsed: Duration, stalled: Duratio
 }
 
 impl Runner<'_> {
-    /// `expected` is the longest time that the phase takes on an idle host.
+    /// Starts a phase. Its time limit derives from `expected`, the longest time that it takes on an idle host.
     pub(super) fn start_phase(&mut self, name: &str, expected: Duration) {
         self.deadlines.phase = Phase::new(name, expected, Instant::now());
         self.check.progress.start_phase(&self.run.dir, name);

@@ -165,22 +165,22 @@ impl Runner<'_> {
             }
             let Some(step) = self.run.step(*number) else { continue };
 
-            let known = previous.injected.get(index);
-            if known.is_none() {
+            let before = previous.injected.get(index);
+            if before.is_none() {
                 self.inject(step)?;
             }
             if *effective {
                 self.record_effect(*number, time.unix())?;
             }
 
-            let known_hits = known.map_or(0, |known| known.hits.len());
-            for &(node, time) in &hits[known_hits..] {
+            let handled_hits = before.map_or(0, |before| before.hits.len());
+            for &(node, time) in &hits[handled_hits..] {
                 if let Some(&incarnation) = self.snapshot.running.get(&node) {
                     self.handle_hit(Hit { number: *number, node, incarnation, time, keep_rule: None })?;
                 }
             }
 
-            if *healed && known.is_none_or(|known| !known.healed) {
+            if *healed && before.is_none_or(|before| !before.healed) {
                 self.heal(step)?;
             }
         }

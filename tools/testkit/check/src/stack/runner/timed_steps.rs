@@ -50,6 +50,8 @@ impl Runner<'_> {
         timing.filter(|(subject, _)| self.run.steps.iter().any(|step| step.number == *subject))
     }
 
+    /// Whether a fault may keep a live node silent for longer than planned.
+    ///
     /// A stack that waits instead of fencing relies on `--detection-time` to limit how long a live node is silent.
     fn may_extend_silence(&self) -> bool {
         !self.check.has_chosen_detection_time
@@ -120,6 +122,7 @@ impl Runner<'_> {
         self.timed.joins.observe(&self.snapshot, is_disturbed, Instant::now());
     }
 
+    /// Records the hits of the subjects, and schedules or ends the steps that wait for them.
     pub(super) fn supervise_timed_steps(&mut self) -> Result<(), CommandError> {
         let now = self.start_time.elapsed() - self.timed.stage.start;
         let extension =
