@@ -59,8 +59,8 @@ impl Action {
 
     pub(super) fn of(call: &TreeCall) -> Option<Self> {
         Self::all().find(|action| {
-            let known = action.to_call(call.after);
-            known.name == call.name && known.own == call.own
+            let candidate = action.to_call(call.after);
+            candidate.name == call.name && candidate.own == call.own
         })
     }
 }
@@ -79,7 +79,7 @@ pub(super) struct Combination {
 }
 
 impl Combination {
-    /// The order decides which seed tries a combination, so it must not change.
+    /// Returns the table. Its order decides which seed tries a combination, so it must not change.
     pub(super) fn all() -> Vec<Self> {
         let mut table = Vec::new();
         for actions in [&Action::OF_FAILURE[..], &Action::OF_REQUEST] {

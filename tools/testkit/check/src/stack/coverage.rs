@@ -139,6 +139,7 @@ impl Exercised {
         text + "\n"
     }
 
+    /// Whether `step` has taken full effect. For a mount, this includes each of its requests.
     fn has_completed(&self, step: &ScheduledFault) -> bool {
         if step.fault.kind != FaultKind::Mount {
             return step.fault.kind == FaultKind::Recover || self.faults.contains(&step.number);
@@ -192,7 +193,8 @@ impl Exercised {
             if requested.has_workload && self.count(RequestKind::Leave) == 0 {
                 evidence.not_tested("leaves, because the schedule has none");
             }
-            return evidence.not_tested("the guidelines in general, because only one schedule was run");
+            evidence.not_tested("the guidelines in general, because only one schedule was run");
+            return;
         }
 
         let unused: Vec<_> =
@@ -207,6 +209,7 @@ impl Exercised {
         }
     }
 
+    /// Says why a guideline with these `needs` was not tested, or returns `None` if it was.
     fn unmet_need(&self, needs: &Needs, selected: &[FaultType]) -> Option<String> {
         match needs {
             Needs::Faults(lists) => {

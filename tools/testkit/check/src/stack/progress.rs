@@ -16,9 +16,14 @@ pub(super) struct Progress(Mutex<State>);
 struct State {
     /// The progress of the whole check.
     summary: String,
-    /// The current phase of each run and its start, by the run's directory.
-    phases: BTreeMap<PathBuf, (Instant, String)>,
+    /// The current phase of each run, by the run's directory.
+    phases: BTreeMap<PathBuf, Phase>,
     last_line: Instant,
+}
+
+struct Phase {
+    name: String,
+    started: Instant,
 }
 
 impl Progress {
@@ -32,7 +37,7 @@ impl Progress {
     }
 
     pub(super) fn start_phase(&self, run: &Path, phase: &str) {
-        self.0.lock().phases.insert(run.into(), (Instant::now(), phase.into()));
+        self.0.lock().phases.insert(run.into(), Phase { started: Instant::now(), name: phase.into() });
     }
 
     pub(super) fn end_run(&self, run: &Path) {
@@ -47,11 +52,11 @@ impl Progress {
         }
         state.last_line = Instant::now();
 
-        let Some((run, (since, phase))) = state.phases.iter().min_by_key(|(_, (since, _))| *since) else {
+        let Some((run, phase)) = state.phases.iter().min_by_key(|(_, phase)| phase.started) else {
             return;
         };
-        let seconds = since.elapsed().as_secs();
-        let mut line = format!("{} has waited {seconds} s for {phase}", escape_path(run));
+        let seconds = phase.started.elapsed().as_secs();
+        let mut line = format!("{} has waited {seconds} s for {}", escape_path(run), phase.name);
         if !state.summary.is_empty() {
             line = format!("{}; {line}", state.summary);
         }

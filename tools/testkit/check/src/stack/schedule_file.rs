@@ -29,6 +29,7 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 const MAX_STEPS: usize = 1000;
 const MAX_TIME: Duration = Duration::from_secs(24 * 3600);
 const MAX_DELAY: Duration = Duration::from_secs(60);
+const MAX_CLOCK_OFFSET_SECS: i64 = 24 * 3600;
 const MAX_QUOTED_CHARS: usize = 40;
 const PPM_PER_PERCENT: f64 = 10_000.0;
 
@@ -161,6 +162,7 @@ impl<'a> Words<'a> {
         self.parse("names of rules, such as survivors-stopped", |word| word.split(',').map(rule).collect())
     }
 
+    /// Consumes the next word if it is `word`, and returns whether it was.
     fn skip(&mut self, word: &str) -> bool {
         self.0.next_if_eq(&word).is_some()
     }
@@ -212,7 +214,7 @@ impl Schedule {
         Ok(schedule)
     }
 
-    /// `seen` has the first word of each earlier line that is not a step.
+    /// Parses the header, a setting or a step. `seen` has the first word of each earlier line that is not a step.
     fn parse_line(
         &mut self,
         words: &mut Words<'_>,
@@ -372,7 +374,9 @@ impl Schedule {
                 let percent: f64 = words.parse("a loss rate such as 5%", parse)?;
                 fault.ppm = Some((percent * PPM_PER_PERCENT).round() as u32);
             }
-            FaultType::Clock => fault.seconds = Some(words.number(-86_400..=86_400)?),
+            FaultType::Clock => {
+                fault.seconds = Some(words.number(-MAX_CLOCK_OFFSET_SECS..=MAX_CLOCK_OFFSET_SECS)?)
+            }
             _ => {}
         }
         Ok(fault)

@@ -26,6 +26,7 @@ if mountpoint -q $0 || mount -t ocfs2 /dev/vda $0; then
 fi
 sleep 1";
 
+/// The lines that [`WRITER_SCRIPT`] writes to the file with this `number`.
 fn expected_content(node: u8, number: u64) -> String {
     (number..number + 1_000).map(|line| format!("n{node} {line}\n")).collect()
 }
@@ -88,12 +89,17 @@ impl Workload {
 /// Describes the files in `dir` that are missing or corrupted. `written` gives the number of files that each
 /// node has synced.
 fn find_lost_files(dir: &Path, written: &[(u8, u64)]) -> Option<String> {
-    let all = written.iter().flat_map(|&(node, last)| (1..=last).map(move |number| (node, number)));
-    let is_lost = |(node, number): &(u8, u64)| {
-        let found = fs::read(dir.join(format!("n{node}-{number}")));
-        found.ok() != Some(expected_content(*node, *number).into())
-    };
-    let lost: Vec<_> = all.filter(is_lost).map(|(node, number)| format!("n{node}-{number}")).collect();
+    let mut lost = Vec::new();
+    for &(node, last) in written {
+        for number in 1..=last {
+            let name = format!("n{node}-{number}");
+            let content = fs::read(dir.join(&name)).ok();
+            if content != Some(expected_content(node, number).into_bytes()) {
+                lost.push(name);
+            }
+        }
+    }
+
     let count = lost.len();
     Some(format!("synced file {} is missing or corrupted ({count} in total)", lost.first()?))
 }

@@ -26,7 +26,7 @@ use crate::stack::actions::{is_interruption, rule};
 const INTERRUPTION_POLL_INTERVAL: Duration = Duration::from_millis(25);
 const DELAY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// No message is ever sent. Dropping the sender is the signal.
+/// Releases a waiting thread. No message is ever sent. Dropping the sender is the signal.
 type Release = Sender<()>;
 
 /// A fault has begun to hold a caller.
@@ -155,6 +155,7 @@ impl Runner<'_> {
         self.install_action_faults()
     }
 
+    /// Records a hit. For an interruption, also applies its effect, at most once on each node.
     pub(super) fn handle_hit(&mut self, hit: Hit) -> Result<(), CommandError> {
         let Some(planned) = self.run.step(hit.number) else {
             return Ok(());
@@ -255,6 +256,7 @@ impl Runner<'_> {
         Ok(())
     }
 
+    /// Starts a thread that runs [`watch`] for each active fault and each node that still needs the fault's rule.
     fn install_action_faults(&mut self) -> Result<(), CommandError> {
         let Some(armed) = &self.action_faults.armed else { return Ok(()) };
 

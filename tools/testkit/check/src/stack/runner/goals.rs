@@ -65,10 +65,10 @@ impl Runner<'_> {
     /// If there is a workload, each member must write at least one more file before the run continues.
     fn await_writes(&mut self, timeout: Duration) -> Result<(), Abort> {
         self.start_phase("writes to the volume", timeout);
-        let written = self.synced_counts();
+        let counts_before = self.synced_counts();
         let deadline = self.start_time.elapsed() + timeout;
         let stalled_writer =
-            |runner: &Self| runner.synced_counts().into_iter().find(|count| written.contains(count));
+            |runner: &Self| runner.synced_counts().into_iter().find(|count| counts_before.contains(count));
         self.run_until(|runner| stalled_writer(runner).is_none() || runner.start_time.elapsed() >= deadline)?;
 
         let Some((node, _)) = stalled_writer(self) else { return Ok(()) };

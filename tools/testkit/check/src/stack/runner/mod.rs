@@ -158,6 +158,7 @@ fn start_lab(check: &StackContext<'_>, run: &Run, lab: &Path) -> Result<(), Comm
     run_lab_command(lab, &up)
 }
 
+/// Stops the lab, and keeps or removes the run's files as described at [`Run::keep`].
 fn clean_up(
     check: &StackContext<'_>,
     run: &Run,
@@ -274,6 +275,7 @@ impl<'a> Runner<'a> {
         })
     }
 
+    /// Goes through the phases, adds what is unfinished to the journal, and then checks the volume and the logs.
     fn run_and_verify(&mut self) -> Result<(), CommandError> {
         let result = self.run();
         let recorded = self.record_unfinished_holds();

@@ -1,5 +1,9 @@
 //! The workload of `--regions`: asks the stack to join and leave regions as the schedule says, keeps the joined
 //! regions in use, and checks the answers.
+//!
+//! A mount step consists of a join, an optional *probe*, and a leave. The probe is an extra request while the region is
+//! in use: a leave that the stack must refuse, or a repeated join that must succeed. A join or an ordinary leave is
+//! repeated until it succeeds, and each call of the mount helper is one *attempt*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -87,6 +91,7 @@ impl StepProgress {
     }
 }
 
+/// The state of one region on one node.
 #[derive(Default)]
 struct Mount {
     step: Option<StepProgress>,
@@ -240,10 +245,10 @@ impl Runner<'_> {
     /// The number of the active step that mounts `region` on `node`.
     fn wanted_mount(&self, node: u8, region: &str) -> Option<usize> {
         let mut active = self.active_steps().into_iter();
-        let found = active
+        let scheduled = active
             .find(|one| one.fault.cables.node == Some(node) && one.fault.region.as_deref() == Some(region));
         let is_reversed = self.final_requests.reversed_nodes.contains(&node);
-        match found {
+        match scheduled {
             Some(step) if !is_reversed => Some(step.number),
             None if is_reversed => Some(UNSCHEDULED_MOUNT),
             _ => None,
@@ -444,6 +449,7 @@ impl Runner<'_> {
         Some(kind)
     }
 
+    /// Records that a helper has started, or checks its exit status and then completes or repeats the request.
     fn handle_reply(
         &mut self,
         num: u8,
@@ -544,6 +550,7 @@ impl Runner<'_> {
         self.report_violation(rule, num, region, text)
     }
 
+    /// Reports a leave of a region in use that has succeeded, or that has removed the node's symlink without an excuse.
     fn check_busy_leave(
         &mut self,
         num: u8,
@@ -596,9 +603,9 @@ impl Runner<'_> {
     /// Asks the node whether it has its own symlink. Returns `None` if it does not answer.
     fn is_member(&self, pid: u32, num: u8, region: &str) -> Option<bool> {
         let status = Client::connect(&self.lab_dir.control_socket(pid)).ok()?.state().ok()?;
-        let found = status.regions.iter().find(|one| one.name == region);
+        let region_status = status.regions.iter().find(|one| one.name == region);
         let name = format!("n{num}");
-        Some(found.is_some_and(|region| region.up.iter().any(|up| up.name == name)))
+        Some(region_status.is_some_and(|region| region.up.iter().any(|up| up.name == name)))
     }
 
     fn pending_mounts(&self) -> Vec<Pending> {
@@ -682,7 +689,7 @@ impl Runner<'_> {
     /// Reports a request that has missed its deadline. Fails if the check itself has not delivered the request.
     fn report_timeout(&mut self, pending: Pending) -> Result<(), CommandError> {
         let Pending { node, region, kind, delivered } = pending;
-        let what = format!("`{} {region}` on n{node}", kind.action());
+        let description = format!("`{} {region}` on n{node}", kind.action());
 
         let Some(request) = delivered else {
             // A stack that keeps exiting or fencing causes this itself, and then misses the next goal.
@@ -691,7 +698,7 @@ impl Runner<'_> {
             {
                 return Ok(());
             }
-            let why = format!("the check could not start {what}; the host may be overloaded");
+            let why = format!("the check could not start {description}; the host may be overloaded");
             return Err(CommandError::new(format!("{why}; see {}", escape_path(&self.run.dir))));
         };
 
@@ -699,7 +706,12 @@ impl Runner<'_> {
         let why = request.failure.map(|status| format!(" (last exit status: {status})")).unwrap_or_default();
         let rule = if kind.is_join() { StackRule::Join } else { StackRule::Leave };
         self.outcome.hung_since = Some(request.started);
-        self.report_violation(rule, node, &region, format!("timed out waiting for {what}{repeated}{why}"))
+        self.report_violation(
+            rule,
+            node,
+            &region,
+            format!("timed out waiting for {description}{repeated}{why}"),
+        )
     }
 }
 
