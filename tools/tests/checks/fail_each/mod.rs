@@ -1,4 +1,8 @@
-//! `uo2cb fail-each`.
+//! Tests of `uo2cb fail-each`.
+//!
+//! It first runs a command without a fault (the control runs). It then runs the command again for each call to the
+//! tree, and makes that call fail. A finding is a violation of a rule in such a run. Most commands here are short shell
+//! scripts, in which `c` is the cluster and the code after `||` is the error path under test.
 
 mod runtimes;
 
@@ -43,25 +47,50 @@ fn vm_options_are_refused_and_not_offered() {
         assert!(!help.contains(option), "{option}: {help}");
     }
 
-    assert_contains_all(&env.expect_exit("fail-each --vm -- true", 2).1, &["cannot be used with --vm"]);
+    let (_, stderr) = env.expect_exit("fail-each --vm -- true", 2);
+    assert_contains_all(&stderr, &["cannot be used with --vm"]);
 }
 
-/// Runs `script` under `fail-each`, in the directory of the clusters. `setup` runs there too.
-fn check(labs: &Labs, options: &str, setup: &str, script: &str) -> FailEachResult {
-    let in_tree = |script| format!("cd /sys/kernel/config/cluster; {script}");
-    let mut command = labs.command(&format!("fail-each --json {options} --setup-command"));
-    let output = command.args([&in_tree(setup), "--", "sh", "-c", &in_tree(script)]).output().unwrap();
+/// Runs shell scripts under `fail-each --json`, in the directory of the clusters.
+struct FailEach<'a> {
+    labs: &'a Labs,
+    options: &'a str,
+    setup: &'a str,
+}
 
-    let result: FailEachResult =
-        serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
-    assert_eq!(output.status.code(), Some(verdict_status(&result)), "{result:#?}");
-    result
+impl<'a> FailEach<'a> {
+    fn new(labs: &'a Labs) -> Self {
+        Self { labs, options: "", setup: ":" }
+    }
+
+    fn options(self, options: &'a str) -> Self {
+        Self { options, ..self }
+    }
+
+    /// Sets the script that prepares each run.
+    fn setup(self, setup: &'a str) -> Self {
+        Self { setup, ..self }
+    }
+
+    /// Tests `script`, and asserts that the exit status of `fail-each` agrees with its verdict.
+    fn run(&self, script: &str) -> FailEachResult {
+        let in_tree = |script: &str| format!("cd /sys/kernel/config/cluster; {script}");
+        let mut command = self.labs.command(&format!("fail-each --json {} --setup-command", self.options));
+        command.args([&in_tree(self.setup), "--", "sh", "-c", &in_tree(script)]);
+        let output = command.output().unwrap();
+
+        let result: FailEachResult =
+            serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
+        assert_eq!(output.status.code(), Some(verdict_status(&result)), "{result:#?}");
+        result
+    }
 }
 
 fn verdict_status(result: &FailEachResult) -> i32 {
     result.verdict.result().exit_status().into()
 }
 
+/// Asserts that the runs violated exactly `rules`, and that the verdict agrees.
 #[track_caller]
 fn assert_findings(result: &FailEachResult, rules: &[&str]) {
     let findings = result.runs.iter().flat_map(|run| &run.findings);
@@ -74,41 +103,40 @@ fn assert_findings(result: &FailEachResult, rules: &[&str]) {
 macro_rules! broken_and_correct {
     ($($test:ident {
         rule: $rule:literal,
-        options: $options:literal,
-        setup: $setup:literal,
+        $(options: $options:literal,)?
+        $(setup: $setup:literal,)?
         broken: $broken:literal,
         correct: $correct:literal,
     })+) => {$(
         #[test]
         fn $test() {
             let Some(labs) = Labs::with_namespaces(User::Current) else { return };
-            assert_findings(&check(&labs, $options, $setup, $broken), &[$rule]);
-            assert_findings(&check(&labs, $options, $setup, $correct), &[]);
+            let fail_each = FailEach::new(&labs)$(.options($options))?$(.setup($setup))?;
+
+            assert_findings(&fail_each.run($broken), &[$rule]);
+            assert_findings(&fail_each.run($correct), &[]);
         }
     )+};
 }
 
 // One pair for each rule and each kind of observation. The unit tests of the rules have the other cases.
 broken_and_correct! {
+    // `undo` is not defined. The correct script only prints a message that resembles the shell's.
     a_shell_error_is_a_crash {
         rule: "crash",
-        options: "",
-        setup: ":",
         broken: "mkdir c || { undo; exit 1; }",
         correct: "mkdir c || { echo 'c: not found' >&2; exit 1; }",
     }
 
     an_ignored_write_to_sysfs_is_found {
         rule: "wrong-state",
-        options: "",
-        setup: ":",
         broken: "echo pcmk >/sys/fs/ocfs2/cluster_stack; true",
         correct: "echo pcmk >/sys/fs/ocfs2/cluster_stack",
     }
 
+    // A lasting fault makes the retry fail too, and the broken script then still reports success.
     a_lasting_fault_exhausts_the_retries {
         rule: "wrong-state",
-        options: "",
         setup: "mkdir c",
         broken: "r=c/heartbeat/$$; mkdir $r || mkdir $r; echo created $r",
         correct: "r=c/heartbeat/$$; mkdir $r || { echo retrying; mkdir $r; } && echo created $r",
@@ -116,16 +144,14 @@ broken_and_correct! {
 
     a_wrong_answer_is_found {
         rule: "wrong-output",
-        options: "",
-        setup: ":",
         broken: "echo pid $$ mode $(cat heartbeat_mode)",
         correct: "mode=$(cat heartbeat_mode || cat heartbeat_mode) && echo pid $$ mode $mode",
     }
 
+    // The symlink is named x but points to n1. If it cannot be removed, node x still can and must be.
     a_symlink_keeps_its_target_whatever_its_name {
         rule: "leftovers",
         options: "--heartbeat-mode user --nodes n1=127.0.0.1 --local n1 --region R --calls unlink:*",
-        setup: ":",
         broken: "cd c; mkdir node/x; ln -s $PWD/node/n1 heartbeat/R/x; rm heartbeat/R/x && rmdir node/x",
         correct: "cd c; mkdir node/x; ln -s $PWD/node/n1 heartbeat/R/x; rm heartbeat/R/x; s=$?; rmdir node/x; exit $s",
     }
@@ -140,23 +166,20 @@ broken_and_correct! {
 
     a_lock_file_is_a_leftover {
         rule: "leftovers",
-        options: "",
-        setup: ":",
         broken: "touch /var/lock/tool; mkdir c && rm /var/lock/tool",
         correct: "flock /var/lock/tool mkdir c",
     }
 
     a_process_is_a_leftover {
         rule: "leftovers",
-        options: "",
-        setup: ":",
         broken: "sleep 1000 & mkdir c && kill $!",
         correct: "sleep 1000 & trap \"kill $!\" EXIT; mkdir c",
     }
 
+    // Neither script restores 40. The broken one "rolls back" to the default, 31. The correct one imitates a buffered
+    // file, which repeats a failed write when it is closed. `fail-each` excuses such an immediate repetition.
     a_rollback_must_write_the_old_value {
         rule: "partial-change",
-        options: "",
         setup: "mkdir c; echo 40 >c/heartbeat/dead_threshold",
         broken: "cd c/heartbeat; echo 50 >dead_threshold || { echo 31 >dead_threshold; exit 1; }",
         correct: "cd c/heartbeat; echo 50 >dead_threshold || { echo 50 >dead_threshold; exit 1; }",
@@ -164,7 +187,6 @@ broken_and_correct! {
 
     a_state_file_with_a_process_id_must_be_restored {
         rule: "partial-change",
-        options: "",
         setup: "echo up $$ >/run/state",
         broken: "echo down $$ >/run/state; mkdir c",
         correct: "echo down $$ >/run/state; mkdir c || { echo up $$ >/run/state; exit 1; }",
@@ -173,7 +195,6 @@ broken_and_correct! {
     cluster_conf_must_be_restored {
         rule: "partial-change",
         options: "--nodes n1=127.0.0.1 --local n1",
-        setup: ":",
         broken: "echo '# n' >>/etc/ocfs2/cluster.conf; mkdir c/node/n",
         correct: "mkdir c/node/n && echo '# n' >>/etc/ocfs2/cluster.conf",
     }
@@ -181,10 +202,17 @@ broken_and_correct! {
 
 #[test]
 fn the_check_command_decides_too() {
-    let script = "#!/bin/sh\ncase $UO2CB_EXIT_STATUS/$UO2CB_FAILED_CALL in 0/ | '2/mkdir cluster/c') ;; *) exit 1; esac\n";
-    let Some(labs) = labs_with_tool(script) else { return };
-    assert_findings(&check(&labs, "--check-command ./tool", ":", "mkdir c || exit 1"), &["check-command"]);
-    assert_findings(&check(&labs, "--check-command ./tool", ":", "mkdir c || exit 2"), &[]);
+    // Accepts only status 0 without a fault, and status 2 after the failed `mkdir`.
+    let check_command = "#!/bin/sh
+        case $UO2CB_EXIT_STATUS/$UO2CB_FAILED_CALL in
+            0/ | '2/mkdir cluster/c') ;;
+            *) exit 1
+        esac";
+    let Some(labs) = labs_with_tool(check_command) else { return };
+    let fail_each = FailEach::new(&labs).options("--check-command ./tool");
+
+    assert_findings(&fail_each.run("mkdir c || exit 1"), &["check-command"]);
+    assert_findings(&fail_each.run("mkdir c || exit 2"), &[]);
 }
 
 #[test]
@@ -192,7 +220,7 @@ fn a_report_in_the_control_runs_is_listed_as_untested() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
     let report = "t.c:3:5: runtime error: load of null pointer";
 
-    let result = check(&labs, "", ":", &format!("echo '{report}' >&2; mkdir c"));
+    let result = FailEach::new(&labs).run(&format!("echo '{report}' >&2; mkdir c"));
 
     assert_findings(&result, &[]);
     assert_contains_all(&result.verdict.untested().join("\n"), &["also appears without a fault"]);
@@ -236,19 +264,24 @@ fn each_bug_is_reported_in_text_and_junit() {
 #[test]
 fn an_ignored_rule_is_reported_but_passes() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    // The error path leaves the cluster behind and prints 9 MB.
     let script = "mkdir c; mkdir c/node/n || { yes | head -c 9000000; exit 4; }";
-    let result = check(&labs, "--ignore-rule leftovers --calls mkdir:n", ":", script);
+    let result = FailEach::new(&labs).options("--ignore-rule leftovers --calls mkdir:n").run(script);
 
     let run = &result.runs[0];
     assert_eq!(verdict_status(&result), 0);
     assert_eq!(run.status, Some(4));
     assert!(run.findings[0].ignored);
     assert!(!result.verdict.checked().contains(&"leftovers".into()), "{:?}", result.verdict);
-    assert!(run.stdout.len() < 3000, "{run:?}");
-    assert!(run.stderr.contains("mkdir"), "{run:?}");
 
+    assert!(run.stdout.len() < 3000, "the output was not truncated: {run:?}");
+    assert!(run.stderr.contains("mkdir"), "{run:?}");
+    assert_keys_are_documented(&result);
+}
+
+fn assert_keys_are_documented(result: &FailEachResult) {
     let mut keys = Keys::new();
-    collect_keys(&mut keys, "", &serde_json::to_value(&result).unwrap());
+    collect_keys(&mut keys, "", &serde_json::to_value(result).unwrap());
     assert_eq!(keys, documented_keys("fail-each --json"));
 
     let mut keys = Keys::new();
@@ -278,6 +311,7 @@ fn identical_findings_are_shown_once_and_can_be_ignored_by_call() {
 
 #[test]
 fn a_logged_traceback_is_a_note() {
+    // The error path prints the first line of a Python traceback. The `!` makes it exit with 1.
     let tool =
         "#!/bin/sh\nmkdir /sys/kernel/config/cluster/c || ! echo 'Traceback (most recent call last):' >&2\n";
     let Some(labs) = labs_with_tool(tool) else { return };
@@ -289,8 +323,11 @@ fn a_logged_traceback_is_a_note() {
 fn the_printed_command_repeats_the_run() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
     let options = "--call-fault mkdir:node/*=delay:1ms";
-    let result =
-        check(&labs, options, "mkdir c \"c/node/it's\"; rmdir c/node/*", "mkdir \"c/node/it's\"\necho $?");
+    // The printed command must quote the apostrophe and the newline. It must also skip the setup's identical
+    // `mkdir`, so its faults start at the second call (`@2`).
+    let setup = r#"mkdir c "c/node/it's"; rmdir c/node/*"#;
+    let script = "mkdir \"c/node/it's\"\necho $?";
+    let result = FailEach::new(&labs).options(options).setup(setup).run(script);
     assert_findings(&result, &["wrong-output", "wrong-state"]);
 
     let mut shell = Command::new("sh");
@@ -307,11 +344,12 @@ fn each_run_has_its_own_copy_of_a_sparse_disk() {
     File::create(&image).unwrap().set_len(100 << 30).unwrap();
     let label = |path: &str| format!("echo label | dd of={path} conv=notrunc status=none");
     let is_empty = "cmp -n 5 /dev/sdx /dev/zero";
+    let fail_each = FailEach::new(&labs).options("--device disk=sdx");
 
     let broken = format!("{is_empty} && {} && mkdir c", label("/dev/sdx"));
-    assert_findings(&check(&labs, "--device disk=sdx", ":", &broken), &["partial-change"]);
+    assert_findings(&fail_each.run(&broken), &["partial-change"]);
     let correct = format!("{is_empty} && mkdir c && {}", label(image.to_str().unwrap()));
-    assert_findings(&check(&labs, "--device disk=sdx", ":", &correct), &[]);
+    assert_findings(&fail_each.run(&correct), &[]);
     assert_eq!(image.metadata().unwrap().blocks(), 0);
 }
 
@@ -323,11 +361,12 @@ fn a_region_can_be_on_a_device() {
 
     let options =
         "--fast-clock --device disk=mapper/x --nodes n1=127.0.0.1 --local n1 --region R=/dev/mapper/x";
-    // The error path waits for a heartbeat, which is no change by the command.
+    // The error path waits until the node's heartbeat has changed the disk. `fail-each` must not blame the command
+    // for that change.
     let script = "mkdir c/node/n2 && exit
         slots() { head -c 4096 /dev/mapper/x | cksum; }; old=$(slots)
         while [ \"$(slots)\" = \"$old\" ]; do sleep 0.1; done; exit 1";
-    assert_findings(&check(&labs, options, ":", script), &[]);
+    assert_findings(&FailEach::new(&labs).options(options).run(script), &[]);
     assert!(fs::read(labs.path("disk")).unwrap() == image, "the original image has changed");
 }
 
@@ -387,25 +426,38 @@ fn the_fallback_stops_after_a_write_to_the_original_image() {
     File::create(labs.path("disk")).unwrap().set_len(1 << 20).unwrap();
     let mut command = labs.command("fail-each --device disk=sdx -- ./tool");
 
-    assert_contains_all(&expect_exit(command.env("UO2CB_FALLBACK", "force"), 3).1, &["the image changed"]);
+    let (_, stderr) = expect_exit(command.env("UO2CB_FALLBACK", "force"), 3);
+
+    assert_contains_all(&stderr, &["the image changed"]);
     assert_eq!(labs.path("disk").metadata().unwrap().len(), (1 << 20) + 2);
 }
 
 #[test]
 fn an_unused_fault_of_the_setup_command_does_not_pass() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
-    let add = |rule| format!("{} call-fault {rule}", env!("CARGO_BIN_EXE_uo2cb").replace(' ', "\\ "));
-    assert_eq!(verdict_status(&check(&labs, "", &add("rmdir:typo=EIO"), "mkdir c")), 3);
-    assert_findings(&check(&labs, "", &add("mkdir:c=delay:1ms"), "mkdir c"), &[]);
+    let add_fault = |rule| format!("{} call-fault {rule}", env!("CARGO_BIN_EXE_uo2cb").replace(' ', "\\ "));
+
+    let unused = FailEach::new(&labs).setup(&add_fault("rmdir:typo=EIO")).run("mkdir c");
+    assert_eq!(verdict_status(&unused), 3);
+
+    let used = FailEach::new(&labs).setup(&add_fault("mkdir:c=delay:1ms")).run("mkdir c");
+    assert_findings(&used, &[]);
 }
 
 #[test]
 fn errors_with_a_meaning_are_judged_accordingly() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
-    assert_findings(&check(&labs, "--errno ESTALE", ":", "mkdir c; true"), &["wrong-state"]);
-    assert_findings(&check(&labs, "--errno EINTR", ":", "until mkdir c; do :; done"), &[]);
 
-    let believed = check(&labs, "--errno EEXIST", ":", "mkdir c; true");
+    // The kernel retries after ESTALE, but the fault must still reach the command.
+    let ignored = FailEach::new(&labs).options("--errno ESTALE").run("mkdir c; true");
+    assert_findings(&ignored, &["wrong-state"]);
+
+    // It is correct to retry without a limit after EINTR.
+    let retried = FailEach::new(&labs).options("--errno EINTR").run("until mkdir c; do :; done");
+    assert_findings(&retried, &[]);
+
+    // After EEXIST, the command may assume that the directory exists.
+    let believed = FailEach::new(&labs).options("--errno EEXIST").run("mkdir c; true");
     assert_findings(&believed, &[]);
     assert!(!believed.verdict.checked().contains(&"wrong-state".into()), "{:?}", believed.verdict);
 }
@@ -425,7 +477,7 @@ fn an_ignored_hang_hides_no_other_rule() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
     create_executable::script(&labs.path("verify"), "#!/bin/sh\n[ $UO2CB_EXIT_STATUS = 0 ]\n");
     let options = "--timeout 20s --ignore-rule hang --check-command ./verify";
-    let result = check(&labs, options, ":", "mkdir c || exec sleep 1000");
+    let result = FailEach::new(&labs).options(options).run("mkdir c || exec sleep 1000");
 
     assert_findings(&result, &["check-command", "hang"]);
     assert!(!result.runs[0].verdict.checked().contains(&"leftovers".into()), "{result:#?}");
@@ -433,30 +485,39 @@ fn an_ignored_hang_hides_no_other_rule() {
 
 #[test]
 fn an_untested_command_does_not_pass() {
+    // Calls `mkdir` only in its first run.
     let tool = "#!/bin/sh\n[ -e ran ] || { touch ran; mkdir /sys/kernel/config/cluster/c; }\n";
     let Some(labs) = labs_with_tool(tool) else { return };
 
-    for (arguments, status, why) in [
-        ("-- true", 3, "the command made no matching call"),
-        ("-- false", 3, "even without a fault, the command exited with 1"),
-        ("-- ./missing", 3, "./missing: No such file"),
-        ("--setup-command false -- true", 3, "the setup command exited with 1"),
-        ("--check-command false -- true", 3, "the check command exited with 1"),
-        ("-- ./tool", 3, "the command did not make this call again"),
-        (
-            "--call-fault rmdir:x=EIO -- mkdir /sys/kernel/config/cluster/c",
-            3,
-            "rmdir:x=EIO was never injected",
-        ),
-        ("--errno hang -- true", 2, "expected a name such as EIO"),
-        ("--calls open:* -- true", 2, "unknown call `open`"),
-        ("--ignore-rule leftover -- true", 2, "unknown rule `leftover`"),
-        ("--ignore-rule mkdir:c -- true", 2, "expected RULES or CALLS:PATH=RULES"),
-        ("--ignore-rule leftovers=mkdir -- true", 2, "expected RULES or CALLS:PATH=RULES"),
-        ("--ignore-rule open:c=hang -- true", 2, "unknown call `open`"),
-        ("true", 2, "put the command after `--`"),
+    for (arguments, error) in [
+        ("-- true", "the command made no matching call"),
+        ("-- false", "even without a fault, the command exited with 1"),
+        ("-- ./missing", "./missing: No such file"),
+        ("--setup-command false -- true", "the setup command exited with 1"),
+        ("--check-command false -- true", "the check command exited with 1"),
+        ("-- ./tool", "the command did not make this call again"),
+        ("--call-fault rmdir:x=EIO -- mkdir /sys/kernel/config/cluster/c", "rmdir:x=EIO was never injected"),
     ] {
-        assert_contains_all(&labs.expect_exit(&format!("fail-each {arguments}"), status).1, &[why]);
+        let (_, stderr) = labs.expect_exit(&format!("fail-each {arguments}"), 3);
+        assert_contains_all(&stderr, &[error]);
+    }
+}
+
+#[test]
+fn invalid_arguments_are_usage_errors() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+
+    for (arguments, error) in [
+        ("--errno hang -- true", "expected a name such as EIO"),
+        ("--calls open:* -- true", "unknown call `open`"),
+        ("--ignore-rule leftover -- true", "unknown rule `leftover`"),
+        ("--ignore-rule mkdir:c -- true", "expected RULES or CALLS:PATH=RULES"),
+        ("--ignore-rule leftovers=mkdir -- true", "expected RULES or CALLS:PATH=RULES"),
+        ("--ignore-rule open:c=hang -- true", "unknown call `open`"),
+        ("true", "put the command after `--`"),
+    ] {
+        let (_, stderr) = labs.expect_exit(&format!("fail-each {arguments}"), 2);
+        assert_contains_all(&stderr, &[error]);
     }
 }
 
@@ -478,15 +539,18 @@ fn o2cb_register_cluster_is_tested() {
 #[test]
 fn a_rollback_that_needs_an_ignored_read_is_found() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    // If the script ignores the failed read, it has no value to restore when `mkdir` fails too.
     let script = |on_error| {
         format!(
             "old=$(cat c/fence_method) || {on_error}; echo panic >c/fence_method || exit 1
             mkdir c/node/n || {{ echo $old >c/fence_method; exit 1; }}"
         )
     };
-    assert_findings(&check(&labs, "", "mkdir c", &script("exit 1")), &[]);
+    let fail_each = FailEach::new(&labs).setup("mkdir c");
 
-    let result = check(&labs, "", "mkdir c", &script(":"));
+    assert_findings(&fail_each.run(&script("exit 1")), &[]);
+
+    let result = fail_each.run(&script(":"));
     assert_findings(&result, &["partial-change"]);
     let failed = result.runs.iter().find(|run| !run.findings.is_empty()).unwrap();
     let (output, _) = expect_exit(labs.external("sh").args(["-c", &failed.repeat]), 1);
