@@ -178,7 +178,7 @@ broken_and_correct! {
 
     // Neither script restores 40. The broken one "rolls back" to the default, 31. The correct one imitates a buffered
     // file, which repeats a failed write when it is closed. `fail-each` excuses such an immediate repetition.
-    a_rollback_must_write_the_old_value {
+    a_failed_write_may_be_repeated_but_not_replaced_by_a_default {
         rule: "partial-change",
         setup: "mkdir c; echo 40 >c/heartbeat/dead_threshold",
         broken: "cd c/heartbeat; echo 50 >dead_threshold || { echo 31 >dead_threshold; exit 1; }",
@@ -201,7 +201,7 @@ broken_and_correct! {
 }
 
 #[test]
-fn the_check_command_decides_too() {
+fn a_failed_check_command_is_a_finding() {
     // Accepts only status 0 without a fault, and status 2 after the failed `mkdir`.
     let check_command = "#!/bin/sh
         case $UO2CB_EXIT_STATUS/$UO2CB_FAILED_CALL in
@@ -412,7 +412,7 @@ fn modules_unloaded_and_trace_work() {
 }
 
 #[test]
-fn the_fallback_finds_the_same() {
+fn the_fallback_finds_a_leftover_file() {
     let tool = "#!/bin/sh\ntouch /run/busy; mkdir /sys/kernel/config/cluster/c && rm /run/busy\n";
     let Some(labs) = labs_with_tool(tool) else { return };
     let (report, _) = expect_exit(labs.command("fail-each -- ./tool").env("UO2CB_FALLBACK", "force"), 1);
@@ -445,7 +445,7 @@ fn an_unused_fault_of_the_setup_command_does_not_pass() {
 }
 
 #[test]
-fn errors_with_a_meaning_are_judged_accordingly() {
+fn estale_eintr_and_eexist_are_special_cases() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
 
     // The kernel retries after ESTALE, but the fault must still reach the command.
