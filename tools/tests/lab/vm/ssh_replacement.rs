@@ -31,23 +31,40 @@ fn shell(env: &TestEnv, script: &str) -> Command {
     env.shell(&format!(r#"PATH=$PWD/bin:$PATH; umask 022; scp() {{ "$0" vm scp -- "$@"; }}; {script}"#))
 }
 
-/// Runs ssh with `input` on stdin, and returns its output and errors. The output shows what the remote command
-/// printed, then the exit status of ssh in brackets, and then the input that ssh left unread.
-fn run_ssh(env: &TestEnv, arguments: &str) -> (String, String) {
+/// A remote command that prints its node, two arguments that look like options of ssh, and its input.
+const ECHO: &str = "echo '$UO2CB_NODE' -n -- '$(cat)'";
+
+struct SshOutput {
+    status: i32,
+    stdout: String,
+    stderr: String,
+    /// What ssh left on stdin for the next command.
+    unread_input: String,
+}
+
+/// Runs ssh with the line `input` on stdin.
+fn run_ssh(env: &TestEnv, arguments: &str) -> SshOutput {
     let mut command = shell(env, &format!("ssh {arguments}; echo \"[$?]\"; cat"));
     let mut child =
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(b"input\n").unwrap();
 
     let output = child.wait_with_output().unwrap();
-    (text(&output.stdout).replace('\n', " "), text(&output.stderr))
+    let printed = text(&output.stdout);
+
+    let (stdout, rest) = printed.split_once('[').unwrap();
+    let (status, unread_input) = rest.split_once("]\n").unwrap();
+    SshOutput {
+        status: status.parse().unwrap(),
+        stdout: stdout.to_owned(),
+        stderr: text(&output.stderr),
+        unread_input: unread_input.to_owned(),
+    }
 }
 
 #[test]
 fn ssh_parses_its_arguments_like_openssh() {
     let env = mock_lab();
-    let run = |arguments: &str| run_ssh(&env, arguments);
-    let command = "echo '$UO2CB_NODE' -n -- '$(cat)'";
 
     for arguments in [
         "n2",
@@ -63,18 +80,53 @@ fn ssh_parses_its_arguments_like_openssh() {
         "root@192.0.2.2",
         "-o HostName=n2 other",
     ] {
-        let (output, errors) = run(&format!("{arguments} {command}"));
-        assert_eq!(output, "n2 -n -- input [0] ", "{arguments}");
-        assert_eq!(errors, "", "{arguments}");
+        let ssh = run_ssh(&env, &format!("{arguments} {ECHO}"));
+
+        assert_eq!(ssh.status, 0, "{arguments}");
+        assert_eq!(ssh.stdout, "n2 -n -- input\n", "{arguments}");
+        assert_eq!(ssh.unread_input, "", "{arguments}");
+        assert_eq!(ssh.stderr, "", "{arguments}");
     }
+}
+
+#[test]
+fn ssh_with_null_stdin_leaves_the_input_unread() {
+    let env = mock_lab();
 
     for arguments in ["-n n2", "n2 -n", "-qnl root n2", "n2 -l root -xn", "-o stdinnull=Yes n2"] {
-        assert_eq!(run(&format!("{arguments} {command}")).0, "n2 -n -- [0] input ", "{arguments}");
-    }
+        let ssh = run_ssh(&env, &format!("{arguments} {ECHO}"));
 
-    assert_eq!(run("-n n2 exit 7").0, "[7] input ");
-    // After `--`, an option is part of the command.
-    assert_eq!(run("-- n2 -n").0, "[2] input ");
+        assert_eq!(ssh.status, 0, "{arguments}");
+        assert_eq!(ssh.stdout, "n2 -n --\n", "{arguments}");
+        assert_eq!(ssh.unread_input, "input\n", "{arguments}");
+    }
+}
+
+#[test]
+fn ssh_returns_the_remote_exit_status() {
+    let env = mock_lab();
+
+    let ssh = run_ssh(&env, "-n n2 exit 7");
+
+    assert_eq!(ssh.status, 7);
+    assert_eq!(ssh.stdout, "");
+    assert_eq!(ssh.unread_input, "input\n");
+}
+
+#[test]
+fn ssh_treats_an_option_after_a_double_dash_as_the_command() {
+    let env = mock_lab();
+
+    let ssh = run_ssh(&env, "-- n2 -n");
+
+    assert_eq!(ssh.status, 2);
+    assert_eq!(ssh.stdout, "");
+    assert_eq!(ssh.unread_input, "input\n");
+}
+
+#[test]
+fn ssh_exits_with_255_after_its_own_errors() {
+    let env = mock_lab();
 
     for (arguments, error) in [
         ("", "no host given"),
@@ -85,10 +137,18 @@ fn ssh_parses_its_arguments_like_openssh() {
         ("-f n3 true", "unknown node n3"),
         ("elsewhere true", "could not resolve hostname elsewhere"),
     ] {
-        let (output, errors) = run(arguments);
-        assert_eq!(output, "[255] input ", "{arguments}: {output} {errors}");
-        assert!(errors.contains(error), "{arguments}: {output} {errors}");
+        let ssh = run_ssh(&env, arguments);
+
+        assert_eq!(ssh.status, 255, "{arguments}");
+        assert_eq!(ssh.stdout, "", "{arguments}");
+        assert_eq!(ssh.unread_input, "input\n", "{arguments}");
+        assert!(ssh.stderr.contains(error), "{arguments}: {}", ssh.stderr);
     }
+}
+
+#[test]
+fn ssh_can_run_a_command_in_the_background() {
+    let env = mock_lab();
 
     // The remote command cannot finish until ssh has returned.
     let background = "mkfifo n2/fifo; echo input | ssh -f n2 cat - fifo; echo returned >n2/fifo";
@@ -107,20 +167,27 @@ fn scp_copies_files_and_directories_in_all_directions() {
     // Prints the mode of a file, and whether it has the modification time that was set above.
     let attributes =
         r#"attributes() { stat -c '%a %Y' "$@" | sed 's/ 1000000000$/ old/; s/ [0-9]*$/ new/'; }"#;
+
+    // The steps run in order: later ones inspect or copy the results of earlier ones.
     for (script, expected) in [
+        // To a node. Without -p, the umask applies and the time is not kept.
         ("scp tree/large root@n2:; cmp tree/large n2/large", ""),
         ("attributes n2/large", "754 new\n"),
         ("scp -qrp -P 22 -oBatchMode=yes tree n2:copy; diff -r tree n2/copy", ""),
         ("attributes n2/copy/link", "776 old\n"),
         ("attributes 'n2/copy/a b'", "750 old\n"),
+        // From a node.
         ("scp -r n2:copy back; diff -r tree back/copy", ""),
         ("attributes back/copy/large", "754 new\n"),
         ("scp -p -- 'n2:copy/a b/it*' 'n2:copy/l[a]rge' back", ""),
         ("attributes back/large", "776 old\n"),
         ("cat back/it*", "odd\n"),
+        // Between nodes. The second copy must truncate its target.
         (r#"scp "n2:copy/a b/it's \$x" 'scp://n1:22/new name'; cat 'n1/new name'"#, "odd\n"),
         ("scp 'n1:new name' n2:longer; cat n2/longer", "odd\n"),
+        // The contents of a directory.
         ("scp -r tree/. n1:; cmp tree/large n1/large", ""),
+        // A file onto itself.
         ("scp n2/large n2:large; cmp tree/large n2/large", ""),
     ] {
         let output = ok(&mut shell(&env, &format!("set -e; {attributes}; {script}")));
