@@ -18,7 +18,7 @@ fn minimal_example_agent_manages_links(user: User) {
     create_executable::copy(Path::new(agent), &labs.path("agent.sh"));
     labs.ok("lab up --mode user");
 
-    let run = |node: u8, what: &str| format!("lab run {node} -- ./agent.sh {what}");
+    let run = |node: u8, action: &str| format!("lab run {node} -- ./agent.sh {action}");
     let members = |nodes: &[u8], members: &str| {
         for node in nodes {
             labs.ok(&run(*node, &format!("members {UUID} {members}")));

@@ -57,10 +57,15 @@ fn a_duration_without_a_unit_warns_once() {
     labs.ok("lab up --mode user --net namespaces");
     let warning = "uo2cb: warning: the duration 100 has no unit and means seconds; write 100s or 100ms\n";
 
-    assert_eq!(labs.expect_exit("lab delay 100 3", 0).1, warning);
+    let (_, stderr) = labs.expect_exit("lab delay 100 3", 0);
+    assert_eq!(stderr, warning);
     assert_eq!(labs.status("lab").late[0].ms, 100_000);
-    assert_eq!(labs.expect_exit("lab wait steady R --timeout 100", 0).1, warning);
-    assert_eq!(labs.expect_exit("lab wait steady R --timeout 0", 0).1, "");
+
+    let (_, stderr) = labs.expect_exit("lab wait steady R --timeout 100", 0);
+    assert_eq!(stderr, warning);
+
+    let (_, stderr) = labs.expect_exit("lab wait steady R --timeout 0", 0);
+    assert_eq!(stderr, "");
 }
 
 #[test]

@@ -106,7 +106,7 @@ fn a_wait_at_an_action_outlasts_a_slow_rejoin() {
     assert_contains_all(&report, &["[live-eviction]"]);
 
     let schedule = labs.read("check/2/schedule.txt");
-    let hold = schedule.split_once("slow-call any after fence ").unwrap().1;
+    let (_, hold) = schedule.split_once("slow-call any after fence ").unwrap();
     let seconds: f64 = hold.split_once('s').unwrap().0.parse().unwrap();
     assert!(seconds > 8.0, "{schedule}");
     assert_contains_all(&report, &[&format!("waits {:.0} ms after fence", seconds * 1000.0)]);

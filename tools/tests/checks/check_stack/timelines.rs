@@ -42,7 +42,7 @@ fn the_timeline_shows_the_minimal_reproducer_and_links_to_the_full_run() {
     let (full, _) = full.rsplit_once('\n').unwrap();
     assert!(minimal.contains("fault: partition n"), "{printed}");
     let time = |block: &str, after: &str| {
-        let rest = block.split_once(after).unwrap().1;
+        let (_, rest) = block.split_once(after).unwrap();
         rest[..rest.find(" s").unwrap() + 2].to_owned()
     };
 

@@ -126,8 +126,8 @@ cat corosync.conf >/etc/corosync/corosync.conf"#,
 
     /// Waits until the node is up in region R, and then starts `uo2cb hold` on it.
     pub(crate) fn hold(&mut self, node: usize) {
-        let own = format!("n{node}");
-        until_every(POLL_INTERVAL, "up", || self.links(node).split(' ').any(|name| name == own));
+        let own_name = format!("n{node}");
+        until_every(POLL_INTERVAL, "up", || self.links(node).split(' ').any(|name| name == own_name));
         self.start_consumer(node, "hold R");
     }
 

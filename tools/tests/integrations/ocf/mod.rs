@@ -78,6 +78,12 @@ impl Node {
         requests.lines().map(str::to_owned).collect()
     }
 
+    /// Calls the agent and returns only its exit status.
+    fn exit_status(&self, action: &str, vars: &[(&str, &str)]) -> i32 {
+        let (status, _log) = self.call(action, vars);
+        status
+    }
+
     /// Returns the agent's exit status and log output. `vars` are added to its environment.
     fn call(&self, action: &str, vars: &[(&str, &str)]) -> (i32, String) {
         let tools = self.env.path("tools");
@@ -147,7 +153,7 @@ const OPERATION: &str = "OCF_RESKEY_CRM_meta_notify_operation";
 #[ignore = "host tier: needs resource-agents"]
 fn notifications_become_links() {
     let Some(node) = Node::new() else { return };
-    assert_eq!(node.call("monitor", &[]).0, OCF_NOT_RUNNING);
+    assert_eq!(node.exit_status("monitor", &[]), OCF_NOT_RUNNING);
     node.notify("post", "start", "n2");
     assert_eq!(node.links(), "", "the resource has not started on n1");
 
@@ -192,7 +198,7 @@ fn notifications_become_links() {
     assert!(!node.env.at("cluster/c/heartbeat/R").exists());
     node.ok("stop", &[]);
     node.notify("post", "stop", "n3");
-    assert_eq!(node.call("monitor", &[]).0, OCF_NOT_RUNNING);
+    assert_eq!(node.exit_status("monitor", &[]), OCF_NOT_RUNNING);
 }
 
 /// n3 dies and restarts before its failure is detected or reported.
@@ -245,7 +251,7 @@ fn stale_links_are_removed_before_a_node_starts() {
     node.ok("notify", &n3_starts(&[(TYPE, "pre"), ("RUNS", "n1 n2"), ("UNSEEN", "n3"), short_timeout]));
     assert!(hold.events().is_empty(), "{:?}", hold.events());
 
-    assert_eq!(node.call("notify", &n3_starts(&[(TYPE, "pre"), ("RUNS", "n1")])).0, OCF_SUCCESS);
+    assert_eq!(node.exit_status("notify", &n3_starts(&[(TYPE, "pre"), ("RUNS", "n1")])), OCF_SUCCESS);
     // The symlink to n3 now stands for the restarted n3, so the post notification must not remove it.
     node.ok("notify", &n3_starts(&[(TYPE, "post"), ("RUNS", "n1 n3")]));
 
@@ -322,7 +328,7 @@ fn errors_are_reported_in_one_line() {
     assert_eq!(node.links(), "n1 n2 n3", "the configured nodes are linked");
 
     check_failed_stops(&node);
-    assert_eq!(node.call("nonsense", &[]).0, OCF_ERR_UNIMPLEMENTED);
+    assert_eq!(node.exit_status("nonsense", &[]), OCF_ERR_UNIMPLEMENTED);
 }
 
 /// Stops a running resource while its region is in use, and after its tree has disappeared.
@@ -343,7 +349,7 @@ fn check_failed_stops(node: &Node) {
     drop(hold);
 
     node.env.ok("umount config");
-    assert_eq!(node.call("monitor", &[]).0, OCF_NOT_RUNNING, "the resource stops with the tree");
+    assert_eq!(node.exit_status("monitor", &[]), OCF_NOT_RUNNING, "the resource stops with the tree");
     let gone = "disappeared while this node was a member; the node must be fenced";
     node.fails("stop", &[], OCF_ERR_GENERIC, gone);
 
@@ -501,7 +507,7 @@ fn check_unusable_bridges(node: &Node) {
         node.env.write("why", message);
         node.fails("start", &[], OCF_ERR_INSTALLED, why);
         node.ok("stop", &[]);
-        assert_eq!(node.call("monitor", &[]).0, OCF_NOT_RUNNING);
+        assert_eq!(node.exit_status("monitor", &[]), OCF_NOT_RUNNING);
     }
 
     fs::remove_file(node.env.path("why")).unwrap();
@@ -524,7 +530,7 @@ fn check_start_with_a_bridge(node: &Node) {
     let (status, message) = node.call("start", &start);
     assert_eq!(status, OCF_ERR_GENERIC, "{status}: {message}");
     assert!(message.contains("cannot write"), "{status}: {message}");
-    assert_eq!(node.call("monitor", &[]).0, OCF_NOT_RUNNING);
+    assert_eq!(node.exit_status("monitor", &[]), OCF_NOT_RUNNING);
 
     node.ok("start", &[&start[..], &[("RUNS", "n2")]].concat());
     node.ok("monitor", &[]);
