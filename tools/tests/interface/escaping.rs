@@ -109,16 +109,16 @@ fn disk_name_cannot_forge_an_output_line() {
     assert_eq!(listed.device, "a\\\\b\\nforged");
     assert!(listed.path.unwrap().ends_with("/a\\\\b\\nforged"));
 
-    let again = stderr_of(env.command("region start R").arg(disk));
+    let same_region = stderr_of(env.command("region start R").arg(disk));
     let same_slots = stderr_of(env.command("region start S").arg(disk));
 
     // A second `mount` on the same disk must find the node that already uses it, although that node's status
     // shows the disk's path in escaped form.
     fs::create_dir(env.path("other")).unwrap();
-    let other = stderr_of(&mut mount("other", "n2"));
-    assert!(other.contains("is at 127.0.0.1:"), "{other}");
+    let second_node = stderr_of(&mut mount("other", "n2"));
+    assert!(second_node.contains("is at 127.0.0.1:"), "{second_node}");
 
-    for text in [again, same_slots, other, env.ok("status"), env.read("log")] {
+    for text in [same_region, same_slots, second_node, env.ok("status"), env.read("log")] {
         assert!(text.contains("\\nforged"), "the escaped name is missing: {text}");
         assert!(!text.contains("\nforged"), "the newline is not escaped: {text}");
     }

@@ -51,7 +51,7 @@ fn parse_option(line: &str) -> Option<String> {
 }
 
 /// Adds a line for each option and argument of a command and its subcommands.
-fn add(found: &mut BTreeSet<String>, args: &[&str]) {
+fn collect_options(options: &mut BTreeSet<String>, args: &[&str]) {
     let Some(help) = help(args) else { return };
     let name = args.join(" ");
 
@@ -65,19 +65,19 @@ fn add(found: &mut BTreeSet<String>, args: &[&str]) {
         }
 
         if let ("Commands:", Some(subcommand)) = (section, parse_subcommand(line)) {
-            add(found, &[args, &[subcommand]].concat());
+            collect_options(options, &[args, &[subcommand]].concat());
         } else if let Some(option) = parse_option(line) {
-            found.insert(format!("{name} {option}"));
+            options.insert(format!("{name} {option}"));
         }
     }
 
-    found.insert(name);
+    options.insert(name);
 }
 
 pub(crate) fn options() -> BTreeSet<String> {
-    let mut found = BTreeSet::new();
-    add(&mut found, &[]);
-    found
+    let mut options = BTreeSet::new();
+    collect_options(&mut options, &[]);
+    options
 }
 
 /// Whether a command or option that the help does not show still exists. `line` is a line of `options.txt`.
@@ -96,15 +96,15 @@ fn commands_and_options_still_exist() {
         assert!(!is_accepted(unknown), "{unknown}");
     }
 
-    let now = options();
+    let current = options();
     for release in RELEASED {
-        let then = lines(&recorded(release, "options.txt"));
-        assert!(then.len() > 40, "{release}");
+        let released = lines(&recorded(release, "options.txt"));
+        assert!(released.len() > 40, "{release}");
 
         // Do not compare positional arguments, because they may be renamed or become repeatable.
-        let argument = |line: &&String| line.contains(['<', '[']);
+        let is_positional = |line: &&String| line.contains(['<', '[']);
         let gone: Vec<_> =
-            then.difference(&now).filter(|line| !argument(line) && !is_accepted(line)).collect();
+            released.difference(&current).filter(|line| !is_positional(line) && !is_accepted(line)).collect();
         assert!(gone.is_empty(), "{release} had these, too: {gone:#?}");
     }
 }
@@ -138,10 +138,11 @@ fn readme(release: &str) -> String {
 /// Runs the README sections that mount their own tree.
 #[test]
 fn commands_of_the_readme_work() {
-    let own = |section: &&str| section.contains("uo2cb umount ") && !section.contains("uo2cb lab");
+    let mounts_own_tree =
+        |section: &&str| section.contains("uo2cb umount ") && !section.contains("uo2cb lab");
     let mut sections = first_readme_scripts(&readme("541cf0a"));
     for release in &RELEASED[1..] {
-        sections.extend(readme(release).split("## ").filter(own).map(str::to_owned));
+        sections.extend(readme(release).split("## ").filter(mounts_own_tree).map(str::to_owned));
     }
     assert!(sections.len() > 4);
 

@@ -8,7 +8,7 @@ use std::os::unix::fs::{DirBuilderExt, symlink};
 use serde_json::Value;
 
 use crate::common::{TestEnv, can_mount};
-use crate::interface::compat::json_keys::add;
+use crate::interface::compat::json_keys::add_keys;
 use crate::interface::compat::{RELEASED, expected_keys};
 
 /// Command lines that run in order in one directory. `PORT` is replaced with a free port.
@@ -158,7 +158,7 @@ pub(crate) fn run_all() -> BTreeSet<String> {
         if args.contains(&"--json") {
             for value in String::from_utf8_lossy(&output.stdout).lines() {
                 let value: Value = serde_json::from_str(value).unwrap();
-                add(&mut results, &format!("{number:03} {line}: "), &value);
+                add_keys(&mut results, &format!("{number:03} {line}: "), &value);
             }
         }
     }
@@ -175,11 +175,12 @@ fn command_results_are_unchanged() {
         return;
     }
 
-    let now = run_all();
+    let current = run_all();
     for release in &RELEASED[1..] {
-        let then = expected_keys(release, "answers.txt");
-        assert!(then.len() > LINES.lines().count(), "{release}");
-        let gone: Vec<_> = then.difference(&now).filter(|line| !CHANGED.contains(&line.as_str())).collect();
+        let released = expected_keys(release, "answers.txt");
+        assert!(released.len() > LINES.lines().count(), "{release}");
+        let gone: Vec<_> =
+            released.difference(&current).filter(|line| !CHANGED.contains(&line.as_str())).collect();
         assert!(gone.is_empty(), "these results of {release} have changed: {gone:#?}");
     }
 }

@@ -56,7 +56,7 @@ fn with_current_heading(line: &str) -> String {
 ///
 /// A location is the source of the JSON, followed by the key path. For example, `user status cluster.name`
 /// has the source `user status`.
-pub(crate) fn add(keys: &mut BTreeSet<String>, at: &str, value: &Value) {
+pub(crate) fn add_keys(keys: &mut BTreeSet<String>, at: &str, value: &Value) {
     let kind = match value {
         Value::Null => "null",
         Value::Bool(_) => "bool",
@@ -70,10 +70,10 @@ pub(crate) fn add(keys: &mut BTreeSet<String>, at: &str, value: &Value) {
     }
 
     match value {
-        Value::Array(all) => all.iter().for_each(|value| add(keys, &format!("{at}[]"), value)),
+        Value::Array(all) => all.iter().for_each(|value| add_keys(keys, &format!("{at}[]"), value)),
         Value::Object(members) => {
             let dot = if at.ends_with(' ') { "" } else { "." };
-            members.iter().for_each(|(key, value)| add(keys, &format!("{at}{dot}{key}"), value));
+            members.iter().for_each(|(key, value)| add_keys(keys, &format!("{at}{dot}{key}"), value));
         }
         _ => {}
     }
@@ -81,7 +81,7 @@ pub(crate) fn add(keys: &mut BTreeSet<String>, at: &str, value: &Value) {
 
 fn add_lines(keys: &mut BTreeSet<String>, at: &str, lines: &str) {
     for line in lines.lines() {
-        add(keys, &format!("{at} "), &serde_json::from_str(line).unwrap());
+        add_keys(keys, &format!("{at} "), &serde_json::from_str(line).unwrap());
     }
 }
 
@@ -128,7 +128,7 @@ pub(crate) fn run_session() -> (BTreeSet<String>, String, Vec<u8>) {
 
         let mut watch = spawn_logged(&env, "watch --json");
         let mut hold = spawn_logged(&env, "hold R --json");
-        add(&mut keys, &format!("{mode} status "), &env.json::<Value>("status --json"));
+        add_keys(&mut keys, &format!("{mode} status "), &env.json::<Value>("status --json"));
         if mode == "user" {
             env.link("n2");
             fs::remove_file(env.at("cluster/c/heartbeat/R/n2")).unwrap();
@@ -163,11 +163,12 @@ fn json_keys_are_unchanged() {
         return;
     }
 
-    let (now, ..) = run_session();
+    let (current, ..) = run_session();
     for release in RELEASED {
-        let then = expected_keys(release, "keys.txt");
-        assert!(then.len() > 100, "{release}");
-        let gone: Vec<_> = then.difference(&now).filter(|key| !CHANGED.contains(&key.as_str())).collect();
+        let released = expected_keys(release, "keys.txt");
+        assert!(released.len() > 100, "{release}");
+        let gone: Vec<_> =
+            released.difference(&current).filter(|key| !CHANGED.contains(&key.as_str())).collect();
         assert!(gone.is_empty(), "{release} printed these, too: {gone:#?}");
     }
 }
@@ -177,7 +178,7 @@ fn json_keys_are_unchanged() {
 #[test]
 fn documented_keys_are_still_documented() {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference");
-    let mut now = BTreeSet::new();
+    let mut current = BTreeSet::new();
     let mut title = "";
     let socket = fs::read_to_string(docs.join("control-socket.md")).unwrap();
     let output = fs::read_to_string(docs.join("json-output.md")).unwrap();
@@ -188,14 +189,14 @@ fn documented_keys_are_still_documented() {
         }
         let Some(row) = line.strip_prefix("| `") else { continue };
         let first_cell = row.split(" | ").next().unwrap();
-        now.extend(first_cell.split('`').step_by(2).map(|key| format!("{title}: {key}")));
+        current.extend(first_cell.split('`').step_by(2).map(|key| format!("{title}: {key}")));
     }
 
     for release in &RELEASED[1..] {
-        let then = lines(&recorded(release, "documented.txt"));
-        let then: BTreeSet<_> = then.iter().map(|line| with_current_heading(line)).collect();
-        assert!(then.len() > 100);
-        let gone: Vec<_> = then.difference(&now).collect();
+        let released = lines(&recorded(release, "documented.txt"));
+        let released: BTreeSet<_> = released.iter().map(|line| with_current_heading(line)).collect();
+        assert!(released.len() > 100);
+        let gone: Vec<_> = released.difference(&current).collect();
         assert!(gone.is_empty(), "{release}: {gone:#?}");
     }
 }

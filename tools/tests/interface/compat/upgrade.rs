@@ -23,8 +23,8 @@ use crate::interface::compat::{lines, recorded};
 /// Removes the keys of a status response that the first release did not have.
 fn remove_newer_keys(response: &mut Value) {
     let Some(status) = response.get_mut("status").and_then(Value::as_object_mut) else { return };
-    let known = lines(&recorded("541cf0a", "keys.txt"));
-    status.retain(|key, _| known.iter().any(|line| line.starts_with(&format!("user status {key} "))));
+    let old_keys = lines(&recorded("541cf0a", "keys.txt"));
+    status.retain(|key, _| old_keys.iter().any(|line| line.starts_with(&format!("user status {key} "))));
 
     assert!(!status.contains_key("devices"), "{status:?}");
     assert!(status.contains_key("mounts"), "{status:?}");
@@ -109,8 +109,11 @@ fn find_and_stop_old_nodes() {
             assert!(env.ok(which).contains("heartbeat  user"), "{which:?}");
         }
 
-        let again = env.run("mount config");
-        assert!(String::from_utf8_lossy(&again.stderr).contains("already mounted there (pid"), "{again:?}");
+        let second_mount = env.run("mount config");
+        assert!(
+            String::from_utf8_lossy(&second_mount.stderr).contains("already mounted there (pid"),
+            "{second_mount:?}"
+        );
         assert!(mounted());
 
         if all {

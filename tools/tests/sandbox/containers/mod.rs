@@ -37,16 +37,16 @@ fn commands_leave_no_zombies_under_a_pid_1_that_does_not_reap() {
         let Some(container) = Container::start(Engine::Docker, options) else { return };
         ok(&mut container.shell("uo2cb lab up --nodes 2 --mode user"));
 
-        let mut known = 0;
+        let mut previous_count = 0;
         for command in ["run", "lab run 1", "lab run all", "lab run 1 --log", "lab run 1 --shared-namespaces"]
         {
             let script = format!("for _ in 1 2 3; do uo2cb {command} -- true; done; ps -e -o ppid=,stat=");
             let processes = ok(&mut container.shell(&script));
             let count = processes.lines().filter(|line| line.trim_start().starts_with("1 Z")).count();
-            if count > known {
-                zombies.push(format!("{} after `{command}` with {options}", count - known));
+            if count > previous_count {
+                zombies.push(format!("{} after `{command}` with {options}", count - previous_count));
             }
-            known = count;
+            previous_count = count;
         }
     }
     assert!(zombies.is_empty(), "{zombies:#?}");

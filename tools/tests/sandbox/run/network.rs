@@ -118,7 +118,7 @@ fn sandboxes_can_share_a_network(user: User) {
     // Deliberately do not wait for the first sandbox. `--net` must work even if that sandbox has not yet
     // created its network namespace.
     let net = first.id().to_string();
-    let own = fs::read_link("/proc/self/ns/net").unwrap();
+    let host_network = fs::read_link("/proc/self/ns/net").unwrap();
     let network = |net: &str| {
         let (_env, mut command) = user.command(&["--net", net, "--", "readlink", "/proc/self/ns/net"]);
         expect_exit(&mut command, 0).0
@@ -128,8 +128,8 @@ fn sandboxes_can_share_a_network(user: User) {
     assert!(shared.starts_with("net:["), "{user:?}: {shared}");
     assert_eq!(network(&net), shared, "{user:?}: a second sandbox joins the same network");
     assert_ne!(network("private"), shared, "{user:?}");
-    assert_ne!(shared.trim(), own.to_str().unwrap());
-    assert_eq!(network("host").trim(), own.to_str().unwrap());
+    assert_ne!(shared.trim(), host_network.to_str().unwrap());
+    assert_eq!(network("host").trim(), host_network.to_str().unwrap());
 
     // `--net PID` must reject a process outside any sandbox, such as a timeout(1) wrapper or this test.
     let output = user.run(&["--net", &std::process::id().to_string(), "--", "true"]);

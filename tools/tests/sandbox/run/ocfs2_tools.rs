@@ -126,8 +126,10 @@ fn check(user: User, rows: &[Row]) {
     let results = run_scripts(command, rows.iter().map(|(command, _)| *command));
 
     for ((command, outcome), (output, success)) in rows.iter().zip(&results) {
-        let other = UNPRIVILEGED_OVERRIDES.iter().find(|(other, _)| user == User::Nobody && other == command);
-        let (must_succeed, expected) = match other.map_or(outcome, |(_, other)| other) {
+        let override_row = UNPRIVILEGED_OVERRIDES
+            .iter()
+            .find(|(overridden, _)| user == User::Nobody && overridden == command);
+        let (must_succeed, expected) = match override_row.map_or(outcome, |(_, outcome)| outcome) {
             Works(expected) => (true, expected),
             Fails(expected) => (false, expected),
         };

@@ -85,10 +85,10 @@ fn strict_umask_does_not_affect_sandbox_modes(user: User) {
     let (_env, run) = user.command(&["--", "sh", "-c", &format!("stat -c '%a %n' {paths}; umask")]);
     let modes_with = |mask: &str| ok(&mut wrap_in_shell(&format!("umask {mask}; exec \"$@\""), &run));
 
-    let usual = modes_with("022");
-    assert!(usual.contains("/etc"), "missing `/etc`: {user:?}: {usual}");
-    assert!(usual.ends_with("0022\n"), "{user:?}: wrong umask: {usual}");
-    assert_eq!(modes_with("077").replace("0077\n", "0022\n"), usual, "{user:?}");
+    let default_modes = modes_with("022");
+    assert!(default_modes.contains("/etc"), "missing `/etc`: {user:?}: {default_modes}");
+    assert!(default_modes.ends_with("0022\n"), "{user:?}: wrong umask: {default_modes}");
+    assert_eq!(modes_with("077").replace("0077\n", "0022\n"), default_modes, "{user:?}");
 }
 for_each_user!(strict_umask_does_not_affect_sandbox_modes);
 
