@@ -91,8 +91,14 @@ impl Shell {
 fn install_recorder(env: &TestEnv) {
     fs::create_dir(env.path("bin")).unwrap();
     let script = format!(
-        "#!/bin/sh\nif [ -z \"$UO2CB_COMPLETE\" ] && [ \"$1\" = hold ]; then\n    printf '%s\\0' \"$@\" >new; mv new arguments\n\
-         else exec '{}' \"$@\"\nfi\n",
+        r#"#!/bin/sh
+if [ -z "$UO2CB_COMPLETE" ] && [ "$1" = hold ]; then
+    printf '%s\0' "$@" >new
+    mv new arguments
+else
+    exec '{}' "$@"
+fi
+"#,
         program().display()
     );
     uo2cb_test_support::create_executable::script(&env.path("bin/uo2cb"), &script);

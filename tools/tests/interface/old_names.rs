@@ -74,7 +74,8 @@ fn old_variables_work() {
     let Some(labs) = Labs::of(User::Current) else { return };
     let mut mount = labs.command("mount config");
     mount.env_remove("UO2CB_CONSUMER_TIMEOUT").env("UO2CB_PATIENCE", "0s");
-    assert_contains_all(&expect_exit(&mut mount, 2).1, &["UO2CB_PATIENCE: must be greater than 0"]);
+    let (_, stderr) = expect_exit(&mut mount, 2);
+    assert_contains_all(&stderr, &["UO2CB_PATIENCE: must be greater than 0"]);
 }
 
 #[test]
@@ -83,7 +84,8 @@ fn old_variable_for_the_kernel_works() {
     let env = crate::common::TestEnv::new();
     let mut run = env.command("run --vm -- true");
     run.env_remove("UO2CB_KERNEL_IMAGE").env("UO2CB_KERNEL_FROM", "no-kernel");
-    assert_contains_all(&expect_exit(&mut run, 125).1, &["no-kernel"]);
+    let (_, stderr) = expect_exit(&mut run, 125);
+    assert_contains_all(&stderr, &["no-kernel"]);
 }
 
 #[test]
@@ -104,7 +106,8 @@ fn old_and_new_rule_names_are_accepted() {
         if check != "Pacemaker" {
             let mut command = labs.command("lab check");
             command.args(["--without", old, "--ignore-rule", new, "--", "./none"]);
-            assert_contains_all(&expect_exit(&mut command, 3).1, &["./none"]);
+            let (_, stderr) = expect_exit(&mut command, 3);
+            assert_contains_all(&stderr, &["./none"]);
         }
     }
 }

@@ -11,7 +11,11 @@ use uo2cb_test_support::skip;
 use crate::common::{TestEnv, can_mount, program};
 use crate::interface::compat::{RELEASED, lines, recorded};
 
-/// Returns `None` if the command does not exist.
+// Releases are identified by their commits.
+const FIRST_RELEASE: &str = "541cf0a";
+const RELEASE_WITH_MKFS_EXAMPLE: &str = "5d85687";
+
+/// Returns the output of `--help` for a command, or `None` if the command does not exist.
 fn help(args: &[&str]) -> Option<String> {
     let output = Command::new(program()).args(args).arg("--help").env("COLUMNS", "100").output();
     let output = output.unwrap();
@@ -74,6 +78,7 @@ fn collect_options(options: &mut BTreeSet<String>, args: &[&str]) {
     options.insert(name);
 }
 
+/// Lists every command, option and argument that the help shows, in the format of `options.txt`.
 pub(crate) fn options() -> BTreeSet<String> {
     let mut options = BTreeSet::new();
     collect_options(&mut options, &[]);
@@ -125,9 +130,11 @@ fn first_readme_scripts(readme: &str) -> Vec<String> {
 
     let node = section("You want to see");
     let end = "cd /\nuo2cb umount /tmp/o2cb\n";
-    let user = format!("541cf0a, user heartbeat\n{node}{}{end}", section("You write a cluster stack"));
+    let user =
+        format!("{FIRST_RELEASE}, user heartbeat\n{node}{}{end}", section("You write a cluster stack"));
     let node = node.replace(" --heartbeat-mode user", "");
-    let disk = format!("541cf0a, disk heartbeat\n{node}{}{end}", section("You want nodes that heartbeat"));
+    let disk =
+        format!("{FIRST_RELEASE}, disk heartbeat\n{node}{}{end}", section("You want nodes that heartbeat"));
     vec![user, disk]
 }
 
@@ -140,7 +147,7 @@ fn readme(release: &str) -> String {
 fn commands_of_the_readme_work() {
     let mounts_own_tree =
         |section: &&str| section.contains("uo2cb umount ") && !section.contains("uo2cb lab");
-    let mut sections = first_readme_scripts(&readme("541cf0a"));
+    let mut sections = first_readme_scripts(&readme(FIRST_RELEASE));
     for release in &RELEASED[1..] {
         sections.extend(readme(release).split("## ").filter(mounts_own_tree).map(str::to_owned));
     }
@@ -156,7 +163,7 @@ fn sandbox_commands_of_the_readme_work() {
         return skip(&format!("package ocfs2-tools: {why}"));
     }
 
-    let readme = readme("5d85687");
+    let readme = readme(RELEASE_WITH_MKFS_EXAMPLE);
     let section = readme.split("## ").find(|section| section.contains("mkfs.ocfs2")).unwrap();
     run_sections(&[section.to_owned()]);
 }

@@ -70,10 +70,16 @@ pub(crate) fn add_keys(keys: &mut BTreeSet<String>, at: &str, value: &Value) {
     }
 
     match value {
-        Value::Array(all) => all.iter().for_each(|value| add_keys(keys, &format!("{at}[]"), value)),
+        Value::Array(elements) => {
+            for element in elements {
+                add_keys(keys, &format!("{at}[]"), element);
+            }
+        }
         Value::Object(members) => {
             let dot = if at.ends_with(' ') { "" } else { "." };
-            members.iter().for_each(|(key, value)| add_keys(keys, &format!("{at}{dot}{key}"), value));
+            for (key, value) in members {
+                add_keys(keys, &format!("{at}{dot}{key}"), value);
+            }
         }
         _ => {}
     }

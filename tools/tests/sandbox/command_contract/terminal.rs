@@ -18,7 +18,7 @@ fn interact(terminal: &mut Terminal, steps: &[(&str, &str)]) {
     }
 }
 
-/// `run` is the shell's command line up to the command.
+/// Checks that one Ctrl-C delivers exactly one SIGINT. `run` is the prefix that launches the command.
 fn ctrl_c_arrives_once(terminal: &mut Terminal, run: &str) {
     // The second counter leaves the foreground group, as timeout(1) does.
     for mode in ["linger", "leave-group linger"] {

@@ -42,6 +42,7 @@ fn commands_leave_no_zombies_under_a_pid_1_that_does_not_reap() {
         {
             let script = format!("for _ in 1 2 3; do uo2cb {command} -- true; done; ps -e -o ppid=,stat=");
             let processes = ok(&mut container.shell(&script));
+            // Count the zombies whose parent is PID 1.
             let count = processes.lines().filter(|line| line.trim_start().starts_with("1 Z")).count();
             if count > previous_count {
                 zombies.push(format!("{} after `{command}` with {options}", count - previous_count));

@@ -155,7 +155,8 @@ fn the_check_catches_a_stack_that_never_fences(job: &Job) {
     assert_contains_all(&out, &["\nnot tested: network faults", "\nPASS "]);
 
     let failing = format!("{check} --json --runs 3 --jobs 1 --seed 1 --faults pause -- ./buggy.py");
-    let result: CheckResult = serde_json::from_str(&expect_exit(&mut job.shell(&failing), 1).0).unwrap();
+    let (json, _) = expect_exit(&mut job.shell(&failing), 1);
+    let result: CheckResult = serde_json::from_str(&json).unwrap();
     assert_eq!(result.broken[0].rule, "alive", "{result:?}");
     assert!(result.untested.is_some(), "{result:?}");
 

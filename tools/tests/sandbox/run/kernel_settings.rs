@@ -169,6 +169,8 @@ struct Identity {
 }
 
 impl Identity {
+    /// Reads the identity that a command sees on a lab node.
+    ///
     /// `node` is a node's number, optionally followed by options of `lab run`.
     fn of(labs: &Labs, node: &str) -> Self {
         let probe = "cat /proc/sys/kernel/random/boot_id

@@ -121,7 +121,8 @@ fn sandboxes_can_share_a_network(user: User) {
     let host_network = fs::read_link("/proc/self/ns/net").unwrap();
     let network = |net: &str| {
         let (_env, mut command) = user.command(&["--net", net, "--", "readlink", "/proc/self/ns/net"]);
-        expect_exit(&mut command, 0).0
+        let (stdout, _) = expect_exit(&mut command, 0);
+        stdout
     };
 
     let shared = network(&net);

@@ -16,6 +16,9 @@ use uo2cb_test_support::create_executable;
 /// The output of `stat -f -c %t` for configfs.
 const CONFIGFS: &str = "62656570\n";
 
+/// The output of `stat -f -c %t` for procfs.
+const PROCFS: &str = "9fa0\n";
+
 /// A helper program that calls statfs(2) in ways that no shell command does.
 const PROBE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/sandbox/statfs/ask");
 
@@ -59,6 +62,7 @@ impl Fixture {
         text(&output.stdout) + &text(&output.stderr)
     }
 
+    /// Like [`Self::sh`], but without the emulation.
     fn sh_unfiltered(&self, line: &str) -> String {
         let output = self.env.shell(line).output().unwrap();
         text(&output.stdout) + &text(&output.stderr)

@@ -1,4 +1,6 @@
 //! Callers that run as another user or in other namespaces.
+//!
+//! `./ask path PATH` calls statfs(2) and prints the file system's magic number or the name of the error.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -6,7 +8,7 @@ use std::path::Path;
 
 use uo2cb_test_support::create_executable;
 
-use super::{CONFIGFS, Fixture};
+use super::{CONFIGFS, Fixture, PROCFS};
 use crate::common::{AS_NOBODY, is_root};
 
 /// When root runs the statfs(2) emulation, setuid programs must keep their privileges. The kernel's
@@ -59,7 +61,7 @@ fn paths_resolve_in_the_callers_root_and_namespace() {
     create_executable::copy(&fixture.env.path("ask"), &jail.join("ask"));
     symlink("/config/cluster", jail.join("etc/link")).unwrap();
 
-    let root = fixture.sh_unfiltered("./ask path jail");
+    let jail_magic = fixture.sh_unfiltered("./ask path jail");
     let binds = "mount --bind config jail/config; mount --bind /usr jail/usr";
     let in_namespace = |line: &str| fixture.sh(&format!("unshare -m sh -c '{binds}; {line}'"));
 
@@ -67,29 +69,29 @@ fn paths_resolve_in_the_callers_root_and_namespace() {
     let in_tree = "cd jail/config/cluster; ../../ask";
     let deep_in_tree = "cd jail/config/cluster/c/node; ../../../../ask";
     let in_detached_tree = "all=$PWD; cd jail/config; umount -l .; $all/ask";
-    for (ask, path, expected) in [
+    for (probe, path, expected) in [
         (in_chroot, "/config", CONFIGFS),
         (in_chroot, "config", CONFIGFS),
         (in_chroot, "/../../config/", CONFIGFS),
         (in_chroot, "/etc/link", CONFIGFS),
-        (in_chroot, "/config/..", &root),
+        (in_chroot, "/config/..", &jail_magic),
         (in_chroot, "/config/cluster/../../config", CONFIGFS),
-        (in_chroot, "/config/x/../../../..", &root),
-        (in_chroot, "/etc", &root),
+        (in_chroot, "/config/x/../../../..", &jail_magic),
+        (in_chroot, "/etc", &jail_magic),
         (in_chroot, "/config/../missing", "ENOENT\n"),
         (in_chroot, "/jail/config", "ENOENT\n"),
         (in_tree, ".", CONFIGFS),
         (in_tree, "..", CONFIGFS),
-        (in_tree, "../..", &root),
+        (in_tree, "../..", &jail_magic),
         (in_tree, "../../config", CONFIGFS),
         (in_tree, "../../../config", CONFIGFS),
-        (deep_in_tree, "../../../..", &root),
+        (deep_in_tree, "../../../..", &jail_magic),
         (deep_in_tree, "../../../../config", CONFIGFS),
         (in_detached_tree, ".", CONFIGFS),
         (in_detached_tree, "..", CONFIGFS),
         (in_detached_tree, "cluster/..", CONFIGFS),
     ] {
-        let line = format!("{ask} path {path}");
+        let line = format!("{probe} path {path}");
         assert_eq!(in_namespace(&line), expected, "{line}");
     }
 
@@ -97,7 +99,7 @@ fn paths_resolve_in_the_callers_root_and_namespace() {
         ("config", CONFIGFS),
         ("/proc/self/cwd/config", CONFIGFS),
         ("/proc/1/cwd/config", CONFIGFS),
-        ("/proc/self/fd", "9fa0\n"),
+        ("/proc/self/fd", PROCFS),
     ] {
         let line = format!("unshare -pf --mount-proc ./ask path {path}");
         assert_eq!(fixture.sh(&line), expected, "{line}");
