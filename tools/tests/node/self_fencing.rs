@@ -145,13 +145,13 @@ fn a_fence_unmounts_when_the_stderr_file_hangs() {
 #[ignore = "host tier: needs root, to switch to another user"]
 fn hung_directory_in_path_does_not_delay_a_fence() {
     let Some(env) = TestEnv::for_nobody("a PATH that hangs while a node is fenced") else { return };
-    let other = TestEnv::owned_by_nobody();
+    let hung = TestEnv::owned_by_nobody();
     let third = TestEnv::owned_by_nobody();
-    other.ok("mount config");
-    let stopped = other.pid();
+    hung.ok("mount config");
+    let stopped = hung.pid();
 
     write_fence_program(&env.path("fenced"), &env.path("result"), "");
-    let dirs = [&other.mount, env.dir.path()].map(|dir| dir.display().to_string());
+    let dirs = [&hung.mount, env.dir.path()].map(|dir| dir.display().to_string());
     let path = format!("{}:{}", dirs.join(":"), std::env::var("PATH").unwrap());
     let options = "--log log --fence exec fenced --panic-at main";
     let mut daemon = Daemon::spawn(env, options, |command| _ = command.env("PATH", &path));
@@ -159,7 +159,7 @@ fn hung_directory_in_path_does_not_delay_a_fence() {
 
     kill(stopped, libc::SIGSTOP);
     // Put /usr/bin first, so that fusermount3 is found before the hung directory.
-    let path = format!("/usr/bin:{}", other.mount.display());
+    let path = format!("/usr/bin:{}", hung.mount.display());
     let refused = third.command("mount config --fence exec fenced").env("PATH", path).output();
 
     kill(daemon.pid(), libc::SIGTERM);
@@ -169,7 +169,7 @@ fn hung_directory_in_path_does_not_delay_a_fence() {
     });
     until("fence program or timeout", || daemon.result_file().exists() || begin.elapsed() > FENCE_TIMEOUT);
     kill(stopped, libc::SIGCONT);
-    other.ok("umount config");
+    hung.ok("umount config");
 
     let status = daemon.child.try_wait().unwrap().expect("the daemon has exited");
     assert_eq!(status.code(), Some(uo2cb::CRASH_STATUS), "{status}");
@@ -508,8 +508,8 @@ fn assert_status_reports_the_fence(daemon: &Daemon) {
 
 #[test]
 fn daemon_does_not_wait_for_the_fence_program() {
-    let then = "echo $$ >pid.new; mv pid.new pid; exec sleep 1000";
-    let Some(mut daemon) = start_with_fence_program(PANIC_ON_SIGTERM, then) else { return };
+    let script = "echo $$ >pid.new; mv pid.new pid; exec sleep 1000";
+    let Some(mut daemon) = start_with_fence_program(PANIC_ON_SIGTERM, script) else { return };
     daemon.trigger_fence();
     until("the fence program runs", || daemon.env.path("pid").exists());
     // The program outlives the daemon, in a session of its own.
@@ -572,9 +572,9 @@ fn fence_runs_the_program_that_was_opened_at_startup() {
         if removed {
             fs::remove_file(&program).unwrap();
         } else {
-            let other = program.with_extension("new");
-            write_fence_program(&other, &daemon.env.path("wrong"), "");
-            fs::rename(other, &program).unwrap();
+            let replacement = program.with_extension("new");
+            write_fence_program(&replacement, &daemon.env.path("wrong"), "");
+            fs::rename(replacement, &program).unwrap();
         }
 
         daemon.trigger_fence();

@@ -159,9 +159,9 @@ fn unresponsive_mounts_are_probed_in_parallel() {
 #[ignore = "host tier: keeps all CPUs busy"]
 fn hung_directory_times_out_on_a_busy_host() {
     let Some(env) = TestEnv::mountable() else { return };
-    let other = TestEnv::new();
-    other.ok("mount config");
-    let stopped = other.pid();
+    let hung = TestEnv::new();
+    hung.ok("mount config");
+    let stopped = hung.pid();
     kill(stopped, libc::SIGSTOP);
 
     let stop = AtomicBool::new(false);
@@ -175,7 +175,7 @@ fn hung_directory_times_out_on_a_busy_host() {
         }
 
         let begin = Instant::now();
-        let output = env.run(&format!("mount {}/cluster/c", other.mount.display()));
+        let output = env.run(&format!("mount {}/cluster/c", hung.mount.display()));
         let took = begin.elapsed();
         stop.store(true, Ordering::Relaxed);
 
@@ -186,7 +186,7 @@ fn hung_directory_times_out_on_a_busy_host() {
     });
 
     kill(stopped, libc::SIGCONT);
-    other.ok("umount config");
+    hung.ok("umount config");
 }
 
 /// Simulates a daemon that hangs after it has acknowledged a stop request.

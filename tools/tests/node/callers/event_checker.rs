@@ -34,8 +34,8 @@ impl EventLog {
         let text = |value: &Value| value.as_str().unwrap().to_owned();
         let member = (text(&event["region"]), text(&event["node"]["name"]));
         let up = event["edge"] == "up";
-        let new = if up { self.up.insert(member.clone()) } else { self.up.remove(&member) };
-        assert!(new, "duplicate event: {event}");
+        let changed = if up { self.up.insert(member.clone()) } else { self.up.remove(&member) };
+        assert!(changed, "duplicate event: {event}");
         *self.changes.entry((member, up)).or_default() += 1;
     }
 }

@@ -11,7 +11,7 @@ use uo2cb_test_support::poll::TIMEOUT;
 use uo2cb_test_support::rng::Rng;
 
 use crate::node::callers::event_checker::{Member, Watcher, member};
-use crate::node::callers::worker::{self, is_below};
+use crate::node::callers::worker::{self, is_removed_with};
 
 /// The longest time that a worker's call may take. It is generous, because the host may be busy.
 const MAX_CALL_TIME: Duration = Duration::from_secs(20);
@@ -117,13 +117,13 @@ impl Workers {
     /// Lets the workers run, and kills and replaces them at random.
     pub(crate) fn work(&mut self, time: Duration, watcher: &Watcher) {
         let end = Instant::now() + time;
-        let mut kill = Instant::now();
+        let mut next_kill = Instant::now();
         while Instant::now() < end {
-            self.listen(kill.min(end), Some(watcher));
-            if Instant::now() >= kill {
+            self.listen(next_kill.min(end), Some(watcher));
+            if Instant::now() >= next_kill {
                 let target = self.rng.below(self.workers.len() as u64) as usize;
                 self.kill(target);
-                kill = Instant::now() + Duration::from_millis(10 + self.rng.below(120));
+                next_kill = Instant::now() + Duration::from_millis(10 + self.rng.below(120));
             }
         }
     }
@@ -163,7 +163,7 @@ impl Workers {
         loop {
             let remaining = end.saturating_duration_since(Instant::now());
             match self.lines.recv_timeout(remaining) {
-                Ok((number, Some(line))) => self.line(number, &line, watcher),
+                Ok((number, Some(line))) => self.on_line(number, &line, watcher),
                 Ok((number, None)) => self.on_exit(number),
                 Err(RecvTimeoutError::Timeout) => break,
                 Err(RecvTimeoutError::Disconnected) => unreachable!("a sender is kept"),
@@ -179,7 +179,7 @@ impl Workers {
         }
     }
 
-    fn line(&mut self, number: usize, line: &str, watcher: Option<&Watcher>) {
+    fn on_line(&mut self, number: usize, line: &str, watcher: Option<&Watcher>) {
         let worker = &mut self.workers[number];
         worker.last_line = Instant::now();
 
@@ -196,7 +196,7 @@ impl Workers {
             }
             "-" => {
                 worker.in_flight = None;
-                worker.objects.retain(|name| !is_below(name, rest));
+                worker.objects.retain(|name| !is_removed_with(name, rest));
                 self.check_event(rest, false, watcher);
             }
             "gone" => worker.final_line = Some(line.to_owned()),
@@ -219,8 +219,8 @@ impl Workers {
         let previous = std::mem::replace(&mut worker.objects, found.clone());
 
         for name in previous.symmetric_difference(&found) {
-            let unsure = in_flight.as_ref().is_some_and(|in_flight| is_below(name, in_flight));
-            assert!(unsure, "process {number}: {name} has changed; interrupted call: {in_flight:?}");
+            let may_differ = in_flight.as_ref().is_some_and(|in_flight| is_removed_with(name, in_flight));
+            assert!(may_differ, "process {number}: {name} has changed; interrupted call: {in_flight:?}");
             self.check_event(name, found.contains(name), watcher);
         }
     }

@@ -44,8 +44,8 @@ fn a_node_that_loses_half_of_its_regions_is_fenced() {
 
     // Add a peer. A lone node would extend its write timeout instead of self-fencing.
     let dead_ms = DEAD_THRESHOLD * 2000;
-    let other = move |seq| encode_slot(Block { seq, node: 1, generation: 1, dead_ms });
-    let _peer = FakePeer::on(disks.iter().map(NamedTempFile::path), 2, other).unwrap();
+    let peer_slot = move |seq| encode_slot(Block { seq, node: 1, generation: 1, dead_ms });
+    let _peer = FakePeer::on(disks.iter().map(NamedTempFile::path), 2, peer_slot).unwrap();
 
     let debug = daemon.env.path("debug");
     let read_debugfs =
@@ -89,8 +89,8 @@ fn a_node_that_loses_half_of_its_regions_is_fenced() {
     }
 
     let device = disks[0].path().file_name().unwrap().to_str().unwrap();
-    let first = format!("Heartbeat write timeout to device {device} ");
-    let lines: Vec<_> = log.lines().filter(|line| line.contains(&first)).collect();
+    let message = format!("Heartbeat write timeout to device {device} ");
+    let lines: Vec<_> = log.lines().filter(|line| line.contains(&message)).collect();
     assert_eq!(lines.len(), 1, "{log}");
     assert_timeout_in_range(lines[0], " after ");
 }

@@ -78,11 +78,11 @@ fn add_node(dir: &Path, number: u64, port: u16) -> io::Result<()> {
 }
 
 fn walk(path: &Path, lines: &mut Vec<String>) {
-    let found = fs::symlink_metadata(path).unwrap();
-    let content = if found.is_file() { fs::read_to_string(path).ok() } else { None };
-    let inode = (found.mode(), found.uid(), found.gid(), found.nlink());
+    let metadata = fs::symlink_metadata(path).unwrap();
+    let content = if metadata.is_file() { fs::read_to_string(path).ok() } else { None };
+    let inode = (metadata.mode(), metadata.uid(), metadata.gid(), metadata.nlink());
     lines.push(format!("{path:?} {inode:?} {content:?} {:?}", fs::read_link(path).ok()));
-    if found.is_dir() {
+    if metadata.is_dir() {
         for entry in fs::read_dir(path).unwrap() {
             walk(&entry.unwrap().path(), lines);
         }
@@ -127,8 +127,8 @@ fn a_node_that_was_reset_equals_a_new_one() {
         env.ok(&format!("mount config --sysfs sys --debugfs debug {options}"));
         let run = || [observe(&env), operate(&env, seed, port), observe(&env)];
 
-        let new = run();
-        let [before, _, after] = &new;
+        let when_new = run();
+        let [before, _, after] = &when_new;
         assert_ne!(before, after, "the operations of seed {seed} changed nothing");
         for round in 1..=2 {
             operate(&env, seed + round * SEEDS, port);
@@ -136,11 +136,11 @@ fn a_node_that_was_reset_equals_a_new_one() {
             observe(&env);
             env.client().reset().unwrap();
 
-            let again = run();
-            for (expected, actual) in new.iter().flatten().zip(again.iter().flatten()) {
+            let after_reset = run();
+            for (expected, actual) in when_new.iter().flatten().zip(after_reset.iter().flatten()) {
                 assert_eq!(expected, actual, "seed {seed}, round {round}");
             }
-            assert_eq!(new, again);
+            assert_eq!(when_new, after_reset);
         }
     }
 }

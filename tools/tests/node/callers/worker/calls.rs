@@ -8,7 +8,7 @@ use std::path::Path;
 
 use rustix::io::Errno;
 
-use super::{SHARED, SHARED_NODE, Step, Stop, Worker, is_below, report};
+use super::{SHARED, SHARED_NODE, Step, Stop, Worker, is_removed_with, report};
 
 /// How many nodes and regions each worker has.
 const NODES: u64 = 3;
@@ -43,15 +43,15 @@ impl Worker {
         let index = self.rng.below(NODES);
         let node = self.node(index);
         let region = self.rng.below(REGIONS + 1);
-        let own = region < REGIONS;
+        let is_own_region = region < REGIONS;
         let region = self.region(region);
 
         match self.rng.below(100) {
             0..12 => self.mkdir(&node),
             12..18 => self.set_number(index),
             18..24 => self.rmdir(&node),
-            24..30 if own => self.mkdir(&region),
-            30..34 if own => self.rmdir(&region),
+            24..30 if is_own_region => self.mkdir(&region),
+            30..34 if is_own_region => self.rmdir(&region),
             34..56 => self.link(&region, &node),
             56..76 => self.unlink(&region, &node),
             76..82 => self.list(&region),
@@ -85,7 +85,7 @@ impl Worker {
             self.objects.insert(name.to_owned());
             report(&format!("+ {name}"));
         } else {
-            self.objects.retain(|other| !is_below(other, name));
+            self.objects.retain(|other| !is_removed_with(other, name));
             report(&format!("- {name}"));
         }
         Ok(())
@@ -179,17 +179,17 @@ impl Worker {
     /// Lists this worker's symlinks in a region.
     fn links(&mut self, region: &str) -> Step<Result<BTreeSet<String>, Errno>> {
         let path = self.root.join(region);
-        let own = format!("w{}-", self.number);
+        let own_prefix = format!("w{}-", self.number);
         let name = |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
         let names = self.timed(|| fs::read_dir(&path)?.map(name).collect::<io::Result<Vec<_>>>())?;
-        let link = |name: &String| name.starts_with(&own).then(|| format!("{region}/{name}"));
+        let link = |name: &String| name.starts_with(&own_prefix).then(|| format!("{region}/{name}"));
         Ok(names.map(|names| names.iter().filter_map(link).collect()))
     }
 
     fn list(&mut self, region: &str) -> Step {
         let below = format!("{region}/");
-        let own = self.objects.iter().filter(|name| name.starts_with(&below)).cloned().collect();
-        let expected = if self.has(region) { Ok(own) } else { Err(Errno::NOENT) };
+        let own_links = self.objects.iter().filter(|name| name.starts_with(&below)).cloned().collect();
+        let expected = if self.has(region) { Ok(own_links) } else { Err(Errno::NOENT) };
         let links = self.links(region)?;
         expect_eq(region, &links, &expected)
     }

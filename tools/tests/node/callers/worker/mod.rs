@@ -130,8 +130,8 @@ impl Worker {
     }
 }
 
-/// Whether removing the object `above` also removes the object `name`. Removing an object removes the object
+/// Whether removing the object `removed` also removes the object `name`. Removing an object removes the object
 /// itself. Removing a node also removes its number, which is tracked as the object `NODE#`.
-pub(crate) fn is_below(name: &str, above: &str) -> bool {
-    matches!(name.strip_prefix(above), Some("" | "#"))
+pub(crate) fn is_removed_with(name: &str, removed: &str) -> bool {
+    matches!(name.strip_prefix(removed), Some("" | "#"))
 }
