@@ -83,7 +83,8 @@ fn bad_rules_are_rejected_and_unused_ones_are_reported() {
 
     let mut run = labs.command("run --call-fault mkdir:*=EIO@2 -- mkdir /sys/kernel/config/cluster/c");
     let warning = "uo2cb: the call fault mkdir:*=EIO@2 was never injected; only 1 call matched\n";
-    assert_eq!(expect_exit(&mut run, 0).1, warning);
+    let (_, stderr) = expect_exit(&mut run, 0);
+    assert_eq!(stderr, warning);
 
     labs.ok("lab up --nodes 2 --mode user");
     labs.ok("lab call-fault all mkdir:A=EPERM");
@@ -120,7 +121,8 @@ fn one_command_adds_all_of_its_long_rules_or_none() {
     let rule_count =
         || serde_json::from_str::<CallFaults>(&env.ok("call-fault --json")).unwrap().call_faults.len();
 
-    assert_contains_all(&env.expect_exit(&format!("call-fault {}", rules(65)), 1).1, &["at most 64"]);
+    let (_, stderr) = env.expect_exit(&format!("call-fault {}", rules(65)), 1);
+    assert_contains_all(&stderr, &["at most 64"]);
     assert_eq!(rule_count(), 0);
 
     env.ok(&format!("call-fault {}", rules(64)));

@@ -46,8 +46,9 @@ fn waits_for_nodes_to_go_up_and_down() {
     // n2 is up in R, but it counts as down in the misspelled region `r`. The wait succeeds and prints a
     // warning.
     let warning = "uo2cb: warning: region r does not exist (regions: R), so n2 counts as down\n";
-    for (condition, stderr) in [("down n2 r", warning), ("down n2 r --json", warning), ("down n1 R", "")] {
-        assert_eq!(env.expect_exit(&format!("wait {condition}"), 0).1, stderr, "{condition}");
+    for (condition, expected) in [("down n2 r", warning), ("down n2 r --json", warning), ("down n1 R", "")] {
+        let (_, stderr) = env.expect_exit(&format!("wait {condition}"), 0);
+        assert_eq!(stderr, expected, "{condition}");
     }
 
     let waiting =

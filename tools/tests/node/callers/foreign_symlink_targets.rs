@@ -90,7 +90,9 @@ impl HungMount {
 
     fn release(&self) {
         let waiting = self.waiting.lock().take();
-        waiting.into_iter().flatten().for_each(|reply| reply.error(fuser::Errno::ENOENT));
+        for reply in waiting.into_iter().flatten() {
+            reply.error(fuser::Errno::ENOENT);
+        }
     }
 
     fn has_pending_lookup(&self) -> bool {
@@ -143,7 +145,9 @@ fn two_trees_link_into_each_other() {
         }
     });
 
-    envs.iter().for_each(assert_responsive);
+    for env in &envs {
+        assert_responsive(env);
+    }
 }
 
 #[test]
@@ -156,7 +160,9 @@ fn a_target_on_a_hung_file_system_times_out() {
     // symlink(2) calls in the same directory wait for each other, so create each symlink in its own region
     // directory. Eight lookups exhaust the limit of one user.
     let regions: Vec<_> = (0..8).map(|n| env.at(&format!("cluster/c/heartbeat/r{n}"))).collect();
-    regions.iter().for_each(|region| fs::create_dir(region).unwrap());
+    for region in &regions {
+        fs::create_dir(region).unwrap();
+    }
     let results: Vec<_> = std::thread::scope(|scope| {
         let links = regions.iter().map(|region| || timed_ln(Path::new("/"), &target, &region.join("x")));
         let threads: Vec<_> = links.map(|link| scope.spawn(link)).collect();

@@ -38,14 +38,18 @@ impl Drop for Worker {
     }
 }
 
-type Line = (usize, Option<String>);
+/// A message from the thread that reads a worker's standard output.
+enum WorkerOutput {
+    Line { number: usize, line: String },
+    Closed { number: usize },
+}
 
 pub(crate) struct Workers {
     root: PathBuf,
     rng: Rng,
     workers: Vec<Worker>,
-    lines: Receiver<Line>,
-    sender: Sender<Line>,
+    lines: Receiver<WorkerOutput>,
+    sender: Sender<WorkerOutput>,
     /// How many times the workers reported each change of a symlink. The flag in the key is true for a
     /// creation and false for a removal.
     changes: BTreeMap<(Member, bool), u64>,
@@ -87,9 +91,9 @@ impl Workers {
             for line in
                 output.lines().map_while(Result::ok).skip_while(|line| worker::is_harness_header(line))
             {
-                let _ = sender.send((number, Some(line)));
+                let _ = sender.send(WorkerOutput::Line { number, line });
             }
-            let _ = sender.send((number, None));
+            let _ = sender.send(WorkerOutput::Closed { number });
         });
 
         Worker {
@@ -137,7 +141,10 @@ impl Workers {
             self.listen(Instant::now() + Duration::from_millis(20), Some(watcher));
         }
 
-        self.workers.iter_mut().for_each(|worker| worker.input = None);
+        // A worker stops when its standard input is closed.
+        for worker in &mut self.workers {
+            worker.input = None;
+        }
         self.wait(Some(watcher));
     }
 
@@ -159,12 +166,13 @@ impl Workers {
         }
     }
 
+    /// Processes the workers' output until `end`, and then checks that no worker hangs.
     fn listen(&mut self, end: Instant, watcher: Option<&Watcher>) {
         loop {
             let remaining = end.saturating_duration_since(Instant::now());
             match self.lines.recv_timeout(remaining) {
-                Ok((number, Some(line))) => self.on_line(number, &line, watcher),
-                Ok((number, None)) => self.on_exit(number),
+                Ok(WorkerOutput::Line { number, line }) => self.on_line(number, &line, watcher),
+                Ok(WorkerOutput::Closed { number }) => self.on_exit(number),
                 Err(RecvTimeoutError::Timeout) => break,
                 Err(RecvTimeoutError::Disconnected) => unreachable!("a sender is kept"),
             }
@@ -179,6 +187,7 @@ impl Workers {
         }
     }
 
+    /// Handles one line of the protocol that the `worker` module describes.
     fn on_line(&mut self, number: usize, line: &str, watcher: Option<&Watcher>) {
         let worker = &mut self.workers[number];
         worker.last_line = Instant::now();
@@ -186,7 +195,9 @@ impl Workers {
         let (tag, rest) = line.split_once(' ').unwrap_or((line, ""));
         match tag {
             "=" if rest.is_empty() => self.check_initial_scan(number, watcher),
-            "=" => drop(worker.found.insert(rest.to_owned())),
+            "=" => {
+                worker.found.insert(rest.to_owned());
+            }
             ">" => worker.in_flight = Some(rest.to_owned()),
             "." => worker.in_flight = None,
             "+" => {

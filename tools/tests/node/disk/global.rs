@@ -7,6 +7,8 @@ use uo2cb_test_support::heartbeat_peer::FakePeer;
 
 /// A dead threshold of 4 gives a write timeout of 6 s.
 const DEAD_THRESHOLD: u32 = 4;
+const WRITE_TIMEOUT_MS: u32 = 6000;
+const HEARTBEAT_PERIOD_MS: u32 = 2000;
 
 /// Asserts that `line` reports a plausible write timeout. The number of milliseconds follows `prefix`.
 ///
@@ -17,7 +19,51 @@ fn assert_timeout_in_range(line: &str, prefix: &str) {
     let number =
         line.split_once(prefix).and_then(|(_, rest)| rest.split_once(" milliseconds")).map(|(ms, _)| ms);
     let elapsed_ms: u32 = number.and_then(|ms| ms.parse().ok()).unwrap_or_else(|| panic!("no time: {line}"));
-    assert!((6000..11_000).contains(&elapsed_ms), "{line}");
+    assert!((WRITE_TIMEOUT_MS..WRITE_TIMEOUT_MS + 5000).contains(&elapsed_ms), "{line}");
+}
+
+fn read_debugfs(debugfs: &Path, file: &str) -> String {
+    fs::read_to_string(debugfs.join("o2hb").join(file)).unwrap().trim().to_owned()
+}
+
+/// The lists of region numbers in debugfs.
+struct Regions {
+    live: String,
+    quorum: String,
+    failed: String,
+}
+
+impl Regions {
+    fn read(debugfs: &Path) -> Self {
+        Self {
+            live: read_debugfs(debugfs, "live_regions"),
+            quorum: read_debugfs(debugfs, "quorum_regions"),
+            failed: read_debugfs(debugfs, "failed_regions"),
+        }
+    }
+}
+
+/// Creates the regions R0 to R3, and returns a disk for each.
+fn create_regions(daemon: &Daemon) -> [NamedTempFile; 4] {
+    let disks = [0; 4].map(|_| disk());
+    for (region, disk) in disks.iter().enumerate() {
+        daemon.create_region(&format!("R{region}"));
+        // A region becomes steady sooner if the local slot has been used before.
+        let used = encode_slot(Block { seq: 1, ..Block::default() });
+        disk.as_file().write_all_at(&used, 512).unwrap();
+    }
+    disks
+}
+
+/// Starts the regions, and waits until all are steady. The pauses after R0 and R1 separate their failures.
+fn start_regions(daemon: &Daemon, disks: &[NamedTempFile; 4]) {
+    thread::scope(|scope| {
+        for (region, pause_secs) in [(0, 8), (1, 4), (2, 0), (3, 0)] {
+            let disk = disks[region].path();
+            scope.spawn(move || daemon.start_region(&format!("R{region}"), disk));
+            thread::sleep(Duration::from_secs(pause_secs));
+        }
+    });
 }
 
 #[test]
@@ -34,48 +80,35 @@ fn a_node_that_loses_half_of_its_regions_is_fenced() {
     fs::remove_dir(daemon.at("cluster/c/heartbeat/R")).unwrap();
     fs::write(daemon.at("cluster/c/heartbeat/mode"), "global").unwrap();
 
-    let disks = [0; 4].map(|_| disk());
-    for (region, disk) in disks.iter().enumerate() {
-        daemon.create_region(&format!("R{region}"));
-        // A region becomes steady sooner if the local slot has been used before.
-        let used = encode_slot(Block { seq: 1, ..Block::default() });
-        disk.as_file().write_all_at(&used, 512).unwrap();
-    }
+    let disks = create_regions(&daemon);
 
     // Add a peer. A lone node would extend its write timeout instead of self-fencing.
-    let dead_ms = DEAD_THRESHOLD * 2000;
+    let dead_ms = DEAD_THRESHOLD * HEARTBEAT_PERIOD_MS;
     let peer_slot = move |seq| encode_slot(Block { seq, node: 1, generation: 1, dead_ms });
     let _peer = FakePeer::on(disks.iter().map(NamedTempFile::path), 2, peer_slot).unwrap();
 
     let debug = daemon.env.path("debug");
-    let read_debugfs =
-        |file: &str| fs::read_to_string(debug.join("o2hb").join(file)).unwrap().trim().to_owned();
-    let sets = || ["live_regions", "quorum_regions", "failed_regions"].map(read_debugfs);
 
-    thread::scope(|scope| {
-        for (region, wait) in [(0, 8), (1, 4), (2, 0), (3, 0)] {
-            let daemon = &daemon;
-            let disk = disks[region].path();
-            scope.spawn(move || daemon.start_region(&format!("R{region}"), disk));
-            thread::sleep(Duration::from_secs(wait));
-        }
+    start_regions(&daemon, &disks);
+    until("a quorum of four", || {
+        let regions = Regions::read(&debug);
+        regions.live == "0 1 2 3" && regions.quorum == "0 1 2 3" && regions.failed.is_empty()
     });
-    until("a quorum of four", || sets() == ["0 1 2 3", "0 1 2 3", ""]);
 
-    let ([live_regions, quorum_regions, failed_regions], live, elapsed_ms) =
-        until_some("a region has failed", || {
-            let sets = sets();
-            let live = read_debugfs("livenodes");
-            let elapsed_ms = read_debugfs("R0/elapsed_time_in_ms");
-            let [.., failed] = &sets;
-            if failed.is_empty() { None } else { Some((sets, live, elapsed_ms)) }
-        });
-    assert_eq!(live_regions, "0 1 2 3");
-    assert_eq!(quorum_regions, "0 1 2 3");
-    assert_eq!(failed_regions, "0");
-    assert!(elapsed_ms.parse::<u32>().unwrap() >= 6000, "{elapsed_ms}");
-    assert_eq!(live, "0 1", "no node is declared dead");
+    // The node survives the failure of R0.
+    let regions = until_some("a region has failed", || {
+        let regions = Regions::read(&debug);
+        if regions.failed.is_empty() { None } else { Some(regions) }
+    });
+    let live_nodes = read_debugfs(&debug, "livenodes");
+    let elapsed_ms = read_debugfs(&debug, "R0/elapsed_time_in_ms");
+    assert_eq!(regions.live, "0 1 2 3");
+    assert_eq!(regions.quorum, "0 1 2 3");
+    assert_eq!(regions.failed, "0");
+    assert!(elapsed_ms.parse::<u32>().unwrap() >= WRITE_TIMEOUT_MS, "{elapsed_ms}");
+    assert_eq!(live_nodes, "0 1", "no node is declared dead");
 
+    // With R1, half of the regions have failed.
     assert_eq!(daemon.wait_for_exit().code(), Some(uo2cb::CRASH_STATUS));
     let stderr = daemon.stderr();
     let log = daemon.log();
@@ -88,6 +121,7 @@ fn a_node_that_loses_half_of_its_regions_is_fenced() {
         assert_ne!(Block::decode(own_slot).block.generation, 0, "a fenced node must not record a clean stop");
     }
 
+    // The timeout of R0 was logged once.
     let device = disks[0].path().file_name().unwrap().to_str().unwrap();
     let message = format!("Heartbeat write timeout to device {device} ");
     let lines: Vec<_> = log.lines().filter(|line| line.contains(&message)).collect();

@@ -15,6 +15,32 @@ const SEEDS: u64 = 8;
 const OPERATIONS: usize = 150;
 const TREES: [&str; 3] = ["config", "sys", "debug"];
 
+enum Operation {
+    CreateCluster,
+    AddNode,
+    CreateRegion,
+    ChangeLink,
+    RemoveDir,
+    Chmod,
+    Chgrp,
+    Write,
+}
+
+impl Operation {
+    fn random(rng: &mut Rng) -> Self {
+        match rng.below(12) {
+            0 => Self::CreateCluster,
+            1 | 2 => Self::AddNode,
+            3 => Self::CreateRegion,
+            4 => Self::ChangeLink,
+            5 => Self::RemoveDir,
+            6 => Self::Chmod,
+            7 => Self::Chgrp,
+            _ => Self::Write,
+        }
+    }
+}
+
 /// Applies random operations to the trees, and returns each one with its result.
 fn operate(env: &TestEnv, seed: u64, port: u16) -> Vec<String> {
     let mut rng = Rng::new(seed);
@@ -25,6 +51,7 @@ fn operate(env: &TestEnv, seed: u64, port: u16) -> Vec<String> {
         let node = format!("{cluster}/node/n{number}");
         let region = format!("{cluster}/heartbeat/{}", rng.pick(&["R", "S"]));
         let link = format!("{region}/n{number}");
+
         let settings = [
             ("config/cluster/heartbeat_mode".to_owned(), rng.pick(&["user", "disk"])),
             ("sys/fs/ocfs2/cluster_stack".to_owned(), rng.pick(&["pcmk", "o2cb", "x"])),
@@ -47,23 +74,27 @@ fn operate(env: &TestEnv, seed: u64, port: u16) -> Vec<String> {
             &node,
         ]);
 
-        let (operation, result) = match rng.below(12) {
-            0 => (format!("mkdir {cluster}"), fs::create_dir(env.path(cluster))),
-            1 | 2 => (format!("add {node}"), add_node(&env.path(&node), number, port)),
-            3 => (format!("mkdir {region}"), fs::create_dir(env.path(&region))),
+        let (operation, result) = match Operation::random(&mut rng) {
+            Operation::CreateCluster => (format!("mkdir {cluster}"), fs::create_dir(env.path(cluster))),
+            Operation::AddNode => (format!("add {node}"), add_node(&env.path(&node), number, port)),
+            Operation::CreateRegion => (format!("mkdir {region}"), fs::create_dir(env.path(&region))),
             // With only the local node up, no connection attempts make the status depend on the time.
-            4 if number == 1 => (format!("symlink {link}"), symlink(env.path(&node), env.path(&link))),
-            4 => (format!("unlink {region}/n1"), fs::remove_file(env.path(&region).join("n1"))),
-            5 => {
+            Operation::ChangeLink if number == 1 => {
+                (format!("symlink {link}"), symlink(env.path(&node), env.path(&link)))
+            }
+            Operation::ChangeLink => {
+                (format!("unlink {region}/n1"), fs::remove_file(env.path(&region).join("n1")))
+            }
+            Operation::RemoveDir => {
                 let dir = rng.pick(&[cluster, &node, &region]);
                 (format!("rmdir {dir}"), fs::remove_dir(env.path(dir)))
             }
-            6 => {
+            Operation::Chmod => {
                 let mode = Permissions::from_mode(0o700 | rng.below(0o100) as u32);
                 (format!("chmod {inode}"), fs::set_permissions(env.path(inode), mode))
             }
-            7 => (format!("chgrp {inode}"), chown(env.path(inode), None, Some(7))),
-            _ => (format!("write {value} {setting}"), fs::write(env.path(setting), value)),
+            Operation::Chgrp => (format!("chgrp {inode}"), chown(env.path(inode), None, Some(7))),
+            Operation::Write => (format!("write {value} {setting}"), fs::write(env.path(setting), value)),
         };
         results.push(format!("{operation}: {:?}", result.map_err(|error| error.raw_os_error())));
     }
@@ -77,6 +108,7 @@ fn add_node(dir: &Path, number: u64, port: u16) -> io::Result<()> {
     fs::write(dir.join("num"), number.to_string())
 }
 
+/// Appends a line with the metadata and content of `path`, and of everything below it.
 fn walk(path: &Path, lines: &mut Vec<String>) {
     let metadata = fs::symlink_metadata(path).unwrap();
     let content = if metadata.is_file() { fs::read_to_string(path).ok() } else { None };
@@ -100,7 +132,7 @@ fn remove_times(value: &mut Value) {
     }
 }
 
-/// The trees and the status.
+/// Describes the node's status, without times, and its trees as lines that can be compared.
 fn observe(env: &TestEnv) -> Vec<String> {
     let mut status = env.client().status().unwrap();
     remove_times(&mut status);

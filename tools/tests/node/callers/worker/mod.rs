@@ -101,12 +101,15 @@ fn report(line: &str) {
 impl Worker {
     fn run(&mut self) -> Step {
         self.objects = self.scan()?;
-        self.objects.iter().for_each(|name| report(&format!("= {name}")));
+        for name in &self.objects {
+            report(&format!("= {name}"));
+        }
         report("=");
 
         let stop_requested = Arc::new(AtomicBool::new(false));
         let end = Arc::clone(&stop_requested);
         std::thread::spawn(move || {
+            // The test closes standard input to stop the worker.
             io::stdin().lines().for_each(drop);
             end.store(true, Ordering::Relaxed);
         });
@@ -117,6 +120,7 @@ impl Worker {
         Ok(())
     }
 
+    /// Makes a call and keeps track of the slowest one. Stops the worker if the server has exited.
     fn timed<T>(&mut self, call: impl FnOnce() -> io::Result<T>) -> Step<Result<T, Errno>> {
         let start = Instant::now();
         let result = call();
