@@ -10,11 +10,12 @@ use serde_json::json;
 use uo2cb_test_support::port::reserve;
 
 /// The lowest limit at which the binary can be loaded. Below it, no error message is possible.
-fn least_kib(env: &TestEnv) -> u32 {
+fn lowest_limit_kib(env: &TestEnv) -> u32 {
     let is_too_low = |kib: &u32| {
         let output = env.shell(&format!("ulimit -v {kib}; exec \"$0\" --version")).output().unwrap();
         !output.status.success() && !text(&output.stderr).starts_with("uo2cb: ")
     };
+    // From 4 MiB to 128 MiB.
     let limits: Vec<u32> = (4 << 10..128 << 10).step_by(16).collect();
     limits[limits.partition_point(is_too_low)]
 }
@@ -24,7 +25,7 @@ fn least_kib(env: &TestEnv) -> u32 {
 #[test]
 fn a_command_with_little_memory_does_not_abort() {
     let env = TestEnv::new();
-    for kib in (least_kib(&env) + 64..).step_by(16).take(750) {
+    for kib in (lowest_limit_kib(&env) + 64..).step_by(16).take(750) {
         let output = env.shell(&format!("ulimit -v {kib}; exec \"$0\" mount missing")).output().unwrap();
         let printed = text(&output.stderr);
         assert_eq!(output.status.code(), Some(1), "{kib} KiB: {printed}");
@@ -38,7 +39,7 @@ fn mount_succeeds_only_with_enough_memory() {
     let mut served = 0;
     let mut refused = 0;
     let limit = |megabytes: u32| format!("ulimit -v {}; exec \"$0\"", megabytes << 10);
-    let least = least_kib(&env).div_ceil(1024);
+    let least = lowest_limit_kib(&env).div_ceil(1024);
 
     // A daemon needs about 42 MB more memory than loading the binary. The tested limits must range from too
     // little for a daemon to enough.
@@ -100,32 +101,37 @@ fn start_heartbeating_node(wrapper: &str) -> TestEnv {
 #[test]
 #[ignore = "host tier: needs root, to lock memory"]
 fn little_memory_is_locked() {
+    const MAX_IDLE_KIB: u64 = 8 << 10;
+    const MAX_CLIENTS_KIB: u64 = 6 << 10;
+
     if !can_mount() {
         return;
     }
     let hard = rustix::process::getrlimit(rustix::process::Resource::Memlock).maximum.unwrap_or(1 << 30);
     let wrappers = [String::new(), "prlimit --memlock=4096:".into(), format!("prlimit --memlock={hard}:")];
-    let [usual, low, high] = wrappers.map(|wrapper| thread::spawn(move || start_heartbeating_node(&wrapper)));
-    let [usual, low, high] = [usual, low, high].map(|mounting| mounting.join().unwrap());
+    let [default_limit, low_limit, high_limit] =
+        wrappers.map(|wrapper| thread::spawn(move || start_heartbeating_node(&wrapper)));
+    let [default_limit, low_limit, high_limit] =
+        [default_limit, low_limit, high_limit].map(|mounting| mounting.join().unwrap());
 
-    let alone = locked_kib(&usual);
-    let watching = || {
-        let mut client = usual.client();
+    let alone = locked_kib(&default_limit);
+    let start_watcher = || {
+        let mut client = default_limit.client();
         send_request(&mut client, json!({"request": "watch"}));
         client
     };
-    let clients: Vec<_> = (0..60).map(|_| watching()).collect();
-    let with_clients = locked_kib(&usual);
+    let clients: Vec<_> = (0..60).map(|_| start_watcher()).collect();
+    let with_clients = locked_kib(&default_limit);
     drop(clients);
 
     println!("locked: {alone} kB with one disk, {with_clients} kB with 60 clients more");
     if alone == 0 {
         skip("locked memory: this system does not allow mlock(2)");
     }
-    assert!(alone <= 8 << 10, "{alone} kB");
-    assert!(with_clients <= alone + (6 << 10), "{with_clients} kB");
+    assert!(alone <= MAX_IDLE_KIB, "{alone} kB");
+    assert!(with_clients <= alone + MAX_CLIENTS_KIB, "{with_clients} kB");
 
     // The value of `RLIMIT_MEMLOCK` must make no difference, because a node locks memory only if it is exempt
     // from the limit. Root is exempt, except in some containers.
-    assert_eq!(locked_kib(&high) > 0, locked_kib(&low) > 0);
+    assert_eq!(locked_kib(&high_limit) > 0, locked_kib(&low_limit) > 0);
 }

@@ -15,6 +15,7 @@ use uo2cb_test_support::port::reserve;
 
 const MKFS: &str = "mkfs.ocfs2 -q -x -F -J size=4M -N 2";
 
+/// Mounts a local node with the number `num`, and formats the file `shared` with the slots 0 to 8.
 fn mount_node(num: u8) -> Option<TestEnv> {
     let env = TestEnv::mountable()?;
     env.ok("format shared --slots 9");
@@ -42,9 +43,9 @@ fn start_shows_progress_and_returns_when_steady() {
     assert_eq!(env.status().regions[0].disk.as_ref().unwrap().blocks, 9);
 
     // A second node with the same number must be rejected, because the two would overwrite each other's slot.
-    let other = mount_node(8).unwrap();
+    let duplicate = mount_node(8).unwrap();
     let shared = env.path("shared");
-    let (output, _) = other.expect_exit(&format!("region start S {} --json", shared.display()), 1);
+    let (output, _) = duplicate.expect_exit(&format!("region start S {} --json", shared.display()), 1);
     let why = serde_json::from_str::<StartResult>(&output).unwrap().text;
     assert_contains_all(&why, &["this node's slot is in use by another node", "(last heartbeat at "]);
 
@@ -84,18 +85,18 @@ fn an_attribute_is_not_a_disk() {
 /// self-fences. The overlap must be detected even if the regions use different names for the file.
 #[test]
 fn overlapping_regions_are_rejected() {
-    const TAKEN: &str = "uo2cb: region S: the slots overlap another region on this node: R";
+    const S_OVERLAPS_R: &str = "uo2cb: region S: the slots overlap another region on this node: R";
     const REMEDY: &str = "use another file, or enlarge this one and use `uo2cb region start --start-block`";
-    const ON: &str = " on disk\\n\u{fffd}";
+    const DEVICE_OF_R: &str = " on disk\\n\u{fffd}";
     let Some(env) = TestEnv::mountable() else { return };
     let at = |name: &OsStr| env.path(name);
-    let odd = OsStr::from_bytes(b"disk\n\xff");
+    let non_utf8_name = OsStr::from_bytes(b"disk\n\xff");
     env.ok("format shared --slots 9");
-    fs::rename(at("shared".as_ref()), at(odd)).unwrap();
-    fs::hard_link(at(odd), at("again".as_ref())).unwrap();
+    fs::rename(at("shared".as_ref()), at(non_utf8_name)).unwrap();
+    fs::hard_link(at(non_utf8_name), at("again".as_ref())).unwrap();
 
     let nodes = format!("n:8=127.0.0.1:{}", reserve());
-    let region = |name: &[u8]| OsStr::from_bytes(&[name, b"=", odd.as_bytes()].concat()).to_owned();
+    let region = |name: &[u8]| OsStr::from_bytes(&[name, b"=", non_utf8_name.as_bytes()].concat()).to_owned();
     let mount = |regions: &[&OsStr]| {
         let mut mount = env.command(&format!("mount config --nodes {nodes} --local n"));
         mount.args(regions.iter().flat_map(|region| ["--region".as_ref(), *region]));
@@ -105,8 +106,9 @@ fn overlapping_regions_are_rejected() {
     let (_, message) = expect_exit(&mut mount(&[&region(b"R"), "S=again".as_ref()]), 1);
     // Each region opens its device in its own thread, so either region can claim the slots first. The error
     // names the region that won. It also names that region's device, but only if the device is already open.
-    let r_lost = "uo2cb: region R: the slots overlap another region on this node: S";
-    let expected = [(TAKEN, ""), (TAKEN, ON), (r_lost, ""), (r_lost, " on again")];
+    let r_overlaps_s = "uo2cb: region R: the slots overlap another region on this node: S";
+    let expected =
+        [(S_OVERLAPS_R, ""), (S_OVERLAPS_R, DEVICE_OF_R), (r_overlaps_s, ""), (r_overlaps_s, " on again")];
     assert!(
         expected.iter().any(|(cause, device)| message == format!("{cause}{device} (EBUSY); {REMEDY}\n")),
         "{message}"
@@ -114,10 +116,10 @@ fn overlapping_regions_are_rejected() {
 
     ok(&mut mount(&[&region(b"R")]));
     // Enlarge the file, so that it would have room for a second region.
-    File::options().write(true).open(at(odd)).unwrap().set_len(64 << 10).unwrap();
-    for path in [odd, "again".as_ref()] {
+    File::options().write(true).open(at(non_utf8_name)).unwrap().set_len(64 << 10).unwrap();
+    for path in [non_utf8_name, "again".as_ref()] {
         let (_, message) = expect_exit(env.command("region start S").arg(path), 1);
-        assert_eq!(message, format!("{TAKEN}{ON} (EBUSY); {REMEDY}\n"));
+        assert_eq!(message, format!("{S_OVERLAPS_R}{DEVICE_OF_R} (EBUSY); {REMEDY}\n"));
         assert!(!env.at("cluster/c/heartbeat/S").exists());
     }
 }

@@ -10,6 +10,7 @@ use uo2cb::control::Client;
 /// Region and node.
 pub(crate) type Member = (String, String);
 
+/// Splits the path of a symlink in a region into the names of the region and the node.
 pub(crate) fn member(path: &str) -> Option<Member> {
     let (region, node) = path.strip_prefix("cluster/c/heartbeat/")?.split_once('/')?;
     Some((region.to_owned(), node.to_owned()))
@@ -21,11 +22,13 @@ pub(crate) struct EventLog {
     pub(crate) up: BTreeSet<Member>,
     /// How often each member has gone up (true) and down (false).
     pub(crate) changes: BTreeMap<(Member, bool), u64>,
+    /// The number that the next event must have.
     next: Option<u64>,
 }
 
 impl EventLog {
-    fn event(&mut self, event: &Value) {
+    /// Counts an event. Panics if it is out of sequence or does not change the membership.
+    fn record(&mut self, event: &Value) {
         let number = event["number"].as_u64().unwrap();
         assert!(self.next.is_none_or(|next| next == number), "event {number}, expected {:?}", self.next);
         self.next = Some(number + 1);
@@ -59,7 +62,7 @@ impl Watcher {
                 let Some(event) = line.get("event") else { continue };
                 // Count the event first. The acknowledgement lets the file system call return, and the test
                 // may then read the count.
-                shared.lock().unwrap().event(event);
+                shared.lock().unwrap().record(event);
                 if client.send(&json!({"delivered": event["number"]})).is_err() {
                     break;
                 }

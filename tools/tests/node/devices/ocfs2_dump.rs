@@ -107,7 +107,9 @@ fn dump_and_debugfs_show_the_same_slots() {
             scope.spawn(|| assert_eq!(daemon.start(layout, &device.open()), Ok(())));
         }
     });
-    daemons.iter().for_each(|daemon| daemon.until_up(&[0, 3]));
+    for daemon in &daemons {
+        daemon.until_up(&[0, 3]);
+    }
 
     let (ours, theirs) = rows(&device);
     assert_eq!(ours, theirs);

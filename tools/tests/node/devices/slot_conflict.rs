@@ -47,7 +47,8 @@ fn duplicate_node_number() {
     // The second daemon starts only if the first one self-fences within a few heartbeats. CPU starvation can
     // make the first daemon too slow, so retry in that case.
     let start = |monitor: &Monitor| {
-        [&first, &second].iter().for_each(|daemon| monitor.watch(daemon.pid()));
+        monitor.watch(first.pid());
+        monitor.watch(second.pid());
         Ok(second.start(LAYOUT, &device.open()))
     };
     let problems =

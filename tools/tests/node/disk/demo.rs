@@ -28,7 +28,7 @@ fn partition_demo_matches_kernel_timing() {
 
     // Estimate the time of the partition from the idle timeout, which expires 5 s after the last message.
     // That message arrived up to 1 s before the partition.
-    let second_cut = out.split_once("# Isolate n2 permanently").unwrap().1;
+    let (_, second_cut) = out.split_once("# Isolate n2 permanently").unwrap();
     let cut = timestamp(second_cut.split_inclusive("has been idle").next().unwrap(), "has been idle") - 5.0;
     let fence = timestamp(&out, "not fencing this node") - cut;
     assert!((20.4..25.4 + TOLERANCE_SECS).contains(&fence), "{fence}: {out}");

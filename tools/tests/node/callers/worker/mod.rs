@@ -134,7 +134,7 @@ impl Worker {
     }
 }
 
-/// Whether removing the object `removed` also removes the object `name`. Removing an object removes the object
+/// Whether removing `removed` also removes the object `name`. Removing an object removes the object
 /// itself. Removing a node also removes its number, which is tracked as the object `NODE#`.
 pub(crate) fn is_removed_with(name: &str, removed: &str) -> bool {
     matches!(name.strip_prefix(removed), Some("" | "#"))
