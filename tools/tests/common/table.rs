@@ -54,6 +54,18 @@ pub fn check_rows(command: Command, rows: &[(&str, &str)]) {
     assert_outputs(rows, results.iter().map(|(output, _)| output));
 }
 
+/// Like [`check_rows`], but each script must also succeed under `set -e`.
+#[track_caller]
+pub fn check_successful_rows(command: Command, rows: &[(&str, &str)]) {
+    let scripts: Vec<_> = rows.iter().map(|(script, _)| format!("set -e; {script}")).collect();
+    let results = run_scripts(command, scripts.iter().map(String::as_str));
+
+    for (script, (output, succeeded)) in scripts.iter().zip(&results) {
+        assert!(succeeded, "`{script}` failed: {output}");
+    }
+    assert_outputs(rows, results.iter().map(|(output, _)| output));
+}
+
 #[track_caller]
 pub fn check_table(command: Command, table: &str) {
     check_rows(command, &parse_table(table));

@@ -291,7 +291,8 @@ fn a_client_stays_usable_at_its_limit_of_tied_links() {
     let Some(env) = TestEnv::mounted("") else { return };
     // The links of another client do not count towards the limit.
     let mut other = env.client();
-    send_request(&mut other, json!({"request": "tie", "link": "cluster/c/heartbeat/R/n2"}));
+    let response = send_request(&mut other, json!({"request": "tie", "link": "cluster/c/heartbeat/R/n2"}));
+    assert_eq!(response["linked"], false, "{response}");
 
     let mut client = env.client();
     let mut ask_for = |request: &str, region: usize| {

@@ -8,7 +8,7 @@ use uo2cb_test_support::port::reserve;
 use uo2cb_test_support::restriction::deny_call;
 
 use super::fixture::{CLUSTER, NOTICE, forced, lab, script};
-use crate::common::table::{check_rows, check_table};
+use crate::common::table::{check_successful_rows, parse_table};
 use crate::common::{
     KillOnDrop, TestEnv, expect_error, expect_exit, kill, ok, processes, stdout_lines, until, wait_for_exit,
     wait_for_termination,
@@ -61,7 +61,7 @@ fn private_files_do_not_reach_the_host() {
         ("mkdir -m 0 /run/closed", ""),
         ("echo $UO2CB_RUNTIME_DIR >runtime", ""),
     ];
-    check_rows(forced(&env, &format!("run {CLUSTER} --device disk=sdx")), &rows);
+    check_successful_rows(forced(&env, &format!("run {CLUSTER} --device disk=sdx")), &rows);
 
     for dir in ["/run", "/run/lock", "/dev/shm", "/etc/ocfs2"] {
         assert!(!Path::new(dir).join(name).exists(), "{dir}");
@@ -83,7 +83,7 @@ fn the_shadow_cannot_be_changed_under_its_real_path() {
         fallocate -l 9 {cluster}/idle_timeout_ms 2>/dev/null || echo refused => refused
         ls {cluster}/.. => c"
     );
-    check_table(forced(&env, "run --mainline"), &rows);
+    check_successful_rows(forced(&env, "run --mainline"), &parse_table(&rows));
 }
 
 #[test]
