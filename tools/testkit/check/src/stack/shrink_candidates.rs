@@ -100,7 +100,7 @@ fn is_delay(step: &ScheduledFault) -> bool {
 
 /// Returns the proper subsets of `all` to try in one round, the most promising first.
 ///
-/// `reproducers` are the sets that reproduced the violation in the previous round.
+/// `reproducers` are the sets of the previous round that reproduced the violation with fewer steps than before.
 pub(super) fn candidate_sets(all: &[ScheduledFault], clues: &Clues, reproducers: &[Steps]) -> Vec<Steps> {
     let groups = StepGroups::new(all, clues);
 
@@ -207,7 +207,7 @@ impl StepGroups {
                 sets.push(self.with_delays(faults, &fewer_mounts));
             }
             if mounts.is_empty() {
-                // Finally, try without the delays.
+                // Also try without the delays.
                 sets.push(faults.clone());
             }
         } else {
