@@ -52,8 +52,8 @@ pub(super) fn labs_with_example(user: User, patches: &[&str]) -> Option<Labs> {
     Some(labs)
 }
 
-pub(crate) fn patched_example(patch: &str) -> String {
-    apply_patches(&fs::read_to_string(EXAMPLE_STACK).unwrap(), &[patch])
+pub(crate) fn patched_example(patches: &[&str]) -> String {
+    apply_patches(&fs::read_to_string(EXAMPLE_STACK).unwrap(), patches)
 }
 
 pub(super) fn labs_with_shell_stack(script: &str) -> Option<Labs> {

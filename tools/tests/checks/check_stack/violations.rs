@@ -45,7 +45,7 @@ fn buggy_stacks_are_detected() {
 /// edit of the example is noticed early.
 #[test]
 fn all_bug_patches_apply_to_the_example() {
-    let stack = patched_example(NO_FALSE_TIMEOUTS);
+    let stack = patched_example(&[NO_FALSE_TIMEOUTS]);
     let bugs = buggy_stacks::all();
     assert_eq!(bugs.len(), 25);
 

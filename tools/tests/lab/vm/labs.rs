@@ -251,7 +251,7 @@ fn a_stack_that_does_not_fence_loses_files() {
     let Some(kernel) = kernel() else { return };
     let Some(labs) = Labs::of(User::Nobody) else { return };
     let _guard = VM_LAB_LOCK.lock();
-    labs.write("stack.py", patched_example(include_str!("split-brain.patch")));
+    labs.write("stack.py", patched_example(&[include_str!("split-brain.patch")]));
 
     let mut check = labs.command(&format!(
         "lab check --vm {NO_ASLR} --nodes 2 --seed 2 --detection-time 4s --faults partition --only-faults 6"

@@ -128,7 +128,7 @@ for_each_restriction!(the_script_examples_pass);
 #[ignore = "host tier: needs root, ocfs2-tools and python3"]
 fn the_gitlab_job_catches_a_stack_that_ignores_a_failed_fence() {
     let Some(job) = Job::new(Restriction::ContainerRoot) else { return };
-    let stack = patched_example("").replace(".returncode == 0", ".returncode is not None");
+    let stack = patched_example(&[]).replace(".returncode == 0", ".returncode is not None");
     create_executable::script(&job.env.path("buggy.py"), &stack);
 
     let (_, rest) = include_str!("../../../examples/ci/gitlab.yml").split_once("- uo2cb lab check ").unwrap();
@@ -144,8 +144,8 @@ fn the_gitlab_job_catches_a_stack_that_ignores_a_failed_fence() {
 }
 
 fn the_check_catches_a_stack_that_never_fences(job: &Job) {
-    create_executable::script(&job.env.path("stack.py"), &patched_example(""));
-    create_executable::script(&job.env.path("buggy.py"), &patched_example(NO_FENCING));
+    create_executable::script(&job.env.path("stack.py"), &patched_example(&[]));
+    create_executable::script(&job.env.path("buggy.py"), &patched_example(&[NO_FENCING]));
 
     let refusal =
         expect_error(&mut job.shell("uo2cb lab check -- ./stack.py"), 3, "cannot inject network faults");
