@@ -106,14 +106,14 @@ fn the_directory_is_private_only_while_the_lab_runs() {
 
     fs::set_permissions(labs.path("begun"), Permissions::from_mode(0o2750)).unwrap();
     labs.ok("lab --dir begun up --mode user --nodes 1");
-    assert_eq!(mode("begun"), 0o700);
+    assert_eq!(mode("begun"), 0o700, "the mode of a running lab's directory");
 
     // The directory's original mode is restored even after the supervisor is killed.
     kill(labs.status("begun").pid as i32, libc::SIGKILL);
     until("the nodes have exited", || labs.processes("begun").is_empty());
     labs.ok("lab --dir begun up --mode user --nodes 1");
     labs.ok("lab --dir begun down");
-    assert_eq!(mode("begun"), 0o2750);
+    assert_eq!(mode("begun"), 0o2750, "the directory's mode is {:o} instead of 2750", mode("begun"));
 }
 
 #[test]

@@ -172,8 +172,8 @@ mod tests {
     #[test]
     fn rows_of_a_resource() {
         for row in ["web-server", "web-server:1", "web-server, promoted", "web...ver"] {
-            assert!(Subject::is_row_of(row, "web-server"), "{row}");
-            assert!(!Subject::is_row_of(row, "web"), "{row}");
+            assert!(Subject::is_row_of(row, "web-server"), "{row} is not a row of the resource web-server");
+            assert!(!Subject::is_row_of(row, "web"), "{row} is taken for a row of the resource web");
         }
     }
 
