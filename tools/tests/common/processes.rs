@@ -17,6 +17,8 @@ impl Drop for KillOnDrop {
     }
 }
 
+/// Makes the command call setsid(2).
+///
 /// Gives a foreground daemon the share of the CPU that a background daemon has (autogroup in sched(7)). In the session
 /// of the tests, it would compete with all of them for one share, and could miss the deadline of its fence.
 pub fn start_in_new_session(command: &mut Command) {

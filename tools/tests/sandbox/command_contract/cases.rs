@@ -6,11 +6,12 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::Instant;
 
-use rustix::process::{Pid, getpid, set_child_subreaper, setsid};
+use rustix::process::{Pid, getpid, set_child_subreaper};
 use uo2cb_sys::{process_tree, procfs};
 use uo2cb_test_support::rng::Rng;
 
 use super::launcher::Launcher;
+use crate::common::processes::start_in_new_session;
 use crate::common::{kill, ok, processes, stdout_lines, text, until, wait_for_exit};
 
 pub(super) const PERL: &str = "/usr/bin/perl";
@@ -106,8 +107,7 @@ impl Target {
 fn job(launcher: &Launcher<'_>, outer: &[&str], inner: &[&str]) -> Command {
     let mut command = launcher.command(outer, inner);
     command.stdout(Stdio::piped()).stderr(Stdio::null());
-    // SAFETY: between fork and exec, the closure only makes one system call.
-    unsafe { command.pre_exec(|| Ok(setsid().map(drop)?)) };
+    start_in_new_session(&mut command);
     command
 }
 
