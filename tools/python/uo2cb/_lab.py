@@ -27,6 +27,7 @@ from ._program import (
     ERROR_RECORD_ENV,
     Words,
     _duration,
+    _find_fallback_notice,
     _run_program,
     _split,
     find_program,
@@ -90,7 +91,10 @@ class Lab:
         self.folder = folder
         self._nodes: dict[int, LabNode] = {}
         self._nodes_lock = threading.Lock()
-        self.call(["up", "--die-with-parent", *_split(options)])
+
+        done = self._run_lab_command(["up", "--die-with-parent", *_split(options)])
+        self._fallback_notice = _find_fallback_notice(done.stderr)
+
         status = self.status()
         self.region: str = status["regions"][0]["name"]
         self.nodes = " ".join(node["name"] for node in status["nodes"])
@@ -99,7 +103,10 @@ class Lab:
     def call(self, words: Words) -> str:
         """Run `uo2cb lab` with these arguments, such as "kill 3" or "wait agreed R". Return its output."""
         __tracebackhide__ = True
-        args = _split(words)
+        return self._run_lab_command(_split(words)).stdout
+
+    def _run_lab_command(self, args: list[str]) -> subprocess.CompletedProcess[str]:
+        __tracebackhide__ = True
         return _run_program(f"lab {shlex.join(args)}", ["lab", "--dir", self.folder, *args], {})
 
     def node(self, node: int | str) -> LabNode:

@@ -25,6 +25,7 @@ from ._program import (
     Words,
     _command_error,
     _duration,
+    _find_fallback_notice,
     _split,
     find_program,
 )
@@ -47,6 +48,7 @@ class Node(_Host):
     def __init__(self, options: Words, folder: Path) -> None:
         __tracebackhide__ = True
         super().__init__(folder)
+        self._fallback_notice: str | None = None
         self._removed_faults: list[CallFault] = []
         # The rules at the last query, and those that have disappeared since without `clear_call_faults`.
         self._known_faults: list[CallFault] = []
@@ -79,6 +81,8 @@ class Node(_Host):
                 stderr = self._sandbox.stderr.read_text()
                 raise _command_error(f"run {shlex.join(options)}", error.status, stderr) from None
             raise
+
+        self._fallback_notice = _find_fallback_notice(self._sandbox.stderr.read_text(errors="replace"))
         self._daemon_pid: int = daemon["pid"]
         self._log = _Log(
             log,

@@ -26,6 +26,8 @@ from ._errors import (
 ERROR_RECORD_ENV = {"UO2CB_ERROR_RECORD": "1"}
 # Also makes a uo2cb command in a sandbox find the node while the tree is unmounted.
 NODE_COMMAND_ENV = {**ERROR_RECORD_ENV, "UO2CB_MOUNT": ""}
+# A part of the line that `Selection::announce` prints.
+_USING_FALLBACK = "using the ptrace fallback"
 
 
 # Arguments of uo2cb: a list, or a string that is split as in a shell.
@@ -75,8 +77,16 @@ def _command_error(command: str, status: int, stderr: str) -> Error:
     return CommandError(message, status)
 
 
-def _run_program(name: str, args: Sequence[str | Path], env: Mapping[str, str]) -> str:
-    """Run uo2cb with these additional variables, and return its output. `name` describes the command in an error."""
+def _find_fallback_notice(stderr: str) -> str | None:
+    """Return the line in which `uo2cb run` or `uo2cb lab up` has announced the ptrace fallback, and its cause."""
+    for line in stderr.splitlines():
+        if _USING_FALLBACK in line:
+            return line
+    return None
+
+
+def _run_program(name: str, args: Sequence[str | Path], env: Mapping[str, str]) -> subprocess.CompletedProcess[str]:
+    """Run uo2cb with these additional variables, and capture its output. `name` describes the command in an error."""
     __tracebackhide__ = True
     done = subprocess.run(
         [find_program(), *args],
@@ -88,4 +98,4 @@ def _run_program(name: str, args: Sequence[str | Path], env: Mapping[str, str]) 
     )
     if done.returncode != 0:
         raise _command_error(name, done.returncode, done.stderr)
-    return done.stdout
+    return done

@@ -20,6 +20,7 @@ from ._log import _Log, _parse_log
 from ._node import CONFIG_PATH
 from ._options import _group_options
 from ._program import (
+    _USING_FALLBACK,
     NODE_COMMAND_ENV,
     _run_program,
 )
@@ -28,6 +29,7 @@ from ._waiting import wait_until
 
 # A test may change the environment.
 _STARTUP_ENV = dict(os.environ)
+_IS_IN_SANDBOX = os.path.isdir("/run/world/trees")
 # How long a failure report waits for a line that the node may have suppressed, in seconds.
 _SUPPRESSED_LINE_TIMEOUT = 1.0
 _RESET_RECORD = re.compile(rb'^(\{"about":"reset"|\S+ INFO +reset \d+ done).*\n', re.MULTILINE)
@@ -38,7 +40,7 @@ _FLOCK_FORMAT = "hhqqi4x"
 @functools.cache
 def _surrounding_runtime_dir() -> Path | None:
     """Return the runtime directory of the node in whose sandbox or ptrace fallback this process runs."""
-    if os.path.isdir("/run/world/trees"):
+    if _IS_IN_SANDBOX:
         return Path("/run/uo2cb")
 
     # The variables alone could also name a node that serves this host.
@@ -46,6 +48,13 @@ def _surrounding_runtime_dir() -> Path | None:
         if b"\nTracerPid:\t0\n" not in Path("/proc/self/status").read_bytes():
             return Path(_STARTUP_ENV["UO2CB_RUNTIME_DIR"])
     return None
+
+
+def _surrounding_fallback_notice() -> str | None:
+    """Return a line for pytest's summary if this process itself runs in the ptrace fallback."""
+    if _IS_IN_SANDBOX or _surrounding_runtime_dir() is None:
+        return None
+    return f"uo2cb: the surrounding node is {_USING_FALLBACK}, which does not isolate the host (uo2cb help platforms)"
 
 
 def _whole_file_lock(kind: int) -> bytes:

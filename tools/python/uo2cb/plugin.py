@@ -58,7 +58,7 @@ from ._program import (
     find_program,
 )
 from ._records import Call, CallFault, Event
-from ._surrounding import SurroundingNode, _surrounding_runtime_dir
+from ._surrounding import SurroundingNode, _surrounding_fallback_notice, _surrounding_runtime_dir
 from ._tree import TreePath
 from ._waiting import DEFAULT_TIMEOUT, POLL_INTERVAL, wait_until
 
@@ -110,6 +110,36 @@ __all__ = [
 
 # How many lines of a log the report of a failed test shows.
 MAX_REPORTED_LINES = 200
+# An attribute of a test's report. xdist sends it from the worker to the controller, which prints the summary.
+_FALLBACK_ATTRIBUTE = "_uo2cb_fallback_notice"
+
+
+class _FallbackSummary:
+    """Says once that tests have used the ptrace fallback. A warning would fail them under `-W error`.
+
+    This is a separate plugin, so that the wheel and all copies in conftest.py files share one instance.
+    """
+
+    NAME = "uo2cb-fallback-summary"
+
+    def __init__(self) -> None:
+        self._notice: str | None = None
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        if self._notice is None:
+            self._notice = getattr(report, _FALLBACK_ATTRIBUTE, None)
+
+    def pytest_terminal_summary(self, terminalreporter: Any) -> None:
+        if self._notice is not None:
+            terminalreporter.write_line(self._notice, yellow=True)
+
+
+def _fallback_notice_of(item: pytest.Item) -> str | None:
+    for holder in item.listchain():
+        for started in holder.stash.get(_STARTED, []):
+            if started._fallback_notice is not None:
+                return started._fallback_notice
+    return _surrounding_fallback_notice()
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -117,6 +147,9 @@ def pytest_configure(config: pytest.Config) -> None:
         config.addinivalue_line("markers", f"{prefix}lab(options): options for `uo2cb lab up`")
         config.addinivalue_line("markers", f"{prefix}node(options): options for `uo2cb run`")
     config.addinivalue_line("markers", "uo2cb_mount(options): options for `uo2cb mount`")
+
+    if not config.pluginmanager.has_plugin(_FallbackSummary.NAME):
+        config.pluginmanager.register(_FallbackSummary(), _FallbackSummary.NAME)
 
 
 @pytest.hookimpl(optionalhook=True)
@@ -164,9 +197,12 @@ def _check_markers_were_applied(item: pytest.Item) -> None:
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Generator[None, Any, None]:
-    """Add the merged logs to the report of a failed test."""
+    """Record a use of the fallback in the report, and add the merged logs if the test has failed."""
     outcome = yield
     report: pytest.TestReport = outcome.get_result()
+    if notice := _fallback_notice_of(item):
+        setattr(report, _FALLBACK_ATTRIBUTE, notice)
+
     if report.failed:
         for holder in item.listchain():
             if isinstance(error := holder.stash.get(_RESET_NODE, None), BaseException):

@@ -234,3 +234,73 @@ def test_a_signal_reaches_the_command_once(node, number):
     command.send_signal(signal.SIGUSR2)
     command.wait()
     assert (command.returncode, command.stdout) == (7, "ready\ngot\n")
+
+
+def write_two_tests(pytester, fixture, body="pass"):
+    pytester.makepyfile(
+        f"""
+        import pytest
+
+        pytestmark = pytest.mark.lab("--nodes 1 --mode user")
+
+        @pytest.mark.parametrize("repeat", [1, 2])
+        def test_it({fixture}, repeat):
+            {body}
+        """
+    )
+
+
+def fallback_notices(pytester, *options, wrapper=()):
+    """Run the two tests, which must pass. Return the lines of pytest's output that mention the fallback."""
+    result = pytester.run(*wrapper, sys.executable, "-m", "pytest", "--basetemp=tmp", "-q", "-W", "error", *options)
+    result.assert_outcomes(passed=2, warnings=0)
+    return [line for line in result.outlines if "ptrace fallback" in line]
+
+
+FALLBACK = "using the ptrace fallback, which does not isolate the host (uo2cb help platforms)"
+FORCED_NOTICE = f"uo2cb: UO2CB_FALLBACK is set to force; {FALLBACK}"
+SURROUNDING_NOTICE = f"uo2cb: the surrounding node is {FALLBACK}"
+
+
+@pytest.mark.parametrize(
+    ("policy", "fixture", "body", "expected"),
+    [
+        ("force", "node", "pass", [FORCED_NOTICE]),
+        ("force", "start_node", "start_node()", [FORCED_NOTICE]),
+        ("force", "lab", "pass", [FORCED_NOTICE]),
+        ("force", "uo2cb_module_node", "pass", [FORCED_NOTICE]),
+        ("force", "uo2cb_module_lab", "pass", [FORCED_NOTICE]),
+        ("force", "uo2cb_mount, start_node", "pass", []),
+        ("allow", "node, lab", "pass", []),
+    ],
+)
+def test_summary_names_the_fallback_only_if_used(pytester, monkeypatch, policy, fixture, body, expected):
+    monkeypatch.setenv("UO2CB_FALLBACK", policy)
+    write_two_tests(pytester, fixture, body)
+
+    assert fallback_notices(pytester) == expected
+
+
+def test_summary_names_the_fallback_once_for_all_workers(pytester, monkeypatch):
+    monkeypatch.setenv("UO2CB_FALLBACK", "force")
+    write_two_tests(pytester, "node")
+
+    assert fallback_notices(pytester, "--numprocesses", "2") == [FORCED_NOTICE]
+
+
+@pytest.mark.parametrize("options", [[], ["-p", "no:uo2cb"]])
+def test_summary_names_the_fallback_once_with_a_copied_plugin(pytester, monkeypatch, options):
+    monkeypatch.setenv("UO2CB_FALLBACK", "force")
+    monkeypatch.setenv("PATH", f"{uo2cb.find_program().parent}:{os.environ['PATH']}")
+    pytester.makeconftest(subprocess.check_output(["uo2cb", "examples", "ci/conftest.py"], text=True))
+    write_two_tests(pytester, "node")
+
+    assert fallback_notices(pytester, *options) == [FORCED_NOTICE]
+
+
+@pytest.mark.parametrize(("policy", "expected"), [("force", [SURROUNDING_NOTICE]), ("allow", [])])
+def test_summary_names_the_fallback_of_the_surrounding_node(pytester, monkeypatch, policy, expected):
+    monkeypatch.setenv("UO2CB_FALLBACK", policy)
+    write_two_tests(pytester, "node")
+
+    assert fallback_notices(pytester, wrapper=[uo2cb.find_program(), "run", "--"]) == expected

@@ -120,7 +120,8 @@ impl Selection {
         Ok(Some((problem, CommandError { kind: ErrorKind::Unsupported, ..error })))
     }
 
-    /// Prints the line by which the fallback announces itself.
+    /// Prints the line by which the fallback announces itself. The pytest plugin looks for
+    /// "using the ptrace fallback" in it.
     pub fn announce(&self) {
         let _ = writeln!(
             io::stderr(),
