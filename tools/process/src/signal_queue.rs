@@ -193,8 +193,8 @@ pub fn relay_group_signal(child: &Child, number: i32) {
     unsafe { libc::sigqueue(child.id() as libc::pid_t, number, value) };
 }
 
-/// Returns the leader of this process's group if it is timeout(1). With `--foreground`, timeout(1) signals only its
-/// child, and does not count.
+/// Returns the leader of this process's group if it is timeout(1), which is recognized by its process name.
+/// With `--foreground`, timeout(1) signals only its child, and does not count.
 fn timeout_of_group() -> Option<u32> {
     let leader = getpgrp();
     if fs::read(format!("/proc/{leader}/comm")).ok()? != b"timeout\n" {

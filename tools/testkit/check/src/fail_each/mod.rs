@@ -151,6 +151,9 @@ fn run_all(
 }
 
 /// Returns two control runs. Leaves the runtime hooks enabled only if the command has the same result without them.
+///
+/// Only the second of the three runs has the hooks' variables. If that run fails, omits a call or leaves another
+/// state than the other two, the variables may have disabled a wrapper's default.
 fn first_control_runs(
     config: &Config,
     launcher: &mut Launcher<'_>,
