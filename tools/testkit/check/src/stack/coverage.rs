@@ -176,7 +176,7 @@ impl Exercised {
         }
         if requested.has_chosen_types {
             evidence.request(requested.types.iter().any(|kind| self.types.contains(kind)), || {
-                "none of the faults in --faults had an effect; use more --runs or another --seed".into()
+                "no fault in --faults was injected and triggered; use more --runs or another --seed".into()
             });
         }
     }
@@ -200,7 +200,8 @@ impl Exercised {
         let unused: Vec<_> =
             requested.types.iter().filter(|kind| !self.types.contains(kind)).copied().collect();
         if !unused.is_empty() {
-            evidence.not_tested(format!("faults that had no effect: {}", names(&unused, ", ")));
+            let unused = names(&unused, ", ");
+            evidence.not_tested(format!("faults that were not injected or never triggered: {unused}"));
         }
         for (guideline, needs) in &GUIDELINES {
             if let Some(why) = self.unmet_need(needs, &requested.types) {
@@ -215,8 +216,8 @@ impl Exercised {
             Needs::Faults(lists) => {
                 let missing = lists.iter().find(|list| !list.iter().any(|kind| self.types.contains(kind)))?;
                 let is_selected = missing.iter().any(|kind| selected.contains(kind));
-                let effect = if is_selected { " to take effect" } else { "" };
-                Some(format!("needs the fault {}{effect}", names(missing, " or ")))
+                let why = if is_selected { ", which was not injected or never triggered" } else { "" };
+                Some(format!("needs the fault {}{why}", names(missing, " or ")))
             }
             Needs::BusyLeave if self.count(RequestKind::BusyLeave) == 0 => {
                 Some("needs --regions, and a leave of a region in use".into())
@@ -280,6 +281,16 @@ mod tests {
         let verdict = verdict(&exercised, &requested);
         assert_eq!(verdict.result(), Outcome::Pass);
         assert_eq!(verdict.untested().len(), GUIDELINES.len(), "{:?}", verdict.untested());
+    }
+
+    #[test]
+    fn a_fault_that_never_occurred_is_not_reported_as_survived() {
+        let requested = Requested { types: vec![FaultType::Renumber], ..Requested::default() };
+
+        let verdict = verdict(&Exercised::default(), &requested);
+
+        let expected = "faults that were not injected or never triggered: renumber";
+        assert!(verdict.untested().iter().any(|line| line == expected), "{:?}", verdict.untested());
     }
 
     #[test]
