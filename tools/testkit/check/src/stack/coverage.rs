@@ -15,10 +15,15 @@ use super::outcome::{RequestKind, RunOutcome};
 use super::schedule::PERMANENT;
 use super::schedule_file::format_step;
 
+const FENCE_WITHOUT_QUORUM: &str = "a node that fences its peers without quorum gets at most a warning; \
+    `uo2cb help checking-a-stack` shows a test";
+
 /// What must happen for a guideline to be tested.
 enum Needs {
     /// One type of fault from each list.
     Faults(&'static [&'static [FaultType]]),
+    /// Like `Faults`, but the rules cover only part of the guideline: they allow a minority to fence the majority.
+    Quorum(&'static [&'static [FaultType]]),
     BusyLeave,
     Survivors,
 }
@@ -27,11 +32,11 @@ enum Needs {
 /// the check cannot test.
 const GUIDELINES: [(&str, Needs); 11] = {
     use FaultType::*;
-    use Needs::{BusyLeave, Faults, Survivors};
+    use Needs::{BusyLeave, Faults, Quorum, Survivors};
     [
         ("Remove a node only after it has left or been fenced", Faults(&[&[FenceFails], &[FenceSlow]])),
         ("Verify stop notifications", Faults(&[&[TermStack]])),
-        ("Remove other nodes only while you have quorum", Faults(&[&[Cut, CutIn, CutGroups]])),
+        ("Remove other nodes only while you have quorum", Quorum(&[&[Cut, CutIn, CutGroups]])),
         ("Mark a rebooted node as down, then as up", Faults(&[&[Kill], &[KillStack, TermStack]])),
         ("Link a node everywhere before it mounts", Faults(&[&[SlowCall, Slow]])),
         ("Check that a region is unused before removing its symlinks", BusyLeave),
@@ -219,6 +224,10 @@ impl Exercised {
                 let why = if is_selected { ", which was not injected or never triggered" } else { "" };
                 Some(format!("needs the fault {}{why}", names(missing, " or ")))
             }
+            Needs::Quorum(lists) => {
+                let missing_fault = self.unmet_need(&Needs::Faults(lists), selected);
+                Some(missing_fault.unwrap_or_else(|| FENCE_WITHOUT_QUORUM.into()))
+            }
             Needs::BusyLeave if self.count(RequestKind::BusyLeave) == 0 => {
                 Some("needs --regions, and a leave of a region in use".into())
             }
@@ -291,6 +300,23 @@ mod tests {
 
         let expected = "faults that were not injected or never triggered: renumber";
         assert!(verdict.untested().iter().any(|line| line == expected), "{:?}", verdict.untested());
+    }
+
+    /// The `not tested` line that contains `words`, after runs in which every type of fault took effect.
+    fn untested_line(outcomes: &[RunOutcome], words: &str) -> Option<String> {
+        let mut exercised = Exercised { types: FaultType::ALL.into(), ..Exercised::default() };
+        for outcome in outcomes {
+            exercised.add(outcome, 3);
+        }
+
+        let verdict = verdict(&exercised, &Requested::default());
+        verdict.untested().iter().find(|line| line.contains(words)).cloned()
+    }
+
+    #[test]
+    fn partitions_do_not_prove_that_a_stack_has_a_quorum_rule() {
+        let line = untested_line(&[], "only while you have quorum").unwrap();
+        assert!(line.contains("at most a warning"), "{line}");
     }
 
     #[test]

@@ -235,7 +235,8 @@ impl Report {
         } else {
             "use --keep to keep the logs of such runs".into()
         };
-        Some(format!("warning: {} ({place}{more})\n", first.text))
+        let meaning = "such a fence loses availability, not data, so it does not fail the check";
+        Some(format!("warning: {} ({place}{more})\n{INDENT}{meaning}\n", first.text))
     }
 
     /// What the host or the user has excluded from the check.
