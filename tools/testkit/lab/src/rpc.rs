@@ -216,6 +216,10 @@ pub struct LabSnapshot {
     /// The first regions, by name, that have had a member.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub regions: BTreeSet<String>,
+    /// The shortest time from the crash of a member until its stack was running again. A reboot does not count if a
+    /// peer fenced the node, or removed the node while it was down.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shortest_reboot: Option<Duration>,
 }
 
 fn is_zero(count: &usize) -> bool {

@@ -21,7 +21,7 @@ pub(super) const SEEDS_PER_TABLE: u64 = 20;
 const SEEDS_PER_BUSY_LEAVE: u64 = 4;
 /// The time in which the check installs a fault on the nodes.
 pub(super) const ARMING_TIME: Duration = Duration::from_millis(200);
-/// A node that is down for this long returns before its peers notice.
+/// A node that is down for this long returns before its peers notice, unless its stack is slow to start.
 pub(super) const QUICK_REBOOT: Duration = Duration::from_millis(100);
 const MOUNT_TIME: Duration = Duration::from_millis(600);
 

@@ -17,6 +17,8 @@ use super::schedule_file::format_step;
 
 const FENCE_WITHOUT_QUORUM: &str = "a node that fences its peers without quorum gets at most a warning; \
     `uo2cb help checking-a-stack` shows a test";
+const NO_QUICK_REBOOT: &str = "no rebooted stack was seen running before a peer had fenced or removed its node; \
+    raise the stack's failure timeout above its start time, or use more --runs and fewer --jobs";
 
 /// What must happen for a guideline to be tested.
 enum Needs {
@@ -24,6 +26,8 @@ enum Needs {
     Faults(&'static [&'static [FaultType]]),
     /// Like `Faults`, but the rules cover only part of the guideline: they allow a minority to fence the majority.
     Quorum(&'static [&'static [FaultType]]),
+    /// Like `Faults`, and one of the crashes must be followed by a quick reboot.
+    QuickReboot(&'static [&'static [FaultType]]),
     BusyLeave,
     Survivors,
 }
@@ -32,12 +36,12 @@ enum Needs {
 /// the check cannot test.
 const GUIDELINES: [(&str, Needs); 11] = {
     use FaultType::*;
-    use Needs::{BusyLeave, Faults, Quorum, Survivors};
+    use Needs::{BusyLeave, Faults, QuickReboot, Quorum, Survivors};
     [
         ("Remove a node only after it has left or been fenced", Faults(&[&[FenceFails], &[FenceSlow]])),
         ("Verify stop notifications", Faults(&[&[TermStack]])),
         ("Remove other nodes only while you have quorum", Quorum(&[&[Cut, CutIn, CutGroups]])),
-        ("Mark a rebooted node as down, then as up", Faults(&[&[Kill], &[KillStack, TermStack]])),
+        ("Mark a rebooted node as down, then as up", QuickReboot(&[&[Kill], &[KillStack, TermStack]])),
         ("Link a node everywhere before it mounts", Faults(&[&[SlowCall, Slow]])),
         ("Check that a region is unused before removing its symlinks", BusyLeave),
         ("Fence the node if it loses its membership while mounted", Faults(&[&[TermStack], &[KillStack]])),
@@ -79,6 +83,7 @@ pub(super) struct Exercised {
     /// The latency of each answered request, unless it was trivial.
     latencies: Vec<(RequestKind, Duration)>,
     has_checked_survivors: bool,
+    has_quick_reboot: bool,
 }
 
 impl Exercised {
@@ -105,6 +110,7 @@ impl Exercised {
         }
 
         self.has_checked_survivors |= outcome.has_checked_survivors;
+        self.has_quick_reboot |= outcome.has_quick_reboot();
     }
 
     pub(super) fn count(&self, kind: RequestKind) -> usize {
@@ -228,6 +234,10 @@ impl Exercised {
                 let missing_fault = self.unmet_need(&Needs::Faults(lists), selected);
                 Some(missing_fault.unwrap_or_else(|| FENCE_WITHOUT_QUORUM.into()))
             }
+            Needs::QuickReboot(lists) => match self.unmet_need(&Needs::Faults(lists), selected) {
+                None if !self.has_quick_reboot => Some(NO_QUICK_REBOOT.into()),
+                missing_fault => missing_fault,
+            },
             Needs::BusyLeave if self.count(RequestKind::BusyLeave) == 0 => {
                 Some("needs --regions, and a leave of a region in use".into())
             }
@@ -250,6 +260,7 @@ mod tests {
     use uo2cb_protocol::verdict::{Outcome, Verdict};
 
     use super::*;
+    use crate::stack::test_history::ms;
 
     fn verdict(exercised: &Exercised, requested: &Requested) -> Verdict {
         let mut evidence = Evidence::default();
@@ -317,6 +328,20 @@ mod tests {
     fn partitions_do_not_prove_that_a_stack_has_a_quorum_rule() {
         let line = untested_line(&[], "only while you have quorum").unwrap();
         assert!(line.contains("at most a warning"), "{line}");
+    }
+
+    #[test]
+    fn a_reboot_is_tested_only_if_one_was_quicker_than_the_failure_detection() {
+        let run = |shortest_reboot| RunOutcome {
+            shortest_reboot,
+            detection_time: Some(ms(2_000)),
+            ..RunOutcome::default()
+        };
+
+        let line = untested_line(&[run(None), run(Some(ms(2_000)))], "rebooted node").unwrap();
+        assert!(line.contains("raise the stack's failure timeout"), "{line}");
+
+        assert_eq!(untested_line(&[run(Some(ms(1_000))), run(None)], "rebooted node"), None);
     }
 
     #[test]

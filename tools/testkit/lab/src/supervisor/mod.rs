@@ -16,6 +16,7 @@ mod node_processes;
 mod observer;
 mod outages;
 mod process_node;
+mod reboot_watch;
 mod requests;
 mod startup;
 mod violation_text;

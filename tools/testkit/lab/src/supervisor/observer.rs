@@ -35,6 +35,7 @@ use uo2cb_sys::process_handle::ProcessHandle;
 use uo2cb_sys::process_tree;
 use uo2cb_sys::psi::cpu_stall_time;
 
+use super::reboot_watch::RebootWatch;
 use super::violation_text::{describe_violation, rule_key};
 use crate::rpc::{Fence, Goal, LabSnapshot, Membership};
 
@@ -74,6 +75,7 @@ struct State {
     unobserved: BTreeSet<u8>,
     /// When each node last removed its own symlink from each region.
     leave_times: BTreeMap<(Name, NodeNum), Time>,
+    reboots: RebootWatch,
     /// The current or most recent liveness goal.
     goal: Option<Goal>,
     /// The time of the last poll, and the total CPU stall time (PSI) at that moment.
@@ -85,6 +87,12 @@ struct State {
 }
 
 impl State {
+    /// The running nodes that are members of any region.
+    fn members(&self) -> BTreeSet<u8> {
+        let nodes = self.running.keys().filter_map(|num| NodeNum::new((*num).into()));
+        nodes.filter(|node| self.checker.is_in(*node)).map(NodeNum::get).collect()
+    }
+
     /// Extends the deadline of the liveness goal by the CPU stall time (PSI) since the last poll. The
     /// extension is at most 90 % of the elapsed time.
     fn extend_deadline(&mut self, now: core::Instant) {
@@ -150,6 +158,7 @@ impl Observer {
 
         let exited = state.running.iter().filter(|(_, (_, process))| process.has_exited(Duration::ZERO));
         for num in exited.map(|(num, _)| *num).collect::<Vec<_>>() {
+            state.reboots.record_exit(num, state.members(), now.since_start());
             state.running.remove(&num);
             state.mark_observed(num, self.time(now));
             if let Some(node) = NodeNum::new(num.into()) {
@@ -209,6 +218,7 @@ impl Observer {
             decided: if checker.expects() { None } else { state.goal },
             reached: checker.reached().map(|at| self.time(at)),
             regions: checker.used_regions().take(MAX_LISTED_REGIONS).map(Name::to_string).collect(),
+            shortest_reboot: state.reboots.shortest(),
             ..state.snapshot.clone()
         }
     }
@@ -270,6 +280,7 @@ impl Observer {
         state.dying.insert(node);
         if let Some(by) = by {
             push_bounded(&mut state.snapshot.fences, Fence { by, node, time });
+            state.reboots.record_fence(node);
         }
     }
 
@@ -327,6 +338,7 @@ impl Observer {
         self.update(|state, now| {
             state.running.insert(node, (pid, process));
             state.dying.remove(&node);
+            state.reboots.record_boot(node);
             state.checker.handle(now, Event::Started(num));
         });
 
@@ -394,9 +406,11 @@ impl Observer {
                     self.update(|state, now| {
                         if event.edge == Edge::Up {
                             state.snapshot.links += 1;
+                            state.reboots.record_link(on.get(), of.get(), now.since_start());
                             state.checker.handle(now, Event::Linked(link));
                         } else {
                             state.snapshot.unlinks += 1;
+                            state.reboots.record_unlink(on.get(), of.get());
                             if on == of {
                                 state.leave_times.insert((link.region.clone(), on), self.time(now));
                             }
