@@ -41,7 +41,7 @@ impl Runner<'_> {
             Goal::Dead(node) => format!("the removal of dead node n{node}"),
             Goal::Survivors(_) => "the survivors to continue".into(),
         };
-        self.start_phase(&name, timeout);
+        self.start_deadline(&name, timeout);
 
         let earlier_goals = self.snapshot.goals;
         send_request(&self.lab_dir, LabRequest::Expect { goal, region, ms, mounted: self.mounted_nodes() })?;
@@ -64,7 +64,7 @@ impl Runner<'_> {
 
     /// If there is a workload, each member must write at least one more file before the run continues.
     fn await_writes(&mut self, timeout: Duration) -> Result<(), Abort> {
-        self.start_phase("writes to the volume", timeout);
+        self.start_fixed_deadline("writes to the volume", timeout);
         let counts_before = self.synced_counts();
         let deadline = self.start_time.elapsed() + timeout;
         let stalled_writer =

@@ -327,7 +327,7 @@ impl<'a> Runner<'a> {
 
     /// Gives the last joins and leaves some time, without enforcing a deadline.
     fn await_last_requests(&mut self) -> Result<(), Abort> {
-        self.start_phase("the last requests", RERUN_MOUNT_TIME + RERUN_TAIL_TIME);
+        self.start_fixed_deadline("the last requests", RERUN_MOUNT_TIME + RERUN_TAIL_TIME);
         let deadline = self.start_time.elapsed() + RERUN_MOUNT_TIME;
         self.run_until(|runner| !runner.has_pending_mounts() || runner.start_time.elapsed() >= deadline)?;
 

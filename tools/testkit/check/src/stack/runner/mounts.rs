@@ -660,7 +660,7 @@ impl Runner<'_> {
 
     /// Runs until all joins and leaves have finished. Time spent waiting for a CPU extends `timeout`.
     pub(super) fn await_mounts(&mut self, timeout: Duration) -> Result<(), Abort> {
-        self.start_phase("joins and leaves", timeout);
+        self.start_deadline("joins and leaves", timeout);
         let started = Instant::now();
         let earlier_stalls = cpu_stall_time();
         let is_late =
