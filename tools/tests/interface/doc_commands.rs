@@ -9,6 +9,7 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use super::doc_output::line_matches;
 use crate::common::labs::can_unshare;
 use crate::common::{
     AS_NOBODY, PYTHON, TestEnv, User, assert_contains_all, can_mount, expect_exit, for_each_user, has_file,
@@ -146,32 +147,6 @@ fn compare_output(user: User, page: &str, title: &str, commands: &str) {
     for (shown, printed) in shown.into_iter().zip(printed) {
         assert!(line_matches(shown, printed), "{title}: the page shows {shown:?}, but got:\n{output}");
     }
-}
-
-/// Compares two lines word by word. On the page, a timestamp stands for any timestamp, a number above 999 for any
-/// process ID, and `...` for the rest of the line.
-fn line_matches(shown: &str, printed: &str) -> bool {
-    let is_timestamp = |word: &str| word.starts_with("20") && word.ends_with('Z');
-    let mut words = printed.split_whitespace();
-
-    for expected in shown.split_whitespace() {
-        let Some(word) = words.next() else { return false };
-        if expected == "..." {
-            return true;
-        }
-
-        let matches = if is_timestamp(expected) {
-            is_timestamp(word)
-        } else if expected.parse::<u32>().is_ok_and(|number| number > 999) {
-            word.parse::<u32>().is_ok()
-        } else {
-            word == expected
-        };
-        if !matches {
-            return false;
-        }
-    }
-    words.next().is_none()
 }
 
 #[test]

@@ -4,6 +4,7 @@ mod cli_basics;
 mod compat;
 mod completions;
 mod doc_commands;
+mod doc_output;
 mod escaping;
 mod json_reference;
 mod old_names;
