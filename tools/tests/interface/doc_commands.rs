@@ -1,6 +1,5 @@
 //! Runs the commands of README.md and of the pages in docs/ as a reader would type them. Commands are the
-//! lines that are indented by four spaces; fenced code blocks are not run, except for the README's pytest
-//! test.
+//! lines that are indented by four spaces; fenced code blocks are not run, but some are saved as files.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,7 +8,7 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::doc_output::line_matches;
+use super::doc_output::output_matches;
 use crate::common::labs::can_unshare;
 use crate::common::{
     AS_NOBODY, PYTHON, TestEnv, User, assert_contains_all, can_mount, expect_exit, for_each_user, has_file,
@@ -126,27 +125,44 @@ fn tutorial_prints_its_first_events() {
     compare_output(User::Current, TUTORIAL, title, commands);
 }
 
+/// Commands that provide what `page` assumes: pytest with the plugin, and each code block that begins with `# FILE`.
+fn setup_commands(page: &str) -> String {
+    let mut commands = String::new();
+    if page.contains("\ndef test_") {
+        commands += "uo2cb examples ci/conftest.py > conftest.py\n";
+    }
+
+    for block in page.split("\n```").skip(1).step_by(2) {
+        let (_language, text) = block.split_once('\n').unwrap();
+        let Some(file) = text.lines().next().and_then(|line| line.strip_prefix("# ")) else { continue };
+        if file.ends_with(".py") || file.ends_with(".sh") {
+            commands += &format!("cat > {file} <<'END_OF_FILE'\n{text}\nEND_OF_FILE\n");
+        }
+    }
+    commands
+}
+
 /// Runs the commands of a section. Apart from startup messages, they must print the section's `text` blocks.
 fn compare_output(user: User, page: &str, title: &str, commands: &str) {
-    const STARTUP_MESSAGES: [&str; 3] = ["mounted on ", "logging to ", "2 nodes are up; "];
+    const STARTUP_MESSAGES: [&str; 4] =
+        ["mounted on ", "logging to ", "2 nodes are up; ", "3 nodes are up; "];
 
     let Some(env) = TestEnv::for_user(user) else { return };
     let port = uo2cb_test_support::port::reserve().to_string();
     let mut shell = env.external("env");
     shell.args(user.prefix()).arg("bash");
-    let output = run(&env, shell, &commands.replace("7777", &port), title);
+
+    let page = fs::read_to_string(repository(page)).unwrap();
+    let script = setup_commands(&page) + &commands.replace("7777", &port);
+    let output = run(&env, shell, &script, title);
     let mut printed: Vec<_> = output.lines().collect();
     printed.retain(|line| !STARTUP_MESSAGES.iter().any(|message| line.starts_with(message)));
 
-    let page = fs::read_to_string(repository(page)).unwrap();
     let section = page.split("\n## ").find(|section| section.lines().next() == Some(title)).unwrap();
     let blocks = section.split("```text\n").skip(1);
     let shown: Vec<_> = blocks.flat_map(|block| block.split_once("```").unwrap().0.lines()).collect();
 
-    assert_eq!(printed.len(), shown.len(), "{title}: the page shows {shown:#?}, but got:\n{output}");
-    for (shown, printed) in shown.into_iter().zip(printed) {
-        assert!(line_matches(shown, printed), "{title}: the page shows {shown:?}, but got:\n{output}");
-    }
+    assert!(output_matches(&shown, &printed), "{title}: the page shows {shown:#?}, but got:\n{output}");
 }
 
 #[test]

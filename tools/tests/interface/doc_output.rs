@@ -1,8 +1,24 @@
 //! Compares the output that a page shows with the output of its commands.
 
-/// Compares two lines word by word. On the page, a timestamp stands for any timestamp, a number above 999 for any
-/// process ID, and `...` for the rest of the line.
-pub(super) fn line_matches(shown: &str, printed: &str) -> bool {
+/// On the page, the line `...` stands for any number of lines.
+pub(super) fn output_matches(shown: &[&str], printed: &[&str]) -> bool {
+    let Some((line, rest)) = shown.split_first() else { return printed.is_empty() };
+    if line.trim() == "..." {
+        return (0..=printed.len()).any(|skipped| output_matches(rest, &printed[skipped..]));
+    }
+
+    !printed.is_empty() && line_matches(line, printed[0]) && output_matches(rest, &printed[1..])
+}
+
+/// Whether `word` is a measured time, such as `1.5` or `0.31s`.
+fn is_duration(word: &str) -> bool {
+    let number = word.trim_matches(['(', ')', ',', 's']);
+    number.contains('.') && number.parse::<f64>().is_ok()
+}
+
+/// Compares two lines word by word. On the page, a timestamp stands for any timestamp, a duration for any duration, a
+/// number above 999 for any process ID, and `...` for the rest of the line.
+fn line_matches(shown: &str, printed: &str) -> bool {
     let is_timestamp = |word: &str| word.starts_with("20") && word.ends_with('Z');
     let mut words = printed.split_whitespace();
 
@@ -14,6 +30,8 @@ pub(super) fn line_matches(shown: &str, printed: &str) -> bool {
 
         let matches = if is_timestamp(expected) {
             is_timestamp(word)
+        } else if is_duration(expected) {
+            is_duration(word)
         } else if expected.parse::<u32>().is_ok_and(|number| number > 999) {
             word.parse::<u32>().is_ok()
         } else {
@@ -24,4 +42,21 @@ pub(super) fn line_matches(shown: &str, printed: &str) -> bool {
         }
     }
     words.next().is_none()
+}
+
+#[test]
+fn only_the_variable_parts_may_differ() {
+    let shown = ["n1 at 10.9.0.1 after 1.5 s", "...", "PASS ..."];
+
+    for (printed, expected) in [
+        ("n1 at 10.9.0.1 after 2.7 s\nPASS in 1 run", true),
+        ("n1 at 10.9.0.1 after 1.5 s\nother\nlines\nPASS in 1 run", true),
+        ("n2 at 10.9.0.1 after 1.5 s\nPASS in 1 run", false),
+        ("n1 at 10.9.0.2 after 1.5 s\nPASS in 1 run", false),
+        ("n1 at 10.9.0.1 after 1.5 s", false),
+        ("n1 at 10.9.0.1 after 1.5 s\nPASS in 1 run\nmore", false),
+    ] {
+        let lines: Vec<_> = printed.lines().collect();
+        assert_eq!(output_matches(&shown, &lines), expected, "{printed}");
+    }
 }
