@@ -50,19 +50,19 @@ fn sections(page: &str) -> Vec<(String, String)> {
 
 /// Defines one test for each page, so that the pages run in parallel.
 macro_rules! pages {
-    ($($(#[$tier:meta])? $test:ident $page:literal,)+) => {
-        const PLAIN_PAGES: &[&str] = &[$($page),+];
+    ($list:ident, $run:expr; $($(#[$tier:meta])? $test:ident $page:literal,)+) => {
+        const $list: &[&str] = &[$($page),+];
         $(#[test]
         $(#[$tier])?
         fn $test() {
-            run_sections($page, &[]);
+            $run($page);
         })+
     };
 }
 
 pages! {
+    PLAIN_PAGES, run_page;
     running_a_node "docs/node/running-a-node.md",
-    writing_a_stack "docs/stacks/writing-a-stack.md",
     call_faults "docs/reference/call-faults.md",
     labs "docs/stacks/labs.md",
     fast_clock "docs/stacks/fast-clock.md",
@@ -72,6 +72,15 @@ pages! {
     disk_heartbeat "docs/node/disk-heartbeat.md",
     fencing "docs/node/fencing.md",
     ci "docs/start/ci.md",
+}
+
+pages! {
+    PAGES_WITH_OUTPUT, compare_page;
+    writing_a_stack "docs/stacks/writing-a-stack.md",
+    #[ignore = "host tier: needs python3"]
+    checking_a_stack "docs/stacks/checking-a-stack.md",
+    #[ignore = "host tier: needs python3"]
+    schedule_files "docs/reference/schedule-files.md",
 }
 
 const README: &str = "README.md";
@@ -88,7 +97,7 @@ fn every_page_with_commands_has_a_test() {
     let pages = list("docs".into()).flat_map(list).filter(|page| page.ends_with(".md"));
     let with_commands: BTreeSet<_> = pages.filter(|page| !sections(page).is_empty()).collect();
 
-    let tested = PLAIN_PAGES.iter().chain(&[TUTORIAL, USER_HEARTBEAT, COROSYNC]);
+    let tested = PLAIN_PAGES.iter().chain(PAGES_WITH_OUTPUT).chain(&[TUTORIAL, USER_HEARTBEAT, COROSYNC]);
     assert_eq!(with_commands, tested.map(|page| (*page).to_owned()).collect());
 }
 
@@ -123,6 +132,23 @@ for_each_user!(user_heartbeat);
 fn tutorial_prints_its_first_events() {
     let (title, commands) = &sections(TUTORIAL)[0];
     compare_output(User::Current, TUTORIAL, title, commands);
+}
+
+fn run_page(page: &str) {
+    run_sections(page, &[]);
+}
+
+fn compare_page(page: &str) {
+    const EXAMPLE_STACK: &str = "uo2cb examples stack.py";
+    // With its own timeout of 1.5 s, the stack could fence a healthy node on a busy host.
+    let with_long_timeout = format!("{EXAMPLE_STACK} | sed 's/^SILENT = 1.5/SILENT = 5/'");
+
+    if !can_mount() || !can_unshare(User::Current) {
+        return;
+    }
+    for (title, commands) in sections(page) {
+        compare_output(User::Current, page, &title, &commands.replace(EXAMPLE_STACK, &with_long_timeout));
+    }
 }
 
 /// Commands that provide what `page` assumes: pytest with the plugin, and each code block that begins with `# FILE`.

@@ -88,3 +88,18 @@ fn a_fence_without_a_fault_is_reported() {
         }
     }
 }
+
+#[test]
+#[ignore = "host tier: needs python3"]
+fn the_schedule_in_the_manual_finds_a_new_session_that_is_mistaken_for_a_reboot() {
+    let patch = include_str!("patches/new-session-is-reboot.patch");
+    let Some(labs) = labs_with_long_silence(&[patch]) else { return };
+    let page = include_str!("../../../../docs/reference/schedule-files.md");
+    let (_, rest) = page.split_once("<<END\n").unwrap();
+    let (schedule, _) = rest.split_once("END\n").unwrap();
+    labs.write("schedule", schedule);
+
+    let (report, _) = labs.expect_exit("lab check --replay schedule -- ./stack.py", 1);
+
+    assert_contains_all(&report, &["[live-eviction]", " removed n3 "]);
+}

@@ -1,5 +1,8 @@
 //! Tries each fault of the fence device on a cluster that has recovered. Among the random faults, a stack that needs
 //! quorum and a leader rarely gets as far as a fence.
+//!
+//! Twelve of any 20 consecutive seeds have such a trial. It breaks the device, and silences a node until the stack
+//! tries to fence that node. In some trials, the node then resumes or reboots, or the stacks of its peers restart.
 
 use std::time::Duration;
 

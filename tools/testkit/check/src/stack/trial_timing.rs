@@ -3,6 +3,13 @@
 //! A trial is about one fault, its *subject*, which *hits* when the stack performs an action or uses the fence device.
 //! A stack may need an election or a slow start before that, so the other steps are timed from the hit. A correct stack
 //! may never reach the awaited state, so each wait has a bound that derives from how long nodes have taken to join.
+//!
+//! A `slow-call` or `stall-at-call` trial holds its caller for longer than the detection time, and until a rebooted
+//! peer has rejoined. If the held stack blocks that join, the hold ends about twice the longest undisturbed join of the
+//! run after the peer's boot.
+//!
+//! Such waits keep a live node silent for longer than planned. With `--detection-time`, they do so only once the stack
+//! has fenced a peer in that run (`may_extend_silence` in `runner/timed_steps.rs`).
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
