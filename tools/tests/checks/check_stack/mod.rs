@@ -4,6 +4,7 @@ mod aborted_checks;
 mod actions;
 mod buggy_stacks;
 mod correct_stacks;
+mod coverage;
 mod detection_rate;
 mod fencing;
 mod fixture;

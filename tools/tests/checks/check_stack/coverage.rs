@@ -1,0 +1,44 @@
+//! What the stack check says about the limits of a PASS, and about its waits.
+
+use uo2cb_test_support::create_executable;
+
+use super::fixture::{labs_with_example, labs_with_shell_stack};
+use super::replay::replay;
+use crate::common::{User, assert_contains_all};
+
+/// Seed 2 crashes n1 and n3 briefly while n2 stays up. Seed 3 restarts stacks, which the guideline also needs.
+const CHECK_REBOOTS: &str = "lab check --seed 2 --runs 2 --faults kill,kill-stack --max-concurrent-faults 1 \
+    --detection-time 1.5s --timeout 120s";
+
+#[test]
+#[ignore = "host tier: needs python3"]
+fn a_reboot_within_the_timeout_counts_as_tested() {
+    let patch = include_str!("patches/very-long-silence.patch");
+    let Some(labs) = labs_with_example(User::Current, &[patch]) else { return };
+
+    let output = labs.ok(&format!("{CHECK_REBOOTS} -- ./stack.py"));
+
+    assert!(!output.contains("Mark a rebooted node"), "{output}");
+}
+
+#[test]
+#[ignore = "host tier: needs python3"]
+fn a_reboot_is_not_tested_if_the_stack_starts_after_the_timeout() {
+    let Some(labs) = labs_with_example(User::Current, &[]) else { return };
+    let script = "#!/bin/sh\n[ -e /run/stack.json ] || sleep 10\nexec ./stack.py\n";
+    create_executable::script(&labs.path("late-stack"), script);
+
+    let output = labs.ok(&format!("{CHECK_REBOOTS} -- ./late-stack"));
+
+    assert_contains_all(&output, &["then as up\" (no rebooted stack was seen running before"]);
+}
+
+#[test]
+#[ignore = "host tier: waits 20 s for a progress line"]
+fn a_progress_line_gives_the_deadline() {
+    let Some(labs) = labs_with_shell_stack("exec sleep 999") else { return };
+
+    let report = replay(&labs, "", "--timeout 22s -- ./stack.sh", 3);
+
+    assert_contains_all(&report, &["for the cluster to form (deadline 22 s"]);
+}
