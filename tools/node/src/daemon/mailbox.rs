@@ -76,6 +76,8 @@ impl<T> Mailbox<T> {
     pub(crate) fn take(&self, batch: &mut Vec<T>) -> bool {
         let mut inner = self.inner.lock();
         mem::swap(&mut inner.jobs, batch);
+        // The two vectors take turns, so both need the capacity that the owner has reserved.
+        batch.reserve_exact(inner.jobs.capacity().saturating_sub(batch.len()));
         self.has_jobs.store(false, Ordering::Relaxed);
         inner.awake = !batch.is_empty();
         !self.is_halted()
@@ -120,6 +122,18 @@ mod tests {
         let waker = Waker::new().unwrap();
         mailbox.attach(waker.clone());
         (mailbox, waker)
+    }
+
+    /// Otherwise a heartbeat could allocate, depending on which vector happens to receive its job.
+    #[test]
+    fn both_vectors_get_the_capacity_that_the_owner_has_reserved() {
+        let mailbox = Mailbox::<u8>::default();
+        let mut batch = Vec::with_capacity(64);
+
+        for turn in 1..=2 {
+            mailbox.take(&mut batch);
+            assert_eq!(batch.capacity(), 64, "in turn {turn}");
+        }
     }
 
     #[test]
