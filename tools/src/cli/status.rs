@@ -9,7 +9,8 @@ use uo2cb_sys::error::CommandError;
 
 use super::status_text::{
     QUORUM, describe_connection, describe_quorum, describe_recovery, describe_with_device,
-    describe_without_device, join_or_none, name_and_number, node_title, or_dash, repeat_suffix, seconds,
+    describe_without_device, is_node_overdue, join_or_none, name_and_number, node_title, or_dash,
+    overdue_heartbeat_age_ms, repeat_suffix, seconds,
 };
 use crate::cli::common_args::NodeSelector;
 
@@ -94,13 +95,15 @@ fn write_cluster(out: &mut String, status: &protocol::Status) -> std::fmt::Resul
     writeln!(out, "cluster    {}, fence method {}", cluster.name, cluster.fence_method)?;
     for Node { name, num, ipv4_address, ipv4_port, local, up, .. } in &cluster.nodes {
         let address = ipv4_address.as_deref().unwrap_or("-");
+        let is_overdue = num.is_some_and(|num| is_node_overdue(status, num));
         writeln!(
             out,
-            "  node     {} {address}:{}{}{}",
+            "  node     {} {address}:{}{}{}{}",
             name_and_number(name, *num),
             or_dash(*ipv4_port),
             if *local { ", local" } else { "" },
             if *up { ", up" } else { "" },
+            if is_overdue { ", heartbeat overdue" } else { "" },
         )?;
     }
     Ok(())
@@ -138,7 +141,11 @@ fn write_region(out: &mut String, region: &Region) -> std::fmt::Result {
 
     for up in &region.up {
         let mark = if up.configured { "" } else { ", not configured" };
-        writeln!(out, "  up       {} since {}{mark}", name_and_number(&up.name, Some(up.num)), up.since)?;
+        write!(out, "  up       {} since {}{mark}", name_and_number(&up.name, Some(up.num)), up.since)?;
+        if let Some(age) = overdue_heartbeat_age_ms(up) {
+            write!(out, ", heartbeat overdue: last seen {} s ago", seconds(age))?;
+        }
+        writeln!(out)?;
     }
     Ok(())
 }
@@ -261,6 +268,23 @@ rejected   TIME mkdir y: no (3 times in a row)
 last fence TIME, pid 9: fenced: heartbeat write timeout
 ";
         assert_eq!(lines(status), text.replace("TIME", time));
+    }
+
+    #[test]
+    fn a_node_is_overdue_only_if_it_is_overdue_in_all_its_regions() {
+        for (ages, overdue_regions, quorum) in [
+            ([4100, 5000], 0, "heartbeating: 1 2; connected: 1"),
+            ([9100, 1000], 1, "heartbeating: 1 2; connected: 1"),
+            ([9100, 5001], 2, "heartbeating: 1; overdue: 2; connected: 1"),
+        ] {
+            let regions = ages.map(|age| json!({"up": [{"name": "n2", "num": 2, "beat_ms_ago": age}]}));
+
+            let text = lines(json!({"regions": regions, "net": {"listens": true, "peers": [{"num": 2}]},
+                "quorum": {"heartbeating": [1, 2], "connected": [1]}}));
+
+            assert_eq!(text.matches("heartbeat overdue: last seen").count(), overdue_regions, "{text}");
+            assert!(text.contains(quorum), "{text}");
+        }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Short descriptions of nodes, regions, connections and quorum, shared by several subcommands.
 
-use uo2cb::protocol::{self, Disk, Peer, PeerPhase, Recovery, Region, RegionPhase};
+use uo2cb::protocol::{self, Disk, Member, Peer, PeerPhase, Recovery, Region, RegionPhase};
 
 pub(super) fn name_and_number(name: &str, num: Option<u8>) -> String {
     format!("{name} ({})", or_dash(num))
@@ -65,6 +65,22 @@ pub(super) fn describe_with_device(phase: Option<&RegionPhase>, disk: &Disk) -> 
     }
 }
 
+/// A disk heartbeat is overdue above this age. Each node writes and reads every 2 s, and a read can just miss a
+/// peer's write, so a healthy heartbeat can appear to be 4 s old.
+const MAX_HEALTHY_HEARTBEAT_AGE_MS: u64 = 5000;
+
+/// Returns the age of the member's last disk heartbeat if the next heartbeat is overdue.
+pub(super) fn overdue_heartbeat_age_ms(member: &Member) -> Option<u64> {
+    member.beat_ms_ago.filter(|age| *age > MAX_HEALTHY_HEARTBEAT_AGE_MS)
+}
+
+/// Whether a node is up, but overdue in each of its regions. One working region keeps a node up.
+pub(super) fn is_node_overdue(status: &protocol::Status, num: u8) -> bool {
+    let members = status.regions.iter().flat_map(|region| &region.up);
+    let freshest = members.filter(|member| member.num == num).min_by_key(|member| member.beat_ms_ago);
+    freshest.and_then(overdue_heartbeat_age_ms).is_some()
+}
+
 /// The topic of the line that lists the heartbeating and the connected nodes.
 pub(super) const QUORUM: &str = "quorum";
 
@@ -77,9 +93,15 @@ pub(super) fn describe_quorum(status: &protocol::Status) -> Vec<(&'static str, S
     let mut lines = Vec::new();
     // Omit the node lists if there are no peers, because a lone node makes no quorum decision.
     if !status.net.peers.is_empty() {
-        let heartbeating = join_or_none(&quorum.heartbeating, " ");
+        let (overdue, on_time): (Vec<u8>, Vec<u8>) =
+            quorum.heartbeating.iter().partition(|num| is_node_overdue(status, **num));
+        let mut text = format!("heartbeating: {}", join_or_none(on_time, " "));
+        if !overdue.is_empty() {
+            text += &format!("; overdue: {}", join_or_none(overdue, " "));
+        }
+
         let connected = join_or_none(&quorum.connected, " ");
-        lines.push((QUORUM, format!("heartbeating: {heartbeating}; connected: {connected}")));
+        lines.push((QUORUM, format!("{text}; connected: {connected}")));
     }
 
     let waits = if quorum.pending { "; delaying a quorum decision" } else { "" };
@@ -89,7 +111,12 @@ pub(super) fn describe_quorum(status: &protocol::Status) -> Vec<(&'static str, S
     let local = local.and_then(|local| local.num);
     for hold in quorum.holds.iter().filter(|hold| quorum.pending || local != Some(hold.num)) {
         let node = node_title(hold.name.as_deref(), hold.num);
-        lines.push((HOLD, format!("{node} for {} s: {}{waits}", seconds(hold.for_ms), hold.why)));
+        // Quorum calls a node heartbeating until the node is declared dead.
+        let why = match hold.why.strip_prefix("heartbeating but ") {
+            Some(rest) if is_node_overdue(status, hold.num) => format!("heartbeat overdue, and {rest}"),
+            _ => hold.why.to_string(),
+        };
+        lines.push((HOLD, format!("{node} for {} s: {why}{waits}", seconds(hold.for_ms))));
     }
 
     if let Some(decided) = &quorum.decided {

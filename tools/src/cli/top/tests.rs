@@ -154,7 +154,7 @@ n2 (2)    connected  1 s ago   5 s      2 s ago   14 s      -
 n3 (3)    silent     9 s ago   5 s      10 s ago  14 s      -
 TIMEOUT: idle timeout (connection), dead time (peer), write timeout (this node)
 
-quorum heartbeating: 1 2 3; connected: 1 2
+quorum heartbeating: 1 2; overdue: 3; connected: 1 2
 hold n3 (3) for 3.0 s: it is silent
 
 RECENT EVENTS AND REJECTED OPERATIONS (UTC)

@@ -1,7 +1,8 @@
 //! Checks how `uo2cb status` reports the disks of real daemons.
 
 use super::*;
-use crate::common::assert_contains_all;
+use crate::common::labs::Labs;
+use crate::common::{User, assert_contains_all};
 use uo2cb::protocol::{self, RegionPhase, Word};
 
 impl Daemon {
@@ -94,4 +95,40 @@ fn follows_renamed_and_deleted_files() {
 
     fs::remove_dir(daemon.at("cluster/c/heartbeat/R")).unwrap();
     assert_eq!(daemon.env.status().regions.len(), 1);
+}
+
+/// Starts two connected nodes. Their timeouts are so long that a fault takes no node down during a test.
+fn start_lab_with_long_timeouts() -> Option<Labs> {
+    let labs = Labs::of(User::Current)?;
+    labs.ok("lab up --nodes 2 --fast-clock --set dead_threshold=300");
+    labs.ok("lab wait connected n2 --on 1");
+    Some(labs)
+}
+
+#[test]
+fn shows_the_overdue_heartbeat_of_a_killed_peer() {
+    let Some(labs) = start_lab_with_long_timeouts() else { return };
+
+    labs.ok("lab kill 2");
+    labs.ok("lab sleep 12s");
+
+    let status = labs.ok("status --mount lab/n1");
+    let line = |start| status.lines().find(|line| line.starts_with(start)).expect(&status);
+    assert_contains_all(line("  node     n2"), &[", up, heartbeat overdue"]);
+    assert_contains_all(line("quorum"), &["; overdue: ", "2; connected: 1"]);
+    assert_contains_all(line("  hold     n2"), &["heartbeat overdue, and the connection is lost"]);
+    assert_contains_all(line("  up       n2"), &["heartbeat overdue: last seen ", " s ago"]);
+    assert_contains_all(&labs.ok("lab status"), &["n2 (overdue)"]);
+}
+
+#[test]
+fn shows_the_overdue_heartbeat_of_the_local_node() {
+    let Some(labs) = start_lab_with_long_timeouts() else { return };
+
+    labs.ok("lab disk-fault 1 hang");
+    labs.ok("lab sleep 12s");
+
+    let status = labs.ok("status --mount lab/n1");
+    assert_contains_all(&status, &[", local, up, heartbeat overdue", ", silent for "]);
+    assert_contains_all(&labs.ok("lab status"), &["n1 (overdue) n2 (overdue)"]);
 }
