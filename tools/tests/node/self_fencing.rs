@@ -484,8 +484,8 @@ fn assert_status_reports_the_fence(daemon: &Daemon) {
         (".", "status --mount config", true),
         ("config", "status", true),
         (".", "status --mount other", false),
-        ("other", "status", false),
-        (".", "status", false),
+        ("other", "status", true),
+        (".", "status", true),
         (".", "status --mount nowhere", false),
     ] {
         let stderr = stderr_of(env.command(args).current_dir(env.path(dir)));
@@ -504,6 +504,40 @@ fn assert_status_reports_the_fence(daemon: &Daemon) {
     env.ok("mount other");
     assert_eq!(env.status().last_fence, None);
     env.ok("umount other");
+}
+
+#[test]
+fn errors_mention_a_fence_until_the_node_is_started_again() {
+    let Some(env) = TestEnv::mountable() else { return };
+    let mentions_fence = |args| stderr_of(&mut env.command(args)).contains("config was fenced at");
+
+    // The second fence overwrites the record of the first.
+    for _ in 0..2 {
+        env.ok("mount config --panic-at fuse");
+        fs::create_dir(env.at("cluster/c")).unwrap_err();
+        until("the tree is unmounted", || !env.has_mounts());
+        until("status mentions the fence", || mentions_fence("status"));
+
+        env.ok("mount config");
+        env.ok("umount config");
+        assert!(!mentions_fence("status"));
+        assert!(!mentions_fence("status --mount config"));
+    }
+}
+
+#[test]
+fn errors_mention_an_old_fence_only_for_its_mount_point() {
+    let env = TestEnv::new();
+    let place = fs::canonicalize(env.path("config")).unwrap();
+    let record =
+        serde_json::json!({"place": place, "time": "2020-01-02T03:04:05.000Z", "pid": 7, "why": "W"});
+    fs::create_dir_all(env.run_dir()).unwrap();
+    fs::set_permissions(env.run_dir(), Permissions::from_mode(0o700)).unwrap();
+    fs::write(env.run_dir().join("old.fence"), record.to_string()).unwrap();
+
+    env.fails("status --mount config", 1, "was fenced at 2020-01-02T03:04:05.000Z: W");
+    let error = stderr_of(&mut env.command("status"));
+    assert!(!error.contains("was fenced"), "{error}");
 }
 
 #[test]

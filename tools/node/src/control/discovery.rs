@@ -22,7 +22,7 @@ use super::runtime_dir::{LAB, is_private_dir, remove_stale_socket, runtime_dirs,
 use super::stop_record::describe_recent_stop;
 use crate::mountpoint::{Tree, canonical, parallel_map, run_with_timeout};
 
-/// How long after a fence the "no such node" errors still mention it.
+/// How long after a fence an error still mentions it although the command has not selected that node.
 const RECENT_FENCE_AGE: Duration = Duration::from_secs(3600);
 
 /// A running node that was found through its control socket.
@@ -181,7 +181,7 @@ fn no_node_error(path: &Path) -> Failure {
     if let Some(point) = &point {
         text += &describe_recent_stop(Some(point));
     }
-    Failure::Choice(text + &point.map(|point| describe_recent_fence(&point)).unwrap_or_default())
+    Failure::Choice(text + &point.and_then(|point| describe_fence(Some(&point))).unwrap_or_default())
 }
 
 /// Finds a node for a traced program. The tracer reports the device number of the node's tree.
@@ -235,16 +235,21 @@ fn node_at(path: &Path) -> Result<Option<Found>, Failure> {
     Err(Failure::Choice(format!("{path}: the daemon (pid {pid}) no longer serves this mount")))
 }
 
-/// Returns a suffix for an error message, which is empty unless a node mounted at `path` was fenced recently.
-fn describe_recent_fence(path: &Path) -> String {
-    let records =
-        runtime_dirs().into_iter().filter(|dir| is_private_dir(dir)).flat_map(|dir| Fenced::all(&dir));
+/// Returns a suffix for an error message, which describes the self-fence that ended the last node at `mount`.
+/// Without `mount`, the suffix describes the latest recent self-fence at any mount point.
+fn describe_fence(mount: Option<&Path>) -> Option<String> {
     let since = utc(unix_now(None).saturating_sub(RECENT_FENCE_AGE));
-    let path = path.to_string_lossy();
-    let recent = records.filter(|one| one.time > since && one.place == *path);
-    let Some(last) = recent.max_by(|one, other| one.time.cmp(&other.time)) else { return String::new() };
+    let is_relevant = |record: &Fenced| match mount {
+        Some(mount) => record.place == mount.to_string_lossy(),
+        None => record.time > since,
+    };
+
+    let dirs = runtime_dirs().into_iter().filter(|dir| is_private_dir(dir));
+    let records = dirs.flat_map(|dir| Fenced::not_restarted(&dir)).filter(is_relevant);
+    let last = records.max_by(|one, other| one.time.cmp(&other.time))?;
+
     let mount_point = escape_path(last.place.as_ref());
-    format!("; the node at {mount_point} was fenced at {}: {}", last.time, last.reason())
+    Some(format!("; the node at {mount_point} was fenced at {}: {}", last.time, last.reason()))
 }
 
 fn describe_runtime_dirs() -> String {
@@ -285,7 +290,8 @@ pub fn choose(mount: Option<&Path>) -> Result<Found, Failure> {
             };
             let stale_mounts: String =
                 Tree::all_dead().iter().map(|point| format!("; {}", stale_mount_error(point))).collect();
-            let fence = canonical(here).map(|here| describe_recent_fence(&here)).unwrap_or_default();
+            let fence_here = canonical(here).ok().and_then(|here| describe_fence(Some(&here)));
+            let fence = fence_here.or_else(|| describe_fence(None)).unwrap_or_default();
             Err(Failure::Choice(format!("{text}{stale_mounts}{fence}{}", describe_recent_stop(None))))
         }
         (Some(last), false) => {

@@ -31,6 +31,25 @@ impl Fenced {
         records.filter_map(|path| Self::parse(&fs::read(path).ok()?)).collect()
     }
 
+    /// Like [`all`](Self::all), but omits the nodes that have been started again since their fence.
+    pub(super) fn not_restarted(dir: &Path) -> Vec<Self> {
+        let mut records = Vec::new();
+        for path in files_with_extension(dir, "fence") {
+            let bytes = fs::read(path).unwrap_or_default();
+            let Some(record) = Self::parse(&bytes) else { continue };
+            if !bytes.ends_with(record.restart_marker().as_bytes()) {
+                records.push(record);
+            }
+        }
+        records
+    }
+
+    /// The line with which a later daemon ends the record's file. The line names this fence, because the next
+    /// fence overwrites only the start of the file.
+    pub(crate) fn restart_marker(&self) -> String {
+        format!("\nrestarted after the fence at {}\n", self.time)
+    }
+
     /// The reason without the `fenced:` prefix, for a message that already mentions the fence.
     pub fn reason(&self) -> &str {
         reason(&self.why)

@@ -70,7 +70,10 @@ impl FenceRecordFile {
 
         let node_path = node_path.to_string_lossy().into_owned();
         let previous = read(&file, &node_path);
-        if previous.is_none() {
+        if let Some(previous) = &previous {
+            // After a failure, error messages merely continue to mention the previous fence.
+            let _ = mark_restart(&file, previous);
+        } else {
             file.write_all_at(&[b'\n'; PREALLOCATED_BYTES], 0)?;
             if durable {
                 file.sync_all()?;
@@ -196,6 +199,16 @@ fn read(file: &File, node_path: &str) -> Option<Fenced> {
     let mut bytes = Vec::new();
     file.take(MAX_RECORD_BYTES).read_to_end(&mut bytes).ok()?;
     Fenced::parse(&bytes).filter(|fenced| fenced.place == node_path)
+}
+
+/// Records that the node has been started again, so that its next exit is not attributed to `previous`.
+fn mark_restart(file: &File, previous: &Fenced) -> io::Result<()> {
+    let marker = previous.restart_marker();
+    let record_bytes = json!(previous).to_string().len();
+    let offset = record_bytes.max(PREALLOCATED_BYTES);
+
+    file.write_all_at(marker.as_bytes(), offset as u64)?;
+    file.set_len((offset + marker.len()) as u64)
 }
 
 /// The FNV-1a hash, which is stable across versions of this program.
