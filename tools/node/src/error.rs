@@ -135,10 +135,11 @@ fn describe_system_error(error: &io::Error, f: &mut fmt::Formatter<'_>) -> fmt::
 fn describe_fuse_denial(error: &io::Error, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     // The file's mode causes EACCES. EPERM comes from the device cgroup, which also restricts root.
     let remedy = match error.raw_os_error() {
-        Some(libc::EPERM) => "start the container with --device /dev/fuse",
-        _ => "run as root or set its mode to 0666",
+        Some(libc::EPERM) => "; start the container with --device /dev/fuse",
+        Some(libc::EACCES) => "; run as root or set its mode to 0666",
+        _ => "",
     };
-    write!(f, "cannot open /dev/fuse: {}; {remedy}", strip_errno(error))
+    write!(f, "cannot open /dev/fuse: {}{remedy}", strip_errno(error))
 }
 
 fn describe_missing_mount_right(f: &mut fmt::Formatter<'_>) -> fmt::Result {

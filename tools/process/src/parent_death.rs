@@ -64,7 +64,7 @@ fn skip_wrappers(mut candidate: Pid, arguments: &[OsString]) -> Result<Pid, Comm
         candidate = process.parent.ok_or_else(|| {
             CommandError::new(format!(
                 "{DIE_WITH_PARENT}: {} exits together with this command, and there is no longer-lived parent \
-                 process; use --foreground or --owner, or run this command and its users from one script",
+                 process; use --owner, or run this command and its users from one script",
                 describe(candidate)
             ))
         })?;

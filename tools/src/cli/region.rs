@@ -79,7 +79,7 @@ impl Stop {
 
 /// Returns the directory that contains the regions of a node. `mounts` are the node's mount points.
 pub(super) fn heartbeat_dir(status: &Status, mounts: &[PathBuf]) -> Result<PathBuf, CommandError> {
-    let why = "no cluster is configured; create one in the tree or with `uo2cb mount --nodes`";
+    let why = "no cluster is configured; create one in the tree, or start the node with --nodes";
     let cluster = status.cluster.as_ref().ok_or_else(|| CommandError::new(why))?;
 
     let config = status.mounts.get(&View::Config);

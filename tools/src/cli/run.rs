@@ -245,7 +245,7 @@ impl Run {
     }
 
     fn run_in_sandbox(mut self) -> Result<(), CommandError> {
-        check_log(self.log.as_deref(), 1..=2)?;
+        check_log(self.log.as_deref(), 1..=2, "replace --log with --trace, which logs to standard error")?;
         self.check_outputs(None)?;
         self.node_options.check()?;
 

@@ -265,10 +265,10 @@ impl NodeConnection {
 
 fn advice(code: ErrorCode) -> Option<&'static str> {
     Some(match code {
-        ErrorCode::NoLocalNode => "write 1 to this node's `local` attribute, or use `uo2cb mount --local`",
+        ErrorCode::NoLocalNode => "write 1 to this node's `local` attribute, or start the node with --local",
         ErrorCode::SlotOutOfRange => "use a lower node number, or increase the region's `blocks`",
         ErrorCode::NotABlockDevice => {
-            "regular files are rejected because the node was mounted with --block-devices-only"
+            "regular files are rejected because the node was started with --block-devices-only"
         }
         ErrorCode::DiskUnreadable => "check that the device is large enough for start_block and blocks",
         ErrorCode::RegionNotSteady => {

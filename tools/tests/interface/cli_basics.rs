@@ -76,7 +76,7 @@ fn invalid_mount_points_are_rejected() {
 #[test]
 fn usage_errors_exit_with_2() {
     let env = TestEnv::new();
-    env.fails("mount config --log -", 2, "--log - requires `uo2cb mount --foreground`");
+    env.fails("mount config --log -", 2, "name a file, or add --foreground");
     env.fails("mount config --mainline --heartbeat-mode user", 2, "--mainline");
 
     for line in [

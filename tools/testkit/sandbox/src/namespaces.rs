@@ -194,6 +194,10 @@ pub(super) fn creation_error(error: &io::Error) -> CommandError {
 
 /// Explains why this user cannot create namespaces, and how to fix that.
 pub fn explain_error(error: &io::Error) -> String {
+    if Errno::from_io_error(error).is_some_and(probe::is_resource_shortage) {
+        return format!("cannot set up the namespaces: {error}");
+    }
+
     match error.get_ref().and_then(|inner| inner.downcast_ref::<Denial>()) {
         Some(denial) => denial.explain(),
         None => format!("cannot create namespaces ({error}); {}", probe::user_namespace_remedy()),

@@ -125,10 +125,13 @@ impl Disks {
             Ok(mut child) => {
                 let _ = child.wait();
             }
-            Err(error) => warn_verbatim(&format!(
-                "the kernel cannot read the partition table of {path}, and partx cannot be run ({error}); \
-                 install util-linux"
-            )),
+            Err(error) => {
+                let remedy =
+                    if error.kind() == io::ErrorKind::NotFound { "; install util-linux" } else { "" };
+                warn_verbatim(&format!(
+                    "the kernel cannot read the partition table of {path}, and partx cannot be run ({error}){remedy}"
+                ));
+            }
         }
     }
 

@@ -228,6 +228,11 @@ impl Denial {
     }
 }
 
+/// Whether a call lacked processes, memory or descriptors, so that no additional right would help.
+pub(crate) fn is_resource_shortage(errno: Errno) -> bool {
+    matches!(errno, Errno::AGAIN | Errno::NOMEM | Errno::MFILE | Errno::NFILE)
+}
+
 /// What to do if no user namespace can be created or used.
 pub(crate) fn user_namespace_remedy() -> String {
     // A container also shows its host's sysctls, but changing them does not help against its seccomp profile.
@@ -273,7 +278,7 @@ pub(crate) fn try_sandbox(needs: Needs) -> Result<(), Denial> {
     match Step::ALL.into_iter().find(|step| *step as u8 == number[0]) {
         // Sandboxes cannot be nested, and the fallback does not replace the inner one.
         Some(Step::Seccomp) if errno == Errno::BUSY && HostMountTable::is_installed() => Ok(()),
-        Some(step) if !matches!(errno, Errno::AGAIN | Errno::NOMEM) => Err(Denial { step, errno, missing }),
+        Some(step) if !is_resource_shortage(errno) => Err(Denial { step, errno, missing }),
         _ => Ok(()),
     }
 }

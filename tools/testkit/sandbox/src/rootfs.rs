@@ -170,6 +170,9 @@ fn mount_proc(path: &Path) -> io::Result<()> {
     fs::create_dir(path)?;
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     mount("proc", path, "proc", flags, None).map_err(|errno| {
+        if super::probe::is_resource_shortage(errno) {
+            return io::Error::other(format!("cannot mount a new /proc: {errno}"));
+        }
         io::Error::other(format!(
             "cannot mount a new /proc ({errno}); if a container masks parts of /proc, this needs CAP_SYS_ADMIN"
         ))

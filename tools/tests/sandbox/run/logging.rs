@@ -50,3 +50,10 @@ fn trace_logs_each_operation_of_a_tool(user: User) {
     }
 }
 for_each_user!(trace_logs_each_operation_of_a_tool);
+
+#[test]
+fn a_log_on_a_standard_stream_is_rejected_with_advice_for_run() {
+    for log in ["-", "/dev/stdout", "/dev/stderr"] {
+        User::Current.expect_error(&["--log", log, "--", "true"], 2, "replace --log with --trace");
+    }
+}

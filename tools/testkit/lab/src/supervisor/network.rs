@@ -39,9 +39,9 @@ impl Network {
         clock: Option<&FastClock>,
     ) -> Result<Self, CommandError> {
         match mode {
-            NetworkMode::Loopback => {
-                reserve(dir, nodes).ok_or_else(|| CommandError::new("no free addresses in 127.0.0.0/8"))
-            }
+            NetworkMode::Loopback => reserve(dir, nodes).map_err(|error| {
+                CommandError::new(format!("cannot reserve addresses in 127.0.0.0/8: {error}"))
+            }),
             NetworkMode::Namespaces | NetworkMode::Vms => {
                 let failed =
                     |error: io::Error| CommandError::new(format!("cannot start the virtual switch: {error}"));
@@ -113,16 +113,22 @@ pub(super) fn is_impaired(wire: Impairment, fault: &Fault) -> bool {
 }
 
 /// Reserves unused loopback addresses. Where possible, a given lab directory always gets the same addresses.
-fn reserve(dir: &Path, nodes: u8) -> Option<Network> {
-    (0..MAX_ATTEMPTS).find_map(|attempt| {
+fn reserve(dir: &Path, nodes: u8) -> io::Result<Network> {
+    let mut last_error = io::ErrorKind::AddrInUse.into();
+    for attempt in 0..MAX_ATTEMPTS {
         let mut hasher = DefaultHasher::new();
         (dir, attempt).hash(&mut hasher);
         let [first, second, ..] = hasher.finish().to_ne_bytes();
         // Avoid 127.0.0.0/16, because users assign those addresses by hand.
         let net = [127, first.clamp(1, 254), second];
         let port = PORT + attempt / ATTEMPTS_PER_PORT;
-        Some(Network::Loopback(net, port, reserve_subnet(net, port, nodes).ok()?))
-    })
+
+        match reserve_subnet(net, port, nodes) {
+            Ok(reservation) => return Ok(Network::Loopback(net, port, reservation)),
+            Err(error) => last_error = error,
+        }
+    }
+    Err(last_error)
 }
 
 fn subnet_address([a, b, c]: [u8; 3], last: u8) -> Ipv4Addr {

@@ -156,8 +156,9 @@ impl Problem {
         }
 
         let description = match (mountpoint::open_fuse(), probe::try_sandbox(needs)) {
-            (Ok(_), Ok(())) => return None,
-            (Ok(_), Err(denial)) => {
+            // A lack of descriptors or memory is no reason to give up isolation. The sandbox reports it if it lasts.
+            (Ok(_) | Err(Error::System(_)), Ok(())) => return None,
+            (Ok(_) | Err(Error::System(_)), Err(denial)) => {
                 return Some(Self {
                     cause: denial.cause(),
                     description: denial.explain(),
