@@ -12,6 +12,7 @@ use uo2cb_test_support::{create_executable, poll};
 /// The example cluster: two nodes with one service, and a fence device for each node.
 const CIB: &str = include_str!("../../../examples/cib.xml");
 const CONF: &str = include_str!("../../../examples/corosync.conf");
+const MANUAL: &str = include_str!("../../../docs/integrations/checking-pacemaker.md");
 
 #[derive(Debug)]
 struct CheckOutput {
@@ -64,11 +65,51 @@ fn detects_a_fencing_race_without_a_fencing_delay() {
     assert_eq!(proved.count(), 1, "{reruns:?}\n{output}");
     assert_eq!(checked.broken[0].why.as_deref(), Some(&["no fence device has a delay".to_owned()][..]));
     assert_timeline_shows_the_race(&labs);
+    assert_manual_shows(&checked);
 
     assert_contains_all(
         &labs.read("tests.xml"),
         &["tests=\"4\" failures=\"2\"", "node crash on nord", "cause: no fence device has a delay"],
     );
+}
+
+/// The manual's example is the same check without `--json`. Timing decides which node fences first, and which
+/// partition is re-run with a delay.
+fn assert_manual_shows(checked: &CheckResult) {
+    let mut lines = Vec::new();
+    for run in checked.scenarios.iter().flatten() {
+        if run.fault == "power" {
+            lines.push(format!("{}  node crash on {}: {}", run.result.to_uppercase(), run.node, run.text));
+        }
+    }
+
+    for violation in &checked.broken {
+        let text = violation
+            .text
+            .replace("nord fenced sued and sued fenced nord", "sued fenced nord and nord fenced sued");
+        lines.push(format!("FAIL  fencing race [fencing-race]: {text}\n"));
+        for cause in violation.why.iter().flatten() {
+            lines.push(format!("cause: {cause}\n"));
+        }
+        for fix in violation.remedies.iter().flatten() {
+            lines.push(format!("re-run {}: PASS\n", fix.replace("power-nord", "power-sued")));
+        }
+    }
+
+    // The last lines have a fixed order.
+    let mut end = String::new();
+    for hint in &checked.hints {
+        end += &format!("warning: {}\n", hint.text);
+    }
+    for subject in checked.untested.iter().flatten() {
+        end += &format!("not tested: {subject}\n");
+    }
+    end += &format!("uo2cb: FAIL: violations in {} of {} scenarios", checked.broken.len(), checked.runs);
+    lines.push(end);
+
+    for line in lines {
+        assert!(MANUAL.contains(&line), "checking-pacemaker.md does not show:\n{line}");
+    }
 }
 
 fn assert_timeline_shows_the_race(labs: &Labs) {
