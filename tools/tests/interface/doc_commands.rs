@@ -65,7 +65,6 @@ pages! {
     running_a_node "docs/node/running-a-node.md",
     call_faults "docs/reference/call-faults.md",
     labs "docs/stacks/labs.md",
-    fast_clock "docs/stacks/fast-clock.md",
     #[ignore = "host tier: needs ocfs2-tools"]
     unmodified_tools "docs/tools/unmodified-tools.md",
     configfs_tree "docs/reference/configfs-tree.md",
@@ -76,6 +75,11 @@ pages! {
 
 pages! {
     PAGES_WITH_OUTPUT, compare_page;
+    fast_clock "docs/stacks/fast-clock.md",
+    error_paths "docs/tools/error-paths.md",
+    commands_on_a_node "docs/reference/commands-on-a-node.md",
+    #[ignore = "host tier: needs pytest"]
+    pytest "docs/reference/pytest.md",
     writing_a_stack "docs/stacks/writing-a-stack.md",
     #[ignore = "host tier: needs python3"]
     checking_a_stack "docs/stacks/checking-a-stack.md",
