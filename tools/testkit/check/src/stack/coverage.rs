@@ -83,7 +83,9 @@ pub(super) struct Exercised {
     /// The latency of each answered request, unless it was trivial.
     latencies: Vec<(RequestKind, Duration)>,
     has_checked_survivors: bool,
-    has_quick_reboot: bool,
+    /// The shortest reboot of each run that had one.
+    reboot_times: Vec<Duration>,
+    detection_times: Vec<Duration>,
 }
 
 impl Exercised {
@@ -110,7 +112,19 @@ impl Exercised {
         }
 
         self.has_checked_survivors |= outcome.has_checked_survivors;
-        self.has_quick_reboot |= outcome.has_quick_reboot();
+        self.reboot_times.extend(outcome.shortest_reboot);
+        self.detection_times.extend(outcome.detection_time);
+    }
+
+    /// Whether the stack of a crashed node was running again before a peer had fenced the node or timed it out.
+    ///
+    /// A peer may remove the old symlink because it has heard from the new stack, or because a lease has expired. The
+    /// calls are the same, so a reboot counts only if it was quicker than every removal of a permanently dead node.
+    fn has_quick_reboot(&self) -> bool {
+        match (self.reboot_times.iter().min(), self.detection_times.iter().min()) {
+            (Some(reboot_time), Some(detection_time)) => reboot_time < detection_time,
+            _ => false,
+        }
     }
 
     pub(super) fn count(&self, kind: RequestKind) -> usize {
@@ -235,7 +249,7 @@ impl Exercised {
                 Some(missing_fault.unwrap_or_else(|| FENCE_WITHOUT_QUORUM.into()))
             }
             Needs::QuickReboot(lists) => match self.unmet_need(&Needs::Faults(lists), selected) {
-                None if !self.has_quick_reboot => Some(NO_QUICK_REBOOT.into()),
+                None if !self.has_quick_reboot() => Some(NO_QUICK_REBOOT.into()),
                 missing_fault => missing_fault,
             },
             Needs::BusyLeave if self.count(RequestKind::BusyLeave) == 0 => {
@@ -338,7 +352,8 @@ mod tests {
             ..RunOutcome::default()
         };
 
-        let line = untested_line(&[run(None), run(Some(ms(2_000)))], "rebooted node").unwrap();
+        let busy_run = RunOutcome { detection_time: Some(ms(9_000)), ..run(Some(ms(2_000))) };
+        let line = untested_line(&[run(None), busy_run], "rebooted node").unwrap();
         assert!(line.contains("raise the stack's failure timeout"), "{line}");
 
         assert_eq!(untested_line(&[run(Some(ms(1_000))), run(None)], "rebooted node"), None);

@@ -199,17 +199,6 @@ impl RunOutcome {
         ends.iter().filter_map(|end| end.checked_sub(*begin)).min().unwrap_or_default()
     }
 
-    /// Whether the stack of a crashed node was running again before a peer had fenced the node or timed it out.
-    ///
-    /// A peer may remove the old symlink because it has heard from the new stack, or because a lease has expired. The
-    /// calls are the same, so the time that the peers needed to remove the dead node of this run tells the cases apart.
-    pub(super) fn has_quick_reboot(&self) -> bool {
-        match (self.shortest_reboot, self.detection_time) {
-            (Some(reboot), Some(detection_time)) => reboot < detection_time,
-            _ => false,
-        }
-    }
-
     /// The requests of this kind that got the right answer.
     pub(super) fn completed(&self, kind: RequestKind) -> impl Iterator<Item = &MountRequest> {
         self.requests

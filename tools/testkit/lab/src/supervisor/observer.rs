@@ -284,6 +284,11 @@ impl Observer {
         }
     }
 
+    /// Such a fence kills nothing, but shows that a peer has noticed the crash.
+    pub(super) fn record_fence_of_dead_node(&self, node: u8) {
+        self.state.lock().reboots.record_fence(node);
+    }
+
     /// Handles the exit of the stack on a node. The stack may have exited by itself or together with the
     /// node. `process` is the node's PID.
     pub(super) fn stack_exited(self: &Arc<Self>, node: u8, process: u32) {

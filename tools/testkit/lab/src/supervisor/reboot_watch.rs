@@ -143,6 +143,7 @@ mod tests {
     #[test]
     fn a_reboot_does_not_count_if_a_peer_has_fenced_or_removed_the_node() {
         assert_eq!(shortest(&[Fence(3), Exit(3), Boot(3), N3_LINKS_N1]), None);
+        assert_eq!(shortest(&[Exit(3), Fence(3), Boot(3), N3_LINKS_N1]), None);
         assert_eq!(shortest(&[Exit(3), Boot(3), Fence(3), Exit(3), Boot(3), N3_LINKS_N1]), None);
         assert_eq!(shortest(&[Exit(3), N1_UNLINKS_N3, Boot(3), N3_LINKS_N1]), None);
     }

@@ -222,7 +222,11 @@ impl Supervisor {
             NodeAction::Start if shutting_down => return Err("the lab is shutting down".into()),
             NodeAction::Start => self.start_node(num).map_err(|error| error.message)?,
             // Fencing must be idempotent, so killing a node that is already down succeeds.
-            NodeAction::Kill if node.is_down() => {}
+            NodeAction::Kill if node.is_down() => {
+                if let (Some(observer), Some(_)) = (&self.observer, by) {
+                    observer.record_fence_of_dead_node(num);
+                }
+            }
             NodeAction::Kill if after_ms.is_some() => {
                 let cables = make!(LinkSet { node: Some(num) });
                 let fault = make!(Fault { kind: FaultKind::Kill, by, cables });
