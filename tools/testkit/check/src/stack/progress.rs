@@ -33,19 +33,17 @@ struct Phase {
 /// How long a phase may take.
 #[derive(Clone, Copy)]
 pub(super) enum Deadline {
+    /// A limit of the check itself. Exceeding it violates no rule.
     Fixed(Duration),
     /// Time in which the host waits for a CPU extends `timeout`, up to `max`.
-    Extensible {
-        timeout: Duration,
-        max: Duration,
-    },
+    Extensible { timeout: Duration, max: Duration },
 }
 
 impl Deadline {
     /// `stalled` is the CPU stall time since the start of the phase. A terminal gets the `brief` form.
     fn describe(self, stalled: Duration, brief: bool) -> String {
         let (timeout, max) = match self {
-            Self::Fixed(timeout) => (timeout.as_secs(), timeout.as_secs()),
+            Self::Fixed(limit) => return format!("limit {} s", limit.as_secs()),
             Self::Extensible { timeout, max } => (timeout.as_secs(), max.as_secs()),
         };
         let extended = timeout.saturating_add(stalled.as_secs()).min(max);
@@ -132,6 +130,6 @@ mod tests {
 
     #[test]
     fn a_busy_host_does_not_extend_a_fixed_deadline() {
-        assert_eq!(Deadline::Fixed(ms(60_000)).describe(ms(15_000), false), "deadline 60 s");
+        assert_eq!(Deadline::Fixed(ms(60_000)).describe(ms(15_000), false), "limit 60 s");
     }
 }
