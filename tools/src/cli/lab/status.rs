@@ -15,7 +15,7 @@ use uo2cb_process::{json_line, print_text};
 use uo2cb_protocol::verdict::{MissingKind, Outcome, Verdict};
 use uo2cb_sys::error::CommandError;
 
-use crate::cli::status_text::{or_dash, overdue_heartbeat_age_ms};
+use crate::cli::status_text::or_dash;
 
 /// Show the state of each node, active network faults and rule violations
 ///
@@ -166,24 +166,14 @@ fn write_verdict(out: &mut String, verdict: &Verdict) -> fmt::Result {
 
 /// Lists the nodes that are up. If the regions disagree, each region gets its own list.
 fn format_up_nodes(status: &NodeStatus) -> String {
-    let regions: Vec<_> =
-        status.regions.iter().map(|region| (&region.name, format_members(region))).collect();
+    let names =
+        |region: &Region| format_node_ranges(region.up.iter().map(|node| node.name.to_string()).collect());
+    let regions: Vec<_> = status.regions.iter().map(|region| (&region.name, names(region))).collect();
     match regions.first() {
         None => "-".into(),
         Some((_, first)) if regions.iter().all(|(_, up)| up == first) => first.clone(),
         Some(_) => regions.iter().map(|(name, up)| format!("{name}: {up}")).collect::<Vec<_>>().join("; "),
     }
-}
-
-/// Marks the members that are on their way to being declared dead. A lone member has no peer that could do so.
-fn format_members(region: &Region) -> String {
-    let mut names = Vec::new();
-    for member in &region.up {
-        let is_overdue = region.up.len() > 1 && overdue_heartbeat_age_ms(member).is_some();
-        let mark = if is_overdue { " (overdue)" } else { "" };
-        names.push(format!("{}{mark}", member.name));
-    }
-    format_node_ranges(names)
 }
 
 fn format_connected_peers(status: &NodeStatus) -> String {

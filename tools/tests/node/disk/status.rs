@@ -118,7 +118,6 @@ fn shows_the_overdue_heartbeat_of_a_killed_peer() {
     assert_contains_all(line("quorum"), &["; overdue: ", "2; connected: 1"]);
     assert_contains_all(line("  hold     n2"), &["heartbeat overdue, and the connection is lost"]);
     assert_contains_all(line("  up       n2"), &["heartbeat overdue: last seen ", " s ago"]);
-    assert_contains_all(&labs.ok("lab status"), &["n2 (overdue)"]);
 }
 
 #[test]
@@ -130,5 +129,4 @@ fn shows_the_overdue_heartbeat_of_the_local_node() {
 
     let status = labs.ok("status --mount lab/n1");
     assert_contains_all(&status, &[", local, up, heartbeat overdue", ", silent for "]);
-    assert_contains_all(&labs.ok("lab status"), &["n1 (overdue) n2 (overdue)"]);
 }
