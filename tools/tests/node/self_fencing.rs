@@ -526,6 +526,25 @@ fn errors_mention_a_fence_until_the_node_is_started_again() {
 }
 
 #[test]
+fn a_fence_record_is_the_same_json_after_a_restart() {
+    let Some(env) = TestEnv::mountable() else { return };
+    env.ok("mount config --panic-at fuse");
+    fs::create_dir(env.at("cluster/c")).unwrap_err();
+    until("the tree is unmounted", || !env.has_mounts());
+
+    let mut files = fs::read_dir(env.run_dir()).unwrap().map(|entry| entry.unwrap().path());
+    let path = files.find(|path| path.extension() == Some("fence".as_ref())).unwrap();
+    let record = || serde_json::from_slice::<serde_json::Value>(&fs::read(&path).unwrap()).ok();
+    until("the fence is recorded", || record().is_some());
+    let before = record();
+
+    env.ok("mount config");
+    env.ok("umount config");
+
+    assert_eq!(record(), before);
+}
+
+#[test]
 fn errors_mention_an_old_fence_only_for_its_mount_point() {
     let env = TestEnv::new();
     let place = fs::canonicalize(env.path("config")).unwrap();

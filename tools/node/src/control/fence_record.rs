@@ -21,8 +21,16 @@ pub struct Fenced {
 }
 
 impl Fenced {
+    /// A later daemon appends this to the record's line. It is white space, so the file remains valid JSON.
+    pub(crate) const RESTART_MARKER: &[u8] = b" ";
+
+    /// The part of a file that holds the record.
+    pub(crate) fn line_of(bytes: &[u8]) -> &[u8] {
+        bytes.split(|byte| *byte == b'\n').next().unwrap_or_default()
+    }
+
     pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
-        serde_json::from_slice(bytes.split(|byte| *byte == b'\n').next()?).ok()
+        serde_json::from_slice(Self::line_of(bytes)).ok()
     }
 
     /// Reads all fence records in a control socket directory.
@@ -37,17 +45,11 @@ impl Fenced {
         for path in files_with_extension(dir, "fence") {
             let bytes = fs::read(path).unwrap_or_default();
             let Some(record) = Self::parse(&bytes) else { continue };
-            if !bytes.ends_with(record.restart_marker().as_bytes()) {
+            if !Self::line_of(&bytes).ends_with(Self::RESTART_MARKER) {
                 records.push(record);
             }
         }
         records
-    }
-
-    /// The line with which a later daemon ends the record's file. The line names this fence, because the next
-    /// fence overwrites only the start of the file.
-    pub(crate) fn restart_marker(&self) -> String {
-        format!("\nrestarted after the fence at {}\n", self.time)
     }
 
     /// The reason without the `fenced:` prefix, for a message that already mentions the fence.

@@ -69,10 +69,11 @@ impl FenceRecordFile {
         }
 
         let node_path = node_path.to_string_lossy().into_owned();
-        let previous = read(&file, &node_path);
-        if let Some(previous) = &previous {
+        let bytes = read(&file).unwrap_or_default();
+        let previous = Fenced::parse(&bytes).filter(|fenced| fenced.place == node_path);
+        if previous.is_some() {
             // After a failure, error messages merely continue to mention the previous fence.
-            let _ = mark_restart(&file, previous);
+            let _ = mark_restart(&file, &bytes);
         } else {
             file.write_all_at(&[b'\n'; PREALLOCATED_BYTES], 0)?;
             if durable {
@@ -195,20 +196,16 @@ fn state_dir() -> PathBuf {
     )
 }
 
-fn read(file: &File, node_path: &str) -> Option<Fenced> {
+fn read(file: &File) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    file.take(MAX_RECORD_BYTES).read_to_end(&mut bytes).ok()?;
-    Fenced::parse(&bytes).filter(|fenced| fenced.place == node_path)
+    file.take(MAX_RECORD_BYTES).read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
-/// Records that the node has been started again, so that its next exit is not attributed to `previous`.
-fn mark_restart(file: &File, previous: &Fenced) -> io::Result<()> {
-    let marker = previous.restart_marker();
-    let record_bytes = json!(previous).to_string().len();
-    let offset = record_bytes.max(PREALLOCATED_BYTES);
-
-    file.write_all_at(marker.as_bytes(), offset as u64)?;
-    file.set_len((offset + marker.len()) as u64)
+/// Records that the node has been started again, so that its next exit is not attributed to the fence in `bytes`.
+fn mark_restart(file: &File, bytes: &[u8]) -> io::Result<()> {
+    let end_of_record = Fenced::line_of(bytes).trim_ascii_end().len();
+    file.write_all_at(&[Fenced::RESTART_MARKER, b"\n"].concat(), end_of_record as u64)
 }
 
 /// The FNV-1a hash, which is stable across versions of this program.
