@@ -138,6 +138,17 @@ fn tutorial_prints_its_first_events() {
     compare_output(User::Current, TUTORIAL, title, commands);
 }
 
+#[test]
+fn status_is_shown_whole() {
+    const PAGE: &str = "docs/node/running-a-node.md";
+    let (title, commands) =
+        sections(PAGE).into_iter().find(|(title, _)| title == "Reading the status").unwrap();
+
+    if can_mount() && can_unshare(User::Current) {
+        compare_output(User::Current, PAGE, &title, &commands);
+    }
+}
+
 fn run_page(page: &str) {
     run_sections(page, &[]);
 }
