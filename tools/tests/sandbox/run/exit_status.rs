@@ -26,7 +26,7 @@ fn exit_status_is_propagated(user: User) {
         (&["--disk-fault", "nonsense", "--", "true"], 2, "nonsense"),
         (&["--hostname", "a!b", "--", "true"], 2, "expected 1 to 64 letters, digits, "),
         (&["--cluster-conf", "none", "--", "true"], 125, "none: "),
-        (&["--log", "-", "--", "true"], 2, "--foreground"),
+        (&["--log", "-", "--", "true"], 2, "--trace"),
         (
             &["--mainline", "--heartbeat-mode", "user", "--", "true"],
             2,
