@@ -15,8 +15,10 @@ use std::path::{Path, PathBuf};
 use crate::common::TestEnv;
 
 /// The commits that count as releases, oldest first.
-const RELEASED: [&str; 9] =
-    ["541cf0a", "5d85687", "6a0bab8", "9f5bc3a", "40476f5", "b2185e8", "6bc3b2f", "71314a9", "7afdd6c"];
+const RELEASED: [&str; 10] = [
+    "541cf0a", "5d85687", "6a0bab8", "9f5bc3a", "40476f5", "b2185e8", "6bc3b2f", "71314a9", "7afdd6c",
+    "74e7f2b",
+];
 
 fn recorded(release: &str, name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/compat").join(release).join(name)
