@@ -202,14 +202,25 @@ fn direct_sector_size(file: &OwnedFd) -> Option<u32> {
 
     // Find the required alignment with test reads, because the file system may report a larger, preferred
     // alignment. Read where the file has data, because reading a hole does not reach the disk.
-    if let Ok(data_offset) = seek(file, SeekFrom::Data(0)) {
-        return probe_sector_size(file, data_offset);
-    }
+    let data_offset = seek(file, SeekFrom::Data(0)).ok();
+    choose_sector_size(reported, data_offset, |offset| probe_sector_size(file, offset))
+}
 
-    match reported {
-        Some(sector) if sector <= MAX_SECTOR_SIZE => Some(sector),
-        Some(_) => None,
-        None => probe_sector_size(file, 0),
+/// Combines the alignment that statx(2) has `reported` with test reads. `data_offset` is `None` for a file that
+/// is one hole.
+fn choose_sector_size(
+    reported: Option<u32>,
+    data_offset: Option<u64>,
+    probe: impl Fn(u64) -> Option<u32>,
+) -> Option<u32> {
+    match (reported, data_offset) {
+        // ZFS reports its record size, and stores zeros as a hole. A new image therefore gets buffered I/O and
+        // small slots. Those slots must remain writable once the image has data.
+        (Some(sector), _) if sector > MAX_SECTOR_SIZE => {
+            probe(data_offset?).filter(|sector| *sector == FILE_SECTOR_SIZE)
+        }
+        (Some(sector), None) => Some(sector),
+        _ => probe(data_offset.unwrap_or(0)),
     }
 }
 
@@ -244,6 +255,25 @@ mod tests {
     #[test]
     fn unknown_device_is_named_by_its_number() {
         assert_eq!(block_name(rustix::fs::makedev(4000, 77)), "4000:77");
+    }
+
+    #[test]
+    fn the_first_heartbeat_does_not_change_the_sector_size() {
+        for (file_system, reported, required, expected) in [
+            ("ext4 on 4096-byte sectors", Some(4096), 4096, 4096),
+            ("a kernel without STATX_DIOALIGN", None, 4096, 4096),
+            ("OpenZFS 2.3", Some(128 << 10), 4096, 512),
+            ("OpenZFS 2.4", Some(128 << 10), 512, 512),
+        ] {
+            for data_offset in [None, Some(0)] {
+                let direct = choose_sector_size(reported, data_offset, |_| Some(required));
+                assert_eq!(
+                    direct.unwrap_or(FILE_SECTOR_SIZE),
+                    expected,
+                    "{file_system}, data at {data_offset:?}"
+                );
+            }
+        }
     }
 
     #[test]
