@@ -43,6 +43,10 @@ pub(super) fn explain(
         Refusal::BeyondBlocks => {
             Some(format!("its number is {}, but the slots are 0 to {}", local?, blocks.checked_sub(1)?))
         }
+        Refusal::Unreadable => {
+            let needed = (u128::from(start_block) + u128::from(blocks)) * u128::from(block_bytes);
+            Some(format!("the device has failed, or is smaller than {needed} bytes"))
+        }
         Refusal::WrongBlockSize(sector_bytes) => {
             Some(format!("the sector size is {sector_bytes}, block_bytes is {block_bytes}"))
         }
