@@ -29,6 +29,7 @@ pub use fence_record::Fenced;
 #[doc(hidden)]
 pub use lab_discovery::{lab_command, running_labs, supervisors};
 pub(crate) use node_info::{MountedTree, NodeInfo};
+pub(crate) use runtime_dir::sockets_of;
 pub use runtime_dir::{LAB, new_socket, sockets, sockets_in};
 pub use socket_file::{listen, peer_pid};
 #[doc(hidden)]

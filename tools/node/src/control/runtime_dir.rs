@@ -1,9 +1,10 @@
 //! The runtime directories: their locations, the names of control sockets in them, and the removal of stale files.
 
 use std::env;
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read};
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
@@ -22,21 +23,27 @@ const MAX_OLD_LOGS: usize = 8;
 /// The directories that may contain this user's control sockets, in order of preference. `UO2CB_RUNTIME_DIR`
 /// overrides all others.
 pub(super) fn runtime_dirs() -> Vec<PathBuf> {
-    if let Some(dir) = env::var_os("UO2CB_RUNTIME_DIR").filter(|dir| !dir.is_empty()) {
+    runtime_dirs_for(|name| env::var_os(name))
+}
+
+/// Like [`runtime_dirs`], for the environment whose values `variable` returns.
+fn runtime_dirs_for(variable: impl Fn(&str) -> Option<OsString>) -> Vec<PathBuf> {
+    if let Some(dir) = variable("UO2CB_RUNTIME_DIR").filter(|dir| !dir.is_empty()) {
         // The path must be absolute, because a daemon changes its working directory.
         return vec![std::path::absolute(&dir).unwrap_or_else(|_| dir.into())];
     }
     let uid = rustix::process::geteuid();
     let mut dirs = Vec::new();
     // After su or sudo, `XDG_RUNTIME_DIR` may still name the directory of another user.
-    let runtime = env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from).filter(|dir| dir.is_absolute());
+    let runtime = variable("XDG_RUNTIME_DIR").map(PathBuf::from).filter(|dir| dir.is_absolute());
     if let Some(dir) = runtime.filter(|dir| fs::metadata(dir).is_ok_and(|dir| dir.uid() == uid.as_raw())) {
         dirs.push(dir.join("uo2cb"));
     }
     if uid.is_root() {
         dirs.push("/run/uo2cb".into());
     }
-    dirs.push(env::temp_dir().join(format!("uo2cb-{}", uid.as_raw())));
+    let temp_dir = PathBuf::from(variable("TMPDIR").unwrap_or_else(|| "/tmp".into()));
+    dirs.push(temp_dir.join(format!("uo2cb-{}", uid.as_raw())));
     dirs
 }
 
@@ -110,8 +117,7 @@ fn unused_socket_path(dir: &Path, pid: u32) -> PathBuf {
 /// Whether the process that owns a log is still running. A starting node creates its log before its socket,
 /// so a log without a socket is not always stale.
 fn is_starting(log: &Path) -> bool {
-    let pid = log.file_stem().and_then(OsStr::to_str).and_then(|name| name.split('-').next());
-    pid.is_some_and(|pid| Path::new("/proc").join(pid).exists())
+    pid_in_name(log).is_some_and(|pid| Path::new("/proc").join(pid).exists())
 }
 
 /// Whether a file is empty or has `text` near its start. The name alone is not enough, because a user's file
@@ -168,6 +174,25 @@ fn remove_stale_files(dir: &Path) {
 /// All control sockets of this user, including stale ones left by killed nodes.
 pub fn sockets() -> Vec<PathBuf> {
     runtime_dirs().iter().flat_map(|dir| sockets_in(dir)).collect()
+}
+
+/// The control sockets that are named after the process `pid`, in its runtime directories and in the caller's.
+pub(crate) fn sockets_of(pid: u32) -> Vec<PathBuf> {
+    let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
+    let variable = |name: &str| {
+        let mut entries = environment.split(|byte| *byte == 0);
+        let value = entries.find_map(|entry| entry.strip_prefix(name.as_bytes())?.strip_prefix(b"="))?;
+        Some(OsStr::from_bytes(value).to_owned())
+    };
+
+    let pid = pid.to_string();
+    let dirs = [runtime_dirs_for(variable), runtime_dirs()].concat();
+    dirs.iter().flat_map(|dir| sockets_in(dir)).filter(|socket| pid_in_name(socket) == Some(&pid)).collect()
+}
+
+/// The first part of a name such as `PID.log` or `PID-N.sock`.
+fn pid_in_name(path: &Path) -> Option<&str> {
+    path.file_stem()?.to_str()?.split('-').next()
 }
 
 /// The control sockets in `dir`. The list is empty if other users have access to the directory, because they

@@ -12,18 +12,19 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use uo2cb_blockio::DirectFile;
+use uo2cb_blockio::{Device, DirectFile};
 use uo2cb_core::heartbeat::disk::{DecodedBlock, PERIOD};
 use uo2cb_core::{escape_bytes, unescape_bytes};
 use uo2cb_protocol::{Disk, Status, utc};
-use uo2cb_sys::error::CommandError;
+use uo2cb_sys::error::{CommandError, warn};
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::{FastClock, Waiter};
 use uo2cb_sys::{procfs, range_lock};
 
 use super::clock_claim;
 use super::slot_layout::SlotArea;
-use crate::control::{Client, open_clock, sockets, sockets_in};
+use crate::control::{Client, Failure, open_clock, sockets_of};
+use crate::mountpoint::parallel_map;
 
 /// The time within which a live node writes a heartbeat. It is slightly longer than the heartbeat period,
 /// because a busy node may be late.
@@ -33,6 +34,27 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The base offset for slot locks. A starting node reserves its slot by locking the byte at `SLOT_LOCK_BASE`
 /// plus the slot's byte offset.
 const SLOT_LOCK_BASE: u64 = 1 << 61;
+
+/// The base offset for generation locks. A node locks one byte above it, which the generation of its heartbeats
+/// selects. Unlike the heartbeats themselves, the lock distinguishes a paused node from a crashed one.
+const GENERATION_LOCK_BASE: u64 = 1 << 60;
+
+fn generation_lock_byte(generation: u64) -> u64 {
+    GENERATION_LOCK_BASE + generation % GENERATION_LOCK_BASE
+}
+
+/// Shows to commands that the writer of `generation` exists, until `device` is closed.
+pub(crate) fn lock_generation(device: &dyn Device, generation: u64) {
+    if let Some(file) = device.descriptor() {
+        // Without the lock, commands only warn about this node while it is paused.
+        let _ = range_lock::try_lock_shared(file, generation_lock_byte(generation));
+    }
+}
+
+fn is_generation_locked(device: &dyn Device, generation: u64) -> bool {
+    let byte = generation_lock_byte(generation);
+    device.descriptor().and_then(|file| range_lock::find(file, byte..byte + 1).ok()?) == Some(byte)
+}
 
 /// A node's number and its `address:port`.
 pub type NodeAddress = (u8, String);
@@ -49,7 +71,9 @@ pub struct Slots<'a> {
 
 impl Slots<'_> {
     /// Checks that node number `own` can start heartbeating in these slots. Fails if another node is writing
-    /// to slot `own`. Also fails if a node on this host uses these slots for a different cluster. A cluster
+    /// to slot `own`, or is paused while it uses that slot.
+    ///
+    /// Also fails if a node on this host uses these slots for a different cluster. A cluster
     /// counts as different if its addresses differ from `nodes`.
     ///
     /// `pid` is the process ID of the node that is starting. If that process already has the device open, the
@@ -87,15 +111,44 @@ impl Slots<'_> {
             return Ok(file);
         }
 
+        let own_slot = occupied.iter().find(|(slot, _)| *slot == usize::from(own));
+        let last_generation = own_slot.map(|(_, found)| found.block.generation);
         if let Some(alive) = self.find_live_node(occupied, |slot| slot == usize::from(own))? {
             return reject(format!(
                 "this node's slot is in use by another {alive}; use a different node number or device"
             ));
         }
-        match all.iter().find_map(|process| self.other_cluster(process, nodes)) {
-            Some(reason) => reject(reason),
-            None => Ok(file),
+
+        let mut silent = Vec::new();
+        for (status, process) in parallel_map(all, |process| (process.status(), process)) {
+            match status {
+                Some(Ok(status)) => {
+                    if let Some(reason) = self.other_cluster(&process, status, nodes) {
+                        return reject(reason);
+                    }
+                }
+                Some(Err(Failure::Silent { .. })) => silent.push(process.to_string()),
+                None if process.is_stopped() => silent.push(process.to_string()),
+                Some(Err(_)) | None => {}
+            }
         }
+        if silent.is_empty() {
+            return Ok(file);
+        }
+
+        let silent = silent.join(", ");
+        if last_generation.is_some_and(|generation| is_generation_locked(self.device, generation)) {
+            return reject(format!(
+                "slot {own} belongs to a node that is paused or hung (no response from {silent}); stop that \
+                 node, or use a different node number or device"
+            ));
+        }
+        // A node must be able to restart beside a paused peer.
+        let path = escape_path(self.path);
+        warn(&format!(
+            "{path}: no response from {silent}, which may be using this device for another cluster"
+        ));
+        Ok(file)
     }
 
     /// Fails if any node is heartbeating in these slots.
@@ -141,8 +194,7 @@ impl Slots<'_> {
 
     /// Returns an error message if `process` is heartbeating in these slots for a different cluster. A
     /// cluster counts as different if its addresses differ from `nodes`.
-    fn other_cluster(self, process: &DiskWriter, nodes: &[NodeAddress]) -> Option<String> {
-        let status = process.status()?;
+    fn other_cluster(self, process: &DiskWriter, status: Status, nodes: &[NodeAddress]) -> Option<String> {
         let overlaps = |disk: &Disk| {
             let byte_range = |start: u64, size: u32, count: u32| {
                 let start = start.saturating_mul(size.into());
@@ -167,7 +219,7 @@ impl Slots<'_> {
                 nodes.iter().find(|(ours, _)| *ours == num).filter(|(_, ours)| *ours != address)?;
             Some(format!(
                 "{process} is heartbeating on this device for another cluster (its node {num} is at \
-                 {address}, not {ours}); use a different device"
+                 {address}, not {ours}); correct the node list, or use a different device"
             ))
         })
     }
@@ -213,18 +265,17 @@ impl DiskWriter {
         if !clock_claim::is_claimed(File::open(disk).ok()?, clock_claim::FAST_BYTES) {
             return None;
         }
-        Self::find_all(disk).iter().find_map(|process| open_clock(&process.status()?.clock))
+        Self::find_all(disk).iter().find_map(|process| open_clock(&process.status()?.ok()?.clock))
     }
 
-    /// Returns the status of the process, if it is a node.
-    fn status(&self) -> Option<Status> {
-        let environment = fs::read(format!("/proc/{}/environ", self.pid)).unwrap_or_default();
-        let mut variables = environment.split(|byte| *byte == 0);
-        let dir = variables.find_map(|one| one.strip_prefix(b"UO2CB_RUNTIME_DIR="));
-        let sockets = dir.map_or_else(sockets, |dir| sockets_in(Path::new(OsStr::from_bytes(dir))));
-        let name = self.pid.to_string();
-        let socket = sockets.into_iter().find(|socket| socket.file_stem() == Some(OsStr::new(&name)))?;
-        Client::connect(&socket).ok()?.state().ok()
+    /// Requests the status of the process. Returns `None` if the process has no control socket.
+    fn status(&self) -> Option<Result<Status, Failure>> {
+        let mut client = sockets_of(self.pid).iter().find_map(|socket| Client::connect(socket).ok())?;
+        Some(client.state())
+    }
+
+    fn is_stopped(&self) -> bool {
+        procfs::state_and_parent(format!("/proc/{}", self.pid)).is_some_and(|(state, _)| state == 'T')
     }
 }
 

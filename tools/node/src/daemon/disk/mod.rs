@@ -31,7 +31,7 @@ use super::fence;
 use super::log::Log;
 use super::mailbox::Mailbox;
 use super::threads::{self, ThreadKind};
-use crate::device::clock_claim;
+use crate::device::{clock_claim, in_use};
 use crate::error::errno;
 use close::Closer;
 use fault_injection::DiskFaults;
@@ -192,6 +192,7 @@ impl Disks {
         let generation = open::generation()?;
         let claim = self.claims.claim(disk, &request.extent, &*device, generation)?;
         self.claim_for_clock(&*device, &request.extent, generation)?;
+        in_use::lock_generation(&*device, generation);
 
         if let Some(script) = self.disk_faults.script() {
             let line = format!("{}: injecting faults: {script}", open::name(device.info()));
