@@ -107,6 +107,7 @@ string_enums! {
         NotABlockDevice = "not-a-block-device",
         RegionNotSteady = "region-not-steady",
         SlotOutOfRange = "slot-out-of-range",
+        SlotsOverlap = "slots-overlap",
         UnknownRequest = "unknown-request",
     }
 

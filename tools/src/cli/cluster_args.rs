@@ -24,6 +24,7 @@ use uo2cb_sys::atomic_file::check_contents_not_input;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::{FastClock, Waiter};
 
+use super::start_region::explain_refusal;
 use crate::cli::common_args;
 
 /// Ample for a cluster.conf with 255 nodes and 32 regions.
@@ -95,12 +96,7 @@ impl ClusterArgs {
             read.is_ok() && Conf::read(&bytes, self.cluster.as_deref()).is_ok()
         })?;
 
-        check_contents_not_input(output, "a heartbeat disk", |path| {
-            // After a crash, a log can consist of zeros, as a new disk does.
-            let has_whole_sectors = path.metadata().is_ok_and(|file| file.len() % 512 == 0);
-            has_whole_sectors
-                && slot_layout::open(path).is_ok_and(|disk| SlotHints::default().find(&disk).is_ok())
-        })
+        check_contents_not_input(output, "a heartbeat disk", is_heartbeat_disk)
     }
 
     /// Validates the options, and prints warnings to standard error. Returns `None` if the options define no
@@ -148,6 +144,14 @@ impl ClusterArgs {
             warn(&hint);
         }
 
+        for NewRegion { name, device } in &self.regions {
+            if device.is_none() && is_heartbeat_disk(Path::new(name)) {
+                warn(&format!(
+                    "warning: region {name} has no device; to use the file {name}, write --region R={name}"
+                ));
+            }
+        }
+
         let regions = self.regions.clone();
         Ok(Some(ClusterSetup { cluster, local, regions, own_disks: self.own_disks, file }))
     }
@@ -172,6 +176,12 @@ impl ClusterArgs {
             }
         })
     }
+}
+
+fn is_heartbeat_disk(path: &Path) -> bool {
+    // After a crash, a log can consist of zeros, as a new disk does.
+    let has_whole_sectors = path.metadata().is_ok_and(|file| file.len() % 512 == 0);
+    has_whole_sectors && slot_layout::open(path).is_ok_and(|disk| SlotHints::default().find(&disk).is_ok())
 }
 
 fn format_problems<'a>(file: &Path, problems: impl Iterator<Item = &'a ConfigProblem>) -> Vec<String> {
@@ -343,7 +353,8 @@ struct Disk {
 impl Disk {
     fn open(path: PathBuf) -> Result<Self, CommandError> {
         let device = slot_layout::open(&path)?;
-        let area = SlotHints::default().find(&device).map_err(|error| CommandError::at(&path, error))?;
+        let area = SlotHints::default().choose(&device, |_| None);
+        let area = area.map_err(|error| CommandError::at(&path, error))?;
         Ok(Self { path, device, area, slot_claim: None })
     }
 
@@ -384,6 +395,7 @@ impl NewRegion {
 /// A region that has a device but is not steady yet.
 struct PendingRegion<'a> {
     name: &'a str,
+    dir: String,
     start: Starting,
     /// Keeps this node's slot claimed until the region is steady.
     _slot_claim: Option<File>,
@@ -412,7 +424,7 @@ fn start_all(
         if let Some(disk) = disks.next() {
             let disk = disk?;
             let start = start_region(node, &dir, &disk).map_err(|error| error.in_region(&region.name))?;
-            pending.push(PendingRegion { name: &region.name, start, _slot_claim: disk.slot_claim });
+            pending.push(PendingRegion { name: &region.name, dir, start, _slot_claim: disk.slot_claim });
         }
     }
 
@@ -451,26 +463,21 @@ fn wait_until_steady(
         pending.retain(|region| {
             let Some(result) = region.start.wait(std::mem::take(&mut timeout)) else { return true };
             if let Err(error) = result {
-                first_failure.get_or_insert((region.name, error));
+                first_failure.get_or_insert_with(|| explain(node, &region.dir, error).in_region(region.name));
             }
             false
         });
-        if let Some((region, error)) = first_failure {
-            return Err(CommandError::new(explain(node, error)).in_region(region));
+        if let Some(error) = first_failure {
+            return Err(error);
         }
     }
     Ok(())
 }
 
-pub(super) const OVERLAP_REMEDY: &str =
-    "use another file, or enlarge this one and use `uo2cb region start --start-block`";
-
-/// Formats an error. If another region uses the same slots, the message names that region.
-fn explain(node: &Node, error: Refusal) -> String {
-    let Refusal::SlotsTaken(_) = error else { return error.to_string() };
-    let last = node.state().refusals.pop();
-    let why = last.and_then(|last| last.why).unwrap_or_else(|| error.to_string());
-    format!("{why}; {OVERLAP_REMEDY}")
+/// Explains why the region in the directory `dir` did not start, as `uo2cb region start` does.
+fn explain(node: &Node, dir: &str, error: Refusal) -> CommandError {
+    let explained = explain_refusal(node.state().refusals.iter(), &Path::new(dir).join("dev"));
+    explained.unwrap_or_else(|| CommandError::new(error.to_string()))
 }
 
 /// Writes the disk's layout to the region's attributes and starts the region, without waiting until it is

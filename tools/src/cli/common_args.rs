@@ -56,10 +56,14 @@ impl NodeSelector {
 pub(crate) struct SlotArgs {
     /// First block of the region [default: the ocfs2 heartbeat area, or 1 for a file created by `uo2cb
     /// format`]
+    ///
+    /// N counts blocks of the slot size. With this option, `region start` overwrites any data in the slots,
+    /// unless it belongs to an ocfs2 volume.
     #[arg(long, value_name = "N")]
     pub(crate) start_block: Option<u64>,
     /// Slot size in bytes [default: the sector size of a device. For a file, the size detected from its
-    /// written slots, or else the file system's smallest direct I/O size, usually 512]
+    /// written slots, or else the size given to `uo2cb format`, or else the file system's
+    /// smallest direct I/O size, usually 512]
     #[arg(long, value_name = "N", value_parser = block_bytes)]
     block_bytes: Option<u32>,
     /// Number of slots [default: as many as fit, at most 255]

@@ -53,8 +53,8 @@ pub(crate) struct Dump {
 impl Dump {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let device = slot_layout::open(&self.device)?;
-        let area = self.slot_args.hints().find_with_hint(&device);
-        let area = area.map_err(|error| CommandError::at(&self.device, error))?;
+        let area = self.slot_args.hints().find(&device);
+        let area = area.map_err(|error| CommandError::at(&self.device, error.with_option_hint()))?;
 
         let clock = DiskWriter::find_clock(&self.device);
         let start = fast_clock::now(clock.as_ref());

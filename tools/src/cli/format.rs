@@ -11,9 +11,9 @@ use crate::cli::common_args;
 
 /// Create a file that nodes can share as a heartbeat device
 ///
-/// The file contains one unused block, because a region cannot start at block 0, followed by the zeroed
-/// slots. The command prints the values to write to the region's block_bytes, start_block and blocks
-/// attributes. It never overwrites an existing file.
+/// The file contains one leading block, because a region cannot start at block 0, followed by the zeroed
+/// slots. The leading block records the slot size unless that is the default. The command prints the values to
+/// write to the region's block_bytes, start_block and blocks attributes. It never overwrites an existing file.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:

@@ -18,7 +18,6 @@ use uo2cb_process::{Progress, json_line, print_text, spawn};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escaped_names;
 
-use super::cluster_args::OVERLAP_REMEDY;
 use super::region::heartbeat_dir;
 use super::status_text;
 use crate::cli::common_args::{self, NodeSelector, SlotArgs};
@@ -162,11 +161,8 @@ impl Start {
     /// open until the region is steady.
     fn area(&self, dir: &Path, status: &Status) -> Result<(SlotArea, Option<File>), CommandError> {
         let device = slot_layout::open(&self.device)?;
-        let area = self.slot_args.hints().or(|file| read_attribute(dir, file)).find_with_hint(&device);
-        let area = area.map_err(|why| CommandError::at(&self.device, why))?;
-        if self.slot_args.start_block.is_none() {
-            area.check(&device).map_err(|why| CommandError::at(&self.device, why))?;
-        }
+        let area = self.slot_args.hints().choose(&device, |file| read_attribute(dir, file));
+        let area = area.map_err(|error| CommandError::at(&self.device, error.with_option_hint()))?;
 
         let nodes = || status.cluster.iter().flat_map(|cluster| &cluster.nodes);
         // Claim the local node's slot. If there is no local node, the daemon rejects the region later.
@@ -241,32 +237,38 @@ impl NodeConnection {
     /// Explains why an operation on `path` failed. Falls back to `error` if the node has recorded no reason.
     pub(super) fn explain(&mut self, path: &Path, error: io::Error) -> CommandError {
         let refusals = self.client.state().map(|status| status.refusals).unwrap_or_default();
-        // Match the whole path, because other regions have files of the same names.
-        let is_match = |one: &&protocol::Refusal| {
-            let relative = one.details.path.as_deref();
-            one.time >= self.since
-                && relative.is_some_and(|relative| escape_path(path).ends_with(&format!("/{relative}")))
-        };
-        let refusal = refusals.iter().rev().find(is_match);
-        let Some((refusal, why)) = refusal.and_then(|refusal| Some((refusal, refusal.why.as_ref()?))) else {
-            return CommandError::at(path, error);
-        };
-
-        match uo2cb::control::refusal_code(refusal).and_then(advice) {
-            Some(advice) => CommandError::new(format!("{why}; {advice}")),
-            // This rejection has no code.
-            None if why.starts_with("the slots overlap") => {
-                CommandError::new(format!("{why}; {OVERLAP_REMEDY}"))
-            }
-            None => CommandError::new(why),
-        }
+        let recent = refusals.iter().filter(|refusal| refusal.time >= self.since);
+        explain_refusal(recent, path).unwrap_or_else(|| CommandError::at(path, error))
     }
+}
+
+/// Returns the node's reason for the last of the `refusals` that concerns `path`, with a remedy.
+pub(super) fn explain_refusal<'a>(
+    refusals: impl Iterator<Item = &'a protocol::Refusal>,
+    path: &Path,
+) -> Option<CommandError> {
+    // Match the whole path, because other regions have files of the same names.
+    let path = PathBuf::from(escape_path(path));
+    let is_match =
+        |one: &&protocol::Refusal| one.details.path.as_ref().is_some_and(|end| path.ends_with(end));
+    let refusal = refusals.filter(is_match).last()?;
+    let why = refusal.why.as_ref()?;
+
+    Some(match uo2cb::control::refusal_code(refusal).and_then(advice) {
+        Some(advice) => CommandError::new(format!("{why}; {advice}")),
+        None => CommandError::new(why),
+    })
 }
 
 fn advice(code: ErrorCode) -> Option<&'static str> {
     Some(match code {
         ErrorCode::NoLocalNode => "write 1 to this node's `local` attribute, or start the node with --local",
-        ErrorCode::SlotOutOfRange => "use a lower node number, or increase the region's `blocks`",
+        ErrorCode::SlotOutOfRange => {
+            "use a lower node number, or more slots (the region's `blocks`, or `uo2cb format --slots`)"
+        }
+        ErrorCode::SlotsOverlap => {
+            "use another file, or enlarge this one and use `uo2cb region start --start-block`"
+        }
         ErrorCode::NotABlockDevice => {
             "regular files are rejected because the node was started with --block-devices-only"
         }

@@ -20,6 +20,7 @@ mod reset;
 mod reused_mount_ids;
 pub(crate) mod self_fencing;
 mod signals;
+mod slot_layouts;
 mod top;
 mod unresponsive;
 mod wait;

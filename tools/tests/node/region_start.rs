@@ -142,7 +142,11 @@ fn region_named_after_a_uuid_starts_only_on_that_volume() {
         env.fails(&format!("region start {name} theirs"), 1, &format!("{why}: the UUID is {theirs}"));
         fs::create_dir_all(env.path("other")).unwrap();
         let node = format!("--nodes n:1=127.0.0.1:{} --local n", reserve());
-        env.fails(&format!("mount other {node} --region {name}=theirs"), 1, &format!("{why}: {theirs}"));
+        env.fails(
+            &format!("mount other {node} --region {name}=theirs"),
+            1,
+            &format!("{why}: the UUID is {theirs}"),
+        );
     }
     env.fails(
         &format!("region start {ours} theirs"),

@@ -14,6 +14,9 @@ const REFUSAL_CODES: [(Refusal, ErrorCode); 6] = [
 
 /// The code that a node sends for `refusal`.
 pub(crate) fn of_refusal(refusal: Refusal) -> Option<ErrorCode> {
+    if let Refusal::SlotsTaken(_) = refusal {
+        return Some(ErrorCode::SlotsOverlap);
+    }
     let (_, code) = REFUSAL_CODES.into_iter().find(|(known, _)| *known == refusal)?;
     Some(code)
 }
@@ -37,6 +40,8 @@ fn from_legacy_message(message: &str) -> Option<ErrorCode> {
         "the file descriptor does not refer to a block device" => ErrorCode::NotABlockDevice,
         "cannot read the heartbeat slots" => ErrorCode::DiskUnreadable,
         "the region did not become steady" => ErrorCode::RegionNotSteady,
+        // This rejection had no code up to version 0.9.0.
+        "the slots overlap another region on this node" => ErrorCode::SlotsOverlap,
         "unknown request" => ErrorCode::UnknownRequest,
         _ => return None,
     })

@@ -8,7 +8,7 @@ use uo2cb_blockio::Device as _;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 
-use super::slot_layout;
+use super::{slot_layout, slot_size};
 
 /// The first block of the region. Both uo2cb and the kernel reject block 0.
 pub const START_BLOCK: u64 = 1;
@@ -24,15 +24,16 @@ pub fn create(path: &Path, slots: u32, block_bytes: Option<u32>) -> Result<u32, 
     // is detected now and not at the first heartbeat. Second, QEMU cannot detect the sector size of a file
     // without data. It would assume 4096 bytes, and each heartbeat of a guest would overwrite the neighboring
     // slots with stale data.
-    let mut write = |bytes: u32| {
+    let mut write = |bytes: u32, mut contents: Vec<u8>| {
         let length = (START_BLOCK + u64::from(slots)) * u64::from(bytes);
+        contents.resize(length as usize, 0);
         file.rewind()?;
-        file.write_all(&vec![0; length as usize])?;
+        file.write_all(&contents)?;
         file.sync_all()
     };
 
     let mut fill = || {
-        write(block_bytes.unwrap_or(MIN_BLOCK_BYTES)).map_err(failed)?;
+        write(block_bytes.unwrap_or(MIN_BLOCK_BYTES), Vec::new()).map_err(failed)?;
         // The alignment that direct I/O requires can be detected only after the file has data.
         let needed = slot_layout::open(path).map_or(MIN_BLOCK_BYTES, |file| file.info().sector_bytes);
         match block_bytes {
@@ -41,9 +42,13 @@ pub fn create(path: &Path, slots: u32, block_bytes: Option<u32>) -> Result<u32, 
                  {needed}",
                 escape_path(path)
             ))),
+            Some(requested) if requested > needed => {
+                write(requested, slot_size::record(requested)).map_err(failed)?;
+                Ok(requested)
+            }
             Some(requested) => Ok(requested),
             None if needed > MIN_BLOCK_BYTES => {
-                write(needed).map_err(failed)?;
+                write(needed, Vec::new()).map_err(failed)?;
                 Ok(needed)
             }
             None => Ok(MIN_BLOCK_BYTES),

@@ -4,4 +4,6 @@ pub mod clock_claim;
 pub mod exclusive;
 pub mod format;
 pub mod in_use;
+mod partitions;
 pub mod slot_layout;
+mod slot_size;

@@ -1,12 +1,19 @@
 //! Locates a region's heartbeat slots on a disk, which other nodes may be writing to.
+//!
+//! Every command that starts a heartbeat gets its layout from [`SlotHints::choose`].
 
-use std::io;
+use std::ops::Range;
 use std::path::Path;
 
 use uo2cb_blockio::{Device as _, DirectFile, Kind, OpenError, read_any};
 use uo2cb_core::heartbeat::disk::{Block, DecodedBlock};
-use uo2cb_core::ocfs2::{Area, AreaError, heartbeat_area};
+use uo2cb_core::ocfs2::{Area, AreaError, heartbeat_area, superblock};
 use uo2cb_sys::error::CommandError;
+
+use super::format::START_BLOCK;
+use super::partitions;
+pub use super::partitions::has_partitions;
+use super::slot_size::{self, MAX_SLOTS, SlotCounts, is_zeroed};
 
 /// Opens a block device or file read-only. Reads bypass the page cache where possible, because other hosts
 /// write to the disk.
@@ -17,27 +24,34 @@ pub fn open(path: &Path) -> Result<DirectFile, CommandError> {
     })
 }
 
-const MAX_SLOTS: u32 = 255;
-
-const SLOT_SIZES: [u32; 4] = [512, 1024, 2048, 4096];
-
-const UNKNOWN_LAYOUT_ERROR: &str = "not an ocfs2 volume or a file created by `uo2cb format`";
-
 /// The error for a whole disk where a partition is expected.
 pub const PARTITIONED_DISK_ERROR: &str = "disk has a partition table; specify one of its partitions";
 
-/// Returns whether the disk starts with an MBR partition table. An OCFS2 volume or a `uo2cb format` disk has
-/// one only if it is left over from earlier use.
-pub fn has_partitions(device: &DirectFile) -> bool {
-    let mut sector = [0; 512];
-    let is_read = read_any(device, 0, &mut sector) == Ok(sector.len());
-    // The partition table has four entries of 16 bytes. In an entry, the boot flag (0x80 or 0) is at offset
-    // 0, the type at offset 4 and the length at offset 12.
-    let (entries, end) = sector[446..].split_at(64);
-    let is_entry = |entry: &[u8]| entry[0] & 0x7f == 0;
-    let is_used = |entry: &[u8]| entry[4] != 0 && !is_zeroed(&entry[12..]);
-    let mut entries = entries.chunks_exact(16);
-    is_read && end == [0x55, 0xaa] && entries.clone().all(is_entry) && entries.any(is_used)
+/// Why a disk has no usable layout.
+#[derive(Debug, thiserror::Error)]
+pub enum LayoutError {
+    /// The contents of the disk do not say where its slots are.
+    #[error("not an ocfs2 volume or a file created by `uo2cb format`")]
+    UnknownDisk,
+    /// Any other reason, with its remedy.
+    #[error("{0}")]
+    Other(String),
+}
+
+impl LayoutError {
+    /// The message for a command that accepts `--start-block`.
+    pub fn with_option_hint(&self) -> String {
+        match self {
+            Self::UnknownDisk => {
+                format!("{self}; if it does contain slots, give their first block with --start-block N")
+            }
+            Self::Other(_) => self.to_string(),
+        }
+    }
+}
+
+fn refuse<T>(why: impl ToString) -> Result<T, LayoutError> {
+    Err(LayoutError::Other(why.to_string()))
 }
 
 /// What the user has specified about the location of the slots.
@@ -87,32 +101,98 @@ impl SlotArea {
         Ok(written.map(|(num, slot)| (num, Block::decode(slot))).collect())
     }
 
-    /// Checks that heartbeats in this area would not overwrite other data. Use this if the area's location
-    /// may have been configured for a different device.
-    pub fn check(&self, device: &DirectFile) -> Result<(), String> {
+    fn byte_range(&self) -> Range<u64> {
+        let size = u64::from(self.block_bytes);
+        let start = self.start_block.saturating_mul(size);
+        start..start.saturating_add(size * u64::from(self.blocks))
+    }
+
+    fn describe(&self) -> String {
+        let Self { start_block, block_bytes, blocks, .. } = self;
+        format!("the slots (block_bytes {block_bytes}, start_block {start_block}, blocks {blocks})")
+    }
+
+    /// Checks that the device has room for the slots, and can write each of them separately.
+    fn check_fits(&self, device: &DirectFile) -> Result<(), LayoutError> {
+        let info = device.info();
+        let sector = info.sector_bytes;
+        if self.block_bytes < sector || (self.block_bytes > sector && info.kind != Kind::File) {
+            return refuse(format!(
+                "{} do not match the sector size of {sector} bytes; use `uo2cb region start --block-bytes \
+                 {sector}` on all nodes, or another disk",
+                self.describe()
+            ));
+        }
+
+        let needed = self.byte_range().end;
+        if needed > info.bytes {
+            return refuse(format!(
+                "too small: {} need {needed} bytes, but the device has {}; enlarge it, or create a file with \
+                 `uo2cb format`",
+                self.describe(),
+                info.bytes
+            ));
+        }
+        Ok(())
+    }
+
+    /// If an OCFS2 volume starts at the byte `origin`, checks that the slots are either in its heartbeat area or
+    /// outside the volume.
+    fn check_spares_volume(&self, device: &DirectFile, origin: u64) -> Result<(), LayoutError> {
+        let read = |offset: u64, into: &mut [u8]| read_any(device, origin + offset, into);
+        let volume_end = match superblock(read) {
+            Ok(volume) => origin + volume.bytes,
+            Err(AreaError::NotOcfs2) => return Ok(()),
+            Err(AreaError::Read(error)) => return refuse(error),
+            Err(AreaError::Broken { .. }) => u64::MAX,
+        };
+        let slots = self.byte_range();
+        if slots.end <= origin || slots.start >= volume_end {
+            return Ok(());
+        }
+
+        let problem = format!("{} would overwrite data of an ocfs2 volume", self.describe());
+        let area = match heartbeat_area(read) {
+            Ok(area) => Area { offset: origin + area.offset, ..area },
+            Err(error) => return refuse(format!("{problem}: {error}; use another disk")),
+        };
+        if area.offset <= slots.start && slots.end <= area.offset + area.bytes {
+            return Ok(());
+        }
+
+        let (start_block, blocks) = area.slots(self.block_bytes);
+        refuse(format!(
+            "{problem}; for its heartbeat area, use --block-bytes {} --start-block {start_block} --slots {blocks}",
+            self.block_bytes
+        ))
+    }
+
+    /// Checks slots whose position the user has not named. They may have been configured for a different
+    /// device, so they must be the disk's own slots, or else contain no other data.
+    fn check_contents(&self, device: &DirectFile) -> Result<(), LayoutError> {
         let Self { start_block, block_bytes, blocks, .. } = *self;
-        if let Ok(area) = heartbeat_area(|offset, into| read_any(device, offset, into)) {
-            let (actual_start, _) = area.slots(block_bytes);
+        let mut remedy = "pass --start-block to overwrite it".to_owned();
+        if let Ok(own) = SlotHints::default().find(device) {
+            if own.start_block == start_block && own.block_bytes == block_bytes {
+                return Ok(());
+            }
+            let actual_start = own.volume.map_or(start_block, |area| area.slots(block_bytes).0);
             if actual_start != start_block {
-                return Err(format!(
+                return refuse(format!(
                     "the volume's heartbeat area starts at block {actual_start}, but start_block is \
                      {start_block}; pass --start-block, or remove the region first"
                 ));
             }
+            if own.block_bytes != block_bytes {
+                remedy = format!("use --block-bytes {}, the size of the disk's slots", own.block_bytes);
+            }
         }
 
-        let mut bytes = vec![0; block_bytes as usize * blocks as usize];
-        // An area beyond the end of the device is not an error here, because the node rejects it when the
-        // region starts.
-        let count = match start_block.checked_mul(block_bytes.into()) {
-            Some(offset) => read_any(device, offset, &mut bytes).map_err(|error| error.to_string())?,
-            None => 0,
-        };
-        let written = SlotCounts::in_slots(&bytes[..count], block_bytes);
+        let bytes = slot_size::read(device, self.byte_range().start, block_bytes * blocks).or_else(refuse)?;
+        let written = SlotCounts::in_slots(&bytes, block_bytes);
         if written.other > 0 || (written.all > 0 && written.good == 0) {
-            return Err(format!(
-                "the slot area starting at block {start_block} contains other data; pass \
-                 --start-block to overwrite it"
+            return refuse(format!(
+                "the slot area starting at block {start_block} contains other data; {remedy}"
             ));
         }
         Ok(())
@@ -120,132 +200,121 @@ impl SlotArea {
 }
 
 impl SlotHints {
-    /// Fills in the unset hints from the region's attributes, which `read_attribute` returns by name.
-    pub fn or(self, read_attribute: impl Fn(&str) -> Option<u64>) -> Self {
+    /// Chooses the slots that a node will write to, and checks that they are safe to write.
+    ///
+    /// Each value comes from these hints, or else from the region's attribute, which `read_attribute` returns by
+    /// name, or else from the disk.
+    pub fn choose(
+        &self,
+        device: &DirectFile,
+        read_attribute: impl Fn(&str) -> Option<u64>,
+    ) -> Result<SlotArea, LayoutError> {
         let read_u32 = |file| read_attribute(file).and_then(|number| u32::try_from(number).ok());
-        Self {
+        let hints = Self {
             start_block: self.start_block.or_else(|| read_attribute("start_block")),
             block_bytes: self.block_bytes.or_else(|| read_u32("block_bytes")),
             blocks: self.blocks.or_else(|| read_u32("blocks")),
-        }
-    }
-
-    /// Like [`find`](Self::find), but the error suggests `--start-block`. Use this in commands that accept
-    /// that option.
-    pub fn find_with_hint(&self, device: &DirectFile) -> Result<SlotArea, String> {
-        let hint = "if it does contain slots, give their first block with --start-block N";
-        self.find(device)
-            .map_err(|why| if why == UNKNOWN_LAYOUT_ERROR { format!("{why}; {hint}") } else { why })
-    }
-
-    /// Locates the slots from the hints, and otherwise from the contents of the device.
-    pub fn find(&self, device: &DirectFile) -> Result<SlotArea, String> {
-        let size = device.info().bytes;
-        let sector = device.info().sector_bytes;
-        let area_at = |start_block: u64, block_bytes| {
-            let available = (size / u64::from(block_bytes)).saturating_sub(start_block);
-            let available = u32::try_from(available).unwrap_or(MAX_SLOTS).clamp(1, MAX_SLOTS);
-            SlotArea { start_block, block_bytes, blocks: self.blocks.unwrap_or(available), volume: None }
         };
+        let area = hints.find(device)?;
 
-        // When the OCFS2 tools start a region, the slot size is the sector size.
-        let block_bytes = self.block_bytes.unwrap_or(sector);
-        if let Some(start_block) = self.start_block {
-            return Ok(area_at(start_block, block_bytes));
+        if self.start_block.is_none() {
+            area.check_contents(device)?;
         }
+        for origin in [0].into_iter().chain(partitions::offsets(device)) {
+            area.check_spares_volume(device, origin)?;
+        }
+        // An offset that no device can have is a usage error, which `read_written_slots` reports.
+        if i64::try_from(area.byte_range().start).is_ok() {
+            area.check_fits(device)?;
+        }
+        Ok(area)
+    }
+
+    /// Locates the slots from the hints, and otherwise from the contents of the device. The result is only for
+    /// reading.
+    pub fn find(&self, device: &DirectFile) -> Result<SlotArea, LayoutError> {
+        let own = self.find_own_slots(device);
+        let mut area = match self.start_block {
+            Some(start_block) => self.slots_at(device, start_block, own.ok()),
+            None => own?,
+        };
+        area.blocks = self.blocks.unwrap_or(area.blocks);
+        Ok(area)
+    }
+
+    /// Locates the slots that mkfs.ocfs2 or `uo2cb format` has created.
+    fn find_own_slots(&self, device: &DirectFile) -> Result<SlotArea, LayoutError> {
         if has_partitions(device) {
-            return Err(PARTITIONED_DISK_ERROR.into());
+            return refuse(PARTITIONED_DISK_ERROR);
         }
 
+        let info = device.info();
         match heartbeat_area(|offset, into| read_any(device, offset, into)) {
             Ok(area) => {
-                let is_file = device.info().kind == Kind::File;
-                let detected = || if is_file { detect_volume_slot_size(device, &area) } else { None };
-                let block_bytes = self.block_bytes.or_else(detected).unwrap_or(block_bytes);
+                let detected =
+                    || if info.kind == Kind::File { slot_size::of_volume(device, &area) } else { None };
+                // When the OCFS2 tools start a region, the slot size is the sector size.
+                let block_bytes = self.block_bytes.or_else(detected).unwrap_or(info.sector_bytes);
                 let (start_block, blocks) = area.slots(block_bytes);
-                let blocks = self.blocks.unwrap_or(blocks);
                 Ok(SlotArea { start_block, block_bytes, blocks, volume: Some(area) })
             }
             Err(AreaError::NotOcfs2) => {
-                let block_bytes =
-                    self.detect_formatted_slot_size(device).map_err(|error| error.to_string())?;
-                let block_bytes = block_bytes.ok_or(UNKNOWN_LAYOUT_ERROR)?;
-                Ok(area_at(1, block_bytes))
+                let detect =
+                    |slots| slot_size::of_formatted_disk(device, self.block_bytes, slots).or_else(refuse);
+                let block_bytes = match (detect(MAX_SLOTS)?, self.blocks) {
+                    // Other data may follow a region that has fewer slots.
+                    (None, Some(slots)) => detect(slots)?,
+                    (detected, _) => detected,
+                };
+                Ok(slots_until(info.bytes, START_BLOCK, block_bytes.ok_or(LayoutError::UnknownDisk)?))
             }
-            Err(error) => Err(error.to_string()),
+            Err(error) => refuse(error),
         }
     }
 
-    /// Detects the slot size of a disk created by `uo2cb format`. Returns `None` if the disk contains
-    /// anything other than slots. The size with the most valid slots wins. If no slot is valid, the result is
-    /// the smallest size that the device can write.
-    fn detect_formatted_slot_size(&self, device: &DirectFile) -> io::Result<Option<u32>> {
-        // For a regular file, also try slot sizes below the sector size. The file may have been copied from a
-        // file system with a smaller direct I/O size.
-        let sector = device.info().sector_bytes;
-        let smallest = if device.info().kind == Kind::File { SLOT_SIZES[0] } else { sector };
-        let is_candidate =
-            |size: &u32| self.block_bytes.map_or(*size >= smallest, |block_bytes| block_bytes == *size);
+    /// The slots from `start_block` on. `own` is the result of `find_own_slots`.
+    fn slots_at(&self, device: &DirectFile, start_block: u64, own: Option<SlotArea>) -> SlotArea {
+        let block_bytes = self.block_bytes.unwrap_or_else(|| slot_size_at(device, start_block, own.as_ref()));
+        let start = start_block.saturating_mul(block_bytes.into());
 
-        let largest = self.block_bytes.unwrap_or(4096) as usize;
-        let mut bytes = vec![0xff; largest * (self.blocks.unwrap_or(MAX_SLOTS) as usize + 1)];
-        let count = read_any(device, 0, &mut bytes)?;
-        // `uo2cb format` leaves the first block empty.
-        let slots = |size: u32| {
-            let (first, slots) = bytes[..count].split_at_checked(size as usize)?;
-            is_zeroed(first).then_some(slots)
-        };
-
-        let fits =
-            |size: &u32| slots(*size).is_some_and(|slots| SlotCounts::in_slots(slots, *size).other == 0);
-        let sizes: Vec<_> = SLOT_SIZES.into_iter().filter(is_candidate).take_while(fits).collect();
-        let detected = best_slot_size(&sizes, |size| slots(size).unwrap_or_default());
-        let writable = |size: &u32| *size >= sector || self.block_bytes.is_some();
-        Ok(detected.or_else(|| sizes.into_iter().find(writable)))
-    }
-}
-
-/// Detects the slot size in a volume's heartbeat area. Returns `None` if no size yields a valid slot.
-fn detect_volume_slot_size(device: &DirectFile, area: &Area) -> Option<u32> {
-    let mut bytes = vec![0; MAX_SLOTS as usize * 4096];
-    let count = read_any(device, area.offset, &mut bytes).ok()?;
-    let length = count.min(area.bytes as usize);
-    best_slot_size(&SLOT_SIZES, |_| &bytes[..length])
-}
-
-/// Returns the size that yields the most valid slots, preferring the smallest on a tie. Returns `None` if no
-/// slot is valid.
-fn best_slot_size<'a>(sizes: &[u32], slots: impl Fn(u32) -> &'a [u8]) -> Option<u32> {
-    let good = |size: &u32| SlotCounts::in_slots(slots(*size), *size).good;
-    sizes.iter().copied().rev().max_by_key(good).filter(|size| good(size) > 0)
-}
-
-fn is_zeroed(block: &[u8]) -> bool {
-    block.iter().all(|byte| *byte == 0)
-}
-
-/// Slot counts for one slot size. `all` counts the slots that have been written. Of these, `good` hold a
-/// valid heartbeat block and `other` hold foreign data.
-struct SlotCounts {
-    all: usize,
-    good: usize,
-    other: usize,
-}
-
-impl SlotCounts {
-    fn in_slots(bytes: &[u8], size: u32) -> Self {
-        let slots = bytes.chunks_exact(size as usize).take(MAX_SLOTS as usize);
-        let mut written = Self { all: 0, good: 0, other: 0 };
-        for block in slots.filter(|block| !is_zeroed(block)) {
-            let good = Block::decode(block).good;
-            written.all += 1;
-            written.good += usize::from(good);
-            // Do not count a torn heartbeat block as foreign data. A torn block is invalid too, but the bytes
-            // after its fields are still zero.
-            written.other += usize::from(!good && !is_zeroed(&block[Block::FIELDS..]));
+        match own.and_then(|own| own.volume) {
+            Some(area) if (area.offset..area.offset + area.bytes).contains(&start) => {
+                slots_until(area.offset + area.bytes, start_block, block_bytes)
+            }
+            _ => slots_until(device.info().bytes, start_block, block_bytes),
         }
-        written
     }
+}
+
+/// The slot size of a region at `start_block`, on a disk whose own slots are `own`.
+fn slot_size_at(device: &DirectFile, start_block: u64, own: Option<&SlotArea>) -> u32 {
+    let info = device.info();
+    if info.kind != Kind::File {
+        return info.sector_bytes;
+    }
+    if let Some(own) = own.filter(|own| own.start_block == start_block) {
+        return own.block_bytes;
+    }
+    if let Some(size) = slot_size::of_region_at(device, start_block) {
+        return size;
+    }
+    let Some(own) = own else { return info.sector_bytes };
+
+    // The space after a volume is independent of the volume, so a block number there counts sectors. On other
+    // disks, it does so only if it is too large to count the disk's own slots.
+    let offset = |size: u32| start_block.saturating_mul(size.into());
+    let counts_sectors = match superblock(|offset, into| read_any(device, offset, into)) {
+        Ok(volume) => offset(info.sector_bytes) >= volume.bytes,
+        Err(_) => offset(info.sector_bytes) >= own.byte_range().end && offset(own.block_bytes) >= info.bytes,
+    };
+    if counts_sectors { info.sector_bytes } else { own.block_bytes }
+}
+
+/// As many slots as fit between `start_block` and the byte `end`, but at least one.
+fn slots_until(end: u64, start_block: u64, block_bytes: u32) -> SlotArea {
+    let available = (end / u64::from(block_bytes)).saturating_sub(start_block);
+    let blocks = u32::try_from(available).unwrap_or(MAX_SLOTS).clamp(1, MAX_SLOTS);
+    SlotArea { start_block, block_bytes, blocks, volume: None }
 }
 
 #[cfg(test)]

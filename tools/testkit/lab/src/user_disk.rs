@@ -35,12 +35,12 @@ impl UserDisk {
             Err(AreaError::NotOcfs2) => None,
             Err(error) => return Err(CommandError::at(disk, error)),
         };
-        let slots_error = match SlotHints::default().find(&device) {
+        let slots_error = match SlotHints::default().choose(&device, |_| None) {
             Ok(area) => {
                 Slots { path: &exclusive.path, device: &device, area: &area, clock: None }.check_all()?;
                 None
             }
-            Err(why) => Some(why),
+            Err(why) => Some(why.to_string()),
         };
 
         Ok(Self { bytes: device.info().bytes, disk: exclusive, volume, slots_error })
