@@ -10,6 +10,7 @@ use uo2cb_process::print_text;
 use uo2cb_sys::atomic_file::write_atomically;
 use uo2cb_sys::error::CommandError;
 
+use super::status_text::quorum_holds;
 use crate::cli::common_args::NodeSelector;
 
 /// A new output file is world-readable, because the exporter runs as another user.
@@ -165,7 +166,7 @@ fn add_peer_metrics(out: &mut MetricsWriter<'_>, status: &Status) {
         Some(peer.received as f64)
     });
 
-    let holds = status.quorum.iter().flat_map(|quorum| &quorum.holds);
+    let holds = quorum_holds(status).into_iter();
     let holds = holds.map(|hold| (node_label(hold.name.as_ref(), hold.num), seconds(hold.for_ms)));
     out.add("quorum_hold_seconds", "Age of the quorum hold on the node.", holds.collect());
 }

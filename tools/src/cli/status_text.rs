@@ -105,16 +105,13 @@ pub(super) fn describe_quorum(status: &protocol::Status) -> Vec<(&'static str, S
     }
 
     let waits = if quorum.pending { "; delaying a quorum decision" } else { "" };
-    // A node without a heartbeat region has a quorum hold on itself. Show that hold only if it delays a
-    // decision.
-    let local = status.cluster.iter().flat_map(|cluster| &cluster.nodes).find(|node| node.local);
-    let local = local.and_then(|local| local.num);
-    for hold in quorum.holds.iter().filter(|hold| quorum.pending || local != Some(hold.num)) {
+    for hold in quorum_holds(status) {
         let node = node_title(hold.name.as_deref(), hold.num);
         // Quorum calls a node heartbeating until the node is declared dead.
-        let why = match hold.why.strip_prefix("heartbeating but ") {
-            Some(rest) if is_node_overdue(status, hold.num) => format!("heartbeat overdue, and {rest}"),
-            _ => hold.why.to_string(),
+        let why = if quorum.heartbeating.contains(&hold.num) && is_node_overdue(status, hold.num) {
+            "heartbeat overdue, and no working connection"
+        } else {
+            &hold.why
         };
         lines.push((HOLD, format!("{node} for {} s: {why}{waits}", seconds(hold.for_ms))));
     }
@@ -123,6 +120,15 @@ pub(super) fn describe_quorum(status: &protocol::Status) -> Vec<(&'static str, S
         lines.push(("decision", format!("{}: {}", decided.time, decided.text)));
     }
     lines
+}
+
+/// The quorum holds to report. A node without a heartbeat region has a hold on itself, which matters only if it
+/// delays a decision.
+pub(super) fn quorum_holds(status: &protocol::Status) -> Vec<&protocol::Hold> {
+    let Some(quorum) = &status.quorum else { return Vec::new() };
+    let local = status.cluster.iter().flat_map(|cluster| &cluster.nodes).find(|node| node.local);
+    let local = local.and_then(|local| local.num);
+    quorum.holds.iter().filter(|hold| quorum.pending || local != Some(hold.num)).collect()
 }
 
 /// Formats a node as `n1 (1)`, or as `node 1` without a name.

@@ -155,7 +155,7 @@ n3 (3)    silent     9 s ago   5 s      10 s ago  14 s      -
 TIMEOUT: idle timeout (connection), dead time (peer), write timeout (this node)
 
 quorum heartbeating: 1 2; overdue: 3; connected: 1 2
-hold n3 (3) for 3.0 s: it is silent
+hold n3 (3) for 3.0 s: heartbeat overdue, and no working connection
 
 RECENT EVENTS AND REJECTED OPERATIONS (UTC)
 03:04:05 n3 (3) up

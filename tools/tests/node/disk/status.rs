@@ -116,7 +116,7 @@ fn shows_the_overdue_heartbeat_of_a_killed_peer() {
     let line = |start| status.lines().find(|line| line.starts_with(start)).expect(&status);
     assert_contains_all(line("  node     n2"), &[", up, heartbeat overdue"]);
     assert_contains_all(line("quorum"), &["; overdue: ", "2; connected: 1"]);
-    assert_contains_all(line("  hold     n2"), &["heartbeat overdue, and the connection is lost"]);
+    assert_contains_all(line("  hold     n2"), &["heartbeat overdue, and no working connection"]);
     assert_contains_all(line("  up       n2"), &["heartbeat overdue: last seen ", " s ago"]);
 }
 
