@@ -6,7 +6,7 @@ use std::{fmt, io};
 
 use uo2cb_core::{Errno, Refusal, View};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::escape::{escape_path, strip_errno};
+use uo2cb_sys::escape::{escape_path, quote_path, strip_errno};
 use uo2cb_sys::mountinfo::Device;
 
 use crate::last_failed_call;
@@ -157,12 +157,20 @@ fn describe_missing_mount_right(f: &mut fmt::Formatter<'_>) -> fmt::Result {
 }
 
 fn describe_mounted(dir: &Path, _: &Device, pid: &Option<u32>, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    let quoted = quote_path(dir);
     let dir = escape_path(dir);
     match pid {
         Some(pid) => {
-            write!(f, "{dir}: uo2cb is already mounted there (pid {pid}); stop it with `uo2cb umount {dir}`")
+            write!(
+                f,
+                "{dir}: uo2cb is already mounted there (pid {pid}); stop it with `uo2cb umount {quoted}`"
+            )
         }
-        None => write!(f, "{dir}: another user's uo2cb is already mounted there"),
+        None => write!(
+            f,
+            "{dir}: uo2cb is already mounted there, by another user or with another runtime directory; stop it \
+             with umount(8) or `fusermount3 -u`"
+        ),
     }
 }
 

@@ -258,6 +258,8 @@ tables! {
         refusals: Vec<Refusal>,
         refused: u64,
         since: Time,
+        /// The path of the control socket. Only `uo2cb status` adds this key.
+        socket: Option<String> | missing,
         stopping: Vec<Stopping>,
         version: String,
         waiting: usize,

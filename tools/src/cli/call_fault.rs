@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use clap::Args;
-use uo2cb::control::Client;
+use uo2cb::control::{Client, Failure};
 use uo2cb::protocol::{CallFaultState, CallFaults, make};
 use uo2cb::{CallFault, CallFaultError};
 use uo2cb_process::{json_line, print_text};
 use uo2cb_sys::error::{CommandError, warn};
 
+use super::node_subscription::request_error;
 use crate::cli::common_args::NodeSelector;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -82,6 +83,11 @@ impl RuleChange {
             }
         }
 
+        // A paused node would apply the change when it resumes, after this command has failed.
+        for (_, client) in &mut nodes {
+            client.node()?;
+        }
+
         let mut listed = Vec::new();
         for (node, client) in &mut nodes {
             let mut states = Vec::new();
@@ -133,7 +139,12 @@ fn wait_for_injection(
 
         std::thread::sleep(POLL_INTERVAL);
         for ((_, client), rules) in nodes.iter_mut().zip(listed.iter_mut()) {
-            rules.call_faults = client.add_call_faults(&[])?;
+            match client.add_call_faults(&[]) {
+                Ok(states) => rules.call_faults = states,
+                // A paused node can resume. Its late reply then answers the next request, which is the same.
+                Err(Failure::Silent { .. }) => {}
+                Err(failure) => return Err(request_error(failure, client)),
+            }
         }
     }
 }

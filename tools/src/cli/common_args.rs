@@ -3,13 +3,13 @@
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, ValueHint};
 use clap_complete::{ArgValueCompleter, CompletionCandidate};
 use rustix::process::Pid;
-use uo2cb::control::{Client, Found, choose, running, states};
+use uo2cb::control::{Client, Found, choose_until, running, states};
 use uo2cb::core::ocfs2::Uuid;
 use uo2cb::core::{escape_bytes, unescape_bytes};
 use uo2cb_node::device::slot_layout::SlotHints;
@@ -29,6 +29,9 @@ pub(crate) struct NodeSelector {
     /// The control socket of the node. If set, it takes precedence over `mount`.
     #[arg(skip)]
     pub(crate) socket: Option<PathBuf>,
+    /// The time at which a command with its own timeout gives up on a stopped node.
+    #[arg(skip)]
+    pub(crate) deadline: Option<Instant>,
 }
 
 impl NodeSelector {
@@ -42,7 +45,7 @@ impl NodeSelector {
     /// Finds the selected node. The node of a sandbox is also found while configfs is unmounted.
     pub(crate) fn find(&self) -> Result<Found, CommandError> {
         let mount = self.mount_point();
-        choose(mount).or_else(|error| mount.and_then(own_node).ok_or(error.into()))
+        choose_until(mount, self.deadline).or_else(|error| mount.and_then(own_node).ok_or(error.into()))
     }
 
     /// An empty `UO2CB_MOUNT` selects no node.
@@ -184,7 +187,7 @@ pub(crate) fn node() -> impl TypedValueParser<Value = String> {
 
 pub(crate) fn mounts(typed: &OsStr) -> Vec<CompletionCandidate> {
     let nodes = running();
-    candidates(typed, nodes.iter().flat_map(|node| node.mounts()).map(|dir| dir.as_os_str().to_owned()))
+    candidates(typed, nodes.iter().flat_map(Found::current_mounts).map(PathBuf::into_os_string))
 }
 
 pub(crate) fn regions(typed: &OsStr) -> Vec<CompletionCandidate> {

@@ -1,54 +1,124 @@
-//! Subscribes to a node's events and polls its status on the same connection.
+//! Follows one node for as long as it runs, and decides what its silence or a closed connection means.
+//!
+//! | The node | The command |
+//! |---|---|
+//! | Does not respond | Keeps the connection, because a paused node can resume |
+//! | Was reset, or has disconnected this client as too slow | Subscribes again, on the same socket |
+//! | Has announced its shutdown, or has closed the connection without a reason | Reports that the node has exited |
 
-use std::time::Instant;
+use std::io::ErrorKind;
+use std::time::{Duration, Instant};
 
 use serde_json::json;
 use uo2cb::control::{Client, Failure};
 use uo2cb::protocol::{Line, Request};
+use uo2cb_sys::error::CommandError;
 
+/// A timeout of zero would not read from the socket at all.
+const MIN_READ_TIMEOUT: Duration = Duration::from_millis(1);
+
+/// What a [`Watcher`] has learned about its node.
+pub(crate) enum Observation {
+    /// An event, a log record or the status.
+    Line(Box<Line>),
+    /// The node exists but does not respond. The text describes that.
+    Silent(String),
+    /// The node is running, but has ended the subscription for this reason. Events may have been missed.
+    Interrupted(String),
+    /// The node is shutting down, for this reason.
+    Stopping(String),
+}
+
+enum State {
+    Unsubscribed,
+    /// The next request needs a new connection.
+    Disconnected,
+    Idle,
+    /// The status has been requested. Further requests would only pile up in the node's socket.
+    AwaitingStatus,
+    /// The status that was requested at this time is overdue.
+    Silent(Instant),
+}
+
+/// Subscribes to a node's events and polls its status on the same connection.
 pub(crate) struct Watcher {
     pub(crate) client: Client,
-    status_pending: bool,
+    state: State,
 }
 
 impl Watcher {
-    /// Subscribes to the node's events. The status is requested only afterwards, so that no change is missed.
-    pub(crate) fn new(mut client: Client) -> Result<Self, Failure> {
-        client.request(&Request::Watch)?;
-        Ok(Self { client, status_pending: false })
+    pub(crate) fn new(client: Client) -> Self {
+        Self { client, state: State::Unsubscribed }
     }
 
     /// Returns the next line from the node. If none arrives before `poll_at`, requests the status and waits a
     /// few seconds for a reply. Events are acknowledged, because the operation that caused an event waits for
     /// the acknowledgement.
-    pub(crate) fn next(&mut self, poll_at: Instant) -> Result<Line, Failure> {
-        let remaining = poll_at.saturating_duration_since(Instant::now());
-        let received = if self.status_pending { None } else { self.client.receive_line_within(remaining)? };
-        let line = match received {
-            Some(line) => line,
-            None => {
-                if !self.status_pending {
-                    self.status_pending = true;
-                    self.client.request(&Request::Status)?;
+    pub(crate) fn next(&mut self, poll_at: Instant) -> Result<Observation, Failure> {
+        let line = match self.receive(poll_at) {
+            Err(failure @ Failure::Silent { waited, .. }) => {
+                if let State::AwaitingStatus = self.state {
+                    self.state = State::Silent(Instant::now() - waited);
                 }
-                self.client.receive_line()?
+                return Ok(Observation::Silent(failure.to_string()));
             }
+            other => other?,
         };
 
+        if let Some(why) = line.ended.clone() {
+            self.state = State::Disconnected;
+            return Ok(if keeps_running(&line) {
+                Observation::Interrupted(why)
+            } else {
+                Observation::Stopping(why)
+            });
+        }
         if line.status.is_some() {
-            self.status_pending = false;
+            self.state = State::Idle;
+        } else if let State::Silent(_) = self.state {
+            self.state = State::AwaitingStatus;
         }
         if let Some(event) = &line.event {
             self.client.send(&json!({"delivered": event.number}))?;
         }
-        Ok(line)
+        Ok(Observation::Line(Box::new(line)))
+    }
+
+    fn receive(&mut self, poll_at: Instant) -> Result<Line, Failure> {
+        loop {
+            let remaining = poll_at.saturating_duration_since(Instant::now());
+            match self.state {
+                State::Disconnected => {
+                    self.client = Client::connect(self.client.socket())?;
+                    self.state = State::Unsubscribed;
+                }
+                // The status is requested only after the subscription, so that no change is missed.
+                State::Unsubscribed => {
+                    let sent = self.client.request(&Request::Watch);
+                    self.state = if sent.is_ok() { State::Idle } else { State::Disconnected };
+                    sent?;
+                }
+                State::Idle => {
+                    if let Some(line) = self.client.receive_line_within(remaining)? {
+                        return Ok(line);
+                    }
+                    self.client.request(&Request::Status)?;
+                    self.state = State::AwaitingStatus;
+                }
+                State::AwaitingStatus => return self.client.receive_line(),
+                State::Silent(since) => {
+                    let line = self.client.receive_line_within(remaining.max(MIN_READ_TIMEOUT))?;
+                    return line.ok_or(Failure::Silent { pid: self.client.pid(), waited: since.elapsed() });
+                }
+            }
+        }
     }
 }
 
-/// Whether `last`, the final line of a stream, says that the node disconnected the client for being too slow.
-pub(crate) fn is_evicted(last: &Line) -> bool {
+/// Whether the node keeps running after `last`, the final line of a stream.
+fn keeps_running(last: &Line) -> bool {
     match &last.what {
-        Some(what) => what == "expelled",
+        Some(what) => what == "expelled" || what == "reset",
         None => last.ended.as_deref().is_some_and(is_legacy_eviction),
     }
 }
@@ -56,4 +126,37 @@ pub(crate) fn is_evicted(last: &Line) -> bool {
 /// Nodes of earlier versions do not set `what`, and announce an eviction only in the message.
 fn is_legacy_eviction(message: &str) -> bool {
     message.starts_with("expelled")
+}
+
+/// Whether the node has closed the connection. The error is ECONNRESET if a request was still unread.
+pub(crate) fn is_closed(failure: &Failure) -> bool {
+    match failure {
+        Failure::Connection(error) => error.kind() == ErrorKind::ConnectionReset,
+        other => matches!(other, Failure::Closed),
+    }
+}
+
+/// Describes the failure of a subscription.
+pub(crate) fn stream_error(failure: Failure, client: &Client) -> CommandError {
+    // A node that shuts down cleanly announces that to its subscribers.
+    describe_failure(failure, client, "the node exited unexpectedly (killed, crashed or fenced)")
+}
+
+/// Describes the failure of a request on a connection without a subscription.
+pub(crate) fn request_error(failure: Failure, client: &Client) -> CommandError {
+    // A running node also closes an idle connection if it has too many clients.
+    if is_closed(&failure) && Client::connect(client.socket()).and_then(|mut new| new.node()).is_ok() {
+        return failure.into();
+    }
+    describe_failure(failure, client, "the node exited before the command finished")
+}
+
+fn describe_failure(failure: Failure, client: &Client, exited: &str) -> CommandError {
+    if !is_closed(&failure) {
+        return failure.into();
+    }
+    match client.fenced() {
+        Some(fenced) => CommandError::new(format!("the node was fenced: {}", fenced.reason())),
+        None => CommandError::new(exited),
+    }
 }

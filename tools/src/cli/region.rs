@@ -2,14 +2,17 @@
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use clap_complete::ArgValueCompleter;
-use uo2cb::control::{choose, escape_path};
+use uo2cb::control::choose;
 use uo2cb::core::unescape_bytes;
+use uo2cb::mountpoint::Tree;
 use uo2cb::protocol::{Status, View};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::mountinfo::Mounts;
+use uo2cb_sys::shadow_socket::is_shadow_device;
 
 use super::start_region::{NodeConnection, Start};
 use super::status_text::join_or_none;
@@ -60,9 +63,7 @@ struct Stop {
 
 impl Stop {
     fn run(&self) -> Result<(), CommandError> {
-        let found = choose(self.selector.mount_point())?;
-        let mounts: Vec<PathBuf> = found.mounts().map(Path::to_owned).collect();
-        let mut client = found.client();
+        let mut client = choose(self.selector.mount_point())?.client();
         let status = client.state()?;
 
         let region = uo2cb_sys::escaped_names::find_by_name(&status.regions, |one| &one.name, &self.region);
@@ -70,21 +71,33 @@ impl Stop {
             let existing = join_or_none(status.regions.iter().map(|region| &region.name), ", ");
             return Err(CommandError::new(format!("no such region (regions: {existing})")));
         };
-        let dir = heartbeat_dir(&status, &mounts)?.join(OsString::from_vec(unescape_bytes(&region.name)));
+        let dir = heartbeat_dir(&status)?.join(OsString::from_vec(unescape_bytes(&region.name)));
 
         let mut node = NodeConnection { client, since: NodeClock::of(&status).now() };
         std::fs::remove_dir(&dir).map_err(|error| node.explain(&dir, error))
     }
 }
 
-/// Returns the directory that contains the regions of a node. `mounts` are the node's mount points.
-pub(super) fn heartbeat_dir(status: &Status, mounts: &[PathBuf]) -> Result<PathBuf, CommandError> {
+/// Returns the directory that contains the regions of a node.
+pub(super) fn heartbeat_dir(status: &Status) -> Result<PathBuf, CommandError> {
     let why = "no cluster is configured; create one in the tree, or start the node with --nodes";
     let cluster = status.cluster.as_ref().ok_or_else(|| CommandError::new(why))?;
 
-    let config = status.mounts.get(&View::Config);
-    let config = mounts.iter().find(|mount| Some(&escape_path(mount)) == config);
-    let config = config.ok_or_else(|| CommandError::new("the node's configfs tree is not mounted"))?;
+    let why = "the node's configfs tree is not mounted in this mount namespace, or another mount covers it";
+    let config = config_mount_point(status).ok_or_else(|| CommandError::new(why))?;
     let cluster = OsString::from_vec(unescape_bytes(&cluster.name));
     Ok(config.join("cluster").join(cluster).join("heartbeat"))
+}
+
+/// Returns a path that leads to the node's configfs tree. The path that the node reports may lead to another node
+/// in this process's mount namespace.
+fn config_mount_point(status: &Status) -> Option<PathBuf> {
+    let reported = PathBuf::from(OsString::from_vec(unescape_bytes(status.mounts.get(&View::Config)?)));
+    let device = status.devices.get(&View::Config).and_then(|device| device.parse().ok());
+    // A shadow has no mount, and nodes of uo2cb's first release report no device.
+    let Some(device) = device.filter(|device| !is_shadow_device(*device)) else { return Some(reported) };
+
+    let mounts = Mounts::read().ok()?;
+    let mut candidates = [reported].into_iter().chain(mounts.points_of(device).map(PathBuf::from));
+    candidates.find(|point| Tree::at(point).ok().flatten().is_some_and(|tree| tree.device == device))
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, ValueHint};
 use clap_complete::ArgValueCompleter;
 use crossbeam_channel::{Receiver, RecvTimeoutError, bounded};
-use uo2cb::control::{Client, choose, escape_path, open_clock};
+use uo2cb::control::{Client, Failure, choose, escape_path, open_clock};
 use uo2cb::protocol::{self, ErrorCode, Region, StartResult, Status, Time, make};
 use uo2cb_node::device::in_use::Slots;
 use uo2cb_node::device::slot_layout::{self, SlotArea};
@@ -18,6 +18,7 @@ use uo2cb_process::{Progress, json_line, print_text, spawn};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escaped_names;
 
+use super::node_subscription::{is_closed, request_error};
 use super::region::heartbeat_dir;
 use super::status_text;
 use crate::cli::common_args::{self, NodeSelector, SlotArgs};
@@ -82,16 +83,16 @@ impl Start {
 
     /// Sets `clock` to the clock of the node, once the node has answered.
     fn start(&self, clock: &mut NodeClock) -> Result<(), CommandError> {
-        let found = choose(self.selector.mount_point())?;
-        let mounts: Vec<PathBuf> = found.mounts().map(Path::to_owned).collect();
-        let mut client = found.client();
+        let mut client = choose(self.selector.mount_point())?.client();
         let status = client.state()?;
         *clock = NodeClock::of(&status);
-        let dir = self.region_dir(&status, &mounts)?;
+        let dir = self.region_dir(&status)?;
         let since = clock.now();
 
         // Validate the device before creating the region.
         let (area, _slot_claim) = self.area(&dir, &status)?;
+        // The validation can take seconds, in which the mount may have moved.
+        let dir = self.region_dir(&status)?;
         let mut node = NodeConnection { client, since };
 
         // Open the device for reading and writing. A node that runs as another user accepts the descriptor
@@ -111,7 +112,9 @@ impl Start {
         if created && started.is_err() {
             // Remove the new region, so that the next attempt does not inherit this device's layout. The
             // removal fails only if the region is already in use.
-            let _ = std::fs::remove_dir(&dir);
+            if let Ok(dir) = self.region_dir(&status) {
+                let _ = std::fs::remove_dir(dir);
+            }
         }
         started
     }
@@ -138,7 +141,7 @@ impl Start {
         })
     }
 
-    fn region_dir(&self, status: &Status, mounts: &[PathBuf]) -> Result<PathBuf, CommandError> {
+    fn region_dir(&self, status: &Status) -> Result<PathBuf, CommandError> {
         if self.region.is_empty() || self.region.contains('/') {
             return Err(CommandError::usage("the name must not be empty or contain a slash"));
         }
@@ -149,7 +152,7 @@ impl Start {
         if let Some(disk) = self.region(status).and_then(|region| region.disk.as_ref()) {
             return Err(CommandError::new(format!("already started on {}", disk.device)));
         }
-        Ok(heartbeat_dir(status, mounts)?.join(&self.region))
+        Ok(heartbeat_dir(status)?.join(&self.region))
     }
 
     fn region<'a>(&self, status: &'a Status) -> Option<&'a Region> {
@@ -197,7 +200,14 @@ impl Start {
 
             // Keep waiting if the node does not respond. If the node exits, the write to `dev` fails and ends
             // this loop.
-            let Ok(status) = client.state() else { continue };
+            let mut reply = client.state().map(Some);
+            while let Err(silent @ Failure::Silent { .. }) = &reply {
+                if !self.json {
+                    progress.update(&silent.to_string());
+                }
+                reply = client.receive_line().map(|line| line.status.map(|status| *status));
+            }
+            let Ok(Some(status)) = reply else { continue };
             let Some(region) = self.region(&status) else { continue };
             *warnings = region.disk.as_ref().map(|disk| disk.warnings.clone()).unwrap_or_default();
             if !self.json {
@@ -236,7 +246,11 @@ pub(super) struct NodeConnection {
 impl NodeConnection {
     /// Explains why an operation on `path` failed. Falls back to `error` if the node has recorded no reason.
     pub(super) fn explain(&mut self, path: &Path, error: io::Error) -> CommandError {
-        let refusals = self.client.state().map(|status| status.refusals).unwrap_or_default();
+        let refusals = match self.client.state() {
+            Ok(status) => status.refusals,
+            Err(failure) if is_closed(&failure) => return request_error(failure, &self.client),
+            Err(_) => Vec::new(),
+        };
         let recent = refusals.iter().filter(|refusal| refusal.time >= self.since);
         explain_refusal(recent, path).unwrap_or_else(|| CommandError::at(path, error))
     }

@@ -36,8 +36,18 @@ pub(crate) struct Status {
 impl Status {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let mut client = self.selector.connect()?;
+        if !self.json {
+            print_text(&format_status(&client.state()?));
+            return Ok(());
+        }
+
         // Print the raw JSON, so that the output includes fields that only a newer node sends.
-        print_text(&if self.json { json_line(&client.status()?) } else { format_status(&client.state()?) });
+        let mut status = client.status()?;
+        // The daemon's own path for its socket may not exist in this mount namespace.
+        if let Some(keys) = status.as_object_mut() {
+            keys.insert("socket".into(), uo2cb::control::escape_path(client.socket()).into());
+        }
+        print_text(&json_line(&status));
         Ok(())
     }
 }

@@ -7,7 +7,10 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use clap_complete::ArgValueCompleter;
-use uo2cb::control::{Client, Failure, Found, choose, escape_path, lab_command, running_labs, sockets};
+use uo2cb::control::{
+    Client, Failure, Found, choose, describe_unreachable_trees, escape_path, lab_command, running_labs,
+    sockets, take_stale_siblings,
+};
 use uo2cb::mountpoint::{self, Tree, parallel_map};
 use uo2cb_process::print_text;
 use uo2cb_sys::error::{CommandError, warn};
@@ -79,8 +82,26 @@ fn remove_stale_mount(dir: &Path) -> Result<bool, CommandError> {
     Ok(dead)
 }
 
+/// Removes all mounts of the killed node that had a tree on `dir`. Returns whether there was such a node.
+///
+/// A script may unmount each tree separately, so this also succeeds once for each tree that an earlier call has
+/// removed.
+fn remove_mounts_of_killed_node(dir: &Path) -> Result<bool, CommandError> {
+    let tree = Tree::at(dir)?;
+    if tree.is_some_and(|tree| !tree.is_dead(dir)) {
+        return Ok(false);
+    }
+
+    let siblings = take_stale_siblings(dir, tree);
+    let was_mounted = remove_stale_mount(dir)?;
+    for sibling in siblings.iter().flatten() {
+        remove_stale_mount(sibling)?;
+    }
+    Ok(was_mounted || siblings.is_some())
+}
+
 fn stop_one(dir: &Path) -> Result<(), CommandError> {
-    if remove_stale_mount(dir)? {
+    if remove_mounts_of_killed_node(dir)? {
         return Ok(());
     }
 
@@ -124,8 +145,13 @@ fn keeps_running_after(failure: &Failure) -> bool {
 fn stop_all() -> Vec<CommandError> {
     let results = parallel_map(sockets(), |socket| stop_at_socket(&socket));
     let mut failed: Vec<_> = results.into_iter().filter_map(Result::err).collect();
-    failed.extend(remove_all_stale_mounts());
+    let dead = Tree::all_dead();
+    failed.extend(remove_stale_mounts(&dead));
 
+    // Only warn, because parallel jobs may keep their nodes apart on purpose.
+    if let Some(others) = describe_unreachable_trees(&dead) {
+        warn(&others);
+    }
     for lab in running_labs() {
         let dir = escape_path(&lab);
         let command = lab_command(&lab);
@@ -154,10 +180,10 @@ fn stop_at_socket(socket: &Path) -> Result<(), CommandError> {
     result.map_err(|failure| CommandError::new(format!("{name}: {failure}")))
 }
 
-fn remove_all_stale_mounts() -> Vec<CommandError> {
+fn remove_stale_mounts(points: &[PathBuf]) -> Vec<CommandError> {
     let mut failed = Vec::new();
-    for point in Tree::all_dead() {
-        if let Err(error) = remove_stale_mount(&point) {
+    for point in points {
+        if let Err(error) = remove_stale_mount(point) {
             failed.push((point, error));
         }
     }

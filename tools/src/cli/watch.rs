@@ -4,21 +4,30 @@
 //! that caused the event returns.
 
 use std::io::Write;
+use std::net::Shutdown;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use clap::Args;
 use clap_complete::ArgValueCompleter;
 use rustix::event::{PollFd, PollFlags, poll};
 use serde::Deserialize;
 use serde_json::json;
-use uo2cb::control::{Client, Failure};
+use uo2cb::control::Client;
 use uo2cb::protocol::{Cause, ErrorCode, Event, Line, NodeRef, Request, Time, Up, Word, make};
 use uo2cb_process::{json_line, print_text, signals, spawn};
-use uo2cb_sys::error::CommandError;
+use uo2cb_sys::error::{CommandError, warn};
 use uo2cb_sys::escaped_names;
+use uo2cb_sys::hang_detection::{self, WaitTarget};
 
 use super::node_clock::NodeClock;
+use super::node_subscription::stream_error;
 use super::status_text::{join_or_none, name_and_number};
 use crate::cli::common_args::{self, NodeSelector};
+
+/// How long to wait after a termination signal for the node to confirm the release.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Print a node's up/down events as they happen
 ///
@@ -130,7 +139,15 @@ fn stream(
     end: &mut StreamEnd,
 ) -> Result<(), CommandError> {
     exit_when_stdout_closes()?;
-    let result = selector.connect().and_then(|client| print_events(client, request, json, label, end));
+    let result = selector.connect().and_then(|client| {
+        let is_abandoned = release_on_termination(&client)?;
+        let result = print_events(client, request, json, label, end);
+        if result.is_err() && is_abandoned.load(Ordering::SeqCst) {
+            warn("the node does not respond; it will release this consumer when it resumes");
+            return Ok(());
+        }
+        result
+    });
     if json {
         print_text(&json_line(&make!(Line {
             ended: Some(result.as_ref().err().map_or("released", |error| &error.message).to_owned()),
@@ -169,7 +186,6 @@ fn print_events(
     label: &str,
     end: &mut StreamEnd,
 ) -> Result<(), CommandError> {
-    release_on_termination(&client)?;
     if json {
         end.clock = NodeClock::of(&client.state()?);
     }
@@ -207,25 +223,32 @@ fn print_events(
 }
 
 /// On the first termination signal, sends a release request. On the second, exits immediately.
-fn release_on_termination(client: &Client) -> Result<(), CommandError> {
-    let mut sender = client.sender()?;
+///
+/// If the node does not answer the request, this function shuts the connection down and sets the returned flag.
+fn release_on_termination(client: &Client) -> Result<Arc<AtomicBool>, CommandError> {
+    let socket = Arc::new(client.sender()?);
+    let node = WaitTarget::Process(client.pid().unwrap_or_else(std::process::id));
+    let is_abandoned = Arc::new(AtomicBool::new(false));
+    let result = Arc::clone(&is_abandoned);
+
+    let sender = Arc::clone(&socket);
+    let mut abandon = Some(move || {
+        hang_detection::wait(RELEASE_TIMEOUT, &node, |time| {
+            std::thread::sleep(time);
+            None::<()>
+        });
+        is_abandoned.store(true, Ordering::SeqCst);
+        let _ = socket.shutdown(Shutdown::Both);
+    });
+
     let release = json_line(&Request::Release);
-    let mut signaled = false;
     signals::on_termination(move || {
-        if signaled || sender.write_all(release.as_bytes()).is_err() {
+        let Some(abandon) = abandon.take() else { std::process::exit(1) };
+        if (&*sender).write_all(release.as_bytes()).is_err() || spawn("release", abandon).is_err() {
             std::process::exit(1);
         }
-        signaled = true;
-    })
-}
-
-pub(super) fn stream_error(failure: Failure, client: &Client) -> CommandError {
-    CommandError::new(match (failure, client.fenced()) {
-        (Failure::Closed, Some(fenced)) => format!("the node was fenced: {}", fenced.reason()),
-        // A node that shuts down cleanly announces that before it closes the connection.
-        (Failure::Closed, None) => "the node exited unexpectedly (killed, crashed or fenced)".into(),
-        (other, _) => return other.into(),
-    })
+    })?;
+    Ok(result)
 }
 
 fn format_line(line: &Line, label: &str) -> String {

@@ -23,6 +23,11 @@ pub fn shell_quote<T: AsRef<OsStr>>(args: impl IntoIterator<Item = T>) -> String
     args.into_iter().map(|arg| quote_word(arg.as_ref().as_bytes())).collect::<Vec<_>>().join(" ")
 }
 
+/// Formats a path as one word of a command that a message recommends.
+pub fn quote_path(path: &Path) -> String {
+    quote_word(escape_path(path).as_bytes())
+}
+
 /// Quotes one argument. The result is text, so bytes that are not UTF-8 become calls of printf(1).
 fn quote_word(word: &[u8]) -> String {
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_./=:,@%+".contains(byte);

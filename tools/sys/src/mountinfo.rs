@@ -106,6 +106,8 @@ pub struct Mount {
     pub kind: String,
     /// Whether the file system type identifies this as a uo2cb tree.
     pub ours: bool,
+    /// The UID of the user who has mounted a FUSE file system.
+    pub owner: Option<u32>,
 }
 
 impl Mount {
@@ -198,6 +200,12 @@ impl Mounts {
         self.0.iter().rev().find(|mount| mount.point == point)
     }
 
+    /// The directories on which the root of the file system `device` is mounted.
+    pub fn points_of(&self, device: Device) -> impl Iterator<Item = &Path> {
+        let whole = self.iter().filter(move |mount| mount.device == device && mount.root == Path::new("/"));
+        whole.map(|mount| mount.point.as_path())
+    }
+
     /// Iterates over the mounts in table order.
     pub fn iter(&self) -> impl Iterator<Item = &Mount> {
         self.0.iter()
@@ -223,7 +231,9 @@ fn parse_line(line: &[u8]) -> Option<Mount> {
         // mount.
         None => kind == "fuse" && source == Some(SUBTYPE.as_bytes()),
     };
-    Some(Mount { id, parent, device, root, point, kind, ours })
+    let options = String::from_utf8_lossy(fields.next().unwrap_or_default());
+    let owner = options.split(',').find_map(|option| option.strip_prefix("user_id=")?.parse().ok());
+    Some(Mount { id, parent, device, root, point, kind, ours, owner })
 }
 
 /// Decodes the octal escapes that mountinfo uses for spaces, tabs, newlines and backslashes.

@@ -13,6 +13,7 @@ mod log_limits;
 mod memory_limits;
 pub(crate) mod mount_points;
 mod node_api;
+mod node_states;
 mod old_kernel;
 mod read_calls;
 mod region_start;

@@ -5,18 +5,18 @@ use crate::common::terminal::Terminal;
 use crate::common::{TestEnv, assert_contains_all, can_mount, has_file, kill, text, until};
 
 /// Starts `uo2cb top`, and records the terminal settings before and after it runs.
-fn top(env: &TestEnv, arguments: &str) -> Terminal {
+pub(super) fn top(env: &TestEnv, arguments: &str) -> Terminal {
     let top = format!("sh -c 'echo $$ >pid; exec \"$0\" top {arguments}' {}", env.quoted_program());
     let line = format!("stty rows 24 cols 80; stty -a >before; {top}; echo $? >code; stty -a >after");
     Terminal::new(env, &line)
 }
 
 #[track_caller]
-fn wait_for_text(terminal: &Terminal, expected: &str) {
+pub(super) fn wait_for_text(terminal: &Terminal, expected: &str) {
     until(expected, || screen(&terminal.output()).iter().any(|line| line.contains(expected)));
 }
 
-fn assert_clean_exit(env: &TestEnv, mut terminal: Terminal) {
+pub(super) fn assert_clean_exit(env: &TestEnv, mut terminal: Terminal) {
     terminal.wait_for_exit();
     assert_eq!(env.read("code"), "0\n", "{:#?}", screen(&terminal.output()));
     assert_eq!(env.read("before"), env.read("after"));

@@ -23,6 +23,8 @@ use crate::CallFault;
 use crate::call_fault::{MAX_RULES, too_many_rules};
 
 pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time for a reply after the deadline of a command, if the node is stopped.
+const MIN_REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a node may take to exit after acknowledging a stop request. The node waits up to a few seconds
 /// for its disks, and a few more for its clients.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
@@ -41,6 +43,8 @@ pub struct Client {
     /// happened to have the same PID.
     since: String,
     no_timeout: AtomicBool,
+    /// See [`Client::set_deadline`].
+    deadline: Option<Instant>,
     /// Whether connecting failed because the node's listen backlog was full. If so, `stream` is only a
     /// placeholder.
     backlog_full: bool,
@@ -163,6 +167,7 @@ impl Client {
             socket,
             since,
             no_timeout,
+            deadline: None,
             backlog_full,
             last_error_code: None,
         })
@@ -185,6 +190,12 @@ impl Client {
         records
             .filter(|fenced| fenced.pid == pid && fenced.time >= self.since)
             .max_by(|one, other| one.time.cmp(&other.time))
+    }
+
+    /// The control socket that this client has connected to.
+    #[doc(hidden)]
+    pub fn socket(&self) -> &Path {
+        &self.socket
     }
 
     /// Sends a request without waiting for the reply.
@@ -213,8 +224,28 @@ impl Client {
 
     /// Waits for the next line. An error line is returned as [`Failure::Refused`].
     pub fn receive(&mut self) -> Result<Value, Failure> {
-        let timeout = if self.no_timeout.load(Ordering::Relaxed) { None } else { Some(REPLY_TIMEOUT) };
-        self.receive_or_time_out(timeout)
+        if self.no_timeout.load(Ordering::Relaxed) {
+            return self.receive_or_time_out(None);
+        }
+
+        let remaining = self.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+        if let Some(remaining) = remaining.filter(|remaining| *remaining < REPLY_TIMEOUT) {
+            let timeout = remaining.max(MIN_REPLY_TIMEOUT);
+            if let Some(line) = self.read_line(Some(timeout))? {
+                return Ok(line);
+            }
+            if self.pid.is_some_and(is_stopped) {
+                return Err(self.timeout_error(timeout));
+            }
+        }
+        self.receive_or_time_out(Some(REPLY_TIMEOUT))
+    }
+
+    /// Makes [`receive`](Self::receive) give up on a stopped node at `deadline`. A node that is only slow still
+    /// gets the usual time for its reply.
+    #[doc(hidden)]
+    pub fn set_deadline(&mut self, deadline: Instant) {
+        self.deadline = Some(deadline);
     }
 
     /// Like [`receive`](Self::receive), but deserializes the line. Unknown keys are ignored.

@@ -5,18 +5,18 @@ use std::fmt;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use uo2cb_protocol::{Status, utc};
-use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::escape::{escape_path, quote_path};
 use uo2cb_sys::fast_clock::unix_now;
-use uo2cb_sys::mountinfo::Device;
+use uo2cb_sys::mountinfo::{Device, Mounts};
 use uo2cb_sys::shadow_socket::is_shadow_device;
 
 use super::client::{Client, Failure, REPLY_TIMEOUT};
 use super::fence_record::Fenced;
-use super::lab_discovery::{lab_command, running_labs};
+use super::lab_discovery::{lab_command, running_labs, supervisors};
 use super::node_info;
 use super::runtime_dir::{LAB, is_private_dir, remove_stale_socket, runtime_dirs, sockets, sockets_in};
 use super::stop_record::describe_recent_stop;
@@ -78,9 +78,21 @@ impl Found {
         self.trees.iter().flatten().map(|(point, _)| point.as_path())
     }
 
+    /// Where the node's trees are mounted now, as far as this process can see them.
+    #[doc(hidden)]
+    pub fn current_mounts(&self) -> Vec<PathBuf> {
+        let mounts = Mounts::read().unwrap_or_default();
+        let current = |(original, device): &(PathBuf, Device)| {
+            let unmoved = mounts.points_of(*device).find(|point| point == original);
+            unmoved.or(mounts.points_of(*device).next()).unwrap_or(original).to_owned()
+        };
+        self.trees.iter().flatten().map(current).collect()
+    }
+
     /// A label for messages, such as `/tmp/o2cb (pid 7)`.
     pub fn name(&self) -> String {
-        let mount = self.mounts().next().map_or_else(|| "not mounted".into(), escape_path);
+        let mount =
+            self.current_mounts().first().map_or_else(|| "not mounted".into(), |dir| escape_path(dir));
         match self.pid() {
             Some(pid) if pid > 0 => format!("{mount} (pid {pid})"),
             _ => format!("{mount} (in another container)"),
@@ -153,9 +165,10 @@ pub(crate) fn serving_pid(device: Device) -> Option<u32> {
 }
 
 fn stale_mount_error(path: &Path) -> Failure {
+    let quoted = quote_path(path);
     let path = escape_path(path);
     Failure::Choice(format!(
-        "{path}: stale mount left by a killed daemon; remove it with `uo2cb umount {path}`"
+        "{path}: stale mount left by a killed daemon; remove it with `uo2cb umount {quoted}`"
     ))
 }
 
@@ -167,6 +180,10 @@ fn no_node_error(path: &Path) -> Failure {
     let was_mounted_there = |found: &Found| point.as_deref().is_some_and(|point| found.is_at(point));
     for found in running().into_iter().filter(was_mounted_there) {
         let pid = found.pid().unwrap_or_default();
+        if found.current_mounts().iter().all(|current| Some(current) != point.as_ref()) {
+            text += &format!("; the node that was mounted there is now at {}", found.name());
+            continue;
+        }
         text += &format!(
             "; the daemon with pid {pid} was mounted there, but its mount is now covered or in another mount \
              namespace (stop it with `kill {pid}`)"
@@ -195,7 +212,7 @@ fn node_with_shadow_at(path: &Path) -> Option<Found> {
     running().into_iter().find(|found| found.serves(device))
 }
 
-fn node_at(path: &Path) -> Result<Option<Found>, Failure> {
+fn node_at(path: &Path, deadline: Option<Instant>) -> Result<Option<Found>, Failure> {
     let Some(tree) = Tree::at(path).map_err(|error| Failure::Choice(error.to_string()))? else {
         return Ok(node_with_shadow_at(path));
     };
@@ -213,13 +230,16 @@ fn node_at(path: &Path) -> Result<Option<Found>, Failure> {
         }
         return Err(Failure::Choice(format!(
             "{}: the node mounted there belongs to another user, or its control socket is not in {}; \
-             stop it with umount(8) or `fusermount3 -u`",
+             set UO2CB_RUNTIME_DIR to the node's runtime directory, or stop it with umount(8) or `fusermount3 -u`",
             escape_path(path),
             describe_runtime_dirs()
         )));
     };
 
     let mut found = nodes.swap_remove(index);
+    if let Some(deadline) = deadline {
+        found.client.set_deadline(deadline);
+    }
     // The mount record may be left over from an earlier node, so ask the node which FUSE connections it
     // really serves.
     let reply = found.client.node_info()?;
@@ -257,17 +277,48 @@ fn describe_runtime_dirs() -> String {
     dirs.join(", ")
 }
 
+/// Describes this user's mounted trees whose control sockets are not in a runtime directory of this process. Omits
+/// the trees of labs, and the stale mounts in `dead`.
+pub fn describe_unreachable_trees(dead: &[PathBuf]) -> Option<String> {
+    let user = rustix::process::geteuid().as_raw();
+    let reachable: Vec<_> = sockets().iter().filter_map(|socket| node_info::read(socket)).flatten().collect();
+    let labs: Vec<_> = supervisors().into_iter().map(|(_, dir)| dir).collect();
+
+    let mut points = Vec::new();
+    for mount in Mounts::read().ok()?.iter().filter(|mount| mount.ours && mount.owner == Some(user)) {
+        let is_reachable = reachable.iter().any(|(_, device)| *device == mount.device);
+        let is_in_lab = labs.iter().any(|lab| mount.point.parent() == Some(lab));
+        if !is_reachable && !is_in_lab && !dead.contains(&mount.point) {
+            points.push(escape_path(&mount.point));
+        }
+    }
+    if points.is_empty() {
+        return None;
+    }
+
+    Some(format!(
+        "your nodes on {} use another runtime directory, or have lost their control sockets; set \
+         UO2CB_RUNTIME_DIR to reach them, or stop them with umount(8) or `fusermount3 -u`",
+        points.join(", ")
+    ))
+}
+
 /// Selects the node whose tree contains `mount`. Without `mount`, selects the node whose tree contains the
 /// current directory, or else the only running node.
 pub fn choose(mount: Option<&Path>) -> Result<Found, Failure> {
+    choose_until(mount, None)
+}
+
+/// Like [`choose`], for a command with its own timeout. See [`Client::set_deadline`].
+pub fn choose_until(mount: Option<&Path>, deadline: Option<Instant>) -> Result<Found, Failure> {
     if let Some(mount) = mount {
-        return node_at(mount)?.ok_or_else(|| no_node_error(mount));
+        return node_at(mount, deadline)?.ok_or_else(|| no_node_error(mount));
     }
 
     let here = Path::new(".");
     // An inaccessible current directory is treated as being outside all trees.
     if Tree::at(here).is_ok() {
-        if let Some(found) = node_at(here)? {
+        if let Some(found) = node_at(here, deadline)? {
             return Ok(found);
         }
     }
@@ -276,20 +327,25 @@ pub fn choose(mount: Option<&Path>) -> Result<Found, Failure> {
     match (running.pop(), running.is_empty()) {
         (Some(only), true) => Ok(only),
         (None, _) => {
-            let text = match running_labs().first() {
-                Some(lab) => format!(
-                    "a lab is running in {dir}, but no node is selected; run `{} status` (or top, wait, run), or \
-                     select a node with --mount {dir}/NODE",
-                    lab_command(lab),
-                    dir = escape_path(lab)
+            let dead = Tree::all_dead();
+            let searched = describe_runtime_dirs();
+            let text = match (running_labs().first(), describe_unreachable_trees(&dead)) {
+                (Some(lab), _) => format!(
+                    "a lab is running in {}, but no node is selected; run `{command} status` (or top, wait), or \
+                     run this command on a node with `{command} run NODE -- uo2cb ...`",
+                    escape_path(lab),
+                    command = lab_command(lab)
                 ),
-                None => format!(
-                    "no uo2cb node is running for this user (searched {}); start one with `uo2cb mount DIR`",
-                    describe_runtime_dirs()
+                (None, Some(others)) => format!(
+                    "no uo2cb node is running in this environment (searched {searched}); start one with `uo2cb mount \
+                     DIR`; {others}"
+                ),
+                (None, None) => format!(
+                    "no uo2cb node is running for this user (searched {searched}); start one with `uo2cb mount DIR`"
                 ),
             };
             let stale_mounts: String =
-                Tree::all_dead().iter().map(|point| format!("; {}", stale_mount_error(point))).collect();
+                dead.iter().map(|point| format!("; {}", stale_mount_error(point))).collect();
             let fence_here = canonical(here).ok().and_then(|here| describe_fence(Some(&here)));
             let fence = fence_here.or_else(|| describe_fence(None)).unwrap_or_default();
             Err(Failure::Choice(format!("{text}{stale_mounts}{fence}{}", describe_recent_stop(None))))

@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::escape::quote_path;
 
 use super::client::Client;
 use super::runtime_dir::{LAB, sockets_in};
@@ -51,7 +51,7 @@ pub fn lab_command(dir: &Path) -> String {
     if default_lab().as_deref() == Some(dir) {
         "uo2cb lab".into()
     } else {
-        format!("uo2cb lab --dir {}", escape_path(dir))
+        format!("uo2cb lab --dir {}", quote_path(dir))
     }
 }
 

@@ -8,6 +8,7 @@ mod discovery;
 pub(crate) mod error_code;
 mod fast_clock_status;
 pub(crate) mod fence_record;
+mod killed_nodes;
 mod lab_discovery;
 mod node_info;
 mod runtime_dir;
@@ -22,10 +23,14 @@ pub use discovery::mounted_by;
 pub(crate) use discovery::serving_pid;
 pub use discovery::{Found, LazyStatus, choose, running, states, statuses};
 #[doc(hidden)]
+pub use discovery::{choose_until, describe_unreachable_trees};
+#[doc(hidden)]
 pub use error_code::refusal_code;
 #[doc(hidden)]
 pub use fast_clock_status::{describe_clock, open_clock, try_open_clock};
 pub use fence_record::Fenced;
+#[doc(hidden)]
+pub use killed_nodes::take_stale_siblings;
 #[doc(hidden)]
 pub use lab_discovery::{lab_command, running_labs, supervisors};
 pub(crate) use node_info::{MountedTree, NodeInfo};

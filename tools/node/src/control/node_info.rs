@@ -28,6 +28,13 @@ pub(crate) struct MountedTree {
     pub(crate) id: Option<Id>,
 }
 
+impl MountedTree {
+    /// The tree's entry in the mount table. Its mount point changes if a parent directory is renamed.
+    fn mount<'a>(&self, mounts: &'a Mounts) -> Option<&'a Mount> {
+        mounts.get(self.id?).filter(|mount| mount.device == self.device)
+    }
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct NodeInfo {
     pub(crate) trees: Vec<MountedTree>,
@@ -45,7 +52,9 @@ impl NodeInfo {
             commit: commit().map(str::to_owned),
             devices: by_view(&|tree| Some(tree.device.to_string())),
             hidden: by_view(&|tree| hidden_reason(&mounts, tree).map(str::to_owned)),
-            mounts: by_view(&|tree| Some(escape_path(&tree.point))),
+            mounts: by_view(&|tree| Some(escape_path(
+                tree.mount(&mounts).map_or(&tree.point, |mount| &mount.point)
+            ))),
             pid: std::process::id(),
             protocol: protocol::PROTOCOL,
             since: self.since,
@@ -60,11 +69,7 @@ impl NodeInfo {
             point: tree.point.as_os_str().as_bytes().to_owned(),
             view: view_name(tree.view).to_owned(),
         };
-        let text = serde_json::to_vec(&MountRecord { mounts: self.trees.iter().map(tree).collect() })?;
-        super::socket_file::remove_record(socket);
-        let mut file =
-            OpenOptions::new().write(true).create_new(true).mode(0o600).open(record_path(socket))?;
-        file.write_all(&text)
+        MountRecord { mounts: self.trees.iter().map(tree).collect() }.write(socket)
     }
 }
 
@@ -72,6 +77,16 @@ impl NodeInfo {
 #[serde(default)]
 struct MountRecord {
     mounts: Vec<TreeRecord>,
+}
+
+impl MountRecord {
+    fn write(&self, socket: &Path) -> io::Result<()> {
+        let text = serde_json::to_vec(self)?;
+        super::socket_file::remove_record(socket);
+        let mut file =
+            OpenOptions::new().write(true).create_new(true).mode(0o600).open(record_path(socket))?;
+        file.write_all(&text)
+    }
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -93,7 +108,8 @@ fn view(view: View) -> protocol::View {
 
 /// If a tree that the daemon still serves is unreachable at its mount point, returns the reason.
 fn hidden_reason(mounts: &Mounts, tree: &MountedTree) -> Option<&'static str> {
-    match mounts.get(tree.id?).filter(|mount| mount.device == tree.device) {
+    match tree.mount(mounts) {
+        None if tree.id.is_none() => None,
         None => Some("unmounted in the daemon's mount namespace but still in use elsewhere"),
         Some(mount) if mounts.cover(mount).is_some() => Some("another mount covers it"),
         Some(_) => None,
@@ -125,6 +141,17 @@ pub(super) fn read(socket: &Path) -> Option<Vec<(PathBuf, Device)>> {
     let record: MountRecord = serde_json::from_slice(&text).unwrap_or_default();
     let tree = |tree: TreeRecord| Some((OsString::from_vec(tree.point).into(), tree.device.parse().ok()?));
     Some(record.mounts.into_iter().filter_map(tree).collect())
+}
+
+/// Removes the tree `device` from the mount record next to `socket`, and the record with its last tree.
+pub(super) fn forget_tree(socket: &Path, device: Device) -> io::Result<()> {
+    let mut record: MountRecord = serde_json::from_slice(&read_record_bytes(socket)?)?;
+    record.mounts.retain(|tree| tree.device != device.to_string());
+    if record.mounts.is_empty() {
+        super::socket_file::remove_record(socket);
+        return Ok(());
+    }
+    record.write(socket)
 }
 
 /// Like [`read`], but takes the mounts from `reply`. Used for a node that has no mount record.

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::FastClock;
 
+use super::killed_nodes::has_stale_siblings;
 use super::socket_file::{StaleSocket, files_with_extension, remove_record};
 use crate::error::with_context;
 
@@ -163,12 +164,19 @@ fn remove_stale_files(dir: &Path) {
         }
     }
 
-    for record in files_with_extension(dir, "mounts") {
-        let socket = record.with_extension("");
-        if is_generated_name(&socket, "sock") && fs::symlink_metadata(&socket).is_err() {
+    for socket in orphaned_records(dir) {
+        if !has_stale_siblings(&socket) {
             remove_record(&socket);
         }
     }
+}
+
+/// Finds the mount records in `dir` whose socket no longer exists. Returns the paths of those sockets.
+pub(super) fn orphaned_records(dir: &Path) -> Vec<PathBuf> {
+    let sockets = files_with_extension(dir, "mounts").into_iter().map(|record| record.with_extension(""));
+    sockets
+        .filter(|socket| is_generated_name(socket, "sock") && fs::symlink_metadata(socket).is_err())
+        .collect()
 }
 
 /// All control sockets of this user, including stale ones left by killed nodes.

@@ -12,6 +12,8 @@ use uo2cb_sys::dir_tree::TempDir;
 use uo2cb_sys::escape::{escape_path, strip_errno};
 use uo2cb_sys::unix_socket::{connect_with_timeout, with_short_path};
 
+use super::killed_nodes::has_stale_siblings;
+
 /// Reads the PID from a socket's file name. This identifies a node that does not accept connections.
 ///
 /// The PID may come from another PID namespace, and then names an unrelated process here. So this function
@@ -117,14 +119,17 @@ impl StaleSocket {
         (refused.kind() == io::ErrorKind::ConnectionRefused).then_some(Self(found))
     }
 
-    /// Removes the socket and its mount record, unless another file has replaced the socket since the check.
+    /// Removes the socket unless another file has replaced it since the check. Also removes its mount record,
+    /// unless `uo2cb umount` still needs that.
     fn remove(self, path: &Path) -> io::Result<()> {
         let now = fs::symlink_metadata(path)?;
         if (now.dev(), now.ino()) != (self.0.dev(), self.0.ino()) || !now.file_type().is_socket() {
             return Ok(());
         }
         fs::remove_file(path)?;
-        remove_record(path);
+        if !has_stale_siblings(path) {
+            remove_record(path);
+        }
         Ok(())
     }
 }

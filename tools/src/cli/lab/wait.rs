@@ -107,7 +107,7 @@ impl WaitAll {
         let lab_dir = LabDir::open(dir)?;
         let lab = query_status(&lab_dir)?;
         if lab.net == "machines" && lab.heartbeat_mode == "disk" {
-            self.options.timeout.get_or_insert(VM_DEFAULT_TIMEOUT);
+            self.options.extend_default(VM_DEFAULT_TIMEOUT);
         }
 
         let (node, region) = match &self.condition {
@@ -134,15 +134,18 @@ impl WaitAll {
             Condition::OnEach(condition) => {
                 wait_on_each(&Wait { condition, options: self.options }, on, &lab, &lab_dir)
             }
-            Condition::Agreed { region } => poll(&format!("agreed {region}"), &lab, &self.options, || {
-                let lab = query_all(query_status(&lab_dir)?, lab_dir.clone(), |client| client.state().ok());
-                let is_selected =
-                    |node: &LabNode| on.as_ref().is_none_or(|on| on.iter().any(|on| on.num == node.num));
-                Ok(check_agreement(&lab, &region, is_selected))
-            }),
+            Condition::Agreed { region } => {
+                poll(&format!("agreed {region}"), &lab, &lab_dir, &self.options, || {
+                    let lab =
+                        query_all(query_status(&lab_dir)?, lab_dir.clone(), |client| client.state().ok());
+                    let is_selected =
+                        |node: &LabNode| on.as_ref().is_none_or(|on| on.iter().any(|on| on.num == node.num));
+                    Ok(check_agreement(&lab, &region, is_selected))
+                })
+            }
             Condition::Fenced { nodes } => {
                 let nums = nodes.resolve(&lab)?;
-                poll(&format!("fenced {nodes}"), &lab, &self.options, || {
+                poll(&format!("fenced {nodes}"), &lab, &lab_dir, &self.options, || {
                     check_all_fenced(&query_status(&lab_dir)?, &nums)
                 })
             }
@@ -266,9 +269,11 @@ fn report_outcomes(
     Ok(())
 }
 
+/// Waits for a condition about the whole lab. Each such condition can depend on the death of a node.
 fn poll(
     condition: &str,
     lab: &Lab,
+    lab_dir: &LabDir,
     options: &WaitOptions,
     evaluate: impl Fn() -> Result<Evaluation, CommandError>,
 ) -> Result<(), CommandError> {
@@ -278,12 +283,21 @@ fn poll(
     if lab.clock.is_some() {
         options.set_fast_default();
     }
-    let deadline = options.deadline(&waiter);
 
     let result = loop {
+        // Ask for the dead time only if it matters, because a node may be slow to respond.
+        let now = waiter.now();
+        if !options.has_timeout() && now >= options.deadline(&waiter) {
+            let reports = query_all(lab.clone(), lab_dir.clone(), |client| client.state().ok()).nodes;
+            for status in reports.iter().filter_map(|node| node.status.as_ref()) {
+                options.extend_default_for_death(status);
+            }
+        }
+        let deadline = options.deadline(&waiter);
+
         match evaluate() {
             Ok(Ok(text)) => break Ok(Satisfied { text, event: None, warning: None }),
-            Ok(Err(current)) if waiter.now() >= deadline => {
+            Ok(Err(current)) if now >= deadline => {
                 break Err(options.timeout_error(&current, condition, &waiter));
             }
             Ok(Err(current)) if !options.json => {

@@ -14,7 +14,7 @@ mod tests;
 
 use std::collections::HashSet;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -77,7 +77,7 @@ impl Top {
         let mut selected_sockets = Vec::new();
         for dir in self.mount.iter().filter(|dir| !dir.as_os_str().is_empty()) {
             let found = choose(Some(dir))?;
-            selected_mounts.extend(found.mounts().map(Path::to_owned));
+            selected_mounts.extend(found.current_mounts());
             selected_sockets.push(found.socket);
         }
 
@@ -91,7 +91,7 @@ impl Top {
         };
         let wanted = move |found: &Found| {
             selected_mounts.is_empty()
-                || found.mounts().any(|mount| selected_mounts.iter().any(|selected| selected == mount))
+                || found.current_mounts().iter().any(|mount| selected_mounts.contains(mount))
         };
         let nodes = poll::start(list_sockets, wanted)?;
 

@@ -147,6 +147,10 @@ impl Daemons {
         match update {
             Update::Found(..) => {}
             Update::Status(status) => {
+                // A parent of the mount point may have been renamed.
+                if let Some(mount) = status.mounts.get(&protocol::View::Config) {
+                    node.mount = Some(mount.clone());
+                }
                 node.status = *status;
                 node.answered = true;
                 node.error = None;

@@ -12,18 +12,19 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use uo2cb::control::{Client, Failure, Found, escape_path};
 use uo2cb::core::escape_control_chars;
-use uo2cb::protocol::Line;
 use uo2cb_process::spawn;
 use uo2cb_sys::error::CommandError;
 
 use super::model::{Daemons, Health, Update};
-use crate::cli::node_subscription::{Watcher, is_evicted};
+use crate::cli::node_subscription::{Observation, Watcher};
 
 /// The time between two status requests to a node, and between two scans for new nodes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// After each response, wait at least this multiple of the response time before the next request. A node with
 /// many regions responds slowly, and is therefore polled less often.
 const BACKOFF_FACTOR: u32 = 20;
+/// The response time also includes any time for which the node or this command was paused.
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Starts a thread that discovers new nodes by calling `list_sockets` repeatedly. Each node that `wanted`
 /// accepts is then polled.
@@ -84,7 +85,8 @@ fn poll_node(socket: &Path, wanted: &dyn Fn(&Found) -> bool, report: &dyn Fn(Upd
         return;
     }
 
-    let mount = found.mounts().next().map(|mount| escape_control_chars(&escape_path(mount)).into_owned());
+    let mount =
+        found.current_mounts().first().map(|mount| escape_control_chars(&escape_path(mount)).into_owned());
     report(Update::Found(mount, found.pid()));
 
     let mut client = found.client();
@@ -92,12 +94,11 @@ fn poll_node(socket: &Path, wanted: &dyn Fn(&Found) -> bool, report: &dyn Fn(Upd
         match watch(client, report) {
             Ok(()) => return report(Update::Exited(Health::Stopped)),
             Err(Failure::Refused(why, _)) => report(Update::Unresponsive(why)),
-            Err(silent @ Failure::Silent { .. }) => report(Update::Unresponsive(silent.to_string())),
             Err(_) => {}
         }
 
-        // The node may have been killed, may have too many clients, or may have disconnected this client as
-        // too slow. Reconnect to find out whether it is still running.
+        // The node may have been killed, or may have too many clients. Reconnect to find out whether it is
+        // still running.
         client = match Client::connect(socket) {
             Ok(client) => client,
             Err(_) => return report(Update::Exited(Health::Dead)),
@@ -108,22 +109,26 @@ fn poll_node(socket: &Path, wanted: &dyn Fn(&Found) -> bool, report: &dyn Fn(Upd
 
 /// Reports a node's events and status until the node announces its shutdown.
 fn watch(client: Client, report: &dyn Fn(Update)) -> Result<(), Failure> {
-    let mut watcher = Watcher::new(client)?;
+    let mut watcher = Watcher::new(client);
     let mut next_poll = Instant::now();
     loop {
-        match watcher.next(next_poll) {
-            Ok(line) if is_evicted(&line) => return Err(Failure::Closed),
-            Ok(line) if line.ended.is_some() => return Ok(()),
-            Ok(Line { status: Some(status), .. }) => {
-                let delay = POLL_INTERVAL.max(next_poll.elapsed() * BACKOFF_FACTOR);
-                next_poll = Instant::now() + delay;
-                report(Update::Status(escape_strings(status)));
-                report(Update::NextPollIn(delay));
+        match watcher.next(next_poll)? {
+            Observation::Line(line) => match line.status {
+                Some(status) => {
+                    let delay =
+                        (next_poll.elapsed() * BACKOFF_FACTOR).clamp(POLL_INTERVAL, MAX_POLL_INTERVAL);
+                    next_poll = Instant::now() + delay;
+                    report(Update::Status(escape_strings(status)));
+                    report(Update::NextPollIn(delay));
+                }
+                None => report(Update::Line(escape_strings(line))),
+            },
+            Observation::Silent(why) => {
+                next_poll = Instant::now() + POLL_INTERVAL;
+                report(Update::Unresponsive(why));
             }
-            Ok(line) => report(Update::Line(escape_strings(Box::new(line)))),
-            // Keep waiting for the late response. Further requests would only pile up in the node's socket.
-            Err(silent @ Failure::Silent { .. }) => report(Update::Unresponsive(silent.to_string())),
-            Err(other) => return Err(other),
+            Observation::Interrupted(_) => {}
+            Observation::Stopping(_) => return Ok(()),
         }
     }
 }

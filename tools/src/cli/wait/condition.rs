@@ -171,6 +171,15 @@ impl Condition {
         }
     }
 
+    /// Whether a node's death can make the condition true.
+    pub(super) fn awaits_death(&self) -> bool {
+        match self {
+            Self::Down(_) => true,
+            Self::Event { what, .. } => what == "down" || what == "silent",
+            _ => false,
+        }
+    }
+
     pub(crate) fn names(&self) -> (Option<&str>, Option<&str>) {
         match self {
             Self::Up(NodeInRegion { node, region }) | Self::Down(NodeInRegion { node, region }) => {
@@ -248,7 +257,8 @@ impl Condition {
 
         // A node's name may itself be `all` or contain a comma.
         let is_one_node = cluster.nodes.iter().any(|node| matches_node(&node.name, node.num, names));
-        let mut nodes: Vec<&str> = if !is_one_node && names == ALL_NODES {
+        let is_all = !is_one_node && names == ALL_NODES;
+        let mut nodes: Vec<&str> = if is_all {
             cluster.nodes.iter().map(|node| node.name.as_str()).collect()
         } else if !is_one_node && names.contains(',') {
             split_nodes(names).collect()
@@ -259,9 +269,12 @@ impl Condition {
             return Err("no node is configured".into());
         }
         // A node never connects to itself.
-        if self.peer().is_some() && nodes.len() > 1 {
+        if self.peer().is_some() && (is_all || nodes.len() > 1) {
             let local = cluster.nodes.iter().find(|node| node.local);
             nodes.retain(|name| local.is_none_or(|local| !matches_node(&local.name, local.num, name)));
+        }
+        if nodes.is_empty() {
+            return Ok("there is no peer to wait for".into());
         }
 
         let mut descriptions = Vec::new();

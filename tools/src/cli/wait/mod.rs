@@ -8,16 +8,15 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use uo2cb::control::running;
-use uo2cb::protocol::{Event, Line, WaitResult, make};
+use uo2cb::protocol::{Event, Status, WaitResult, make};
 use uo2cb_process::{Progress, json_line, print_text};
 use uo2cb_sys::error::{CommandError, warn};
 use uo2cb_sys::fast_clock::Waiter;
 
 pub(super) use self::clock::open_clock_for_waiting;
 pub(super) use self::condition::{ALL_NODES, Condition, matches_node, split_nodes};
-use super::watch::stream_error;
 use crate::cli::common_args::{self, NodeSelector};
-use crate::cli::node_subscription::{Watcher, is_evicted};
+use crate::cli::node_subscription::{Observation, Watcher, stream_error};
 
 /// The interval between connection attempts, and between status requests. The status must be polled because
 /// not every change causes an event.
@@ -25,11 +24,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Long enough for a partition to take effect with o2cb's default timeouts.
 const FAST_DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
+/// Covers the heartbeat periods between the stages of a node's death, and a busy host.
+const DEATH_MARGIN: Duration = Duration::from_secs(15);
 
 /// Wait for a node, region, connection or event
 ///
 /// Returns immediately if the condition is already true. If the node has not been mounted yet, the command
-/// also waits for it to start. Run `uo2cb help wait CONDITION` for the arguments of a condition.
+/// also waits for it to start. The wait continues while the node is paused, and after a reset unless it is
+/// for an event. Run `uo2cb help wait CONDITION` for the arguments of a condition.
 ///
 /// The exit status is 0 if the condition is true, 1 on a timeout or if the node exits, and 2 on a usage
 /// error. On a timeout, the command prints the current state.
@@ -60,8 +62,13 @@ pub(crate) struct Wait {
 pub(super) struct WaitOptions {
     /// Maximum time to wait, with a unit (ms, s, m, h) [default: 60s; 180s in a VM lab with disk heartbeat; 300s of the
     /// node's time with --fast-clock]
+    ///
+    /// With the disk heartbeat, the default for a node's death is at least twice the dead time plus the idle
+    /// timeout and 15s, which also covers a partition.
     #[arg(long, value_name = "TIME", value_parser = common_args::time, global = true)]
-    pub(super) timeout: Option<Duration>,
+    timeout: Option<Duration>,
+    #[arg(skip = DEFAULT_TIMEOUT)]
+    default_timeout: Duration,
     /// Print the result as one line of JSON, on success and on failure
     #[arg(long, global = true)]
     pub(super) json: bool,
@@ -76,11 +83,36 @@ pub(super) fn progress_message(current: &str, condition: impl fmt::Display, elap
 impl WaitOptions {
     /// Applies the default timeout of a fast clock, which is also needed if this command cannot open the clock.
     pub(super) fn set_fast_default(&mut self) {
-        self.timeout.get_or_insert(FAST_DEFAULT_TIMEOUT);
+        self.extend_default(FAST_DEFAULT_TIMEOUT);
+    }
+
+    pub(super) fn extend_default(&mut self, timeout: Duration) {
+        self.default_timeout = self.default_timeout.max(timeout);
+    }
+
+    /// Makes the default timeout outlast a node's death in the cluster that `status` describes.
+    ///
+    /// A partition takes longest. The connection times out, the quorum decision waits for one dead time, and the
+    /// fenced node is declared dead after another.
+    pub(super) fn extend_default_for_death(&mut self, status: &Status) {
+        let disks = status.regions.iter().filter_map(|region| region.disk.as_ref());
+        if let (Some(dead_ms), Some(cluster)) = (disks.map(|disk| disk.dead_ms).max(), &status.cluster) {
+            let idle_timeout = Duration::from_millis(cluster.idle_timeout_ms);
+            self.extend_default(idle_timeout + 2 * Duration::from_millis(dead_ms.into()) + DEATH_MARGIN);
+        }
+    }
+
+    pub(super) fn has_timeout(&self) -> bool {
+        self.timeout.is_some()
     }
 
     fn timeout_or_default(&self, waiter: &Waiter) -> Duration {
-        self.timeout.unwrap_or(if waiter.clock().is_some() { FAST_DEFAULT_TIMEOUT } else { DEFAULT_TIMEOUT })
+        let least = if waiter.clock().is_some() { FAST_DEFAULT_TIMEOUT } else { DEFAULT_TIMEOUT };
+        self.timeout.unwrap_or(self.default_timeout.max(least))
+    }
+
+    fn remaining(&self, waiter: &Waiter) -> Duration {
+        self.deadline(waiter).saturating_duration_since(waiter.now())
     }
 
     pub(super) fn deadline(&self, waiter: &Waiter) -> Instant {
@@ -170,13 +202,22 @@ impl Wait {
         let mut has_seen_region = false;
 
         loop {
-            let line = watcher.next(next_poll).map_err(|failure| stream_error(failure, &watcher.client))?;
-            if let Some(why) = &line.ended {
-                self.check_can_reconnect(&line, why)?;
-                watcher = self.connect(waiter, on_progress)?;
-                next_poll = Instant::now();
-                continue;
-            }
+            watcher.client.set_deadline(Instant::now() + options.remaining(waiter));
+            let line =
+                match watcher.next(next_poll).map_err(|failure| stream_error(failure, &watcher.client))? {
+                    Observation::Line(line) => line,
+                    Observation::Silent(current) => {
+                        next_poll = self.schedule_poll(&current, &options, waiter, on_progress)?;
+                        continue;
+                    }
+                    Observation::Interrupted(why) if matches!(self.condition, Condition::Event { .. }) => {
+                        return Err(CommandError::new(format!("events were missed ({why})")));
+                    }
+                    Observation::Interrupted(_) => continue,
+                    Observation::Stopping(why) => {
+                        return Err(CommandError::new(format!("the node exited during the wait: {why}")));
+                    }
+                };
             if let Some(event) = line.event {
                 if self.condition.matches_event(&event) {
                     return Ok(Satisfied { text: event.text.clone(), event: Some(event), warning: None });
@@ -194,7 +235,9 @@ impl Wait {
                     continue;
                 }
             }
-            let deadline = options.deadline(waiter);
+            if self.condition.awaits_death() {
+                options.extend_default_for_death(&status);
+            }
 
             // A region may have the name of a node, and may be created or removed during the wait.
             has_seen_region |= self.condition.has_region(&status);
@@ -207,33 +250,31 @@ impl Wait {
                 (Err(_), Some(advice)) => advice,
                 (Err(current), None) => current,
             };
-
-            if waiter.now() >= deadline {
-                return Err(options.timeout_error(&current, &self.condition, waiter));
-            }
-            on_progress(&current, waiter.elapsed());
-
-            // On a fast clock, pause so that time can be skipped. In real time, block on the
-            // socket instead, so that events are acknowledged immediately.
-            match waiter.clock() {
-                Some(_) => waiter.pause(POLL_INTERVAL, deadline),
-                None => next_poll = deadline.min(Instant::now() + POLL_INTERVAL),
-            }
+            next_poll = self.schedule_poll(&current, &options, waiter, on_progress)?;
         }
     }
 
-    /// The node has ended the stream with the line `last`. The wait can continue only if the node has disconnected
-    /// this client for being too slow, and the condition does not depend on the missed events.
-    fn check_can_reconnect(&self, last: &Line, why: &str) -> Result<(), CommandError> {
-        if !is_evicted(last) {
-            return Err(CommandError::new(format!("the node exited during the wait: {why}")));
+    /// Reports the `current` state, and returns the time for the next status request. Fails after the timeout.
+    fn schedule_poll(
+        &self,
+        current: &str,
+        options: &WaitOptions,
+        waiter: &mut Waiter,
+        on_progress: &mut dyn FnMut(&str, Duration),
+    ) -> Result<Instant, CommandError> {
+        let deadline = options.deadline(waiter);
+        if waiter.now() >= deadline {
+            return Err(options.timeout_error(current, &self.condition, waiter));
         }
-        if let Condition::Event { .. } = self.condition {
-            return Err(CommandError::new(format!(
-                "events were missed because this command was too slow ({why})"
-            )));
+        on_progress(current, waiter.elapsed());
+
+        // On a fast clock, pause so that time can be skipped. In real time, block on the
+        // socket instead, so that events are acknowledged immediately.
+        if waiter.clock().is_some() {
+            waiter.pause(POLL_INTERVAL, deadline);
+            return Ok(Instant::now());
         }
-        Ok(())
+        Ok(deadline.min(Instant::now() + POLL_INTERVAL))
     }
 
     fn connect(
@@ -241,10 +282,11 @@ impl Wait {
         waiter: &Waiter,
         on_progress: &mut dyn FnMut(&str, Duration),
     ) -> Result<Watcher, CommandError> {
-        let selector = &self.options.selector;
+        let deadline = Some(Instant::now() + self.options.remaining(waiter));
+        let selector = NodeSelector { deadline, ..self.options.selector.clone() };
         loop {
             let error = match selector.connect() {
-                Ok(client) => return Ok(Watcher::new(client)?),
+                Ok(client) => return Ok(Watcher::new(client)),
                 Err(error) => error,
             };
 
@@ -255,7 +297,7 @@ impl Wait {
                 return Err(CommandError::usage(error.message));
             }
 
-            let remaining = self.options.deadline(waiter).saturating_duration_since(waiter.now());
+            let remaining = self.options.remaining(waiter);
             if remaining.is_zero() {
                 return Err(self.options.timeout_error(&error.message, &self.condition, waiter));
             }

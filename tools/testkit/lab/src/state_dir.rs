@@ -50,8 +50,14 @@ impl LabDir {
     /// Opens the directory of a running or stopped lab.
     pub fn open(dir: &Path) -> Result<Self, CommandError> {
         let found = fs::canonicalize(dir).map(Self).ok().filter(Self::is_lab);
-        let why = "no lab found; start one with `uo2cb lab up`, or select a lab directory with --dir";
-        let lab_dir = found.ok_or_else(|| CommandError::at(dir, why))?;
+        let Some(lab_dir) = found else {
+            let mut why = "no lab found; start one with `uo2cb lab up`, or select a lab directory with --dir"
+                .to_owned();
+            for lab in uo2cb_node::control::running_labs() {
+                why += &format!("; a lab is running in {}", uo2cb_sys::escape::escape_path(&lab));
+            }
+            return Err(CommandError::at(dir, why));
+        };
         lab_dir.check_owner()?;
         Ok(lab_dir)
     }
