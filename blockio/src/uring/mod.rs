@@ -15,7 +15,8 @@
 //! the buffers that still belong to the kernel.
 //!
 //! A poll request on the [`Waker`] turns a wakeup into a completion, which ends the wait. The next call to
-//! `complete` renews the poll request.
+//! `complete` renews the poll request. With no request in flight, `complete` waits for the waker in poll(2) instead,
+//! because the kernel counts a wait in io_uring_enter(2) as iowait.
 
 use std::io::IoSliceMut;
 use std::mem::ManuallyDrop;
@@ -55,6 +56,8 @@ pub struct Uring {
     ring: IoUring,
     waker: Waker,
     waker_armed: bool,
+    /// The number of reads and writes that have not been reaped.
+    in_flight: usize,
     fixed_files: bool,
     fixed_buffers: bool,
     disks: DiskTable<Disk>,
@@ -104,7 +107,15 @@ impl Uring {
         // Raising the worker limit keeps many hung disks from delaying the others.
         let _ = submitter.register_iowq_max_workers(&mut [MAX_IOWQ_WORKERS, 0]);
 
-        Ok(Self { ring, waker, waker_armed: false, fixed_files, fixed_buffers, disks: DiskTable::new() })
+        Ok(Self {
+            ring,
+            waker,
+            waker_armed: false,
+            in_flight: 0,
+            fixed_files,
+            fixed_buffers,
+            disks: DiskTable::new(),
+        })
     }
 
     /// Pushes a request onto the submission ring, and hands its buffer to the kernel. `bytes` is the data of
@@ -137,6 +148,7 @@ impl Uring {
         let buffer = disk.buffer_mut(request.op);
         buffer.in_flight = true;
         buffer.tag = request.tag;
+        self.in_flight += 1;
         Ok(())
     }
 
@@ -228,6 +240,7 @@ impl Uring {
                 continue;
             }
 
+            self.in_flight -= 1;
             let RequestId { disk_index, op } = RequestId::from_user_data(entry.user_data());
             let Some((key, disk)) = self.disks.get_by_index(disk_index) else {
                 debug_assert!(false, "a disk is freed only after its last completion");
@@ -341,6 +354,15 @@ impl Queue for Uring {
         deadline: Option<Instant>,
         on_completion: &mut dyn FnMut(Completion<'_>),
     ) -> Result<usize, Errno> {
+        if self.in_flight == 0 {
+            self.waker.wait(deadline)?;
+            // Only the poll request can have completed. Left in the ring, it would cut the next wait short.
+            if self.ring.completion().next().is_some() {
+                self.waker_armed = false;
+            }
+            return Ok(0);
+        }
+
         self.arm_waker();
 
         let wait =

@@ -76,7 +76,8 @@ fn failing_io_uring_enter_is_retried_with_backoff() {
             let disk = queue.add(device, BufferSizes { read: 512, write: 512 }).unwrap();
 
             // Submit the poll request on the waker before io_uring_enter starts to fail.
-            queue.complete(Some(Instant::now()), &mut |_| {}).unwrap();
+            queue.arm_waker();
+            queue.submit(Wait::No).unwrap();
             enter_fails_with(errno);
             queue.read(disk, 1, 0, 512).unwrap();
             let waker = queue.waker();
@@ -101,4 +102,27 @@ fn failing_io_uring_enter_is_retried_with_backoff() {
         );
         assert!(woken < Duration::from_secs(5), "{woken:?}");
     }
+}
+
+/// The kernel counts a wait in io_uring_enter(2) as iowait.
+#[test]
+fn an_idle_queue_does_not_wait_in_io_uring_enter() {
+    let Some(mut queue) = ring() else { return };
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, [1; 512]).unwrap();
+    let device = Arc::new(DirectFile::open(file.path(), false).unwrap());
+
+    let check = move || {
+        let disk = queue.add(device, BufferSizes { read: 512, write: 512 }).unwrap();
+        queue.read(disk, 1, 0, 512).unwrap();
+        while queue.complete(None, &mut |_| {}).unwrap() == 0 {}
+        enter_fails_with(libc::EPERM);
+
+        for _ in 0..2 {
+            assert_eq!(queue.complete(Some(Instant::now()), &mut |_| {}), Ok(0));
+            queue.waker().wake();
+            assert_eq!(queue.complete(None, &mut |_| {}), Ok(0));
+        }
+    };
+    std::thread::spawn(check).join().unwrap();
 }
