@@ -643,6 +643,39 @@ fn fence_runs_the_program_that_was_opened_at_startup() {
 }
 
 #[test]
+fn a_fence_script_runs_under_its_path_unless_it_was_replaced() {
+    const SHELL: &str = "#!/bin/sh\necho \"$0\" >part; mv part result\n";
+    const PERL: &str =
+        "#!/usr/bin/env perl\nopen F, '>part'; print F $0; close F; rename 'part', 'result';\n";
+
+    for (script, program, change) in [
+        (SHELL, "fenced", None),
+        (SHELL, "link", None),
+        (PERL, "fenced", None),
+        (PERL, "fenced", Some("rm fenced")),
+        (PERL, "fenced", Some("mv other fenced")),
+        (SHELL, "link", Some("rm link; ln -s other link")),
+    ] {
+        let Some(env) = TestEnv::mountable() else { return };
+        create_executable::script(&env.path("fenced"), script);
+        create_executable::script(&env.path("other"), "#!/bin/sh\necho other >result\n");
+        std::os::unix::fs::symlink("fenced", env.path("link")).unwrap();
+        let mut expected = fs::canonicalize(env.dir.path()).unwrap().join(program);
+        let mut daemon = Daemon::spawn(env, &format!("--fence exec ./{program} {PANIC_ON_SIGTERM}"), |_| {});
+        daemon.wait_until_ready();
+        if let Some(change) = change {
+            ok(&mut daemon.env.shell(change));
+            expected = "/dev/fd/3".into();
+        }
+
+        daemon.trigger_fence();
+
+        until("the program has run", || daemon.result_file().exists());
+        assert_eq!(Path::new(daemon.env.read("result").trim_end()), expected, "{script}");
+    }
+}
+
+#[test]
 fn clean_stop_and_sigkill_do_not_run_the_fence_program() {
     for signal in [libc::SIGTERM, libc::SIGKILL] {
         let Some(mut daemon) = start_with_fence_program("", "") else { return };

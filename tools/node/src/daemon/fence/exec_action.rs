@@ -3,8 +3,11 @@
 //!
 //! The program cannot extend the fence's deadline. Starting it copies no memory and takes no locks, and it inherits
 //! none of the daemon's descriptors.
+//!
+//! The program is executed through its descriptor, so that replacing the file has no effect. An interpreter would then
+//! know a script only as /dev/fd/3, so a script is executed by its path if that still leads to the same file.
 
-use std::ffi::{CString, c_char, c_int, c_void};
+use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::fs::File;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -14,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{env, io, ptr};
 
-use rustix::fs::{Access, CWD, FileType, Mode, OFlags, access, fstat, openat};
+use rustix::fs::{Access, CWD, FileType, Mode, OFlags, access, fstat, openat, stat};
 use uo2cb_sys::escape::strip_errno;
 use uo2cb_sys::exec_error::check_interpreter;
 use uo2cb_sys::which;
@@ -31,9 +34,10 @@ use crate::mountpoint;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// A fence stops waiting for the program's start this long before its deadline, so that the log can still be written.
 const LOG_RESERVE: Duration = Duration::from_millis(120);
-/// The descriptor number of the program's file in the child. A script's interpreter reads the script through
-/// it.
+/// The descriptor number of the program's file in the child. The interpreter of a replaced script reads
+/// the script through it.
 const PROGRAM_FD: c_int = 3;
+const PROGRAM_FD_PATH: &CStr = c"/proc/self/fd/3";
 /// The descriptors for the child are kept at or above this number, so that the child's dup2(2) calls onto
 /// lower numbers do not overwrite them.
 const MIN_SOURCE_FD: c_int = 10;
@@ -90,15 +94,21 @@ impl FenceHook for Exec {
     }
 }
 
+struct Program {
+    file: OwnedFd,
+    /// The absolute path, if the program is a script. As in a direct run, symlinks are not resolved.
+    script_path: Option<CString>,
+}
+
 /// Opens the program. A name without a slash is looked up in `PATH` and then in the system directories.
-fn find(program: &Path) -> io::Result<OwnedFd> {
+fn find(program: &Path) -> io::Result<Program> {
     if program.as_os_str().as_bytes().contains(&b'/') {
         return open(program);
     }
     open(&which::find(program).ok_or_else(|| io::Error::other("not found in PATH"))?)
 }
 
-fn open(program: &Path) -> io::Result<OwnedFd> {
+fn open(program: &Path) -> io::Result<Program> {
     // Use `O_PATH`, because the user may have execute permission without read permission.
     let file = openat(CWD, program, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
     if FileType::from_raw_mode(fstat(&file)?.st_mode) != FileType::RegularFile {
@@ -106,19 +116,24 @@ fn open(program: &Path) -> io::Result<OwnedFd> {
     }
     let fd_path = mountpoint::fd_path(&file);
     access(&fd_path, Access::EXEC_OK)?;
+
+    let mut script_path = None;
     if let Ok(readable) = File::open(&fd_path) {
         let mut magic = [0; 4];
         let length = readable.read_at(&mut magic, 0)?;
-        if !magic[..length].starts_with(b"#!") && magic != *b"\x7fELF" {
+        if magic[..length].starts_with(b"#!") {
+            let path = std::path::absolute(program).unwrap_or_else(|_| program.to_owned());
+            script_path = Some(CString::new(path.into_os_string().into_vec())?);
+        } else if magic != *b"\x7fELF" {
             return Err(io::Error::other("not an ELF executable or a script that starts with #!"));
         }
         check_interpreter(&readable, &env::var_os("PATH").unwrap_or_default()).map_err(io::Error::other)?;
     }
-    Ok(rustix::io::fcntl_dupfd_cloexec(&file, MIN_SOURCE_FD)?)
+    Ok(Program { file: rustix::io::fcntl_dupfd_cloexec(&file, MIN_SOURCE_FD)?, script_path })
 }
 
 struct Launcher {
-    program: OwnedFd,
+    program: Program,
     null: OwnedFd,
     name: CString,
     /// The environment that this process had when the node started.
@@ -127,7 +142,7 @@ struct Launcher {
 }
 
 impl Launcher {
-    fn new(name: &Path, program: OwnedFd) -> io::Result<Self> {
+    fn new(name: &Path, program: Program) -> io::Result<Self> {
         let null = openat(CWD, "/dev/null", OFlags::RDWR | OFlags::CLOEXEC, Mode::empty())?;
         let environment = env::vars_os().filter_map(|(name, value)| {
             let name = name.into_vec();
@@ -168,7 +183,8 @@ impl Launcher {
         let arguments = [self.name.as_ptr(), ptr::null()];
 
         let mut context = ChildContext {
-            program: self.program.as_raw_fd(),
+            program: self.program.file.as_raw_fd(),
+            script_path: self.program.script_path.as_deref(),
             null: self.null.as_raw_fd(),
             arguments: arguments.as_ptr(),
             environment: environment.as_ptr(),
@@ -179,8 +195,9 @@ impl Launcher {
 }
 
 /// The arguments for the child process, which shares this process's memory until it calls execveat(2).
-struct ChildContext {
+struct ChildContext<'a> {
     program: c_int,
+    script_path: Option<&'a CStr>,
     null: c_int,
     arguments: *const *const c_char,
     environment: *const *const c_char,
@@ -188,7 +205,7 @@ struct ChildContext {
     exec_errno: c_int,
 }
 
-impl ChildContext {
+impl ChildContext<'_> {
     /// Starts the child in the same way as posix_spawn(3). posix_spawn itself is not used, because it cannot
     /// execute a file by descriptor.
     fn run(&mut self, stack: &mut [u8]) -> io::Result<()> {
@@ -227,7 +244,7 @@ extern "C" fn child_main(context: *mut c_void) -> c_int {
     // SAFETY: `context` is valid and no other thread uses it meanwhile; see `run`. The calls take only
     // integers and pointers into `context` or this stack.
     unsafe {
-        let context = &mut *context.cast::<ChildContext>();
+        let context = &mut *context.cast::<ChildContext<'_>>();
         libc::setsid();
         for stream in 0..=2 {
             libc::dup2(context.null, stream);
@@ -248,6 +265,14 @@ extern "C" fn child_main(context: *mut c_void) -> c_int {
 
         let arguments = context.arguments;
         let environment = context.environment;
+        if let Some(path) = context.script_path {
+            if leads_to_program(path) {
+                libc::fcntl(PROGRAM_FD, libc::F_SETFD, libc::FD_CLOEXEC);
+                libc::execve(path.as_ptr(), arguments, environment);
+            }
+            // Perl reads the descriptor itself instead of opening /dev/fd/3, which `O_PATH` does not allow.
+            libc::dup2(libc::open(PROGRAM_FD_PATH.as_ptr(), libc::O_RDONLY | libc::O_CLOEXEC), PROGRAM_FD);
+        }
         libc::syscall(
             libc::SYS_execveat,
             PROGRAM_FD,
@@ -260,4 +285,10 @@ extern "C" fn child_main(context: *mut c_void) -> c_int {
         ptr::write_volatile(&mut context.exec_errno, errno);
         libc::_exit(127)
     }
+}
+
+/// Whether `path` leads to the file that was opened at startup. Only the child calls this, because it may hang.
+fn leads_to_program(path: &CStr) -> bool {
+    let (Ok(found), Ok(opened)) = (stat(path), stat(PROGRAM_FD_PATH)) else { return false };
+    found.st_dev == opened.st_dev && found.st_ino == opened.st_ino
 }
