@@ -511,12 +511,18 @@ fn errors_mention_a_fence_until_the_node_is_started_again() {
     let Some(env) = TestEnv::mountable() else { return };
     let mentions_fence = |args| stderr_of(&mut env.command(args)).contains("config was fenced at");
 
+    env.ok("format disk");
+
     // The second fence overwrites the record of the first.
     for _ in 0..2 {
         env.ok("mount config --panic-at fuse");
         fs::create_dir(env.at("cluster/c")).unwrap_err();
         until("the tree is unmounted", || !env.has_mounts());
         until("status mentions the fence", || mentions_fence("status"));
+
+        let cluster = format!("--nodes n1=127.0.0.1:{} --local n1 --region R=disk", reserve());
+        env.expect_error(&format!("mount config --fast-clock --disk-fault eio {cluster}"), 1, "region R");
+        assert!(mentions_fence("status --mount config"), "a failed start has hidden the fence");
 
         env.ok("mount config");
         env.ok("umount config");
@@ -536,20 +542,23 @@ fn a_fence_record_is_the_same_json_after_a_restart() {
     let path = files.find(|path| path.extension() == Some("fence".as_ref())).unwrap();
     let record = || serde_json::from_slice::<serde_json::Value>(&fs::read(&path).unwrap()).ok();
     until("the fence is recorded", || record().is_some());
-    let before = record();
+    let mut expected = record().unwrap();
+    assert_eq!(expected["restarted"], false);
 
     env.ok("mount config");
     env.ok("umount config");
 
-    assert_eq!(record(), before);
+    expected["restarted"] = true.into();
+    assert_eq!(record(), Some(expected));
 }
 
 #[test]
 fn errors_mention_an_old_fence_only_for_its_mount_point() {
     let env = TestEnv::new();
     let place = fs::canonicalize(env.path("config")).unwrap();
-    let record =
-        serde_json::json!({"place": place, "time": "2020-01-02T03:04:05.000Z", "pid": 7, "why": "W"});
+    let time = "2020-01-02T03:04:05.000Z";
+    let mut record =
+        serde_json::json!({"place": place, "time": time, "pid": 7, "why": "W", "restarted": false});
     fs::create_dir_all(env.run_dir()).unwrap();
     fs::set_permissions(env.run_dir(), Permissions::from_mode(0o700)).unwrap();
     fs::write(env.run_dir().join("old.fence"), record.to_string()).unwrap();
@@ -557,6 +566,17 @@ fn errors_mention_an_old_fence_only_for_its_mount_point() {
     env.fails("status --mount config", 1, "was fenced at 2020-01-02T03:04:05.000Z: W");
     let error = stderr_of(&mut env.command("status"));
     assert!(!error.contains("was fenced"), "{error}");
+
+    // An earlier release does not record a restart, so only its recent fences are mentioned.
+    record.as_object_mut().unwrap().remove("restarted");
+    let now = uo2cb::protocol::utc(std::time::UNIX_EPOCH.elapsed().unwrap());
+    for (time, is_mentioned) in [(time, false), (&now, true)] {
+        record["time"] = time.into();
+        fs::write(env.run_dir().join("old.fence"), record.to_string()).unwrap();
+
+        let error = stderr_of(&mut env.command("status --mount config"));
+        assert_eq!(error.contains("was fenced"), is_mentioned, "{error}");
+    }
 }
 
 #[test]

@@ -2,10 +2,16 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use uo2cb_protocol::utc;
+use uo2cb_sys::fast_clock::unix_now;
 
 use super::socket_file::files_with_extension;
+
+/// If a record does not say whether its node was started again, that is assumed after this time.
+const ASSUMED_RESTART_AGE: Duration = Duration::from_secs(3600);
 
 /// The record of a node that has self-fenced.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -20,36 +26,44 @@ pub struct Fenced {
     pub why: String,
 }
 
-impl Fenced {
-    /// A later daemon appends this to the record's line. It is white space, so the file remains valid JSON.
-    pub(crate) const RESTART_MARKER: &[u8] = b" ";
+/// The content of a record file.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct StoredFence {
+    #[serde(flatten)]
+    pub(crate) fence: Fenced,
+    /// Whether a node has since started successfully at the same place. Releases up to 0.9.0 omit this key.
+    pub(crate) restarted: Option<bool>,
+}
 
-    /// The part of a file that holds the record.
-    pub(crate) fn line_of(bytes: &[u8]) -> &[u8] {
-        bytes.split(|byte| *byte == b'\n').next().unwrap_or_default()
+impl StoredFence {
+    /// Reads only the first line, because releases up to 0.9.0 leave the end of a longer record behind it.
+    fn parse(bytes: &[u8]) -> Option<Self> {
+        serde_json::from_slice(bytes.split(|byte| *byte == b'\n').next()?).ok()
     }
 
+    fn all(dir: &Path) -> impl Iterator<Item = Self> {
+        files_with_extension(dir, "fence").into_iter().filter_map(|path| Self::parse(&fs::read(path).ok()?))
+    }
+
+    fn is_restarted(&self) -> bool {
+        self.restarted
+            .unwrap_or_else(|| self.fence.time <= utc(unix_now(None).saturating_sub(ASSUMED_RESTART_AGE)))
+    }
+}
+
+impl Fenced {
     pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
-        serde_json::from_slice(Self::line_of(bytes)).ok()
+        Some(StoredFence::parse(bytes)?.fence)
     }
 
     /// Reads all fence records in a control socket directory.
     pub fn all(dir: &Path) -> Vec<Self> {
-        let records = files_with_extension(dir, "fence").into_iter();
-        records.filter_map(|path| Self::parse(&fs::read(path).ok()?)).collect()
+        StoredFence::all(dir).map(|stored| stored.fence).collect()
     }
 
     /// Like [`all`](Self::all), but omits the nodes that have been started again since their fence.
     pub(super) fn not_restarted(dir: &Path) -> Vec<Self> {
-        let mut records = Vec::new();
-        for path in files_with_extension(dir, "fence") {
-            let bytes = fs::read(path).unwrap_or_default();
-            let Some(record) = Self::parse(&bytes) else { continue };
-            if !Self::line_of(&bytes).ends_with(Self::RESTART_MARKER) {
-                records.push(record);
-            }
-        }
-        records
+        StoredFence::all(dir).filter(|stored| !stored.is_restarted()).map(|stored| stored.fence).collect()
     }
 
     /// The reason without the `fenced:` prefix, for a message that already mentions the fence.

@@ -1,12 +1,12 @@
 //! The on-disk record of the last self-fence. The next daemon on the same mount point or socket reads it and
 //! logs the reason.
 //!
-//! The file is opened and a writer thread is started at node startup. Only that thread writes, so a hung file
-//! system cannot delay a fence. If the process exits before the write, there is no record.
+//! The file is opened and a writer thread is started at node startup. Only that thread writes during a fence, so a
+//! hung file system cannot delay it. If the process exits before the write, there is no record.
 
 use std::env;
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Read};
+use std::io::{self, Read, Seek};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use serde_json::json;
@@ -24,6 +25,7 @@ use uo2cb_sys::fast_clock::{FastClock, unix_now};
 use super::exit::worker::Worker;
 use super::exit::{FenceHook, register};
 use crate::control::Fenced;
+use crate::control::fence_record::StoredFence;
 use crate::daemon::log::Log;
 use crate::daemon::threads;
 
@@ -47,6 +49,8 @@ pub(crate) struct FenceRecordFile {
     node_path: String,
     /// The open file, on which every daemon that uses it holds a shared flock(2).
     lock: File,
+    /// The same file. The mutex keeps `mark_restarted` from overwriting the record of a new fence.
+    file: Arc<Mutex<File>>,
     previous: Option<Fenced>,
     durable: bool,
     /// The source of the time in the record, or `None` for real time.
@@ -71,10 +75,7 @@ impl FenceRecordFile {
         let node_path = node_path.to_string_lossy().into_owned();
         let bytes = read(&file).unwrap_or_default();
         let previous = Fenced::parse(&bytes).filter(|fenced| fenced.place == node_path);
-        if previous.is_some() {
-            // After a failure, error messages merely continue to mention the previous fence.
-            let _ = mark_restart(&file, &bytes);
-        } else {
+        if previous.is_none() {
             file.write_all_at(&[b'\n'; PREALLOCATED_BYTES], 0)?;
             if durable {
                 file.sync_all()?;
@@ -85,10 +86,11 @@ impl FenceRecordFile {
         let clock = log.clock().cloned();
         let log = log.clone();
         let shown_path = escape_path(&path);
+        let file = Arc::new(Mutex::new(file));
+        let writer_file = Arc::clone(&file);
         let writer = Worker::start("fence-record", threads::spawn_urgent, move |line| {
-            // A single write suffices. The remainder of an older, longer record forms a second line, which is
-            // never read.
-            let mut result = file.write_all_at(line.as_bytes(), 0);
+            let file = writer_file.lock();
+            let mut result = overwrite(&file, line);
             if durable && result.is_ok() {
                 result = file.sync_data();
             }
@@ -102,6 +104,7 @@ impl FenceRecordFile {
             path,
             node_path,
             lock,
+            file,
             previous,
             durable,
             clock,
@@ -146,6 +149,16 @@ impl FenceRecordFile {
     /// The last self-fence of an earlier daemon on the same path.
     pub(crate) fn previous(&self) -> Option<&Fenced> {
         self.previous.as_ref()
+    }
+
+    /// Records that the node has started successfully, so that its next exit is not attributed to the previous fence.
+    pub(crate) fn mark_restarted(&self) {
+        let Some(fence) = self.previous.clone() else { return };
+        let file = self.file.lock();
+        if Fenced::parse(&read(&file).unwrap_or_default()) == self.previous {
+            // After a failure, error messages merely continue to mention the previous fence.
+            let _ = overwrite(&file, to_line(fence, true));
+        }
     }
 
     /// Removes the file after the node has stopped without a fence. The file is kept if it records an earlier
@@ -196,16 +209,23 @@ fn state_dir() -> PathBuf {
     )
 }
 
-fn read(file: &File) -> io::Result<Vec<u8>> {
+fn read(mut file: &File) -> io::Result<Vec<u8>> {
+    file.rewind()?;
     let mut bytes = Vec::new();
     file.take(MAX_RECORD_BYTES).read_to_end(&mut bytes)?;
     Ok(bytes)
 }
 
-/// Records that the node has been started again, so that its next exit is not attributed to the fence in `bytes`.
-fn mark_restart(file: &File, bytes: &[u8]) -> io::Result<()> {
-    let end_of_record = Fenced::line_of(bytes).trim_ascii_end().len();
-    file.write_all_at(&[Fenced::RESTART_MARKER, b"\n"].concat(), end_of_record as u64)
+fn to_line(fence: Fenced, restarted: bool) -> String {
+    format!("{}\n", json!(StoredFence { fence, restarted: Some(restarted) }))
+}
+
+/// Replaces the file's content in a single write. The padding covers a longer record and keeps the space allocated.
+fn overwrite(file: &File, line: String) -> io::Result<()> {
+    let size = file.metadata()?.len().min(MAX_RECORD_BYTES) as usize;
+    let mut bytes = line.into_bytes();
+    bytes.resize(bytes.len().max(size), b'\n');
+    file.write_all_at(&bytes, 0)
 }
 
 /// The FNV-1a hash, which is stable across versions of this program.
@@ -221,8 +241,7 @@ impl FenceHook for FenceRecordFile {
         let pid = std::process::id().into();
         let place = self.node_path.clone();
         let time = utc(unix_now(self.clock.as_ref()));
-        let record = json!(Fenced { place, time, pid, why: why.to_owned() });
-        let _ = self.writer.submit(format!("{record}\n"));
+        let _ = self.writer.submit(to_line(Fenced { place, time, pid, why: why.to_owned() }, false));
     }
 
     fn report_failure(&self, why: &str) {
@@ -277,6 +296,23 @@ mod tests {
         fenced(&open("/a"), "short");
         assert_eq!(open("/a").previous().map(|fenced| fenced.why.clone()), Some("short".into()));
         assert_eq!(open("/b").previous(), None);
+    }
+
+    #[test]
+    fn the_file_is_the_json_of_the_latest_fence() {
+        let dir = tempfile::tempdir().unwrap();
+        for length in [100, 1, 2 * PREALLOCATED_BYTES, 1] {
+            let record = FenceRecordFile::open(dir.path(), Path::new("/a"), false, &Log::discard()).unwrap();
+            let why = "x".repeat(length);
+
+            fenced(&record, &why);
+            // A fence can overtake the end of the start.
+            record.mark_restarted();
+
+            let stored: StoredFence = serde_json::from_slice(&fs::read(&record.path).unwrap()).unwrap();
+            assert_eq!(stored.fence.why, why);
+            assert_eq!(stored.restarted, Some(false));
+        }
     }
 
     #[test]

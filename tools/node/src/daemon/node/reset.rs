@@ -20,6 +20,8 @@ impl Node {
     /// one. Returns immediately if the node does not [allow resets](super::Builder::allow_reset).
     #[doc(hidden)]
     pub fn serve_resets(&self, set_up: impl Fn() -> Result<(), String>) {
+        self.mark_started();
+
         let Some(resets) = &self.resets else { return };
         let mut select = Select::new();
         select.recv(self.stop.requests());
