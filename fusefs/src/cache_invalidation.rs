@@ -96,6 +96,11 @@ impl KnownInodes {
         })
     }
 
+    /// Makes requests for a removed symlink fail, instead of treating it as still open.
+    fn discard_link(&self, item: ItemId) {
+        self.forget(inode::number(Object::Link(item)), u64::MAX);
+    }
+
     fn inodes_of(&self, items: &[ItemId], filter: impl Fn(Object) -> bool) -> Vec<u64> {
         let known = self.0.lock();
         let mut numbers = Vec::new();
@@ -143,7 +148,7 @@ impl Invalidator {
     pub(crate) fn changed(&self, change: &Change, via_mount: bool) {
         match change {
             Change::Added { parent, .. } if !via_mount => {
-                self.defer(Notification::Inode(inode::number(Object::Dir(*parent))))
+                self.invalidate_inode(inode::number(Object::Dir(*parent)))
             }
             Change::Removed { parent, name, items } => {
                 // If the object was removed through this mount, the kernel has already dropped it from its
@@ -158,6 +163,10 @@ impl Invalidator {
                 }
 
                 if !via_mount {
+                    // Until the deferred notification is sent, the kernel still finds the inode by its name.
+                    for item in items {
+                        self.known.discard_link(*item);
+                    }
                     let parent = inode::number(Object::Dir(*parent));
                     self.defer(Notification::Entry(parent, name.as_bytes().to_vec()));
                     self.defer(Notification::Inode(parent));

@@ -203,8 +203,7 @@ fn ephemeral_links_are_removed_with_their_client() {
     let last = &hold.events()[2];
     assert_eq!(last.edge, Edge::Down);
     assert_eq!(last.pid, Some(killed.id()));
-    // The symlink may still exist, because the daemon notifies the consumers before it removes the symlink.
-    until("the link to n1 is removed", || fs::symlink_metadata(env.at("cluster/c/heartbeat/R/n1")).is_err());
+    assert!(!env.at("cluster/c/heartbeat/R/n1").is_symlink());
 
     // A client that meets its `expect` deadline is left alone. A client that misses it is killed.
     let mut responsive = env.client();

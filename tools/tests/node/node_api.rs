@@ -12,9 +12,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
-use crate::common::{can_mount, until};
+use crate::common::{KillOnDrop, TestEnv, can_mount, until};
 use crossbeam_channel::{Receiver, unbounded};
 use parking_lot::Mutex;
 use serde_json::json;
@@ -23,6 +23,7 @@ use uo2cb::core::Errno;
 use uo2cb::protocol::{Edge, Event, Request};
 use uo2cb::setup::Cluster;
 use uo2cb::{Builder, Error, FastClock, Node, Subscription};
+use uo2cb_sys::shadow_socket;
 use uo2cb_test_support::poll::TIMEOUT;
 
 const FAST_CLOCK_TIMEOUT: Duration = Duration::from_secs(600);
@@ -252,6 +253,92 @@ fn wait_and_finish_propagate_a_callback_panic() {
     link(&node, "n1");
     assert_eq!(catch_panic(|| node.finish()).as_deref(), Some(CALLBACK_FAILURE));
     assert_eq!(catch_panic(|| drop(watch)), None);
+}
+
+#[test]
+fn the_mount_shows_a_change_when_the_method_returns() {
+    let Some(env) = TestEnv::mountable() else { return };
+    let node = start_node_with(Node::builder().mount(&env.mount));
+    let dir = "cluster/c/node/n3";
+    let link_count = || fs::metadata(env.at("cluster/c/node")).unwrap().nlink();
+    let initial_count = link_count();
+
+    for _ in 0..100 {
+        node.mkdir(dir).unwrap();
+        assert_eq!(link_count(), initial_count + 1);
+        fs::read(env.at(dir).join("num")).unwrap();
+
+        node.rmdir(dir).unwrap();
+        assert!(!env.at(dir).exists());
+        assert_eq!(link_count(), initial_count);
+
+        link(&node, "n2");
+        assert!(env.at(REGION).join("n2").is_dir());
+
+        node.unlink(format!("{REGION}/n2")).unwrap();
+        assert!(!env.at(REGION).join("n2").is_symlink());
+    }
+}
+
+/// The hung call locks the directory, so the kernel cannot drop the symlink's name from its cache.
+#[test]
+fn a_removed_link_is_gone_although_a_call_hangs_in_its_directory() {
+    let Some(env) = TestEnv::mountable() else { return };
+    let node =
+        start_node_with(Node::builder().mount(&env.mount).call_fault("symlink:*=hang".parse().unwrap()));
+    let path = env.at(REGION).join("n2");
+    link(&node, "n2");
+    assert!(path.is_symlink());
+    let mut ln = env.external("ln");
+    let _hung =
+        KillOnDrop(ln.arg("-s").arg(env.at("cluster/c/node/n1")).arg(env.at(REGION)).spawn().unwrap());
+    until("ln hangs", || node.call_faults()[0].injected == 1);
+
+    node.unlink(format!("{REGION}/n2")).unwrap();
+
+    assert!(!path.is_symlink());
+}
+
+/// The test acts as a tracer that passes on a call after the caller's tied links have been removed.
+#[test]
+fn the_shadow_creates_no_link_for_a_dead_client() {
+    let env = TestEnv::new();
+    let node = start_node_with(Node::builder().shadow(&env.mount).control(env.path("socket")));
+    let path = format!("{REGION}/n2");
+    let mut tracer = shadow_socket::Connection::connect(&env.mount).unwrap();
+    let mut dead = env.external("true").spawn().unwrap();
+    dead.wait().unwrap();
+    link(&node, "n2");
+    Client::connect(&env.path("socket")).unwrap().send(&json!({"request": "tie", "link": path})).unwrap();
+    until("the tied link is removed", || node.list(REGION).unwrap().is_empty());
+
+    for (thread, links) in [(dead.id(), 0), (std::process::id(), 1)] {
+        let target = shadow_socket::Target::Path(shadow_socket::Tree::Config, path.clone().into());
+        let call = shadow_socket::Call::Symlink(Ok("cluster/c/node/n2".into()));
+        tracer
+            .send(&shadow_socket::Request { id: 0, thread, sent: SystemTime::now(), target, call })
+            .unwrap();
+        until("the node replies", || tracer.receive::<shadow_socket::Reply>().unwrap().is_some());
+
+        assert_eq!(node.list(REGION).unwrap().len(), links);
+    }
+}
+
+/// The test writes the files itself, because the host decides where a real core dump goes.
+#[test]
+fn a_core_dump_in_the_shadow_prevents_no_change() {
+    let env = TestEnv::new();
+    let node = start_node_with(Node::builder().shadow(&env.mount));
+    let nodes = env.at(shadow_socket::Tree::Config.name()).join("cluster/c/node");
+    until("the shadow has n2", || nodes.join("n2").exists());
+    fs::write(nodes.join("core"), "").unwrap();
+    fs::write(nodes.join("n2/core"), "").unwrap();
+
+    node.mkdir("cluster/c/node/core").unwrap();
+    node.rmdir("cluster/c/node/n2").unwrap();
+
+    until("n2 is gone", || !nodes.join("n2").exists());
+    assert!(nodes.join("core/num").exists());
 }
 
 #[test]

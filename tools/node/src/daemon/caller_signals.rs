@@ -171,6 +171,10 @@ impl Signals {
         if field(status, "State").is_some_and(|state| state.starts_with(['Z', 'X'])) {
             return None;
         }
+        // An exiting thread closes its files before it becomes a zombie.
+        if field(status, "FDSize") == Some("0") {
+            return None;
+        }
         let single_threaded = field(status, "Threads") == Some("1");
         let sets = SignalSets::parse(status);
         let effective = !(sets.blocked | sets.ignored);
@@ -202,6 +206,11 @@ mod tests {
 
     fn bit(signal: i32) -> u64 {
         1 << (signal - 1)
+    }
+
+    #[test]
+    fn a_thread_without_a_descriptor_table_is_dead() {
+        assert_eq!(Signals::parse("State:\tR (running)\nFDSize:\t0\n"), None);
     }
 
     #[test]

@@ -50,8 +50,8 @@ impl<'a> Tree<'a> {
     /// Removes a directory, like rmdir(2).
     pub fn rmdir(&self, path: impl AsRef<Path>) -> Result<(), Refusal> {
         let path = path.as_ref();
-        let removed = self.entry(path).and_then(|(dir, name)| self.call(Op::Rmdir { dir, name }));
-        last_failed_call::record("rmdir", path, removed.map(drop))
+        let removed = self.entry(path).and_then(|(dir, name)| self.remove(Op::Rmdir { dir, name }));
+        last_failed_call::record("rmdir", path, removed)
     }
 
     /// Creates `link` pointing to `target`, like symlink(2). Returns when every consumer has handled the
@@ -77,8 +77,8 @@ impl<'a> Tree<'a> {
     /// Removes a symlink, like unlink(2). Returns when every consumer has handled the event.
     pub fn unlink(&self, path: impl AsRef<Path>) -> Result<(), Refusal> {
         let path = path.as_ref();
-        let removed = self.entry(path).and_then(|(dir, name)| self.call(Op::Unlink { dir, name }));
-        last_failed_call::record("unlink", path, removed.map(drop))
+        let removed = self.entry(path).and_then(|(dir, name)| self.remove(Op::Unlink { dir, name }));
+        last_failed_call::record("unlink", path, removed)
     }
 
     /// Like [`unlink`](Self::unlink), but on behalf of the process `pid` and without waiting for the result.
@@ -170,6 +170,13 @@ impl<'a> Tree<'a> {
             Answer::Attr(attr) => Ok(attr),
             _ => Err(Refusal::Gone),
         }
+    }
+
+    /// Unlike other changes, a removal reaches the kernel's caches through another thread.
+    fn remove(&self, op: Op<'_>) -> Result<(), Refusal> {
+        self.call(op)?;
+        self.monitor.wait_for_unblocked_mounts();
+        Ok(())
     }
 
     fn call(&self, op: Op<'_>) -> Result<Answer, Refusal> {

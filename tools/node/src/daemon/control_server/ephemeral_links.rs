@@ -94,6 +94,9 @@ impl EphemeralLinks {
     }
 
     pub(super) fn remove_all(&mut self, monitor: &Monitor) {
+        if !self.links.is_empty() {
+            monitor.reject_links_of_dead_callers();
+        }
         for link in std::mem::take(&mut self.links) {
             match Tree::new(monitor, View::Config).begin_unlink(&link, self.pid) {
                 Ok(()) | Err(Refusal::NoSuchEntry | Refusal::Gone) => {}

@@ -36,7 +36,7 @@ use uo2cb_fusefs::{Mounted, Respond, Responder, Service};
 use uo2cb_sys::fast_clock::FastClock;
 
 use super::callback_panics::Panics;
-use super::caller_signals::{Callers, InterruptOn};
+use super::caller_signals::{Callers, InterruptOn, is_interrupted};
 use super::clock::{Clock, Timer};
 use super::disk::{DiskConfig, DiskEvents, Disks};
 use super::failpoint;
@@ -114,6 +114,8 @@ struct LockedState {
     consumers: BTreeMap<ConsumerId, Box<dyn Consumer>>,
     views: Vec<(View, Mounted)>,
     shadow: Option<ShadowQueue>,
+    /// See [`Monitor::reject_links_of_dead_callers`].
+    checks_link_callers: bool,
     /// Keeps the local node's identity up to date for the fence actions that need it.
     identity: Option<IdentityUpdater>,
     /// During a reset, receives a message when the engine has stopped.
@@ -170,6 +172,7 @@ impl Monitor {
             consumers: BTreeMap::new(),
             views: Vec::new(),
             shadow: None,
+            checks_link_callers: false,
             identity: None,
             resetting: None,
         };
@@ -256,6 +259,11 @@ impl Monitor {
         let traced = if is_logged { TracedCaller::of(caller, &op) } else { None };
 
         self.with_lock(|state| {
+            let is_checked = state.checks_link_callers && matches!(op, Op::Symlink { .. });
+            if is_checked && is_interrupted(caller.pid, InterruptOn::Death) {
+                return responder.respond(Err(Refusal::System(Errno::EINTR)));
+            }
+
             let now = self.begin_input(state);
             let mut wrapped;
             let responder = if traced.is_some() || matches!(op, Op::Show { .. }) {
@@ -381,6 +389,13 @@ impl Monitor {
     /// Registers the shadow, which is then notified of changes in all trees.
     pub(crate) fn set_shadow(&self, shadow: ShadowQueue) {
         self.enter(|state, _| state.shadow = Some(shadow));
+    }
+
+    /// Must precede the removal of a client's tied links. Unlike FUSE, the shadow lets a caller die while its
+    /// symlink(2) is on the way, so the link could appear after that removal. The check reads /proc, so it is off until
+    /// it is needed.
+    pub(crate) fn reject_links_of_dead_callers(&self) {
+        self.with_lock(|state| state.checks_link_callers = state.shadow.is_some());
     }
 
     /// Calls `inspect` with the engine, under the monitor's lock.

@@ -3,15 +3,17 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{RecvTimeoutError, bounded};
+use crossbeam_channel::{Receiver, RecvTimeoutError, bounded};
 use uo2cb_core::Config;
 use uo2cb_core::heartbeat::{mainline_methods, methods};
 
-use super::{CloseReason, Monitor};
+use super::{CloseReason, Monitor, PendingRequest};
 
 /// The limit for each step that waits for a disk, a thread or the kernel.
 const STEP_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// How long a removal waits for the mounts while a call through a mount is blocked.
+const BLOCKED_MOUNT_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// A step of a reset has timed out. The other steps were still carried out.
 #[derive(Debug, thiserror::Error)]
@@ -64,7 +66,29 @@ impl Monitor {
 
     /// Waits until the kernel's caches and the shadow reflect all changes to the trees so far.
     pub(crate) fn wait_for_mounts(&self) -> Result<(), ResetTimeout> {
-        // The channel disconnects when the last mount has dropped its sender.
+        match self.mount_barrier().recv_timeout(STEP_TIMEOUT) {
+            Err(RecvTimeoutError::Timeout) => Err(ResetTimeout::BlockedCalls),
+            Ok(()) | Err(RecvTimeoutError::Disconnected) => Ok(()),
+        }
+    }
+
+    /// Like [`wait_for_mounts`](Self::wait_for_mounts), but gives up if a call through a mount may be blocked. The
+    /// kernel cannot update the directory of such a call, and the call may be waiting for this thread.
+    pub(crate) fn wait_for_unblocked_mounts(&self) {
+        let barrier = self.mount_barrier();
+        let started = Instant::now();
+        let is_from_mount = |request: &PendingRequest| matches!(request, PendingRequest::Call(Some(_), _));
+
+        while barrier.recv_timeout(BLOCKED_MOUNT_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
+            let is_blocked = self.with_lock(|state| state.pending.values().any(is_from_mount));
+            if is_blocked || self.call_faults.is_active() || started.elapsed() >= STEP_TIMEOUT {
+                return;
+            }
+        }
+    }
+
+    /// Returns a channel that disconnects when the last mount reflects all changes so far.
+    fn mount_barrier(&self) -> Receiver<()> {
         let (sender, pending) = bounded::<()>(0);
         self.enter(|state, _| {
             for (_, mounted) in &state.views {
@@ -76,10 +100,6 @@ impl Monitor {
             }
         });
         drop(sender);
-
-        match pending.recv_timeout(STEP_TIMEOUT) {
-            Err(RecvTimeoutError::Timeout) => Err(ResetTimeout::BlockedCalls),
-            Ok(()) | Err(RecvTimeoutError::Disconnected) => Ok(()),
-        }
+        pending
     }
 }

@@ -18,11 +18,13 @@ use rustix::io::Errno;
 use uo2cb_core::tree::{Change, Object, Tree as EngineTree};
 use uo2cb_core::{ItemId, View};
 use uo2cb_fusefs::Service;
+use uo2cb_sys::dir_tree;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::shadow_socket::{AttributeId, OPEN_DIR, Tree};
 
 use super::view_of;
 use crate::daemon::monitor::Monitor;
+use crate::mountpoint;
 
 /// The name under which a new text is written before it replaces the old one.
 const NEW_TEXT: &str = "new";
@@ -112,11 +114,15 @@ impl ShadowFiles {
         });
 
         for (index, (id, item)) in new.into_iter().enumerate() {
-            let created = match &item.content {
+            let create = || match &item.content {
                 Content::Dir(_) => mkdirat(&self.root, &item.path, Mode::RWXU),
                 Content::Link(target) => symlinkat(&target[..], &self.root, &item.path),
             };
-            match created {
+            match create() {
+                Err(Errno::EXIST) if self.items.values().all(|other| other.path != item.path) => {
+                    self.purge(&item.path)?;
+                    create()?;
+                }
                 // An earlier entry still has the name. Its removal and this entry's addition are in the queue.
                 Err(Errno::EXIST) if index == 0 => return Ok(()),
                 other => other?,
@@ -142,15 +148,24 @@ impl ShadowFiles {
             }
             let Some(item) = self.items.remove(&(view, id)) else { continue };
             let Content::Dir(attributes) = item.content else {
-                unlinkat(&self.root, &item.path, AtFlags::empty())?;
+                self.unlink(&item.path, AtFlags::empty())?;
                 continue;
             };
             for (_, attribute) in attributes {
-                unlinkat(&self.root, attribute, AtFlags::empty())?;
+                self.unlink(&attribute, AtFlags::empty())?;
             }
-            unlinkat(&self.root, &item.path, AtFlags::REMOVEDIR)?;
+            self.unlink(&item.path, AtFlags::REMOVEDIR)?;
         }
         Ok(())
+    }
+
+    fn unlink(&self, path: &Path, flags: AtFlags) -> io::Result<()> {
+        unlinkat(&self.root, path, flags).or_else(|_| self.purge(path))
+    }
+
+    /// Removes whatever is at `path`. A file can enter the shadow without a traced call, as a core dump does.
+    fn purge(&self, path: &Path) -> io::Result<()> {
+        dir_tree::remove(&Path::new(&mountpoint::fd_path(&self.root)).join(path))
     }
 
     /// Provides the file for an open(2) of an attribute with the access mode `access`, and returns its name.
