@@ -5,8 +5,8 @@
 //!
 //! - If the sender is the timeout(1) that leads this process group, the first signal is returned at once, and its
 //!   copy is discarded.
-//! - A SIGTERM from another sender is held back briefly, and a second one within that time is discarded. A signal
-//!   from [`relay_group_signal`] is not held back.
+//! - If this process leads its group, a SIGTERM from another sender is held back briefly, and a second one within that
+//!   time is discarded. A signal from [`relay_group_signal`] is not held back.
 
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::process::CommandExt;
@@ -112,7 +112,8 @@ impl SignalQueue {
                 continue;
             }
             let is_relayed = info.ssi_code == libc::SI_QUEUE && info.ssi_ptr == GROUP_SIGNAL_VALUE as u64;
-            if number == libc::SIGTERM && !is_from_timeout && !is_relayed {
+            // A supervisor that signals its child's group has made the child the leader of that group.
+            if number == libc::SIGTERM && !is_from_timeout && !is_relayed && getpgrp() == getpid() {
                 self.merge_next_sigterm();
             }
 
@@ -251,5 +252,43 @@ impl CallerMask {
         let is_blocked = Signal::try_from(signal).is_ok_and(|signal| self.0.contains(signal));
         let is_harmless = matches!(signal, libc::SIGCHLD | libc::SIGCONT | libc::SIGURG | libc::SIGWINCH);
         !(is_blocked || is_harmless || signals::is_ignored(signal))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nix::sys::signal::{kill, raise};
+
+    use super::*;
+
+    #[test]
+    fn only_a_group_leader_merges_sigterms() {
+        for (is_leader, expected) in [(false, "2 signals"), (true, "1 signals")] {
+            let mut command = Command::new(std::env::current_exe().unwrap());
+            command.args(["--ignored", "--nocapture", "--exact", "signal_queue::tests::count_sigterms"]);
+            CallerMask(Signal::SIGTERM.into()).restore_on_exec(&mut command);
+            if is_leader {
+                command.process_group(0);
+            }
+
+            let output = command.output().unwrap();
+
+            assert!(String::from_utf8_lossy(&output.stdout).contains(expected), "{output:?}");
+        }
+    }
+
+    #[test]
+    #[ignore = "subprocess: needs SIGTERM blocked in all threads"]
+    fn count_sigterms() {
+        if !SigSet::thread_get_mask().unwrap().contains(Signal::SIGTERM) {
+            return;
+        }
+        let queue = SignalQueue::open(&[]).unwrap();
+
+        // The kernel does not merge a signal for the thread with one for the process.
+        raise(Signal::SIGTERM).unwrap();
+        kill(getpid(), Signal::SIGTERM).unwrap();
+
+        println!("{} signals", std::iter::from_fn(|| queue.take()).count());
     }
 }
