@@ -50,6 +50,8 @@ use crate::summary::{Reporter, Summary};
 
 /// Each call needs a sandbox of its own, so a command that polls the tree would take too long.
 const MAX_CALLS: usize = 2_000;
+/// How often the control run with the runtime hooks is repeated before they are blamed for an omitted call.
+const MAX_HOOKED_REPETITIONS: usize = 8;
 /// Ends the message about a command that behaves differently from run to run.
 const SHARED_FILES_HINT: &str =
     "if it keeps state in the working directory or /tmp, reset that with --setup-command";
@@ -140,7 +142,7 @@ fn run_all(
         }
     }
 
-    report::add_memory_checker_limits(summary);
+    report::add_memory_checker_limits(summary, &baseline);
     if config.only.is_none() {
         for rule in unused_faults {
             let why = || format!("the call fault {rule} was never injected; correct or remove it");
@@ -152,8 +154,8 @@ fn run_all(
 
 /// Returns two control runs. Leaves the runtime hooks enabled only if the command has the same result without them.
 ///
-/// Only the second of the three runs has the hooks' variables. If that run fails, omits a call or leaves another
-/// state than the other two, the variables may have disabled a wrapper's default.
+/// Only the second of the three runs has the hooks' variables. If that run fails, keeps omitting a call or leaves
+/// another state than the other two, the variables may have disabled a wrapper's default.
 fn first_control_runs(
     config: &Config,
     launcher: &mut Launcher<'_>,
@@ -171,8 +173,11 @@ fn first_control_runs(
     let mut controls = vec![first, control_run(launcher)?];
 
     let baseline = Baseline::new(&controls, &config.commands.command);
-    if let Some(trial) = with_hooks.ok().filter(|trial| rules::has_usual_result(&baseline, trial)) {
-        launcher.uses_hooks = true;
+    launcher.uses_hooks = true;
+    let repetitions = (0..MAX_HOOKED_REPETITIONS).map_while(|_| control_run(launcher).ok());
+    if let Some(trial) =
+        with_hooks.ok().filter(|trial| rules::has_usual_result(&baseline, trial, repetitions))
+    {
         if !rules::has_usual_output(&baseline, &trial) {
             evidence.not_tested(runtime_hooks::LOST_DEFAULTS);
         }
@@ -180,6 +185,7 @@ fn first_control_runs(
         controls[0].hooked_python_files.clone_from(&trial.hooked_python_files);
         controls[1] = trial;
     } else {
+        launcher.uses_hooks = false;
         evidence.not_tested(runtime_hooks::LIMIT);
     }
     Ok(controls)

@@ -59,8 +59,10 @@ pub(super) fn add_limits(summary: &mut Summary<FailEachResult>, config: &Config,
 }
 
 /// Records that a memory checker may have reported an error where the check does not look. Call this after the runs.
-pub(super) fn add_memory_checker_limits(summary: &mut Summary<FailEachResult>) {
-    if summary.json.runs.iter().all(|run| run.stderr.is_empty()) {
+pub(super) fn add_memory_checker_limits(summary: &mut Summary<FailEachResult>, baseline: &Baseline) {
+    // After `2>&1`, errors appear as extra lines on standard output.
+    let has_extra_lines = |stdout: &str| !baseline.stdout.compare(stdout).extra.is_empty();
+    if summary.json.runs.iter().all(|run| run.stderr.is_empty() && !has_extra_lines(&run.stdout)) {
         summary.evidence.not_tested(
             "reports of sanitizers and valgrind, if any, could not be seen: no run with a fault wrote to standard \
              error; if they go to a file, test it with --check-command",

@@ -133,8 +133,24 @@ fn check_result(baseline: &Baseline, fault: &Fault, trial: &Trial) -> Vec<Findin
 
 /// Whether a successful run makes the calls and leaves the state of the control runs. Its output may differ, because
 /// it can show the environment or vary by chance.
-pub(super) fn has_usual_result(baseline: &Baseline, trial: &Trial) -> bool {
-    state_differences(baseline, trial).is_empty() && baseline.common_calls.is_subset(&baseline.calls(trial))
+///
+/// A call can be omitted by chance too, so it counts as omitted only if all `repetitions` of the run lack it. They
+/// are consumed only as far as necessary.
+pub(super) fn has_usual_result(
+    baseline: &Baseline,
+    trial: &Trial,
+    mut repetitions: impl Iterator<Item = Trial>,
+) -> bool {
+    if !state_differences(baseline, trial).is_empty() {
+        return false;
+    }
+
+    let mut calls = baseline.calls(trial);
+    while !baseline.common_calls.is_subset(&calls) {
+        let Some(repetition) = repetitions.next() else { return false };
+        calls.extend(baseline.calls(&repetition));
+    }
+    true
 }
 
 pub(super) fn has_usual_output(baseline: &Baseline, trial: &Trial) -> bool {

@@ -177,12 +177,24 @@ fn suspicious_output_is_noted_unless_it_is_usual_or_a_crash_is_proven() {
 #[test]
 fn the_usual_result_needs_the_state_and_the_calls() {
     let tool = tool("", "item c; read c/a; out ok");
-    let is_usual = |record| has_usual_result(&tool.baseline(), &tool.trial(record, 3));
+    let is_usual = |record| has_usual_result(&tool.baseline(), &tool.trial(record, 3), std::iter::empty());
 
     assert!(is_usual("item c; read c/a; out ok"));
     assert!(is_usual("item c; read c/a"));
     assert!(!is_usual("item c; out ok"));
     assert!(!is_usual("read c/a; out ok"));
+}
+
+#[test]
+fn a_call_is_omitted_only_if_every_repetition_lacks_it() {
+    let tool = tool("", "read a; read b");
+    let is_usual = |records: [&str; 2]| {
+        let repetitions = records.into_iter().map(|record| tool.trial(record, 4));
+        has_usual_result(&tool.baseline(), &tool.trial("read a", 3), repetitions)
+    };
+
+    assert!(is_usual(["read a", "read b"]));
+    assert!(!is_usual(["read a", "read a"]));
 }
 
 #[test]
