@@ -94,13 +94,11 @@ impl BootConfig {
 fn read_conf(file: &[u8], name: &str, defaults_path: &str) -> Result<Conf, String> {
     Conf::read(file, Some(name)).map_err(|problems| {
         let Some(first) = problems.iter().next() else { return problems.to_string() };
-        // The remedy in this message is for `uo2cb mount`.
-        match first.what.strip_suffix("with --cluster") {
-            Some(start) => {
-                format!("/etc/{CLUSTER_CONF}: {start}with O2CB_BOOTCLUSTER in /etc/{defaults_path}")
-            }
-            None => locate(CLUSTER_CONF, first),
+        if first.line.is_some() {
+            return locate(CLUSTER_CONF, first);
         }
+        // At boot, this variable takes the place of the option of `uo2cb mount`.
+        locate(CLUSTER_CONF, first).replace("--cluster", &format!("O2CB_BOOTCLUSTER in /etc/{defaults_path}"))
     })
 }
 

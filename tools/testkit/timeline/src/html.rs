@@ -14,6 +14,9 @@ use super::terminology::Subject;
 use super::time::{format_duration, time_of_day};
 use super::violations::Violation;
 
+/// Identifies a file as a page of uo2cb. Files of earlier releases have the same text.
+pub(super) const SIGNATURE: &str = "<title>uo2cb: ";
+
 const STYLE: &str = include_str!("html.css");
 const MAX_TABLE_ROWS: usize = 5_000;
 
@@ -64,7 +67,7 @@ impl Page<'_> {
             "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n\
              <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
              <meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; style-src 'unsafe-inline'\">\n\
-             <title>uo2cb: {title}</title>\n<style>\n{STYLE}</style>\n<main>\n<h1>{heading}</h1>\n<p>{title}</p>\n",
+             {SIGNATURE}{title}</title>\n<style>\n{STYLE}</style>\n<main>\n<h1>{heading}</h1>\n<p>{title}</p>\n",
             title = escape_xml(self.title),
             heading = escape_xml(&heading),
         );

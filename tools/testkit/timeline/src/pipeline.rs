@@ -227,8 +227,8 @@ fn is_timeline(path: &Path) -> bool {
     let read =
         path.is_file() && File::open(path).and_then(|file| file.take(512).read_to_end(&mut head)).is_ok();
     let head = String::from_utf8_lossy(&head);
-    read && (head.starts_with("<!doctype html>") && head.contains("<title>uo2cb: ")
-        || head.starts_with("<svg ") && head.contains(" class=\"timeline\" viewBox=\"-8 -4 "))
+    read && (head.starts_with("<!doctype html>") && head.contains(html::SIGNATURE)
+        || head.starts_with("<svg ") && head.contains(svg::SIGNATURE))
 }
 
 /// Fails if `output` starts with a usable log. An earlier timeline is not, even if it quotes a log entry.

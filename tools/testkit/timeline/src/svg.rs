@@ -23,6 +23,9 @@ use super::node_history::{Event, History, RowKey, RowState, Span, subject};
 use super::terminology::Subject;
 use super::violations::Violation;
 
+/// Identifies a file as a chart of uo2cb. Files of earlier releases have the same text.
+pub(super) const SIGNATURE: &str = " class=\"timeline\" viewBox=\"-8 -4 ";
+
 /// The style rules, which refer to [`COLORS`] as `var(--NAME)`.
 const STYLE: &str = include_str!("svg.css");
 /// Each color's name, its value for light screens and print, and its value for dark screens.
@@ -70,7 +73,7 @@ pub(super) fn render(
     let (shapes, height) = shapes(logs, faults, violations, axis);
     let style = style_sheet();
     let mut out = format!(
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" class=\"timeline\" viewBox=\"-8 -4 {} {:.0}\" role=\"img\" \
+        "<svg xmlns=\"http://www.w3.org/2000/svg\"{SIGNATURE}{} {:.0}\" role=\"img\" \
          aria-label=\"{}\">\n<style>\n{style}</style>\n<rect class=\"paper\" x=\"-8\" y=\"-4\" width=\"100%\" height=\"100%\"/>\n",
         WIDTH + 16.0,
         height + 8.0,
@@ -362,8 +365,8 @@ fn mark_label(event: &Event) -> Option<String> {
             "quorum" => "self-fenced: lost quorum".into(),
             "write timeout" => "self-fenced: heartbeat write timeout".into(),
             "network" => "self-fenced: network unusable".into(),
-            _ if event.text.starts_with("fenced") => "self-fenced".into(),
-            _ => "exited after an internal error".into(),
+            // Other reasons, such as an internal error, have no keyword.
+            _ => event.text.clone(),
         }),
         EntryKind::Decision(true) => Some("quorum lost".into()),
         EntryKind::Decision(false) => Some("quorum kept".into()),
