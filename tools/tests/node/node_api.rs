@@ -42,6 +42,12 @@ fn start_node_with(builder: Builder) -> Node {
     node
 }
 
+/// The thread that creates a shadow counts as one of the node's, so a failed assertion in it would end the process.
+fn start_shadow_node(env: &TestEnv) -> Node {
+    let builder = Node::builder().shadow(&env.mount).control(env.path("socket"));
+    thread::spawn(|| start_node_with(builder)).join().unwrap()
+}
+
 fn link(node: &Node, name: &str) {
     node.symlink(format!("cluster/c/node/{name}"), format!("cluster/c/heartbeat/R/{name}")).unwrap();
 }
@@ -303,7 +309,7 @@ fn a_removed_link_is_gone_although_a_call_hangs_in_its_directory() {
 #[test]
 fn the_shadow_creates_no_link_for_a_dead_client() {
     let env = TestEnv::new();
-    let node = start_node_with(Node::builder().shadow(&env.mount).control(env.path("socket")));
+    let node = start_shadow_node(&env);
     let path = format!("{REGION}/n2");
     let mut tracer = shadow_socket::Connection::connect(&env.mount).unwrap();
     let mut dead = env.external("true").spawn().unwrap();
@@ -328,7 +334,7 @@ fn the_shadow_creates_no_link_for_a_dead_client() {
 #[test]
 fn a_core_dump_in_the_shadow_prevents_no_change() {
     let env = TestEnv::new();
-    let node = start_node_with(Node::builder().shadow(&env.mount));
+    let node = start_shadow_node(&env);
     let nodes = env.at(shadow_socket::Tree::Config.name()).join("cluster/c/node");
     until("the shadow has n2", || nodes.join("n2").exists());
     fs::write(nodes.join("core"), "").unwrap();
