@@ -100,6 +100,8 @@ pub(crate) struct Monitor {
     /// After the shutdown, a warning for each call fault that affected no call.
     pub(crate) unused_call_faults: Mutex<Vec<String>>,
     this: Weak<Self>,
+    /// See [`Monitor::reject_links_of_dead_callers`]. A symlink holds this lock until the engine has handled it.
+    checks_link_callers: Mutex<bool>,
     /// The kernel mirror, if the node has one.
     pub(crate) mirror: OnceLock<Weak<dyn MirrorHandle>>,
 }
@@ -114,8 +116,6 @@ struct LockedState {
     consumers: BTreeMap<ConsumerId, Box<dyn Consumer>>,
     views: Vec<(View, Mounted)>,
     shadow: Option<ShadowQueue>,
-    /// See [`Monitor::reject_links_of_dead_callers`].
-    checks_link_callers: bool,
     /// Keeps the local node's identity up to date for the fence actions that need it.
     identity: Option<IdentityUpdater>,
     /// During a reset, receives a message when the engine has stopped.
@@ -172,7 +172,6 @@ impl Monitor {
             consumers: BTreeMap::new(),
             views: Vec::new(),
             shadow: None,
-            checks_link_callers: false,
             identity: None,
             resetting: None,
         };
@@ -196,6 +195,7 @@ impl Monitor {
             call_faults: CallFaults::default(),
             unused_call_faults: Mutex::default(),
             this: me.clone(),
+            checks_link_callers: false.into(),
             mirror: OnceLock::new(),
         }))
     }
@@ -258,12 +258,12 @@ impl Monitor {
                 && matches!(op, Op::Mkdir { .. } | Op::Rmdir { .. });
         let traced = if is_logged { TracedCaller::of(caller, &op) } else { None };
 
-        self.with_lock(|state| {
-            let is_checked = state.checks_link_callers && matches!(op, Op::Symlink { .. });
-            if is_checked && is_interrupted(caller.pid, InterruptOn::Death) {
-                return responder.respond(Err(Refusal::System(Errno::EINTR)));
-            }
+        let is_checked = matches!(op, Op::Symlink { .. }).then(|| self.checks_link_callers.lock());
+        if is_checked.as_deref() == Some(&true) && is_interrupted(caller.pid, InterruptOn::Death) {
+            return responder.respond(Err(Refusal::System(Errno::EINTR)));
+        }
 
+        self.with_lock(|state| {
             let now = self.begin_input(state);
             let mut wrapped;
             let responder = if traced.is_some() || matches!(op, Op::Show { .. }) {
@@ -395,7 +395,8 @@ impl Monitor {
     /// symlink(2) is on the way, so the link could appear after that removal. The check reads /proc, so it is off until
     /// it is needed.
     pub(crate) fn reject_links_of_dead_callers(&self) {
-        self.with_lock(|state| state.checks_link_callers = state.shadow.is_some());
+        let has_shadow = self.with_lock(|state| state.shadow.is_some());
+        *self.checks_link_callers.lock() = has_shadow;
     }
 
     /// Calls `inspect` with the engine, under the monitor's lock.
