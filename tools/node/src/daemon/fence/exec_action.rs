@@ -18,6 +18,7 @@ use std::time::Duration;
 use std::{env, io, ptr};
 
 use rustix::fs::{Access, CWD, FileType, Mode, OFlags, access, fstat, openat, stat};
+use rustix::process::{Pid, WaitOptions, waitpid};
 use uo2cb_sys::escape::strip_errno;
 use uo2cb_sys::exec_error::check_interpreter;
 use uo2cb_sys::which;
@@ -34,6 +35,10 @@ use crate::mountpoint;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// A fence stops waiting for the program's start this long before its deadline, so that the log can still be written.
 const LOG_RESERVE: Duration = Duration::from_millis(120);
+/// How long a fence waits for a script to exit. The interpreter opens the script by its path, so a caller that removes
+/// the script as soon as the daemon has exited would otherwise keep it from running.
+const SCRIPT_GRACE_PERIOD: Duration = Duration::from_millis(150);
+const SCRIPT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The descriptor number of the program's file in the child. The interpreter of a replaced script reads
 /// the script through it.
 const PROGRAM_FD: c_int = 3;
@@ -162,7 +167,7 @@ impl Launcher {
         })
     }
 
-    /// Starts the program. Returns once the child has called exec, without waiting for the program to exit.
+    /// Starts the program. Returns once the child has called exec, and a script has had its grace period.
     fn start(&mut self, identity: &NodeIdentity, why: &str) -> io::Result<()> {
         let names = identity.names();
         let num = names.num.map(|num| num.to_string()).unwrap_or_default();
@@ -190,7 +195,18 @@ impl Launcher {
             environment: environment.as_ptr(),
             exec_errno: 0,
         };
-        context.run(&mut self.stack)
+        let child = context.run(&mut self.stack)?;
+        if let (Some(child), Some(_)) = (Pid::from_raw(child), &self.program.script_path) {
+            wait_for_script(child);
+        }
+        Ok(())
+    }
+}
+
+fn wait_for_script(child: Pid) {
+    let end = remaining_time().saturating_sub(SCRIPT_GRACE_PERIOD).max(2 * LOG_RESERVE);
+    while remaining_time() > end && matches!(waitpid(Some(child), WaitOptions::NOHANG), Ok(None)) {
+        std::thread::sleep(SCRIPT_POLL_INTERVAL);
     }
 }
 
@@ -208,7 +224,7 @@ struct ChildContext<'a> {
 impl ChildContext<'_> {
     /// Starts the child in the same way as posix_spawn(3). posix_spawn itself is not used, because it cannot
     /// execute a file by descriptor.
-    fn run(&mut self, stack: &mut [u8]) -> io::Result<()> {
+    fn run(&mut self, stack: &mut [u8]) -> io::Result<libc::pid_t> {
         let top = stack.as_mut_ptr_range().end;
         let top = top.wrapping_sub(top.addr() % 16).cast::<c_void>();
         let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::SIGCHLD;
@@ -233,7 +249,7 @@ impl ChildContext<'_> {
         // SAFETY: `self.exec_errno` is valid for reads.
         match unsafe { ptr::read_volatile(&self.exec_errno) } {
             _ if child < 0 => Err(error),
-            0 => Ok(()),
+            0 => Ok(child),
             errno => Err(io::Error::from_raw_os_error(errno)),
         }
     }
