@@ -29,6 +29,8 @@ enum Disk {
     Enlarged(&'static str),
     /// 4 MiB without a recorded size. A peer has used the region with this slot size and start block.
     Used(u64, u64),
+    /// 10 MiB with a recorded size of 4096 bytes, and text from 2 MiB on.
+    SlotsAndText,
     /// An OCFS2 volume, followed by 2 MiB. A peer may have used it with this slot size.
     Volume(Option<u64>),
     /// A volume whose heartbeat area cannot be found.
@@ -79,6 +81,9 @@ const TABLE: &[(Disk, &str, Expected)] = &[
     (Used(4096, 1), "--start-block 2048", Layout(512, 2048, 255)),
     (Used(4096, 1), "--block-bytes 512", Refusal(&["contains other data", "use --block-bytes 4096"])),
     (Used(2048, 600), "--start-block 600", Layout(2048, 600, 255)),
+    (SlotsAndText, "--start-block 2048", Layout(512, 2048, 255)),
+    (SlotsAndText, "--start-block 600", Refusal(&["at block 600 contains other data", "--block-bytes 4096"])),
+    (SlotsAndText, "--start-block 600 --block-bytes 4096", Layout(4096, 600, 255)),
     (Volume(None), "", Layout(512, 2184, 255)),
     (Volume(None), "--block-bytes 4096", Layout(4096, 273, 255)),
     (Volume(None), "--start-block 2184", Layout(512, 2184, 255)),
@@ -180,6 +185,10 @@ fn create(env: &TestEnv, disk: Disk) {
         Used(size, start_block) => {
             open(&path).set_len(4 * MIB).unwrap();
             write_peer_slot(&open(&path), start_block * size, size);
+        }
+        SlotsAndText => {
+            create(env, Formatted("--block-bytes 4096"));
+            open(&path).write_all_at(&vec![b'x'; 8 << 20], 2 * MIB).unwrap();
         }
         Volume(None) => _ = write_volume(&path, 0),
         Volume(Some(size)) => write_peer_slot(&write_volume(&path, 0), HEARTBEAT_AREA, size),

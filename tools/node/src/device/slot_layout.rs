@@ -170,7 +170,7 @@ impl SlotArea {
     /// Checks slots whose position the user has not named. They may have been configured for a different
     /// device, so they must be the disk's own slots, or else contain no other data.
     fn check_contents(&self, device: &DirectFile) -> Result<(), LayoutError> {
-        let Self { start_block, block_bytes, blocks, .. } = *self;
+        let Self { start_block, block_bytes, .. } = *self;
         let mut remedy = "pass --start-block to overwrite it".to_owned();
         if let Ok(own) = SlotHints::default().find(device) {
             if own.start_block == start_block && own.block_bytes == block_bytes {
@@ -187,7 +187,11 @@ impl SlotArea {
                 remedy = format!("use --block-bytes {}, the size of the disk's slots", own.block_bytes);
             }
         }
+        self.check_no_other_data(device, &remedy)
+    }
 
+    fn check_no_other_data(&self, device: &DirectFile, remedy: &str) -> Result<(), LayoutError> {
+        let Self { start_block, block_bytes, blocks, .. } = *self;
         let bytes = slot_size::read(device, self.byte_range().start, block_bytes * blocks).or_else(refuse)?;
         let written = SlotCounts::in_slots(&bytes, block_bytes);
         if written.other > 0 || (written.all > 0 && written.good == 0) {
@@ -222,6 +226,11 @@ impl SlotHints {
         }
         for origin in [0].into_iter().chain(partitions::offsets(device)) {
             area.check_spares_volume(device, origin)?;
+        }
+        // With a detected size, the slots may not be where the user expects them.
+        let size = area.block_bytes;
+        if self.start_block.is_some() && hints.block_bytes.is_none() && size != device.info().sector_bytes {
+            area.check_no_other_data(device, &format!("pass --block-bytes {size} to overwrite it"))?;
         }
         // An offset that no device can have is a usage error, which `read_written_slots` reports.
         if i64::try_from(area.byte_range().start).is_ok() {
@@ -300,14 +309,14 @@ fn slot_size_at(device: &DirectFile, start_block: u64, own: Option<&SlotArea>) -
     }
     let Some(own) = own else { return info.sector_bytes };
 
-    // The space after a volume is independent of the volume, so a block number there counts sectors. On other
-    // disks, it does so only if it is too large to count the disk's own slots.
-    let offset = |size: u32| start_block.saturating_mul(size.into());
-    let counts_sectors = match superblock(|offset, into| read_any(device, offset, into)) {
-        Ok(volume) => offset(info.sector_bytes) >= volume.bytes,
-        Err(_) => offset(info.sector_bytes) >= own.byte_range().end && offset(own.block_bytes) >= info.bytes,
-    };
-    if counts_sectors { info.sector_bytes } else { own.block_bytes }
+    // The rest of the disk is independent of its volume or its own slots, so a block number there counts sectors.
+    let volume = superblock(|offset, into| read_any(device, offset, into));
+    let end = volume.map_or(own.byte_range().end, |volume| volume.bytes);
+    if start_block.saturating_mul(info.sector_bytes.into()) >= end {
+        info.sector_bytes
+    } else {
+        own.block_bytes
+    }
 }
 
 /// As many slots as fit between `start_block` and the byte `end`, but at least one.
