@@ -173,10 +173,11 @@ impl Drop for WatchdogFile {
             // A panic causes a self-fence, so the device must stay armed and reboot the host.
             return;
         }
-        let _ = self.disarm();
-        // In case `disarm` failed, also use the magic close feature. After a write of `V`, close(2) disarms
-        // the device.
-        let _ = rustix::io::write(&self.0, b"V");
+        // After a write of `V`, close(2) disarms the device. On a disarmed device, the kernel would keep that
+        // permission for the next user.
+        if self.disarm().is_err() {
+            let _ = rustix::io::write(&self.0, b"V");
+        }
     }
 }
 

@@ -16,7 +16,7 @@ const HAS_MAGIC_CLOSE: u32 = 0x100;
 const ALARM_ONLY: u32 = 0x400;
 
 /// Fails if the device with this number is not a watchdog, has `nowayout` set, or does not report that
-/// setting.
+/// setting. Also fails if it is armed, because disarming it would cancel the reboot of a node that was killed.
 pub(super) fn can_be_disarmed(device: u64) -> Result<(), String> {
     let numbers = (major(device), minor(device));
     let sysfs_dir = PathBuf::from(format!("/sys/dev/char/{}:{}", numbers.0, numbers.1));
@@ -45,6 +45,11 @@ pub(super) fn can_be_disarmed(device: u64) -> Result<(), String> {
                 return Err(why.into());
             }
             other => return Err(format!("unexpected value in {}: {other}", path.display())),
+        }
+        if read(&path.with_file_name("state")).is_ok_and(|state| state == "active") {
+            let why = "the watchdog is already armed; stop the program or node that uses it, or let the host reboot if \
+                       that was killed";
+            return Err(why.into());
         }
     }
     Ok(())
