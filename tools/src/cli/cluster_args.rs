@@ -297,6 +297,20 @@ impl ClusterSetup {
         (!names.is_empty()).then(|| format!("waiting until {names} is steady"))
     }
 
+    /// Completes a cluster that the node has taken over from the kernel. The kernel has only the regions in which the
+    /// local node was linked.
+    pub(crate) fn add_missing_regions(&self, node: &Node) -> Result<(), CommandError> {
+        let status = node.state();
+        let Some(cluster) = &status.cluster else { return Ok(()) };
+        for NewRegion { name, .. } in &self.regions {
+            if status.regions.iter().all(|region| region.name != *name) {
+                let created = node.mkdir(format!("cluster/{}/heartbeat/{name}", cluster.name));
+                created.map_err(|error| CommandError::new(error.to_string()).in_region(name))?;
+            }
+        }
+        Ok(())
+    }
+
     /// Sets up the cluster on an unconfigured node, and waits until its regions are steady. Fails early if
     /// `is_cancelled` returns true.
     ///
