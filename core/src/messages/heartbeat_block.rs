@@ -74,7 +74,11 @@ impl Block {
         slot[8] = self.node;
         slot[16..24].copy_from_slice(&self.generation.to_le_bytes());
         slot[24..28].copy_from_slice(&self.dead_ms.to_le_bytes());
+        Self::update_checksum(slot);
+    }
 
+    /// Stores the checksum of the whole `slot`, which must be long enough for the fields.
+    pub(crate) fn update_checksum(slot: &mut [u8]) {
         let cksum = checksum(slot);
         slot[12..16].copy_from_slice(&cksum.to_le_bytes());
     }

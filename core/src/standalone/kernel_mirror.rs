@@ -29,7 +29,7 @@ use crate::messages::heartbeat_block::next_seq;
 /// make the kernel self-fence.
 pub const DEAD_THRESHOLD: u32 = 1_000_000;
 /// [`DEAD_THRESHOLD`] in milliseconds, as stored in the blocks.
-const DEAD_MS: u32 = DEAD_THRESHOLD * PERIOD.as_millis() as u32;
+pub(crate) const DEAD_MS: u32 = DEAD_THRESHOLD * PERIOD.as_millis() as u32;
 /// The interval at which to call [`SyntheticHeartbeat::step`]. It is a quarter of the heartbeat period, so
 /// that the kernel finds new blocks in every cycle.
 pub const STEP: Duration = Duration::from_millis(PERIOD.as_millis() as u64 / 4);

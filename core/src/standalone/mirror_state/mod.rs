@@ -1,0 +1,510 @@
+//! The decisions of the kernel mirror: which peers get a synthetic heartbeat, when this node may use a volume, and
+//! when it must self-fence. The daemon's threads report what they observe, and carry out the results.
+//!
+//! The user heartbeat has events for each region, but the kernel reports a death to its lock manager only when the
+//! node leaves its *last* region. Until then, the death is *pending*, and the dead incarnation stays in the volume's
+//! lock domain. If the rebooted node tried to mount that volume, it would deny that it masters any lock. The
+//! survivors would then take its old locks without replaying its journal.
+//!
+//! The kernel's debugfs file `dlm_state` lists a domain's members, but is not safe to read during an unmount. These
+//! rules use the [`Marker`]s on the volumes instead:
+//!
+//! 1. A node writes a final marker when it leaves. A node that is unlinked without one has died. So has the writer of
+//!    a marker from an earlier boot.
+//! 2. A death is pending until the kernel is seen without the node, or without the volume.
+//! 3. Meanwhile, a new link to that node gets no heartbeat, so that the last unlink delivers the death. The exception
+//!    is a volume that the new incarnation already uses.
+//! 4. Each survivor then acknowledges the death in its own marker. Once all have, one of them clears the dead marker.
+//! 5. A node that finds its own marker from an earlier boot joins only after those acknowledgments.
+//!
+//! A region with the disk heartbeat has no markers. The kernel simply gets the nodes that are up in it.
+//!
+//! Times are uptimes of the host, so they remain valid for a restarted daemon.
+
+mod marker;
+mod peer;
+#[cfg(test)]
+mod tests;
+mod volume;
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+pub use self::marker::Marker;
+use self::peer::Peer;
+pub use self::volume::{MarkerRead, Probe};
+use crate::heartbeat::disk::PERIOD;
+use crate::ids::{NodeNum, NodeSet};
+
+/// How long an event waits for a join that depends on a disk or on other nodes. The join continues afterwards.
+const JOIN_WAIT: Duration = Duration::from_secs(15);
+/// How long an event waits for any other access to a volume, which may hang.
+const MARKER_WAIT: Duration = Duration::from_secs(2);
+/// A node cannot mount a volume sooner than this after its first marker, because its kernel must first start the
+/// region. An older read of the markers therefore does not show that a node is no user.
+const MAX_MARKER_AGE: Duration = PERIOD.saturating_mul(2);
+/// The number of global regions that the kernel keeps for a mounted volume (`O2HB_PIN_CUT_OFF`).
+const PINNED_GLOBAL_REGIONS: usize = 3;
+const SAVED_MAGIC: &[u8] = b"uo2s";
+
+/// The kernel's state at one time.
+#[derive(Clone, Debug, Default)]
+pub struct KernelView {
+    /// The time just before the state was read.
+    pub at: Duration,
+    /// The nodes that are live in any region.
+    pub live: NodeSet,
+    /// The live nodes of each region. A region is missing if its synthetic heartbeats have failed.
+    pub regions: BTreeMap<String, NodeSet>,
+    /// The regions whose volume has a lock domain.
+    pub used: Vec<String>,
+}
+
+/// A change that the daemon must make in the kernel.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum KernelTask {
+    /// Create and start a region.
+    Start {
+        /// The local node.
+        local: NodeNum,
+        /// Whether the region has the user heartbeat.
+        has_markers: bool,
+    },
+    /// Remove a region.
+    Stop,
+}
+
+/// Why the kernel does not follow the tree in a region.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Obstacle {
+    /// This node's death cannot be delivered, because it is still up in these regions.
+    PendingDeath(NodeNum, Vec<String>),
+    /// The join waits until these nodes have acknowledged the local node's crash.
+    Unacknowledged(NodeSet),
+    /// The join waits because this node writes markers but is not linked.
+    UnlinkedUser(NodeNum),
+    /// The join waits because this node is not linked and has not left, and its kernel responds.
+    UnlinkedKernel(NodeNum),
+    /// The join waits because another host writes to the slot of the local node, which has this number.
+    DuplicateNumber(NodeNum),
+    /// The join waits for a read or a write of the volume.
+    SilentDisk,
+    /// The join has failed for this reason. The next link in the region starts it again.
+    Failed(String),
+}
+
+/// The progress of the local node in a region.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Phase {
+    #[default]
+    Outside,
+    /// The node reads the markers until it is safe to join.
+    Inspecting,
+    /// The node writes its marker and then reads the others again. Of two nodes that join concurrently, at least one
+    /// thus sees the other.
+    Announcing,
+    Starting,
+    Joined,
+    Stopping,
+    /// The kernel does not have the region, and the node writes its final marker.
+    Leaving,
+}
+
+#[derive(Debug, Default)]
+struct Region {
+    has_markers: bool,
+    /// The local node, once it has been up in this region.
+    local: Option<NodeNum>,
+    is_local_up: bool,
+    phase: Phase,
+    /// Whether the kernel has had all linked peers since the join.
+    is_ready: bool,
+    failure: Option<String>,
+    /// The generation of the local node's markers, or 0 if it is not known yet.
+    generation: u64,
+    /// The local node's slot. Before the join, another host or an earlier boot may have written it.
+    own_slot: Peer,
+    peers: BTreeMap<NodeNum, Peer>,
+    /// The time of the last link of the local node.
+    linked_at: Duration,
+    /// The start of the last read of the markers.
+    read_at: Option<Duration>,
+    /// The time of the local node's last marker.
+    written_at: Option<Duration>,
+}
+
+impl Region {
+    fn is_in_kernel(&self) -> bool {
+        matches!(self.phase, Phase::Starting | Phase::Joined)
+    }
+
+    /// Whether the volume may show the local node as a user.
+    fn may_have_marker(&self) -> bool {
+        self.has_markers && !matches!(self.phase, Phase::Outside | Phase::Inspecting)
+    }
+
+    /// Creates the entry on first use. A node without an entry was not live in the view `kernel`.
+    fn peer(&mut self, node: NodeNum, kernel: &KernelView) -> &mut Peer {
+        self.peers.entry(node).or_insert_with(|| Peer { absent_at: kernel.at, ..Peer::default() })
+    }
+
+    fn nodes(&self, filter: impl Fn(&Peer) -> bool) -> NodeSet {
+        self.peers.iter().filter(|(_, peer)| filter(peer)).map(|(node, _)| *node).collect()
+    }
+
+    /// Makes the transitions that depend only on the local node's link.
+    fn follow_local_link(&mut self) {
+        let wants_to_join = self.is_local_up && self.failure.is_none();
+        self.phase = match (self.phase, wants_to_join) {
+            (Phase::Outside, true) if self.has_markers => Phase::Inspecting,
+            (Phase::Outside, true) => Phase::Starting,
+            (Phase::Inspecting, false) => Phase::Outside,
+            (Phase::Announcing, false) => Phase::Leaving,
+            (Phase::Joined, false) => Phase::Stopping,
+            (phase, _) => phase,
+        };
+
+        if self.phase == Phase::Outside {
+            // Without reads, the knowledge about the volume becomes stale.
+            self.read_at = None;
+            for peer in self.peers.values_mut() {
+                *peer = Peer { is_linked: peer.is_linked, is_link_new: peer.is_link_new, ..Peer::default() };
+            }
+        }
+    }
+}
+
+/// The state of one host's kernel mirror.
+#[derive(Debug, Default)]
+pub struct MirrorState {
+    /// Identifies this boot of the host.
+    boot: u64,
+    regions: BTreeMap<String, Region>,
+    kernel: KernelView,
+    /// The nodes that the kernel has with the tree's number and address. It ignores the heartbeats of unknown nodes.
+    configured: NodeSet,
+}
+
+impl MirrorState {
+    /// The largest result of [`save`](Self::save).
+    pub const MAX_SAVED_BYTES: usize = SAVED_MAGIC.len() + 1 + NodeNum::LIMIT as usize * Peer::SAVED_BYTES;
+
+    /// `boot` must differ for each boot of the host.
+    pub fn new(boot: u64) -> Self {
+        Self { boot, ..Self::default() }
+    }
+
+    /// Handles an up or down event of `node`. `local` is the tree's local node. `is_link` is true for the user heartbeat.
+    pub fn event(
+        &mut self,
+        now: Duration,
+        name: &str,
+        local: Option<NodeNum>,
+        node: NodeNum,
+        is_up: bool,
+        is_link: bool,
+    ) {
+        // The attribute `local` can change while a node is linked.
+        let joined_as =
+            self.regions.get(name).filter(|region| region.is_local_up).and_then(|region| region.local);
+        let local = joined_as.or(local);
+        if local == Some(node) {
+            return self.local_event(now, name, node, is_up, is_link);
+        }
+
+        self.peer_event(now, name, node, is_up);
+        if let Some(local) = local.filter(|local| self.linked_peers(name).contains(*local)) {
+            self.local_event(now, name, local, true, is_link);
+        }
+    }
+
+    fn local_event(&mut self, now: Duration, name: &str, local: NodeNum, is_up: bool, has_markers: bool) {
+        let region = self.regions.entry(name.into()).or_default();
+        region.has_markers = has_markers;
+        region.local = Some(local);
+        region.peers.remove(&local);
+        region.is_local_up = is_up;
+        region.is_ready = false;
+        region.linked_at = now;
+        region.failure = None;
+        region.follow_local_link();
+    }
+
+    fn peer_event(&mut self, now: Duration, name: &str, node: NodeNum, is_up: bool) {
+        let is_death_pending = self.is_death_pending(node);
+        let region = self.regions.entry(name.into()).or_default();
+        let reads_markers = region.has_markers && region.is_in_kernel();
+
+        let peer = region.peer(node, &self.kernel);
+        peer.is_linked = is_up;
+        peer.is_link_new |= !is_up || is_death_pending;
+        if !is_up && reads_markers {
+            peer.unlinked_at = Some(now);
+        }
+
+        if is_up {
+            region.failure = None;
+            region.follow_local_link();
+        }
+    }
+
+    /// The other nodes that are up in a region, according to the events.
+    pub fn linked_peers(&self, name: &str) -> NodeSet {
+        self.regions.get(name).map(|region| region.nodes(|peer| peer.is_linked)).unwrap_or_default()
+    }
+
+    /// Sets the nodes that the kernel has with the same number and address as the tree.
+    pub fn set_configured(&mut self, nodes: NodeSet) {
+        self.configured = nodes;
+    }
+
+    /// Takes in the kernel's state.
+    pub fn observe(&mut self, kernel: KernelView) {
+        for (name, region) in &mut self.regions {
+            for node in kernel.live.iter() {
+                if Some(node) != region.local && region.phase != Phase::Outside {
+                    region.peer(node, &self.kernel);
+                }
+            }
+
+            let is_used = kernel.used.contains(name);
+            for (node, peer) in &mut region.peers {
+                let is_live = kernel.live.contains(*node);
+                if !is_live || !is_used {
+                    peer.absent_at = kernel.at;
+                }
+                peer.is_link_new &= is_live;
+            }
+        }
+
+        self.regions.retain(|_, region| {
+            let has_links = region.peers.values().any(|peer| peer.is_linked || peer.is_link_new);
+            has_links || region.is_local_up || region.phase != Phase::Outside
+        });
+        self.kernel = kernel;
+
+        let is_ready = |(name, region): (&String, &Region)| {
+            region.phase == Phase::Joined && (region.is_ready || self.is_in_sync(name, region))
+        };
+        let readiness: Vec<_> = self.regions.iter().map(is_ready).collect();
+        for (region, is_ready) in self.regions.values_mut().zip(readiness) {
+            region.is_ready = is_ready;
+        }
+    }
+
+    fn regions_in_kernel(&self) -> impl Iterator<Item = (&String, &Region)> {
+        self.regions.iter().filter(|(_, region)| region.is_in_kernel())
+    }
+
+    /// Whether the kernel may have `peer` in the lock domain of its volume, as of the last view.
+    fn may_be_in_domain(&self, peer: &Peer) -> bool {
+        peer.absent_at < self.kernel.at
+    }
+
+    /// Whether the death of `node` is pending on any volume.
+    fn is_death_pending(&self, node: NodeNum) -> bool {
+        let mut peers = self.regions_in_kernel().filter_map(|(_, region)| region.peers.get(&node));
+        peers.any(|peer| peer.is_death_pending() && self.may_be_in_domain(peer))
+    }
+
+    /// Whether the kernel must consider `node` alive for the sake of this region.
+    fn keeps_alive(&self, region: &Region, node: NodeNum) -> bool {
+        let Some(peer) = region.peers.get(&node) else { return false };
+        if !peer.is_linked {
+            // A node that is live through another region can mount this volume before the stack links it here.
+            let was_unlinked = peer.is_dismissed || peer.unlinked_at.is_some();
+            return peer.is_user() && !was_unlinked && self.may_be_in_domain(peer);
+        }
+
+        let is_read_recent = region.read_at.is_some_and(|at| at + MAX_MARKER_AGE >= self.kernel.at);
+        let is_held_back =
+            peer.is_link_new && is_read_recent && !peer.is_user() && self.is_death_pending(node);
+        !is_held_back && (self.configured.contains(node) || self.kernel.live.contains(node))
+    }
+
+    fn regions_keeping_alive(&self, node: NodeNum) -> impl Iterator<Item = &String> {
+        self.regions_in_kernel()
+            .filter(move |(_, region)| self.keeps_alive(region, node))
+            .map(|(name, _)| name)
+    }
+
+    fn is_live_in(&self, name: &str, node: NodeNum) -> bool {
+        self.kernel.regions.get(name).is_some_and(|live| live.contains(node))
+    }
+
+    /// The peers that must have a synthetic heartbeat in a region.
+    pub fn heartbeats(&self, name: &str) -> NodeSet {
+        let Some(region) = self.regions.get(name) else { return NodeSet::EMPTY };
+        let needs_heartbeat = |node: NodeNum, peer: &Peer| {
+            if self.keeps_alive(region, node) {
+                return true;
+            }
+            if !self.is_live_in(name, node) {
+                return false;
+            }
+
+            // While another region keeps a dead node in this volume, the region's live nodes should say so. A node
+            // also stays until it is live in such a region, because a gap would evict it.
+            let may_be_dead = peer.is_death_pending() || peer.unlinked_at.is_some();
+            let stays_in_domain = may_be_dead && self.may_be_in_domain(peer);
+            self.regions_keeping_alive(node).any(|other| stays_in_domain || !self.is_live_in(other, node))
+        };
+        region
+            .peers
+            .iter()
+            .filter(|(node, peer)| needs_heartbeat(**node, peer))
+            .map(|(node, _)| *node)
+            .collect()
+    }
+
+    /// Returns the next change to make in the kernel. Report its result before you ask again.
+    pub fn kernel_task(&self) -> Option<(String, KernelTask)> {
+        self.regions.iter().find_map(|(name, region)| {
+            if region.phase == Phase::Starting {
+                let task = KernelTask::Start { local: region.local?, has_markers: region.has_markers };
+                return Some((name.clone(), task));
+            }
+            (region.phase == Phase::Stopping).then(|| (name.clone(), KernelTask::Stop))
+        })
+    }
+
+    /// Reports the result of a [`kernel_task`](Self::kernel_task). After a failed start, the kernel must not have the
+    /// region.
+    pub fn kernel_task_done(&mut self, name: &str, result: Result<(), String>) {
+        let Some(region) = self.regions.get_mut(name) else { return };
+        region.failure = result.err();
+        region.phase = if region.phase == Phase::Starting && region.failure.is_none() {
+            Phase::Joined
+        } else if region.has_markers {
+            Phase::Leaving
+        } else {
+            Phase::Outside
+        };
+        region.follow_local_link();
+    }
+
+    /// Reports that the stopping daemon has removed all regions from the kernel, except those that are `kept`. Only
+    /// the final markers remain to be written.
+    pub fn shut_down(&mut self, kept: &[String]) {
+        self.regions.retain(|name, region| !kept.contains(name) && region.may_have_marker());
+        for region in self.regions.values_mut() {
+            region.is_local_up = false;
+            region.phase = Phase::Leaving;
+        }
+    }
+
+    /// Whether an event in the region `name` is complete, after it has `waited` this long. An event waits for the
+    /// kernel, but only briefly for disks and other nodes, because it delays all later events.
+    pub fn is_settled(&self, name: &str, waited: Duration) -> bool {
+        let Some(region) = self.regions.get(name) else { return true };
+        let is_region_settled = match region.phase {
+            Phase::Outside => true,
+            Phase::Inspecting | Phase::Announcing => {
+                // A refusal often needs another link, which this event would block.
+                region.refusal().is_some() || waited >= JOIN_WAIT
+            }
+            Phase::Starting | Phase::Stopping => false,
+            Phase::Joined if !region.is_ready => false,
+            Phase::Joined => {
+                waited >= MARKER_WAIT || region.nodes(|peer| peer.unlinked_at.is_some()).is_empty()
+            }
+            Phase::Leaving => waited >= MARKER_WAIT,
+        };
+
+        // An unlink can deliver a death that was pending in another region.
+        is_region_settled && self.regions_in_kernel().all(|(name, region)| self.is_in_sync(name, region))
+    }
+
+    fn is_in_sync(&self, name: &str, region: &Region) -> bool {
+        let Some(live) = self.kernel.regions.get(name) else { return true };
+        live.iter().filter(|node| Some(*node) != region.local).collect::<NodeSet>() == self.heartbeats(name)
+    }
+
+    /// Whether the daemon must keep the volume of a region from being mounted. The kernel mounts any volume once the
+    /// local node is live in any region. In a starting region, that happens before the peers are live.
+    pub fn must_block_mount(&self, name: &str) -> bool {
+        let is_early = self.regions.get(name).is_some_and(|region| region.is_local_up && !region.is_ready);
+        is_early && self.regions.values().any(Region::may_have_marker)
+    }
+
+    /// Returns a region for which the host must self-fence, because other nodes may be replaying its journal.
+    ///
+    /// `queued` has the region and the node of each down event that is not complete. `is_used` tells
+    /// whether a file system depends on a region now.
+    pub fn region_to_fence_for(
+        &self,
+        queued: &[(String, NodeNum)],
+        is_global: bool,
+        is_used: impl Fn(&str) -> bool,
+    ) -> Option<&str> {
+        let mirrored = self
+            .regions
+            .iter()
+            .filter(|(_, region)| region.is_in_kernel() || region.phase == Phase::Stopping);
+        let (kept, lost): (Vec<_>, Vec<_>) = mirrored.partition(|(name, region)| {
+            let is_queued = queued.iter().any(|(other, node)| other == *name && Some(*node) == region.local);
+            region.is_local_up && region.phase != Phase::Stopping && !is_queued
+        });
+        if is_global && kept.len() >= PINNED_GLOBAL_REGIONS {
+            return None;
+        }
+        lost.into_iter().map(|(name, _)| name.as_str()).find(|name| is_used(name))
+    }
+
+    /// Returns what keeps the kernel from following the tree, with the region concerned.
+    pub fn obstacles(&self) -> Vec<(String, Obstacle)> {
+        let mut all = Vec::new();
+        for (name, region) in &self.regions {
+            all.extend(self.join_obstacle(region).map(|obstacle| (name.clone(), obstacle)));
+
+            for node in region.nodes(|peer| peer.is_death_pending() && self.may_be_in_domain(peer)).iter() {
+                let links: Vec<_> = self.regions_keeping_alive(node).cloned().collect();
+                if !links.is_empty() {
+                    all.push((name.clone(), Obstacle::PendingDeath(node, links)));
+                }
+            }
+        }
+        all
+    }
+
+    /// Encodes the knowledge about a region that a restarted daemon needs. Store it before writing the heartbeats.
+    pub fn save(&self, name: &str) -> Vec<u8> {
+        let Some(region) = self.regions.get(name) else { return Vec::new() };
+        let mut bytes = SAVED_MAGIC.to_vec();
+        bytes.push(region.peers.len() as u8);
+        for (node, peer) in &region.peers {
+            let mut saved = peer.save();
+            saved[0] = node.get();
+            bytes.extend(saved);
+        }
+        bytes
+    }
+
+    /// Takes over a region with the user heartbeat that an earlier daemon has left in the kernel. Daemons up to version
+    /// 0.9.0 have `saved` nothing. Their linked peers are those that are `beating`.
+    pub fn restore(&mut self, name: &str, local: NodeNum, saved: &[u8], beating: NodeSet) {
+        let peers = match saved.strip_prefix(SAVED_MAGIC).and_then(<[u8]>::split_first) {
+            Some((count, entries)) => {
+                let entries = entries.chunks_exact(Peer::SAVED_BYTES).take((*count).into());
+                entries
+                    .filter_map(|entry| Some((NodeNum::new(entry[0].into())?, Peer::restore(entry))))
+                    .collect()
+            }
+            None => beating.iter().map(|node| (node, Peer { is_linked: true, ..Peer::default() })).collect(),
+        };
+
+        self.configured.extend(&beating);
+        let region = Region {
+            has_markers: true,
+            local: Some(local),
+            is_local_up: true,
+            phase: Phase::Joined,
+            is_ready: true,
+            peers,
+            ..Region::default()
+        };
+        self.regions.insert(name.into(), region);
+    }
+}
