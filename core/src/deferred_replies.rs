@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use crate::driver_interface::{Action, Reply};
 use crate::error::Refusal;
 use crate::ids::{Caller, ItemId, RequestId};
+use crate::tree::Answer;
 
 /// A write to a configfs attribute that is waiting for a state machine to report its result.
 #[derive(Debug)]
@@ -45,6 +46,15 @@ impl DeferredReplies {
     /// Records that the rmdir `request` no longer waits for its region to write the final block.
     pub(crate) fn unblock_rmdir(&mut self, request: RequestId) {
         self.blocked_rmdirs.retain(|blocked| *blocked != request);
+    }
+
+    /// Makes the reply to `request` independent of the delivery of events, unless it is a write.
+    pub(crate) fn release_reply(&mut self, request: RequestId) {
+        if let Some((end_event, Ok(Reply::Tree(Answer::Done | Answer::Attr(_))))) =
+            self.replies.get_mut(&request)
+        {
+            *end_event = 0;
+        }
     }
 
     /// Emits the replies that are ready, in request order. `delivered` is the number of the first event that

@@ -169,6 +169,10 @@ impl Delivery {
         copy
     }
 
+    pub(crate) fn queued_events(&self) -> impl Iterator<Item = &Event> {
+        self.queue.iter().map(|queued| &queued.event)
+    }
+
     pub(crate) fn next_event_number(&self) -> u64 {
         self.next_event_number
     }

@@ -247,6 +247,7 @@ tables! {
         heartbeat_available_modes: Vec<String>,
         heartbeat_mode: Option<String>,
         kernel: Option<Vec<MirroredRegion>> | missing,
+        kernel_warnings: Option<Vec<String>> | missing,
         hidden: Views,
         last_fence: Option<Fence>,
         log: Option<String>,

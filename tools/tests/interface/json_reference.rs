@@ -113,7 +113,7 @@ fn collect_user_heartbeat(printed: &mut Printed) {
     let live = vec![Member::default()];
     let recoveries = vec![Recovery::default()];
     let mirrored = make!(MirroredRegion { live, recoveries });
-    printed.add_lines(STATUS, json!({"kernel": [mirrored]}).to_string());
+    printed.add_lines(STATUS, json!({"kernel": [mirrored], "kernel_warnings": [""]}).to_string());
 
     env.ok("umount config");
     for subscriber in &mut subscribers {

@@ -100,6 +100,10 @@ mod tests {
     struct Volume(AtomicBool);
 
     impl MirrorHandle for Volume {
+        fn warnings(&self) -> Vec<String> {
+            Vec::new()
+        }
+
         fn stop_blocker(&self) -> Option<String> {
             self.0.load(Ordering::SeqCst).then(|| "a volume is mounted".into())
         }

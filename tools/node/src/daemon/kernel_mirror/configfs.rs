@@ -6,6 +6,7 @@ use std::net::{SocketAddrV4, TcpStream};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rustix::fs::{CWD, Mode, OFlags, fstatfs, openat, statfs};
@@ -13,6 +14,7 @@ use rustix::io::Errno;
 use rustix::mount::{UnmountFlags, mount_bind, unmount};
 use rustix::process::geteuid;
 use uo2cb_core::heartbeat::kernel_mirror::DEAD_THRESHOLD;
+use uo2cb_core::mirror_state::Probe;
 use uo2cb_core::{ClusterStatus, NodeNum, NodeSet, NodeStatus};
 
 use super::private_disk::{self, SLOT_BYTES, SLOT_COUNT, START_BLOCK};
@@ -24,6 +26,8 @@ use crate::setup::{Cluster, Member, Settings};
 
 pub(crate) const KERNEL_CLUSTER_DIR: &str = "/sys/kernel/config/cluster";
 const O2HB_DEBUG_DIR: &str = "/sys/kernel/debug/o2hb";
+/// Has a directory for each lock domain. The path is relative to `O2HB_DEBUG_DIR`.
+const LOCK_DOMAINS_DIR: &str = "../o2dlm";
 const CLUSTER_STACK_FILE: &str = "/sys/fs/ocfs2/cluster_stack";
 const REGIONS_DIR: &str = "heartbeat";
 /// The debugfs file that shows whether a region has users.
@@ -43,6 +47,8 @@ pub(super) struct KernelStack {
     debug: OwnedFd,
     /// The kernel's original dead threshold, which is restored on cleanup.
     saved_threshold: OnceLock<String>,
+    /// Whether the kernel has global heartbeat. The fence cannot ask configfs, which may block.
+    is_global: AtomicBool,
 }
 
 /// A cluster that is registered in the kernel.
@@ -96,7 +102,7 @@ impl KernelStack {
                 "{O2HB_DEBUG_DIR} not found; run `mount -t debugfs debugfs /sys/kernel/debug` first"
             ));
         };
-        Ok(Self { config, debug, saved_threshold: OnceLock::new() })
+        Ok(Self { config, debug, saved_threshold: OnceLock::new(), is_global: AtomicBool::new(false) })
     }
 
     /// Returns the cluster that an earlier daemon left in the kernel, if any. A daemon leaves its cluster
@@ -104,6 +110,7 @@ impl KernelStack {
     /// daemon.
     pub(super) fn existing_cluster(&self) -> io::Result<Option<ExistingCluster>> {
         let Ok(dir) = self.cluster() else { return Ok(None) };
+        self.read_mode(&dir)?;
         let mut regions = Vec::new();
         for region in directories(&dir.join(REGIONS_DIR))? {
             regions.push((name_of(&region), read(&region, "dev")?));
@@ -132,11 +139,11 @@ impl KernelStack {
         let mut members = Vec::new();
         let mut local = None;
         for dir in directories(&dir.join("node"))? {
-            let port = read(&dir, "ipv4_port")?.parse().map_err(invalid)?;
-            let num = read(&dir, "num")?.parse().map_err(invalid)?;
-            let ip = read(&dir, "ipv4_address")?.parse();
-            let ip = ip.map_err(|_| io::Error::other("a node in the kernel has an invalid ipv4_address"))?;
-            let member = Member { name: name_of(&dir), num, address: SocketAddrV4::new(ip, tree_port(port)) };
+            let member = read_node(&dir)?;
+            // The daemon was killed while it added this node.
+            if NodeNum::new(member.num.into()).is_none() || member.address.ip().is_unspecified() {
+                continue;
+            }
             if read(&dir, "local")? == "1" {
                 local = Some(member.clone());
             }
@@ -178,7 +185,7 @@ impl KernelStack {
         directories(&self.path(""))?.pop().ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
-    /// Creates the cluster if it does not exist, and adds all nodes that have a number and an address.
+    /// Creates the cluster if it does not exist.
     pub(super) fn set_up(&self, cluster: &ClusterStatus, mode: Option<&str>) -> io::Result<()> {
         let dir = self.path(&cluster.name.to_string());
         if ensure_dir(&dir)? {
@@ -190,42 +197,58 @@ impl KernelStack {
             write(&dir, THRESHOLD_FILE, &DEAD_THRESHOLD.to_string())?;
             write(&dir, MODE_FILE, mode.unwrap_or(DEFAULT_MODE).trim())?;
         }
-        self.add_nodes(cluster)
+        self.read_mode(&dir)
     }
 
-    /// Adds the nodes that the kernel's cluster lacks. Does nothing if the kernel does not have the cluster.
-    pub(super) fn add_nodes(&self, cluster: &ClusterStatus) -> io::Result<()> {
-        let dir = self.path(&cluster.name.to_string()).join("node");
-        if !dir.exists() {
-            return Ok(());
-        }
-        for node in &cluster.nodes {
-            let NodeStatus { name, num: Some(num), address: Some(address), port: Some(port), local } = node
-            else {
-                continue;
-            };
-            let dir = dir.join(name.to_string());
-            if ensure_dir(&dir)? {
-                let mut set = vec![
-                    ("ipv4_port", kernel_port(*port).to_string()),
-                    ("ipv4_address", address.to_string()),
-                    ("num", num.to_string()),
-                ];
-                if *local {
-                    set.push(("local", "1".into()));
-                }
+    fn read_mode(&self, cluster: &Path) -> io::Result<()> {
+        self.is_global.store(read(cluster, MODE_FILE)? != DEFAULT_MODE, Ordering::Relaxed);
+        Ok(())
+    }
 
-                for (file, value) in &set {
-                    if let Err(error) = write(&dir, file, value) {
-                        // Remove the partly configured node. If the node stayed, later calls would skip it as
-                        // already added.
-                        let _ = fs::remove_dir(&dir);
-                        return Err(error);
-                    }
-                }
+    pub(super) fn is_global(&self) -> bool {
+        self.is_global.load(Ordering::Relaxed)
+    }
+
+    /// Makes the kernel's nodes equal to those of `cluster` that have a number and an address. A node that is `in_use`
+    /// is not removed or replaced. Does nothing if the kernel does not have the cluster.
+    ///
+    /// Returns the nodes that are now equal, and an error for each remaining difference.
+    pub(super) fn update_nodes(
+        &self,
+        cluster: &ClusterStatus,
+        in_use: NodeSet,
+    ) -> io::Result<(NodeSet, Vec<io::Error>)> {
+        let dir = self.path(&cluster.name.to_string()).join("node");
+        let mut equal = NodeSet::EMPTY;
+        let mut errors = Vec::new();
+        if !dir.exists() {
+            return Ok((equal, errors));
+        }
+
+        let mut missing: Vec<_> =
+            cluster.nodes.iter().filter_map(|node| Some((member(node)?, node.local))).collect();
+        for path in directories(&dir)? {
+            let found = read_node(&path)?;
+            let num = NodeNum::new(found.num.into());
+            if missing.iter().any(|(wanted, _)| *wanted == found) {
+                equal.extend(&num.into_iter().collect());
+            } else if num.is_some_and(|num| in_use.contains(num)) {
+                let why = format!("{} has changed in the tree, but is still alive in the kernel", found.name);
+                errors.push(io::Error::other(why));
+            } else {
+                fs::remove_dir(&path).map_err(|error| with_context(short_path(&path), &error))?;
+                continue;
+            }
+            missing.retain(|(wanted, _)| wanted.name != found.name);
+        }
+
+        for (node, is_local) in missing {
+            match add_node(&dir.join(&node.name), &node, is_local) {
+                Ok(()) => equal.extend(&NodeNum::new(node.num.into()).into_iter().collect()),
+                Err(error) => errors.push(error),
             }
         }
-        Ok(())
+        Ok((equal, errors))
     }
 
     /// Creates a region without starting its heartbeat.
@@ -266,8 +289,32 @@ impl KernelStack {
         Ok(text.split_whitespace().filter_map(|num| NodeNum::new(num.parse().ok()?)).collect())
     }
 
-    /// Whether a file system is using the region.
+    pub(super) fn live_in_any_region(&self) -> io::Result<NodeSet> {
+        self.live(".")
+    }
+
+    /// The names of all lock domains. A volume has one, named after its UUID, while it is mounted or a tool locks it.
+    pub(super) fn lock_domains(&self) -> io::Result<Vec<String>> {
+        match fs::read_dir(fd_path(&self.debug).join(LOCK_DOMAINS_DIR)) {
+            // The lock manager's module is not loaded.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+            entries => entries?.map(|entry| Ok(name_of(&entry?.path()))).collect(),
+        }
+    }
+
+    pub(super) fn has_lock_domain(&self, region: &str) -> bool {
+        fd_path(&self.debug).join(LOCK_DOMAINS_DIR).join(region).exists()
+    }
+
+    /// Whether a file system depends on the region. The kernel does not pin a region that was started after the
+    /// mount, or any of more than three global regions.
     pub(super) fn is_used(&self, region: &str) -> bool {
+        let has_any_domain = || self.lock_domains().is_ok_and(|domains| !domains.is_empty());
+        self.is_pinned(region) || self.has_lock_domain(region) || (self.is_global() && has_any_domain())
+    }
+
+    /// Whether the kernel refuses to remove the region.
+    pub(super) fn is_pinned(&self, region: &str) -> bool {
         self.debug(region, PINNED_FILE).is_ok_and(|pinned| pinned.trim() != "0")
     }
 
@@ -295,10 +342,52 @@ fn kernel_port(port: u16) -> u16 {
     port.checked_add(1).unwrap_or(1)
 }
 
-pub(super) fn is_kernel_listening(cluster: &ClusterStatus, node: NodeNum) -> bool {
-    let node = cluster.nodes.iter().find(|known| known.num == Some(node));
-    let Some(&NodeStatus { address: Some(address), port: Some(port), .. }) = node else { return false };
-    TcpStream::connect_timeout(&(address.0, kernel_port(port)).into(), CONNECT_TIMEOUT).is_ok()
+/// Tries to connect to the kernel of another node.
+pub(super) fn probe_kernel(cluster: Option<&ClusterStatus>, node: NodeNum) -> Probe {
+    let node = cluster.and_then(|cluster| cluster.nodes.iter().find(|known| known.num == Some(node)));
+    let Some(Member { address, .. }) = node.and_then(member) else { return Probe::Unreachable };
+    match TcpStream::connect_timeout(&(*address.ip(), kernel_port(address.port())).into(), CONNECT_TIMEOUT) {
+        Ok(_) => Probe::Accepted,
+        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Probe::Refused,
+        Err(_) => Probe::Unreachable,
+    }
+}
+
+/// Returns `None` if the node is not completely configured.
+fn member(node: &NodeStatus) -> Option<Member> {
+    let address = SocketAddrV4::new(node.address?.0.into(), node.port?);
+    Some(Member { name: node.name.to_string(), num: node.num?.get(), address })
+}
+
+/// Reads a node of the kernel. The result has the port of the tree.
+fn read_node(dir: &Path) -> io::Result<Member> {
+    let name = name_of(dir);
+    let invalid = || io::Error::other(format!("node {name} in the kernel has an invalid attribute value"));
+    let port = read(dir, "ipv4_port")?.parse().map_err(|_| invalid())?;
+    let num = read(dir, "num")?.parse().map_err(|_| invalid())?;
+    let ip = read(dir, "ipv4_address")?.parse().map_err(|_| invalid())?;
+    Ok(Member { name, num, address: SocketAddrV4::new(ip, tree_port(port)) })
+}
+
+fn add_node(dir: &Path, node: &Member, is_local: bool) -> io::Result<()> {
+    ensure_dir(dir)?;
+    let mut attributes = vec![
+        ("ipv4_port", kernel_port(node.address.port()).to_string()),
+        ("ipv4_address", node.address.ip().to_string()),
+        ("num", node.num.to_string()),
+    ];
+    if is_local {
+        attributes.push(("local", "1".into()));
+    }
+
+    for (file, value) in &attributes {
+        if let Err(error) = write(dir, file, value) {
+            // A partly configured node could be mistaken for a complete one.
+            let _ = fs::remove_dir(dir);
+            return Err(error);
+        }
+    }
+    Ok(())
 }
 
 fn tree_port(port: u16) -> u16 {

@@ -9,36 +9,41 @@
 //! Only the tree decides which nodes are alive. The kernel's timeouts are so long that a missed heartbeat or
 //! a lost connection never does.
 //!
-//! With the user heartbeat, a node is up while it has a symlink in the region's directory. These rules keep a
-//! volume safe:
+//! [`MirrorState`] makes the decisions. Each kind of I/O that can block has its own thread, so that it delays no other:
 //!
-//! - A region is added to the kernel only when the local node and every node that uses the volume have a
-//!   symlink (see [`Presence`]). Until then, the kernel refuses to mount the volume.
-//! - Creating the local node's symlink blocks until the kernel sees all nodes that have a symlink at that
-//!   time.
-//! - If the local node's symlink is removed while the volume is mounted, the node must self-fence with a
-//!   reboot. Other nodes would otherwise recover a journal that this host is still writing.
+//! | Thread | Job |
+//! |---|---|
+//! | `callback` | Passes each event to the state machine, and acknowledges it when the kernel has followed |
+//! | `mirror-beats` | Reads the kernel's live nodes, and writes the synthetic heartbeats |
+//! | `mirror-control` | Creates and removes the kernel's nodes and regions |
+//! | `mirror-fence` | Self-fences if a mounted volume loses the local node, ahead of the queue of events |
+//! | `mirror-poll` | Logs mounts and recoveries |
+//! | `presence` | Reads and writes the markers of one volume |
 
 mod configfs;
+mod kernel_control;
 mod observed_state;
 mod ocfs2_tools_refcount;
 mod presence_markers;
 mod private_disk;
 mod reboot_guard;
+mod volume_device;
+mod warnings;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
-use std::thread::JoinHandle;
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use std::{fs, io};
 
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex};
+use rustix::time::{ClockId, clock_gettime};
 use uo2cb_core::heartbeat::kernel_mirror::{Kernel, STEP, SyntheticHeartbeat};
 use uo2cb_core::heartbeat::{Cause, Edge, Event};
+use uo2cb_core::mirror_state::{KernelView, MirrorState};
 use uo2cb_core::ocfs2::Uuid;
-use uo2cb_core::{ClusterStatus, Engine, ItemId, NodeNum, NodeSet, View};
-use uo2cb_sys::escape::strip_errno;
+use uo2cb_core::{ClusterStatus, Engine, ItemId, NodeNum, NodeSet};
 use uo2cb_sys::fast_clock::unix_now;
 
 use super::fence;
@@ -47,14 +52,16 @@ use super::in_process_tree::Tree;
 use super::log::Log;
 use super::monitor::{KernelState, MirrorHandle, Monitor, SubscriptionOptions};
 use super::threads::{self, ThreadKind};
-use crate::error::Error;
+use crate::error::{Error, with_context};
 use crate::setup::{Cluster, Member};
 pub(crate) use configfs::KERNEL_CLUSTER_DIR;
 use configfs::{ExistingCluster, KernelStack};
-use presence_markers::Presence;
 use private_disk::Disk;
 use reboot_guard::RebootGuard;
 
+/// How often the queued events are searched for the loss of the local node.
+const FENCE_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// A warning is logged if the kernel takes longer than this to catch up with the tree. It normally takes a
 /// few seconds.
 const SLOW_SYNC_THRESHOLD: Duration = Duration::from_secs(30);
@@ -69,8 +76,7 @@ const PRIORITY: i32 = i32::MIN;
 pub(crate) struct KernelMirror {
     shared: Arc<Shared>,
     events: Option<Subscription>,
-    heartbeat_thread: Option<JoinHandle<()>>,
-    poll_thread: Option<JoinHandle<()>>,
+    threads: Vec<JoinHandle<()>>,
 }
 
 struct Shared {
@@ -78,45 +84,65 @@ struct Shared {
     stack: KernelStack,
     /// Whether the fence action may reboot the host.
     reboots: bool,
+    /// The fence needs this lock, so no thread blocks or takes another lock while it holds it.
     state: Mutex<State>,
-    /// Notified after each round of heartbeat writes to the private disks.
-    stepped: Condvar,
+    /// Notified after each input to the state machine.
+    changed: Condvar,
+    /// The regions that also exist in the kernel.
+    mirrored: Mutex<BTreeMap<String, Region>>,
+    references: Mutex<References>,
     observations: Mutex<observed_state::Observations>,
+    /// The warnings that have been logged and still apply.
+    logged_warnings: Mutex<Vec<String>>,
 }
 
 #[derive(Default)]
 struct State {
-    /// The nodes that are up in each region, according to the events handled so far.
-    ///
-    /// This can lag behind the tree, because events are passed to the kernel one by one. The lag is intended:
-    /// the kernel must see a node's death even if the node is already up again.
-    up: BTreeMap<String, NodeSet>,
-    /// The regions that also exist in the kernel.
-    mirrored: BTreeMap<String, Region>,
-    /// The newest region of the tree that `pin_mounted_regions` has examined. That function protects new
-    /// regions from removal by ocfs2-tools, and its next call resumes after this region.
-    newest: Option<ItemId>,
+    machine: MirrorState,
+    /// Counts the changes to which all threads should react at once.
+    wakeups: u64,
+    /// The value of `wakeups` before the last update of the kernel's nodes.
+    nodes_updated_for: u64,
+    /// Why the kernel lacks nodes of the tree.
+    node_errors: Vec<String>,
+    /// The regions that have a `presence` thread.
+    presence_threads: BTreeSet<String>,
+    /// The regions whose volume the daemon keeps from being mounted.
+    blocked_mounts: BTreeSet<String>,
     stopping: bool,
 }
 
-impl State {
-    /// Returns the set of nodes that are up in `region`, and creates the set on first use.
-    ///
-    /// `linked` is true if the region uses the user heartbeat. The first use then also takes a reference on
-    /// the region, which keeps ocfs2-tools from removing it.
-    fn members(&mut self, region: &str, linked: bool, log: &Log) -> &mut NodeSet {
-        self.up.entry(region.to_owned()).or_insert_with(|| {
-            if linked {
-                if let Err(error) = ocfs2_tools_refcount::add_reference(region) {
-                    log.warn(&format!(
-                        "region {region}: cannot take a reference, so ocfs2-tools will remove the region \
-                         after a failed mount: {error}"
-                    ));
-                }
-            }
-            NodeSet::EMPTY
-        })
+/// The references that keep ocfs2-tools from removing regions with the user heartbeat.
+#[derive(Default)]
+struct References {
+    regions: BTreeSet<String>,
+    /// The newest region of the tree that `pin_mounted_regions` has examined. Its next call resumes after this region.
+    newest: Option<ItemId>,
+}
+
+impl References {
+    fn take(&mut self, region: &str, log: &Log) {
+        if !self.regions.insert(region.to_owned()) {
+            return;
+        }
+        if let Err(error) = ocfs2_tools_refcount::add_reference(region) {
+            log.warn(&format!(
+                "region {region}: cannot take a reference, so ocfs2-tools will remove the region \
+                 after a failed mount: {error}"
+            ));
+        }
     }
+}
+
+/// The clock of [`MirrorState`].
+fn uptime() -> Duration {
+    clock_gettime(ClockId::Boottime).try_into().unwrap_or_default()
+}
+
+fn boot_id() -> io::Result<u64> {
+    let text = fs::read_to_string(BOOT_ID).map_err(|error| with_context(BOOT_ID, &error))?;
+    let id = u128::from_str_radix(&text.trim().replace('-', ""), 16).map_err(io::Error::other)?;
+    Ok(id as u64)
 }
 
 struct Region {
@@ -125,8 +151,6 @@ struct Region {
     /// Reboots the host if the daemon is killed while the volume is mounted. Only the disk heartbeat needs
     /// this guard. Its heartbeats stop with the daemon, so the other nodes would declare this node dead.
     _guard: Option<RebootGuard>,
-    /// The on-disk marker that says this node may be using the volume. Set only with the user heartbeat.
-    presence: Option<Presence>,
     /// Keeps the region in the uo2cb tree from being removed while its volume is mounted. The kernel pins its
     /// own regions in the same way.
     pin: Option<Subscription>,
@@ -154,24 +178,35 @@ impl KernelMirror {
             ));
         }
 
+        let mut machine = MirrorState::new(boot_id()?);
         let mirrored = match stack.existing_cluster()? {
-            Some(found) => restore(monitor, config, apply, &stack, found)?,
+            Some(found) => restore(&mut machine, config, apply, &stack, found)?,
             None => BTreeMap::new(),
         };
-        let state = Mutex::new(State { mirrored, ..State::default() });
-        let stepped = Condvar::new();
-        let observations = Mutex::default();
-        let shared =
-            Arc::new(Shared { monitor: Arc::clone(monitor), stack, reboots, state, stepped, observations });
+        let restored: Vec<_> = mirrored.keys().cloned().collect();
+        let shared = Arc::new(Shared {
+            monitor: Arc::clone(monitor),
+            stack,
+            reboots,
+            state: Mutex::new(State { machine, ..State::default() }),
+            changed: Condvar::new(),
+            mirrored: Mutex::new(mirrored),
+            references: Mutex::default(),
+            observations: Mutex::default(),
+            logged_warnings: Mutex::default(),
+        });
 
-        let thread_shared = Arc::clone(&shared);
-        let heartbeat_thread =
-            threads::spawn("mirror-beats", ThreadKind::Ordinary, move || thread_shared.write_heartbeats())?;
-        let mut mirror =
-            Self { shared, events: None, heartbeat_thread: Some(heartbeat_thread), poll_thread: None };
-        let thread_shared = Arc::clone(&mirror.shared);
-        mirror.poll_thread =
-            Some(threads::spawn("mirror-poll", ThreadKind::Monitor, move || thread_shared.poll_loop())?);
+        shared.step();
+        for name in restored {
+            shared.references.lock().take(&name, &monitor.log);
+            shared.start_presence_thread(&name);
+        }
+
+        let mut mirror = Self { shared, events: None, threads: Vec::new() };
+        mirror.spawn("mirror-beats", ThreadKind::Ordinary, Shared::write_heartbeats)?;
+        mirror.spawn("mirror-control", ThreadKind::Monitor, Shared::control_kernel)?;
+        mirror.spawn("mirror-fence", ThreadKind::Monitor, Shared::watch_local_node)?;
+        mirror.spawn("mirror-poll", ThreadKind::Monitor, Shared::poll_loop)?;
 
         let thread_shared = Arc::clone(&mirror.shared);
         let options =
@@ -183,18 +218,16 @@ impl KernelMirror {
         });
         let events = events.map_err(|error| io::Error::other(error.to_string()))?;
 
-        let mut state = mirror.shared.state.lock();
-        for up in events.present() {
-            if let (Some(region), Some(node)) = (&up.region, NodeNum::new(up.node.num.into())) {
-                state.members(region, true, &monitor.log).insert(node);
-            }
-        }
-        drop(state);
-
         mirror.events = Some(events);
         let shared: Arc<dyn MirrorHandle> = mirror.shared.clone();
         let _ = monitor.mirror.set(Arc::downgrade(&shared));
         Ok(mirror)
+    }
+
+    fn spawn(&mut self, name: &str, kind: ThreadKind, main: fn(&Shared)) -> io::Result<()> {
+        let shared = Arc::clone(&self.shared);
+        self.threads.push(threads::spawn(name, kind, move || main(&shared))?);
+        Ok(())
     }
 
     /// Bind-mounts the uo2cb tree at `dir` over the kernel's configfs tree. ocfs2-tools and cluster stacks
@@ -208,7 +241,7 @@ impl KernelMirror {
 /// Rebuilds the tree from a cluster that is already in the kernel. A daemon leaves its cluster there if it
 /// exits while volumes are mounted.
 fn restore(
-    monitor: &Arc<Monitor>,
+    machine: &mut MirrorState,
     config: &Tree<'_>,
     apply: impl FnOnce(&Cluster, &str) -> Result<(), Error>,
     stack: &KernelStack,
@@ -246,36 +279,28 @@ fn restore(
         let disk = Disk::reopen(&device, local_node)?;
         let kernel = Kernel { live: stack.live(&name)?, seq: disk.local_seq()? };
         let synthetic = SyntheticHeartbeat::resume(disk.slots()?, local_node, kernel);
-        let mut presence = None;
-        if let Ok(volume) = name.parse() {
-            match Presence::resume(volume, local_node, monitor) {
-                Ok(resumed) => presence = Some(resumed),
-                Err(error) => monitor
-                    .log
-                    .warn(&format!("region {name}: cannot mark this node as active on the volume: {error}")),
-            }
-        }
+        machine.restore(&name, local_node, &disk.saved_state()?, synthetic.beating_peers());
 
         let region = format!("cluster/{}/heartbeat/{name}", cluster.name);
         config.mkdir(&region).map_err(|refusal| failed(refusal.into()))?;
         let up = |member: &&Member| {
             let num = NodeNum::new(member.num.into());
-            num.is_some_and(|num| num == local_node || synthetic.beating_peers().contains(num))
+            num.is_some_and(|num| num == local_node || machine.linked_peers(&name).contains(num))
         };
         for Member { name, .. } in cluster.members.iter().filter(up) {
             let target = format!("cluster/{}/node/{name}", cluster.name);
             config.symlink(target, format!("{region}/{name}")).map_err(|refusal| failed(refusal.into()))?;
         }
-        mirrored.insert(name, Region { disk, synthetic, presence, pin: None, failed: false, _guard: None });
+        mirrored.insert(name, Region { disk, synthetic, pin: None, failed: false, _guard: None });
     }
     Ok(mirrored)
 }
 
 impl Drop for KernelMirror {
     fn drop(&mut self) {
-        self.shared.stop();
+        self.shared.wake_after(|state| state.stopping = true);
         self.events = None;
-        for thread in self.heartbeat_thread.take().into_iter().chain(self.poll_thread.take()) {
+        for thread in self.threads.drain(..) {
             let _ = thread.join();
         }
         self.shared.tear_down();
@@ -283,261 +308,177 @@ impl Drop for KernelMirror {
 }
 
 impl Shared {
-    /// Blocks until the kernel has seen the event.
-    fn on_event(&self, event: &Event) {
-        let Some(region) = &event.region else { return };
-        let region = region.name.to_string();
-        let Ok(volume) = region.parse() else {
-            // The region is not named after a volume UUID, so no volume can use it.
-            return;
-        };
-        let Some(cluster) = self.monitor.read(Engine::status_without_regions).cluster else { return };
-        let local_node = cluster.nodes.iter().find(|node| node.local).and_then(|node| node.num);
-        let node = event.node.num;
-        let up = event.edge == Edge::Up;
-        let linked = matches!(event.cause, Cause::Linked(_));
-
-        let mut state = self.state.lock();
-        let members = state.members(&region, linked, self.log());
-        if up {
-            members.insert(node)
-        } else {
-            members.remove(node)
-        };
-        let members = *members;
-        let known = state.mirrored.get(&region);
-        if !up && Some(node) != local_node {
-            if let Some(presence) = known.and_then(|known| known.presence.as_ref()) {
-                presence.mark_stopped(node);
-            }
-        }
-        let is_known = known.is_some();
-        drop(state);
-
-        let result = match local_node.filter(|local_node| members.contains(*local_node)) {
-            // The local node is up, but the kernel does not have the region yet. Joining fails while a node
-            // that uses the volume has no symlink. This event may be for that node, so try again on every up
-            // event.
-            Some(local_node) if up && !is_known => {
-                self.join(&cluster, local_node, &region, linked.then_some(volume))
-            }
-            Some(_) if up => self.stack.add_nodes(&cluster),
-            None if local_node == Some(node) => self.on_local_node_down(&region),
-            Some(_) | None => Ok(()),
-        };
-
-        if let Err(error) = result {
-            let line = format!("cannot mirror region {region} into the kernel: {}", strip_errno(&error));
-            self.log().warn(&line);
-            // Also write to the kernel log, because mount.ocfs2 refers the user to dmesg when a mount fails.
-            let _ = fs::write("/dev/kmsg", format!("<4>uo2cb: {line}\n"));
-        }
-        self.wait_for_kernel(&region);
-    }
-
     fn log(&self) -> &Log {
         &self.monitor.log
     }
 
-    /// Adds the region `name` to the kernel. The local node must already be up in that region. `volume` is
-    /// the volume's UUID with the user heartbeat, and `None` with the disk heartbeat.
-    fn join(
-        &self,
-        cluster: &ClusterStatus,
-        local_node: NodeNum,
-        name: &str,
-        volume: Option<Uuid>,
-    ) -> io::Result<()> {
-        let known = self.state.lock().up.get(name).copied().unwrap_or_default();
-        let mut presence = match volume {
-            Some(volume) => Some(Presence::begin(volume, local_node, known, cluster, &self.monitor)?),
-            None => None,
-        };
-
-        let result = self.start_mirroring(cluster, local_node, name, &mut presence);
-        if result.is_err() {
-            let region = self.state.lock().mirrored.remove(name);
-            // `remove_region` succeeds even if the region was never created.
-            if let Err(error) = self.stack.remove_region(name) {
-                self.log()
-                    .warn(&format!("cannot remove region {name} from the kernel: {}", strip_errno(&error)));
-            }
-            self.clean_up_region(presence.or(region.and_then(|region| region.presence)));
-        }
-        result
+    fn cluster(&self) -> Option<ClusterStatus> {
+        self.monitor.read(Engine::status_without_regions).cluster
     }
 
-    /// Creates and starts a region in the kernel. Also creates the cluster if the kernel does not have it
-    /// yet. The region takes ownership of `presence`, which is `None` with the disk heartbeat.
-    fn start_mirroring(
-        &self,
-        cluster: &ClusterStatus,
-        local_node: NodeNum,
-        name: &str,
-        presence: &mut Option<Presence>,
-    ) -> io::Result<()> {
-        // Copy the heartbeat mode (`local` or `global`) to the kernel. The kernel's mode must match the mode
-        // that the volume was formatted for. It has no effect on which nodes the kernel considers alive. The
-        // read fails with the user heartbeat, which has no `mode` attribute.
-        let mode =
-            Tree::new(&self.monitor, View::Config).read(format!("cluster/{}/heartbeat/mode", cluster.name));
-        self.stack.set_up(cluster, mode.ok().as_deref())?;
-
-        let disk_heartbeat = presence.is_none();
-        let disk = Disk::new(name, local_node, disk_heartbeat)?;
-        let device = disk.device.try_clone()?;
-        let synthetic = SyntheticHeartbeat::resume([], local_node, Kernel::default());
-        let guard = if disk_heartbeat && self.reboots {
-            Some(self.stack.guard(name, &self.monitor.log)?)
-        } else {
-            None
-        };
-
+    /// Makes a change, and ends the [`sleep`](Self::sleep) of all threads. Returns the new number of wakeups.
+    fn wake_after(&self, change: impl FnOnce(&mut State)) -> u64 {
         let mut state = self.state.lock();
-        self.stack.create_region(name)?;
-        let presence = presence.take();
-        let region = Region { disk, synthetic, presence, pin: None, failed: false, _guard: guard };
-        state.mirrored.insert(name.to_owned(), region);
-        drop(state);
-
-        // Blocks until the region is steady. Meanwhile, the kernel sees the other nodes come up.
-        self.stack.start_region(name, &device)
+        change(&mut state);
+        state.wakeups += 1;
+        self.changed.notify_all();
+        state.wakeups
     }
 
-    /// Releases `presence`, and removes the cluster from the kernel if no regions are left. Call this after a
-    /// region has been removed from the kernel.
-    fn clean_up_region(&self, presence: Option<Presence>) {
-        if let Some(presence) = presence {
-            presence.leave();
-        }
-        if self.state.lock().mirrored.is_empty() {
-            if let Err(error) = self.stack.clear() {
-                self.log()
-                    .warn(&format!("cannot remove the cluster from the kernel: {}", strip_errno(&error)));
-            }
-        }
-    }
-
-    /// Self-fences if the region's volume is still mounted.
-    fn on_local_node_down(&self, name: &str) -> io::Result<()> {
-        if !self.state.lock().mirrored.contains_key(name) {
-            return Ok(());
-        }
-        match self.stack.remove_region(name) {
-            Err(error) if error.raw_os_error() == Some(libc::EBUSY) => {
-                // The other nodes may already be replaying this host's journal.
-                fence::self_fence_with_volume_in_use(format_args!(
-                    "this node was removed from region {name} while its volume was mounted"
-                ))
-            }
-            removed => removed?,
-        }
-        let region = self.state.lock().mirrored.remove(name);
-        self.clean_up_region(region.and_then(|region| region.presence));
-        Ok(())
-    }
-
-    fn wait_for_kernel(&self, name: &str) {
+    /// Waits for `time`, or for a wakeup that the caller has not `seen`. Returns whether the mirror is still running.
+    fn sleep(&self, seen: &mut u64, time: Duration) -> bool {
         let mut state = self.state.lock();
-        // Stop waiting if the heartbeats have stopped or failed, because the kernel's state then never
-        // changes.
-        let is_synced = |state: &State| {
-            let up = state.up.get(name).copied().unwrap_or_default();
-            let done = |region: &Region| region.synthetic.is_in_sync(up) || region.failed;
-            state.stopping || state.mirrored.get(name).is_none_or(done)
+        self.changed.wait_while_for(&mut state, |state| state.wakeups == *seen, time);
+        *seen = state.wakeups;
+        !state.stopping
+    }
+
+    /// Blocks until the kernel has seen the event, or the state machine has postponed it.
+    fn on_event(self: &Arc<Self>, event: &Event) {
+        let Some(name) = event.region.as_ref().map(|region| region.name.to_string()) else { return };
+        if name.parse::<Uuid>().is_err() {
+            // The region is not named after a volume UUID, so no volume can use it.
+            return;
+        }
+        let node = event.node.num;
+        let is_up = event.edge == Edge::Up;
+        let is_link = matches!(event.cause, Cause::Linked(_) | Cause::Unlinked(_));
+        if is_link {
+            self.references.lock().take(&name, self.log());
+        }
+
+        let local = self.monitor.read(|engine| engine.local_node().num);
+        let began = uptime();
+        let wakeup = self.wake_after(|state| state.machine.event(began, &name, local, node, is_up, is_link));
+        self.fence_if_needed();
+        self.start_presence_thread(&name);
+
+        self.wait_until_settled(&name, began, wakeup);
+        // A restarted daemon must know every link whose call has returned.
+        self.step();
+        self.log_new_warnings();
+    }
+
+    fn wait_until_settled(&self, name: &str, began: Duration, wakeup: u64) {
+        let is_waiting = |state: &mut State| {
+            let waited = uptime() - began;
+            // A stack mounts the volume as soon as the event is complete.
+            let is_claim_outdated = state.machine.must_block_mount(name)
+                != state.blocked_mounts.contains(name)
+                && waited < SLOW_SYNC_THRESHOLD;
+            let is_settled = state.nodes_updated_for >= wakeup && state.machine.is_settled(name, waited);
+            !state.stopping && (is_claim_outdated || !is_settled)
         };
-        if self.stepped.wait_while_for(&mut state, |state| !is_synced(state), SLOW_SYNC_THRESHOLD).timed_out()
-        {
+
+        if self.changed.wait_while_for(&mut self.state.lock(), is_waiting, SLOW_SYNC_THRESHOLD).timed_out() {
             self.log().warn(&format!(
                 "region {name}: the kernel has not caught up with the tree after {} s",
                 SLOW_SYNC_THRESHOLD.as_secs()
             ));
-            self.stepped.wait_while(&mut state, |state| !is_synced(state));
+            self.changed.wait_while(&mut self.state.lock(), is_waiting);
+        }
+    }
+
+    fn watch_local_node(&self) {
+        while !self.state.lock().stopping {
+            self.fence_if_needed();
+            thread::sleep(FENCE_POLL_INTERVAL);
+        }
+    }
+
+    fn fence_if_needed(&self) {
+        let queued: Vec<_> = self.monitor.read(|engine| {
+            let down = engine.queued_events().filter(|event| event.edge == Edge::Down);
+            down.filter_map(|event| Some((event.region.as_ref()?.name.to_string(), event.node.num))).collect()
+        });
+
+        // `is_used` reads only debugfs, which does not block.
+        let state = self.state.lock();
+        let is_global = self.stack.is_global();
+        if let Some(name) =
+            state.machine.region_to_fence_for(&queued, is_global, |name| self.stack.is_used(name))
+        {
+            fence_for(name);
         }
     }
 
     fn write_heartbeats(&self) {
-        let mut state = self.state.lock();
-        while !state.stopping {
-            let State { up, mirrored, .. } = &mut *state;
-            for (name, region) in mirrored {
-                let failed = self.step(name, region, up.get(name).copied().unwrap_or_default()).err();
-                if let Some(error) = &failed {
-                    if !region.failed {
-                        self.log().warn(&format!(
-                            "region {name}: cannot write synthetic heartbeats for the kernel: {error}"
-                        ));
-                    }
-                }
-                region.failed = failed.is_some();
-            }
-            self.stepped.notify_all();
-            MutexGuard::unlocked(&mut state, || self.pin_mounted_regions());
-            self.stepped.wait_for(&mut state, STEP);
+        let mut seen = 0;
+        while self.sleep(&mut seen, STEP) {
+            self.step();
+            self.pin_mounted_regions();
+            self.log_new_warnings();
         }
     }
 
-    fn step(&self, name: &str, region: &mut Region, up: NodeSet) -> io::Result<()> {
-        let live = self.stack.live(name)?;
-        let kernel = Kernel { live, seq: region.disk.local_seq()? };
-        if region.failed {
-            region.synthetic =
-                SyntheticHeartbeat::resume(region.disk.slots()?, region.disk.local_node, kernel);
+    /// Shows the kernel's state to the state machine, and writes the heartbeats that it asks for.
+    fn step(&self) {
+        let mut mirrored = self.mirrored.lock();
+        let at = uptime();
+        // Without these facts, no death may count as delivered.
+        let (Ok(live), Ok(used)) = (self.stack.live_in_any_region(), self.stack.lock_domains()) else {
+            return;
+        };
+        let mut view = KernelView { at, live, used, regions: BTreeMap::new() };
+
+        let kernels: Vec<_> = mirrored.iter().map(|(name, region)| self.read_kernel(name, region)).collect();
+        for ((name, region), kernel) in mirrored.iter().zip(&kernels) {
+            if let (Ok(kernel), false) = (kernel, region.failed) {
+                view.regions.insert(name.clone(), kernel.live);
+            }
         }
-        for block in region.synthetic.step(unix_now(None), kernel, up) {
-            region.disk.write(&block)?;
+
+        let mut state = self.state.lock();
+        state.machine.observe(view);
+        let plans: Vec<_> =
+            mirrored.keys().map(|name| (state.machine.save(name), state.machine.heartbeats(name))).collect();
+        drop(state);
+
+        for (((name, region), kernel), (saved, peers)) in mirrored.iter_mut().zip(kernels).zip(plans) {
+            let result = kernel.and_then(|kernel| region.write(kernel, &saved, peers));
+            if let (Err(error), false) = (&result, region.failed) {
+                self.log().warn(&format!(
+                    "region {name}: cannot write synthetic heartbeats for the kernel: {error}"
+                ));
+            }
+            region.failed = result.is_err();
+        }
+        self.changed.notify_all();
+    }
+
+    fn read_kernel(&self, name: &str, region: &Region) -> io::Result<Kernel> {
+        let live = self.stack.live(name)?;
+        Ok(Kernel { live, seq: region.disk.local_seq()? })
+    }
+}
+
+impl Region {
+    fn write(&mut self, kernel: Kernel, saved: &[u8], peers: NodeSet) -> io::Result<()> {
+        if self.failed {
+            self.synthetic = SyntheticHeartbeat::resume(self.disk.slots()?, self.disk.local_node, kernel);
+        }
+
+        self.disk.save_state(saved)?;
+        for block in self.synthetic.step(unix_now(None), kernel, peers) {
+            self.disk.write(&block)?;
         }
         Ok(())
     }
+}
 
-    /// Stops the heartbeat thread, and wakes all threads that are waiting for the kernel.
-    fn stop(&self) {
-        self.state.lock().stopping = true;
-        self.stepped.notify_all();
-    }
-
-    /// Removes the mirrored regions and the cluster from the kernel. A region whose volume is mounted stays,
-    /// and so does the cluster. Such a region keeps its current state until another daemon takes it over.
-    fn tear_down(&self) {
-        let mut state = self.state.lock();
-        state.mirrored.retain(|name, region| match self.stack.remove_region(name) {
-            Ok(()) => {
-                if let Some(presence) = region.presence.take() {
-                    presence.leave();
-                }
-                false
-            }
-            Err(error) => {
-                self.log().warn(&format!(
-                    "cannot remove region {name} from the kernel, where it is no longer updated: {error}"
-                ));
-                true
-            }
-        });
-
-        if state.mirrored.is_empty() {
-            // The kernel has no regions left, so its configfs tree can be made visible again. While regions
-            // remain, that tree stays covered, because ocfs2-tools would remove them.
-            if let Err(error) = self.stack.uncover() {
-                self.log().warn(&format!(
-                    "cannot unmount {KERNEL_CLUSTER_DIR}: {}; run `umount {KERNEL_CLUSTER_DIR}`",
-                    strip_errno(&error)
-                ));
-            }
-            if let Err(error) = self.stack.clear() {
-                self.log().warn(&format!(
-                    "cannot remove the cluster from the kernel: {}; remove it from {KERNEL_CLUSTER_DIR}",
-                    strip_errno(&error)
-                ));
-            }
-        }
-    }
+fn fence_for(region: &str) -> ! {
+    // The other nodes may already be replaying this host's journal.
+    fence::self_fence_with_volume_in_use(format_args!(
+        "this node was removed from region {region} while its volume was mounted"
+    ))
 }
 
 impl MirrorHandle for Shared {
     fn stop_blocker(&self) -> Option<String> {
-        let state = self.state.lock();
-        let region = state.mirrored.keys().find(|name| self.stack.is_used(name))?;
+        let mirrored = self.mirrored.lock();
+        // With global heartbeat, a volume depends on all regions, and need not have one of its own.
+        let used = mirrored.keys().filter(|name| self.stack.is_used(name));
+        let region = used.min_by_key(|name| !self.stack.has_lock_domain(name))?;
         Some(format!("the volume of region {region} is still mounted; unmount it first"))
     }
 
@@ -546,21 +487,25 @@ impl MirrorHandle for Shared {
         self.observations.lock().regions.clone()
     }
 
-    fn pin_mounted_regions(&self) {
-        let mut state = self.state.lock();
-        for region in self.monitor.read(|engine| engine.regions_after(state.newest, REGION_BATCH_SIZE)) {
-            let name = region.name.to_string();
-            let linked = region.method == "user";
-            if name.parse::<Uuid>().is_ok() {
-                state.members(&name, linked, self.log());
-            }
-            state.newest = Some(region.id);
-        }
+    fn warnings(&self) -> Vec<String> {
+        self.current_warnings()
+    }
 
-        for (name, region) in &mut state.mirrored {
+    fn pin_mounted_regions(&self) {
+        let mut references = self.references.lock();
+        for region in self.monitor.read(|engine| engine.regions_after(references.newest, REGION_BATCH_SIZE)) {
+            let name = region.name.to_string();
+            if region.method == "user" && name.parse::<Uuid>().is_ok() {
+                references.take(&name, self.log());
+            }
+            references.newest = Some(region.id);
+        }
+        drop(references);
+
+        for (name, region) in self.mirrored.lock().iter_mut() {
             let options =
                 SubscriptionOptions { region: Some(name.as_bytes()), ..SubscriptionOptions::default() };
-            match (self.stack.is_used(name), &region.pin) {
+            match (self.stack.is_pinned(name), &region.pin) {
                 (true, None) => {
                     region.pin = in_process_consumers::register(&self.monitor, options, |_| ()).ok()
                 }

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use uo2cb_core::heartbeat::kernel_mirror::STEP;
-use uo2cb_core::{ClusterStatus, Engine, NodeNum, NodeSet, Now};
+use uo2cb_core::{ClusterStatus, NodeNum, NodeSet, Now};
 use uo2cb_protocol::{LogFields, Note, make};
 
 use super::Shared;
@@ -54,6 +54,8 @@ enum Change {
     Unmounted,
     Alive(NodeNum),
     Dead(NodeNum),
+    /// The node is no longer live in this region, but still in another.
+    Left(NodeNum),
     Recovering(NodeNum),
     Recovered(NodeNum, Duration),
 }
@@ -219,7 +221,7 @@ impl Shared {
 
     /// Updates the observed state of each mirrored region. Returns whether a recovery is in progress.
     pub(super) fn poll_regions(&self, dead: &[RecoveryNotice]) -> bool {
-        let names: Vec<_> = self.state.lock().mirrored.keys().cloned().collect();
+        let names: Vec<_> = self.mirrored.lock().keys().cloned().collect();
         let Observations { regions, unreported } = &mut *self.observations.lock();
         let mut recovering = false;
         regions.retain(|name, state| {
@@ -233,13 +235,20 @@ impl Shared {
         for name in names {
             let now = self.monitor.timestamp();
             let Ok(live) = self.stack.live(&name) else { continue };
-            let used = self.stack.is_used(&name);
+            let used = self.stack.has_lock_domain(&name);
             let applies = |dead: &&RecoveryNotice| dead.region.as_ref().is_none_or(|region| *region == name);
             let dead: Vec<_> = dead.iter().filter(applies).cloned().collect();
             let state = regions.entry(name.clone()).or_default();
             let changes = state.update(now, live, used, &dead, |prefix| has_thread(prefix, &name));
             recovering |= state.is_recovering();
-            unreported.extend(changes.into_iter().map(|(at, change)| (at, name.clone(), change)));
+            for (at, mut change) in changes {
+                if let Change::Dead(node) = change {
+                    if self.stack.live_in_any_region().is_ok_and(|live| live.contains(node)) {
+                        change = Change::Left(node);
+                    }
+                }
+                unreported.push((at, name.clone(), change));
+            }
         }
         recovering
     }
@@ -249,7 +258,7 @@ impl Shared {
         if unreported.is_empty() {
             return;
         }
-        let cluster = self.monitor.read(Engine::status_without_regions).cluster;
+        let cluster = self.cluster();
         for (at, region, change) in unreported {
             self.monitor.publish(&log_record(at, region, change, cluster.as_ref()));
         }
@@ -261,7 +270,7 @@ fn log_record(at: Duration, region: String, change: Change, cluster: Option<&Clu
         Change::Mounted => ("mounted", None, None),
         Change::Unmounted => ("unmounted", None, None),
         Change::Alive(node) => ("alive", Some(node), None),
-        Change::Dead(node) => ("dead", Some(node), None),
+        Change::Dead(node) | Change::Left(node) => ("dead", Some(node), None),
         Change::Recovering(node) => ("recovering", Some(node), None),
         Change::Recovered(node, took) => ("recovered", Some(node), Some(took)),
     };
@@ -276,6 +285,7 @@ fn log_record(at: Duration, region: String, change: Change, cluster: Option<&Clu
         Change::Unmounted => "has unmounted the volume".into(),
         Change::Alive(_) => format!("considers {named} alive"),
         Change::Dead(_) => format!("considers {named} dead"),
+        Change::Left(_) => format!("has removed {named} from this region, but still has it in another"),
         Change::Recovering(_) => format!("is recovering {named}; most I/O on the volume is blocked"),
         Change::Recovered(_, took) => {
             format!("recovered {named} in {:.1} s; I/O has resumed", took.as_secs_f64())

@@ -8,6 +8,7 @@ use rustix::fs::{FallocateFlags, MemfdFlags, fallocate, memfd_create};
 use uo2cb_blockio::{Device, DirectFile};
 use uo2cb_core::NodeNum;
 use uo2cb_core::heartbeat::disk::{Block, DecodedBlock};
+use uo2cb_core::mirror_state::MirrorState;
 use uo2cb_sys::escape::strip_errno;
 use uo2cb_sys::loop_device::{self, AttachError, LOOP_CONTROL};
 
@@ -17,6 +18,9 @@ pub(super) const SLOT_BYTES: usize = 512;
 /// The block number of the first slot. The kernel rejects a region that starts at block 0.
 pub(super) const START_BLOCK: u64 = 1;
 pub(super) const SLOT_COUNT: usize = NodeNum::LIMIT as usize;
+/// The state machine's saved state follows the slots. It thus lasts exactly as long as the kernel's region.
+const STATE_OFFSET: u64 = (START_BLOCK + SLOT_COUNT as u64) * SLOT_BYTES as u64;
+const STATE_BYTES: usize = MirrorState::MAX_SAVED_BYTES.next_multiple_of(SLOT_BYTES);
 /// Prefix of the memfd's name, by which a later daemon recognizes the disk.
 const MEMFD_PREFIX: &str = "uo2cb ";
 /// Follows `MEMFD_PREFIX` in the memfd's name if the region uses the disk heartbeat.
@@ -41,7 +45,7 @@ impl Disk {
         let memory =
             File::from(memfd_create(format!("{MEMFD_PREFIX}{disk_heartbeat}{region}"), MemfdFlags::CLOEXEC)?);
         // Allocate all pages now, so that a heartbeat write cannot fail for lack of memory.
-        let bytes = (START_BLOCK + SLOT_COUNT as u64) * SLOT_BYTES as u64;
+        let bytes = STATE_OFFSET + STATE_BYTES as u64;
         fallocate(&memory, FallocateFlags::empty(), 0, bytes)?;
         let (path, device) = attach(&memory)?;
         Self::open(&path, device, local_node)
@@ -71,6 +75,28 @@ impl Disk {
         let mut slots = Box::new(Aligned([0; SLOT_BYTES * SLOT_COUNT]));
         self.file.read_at(offset(0), &mut slots.0)?;
         Ok(slots.0.chunks(SLOT_BYTES).map(Block::decode).collect())
+    }
+
+    /// The disks of daemons up to version 0.9.0 end after the slots.
+    fn has_room_for_state(&self) -> bool {
+        self.file.info().bytes > STATE_OFFSET
+    }
+
+    pub(super) fn saved_state(&self) -> io::Result<Vec<u8>> {
+        let mut state = Box::new(Aligned([0; STATE_BYTES]));
+        if self.has_room_for_state() {
+            self.file.read_at(STATE_OFFSET, &mut state.0)?;
+        }
+        Ok(state.0.to_vec())
+    }
+
+    pub(super) fn save_state(&self, saved: &[u8]) -> io::Result<()> {
+        if self.has_room_for_state() {
+            let mut state = Box::new(Aligned([0; STATE_BYTES]));
+            state.0[..saved.len()].copy_from_slice(saved);
+            self.file.write_at(STATE_OFFSET, &state.0[..saved.len().next_multiple_of(SLOT_BYTES)])?;
+        }
+        Ok(())
     }
 
     pub(super) fn write(&self, block: &Block) -> io::Result<()> {

@@ -16,6 +16,9 @@ pub(crate) trait MirrorHandle: Send + Sync {
     fn pin_mounted_regions(&self);
 
     fn regions(&self) -> BTreeMap<String, KernelState>;
+
+    /// Describes what keeps the kernel from following the tree.
+    fn warnings(&self) -> Vec<String>;
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

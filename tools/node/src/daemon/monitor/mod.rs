@@ -250,6 +250,8 @@ impl Monitor {
             _ if source_mount.is_none() || caller.pid == 0 => None,
             Op::Store { .. } => Some(InterruptOn::AnySignal),
             Op::Rmdir { .. } => Some(InterruptOn::Death),
+            // Unlike a client, the kernel mirror has no consumer timeout.
+            Op::Symlink { .. } | Op::Unlink { .. } if self.mirror.get().is_some() => Some(InterruptOn::Death),
             _ => None,
         };
         let is_logged = self.traces
@@ -375,6 +377,9 @@ impl Monitor {
             self.enter(|state, now| {
                 // The request may have been answered in the meantime.
                 if state.pending.contains_key(&request) {
+                    if self.mirror.get().is_some() {
+                        state.engine.stop_waiting_for_consumers(request);
+                    }
                     state.engine.handle(now, Input::Cancel(request));
                 }
             });

@@ -54,6 +54,7 @@ pub(crate) fn status(monitor: &Monitor, about: About) -> protocol::Status {
         heartbeat_mode: method.map(str::to_owned),
         hidden,
         kernel,
+        kernel_warnings: monitor.kernel_mirror().map(|mirror| mirror.warnings()),
         last_fence: last_fence(monitor),
         log: monitor.log.location(),
         mounts,

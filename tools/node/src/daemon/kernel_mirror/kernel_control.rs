@@ -1,0 +1,172 @@
+//! Carries out the state machine's tasks in the kernel's configfs tree. Starting a region blocks for seconds.
+
+use std::io;
+use std::time::Duration;
+
+use uo2cb_core::heartbeat::kernel_mirror::{Kernel, STEP, SyntheticHeartbeat};
+use uo2cb_core::mirror_state::KernelTask;
+use uo2cb_core::{ClusterStatus, NodeNum, NodeSet, View};
+use uo2cb_sys::escape::strip_errno;
+
+use super::private_disk::Disk;
+use super::{KERNEL_CLUSTER_DIR, Region, Shared, fence_for};
+use crate::daemon::in_process_tree::Tree;
+
+/// How long a stopping daemon waits for its final markers. A write never returns if the disk hangs.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Shared {
+    pub(super) fn control_kernel(&self) {
+        let mut seen = 0;
+        let mut nodes_in_kernel = None;
+        while self.sleep(&mut seen, STEP) {
+            let cluster = self.cluster();
+            if cluster != nodes_in_kernel || !self.state.lock().node_errors.is_empty() {
+                if let Some(cluster) = &cluster {
+                    self.update_nodes(cluster);
+                }
+                nodes_in_kernel.clone_from(&cluster);
+            }
+
+            let mut state = self.state.lock();
+            state.nodes_updated_for = seen;
+            self.changed.notify_all();
+            let Some((name, task)) = state.machine.kernel_task() else { continue };
+            drop(state);
+
+            let result = match task {
+                KernelTask::Start { local, has_markers } => {
+                    self.start_region(cluster, &name, local, has_markers)
+                }
+                KernelTask::Stop => Ok(()),
+            };
+            if task == KernelTask::Stop || result.is_err() {
+                self.remove_region(&name);
+            }
+            self.step();
+            let result = result.map_err(|error| strip_errno(&error));
+            self.wake_after(|state| state.machine.kernel_task_done(&name, result));
+        }
+    }
+
+    /// Gives the kernel the nodes of the tree. Returns the nodes that it now has.
+    fn update_nodes(&self, cluster: &ClusterStatus) -> NodeSet {
+        let result = self.stack.live_in_any_region().and_then(|mut in_use| {
+            for region in self.mirrored.lock().values() {
+                in_use.extend(&region.synthetic.beating_peers());
+            }
+            self.stack.update_nodes(cluster, in_use)
+        });
+        let (configured, errors) = result.unwrap_or_else(|error| (NodeSet::EMPTY, vec![error]));
+
+        let mut state = self.state.lock();
+        state.machine.set_configured(configured);
+        state.node_errors = errors.iter().map(strip_errno).collect();
+        configured
+    }
+
+    /// Creates and starts a region in the kernel. Also creates the cluster if the kernel does not have it yet.
+    fn start_region(
+        &self,
+        cluster: Option<ClusterStatus>,
+        name: &str,
+        local_node: NodeNum,
+        has_markers: bool,
+    ) -> io::Result<()> {
+        let cluster = cluster.ok_or_else(|| io::Error::other("the tree has no cluster"))?;
+        // Copy the heartbeat mode (`local` or `global`) to the kernel. The kernel's mode must match the mode
+        // that the volume was formatted for. It has no effect on which nodes the kernel considers alive. The
+        // read fails with the user heartbeat, which has no `mode` attribute.
+        let mode =
+            Tree::new(&self.monitor, View::Config).read(format!("cluster/{}/heartbeat/mode", cluster.name));
+        self.stack.set_up(&cluster, mode.ok().as_deref())?;
+
+        // The kernel would replay the journal of a member that it does not know.
+        let configured = self.update_nodes(&cluster);
+        let state = self.state.lock();
+        let members = state.machine.linked_peers(name);
+        if let Some(node) = members.iter().chain([local_node]).find(|node| !configured.contains(*node)) {
+            let why = state.node_errors.first().map_or("it is not configured", String::as_str);
+            return Err(io::Error::other(format!("the kernel lacks node {node}: {why}")));
+        }
+        drop(state);
+
+        let disk = Disk::new(name, local_node, !has_markers)?;
+        let device = disk.device.try_clone()?;
+        let synthetic = SyntheticHeartbeat::resume([], local_node, Kernel::default());
+        let guard =
+            if !has_markers && self.reboots { Some(self.stack.guard(name, self.log())?) } else { None };
+
+        self.stack.create_region(name)?;
+        let region = Region { disk, synthetic, pin: None, failed: false, _guard: guard };
+        self.mirrored.lock().insert(name.to_owned(), region);
+
+        // Blocks until the region is steady. Meanwhile, the kernel sees the other nodes come up.
+        self.stack.start_region(name, &device)
+    }
+
+    /// Removes a region from the kernel, and the cluster with its last region.
+    fn remove_region(&self, name: &str) {
+        let region = self.mirrored.lock().remove(name);
+        match self.stack.remove_region(name) {
+            // A mount has begun since the last check.
+            Err(error) if error.raw_os_error() == Some(libc::EBUSY) => fence_for(name),
+            Err(error) => {
+                self.log()
+                    .warn(&format!("cannot remove region {name} from the kernel: {}", strip_errno(&error)));
+            }
+            Ok(()) => {}
+        }
+        drop(region);
+
+        if self.mirrored.lock().is_empty() {
+            self.remove_cluster();
+        }
+    }
+
+    fn remove_cluster(&self) {
+        if let Err(error) = self.stack.clear() {
+            self.log().warn(&format!(
+                "cannot remove the cluster from the kernel: {}; remove it from {KERNEL_CLUSTER_DIR}",
+                strip_errno(&error)
+            ));
+        }
+    }
+
+    /// Removes the mirrored regions and the cluster from the kernel. A region whose volume is mounted stays,
+    /// and so does the cluster. Such a region keeps its current state until another daemon takes it over.
+    pub(super) fn tear_down(&self) {
+        let mut kept = Vec::new();
+        let regions = std::mem::take(&mut *self.mirrored.lock());
+        for name in regions.keys() {
+            let busy = || Err(io::Error::from_raw_os_error(libc::EBUSY));
+            if let Err(error) = if self.stack.is_used(name) { busy() } else { self.stack.remove_region(name) }
+            {
+                self.log().warn(&format!(
+                    "cannot remove region {name} from the kernel, where it is no longer updated: {error}"
+                ));
+                kept.push(name.clone());
+            }
+        }
+
+        self.wake_after(|state| state.machine.shut_down(&kept));
+        let is_writing = |state: &mut super::State| !state.presence_threads.is_empty();
+        if self.changed.wait_while_for(&mut self.state.lock(), is_writing, LEAVE_TIMEOUT).timed_out() {
+            self.log().warn(
+                "timed out marking this node as gone on a volume; other nodes may have to link it to join",
+            );
+        }
+
+        if kept.is_empty() {
+            // The kernel has no regions left, so its configfs tree can be made visible again. While regions
+            // remain, that tree stays covered, because ocfs2-tools would remove them.
+            if let Err(error) = self.stack.uncover() {
+                self.log().warn(&format!(
+                    "cannot unmount {KERNEL_CLUSTER_DIR}: {}; run `umount {KERNEL_CLUSTER_DIR}`",
+                    strip_errno(&error)
+                ));
+            }
+            self.remove_cluster();
+        }
+    }
+}

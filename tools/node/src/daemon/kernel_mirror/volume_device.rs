@@ -1,0 +1,192 @@
+//! Finds the block device of an OCFS2 volume, and accesses its heartbeat area for as long as the volume is there.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use uo2cb_blockio::{Device as _, DirectFile, read_any};
+use uo2cb_core::NodeNum;
+use uo2cb_core::mirror_state::Marker;
+use uo2cb_core::ocfs2::{Area, AreaError, Uuid, heartbeat_area, volume_uuid};
+use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::fast_clock::unix_now;
+
+use super::private_disk::Aligned;
+use crate::error::with_context;
+
+const BLOCK_DEVICES_DIR: &str = "/sys/class/block";
+/// Has a directory for each device with a mounted volume, whatever the mount namespace.
+const MOUNTED_DEVICES_DIR: &str = "/sys/fs/ocfs2";
+const MAX_SECTOR_BYTES: usize = 4096;
+
+/// Returns the device that the sysfs directory `entry` stands for, if it has the volume.
+fn device_with(volume: Uuid, entry: &fs::DirEntry) -> Option<PathBuf> {
+    let path = Path::new("/dev").join(entry.file_name().to_string_lossy().replace('!', "/"));
+    let device = DirectFile::open_to_read(&path).ok()?;
+    (volume_uuid(|offset, into| read_any(&device, offset, into)) == Ok(volume)).then_some(path)
+}
+
+/// Returns this host's writable block devices that have the volume.
+pub(super) fn find(volume: Uuid) -> io::Result<Vec<PathBuf>> {
+    let mut paths = Vec::new();
+    for disk in fs::read_dir(BLOCK_DEVICES_DIR)?.flatten() {
+        let is_set = |file| fs::read_to_string(disk.path().join(file)).is_ok_and(|text| text.trim() == "1");
+        // Skip a disk that is part of another device, such as a RAID. Writes must go through that device.
+        let is_part =
+            fs::read_dir(disk.path().join("holders")).is_ok_and(|mut holders| holders.next().is_some());
+        // The caller has already asked for a mount of this volume. The disk of another one may hang.
+        let is_mounted = Path::new(MOUNTED_DEVICES_DIR).join(disk.file_name()).is_dir();
+        if !is_part && !is_mounted && !is_set("ro") && !is_set("dm/suspended") {
+            paths.extend(device_with(volume, &disk));
+        }
+    }
+    paths.sort();
+    Ok(paths)
+}
+
+/// Returns the device from which the volume is mounted.
+pub(super) fn find_mounted(volume: Uuid) -> Option<PathBuf> {
+    fs::read_dir(MOUNTED_DEVICES_DIR).ok()?.flatten().find_map(|entry| device_with(volume, &entry))
+}
+
+/// Opens a block device exclusively, so that it cannot be mounted.
+pub(super) fn claim(path: &Path) -> io::Result<File> {
+    File::options().read(true).custom_flags(libc::O_EXCL).open(path)
+}
+
+/// What a new file system on the device would change.
+#[derive(PartialEq)]
+struct Format {
+    area: Area,
+    /// The constant blocks before the superblock. Some programs, such as mkswap, overwrite only those.
+    header: Vec<u8>,
+}
+
+impl Format {
+    fn read(device: &DirectFile) -> Result<Self, AreaError<rustix::io::Errno>> {
+        let area = heartbeat_area(|offset, into| read_any(device, offset, into))?;
+        let mut header = vec![0; 2 * area.block_size as usize];
+        read_any(device, 0, &mut header).map_err(AreaError::Read)?;
+        Ok(Self { area, header })
+    }
+}
+
+pub(super) struct VolumeDevice {
+    path: PathBuf,
+    device: DirectFile,
+    format: Format,
+}
+
+impl VolumeDevice {
+    /// Opens the first of `paths`. Fails unless all of them lead to the same disk.
+    pub(super) fn choose(paths: &[PathBuf], volume: Uuid, local: NodeNum) -> io::Result<Self> {
+        let open = |path: &PathBuf| {
+            Self::open(path, volume).map_err(|error| with_context(escape_path(path), &error))
+        };
+        let missing =
+            "the volume was not found on any writable block device; attach it, then link this node again";
+        let (first, others) = paths.split_first().ok_or_else(|| io::Error::other(missing))?;
+
+        let chosen = open(first)?;
+        chosen.slot_offset(local)?;
+        for other in others {
+            if !chosen.is_same_disk(&open(other)?, local)? {
+                return Err(io::Error::other(format!(
+                    "{} and {} are different disks with this volume's UUID; detach the copy or make it read-only, \
+                     then link this node again",
+                    escape_path(first),
+                    escape_path(other)
+                )));
+            }
+        }
+        Ok(chosen)
+    }
+
+    fn open(path: &Path, volume: Uuid) -> io::Result<Self> {
+        let device = DirectFile::open(path, true).map_err(|error| io::Error::other(error.to_string()))?;
+        let format = Format::read(&device).map_err(|error| io::Error::other(error.to_string()))?;
+        if format.area.uuid != volume.0 {
+            return Err(io::Error::other("the device no longer has this volume"));
+        }
+        if device.info().sector_bytes as usize > MAX_SECTOR_BYTES {
+            return Err(io::Error::other(format!("the sector size exceeds {MAX_SECTOR_BYTES} bytes")));
+        }
+        Ok(Self { path: path.to_owned(), device, format })
+    }
+
+    pub(super) fn is_mounted(&self) -> bool {
+        Path::new(MOUNTED_DEVICES_DIR).join(&self.device.info().name).is_dir()
+    }
+
+    /// Tests whether a write to this device appears on `other`, because not every disk has an identifier. Only
+    /// unused bytes of the local node's slot change, and they are restored.
+    fn is_same_disk(&self, other: &Self, local: NodeNum) -> io::Result<bool> {
+        let offset = self.slot_offset(local)?;
+        let original = self.read_bytes(offset, self.sector())?;
+        let mut tagged = original.clone();
+        Marker::tag(&mut tagged, unix_now(None).as_nanos() as u64);
+
+        self.write_slot(local, &tagged)?;
+        let found = other.read_bytes(offset, tagged.len());
+        self.write_slot(local, &original)?;
+        Ok(found? == tagged)
+    }
+
+    fn sector(&self) -> usize {
+        self.device.info().sector_bytes as usize
+    }
+
+    fn slot_count(&self) -> usize {
+        self.format.area.slots(self.device.info().sector_bytes).1 as usize
+    }
+
+    fn slot_offset(&self, node: NodeNum) -> io::Result<u64> {
+        let count = self.slot_count();
+        if usize::from(node.get()) >= count {
+            return Err(self
+                .error(format!("the heartbeat area has only {count} slots; use a node number below that")));
+        }
+        Ok(self.format.area.offset + u64::from(node.get()) * self.sector() as u64)
+    }
+
+    fn error(&self, why: impl std::fmt::Display) -> io::Error {
+        io::Error::other(format!("{}: {why}", escape_path(&self.path)))
+    }
+
+    fn read_bytes(&self, offset: u64, length: usize) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; length];
+        let count = read_any(&self.device, offset, &mut bytes).map_err(|errno| self.error(errno))?;
+        if count == length { Ok(bytes) } else { Err(self.error("the device ends within the heartbeat area")) }
+    }
+
+    /// Reads all slots, and then checks that they still belong to the volume. Write only directly after this call.
+    pub(super) fn read(&self) -> io::Result<Vec<Marker>> {
+        let bytes = self.read_bytes(self.format.area.offset, self.slot_count() * self.sector())?;
+        match Format::read(&self.device) {
+            Ok(format) if format == self.format => {
+                Ok(bytes.chunks(self.sector()).map(Marker::decode).collect())
+            }
+            Err(AreaError::Read(errno)) => Err(self.error(errno)),
+            Ok(_) | Err(_) => {
+                Err(self.error("the device has been formatted again; unlink this node from the region"))
+            }
+        }
+    }
+
+    pub(super) fn write(&self, node: NodeNum, marker: &Marker) -> io::Result<()> {
+        let mut slot = vec![0; self.sector()];
+        marker.encode(node, &mut slot);
+        self.write_slot(node, &slot)
+    }
+
+    fn write_slot(&self, node: NodeNum, slot: &[u8]) -> io::Result<()> {
+        let mut buffer = Aligned([0; MAX_SECTOR_BYTES]);
+        let aligned = &mut buffer.0[..slot.len()];
+        aligned.copy_from_slice(slot);
+
+        let written =
+            self.device.write_at(self.slot_offset(node)?, aligned).map_err(|errno| self.error(errno))?;
+        if written == slot.len() { Ok(()) } else { Err(self.error("short write")) }
+    }
+}

@@ -1,0 +1,75 @@
+//! Tells the user why the kernel does not follow the tree.
+
+use std::fs;
+
+use uo2cb_core::mirror_state::Obstacle;
+use uo2cb_core::{ClusterStatus, NodeNum};
+
+use super::Shared;
+
+impl Shared {
+    pub(super) fn current_warnings(&self) -> Vec<String> {
+        let state = self.state.lock();
+        let obstacles = state.machine.obstacles();
+        let errors = state.node_errors.iter();
+        let mut warnings: Vec<_> =
+            errors.map(|why| format!("cannot update the kernel's nodes: {why}")).collect();
+        drop(state);
+
+        if !obstacles.is_empty() {
+            let cluster = self.cluster();
+            warnings.extend(
+                obstacles.iter().map(|(region, obstacle)| describe(region, obstacle, cluster.as_ref())),
+            );
+        }
+        warnings
+    }
+
+    pub(super) fn log_new_warnings(&self) {
+        let mut logged = self.logged_warnings.lock();
+        let warnings = self.current_warnings();
+        for line in warnings.iter().filter(|line| !logged.contains(line)) {
+            self.log().warn(line);
+            // Also write to the kernel log, because mount.ocfs2 refers the user to dmesg when a mount fails.
+            let _ = fs::write("/dev/kmsg", format!("<4>uo2cb: {line}\n"));
+        }
+        *logged = warnings;
+    }
+}
+
+fn describe(region: &str, obstacle: &Obstacle, cluster: Option<&ClusterStatus>) -> String {
+    let name = |num: NodeNum| {
+        let node = cluster.and_then(|cluster| cluster.nodes.iter().find(|node| node.num == Some(num)));
+        node.map_or_else(|| format!("node {num}"), |node| node.name.to_string())
+    };
+
+    let why = match obstacle {
+        Obstacle::PendingDeath(node, regions) => {
+            let node = name(*node);
+            let links: Vec<_> = regions.iter().map(|other| format!("{other}/{node}")).collect();
+            return format!(
+                "region {region}: the kernel cannot recover {node}, because these links keep it alive: {}; remove \
+                 each link once {node} is dead or has left that region",
+                links.join(", ")
+            );
+        }
+        Obstacle::Unacknowledged(nodes) => format!(
+            "waiting until the kernel on {} has recovered this node's crash; `uo2cb status` there names the links \
+             that prevent it",
+            nodes.iter().map(name).collect::<Vec<_>>().join(", ")
+        ),
+        Obstacle::UnlinkedUser(node) => {
+            format!(
+                "node {node} is using the volume but is not linked on this node; link it, or let it leave"
+            )
+        }
+        Obstacle::UnlinkedKernel(node) => format!(
+            "node {node} has not left the volume and its kernel still responds; link it, or let it rejoin and leave \
+             cleanly"
+        ),
+        Obstacle::DuplicateNumber(node) => format!("another host is using the volume as node {node}"),
+        Obstacle::SilentDisk => "waiting for a block device that does not respond".into(),
+        Obstacle::Failed(why) => why.clone(),
+    };
+    format!("cannot mirror region {region} into the kernel: {why}")
+}
