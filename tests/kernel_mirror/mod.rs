@@ -1,19 +1,69 @@
 //! Tests `uo2cb mount --kernel` with real OCFS2. Two guests with unmodified kernels and tools mount one
 //! volume, and the symlinks in the uo2cb tree alone determine which nodes are alive.
 //!
-//! The scenarios are in `kernel_mirror.scenario`. By default, the `user` and `disk` scenarios run.
+//! The scenarios are in `kernel_mirror.scenario`. By default, the `user`, `disk` and `host` scenarios run.
 //! `UO2CB_SCENARIOS=leaves=20` instead makes each node leave cleanly 20 times. `UO2CB_SCENARIOS=global` runs
 //! the disk heartbeat scenario with one region for all volumes.
 
-use std::path::Path;
+mod random_steps;
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
 
 use uo2cb_tests::daemon_guest::DaemonGuest;
-use uo2cb_tests::guest::{self, Builder, Guest, Program};
+use uo2cb_tests::guest::{self, Builder, Error, Guest, Program};
 use uo2cb_tests::nodes::cluster::Cluster;
+use uo2cb_tests::scenario::Target;
 use uo2cb_tests::{host_programs, ocfs2_volume, parallel, scenario};
 
 const SCRIPT: &str = include_str!("kernel_mirror.scenario");
 const TOOLS: [&str; 5] = ["mount.ocfs2", "ocfs2_hb_ctl", "tunefs.ocfs2", "fsck.ocfs2", "mounted.ocfs2"];
+const GLOBAL: [&str; 3] = ["--cluster-stack=o2cb", "--cluster-name=c", "--global-heartbeat"];
+
+/// Creates a disk with volumes that a guest can attach as loop devices. Volume N starts at N times 64 MiB, and its UUID
+/// consists of the digit N. Volumes 1 to 4 have global heartbeat. Volume 6 has the UUID of volume 5.
+fn make_spare_volumes(dir: &Path) -> Result<PathBuf, Error> {
+    let path = dir.join("spare");
+    let disk = File::create(&path)?;
+    for number in 1..=6_u64 {
+        let uuid = number.min(5).to_string().repeat(32);
+        let options = if number <= 4 { &GLOBAL[..] } else { &[] };
+        ocfs2_volume::make(&dir.join("volume"), &[options, &["-U", &uuid]].concat())?;
+        disk.write_all_at(&fs::read(dir.join("volume"))?, number << 26)?;
+    }
+    Ok(path)
+}
+
+fn guest_programs() -> Result<Vec<Program>, Error> {
+    let mut programs = vec![Program::read(&host_programs::test_binary("writer")?, "writer")?];
+    for tool in TOOLS {
+        programs.push(Program::read(&Path::new("/sbin").join(tool), tool)?);
+    }
+    Ok(programs)
+}
+
+/// Boots a guest that is ready to mount OCFS2 volumes.
+fn boot(
+    cluster: &Cluster,
+    node: &str,
+    disks: &[PathBuf],
+    uo2cb: &Program,
+    programs: &[Program],
+) -> Result<Box<dyn Target>, Error> {
+    let modules = ["loop", "ocfs2_dlmfs", "ocfs2", "ocfs2_stack_o2cb"];
+    let guest = modules.into_iter().fold(Guest::builder(), Builder::module);
+    let guest = disks.iter().fold(guest, Builder::disk);
+    let guest = programs.iter().fold(guest, Builder::program);
+    let guest = cluster.switch.guest(scenario::number(node)?, guest)?;
+    let guest = guest
+        .setup("mkdir -p /mnt /etc /sbin /dlm; mount -t ocfs2_dlmfs dlm /dlm; ln -s /proc/mounts /etc/mtab")
+        .setup("ln -s /bin/ocfs2_hb_ctl /sbin/; echo o2cb > /sys/fs/ocfs2/cluster_stack; dmesg -n 7");
+    let names =
+        "c=/sys/kernel/config/cluster/c; r=$c/heartbeat/UUID live=/sys/kernel/debug/o2hb/UUID/livenodes";
+    let names = format!("hostname {node}; {}", names.replace("UUID", &cluster.region.name));
+    DaemonGuest::boot(uo2cb, guest, &names)
+}
 
 #[test]
 #[ignore = "vm tier: needs QEMU"]
@@ -29,31 +79,21 @@ fn scenarios() {
             ("global", selectors.iter().any(|selector| selector == "global"), "play global".into()),
             ("user", selectors.is_empty(), "play user".into()),
             ("disk", selectors.is_empty(), "play disk".into()),
+            ("host", selectors.is_empty() || selectors.contains(&"host".into()), "play host".into()),
         ];
 
         let uo2cb_inside = &Program::read(uo2cb, "uo2cb")?;
-        let mut programs = vec![Program::read(&host_programs::test_binary("writer")?, "writer")?];
-        for tool in TOOLS {
-            programs.push(Program::read(&Path::new("/sbin").join(tool), tool)?);
-        }
+        let programs = guest_programs()?;
 
         let run = |name: &str, steps: &str| {
-            let global = ["--cluster-stack=o2cb", "--cluster-name=c", "--global-heartbeat"];
-            let options = if name == "global" { &global[..] } else { &[] };
+            let options = if name == "global" { &GLOBAL[..] } else { &[] };
             let cluster = Cluster::with_image(uo2cb, [1, 2], |image| ocfs2_volume::make(image, options))?;
+            let mut disks = vec![cluster.image()];
+            if name == "host" {
+                disks.push(make_spare_volumes(cluster.dir())?);
+            }
 
-            let boot = |node: &str, _: &str| {
-                let modules = ["loop", "ocfs2_dlmfs", "ocfs2", "ocfs2_stack_o2cb"];
-                let guest = modules.into_iter().fold(Guest::builder().disk(cluster.image()), Builder::module);
-                let guest = programs.iter().fold(guest, Builder::program);
-                let guest = cluster.switch.guest(scenario::number(node)?, guest)?;
-                let guest = guest
-                    .setup("mkdir -p /mnt /etc /sbin /dlm; mount -t ocfs2_dlmfs dlm /dlm; ln -s /proc/mounts /etc/mtab")
-                    .setup("ln -s /bin/ocfs2_hb_ctl /sbin/; echo o2cb > /sys/fs/ocfs2/cluster_stack; dmesg -n 7");
-                let names = "c=/sys/kernel/config/cluster/c; r=$c/heartbeat/UUID live=/sys/kernel/debug/o2hb/UUID/livenodes";
-                let names = format!("hostname {node}; {}", names.replace("UUID", &cluster.region.name));
-                DaemonGuest::boot(uo2cb_inside, guest, &names)
-            };
+            let boot = |node: &str, _: &str| boot(&cluster, node, &disks, uo2cb_inside, &programs);
             scenario::run_script(name, SCRIPT, steps, &cluster, &boot)
         };
 

@@ -6,9 +6,13 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write as _, stdout};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use rustix::fs::{FlockOperation, flock};
+
+const APPEND_PAUSE: Duration = Duration::from_millis(500);
 /// How many files each writer keeps at a time.
 const MAX_FILES: u64 = 16;
 
@@ -20,8 +24,26 @@ pub fn main(arguments: impl Iterator<Item = String>) -> io::Result<()> {
     match args[..] {
         ["write", dir, name, pause] => Files::new(dir, name).write(Duration::from_millis(number(pause)?)),
         ["check", dir, name, last] => Files::new(dir, name).check(number(last)?),
-        _ => Err(io::Error::other("write DIR NAME PAUSE, or check DIR NAME LAST")),
+        ["append", file, name, count] => append(file, name, number(count)?),
+        _ => Err(io::Error::other("write DIR NAME PAUSE, check DIR NAME LAST, or append FILE NAME COUNT")),
     }
+}
+
+/// Appends numbered lines to a file that other nodes also append to, and prints each line once it is durable.
+fn append(path: &str, name: &str, count: u64) -> io::Result<()> {
+    for number in 0..count {
+        let record = format!("{name}-{number}\n");
+        // O_APPEND is not safe on OCFS2, which reads the size before it takes the cluster lock.
+        let file = File::options().write(true).open(path)?;
+        flock(&file, FlockOperation::LockExclusive)?;
+        file.write_all_at(record.as_bytes(), file.metadata()?.len())?;
+        file.sync_all()?;
+        drop(file);
+
+        stdout().write_all(format!("durable {record}").as_bytes())?;
+        std::thread::sleep(APPEND_PAUSE);
+    }
+    Ok(())
 }
 
 /// The files of one writer. All writers share a directory, so that they contend for its cluster locks.

@@ -3,6 +3,8 @@
 //!
 //! `writer check DIR NAME LAST` verifies the files of the writer NAME. LAST is the last file number that this
 //! writer printed.
+//!
+//! `writer append FILE NAME COUNT` appends COUNT lines to FILE under a lock, and prints each once it is durable.
 
 use std::process::ExitCode;
 
