@@ -45,8 +45,6 @@ const MARKER_WAIT: Duration = Duration::from_secs(2);
 /// A node cannot mount a volume sooner than this after its first marker, because its kernel must first start the
 /// region. An older read of the markers therefore does not show that a node is no user.
 const MAX_MARKER_AGE: Duration = PERIOD.saturating_mul(2);
-/// The number of global regions that the kernel keeps for a mounted volume (`O2HB_PIN_CUT_OFF`).
-const PINNED_GLOBAL_REGIONS: usize = 3;
 const SAVED_MAGIC: &[u8] = b"uo2s";
 
 /// The kernel's state at one time.
@@ -127,7 +125,7 @@ struct Region {
     /// The local node's slot. Before the join, another host or an earlier boot may have written it.
     own_slot: Peer,
     peers: BTreeMap<NodeNum, Peer>,
-    /// The time of the last link of the local node.
+    /// The time of the last link, which may start or continue the join.
     linked_at: Duration,
     /// The start of the last read of the markers.
     read_at: Option<Duration>,
@@ -170,7 +168,12 @@ impl Region {
             // Without reads, the knowledge about the volume becomes stale.
             self.read_at = None;
             for peer in self.peers.values_mut() {
-                *peer = Peer { is_linked: peer.is_linked, is_link_new: peer.is_link_new, ..Peer::default() };
+                *peer = Peer {
+                    is_linked: peer.is_linked,
+                    linked_at: peer.linked_at,
+                    is_link_new: peer.is_link_new,
+                    ..Peer::default()
+                };
             }
         }
     }
@@ -245,6 +248,8 @@ impl MirrorState {
         }
 
         if is_up {
+            peer.linked_at = now;
+            region.linked_at = now;
             region.failure = None;
             region.follow_local_link();
         }
@@ -319,8 +324,8 @@ impl MirrorState {
         }
 
         let is_read_recent = region.read_at.is_some_and(|at| at + MAX_MARKER_AGE >= self.kernel.at);
-        let is_held_back =
-            peer.is_link_new && is_read_recent && !peer.is_user() && self.is_death_pending(node);
+        let is_link_new = peer.is_link_new || peer.dead_by.is_some_and(|dead_by| dead_by < peer.linked_at);
+        let is_held_back = is_link_new && is_read_recent && !peer.is_user() && self.is_death_pending(node);
         !is_held_back && (self.configured.contains(node) || self.kernel.live.contains(node))
     }
 
@@ -403,7 +408,8 @@ impl MirrorState {
             Phase::Outside => true,
             Phase::Inspecting | Phase::Announcing => {
                 // A refusal often needs another link, which this event would block.
-                region.refusal().is_some() || waited >= JOIN_WAIT
+                region.refusal().is_some()
+                    || waited.max(self.kernel.at.saturating_sub(region.linked_at)) >= JOIN_WAIT
             }
             Phase::Starting | Phase::Stopping => false,
             Phase::Joined if !region.is_ready => false,
@@ -432,12 +438,14 @@ impl MirrorState {
     /// Returns a region for which the host must self-fence, because other nodes may be replaying its journal.
     ///
     /// `queued` has the region and the node of each down event that is not complete. `is_used` tells
-    /// whether a file system depends on a region now.
+    /// whether a file system depends on a region now. With the global heartbeat, it depends on the regions that the
+    /// kernel has pinned, and on at least one.
     pub fn region_to_fence_for(
         &self,
         queued: &[(String, NodeNum)],
         is_global: bool,
         is_used: impl Fn(&str) -> bool,
+        is_pinned: impl Fn(&str) -> bool,
     ) -> Option<&str> {
         let mirrored = self
             .regions
@@ -447,10 +455,12 @@ impl MirrorState {
             let is_queued = queued.iter().any(|(other, node)| other == *name && Some(*node) == region.local);
             region.is_local_up && region.phase != Phase::Stopping && !is_queued
         });
-        if is_global && kept.len() >= PINNED_GLOBAL_REGIONS {
-            return None;
+
+        let mut lost = lost.into_iter().map(|(name, _)| name.as_str());
+        if is_global && !kept.is_empty() {
+            return lost.find(|name| is_pinned(name));
         }
-        lost.into_iter().map(|(name, _)| name.as_str()).find(|name| is_used(name))
+        lost.find(|name| is_used(name))
     }
 
     /// Returns what keeps the kernel from following the tree, with the region concerned.

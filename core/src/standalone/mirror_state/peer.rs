@@ -8,6 +8,7 @@ use super::marker::{Marker, little_endian};
 #[derive(Clone, Debug, Default)]
 pub(super) struct Peer {
     pub(super) is_linked: bool,
+    pub(super) linked_at: Duration,
     /// Whether a link stands for a later incarnation than the one that the kernel has. That is so after an unlink,
     /// and for a link that was created while a death was pending.
     pub(super) is_link_new: bool,
@@ -36,7 +37,7 @@ pub(super) enum SignOfLife {
 
 impl Peer {
     /// The size of the result of [`save`](Self::save).
-    pub(super) const SAVED_BYTES: usize = 40;
+    pub(super) const SAVED_BYTES: usize = 48;
 
     /// Whether the node may have the volume mounted.
     pub(super) fn is_user(&self) -> bool {
@@ -96,6 +97,7 @@ impl Peer {
             nanos(self.unlinked_at),
             nanos(self.dead_by),
             nanos(Some(self.absent_at)),
+            nanos(Some(self.linked_at)),
         ];
         for (field, number) in bytes[8..].chunks_exact_mut(8).zip(numbers) {
             field.copy_from_slice(&number.to_le_bytes());
@@ -114,6 +116,7 @@ impl Peer {
             unlinked_at: time(16),
             dead_by: time(24),
             absent_at: time(32).unwrap_or_default(),
+            linked_at: time(40).unwrap_or_default(),
             ..Self::default()
         }
     }

@@ -210,15 +210,17 @@ impl MirrorState {
         let Some((boot, booted_by)) = marker.boot().zip(booted_by) else { return };
         let is_current_boot = is_written && previous_read.is_some_and(|at| at + MAX_MARKER_AGE >= read.ended);
         for other in self.regions.values_mut().filter_map(|region| region.peers.get_mut(&node)) {
-            match (other.marker.boot(), death) {
-                (Some(other_boot), _) if other_boot != boot && is_current_boot => other.died_by(booted_by),
-                // An unlink can be late, so this conclusion only delays the node's return, and never clears a marker.
-                (Some(other_boot), Some(at)) if other_boot == boot && !marker.is_waiting() => {
-                    if other.absent_at < self.kernel.at.min(at) {
-                        other.died_by(at);
-                    }
-                }
-                _ => {}
+            let Some(other_boot) = other.marker.boot() else { continue };
+            if other_boot != boot && is_current_boot {
+                other.died_by(booted_by);
+            }
+
+            // An unlink can be late, so it counts only for the volumes that the node may be blocking.
+            let is_same_incarnation = other_boot == boot && !marker.is_waiting();
+            if let Some(at) =
+                death.filter(|at| is_same_incarnation && other.absent_at < self.kernel.at.min(*at))
+            {
+                other.died_by(at);
             }
         }
     }
@@ -277,15 +279,18 @@ impl MirrorState {
         Some(writes)
     }
 
-    /// The nodes that delay the join of a region although their markers have stopped. Such a node has crashed, or only
+    /// The nodes whose markers have stopped, and still delay a join or a recovery. Such a node has crashed, or only
     /// its daemon has. Report a connection attempt to each with [`probed`](Self::probed).
     pub fn nodes_to_probe(&self, name: &str) -> NodeSet {
-        let Some(region) = self.regions.get(name).filter(|region| region.phase == Phase::Inspecting) else {
-            return NodeSet::EMPTY;
-        };
+        let Some(region) = self.regions.get(name) else { return NodeSet::EMPTY };
 
         let mut delaying = region.unlinked_users();
-        delaying.extend(&region.survivors_to_await(self.boot));
+        if region.phase == Phase::Inspecting {
+            delaying.extend(&region.survivors_to_await(self.boot));
+        } else {
+            delaying = delaying.iter().filter(|node| self.keeps_alive(region, *node)).collect();
+        }
+
         let quiet = region.nodes(|peer| region.read_at >= Some(peer.quiet_since + INACTIVITY_TIMEOUT));
         quiet.iter().filter(|node| delaying.contains(*node)).collect()
     }

@@ -188,7 +188,7 @@ fn a_marker_is_a_valid_heartbeat_block_for_earlier_versions() {
 }
 
 #[test]
-fn a_mounted_volume_needs_three_of_four_global_regions() {
+fn a_mounted_volume_needs_its_pinned_global_regions_and_at_least_one() {
     let mut state = MirrorState::new(1);
     let names = ["A", "B", "C", "D"].map(|name| (String::from(name), num(0)));
     for (name, _) in &names {
@@ -196,7 +196,8 @@ fn a_mounted_volume_needs_three_of_four_global_regions() {
         state.kernel_task_done(name, Ok(()));
     }
 
-    assert_eq!(state.region_to_fence_for(&names[..1], true, |_| true), None);
-    assert_eq!(state.region_to_fence_for(&names[..2], true, |_| true), Some("A"));
-    assert_eq!(state.region_to_fence_for(&names, true, |_| false), None);
+    assert_eq!(state.region_to_fence_for(&names[..3], true, |_| true, |name| name == "D"), None);
+    assert_eq!(state.region_to_fence_for(&names[..2], true, |_| true, |name| name == "B"), Some("B"));
+    assert_eq!(state.region_to_fence_for(&names, true, |_| true, |_| false), Some("A"));
+    assert_eq!(state.region_to_fence_for(&names, true, |_| false, |_| false), None);
 }

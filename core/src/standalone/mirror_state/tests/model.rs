@@ -237,10 +237,8 @@ impl Cluster {
     fn must_fence(&self, index: usize, daemon: &Daemon) -> bool {
         let down = daemon.events.iter().filter(|(.., is_up)| !is_up);
         let queued: Vec<_> = down.map(|(volume, node, _)| (NAMES[*volume].into(), num(*node))).collect();
-        daemon
-            .state
-            .region_to_fence_for(&queued, false, |name| self.used(index).contains(&name.into()))
-            .is_some()
+        let is_used = |name: &str| self.used(index).contains(&name.into());
+        daemon.state.region_to_fence_for(&queued, false, is_used, is_used).is_some()
     }
 
     fn handle_event(&self, index: usize, daemon: &mut Daemon) {

@@ -258,6 +258,15 @@ fn random_histories_lose_no_data_and_recover() {
     assert!(failed.is_empty(), "failed seeds: {failed:?}");
 }
 
+/// In these histories, a survivor first links a node after its reboot, or never links a node that has a marker.
+#[test]
+fn histories_with_late_links_recover() {
+    let seeds = [595, 746, 934, 1054, 1158, 1520, 1665, 1862, 1947, 2328, 2626, 2867];
+    let failed: Vec<_> =
+        seeds.iter().filter(|seed| catch_unwind(|| run_seed(**seed, true)).is_err()).collect();
+    assert!(failed.is_empty(), "failed seeds: {failed:?}");
+}
+
 #[test]
 fn without_the_markers_a_returning_node_causes_a_loss() {
     let mut panics = (0..200).filter_map(|seed| catch_unwind(|| run_seed(seed, false)).err());

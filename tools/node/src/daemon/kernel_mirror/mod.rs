@@ -348,6 +348,10 @@ impl Shared {
         }
 
         let local = self.monitor.read(|engine| engine.local_node().num);
+        if is_up && local != Some(node) {
+            self.wait_for_node_update();
+        }
+
         let began = uptime();
         let wakeup = self.wake_after(|state| state.machine.event(began, &name, local, node, is_up, is_link));
         self.fence_if_needed();
@@ -357,6 +361,13 @@ impl Shared {
         // A restarted daemon must know every link whose call has returned.
         self.step();
         self.log_new_warnings();
+    }
+
+    /// The kernel's entry for a node cannot be replaced once the node has a heartbeat.
+    fn wait_for_node_update(&self) {
+        let wakeup = self.wake_after(|_| ());
+        self.changed
+            .wait_while(&mut self.state.lock(), |state| !state.stopping && state.nodes_updated_for < wakeup);
     }
 
     fn wait_until_settled(&self, name: &str, began: Duration, wakeup: u64) {
@@ -392,11 +403,12 @@ impl Shared {
             down.filter_map(|event| Some((event.region.as_ref()?.name.to_string(), event.node.num))).collect()
         });
 
-        // `is_used` reads only debugfs, which does not block.
+        // These read only debugfs, which does not block.
+        let is_used = |name: &str| self.stack.is_used(name);
+        let is_pinned = |name: &str| self.stack.is_pinned(name);
         let state = self.state.lock();
-        let is_global = self.stack.is_global();
         if let Some(name) =
-            state.machine.region_to_fence_for(&queued, is_global, |name| self.stack.is_used(name))
+            state.machine.region_to_fence_for(&queued, self.stack.is_global(), is_used, is_pinned)
         {
             fence_for(name);
         }

@@ -93,8 +93,8 @@ impl VolumeDevice {
         for other in others {
             if !chosen.is_same_disk(&open(other)?, local)? {
                 return Err(io::Error::other(format!(
-                    "{} and {} are different disks with this volume's UUID; detach the copy or make it read-only, \
-                     then link this node again",
+                    "{} and {} are different disks with this volume's UUID; unlink this node, detach the copy or \
+                     make it read-only, then link this node again",
                     escape_path(first),
                     escape_path(other)
                 )));
