@@ -17,6 +17,7 @@ mod stop_record;
 
 use std::time::Duration;
 
+pub(crate) use client::is_stopped;
 pub use client::{Client, Failure};
 #[allow(deprecated)]
 pub use discovery::mounted_by;

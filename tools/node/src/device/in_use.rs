@@ -23,7 +23,7 @@ use uo2cb_sys::{procfs, range_lock};
 
 use super::clock_claim;
 use super::slot_layout::SlotArea;
-use crate::control::{Client, Failure, open_clock, sockets_of};
+use crate::control::{Client, Failure, is_stopped, open_clock, sockets_of};
 use crate::mountpoint::parallel_map;
 
 /// The time within which a live node writes a heartbeat. It is slightly longer than the heartbeat period,
@@ -128,7 +128,7 @@ impl Slots<'_> {
                     }
                 }
                 Some(Err(Failure::Silent { .. })) => silent.push(process.to_string()),
-                None if process.is_stopped() => silent.push(process.to_string()),
+                None if is_stopped(process.pid) => silent.push(process.to_string()),
                 Some(Err(_)) | None => {}
             }
         }
@@ -272,10 +272,6 @@ impl DiskWriter {
     fn status(&self) -> Option<Result<Status, Failure>> {
         let mut client = sockets_of(self.pid).iter().find_map(|socket| Client::connect(socket).ok())?;
         Some(client.state())
-    }
-
-    fn is_stopped(&self) -> bool {
-        procfs::state_and_parent(format!("/proc/{}", self.pid)).is_some_and(|(state, _)| state == 'T')
     }
 }
 
