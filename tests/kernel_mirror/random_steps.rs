@@ -33,7 +33,7 @@ fn number(name: &str, default: u64) -> Result<u64, Error> {
 /// One part of a node's return after a crash.
 #[derive(Clone, Copy)]
 enum Action {
-    /// A survivor removes its link in a volume, and at once creates the new one if the flag is set.
+    /// A survivor removes its link in a volume, and immediately creates the new one if the flag is set.
     Unlink(u8, char, bool),
     Link(u8, char),
     /// The rebooted node links itself, and tries to mount.

@@ -35,7 +35,7 @@ pub struct Marker {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Details {
-    /// Whether the node has rebooted and is waiting to join. The generation is then still that of its crash.
+    /// Whether the node has rebooted and is waiting to join. The marker then keeps the crashed generation.
     pub(super) is_waiting: bool,
     pub(super) boot: u64,
     pub(super) uptime: Duration,

@@ -209,7 +209,7 @@ impl KernelStack {
         self.is_global.load(Ordering::Relaxed)
     }
 
-    /// Makes the kernel's nodes equal to those of `cluster` that have a number and an address. A node that is `in_use`
+    /// Gives the kernel exactly the nodes of `cluster` that have a number and an address. A node that is `in_use`
     /// is not removed or replaced. Does nothing if the kernel does not have the cluster.
     ///
     /// Returns the nodes that are now equal, and an error for each remaining difference.

@@ -99,7 +99,7 @@ struct Shared {
 #[derive(Default)]
 struct State {
     machine: MirrorState,
-    /// Counts the changes to which all threads should react at once.
+    /// Counts the changes to which all threads should react immediately.
     wakeups: u64,
     /// The value of `wakeups` before the last update of the kernel's nodes.
     nodes_updated_for: u64,

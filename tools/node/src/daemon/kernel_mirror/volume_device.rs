@@ -35,7 +35,7 @@ pub(super) fn find(volume: Uuid) -> io::Result<Vec<PathBuf>> {
         // Skip a disk that is part of another device, such as a RAID. Writes must go through that device.
         let is_part =
             fs::read_dir(disk.path().join("holders")).is_ok_and(|mut holders| holders.next().is_some());
-        // The caller has already asked for a mount of this volume. The disk of another one may hang.
+        // `find_mounted` covers mounted devices. Skip them here, because another volume's disk may hang.
         let is_mounted = Path::new(MOUNTED_DEVICES_DIR).join(disk.file_name()).is_dir();
         if !is_part && !is_mounted && !is_set("ro") && !is_set("dm/suspended") {
             paths.extend(device_with(volume, &disk));
