@@ -29,6 +29,8 @@ enum Disk {
     Enlarged(&'static str),
     /// 4 MiB without a recorded size. A peer has used the region with this slot size and start block.
     Used(u64, u64),
+    /// The same, with two regions of 4096-byte slots that start at the blocks 1 and 256.
+    UsedTwice,
     /// 10 MiB with a recorded size of 4096 bytes, and text from 2 MiB on.
     SlotsAndText,
     /// An OCFS2 volume, followed by 2 MiB. A peer may have used it with this slot size.
@@ -73,6 +75,8 @@ const TABLE: &[(Disk, &str, Expected)] = &[
     (Enlarged(""), "", Layout(512, 1, 255)),
     (Enlarged(""), "--start-block 256", Layout(512, 256, 255)),
     (Enlarged("--block-bytes 4096"), "--start-block 256", Layout(4096, 256, 255)),
+    (Enlarged("--block-bytes 1024"), "--start-block 256", Layout(1024, 256, 255)),
+    (Enlarged("--block-bytes 1024"), "--start-block 512", Layout(1024, 512, 255)),
     (Used(512, 1), "", Layout(512, 1, 255)),
     (Used(4096, 1), "", Layout(4096, 1, 255)),
     (Used(4096, 1), "--slots 8", Layout(4096, 1, 8)),
@@ -81,7 +85,14 @@ const TABLE: &[(Disk, &str, Expected)] = &[
     (Used(4096, 1), "--start-block 2048", Layout(512, 2048, 255)),
     (Used(4096, 1), "--block-bytes 512", Refusal(&["contains other data", "use --block-bytes 4096"])),
     (Used(2048, 600), "--start-block 600", Layout(2048, 600, 255)),
-    (SlotsAndText, "--start-block 2048", Layout(512, 2048, 255)),
+    (
+        UsedTwice,
+        "--start-block 2048",
+        Refusal(&["overlap a region with another slot size", "--block-bytes 512"]),
+    ),
+    (UsedTwice, "--start-block 4096", Layout(512, 4096, 255)),
+    (SlotsAndText, "--start-block 2048", Refusal(&["contains other data", "--block-bytes 4096"])),
+    (SlotsAndText, "--start-block 2048 --block-bytes 512", Layout(512, 2048, 255)),
     (SlotsAndText, "--start-block 600", Refusal(&["at block 600 contains other data", "--block-bytes 4096"])),
     (SlotsAndText, "--start-block 600 --block-bytes 4096", Layout(4096, 600, 255)),
     (Volume(None), "", Layout(512, 2184, 255)),
@@ -185,6 +196,10 @@ fn create(env: &TestEnv, disk: Disk) {
         Used(size, start_block) => {
             open(&path).set_len(4 * MIB).unwrap();
             write_peer_slot(&open(&path), start_block * size, size);
+        }
+        UsedTwice => {
+            create(env, Used(4096, 1));
+            write_peer_slot(&open(&path), 256 * 4096, 4096);
         }
         SlotsAndText => {
             create(env, Formatted("--block-bytes 4096"));

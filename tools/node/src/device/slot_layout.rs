@@ -229,8 +229,19 @@ impl SlotHints {
         }
         // With a detected size, the slots may not be where the user expects them.
         let size = area.block_bytes;
-        if self.start_block.is_some() && hints.block_bytes.is_none() && size != device.info().sector_bytes {
-            area.check_no_other_data(device, &format!("pass --block-bytes {size} to overwrite it"))?;
+        if self.start_block.is_some() && hints.block_bytes.is_none() {
+            let remedy = format!("pass --block-bytes {size} to overwrite it");
+            if size != device.info().sector_bytes {
+                area.check_no_other_data(device, &remedy)?;
+            }
+            if device.info().kind == Kind::File
+                && slot_size::has_other_heartbeats(device, area.byte_range(), size)
+            {
+                return refuse(format!(
+                    "{} overlap a region with another slot size; use another --start-block, or {remedy}",
+                    area.describe()
+                ));
+            }
         }
         // An offset that no device can have is a usage error, which `read_written_slots` reports.
         if i64::try_from(area.byte_range().start).is_ok() {
@@ -308,8 +319,11 @@ fn slot_size_at(device: &DirectFile, start_block: u64, own: Option<&SlotArea>) -
         return size;
     }
     let Some(own) = own else { return info.sector_bytes };
+    if slot_size::has_record(device) {
+        return own.block_bytes;
+    }
 
-    // The rest of the disk is independent of its volume or its own slots, so a block number there counts sectors.
+    // Earlier releases count sectors, which is right after the end of the volume or of the file's own slots.
     let volume = superblock(|offset, into| read_any(device, offset, into));
     let end = volume.map_or(own.byte_range().end, |volume| volume.bytes);
     if start_block.saturating_mul(info.sector_bytes.into()) >= end {

@@ -3,6 +3,7 @@
 //! A heartbeat's checksum covers its whole slot, so a valid heartbeat proves the size.
 
 use std::io;
+use std::ops::Range;
 
 use uo2cb_blockio::{Device as _, DirectFile, Kind, read_any};
 use uo2cb_core::heartbeat::disk::Block;
@@ -16,6 +17,15 @@ pub(super) fn record(block_bytes: u32) -> Vec<u8> {
     format!("uo2cb format\nblock_bytes {block_bytes}\n").into_bytes()
 }
 
+/// Whether `uo2cb format` has recorded a slot size in the file.
+pub(super) fn has_record(device: &DirectFile) -> bool {
+    read(device, 0, SLOT_SIZES[0]).is_ok_and(|bytes| recorded_size(&bytes).is_some())
+}
+
+fn recorded_size(bytes: &[u8]) -> Option<u32> {
+    SLOT_SIZES.into_iter().find(|size| bytes.starts_with(&record(*size)))
+}
+
 /// Detects the slot size of a disk created by `uo2cb format`. Returns `None` if the leading block or the first
 /// `slots` slots contain other data. If `requested` is set, no other size is considered.
 ///
@@ -27,7 +37,7 @@ pub(super) fn of_formatted_disk(
     slots: u32,
 ) -> io::Result<Option<u32>> {
     let mut bytes = read(device, 0, requested.unwrap_or(4096) * (slots + 1))?;
-    let mut recorded = SLOT_SIZES.into_iter().find(|size| bytes.starts_with(&record(*size)));
+    let mut recorded = recorded_size(&bytes);
     if let Some(size) = recorded {
         bytes[..record(size).len()].fill(0);
     }
@@ -73,6 +83,16 @@ pub(super) fn of_region_at(device: &DirectFile, start_block: u64) -> Option<u32>
             let found = Block::decode(slot);
             found.good && usize::from(found.block.node) == num && !is_zeroed(slot)
         })
+    })
+}
+
+/// Whether a byte range has a heartbeat of another size than `size`.
+pub(super) fn has_other_heartbeats(device: &DirectFile, range: Range<u64>, size: u32) -> bool {
+    SLOT_SIZES.into_iter().filter(|other| *other != size).any(|other| {
+        let start = range.start - range.start % u64::from(other);
+        let length = (range.end - start).min((MAX_SLOTS * 4096).into()) as u32;
+        let bytes = read(device, start, length.next_multiple_of(other)).unwrap_or_default();
+        bytes.chunks_exact(other as usize).any(|slot| !is_zeroed(slot) && Block::decode(slot).good)
     })
 }
 
