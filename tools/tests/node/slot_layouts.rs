@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use rustix::fs::FlockOperation;
 use uo2cb::core::heartbeat::disk::Block;
 use uo2cb::protocol::Dump;
 use uo2cb_test_support::port::reserve;
@@ -320,6 +321,8 @@ fn a_paused_node_keeps_its_slot_and_lets_its_peer_restart() {
         env.ok(&mount("b"));
     });
     let paused = env.pid_at("a");
+    // A node's claim to its slot does not keep another program from locking the image.
+    rustix::fs::fcntl_lock(open(&env.path("disk")), FlockOperation::NonBlockingLockExclusive).unwrap();
     kill_and_wait(env.pid_at("b"), libc::SIGKILL);
 
     kill(paused, libc::SIGSTOP);

@@ -4,7 +4,7 @@
 //! Heartbeat blocks do not say which clock wrote them. A node on a fast clock therefore holds a shared lock
 //! on one byte far beyond the end of the file. The offset of this *lock byte* identifies the clock.
 //!
-//! Real-time nodes take no such lock, and are detected by their heartbeats. If a sandbox gives them a loop device,
+//! Real-time nodes take no lock, and are detected by their heartbeats. If a sandbox gives them a loop device,
 //! the sandbox also locks the backing file on their behalf.
 
 use std::fs::File;

@@ -12,7 +12,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use uo2cb_blockio::{Device, DirectFile};
+use uo2cb_blockio::DirectFile;
 use uo2cb_core::heartbeat::disk::{DecodedBlock, PERIOD};
 use uo2cb_core::{escape_bytes, unescape_bytes};
 use uo2cb_protocol::{Disk, Status, utc};
@@ -21,8 +21,8 @@ use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::{FastClock, Waiter};
 use uo2cb_sys::{procfs, range_lock};
 
-use super::clock_claim;
 use super::slot_layout::SlotArea;
+use super::{clock_claim, generation_lock};
 use crate::control::{Client, Failure, is_stopped, open_clock, sockets_of};
 use crate::mountpoint::parallel_map;
 
@@ -34,27 +34,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The base offset for slot locks. A starting node reserves its slot by locking the byte at `SLOT_LOCK_BASE`
 /// plus the slot's byte offset.
 const SLOT_LOCK_BASE: u64 = 1 << 61;
-
-/// The base offset for generation locks. A node locks one byte above it, which the generation of its heartbeats
-/// selects. Unlike the heartbeats themselves, the lock distinguishes a paused node from a crashed one.
-const GENERATION_LOCK_BASE: u64 = 1 << 60;
-
-fn generation_lock_byte(generation: u64) -> u64 {
-    GENERATION_LOCK_BASE + generation % GENERATION_LOCK_BASE
-}
-
-/// Shows to commands that the writer of `generation` exists, until `device` is closed.
-pub(crate) fn lock_generation(device: &dyn Device, generation: u64) {
-    if let Some(file) = device.descriptor() {
-        // Without the lock, commands only warn about this node while it is paused.
-        let _ = range_lock::try_lock_shared(file, generation_lock_byte(generation));
-    }
-}
-
-fn is_generation_locked(device: &dyn Device, generation: u64) -> bool {
-    let byte = generation_lock_byte(generation);
-    device.descriptor().and_then(|file| range_lock::find(file, byte..byte + 1).ok()?) == Some(byte)
-}
 
 /// A node's number and its `address:port`.
 pub type NodeAddress = (u8, String);
@@ -127,8 +106,8 @@ impl Slots<'_> {
                         return reject(reason);
                     }
                 }
-                Some(Err(Failure::Silent { .. })) => silent.push(process.to_string()),
-                None if is_stopped(process.pid) => silent.push(process.to_string()),
+                Some(Err(Failure::Silent { .. })) => silent.push(process),
+                None if is_stopped(process.pid) => silent.push(process),
                 Some(Err(_)) | None => {}
             }
         }
@@ -136,8 +115,12 @@ impl Slots<'_> {
             return Ok(file);
         }
 
-        let silent = silent.join(", ");
-        if last_generation.is_some_and(|generation| is_generation_locked(self.device, generation)) {
+        let is_owner = |process: &DiskWriter| {
+            last_generation.is_some_and(|generation| generation_lock::is_held_by(process.pid, generation))
+        };
+        let has_owner = silent.iter().any(is_owner);
+        let silent = silent.iter().map(DiskWriter::to_string).collect::<Vec<_>>().join(", ");
+        if has_owner {
             return reject(format!(
                 "slot {own} belongs to a node that is paused or hung (no response from {silent}); stop that \
                  node, or use a different node number or device"

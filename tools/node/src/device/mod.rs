@@ -3,6 +3,7 @@
 pub mod clock_claim;
 pub mod exclusive;
 pub mod format;
+pub(crate) mod generation_lock;
 pub mod in_use;
 mod partitions;
 pub mod slot_layout;

@@ -31,7 +31,8 @@ use super::fence;
 use super::log::Log;
 use super::mailbox::Mailbox;
 use super::threads::{self, ThreadKind};
-use crate::device::{clock_claim, in_use};
+use crate::device::clock_claim;
+use crate::device::generation_lock::{GenerationLock, Generations};
 use crate::error::errno;
 use close::Closer;
 use fault_injection::DiskFaults;
@@ -59,6 +60,7 @@ pub(crate) struct DiskConfig {
 struct RegionDisk {
     device: Weak<dyn Device>,
     _claim: Arc<Claim>,
+    _generation: Option<GenerationLock>,
     /// Forwards each read of the `pid` attribute to the region's [task](region_pid), which is the thread
     /// `o2hb-REGION`. That thread exits when this sender is dropped.
     task: Sender<PidRead>,
@@ -98,6 +100,7 @@ pub(crate) struct Disks {
 struct DiskThreads {
     thread: JoinHandle<()>,
     closer: Closer,
+    generations: Generations,
 }
 
 impl<T: Send> fence::FenceHook for Mailbox<T> {
@@ -192,7 +195,6 @@ impl Disks {
         let generation = open::generation()?;
         let claim = self.claims.claim(disk, &request.extent, &*device, generation)?;
         self.claim_for_clock(&*device, &request.extent, generation)?;
-        in_use::lock_generation(&*device, generation);
 
         if let Some(script) = self.disk_faults.script() {
             let line = format!("{}: injecting faults: {script}", open::name(device.info()));
@@ -200,7 +202,9 @@ impl Disks {
         }
         let device =
             self.disk_faults.wrap(device, self.activity.as_ref().map(|activity| activity.fault_clock(disk)));
-        let device = self.with_running(|running| running.closer.wrap(device)).map_err(Refusal::System)?;
+        let (device, _generation) = self
+            .with_running(|running| (running.closer.wrap(device), running.generations.lock(generation)))
+            .map_err(Refusal::System)?;
 
         self.first_open.call_once(|| {
             if let Some(line) = threads::enable_realtime() {
@@ -210,7 +214,9 @@ impl Disks {
 
         let id = threads::thread_id();
         let info = open::info(device.info(), generation, id);
-        self.devices.lock().insert(disk, RegionDisk { device: Arc::downgrade(&device), _claim: claim, task });
+        self.devices
+            .lock()
+            .insert(disk, RegionDisk { device: Arc::downgrade(&device), _claim: claim, _generation, task });
         self.jobs.push((disk, DiskJob::Add(request.extent, device, id)));
         Ok(info)
     }
@@ -252,7 +258,7 @@ impl Disks {
         let work = move || io::run(&jobs, &events, &log, &ready);
         let thread = threads::spawn("beats", ThreadKind::Heartbeat, work).map_err(|error| errno(&error))?;
         started.recv().unwrap_or(Err(Errno::EIO))?;
-        Ok(DiskThreads { thread, closer })
+        Ok(DiskThreads { thread, closer, generations: Generations::new() })
     }
 
     /// Replaces the injected faults, and logs `text` as their description. Returns false if the node was not
