@@ -4,10 +4,11 @@
 //! crate uses a VM to test the actions that reboot the host. This module only checks when they are rejected.
 
 use std::fs::{self, File, Permissions};
-use std::io::Write;
+use std::io::{ErrorKind, Write};
 use std::net::TcpStream;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -17,7 +18,10 @@ use crate::common::{
     Daemon, TestEnv, User, assert_contains_all, can_mount, configfs_setup, expect_error, kill, ok, processes,
     skip, stderr_of, text, until,
 };
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::net::sockopt::socket_acceptconn;
+use rustix::process::{
+    Pid, PidfdFlags, PidfdGetfdFlags, Resource, Rlimit, getrlimit, pidfd_getfd, pidfd_open, setrlimit,
+};
 use uo2cb::mountpoint;
 use uo2cb_test_support::create_executable;
 use uo2cb_test_support::port::reserve;
@@ -693,6 +697,24 @@ fn a_fence_script_runs_under_its_path_unless_it_was_replaced() {
         until("the program has run", || daemon.result_file().exists());
         assert_eq!(Path::new(daemon.env.read("result").trim_end()), expected, "{script}");
     }
+}
+
+/// The daemon waits a moment for its fence script. A command in that script must not find a running node.
+#[test]
+fn a_fenced_daemon_refuses_clients_before_it_exits() {
+    let Some(mut daemon) = start_with_fence_program(PANIC_ON_SIGTERM, "exec sleep 5") else { return };
+    let socket = daemon.env.socket().unwrap();
+    // This copy keeps the socket open, as the daemon does until it exits.
+    let pidfd = pidfd_open(Pid::from_raw(daemon.pid()).unwrap(), PidfdFlags::empty()).unwrap();
+    let copies: Vec<_> = (3..100).flat_map(|fd| pidfd_getfd(&pidfd, fd, PidfdGetfdFlags::empty())).collect();
+    let listeners: Vec<_> = copies.into_iter().filter(|fd| socket_acceptconn(fd) == Ok(true)).collect();
+    if listeners.is_empty() {
+        return skip("the control socket of a fenced daemon: pidfd_getfd(2) is denied");
+    }
+
+    daemon.trigger_fence();
+
+    assert_eq!(UnixStream::connect(socket).unwrap_err().kind(), ErrorKind::ConnectionRefused);
 }
 
 #[test]

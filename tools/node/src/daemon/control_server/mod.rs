@@ -22,11 +22,13 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
+use rustix::net::{Shutdown, shutdown};
 use uo2cb_blockio::Waker;
 
 use self::limits::Sessions;
 use self::session::{Backend, Session};
 use super::failpoint;
+use super::fence::{self, FenceHook};
 use super::monitor::Monitor;
 use super::reset_request::ResetPolicy;
 use super::shutdown_handle::ShutdownHandle;
@@ -53,6 +55,15 @@ struct State {
     phase: Mutex<Phase>,
 }
 
+struct Listener(UnixListener);
+
+impl FenceHook for Listener {
+    /// Refuses new clients. The process may last a moment longer, but must not appear to be a running node.
+    fn clean_up(&self) {
+        let _ = shutdown(&self.0, Shutdown::Both);
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Phase {
     Open,
@@ -74,6 +85,9 @@ impl Server {
         let state = Arc::new(State { waker: Waker::new()?, phase: Mutex::new(Phase::Open) });
         let listener = bind(path, || info.write(path))?;
         listener.set_nonblocking(true)?;
+        let listener = Arc::new(Listener(listener));
+        fence::register(&listener);
+
         let mut server = Self { path: path.to_owned(), state: Arc::clone(&state), thread: None };
         let node = Backend { monitor: Arc::clone(monitor), info, stop, resets, ack_timeout };
         let work = move || serve(listener, &node, &state);
@@ -105,7 +119,7 @@ impl Drop for Server {
     }
 }
 
-fn serve(listener: UnixListener, node: &Backend, state: &State) {
+fn serve(listener: Arc<Listener>, node: &Backend, state: &State) {
     let mut listener = Some(listener);
     let mut sessions = Sessions::default();
     let mut drain_deadline = None;
@@ -133,7 +147,7 @@ fn serve(listener: UnixListener, node: &Backend, state: &State) {
         }
 
         pause = pause.filter(|until| *until > Instant::now());
-        let accepting = if pause.is_none() { listener.as_ref() } else { None };
+        let accepting = if pause.is_none() { listener.as_ref().map(|listener| &listener.0) } else { None };
         let events = {
             let mut fds = vec![PollFd::new(&state.waker, PollFlags::IN)];
             if let Some(listener) = accepting {
@@ -162,6 +176,8 @@ fn serve(listener: UnixListener, node: &Backend, state: &State) {
             events.map(|((number, ..), fd)| (*number, fd.revents())).collect::<Vec<_>>()
         };
 
+        // A fence shuts the listener down, which makes it readable forever.
+        fence::block_if_fencing();
         state.waker.answer();
         for (number, event) in events {
             sessions.serve(number, event, node);
