@@ -306,7 +306,9 @@ fn memory_checkers_decide_as_in_a_direct_run() {
 #[test]
 fn reports_count_as_unseen_only_if_errors_reach_neither_stream() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
-    for (redirection, is_unseen) in [("2>&1", false), ("2>/dev/null", true)] {
+    for (redirection, is_unseen) in
+        [("2>&1", false), ("2>/dev/null", true), ("2>log || ! echo failed, see the log", true)]
+    {
         let mut command = labs.command("fail-each --json --timeout 2m -- sh -c");
         let output =
             ok(command.arg(format!("echo starting; mkdir /sys/kernel/config/cluster/c {redirection}")));

@@ -142,7 +142,7 @@ fn run_all(
         }
     }
 
-    report::add_memory_checker_limits(summary, &baseline);
+    report::add_memory_checker_limits(summary, config);
     if config.only.is_none() {
         for rule in unused_faults {
             let why = || format!("the call fault {rule} was never injected; correct or remove it");

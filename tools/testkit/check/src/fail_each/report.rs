@@ -1,13 +1,15 @@
 //! Turns each run into its verdict, and that into text, JSON and a JUnit test case.
 
 use std::ffi::OsString;
+use std::io;
 use std::time::Duration;
 
+use uo2cb_core::Errno;
 use uo2cb_process::plural;
 use uo2cb_protocol::verdict::{Evidence, Outcome, Verdict};
 use uo2cb_protocol::{FailEachFinding, FailEachResult, FailEachRun, make};
 use uo2cb_sys::error::warn;
-use uo2cb_sys::escape::shell_quote;
+use uo2cb_sys::escape::{shell_quote, strip_errno};
 
 use super::SHARED_FILES_HINT;
 use super::baseline::Baseline;
@@ -59,10 +61,12 @@ pub(super) fn add_limits(summary: &mut Summary<FailEachResult>, config: &Config,
 }
 
 /// Records that a memory checker may have reported an error where the check does not look. Call this after the runs.
-pub(super) fn add_memory_checker_limits(summary: &mut Summary<FailEachResult>, baseline: &Baseline) {
-    // After `2>&1`, errors appear as extra lines on standard output.
-    let has_extra_lines = |stdout: &str| !baseline.stdout.compare(stdout).extra.is_empty();
-    if summary.json.runs.iter().all(|run| run.stderr.is_empty() && !has_extra_lines(&run.stdout)) {
+pub(super) fn add_memory_checker_limits(summary: &mut Summary<FailEachResult>, config: &Config) {
+    // After `2>&1`, the C library's message for the injected error appears on standard output.
+    let message = error_message(&config.errno);
+    let has_message =
+        |stdout: &str| message.as_ref().is_some_and(|message| stdout.to_lowercase().contains(message));
+    if summary.json.runs.iter().all(|run| run.stderr.is_empty() && !has_message(&run.stdout)) {
         summary.evidence.not_tested(
             "reports of sanitizers and valgrind, if any, could not be seen: no run with a fault wrote to standard \
              error; if they go to a file, test it with --check-command",
@@ -70,6 +74,13 @@ pub(super) fn add_memory_checker_limits(summary: &mut Summary<FailEachResult>, b
     } else if has_sanitizer_log() {
         summary.evidence.not_tested("reports that a sanitizer writes to its log_path");
     }
+}
+
+/// The text of strerror(3) for the errno `name`, in lower case.
+fn error_message(name: &str) -> Option<String> {
+    let is_named = |number: &i32| Errno(*number).name().is_some_and(|found| found.eq_ignore_ascii_case(name));
+    let number = (1..=rustix::io::Errno::HWPOISON.raw_os_error()).find(is_named)?;
+    Some(strip_errno(&io::Error::from_raw_os_error(number)).to_lowercase())
 }
 
 /// A run with a fault.
