@@ -152,6 +152,11 @@ impl RunOutcome {
         self.steps.iter_mut().map(|(_, step)| step).find(|step| step.number == number)
     }
 
+    /// The times at which a `recover` step has found the cluster formed, relative to the start of the run.
+    pub(super) fn recoveries(&self) -> impl Iterator<Item = Duration> {
+        self.steps.iter().filter(|(_, step)| step.fault.kind == FaultKind::Recover).map(|(time, _)| *time)
+    }
+
     /// The steps that took effect before `violation`, in the order of the schedule.
     pub(super) fn steps_before(&self, violation: &Violation) -> Vec<ScheduledFault> {
         let offset = violation.time.unix().saturating_sub(self.start_time);

@@ -4,12 +4,13 @@ use std::fs;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use uo2cb_lab::rpc::Fence;
+use uo2cb_lab::rpc::{FENCE_ACTION, Fence, ScheduledFault};
 use uo2cb_protocol::{Fault, FaultKind, StackRule};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::unix_now;
 
 use super::Runner;
+use crate::stack::actions::is_interruption;
 use crate::stack::config::REGION;
 use crate::stack::outcome::RunOutcome;
 use crate::stack::schedule::{is_disturbance, is_fault, may_affect};
@@ -149,7 +150,7 @@ pub(super) fn unprovoked_fences(
         let follows_fault = outcome.steps.iter().any(|(begin, step)| {
             is_fault(&step.fault)
                 && may_affect(&step.fault, fence.node)
-                && is_recent(*begin, *begin + step.duration)
+                && is_recent(*begin, end_of_effect(outcome, *begin, step))
         });
         let follows_fence = fences.iter().any(|other| {
             other.node == fence.node
@@ -161,6 +162,20 @@ pub(super) fn unprovoked_fences(
         }
     }
     unprovoked
+}
+
+/// The time at which a fault that took effect at `begin` has ended. A fault at an action has no planned end.
+fn end_of_effect(outcome: &RunOutcome, begin: Duration, step: &ScheduledFault) -> Duration {
+    let fault = &step.fault;
+    let Some(call) = &fault.call else { return begin + step.duration };
+
+    let hits_once = is_interruption(fault) && fault.cables.node.is_some()
+        || call.name == FENCE_ACTION && call.once == Some(true);
+    if hits_once {
+        return begin + Duration::from_millis(fault.ms.unwrap_or_default());
+    }
+    // The fault can hit again until the end of its stage.
+    outcome.recoveries().filter(|time| *time > begin).min().unwrap_or(begin + step.duration)
 }
 
 #[cfg(test)]
@@ -241,5 +256,23 @@ mod tests {
 
         let fences = [fence(1, 3, 20_000), fence(1, 2, 21_000), fence(1, 3, 29_999), fence(1, 2, 31_000)];
         assert_eq!(unprovoked(&fences), [20_000, 21_000, 31_000]);
+    }
+
+    #[test]
+    fn a_fault_at_an_action_ends_with_its_hold_or_its_stage() {
+        for (fault, end) in [
+            ("slow-call any after fence 2s", 3_000),
+            ("stall-at-call n2 before symlink-peer 4s", 5_000),
+            ("crash-at-call n2 after mkdir", 1_000),
+            ("kill-stack-at-call all before unlink-peer", 8_000),
+            ("slow-call n2 before unlink-peer 1s", 8_000),
+        ] {
+            let outcome = history(&steps(&format!("0s recover\n1s {fault}\n8s recover\n9s recover")));
+
+            for (at, count) in [(end + 9_999, 0), (end + 10_000, 1)] {
+                let unprovoked = unprovoked_fences(&outcome, &[fence(1, 2, at)], ms(10_000));
+                assert_eq!(unprovoked.len(), count, "unprovoked fences at {at} ms after {fault}");
+            }
+        }
     }
 }
