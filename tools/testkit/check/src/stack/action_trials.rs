@@ -14,7 +14,7 @@ use super::fault_type::FaultType;
 use super::generator::final_kill;
 use super::mount_generator::region_name;
 use super::schedule::{PERMANENT, end_of};
-use super::trial_timing::{MARGIN, Timing, Timings};
+use super::trial_timing::{MARGIN, Timing, Timings, reaction_limit};
 
 /// Any this many consecutive seeds cover the table.
 pub(super) const SEEDS_PER_TABLE: u64 = 20;
@@ -95,7 +95,7 @@ impl<'a> Trials<'a> {
     /// Returns the steps of all trials, and the timings of those that wait for a state.
     pub(super) fn steps(&self) -> (Vec<ScheduledFault>, Timings) {
         let mut trials = Vec::from_iter(self.busy_leave_trial());
-        trials.extend(self.action_trials());
+        trials.extend(self.action_trials(self.config.allows_extra(FaultType::FenceFails)));
         // This one is last, because it can need more than its share of numbers.
         trials.extend(device_trial(self.seed, self.config, self.detection_time));
         self.arrange(trials, FIRST_TIMED_TRIAL)
@@ -103,14 +103,26 @@ impl<'a> Trials<'a> {
 
     /// The trials of 0.7.0, whose times are fixed.
     pub(super) fn released_steps(&self) -> Vec<ScheduledFault> {
-        let (steps, _) = self.arrange(self.action_trials(), FIRST_TRIAL);
+        let (steps, _) = self.arrange(self.action_trials(false), FIRST_TRIAL);
         steps
     }
 
-    fn action_trials(&self) -> Vec<Trial> {
+    fn action_trials(&self, may_break_device: bool) -> Vec<Trial> {
         let mut trials = Vec::new();
         for combination in combinations(self.seed, self.config) {
-            trials.extend(causes(combination.action).iter().map(|cause| self.trial(combination, *cause)));
+            for &cause in causes(combination.action) {
+                let mut trial = self.trial(combination, cause);
+                if cause == Cause::PeerReboot && may_break_device {
+                    // A stack that starts more slowly than it times out would otherwise fence the rebooting peer.
+                    let failure = step(
+                        FaultType::FenceFails.without_node(),
+                        Duration::ZERO,
+                        reaction_limit(self.detection_time),
+                    );
+                    trial.push((failure, Some(Timing::EndsAfterHit(MARGIN))));
+                }
+                trials.push(trial);
+            }
         }
         trials
     }
@@ -145,7 +157,7 @@ impl<'a> Trials<'a> {
         // The actor is the node whose action is hit.
         let (actor, causes) = match cause {
             Cause::SilentPeer => {
-                (next(victim), failure(FaultType::Pause, self.detection_time * 2 + MARGIN * 4))
+                (next(victim), failure(FaultType::Pause, reaction_limit(self.detection_time)))
             }
             Cause::PeerReboot => (next(victim), failure(FaultType::Kill, QUICK_REBOOT)),
             Cause::OwnReboot => (victim, failure(FaultType::Kill, QUICK_REBOOT)),
@@ -255,6 +267,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::super::generator::plan;
+    use super::super::schedule::stages;
     use super::*;
 
     #[test]
@@ -270,6 +283,34 @@ mod tests {
             // The eight combinations of `unlink-peer` have two causes.
             assert_eq!(tried.len(), 56 + 8);
             assert_eq!(BTreeSet::from_iter(tried), BTreeSet::from_iter(Combination::all()));
+        }
+    }
+
+    #[test]
+    fn the_device_fails_during_a_peers_reboot_until_the_fault_hits() {
+        use FaultType::{FenceFails, Kill, KillStackAtCall};
+
+        for (faults, has_failure) in
+            [(vec![Kill, KillStackAtCall, FenceFails], true), (vec![Kill, KillStackAtCall], false)]
+        {
+            let config = StackConfig { nodes: 3, faults, ..StackConfig::default() };
+            let mut reboots = 0;
+            for seed in 1..=SEEDS_PER_TABLE {
+                let (steps, timings) = Trials::new(seed, &config, Duration::from_secs(2), &[]).steps();
+                for stage in stages(&steps) {
+                    let [subject, cause, rest @ ..] = &stage.steps[..] else { continue };
+                    let Some(Combination { action, .. }) = Combination::of(&subject.fault) else { continue };
+                    let is_peer_reboot =
+                        causes(action).contains(&Cause::PeerReboot) && cause.fault.kind == FaultKind::Kill;
+                    reboots += usize::from(is_peer_reboot);
+
+                    let added: Vec<_> =
+                        rest.iter().map(|step| (step.fault.kind.clone(), timings[&step.number])).collect();
+                    let failure = (FaultKind::FenceFails, (subject.number, Timing::EndsAfterHit(MARGIN)));
+                    assert_eq!(added, Vec::from_iter((is_peer_reboot && has_failure).then_some(failure)));
+                }
+            }
+            assert_ne!(reboots, 0);
         }
     }
 

@@ -13,7 +13,7 @@ use super::config::StackConfig;
 use super::episodes::fence_delay;
 use super::fault_type::{FaultType, Severity};
 use super::generator::final_kill;
-use super::trial_timing::{MARGIN, Timing};
+use super::trial_timing::{MARGIN, Timing, reaction_limit};
 
 /// Why the stack fences, and what happens before the fence has succeeded.
 #[derive(Clone, Copy, PartialEq)]
@@ -95,7 +95,7 @@ pub(super) fn device_trial(seed: u64, config: &StackConfig, detection_time: Dura
         Situation::VictimResumes => Timing::EndsAfterHit(MARGIN),
         _ => Timing::EndsAfterRestart(broken_time + delay),
     };
-    let duration = detection_time * 2 + MARGIN * 4;
+    let duration = reaction_limit(detection_time);
     let mut trial = vec![
         (step(fault(device, victim), Duration::ZERO, duration), Some(Timing::EndsAfterRestart(broken_time))),
         (step(cause, ARMING_TIME, duration), Some(cause_timing)),

@@ -19,6 +19,11 @@ use uo2cb_lab::rpc::{LabSnapshot, ScheduledFault};
 /// Keeps the order of two events in a replay, whose times vary.
 pub(super) const MARGIN: Duration = Duration::from_millis(500);
 
+/// The planned duration of a fault to which the stack must react.
+pub(super) fn reaction_limit(detection_time: Duration) -> Duration {
+    detection_time * 2 + MARGIN * 4
+}
+
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) enum Timing {
     /// Starts after the hit, but not before its planned time.
