@@ -167,6 +167,7 @@ string_enums! {
         Kernel = "kernel",
         Leave = "leave-failure",
         Left = "left-not-removed",
+        Minority = "minority",
         NeedlessFence = "needless-fence",
         Rest = "rest",
         Start = "start",

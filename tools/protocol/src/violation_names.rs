@@ -14,6 +14,8 @@ const fn rule(key: &'static str, name: &'static str, title: &'static str) -> Rul
     RuleNames { key, name, title }
 }
 
+const MINORITY: RuleNames = rule("minority", "minority-fencing", "minority fenced the majority");
+
 /// The rules of the stack check.
 pub const STACK: &[RuleNames] = &[
     rule("alive", "live-eviction", "live node evicted"),
@@ -28,6 +30,7 @@ pub const STACK: &[RuleNames] = &[
     rule("leave-failure", "leave-failure", "leave failed"),
     rule("busy-leave", "busy-leave", "region left while in use"),
     rule("needless-fence", "needless-fence", "node fenced without a fault"),
+    MINORITY,
     rule("ended", "stack-exit", "stack exited"),
     rule("kernel", "kernel-crash", "kernel crash"),
     rule("data", "data-loss", "data loss"),
@@ -36,7 +39,7 @@ pub const STACK: &[RuleNames] = &[
 const PACEMAKER: &[RuleNames] = &[
     rule("all-dead", "fencing-race", "fencing race"),
     rule("loop", "fencing-loop", "fencing loop"),
-    rule("minority", "minority-fencing", "minority fenced the majority"),
+    MINORITY,
     rule("nobody", "no-failover", "no failover"),
     rule("rest", "no-convergence", "cluster did not stabilize"),
     rule("start", "start-failure", "resource did not start"),

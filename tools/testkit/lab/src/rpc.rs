@@ -204,8 +204,11 @@ pub struct LabSnapshot {
     /// The violations, oldest first.
     #[serde(rename = "broken")]
     pub violations: Vec<Violation>,
-    /// The fences that nodes have requested.
+    /// The fences that have killed a node.
     pub fences: Vec<Fence>,
+    /// The requests to fence a running peer that the fence device has accepted, with the time of each request.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub fence_requests: Vec<Fence>,
     /// The number of symlinks that the stack has created.
     pub links: usize,
     /// The number of symlinks that the stack has removed.
@@ -243,7 +246,7 @@ pub struct Fence {
     pub by: u8,
     /// The node that was fenced.
     pub node: u8,
-    /// When the node was killed.
+    /// When the node was killed, or when the kill was requested.
     pub time: Time,
 }
 

@@ -12,6 +12,7 @@ mod groups;
 mod inconclusive;
 mod output;
 mod patch;
+mod quorum;
 mod renumbered;
 mod replay;
 mod timelines;

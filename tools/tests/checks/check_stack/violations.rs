@@ -5,12 +5,12 @@ use std::fs;
 use uo2cb::protocol::CheckResult;
 use uo2cb_protocol::violation_names::stack_violation;
 
+use super::buggy_stacks;
 use super::fixture::{
     NO_FALSE_TIMEOUTS, PARALLEL_LABS, assert_replay, in_parallel, labs_with_example, labs_with_shell_stack,
     patched_example, timeout_secs,
 };
 use super::patch::apply_patches;
-use super::{buggy_stacks, replay};
 use crate::common::json_keys::{Keys, collect_keys, documented_keys};
 use crate::common::{User, assert_contains_all};
 
@@ -110,17 +110,4 @@ fn stack_exit_with_status_125_is_a_violation() {
     let reproducer = checked.broken[0].enough.as_ref().unwrap();
     assert!(reproducer.faults.is_empty(), "{reproducer:?}");
     assert!(reproducer.breaks > 1, "{reproducer:?}");
-}
-
-/// A minority that fences the majority is safe but reduces availability, so it causes only a warning.
-#[test]
-#[ignore = "host tier: needs python3"]
-fn warns_if_a_minority_fences_the_majority() {
-    let patch = include_str!("patches/no-quorum.patch");
-    let Some(labs) = labs_with_example(User::Current, &[patch]) else { return };
-
-    let report = replay::replay(&labs, "0s partition-in n3 for 10s", "--json -- ./stack.py", 0);
-
-    let checked: CheckResult = serde_json::from_str(report.lines().next().unwrap()).unwrap();
-    assert!(checked.hints.iter().any(|hint| hint.text.contains(" fenced healthy node n")), "{checked:?}");
 }

@@ -8,7 +8,7 @@ use uo2cb_protocol::{Fault, FaultKind, LinkSet, MountProbe, make};
 
 use super::actions::{Action, Combination, EFFECTS};
 use super::config::StackConfig;
-use super::device_trials::device_trial;
+use super::device_trials::{device_trial, isolation_trials};
 use super::fault_numbers::{FIRST_TIMED_TRIAL, FIRST_TRIAL, NUMBERS_PER_TRIAL};
 use super::fault_type::FaultType;
 use super::generator::final_kill;
@@ -96,7 +96,8 @@ impl<'a> Trials<'a> {
     pub(super) fn steps(&self) -> (Vec<ScheduledFault>, Timings) {
         let mut trials = Vec::from_iter(self.busy_leave_trial());
         trials.extend(self.action_trials(self.config.allows_extra(FaultType::FenceFails)));
-        // This one is last, because it can need more than its share of numbers.
+        trials.extend(isolation_trials(self.seed, self.config, self.detection_time));
+        // This one is last, because it can need more than its share of numbers. No seed has an isolation too.
         trials.extend(device_trial(self.seed, self.config, self.detection_time));
         self.arrange(trials, FIRST_TIMED_TRIAL)
     }

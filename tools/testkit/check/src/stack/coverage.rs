@@ -11,12 +11,11 @@ use uo2cb_protocol::{ActionCoverage, FaultKind, Latency, MountProbe, make};
 use super::action_trials::SEEDS_PER_TABLE;
 use super::actions::{Action, Combination};
 use super::fault_type::FaultType;
+use super::isolation::{self, Isolation};
 use super::outcome::{RequestKind, RunOutcome};
 use super::schedule::PERMANENT;
 use super::schedule_file::format_step;
 
-const FENCE_WITHOUT_QUORUM: &str = "a node that fences its peers without quorum gets at most a warning; \
-    `uo2cb help checking-a-stack` shows a test";
 const NO_QUICK_REBOOT: &str = "no rebooted stack was seen running before a peer had fenced or removed its node; \
     raise the stack's failure timeout above its start time, or use more --runs and fewer --jobs";
 
@@ -24,7 +23,7 @@ const NO_QUICK_REBOOT: &str = "no rebooted stack was seen running before a peer 
 enum Needs {
     /// One type of fault from each list.
     Faults(&'static [&'static [FaultType]]),
-    /// Like `Faults`, but the rules cover only part of the guideline: they allow a minority to fence the majority.
+    /// Like `Faults`. If the cluster can have a minority, each node must also have been isolated.
     Quorum(&'static [&'static [FaultType]]),
     /// Like `Faults`, and one of the crashes must be followed by a quick reboot.
     QuickReboot(&'static [&'static [FaultType]]),
@@ -83,6 +82,10 @@ pub(super) struct Exercised {
     /// The latency of each answered request, unless it was trivial.
     latencies: Vec<(RequestKind, Duration)>,
     has_checked_survivors: bool,
+    /// The size of the cluster.
+    nodes: u8,
+    /// The nodes whose isolation has made the stack ask for a fence.
+    isolated: BTreeSet<u8>,
     /// The shortest reboot of each run that had one.
     reboot_times: Vec<Duration>,
     detection_times: Vec<Duration>,
@@ -108,6 +111,13 @@ impl Exercised {
             }
             if let Some(latency) = request.latency {
                 self.latencies.push((request.kind, latency));
+            }
+        }
+
+        self.nodes = nodes;
+        for isolation in Isolation::all(outcome, nodes) {
+            if isolation.requests(outcome).next().is_some() {
+                self.isolated.insert(isolation.node);
             }
         }
 
@@ -244,9 +254,12 @@ impl Exercised {
                 let why = if is_selected { ", which was not injected or never triggered" } else { "" };
                 Some(format!("needs the fault {}{why}", names(missing, " or ")))
             }
-            Needs::Quorum(lists) => {
-                let missing_fault = self.unmet_need(&Needs::Faults(lists), selected);
-                Some(missing_fault.unwrap_or_else(|| FENCE_WITHOUT_QUORUM.into()))
+            Needs::Quorum(lists) if self.nodes < isolation::MIN_NODES => {
+                self.unmet_need(&Needs::Faults(lists), selected)
+            }
+            Needs::Quorum(_) => {
+                let faults = Needs::Faults(&[&[FaultType::Cut], &[FaultType::FenceSlow]]);
+                self.unmet_need(&faults, selected).or_else(|| self.missing_isolations())
             }
             Needs::QuickReboot(lists) => match self.unmet_need(&Needs::Faults(lists), selected) {
                 None if !self.has_quick_reboot() => Some(NO_QUICK_REBOOT.into()),
@@ -258,6 +271,17 @@ impl Exercised {
             Needs::Survivors if !self.has_checked_survivors => Some("the survivors were not checked".into()),
             Needs::BusyLeave | Needs::Survivors => None,
         }
+    }
+
+    fn missing_isolations(&self) -> Option<String> {
+        let missing = (1..=self.nodes).filter(|node| !self.isolated.contains(node));
+        let names = missing.map(|node| format!("n{node}")).collect::<Vec<_>>().join(", ");
+        if names.is_empty() {
+            return None;
+        }
+        Some(format!(
+            "no run isolated {names} in a recovered cluster until a fence; {SEEDS_PER_TABLE} runs without --vm try each node"
+        ))
     }
 }
 
@@ -274,7 +298,7 @@ mod tests {
     use uo2cb_protocol::verdict::{Outcome, Verdict};
 
     use super::*;
-    use crate::stack::test_history::ms;
+    use crate::stack::test_history::{fence, history, ms, steps};
 
     fn verdict(exercised: &Exercised, requested: &Requested) -> Verdict {
         let mut evidence = Evidence::default();
@@ -339,9 +363,16 @@ mod tests {
     }
 
     #[test]
-    fn partitions_do_not_prove_that_a_stack_has_a_quorum_rule() {
-        let line = untested_line(&[], "only while you have quorum").unwrap();
-        assert!(line.contains("at most a warning"), "{line}");
+    fn the_quorum_rule_is_tested_only_if_each_node_was_isolated_until_a_fence() {
+        let run = |node: u8, has_request: bool| RunOutcome {
+            fence_requests: Vec::from_iter(has_request.then(|| fence(1 + node % 3, node, 2_000))),
+            ..history(&steps(&format!("0s partition n{node} for 5s")))
+        };
+
+        let line = untested_line(&[run(2, true), run(3, false)], "only while you have quorum").unwrap();
+        assert!(line.contains("no run isolated n1, n3 in"), "{line}");
+
+        assert_eq!(untested_line(&[1, 2, 3].map(|node| run(node, true)), "only while you have quorum"), None);
     }
 
     #[test]

@@ -3,6 +3,8 @@
 //!
 //! Twelve of any 20 consecutive seeds have such a trial. It breaks the device, and silences a node until the stack
 //! tries to fence that node. In some trials, the node then resumes or reboots, or the stacks of its peers restart.
+//!
+//! The other eight seeds [isolate](super::isolation) each node in turn, because a stack may have a leader.
 
 use std::time::Duration;
 
@@ -13,6 +15,7 @@ use super::config::StackConfig;
 use super::episodes::fence_delay;
 use super::fault_type::{FaultType, Severity};
 use super::generator::final_kill;
+use super::isolation;
 use super::trial_timing::{MARGIN, Timing, reaction_limit};
 
 /// Why the stack fences, and what happens before the fence has succeeded.
@@ -47,7 +50,7 @@ const TABLE: [(FaultType, Situation); 12] = [
 ///
 /// The first seeds of every [`SEEDS_PER_TABLE`] each try an entry that the options allow.
 fn entry(seed: u64, config: &StackConfig) -> Option<(FaultType, Situation)> {
-    let index = (seed.wrapping_sub(1) % SEEDS_PER_TABLE) as usize;
+    let index = table_index(seed);
     if config.vm || index >= TABLE.len() {
         return None;
     }
@@ -64,6 +67,10 @@ fn entry(seed: u64, config: &StackConfig) -> Option<(FaultType, Situation)> {
         .into_iter()
         .filter(|(device, situation)| config.allows_extra(*device) && is_allowed(*situation));
     entries.cycle().nth(index)
+}
+
+fn table_index(seed: u64) -> usize {
+    (seed.wrapping_sub(1) % SEEDS_PER_TABLE) as usize
 }
 
 fn splits_into_groups(config: &StackConfig) -> bool {
@@ -111,8 +118,35 @@ pub(super) fn device_trial(seed: u64, config: &StackConfig, detection_time: Dura
     Some(trial)
 }
 
+/// Returns the seed's trials that isolate a node. A slow device lets both sides ask for a fence before either dies.
+pub(super) fn isolation_trials(seed: u64, config: &StackConfig, detection_time: Duration) -> Vec<Trial> {
+    let Some(index) = table_index(seed).checked_sub(TABLE.len()) else { return Vec::new() };
+    if config.vm || config.nodes < isolation::MIN_NODES || !config.faults.contains(&FaultType::Cut) {
+        return Vec::new();
+    }
+
+    // The majority may have to elect a leader before it fences.
+    let delay = fence_delay(detection_time) * 3 / 2;
+    let duration = reaction_limit(detection_time);
+    let trial = |node| {
+        let cut = step(FaultType::Cut.on(node), ARMING_TIME, duration);
+        if !config.allows_extra(FaultType::FenceSlow) {
+            return vec![(cut, None)];
+        }
+
+        let device =
+            step(FaultType::FenceSlow.with_severity(node, Severity::delay(delay)), Duration::ZERO, duration);
+        vec![(device, Some(Timing::EndsAfterHit(delay))), (cut, Some(Timing::EndsAfterHit(delay + MARGIN)))]
+    };
+
+    let seeds = SEEDS_PER_TABLE as usize - TABLE.len();
+    (1..=config.nodes).skip(index % usize::from(config.nodes)).step_by(seeds).map(trial).collect()
+}
+
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     #[test]
@@ -122,6 +156,20 @@ mod tests {
             let tried: Vec<_> =
                 (first..first + SEEDS_PER_TABLE).filter_map(|seed| entry(seed, &config)).collect();
             assert!(TABLE.iter().all(|entry| tried.contains(entry)));
+        }
+    }
+
+    #[test]
+    fn any_twenty_consecutive_seeds_isolate_each_of_three_or_more_nodes() {
+        for (nodes, first) in [(2, 1), (3, 1), (5, 77), (16, 1)] {
+            let config = StackConfig { nodes, faults: FaultType::all(false), ..StackConfig::default() };
+            let trials =
+                (first..first + SEEDS_PER_TABLE).flat_map(|seed| isolation_trials(seed, &config, MARGIN));
+
+            let isolated: BTreeSet<_> =
+                trials.flatten().filter_map(|(step, _)| step.fault.cables.node).collect();
+
+            assert_eq!(isolated, (1..=nodes).filter(|_| nodes > 2).collect());
         }
     }
 

@@ -59,6 +59,7 @@ mod fault_numbers;
 pub(crate) mod fault_type;
 mod fence_loop;
 mod generator;
+mod isolation;
 mod mount_generator;
 mod mount_helper;
 mod numbered_steps;

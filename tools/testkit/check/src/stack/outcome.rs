@@ -129,6 +129,8 @@ pub(super) struct RunOutcome {
     pub(super) links: usize,
     pub(super) unlinks: usize,
     pub(super) fences: Vec<Fence>,
+    /// See [`LabSnapshot::fence_requests`](uo2cb_lab::rpc::LabSnapshot::fence_requests).
+    pub(super) fence_requests: Vec<Fence>,
     pub(super) delayed_calls: usize,
     pub(super) requests: Vec<MountRequest>,
     /// Whether the survivors of the final kill were checked.

@@ -284,6 +284,12 @@ impl Observer {
         }
     }
 
+    /// Records that the fence device has accepted a request of the node `by` to kill `node`.
+    pub(super) fn record_fence_request(&self, by: u8, node: u8) {
+        let time = self.current_time();
+        push_bounded(&mut self.state.lock().snapshot.fence_requests, Fence { by, node, time });
+    }
+
     /// Such a fence kills nothing, but shows that a peer has noticed the crash.
     pub(super) fn record_fence_of_dead_node(&self, node: u8) {
         self.state.lock().reboots.record_fence(node);

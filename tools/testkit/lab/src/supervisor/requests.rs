@@ -192,6 +192,9 @@ impl Supervisor {
             after_ms = Some(after_ms.unwrap_or_default().saturating_add(fault.ms.unwrap_or_default()));
         }
         if fault.kind != FaultKind::FenceFails {
+            if let (Some(observer), Some(by), true) = (&self.observer, by, needs_device) {
+                observer.record_fence_request(by, num);
+            }
             self.start_action(action, num, after_ms, by, client)?;
         }
 

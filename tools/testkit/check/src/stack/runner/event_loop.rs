@@ -71,6 +71,7 @@ impl Runner<'_> {
         self.record_slow_faults()?;
         self.check_rejoins()?;
         self.check_first_fence()?;
+        self.check_isolations()?;
         self.end_hopeless_wait()
     }
 
@@ -151,6 +152,8 @@ impl Runner<'_> {
         self.outcome.violations = self.snapshot.violations.iter().filter(is_enforced).cloned().collect();
         self.outcome.violations.extend(self.events.own_violations.iter().cloned());
         self.outcome.violations.sort_by_key(|violation| violation.time);
+        self.outcome.fences.clone_from(&self.snapshot.fences);
+        self.outcome.fence_requests.clone_from(&self.snapshot.fence_requests);
 
         self.apply_fault_changes(&previous)
     }

@@ -12,6 +12,7 @@ use uo2cb_sys::fast_clock::unix_now;
 use super::Runner;
 use crate::stack::actions::is_interruption;
 use crate::stack::config::REGION;
+use crate::stack::isolation::Isolation;
 use crate::stack::outcome::RunOutcome;
 use crate::stack::schedule::{is_disturbance, is_fault, may_affect};
 
@@ -111,6 +112,20 @@ impl Runner<'_> {
                 self.report_violation(StackRule::NeedlessFence, by, REGION, text)
             }
         }
+    }
+
+    /// Reports an isolated node that fences a peer.
+    pub(super) fn check_isolations(&mut self) -> Result<(), CommandError> {
+        if !self.outcome.violations.is_empty() || self.outcome.killed_permanently {
+            return Ok(());
+        }
+
+        for isolation in Isolation::all(&self.outcome, self.check.config.nodes) {
+            if let Some(text) = isolation.violation(&self.outcome) {
+                return self.report_violation(StackRule::Minority, isolation.node, REGION, text);
+            }
+        }
+        Ok(())
     }
 }
 

@@ -17,7 +17,7 @@
 //! | [`action_faults`] | [`ActionFaults`] | Injects the faults at actions. |
 //! | [`service_manager`] | [`Services`] | Starts and restarts stacks and consumers. |
 //! | [`mounts`] | [`NodeMounts`], [`FinalRequests`] | Requests joins and leaves, and checks the answers. |
-//! | [`fences`] | [`FenceWatch`] | Finds needless fences. |
+//! | [`fences`] | [`FenceWatch`] | Finds needless fences, and those of an isolated node. |
 
 mod action_faults;
 mod deadlines;
@@ -431,13 +431,13 @@ impl<'a> Runner<'a> {
         }
 
         self.outcome.steps.sort_by_key(|(at, _)| *at);
-        let LabSnapshot { fences, links, unlinks, regions, shortest_reboot, .. } = self.snapshot;
+        let LabSnapshot { links, unlinks, regions, shortest_reboot, .. } = self.snapshot;
         let grace_period = FENCE_GRACE_PERIOD.max(self.check.detection_time() + self.check.boot_time() * 2);
-        self.outcome.unprovoked_fences = unprovoked_fences(&self.outcome, &fences, grace_period);
+        self.outcome.unprovoked_fences = unprovoked_fences(&self.outcome, &self.outcome.fences, grace_period);
         self.outcome.duration = self.start_time.elapsed();
         self.outcome.delayed_calls = self.nodes.values().map(|node| node.slow.delayed_calls()).sum();
 
-        let outcome = RunOutcome { links, unlinks, regions, fences, shortest_reboot, ..self.outcome };
+        let outcome = RunOutcome { links, unlinks, regions, shortest_reboot, ..self.outcome };
         let stacks = Stacks { nodes: self.nodes, output: self.launcher.output };
         (outcome, stacks)
     }
