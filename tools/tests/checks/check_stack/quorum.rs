@@ -37,6 +37,18 @@ fn a_tiebreaker_may_let_the_isolated_node_win() {
     assert!(checked.hints.iter().any(|hint| hint.text == "n1 fenced healthy node n2"), "{checked:?}");
 }
 
+#[test]
+#[ignore = "host tier: needs python3"]
+fn a_report_marks_the_last_recovery() {
+    let Some(labs) = labs_with_example(User::Current, &[NO_QUORUM]) else { return };
+    let steps = "0s loss n2 1% for 0.1s\n1s recover\n1s fence-slow 9s for 15s\n1s partition n3 for 16s";
+
+    let report = replay(&labs, steps, "-- ./stack.py", 1);
+
+    let labels: Vec<_> = report.lines().filter_map(|line| Some(line.trim().split_once(": ")?.0)).collect();
+    assert_eq!(labels[1..5], ["fault", "recovery", "fault", "fault"], "{report}");
+}
+
 /// The peers still hear n3, so they do not fence it. A stack with a tiebreaker makes the same calls.
 #[test]
 #[ignore = "host tier: needs python3"]

@@ -158,18 +158,20 @@ impl Exercised {
         Some(make!(ActionCoverage { exercised: self.combinations.len(), not_exercised }))
     }
 
-    /// The line of the summary about the faults at actions.
-    pub(super) fn action_summary(&self, requested: &Requested, runs: usize) -> String {
+    /// The line of the summary about the faults at actions. With the number of `runs`, it also explains the gaps.
+    pub(super) fn action_summary(&self, requested: &Requested, runs: Option<usize>) -> String {
         let Some(coverage) = self.action_coverage(requested) else { return String::new() };
         let total = coverage.exercised + coverage.not_exercised.len();
         let mut text = format!("faults at actions: {} of {total} combinations exercised", coverage.exercised);
+
+        let Some(runs) = runs else { return text + "\n" };
 
         let is_unseen = |action: &Action| self.combinations.iter().all(|one| one.action != *action);
         let unseen: Vec<_> = Action::all().filter(is_unseen).map(Action::name).collect();
         if (runs as u64) < SEEDS_PER_TABLE {
             text += &format!("; {SEEDS_PER_TABLE} runs try them all");
         } else if !unseen.is_empty() {
-            text += &format!("; none at {}", unseen.join(", "));
+            text += &format!("; the stack never made these calls in a trial: {}", unseen.join(", "));
         }
         text + "\n"
     }

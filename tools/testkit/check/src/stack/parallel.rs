@@ -1,5 +1,6 @@
 //! Executes the runs of a stack check in parallel.
 
+use parking_lot::Mutex;
 use uo2cb_protocol::FaultKind;
 use uo2cb_sys::error::{CommandError, warn};
 use uo2cb_sys::escape::escape_path;
@@ -15,6 +16,23 @@ use crate::parallel::run_parallel;
 
 /// The default number of parallel runs per CPU. It is high because a run spends most of its time waiting.
 const LABS_PER_CPU: usize = 10;
+
+/// A run that has not started although a job is free waits for the [`AdmissionControl`].
+struct Queue {
+    unstarted: usize,
+    free_jobs: usize,
+}
+
+impl Queue {
+    fn start_run(&mut self) {
+        self.unstarted = self.unstarted.saturating_sub(1);
+        self.free_jobs = self.free_jobs.saturating_sub(1);
+    }
+
+    fn end_run(&mut self) {
+        self.free_jobs += 1;
+    }
+}
 
 /// Executes `runs` in parallel, and passes each outcome to `on_result`. Calls `wait_for_turn` before each run.
 ///
@@ -35,10 +53,21 @@ pub(super) fn execute_runs(
     };
     let is_abandoned = || cancel.is_cancelled() && !check.cancel.is_cancelled();
 
+    let queue = Mutex::new(Queue { unstarted: runs.size_hint().0, free_jobs: jobs });
+    let update_queue = |change: fn(&mut Queue)| {
+        let mut queue = queue.lock();
+        change(&mut queue);
+        check.progress.set_delayed_runs(queue.unstarted.min(queue.free_jobs));
+    };
+
     let work = |run: Run| {
+        update_queue(Queue::start_run);
         wait_for_turn();
         let dir = run.dir.clone();
-        match execute_with_control_run(check, run, cancel) {
+        let result = execute_with_control_run(check, run, cancel);
+        update_queue(Queue::end_run);
+
+        match result {
             Err(_) if is_abandoned() => clear(&dir).map(|()| None),
             result => result.map(Some),
         }

@@ -6,11 +6,13 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use uo2cb_process::set_progress_line;
+use uo2cb_process::{plural, set_progress_line};
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::psi::cpu_stall_time;
 
 const LINE_INTERVAL: Duration = Duration::from_secs(20);
+/// A shorter wait for the stack is not worth a mention.
+const LONG_WAIT: Duration = Duration::from_secs(10);
 
 pub(super) struct Progress(Mutex<State>);
 
@@ -19,12 +21,16 @@ struct State {
     summary: String,
     /// The current phase of each run, by the run's directory.
     phases: BTreeMap<PathBuf, Phase>,
+    /// The number of runs that `--jobs` would allow to start, but that wait for spare CPU time.
+    delayed_runs: usize,
     last_line: Instant,
 }
 
 struct Phase {
     name: String,
     started: Instant,
+    /// How long the phase takes even if nothing goes wrong.
+    planned: Duration,
     deadline: Deadline,
     /// The host's CPU stall time at the start of the phase.
     earlier_stalls: Duration,
@@ -62,7 +68,12 @@ impl Deadline {
 
 impl Progress {
     pub(super) fn new() -> Self {
-        Self(Mutex::new(State { summary: String::new(), phases: BTreeMap::new(), last_line: Instant::now() }))
+        Self(Mutex::new(State {
+            summary: String::new(),
+            phases: BTreeMap::new(),
+            delayed_runs: 0,
+            last_line: Instant::now(),
+        }))
     }
 
     pub(super) fn set_summary(&self, summary: &str) {
@@ -70,9 +81,14 @@ impl Progress {
         summary.clone_into(&mut self.0.lock().summary);
     }
 
-    pub(super) fn start_phase(&self, run: &Path, name: &str, deadline: Deadline) {
-        let phase =
-            Phase { name: name.into(), started: Instant::now(), deadline, earlier_stalls: cpu_stall_time() };
+    pub(super) fn start_phase(&self, run: &Path, name: &str, planned: Duration, deadline: Deadline) {
+        let phase = Phase {
+            name: name.into(),
+            started: Instant::now(),
+            planned,
+            deadline,
+            earlier_stalls: cpu_stall_time(),
+        };
         self.0.lock().phases.insert(run.into(), phase);
     }
 
@@ -80,7 +96,11 @@ impl Progress {
         self.0.lock().phases.remove(run);
     }
 
-    /// Reports the run that has waited longest, if a line is due.
+    pub(super) fn set_delayed_runs(&self, count: usize) {
+        self.0.lock().delayed_runs = count;
+    }
+
+    /// Shows the progress, if a line is due.
     pub(super) fn tick(&self) {
         let mut state = self.0.lock();
         if state.last_line.elapsed() < LINE_INTERVAL {
@@ -88,24 +108,45 @@ impl Progress {
         }
         state.last_line = Instant::now();
 
-        let Some((run, phase)) = state.phases.iter().min_by_key(|(_, phase)| phase.started) else {
-            return;
-        };
-        let run = escape_path(run);
-        let name = &phase.name;
-        let seconds = phase.started.elapsed().as_secs();
-        let summary = if state.summary.is_empty() { String::new() } else { format!("{}; ", state.summary) };
         let is_terminal = stderr().is_terminal();
-        let deadline =
-            phase.deadline.describe(cpu_stall_time().saturating_sub(phase.earlier_stalls), is_terminal);
-
+        let line = state.line(Instant::now(), is_terminal);
         if is_terminal {
-            // A narrow terminal cuts off the end of the line, so the deadline comes early.
-            set_progress_line(&format!("{summary}waited {seconds} s ({deadline}) for {name} in {run}"));
-        } else {
-            let _ =
-                writeln!(stderr(), "progress: {summary}{run} has waited {seconds} s for {name} ({deadline})");
+            set_progress_line(&line);
+        } else if !line.is_empty() {
+            let _ = writeln!(stderr(), "progress: {line}");
         }
+    }
+}
+
+impl State {
+    /// The summary, the longest wait if it is long, and the runs that the load delays.
+    fn line(&self, now: Instant, is_terminal: bool) -> String {
+        let mut parts = Vec::new();
+        if !self.summary.is_empty() {
+            parts.push(self.summary.clone());
+        }
+
+        let long_waits =
+            self.phases.iter().filter(|(_, phase)| now - phase.started >= phase.planned + LONG_WAIT);
+        if let Some((run, phase)) = long_waits.min_by_key(|(_, phase)| phase.started) {
+            let run = escape_path(run);
+            let name = &phase.name;
+            let seconds = (now - phase.started).as_secs();
+            let deadline =
+                phase.deadline.describe(cpu_stall_time().saturating_sub(phase.earlier_stalls), is_terminal);
+
+            // A narrow terminal cuts off the end of the line, so the deadline comes early.
+            parts.push(if is_terminal {
+                format!("waited {seconds} s ({deadline}) for {name} in {run}")
+            } else {
+                format!("{run} has waited {seconds} s for {name} ({deadline})")
+            });
+        }
+
+        if self.delayed_runs > 0 {
+            parts.push(format!("{} delayed because the CPUs are busy", plural(self.delayed_runs, "run")));
+        }
+        parts.join("; ")
     }
 }
 
@@ -126,6 +167,29 @@ mod tests {
             assert_eq!(deadline.describe(ms(stalled), false), expected);
         }
         assert_eq!(deadline.describe(ms(15_000), true), "deadline 75 s, host busy");
+    }
+
+    #[test]
+    fn a_line_shows_only_long_waits_and_the_runs_that_the_load_delays() {
+        let progress = Progress::new();
+        progress.0.lock().summary = "0 of 20 runs done".into();
+        progress.start_phase(
+            "check/1".as_ref(),
+            "the faults to end",
+            ms(12_000),
+            Deadline::Fixed(ms(94_000)),
+        );
+        let started = progress.0.lock().phases[Path::new("check/1")].started;
+        let line = |at| progress.0.lock().line(started + ms(at), false);
+
+        assert_eq!(line(21_999), "0 of 20 runs done");
+        assert_eq!(
+            line(22_000),
+            "0 of 20 runs done; check/1 has waited 22 s for the faults to end (limit 94 s)"
+        );
+
+        progress.set_delayed_runs(18);
+        assert_eq!(line(0), "0 of 20 runs done; 18 runs delayed because the CPUs are busy");
     }
 
     #[test]

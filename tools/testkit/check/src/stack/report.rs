@@ -276,9 +276,11 @@ impl Report {
     }
 
     pub(super) fn summary(&self) -> Summary {
+        // A violation ends its run early, so the missing combinations say nothing about the stack.
+        let complete_runs = self.violations.is_empty().then_some(self.runs.len());
         let notes = self.warning().unwrap_or_default()
             + &self.region_summary()
-            + &self.exercised.action_summary(&self.requested, self.runs.len())
+            + &self.exercised.action_summary(&self.requested, complete_runs)
             + &self.activity_summary();
 
         let mut evidence = Evidence::default();
@@ -317,7 +319,7 @@ fn violation_record(violation: &Violation, run: &Run, outcome: &RunOutcome) -> C
 }
 
 /// Lists all faults and fences that took effect before `violation`, because even the oldest can be its cause.
-/// Adds the latest mounts of its region.
+/// Marks the last recovery among them, and adds the latest mounts of the violation's region.
 ///
 /// Each line has the same text as the label of its bar in the timeline.
 pub(super) fn fault_lines(outcome: &RunOutcome, violation: &Violation) -> String {
@@ -325,10 +327,20 @@ pub(super) fn fault_lines(outcome: &RunOutcome, violation: &Violation) -> String
     let earlier = || outcome.recorded.iter().filter(is_earlier);
     let line = |kind, fault: &RecordedFault| format!("{INDENT}{kind}: {}\n", fault.label(outcome.start_time));
 
-    let mut lines = String::new();
-    for fault in earlier().filter(|fault| fault.mounted_region().is_none()) {
-        lines += &line(if fault.is_fence() { "fence" } else { "fault" }, fault);
+    let recoveries = outcome.recoveries().map(|time| outcome.start_time + time);
+    let recovery = recoveries.filter(|time| *time <= violation.time.unix()).max().unwrap_or_default();
+    let (healed, recent): (Vec<_>, Vec<_>) =
+        earlier().filter(|fault| fault.mounted_region().is_none()).partition(|fault| fault.from < recovery);
+    let list = |faults: &[&RecordedFault]| -> String {
+        faults.iter().map(|fault| line(if fault.is_fence() { "fence" } else { "fault" }, fault)).collect()
+    };
+
+    let mut lines = list(&healed);
+    if !healed.is_empty() {
+        let at = seconds_since(outcome.start_time, recovery);
+        lines += &format!("{INDENT}recovery: the cluster had formed again after all of the above, at {at}\n");
     }
+    lines += &list(&recent);
 
     let mounts: Vec<_> =
         earlier().filter(|fault| fault.mounted_region() == Some(&violation.region)).collect();
@@ -501,6 +513,27 @@ mod tests {
         assert_eq!(actions.exercised, 1);
         assert_eq!(actions.not_exercised.len(), 55);
         assert!(!actions.not_exercised.contains(&"crash-at-call after symlink-own".into()));
+    }
+
+    #[test]
+    fn only_a_pass_explains_the_missing_combinations() {
+        let notes = |outcome: &RunOutcome, runs| {
+            let requested = Requested { effects: vec![FaultType::CrashAtCall], ..Requested::default() };
+            let mut report = Report { requested, ..Report::new(3) };
+            for _ in 0..runs {
+                report.add(&Run::default(), outcome, TIMELINE_FILE);
+            }
+            report.summary().notes
+        };
+        let mut outcome = history(&steps("0s crash-at-call n1 after symlink-own"));
+
+        assert!(notes(&outcome, 1).contains(" exercised; 20 runs try them all\n"));
+        assert!(
+            notes(&outcome, 20).contains(" exercised; the stack never made these calls in a trial: fence, ")
+        );
+
+        outcome.violations.push(violation(&StackRule::Alive, 1_000));
+        assert!(notes(&outcome, 1).contains(" exercised\n"));
     }
 
     #[test]

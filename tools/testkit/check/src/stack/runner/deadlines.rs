@@ -99,20 +99,25 @@ impl Runner<'_> {
     /// Starts a phase. Its time limit derives from `expected`, the longest time that it takes on an idle host.
     pub(super) fn start_phase(&mut self, name: &str, expected: Duration) {
         self.deadlines.phase = Phase::new(name, expected, Instant::now());
-        self.check.progress.start_phase(&self.run.dir, name, Deadline::Fixed(self.deadlines.phase.limit));
+        self.check.progress.start_phase(
+            &self.run.dir,
+            name,
+            expected,
+            Deadline::Fixed(self.deadlines.phase.limit),
+        );
     }
 
     /// Starts a phase that the stack must complete within `timeout`, unless the host is short of CPU time.
     pub(super) fn start_deadline(&mut self, name: &str, timeout: Duration) {
         self.deadlines.phase = Phase::new(name, timeout, Instant::now());
         let deadline = Deadline::Extensible { timeout, max: timeout.saturating_mul(MAX_EXTENSION) };
-        self.check.progress.start_phase(&self.run.dir, name, deadline);
+        self.check.progress.start_phase(&self.run.dir, name, Duration::ZERO, deadline);
     }
 
     /// Starts a phase that the caller ends after `timeout`, however busy the host is.
     pub(super) fn start_fixed_deadline(&mut self, name: &str, timeout: Duration) {
         self.deadlines.phase = Phase::new(name, timeout, Instant::now());
-        self.check.progress.start_phase(&self.run.dir, name, Deadline::Fixed(timeout));
+        self.check.progress.start_phase(&self.run.dir, name, Duration::ZERO, Deadline::Fixed(timeout));
     }
 
     pub(super) fn timeout_for(&self, goal: Goal) -> Duration {
