@@ -99,6 +99,21 @@ fn assert_findings(result: &FailEachResult, rules: &[&str]) {
     assert_eq!(verdict_status(result), i32::from(!rules.is_empty()), "{result:#?}");
 }
 
+#[test]
+fn a_differing_line_with_a_duration_is_not_tested() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    for (error_path, is_compared) in [("mode=none", false), ("mode=disk", true)] {
+        let script = format!("mode=$(cat heartbeat_mode) || {error_path}; echo $mode, took $(date +%N) ns");
+
+        let result = FailEach::new(&labs).run(&script);
+
+        assert_findings(&result, &[]);
+        let lists_rule = |lines: &[String]| lines.iter().any(|line| line.starts_with("wrong-output"));
+        assert_eq!(lists_rule(result.verdict.checked()), is_compared, "{result:#?}");
+        assert_eq!(lists_rule(result.verdict.untested()), !is_compared, "{result:#?}");
+    }
+}
+
 /// Defines a test in which the first script violates only `rule`, and the second script passes.
 macro_rules! broken_and_correct {
     ($($test:ident {

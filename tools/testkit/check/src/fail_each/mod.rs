@@ -247,6 +247,7 @@ impl Experiment<'_> {
             trial: trial.map_err(|error| error.message),
             findings: None,
             note: None,
+            has_excused_output: false,
             duration: Duration::ZERO,
         };
         self.apply_rules(&mut run);
@@ -279,6 +280,7 @@ impl Experiment<'_> {
         if run.fault.was_reached(trial, &baseline) {
             run.findings = Some(rules::check_trial(&baseline, &run.fault, trial));
             run.note = rules::possible_crash(&baseline, trial);
+            run.has_excused_output = rules::has_excused_output(&baseline, &trial.command);
         }
     }
 }

@@ -26,6 +26,8 @@ use crate::summary::{JsonResult, Summary};
 const KEPT_CHARS: usize = 1024;
 /// How many of each stream's last lines the text shows for a failed run.
 const SHOWN_LINES: usize = 3;
+const EXCUSED_OUTPUT: &str =
+    "wrong-output in lines with a duration, which differed; print durations on standard error";
 
 impl JsonResult for FailEachResult {
     const SUITE: Suite = Suite { name: "uo2cb fail-each", class: "fail-each" };
@@ -91,6 +93,8 @@ pub(super) struct Run {
     pub(super) findings: Option<Vec<Finding>>,
     /// Describes output that suggests a crash.
     pub(super) note: Option<String>,
+    /// Whether the output differs in a line with a duration.
+    pub(super) has_excused_output: bool,
     pub(super) duration: Duration,
 }
 
@@ -127,6 +131,9 @@ impl<'a> Report<'a> {
         let known_messages = self.messages.len();
         if let Some(note) = &run.note {
             self.add_message("note:", note, &name);
+        }
+        if verdict.untested().iter().any(|subject| subject == EXCUSED_OUTPUT) {
+            self.add_message("note:", "a line with a duration differs from the control runs", &name);
         }
         if result != Outcome::Pass {
             for reason in verdict.reasons() {
@@ -276,6 +283,12 @@ impl Run {
                     "success after {} from {call}, which a tool may believe",
                     config.errno
                 ));
+            }
+            if self.has_excused_output && rules.contains(&Rule::WrongOutput) {
+                evidence.not_tested(EXCUSED_OUTPUT);
+                if findings.iter().all(|finding| finding.rule != Rule::WrongOutput) {
+                    rules.retain(|rule| *rule != Rule::WrongOutput);
+                }
             }
 
             for rule in &rules {

@@ -237,6 +237,16 @@ fn output_differences(baseline: &Baseline, command: &Execution) -> Vec<String> {
     describe_lines(&difference)
 }
 
+/// Whether a successful run differs from the control runs in a line that [`output_differences`] excuses because it has a
+/// duration. The rest of that line may be a wrong answer.
+pub(super) fn has_excused_output(baseline: &Baseline, command: &Execution) -> bool {
+    if command.exit != Exit::Status(0) || baseline.is_stdout_truncated {
+        return false;
+    }
+    let Difference { missing, extra } = baseline.stdout.compare(&without_valgrind(&command.stdout));
+    missing.iter().chain(&extra).any(|line| baseline.names.is_timing(line))
+}
+
 /// Finds a status command that takes a failed read for an answer such as "offline", with that answer's exit status.
 fn answer_without_error(baseline: &Baseline, command: &Execution) -> Vec<String> {
     let difference = baseline.stdout.compare(&without_valgrind(&command.stdout));

@@ -19,7 +19,7 @@ use serde_json::json;
 use super::baseline::Baseline;
 use super::execution::{Execution, Exit};
 use super::fault::{Persistence, Target, selection};
-use super::rules::{check_trial, has_usual_result, possible_crash};
+use super::rules::{check_trial, has_excused_output, has_usual_result, possible_crash};
 use super::state::{Entry, Kind, State};
 use super::trial::Trial;
 
@@ -215,6 +215,25 @@ fn success_needs_the_output_of_the_control_runs() {
         .expect("out failed", "wrong-output: 'failed' instead of 'pid *'")
         .expect("out pid $$; out x", "wrong-output: an extra line 'x'");
     tool("", "out x; truncated").expect("out y", "").fails("!read a; out y", "");
+}
+
+#[test]
+fn a_line_with_a_duration_is_excused_only_if_it_differs() {
+    let tool = tool("", "out mode disk, elapsed $$");
+    for (record, is_excused) in [
+        ("out mode disk, elapsed $$", false),
+        ("out mode disk, elapsed $$; out retrying", false),
+        ("out mode none, elapsed $$", true),
+        ("out mode disk, elapsed $$; out took 1 s", true),
+        ("", true),
+        ("exit 1", false),
+    ] {
+        assert_eq!(
+            has_excused_output(&tool.baseline(), &tool.trial(record, 3).command),
+            is_excused,
+            "{record}"
+        );
+    }
 }
 
 #[test]
