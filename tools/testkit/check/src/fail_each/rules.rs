@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::baseline::Baseline;
+use super::baseline::{Baseline, Expected, Group};
 use super::crash_reports::{self, Reports, without_valgrind};
 use super::execution::{Execution, Exit, shorten};
 use super::expected_text::{Difference, ExpectedText};
@@ -316,57 +316,34 @@ struct Damage {
 impl Damage {
     fn assess(baseline: &Baseline, fault: &Fault, trial: &Trial) -> Self {
         let excuses = Excuses::new(fault, trial);
-        let counts_before = baseline.groups(&trial.before);
+        let groups_before = baseline.groups(&trial.before);
         let mut damage = Self::default();
         // The topmost new or removed directories, which stand for their contents.
         let mut reported: Vec<&str> = Vec::new();
 
         for path in trial.before.keys().chain(trial.after.keys()).collect::<BTreeSet<_>>() {
-            let before = trial.before.get(path);
-            let after = trial.after.get(path);
-            if before.map(|entry| &entry.text) == after.map(|entry| &entry.text) {
-                continue;
-            }
-            let Some(&Entry { kind, .. }) = before.or(after) else { continue };
-
-            let generic = baseline.generic(path);
-            let expected = baseline.expected.get(&generic);
-            let Some(count) = expected.map_or(Some(0), |expected| expected.count) else { continue };
-            let is_untouched = expected.is_none_or(|expected| expected.is_untouched);
-            let varies = expected.is_some_and(|expected| expected.text.varies());
-            let survives = count >= counts_before.get(&generic).map_or(0, |group| group.count);
-
-            let matches_success = |entry: Option<&Entry>| match (entry, expected) {
-                (Some(entry), Some(expected)) => {
-                    count > 0 && (count > 1 || expected.text.compare(&entry.text).is_empty())
-                }
-                (entry, _) => entry.is_none() && count == 0,
-            };
-            let is_as_after_success = matches_success(after);
-            // Even in a file with a time or a process ID, the other words can show that the command has changed it.
-            let has_progressed = is_as_after_success
-                && !matches_success(before)
-                && before.is_some_and(|entry| kind == Kind::File && !entry.text.is_empty());
-
-            if excuses.covers(path)
-                || (excuses.cleanup_failed && is_as_after_success)
-                || reported.iter().any(|dir| is_within(path, dir))
-            {
+            let Some(change) = Change::at(path, baseline, trial, &groups_before) else { continue };
+            if reported.iter().any(|dir| is_within(path, dir)) {
                 continue;
             }
 
+            // The manual lists these exemptions under the same names.
+            let is_exempt = excuses.is_failed_removal(path)
+                || excuses.is_failed_restore(path)
+                || change.is_failed_cleanup(&excuses)
+                || change.is_early_removal()
+                || change.is_lock_file()
+                || change.is_volatile_data();
+            if is_exempt {
+                continue;
+            }
+
+            let Change { kind, before, after, .. } = change;
             match (kind, before, after) {
-                // The node writes here by itself, even if the control runs were too short to show it.
-                (Kind::Heartbeat, ..) if varies => {}
-                // Such data, as a heartbeat block or a PID file, has no value to which it could be restored.
-                (Kind::Disk, ..) | (Kind::File | Kind::Auxiliary, Some(_), Some(_))
-                    if varies && !is_untouched && !has_progressed => {}
-                (Kind::Auxiliary, Some(_), Some(_)) if is_as_after_success => {}
-                (Kind::Attribute | Kind::Item | Kind::Auxiliary, Some(_), Some(_)) if !survives => {}
                 (Kind::Disk | Kind::Heartbeat, ..) | (_, Some(_), Some(_)) => {
                     let [old, new] = [before, after].map(|entry| entry.map_or("", |entry| &entry.text));
                     let text = describe_value(path, kind, &ExpectedText::learn(&[old]).compare(new));
-                    if is_untouched {
+                    if change.is_untouched_by_success() {
                         damage.destroyed.push(text);
                     } else {
                         damage.changed.push(text);
@@ -374,21 +351,120 @@ impl Damage {
                 }
                 // An attribute comes and goes with its directory.
                 (Kind::Attribute, ..) => {}
-                // A successful run leaves these too. A file for flock(2) is empty, or holds a process ID.
-                (Kind::Auxiliary, None, _) if count > 0 => {}
-                (Kind::File, None, Some(file)) if count > 0 && (file.text.is_empty() || varies) => {}
                 (_, None, _) => {
                     damage.leftovers.push(path.clone());
                     reported.push(path);
                 }
-                (_, _, None) if survives => {
+                (_, _, None) => {
                     damage.destroyed.push(format!("{path} is gone"));
                     reported.push(path);
                 }
-                (_, _, None) => {}
             }
         }
         damage
+    }
+}
+
+/// An entry that a failed command has created, changed or removed.
+struct Change<'a> {
+    kind: Kind,
+    before: Option<&'a Entry>,
+    after: Option<&'a Entry>,
+    /// What a successful run leaves at the entry's generic path.
+    expected: Option<&'a Expected>,
+    /// The number of entries at that path, at the start of the run and after a success.
+    count_before: usize,
+    count_after_success: usize,
+}
+
+impl<'a> Change<'a> {
+    /// Returns `None` if the entry is unchanged, or if the control runs disagree on whether it exists.
+    fn at(
+        path: &str,
+        baseline: &'a Baseline,
+        trial: &'a Trial,
+        groups_before: &BTreeMap<String, Group>,
+    ) -> Option<Self> {
+        let before = trial.before.get(path);
+        let after = trial.after.get(path);
+        if before.map(|entry| &entry.text) == after.map(|entry| &entry.text) {
+            return None;
+        }
+
+        let generic = baseline.generic(path);
+        let expected = baseline.expected.get(&generic);
+        Some(Self {
+            kind: before.or(after)?.kind,
+            before,
+            after,
+            expected,
+            count_before: groups_before.get(&generic).map_or(0, |group| group.count),
+            count_after_success: expected.map_or(Some(0), |expected| expected.count)?,
+        })
+    }
+
+    fn is_untouched_by_success(&self) -> bool {
+        self.expected.is_none_or(|expected| expected.is_untouched)
+    }
+
+    fn varies(&self) -> bool {
+        self.expected.is_some_and(|expected| expected.text.varies())
+    }
+
+    fn matches_success(&self, entry: Option<&Entry>) -> bool {
+        let count = self.count_after_success;
+        match (entry, self.expected) {
+            (Some(entry), Some(expected)) => {
+                count > 0 && (count > 1 || expected.text.compare(&entry.text).is_empty())
+            }
+            (entry, _) => entry.is_none() && count == 0,
+        }
+    }
+
+    /// The command has done its job, and failed only to undo a temporary change.
+    fn is_failed_cleanup(&self, excuses: &Excuses<'_>) -> bool {
+        excuses.cleanup_failed && self.matches_success(self.after)
+    }
+
+    /// The command has removed, or begun to dismantle, something that a successful run removes.
+    fn is_early_removal(&self) -> bool {
+        let is_removed_by_success = self.count_after_success < self.count_before;
+        match (self.kind, self.before, self.after) {
+            (Kind::Disk | Kind::Heartbeat, ..) => false,
+            (Kind::Attribute | Kind::Item | Kind::Auxiliary, Some(_), _) | (_, Some(_), None) => {
+                is_removed_by_success
+            }
+            _ => false,
+        }
+    }
+
+    /// A successful run leaves this entry too. A file for flock(2) is empty, or holds a process ID.
+    fn is_lock_file(&self) -> bool {
+        let is_left_by_success = self.count_after_success > 0;
+        match (self.kind, self.before, self.after) {
+            (Kind::Auxiliary, Some(_), Some(_)) => self.matches_success(self.after),
+            (Kind::Auxiliary, None, _) => is_left_by_success,
+            (Kind::File, None, Some(file)) => is_left_by_success && (file.text.is_empty() || self.varies()),
+            _ => false,
+        }
+    }
+
+    /// Data such as a heartbeat block or a PID file has no value to which it could be restored.
+    fn is_volatile_data(&self) -> bool {
+        // Even in a file with a time or a process ID, the other words can show that the command has changed it.
+        let has_progressed = self.kind == Kind::File
+            && self.before.is_some_and(|entry| !entry.text.is_empty())
+            && self.matches_success(self.after)
+            && !self.matches_success(self.before);
+
+        match (self.kind, self.before, self.after) {
+            // The node writes here by itself, even if the control runs were too short to show it.
+            (Kind::Heartbeat, ..) => self.varies(),
+            (Kind::Disk, ..) | (Kind::File | Kind::Auxiliary, Some(_), Some(_)) => {
+                self.varies() && !self.is_untouched_by_success() && !has_progressed
+            }
+            _ => false,
+        }
     }
 }
 
@@ -461,9 +537,14 @@ impl<'a> Excuses<'a> {
             writes[0].injected.is_none() && value.as_deref().map(str::trim_end) == old_value;
     }
 
-    fn covers(&self, path: &str) -> bool {
+    /// The fault has hit the call that would have removed `path`, or something that keeps `path` in use.
+    fn is_failed_removal(&self, path: &str) -> bool {
         self.linked_nodes.iter().any(|node| node == path)
             || self.unremovable.iter().any(|item| is_within(item, path))
-            || self.unrestorable.iter().any(|entry| is_within(path, entry))
+    }
+
+    /// The fault has hit the call that would have restored `path`.
+    fn is_failed_restore(&self, path: &str) -> bool {
+        self.unrestorable.iter().any(|entry| is_within(path, entry))
     }
 }
