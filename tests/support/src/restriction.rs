@@ -130,6 +130,14 @@ pub fn deny_seccomp_flags(command: &mut Command) -> &mut Command {
     restrict_calls(command, deny(libc::SYS_seccomp, Some((1, !0)), libc::EINVAL))
 }
 
+/// Makes the ptrace(2) requests that set registers succeed without effect. A tracer then changes no call.
+pub fn ignore_register_changes(command: &mut Command) -> &mut Command {
+    const PTRACE_SETREGS: u32 = 13;
+    const PTRACE_SETREGSET: u32 = 0x4205;
+    let ignore = |request| deny_if(libc::SYS_ptrace, Some((0, BPF_JEQ, request)), 0);
+    restrict_calls(command, [ignore(PTRACE_SETREGS), ignore(PTRACE_SETREGSET)].concat())
+}
+
 /// Gives `command` a seccomp listener that intercepts nothing. It lasts while `command` keeps the inherited descriptor.
 pub fn add_seccomp_listener(command: &mut Command) -> &mut Command {
     let listen = || {
@@ -160,6 +168,11 @@ fn statement(code: u32, operand: u32) -> sock_filter {
 
 /// The instructions that make a call fail. With `flags`, it fails only if the argument with that index has one of them.
 fn deny(call: c_long, flags: Option<(u32, i32)>, errno: i32) -> Vec<sock_filter> {
+    deny_if(call, flags.map(|(index, flags)| (index, BPF_JSET, flags as u32)), errno)
+}
+
+/// `condition` has the index of an argument, a comparison and its operand.
+fn deny_if(call: c_long, condition: Option<(u32, u32, u32)>, errno: i32) -> Vec<sock_filter> {
     const NUMBER_OFFSET: u32 = 0;
     const FIRST_ARGUMENT_OFFSET: u32 = 16;
     let load = |offset| statement(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, offset);
@@ -169,9 +182,9 @@ fn deny(call: c_long, flags: Option<(u32, i32)>, errno: i32) -> Vec<sock_filter>
     };
 
     let mut program =
-        vec![load(NUMBER_OFFSET), unless(BPF_JEQ, call as u32, if flags.is_some() { 3 } else { 1 })];
-    if let Some((index, flags)) = flags {
-        program.extend([load(FIRST_ARGUMENT_OFFSET + 8 * index), unless(BPF_JSET, flags as u32, 1)]);
+        vec![load(NUMBER_OFFSET), unless(BPF_JEQ, call as u32, if condition.is_some() { 3 } else { 1 })];
+    if let Some((index, comparison, operand)) = condition {
+        program.extend([load(FIRST_ARGUMENT_OFFSET + 8 * index), unless(comparison, operand, 1)]);
     }
     program.push(statement(libc::BPF_RET, libc::SECCOMP_RET_ERRNO | errno as u32));
     program

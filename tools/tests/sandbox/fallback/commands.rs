@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use uo2cb_test_support::port::reserve;
-use uo2cb_test_support::restriction::deny_call;
+use uo2cb_test_support::restriction::{deny_call, ignore_register_changes};
 
 use super::fixture::{CLUSTER, NOTICE, forced, lab, script};
 use crate::common::table::{check_successful_rows, parse_table};
@@ -165,6 +165,18 @@ fn a_denied_call_is_replaced_or_reported() {
         2,
         "expected allow, force or never",
     );
+}
+
+#[test]
+fn no_command_runs_if_redirections_have_no_effect() {
+    let labs = lab("--nodes 1 --mode user");
+
+    for start in ["run", "lab run 1"] {
+        let mut command = forced(&labs, &format!("{start} -- touch started"));
+        expect_error(ignore_register_changes(&mut command), 125, "the command would use the host's files");
+    }
+
+    assert!(!labs.path("started").exists());
 }
 
 #[test]

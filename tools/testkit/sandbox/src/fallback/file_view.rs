@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
 use uo2cb_fusefs::sysctl_overlay::SysctlOverlay;
+use uo2cb_sys::error::CommandError;
+use uo2cb_sys::escape::strip_errno;
 use uo2cb_sys::shadow_socket::Tree;
 use uo2cb_tracer::{HOSTNAME_FILE, MOUNT_TABLES, Trees};
 
@@ -19,6 +21,22 @@ use crate::{Sandbox, TreeSource, etc_hosts, kernel_modules, syslog};
 
 /// The parts of the host's /run that stay visible: the sessions' sockets, a container's secrets and mounted disks.
 const HOST_RUN_DIRS: [&str; 3] = ["/run/user", "/run/secrets", RUN_MEDIA];
+
+/// A file in the command's directory that exists only through its redirection.
+const PROBE_FILE: &str = "probe";
+
+/// Runs in the traced process. Fails if a redirection has no effect there, because the command would then use the host's
+/// files. `root` is the command's own directory.
+pub(super) fn check_redirection(root: &Path) -> Result<(), CommandError> {
+    rustix::fs::stat(root.join(PROBE_FILE)).map(drop).map_err(|errno| {
+        let why = format!(
+            "run: the ptrace fallback does not work on this kernel: stat(2) on a redirected path failed ({}), so the \
+             command would use the host's files; use a host or container runtime with a Linux kernel",
+            strip_errno(&errno.into())
+        );
+        CommandError { code: 125, ..CommandError::new(why) }
+    })
+}
 
 /// Collects the redirections for the tracer.
 pub(super) struct FileView<'a> {
@@ -47,6 +65,10 @@ impl<'a> FileView<'a> {
         }
         view.redirections.retain(|(visible, _)| !sandbox.shared_paths.contains(visible));
         view.add_proc(sandbox)?;
+
+        let probe_target = root.join(PROBE_FILE).with_extension("target");
+        fs::write(&probe_target, "")?;
+        view.redirect(root.join(PROBE_FILE), probe_target);
 
         // A container may have no /sys, but realpath(3) examines each directory above the trees.
         if !Path::new("/sys/kernel").exists() {

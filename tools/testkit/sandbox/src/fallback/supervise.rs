@@ -22,7 +22,7 @@ use uo2cb_sys::process_handle::ProcessHandle;
 use uo2cb_sys::{exec_error, which};
 use uo2cb_tracer::{Config, Tracer, Trees};
 
-use super::file_view::FileView;
+use super::file_view::{FileView, check_redirection};
 use super::private_dir::{SEMAPHORE_DIR, files_dir};
 use super::{Fallback, LabNode, PrivateDir, SHADOW_DIR};
 use crate::config::sandbox_error;
@@ -223,7 +223,7 @@ fn run_command(
         Some(_) => InitialState::save_fallback(root, &config, &node.runtime).map_err(failed),
         None => Ok(()),
     };
-    let result = saved.and_then(|()| session.start(config, command)).and_then(|(mut tracer, child)| {
+    let result = saved.and_then(|()| session.start(config, command, root)).and_then(|(mut tracer, child)| {
         // Start this thread only now, because the tracer had to fork first.
         session.syslog = Some(syslog::Forwarder::new(syslog_socket, log, sandbox.log.json).map_err(failed)?);
         if let Some(daemon) = shared_node {
@@ -270,7 +270,12 @@ fn prepare_command(sandbox: &Sandbox, node: &Node, root: &Path, argv: &[OsString
 }
 
 /// Runs in the traced child. Returns its exit status if the command cannot be started.
-fn exec(mut command: Command) -> u8 {
+fn exec(mut command: Command, root: &Path) -> u8 {
+    if let Err(error) = check_redirection(root) {
+        error.report();
+        return error.code;
+    }
+
     let program = command.get_program().to_owned();
     let path = command.get_envs().find(|(name, _)| *name == "PATH").and_then(|(_, path)| path);
     let path = path.unwrap_or_default().to_owned();
@@ -294,9 +299,14 @@ struct Session<'a> {
 }
 
 impl Session<'_> {
-    fn start(&self, config: Config, mut command: Command) -> Result<(Tracer, Pid), CommandError> {
+    fn start(
+        &self,
+        config: Config,
+        mut command: Command,
+        root: &Path,
+    ) -> Result<(Tracer, Pid), CommandError> {
         self.parent.announce_start(&mut command)?;
-        let (tracer, child) = Tracer::spawn(config, || exec(command)).map_err(tracer_error)?;
+        let (tracer, child) = Tracer::spawn(config, || exec(command, root)).map_err(tracer_error)?;
         self.parent.forward_signals(child)?;
         Ok((tracer, child))
     }
