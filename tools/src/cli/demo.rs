@@ -15,7 +15,7 @@ use uo2cb_process::{parent_death, print_text, signals};
 use uo2cb_sandbox::fallback::FALLBACK_VAR;
 use uo2cb_sys::dir_tree::TempDir;
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::escape::shell_quote;
+use uo2cb_sys::escape::{shell_quote, strip_errno};
 use uo2cb_sys::which;
 
 use super::examples;
@@ -114,7 +114,8 @@ impl Demo {
 /// The directory is not removed on drop, because the lab in it must be stopped first. See [`clean_up`].
 fn create_temp_dir() -> Result<TempDir, CommandError> {
     let mut dir = TempDir::create(&env::temp_dir(), "uo2cb-demo-").map_err(|error| {
-        let why = format!("cannot create a directory: {}; set TMPDIR to a writable directory", error.kind());
+        let why = strip_errno(&error);
+        let why = format!("cannot create a directory: {why}; set TMPDIR to a writable directory");
         CommandError::at(&env::temp_dir(), why)
     })?;
     dir.keep();
