@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::channel;
-use std::thread::JoinHandle;
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use fuser::{Session, SessionACL};
@@ -279,7 +279,9 @@ fn mount_spec(view: View) -> MountSpec {
 fn attach(dir: BorrowedFd<'_>, spec: MountSpec, options: &Options) -> io::Result<(OwnedFd, Id, Mount)> {
     let parent_mount = Id::of(dir)?;
     let before = Mounts::read()?;
-    let (fuse, known) = match syscall::attach(dir, spec, options)? {
+    let attached = syscall::attach(dir, spec, options)?;
+    let lacks_fsmount = matches!(attached, Some((_, None)));
+    let (fuse, known) = match attached {
         Some(attached) => attached,
         None => match fusermount::attach(dir, spec, options) {
             Ok(fuse) => (fuse, None),
@@ -291,7 +293,8 @@ fn attach(dir: BorrowedFd<'_>, spec: MountSpec, options: &Options) -> io::Result
         },
     };
 
-    let after = match Mounts::read() {
+    let after = if lacks_fsmount { read_mounts_without_server(dir)? } else { Mounts::read() };
+    let after = match after {
         Ok(after) => after,
         Err(error) => {
             // This process may have run out of file descriptors. Close the FUSE descriptor, so that the
@@ -329,6 +332,24 @@ fn attach(dir: BorrowedFd<'_>, spec: MountSpec, options: &Options) -> io::Result
 }
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+const MOUNT_TABLE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Reads the mount table while the new mount on `dir` has no server yet. A kernel that only imitates Linux may wait for
+/// that server, and so block every reader of the table. In that case, removes the mount and returns the outer error.
+fn read_mounts_without_server(dir: BorrowedFd<'_>) -> io::Result<io::Result<Mounts>> {
+    // `run_with_timeout` would not end this wait, because it is patient with a reader of the mount table.
+    let (sender, receiver) = channel();
+    if thread::Builder::new().spawn(move || sender.send(Mounts::read())).is_err() {
+        return Ok(Mounts::read());
+    }
+
+    receiver.recv_timeout(MOUNT_TABLE_TIMEOUT).map_err(|_| {
+        let _ = syscall::detach(dir);
+        io::Error::other(
+            "reading /proc/self/mountinfo waits for the new mount; this kernel's FUSE is not supported",
+        )
+    })
+}
 
 /// Unmounts the uo2cb mounts that are not in `before` and have no FUSE server.
 fn detach_new(before: &Mounts) {
