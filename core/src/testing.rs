@@ -90,6 +90,14 @@ impl Harness {
         self.drain();
     }
 
+    /// Resets the engine, without waiting for final heartbeat blocks.
+    pub(crate) fn reset(&mut self) {
+        self.engine.begin_reset(self.now());
+        self.drain();
+        self.engine.finish_reset(&Config::default(), methods(), self.now());
+        self.drain();
+    }
+
     fn drain(&mut self) {
         self.log.extend(core::iter::from_fn(|| self.engine.poll_action()));
     }
@@ -270,13 +278,13 @@ impl Harness {
     /// Returns the numbers of the nodes that are up.
     pub(crate) fn subscribe(&mut self, registration: Registration) -> Result<Vec<u8>, Refusal> {
         let request = self.request();
-        let Registration { consumer, region, timeout_ms } = registration;
+        let Registration { consumer, region, each_region, timeout_ms } = registration;
         self.input(Input::Subscribe(Subscribe {
             request,
             consumer: ConsumerId(consumer),
             region: region.map(str::as_bytes),
             edge: None,
-            each_region: false,
+            each_region,
             priority: 0,
             patience: timeout_ms.map(Duration::from_millis),
         }));
@@ -340,6 +348,7 @@ pub(crate) fn up(harness: &mut Harness, node: &str, region: &str) -> RequestId {
 pub(crate) struct Registration {
     pub(crate) consumer: u64,
     pub(crate) region: Option<&'static str>,
+    pub(crate) each_region: bool,
     pub(crate) timeout_ms: Option<u64>,
 }
 

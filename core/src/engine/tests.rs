@@ -4,9 +4,24 @@
 use alloc::format;
 use alloc::vec::Vec;
 
+use crate::heartbeat::disk::DiskResult;
 use crate::testing::{Harness, Registration, up};
 use crate::tree::{Answer, Change, Object, Op, SetAttr};
-use crate::{Action, Config, Engine, Errno, Input, ItemId, Note, Refusal, View};
+use crate::{Action, Config, Effect, Engine, Errno, Input, ItemId, Note, Now, Refusal, View};
+
+impl Engine {
+    /// Passes a disk result to its heartbeat method without running the due timers first. Returns the effects
+    /// that the method requests, instead of executing them.
+    pub(crate) fn effects_of_disk_result(
+        &mut self,
+        now: Now,
+        region: ItemId,
+        result: DiskResult<'_>,
+    ) -> Vec<Effect> {
+        self.dispatch_disk_result(now, region, result);
+        self.effects.take()
+    }
+}
 
 #[test]
 fn mkdir_cluster_fails_without_heartbeat_method() {
@@ -277,4 +292,17 @@ fn direct_show_matches_show_input() {
     assert!(harness.engine.show(View::Config, item, attribute).is_some());
     harness.input(Input::Shutdown);
     assert_eq!(harness.engine.show(View::Config, item, attribute), None, "show fails after shutdown");
+}
+
+#[test]
+fn reset_removes_the_cluster_and_keeps_the_built_in_directories() {
+    let mut harness = Harness::user();
+    let clusters = harness.dir("cluster");
+
+    harness.reset();
+
+    assert_eq!(harness.find(View::Config, "cluster/c"), None);
+    assert_eq!(harness.find(View::Config, "cluster"), Some(Object::Dir(clusters)));
+    assert_eq!(harness.read_in(View::Sysfs, "fs/o2cb/interface_revision"), "5\n");
+    assert_eq!(harness.mkdir("cluster/c"), Ok(()));
 }
