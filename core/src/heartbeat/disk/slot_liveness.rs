@@ -197,6 +197,38 @@ mod tests {
         assert_eq!(feed_samples(&mut slot, &[9, 3, 4]), Joined);
     }
 
+    fn corrupt(seq: u64, generation: u64) -> DecodedBlock {
+        DecodedBlock { good: false, ..found(seq, generation) }
+    }
+
+    /// A slot whose node has joined with generation 7.
+    fn live_slot() -> Slot {
+        let mut slot = Slot::default();
+        slot.populate(&found(10, 7));
+        assert_eq!(feed_samples(&mut slot, &[11, 12]), Joined);
+        slot
+    }
+
+    #[test]
+    fn block_with_a_bad_checksum_is_a_missed_heartbeat_whatever_it_contains() {
+        let mut slot = live_slot();
+        // As in the kernel, the first sample after a join never counts as a miss.
+        assert_eq!(slot.check(&found(13, 7), 3), Same);
+
+        let verdicts = [14, 15, 16].map(|seq| slot.check(&corrupt(seq, 8), 3));
+
+        assert_eq!(verdicts, [Same, Same, SlotVerdict::Left(LeaveReason::Silent)]);
+    }
+
+    #[test]
+    fn restarted_node_rejoins_only_with_a_valid_checksum() {
+        let mut slot = live_slot();
+        assert_eq!(slot.check(&found(13, 8), 5), SlotVerdict::Left(LeaveReason::Restarted));
+
+        assert_eq!(slot.check(&corrupt(14, 8), 5), Same);
+        assert_eq!(slot.check(&found(15, 8), 5), Joined);
+    }
+
     #[test]
     fn unchanged_slot_of_dead_node_is_skipped() {
         let bytes = |seq, generation| {

@@ -168,3 +168,25 @@ fn heartbeats_are_a_full_period_apart_despite_late_timers() {
     }
     assert_eq!(sim.writes.len() - writes, 10_000);
 }
+
+#[test]
+fn no_cycle_starts_while_the_previous_one_hangs() {
+    let mut sim = Sim::running();
+
+    sim.fault.insert('R', Fault::Hang);
+    sim.wait(10_000);
+
+    assert_eq!(sim.in_flight.len(), 1);
+}
+
+#[test]
+fn overdue_heartbeat_starts_as_soon_as_the_late_cycle_ends() {
+    let mut sim = Sim::running();
+    sim.fault.insert('R', Fault::Hang);
+    sim.wait(7000);
+    let writes = sim.writes.len();
+
+    sim.recover();
+
+    assert_eq!(sim.writes.len() - writes, 2, "the late cycle, and one cycle for all missed ticks");
+}

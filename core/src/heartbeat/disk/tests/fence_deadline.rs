@@ -207,3 +207,17 @@ fn user_heartbeat_has_no_deadline() {
     harness.write("cluster/c/fence_method", "panic\n").unwrap();
     assert_eq!(harness.engine.local_node().fence_method, FenceMethod::Panic);
 }
+
+/// The final block of the only region was never written, so peers have declared this node dead. A shutdown must
+/// not disarm the watchdog.
+#[test]
+fn expired_deadline_of_the_last_region_survives_a_shutdown() {
+    let mut sim = Sim::running();
+    sim.fault.insert('R', Fault::Hang);
+    sim.begin_remove('R');
+    sim.wait(100_000);
+
+    sim.harness.input(Input::Shutdown);
+
+    assert_eq!(remaining_ms(&sim), Some([0, 0]));
+}

@@ -162,3 +162,12 @@ fn down_event_uses_name_from_up_event() {
     let names = sim.harness.deliveries().into_iter().map(|(_, event)| event.node.name.to_string());
     assert_eq!(names.collect::<Vec<_>>(), ["n2", "n2"]);
 }
+
+#[test]
+fn region_becomes_a_quorum_region_once() {
+    let mut sim = Sim::quorum("A");
+
+    sim.wait(10_000);
+
+    assert_eq!(sim.log_lines("is now a quorum device").len(), 1);
+}

@@ -84,3 +84,16 @@ fn only_one_of_two_overlapping_regions_starts() {
     assert_eq!(sim.fence_count(), 0);
     assert_eq!(sim.debugfs("S/livenodes"), "0 \n");
 }
+
+#[test]
+fn in_local_mode_a_consumer_pins_only_its_region_until_it_unsubscribes() {
+    let mut sim = Sim::new();
+    sim.add_region('S');
+
+    sim.harness.subscribe(Registration::of(1, "R")).unwrap();
+    assert_eq!(sim.harness.rmdir(&Sim::path('R')), Err(Refusal::Depended));
+    assert_eq!(sim.harness.rmdir(&Sim::path('S')), Ok(()));
+
+    sim.harness.unsubscribe(1);
+    assert_eq!(sim.harness.rmdir(&Sim::path('R')), Ok(()));
+}

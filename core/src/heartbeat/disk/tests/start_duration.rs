@@ -132,3 +132,22 @@ fn steady_region_joins_shared_tick_after_one_short_period() {
         assert_eq!(beats[&'R'].len(), 10);
     }
 }
+
+/// Each cycle of region S begins 100 ms before the shared tick and ends after it. Joining that tick at the end
+/// of the start would delay a heartbeat, so the region joins later.
+#[test]
+fn region_that_becomes_steady_across_a_shared_tick_still_joins_it() {
+    let mut sim = with_second_region('S');
+    sim.wait(1000);
+    sim.fault.insert('S', Fault::Slow(200));
+    sim.steady('S');
+    sim.recover();
+
+    sim.wait(4000);
+    sim.reads.clear();
+    while sim.reads.is_empty() {
+        sim.wait(10);
+    }
+
+    assert_eq!(sim.reads.iter().map(|(region, ..)| *region).collect::<String>(), "RS");
+}

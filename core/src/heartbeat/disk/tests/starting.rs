@@ -192,3 +192,18 @@ fn a_caller_may_be_killed_in_every_phase() {
         assert!(matches!(sim.steady('R'), 6000 | 8000));
     }
 }
+
+#[test]
+fn write_to_dev_waits_for_a_consumer_of_per_region_events() {
+    for (each_region, before_acknowledgement) in [(false, Some(Ok(()))), (true, None)] {
+        let mut sim = Sim::new();
+        sim.harness.subscribe(Registration { each_region, ..Registration::all(1) }).unwrap();
+
+        let request = sim.start();
+        sim.wait(10_000);
+        assert_eq!(sim.harness.done(request), before_acknowledgement, "each_region: {each_region}");
+
+        sim.harness.delivered(1, sim.harness.deliveries()[0].1.number);
+        assert_eq!(sim.harness.done(request), Some(Ok(())), "each_region: {each_region}");
+    }
+}

@@ -252,3 +252,20 @@ fn stale_completions_are_ignored() {
     sim.complete_io(&in_flight);
     assert_eq!(sim.harness.log.len(), log);
 }
+
+#[test]
+fn only_the_completion_of_the_final_write_ends_a_stopping_region() {
+    let mut sim = Sim::running();
+    sim.fault.insert('R', Fault::Hang);
+    let rmdir = sim.begin_remove('R');
+    let Action::Disk(disk, DiskRequest::Slots(final_write, _)) = sim.in_flight[0].1 else { panic!() };
+
+    let earlier_write = OpId(final_write.0 - 1);
+    sim.harness.input(Input::Disk(disk, DiskResult::Done(earlier_write, Ok(&[]))));
+    assert_eq!(sim.harness.done(rmdir), None);
+    assert_eq!(sim.close_count(), 0);
+
+    sim.recover();
+    assert_eq!(sim.harness.done(rmdir), Some(Ok(())));
+    assert_eq!(sim.close_count(), 1);
+}
