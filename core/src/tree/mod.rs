@@ -47,6 +47,8 @@ mod inode_metadata;
 mod item_type;
 mod op;
 mod subsystem_trait;
+#[cfg(test)]
+mod tests;
 
 use alloc::vec::Vec;
 
