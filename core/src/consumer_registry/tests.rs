@@ -3,13 +3,14 @@
 
 use core::time::Duration;
 
-use super::{Callback, Delivery, Scope, Step};
+use super::{Callback, Consumers, Delivery, Hold, Scope, Step};
 use crate::heartbeat::Edge::Up;
 use crate::heartbeat::{Cause, EventScope, NodeEdge, NodeName, RegionName};
 use crate::ids::ConsumerId;
+use crate::state_machines::StateMachines;
 use crate::testing::{Harness, Registration, name, node, up};
 use crate::time::Instant;
-use crate::{ItemId, Refusal, View};
+use crate::{Action, Effects, ItemId, Now, Refusal, View};
 
 #[test]
 fn event_without_region_reaches_all_consumers() {
@@ -91,4 +92,71 @@ fn events_are_logged_only_if_logmask_allows() {
     harness.write_in(View::Sysfs, "fs/o2cb/logmask/HEARTBEAT", "allow").unwrap();
     harness.unlink("cluster/c/heartbeat/R/n1").unwrap();
     assert_eq!(harness.log_lines(), ["o2hb: node n1 (1) down in region R, unlinked by pid 7"]);
+}
+
+/// Subscribes consumers 1 to `count`, each with an acknowledgement timeout of 1600 ms.
+fn with_consumers(count: u64) -> Harness {
+    let mut harness = Harness::user();
+    for consumer in 1..=count {
+        harness.subscribe(Registration { timeout_ms: Some(1600), ..Registration::all(consumer) }).unwrap();
+    }
+    harness
+}
+
+/// A consumer counts as slow after a sixteenth of its timeout.
+#[test]
+fn next_consumer_waits_only_until_the_previous_one_is_slow() {
+    let mut harness = with_consumers(2);
+
+    up(&mut harness, "n1", "R");
+
+    harness.wait(99);
+    assert_eq!(harness.delivery_summary(), [(1, Up, 1)]);
+    harness.wait(1);
+    assert_eq!(harness.delivery_summary(), [(1, Up, 1), (2, Up, 1)]);
+}
+
+#[test]
+fn consumer_that_acknowledges_in_time_is_not_evicted() {
+    let mut harness = with_consumers(1);
+    let request = up(&mut harness, "n0", "R");
+
+    harness.delivered(1, harness.deliveries()[0].1.number);
+    assert_eq!(harness.done(request), Some(Ok(())));
+
+    harness.wait(1600);
+    assert_eq!(harness.engine.status().consumers, 1);
+}
+
+/// The acknowledgement may be waiting unread when this process resumes.
+#[test]
+fn consumer_gets_one_grace_period_after_this_process_stalls() {
+    let mut harness = with_consumers(1);
+    let eviction = Action::Expelled { consumer: ConsumerId(1) };
+    up(&mut harness, "n1", "R");
+
+    harness.wait(5000);
+    assert_eq!(harness.logged(&eviction), 0);
+
+    harness.wait(5000);
+    assert_eq!(harness.logged(&eviction), 1);
+}
+
+/// Item ids are never reused, so a leftover entry for each region would be a memory leak.
+#[test]
+fn region_is_forgotten_when_its_last_holder_unsubscribes() {
+    let hold = Hold { region: ItemId(9), method: "user", local: ItemId(5) };
+    let mut consumers = Consumers {
+        holds: [(ConsumerId(1), hold), (ConsumerId(2), hold)].into(),
+        holder_counts: [(hold.region, 2)].into(),
+        ..Consumers::default()
+    };
+    let mut machines = StateMachines::default();
+    let mut effects = Effects::default();
+
+    consumers.unsubscribe(ConsumerId(1), &mut machines, &mut effects, Now::default());
+    assert_eq!(consumers.region_holders(hold.region), 1);
+
+    consumers.unsubscribe(ConsumerId(2), &mut machines, &mut effects, Now::default());
+    assert!(consumers.holder_counts.is_empty(), "{:?}", consumers.holder_counts);
 }

@@ -365,3 +365,30 @@ fn pending_removal_is_not_reported_as_removed() {
         &[&format!("rmdir {R}: {rule}"), &format!("store {R}/blocks \"9\": {rule}")],
     );
 }
+
+/// The key is a CRC of the name, seeded with the region number. Region 0 named A and region 2 named C have the
+/// same key.
+#[test]
+fn region_with_the_message_key_of_another_region_is_rejected() {
+    let mut harness = Harness::disk();
+    harness.write("cluster/c/heartbeat/mode", "global").unwrap();
+    harness.mkdir("cluster/c/heartbeat/A").unwrap();
+    harness.mkdir("cluster/c/heartbeat/B").unwrap();
+
+    assert_eq!(harness.mkdir("cluster/c/heartbeat/C"), Err(Refusal::KeyTaken));
+
+    let rule = Refusal::KeyTaken.message();
+    assert_logged(&mut harness, &format!("mkdir cluster/c/heartbeat/C: {rule}: A (EEXIST)"));
+}
+
+/// Shells and tools look up missing names all the time.
+#[test]
+fn failed_lookup_is_not_logged() {
+    let mut harness = Harness::user();
+    let dir = harness.dir("cluster");
+
+    let result = harness.tree(View::Config, Op::Lookup { dir, name: b"missing" });
+
+    assert_eq!(result, Err(Refusal::NoSuchEntry));
+    assert!(harness.log_records().is_empty(), "{:?}", harness.log_lines());
+}

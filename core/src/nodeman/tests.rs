@@ -80,3 +80,30 @@ fn status_lists_configured_nodes() {
     assert_eq!(nodes[0], ("n0".to_string(), 0, true));
     assert_eq!(nodes[3], ("n3".to_string(), 3, false));
 }
+
+#[test]
+fn node_does_not_become_local_if_its_address_cannot_be_bound() {
+    let mut harness = Harness::disk();
+    harness.node(0);
+    let request = harness.submit_local("n0", "1");
+
+    harness.listening(request, Err(Errno::EADDRINUSE));
+
+    assert_eq!(harness.done(request), Some(Err(Refusal::System(Errno::EADDRINUSE))));
+    assert_eq!(harness.read("cluster/c/node/n0/local"), "0\n");
+}
+
+#[test]
+fn node_becomes_local_only_when_its_own_address_is_bound() {
+    let mut harness = Harness::disk();
+    (0..2).for_each(|num| harness.node(num));
+    let withdrawn = harness.submit_local("n0", "1");
+    harness.write("cluster/c/node/n0/local", "0").unwrap();
+    let current = harness.submit_local("n1", "1");
+
+    harness.listening(withdrawn, Ok(()));
+    assert_eq!(harness.read("cluster/c/node/n1/local"), "0\n");
+
+    harness.listening(current, Ok(()));
+    assert_eq!(harness.read("cluster/c/node/n1/local"), "1\n");
+}

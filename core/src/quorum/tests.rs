@@ -1,13 +1,14 @@
 //! Tests of the quorum rule and of holds. The decisions of real kernels are in
 //! `tests/simulation/scenarios.rs`.
 
-use alloc::string::ToString;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::*;
 use crate::effect::{Effect, Effects};
-use crate::log_record::Note;
+use crate::log_record::{Note, Topic};
+use crate::messages::net_io::ConnectionEdge;
 use crate::testing::{at_secs, node};
 
 fn decide_after(quorum: &mut Quorum, change: fn(&mut Quorum, NodeNum), num: u8) -> Option<Decision> {
@@ -225,4 +226,48 @@ fn long_hold_is_logged_once() {
         effects.take().into_iter().filter(is_warning).count()
     });
     assert_eq!(warnings, [0, 1, 0, 0]);
+}
+
+/// Starts quorum on node 1 and applies the changes. Returns the hold records that watchers receive.
+fn watched_holds(changes: &[(u8, NodeChange)]) -> Vec<String> {
+    let mut adapter = QuorumAdapter::default();
+    let mut effects = Effects::default();
+    let warn_after = Duration::from_secs(50);
+    adapter.start(node(1), at_secs(0), warn_after, &mut effects);
+    for &(num, change) in changes {
+        adapter.change(node(num), change, at_secs(1), warn_after, &mut effects);
+    }
+
+    let records = effects.take().into_iter().filter_map(|effect| match effect {
+        Effect::Note(note) if note.topic() == Some(Topic::Hold) => Some(note.to_string()),
+        _ => None,
+    });
+    records.collect()
+}
+
+/// Every node is on hold from the time it listens until it sees its own heartbeat.
+#[test]
+fn hold_on_the_local_node_is_not_reported_to_watchers() {
+    let records = watched_holds(&[(1, NodeChange::Up)]);
+
+    assert!(records.is_empty(), "{records:?}");
+}
+
+#[test]
+fn hold_on_a_peer_is_reported_only_when_it_is_set_or_cleared() {
+    let records = watched_holds(&[
+        (1, NodeChange::Up),
+        (2, NodeChange::Up),
+        (2, NodeChange::Connection(ConnectionEdge::Error)),
+        (2, NodeChange::Connection(ConnectionEdge::Up)),
+        (2, NodeChange::Down),
+    ]);
+
+    assert_eq!(
+        records,
+        [
+            "o2quo: quorum hold set on node 2 (heartbeating but never connected), 1 total",
+            "o2quo: quorum hold released on node 2, 0 total"
+        ]
+    );
 }

@@ -255,3 +255,14 @@ fn start_adds_live_peers_and_stop_disconnects_them() {
     assert_eq!(net.closed(), [(0, ConnectionId::Made(1)), (0, five)]);
     assert_eq!(net.net.next_timeout(), None);
 }
+
+#[test]
+fn established_connection_ignores_a_repeated_connect_result() {
+    let (mut net, connection) = Fixture::outbound();
+    net.effects.clear();
+
+    net.event(NetEvent::Connected { connection, port: 2 });
+
+    assert_eq!(net.sent(connection), [], "the handshake is sent only once");
+    assert_eq!(net.net.connected().iter().collect::<Vec<_>>(), [node(1)]);
+}
