@@ -1,5 +1,11 @@
 //! Gives each combination of the [table](super::actions) a trial for each cause of its action. A trial consists of the
 //! fault and the cause. The trials follow the random faults of a run. Each starts in a cluster that has recovered.
+//!
+//! Seven actions, two sides of each, and four faults give 56 combinations, and any 20 consecutive seeds try them all.
+//! If a stack never performs an action, the eight combinations for that action stay untested.
+//!
+//! The fence device fails during a quick reboot that provokes an action, so that a stack with a slow start does not
+//! fence the rebooting node instead.
 
 use std::time::Duration;
 
