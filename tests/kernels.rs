@@ -1,4 +1,19 @@
 //! Tests that compare uo2cb with real kernels, which run in QEMU.
+//!
+//! | Module | Subject | Example of `UO2CB_SCENARIOS` |
+//! |---|---|---|
+//! | `conformance` | The recorded results of operations on the tree | `o2cb` |
+//! | `o2net_interop` | Responses to a scripted o2net peer | |
+//! | `kernel_interop` | Clusters of kernel and uo2cb nodes | |
+//! | `partition` | Partitions and hung disks | `3a kkkk ooko` |
+//! | `partition::on_the_fast_clock` | The same on the fast clock | `3a lines`: also print the log |
+//! | `fencing` | Fence actions that reboot | |
+//! | `kernel_mirror::scenarios` | `uo2cb mount --kernel` | `leaves=20`: rejoin 20 times; `global`: global heartbeat |
+//! | `kernel_mirror::random_steps` | Two volumes under random crashes and joins | `seed=2 steps=8 guests=3` |
+//! | `vm_failover` | Node failures under load (in no tier) | `rounds=20 cut=60` |
+//!
+//! The scenarios are in `tests/src/partition/scenarios` and in `*.scenario` files. `tests/src/scenario/mod.rs` defines
+//! those files' syntax.
 
 mod conformance;
 mod fencing;

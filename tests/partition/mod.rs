@@ -15,6 +15,14 @@
 //! root and tun devices.
 //!
 //! The test `on_the_fast_clock` runs the scenarios on daemons, with the same expectations.
+//!
+//! In the results, expect these differences between uo2cb and the kernel (see docs/reference/kernel-differences.md):
+//!
+//! - Kernel timers fire up to 2 s late, so uo2cb reaches quorum decisions earlier.
+//! - If two uo2cb nodes are in the minority, one of them can self-fence up to 14 s later than a kernel would. The first
+//!   node to fence closes its connections, so the other node postpones its decision.
+//! - If the lowest-numbered node leaves while all disks hang, the other nodes survive only if the leaving node is a
+//!   uo2cb node.
 
 mod runner;
 

@@ -11,6 +11,11 @@
 //! [`fail_each`] implements `uo2cb fail-each`, which tests a single command in sandboxes instead of labs.
 //!
 //! The other modules are shared. They manage the output directory, run labs in parallel, and report the verdict.
+//!
+//! In unit tests, these files take the place of a lab:
+//!
+//! - `stack/test_history.rs` builds the history of a run.
+//! - `stack/shrink/search_tests.rs` and `fail_each/tests.rs` have fake runs.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod admission;
