@@ -3,6 +3,15 @@
 //! The rules come from `src/sbd-inquisitor.c` and `src/sbd-cluster.c` in sbd 1.5. sbd's own configuration is
 //! not among the user's files. Its watchdog timeout is therefore assumed to be at most half of
 //! `stonith-watchdog-timeout`, as Pacemaker's documentation recommends.
+//!
+//! With a quorum device and no SBD disk, sbd resets a running node only if the watchdog timeout is at least the
+//! device's `sync_timeout`. In such a cluster, the check infers sbd's behavior from `stonith-watchdog-timeout`:
+//!
+//! | `stonith-watchdog-timeout` | The check assumes |
+//! |---|---|
+//! | At least twice `sync_timeout` | The watchdog timeout is long enough, so sbd resets running nodes. |
+//! | Negative (automatic) | sbd resets running nodes, but an outcome that depends on this is INCONCLUSIVE. |
+//! | Shorter | sbd resets only hung nodes. Only the scenarios `kill` and `pause` can pass. |
 
 use std::time::Duration;
 
