@@ -2,6 +2,11 @@
 //!
 //! They reveal the crash of a child whose exit status the command has dropped, and the crash of a program which the
 //! `runtime_hooks` have not reached. A word alone never decides, because an error message can contain any word.
+//!
+//! Without the hooks, this method misses a colored Python traceback. It also reports a crash if a script catches an
+//! exception at module level and logs it, because that traceback looks like an uncaught one.
+//!
+//! dash's message for SIGABRT is a bare `Aborted`. Programs print that word too, so it causes only a note.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -51,6 +51,7 @@ use crate::summary::{Reporter, Summary};
 /// Each call needs a sandbox of its own, so a command that polls the tree would take too long.
 const MAX_CALLS: usize = 2_000;
 /// How often the control run with the runtime hooks is repeated before they are blamed for an omitted call.
+/// Calls can vary by chance, so a call counts as missing only if nine control runs with the hooks all lack it.
 const MAX_HOOKED_REPETITIONS: usize = 8;
 /// Ends the message about a command that behaves differently from run to run.
 const SHARED_FILES_HINT: &str =

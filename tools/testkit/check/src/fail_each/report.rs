@@ -63,6 +63,9 @@ pub(super) fn add_limits(summary: &mut Summary<FailEachResult>, config: &Config,
 }
 
 /// Records that a memory checker may have reported an error where the check does not look. Call this after the runs.
+///
+/// That is suspected if a sanitizer's variable names a file with `log_path`. It is also suspected if no run with a
+/// fault wrote to standard error, or printed the injected error's message on standard output.
 pub(super) fn add_memory_checker_limits(summary: &mut Summary<FailEachResult>, config: &Config) {
     // After `2>&1`, the C library's message for the injected error appears on standard output.
     let message = error_message(&config.errno);
