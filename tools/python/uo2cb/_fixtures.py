@@ -176,6 +176,17 @@ class _Resetter:
     """Resets the surrounding node before the first fixture that pytest sets up for a test.
 
     This is a separate plugin, because a conftest.py below the root directory gets no hook calls for session fixtures.
+
+    Suppose that a fixture has class, module or session scope, and creates a cluster for several tests. With
+    `uo2cb_node`, the reset before the second test would erase the cluster, so the plugin reports an error for that
+    test. In these cases, the plugin does not notice the conflict, and the reset silently erases the fixture's work:
+
+    - The fixture changes a file such as cluster.conf, rather than the tree.
+    - An unrelated test, which does not use the fixture, causes the reset.
+    - The fixture has session scope, and a second module uses `uo2cb_module_node`.
+    - The first test that used the fixture did not use `uo2cb_node`.
+    - The test requests the node or the fixture only through `request.getfixturevalue`.
+    - Before pytest 9: a fixture requests the node, and is overridden with one that requests only the original.
     """
 
     def __init__(self) -> None:
