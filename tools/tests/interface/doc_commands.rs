@@ -68,8 +68,6 @@ pages! {
     #[ignore = "host tier: needs ocfs2-tools"]
     unmodified_tools "docs/tools/unmodified-tools.md",
     configfs_tree "docs/reference/configfs-tree.md",
-    disk_heartbeat "docs/node/disk-heartbeat.md",
-    fencing "docs/node/fencing.md",
     ci "docs/start/ci.md",
 }
 
@@ -87,6 +85,13 @@ pages! {
     schedule_files "docs/reference/schedule-files.md",
 }
 
+pages! {
+    NODE_PAGES, |page| compare_node_page(User::Current, page);
+    disk_heartbeat "docs/node/disk-heartbeat.md",
+    network_and_quorum "docs/node/network-and-quorum.md",
+    fencing "docs/node/fencing.md",
+}
+
 const README: &str = "README.md";
 const TUTORIAL: &str = "docs/start/tutorial.md";
 const USER_HEARTBEAT: &str = "docs/node/user-heartbeat.md";
@@ -101,7 +106,11 @@ fn every_page_with_commands_has_a_test() {
     let pages = list("docs".into()).flat_map(list).filter(|page| page.ends_with(".md"));
     let with_commands: BTreeSet<_> = pages.filter(|page| !sections(page).is_empty()).collect();
 
-    let tested = PLAIN_PAGES.iter().chain(PAGES_WITH_OUTPUT).chain(&[TUTORIAL, USER_HEARTBEAT, COROSYNC]);
+    let tested = PLAIN_PAGES.iter().chain(PAGES_WITH_OUTPUT).chain(NODE_PAGES).chain(&[
+        TUTORIAL,
+        USER_HEARTBEAT,
+        COROSYNC,
+    ]);
     assert_eq!(with_commands, tested.map(|page| (*page).to_owned()).collect());
 }
 
@@ -120,15 +129,20 @@ fn first_session(user: User) {
 }
 for_each_user!(first_session);
 
-fn user_heartbeat(user: User) {
-    let sections = sections(USER_HEARTBEAT);
-    assert!(!sections.is_empty(), "{USER_HEARTBEAT} has commands");
+/// Most sections of these pages need no namespaces.
+fn compare_node_page(user: User, page: &str) {
+    let sections = sections(page);
+    assert!(!sections.is_empty(), "{page} has commands");
 
     for (title, commands) in sections {
         if !commands.contains("--net namespaces") || can_unshare(user) {
-            compare_output(user, USER_HEARTBEAT, &title, &commands);
+            compare_output(user, page, &title, &commands);
         }
     }
+}
+
+fn user_heartbeat(user: User) {
+    compare_node_page(user, USER_HEARTBEAT);
 }
 for_each_user!(user_heartbeat);
 

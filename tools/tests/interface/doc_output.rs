@@ -17,9 +17,11 @@ fn is_duration(word: &str) -> bool {
 }
 
 /// Compares two lines word by word. On the page, a timestamp stands for any timestamp, a duration for any duration, a
-/// number above 999 for any process ID, /tmp for any directory, and `...` for the rest of the line.
+/// number above 999 for any process ID, a nonzero generation for any other, /tmp for any directory, and `...` for the
+/// rest of the line.
 fn line_matches(shown: &str, printed: &str) -> bool {
     let is_timestamp = |word: &str| word.starts_with("20") && word.trim_end_matches(',').ends_with('Z');
+    let is_generation = |word: &str| word.strip_prefix("0x").is_some_and(|digits| digits != "0".repeat(16));
     let mut words = printed.split_whitespace();
 
     for expected in shown.split_whitespace() {
@@ -30,6 +32,8 @@ fn line_matches(shown: &str, printed: &str) -> bool {
 
         let matches = if is_timestamp(expected) {
             is_timestamp(word)
+        } else if is_generation(expected) {
+            is_generation(word)
         } else if let Some(path) = expected.strip_prefix("/tmp/") {
             word.ends_with(path)
         } else if is_duration(expected) {
