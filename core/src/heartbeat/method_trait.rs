@@ -25,8 +25,9 @@ use crate::tree::{ItemType, Stored};
 /// its description says otherwise, a function does nothing by default, and fails if it returns a [`Result`]. For an
 /// error of its own, a method picks the [`Refusal`] with the right errno, or [`Refusal::System`].
 ///
-/// To add a method, implement this trait and list it in [`methods`](super::methods), or pass it to
-/// [`Engine::new`](crate::Engine::new). `core/tests/methods/observer.rs` is an example that reads a shared disk.
+/// To add a method, implement this trait and pass it to `uo2cb::Builder::method`, or to
+/// [`Engine::new`](crate::Engine::new) in a driver of your own. The built-in ones are listed in
+/// [`methods`](super::methods). `core/tests/methods/observer.rs` is an example that reads a shared disk.
 // A default that calls a function which is not declared here forwards to the released name. See `old_names`.
 #[allow(unused_variables)]
 pub trait Method: AsAny + Debug + Send {

@@ -9,6 +9,7 @@ mod custom_logger;
 mod devices;
 mod disk;
 mod dump;
+mod library_page;
 mod log_limits;
 mod memory_limits;
 pub(crate) mod mount_points;

@@ -1,0 +1,71 @@
+//! Runs the examples of docs/tools/rust-library.md that have no file of their own.
+
+use uo2cb::core::heartbeat::{Cause, Context, Method, NodeName};
+use uo2cb::core::{ItemId, Name, Refusal};
+
+/// Reports every configured node as up in a new region.
+#[derive(Debug)]
+struct Optimist;
+
+impl Method for Optimist {
+    fn name(&self) -> &'static str {
+        "optimist"
+    }
+
+    fn make_region(&mut self, mut cx: Context<'_>, region: ItemId, _: &Name) -> Result<(), Refusal> {
+        let numbers = cx.nodes.cluster().map(|cluster| *cluster.numbers()).unwrap_or_default();
+        for num in numbers.iter() {
+            cx.node_up(region, NodeName { num, name: cx.nodes.name_of(num) }, Cause::Beats);
+        }
+        Ok(())
+    }
+
+    fn drop_region(&mut self, mut cx: Context<'_>, region: ItemId) {
+        for num in cx.layer.fill_node_map(Some(region)).iter() {
+            cx.node_down(region, num, Cause::Stopped);
+        }
+    }
+}
+
+fn add_two_nodes(node: &uo2cb::Node) {
+    let nodes = format!("n1=127.0.0.1:{},n2=127.0.0.2", uo2cb_test_support::port::reserve());
+    nodes.parse::<uo2cb::setup::Cluster>().unwrap().apply(node, "n1").unwrap();
+}
+
+#[test]
+fn a_hold_keeps_its_region() -> Result<(), uo2cb::Error> {
+    let node = uo2cb::Node::builder().user_heartbeat().start()?;
+    add_two_nodes(&node);
+    node.mkdir("cluster/c/heartbeat/R")?;
+
+    let hold = node.hold("R", 0, |event| println!("{event}"))?;
+    assert!(node.rmdir("cluster/c/heartbeat/R").is_err()); // EBUSY
+    drop(hold);
+    node.rmdir("cluster/c/heartbeat/R")?;
+    Ok(())
+}
+
+#[test]
+fn a_custom_method_decides_which_nodes_are_up() -> Result<(), uo2cb::Error> {
+    let node = uo2cb::Node::builder().method(Box::new(Optimist)).heartbeat_mode("optimist").start()?;
+    add_two_nodes(&node);
+
+    node.mkdir("cluster/c/heartbeat/R")?;
+
+    assert_eq!(node.state().regions[0].up.len(), 2);
+    node.rmdir("cluster/c/heartbeat/R")?;
+    Ok(())
+}
+
+#[test]
+fn the_page_shows_these_examples() {
+    let words = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let source = words(include_str!("library_page.rs"));
+    let (_, page) =
+        include_str!("../../../docs/tools/rust-library.md").split_once("### Holding a region").unwrap();
+
+    for block in page.split("```rust\n").skip(1).take(3) {
+        let (example, _) = block.split_once("```").unwrap();
+        assert!(source.contains(&words(example)), "this file lacks:\n{example}");
+    }
+}
