@@ -5,13 +5,12 @@
 uo2cb lab up --fast-clock --nodes 2 --net namespaces
 uo2cb lab wait connected n2 --on 1
 uo2cb lab run 1 -- uo2cb watch &
-for _ in $(seq 999); do uo2cb lab status --json | grep -qv '"consumers":1' || break; sleep 0.1; done
 # Isolate n2 for 9 s. The connection times out, but it recovers before the
 # quorum decision, so no node is fenced.
 uo2cb lab partition 2; uo2cb lab sleep 9s; uo2cb lab heal
 uo2cb lab wait quorum released
 # Isolate n2 permanently. In an even split, the half with the lowest node number
-# survives, so n2 self-fences.
+# survives, so n2 self-fences. Like the kernel, n1 logs each idle timeout.
 uo2cb lab partition 2
 uo2cb lab wait fenced n2
 # n1 keeps running. After n2 has missed 7 disk heartbeats, n1 declares it dead

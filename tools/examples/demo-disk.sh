@@ -4,10 +4,9 @@
 # With --fast-clock, commands that wait skip idle time, so watch the timestamps.
 # `dump` shows each node's slot on the disk. `watch` prints the up/down,
 # connection and quorum events on n1.
-uo2cb lab up --fast-clock --nodes 3 --set dead_threshold=31
+uo2cb lab up --fast-clock --nodes 3 --set dead_threshold=31,idle_timeout_ms=30000
 uo2cb dump lab/R.disk
 uo2cb lab run 1 -- uo2cb watch &
-for _ in $(seq 999); do uo2cb lab status --json | grep -qv '"consumers":1' || break; sleep 0.1; done
 # n3 crashes. The other nodes detect this when its slot stops changing.
 uo2cb lab kill 3
 uo2cb lab wait down n3

@@ -7,7 +7,7 @@ uo2cb lab run 1 -- timeout 300 sh -c "$write" & work=$!
 uo2cb lab run 2 -- sh -c "$write" &
 uo2cb lab run 1 -- timeout 60 sh -c 'until grep -q n1 /mnt/log && grep -q n2 /mnt/log; do sleep .1; done; sort /mnt/log | uniq -c'
 # Partition the nodes. Neither node has been reported as down, so a writer that
-# needs a lock held by the other node blocks.
+# needs a lock held by the other node blocks. It is still waiting after 10 s.
 uo2cb lab partition 2; sleep 10
 kill -0 $work && uo2cb lab run 1 -- uo2cb status | grep 'live nodes: 1, 2'
 # Act as the cluster stack: fence n2, then remove its symlink from the region.

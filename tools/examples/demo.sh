@@ -8,7 +8,6 @@ uo2cb lab run 1 -- grep -r . $c/node/n1
 # A heartbeat region tracks which nodes are up. On n1, `hold` keeps region R in
 # use, as a mounted file system would, and prints every up/down event.
 uo2cb lab run 1 -- uo2cb hold R &
-for _ in $(seq 999); do uo2cb lab status --json | grep -qv '"holds":1' || break; sleep 0.1; done
 # With the user heartbeat, a cluster stack reports that a node is up by creating
 # a symlink to it in the region. It does so on every node. `ln` returns after
 # the local consumers, such as `hold`, have received the event.
@@ -23,12 +22,12 @@ uo2cb lab status
 ! uo2cb lab run 1 -- touch $r/file
 ! uo2cb lab run 1 -- rmdir $c/node/n3
 ! uo2cb lab run 1 -- rmdir $r
-# n2 leaves the region: it removes its symlink to itself first, and then n1 and
+# n2 leaves the region: it removes all its symlinks, its own first. Then n1 and
 # n3 remove their symlinks to n2. To rejoin, the steps run in reverse order.
-uo2cb lab run 2 -- rm $r/n2
+uo2cb lab run 2 -- rm $r/n2 $r/n1 $r/n3
 uo2cb lab run 1,3 -- rm $r/n2
 uo2cb lab run 1,3 -- ln -s $c/node/n2 $r/
-uo2cb lab run 2 -- ln -s $c/node/n2 $r/
+uo2cb lab run 2 -- ln -s $c/node/n3 $c/node/n1 $c/node/n2 $r/
 uo2cb lab wait connected n2 --on 1
 # n3 crashes. File systems would block on its locks until the cluster stack
 # reports it as down, so n1 and n2 now remove their symlinks to n3.

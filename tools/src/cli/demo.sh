@@ -7,6 +7,13 @@ exec 2>&1
 trap '' TTOU
 # Prints the uptime in hundredths of a second.
 now() { read -r now _ </proc/uptime; echo "${now%.*}${now#*.}"; }
+# Usage: await_consumer KEY. A user would wait for the first line of `watch` or `hold` before typing the next command.
+await_consumer() {
+    for _ in $(seq 999); do
+        uo2cb lab status --json | grep -qv "\"$1\":1" || break
+        sleep 0.1
+    done
+}
 in_heading=
 while IFS= read -r line; do
     # Expect exactly 0 or 1. `lab run` exits with a different status if it cannot run its command.
@@ -25,6 +32,10 @@ while IFS= read -r line; do
     begin=$(now)
     eval "$command" </dev/null
     [ $? = "$status" ] || exit
+    case $command in
+    *'uo2cb watch &') await_consumer consumers </dev/null ;;
+    *'uo2cb hold '*' &') await_consumer holds </dev/null ;;
+    esac
     took=$(($(now) - begin))
     [ $took -lt 300 ] || echo "# took $((took / 100)).$((took / 10 % 10)) s"
 done

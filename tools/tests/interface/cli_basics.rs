@@ -277,6 +277,7 @@ fn demo_succeeds_and_cleans_up() {
         &["n3 (3) up, linked", " exists\n", "n2 (2) down", "n3 (3) down", "released", "Demo complete"],
     );
     assert!(!out.contains("FAIL"), "the demo violates a rule: {out}");
+    assert!(!out.contains("sleep"), "the demo shows a polling loop: {out}");
     assert_no_files(&env);
 }
 

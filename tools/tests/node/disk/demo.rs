@@ -57,6 +57,8 @@ fn disk_demo_shows_a_crash_and_a_clean_stop() {
     let silence = timestamp(&out, "n3 (3) down") - timestamp(&out, "3     silent");
     assert!((61.9..65.0 + TOLERANCE_SECS).contains(&silence), "{silence}: {out}");
 
+    assert!(out.matches("No connection established").count() <= 2, "{out}");
+
     let after_stop = &out[first("$ uo2cb lab stop 2")..];
     assert!(after_stop.contains("n2 (2) down, stopped"), "{after_stop}");
     assert!(after_stop.contains("2     left"), "{after_stop}");
