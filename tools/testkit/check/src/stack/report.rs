@@ -235,7 +235,7 @@ impl Report {
         } else {
             "use --keep to keep the logs of such runs".into()
         };
-        let meaning = "such a fence loses availability, not data, so a stack can pass despite it";
+        let meaning = "such a fence loses availability, not data, so it alone does not fail the check";
         Some(format!("warning: {} ({place}{more})\n{INDENT}{meaning}\n", first.text))
     }
 
