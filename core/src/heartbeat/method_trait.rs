@@ -66,7 +66,8 @@ pub trait Method: AsAny + Debug + Send {
 
     // configfs operations
 
-    /// Handles mkdir of a region. On error, the method must not have changed any state.
+    /// Handles mkdir of a region. On error, the method must not have changed any state. The region exists only after
+    /// this call, so [`Context::node_up`] has no effect on it yet.
     fn make_region(&mut self, cx: Context<'_>, region: ItemId, name: &Name) -> Result<(), Refusal>;
 
     /// Called on rmdir of a region, before [`drop_region`](Self::drop_region). Returns true to keep the region until

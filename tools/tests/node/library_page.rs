@@ -1,29 +1,48 @@
 //! Runs the examples of docs/tools/rust-library.md that have no file of their own.
 
-use uo2cb::core::heartbeat::{Cause, Context, Method, NodeName};
-use uo2cb::core::{ItemId, Name, Refusal};
+use std::time::Duration;
 
-/// Reports every configured node as up in a new region.
-#[derive(Debug)]
-struct Optimist;
+use uo2cb::core::heartbeat::{Cause, Context, Method, NodeName};
+use uo2cb::core::{Instant, ItemId, Name, Refusal};
+
+/// Checks once per second, and reports every configured node as up in every region.
+#[derive(Debug, Default)]
+struct Optimist {
+    regions: Vec<ItemId>,
+    next_check: Option<Instant>,
+}
 
 impl Method for Optimist {
     fn name(&self) -> &'static str {
         "optimist"
     }
 
-    fn make_region(&mut self, mut cx: Context<'_>, region: ItemId, _: &Name) -> Result<(), Refusal> {
-        let numbers = cx.nodes.cluster().map(|cluster| *cluster.numbers()).unwrap_or_default();
-        for num in numbers.iter() {
-            cx.node_up(region, NodeName { num, name: cx.nodes.name_of(num) }, Cause::Beats);
-        }
+    fn make_region(&mut self, cx: Context<'_>, region: ItemId, _: &Name) -> Result<(), Refusal> {
+        // Nodes can come up in the region only after this call has returned.
+        self.regions.push(region);
+        self.next_check = Some(cx.call.now.mono);
         Ok(())
     }
 
     fn drop_region(&mut self, mut cx: Context<'_>, region: ItemId) {
+        self.regions.retain(|other| *other != region);
         for num in cx.layer.fill_node_map(Some(region)).iter() {
             cx.node_down(region, num, Cause::Stopped);
         }
+    }
+
+    fn next_timeout(&self) -> Option<Instant> {
+        self.next_check
+    }
+
+    fn handle_timeout(&mut self, mut cx: Context<'_>) {
+        let numbers = cx.nodes.cluster().map(|cluster| *cluster.numbers()).unwrap_or_default();
+        for region in &self.regions {
+            for num in numbers.iter() {
+                cx.node_up(*region, NodeName { num, name: cx.nodes.name_of(num) }, Cause::Beats);
+            }
+        }
+        self.next_check = Some(cx.call.now.mono.after(Duration::from_secs(1)));
     }
 }
 
@@ -47,12 +66,13 @@ fn a_hold_keeps_its_region() -> Result<(), uo2cb::Error> {
 
 #[test]
 fn a_custom_method_decides_which_nodes_are_up() -> Result<(), uo2cb::Error> {
-    let node = uo2cb::Node::builder().method(Box::new(Optimist)).heartbeat_mode("optimist").start()?;
+    let method = Box::new(Optimist::default());
+    let node = uo2cb::Node::builder().method(method).heartbeat_mode("optimist").start()?;
     add_two_nodes(&node);
 
     node.mkdir("cluster/c/heartbeat/R")?;
 
-    assert_eq!(node.state().regions[0].up.len(), 2);
+    uo2cb_test_support::poll::until("both nodes are up", || node.state().regions[0].up.len() == 2);
     node.rmdir("cluster/c/heartbeat/R")?;
     Ok(())
 }
