@@ -11,6 +11,7 @@ now() { read -r now _ </proc/uptime; echo "${now%.*}${now#*.}"; }
 await_consumer() {
     for _ in $(seq 999); do
         uo2cb lab status --json | grep -qv "\"$1\":1" || break
+        kill -0 $! 2>/dev/null || exit
         sleep 0.1
     done
 }
