@@ -26,3 +26,16 @@ mod slot_layouts;
 mod top;
 mod unresponsive;
 mod wait;
+
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+/// Returns an address for one node of a table. All share a port, because each reserved port keeps a file descriptor
+/// open, and the tests of this process may have only 1,024.
+fn unused_address() -> SocketAddrV4 {
+    static PORT: LazyLock<u16> = LazyLock::new(uo2cb_test_support::port::reserve);
+    static NEXT: AtomicU32 = AtomicU32::new(Ipv4Addr::new(127, 91, 0, 1).to_bits());
+
+    SocketAddrV4::new(NEXT.fetch_add(1, Ordering::Relaxed).into(), *PORT)
+}

@@ -144,7 +144,7 @@ impl Drop for Cell {
 
 fn mount_node(env: &TestEnv, options: &str) {
     env.create_dirs(&["job", "job/m", "job/s", "job/g"]);
-    let nodes = format!("n1=127.0.0.1:{},n2=127.0.0.2", reserve());
+    let nodes = format!("n1={},n2=127.0.0.2", super::unused_address());
     env.ok(&format!("mount job/m --nodes {nodes} --local n1 --region R {options}"));
 }
 

@@ -233,7 +233,7 @@ fn check_row(disk: Disk, options: Option<&str>, expected: Expected) {
     let env = TestEnv::new();
     create(&env, disk);
     let before = fs::read(env.path("disk")).unwrap();
-    let mount = format!("mount config --fast-clock --nodes n:{NODE}=127.0.0.1:{} --local n", reserve());
+    let mount = format!("mount config --fast-clock --nodes n:{NODE}={} --local n", super::unused_address());
     let command = match options {
         Some(options) => prepare_region_start(&env, &mount, options),
         None => format!("{mount} --region R=disk"),

@@ -226,7 +226,10 @@ fn a_full_socket_still_answers_status_and_stop() {
     let threads = proc_value(pid, "status", "Threads");
     let memory = proc_value(pid, "status", "VmData");
 
-    let idle: Vec<_> = (0..63).map(|_| env.client()).collect();
+    // A `Client` has two file descriptors, and all tests share the limit of this process.
+    let socket = env.socket().unwrap();
+    let connect = |_| UnixStream::connect(&socket).unwrap();
+    let idle: Vec<_> = (0..63).map(connect).collect();
     env.status();
     // The count may have decreased, because a startup thread may have exited in the meantime.
     assert!(proc_value(pid, "status", "Threads") <= threads);
@@ -245,9 +248,10 @@ fn a_full_socket_still_answers_status_and_stop() {
     env.fails("watch", 1, "too many clients");
 
     // Idle clients are evicted, and receive an error that explains why.
-    let mut clients: Vec<_> = (0..200).map(|_| env.client()).collect();
+    let mut oldest = env.client();
+    let _others: Vec<_> = (1..200).map(connect).collect();
     assert_eq!(env.status().consumers, 64);
-    let error = clients[0].receive().unwrap_err().to_string();
+    let error = oldest.receive().unwrap_err().to_string();
     assert!(error.contains(full), "{error}");
     assert!(env.client().status().unwrap().is_object());
     assert_eq!(send_request(&mut watchers[0], json!({"request": "release"}))["released"], true);
