@@ -6,6 +6,7 @@
 //! `together` for version 0.9.0, which is safe only if a dead node is unlinked from all regions before it returns.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -300,8 +301,10 @@ impl Run {
     fn check_volume(&self, volume: char, disk: &Path) -> Result<(), Error> {
         let mut contents = Vec::new();
         for path in self.files.iter().filter_map(|path| path.strip_prefix(&format!("/{volume}"))) {
-            let output =
-                Command::new("debugfs.ocfs2").args(["-R", &format!("cat {path}")]).arg(disk).output()?;
+            // debugfs.ocfs2 splits the path of a disk at spaces.
+            let mut debugfs = Command::new("debugfs.ocfs2");
+            debugfs.args(["-R", &format!("cat {path}"), "/dev/stdin"]).stdin(File::open(disk)?);
+            let output = debugfs.output()?;
             print!("{}", String::from_utf8_lossy(&output.stderr));
             contents.extend(output.stdout);
         }
