@@ -59,7 +59,7 @@ pub fn create(disk: PathBuf, spec: &VolumeSpec<'_>) -> Result<PathBuf, CommandEr
     // The user's options come last, so that they override the defaults.
     options.extend(spec.options.split_whitespace());
 
-    let output = run_tool("mkfs.ocfs2", &options, &disk, Path::new("."))?;
+    let output = run_tool("mkfs.ocfs2", &options, &disk)?;
     if output.status.success() {
         return Ok(disk);
     }
@@ -71,8 +71,8 @@ pub fn create(disk: PathBuf, spec: &VolumeSpec<'_>) -> Result<PathBuf, CommandEr
 pub fn recover(disk: &Path) -> Result<Option<String>, CommandError> {
     // Run fsck.ocfs2 twice: first to replay the journals, then to check the volume. Doing both in one run
     // would require a running cluster.
-    run_tool("fsck.ocfs2", &["-Fy"], disk, Path::new("."))?;
-    let checked = run_tool("fsck.ocfs2", &["-Ffy"], disk, Path::new("."))?;
+    run_tool("fsck.ocfs2", &["-Fy"], disk)?;
+    let checked = run_tool("fsck.ocfs2", &["-Ffy"], disk)?;
     let stdout = String::from_utf8_lossy(&checked.stdout);
     // Each problem that fsck.ocfs2 reports starts with its code, such as `[INODE_SIZE]`.
     let first = stdout.lines().find(|line| line.starts_with('[')).unwrap_or(stdout.trim());
@@ -82,10 +82,13 @@ pub fn recover(disk: &Path) -> Result<Option<String>, CommandError> {
 /// Copies the directory `from` of an unmounted volume into the host directory `to`. Copies nothing if `from`
 /// does not exist.
 pub fn copy(disk: &Path, from: &str, to: &Path) -> Result<(), CommandError> {
-    // debugfs.ocfs2 splits its command at spaces and supports no quoting, so the destination is passed as the
-    // working directory.
-    let disk = std::path::absolute(disk).map_err(|error| CommandError::at(disk, error))?;
-    let copied = run_tool("debugfs.ocfs2", &["-R", &format!("rdump {from} .")], &disk, to)?;
+    // debugfs.ocfs2 splits its command and the path of the disk at spaces, and supports no quoting. So the disk is
+    // passed as standard input, and the destination as the working directory.
+    let file = File::open(disk).map_err(|error| CommandError::at(disk, error))?;
+    let mut debugfs = which::command("debugfs.ocfs2");
+    debugfs.args(["-R", &format!("rdump {from} ."), "/dev/stdin"]).stdin(file).current_dir(to);
+    let copied = debugfs.output().map_err(|error| start_error("debugfs.ocfs2", &error))?;
+
     let stderr = String::from_utf8_lossy(&copied.stderr);
     if !copied.status.success() {
         let why = format!("debugfs.ocfs2 failed ({}): {}", copied.status, stderr.trim());
@@ -93,30 +96,36 @@ pub fn copy(disk: &Path, from: &str, to: &Path) -> Result<(), CommandError> {
     }
 
     // debugfs.ocfs2 exits with status 0 even if its command fails.
-    let is_error =
-        |line: &&str| line.starts_with("rdump: ") && !line.ends_with(&format!("translating {from}"));
+    let is_error = |line: &&str| {
+        line.starts_with("open: ")
+            || line.starts_with("rdump: ") && !line.ends_with(&format!("translating {from}"))
+    };
     if let Some(why) = stderr.lines().find(is_error) {
         return Err(CommandError::new(format!("debugfs.ocfs2: {why}")));
     }
     Ok(())
 }
 
-/// Runs one of the ocfs2-tools in `dir`, and answers its confirmation prompt with "y".
-fn run_tool(name: &str, options: &[&str], disk: &Path, dir: &Path) -> Result<Output, CommandError> {
+/// Runs one of the ocfs2-tools, and answers its confirmation prompt with "y".
+fn run_tool(name: &str, options: &[&str], disk: &Path) -> Result<Output, CommandError> {
     let run = || {
         let mut tool = which::command(name);
-        tool.args(options).arg(disk).current_dir(dir);
+        tool.args(options).arg(disk);
         let mut child = tool.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
         // The write fails if the tool has already exited without prompting.
         let _ = child.stdin.take().map(|mut input| input.write_all(b"y\n"));
         child.wait_with_output()
     };
-    run().map_err(|error| match error.kind() {
+    run().map_err(|error| start_error(name, &error))
+}
+
+fn start_error(name: &str, error: &io::Error) -> CommandError {
+    match error.kind() {
         io::ErrorKind::NotFound => {
             CommandError::new(format!("{name} not found; install the ocfs2-tools package"))
         }
         _ => CommandError::new(format!("{name}: {error}")),
-    })
+    }
 }
 
 /// Mounts the volume on all nodes of a lab. If the lab uses the user heartbeat, first creates a symlink for
@@ -194,5 +203,29 @@ mod tests {
     fn disks_are_named_as_in_linux() {
         let names = ["a", "z", "aa", "af"].map(|letters| PathBuf::from(format!("/dev/vd{letters}")));
         assert_eq!([0, 25, 26, 31].map(device), names);
+    }
+
+    #[test]
+    #[ignore = "host tier: needs ocfs2-tools"]
+    fn a_volume_is_copied_from_a_path_with_a_space() {
+        let dir = tempfile::Builder::new().prefix("a b").tempdir().unwrap();
+        let disk = create(dir.path().join("volume"), &VolumeSpec::default()).unwrap();
+
+        copy(&disk, "lost+found", dir.path()).unwrap();
+        assert!(dir.path().join("lost+found").is_dir());
+
+        copy(&disk, "missing", dir.path()).unwrap();
+        assert!(!dir.path().join("missing").exists());
+    }
+
+    #[test]
+    #[ignore = "host tier: needs ocfs2-tools"]
+    fn a_disk_without_a_volume_is_not_copied_as_an_empty_volume() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = dir.path().join("zeros");
+        std::fs::write(&disk, vec![0; 1 << 20]).unwrap();
+
+        let error = copy(&disk, "files", dir.path()).unwrap_err();
+        assert!(error.message.starts_with("debugfs.ocfs2: open: "), "{}", error.message);
     }
 }
