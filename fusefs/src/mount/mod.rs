@@ -345,7 +345,8 @@ fn read_mounts_without_server(dir: BorrowedFd<'_>) -> io::Result<io::Result<Moun
 
     receiver.recv_timeout(MOUNT_TABLE_TIMEOUT).map_err(|_| {
         let _ = syscall::detach(dir);
-        io::Error::other(
+        io::Error::new(
+            io::ErrorKind::Deadlock,
             "reading /proc/self/mountinfo waits for the new mount; this kernel's FUSE is not supported",
         )
     })

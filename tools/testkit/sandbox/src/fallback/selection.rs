@@ -65,7 +65,7 @@ impl Selection {
         let policy = policy()?;
         let Some(problem) = Problem::find(&policy, needs) else { return Ok(None) };
         problem.check_fallback(&policy)?;
-        Ok(Some(problem.select()))
+        problem.select().map(Some)
     }
 
     /// Like [`for_run`](Self::for_run), for a lab on the host's network. A lab that can mount its trees is useful
@@ -77,7 +77,7 @@ impl Selection {
         }
         let Some(problem) = Problem::find(&policy, Needs::LAB) else { return Ok(None) };
 
-        let selection = problem.select();
+        let selection = problem.select()?;
         match problem.check_fallback(&policy) {
             Ok(()) => Ok(Some(selection)),
             Err(_) if selection.fallback == Fallback::Mounted => Ok(None),
@@ -213,23 +213,30 @@ impl Problem {
         Ok(())
     }
 
-    fn select(&self) -> Selection {
-        let can_mount = self.has_fuse && try_mount().unwrap_or(false);
-        Selection {
-            fallback: if can_mount { Fallback::Mounted } else { Fallback::Shadow },
-            cause: self.cause.clone(),
-        }
+    fn select(&self) -> Result<Selection, CommandError> {
+        let fallback = match self.has_fuse.then(try_mount) {
+            Some(Ok(true)) => Fallback::Mounted,
+            // The attempt has left a blocked thread, so the tracer could not fork.
+            Some(Err(error)) if error.kind() == io::ErrorKind::Deadlock => {
+                return Err(CommandError::new(format!("cannot use the ptrace fallback: {error}")));
+            }
+            _ => Fallback::Shadow,
+        };
+        Ok(Selection { fallback, cause: self.cause.clone() })
     }
 }
 
 /// Whether this process can mount and unmount a tree without a new namespace, by itself or through fusermount3.
-/// Fails if there is no temporary directory in which to try it.
+/// Fails if there is no temporary directory in which to try it, or if the attempt deadlocks in the kernel.
 pub fn try_mount() -> io::Result<bool> {
     if !may_mount_and_unmount() {
         return Ok(false);
     }
     let (_dir, [point, ..]) = PrivateDir::with_mount_points()?;
-    Ok(try_mount_on(&point))
+    match uo2cb_fusefs::mount_and_unmount(&point) {
+        Err(error) if error.kind() == io::ErrorKind::Deadlock => Err(error),
+        result => Ok(result.is_ok()),
+    }
 }
 
 /// Like [`try_mount`], on a given empty directory. AppArmor can allow fusermount3 to mount only below some paths.
