@@ -11,6 +11,7 @@ use rustix::fs::{MemfdFlags, copy_file_range, memfd_create, sendfile};
 use rustix::io::{self, Errno, ReadWriteFlags};
 use rustix::mm::{MapFlags, ProtFlags, mmap, munmap};
 use rustix::pipe::{SpliceFlags, pipe, splice};
+use uo2cb_test_support::poll::until_some;
 
 use crate::common::labs::can_unshare;
 use crate::common::{TestEnv, User, for_each_user, ok};
@@ -92,21 +93,34 @@ fn read_mapped(file: &File, length: usize) -> Vec<u8> {
     }
 }
 
-#[track_caller]
 fn assert_all_calls_agree(path: &Path) {
+    until_some("the mount table stops changing", || compare_calls(path));
+}
+
+/// Returns `None` if `path` is the mount table and has changed meanwhile. A sandbox inherits the mounts of other
+/// tests, and loses each one when that test removes its mount point.
+fn compare_calls(path: &Path) -> Option<()> {
     let expected = fs::read(path).unwrap();
     let mut mapped = expected.clone();
     mapped.resize(expected.len().max(1), 0);
 
-    let file = File::open(path).unwrap();
+    // The text of the mount table is fixed by open(2).
+    let open = || {
+        let file = File::open(path).unwrap();
+        let has_changed = path == Path::new("/proc/mounts") && fs::read(path).unwrap() != expected;
+        (!has_changed).then_some(file)
+    };
+
+    let file = open()?;
     // Programs take the length of a mapping from the size.
     assert!(file.metadata().unwrap().len() >= mapped.len() as u64, "size of {path:?}");
     assert_eq!(read_mapped(&file, mapped.len()), mapped, "mmap of {path:?}");
     drop(file);
 
     for call in CALLS {
-        assert_eq!(read_all(call, &File::open(path).unwrap()), expected, "{call:?} of {path:?}");
+        assert_eq!(read_all(call, &open()?), expected, "{call:?} of {path:?}");
     }
+    Some(())
 }
 
 fn mount_all_trees() -> Option<TestEnv> {
