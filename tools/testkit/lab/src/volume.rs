@@ -1,7 +1,7 @@
 //! OCFS2 volumes for VM labs. This module creates a volume on the host. In the VMs, it then creates the
 //! nodes' symlinks, as a cluster stack would, and mounts the volume.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
@@ -20,6 +20,8 @@ use crate::state_dir::LabDir;
 const DEFAULT_VOLUME_BYTES: u64 = 1 << 30;
 /// The volume's mount point in each VM.
 pub const MOUNT_POINT: &str = "/mnt";
+/// The file with the commands for debugfs.ocfs2, which [`copy`] leaves in its destination.
+const COPY_SCRIPT: &str = ".debugfs-commands";
 
 /// Returns the device path of a lab disk inside the VMs. Index 0 is /dev/vda, 25 is /dev/vdz, and 26 is
 /// /dev/vdaa.
@@ -79,14 +81,19 @@ pub fn recover(disk: &Path) -> Result<Option<String>, CommandError> {
     if checked.status.success() { Ok(None) } else { Ok(Some(first.to_owned())) }
 }
 
-/// Copies the directory `from` of an unmounted volume into the host directory `to`. Copies nothing if `from`
-/// does not exist.
-pub fn copy(disk: &Path, from: &str, to: &Path) -> Result<(), CommandError> {
-    // debugfs.ocfs2 splits its command and the path of the disk at spaces, and supports no quoting. So the disk is
+/// Copies the files `names` from the directory `from` of an unmounted volume into the host directory `to`. Omits the
+/// files that do not exist. Neither `from` nor a name may contain a space.
+pub fn copy(disk: &Path, from: &str, names: &[String], to: &Path) -> Result<(), CommandError> {
+    // `rdump` would fail for an ordinary user, because it also copies each file's owner.
+    let commands: String = names.iter().map(|name| format!("dump {from}/{name} {name}\n")).collect();
+    let script = to.join(COPY_SCRIPT);
+    fs::write(&script, commands + "quit\n").map_err(|error| CommandError::at(&script, error))?;
+
+    // debugfs.ocfs2 splits its commands and the path of the disk at spaces, and supports no quoting. So the disk is
     // passed as standard input, and the destination as the working directory.
     let file = File::open(disk).map_err(|error| CommandError::at(disk, error))?;
     let mut debugfs = which::command("debugfs.ocfs2");
-    debugfs.args(["-R", &format!("rdump {from} ."), "/dev/stdin"]).stdin(file).current_dir(to);
+    debugfs.args(["-f", COPY_SCRIPT, "/dev/stdin"]).stdin(file).current_dir(to);
     let copied = debugfs.output().map_err(|error| start_error("debugfs.ocfs2", &error))?;
 
     let stderr = String::from_utf8_lossy(&copied.stderr);
@@ -95,10 +102,10 @@ pub fn copy(disk: &Path, from: &str, to: &Path) -> Result<(), CommandError> {
         return Err(CommandError::new(why));
     }
 
-    // debugfs.ocfs2 exits with status 0 even if its command fails.
+    // debugfs.ocfs2 exits with status 0 even if a command fails.
     let is_error = |line: &&str| {
         line.starts_with("open: ")
-            || line.starts_with("rdump: ") && !line.ends_with(&format!("translating {from}"))
+            || line.starts_with("dump: ") && !line.starts_with("dump: Directory entry not found")
     };
     if let Some(why) = stderr.lines().find(is_error) {
         return Err(CommandError::new(format!("debugfs.ocfs2: {why}")));
@@ -211,11 +218,11 @@ mod tests {
         let dir = tempfile::Builder::new().prefix("a b").tempdir().unwrap();
         let disk = create(dir.path().join("volume"), &VolumeSpec::default()).unwrap();
 
-        copy(&disk, "lost+found", dir.path()).unwrap();
-        assert!(dir.path().join("lost+found").is_dir());
+        // `//` is the directory of the volume's system files.
+        copy(&disk, "/", &["missing".into(), "slot_map".into()], dir.path()).unwrap();
 
-        copy(&disk, "missing", dir.path()).unwrap();
         assert!(!dir.path().join("missing").exists());
+        assert_ne!(fs::read(dir.path().join("slot_map")).unwrap().len(), 0);
     }
 
     #[test]
@@ -223,9 +230,9 @@ mod tests {
     fn a_disk_without_a_volume_is_not_copied_as_an_empty_volume() {
         let dir = tempfile::tempdir().unwrap();
         let disk = dir.path().join("zeros");
-        std::fs::write(&disk, vec![0; 1 << 20]).unwrap();
+        fs::write(&disk, vec![0; 1 << 20]).unwrap();
 
-        let error = copy(&disk, "files", dir.path()).unwrap_err();
+        let error = copy(&disk, "files", &["n1-1".into()], dir.path()).unwrap_err();
         assert!(error.message.starts_with("debugfs.ocfs2: open: "), "{}", error.message);
     }
 }

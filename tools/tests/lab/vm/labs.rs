@@ -244,14 +244,12 @@ fn working_directory_is_shared(labs: &Labs, inner: &Path) {
     }
 }
 
-/// Each node declares the other dead, and both keep writing (split brain).
-#[test]
-#[ignore = "vm tier: needs QEMU"]
-fn a_stack_that_does_not_fence_loses_files() {
-    let Some(kernel) = kernel() else { return };
-    let Some(labs) = Labs::of(User::Nobody) else { return };
+/// Runs the stack check as an ordinary user, on the example stack with `patch`. Returns the report.
+fn check_with_partition(patch: &str) -> Option<String> {
+    let kernel = kernel()?;
+    let labs = Labs::of(User::Nobody)?;
     let _guard = VM_LAB_LOCK.lock();
-    labs.write("stack.py", patched_example(&[include_str!("split-brain.patch")]));
+    labs.write("stack.py", patched_example(&[patch]));
 
     let mut check = labs.command(&format!(
         "lab check --vm {NO_ASLR} --nodes 2 --seed 2 --detection-time 4s --faults partition --only-faults 6"
@@ -261,7 +259,25 @@ fn a_stack_that_does_not_fence_loses_files() {
     check.args(["--output", "my check", "--", "python3", "stack.py"]);
     let output = check.env("UO2CB_KERNEL_IMAGE", kernel).output().unwrap();
 
-    let printed = text(&output.stdout);
-    assert!(printed.starts_with("FAIL  live node evicted [live-eviction]: "), "{output:?}");
-    assert_contains_all(&printed, &["\n      seed 2, at ", "\n      data loss [data-loss]: synced file n"]);
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    Some(text(&output.stdout))
+}
+
+/// Each node declares the other dead. The check stops them immediately, so a loss of data is a matter of chance.
+#[test]
+#[ignore = "vm tier: needs QEMU"]
+fn a_stack_that_does_not_fence_loses_files() {
+    let Some(report) = check_with_partition(include_str!("split-brain.patch")) else { return };
+
+    assert!(report.starts_with("FAIL  live node evicted [live-eviction]: "), "{report}");
+    assert_contains_all(&report, &["\n      seed 2, at "]);
+}
+
+#[test]
+#[ignore = "vm tier: needs QEMU"]
+fn the_stack_check_reports_exactly_the_lost_file() {
+    let Some(report) = check_with_partition(include_str!("removes-a-file.patch")) else { return };
+
+    let loss = "data loss [data-loss]: synced file n1-1 is missing or corrupted (1 in total)\n";
+    assert_contains_all(&report, &[loss]);
 }

@@ -26,6 +26,10 @@ if mountpoint -q $0 || mount -t ocfs2 /dev/vda $0; then
 fi
 sleep 1";
 
+fn file_name(node: u8, number: u64) -> String {
+    format!("n{node}-{number}")
+}
+
 /// The lines that [`WRITER_SCRIPT`] writes to the file with this `number`.
 fn expected_content(node: u8, number: u64) -> String {
     (number..number + 1_000).map(|line| format!("n{node} {line}\n")).collect()
@@ -78,11 +82,16 @@ impl Workload {
             return Ok(Some(format!("the volume is corrupted: {damage}")));
         }
 
-        let copy = TempDir::create(&self.dir, ".tmp").map_err(|error| CommandError::at(&self.dir, error))?;
-        volume::copy(&disk, "files", copy.path())?;
         let written = self.writers.keys().map(|node| Ok((*node, self.read_synced_count(*node)?)));
         let written: Vec<_> = written.collect::<Result<_, CommandError>>()?;
-        Ok(find_lost_files(&copy.path().join("files"), &written))
+        let mut names = Vec::new();
+        for &(node, last) in &written {
+            names.extend((1..=last).map(|number| file_name(node, number)));
+        }
+
+        let copy = TempDir::create(&self.dir, ".tmp").map_err(|error| CommandError::at(&self.dir, error))?;
+        volume::copy(&disk, "files", &names, copy.path())?;
+        Ok(find_lost_files(copy.path(), &written))
     }
 }
 
@@ -92,7 +101,7 @@ fn find_lost_files(dir: &Path, written: &[(u8, u64)]) -> Option<String> {
     let mut lost = Vec::new();
     for &(node, last) in written {
         for number in 1..=last {
-            let name = format!("n{node}-{number}");
+            let name = file_name(node, number);
             let content = fs::read(dir.join(&name)).ok();
             if content != Some(expected_content(node, number).into_bytes()) {
                 lost.push(name);
