@@ -266,7 +266,7 @@ fn check_with_partition(patch: &str) -> Option<String> {
 /// Each node declares the other dead. The check stops them immediately, so a loss of data is a matter of chance.
 #[test]
 #[ignore = "vm tier: needs QEMU"]
-fn a_stack_that_does_not_fence_loses_files() {
+fn a_stack_that_does_not_fence_evicts_a_live_node() {
     let Some(report) = check_with_partition(include_str!("split-brain.patch")) else { return };
 
     assert!(report.starts_with("FAIL  live node evicted [live-eviction]: "), "{report}");
