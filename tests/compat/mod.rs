@@ -19,6 +19,8 @@
 //! | Implementations of `Method` | `core/tests/methods/released_methods.rs` | 6bc3b2f |
 //! | Nodes that are running or were killed when the command is upgraded | `upgrade.rs` | 541cf0a. Later nodes are discovered like current ones |
 //! | Heartbeat disks and files from `uo2cb format` | `file_formats.rs`, from `disk.txt` | All |
+//! | An image's record of its slot size | `file_formats.rs`, from `disk-4096.txt` | e9ecbf8 |
+//! | A volume's markers, and the kernel mirror's saved state | `mirror_formats.rs`, from `mirror.txt` | e9ecbf8 |
 //! | JSON logs for `timeline`, and fence records | `file_formats.rs`, from `log.json` and `fence.json` | Since 5d85687, the first to write them |
 //!
 //! A compile error in line N of the generated `rust-api.txt.rs` means that line N of `rust-api.txt` no longer
@@ -43,6 +45,7 @@
 mod library_541cf0a;
 mod library_5d85687;
 mod library_paths;
+mod mirror_formats;
 mod python_api;
 mod rust_api;
 

@@ -90,6 +90,20 @@ fn disks_are_read_and_used() {
     });
 }
 
+/// The image is from `uo2cb format --block-bytes 4096`. It has no heartbeat that could show the size.
+#[test]
+fn a_recorded_slot_size_is_read() {
+    let env = TestEnv::new();
+    restore_disk(&env.path("shared"), &fs::read_to_string(recorded("e9ecbf8", "disk-4096.txt")).unwrap());
+    fs::File::options().write(true).open(env.path("shared")).unwrap().set_len(256 * 4096).unwrap();
+
+    let dump: Value = env.json("dump shared --once --json");
+
+    assert_eq!(dump["block_bytes"], 4096);
+    assert_eq!(dump["start_block"], 1);
+    assert_eq!(dump["blocks"], 255);
+}
+
 /// The first release is left out, because its logs contain no events.
 #[test]
 fn json_logs_make_a_timeline() {

@@ -1,0 +1,63 @@
+//! Reads the markers and the saved state that the kernel mirror of e9ecbf8 has written in its model test.
+//!
+//! Nodes 0 to 2 had mounted the volumes A and B. Node 2 has rebooted, and waits in A. Node 0 has acknowledged its death.
+//! Node 1, whose state is saved, has replaced its link to node 2 only in A.
+
+use std::time::Duration;
+
+use uo2cb_core::mirror_state::{KernelView, Marker, MarkerRead, MirrorState, Obstacle};
+use uo2cb_core::{NodeNum, NodeSet};
+
+const NOW: Duration = Duration::from_secs(1300);
+
+fn node(number: u64) -> NodeNum {
+    NodeNum::new(number).unwrap()
+}
+
+fn recorded(name: &str) -> Vec<u8> {
+    let mut lines = include_str!("e9ecbf8/mirror.txt").lines();
+    let hex = lines.find_map(|line| line.strip_prefix(name)).unwrap().trim();
+    let mut bytes: Vec<_> =
+        (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect();
+    bytes.resize(512, 0);
+    bytes
+}
+
+fn read_markers(state: &mut MirrorState, volume: &str) {
+    let markers = (0..3).map(|slot| Marker::decode(&recorded(&format!("marker-{volume}{slot}")))).collect();
+    let _ = state.markers_read(volume, &MarkerRead { began: NOW, ended: NOW, unix: NOW, markers });
+}
+
+#[test]
+fn a_waiting_node_reads_the_acknowledgments() {
+    let mut state = MirrorState::new(4);
+    for number in 0..3 {
+        state.event(Duration::ZERO, "A", Some(node(2)), node(number), true, true);
+    }
+
+    state.observe(KernelView { at: NOW, ..KernelView::default() });
+    read_markers(&mut state, "A");
+
+    assert_eq!(state.obstacles(), [("A".into(), Obstacle::Unacknowledged([node(1)].into_iter().collect()))]);
+}
+
+#[test]
+fn a_restarted_daemon_keeps_a_pending_death() {
+    let mut state = MirrorState::new(2);
+    let peers: NodeSet = [node(0), node(2)].into_iter().collect();
+    for volume in ["A", "B"] {
+        state.restore(volume, node(1), &recorded(&format!("saved-{volume}")), peers);
+        read_markers(&mut state, volume);
+    }
+
+    state.observe(KernelView {
+        at: NOW,
+        live: peers,
+        used: vec!["A".into(), "B".into()],
+        ..KernelView::default()
+    });
+
+    let pending = Obstacle::PendingDeath(node(2), vec!["B".into()]);
+    assert_eq!(state.linked_peers("A"), peers);
+    assert_eq!(state.obstacles(), [("A".into(), pending.clone()), ("B".into(), pending)]);
+}
