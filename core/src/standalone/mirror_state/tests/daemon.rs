@@ -1,0 +1,246 @@
+//! A model of the daemon's threads, which connect the state machine to a host.
+
+use alloc::collections::VecDeque;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::super::*;
+use super::model::{ALL, Cluster, KernelRegion, NAMES, num};
+use crate::heartbeat::kernel_mirror::STEP;
+
+#[derive(Default)]
+pub(super) struct Daemon {
+    pub(super) state: MirrorState,
+    /// The region, the node and the direction of each event that is not complete.
+    pub(super) events: VecDeque<(usize, usize, bool)>,
+    /// Whether the tree has each region. The first link creates it.
+    pub(super) has_region: [bool; 3],
+    /// The time at which the first event was handled.
+    event_began: Option<Duration>,
+    /// The last time at which another program had a device, which an event may wait for.
+    device_taken_at: Duration,
+    task: Option<usize>,
+    next_read: [Duration; 3],
+    /// Reads whose result has not been handled yet.
+    reads: [Option<MarkerRead>; 3],
+    /// Writes that a stalled disk has not completed yet.
+    writes: [Vec<(NodeNum, Marker)>; 3],
+    is_device_found: [bool; 3],
+    /// The devices that the daemon has opened exclusively.
+    pub(super) claims: [bool; 3],
+}
+
+fn volume_of(name: &str) -> usize {
+    NAMES.iter().position(|known| *known == name).unwrap()
+}
+
+impl Cluster {
+    pub(super) fn kill_daemon(&mut self, index: usize) {
+        self.hosts[index].daemon = None;
+        // The signal aborts the write to `dev`.
+        for volume in ALL {
+            if !self.hosts[index].has_joined(volume) {
+                self.hosts[index].regions[volume] = None;
+            }
+        }
+    }
+
+    pub(super) fn start_daemon(&mut self, index: usize) {
+        let host = &mut self.hosts[index];
+        let mut state = MirrorState::new(host.boot);
+        for (name, region) in NAMES.into_iter().zip(&host.regions) {
+            if let Some(region) = region {
+                state.restore(name, num(index), &region.saved, region.beating);
+            }
+        }
+        state.set_configured(ALL.map(num).into_iter().collect());
+        let has_region = ALL.map(|volume| host.has_joined(volume));
+        host.daemon = Some(Daemon { state, has_region, ..Daemon::default() });
+    }
+
+    pub(super) fn state(&self, host: usize) -> &MirrorState {
+        &self.hosts[host].daemon.as_ref().unwrap().state
+    }
+
+    /// Creates or removes the link to `node` on `host`.
+    pub(super) fn set_link(&mut self, host: usize, volume: usize, node: usize, is_up: bool) {
+        let daemon = self.hosts[host].daemon.as_mut().unwrap();
+        daemon.has_region[volume] = true;
+        daemon.events.push_back((volume, node, is_up));
+    }
+
+    pub(super) fn run_daemon(&mut self, index: usize) {
+        let Some(mut daemon) = self.hosts[index].daemon.take() else { return };
+        if let Some(volume) = self.volume_to_fence_for(index, &daemon) {
+            self.fences.push((index, volume));
+            return self.crash(index);
+        }
+
+        self.handle_event(index, &mut daemon);
+        for volume in ALL {
+            self.exchange_markers(index, volume, &mut daemon);
+        }
+        self.control_kernel(index, &mut daemon);
+        self.evict(index);
+        self.write_heartbeats(index, &mut daemon);
+        self.guard_devices(index, &mut daemon);
+        self.hosts[index].daemon = Some(daemon);
+    }
+
+    fn volume_to_fence_for(&self, index: usize, daemon: &Daemon) -> Option<usize> {
+        let down = daemon.events.iter().filter(|(.., is_up)| !is_up);
+        let queued: Vec<_> = down.map(|(volume, node, _)| (NAMES[*volume].into(), num(*node))).collect();
+        let is_used = |name: &str| self.hosts[index].domains[volume_of(name)].is_some();
+        daemon.state.region_to_fence_for(&queued, false, is_used, is_used).map(volume_of)
+    }
+
+    fn handle_event(&self, index: usize, daemon: &mut Daemon) {
+        let host = &self.hosts[index];
+        let now = host.uptime;
+        let Some(&(volume, node, is_up)) = daemon.events.front() else { return };
+        let Some(began) = daemon.event_began else {
+            daemon.state.event(now, NAMES[volume], Some(num(index)), num(node), is_up, self.has_markers);
+            daemon.event_began = Some(now);
+            daemon.next_read = [now; 3];
+            return;
+        };
+
+        // The unlink of a peer never waits for a device.
+        let is_taken = host.is_disk_busy.contains(&true) || host.waiting_mounts[volume].is_some();
+        if is_taken && (is_up || node == index) {
+            daemon.device_taken_at = now;
+        }
+        assert!(
+            now - began.max(daemon.device_taken_at) < Duration::from_secs(60),
+            "an event hangs on {index}"
+        );
+
+        let is_searching = daemon.state.must_block_mount(NAMES[volume])
+            && !daemon.is_device_found[volume]
+            && now - began < Duration::from_secs(30);
+        if !is_searching && daemon.state.is_settled(NAMES[volume], now - began) {
+            daemon.events.pop_front();
+            daemon.event_began = None;
+        }
+    }
+
+    fn guard_devices(&self, index: usize, daemon: &mut Daemon) {
+        for volume in ALL {
+            daemon.claims[volume] = daemon.state.must_block_mount(NAMES[volume])
+                && daemon.is_device_found[volume]
+                && !self.hosts[index].is_device_taken(volume);
+        }
+    }
+
+    fn markers(&self, volume: usize) -> Vec<Marker> {
+        self.slots[volume].iter().map(|slot| Marker::decode(slot)).collect()
+    }
+
+    /// A read and the writes that follow from it take place in different ticks, so other hosts can come between.
+    fn exchange_markers(&mut self, index: usize, volume: usize, daemon: &mut Daemon) {
+        let name = NAMES[volume];
+        if !self.complete_writes(index, volume, daemon) {
+            return;
+        }
+
+        let host = &self.hosts[index];
+        let now = host.uptime;
+        if daemon.state.marker_writer(name).is_none() {
+            daemon.reads[volume] = None;
+            daemon.is_device_found[volume] &= daemon.state.marker_interval(name).is_some();
+            return;
+        }
+        if host.is_disk_hung[volume] {
+            return;
+        }
+        if host.is_disk_failed[volume] {
+            daemon.reads[volume] = None;
+            daemon.state.markers_failed(name, "I/O error".into());
+            return;
+        }
+        daemon.is_device_found[volume] |= !host.is_other_disk_hung || host.domains[volume].is_some();
+        if !daemon.is_device_found[volume] {
+            return;
+        }
+
+        if let Some(read) = daemon.reads[volume].take() {
+            daemon.writes[volume] = daemon.state.markers_read(name, &MarkerRead { ended: now, ..read });
+            if !self.complete_writes(index, volume, daemon) {
+                return;
+            }
+            for node in daemon.state.nodes_to_probe(name).iter() {
+                daemon.state.probed(now, name, node, self.probe(index, node.get().into()));
+            }
+            daemon.next_read[volume] = now + daemon.state.marker_interval(name).unwrap_or_default() - STEP;
+        }
+
+        if now >= daemon.next_read[volume] {
+            let unix = now + self.hosts[index].wall_clock_offset;
+            daemon.reads[volume] =
+                Some(MarkerRead { began: now, ended: now, unix, markers: self.markers(volume) });
+        }
+    }
+
+    /// Returns false while a write is stalled.
+    fn complete_writes(&mut self, index: usize, volume: usize, daemon: &mut Daemon) -> bool {
+        if !self.hosts[index].is_write_stalled[volume] {
+            for (node, marker) in daemon.writes[volume].drain(..) {
+                marker.encode(node, &mut self.slots[volume][usize::from(node.get())]);
+            }
+        }
+        daemon.writes[volume].is_empty()
+    }
+
+    fn probe(&self, from: usize, to: usize) -> Probe {
+        if !self.hosts[from].is_reachable() || !self.hosts[to].is_reachable() {
+            Probe::Unreachable
+        } else if self.hosts[to].regions.iter().all(Option::is_none) {
+            Probe::Refused
+        } else {
+            Probe::Accepted
+        }
+    }
+
+    fn control_kernel(&mut self, index: usize, daemon: &mut Daemon) {
+        let host = &mut self.hosts[index];
+        if let Some(volume) = daemon.task {
+            if host.has_joined(volume) {
+                daemon.state.kernel_task_done(NAMES[volume], Ok(()));
+                daemon.task = None;
+            }
+            return;
+        }
+
+        let Some((name, task)) = daemon.state.kernel_task() else { return };
+        let volume = volume_of(&name);
+        if task == KernelTask::Stop {
+            assert!(
+                host.domains[volume].is_none(),
+                "{index} has left the mounted volume {volume} without a fence"
+            );
+            host.regions[volume] = None;
+            daemon.state.kernel_task_done(&name, Ok(()));
+        } else {
+            host.regions[volume] = Some(KernelRegion::default());
+            daemon.task = Some(volume);
+        }
+    }
+
+    fn write_heartbeats(&mut self, index: usize, daemon: &mut Daemon) {
+        let host = &mut self.hosts[index];
+        let mounted = ALL.into_iter().filter(|volume| host.domains[*volume].is_some());
+        let used: Vec<String> = mounted.map(|volume| NAMES[volume].into()).collect();
+        let regions = NAMES.into_iter().zip(&host.regions);
+        let regions =
+            regions.filter_map(|(name, region)| Some((name.into(), region.as_ref()?.live))).collect();
+        daemon.state.observe(KernelView { at: host.uptime, live: host.live(), regions, used });
+
+        for (name, region) in NAMES.into_iter().zip(&mut host.regions) {
+            if let Some(region) = region {
+                region.saved = daemon.state.save(name);
+                region.set_beating(daemon.state.heartbeats(name));
+            }
+        }
+    }
+}
