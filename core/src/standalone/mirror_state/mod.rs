@@ -9,18 +9,23 @@
 //! The kernel's debugfs file `dlm_state` lists a domain's members, but is not safe to read during an unmount. These
 //! rules use the [`Marker`]s on the volumes instead:
 //!
-//! 1. A node writes a final marker when it leaves. A node that is unlinked without one has died. So has the writer of
-//!    a marker from an earlier boot.
-//! 2. A death is pending until the kernel is seen without the node, or without the volume.
-//! 3. Meanwhile, a new link to that node gets no heartbeat, so that the last unlink delivers the death. The exception
-//!    is a volume that the new incarnation already uses.
-//! 4. Each survivor then acknowledges the death in its own marker. Once all have, one of them clears the dead marker.
-//! 5. A node that finds its own marker from an earlier boot joins only after those acknowledgments.
+//! 1. A node writes only its own slot, so a late write can hide no other node. It writes a final marker when it leaves.
+//! 2. A node has died if the stack has unlinked it and its marker has stopped, or if it writes under a new boot ID. An
+//!    unlink applies only to its own region, and to no later join.
+//! 3. A death is pending until the kernel is seen without the node, or without the volume.
+//! 4. If only new links keep such a node alive, they are *held back*: they get no heartbeat until the kernel has the
+//!    death. The survivor first asks the node in its markers not to join, and then reads that the node has not.
+//! 5. A node that finds its own marker from an earlier boot replaces it with a *waiting* marker. It joins only after
+//!    each user has acknowledged that marker, which a user does once it has no pending death of the node.
+//! 6. A volume cannot be mounted while the kernel might not see its users. `devices` has the details.
 //!
 //! A region with the disk heartbeat has no markers. The kernel simply gets the nodes that are up in it.
 //!
-//! Times are uptimes of the host, so they remain valid for a restarted daemon.
+//! All times are uptimes of the local host, so they remain valid for a restarted daemon. A death is dated by this host's
+//! own observations, and never by another host's clock. A date that is too late costs time, but no data.
 
+mod boots;
+mod devices;
 mod marker;
 mod peer;
 #[cfg(test)]
@@ -30,8 +35,12 @@ mod volume;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::net::SocketAddrV4;
 use core::time::Duration;
 
+use self::boots::Boot;
+use self::devices::Devices;
+pub use self::devices::{Claim, Contents};
 pub use self::marker::Marker;
 use self::peer::Peer;
 pub use self::volume::{MarkerRead, Probe};
@@ -42,9 +51,8 @@ use crate::ids::{NodeNum, NodeSet};
 const JOIN_WAIT: Duration = Duration::from_secs(15);
 /// How long an event waits for any other access to a volume, which may hang.
 const MARKER_WAIT: Duration = Duration::from_secs(2);
-/// A node cannot mount a volume sooner than this after its first marker, because its kernel must first start the
-/// region. An older read of the markers therefore does not show that a node is no user.
-const MAX_MARKER_AGE: Duration = PERIOD.saturating_mul(2);
+/// A marker that has not changed for this long has stopped.
+const INACTIVITY_TIMEOUT: Duration = PERIOD.saturating_mul(2);
 const SAVED_MAGIC: &[u8] = b"uo2s";
 
 /// The kernel's state at one time.
@@ -83,13 +91,15 @@ pub enum Obstacle {
     Unacknowledged(NodeSet),
     /// The join waits because this node writes markers but is not linked.
     UnlinkedUser(NodeNum),
-    /// The join waits because this node is not linked and has not left, and its kernel responds.
+    /// This node is not linked and has not left. Its marker has stopped, but its host is up.
     UnlinkedKernel(NodeNum),
     /// The join waits because another host writes to the slot of the local node, which has this number.
     DuplicateNumber(NodeNum),
     /// The join waits for a read or a write of the volume.
     SilentDisk,
-    /// The join has failed for this reason. The next link in the region starts it again.
+    /// The daemon must claim this device, but another program has it.
+    BusyDevice(String),
+    /// The join has failed for this reason. It is repeated after a disk error, and otherwise at the next link.
     Failed(String),
 }
 
@@ -113,6 +123,7 @@ enum Phase {
 #[derive(Debug, Default)]
 struct Region {
     has_markers: bool,
+    is_in_tree: bool,
     /// The local node, once it has been up in this region.
     local: Option<NodeNum>,
     is_local_up: bool,
@@ -120,6 +131,10 @@ struct Region {
     /// Whether the kernel has had all linked peers since the join.
     is_ready: bool,
     failure: Option<String>,
+    /// Why the last exchange of markers has failed.
+    disk_error: Option<String>,
+    /// Whether the last event was the unlink of a peer.
+    is_peer_unlink: bool,
     /// The generation of the local node's markers, or 0 if it is not known yet.
     generation: u64,
     /// The local node's slot. Before the join, another host or an earlier boot may have written it.
@@ -136,6 +151,11 @@ struct Region {
 impl Region {
     fn is_in_kernel(&self) -> bool {
         matches!(self.phase, Phase::Starting | Phase::Joined)
+    }
+
+    /// Whether the local node is linked, and waits for the markers.
+    fn is_joining(&self) -> bool {
+        self.is_local_up && matches!(self.phase, Phase::Inspecting | Phase::Announcing | Phase::Leaving)
     }
 
     /// Whether the volume may show the local node as a user.
@@ -167,6 +187,8 @@ impl Region {
         if self.phase == Phase::Outside {
             // Without reads, the knowledge about the volume becomes stale.
             self.read_at = None;
+            self.disk_error = None;
+            self.own_slot = Peer::default();
             for peer in self.peers.values_mut() {
                 *peer = Peer {
                     is_linked: peer.is_linked,
@@ -188,6 +210,9 @@ pub struct MirrorState {
     kernel: KernelView,
     /// The nodes that the kernel has with the tree's number and address. It ignores the heartbeats of unknown nodes.
     configured: NodeSet,
+    addresses: BTreeMap<NodeNum, SocketAddrV4>,
+    boots: BTreeMap<NodeNum, Boot>,
+    devices: Devices,
 }
 
 impl MirrorState {
@@ -230,20 +255,24 @@ impl MirrorState {
         region.peers.remove(&local);
         region.is_local_up = is_up;
         region.is_ready = false;
+        region.is_peer_unlink = false;
         region.linked_at = now;
         region.failure = None;
         region.follow_local_link();
+        self.devices.needed_at = now;
     }
 
     fn peer_event(&mut self, now: Duration, name: &str, node: NodeNum, is_up: bool) {
         let is_death_pending = self.is_death_pending(node);
         let region = self.regions.entry(name.into()).or_default();
-        let reads_markers = region.has_markers && region.is_in_kernel();
+        let reads_markers = region.has_markers && region.phase != Phase::Outside;
+        region.is_peer_unlink = !is_up;
 
         let peer = region.peer(node, &self.kernel);
         peer.is_linked = is_up;
-        peer.is_link_new |= !is_up || is_death_pending;
-        if !is_up && reads_markers {
+        peer.is_link_new |= !is_up || is_death_pending || peer.marker.generation != 0;
+        peer.is_dismissed = !is_up && reads_markers;
+        if peer.is_dismissed {
             peer.unlinked_at = Some(now);
         }
 
@@ -265,6 +294,11 @@ impl MirrorState {
         self.configured = nodes;
     }
 
+    /// Sets the addresses of the tree's nodes.
+    pub fn set_addresses(&mut self, addresses: BTreeMap<NodeNum, SocketAddrV4>) {
+        self.addresses = addresses;
+    }
+
     /// Takes in the kernel's state.
     pub fn observe(&mut self, kernel: KernelView) {
         for (name, region) in &mut self.regions {
@@ -280,18 +314,20 @@ impl MirrorState {
                 if !is_live || !is_used {
                     peer.absent_at = kernel.at;
                 }
-                peer.is_link_new &= is_live;
+                peer.is_link_new &= is_live || peer.marker.generation != 0;
             }
         }
 
         self.regions.retain(|_, region| {
             let has_links = region.peers.values().any(|peer| peer.is_linked || peer.is_link_new);
-            has_links || region.is_local_up || region.phase != Phase::Outside
+            has_links || region.is_in_tree || region.is_local_up || region.phase != Phase::Outside
         });
         self.kernel = kernel;
+        self.end_holds();
 
         let is_ready = |(name, region): (&String, &Region)| {
-            region.phase == Phase::Joined && (region.is_ready || self.is_in_sync(name, region))
+            let has_peers = || self.kernel.regions.contains_key(name) && self.is_in_sync(name, region);
+            region.phase == Phase::Joined && (region.is_ready || has_peers())
         };
         let readiness: Vec<_> = self.regions.iter().map(is_ready).collect();
         for (region, is_ready) in self.regions.values_mut().zip(readiness) {
@@ -320,13 +356,33 @@ impl MirrorState {
         if !peer.is_linked {
             // A node that is live through another region can mount this volume before the stack links it here.
             let was_unlinked = peer.is_dismissed || peer.unlinked_at.is_some();
-            return peer.is_user() && !was_unlinked && self.may_be_in_domain(peer);
+            return peer.is_user() && !was_unlinked && self.kernel.live.contains(node);
+        }
+        !peer.is_held_back && (self.configured.contains(node) || self.kernel.live.contains(node))
+    }
+
+    /// Whether the death of `node` is pending only because of new links, in volumes that the node does not use.
+    fn must_hold_back(&self, node: NodeNum) -> bool {
+        let can_hold_back = |name: &String| self.regions[name].peers[&node].can_be_held_back();
+        self.is_death_pending(node) && self.regions_keeping_alive(node).all(can_hold_back)
+    }
+
+    /// A heartbeat that has ended cannot be taken back. A hold therefore lasts until the node is down in the kernel,
+    /// unless another region prevents that.
+    fn end_holds(&mut self) {
+        let mut held = NodeSet::EMPTY;
+        for region in self.regions.values() {
+            held.extend(&region.nodes(|peer| peer.is_held_back));
         }
 
-        let is_read_recent = region.read_at.is_some_and(|at| at + MAX_MARKER_AGE >= self.kernel.at);
-        let is_link_new = peer.is_link_new || peer.dead_by.is_some_and(|dead_by| dead_by < peer.linked_at);
-        let is_held_back = is_link_new && is_read_recent && !peer.is_user() && self.is_death_pending(node);
-        !is_held_back && (self.configured.contains(node) || self.kernel.live.contains(node))
+        for node in held.iter() {
+            let stays_live = self.regions_keeping_alive(node).any(|name| self.is_live_in(name, node));
+            if !self.kernel.live.contains(node) || stays_live && !self.must_hold_back(node) {
+                for peer in self.regions.values_mut().filter_map(|region| region.peers.get_mut(&node)) {
+                    peer.is_held_back = false;
+                }
+            }
+        }
     }
 
     fn regions_keeping_alive(&self, node: NodeNum) -> impl Iterator<Item = &String> {
@@ -371,7 +427,9 @@ impl MirrorState {
                 let task = KernelTask::Start { local: region.local?, has_markers: region.has_markers };
                 return Some((name.clone(), task));
             }
-            (region.phase == Phase::Stopping).then(|| (name.clone(), KernelTask::Stop))
+            // Without the region, a mount that is still waiting would continue without the volume's users.
+            (region.phase == Phase::Stopping && self.has_claims(name))
+                .then(|| (name.clone(), KernelTask::Stop))
         })
     }
 
@@ -401,38 +459,41 @@ impl MirrorState {
     }
 
     /// Whether an event in the region `name` is complete, after it has `waited` this long. An event waits for the
-    /// kernel, but only briefly for disks and other nodes, because it delays all later events.
+    /// kernel and for claims, but only briefly for disks and other nodes, because it delays all later events.
     pub fn is_settled(&self, name: &str, waited: Duration) -> bool {
-        let Some(region) = self.regions.get(name) else { return true };
+        let is_disk_late = waited >= MARKER_WAIT;
+        let has_released = self.has_no_needless_claim(name) || waited >= 2 * JOIN_WAIT;
+        let Some(region) = self.regions.get(name) else { return has_released };
+
         let is_region_settled = match region.phase {
             Phase::Outside => true,
-            Phase::Inspecting | Phase::Announcing => {
+            Phase::Leaving if !region.is_local_up => is_disk_late,
+            Phase::Inspecting | Phase::Announcing | Phase::Leaving => {
                 // A refusal often needs another link, which this event would block.
                 region.refusal().is_some()
+                    || is_disk_late && region.disk_error.is_some()
                     || waited.max(self.kernel.at.saturating_sub(region.linked_at)) >= JOIN_WAIT
             }
             Phase::Starting | Phase::Stopping => false,
-            Phase::Joined if !region.is_ready => false,
+            Phase::Joined if !region.is_ready => !self.kernel.regions.contains_key(name),
             Phase::Joined => {
-                waited >= MARKER_WAIT || region.nodes(|peer| peer.unlinked_at.is_some()).is_empty()
+                let awaits_read = |(node, peer): (&NodeNum, &Peer)| {
+                    peer.unlinked_at > region.read_at || self.must_hold_back(*node)
+                };
+                is_disk_late || !region.peers.iter().any(awaits_read)
             }
-            Phase::Leaving => waited >= MARKER_WAIT,
         };
 
+        // A stack mounts the volume as soon as a link is complete.
+        let has_claims = region.is_peer_unlink || self.has_claims(name);
         // An unlink can deliver a death that was pending in another region.
-        is_region_settled && self.regions_in_kernel().all(|(name, region)| self.is_in_sync(name, region))
+        let is_in_sync = self.regions_in_kernel().all(|(name, region)| self.is_in_sync(name, region));
+        is_region_settled && has_claims && has_released && is_in_sync
     }
 
     fn is_in_sync(&self, name: &str, region: &Region) -> bool {
         let Some(live) = self.kernel.regions.get(name) else { return true };
         live.iter().filter(|node| Some(*node) != region.local).collect::<NodeSet>() == self.heartbeats(name)
-    }
-
-    /// Whether the daemon must keep the volume of a region from being mounted. The kernel mounts any volume once the
-    /// local node is live in any region. In a starting region, that happens before the peers are live.
-    pub fn must_block_mount(&self, name: &str) -> bool {
-        let is_early = self.regions.get(name).is_some_and(|region| region.is_local_up && !region.is_ready);
-        is_early && self.regions.values().any(Region::may_have_marker)
     }
 
     /// Returns a region for which the host must self-fence, because other nodes may be replaying its journal.
@@ -467,10 +528,19 @@ impl MirrorState {
     pub fn obstacles(&self) -> Vec<(String, Obstacle)> {
         let mut all = Vec::new();
         for (name, region) in &self.regions {
-            all.extend(self.join_obstacle(region).map(|obstacle| (name.clone(), obstacle)));
+            all.extend(self.marker_obstacle(region).map(|obstacle| (name.clone(), obstacle)));
+            if let Some((device, Claim::Busy)) = self.missing_claim(name) {
+                all.push((name.clone(), Obstacle::BusyDevice(device.clone())));
+            }
 
             for node in region.nodes(|peer| peer.is_death_pending() && self.may_be_in_domain(peer)).iter() {
-                let links: Vec<_> = self.regions_keeping_alive(node).cloned().collect();
+                let is_in_the_way = |other: &&String| {
+                    let other = &self.regions[*other];
+                    let is_disk_late =
+                        other.read_at.unwrap_or(other.linked_at) + INACTIVITY_TIMEOUT <= self.kernel.at;
+                    !other.peers[&node].can_be_held_back() || is_disk_late || other.disk_error.is_some()
+                };
+                let links: Vec<_> = self.regions_keeping_alive(node).filter(is_in_the_way).cloned().collect();
                 if !links.is_empty() {
                     all.push((name.clone(), Obstacle::PendingDeath(node, links)));
                 }
@@ -511,7 +581,6 @@ impl MirrorState {
             local: Some(local),
             is_local_up: true,
             phase: Phase::Joined,
-            is_ready: true,
             peers,
             ..Region::default()
         };

@@ -110,6 +110,10 @@ mod tests {
 
         fn pin_mounted_regions(&self) {}
 
+        fn after_mkdir(&self, _: String, reply: Box<dyn FnOnce() + Send>) {
+            reply();
+        }
+
         fn regions(&self) -> BTreeMap<String, KernelState> {
             BTreeMap::new()
         }

@@ -3,11 +3,15 @@
 use alloc::collections::VecDeque;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::net::{Ipv4Addr, SocketAddrV4};
 use core::time::Duration;
 
 use super::super::*;
 use super::model::{ALL, Cluster, KernelRegion, NAMES, num};
 use crate::heartbeat::kernel_mirror::STEP;
+
+/// A disk without a volume. Each other disk has the name of its volume.
+const OTHER_DISK: &str = "other";
 
 #[derive(Default)]
 pub(super) struct Daemon {
@@ -25,8 +29,12 @@ pub(super) struct Daemon {
     /// Reads whose result has not been handled yet.
     reads: [Option<MarkerRead>; 3],
     /// Writes that a stalled disk has not completed yet.
-    writes: [Vec<(NodeNum, Marker)>; 3],
+    writes: [Option<Marker>; 3],
     is_device_found: [bool; 3],
+    /// The devices whose examination has not ended.
+    examinations: Vec<String>,
+    /// The value of `has_region` that the state machine has.
+    reported_regions: [bool; 3],
     /// The devices that the daemon has opened exclusively.
     pub(super) claims: [bool; 3],
 }
@@ -55,6 +63,9 @@ impl Cluster {
             }
         }
         state.set_configured(ALL.map(num).into_iter().collect());
+        state.set_addresses(
+            ALL.map(|node| (num(node), SocketAddrV4::new(Ipv4Addr::LOCALHOST, node as u16))).into(),
+        );
         let has_region = ALL.map(|volume| host.has_joined(volume));
         host.daemon = Some(Daemon { state, has_region, ..Daemon::default() });
     }
@@ -84,7 +95,8 @@ impl Cluster {
         self.control_kernel(index, &mut daemon);
         self.evict(index);
         self.write_heartbeats(index, &mut daemon);
-        self.guard_devices(index, &mut daemon);
+        self.examine_devices(index, &mut daemon);
+        self.claim_devices(index, &mut daemon);
         self.hosts[index].daemon = Some(daemon);
     }
 
@@ -116,25 +128,74 @@ impl Cluster {
             "an event hangs on {index}"
         );
 
-        let is_searching = daemon.state.must_block_mount(NAMES[volume])
-            && !daemon.is_device_found[volume]
-            && now - began < Duration::from_secs(30);
-        if !is_searching && daemon.state.is_settled(NAMES[volume], now - began) {
+        if daemon.state.is_settled(NAMES[volume], now - began) {
             daemon.events.pop_front();
             daemon.event_began = None;
         }
     }
 
-    fn guard_devices(&self, index: usize, daemon: &mut Daemon) {
-        for volume in ALL {
-            daemon.claims[volume] = daemon.state.must_block_mount(NAMES[volume])
-                && daemon.is_device_found[volume]
-                && !self.hosts[index].is_device_taken(volume);
+    fn examine_devices(&self, index: usize, daemon: &mut Daemon) {
+        let host = &self.hosts[index];
+        if core::mem::replace(&mut daemon.reported_regions, daemon.has_region) != daemon.has_region {
+            let regions = ALL.into_iter().filter(|volume| daemon.has_region[*volume]);
+            daemon.state.set_regions(host.uptime, &regions.map(|volume| NAMES[volume].into()).collect());
+        }
+
+        if daemon.state.must_list_devices(host.uptime) {
+            let volumes = ALL.map(|volume| (NAMES[volume].into(), host.domains[volume].is_some()));
+            let listed = volumes.into_iter().chain([(OTHER_DISK.into(), false)]).collect();
+            daemon.examinations.extend(daemon.state.devices_listed(host.uptime, &listed));
+        }
+
+        for device in core::mem::take(&mut daemon.examinations) {
+            match self.contents(index, &device) {
+                Some(contents) => daemon.state.device_examined(&device, contents),
+                None => daemon.examinations.push(device),
+            }
         }
     }
 
-    fn markers(&self, volume: usize) -> Vec<Marker> {
-        self.slots[volume].iter().map(|slot| Marker::decode(slot)).collect()
+    /// Returns `None` while the device hangs.
+    fn contents(&self, index: usize, device: &str) -> Option<Contents> {
+        let host = &self.hosts[index];
+        if device == OTHER_DISK {
+            return (!host.is_other_disk_hung).then_some(Contents::Other);
+        }
+
+        let volume = volume_of(device);
+        if host.is_disk_hung[volume] {
+            None
+        } else if host.is_disk_failed[volume] {
+            Some(Contents::Unknown)
+        } else {
+            Some(Contents::Volume(device.into(), self.read(index, volume)))
+        }
+    }
+
+    fn claim_devices(&self, index: usize, daemon: &mut Daemon) {
+        let mut update = |device: &str, is_taken: bool| {
+            let claim = match (daemon.state.must_claim(device), is_taken) {
+                (false, _) => Claim::Released,
+                (true, false) => Claim::Held,
+                (true, true) => Claim::Busy,
+            };
+            daemon.state.set_claim(device, claim);
+            claim == Claim::Held
+        };
+
+        update(OTHER_DISK, false);
+        daemon.claims = ALL.map(|volume| update(NAMES[volume], self.hosts[index].is_device_taken(volume)));
+    }
+
+    fn read(&self, index: usize, volume: usize) -> MarkerRead {
+        let host = &self.hosts[index];
+        let markers = self.slots[volume].iter().map(|slot| Marker::decode(slot)).collect();
+        MarkerRead {
+            began: host.uptime,
+            ended: host.uptime,
+            unix: host.uptime + host.wall_clock_offset,
+            markers,
+        }
     }
 
     /// A read and the writes that follow from it take place in different ticks, so other hosts can come between.
@@ -148,19 +209,17 @@ impl Cluster {
         let now = host.uptime;
         if daemon.state.marker_writer(name).is_none() {
             daemon.reads[volume] = None;
-            daemon.is_device_found[volume] &= daemon.state.marker_interval(name).is_some();
+            daemon.is_device_found[volume] = false;
             return;
         }
-        if host.is_disk_hung[volume] {
+        daemon.is_device_found[volume] =
+            daemon.is_device_found[volume] || daemon.state.find_volume(name).is_some();
+        if !daemon.is_device_found[volume] || host.is_disk_hung[volume] {
             return;
         }
         if host.is_disk_failed[volume] {
             daemon.reads[volume] = None;
-            daemon.state.markers_failed(name, "I/O error".into());
-            return;
-        }
-        daemon.is_device_found[volume] |= !host.is_other_disk_hung || host.domains[volume].is_some();
-        if !daemon.is_device_found[volume] {
+            daemon.state.set_disk_error(name, Some("I/O error".into()));
             return;
         }
 
@@ -169,6 +228,7 @@ impl Cluster {
             if !self.complete_writes(index, volume, daemon) {
                 return;
             }
+            daemon.state.set_disk_error(name, None);
             for node in daemon.state.nodes_to_probe(name).iter() {
                 daemon.state.probed(now, name, node, self.probe(index, node.get().into()));
             }
@@ -176,20 +236,16 @@ impl Cluster {
         }
 
         if now >= daemon.next_read[volume] {
-            let unix = now + self.hosts[index].wall_clock_offset;
-            daemon.reads[volume] =
-                Some(MarkerRead { began: now, ended: now, unix, markers: self.markers(volume) });
+            daemon.reads[volume] = Some(self.read(index, volume));
         }
     }
 
     /// Returns false while a write is stalled.
     fn complete_writes(&mut self, index: usize, volume: usize, daemon: &mut Daemon) -> bool {
-        if !self.hosts[index].is_write_stalled[volume] {
-            for (node, marker) in daemon.writes[volume].drain(..) {
-                marker.encode(node, &mut self.slots[volume][usize::from(node.get())]);
-            }
+        if let Some(marker) = daemon.writes[volume].take_if(|_| !self.hosts[index].is_write_stalled[volume]) {
+            marker.encode(num(index), &mut self.slots[volume][index]);
         }
-        daemon.writes[volume].is_empty()
+        daemon.writes[volume].is_none()
     }
 
     fn probe(&self, from: usize, to: usize) -> Probe {

@@ -290,14 +290,12 @@ fn assert_pass(seeds: impl IntoIterator<Item = u64>) {
 }
 
 #[test]
-#[ignore = "manual: the mirror fails these histories"]
 fn random_histories_lose_no_data_and_recover() {
     assert_pass(0..std::env::var("UO2CB_MIRROR_SEEDS").map_or(200, |seeds| seeds.parse().unwrap()));
 }
 
 /// In these histories, a survivor first links a node after its reboot, or never links a node that has a marker.
 #[test]
-#[ignore = "manual: the mirror fails these histories"]
 fn histories_with_late_links_recover() {
     assert_pass([595, 746, 934, 1054, 1158, 1520, 1665, 1862, 1947, 2328, 2626, 2867]);
 }

@@ -28,6 +28,8 @@ pub(crate) const KERNEL_CLUSTER_DIR: &str = "/sys/kernel/config/cluster";
 const O2HB_DEBUG_DIR: &str = "/sys/kernel/debug/o2hb";
 /// Has a directory for each lock domain. The path is relative to `O2HB_DEBUG_DIR`.
 const LOCK_DOMAINS_DIR: &str = "../o2dlm";
+/// Has a directory for each volume, from the start of its mount. The path is relative to `O2HB_DEBUG_DIR`.
+const SUPERBLOCKS_DIR: &str = "../ocfs2";
 const CLUSTER_STACK_FILE: &str = "/sys/fs/ocfs2/cluster_stack";
 const REGIONS_DIR: &str = "heartbeat";
 /// The debugfs file that shows whether a region has users.
@@ -306,6 +308,11 @@ impl KernelStack {
         fd_path(&self.debug).join(LOCK_DOMAINS_DIR).join(region).exists()
     }
 
+    /// Unlike a lock domain or a pin, a superblock exists while `o2cb_cluster_check` waits for connections.
+    pub(super) fn has_superblock(&self, region: &str) -> bool {
+        fd_path(&self.debug).join(SUPERBLOCKS_DIR).join(region).exists()
+    }
+
     /// Whether a file system depends on the region. The kernel does not pin a region that was started after the
     /// mount, or any of more than three global regions.
     pub(super) fn is_used(&self, region: &str) -> bool {
@@ -354,7 +361,7 @@ pub(super) fn probe_kernel(cluster: Option<&ClusterStatus>, node: NodeNum) -> Pr
 }
 
 /// Returns `None` if the node is not completely configured.
-fn member(node: &NodeStatus) -> Option<Member> {
+pub(super) fn member(node: &NodeStatus) -> Option<Member> {
     let address = SocketAddrV4::new(node.address?.0.into(), node.port?);
     Some(Member { name: node.name.to_string(), num: node.num?.get(), address })
 }

@@ -9,7 +9,7 @@ use uo2cb_core::{ClusterStatus, NodeNum, NodeSet, View};
 use uo2cb_sys::escape::strip_errno;
 
 use super::private_disk::Disk;
-use super::{KERNEL_CLUSTER_DIR, Region, Shared, fence_for};
+use super::{KERNEL_CLUSTER_DIR, Region, Shared, configfs, fence_for};
 use crate::daemon::in_process_tree::Tree;
 
 /// How long a stopping daemon waits for its final markers. A write never returns if the disk hangs.
@@ -61,6 +61,9 @@ impl Shared {
 
         let mut state = self.state.lock();
         state.machine.set_configured(configured);
+        let addresses =
+            cluster.nodes.iter().filter_map(|node| Some((node.num?, configfs::member(node)?.address)));
+        state.machine.set_addresses(addresses.collect());
         state.node_errors = errors.iter().map(strip_errno).collect();
         configured
     }
@@ -140,8 +143,8 @@ impl Shared {
         let regions = std::mem::take(&mut *self.mirrored.lock());
         for name in regions.keys() {
             let busy = || Err(io::Error::from_raw_os_error(libc::EBUSY));
-            if let Err(error) = if self.stack.is_used(name) { busy() } else { self.stack.remove_region(name) }
-            {
+            let is_used = self.stack.is_used(name) || self.is_mounting(name);
+            if let Err(error) = if is_used { busy() } else { self.stack.remove_region(name) } {
                 self.log().warn(&format!(
                     "cannot remove region {name} from the kernel, where it is no longer updated: {error}"
                 ));

@@ -18,9 +18,14 @@
 //! | `mirror-control` | Creates and removes the kernel's nodes and regions |
 //! | `mirror-fence` | Self-fences if a mounted volume loses the local node, ahead of the queue of events |
 //! | `mirror-poll` | Logs mounts and recoveries |
+//! | `mirror-devices` | Lists the block devices, and starts the next two |
+//! | `examine` | Reads the volume and the markers on one device |
+//! | `claim` | Keeps one device open exclusively |
 //! | `presence` | Reads and writes the markers of one volume |
 
+mod block_devices;
 mod configfs;
+mod device_guard;
 mod kernel_control;
 mod observed_state;
 mod ocfs2_tools_refcount;
@@ -56,6 +61,7 @@ use crate::error::{Error, with_context};
 use crate::setup::{Cluster, Member};
 pub(crate) use configfs::KERNEL_CLUSTER_DIR;
 use configfs::{ExistingCluster, KernelStack};
+use device_guard::{NewRegion, is_volume_name};
 use private_disk::Disk;
 use reboot_guard::RebootGuard;
 
@@ -107,8 +113,9 @@ struct State {
     node_errors: Vec<String>,
     /// The regions that have a `presence` thread.
     presence_threads: BTreeSet<String>,
-    /// The regions whose volume the daemon keeps from being mounted.
-    blocked_mounts: BTreeSet<String>,
+    /// The devices that have a `claim` thread.
+    claim_threads: BTreeSet<String>,
+    new_regions: Vec<NewRegion>,
     stopping: bool,
 }
 
@@ -207,6 +214,10 @@ impl KernelMirror {
         mirror.spawn("mirror-control", ThreadKind::Monitor, Shared::control_kernel)?;
         mirror.spawn("mirror-fence", ThreadKind::Monitor, Shared::watch_local_node)?;
         mirror.spawn("mirror-poll", ThreadKind::Monitor, Shared::poll_loop)?;
+        let shared = Arc::clone(&mirror.shared);
+        mirror
+            .threads
+            .push(threads::spawn("mirror-devices", ThreadKind::Monitor, move || shared.guard_devices())?);
 
         let thread_shared = Arc::clone(&mirror.shared);
         let options =
@@ -373,12 +384,8 @@ impl Shared {
     fn wait_until_settled(&self, name: &str, began: Duration, wakeup: u64) {
         let is_waiting = |state: &mut State| {
             let waited = uptime() - began;
-            // A stack mounts the volume as soon as the event is complete.
-            let is_claim_outdated = state.machine.must_block_mount(name)
-                != state.blocked_mounts.contains(name)
-                && waited < SLOW_SYNC_THRESHOLD;
             let is_settled = state.nodes_updated_for >= wakeup && state.machine.is_settled(name, waited);
-            !state.stopping && (is_claim_outdated || !is_settled)
+            !state.stopping && !is_settled
         };
 
         if self.changed.wait_while_for(&mut self.state.lock(), is_waiting, SLOW_SYNC_THRESHOLD).timed_out() {
@@ -458,6 +465,11 @@ impl Shared {
         self.changed.notify_all();
     }
 
+    /// Whether a volume with the user heartbeat has a mount, which may still be waiting for other nodes.
+    fn is_mounting(&self, name: &str) -> bool {
+        self.stack.has_superblock(name) && self.state.lock().machine.marker_writer(name).is_some()
+    }
+
     fn read_kernel(&self, name: &str, region: &Region) -> io::Result<Kernel> {
         let live = self.stack.live(name)?;
         Ok(Kernel { live, seq: region.disk.local_seq()? })
@@ -489,7 +501,7 @@ impl MirrorHandle for Shared {
     fn stop_blocker(&self) -> Option<String> {
         let mirrored = self.mirrored.lock();
         // With global heartbeat, a volume depends on all regions, and need not have one of its own.
-        let used = mirrored.keys().filter(|name| self.stack.is_used(name));
+        let used = mirrored.keys().filter(|name| self.stack.is_used(name) || self.is_mounting(name));
         let region = used.min_by_key(|name| !self.stack.has_lock_domain(name))?;
         Some(format!("the volume of region {region} is still mounted; unmount it first"))
     }
@@ -501,6 +513,18 @@ impl MirrorHandle for Shared {
 
     fn warnings(&self) -> Vec<String> {
         self.current_warnings()
+    }
+
+    fn after_mkdir(&self, name: String, reply: Box<dyn FnOnce() + Send>) {
+        let mut state = self.state.lock();
+        if state.stopping || !state.machine.can_mount() || !is_volume_name(&name) {
+            drop(state);
+            return reply();
+        }
+
+        state.new_regions.push(NewRegion { name, created_at: uptime(), reply });
+        state.wakeups += 1;
+        self.changed.notify_all();
     }
 
     fn pin_mounted_regions(&self) {
@@ -517,7 +541,7 @@ impl MirrorHandle for Shared {
         for (name, region) in self.mirrored.lock().iter_mut() {
             let options =
                 SubscriptionOptions { region: Some(name.as_bytes()), ..SubscriptionOptions::default() };
-            match (self.stack.is_pinned(name), &region.pin) {
+            match (self.stack.is_pinned(name) || self.is_mounting(name), &region.pin) {
                 (true, None) => {
                     region.pin = in_process_consumers::register(&self.monitor, options, |_| ()).ok()
                 }

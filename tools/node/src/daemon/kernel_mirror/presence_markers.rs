@@ -3,24 +3,21 @@
 //! With the kernel mirror, OCFS2 takes its membership from the uo2cb tree and ignores the volume's heartbeat area. The
 //! daemons use that area to show each other which nodes may be using the volume.
 
-use std::fs::File;
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use uo2cb_core::NodeNum;
-use uo2cb_core::mirror_state::MarkerRead;
+use uo2cb_core::heartbeat::kernel_mirror::STEP;
+use uo2cb_core::mirror_state::{Contents, MarkerRead};
 use uo2cb_core::ocfs2::Uuid;
 use uo2cb_sys::escape::strip_errno;
 use uo2cb_sys::fast_clock::unix_now;
 
-use super::volume_device::{self, VolumeDevice};
-use super::{Shared, configfs, uptime};
+use super::volume_device::{PERMANENT, VolumeDevice};
+use super::{Shared, State, block_devices, configfs, uptime};
 use crate::daemon::threads::{self, ThreadKind};
 
-/// How often to repeat an exclusive open. A mount attempt that fails holds the device briefly.
-const CLAIM_INTERVAL: Duration = Duration::from_millis(20);
 /// Keeps a disk that loses writes from causing a busy loop.
 const MIN_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -38,10 +35,8 @@ impl Shared {
             shared: Arc::clone(self),
             name: name.to_owned(),
             volume,
-            paths: Vec::new(),
             device: None,
             is_device_mounted: false,
-            claims: Vec::new(),
             has_failed: false,
         };
         if let Err(error) = threads::spawn("presence", ThreadKind::Ordinary, move || presence.run()) {
@@ -57,13 +52,9 @@ struct Presence {
     shared: Arc<Shared>,
     name: String,
     volume: Uuid,
-    /// All devices on which the volume was found.
-    paths: Vec<PathBuf>,
     device: Option<VolumeDevice>,
     /// Whether `device` is known to be the one that is mounted.
     is_device_mounted: bool,
-    /// Exclusive opens of `paths`, which make a mount fail with EBUSY.
-    claims: Vec<File>,
     /// Whether the last exchange has failed.
     has_failed: bool,
 }
@@ -73,77 +64,61 @@ impl Presence {
         let shared = Arc::clone(&self.shared);
         let mut seen = shared.state.lock().wakeups;
         loop {
-            self.block_mount_if_needed();
             let writer = shared.state.lock().machine.marker_writer(&self.name);
-            match writer {
-                Some(local) => {
-                    let result = self.exchange(local);
-                    self.report(result);
+            if let Some(local) = writer {
+                if let Err(error) = self.exchange(local) {
+                    self.report(&error);
                 }
-                None => self.device = None,
             }
-            self.block_mount_if_needed();
 
             let mut state = shared.state.lock();
             shared.changed.notify_all();
-            let Some(interval) = state.machine.marker_interval(&self.name) else {
+            let interval = state.machine.marker_interval(&self.name);
+            let Some(interval) = interval.filter(|_| !state.stopping || self.device.is_some()) else {
                 state.presence_threads.remove(&self.name);
-                state.blocked_mounts.remove(&self.name);
                 return;
             };
             drop(state);
-            self.sleep(&mut seen, interval.max(MIN_INTERVAL));
+            shared.sleep(&mut seen, interval.max(MIN_INTERVAL));
         }
     }
 
-    /// Like [`Shared::sleep`], but keeps the claims up to date meanwhile.
-    fn sleep(&mut self, seen: &mut u64, time: Duration) {
-        let deadline = uptime() + time;
-        while let Some(mut remaining) = deadline.checked_sub(uptime()) {
-            let mut state = self.shared.state.lock();
-            if std::mem::replace(seen, state.wakeups) != state.wakeups {
-                return;
-            }
-
-            let must_block = state.machine.must_block_mount(&self.name);
-            if self.claims.len() != if must_block { self.paths.len() } else { 0 } {
-                remaining = remaining.min(CLAIM_INTERVAL);
-            }
-            self.shared.changed.wait_for(&mut state, remaining);
-            drop(state);
-            self.block_mount_if_needed();
-        }
+    /// Waits briefly for the search. Returns `None` if it continues.
+    fn find_volume(&self) -> Option<Vec<String>> {
+        let mut state = self.shared.state.lock();
+        let is_searching = |state: &mut State| state.machine.find_volume(&self.name).is_none();
+        self.shared.changed.wait_while_for(&mut state, is_searching, STEP);
+        state.machine.find_volume(&self.name)
     }
 
     fn exchange(&mut self, local: NodeNum) -> io::Result<()> {
+        if self.device.is_none() {
+            let Some(devices) = self.find_volume() else { return Ok(()) };
+            self.device = Some(VolumeDevice::choose(&devices, self.volume, local)?);
+        }
         self.follow_mount(local)?;
-        let device = match &self.device {
-            Some(device) => device,
-            None => {
-                self.paths = volume_device::find(self.volume)?;
-                self.claims.clear();
-                self.block_mount_if_needed();
-                self.device.insert(VolumeDevice::choose(&self.paths, self.volume, local)?)
-            }
-        };
+        let Some(device) = &self.device else { return Ok(()) };
 
         let began = uptime();
         let markers = device.read()?;
         let read = MarkerRead { began, ended: uptime(), unix: unix_now(None), markers };
         let mut state = self.shared.state.lock();
         let task = state.machine.kernel_task();
-        let writes = state.machine.markers_read(&self.name, &read);
+        let marker = state.machine.markers_read(&self.name, &read);
         state.wakeups += u64::from(state.machine.kernel_task() != task);
         let to_probe = state.machine.nodes_to_probe(&self.name);
         drop(state);
 
-        for (node, marker) in writes {
-            device.write(node, &marker)?;
+        self.shared.start_claims();
+        if let Some(marker) = marker {
+            device.write(local, &marker)?;
         }
+        self.has_failed = false;
+        self.shared.state.lock().machine.set_disk_error(&self.name, None);
+
         for node in to_probe.iter() {
-            let began = uptime();
             let probe = configfs::probe_kernel(self.shared.cluster().as_ref(), node);
-            self.shared.wake_after(|state| state.machine.probed(began, &self.name, node, probe));
+            self.shared.wake_after(|state| state.machine.probed(uptime(), &self.name, node, probe));
         }
         Ok(())
     }
@@ -159,49 +134,39 @@ impl Presence {
             return Ok(());
         }
 
-        if let Some(path) = volume_device::find_mounted(self.volume) {
-            self.device = Some(VolumeDevice::choose(&[path], self.volume, local)?);
-            self.is_device_mounted = true;
+        for (device, is_mounted) in block_devices::list()? {
+            // Another volume's disk may hang.
+            if !is_mounted || self.shared.state.lock().machine.has_other_volume(&device, &self.name) {
+                continue;
+            }
+            if matches!(block_devices::examine(&device), Contents::Volume(volume, _) if volume == self.name) {
+                self.device = Some(VolumeDevice::choose(&[device], self.volume, local)?);
+                self.is_device_mounted = true;
+                break;
+            }
         }
         Ok(())
     }
 
-    fn report(&mut self, result: io::Result<()>) {
-        let had_failed = std::mem::replace(&mut self.has_failed, result.is_err());
-        let Err(error) = result else { return };
-
-        let why = strip_errno(&error);
+    fn report(&mut self, error: &io::Error) {
+        let why = strip_errno(error);
         let mut state = self.shared.state.lock();
-        let has_join_failed = state.machine.markers_failed(&self.name, why.clone());
-        let is_retried = state.machine.marker_writer(&self.name).is_some();
+        let is_obstacle = state.machine.is_joining(&self.name);
+        // A volume that has been detached gets no final marker.
+        let is_detached = error.kind() == io::ErrorKind::NotFound && !is_obstacle;
+        if error.kind() == PERMANENT || is_detached {
+            state.machine.markers_failed(&self.name, why.clone());
+        } else {
+            state.machine.set_disk_error(&self.name, Some(why.clone()));
+        }
         drop(state);
 
-        if !is_retried {
+        // Until the join and after the leave, the user must be able to replace a failed device.
+        if !self.shared.mirrored.lock().contains_key(&self.name) {
             self.device = None;
         }
-        if !had_failed && !has_join_failed {
+        if !std::mem::replace(&mut self.has_failed, true) && !is_obstacle {
             self.shared.log().warn(&format!("region {}: cannot update this node's marker: {why}", self.name));
-        }
-    }
-
-    fn block_mount_if_needed(&mut self) {
-        let must_block = self.shared.state.lock().machine.must_block_mount(&self.name);
-        if !must_block {
-            self.claims.clear();
-        } else if self.claims.len() < self.paths.len() {
-            // A device that is already claimed, by this thread or by another program, cannot be mounted either.
-            self.claims.extend(self.paths.iter().filter_map(|path| volume_device::claim(path).ok()));
-        }
-
-        let has_searched = !self.paths.is_empty() || self.device.is_some() || self.has_failed;
-        let blocked = &mut self.shared.state.lock().blocked_mounts;
-        let has_changed = if must_block && has_searched {
-            blocked.insert(self.name.clone())
-        } else {
-            blocked.remove(&self.name)
-        };
-        if has_changed {
-            self.shared.changed.notify_all();
         }
     }
 }

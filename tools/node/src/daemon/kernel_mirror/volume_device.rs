@@ -1,59 +1,23 @@
-//! Finds the block device of an OCFS2 volume, and accesses its heartbeat area for as long as the volume is there.
+//! Accesses the heartbeat area of an OCFS2 volume, for as long as the volume is on its device.
+//!
+//! An error of the kind [`PERMANENT`] ends a join. All others are retried.
 
-use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use uo2cb_blockio::{Device as _, DirectFile, read_any};
 use uo2cb_core::NodeNum;
 use uo2cb_core::mirror_state::Marker;
-use uo2cb_core::ocfs2::{Area, AreaError, Uuid, heartbeat_area, volume_uuid};
+use uo2cb_core::ocfs2::{Area, AreaError, Uuid, heartbeat_area};
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::unix_now;
 
+use super::block_devices;
 use super::private_disk::Aligned;
 use crate::error::with_context;
 
-const BLOCK_DEVICES_DIR: &str = "/sys/class/block";
-/// Has a directory for each device with a mounted volume, whatever the mount namespace.
-const MOUNTED_DEVICES_DIR: &str = "/sys/fs/ocfs2";
 const MAX_SECTOR_BYTES: usize = 4096;
-
-/// Returns the device that the sysfs directory `entry` stands for, if it has the volume.
-fn device_with(volume: Uuid, entry: &fs::DirEntry) -> Option<PathBuf> {
-    let path = Path::new("/dev").join(entry.file_name().to_string_lossy().replace('!', "/"));
-    let device = DirectFile::open_to_read(&path).ok()?;
-    (volume_uuid(|offset, into| read_any(&device, offset, into)) == Ok(volume)).then_some(path)
-}
-
-/// Returns this host's writable block devices that have the volume.
-pub(super) fn find(volume: Uuid) -> io::Result<Vec<PathBuf>> {
-    let mut paths = Vec::new();
-    for disk in fs::read_dir(BLOCK_DEVICES_DIR)?.flatten() {
-        let is_set = |file| fs::read_to_string(disk.path().join(file)).is_ok_and(|text| text.trim() == "1");
-        // Skip a disk that is part of another device, such as a RAID. Writes must go through that device.
-        let is_part =
-            fs::read_dir(disk.path().join("holders")).is_ok_and(|mut holders| holders.next().is_some());
-        // `find_mounted` covers mounted devices. Skip them here, because another volume's disk may hang.
-        let is_mounted = Path::new(MOUNTED_DEVICES_DIR).join(disk.file_name()).is_dir();
-        if !is_part && !is_mounted && !is_set("ro") && !is_set("dm/suspended") {
-            paths.extend(device_with(volume, &disk));
-        }
-    }
-    paths.sort();
-    Ok(paths)
-}
-
-/// Returns the device from which the volume is mounted.
-pub(super) fn find_mounted(volume: Uuid) -> Option<PathBuf> {
-    fs::read_dir(MOUNTED_DEVICES_DIR).ok()?.flatten().find_map(|entry| device_with(volume, &entry))
-}
-
-/// Opens a block device exclusively, so that it cannot be mounted.
-pub(super) fn claim(path: &Path) -> io::Result<File> {
-    File::options().read(true).custom_flags(libc::O_EXCL).open(path)
-}
+pub(super) const PERMANENT: io::ErrorKind = io::ErrorKind::InvalidData;
 
 /// What a new file system on the device would change.
 #[derive(PartialEq)]
@@ -79,25 +43,29 @@ pub(super) struct VolumeDevice {
 }
 
 impl VolumeDevice {
-    /// Opens the first of `paths`. Fails unless all of them lead to the same disk.
-    pub(super) fn choose(paths: &[PathBuf], volume: Uuid, local: NodeNum) -> io::Result<Self> {
+    /// Opens the first of `devices`. Fails unless all of them lead to the same disk.
+    pub(super) fn choose(devices: &[String], volume: Uuid, local: NodeNum) -> io::Result<Self> {
+        let paths: Vec<_> = devices.iter().map(|device| block_devices::path(device)).collect();
         let open = |path: &PathBuf| {
             Self::open(path, volume).map_err(|error| with_context(escape_path(path), &error))
         };
-        let missing =
-            "the volume was not found on any writable block device; attach it, then link this node again";
-        let (first, others) = paths.split_first().ok_or_else(|| io::Error::other(missing))?;
+        let missing = "the volume was not found on any writable block device; attach it";
+        let (first, others) =
+            paths.split_first().ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, missing))?;
 
         let chosen = open(first)?;
         chosen.slot_offset(local)?;
         for other in others {
             if !chosen.is_same_disk(&open(other)?, local)? {
-                return Err(io::Error::other(format!(
-                    "{} and {} are different disks with this volume's UUID; unlink this node, detach the copy or \
+                return Err(io::Error::new(
+                    PERMANENT,
+                    format!(
+                        "{} and {} are different disks with this volume's UUID; unlink this node, detach the copy or \
                      make it read-only, then link this node again",
-                    escape_path(first),
-                    escape_path(other)
-                )));
+                        escape_path(first),
+                        escape_path(other)
+                    ),
+                ));
             }
         }
         Ok(chosen)
@@ -116,7 +84,7 @@ impl VolumeDevice {
     }
 
     pub(super) fn is_mounted(&self) -> bool {
-        Path::new(MOUNTED_DEVICES_DIR).join(&self.device.info().name).is_dir()
+        block_devices::is_mounted(&self.device.info().name)
     }
 
     /// Tests whether a write to this device appears on `other`, because not every disk has an identifier. Only
@@ -169,7 +137,9 @@ impl VolumeDevice {
             }
             Err(AreaError::Read(errno)) => Err(self.error(errno)),
             Ok(_) | Err(_) => {
-                Err(self.error("the device has been formatted again; unlink this node from the region"))
+                let error =
+                    self.error("the device has been formatted again; unlink this node from the region");
+                Err(io::Error::new(PERMANENT, error))
             }
         }
     }

@@ -55,7 +55,7 @@ fn describe(region: &str, obstacle: &Obstacle, cluster: Option<&ClusterStatus>) 
         }
         Obstacle::Unacknowledged(nodes) => format!(
             "waiting until the kernel on {} has recovered this node's crash; `uo2cb status` there names the links \
-             that prevent it",
+             that prevent it; unlink a node here if it is fenced or is not in this region",
             nodes.iter().map(name).collect::<Vec<_>>().join(", ")
         ),
         Obstacle::UnlinkedUser(node) => {
@@ -64,11 +64,16 @@ fn describe(region: &str, obstacle: &Obstacle, cluster: Option<&ClusterStatus>) 
             )
         }
         Obstacle::UnlinkedKernel(node) => format!(
-            "node {node} has not left the volume and its kernel still responds; link it, or let it rejoin and leave \
-             cleanly"
+            "node {node} has not left the volume and its host is still up; link it, and unlink it again if it does not \
+             have the volume mounted"
         ),
         Obstacle::DuplicateNumber(node) => format!("another host is using the volume as node {node}"),
-        Obstacle::SilentDisk => "waiting for a block device that does not respond".into(),
+        Obstacle::SilentDisk => {
+            "waiting for a block device that does not respond; repair or detach it".into()
+        }
+        Obstacle::BusyDevice(device) => format!(
+            "waiting to open /dev/{device} exclusively; stop the program that has it, or wait until its mount has failed"
+        ),
         Obstacle::Failed(why) => why.clone(),
     };
     format!("cannot mirror region {region} into the kernel: {why}")

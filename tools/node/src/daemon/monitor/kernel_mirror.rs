@@ -1,9 +1,11 @@
 //! The monitor's interface to the kernel mirror, and the observed state of the kernel's OCFS2 file systems.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use uo2cb_core::{NodeNum, Now};
+use uo2cb_fusefs::Respond;
 
 /// Access to the kernel mirror, which passes the node's membership on to the host's OCFS2 file systems.
 pub(crate) trait MirrorHandle: Send + Sync {
@@ -15,10 +17,21 @@ pub(crate) trait MirrorHandle: Send + Sync {
     /// Must not be called under the monitor's lock.
     fn pin_mounted_regions(&self);
 
+    /// Calls `reply` once a new directory `name` does not let ocfs2-tools open a volume that other nodes use.
+    fn after_mkdir(&self, name: String, reply: Box<dyn FnOnce() + Send>);
+
     fn regions(&self) -> BTreeMap<String, KernelState>;
 
     /// Describes what keeps the kernel from following the tree.
     fn warnings(&self) -> Vec<String>;
+}
+
+pub(super) fn delay_mkdir_reply(mirror: Arc<dyn MirrorHandle>, name: &[u8], respond: Respond) -> Respond {
+    let name = String::from_utf8_lossy(name).into_owned();
+    Box::new(move |result| match result {
+        Ok(_) => mirror.after_mkdir(name, Box::new(|| respond(result))),
+        Err(_) => respond(result),
+    })
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

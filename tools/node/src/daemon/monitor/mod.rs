@@ -225,8 +225,12 @@ impl Monitor {
 
     #[inline]
     fn submit_from_mount(&self, view: View, caller: Caller, op: Op<'_>, responder: &mut dyn Responder) {
-        if matches!(op, Op::Mkdir { .. }) {
+        if let Op::Mkdir { name, .. } = op {
             failpoint::hit("fuse");
+            if let Some(mirror) = self.kernel_mirror() {
+                let respond = kernel_mirror::delay_mkdir_reply(mirror, name, responder.defer());
+                return self.submit(Some(view), view, caller, op, &mut Some(respond));
+            }
         }
         if matches!(op, Op::Rmdir { .. }) {
             if let Some(mirror) = self.kernel_mirror() {

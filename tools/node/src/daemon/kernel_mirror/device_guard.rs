@@ -1,0 +1,180 @@
+//! The threads that examine this host's block devices, and keep closed volumes from being mounted.
+//!
+//! Any call on a device can hang, so each examination and each claim has a thread of its own.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use uo2cb_core::heartbeat::kernel_mirror::STEP;
+use uo2cb_core::mirror_state::{Claim, Contents};
+use uo2cb_core::ocfs2::Uuid;
+use uo2cb_sys::escape::strip_errno;
+
+use super::{REGION_BATCH_SIZE, Shared, State, block_devices, uptime};
+use crate::daemon::threads::{self, ThreadKind};
+
+/// How often to repeat an exclusive open. A mount attempt that fails holds the device briefly.
+const CLAIM_INTERVAL: Duration = Duration::from_millis(20);
+
+/// A mkdir(2) that has created a region, but has not returned yet.
+pub(super) struct NewRegion {
+    pub(super) name: String,
+    pub(super) created_at: Duration,
+    pub(super) reply: Box<dyn FnOnce() + Send>,
+}
+
+/// Whether ocfs2-tools would look for a region with this name.
+pub(super) fn is_volume_name(name: &str) -> bool {
+    name.parse::<Uuid>().is_ok_and(|uuid| uuid.to_string() == name)
+}
+
+impl Shared {
+    pub(super) fn guard_devices(self: &Arc<Self>) {
+        let mut new_regions = Vec::new();
+        let mut last_error = None;
+        loop {
+            let mut state = self.state.lock();
+            let seen = state.wakeups;
+            new_regions.append(&mut state.new_regions);
+            drop(state);
+
+            let regions = self.volume_regions();
+            self.state.lock().machine.set_regions(uptime(), &regions);
+            let error = self.examine_devices().err().map(|error| strip_errno(&error));
+            if let Some(why) = error.as_ref().filter(|_| error != last_error) {
+                self.log().warn(&format!("cannot list the block devices, so links must wait: {why}"));
+            }
+            last_error = error;
+            self.start_claims();
+
+            let mut state = self.state.lock();
+            let is_settled = |state: &State, region: &NewRegion| {
+                state.stopping
+                    || state.machine.is_creation_settled(&region.name, uptime() - region.created_at)
+            };
+            let is_idle = |state: &mut State| {
+                state.wakeups == seen
+                    && !state.stopping
+                    && !new_regions.iter().any(|region| is_settled(state, region))
+            };
+            self.changed.wait_while_for(&mut state, is_idle, STEP);
+
+            let is_stopping = state.stopping;
+            if is_stopping {
+                new_regions.append(&mut state.new_regions);
+            }
+            let settled: Vec<_>;
+            (settled, new_regions) = new_regions.into_iter().partition(|region| is_settled(&state, region));
+            drop(state);
+
+            for region in settled {
+                (region.reply)();
+            }
+            if is_stopping {
+                return;
+            }
+        }
+    }
+
+    fn volume_regions(&self) -> BTreeSet<String> {
+        let mut names = BTreeSet::new();
+        let mut last = None;
+        loop {
+            let batch = self.monitor.read(|engine| engine.regions_after(last, REGION_BATCH_SIZE));
+            let with_links = batch.iter().filter(|region| region.method == "user");
+            names
+                .extend(with_links.map(|region| region.name.to_string()).filter(|name| is_volume_name(name)));
+
+            if batch.len() < REGION_BATCH_SIZE {
+                return names;
+            }
+            last = batch.last().map(|region| region.id);
+        }
+    }
+
+    fn examine_devices(self: &Arc<Self>) -> std::io::Result<()> {
+        let at = uptime();
+        if !self.state.lock().machine.must_list_devices(at) {
+            return Ok(());
+        }
+
+        let listed = block_devices::list()?;
+        let to_examine = self.state.lock().machine.devices_listed(at, &listed);
+        for device in to_examine {
+            let shared = Arc::clone(self);
+            let name = device.clone();
+            let examine = move || shared.report_contents(&name, block_devices::examine(&name));
+            if threads::spawn("examine", ThreadKind::Ordinary, examine).is_err() {
+                self.report_contents(&device, Contents::Unknown);
+            }
+        }
+        Ok(())
+    }
+
+    fn report_contents(self: &Arc<Self>, device: &str, contents: Contents) {
+        self.state.lock().machine.device_examined(device, contents);
+        self.changed.notify_all();
+        self.start_claims();
+    }
+
+    /// Starts a thread for each device that needs a claim and has no thread yet.
+    pub(super) fn start_claims(self: &Arc<Self>) {
+        let mut state = self.state.lock();
+        let mut devices = state.machine.devices_to_claim();
+        devices.retain(|device| state.claim_threads.insert(device.clone()));
+        drop(state);
+
+        for device in devices {
+            let shared = Arc::clone(self);
+            let name = device.clone();
+            if threads::spawn("claim", ThreadKind::Ordinary, move || shared.claim(&name)).is_err() {
+                // The next call tries again.
+                self.state.lock().claim_threads.remove(&device);
+            }
+        }
+    }
+
+    /// Keeps a device open exclusively for as long as the state machine wants that.
+    fn claim(&self, device: &str) {
+        let mut file = None;
+        let mut claim = Claim::Changing;
+        let mut has_warned = false;
+        loop {
+            let mut state = self.state.lock();
+            if !state.machine.must_claim(device) {
+                state.machine.set_claim(device, Claim::Changing);
+                break;
+            }
+            state.machine.set_claim(device, claim);
+            if file.is_some() {
+                self.changed.wait_for(&mut state, STEP);
+                continue;
+            }
+            drop(state);
+
+            match block_devices::claim(device) {
+                Ok(opened) => {
+                    file = Some(opened);
+                    claim = Claim::Held;
+                    self.wake_after(|state| state.machine.set_claim(device, claim));
+                    continue;
+                }
+                Err(error) if error.raw_os_error() == Some(libc::EBUSY) => claim = Claim::Busy,
+                Err(error) if !has_warned => {
+                    self.log()
+                        .warn(&format!("cannot open /dev/{device} exclusively: {}", strip_errno(&error)));
+                    has_warned = true;
+                }
+                Err(_) => {}
+            }
+            std::thread::sleep(CLAIM_INTERVAL);
+        }
+
+        drop(file);
+        self.wake_after(|state| {
+            state.machine.set_claim(device, Claim::Released);
+            state.claim_threads.remove(device);
+        });
+    }
+}
