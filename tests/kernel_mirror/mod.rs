@@ -1,7 +1,7 @@
 //! Tests `uo2cb mount --kernel` with real OCFS2. Two guests with unmodified kernels and tools mount one
 //! volume, and the symlinks in the uo2cb tree alone determine which nodes are alive.
 //!
-//! The scenarios are in `kernel_mirror.scenario`. By default, the `user`, `disk` and `host` scenarios run.
+//! The scenarios are in `kernel_mirror.scenario`. By default, the `user`, `disk`, `host` and `guard` scenarios run.
 //! `UO2CB_SCENARIOS=leaves=20` instead makes each node leave cleanly 20 times. `UO2CB_SCENARIOS=global` runs
 //! the disk heartbeat scenario with one region for all volumes.
 
@@ -18,7 +18,8 @@ use uo2cb_tests::scenario::Target;
 use uo2cb_tests::{host_programs, ocfs2_volume, parallel, scenario};
 
 const SCRIPT: &str = include_str!("kernel_mirror.scenario");
-const TOOLS: [&str; 5] = ["mount.ocfs2", "ocfs2_hb_ctl", "tunefs.ocfs2", "fsck.ocfs2", "mounted.ocfs2"];
+const TOOLS: [&str; 6] =
+    ["mount.ocfs2", "ocfs2_hb_ctl", "tunefs.ocfs2", "fsck.ocfs2", "mounted.ocfs2", "dmsetup"];
 const GLOBAL: [&str; 3] = ["--cluster-stack=o2cb", "--cluster-name=c", "--global-heartbeat"];
 
 /// Creates a disk with volumes that a guest can attach as loop devices. Volume N starts at N times 64 MiB, and its UUID
@@ -51,7 +52,7 @@ fn boot(
     uo2cb: &Program,
     programs: &[Program],
 ) -> Result<Box<dyn Target>, Error> {
-    let modules = ["loop", "ocfs2_dlmfs", "ocfs2", "ocfs2_stack_o2cb"];
+    let modules = ["loop", "dm_mod", "ocfs2_dlmfs", "ocfs2", "ocfs2_stack_o2cb"];
     let guest = modules.into_iter().fold(Guest::builder(), Builder::module);
     let guest = disks.iter().fold(guest, Builder::disk);
     let guest = programs.iter().fold(guest, Builder::program);
@@ -80,6 +81,7 @@ fn scenarios() {
             ("user", selectors.is_empty(), "play user".into()),
             ("disk", selectors.is_empty(), "play disk".into()),
             ("host", selectors.is_empty() || selectors.contains(&"host".into()), "play host".into()),
+            ("guard", selectors.is_empty() || selectors.contains(&"guard".into()), "play guard".into()),
         ];
 
         let uo2cb_inside = &Program::read(uo2cb, "uo2cb")?;
@@ -89,7 +91,7 @@ fn scenarios() {
             let options = if name == "global" { &GLOBAL[..] } else { &[] };
             let cluster = Cluster::with_image(uo2cb, [1, 2], |image| ocfs2_volume::make(image, options))?;
             let mut disks = vec![cluster.image()];
-            if name == "host" {
+            if name == "host" || name == "guard" {
                 disks.push(make_spare_volumes(cluster.dir())?);
             }
 

@@ -2,7 +2,8 @@
 //!
 //! Every acknowledged record must survive, fsck.ocfs2 must find no error, and no kernel may evict a live node.
 //!
-//! `UO2CB_SCENARIOS` can set `seed=N`, `steps=N` and `guests=N`. With `n2=PATH`, that node runs another build. Add
+//! `UO2CB_SCENARIOS` can set `seed=N`, `steps=N` and `guests=N`. Six steps include each [`Step`].
+//! With `n2=PATH`, that node runs another build. Add
 //! `together` for version 0.9.0, which is safe only if a dead node is unlinked from all regions before it returns.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +30,16 @@ fn setting(name: &str) -> Option<String> {
 
 fn number(name: &str, default: u64) -> Result<u64, Error> {
     Ok(setting(name).map_or(Ok(default), |value| value.parse())?)
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Crash,
+    CrashAfterMount,
+    PowerFailure,
+    StallDisk,
+    KillDaemon,
+    JoinOrLeave,
 }
 
 /// One part of a node's return after a crash.
@@ -87,7 +98,7 @@ impl Run {
             format!("--kernel --fence reboot --mode user --nodes {} --local {name}", nodes.join(","));
         guest.run(&format!("{FUNCTIONS}A={a} B={b} options='{options} --region {a} --region {b}'"))?;
         self.guests.insert(node, guest);
-        self.on(node, "daemon $options; await_file $(region B)").map(drop)
+        self.on(node, "map_disks; daemon $options; await_file $(region B)").map(drop)
     }
 
     fn kill_daemon(&mut self, node: u8) -> Result<(), Error> {
@@ -101,7 +112,7 @@ impl Run {
             self.on(node, &format!("up {volume} n{peer}"))?;
         }
         let writer = self.new_name(node, volume);
-        let device = format!("/dev/vd{}", volume.to_ascii_lowercase());
+        let device = format!("/dev/mapper/{volume}");
         self.on(node, &format!("start_using {volume} {device} {writer}; await_file /run/{volume}.linked"))?;
         self.members.insert((node, volume), writer);
         Ok(())
@@ -129,7 +140,12 @@ impl Run {
     }
 
     fn leave(&mut self, node: u8, volume: char) -> Result<(), Error> {
-        self.on(node, &format!("stop_using {volume}"))?;
+        self.on(node, &format!("unmount {volume}"))?;
+        self.unlink(node, volume)
+    }
+
+    fn unlink(&mut self, node: u8, volume: char) -> Result<(), Error> {
+        self.on(node, &format!("down {volume} n{node}"))?;
         self.members.remove(&(node, volume));
         for peer in self.peers(node, volume) {
             self.on(peer, &format!("down {volume} n{node}"))?;
@@ -184,10 +200,7 @@ impl Run {
         }
         self.files.extend(files.values().cloned());
 
-        println!("n{node} crashes");
-        self.crashes.push((node, Instant::now()));
-        self.power_off(node)?;
-        self.members.retain(|key, _| key.0 != node);
+        self.crash(node)?;
         self.boot(node)?;
 
         // The recovery then has to wait until the node has left this volume again.
@@ -234,14 +247,73 @@ impl Run {
         Ok(())
     }
 
-    fn step(&mut self, is_first: bool) -> Result<(), Error> {
+    fn crash(&mut self, node: u8) -> Result<(), Error> {
+        println!("n{node} crashes");
+        self.crashes.push((node, Instant::now()));
+        self.members.retain(|key, _| key.0 != node);
+        self.power_off(node)
+    }
+
+    fn set_member(&mut self, node: u8, volume: char, is_member: bool) -> Result<(), Error> {
+        match (self.members.contains_key(&(node, volume)), is_member) {
+            (false, true) => self.join(node, volume),
+            (true, false) => self.leave(node, volume),
+            _ => Ok(()),
+        }
+    }
+
+    /// Afterwards, the nodes take the volumes in turn, so each finds the old marker of a host that runs again.
+    fn fail_power(&mut self) -> Result<(), Error> {
+        for node in self.cluster.nodes.clone() {
+            self.crash(node)?;
+        }
+        for (node, volume) in self.cluster.nodes.clone().into_iter().zip(VOLUMES.into_iter().cycle()) {
+            self.boot(node)?;
+            self.join(node, volume)?;
+        }
+        Ok(())
+    }
+
+    /// While a volume's disk stalls on `node`, `peer` leaves that volume, joins it again, and leaves the other one.
+    fn stall_disk(&mut self, node: u8, peer: u8, [volume, other]: [char; 2]) -> Result<(), Error> {
+        self.set_member(node, volume, true)?;
+        self.set_member(peer, volume, true)?;
+        // An unmount needs locks, which `node` cannot give up without its disk.
+        self.on(peer, &format!("unmount {volume}"))?;
+
+        self.on(node, &format!("dm suspend --nolockfs {volume}"))?;
+        self.unlink(peer, volume)?;
+        for member in self.peers(peer, volume) {
+            self.on(member, &format!("up {volume} n{peer}"))?;
+        }
+        self.start_using(peer, volume)?;
+        self.set_member(peer, other, false)?;
+
+        self.on(node, &format!("dm resume {volume}")).map(drop)
+    }
+
+    fn step(&mut self, step: Step) -> Result<(), Error> {
+        println!("== {step:?}");
         let node = 1 + self.rng.below(self.guests.len() as u64) as u8;
-        let volume = VOLUMES[self.rng.below(2) as usize];
-        match if is_first { 0 } else { self.rng.below(7) } {
-            0..=2 => self.crash_and_return(node)?,
-            3 => self.kill_daemon(node)?,
-            _ if self.members.contains_key(&(node, volume)) => self.leave(node, volume)?,
-            _ => self.join(node, volume)?,
+        let peer = 1 + node % self.guests.len() as u8;
+        let mut volumes = VOLUMES;
+        volumes.rotate_left(self.rng.below(2) as usize);
+        let volume = volumes[0];
+
+        match step {
+            Step::Crash => self.crash_and_return(node)?,
+            Step::CrashAfterMount => {
+                self.set_member(node, volume, true)?;
+                self.set_member(peer, volume, false)?;
+                self.join(peer, volume)?;
+                self.crash_and_return(node)?;
+            }
+            Step::PowerFailure => self.fail_power()?,
+            Step::StallDisk => self.stall_disk(node, peer, volumes)?,
+            Step::KillDaemon => self.kill_daemon(node)?,
+            Step::JoinOrLeave => {
+                self.set_member(node, volume, !self.members.contains_key(&(node, volume)))?
+            }
         }
 
         let now = Instant::now();
@@ -255,8 +327,18 @@ impl Run {
                 self.join(node, volume)?;
             }
         }
-        for step in 0..number("steps", 3)? {
-            self.step(step == 0)?;
+
+        let mut steps = [
+            Step::Crash,
+            Step::CrashAfterMount,
+            Step::PowerFailure,
+            Step::StallDisk,
+            Step::KillDaemon,
+            Step::JoinOrLeave,
+        ];
+        steps[1..].sort_by_cached_key(|_| self.rng.number());
+        for step in steps.into_iter().cycle().take(number("steps", 2)? as usize) {
+            self.step(step)?;
         }
 
         for (node, volume) in self.members.clone().into_keys() {

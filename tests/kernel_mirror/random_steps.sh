@@ -20,11 +20,10 @@ start_using() {
     ) >/dev/kmsg 2>&1 &
 }
 
-stop_using() {
+unmount() {
     kill "$(cat "/run/$1.pid")"
     rm "/run/$1.pid" "/run/$1.linked"
     until umount "/$1" 2>/dev/null; do sleep 1; done
-    down "$1" "$(hostname)"
 }
 
 await_file() { until [ -e "$1" ]; do usleep 500000; done; }
@@ -32,4 +31,13 @@ await_file() { until [ -e "$1" ]; do usleep 500000; done; }
 kill_daemon() {
     killall -9 uo2cb
     while pidof uo2cb >/dev/null; do usleep 100000; done
+}
+
+dm() { dmsetup --noudevsync "$@"; }
+
+# Puts each volume behind a device /dev/mapper/VOLUME, which `dm suspend` can stall.
+map_disks() {
+    dm create A --table "0 $(cat /sys/block/vda/size) linear /dev/vda 0"
+    dm create B --table "0 $(cat /sys/block/vdb/size) linear /dev/vdb 0"
+    dm mknodes
 }
