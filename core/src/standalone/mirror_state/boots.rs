@@ -45,6 +45,11 @@ impl MirrorState {
 }
 
 impl Boot {
+    /// Whether the host that wrote a marker has been running after `time`, without a reboot.
+    pub(super) fn has_outlived(&self, marker: &Marker, time: Duration) -> bool {
+        marker.boot() == Some(self.id) && !marker.is_waiting() && self.written_after >= time
+    }
+
     /// Returns a time by which the incarnation behind a marker had died, if this boot proves that. The marker was on
     /// the disk at the time `seen_at`.
     pub(super) fn end_of(&self, marker: &Marker, seen_at: Duration) -> Option<Duration> {

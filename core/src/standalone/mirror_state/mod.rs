@@ -40,7 +40,7 @@ use core::time::Duration;
 
 use self::boots::Boot;
 use self::devices::Devices;
-pub use self::devices::{Claim, Contents};
+pub use self::devices::{Claim, Contents, DeviceUse};
 pub use self::marker::Marker;
 use self::peer::Peer;
 pub use self::volume::{MarkerRead, Probe};
@@ -97,7 +97,7 @@ pub enum Obstacle {
     DuplicateNumber(NodeNum),
     /// The join waits for a read or a write of the volume.
     SilentDisk,
-    /// The daemon must claim this device, but another program has it.
+    /// The daemon must claim this device, but another program has it, or open(2) hangs.
     BusyDevice(String),
     /// The join has failed for this reason. It is repeated after a disk error, and otherwise at the next link.
     Failed(String),
@@ -361,9 +361,17 @@ impl MirrorState {
         !peer.is_held_back && (self.configured.contains(node) || self.kernel.live.contains(node))
     }
 
+    fn can_hold_back(&self, region: &Region, node: NodeNum) -> bool {
+        let peer = &region.peers[&node];
+        // A node that still writes to another volume was not fenced. Only its disk may have stalled.
+        let death = self.boots.get(&node).zip(peer.dead_by);
+        let is_running = death.is_some_and(|(boot, dead_by)| boot.has_outlived(&peer.marker, dead_by));
+        peer.is_link_new && !peer.is_user() && !is_running
+    }
+
     /// Whether the death of `node` is pending only because of new links, in volumes that the node does not use.
     fn must_hold_back(&self, node: NodeNum) -> bool {
-        let can_hold_back = |name: &String| self.regions[name].peers[&node].can_be_held_back();
+        let can_hold_back = |name: &String| self.can_hold_back(&self.regions[name], node);
         self.is_death_pending(node) && self.regions_keeping_alive(node).all(can_hold_back)
     }
 
@@ -484,8 +492,10 @@ impl MirrorState {
             }
         };
 
-        // A stack mounts the volume as soon as a link is complete.
-        let has_claims = region.is_peer_unlink || self.has_claims(name);
+        // A member mounts the volume as soon as a link is complete. Elsewhere, the program that has the device may be
+        // waiting for an unlink behind this event.
+        let needs_no_claim = region.is_peer_unlink || !region.is_local_up && waited >= JOIN_WAIT;
+        let has_claims = needs_no_claim || self.has_claims(name);
         // An unlink can deliver a death that was pending in another region.
         let is_in_sync = self.regions_in_kernel().all(|(name, region)| self.is_in_sync(name, region));
         is_region_settled && has_claims && has_released && is_in_sync
@@ -529,7 +539,12 @@ impl MirrorState {
         let mut all = Vec::new();
         for (name, region) in &self.regions {
             all.extend(self.marker_obstacle(region).map(|obstacle| (name.clone(), obstacle)));
-            if let Some((device, Claim::Busy)) = self.missing_claim(name) {
+            let is_late = region.linked_at + JOIN_WAIT <= self.kernel.at
+                && !region.is_ready
+                && region.phase != Phase::Outside;
+            if let Some((device, _)) =
+                self.missing_claim(name).filter(|(_, claim)| *claim == Claim::Busy || is_late)
+            {
                 all.push((name.clone(), Obstacle::BusyDevice(device.clone())));
             }
 
@@ -538,7 +553,7 @@ impl MirrorState {
                     let other = &self.regions[*other];
                     let is_disk_late =
                         other.read_at.unwrap_or(other.linked_at) + INACTIVITY_TIMEOUT <= self.kernel.at;
-                    !other.peers[&node].can_be_held_back() || is_disk_late || other.disk_error.is_some()
+                    !self.can_hold_back(other, node) || is_disk_late || other.disk_error.is_some()
                 };
                 let links: Vec<_> = self.regions_keeping_alive(node).filter(is_in_the_way).cloned().collect();
                 if !links.is_empty() {

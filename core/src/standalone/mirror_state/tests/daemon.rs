@@ -142,8 +142,11 @@ impl Cluster {
         }
 
         if daemon.state.must_list_devices(host.uptime) {
-            let volumes = ALL.map(|volume| (NAMES[volume].into(), host.domains[volume].is_some()));
-            let listed = volumes.into_iter().chain([(OTHER_DISK.into(), false)]).collect();
+            let usage = |volume: usize| {
+                if host.domains[volume].is_some() { DeviceUse::Mounted } else { DeviceUse::Free }
+            };
+            let volumes = ALL.map(|volume| (NAMES[volume].into(), usage(volume)));
+            let listed = volumes.into_iter().chain([(OTHER_DISK.into(), host.other_disk_use)]).collect();
             daemon.examinations.extend(daemon.state.devices_listed(host.uptime, &listed));
         }
 
@@ -166,7 +169,7 @@ impl Cluster {
         if host.is_disk_hung[volume] {
             None
         } else if host.is_disk_failed[volume] {
-            Some(Contents::Unknown)
+            Some(if host.are_failed_disks_offline { Contents::Offline } else { Contents::Unknown })
         } else {
             Some(Contents::Volume(device.into(), self.read(index, volume)))
         }
@@ -183,7 +186,7 @@ impl Cluster {
             claim == Claim::Held
         };
 
-        update(OTHER_DISK, false);
+        update(OTHER_DISK, self.hosts[index].other_disk_use != DeviceUse::Free);
         daemon.claims = ALL.map(|volume| update(NAMES[volume], self.hosts[index].is_device_taken(volume)));
     }
 

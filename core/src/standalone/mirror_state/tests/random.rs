@@ -294,10 +294,10 @@ fn random_histories_lose_no_data_and_recover() {
     assert_pass(0..std::env::var("UO2CB_MIRROR_SEEDS").map_or(200, |seeds| seeds.parse().unwrap()));
 }
 
-/// In these histories, a survivor first links a node after its reboot, or never links a node that has a marker.
+/// Seeds beyond the default range. In the first, a node links a peer long after that peer's final marker.
 #[test]
 fn histories_with_late_links_recover() {
-    assert_pass([595, 746, 934, 1054, 1158, 1520, 1665, 1862, 1947, 2328, 2626, 2867]);
+    assert_pass([305, 595, 746, 934, 1054, 1158, 1520, 1665, 1862, 1947, 2328, 2626, 2867]);
 }
 
 #[test]

@@ -8,9 +8,10 @@ use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
 use uo2cb_blockio::{Device as _, DirectFile, OpenError, read_any};
-use uo2cb_core::mirror_state::{Contents, Marker, MarkerRead};
+use uo2cb_core::mirror_state::{Contents, DeviceUse, Marker, MarkerRead};
 use uo2cb_core::ocfs2::{AreaError, heartbeat_area, volume_uuid};
 use uo2cb_sys::fast_clock::unix_now;
+use uo2cb_sys::mountinfo::Mounts;
 
 use super::{private_disk, uptime};
 
@@ -34,23 +35,56 @@ pub(super) fn is_mounted(device: &str) -> bool {
     sysfs_dir(MOUNTED_DEVICES_DIR, device).is_dir()
 }
 
-/// Returns the devices that could be mounted for writing, each with whether it has a mounted volume. Reads only sysfs.
-pub(super) fn list() -> io::Result<BTreeMap<String, bool>> {
+pub(super) fn is_attached(device: &str) -> bool {
+    sysfs_dir(BLOCK_DEVICES_DIR, device).exists() && !has_value(device, "size", "0")
+}
+
+/// Whether the device of a sysfs directory is part of another device, such as a RAID, which then gets all writes.
+fn has_holders(dir: &Path) -> bool {
+    fs::read_dir(dir.join("holders")).is_ok_and(|mut holders| holders.next().is_some())
+}
+
+fn has_partitions(dir: &Path, disk: &str) -> bool {
+    let is_partition = |entry: fs::DirEntry| entry.file_name().to_string_lossy().starts_with(disk);
+    fs::read_dir(dir).is_ok_and(|entries| entries.flatten().any(is_partition))
+}
+
+/// Returns the devices from which a volume could be mounted for writing, or is mounted. Reads only sysfs and /proc.
+pub(super) fn list() -> io::Result<BTreeMap<String, DeviceUse>> {
+    let mounts = Mounts::read()?;
+    let other_file_systems: Vec<_> = mounts
+        .iter()
+        .filter(|mount| mount.kind != "ocfs2")
+        .map(|mount| format!("{}:{}", mount.device.major, mount.device.minor))
+        .collect();
+
     let mut devices = BTreeMap::new();
     for entry in fs::read_dir(BLOCK_DEVICES_DIR)? {
         let entry = entry?;
-        let device = entry.file_name().to_string_lossy().replace('!', "/");
-        if has_value(&device, "size", "0")
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let device = name.replace('!', "/");
+        if !is_attached(&device)
             || has_value(&device, "ro", "1")
             || private_disk::is_from_earlier_daemon(&device)
         {
             continue;
         }
 
-        // Skip a disk that is part of another device, such as a RAID. Writes must go through that device.
-        if !fs::read_dir(entry.path().join("holders")).is_ok_and(|mut holders| holders.next().is_some()) {
-            devices.insert(device.clone(), is_mounted(&device));
+        // The parent directory of a partition is its disk.
+        let dir = entry.path();
+        let number = fs::read_to_string(dir.join("dev")).unwrap_or_default().trim().to_owned();
+        if has_holders(&dir) || has_holders(&dir.join("..")) || other_file_systems.contains(&number) {
+            continue;
         }
+
+        let usage = if is_mounted(&device) {
+            DeviceUse::Mounted
+        } else if has_partitions(&dir, &name) {
+            DeviceUse::Partitioned
+        } else {
+            DeviceUse::Free
+        };
+        devices.insert(device, usage);
     }
     Ok(devices)
 }
@@ -70,7 +104,7 @@ pub(super) fn examine(device: &str) -> Contents {
                 Errno::NOENT | Errno::NXIO | Errno::NODEV | Errno::NOMEDIUM | Errno::PERM | Errno::ACCESS,
             ),
         ) => {
-            return Contents::Other;
+            return Contents::Offline;
         }
         Err(_) => return Contents::Unknown,
     };

@@ -155,6 +155,9 @@ impl Shared {
 
             match block_devices::claim(device) {
                 Ok(opened) => {
+                    self.log().info(&format!(
+                        "holding /dev/{device} until the kernel sees all users of its volume"
+                    ));
                     file = Some(opened);
                     claim = Claim::Held;
                     self.wake_after(|state| state.machine.set_claim(device, claim));

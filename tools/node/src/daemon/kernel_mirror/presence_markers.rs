@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use uo2cb_core::NodeNum;
 use uo2cb_core::heartbeat::kernel_mirror::STEP;
-use uo2cb_core::mirror_state::{Contents, MarkerRead};
+use uo2cb_core::mirror_state::{Contents, DeviceUse, MarkerRead};
 use uo2cb_core::ocfs2::Uuid;
 use uo2cb_sys::escape::strip_errno;
 use uo2cb_sys::fast_clock::unix_now;
@@ -134,9 +134,11 @@ impl Presence {
             return Ok(());
         }
 
-        for (device, is_mounted) in block_devices::list()? {
+        for (device, usage) in block_devices::list()? {
             // Another volume's disk may hang.
-            if !is_mounted || self.shared.state.lock().machine.has_other_volume(&device, &self.name) {
+            if usage != DeviceUse::Mounted
+                || self.shared.state.lock().machine.has_other_volume(&device, &self.name)
+            {
                 continue;
             }
             if matches!(block_devices::examine(&device), Contents::Volume(volume, _) if volume == self.name) {
@@ -154,17 +156,15 @@ impl Presence {
         let is_obstacle = state.machine.is_joining(&self.name);
         // A volume that has been detached gets no final marker.
         let is_detached = error.kind() == io::ErrorKind::NotFound && !is_obstacle;
+        state.machine.set_disk_error(&self.name, Some(why.clone()));
         if error.kind() == PERMANENT || is_detached {
             state.machine.markers_failed(&self.name, why.clone());
-        } else {
-            state.machine.set_disk_error(&self.name, Some(why.clone()));
         }
         drop(state);
 
         // Until the join and after the leave, the user must be able to replace a failed device.
-        if !self.shared.mirrored.lock().contains_key(&self.name) {
-            self.device = None;
-        }
+        let is_joined = self.shared.mirrored.lock().contains_key(&self.name);
+        self.device.take_if(|device| !is_joined || !device.is_attached());
         if !std::mem::replace(&mut self.has_failed, true) && !is_obstacle {
             self.shared.log().warn(&format!("region {}: cannot update this node's marker: {why}", self.name));
         }

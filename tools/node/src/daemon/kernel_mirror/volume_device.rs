@@ -83,6 +83,10 @@ impl VolumeDevice {
         Ok(Self { path: path.to_owned(), device, format })
     }
 
+    pub(super) fn is_attached(&self) -> bool {
+        block_devices::is_attached(&self.device.info().name)
+    }
+
     pub(super) fn is_mounted(&self) -> bool {
         block_devices::is_mounted(&self.device.info().name)
     }

@@ -72,7 +72,7 @@ fn describe(region: &str, obstacle: &Obstacle, cluster: Option<&ClusterStatus>) 
             "waiting for a block device that does not respond; repair or detach it".into()
         }
         Obstacle::BusyDevice(device) => format!(
-            "waiting to open /dev/{device} exclusively; stop the program that has it, or wait until its mount has failed"
+            "waiting to open /dev/{device} exclusively; stop the program that has it, let its mount fail, or repair it"
         ),
         Obstacle::Failed(why) => why.clone(),
     };
