@@ -63,6 +63,8 @@ struct Run {
     guests: BTreeMap<u8, Box<dyn Target>>,
     /// The name of the writer of each node in each volume that it has joined.
     members: BTreeMap<(u8, char), String>,
+    /// The volumes on which each node has left a marker in a crash.
+    old_markers: BTreeSet<(u8, char)>,
     names: u32,
     /// The paths of all files with records, as the guests see them.
     files: Vec<String>,
@@ -114,6 +116,7 @@ impl Run {
         let writer = self.new_name(node, volume);
         let device = format!("/dev/mapper/{volume}");
         self.on(node, &format!("start_using {volume} {device} {writer}; await_file /run/{volume}.linked"))?;
+        self.old_markers.remove(&(node, volume));
         self.members.insert((node, volume), writer);
         Ok(())
     }
@@ -203,8 +206,10 @@ impl Run {
         self.crash(node)?;
         self.boot(node)?;
 
-        // The recovery then has to wait until the node has left this volume again.
-        let detour = if is_together() { None } else { others.first().copied() };
+        // The recovery then has to wait until the node has left this volume again. With an old marker on the volume,
+        // the join would wait for the recovery instead.
+        let detour =
+            others.into_iter().find(|volume| !is_together() && !self.old_markers.contains(&(node, *volume)));
         if let Some(volume) = detour {
             self.join(node, volume)?;
         }
@@ -250,6 +255,7 @@ impl Run {
     fn crash(&mut self, node: u8) -> Result<(), Error> {
         println!("n{node} crashes");
         self.crashes.push((node, Instant::now()));
+        self.old_markers.extend(self.members.keys().filter(|key| key.0 == node));
         self.members.retain(|key, _| key.0 != node);
         self.power_off(node)
     }
@@ -435,6 +441,7 @@ fn two_volumes_lose_no_data() {
             began: Instant::now(),
             guests: BTreeMap::new(),
             members: BTreeMap::new(),
+            old_markers: BTreeSet::new(),
             names: 0,
             files: VOLUMES.map(|volume| format!("/{volume}/shared")).into(),
             old_logs: Vec::new(),
