@@ -52,11 +52,8 @@ fn has_partitions(dir: &Path, disk: &str) -> bool {
 /// Returns the devices from which a volume could be mounted for writing, or is mounted. Reads only sysfs and /proc.
 pub(super) fn list() -> io::Result<BTreeMap<String, DeviceUse>> {
     let mounts = Mounts::read()?;
-    let other_file_systems: Vec<_> = mounts
-        .iter()
-        .filter(|mount| mount.kind != "ocfs2")
-        .map(|mount| format!("{}:{}", mount.device.major, mount.device.minor))
-        .collect();
+    let other_file_systems: Vec<_> =
+        mounts.iter().filter(|mount| mount.kind != "ocfs2").map(|mount| mount.device.to_string()).collect();
 
     let mut devices = BTreeMap::new();
     for entry in fs::read_dir(BLOCK_DEVICES_DIR)? {
