@@ -271,8 +271,9 @@ impl MirrorState {
         let peer = region.peer(node, &self.kernel);
         peer.is_linked = is_up;
         peer.is_link_new |= !is_up || is_death_pending || peer.marker.generation != 0;
-        peer.is_dismissed = !is_up && reads_markers;
-        if peer.is_dismissed {
+        // While a death is pending, the unlink may be for that death. It then does not dismiss a node that still writes.
+        peer.is_dismissed = !is_up && reads_markers && !is_death_pending;
+        if !is_up && reads_markers {
             peer.unlinked_at = Some(now);
         }
 

@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use super::super::Obstacle;
+use super::super::{Marker, Obstacle};
 use super::model::{ALL, Cluster, NAMES};
 use super::stack::{Stack, pairs};
 use crate::testing::Rng;
@@ -220,6 +220,12 @@ impl History {
     /// that the first such warning names.
     fn follow_warning(&mut self) {
         let obstacles = self.obstacles();
+        for &(host, volume, ref obstacle) in &obstacles {
+            if let Obstacle::UnlinkedKernel(node) = obstacle {
+                return self.dismiss(host, volume, node.get().into());
+            }
+        }
+
         let mut deaths = Vec::new();
         for (host, volume, obstacle) in &obstacles {
             if let Obstacle::PendingDeath(node, links) = obstacle {
@@ -250,12 +256,24 @@ impl History {
         self.stack.leave(node, other);
     }
 
+    /// Links a node that has left, which makes the stack unlink it again. Only a daemon that was killed before its final
+    /// marker can make this necessary.
+    fn dismiss(&mut self, host: usize, volume: usize, node: usize) {
+        let cluster = &self.stack.cluster;
+        let boot = Marker::decode(&cluster.slots[volume][node]).boot();
+        assert!(boot == Some(cluster.hosts[node].boot), "{host} has missed a reboot of {node}");
+        assert!(self.has(&[Fault::KilledDaemon]), "{node} has not written its final marker on {volume}");
+
+        self.stack.set_link(host, volume, node, u32::MAX);
+    }
+
     fn run(&mut self) {
         for _ in 0..60 {
             self.random_step();
         }
 
-        loop {
+        for round in 0.. {
+            assert!(round < 30, "the steps in these warnings do not help: {:?}", self.obstacles());
             for host in ALL {
                 self.repair(host);
             }
@@ -294,10 +312,11 @@ fn random_histories_lose_no_data_and_recover() {
     assert_pass(0..std::env::var("UO2CB_MIRROR_SEEDS").map_or(200, |seeds| seeds.parse().unwrap()));
 }
 
-/// Seeds beyond the default range. In the first, a node links a peer long after that peer's final marker.
+/// Seeds beyond the default range. In the first, a node links a peer long after that peer's final marker. The
+/// last two need a dismissed marker, and have an unlink that arrives after the next join.
 #[test]
 fn histories_with_late_links_recover() {
-    assert_pass([305, 595, 746, 934, 1054, 1158, 1520, 1665, 1862, 1947, 2328, 2626, 2867]);
+    assert_pass([305, 595, 746, 934, 1054, 1158, 1520, 1665, 1862, 1947, 2328, 2626, 2867, 16137, 19480]);
 }
 
 #[test]
