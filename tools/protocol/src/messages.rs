@@ -312,6 +312,8 @@ tables! {
     /// A region that is mirrored to the host kernel's o2cb, as the kernel sees it.
     MirroredRegion {
         live: Vec<Member>,
+        /// Whether the join is complete. Daemons up to version 0.9.1 do not tell.
+        mountable: Option<bool>,
         /// The time at which the volume was mounted.
         mounted: Option<Time>,
         recoveries: Vec<Recovery>,

@@ -1,6 +1,6 @@
 //! `uo2cb bridge`: runs the Corosync bridge, or sends it a request.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use clap_complete::ArgValueCompleter;
@@ -16,7 +16,10 @@ use uo2cb_sys::error::{CommandError, warn};
 use uo2cb_sys::escaped_names::{display_name, name_matches};
 
 use super::status_text::join_or_none;
+use super::wait::kernel_obstacle;
 use crate::cli::common_args::{self, NodeSelector};
+
+const KERNEL_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Drive the user heartbeat from Corosync membership
 ///
@@ -68,6 +71,8 @@ Examples:
         fence: Fence,
     },
     /// Join a region and wait until this node is a member
+    ///
+    /// With `mount --kernel`, also waits until the region's volume can be mounted.
     #[command(after_help = "\
 Examples:
   uo2cb bridge join R
@@ -120,17 +125,16 @@ struct RegionRequest {
 
 impl Bridge {
     pub(crate) fn run(self) -> Result<(), CommandError> {
-        let ms = |time: Duration| time.as_millis() as u64;
         let request = match self.command {
             Command::Corosync { region, fence } => {
                 return uo2cb_bridge::run(self.selector.mount_point(), &region, fence);
             }
             Command::Status { json } => return status(&self.selector, json),
             Command::Join(RegionRequest { region, timeout }) => {
-                BridgeRequest::Join { region, timeout_ms: ms(timeout) }
+                return join(&self.selector, &region, timeout);
             }
             Command::Leave(RegionRequest { region, timeout }) => {
-                BridgeRequest::Leave { region, timeout_ms: ms(timeout) }
+                BridgeRequest::Leave { region, timeout_ms: timeout.as_millis() as u64 }
             }
             Command::Fenced { nodes, region } => {
                 for node in nodes {
@@ -145,6 +149,30 @@ impl Bridge {
         }
         send_request(&self.selector, &request).map(drop)
     }
+}
+
+fn join(selector: &NodeSelector, region: &str, timeout: Duration) -> Result<(), CommandError> {
+    let began = Instant::now();
+    let request = BridgeRequest::Join { region: region.to_owned(), timeout_ms: timeout.as_millis() as u64 };
+    let status = || -> Result<protocol::Status, CommandError> { Ok(selector.connect()?.state()?) };
+
+    if let Err(mut error) = send_request(selector, &request) {
+        // The bridge's symlink may be waiting for the kernel.
+        if began.elapsed() >= timeout {
+            for warning in status().ok().and_then(|status| status.kernel_warnings).unwrap_or_default() {
+                error.message += &format!("; {warning}");
+            }
+        }
+        return Err(error);
+    }
+
+    while let Some(why) = kernel_obstacle(&status()?, region) {
+        let Some(remaining) = timeout.checked_sub(began.elapsed()) else {
+            return Err(CommandError::timeout(format!("{why} (timed out after {timeout:?})")));
+        };
+        std::thread::sleep(remaining.min(KERNEL_POLL_INTERVAL));
+    }
+    Ok(())
 }
 
 /// Warns if the bridge is not in `region`. Leaving is idempotent, so a misspelled region name would otherwise

@@ -87,3 +87,16 @@ fn long_wait_shows_progress() {
     terminal.wait("\r\u{1b}[K");
     terminal.wait_for_exit();
 }
+
+#[test]
+fn without_a_kernel_a_region_is_mountable_once_the_local_node_is_up() {
+    let Some(env) = TestEnv::mountable() else { return };
+    env.mount();
+    env.create_cluster();
+
+    env.link("n2");
+    env.fails("wait mountable R --timeout 0", 1, "the local node is not up in region R");
+
+    env.link("n1");
+    env.ok("wait mountable R --timeout 0");
+}

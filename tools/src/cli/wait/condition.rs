@@ -5,6 +5,7 @@ use std::fmt;
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Args, Subcommand, ValueEnum};
 use clap_complete::ArgValueCompleter;
+use uo2cb::core::ocfs2::Uuid;
 use uo2cb::protocol::{Cluster, Event, PeerPhase, Region, RegionPhase, Status, Word};
 use uo2cb_sys::escaped_names::{display_name, find_by_name, name_matches};
 
@@ -38,6 +39,20 @@ Examples:
   # In a lab
   uo2cb lab wait steady R")]
     Steady {
+        /// Name of the region
+        #[arg(value_parser = common_args::region(), add = ArgValueCompleter::new(common_args::regions))]
+        region: String,
+    },
+    /// Wait until the local node can mount a region's volume
+    ///
+    /// The local node must be up in the region. With `mount --kernel`, the kernel must also have joined it, which
+    /// can take longer than the symlink. A timeout reports the daemon's warnings.
+    #[command(after_help = "\
+Examples:
+  uo2cb wait mountable R
+  # In a lab
+  uo2cb lab wait mountable R")]
+    Mountable {
         /// Name of the region
         #[arg(value_parser = common_args::region(), add = ArgValueCompleter::new(common_args::regions))]
         region: String,
@@ -133,6 +148,7 @@ impl fmt::Display for Condition {
             Self::Up(_) => ("up", None),
             Self::Down(_) => ("down", None),
             Self::Steady { .. } => ("steady", None),
+            Self::Mountable { .. } => ("mountable", None),
             Self::Connected { .. } => ("connected", None),
             Self::Quorum { state } => {
                 ("quorum", state.to_possible_value().map(|state| state.get_name().to_owned()))
@@ -185,7 +201,7 @@ impl Condition {
             Self::Up(NodeInRegion { node, region }) | Self::Down(NodeInRegion { node, region }) => {
                 (Some(node), region.as_deref())
             }
-            Self::Steady { region } => (None, Some(region)),
+            Self::Steady { region } | Self::Mountable { region } => (None, Some(region)),
             Self::Connected { node } => (Some(node), None),
             Self::Quorum { .. } => (None, None),
             Self::Event { node, region, .. } => (node.as_deref(), region.as_deref()),
@@ -199,7 +215,7 @@ impl Condition {
             | Self::Down(NodeInRegion { node, .. })
             | Self::Connected { node } => Some(node),
             Self::Event { node, .. } => node.as_mut(),
-            Self::Steady { .. } | Self::Quorum { .. } => None,
+            Self::Steady { .. } | Self::Mountable { .. } | Self::Quorum { .. } => None,
         }
     }
 
@@ -292,6 +308,7 @@ impl Condition {
                 evaluate_membership(wants_up, resolve_node(cluster, node)?, region.as_deref(), status)?
             }
             Self::Steady { region } => evaluate_steady(find_region(status, region)?),
+            Self::Mountable { region } => evaluate_mountable(find_region(status, region)?, status, cluster),
             Self::Connected { .. } => evaluate_connection(resolve_node(cluster, node)?, status)?,
             Self::Quorum { state } => evaluate_quorum(*state, status, cluster)?,
             Self::Event { node: names, region, .. } => {
@@ -353,6 +370,32 @@ fn evaluate_steady(region: &Region) -> (bool, String) {
             (*phase == RegionPhase::Steady, format!("region {name} is {}", describe_region(region)))
         }
     }
+}
+
+/// Returns whether the local node can mount the volume of `region`, together with a description of its state.
+fn evaluate_mountable(region: &Region, status: &Status, cluster: &Cluster) -> (bool, String) {
+    let name = &region.name;
+    let local = cluster.nodes.iter().find(|node| node.local);
+    if !local.is_some_and(|local| region.up.iter().any(|up| up.name == local.name)) {
+        return (false, format!("the local node is not up in region {name}"));
+    }
+
+    match kernel_obstacle(status, name) {
+        Some(why) => (false, why),
+        None => (true, format!("the local node has joined region {name}")),
+    }
+}
+
+/// Says why the kernel cannot mount the volume of `region`. Returns `None` if the node does not mirror that region.
+pub(crate) fn kernel_obstacle(status: &Status, region: &str) -> Option<String> {
+    let mirrored = status.kernel.as_ref()?.iter().find(|mirrored| mirrored.region == region);
+    if region.parse::<Uuid>().is_err() || mirrored.is_some_and(|mirrored| mirrored.mountable != Some(false)) {
+        return None;
+    }
+
+    let mut reasons = vec![format!("the volume of region {region} cannot be mounted yet")];
+    reasons.extend(status.kernel_warnings.iter().flatten().cloned());
+    Some(reasons.join("; "))
 }
 
 /// Returns whether `node` is connected, together with a description of its connection.

@@ -14,7 +14,7 @@ use uo2cb_sys::error::{CommandError, warn};
 use uo2cb_sys::fast_clock::Waiter;
 
 pub(super) use self::clock::open_clock_for_waiting;
-pub(super) use self::condition::{ALL_NODES, Condition, matches_node, split_nodes};
+pub(super) use self::condition::{ALL_NODES, Condition, kernel_obstacle, matches_node, split_nodes};
 use crate::cli::common_args::{self, NodeSelector};
 use crate::cli::node_subscription::{Observation, Watcher, stream_error};
 

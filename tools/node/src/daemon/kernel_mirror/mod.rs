@@ -26,6 +26,7 @@
 mod block_devices;
 mod configfs;
 mod device_guard;
+mod join_files;
 mod kernel_control;
 mod observed_state;
 mod ocfs2_tools_refcount;
@@ -100,6 +101,7 @@ struct Shared {
     observations: Mutex<observed_state::Observations>,
     /// The warnings that have been logged and still apply.
     logged_warnings: Mutex<Vec<String>>,
+    join_files: Mutex<join_files::JoinFiles>,
 }
 
 #[derive(Default)]
@@ -201,6 +203,7 @@ impl KernelMirror {
             references: Mutex::default(),
             observations: Mutex::default(),
             logged_warnings: Mutex::default(),
+            join_files: Mutex::default(),
         });
 
         shared.step();
@@ -508,7 +511,12 @@ impl MirrorHandle for Shared {
 
     fn regions(&self) -> BTreeMap<String, KernelState> {
         self.poll_regions(&[]);
-        self.observations.lock().regions.clone()
+        let mut regions = self.observations.lock().regions.clone();
+        let mountable = self.state.lock().machine.mountable_regions();
+        for (name, state) in &mut regions {
+            state.is_mountable = mountable.get(name) == Some(&true);
+        }
+        regions
     }
 
     fn warnings(&self) -> Vec<String> {

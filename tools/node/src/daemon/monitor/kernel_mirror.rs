@@ -36,6 +36,7 @@ pub(super) fn delay_mkdir_reply(mirror: Arc<dyn MirrorHandle>, name: &[u8], resp
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct KernelState {
+    pub(crate) is_mountable: bool,
     /// When the volume was mounted, as Unix time.
     pub(crate) mounted: Option<Duration>,
     /// The nodes that the kernel considers alive, each with the Unix time since which it has been alive.

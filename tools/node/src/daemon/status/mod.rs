@@ -118,6 +118,7 @@ fn kernel_region(
 
     make!(protocol::MirroredRegion {
         live: state.live.iter().map(live).collect(),
+        mountable: Some(state.is_mountable),
         mounted: state.mounted.map(Time::from),
         recoveries: state.recoveries.iter().map(recovery).collect(),
         region,
