@@ -40,7 +40,7 @@ impl Node {
         // These mocks of Pacemaker's tools report whether fencing is enabled, and on which nodes the
         // resource runs.
         fs::create_dir(env.path("tools")).unwrap();
-        for name in ["crm_mon", "crmadmin", "crm_attribute", "cibadmin"] {
+        for name in ["crm_mon", "crmadmin", "crm_attribute", "cibadmin", "stonith_admin"] {
             create_executable::copy(&Path::new(MOCK_TOOLS).join(name), &env.path("tools").join(name));
         }
 
@@ -231,6 +231,40 @@ fn new_incarnation_of_a_node_is_detected() {
     // would see the ID change at the next start, and conclude that this node had died.
     let calls = node.env.read("tools/attrd_updater.asked");
     assert_eq!(calls.lines().last(), Some("--name uo2cb-R --delete"));
+}
+
+/// During a transition, n3 is linked but does not run the resource. It may be about to start.
+#[test]
+#[ignore = "host tier: needs resource-agents"]
+fn only_a_successful_fence_after_the_link_removes_it_during_a_transition() {
+    let Some(node) = Node::new() else { return };
+    let known_fence = "reboot success 2100-01-01 00:00:00Z";
+    let new_fence = "off success 2100-01-01 01:00:01 +01:00";
+    node.ok("start", &[(ACTIVE, "n2 n3"), (START, "n1"), ("FENCE", known_fence)]);
+    let monitor = |fence: &str, active: &str| {
+        let vars = [
+            RECURRING,
+            ("QUORUM", "1"),
+            ("STATE", "S_TRANSITION_ENGINE"),
+            ("RUNS", active),
+            ("FENCE", fence),
+        ];
+        assert_eq!(node.exit_status("monitor", &vars), OCF_SUCCESS);
+        node.links()
+    };
+
+    for (fence, why) in [
+        ("", "no fence"),
+        ("reboot success 2020-01-01 00:00:00Z", "a fence before the link"),
+        (known_fence, "a fence before the link, dated by a wrong clock"),
+        ("reboot failed 2101-01-01 00:00:00Z", "a failed fence"),
+        ("on success 2101-01-01 00:00:00Z", "unfencing"),
+    ] {
+        assert_eq!(monitor(fence, "n1 n2"), "n1 n2 n3", "{why}");
+    }
+    assert_eq!(monitor(new_fence, "n1 n2 n3"), "n1 n2 n3", "n3 runs the resource again");
+
+    assert_eq!(monitor(new_fence, "n1 n2"), "n1 n2");
 }
 
 /// n2 and n3 have died without a notification. The agent must remove their old symlinks before n3 rejoins.

@@ -373,6 +373,63 @@ fn bridge_manages_the_links() {
     cluster.expect_state("n3 is fenced, too", [N3_LEFT, N3_LEFT, DEAD]);
 }
 
+/// Crashes n3, and returns when n3 is fenced and a stop on n1 waits for the unlink. Pacemaker sends the agent's
+/// `post-stop` notification only after that stop.
+fn block_a_stop(cluster: &mut Cluster) {
+    until_every(POLL_INTERVAL, "the service runs", || cluster.on(1, "ls /run").contains("web.running"));
+    cluster.on(1, "crm_resource --wait");
+
+    cluster.delay_fences();
+    cluster.labs.ok("lab kill 3");
+    cluster.expect_before_fence("n3 has died", [UNCHANGED, UNCHANGED, DEAD]);
+
+    until_every(POLL_INTERVAL, "the service stops", || {
+        fs::remove_file(cluster.labs.path("stopping")).is_ok()
+    });
+    cluster.on(1, "while crm_resource --locate --resource groups | grep -q n3; do sleep 0.2; done");
+}
+
+fn check_blocked_stop(mode: &'static str) {
+    let Some(mut cluster) = start_cluster(mode) else { return };
+    // On a busy host, Pacemaker runs only one action at a time, so the stop would block the fence.
+    cluster.on(1, "crm_attribute --type crm_config --name load-threshold --update 10000%");
+    let services = cluster.labs.path("services.xml");
+    cluster.on(1, &format!("cibadmin --modify --xml-file {}", services.display()));
+
+    block_a_stop(&mut cluster);
+    cluster.expect_state("n3 is fenced", [N3_LEFT, N3_LEFT, DEAD]);
+    cluster.boot(3);
+    cluster.expect_state("n3 is back", [N3_JOINED, N3_JOINED, ALL]);
+
+    // A quick reboot: n3 is a member of the cluster again before the next monitor operation does anything.
+    for num in [1, 2] {
+        cluster.on(num, "cd /usr/lib/ocf/resource.d/uo2cb; cp group agent");
+        cluster.on(num, r#"sed -i '1a [ "$1" != monitor ] || exit 0' group"#);
+    }
+    block_a_stop(&mut cluster);
+    cluster.boot(3);
+    cluster.on(1, "until crm_node --partition | grep -q n3; do sleep 0.2; done");
+    cluster.expect_state("n3 has rebooted", [UNCHANGED, UNCHANGED, DEAD]);
+
+    for num in [1, 2] {
+        cluster.on(num, "mv agent group");
+    }
+    let back = ("n1 n2 n3", &["n3 down", "n3 up"][..]);
+    cluster.expect_state("n3 is back again", [back, back, ALL]);
+}
+
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn a_blocked_stop_does_not_delay_the_unlink() {
+    check_blocked_stop("notify");
+}
+
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn a_blocked_stop_does_not_delay_the_bridge() {
+    check_blocked_stop("cpg");
+}
+
 /// In `maintenance-mode`, Pacemaker can be upgraded while file systems stay mounted. Pacemaker does not fence
 /// in that mode.
 fn check_maintenance_mode(mode: &'static str) {
