@@ -7,3 +7,4 @@ mod labs;
 mod mock_qemu;
 mod run;
 mod ssh_replacement;
+mod whole_chain;

@@ -1,0 +1,20 @@
+//! Runs a real cluster stack on real volumes. The script's other modes and phases are too slow for a tier.
+
+use crate::common::{TestEnv, has_file, kernel, ok};
+
+const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/whole-chain/run");
+
+#[test]
+#[ignore = "vm tier: needs QEMU and Corosync"]
+fn the_bridge_keeps_two_volumes_running_after_a_crash() {
+    let Some(kernel) = kernel() else { return };
+    if !has_file("/usr/sbin/corosync", "Corosync in guests") {
+        return;
+    }
+    let env = TestEnv::new();
+
+    let mut script = env.external(SCRIPT);
+    script.args(["bridge", "crash"]).env("PATH", env.search_path()).env("UO2CB_KERNEL_IMAGE", kernel);
+
+    print!("{}", ok(&mut script));
+}
