@@ -118,9 +118,9 @@ has_fenced() {
     compgen -G "fences/$1-fences-$2.*" >/dev/null
 }
 
-# Usage: has_started NODE RESOURCE
+# Usage: has_started NODE RESOURCE. Includes the first monitor, because a crash during it can stall Pacemaker.
 has_started() {
-    grep -qsi "start operation for $2 on $1: ok" "$1.log"
+    grep -qsi "monitor operation for $2 on $1: ok" "$1.log"
 }
 
 main() {
