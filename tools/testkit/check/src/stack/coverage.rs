@@ -316,6 +316,7 @@ mod tests {
         let section = manual.split("\n## ").find(|section| section.starts_with("Design guidelines")).unwrap();
         let mut headings: Vec<_> = section.lines().filter_map(|line| line.strip_prefix("### ")).collect();
         let always_or_never_tested = [
+            "Never wait for the volume between a fence and the unlink",
             "Monitor your own agent",
             "Fence the node if its tree disappears",
             "Use absolute symlink targets",
