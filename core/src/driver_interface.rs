@@ -45,6 +45,9 @@ pub enum Input<'a> {
     /// Shut down. All pending requests get a reply, every disk region writes its final block, and then
     /// [`Action::Stopped`] is emitted.
     Shutdown,
+    /// A heartbeat method has used the waker that the driver gave to
+    /// [`Method::set_waker`](crate::heartbeat::Method::set_waker).
+    Wake,
 }
 
 /// Registration of a consumer.

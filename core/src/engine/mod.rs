@@ -151,6 +151,11 @@ impl Engine {
                     self.shut_down(now);
                 }
             }
+            Input::Wake => {
+                if matches!(self.lifecycle, Lifecycle::Running | Lifecycle::Stopping) {
+                    self.for_each_method(now, |method, cx| method.handle_wake(cx));
+                }
+            }
         }
 
         self.finish_input(now);

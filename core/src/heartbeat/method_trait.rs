@@ -4,6 +4,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::any::Any;
 use core::fmt::Debug;
+use core::task::Waker;
 use core::time::Duration;
 
 use super::method_context::Context;
@@ -137,6 +138,19 @@ pub trait Method: AsAny + Debug + Send {
     fn release(&mut self, mut cx: Context<'_>, region: ItemId) {
         cx.unpin(region);
     }
+
+    // Threads
+
+    /// Receives the waker with which the method's threads request a call of [`handle_wake`](Self::handle_wake). Waking
+    /// never blocks, and does nothing once the node has stopped.
+    ///
+    /// The driver calls this once, before it creates the engine and without its lock, so start threads here. A fast
+    /// clock does not wait for them: a method that does its own I/O needs real time.
+    fn set_waker(&mut self, waker: Waker) {}
+
+    /// Takes the results of the method's threads, after any due [`handle_timeout`](Self::handle_timeout). One call may
+    /// stand for several wakeups or for none. No call follows a self-fence.
+    fn handle_wake(&mut self, cx: Context<'_>) {}
 
     // Timers, disks and o2net
 

@@ -13,6 +13,7 @@ mod call_faults;
 mod call_tracing;
 mod consumers;
 mod kernel_mirror;
+mod method_waker;
 mod reset;
 mod shutdown;
 
@@ -54,6 +55,7 @@ use call_tracing::TracedCaller;
 pub use consumers::UpIn;
 pub(crate) use consumers::{CloseReason, Consumer, InitialState, RegistrationCallback, SubscriptionOptions};
 pub(crate) use kernel_mirror::{KernelState, MirrorHandle, Recovery};
+pub(crate) use method_waker::give_wakers;
 use shutdown::StopLatch;
 
 /// The options of a monitor. Its engine has a separate configuration.
