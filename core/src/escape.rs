@@ -29,6 +29,18 @@ pub(crate) fn write_escaped(out: &mut impl Write, bytes: &[u8]) -> fmt::Result {
     Ok(())
 }
 
+/// Writes a heartbeat method's text as one line that fits in a fence record and in an environment variable.
+pub(crate) fn write_method_text(out: &mut impl Write, text: &str) -> fmt::Result {
+    const MAX_CHARS: usize = 1000;
+
+    let end = text.char_indices().nth(MAX_CHARS).map_or(text.len(), |(index, _)| index);
+    out.write_str(&escape_control_chars(&escape_bytes(&text.as_bytes()[..end])))?;
+    if end < text.len() {
+        out.write_str("...")?;
+    }
+    Ok(())
+}
+
 /// The inverse of [`escape_bytes`]. Text with an invalid escape sequence is returned unchanged.
 pub fn unescape_bytes(text: &str) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(text.len());

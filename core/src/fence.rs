@@ -7,6 +7,7 @@ use core::fmt;
 use core::time::Duration;
 
 use crate::entry_name::Name;
+use crate::escape::write_method_text;
 use crate::messages::quorum_decision::Decision;
 use crate::time::Instant;
 
@@ -46,6 +47,8 @@ pub enum FenceReason {
     Network { what: String },
     /// This node lost its connections to too many live nodes.
     Quorum(Decision),
+    /// A heartbeat method's own reason. It is shown like the text of [`Note::Custom`](crate::Note::Custom).
+    Custom(String),
 }
 
 impl fmt::Display for FenceReason {
@@ -57,6 +60,7 @@ impl fmt::Display for FenceReason {
             }
             Self::Network { what } => write!(f, "o2net failed: {what}"),
             Self::Quorum(decision) => decision.fmt(f),
+            Self::Custom(text) => write_method_text(f, text),
         }
     }
 }

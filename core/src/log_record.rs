@@ -9,7 +9,7 @@ use core::time::Duration;
 use crate::address::Address;
 use crate::entry_name::{Name, is_ln_temporary_name};
 use crate::error::Refusal;
-use crate::escape::escape_bytes;
+use crate::escape::{escape_bytes, write_method_text};
 use crate::fence::{FenceMethod, FenceReason};
 use crate::ids::{Caller, ConsumerId, RequestId, View};
 use crate::logmask::Subject;
@@ -136,6 +136,9 @@ pub enum Note {
         /// The last suppressed message.
         last: Box<Self>,
     },
+    /// A heartbeat method's own message. Its first 1,000 characters are shown, with control characters and backslashes
+    /// escaped. Its subject in `logmask` is `HEARTBEAT` for [`Level::Debug`], and otherwise `NOTICE`.
+    Custom(Level, String),
 }
 
 impl Note {
@@ -200,6 +203,8 @@ impl Note {
                 QuorumNote::Moved(..) => (Subject::Quorum, Debug, None),
             },
             Self::LeftOut { last, .. } => last.classify(),
+            Self::Custom(Debug, _) => (Subject::Heartbeat, Debug, None),
+            Self::Custom(level, _) => (Subject::Notice, *level, None),
             Self::Called { .. }
             | Self::FenceMethod(_)
             | Self::DiskMode(_)
@@ -300,6 +305,10 @@ impl fmt::Display for Note {
                 write!(f, "suppressed {count} similar messages in {within} s; the last was: {last}")
             }
             Self::Stale(request) => write!(f, "ignoring a late reply to request {}", request.0),
+            Self::Custom(_, text) => {
+                f.write_str("o2hb: ")?;
+                write_method_text(f, text)
+            }
         }
     }
 }

@@ -54,11 +54,12 @@ impl Context<'_> {
     }
 
     /// Fences the local node. No further disk write is performed, even if it is already queued.
+    /// [`FenceReason::Custom`] carries the method's own words.
     pub fn self_fence(&mut self, reason: FenceReason) {
         self.effects.push(Effect::Fence(reason));
     }
 
-    /// Logs a record, if `logmask` enables its subject.
+    /// Logs a record, if `logmask` enables its subject. [`Note::Custom`] carries the method's own words.
     pub fn log(&mut self, note: Note) {
         self.effects.note(note);
     }

@@ -28,6 +28,7 @@ pub(crate) fn fields(record: &Note) -> LogFields {
                 FenceReason::WriteTimeout { .. } => "write timeout",
                 FenceReason::Network { .. } => "network",
                 FenceReason::Quorum(_) => "quorum",
+                FenceReason::Custom(_) => "method",
             };
             make!(LogFields { what: Some("fenced".into()), why: Some(why.into()) })
         }

@@ -53,6 +53,7 @@ impl Limit {
             Note::Disk { note, .. } => Self::by((discriminant(record), discriminant(note))),
             Note::Refused { call, refusal, .. } => Self::by((call, refusal.message())),
             Note::Ignored { rule, .. } => Self::by(rule),
+            Note::Custom(level, _) => Self::by((discriminant(record), discriminant(level))),
             _ => Self::by(discriminant(record)),
         }
     }
