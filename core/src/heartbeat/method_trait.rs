@@ -34,7 +34,7 @@ use crate::tree::{ItemType, Stored};
 pub trait Method: AsAny + Debug + Send {
     // Properties
 
-    /// The name that selects this method in `heartbeat_mode`.
+    /// The name that selects this method in `heartbeat_mode`. It must differ from the other methods' names.
     fn name(&self) -> &'static str;
 
     /// Which up/down transitions consumers receive. The default is each transition in each region.
@@ -82,7 +82,8 @@ pub trait Method: AsAny + Debug + Send {
         self.stays(region);
     }
 
-    /// Handles rmdir of a region. The method must report its live nodes as down, and close its device now or later.
+    /// Handles rmdir of a region. The method must close its device, now or later. The engine reports the nodes that
+    /// are still up in the region as down.
     fn drop_region(&mut self, cx: Context<'_>, region: ItemId);
 
     /// Reads an attribute of `region`, or of the `heartbeat` directory if `region` is `None`. `file` is an index into

@@ -7,7 +7,7 @@ use super::StackSubsystem;
 use crate::effect::Effect;
 use crate::entry_name::Name;
 use crate::error::Refusal;
-use crate::heartbeat::{NodeName, REGION_NAME_MAX};
+use crate::heartbeat::{Cause, NodeName, REGION_NAME_MAX};
 use crate::ids::{ItemId, View};
 use crate::log_record::Note;
 use crate::nodeman::{ClusterFile, Node, NodeFile};
@@ -81,6 +81,7 @@ impl Subsystem for StackSubsystem<'_> {
     fn drop_item(&mut self, cx: &Context<'_>, item: ItemId) {
         if let Some((method, method_cx)) = self.machines.region_method(item, cx.call, self.effects) {
             method.drop_region(method_cx, item);
+            self.report_remaining_nodes_down(cx, item);
             self.machines.heartbeat.remove_region(item);
             self.effects.push(Effect::RegionDropped(item));
         } else {
@@ -194,6 +195,16 @@ impl StackSubsystem<'_> {
         self.machines.heartbeat.add_region(id, name);
         self.effects.push(Effect::RegionMade(id));
         Ok(NewDirectory::plain(region))
+    }
+
+    /// Ensures that each up event gets its down event, whatever the method's `drop_region` has done.
+    fn report_remaining_nodes_down(&mut self, cx: &Context<'_>, region: ItemId) {
+        let Some((_, mut method_cx)) = self.machines.region_method(region, cx.call, self.effects) else {
+            return;
+        };
+        for num in method_cx.layer.fill_node_map(Some(region)).iter() {
+            method_cx.node_down(region, num, Cause::Stopped);
+        }
     }
 
     /// Passes a write to the heartbeat method. `item` is a region or the `heartbeat` directory.
