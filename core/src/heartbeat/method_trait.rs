@@ -243,7 +243,8 @@ pub trait Method: AsAny + Debug + Send {
         None
     }
 
-    /// The heartbeat counters of a region since it started.
+    /// The heartbeat counters of a region since it started. `status --json` and `metrics` show them, without a disk
+    /// only once a counter is above zero.
     fn beat_count(&self, region: ItemId) -> BeatCount {
         BeatCount::default()
     }

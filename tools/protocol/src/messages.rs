@@ -351,6 +351,13 @@ tables! {
         phase: Option<RegionPhase>,
         disk: Option<Box<Disk>>,
         up: Vec<Member>,
+        /// Successful heartbeats. This and the next two counters are those of a method without a disk.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        good_beats: Option<u64>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        failed_beats: Option<u64>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        late_ms: Option<u64>,
     }
 
     /// The disk of a region.

@@ -134,16 +134,30 @@ fn add_region_metrics(out: &mut MetricsWriter<'_>, status: &Status) {
     region("region_nodes", "Nodes that are up in the region.", |region| region.up.len() as f64);
     region("region_holds", "Consumers that keep the region in use.", |region| region.holds.into());
 
+    let mut counter = |name, help, value: fn(&Region) -> Option<f64>| {
+        let all = status.regions.iter();
+        let samples = all.filter_map(|region| Some((label("region", &region.name), value(region)?)));
+        out.add(name, help, samples.collect());
+    };
+    counter("beats_total", "Successful heartbeats in the region.", |region| {
+        let of_disk = region.disk.as_ref().map(|disk| disk.good_beats);
+        Some(of_disk.or(region.good_beats)? as f64)
+    });
+    counter("beat_failures_total", "Heartbeats that failed with an I/O error.", |region| {
+        let of_disk = region.disk.as_ref().map(|disk| disk.failed_beats);
+        Some(of_disk.or(region.failed_beats)? as f64)
+    });
+    let help = "Total time by which successful heartbeats exceeded their interval (2 s on a disk).";
+    counter("beats_late_seconds_total", help, |region| {
+        let of_disk = region.disk.as_ref().map(|disk| disk.late_ms);
+        of_disk.or(region.late_ms).map(seconds)
+    });
+
     let mut disk = |name, help, value: fn(&Disk) -> Option<f64>| {
         let all = status.regions.iter().filter_map(|region| Some((region, region.disk.as_ref()?)));
         let samples = all.filter_map(|(region, disk)| Some((label("region", &region.name), value(disk)?)));
         out.add(name, help, samples.collect());
     };
-    disk("beats_total", "Successful disk heartbeats in the region.", |disk| Some(disk.good_beats as f64));
-    let help = "Disk heartbeats that failed with a read or write error.";
-    disk("beat_failures_total", help, |disk| Some(disk.failed_beats as f64));
-    let help = "Total time by which successful heartbeats exceeded the 2 s interval.";
-    disk("beats_late_seconds_total", help, |disk| Some(seconds(disk.late_ms)));
     disk("beat_age_seconds", "Time since the last successful heartbeat.", |disk| {
         disk.elapsed_time_in_ms.map(seconds)
     });

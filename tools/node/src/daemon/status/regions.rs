@@ -39,6 +39,9 @@ pub(super) fn region(
     device_path: Option<&Path>,
     now: Instant,
 ) -> Region {
+    // A disk has its own counters, and a method such as `user` counts nothing.
+    let has_counters = region.disk.is_none() && count != BeatCount::default();
+
     make!(Region {
         name: escape_bytes(region.name.as_bytes()),
         method: region.method.into(),
@@ -47,6 +50,9 @@ pub(super) fn region(
         phase: region.phase.map(|phase| region_phase(phase, region.disk.as_ref(), now)),
         disk: region.disk.as_ref().map(|status| Box::new(disk(status, count, device_path, now))),
         up: region.up.iter().map(|(node, since)| member(region, node, *since, now)).collect(),
+        good_beats: has_counters.then_some(count.good),
+        failed_beats: has_counters.then_some(count.failed),
+        late_ms: has_counters.then_some(ms(count.late)),
     })
 }
 
