@@ -80,7 +80,7 @@ pub enum HeartbeatState {
 /// The deadlines that follow from the last successful heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FenceDeadlines {
-    /// The time at which this node self-fences unless another heartbeat succeeds first.
+    /// The time at which the heartbeat method fences this node, unless another heartbeat succeeds first.
     pub until: Instant,
     /// The earliest time at which peers declare this node dead. The node must have stopped by then.
     pub dead: Instant,

@@ -24,11 +24,13 @@ use crate::tree::{ItemType, Stored};
 /// The engine calls these functions, and the method acts through their [`Context`]. No function may block. Only
 /// [`name`](Self::name), [`make_region`](Self::make_region) and [`drop_region`](Self::drop_region) are required. Unless
 /// its description says otherwise, a function does nothing by default, and fails if it returns a [`Result`]. For an
-/// error of its own, a method picks the [`Refusal`] with the right errno, or [`Refusal::System`].
+/// error of its own, a method picks the [`Refusal`] with the right errno, or gives an errno and a message in
+/// [`Refusal::Subsystem`].
 ///
 /// To add a method, implement this trait and pass it to `uo2cb::Builder::method`, or to
 /// [`Engine::new`](crate::Engine::new) in a driver of your own. The built-in ones are listed in
-/// [`methods`](super::methods). `core/tests/methods/observer.rs` is an example that reads a shared disk.
+/// [`methods`](super::methods). `tools/examples/lease.rs` is an example with a thread and a self-fence, and
+/// `core/tests/methods/observer.rs` reads a shared disk.
 // A default that calls a function which is not declared here forwards to the released name. See `old_names`.
 #[allow(unused_variables)]
 pub trait Method: AsAny + Debug + Send {
@@ -53,8 +55,8 @@ pub trait Method: AsAny + Debug + Send {
         self.region()
     }
 
-    /// The time without a successful heartbeat after which a node self-fences. Zero, the default, means never. o2net
-    /// rejects a peer with a different value.
+    /// The time without a successful heartbeat after which the method calls [`Context::self_fence`]. Zero, the default,
+    /// means never. The engine does not enforce it. o2net only rejects a peer with a different value.
     fn heartbeat_timeout(&self) -> Duration {
         Duration::ZERO
     }
@@ -219,7 +221,7 @@ pub trait Method: AsAny + Debug + Send {
     }
 
     /// Called before the [`stop_all`](Self::stop_all) of a reset. Unlike after a shutdown, the node will use the same
-    /// disks again.
+    /// disks again. Only a driver of your own resets a custom method, because `uo2cb::Node` refuses that.
     fn begin_reset(&mut self, cx: Context<'_>) {}
 
     /// Called just before a reset drops this method, even if it is still stopping. It must close its devices.
@@ -228,7 +230,10 @@ pub trait Method: AsAny + Debug + Send {
     // Status
 
     /// How long peers will regard this node as alive if it writes no further heartbeat. `None` if peers do not rely on
-    /// this method's heartbeats. A watchdog is fed until then.
+    /// this method's heartbeats.
+    ///
+    /// The engine does not enforce these deadlines: the method must call [`Context::self_fence`] at
+    /// [`until`](FenceDeadlines::until). Only the watchdog fence action reads them, to decide how long it pings its device.
     fn fence_deadlines(&self) -> Option<FenceDeadlines> {
         self.good()
     }
@@ -238,7 +243,7 @@ pub trait Method: AsAny + Debug + Send {
         None
     }
 
-    /// The status of a region's device. `None` unless the device is open.
+    /// The status of a region's device. `None` unless the device is open. The status assumes o2hb's period of 2 s.
     fn disk_status(&self, region: ItemId) -> Option<DiskStatus> {
         None
     }

@@ -171,7 +171,7 @@ fn add_peer_metrics(out: &mut MetricsWriter<'_>, status: &Status) {
         let samples = all.filter_map(|peer| Some((node_label(peer.name.as_ref(), peer.num), value(peer)?)));
         out.add(name, help, samples.collect());
     };
-    let help = "Whether the peer is connected.";
+    let help = "Whether the peer is connected. A dead peer has no sample; see uo2cb_node_up.";
     peer("peer_connected", help, |peer| Some(f64::from(peer.phase == PeerPhase::Connected)));
     let help = "Time since data was last received from the peer.";
     peer("peer_silent_seconds", help, |peer| peer.heard_ms_ago.map(seconds));
