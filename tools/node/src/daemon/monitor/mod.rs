@@ -19,13 +19,14 @@ mod shutdown;
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::thread::JoinHandle;
 use std::time::Duration;
 use std::{fmt, io};
 
 use crossbeam_channel::Sender;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use uo2cb_core::heartbeat::Method;
 use uo2cb_core::heartbeat::disk::DiskResult;
 use uo2cb_core::net::NetEvent;
@@ -77,8 +78,8 @@ pub(crate) struct MonitorConfig {
 
 /// The engine and the resources that execute its actions.
 pub(crate) struct Monitor {
-    /// The engine and its bookkeeping. This lock is taken before the locks inside `timer` and `callers`. A
-    /// thread must hold no other lock when it takes this lock.
+    /// The engine and its bookkeeping. This lock is taken before the locks inside the other fields. Only the kernel
+    /// mirror's `mirrored` and `references` may be held when it is taken, and those are never taken under it.
     state: Mutex<LockedState>,
     clock: Clock,
     /// Wakes the engine at its deadlines. A node on a fast clock uses `activity` for that instead.
@@ -102,8 +103,9 @@ pub(crate) struct Monitor {
     /// After the shutdown, a warning for each call fault that affected no call.
     pub(crate) unused_call_faults: Mutex<Vec<String>>,
     this: Weak<Self>,
-    /// See [`Monitor::reject_links_of_dead_callers`]. A symlink holds this lock until the engine has handled it.
-    checks_link_callers: Mutex<bool>,
+    /// Counts the calls of [`Monitor::reject_links_of_dead_callers`]. It stays zero without a shadow, and changes only
+    /// under the lock.
+    tied_link_removals: AtomicU64,
     /// The kernel mirror, if the node has one.
     pub(crate) mirror: OnceLock<Weak<dyn MirrorHandle>>,
 }
@@ -197,7 +199,7 @@ impl Monitor {
             call_faults: CallFaults::default(),
             unused_call_faults: Mutex::default(),
             this: me.clone(),
-            checks_link_callers: false.into(),
+            tied_link_removals: AtomicU64::new(0),
             mirror: OnceLock::new(),
         }))
     }
@@ -266,12 +268,11 @@ impl Monitor {
                 && matches!(op, Op::Mkdir { .. } | Op::Rmdir { .. });
         let traced = if is_logged { TracedCaller::of(caller, &op) } else { None };
 
-        let is_checked = matches!(op, Op::Symlink { .. }).then(|| self.checks_link_callers.lock());
-        if is_checked.as_deref() == Some(&true) && is_interrupted(caller.pid, InterruptOn::Death) {
-            return responder.respond(Err(Refusal::System(Errno::EINTR)));
-        }
+        let state =
+            if matches!(op, Op::Symlink { .. }) { self.lock_for_symlink(caller) } else { Some(self.lock()) };
+        let Some(state) = state else { return responder.respond(Err(Refusal::System(Errno::EINTR))) };
 
-        self.with_lock(|state| {
+        Self::run_and_unlock(state, |state| {
             let now = self.begin_input(state);
             let mut wrapped;
             let responder = if traced.is_some() || matches!(op, Op::Show { .. }) {
@@ -406,8 +407,29 @@ impl Monitor {
     /// symlink(2) is on the way, so the link could appear after that removal. The check reads /proc, so it is off until
     /// it is needed.
     pub(crate) fn reject_links_of_dead_callers(&self) {
-        let has_shadow = self.with_lock(|state| state.shadow.is_some());
-        *self.checks_link_callers.lock() = has_shadow;
+        self.with_lock(|state| {
+            if state.shadow.is_some() {
+                self.tied_link_removals.fetch_add(1, Ordering::Release);
+            }
+        });
+    }
+
+    /// Takes the lock, unless the caller has died and its tied links may already have been removed.
+    fn lock_for_symlink(&self, caller: Caller) -> Option<MutexGuard<'_, LockedState>> {
+        loop {
+            let removals = self.tied_link_removals.load(Ordering::Acquire);
+            if removals > 0 && is_interrupted(caller.pid, InterruptOn::Death) {
+                return None;
+            }
+
+            let state = self.lock();
+            if self.tied_link_removals.load(Ordering::Acquire) == removals {
+                return Some(state);
+            }
+
+            // The caller may have died since the check, and /proc must not be read under the lock.
+            Self::run_and_unlock(state, |_| ());
+        }
     }
 
     /// Calls `inspect` with the engine, under the monitor's lock.
@@ -492,12 +514,24 @@ impl Monitor {
 
     /// Calls `work` with the locked state.
     fn with_lock<T>(&self, work: impl FnOnce(&mut LockedState) -> T) -> T {
+        Self::run_and_unlock(self.lock(), work)
+    }
+
+    /// Takes the lock. Only [`run_and_unlock`](Self::run_and_unlock) may release it.
+    #[inline]
+    fn lock(&self) -> MutexGuard<'_, LockedState> {
         // A thread that takes the lock recursively would deadlock.
         if !threads::enter_monitor() {
             fence::self_fence("internal error: the monitor was entered recursively");
         }
         threads::raise_priority_if_needed();
-        let mut state = self.state.lock();
+        self.state.lock()
+    }
+
+    fn run_and_unlock<T>(
+        mut state: MutexGuard<'_, LockedState>,
+        work: impl FnOnce(&mut LockedState) -> T,
+    ) -> T {
         match catch_unwind(AssertUnwindSafe(|| work(&mut state))) {
             Ok(done) => {
                 drop(state);
