@@ -127,7 +127,9 @@ impl<'a> Tree<'a> {
         // thread, because close(2) can block on a hung disk.
         let close = move || {
             if let Some(keep_open) = keep_open {
-                let _ = threads::spawn("close", ThreadKind::Ordinary, move || drop(keep_open));
+                threads::after_unlock(|| {
+                    let _ = threads::spawn("close", ThreadKind::Ordinary, move || drop(keep_open));
+                });
             }
         };
         // Identify the caller by its PID instead of its thread ID. The node may look up a descriptor of the

@@ -6,9 +6,10 @@
 //! A panic in any of the threads causes a self-fence. A broken daemon that kept running would leave the users
 //! of its mount without a heartbeat.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::hint::black_box;
 use std::io;
+use std::mem::ManuallyDrop;
 use std::panic::{self, AssertUnwindSafe, PanicHookInfo, catch_unwind};
 use std::sync::Once;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -49,7 +50,12 @@ thread_local! {
     /// Whether the calling thread holds a monitor's lock. A panic then terminates the process, even in a
     /// thread of the embedding program.
     static IN_MONITOR: Cell<bool> = const { Cell::new(false) };
+    /// See [`after_unlock`]. The list is empty outside the lock. It has no destructor, so that the destructor of another
+    /// thread-local variable can still drop a node.
+    static DEFERRED: RefCell<ManuallyDrop<Vec<Job>>> = const { RefCell::new(ManuallyDrop::new(Vec::new())) };
 }
+
+type Job = Box<dyn FnOnce()>;
 
 pub(crate) fn spawn<T: Send + 'static>(
     name: &str,
@@ -137,6 +143,26 @@ pub(crate) fn enter_monitor() -> bool {
 
 pub(crate) fn leave_monitor() {
     IN_MONITOR.set(false);
+    if !DEFERRED.with_borrow(|jobs| jobs.is_empty()) {
+        run_deferred();
+    }
+}
+
+#[cold]
+fn run_deferred() {
+    for job in DEFERRED.with_borrow_mut(|jobs| std::mem::take(&mut **jobs)) {
+        job();
+    }
+}
+
+/// Runs `job` on the calling thread as soon as that thread does not hold a monitor's lock. Use this to start a thread,
+/// because mmap(2) and clone(2) can wait for memory.
+pub(crate) fn after_unlock(job: impl FnOnce() + 'static) {
+    if IN_MONITOR.get() {
+        DEFERRED.with_borrow_mut(|jobs| jobs.push(Box::new(job)));
+    } else {
+        job();
+    }
 }
 
 /// Touches the stack, so that its page faults do not occur during a heartbeat.

@@ -34,7 +34,7 @@ impl StarvationCheck {
     /// Returns how much longer to wait for the client, or `None` if it is hung. Never blocks.
     pub(super) fn extension(&mut self) -> Option<Duration> {
         let Some(pending) = &self.pending else {
-            self.pending = Some(start_sample(self.timeout.take()?)?);
+            self.pending = Some(start_sample(self.timeout.take()?));
             return Some(MIN_POLL_INTERVAL);
         };
 
@@ -52,14 +52,15 @@ impl StarvationCheck {
     }
 }
 
-fn start_sample(mut timeout: AdaptiveTimeout) -> Option<PendingSample> {
+fn start_sample(mut timeout: AdaptiveTimeout) -> PendingSample {
     let (sender, result) = bounded(1);
     let sample = move || {
         let extension = timeout.more();
         let _ = sender.send((timeout, extension));
     };
-    threads::spawn("sample-client", ThreadKind::Ordinary, sample).ok()?;
-    Some(PendingSample { started: Instant::now(), result })
+    // If the thread cannot start, the sender is dropped, and the client counts as hung.
+    threads::after_unlock(|| drop(threads::spawn("sample-client", ThreadKind::Ordinary, sample)));
+    PendingSample { started: Instant::now(), result }
 }
 
 #[cfg(test)]

@@ -133,8 +133,8 @@ impl Disks {
         }
     }
 
-    /// Starts a request. Only `DiskRequest::Open` can fail synchronously.
-    pub(crate) fn request(self: &Arc<Self>, disk: ItemId, request: DiskRequest) -> Result<(), Refusal> {
+    /// Starts a request. Its result goes to [`DiskEvents`].
+    pub(crate) fn request(self: &Arc<Self>, disk: ItemId, request: DiskRequest) {
         let track = |record: fn(&Activity, ItemId)| {
             if let Some(activity) = &self.activity {
                 record(activity, disk);
@@ -144,10 +144,8 @@ impl Disks {
         match request {
             DiskRequest::Open(open_request) => {
                 track(Activity::disk_opening);
-                if let Err(refusal) = self.open(disk, open_request) {
-                    track(Activity::disk_closed);
-                    return Err(refusal);
-                }
+                let disks = Arc::clone(self);
+                threads::after_unlock(move || disks.open(disk, open_request));
             }
             DiskRequest::Slots(op, access) => {
                 track(Activity::disk_request_queued);
@@ -159,12 +157,11 @@ impl Disks {
                 self.jobs.push((disk, DiskJob::Close));
             }
         }
-        Ok(())
     }
 
     /// Opens a device on a new thread, because open(2) may block indefinitely. The thread then lives on as
     /// the region's `o2hb-REGION` thread (see `region_pid`).
-    fn open(self: &Arc<Self>, disk: ItemId, request: OpenRequest) -> Result<(), Refusal> {
+    fn open(self: &Arc<Self>, disk: ItemId, request: OpenRequest) {
         let disks = Arc::clone(self);
         let work = move || {
             failpoint::hit("open");
@@ -178,9 +175,10 @@ impl Disks {
             drop((events, disks));
             task.run();
         };
-        match threads::spawn("open", ThreadKind::Monitor, work) {
-            Ok(_) => Ok(()),
-            Err(error) => Err(Refusal::System(errno(&error))),
+
+        let Err(error) = threads::spawn("open", ThreadKind::Monitor, work) else { return };
+        if let Some(events) = self.events.upgrade() {
+            events.disk_event(disk, DiskResult::Opened(Err(Refusal::System(errno(&error)))));
         }
     }
 

@@ -1,7 +1,6 @@
 //! Executes the actions that the engine emits.
 
 use uo2cb_core::heartbeat::NodeName;
-use uo2cb_core::heartbeat::disk::DiskResult;
 use uo2cb_core::tree::{Answer, Change};
 use uo2cb_core::{Action, Input, Note, Refusal, Reply, RequestId, View};
 
@@ -118,11 +117,7 @@ impl LockedState {
             }
             Action::StopListening => monitor.sockets.stop_listening(),
             Action::Net(request) => monitor.sockets.request(request),
-            Action::Disk(disk, request) => {
-                if let Err(refusal) = monitor.disks.request(disk, request) {
-                    return Some(Input::Disk(disk, DiskResult::Opened(Err(refusal))));
-                }
-            }
+            Action::Disk(disk, request) => monitor.disks.request(disk, request),
             // Ignore `method`. A self-fence can also start outside the engine, so the fence action always
             // reads the method from `NodeIdentity`.
             Action::Fence { method: _, reason } => monitor.fence(&reason),

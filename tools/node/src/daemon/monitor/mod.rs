@@ -6,7 +6,9 @@
 //!
 //! Nothing blocks under the lock, except for a self-fence, which ends the process. Replies are written to
 //! /dev/fuse or to a channel, events go to a channel, and log lines go to a queue.
-//! Code that runs under the lock must not call into the monitor again.
+//! Code that runs under the lock must not call into the monitor again, and starts a thread only through
+//! [`threads::after_unlock`]. The exception is `sockets`, which starts once, with the first local node. No heartbeat
+//! can run before that.
 
 mod actions;
 mod call_faults;

@@ -203,3 +203,14 @@ fn node_identity_is_kept_up_to_date() {
     tree(&monitor).write("cluster/c/node/x/local", "0").unwrap();
     assert_shown(&["up: false, panic: true", "node: [], num: None"]);
 }
+
+#[test]
+fn a_deferred_job_runs_once_and_without_the_lock() {
+    let monitor = monitor();
+    let (sender, was_locked) = unbounded();
+
+    let observed = Arc::clone(&monitor);
+    monitor.read(|_| threads::after_unlock(move || sender.send(observed.state.is_locked()).unwrap()));
+
+    assert_eq!(was_locked.try_iter().collect::<Vec<_>>(), [false]);
+}
