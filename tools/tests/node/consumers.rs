@@ -96,7 +96,8 @@ fn stopped_watcher_delays_one_event_and_is_evicted() {
     let messages = stopped.messages();
     assert_eq!(messages[1].event.as_ref().map(|event| event.number), Some(0));
     let last = &messages[2];
-    let why = "expelled: disconnected for not acknowledging an event within 20s";
+    let why = "expelled: disconnected for not acknowledging an event within 20s; \
+               for a slow consumer, start the node with a longer UO2CB_CONSUMER_TIMEOUT";
     assert_eq!(last.ended.as_deref(), Some(why));
     assert_eq!(last.what.as_deref(), Some("expelled"));
 }

@@ -490,7 +490,10 @@ impl Consumer for ClientConsumer {
         let (ended, what) = match why {
             // Clients of earlier versions recognize this case by the prefix "expelled: ".
             CloseReason::Evicted => (
-                format!("expelled: disconnected for not acknowledging an event within {timeout:?}"),
+                format!(
+                    "expelled: disconnected for not acknowledging an event within {timeout:?}; \
+                     for a slow consumer, start the node with a longer UO2CB_CONSUMER_TIMEOUT"
+                ),
                 "expelled",
             ),
             CloseReason::Stopping => ("the node is stopping".to_owned(), "stopping"),
