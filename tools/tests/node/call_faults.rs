@@ -1,7 +1,9 @@
 //! Faults that rules inject into calls on the tree.
 
+use std::ffi::OsStr;
 use std::fs;
 use std::io::ErrorKind;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::ExitStatusExt;
 use std::process::Stdio;
 
@@ -138,4 +140,24 @@ fn an_open_range_fails_all_later_calls() {
     write().expect("the first call precedes the range");
     write().expect_err("the second call must fail");
     write().expect_err("the third call must fail");
+}
+
+#[test]
+fn a_snapshot_escapes_the_names_in_entries_and_calls() {
+    let Some(env) = TestEnv::mountable() else { return };
+    env.ok("mount config --heartbeat-mode user --call-fault rmdir:x=EIO");
+    fs::create_dir(env.at("cluster/c")).unwrap();
+    let names: [(&[u8], _); 4] =
+        [(b"\xff", r"\xff"), (b"\xfe", r"\xfe"), (br"\xff", r"\\xff"), (b"a\nb", r"a\nb")];
+    for (name, _) in names {
+        fs::create_dir(env.at("cluster/c/heartbeat").join(OsStr::from_bytes(name))).unwrap();
+    }
+
+    let snapshot = env.client().snapshot().unwrap();
+
+    for (_, escaped) in names {
+        let path = format!("cluster/c/heartbeat/{escaped}");
+        assert_eq!(snapshot.entries.iter().filter(|entry| entry.path == path).count(), 1, "{path}");
+        assert_eq!(snapshot.calls.iter().filter(|call| call.path == path).count(), 1, "{path}");
+    }
 }

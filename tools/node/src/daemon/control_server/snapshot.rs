@@ -1,7 +1,7 @@
 //! Answers the request `snapshot`. It reads the engine's trees, so it needs no mount and leaves no trace.
 
 use uo2cb_core::tree::{Object, Tree};
-use uo2cb_core::{ItemId, View};
+use uo2cb_core::{ItemId, View, escape_bytes};
 use uo2cb_protocol::{TreeEntry, TreeSnapshot, make};
 
 use crate::daemon::monitor::Monitor;
@@ -30,7 +30,7 @@ pub(super) fn take(monitor: &Monitor) -> TreeSnapshot {
 
 fn list(tree: &Tree, dir: ItemId, prefix: &str, objects: &mut Vec<(String, Object)>) {
     for (object, name) in tree.entries(dir, None).into_iter().flatten() {
-        let path = format!("{prefix}{}", String::from_utf8_lossy(name));
+        let path = format!("{prefix}{}", escape_bytes(name));
         if let Object::Dir(child) = object {
             list(tree, child, &format!("{path}/"), objects);
         }

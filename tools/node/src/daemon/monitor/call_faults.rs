@@ -110,7 +110,7 @@ impl CallFaults {
         history.calls.push(make!(RecordedCall {
             call: call.to_owned(),
             injected: injected.map(CallFault::to_string),
-            path: String::from_utf8_lossy(path).into_owned(),
+            path: escape_bytes(path),
             value:
                 value
                     .map(|value| String::from_utf8_lossy(&value[..value.len().min(MAX_VALUE_BYTES)])

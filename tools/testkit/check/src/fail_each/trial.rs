@@ -9,9 +9,10 @@ use std::{env, fs, thread};
 use rustix::process::{getpid, set_child_subreaper};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use uo2cb_core::unescape_bytes;
 use uo2cb_node::CallFault;
 use uo2cb_node::control::{Client, running};
-use uo2cb_protocol::RecordedCall;
+use uo2cb_protocol::{RecordedCall, TreeSnapshot};
 use uo2cb_sys::error::CommandError;
 
 use super::config::{Commands, Disk};
@@ -132,7 +133,7 @@ fn perform(dir: &RunDir, plan: &Plan) -> Result<Trial, CommandError> {
         }
     }
 
-    let start = node()?.snapshot()?;
+    let start = unescape_paths(node()?.snapshot()?);
     let before = state::observe(start.entries, dir, &plan.disks)?;
 
     // The oldest rule applies, so the check's rule comes first. Rules that the setup command has added follow.
@@ -152,7 +153,7 @@ fn perform(dir: &RunDir, plan: &Plan) -> Result<Trial, CommandError> {
 
     let (command, hooked_python_files) = run_command(plan)?;
 
-    let end = node()?.snapshot()?;
+    let end = unescape_paths(node()?.snapshot()?);
     let fault = node()?.clear_call_faults()?.into_iter().find(|state| state.rule == rule).unwrap_or_default();
     let after = state::observe(end.entries, dir, &plan.disks)?;
 
@@ -173,6 +174,25 @@ fn perform(dir: &RunDir, plan: &Plan) -> Result<Trial, CommandError> {
         before,
         after,
     })
+}
+
+/// Restores the paths that call faults and the command's output refer to.
+fn unescape_paths(mut snapshot: TreeSnapshot) -> TreeSnapshot {
+    let unescape = |path: &str| String::from_utf8_lossy(&unescape_bytes(path)).into_owned();
+    for call in &mut snapshot.calls {
+        call.path = unescape(&call.path);
+    }
+
+    // If several paths differ only in invalid UTF-8, all but the first stay escaped, so that none hides another.
+    snapshot.entries.sort_by(|one, other| one.path.cmp(&other.path));
+    let mut paths = BTreeSet::new();
+    for entry in &mut snapshot.entries {
+        let path = unescape(&entry.path);
+        if paths.insert(path.clone()) {
+            entry.path = path;
+        }
+    }
+    snapshot
 }
 
 /// Runs the command under test. Also returns the Python files that ran with the hook.
