@@ -56,6 +56,7 @@ const FILES: &[File] = files! {
     "examples/demo-cut.sh": "`uo2cb demo --partition`: partition and self-fencing",
     "examples/demo-mount.sh": "`uo2cb demo --volume`: an ocfs2 volume in VMs",
     "examples/in_process.rs": "run a node inside a Rust program, without a mount",
+    "examples/lease.rs": "a heartbeat method in Rust, with lease files",
     "examples/logger.rs": "send a node's log to a Rust program's logger",
     "examples/ci/job.sh": "shell job that tests a stack without root",
     "examples/ci/test_stack.py": "Python test that uses a node's control socket",

@@ -24,11 +24,8 @@ impl Method for Optimist {
         Ok(())
     }
 
-    fn drop_region(&mut self, mut cx: Context<'_>, region: ItemId) {
+    fn drop_region(&mut self, _: Context<'_>, region: ItemId) {
         self.regions.retain(|other| *other != region);
-        for num in cx.layer.fill_node_map(Some(region)).iter() {
-            cx.node_down(region, num, Cause::Stopped);
-        }
     }
 
     fn next_timeout(&self) -> Option<Instant> {
@@ -40,6 +37,11 @@ impl Method for Optimist {
         for region in &self.regions {
             for num in numbers.iter() {
                 cx.node_up(*region, NodeName { num, name: cx.nodes.name_of(num) }, Cause::Beats);
+            }
+            for num in cx.layer.fill_node_map(Some(*region)).iter() {
+                if !numbers.contains(num) {
+                    cx.node_down(*region, num, Cause::Stopped);
+                }
             }
         }
         self.next_check = Some(cx.call.now.mono.after(Duration::from_secs(1)));
@@ -73,6 +75,8 @@ fn a_custom_method_decides_which_nodes_are_up() -> Result<(), uo2cb::Error> {
     node.mkdir("cluster/c/heartbeat/R")?;
 
     uo2cb_test_support::poll::until("both nodes are up", || node.state().regions[0].up.len() == 2);
+    node.rmdir("cluster/c/node/n2")?;
+    uo2cb_test_support::poll::until("the removed node is down", || node.state().regions[0].up.len() == 1);
     node.rmdir("cluster/c/heartbeat/R")?;
     Ok(())
 }
@@ -80,11 +84,12 @@ fn a_custom_method_decides_which_nodes_are_up() -> Result<(), uo2cb::Error> {
 #[test]
 fn the_page_shows_these_examples() {
     let words = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
-    let source = words(include_str!("library_page.rs"));
+    let source = words(concat!(include_str!("library_page.rs"), include_str!("../../examples/lease.rs")));
     let (_, page) =
         include_str!("../../../docs/tools/rust-library.md").split_once("### Holding a region").unwrap();
+    let (page, _) = page.split_once("## Testing fencing").unwrap();
 
-    for block in page.split("```rust\n").skip(1).take(3) {
+    for block in page.split("```rust\n").skip(1) {
         let (example, _) = block.split_once("```").unwrap();
         assert!(source.contains(&words(example)), "this file lacks:\n{example}");
     }
