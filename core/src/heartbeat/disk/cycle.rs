@@ -64,7 +64,9 @@ impl CycleOutcome {
 pub(super) enum StartProgress {
     Continue,
     /// The region has just become steady, so the write to its attribute `dev` can complete.
-    Steady,
+    Steady {
+        dev_write: Option<RequestId>,
+    },
     /// The region did not become steady in time.
     Unstable,
 }
@@ -85,6 +87,26 @@ impl SlotBuffer<'_> {
     }
 }
 
+/// How far a region has come since its device was opened.
+#[derive(Debug)]
+enum Phase {
+    /// The first read of the slots is in flight, and no cycle has run.
+    Populating,
+    Starting(Start),
+    Steady,
+}
+
+/// The state of a region that heartbeats but is not steady yet.
+#[derive(Debug)]
+pub(super) struct Start {
+    /// The write to the configfs attribute `dev` that waits for the region. `None` once a reset has failed it.
+    dev_write: Option<RequestId>,
+    /// The successful cycles without a membership change that are still needed (`hr_steady_iterations`).
+    pub(super) steady_cycles_left: u32,
+    /// The cycles that remain until the start fails (`hr_unsteady_iterations`).
+    pub(super) start_cycles_left: u32,
+}
+
 /// A region that has an open device and runs heartbeat cycles.
 #[derive(Debug)]
 pub(super) struct RunningRegion {
@@ -92,9 +114,7 @@ pub(super) struct RunningRegion {
     pub(super) name: Name,
     extent: Extent,
     pub(super) info: DiskInfo,
-    /// The write to the configfs attribute `dev` that is waiting for the region to become steady. `None` once
-    /// the region is steady.
-    pub(super) dev_write: Option<RequestId>,
+    phase: Phase,
     pub(super) local_num: NodeNum,
     /// The local node's configfs directory, which is pinned while the region runs.
     pub(super) local_item: ItemId,
@@ -113,10 +133,6 @@ pub(super) struct RunningRegion {
     pub(super) last_counted_cycle: Option<Instant>,
     /// Whether an unchanged slot counts towards the dead threshold in the current cycle. See [`tick`](Self::tick).
     counts_missed_heartbeats: bool,
-    /// The successful cycles without a membership change that are still needed (`hr_steady_iterations`).
-    pub(super) steady_cycles_left: u32,
-    /// The cycles that remain until the start fails (`hr_unsteady_iterations`).
-    pub(super) start_cycles_left: u32,
     /// The time at which the last successful heartbeat write was submitted. Peers may have seen the block at
     /// any time since.
     pub(super) last_success: Option<Instant>,
@@ -146,7 +162,7 @@ impl RunningRegion {
             name,
             extent,
             info,
-            dev_write: None,
+            phase: Phase::Populating,
             local_num,
             local_item,
             slots: alloc::vec![Slot::default(); blocks],
@@ -157,8 +173,6 @@ impl RunningRegion {
             overdue: false,
             last_counted_cycle: None,
             counts_missed_heartbeats: true,
-            steady_cycles_left: 0,
-            start_cycles_left: 0,
             last_success: None,
             write_deadline: None,
             last_cycle_failed: false,
@@ -202,15 +216,34 @@ impl RunningRegion {
             }
         }
 
-        self.dev_write = Some(dev_write);
-        self.steady_cycles_left = steady_cycles;
-        self.start_cycles_left = steady_cycles * 3;
+        self.phase = Phase::Starting(Start {
+            dev_write: Some(dev_write),
+            steady_cycles_left: steady_cycles,
+            start_cycles_left: steady_cycles * 3,
+        });
         self.next_beat = Some(now);
         invalid_seq
     }
 
     pub(super) fn is_steady(&self) -> bool {
-        self.steady_cycles_left == 0
+        matches!(self.phase, Phase::Steady)
+    }
+
+    pub(super) fn starting(&self) -> Option<&Start> {
+        match &self.phase {
+            Phase::Starting(start) => Some(start),
+            Phase::Populating | Phase::Steady => None,
+        }
+    }
+
+    /// The write to `dev` that is waiting for the region to become steady.
+    pub(super) fn dev_write(&self) -> Option<RequestId> {
+        self.starting()?.dev_write
+    }
+
+    pub(super) fn take_dev_write(&mut self) -> Option<RequestId> {
+        let Phase::Starting(start) = &mut self.phase else { return None };
+        start.dev_write.take()
     }
 
     pub(super) fn in_flight(&self) -> Option<OpId> {
@@ -474,19 +507,19 @@ impl RunningRegion {
 
     fn finish_cycle(&mut self, counts_towards_steady: bool) -> StartProgress {
         self.cycle = CycleState::Idle;
-        if self.steady_cycles_left == 0 {
-            return StartProgress::Continue;
-        }
+        let Phase::Starting(start) = &mut self.phase else { return StartProgress::Continue };
 
         if counts_towards_steady {
-            self.steady_cycles_left -= 1;
-            if self.steady_cycles_left == 0 {
-                return StartProgress::Steady;
+            start.steady_cycles_left -= 1;
+            if start.steady_cycles_left == 0 {
+                let dev_write = start.dev_write;
+                self.phase = Phase::Steady;
+                return StartProgress::Steady { dev_write };
             }
         }
 
-        self.start_cycles_left = self.start_cycles_left.saturating_sub(1);
-        if self.start_cycles_left == 0 { StartProgress::Unstable } else { StartProgress::Continue }
+        start.start_cycles_left = start.start_cycles_left.saturating_sub(1);
+        if start.start_cycles_left == 0 { StartProgress::Unstable } else { StartProgress::Continue }
     }
 
     /// Returns true if the local node's slot holds the last block written to it (`o2hb_check_own_slot`).

@@ -532,7 +532,7 @@ impl Method for Disk {
         let mut cx = DiskContext::new(&mut self.shared, cx);
         for region in self.regions.values_mut() {
             if let RegionState::Running(running) = &mut region.state {
-                if let Some(request) = running.dev_write.take() {
+                if let Some(request) = running.take_dev_write() {
                     cx.engine.complete_store(request, Err(Refusal::StartStopped));
                 }
             }

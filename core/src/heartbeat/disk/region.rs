@@ -112,7 +112,7 @@ impl DiskRegion {
     /// The generation last read from the local node's slot. `None` unless the write to `dev` is pending.
     pub(super) fn generation_found_while_starting(&self) -> Option<u64> {
         let running = self.running()?;
-        running.dev_write.is_some().then_some(running.own_slot_generation)
+        running.dev_write().is_some().then_some(running.own_slot_generation)
     }
 
     pub(super) fn log(&self, note: DiskNote, cx: &mut DiskContext<'_>) {
@@ -271,13 +271,13 @@ impl DiskRegion {
                     }
                 }
             }
-            StartProgress::Steady => {
+            StartProgress::Steady { dev_write } => {
                 if cx.shared.is_global() {
                     cx.shared.sets.live.insert(self.num);
                     running.log(DiskNote::Started, cx);
                 }
                 running.join_shared_tick(&mut cx.shared.timers);
-                if let Some(request) = running.dev_write.take() {
+                if let Some(request) = dev_write {
                     cx.engine.complete_store(request, Ok(()));
                 }
             }
@@ -324,7 +324,7 @@ impl DiskRegion {
         match &self.state {
             RegionState::Opening { request: dev_write } => *dev_write == Some(request),
             RegionState::Populating { request: dev_write, .. } => *dev_write == request,
-            RegionState::Running(running) => running.dev_write == Some(request),
+            RegionState::Running(running) => running.dev_write() == Some(request),
             RegionState::Idle => false,
         }
     }
@@ -345,7 +345,7 @@ impl DiskRegion {
                 running.mark_all_nodes_down(Cause::Stopped, cx);
                 cx.engine.unpin(running.local_item);
                 cx.engine.close_device(self.id);
-                running.dev_write
+                running.dev_write()
             }
         };
 
@@ -374,7 +374,7 @@ impl DiskRegion {
         request: Option<RequestId>,
         cx: &mut DiskContext<'_>,
     ) -> Option<StoppingRegion> {
-        if self.running().is_none_or(|running| running.dev_write.is_some()) {
+        if self.running().is_none_or(|running| running.dev_write().is_some()) {
             self.abort_start(Refusal::StartStopped, cx);
             return None;
         }
@@ -567,7 +567,7 @@ impl DiskRegion {
     pub(super) fn status(&self, shared: &SharedState) -> Option<DiskStatus> {
         let info = self.device()?;
         let running = self.running();
-        let starting = running.filter(|running| !running.is_steady());
+        let starting = running.and_then(RunningRegion::starting);
         let Extent { block_bytes, start_block, blocks } = self.extent;
 
         Some(DiskStatus {
@@ -577,9 +577,9 @@ impl DiskRegion {
             start_block,
             blocks,
             steady: running.is_some_and(RunningRegion::is_steady),
-            beats_left: starting.map_or(0, |running| running.steady_cycles_left),
-            beats_limit: starting.map_or(0, |running| running.start_cycles_left),
-            next_beat: starting.and_then(|running| running.next_beat),
+            beats_left: starting.map_or(0, |start| start.steady_cycles_left),
+            beats_limit: starting.map_or(0, |start| start.start_cycles_left),
+            next_beat: if starting.is_some() { self.next_region_tick() } else { None },
             beating: self.has_io_in_flight(),
             last_good: running.and_then(|running| running.last_success),
             write_timeout: shared.write_timeout(),
