@@ -6,6 +6,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use time::{Date, OffsetDateTime};
 
 /// A timestamp in milliseconds since the Unix epoch, formatted as `2026-11-22T07:55:31.123Z`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -13,6 +14,7 @@ pub struct Time(u64);
 
 const TEXT_LEN: usize = 24;
 const SECS_PER_DAY: u64 = 86_400;
+const EPOCH: Date = OffsetDateTime::UNIX_EPOCH.date();
 
 impl Time {
     /// Returns the time since the Unix epoch.
@@ -106,35 +108,21 @@ impl<'de> Deserialize<'de> for Time {
     }
 }
 
-/// Converts days since 1970-01-01 to a Gregorian year, month and day. The calculation uses 400-year cycles,
-/// and years that begin in March so that the leap day comes last.
+/// Converts days since 1970-01-01 to a Gregorian year, month and day.
 fn civil_from_days(days: u64) -> (u64, u64, u64) {
-    let days = days + 719_468;
-    let cycle = days / 146_097;
-    let day_of_cycle = days % 146_097;
+    // A `Date` ends in the year 9999, but the calendar repeats.
+    const DAYS_PER_400_YEARS: u64 = 146_097;
 
-    let year_of_cycle =
-        (day_of_cycle - day_of_cycle / 1460 + day_of_cycle / 36_524 - day_of_cycle / 146_096) / 365;
-    let day_of_year = day_of_cycle - (365 * year_of_cycle + year_of_cycle / 4 - year_of_cycle / 100);
-    let year = cycle * 400 + year_of_cycle;
-
-    let months_since_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * months_since_march + 2) / 5 + 1;
-    if months_since_march < 10 {
-        (year, months_since_march + 3, day)
-    } else {
-        (year + 1, months_since_march - 9, day)
-    }
+    let date = EPOCH + time::Duration::days((days % DAYS_PER_400_YEARS) as i64);
+    let (year, month, day) = date.to_calendar_date();
+    (year as u64 + days / DAYS_PER_400_YEARS * 400, month as u64, day.into())
 }
 
-/// The inverse of [`civil_from_days`]. Returns `None` for a date before 1970 or an invalid month.
+/// The inverse of [`civil_from_days`]. Returns `None` for an invalid date, or one before 1970.
 fn days_from_civil(year: u64, month: u64, day: u64) -> Option<u64> {
-    let (year, month) = match month {
-        1..=2 => (year.checked_sub(1)?, month + 9),
-        3..=12 => (year, month - 3),
-        _ => return None,
-    };
-    (year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day).checked_sub(719_469)
+    let month = u8::try_from(month).ok()?.try_into().ok()?;
+    let date = Date::from_calendar_date(year.try_into().ok()?, month, day.try_into().ok()?).ok()?;
+    (date - EPOCH).whole_days().try_into().ok()
 }
 
 /// Formats a Unix time as `2026-11-22T07:55:31.123Z`.
