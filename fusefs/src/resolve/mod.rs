@@ -24,8 +24,8 @@
 //! - A file system that is mounted over a directory *inside* the tree is ignored.
 //! - If this process cannot assume the caller's credentials, another user's path may pass only through
 //!   world-searchable directories.
-//! - Before Linux 5.8, a path that starts in the mount cannot leave it through `..`. That step needs mount
-//!   IDs, which older kernels do not report.
+//! - Before Linux 5.8, statx(2) reports no mount IDs. A path that leaves the mount through `..` can then fail
+//!   with ENOENT if the caller is another user.
 
 mod component_walk;
 mod credentials;
