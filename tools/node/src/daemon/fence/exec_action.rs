@@ -6,6 +6,8 @@
 //!
 //! The program is executed through its descriptor, so that replacing the file has no effect. An interpreter would then
 //! know a script only as /dev/fd/3, so a script is executed by its path if that still leads to the same file.
+//! Otherwise its `$0` is /dev/fd/3. A hung mount on that path blocks the child, so the script does not run. Writing to
+//! the opened file does change what runs.
 
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::fs::File;

@@ -3,6 +3,8 @@
 //! A variable that uo2cb sets disables a wrapper's default, as in `${PYTHONPATH:-lib}`, so a control run must show that
 //! the hooks are harmless. No control run would show a lost default of valgrind or a sanitizer. So valgrind has no
 //! hook, and a sanitizer's variable is extended only if the caller has set it.
+//!
+//! The control run does not detect a wrapper that the hooks break only in its output or on an error path.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
