@@ -571,12 +571,15 @@ fn errors_mention_an_old_fence_only_for_its_mount_point() {
     let error = stderr_of(&mut env.command("status"));
     assert!(!error.contains("was fenced"), "{error}");
 
-    // An earlier release does not record a restart, so only its recent fences are mentioned.
+    // Release 0.9.0 marks a restart with a space at the end of the line.
     record.as_object_mut().unwrap().remove("restarted");
     let now = uo2cb::protocol::utc(std::time::UNIX_EPOCH.elapsed().unwrap());
-    for (time, is_mentioned) in [(time, false), (&now, true)] {
+    for (time, marker, is_mentioned) in
+        [(time, "", true), (&now, "", true), (time, " ", false), (&now, " ", false)]
+    {
         record["time"] = time.into();
-        fs::write(env.run_dir().join("old.fence"), record.to_string()).unwrap();
+        fs::write(env.run_dir().join("old.fence"), format!("{record}{marker}\nof a longer record \n"))
+            .unwrap();
 
         let error = stderr_of(&mut env.command("status --mount config"));
         assert_eq!(error.contains("was fenced"), is_mentioned, "{error}");

@@ -2,16 +2,13 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use uo2cb_protocol::utc;
-use uo2cb_sys::fast_clock::unix_now;
 
 use super::socket_file::files_with_extension;
 
-/// If a record does not say whether its node was started again, that is assumed after this time.
-const ASSUMED_RESTART_AGE: Duration = Duration::from_secs(3600);
+/// Release 0.9.0 appends this to the record's line when the node is started again.
+const LEGACY_RESTART_MARKER: &[u8] = b" ";
 
 /// The record of a node that has self-fenced.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -38,7 +35,12 @@ pub(crate) struct StoredFence {
 impl StoredFence {
     /// Reads only the first line, because releases up to 0.9.0 leave the end of a longer record behind it.
     fn parse(bytes: &[u8]) -> Option<Self> {
-        serde_json::from_slice(bytes.split(|byte| *byte == b'\n').next()?).ok()
+        let line = bytes.split(|byte| *byte == b'\n').next()?;
+        let mut stored: Self = serde_json::from_slice(line).ok()?;
+        if line.ends_with(LEGACY_RESTART_MARKER) {
+            stored.restarted = Some(true);
+        }
+        Some(stored)
     }
 
     fn all(dir: &Path) -> impl Iterator<Item = Self> {
@@ -46,8 +48,7 @@ impl StoredFence {
     }
 
     fn is_restarted(&self) -> bool {
-        self.restarted
-            .unwrap_or_else(|| self.fence.time <= utc(unix_now(None).saturating_sub(ASSUMED_RESTART_AGE)))
+        self.restarted == Some(true)
     }
 }
 
