@@ -166,6 +166,9 @@ impl Start {
         let device = slot_layout::open(&self.device)?;
         let area = self.slot_args.hints().choose(&device, |file| read_attribute(dir, file));
         let area = area.map_err(|error| CommandError::at(&self.device, error.with_option_hint()))?;
+        if self.slot_args.start_block.is_none() {
+            area.check(&device, &self.device)?;
+        }
 
         let nodes = || status.cluster.iter().flat_map(|cluster| &cluster.nodes);
         // Claim the local node's slot. If there is no local node, the daemon rejects the region later.

@@ -1,5 +1,6 @@
 //! A table of disks, slot sizes and options. In each row, a command either changes no byte outside the node's slot,
-//! or changes nothing and gives the values and a remedy.
+//! or changes nothing and gives the values and a remedy. In a second table, two nodes on one disk see each other, or
+//! the second is refused.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -32,6 +33,14 @@ enum Disk {
     Used(u64, u64),
     /// The same, with two regions of 4096-byte slots that start at the blocks 1 and 256.
     UsedTwice,
+    /// 4 MiB without a recorded size, with 10 slots of 4096 bytes, and a region of 512-byte slots at this block.
+    TwoSizes(u64),
+    /// The only heartbeat has a wrong checksum.
+    Torn,
+    /// Each sector but the first starts with a text that is shorter than a heartbeat.
+    ShortRecords,
+    /// The disk, with a wrong byte at this offset.
+    Damaged(&'static Disk, u64),
     /// 10 MiB with a recorded size of 4096 bytes, and text from 2 MiB on.
     SlotsAndText,
     /// An OCFS2 volume, followed by 2 MiB. A peer may have used it with this slot size.
@@ -56,6 +65,9 @@ const OVERWRITES: &str = "would overwrite data of an ocfs2 volume";
 const USE_512: Expected = Refusal(&[OVERWRITES, "--block-bytes 512 --start-block 2184 --slots 255"]);
 const USE_4096: Expected = Refusal(&[OVERWRITES, "--block-bytes 4096 --start-block 273 --slots 255"]);
 const IN_PARTITION: Expected = Refusal(&[OVERWRITES, "--start-block 4232"]);
+const OTHER_DATA: Expected = Refusal(&["contains other data", "--start-block"]);
+/// An offset in a file of 4096-byte slots.
+const IN_SLOT_199: u64 = 200 * 4096 + 100;
 
 /// The second column has options of `region start`. `NAME=VALUE` is an attribute that the region already has. A row
 /// without options is also tested with `mount --region`.
@@ -92,6 +104,18 @@ const TABLE: &[(Disk, &str, Expected)] = &[
         Refusal(&["overlap a region with another slot size", "--block-bytes 512"]),
     ),
     (UsedTwice, "--start-block 4096", Layout(512, 4096, 255)),
+    (TwoSizes(256), "--slots 10", Layout(4096, 1, 10)),
+    (TwoSizes(256), "blocks=10", Layout(4096, 1, 10)),
+    (TwoSizes(100), "--slots 10", Layout(4096, 1, 10)),
+    (TwoSizes(256), "--slots 10 --start-block 1", Layout(4096, 1, 10)),
+    (TwoSizes(256), "--slots 10 --start-block 600", Layout(512, 600, 10)),
+    (Torn, "", Layout(512, 1, 255)),
+    (ShortRecords, "--slots 255", OTHER_DATA),
+    (ShortRecords, "start_block=1", OTHER_DATA),
+    (ShortRecords, "--start-block 1", Layout(512, 1, 255)),
+    (Damaged(&Used(4096, 1), IN_SLOT_199), "--slots 255", OTHER_DATA),
+    (Damaged(&Volume(None), HEARTBEAT_AREA + 100), "--slots 255", OTHER_DATA),
+    (Damaged(&Volume(Some(512)), HEARTBEAT_AREA + 100), "", Layout(512, 2184, 255)),
     (SlotsAndText, "--start-block 2048", Refusal(&["contains other data", "--block-bytes 4096"])),
     (SlotsAndText, "--start-block 2048 --block-bytes 512", Layout(512, 2048, 255)),
     (SlotsAndText, "--start-block 600", Refusal(&["at block 600 contains other data", "--block-bytes 4096"])),
@@ -130,6 +154,23 @@ const TABLE: &[(Disk, &str, Expected)] = &[
     (Text(1 << 20), "start_block=1", Refusal(&["at block 1 contains other data", "--start-block"])),
     (Text(1 << 20), "--start-block 256", Layout(512, 256, 255)),
 ];
+
+/// A disk, the number and the options of the first node, the options of the second node, and whether it joins.
+const PAIRS: &[(Disk, u8, &str, &str, bool)] = &[
+    (Enlarged(""), 1, "--block-bytes 4096", "", true),
+    (Volume(None), 1, "--block-bytes 4096", "", true),
+    (Torn, 1, "", "", true),
+    (TwoSizes(256), 1, "--block-bytes 4096 --slots 10", "--slots 10", true),
+    (TwoSizes(256), 1, "--block-bytes 4096 --slots 10", "", false),
+    (TwoSizes(100), 1, "--block-bytes 4096 --slots 10", "", false),
+    (DAMAGED_FILE, 1, LARGE_SLOTS, "", false),
+    (DAMAGED_FILE, 1, LARGE_SLOTS, LARGE_SLOTS, true),
+    // Slot 40 is beyond the end of 255 slots of 512 bytes.
+    (DAMAGED_FILE, 40, LARGE_SLOTS, "", false),
+    (DAMAGED_FILE, 40, LARGE_SLOTS, "--start-block 1", false),
+];
+const DAMAGED_FILE: Disk = Damaged(&Enlarged(""), IN_SLOT_199);
+const LARGE_SLOTS: &str = "--block-bytes 4096 --start-block 1";
 
 fn open(path: &Path) -> File {
     File::options().write(true).create(true).truncate(false).open(path).unwrap()
@@ -202,6 +243,21 @@ fn create(env: &TestEnv, disk: Disk) {
             create(env, Used(4096, 1));
             write_peer_slot(&open(&path), 256 * 4096, 4096);
         }
+        TwoSizes(start_block) => {
+            create(env, Used(4096, 1));
+            write_peer_slot(&open(&path), start_block * 512, 512);
+        }
+        Torn => create(env, Damaged(&Used(512, 1), 10 * 512)),
+        ShortRecords => {
+            create(env, Formatted(""));
+            for sector in 1..256 {
+                open(&path).write_all_at(b"a record", sector * 512).unwrap();
+            }
+        }
+        Damaged(disk, offset) => {
+            create(env, *disk);
+            open(&path).write_all_at(b"x", offset).unwrap();
+        }
         SlotsAndText => {
             create(env, Formatted("--block-bytes 4096"));
             open(&path).write_all_at(&vec![b'x'; 8 << 20], 2 * MIB).unwrap();
@@ -248,7 +304,9 @@ fn check_row(disk: Disk, options: Option<&str>, expected: Expected) {
             assert_eq!((used.block_bytes.into(), used.start_block, used.blocks), (size, start_block, blocks));
             env.ok("umount config");
 
-            let dump: Dump = env.json(&format!("dump disk --once --json --start-block {start_block}"));
+            let slots = if matches!(disk, TwoSizes(_)) { "--slots 10" } else { "" };
+            let dump: Dump =
+                env.json(&format!("dump disk --once --json --start-block {start_block} {slots}"));
             let written = dump.slots.iter().find(|slot| slot.slot as u64 == NODE);
             assert!(written.is_some_and(|slot| slot.good), "dump does not show the node");
             own_slot = ((start_block + NODE) * size) as usize..((start_block + NODE + 1) * size) as usize;
@@ -277,6 +335,58 @@ fn a_start_writes_only_to_its_slot_or_is_refused() {
     }
 
     assert!(failed.is_empty(), "failed rows:\n{}", failed.join("\n"));
+}
+
+/// The second node uses `mount --region` if `options` is `None`.
+fn check_pair(disk: Disk, first_num: u8, first_options: &str, options: Option<&str>, joins: bool) {
+    let env = TestEnv::new();
+    create(&env, disk);
+    env.create_dirs(&["a"]);
+    let nodes = format!("a:{first_num}={},n:{NODE}={}", super::unused_address(), super::unused_address());
+    env.ok(&format!("mount a --fast-clock=clock --nodes {nodes} --local a"));
+    env.ok(&format!("region start R disk {first_options}"));
+
+    let mount = format!("mount config --fast-clock=clock --nodes {nodes} --local n");
+    let command = match options {
+        Some(options) => prepare_region_start(&env, &mount, options) + " --mount config",
+        None => format!("{mount} --region R=disk"),
+    };
+
+    if joins {
+        env.ok(&command);
+        env.ok("wait up a R --mount config");
+        env.ok("wait up n R --mount a");
+    } else {
+        env.expect_error(&command, 1, LARGE_SLOTS);
+    }
+    env.ok("umount a");
+}
+
+#[test]
+fn two_nodes_on_a_disk_see_each_other_or_the_second_is_refused() {
+    if !can_mount() {
+        return;
+    }
+
+    for &(disk, first_num, first_options, options, joins) in PAIRS {
+        println!("{disk:?}: node {first_num} with `{first_options}`, then `{options}`");
+        check_pair(disk, first_num, first_options, Some(options), joins);
+        if options.is_empty() {
+            check_pair(disk, first_num, first_options, None, joins);
+        }
+    }
+}
+
+/// Unlike `region start`, this command has no option to overwrite the damage.
+#[test]
+fn mount_starts_on_a_damaged_disk_without_peers() {
+    if !can_mount() {
+        return;
+    }
+
+    check_row(Damaged(&Formatted(""), 512), None, Layout(512, 1, 255));
+    check_row(Damaged(&Used(4096, 1), IN_SLOT_199), None, Layout(512, 1, 255));
+    check_row(Damaged(&Volume(None), HEARTBEAT_AREA + 100), None, Layout(512, 2184, 255));
 }
 
 /// Earlier releases accept only an empty leading block.

@@ -2,6 +2,7 @@
 //!
 //! Every command that starts a heartbeat gets its layout from [`SlotHints::choose`].
 
+use std::io;
 use std::ops::Range;
 use std::path::Path;
 
@@ -13,7 +14,7 @@ use uo2cb_sys::error::CommandError;
 use super::format::START_BLOCK;
 use super::partitions;
 pub use super::partitions::has_partitions;
-use super::slot_size::{self, MAX_SLOTS, SlotCounts, is_zeroed};
+use super::slot_size::{self, MAX_SLOTS, SLOT_SIZES, SlotCounts, is_zeroed};
 
 /// Opens a block device or file read-only. Reads bypass the page cache where possible, because other hosts
 /// write to the disk.
@@ -26,6 +27,8 @@ pub fn open(path: &Path) -> Result<DirectFile, CommandError> {
 
 /// The error for a whole disk where a partition is expected.
 pub const PARTITIONED_DISK_ERROR: &str = "disk has a partition table; specify one of its partitions";
+
+const OVERWRITE_REMEDY: &str = "pass --start-block to overwrite it";
 
 /// Why a disk has no usable layout.
 #[derive(Debug, thiserror::Error)]
@@ -101,6 +104,21 @@ impl SlotArea {
         Ok(written.map(|(num, slot)| (num, Block::decode(slot))).collect())
     }
 
+    /// Fails if the slots contain data but no heartbeat. [`SlotHints::choose`] accepts that in a disk's own slots, so
+    /// that a command without `--start-block` can start on a damaged disk.
+    pub fn check(&self, device: &DirectFile, path: &Path) -> Result<(), CommandError> {
+        let written = self.read_written_slots(device, path)?;
+        // A node writes its number and its dead time in every heartbeat, so a torn write does not change them.
+        let is_torn = |(num, found): &(usize, DecodedBlock)| {
+            usize::from(found.block.node) == *num && found.block.dead_ms != 0
+        };
+
+        if written.iter().any(|(_, found)| found.good) || written.iter().all(is_torn) {
+            return Ok(());
+        }
+        Err(CommandError::at(path, self.other_data_error(OVERWRITE_REMEDY)))
+    }
+
     fn byte_range(&self) -> Range<u64> {
         let size = u64::from(self.block_bytes);
         let start = self.start_block.saturating_mul(size);
@@ -171,7 +189,7 @@ impl SlotArea {
     /// device, so they must be the disk's own slots, or else contain no other data.
     fn check_contents(&self, device: &DirectFile) -> Result<(), LayoutError> {
         let Self { start_block, block_bytes, .. } = *self;
-        let mut remedy = "pass --start-block to overwrite it".to_owned();
+        let mut remedy = OVERWRITE_REMEDY.to_owned();
         if let Ok(own) = SlotHints::default().find(device) {
             if own.start_block == start_block && own.block_bytes == block_bytes {
                 return Ok(());
@@ -191,13 +209,40 @@ impl SlotArea {
     }
 
     fn check_no_other_data(&self, device: &DirectFile, remedy: &str) -> Result<(), LayoutError> {
-        let Self { start_block, block_bytes, blocks, .. } = *self;
+        let Self { block_bytes, blocks, .. } = *self;
         let bytes = slot_size::read(device, self.byte_range().start, block_bytes * blocks).or_else(refuse)?;
         let written = SlotCounts::in_slots(&bytes, block_bytes);
         if written.other > 0 || (written.all > 0 && written.good == 0) {
-            return refuse(format!(
-                "the slot area starting at block {start_block} contains other data; {remedy}"
-            ));
+            return refuse(self.other_data_error(remedy));
+        }
+        Ok(())
+    }
+
+    fn other_data_error(&self, remedy: &str) -> String {
+        format!("the slot area starting at block {} contains other data; {remedy}", self.start_block)
+    }
+
+    /// Checks that no peer uses the disk's own slots with another size, in which case the nodes would not see each
+    /// other. The detection falls back to the sector size on a damaged disk and on a block device.
+    fn check_size_of_peers(&self, device: &DirectFile) -> Result<(), LayoutError> {
+        let volume = heartbeat_area(|offset, into| read_any(device, offset, into)).ok();
+        let own_start = |size| volume.as_ref().map_or(START_BLOCK, |area| area.slots(size).0);
+        let heartbeats = |size| slot_size::heartbeats(device, own_start(size), size);
+        if self.start_block != own_start(self.block_bytes) || !heartbeats(self.block_bytes).is_empty() {
+            return Ok(());
+        }
+
+        for size in SLOT_SIZES.into_iter().filter(|size| *size != self.block_bytes) {
+            // A node that has left the region has the generation 0.
+            if let Some(peer) = heartbeats(size).iter().find(|block| block.generation != 0) {
+                return refuse(format!(
+                    "node {} uses slots of {size} bytes, not {}; run `uo2cb region start` with --block-bytes {size} \
+                     --start-block {} on the file or device that it uses",
+                    peer.node,
+                    self.block_bytes,
+                    own_start(size)
+                ));
+            }
         }
         Ok(())
     }
@@ -243,6 +288,9 @@ impl SlotHints {
                 ));
             }
         }
+        if hints.block_bytes.is_none() {
+            area.check_size_of_peers(device)?;
+        }
         // An offset that no device can have is a usage error, which `read_written_slots` reports.
         if i64::try_from(area.byte_range().start).is_ok() {
             area.check_fits(device)?;
@@ -279,17 +327,26 @@ impl SlotHints {
                 Ok(SlotArea { start_block, block_bytes, blocks, volume: Some(area) })
             }
             Err(AreaError::NotOcfs2) => {
-                let detect =
-                    |slots| slot_size::of_formatted_disk(device, self.block_bytes, slots).or_else(refuse);
-                let block_bytes = match (detect(MAX_SLOTS)?, self.blocks) {
-                    // Other data may follow a region that has fewer slots.
-                    (None, Some(slots)) => detect(slots)?,
-                    (detected, _) => detected,
-                };
+                let block_bytes = self.formatted_slot_size(device).or_else(refuse)?;
                 Ok(slots_until(info.bytes, START_BLOCK, block_bytes.ok_or(LayoutError::UnknownDisk)?))
             }
             Err(error) => refuse(error),
         }
+    }
+
+    /// The slot size of a disk that `uo2cb format` has created, or `None` for any other disk.
+    fn formatted_slot_size(&self, device: &DirectFile) -> io::Result<Option<u32>> {
+        let of_all_slots = slot_size::of_formatted_disk(device, self.block_bytes, MAX_SLOTS)?;
+        let Some(slots) = self.blocks else { return Ok(of_all_slots) };
+
+        // Another region or other data may follow a region that has fewer slots.
+        let of_given_slots = slot_size::of_formatted_disk(device, self.block_bytes, slots)?;
+        let is_first_region = self.start_block.is_none_or(|start_block| start_block == START_BLOCK);
+        let has_heartbeat = |size| !slot_size::heartbeats(device, START_BLOCK, size).is_empty();
+        if is_first_region && of_given_slots.is_some_and(has_heartbeat) {
+            return Ok(of_given_slots);
+        }
+        Ok(of_all_slots.or(of_given_slots))
     }
 
     /// The slots from `start_block` on. `own` is the result of `find_own_slots`.

@@ -10,7 +10,7 @@ use uo2cb_core::heartbeat::disk::Block;
 use uo2cb_core::ocfs2::Area;
 
 pub(super) const MAX_SLOTS: u32 = 255;
-const SLOT_SIZES: [u32; 4] = [512, 1024, 2048, 4096];
+pub(super) const SLOT_SIZES: [u32; 4] = [512, 1024, 2048, 4096];
 
 /// The text at the start of a file whose slot size is not the default. This is a stored format.
 pub(super) fn record(block_bytes: u32) -> Vec<u8> {
@@ -72,18 +72,27 @@ pub(super) fn of_volume(device: &DirectFile, area: &Area) -> Option<u32> {
     best_slot_size(&SLOT_SIZES, |_| &bytes)
 }
 
-/// Detects the slot size of a region that nodes have already used with this `start_block`. Each of those nodes
-/// has written its number to the slot with that number.
+/// Detects the slot size of a region that nodes have already used with this `start_block`.
 pub(super) fn of_region_at(device: &DirectFile, start_block: u64) -> Option<u32> {
-    SLOT_SIZES.into_iter().find(|size| {
-        let offset = start_block.saturating_mul((*size).into());
-        let bytes = read(device, offset, MAX_SLOTS * size).unwrap_or_default();
-        let mut slots = bytes.chunks_exact(*size as usize).enumerate();
-        slots.any(|(num, slot)| {
-            let found = Block::decode(slot);
-            found.good && usize::from(found.block.node) == num && !is_zeroed(slot)
-        })
-    })
+    SLOT_SIZES.into_iter().find(|size| !heartbeats(device, start_block, *size).is_empty())
+}
+
+/// The valid heartbeats of the region with this start block and slot size. Each of its nodes has written its number
+/// to the slot with that number.
+pub(super) fn heartbeats(device: &DirectFile, start_block: u64, size: u32) -> Vec<Block> {
+    let bytes = read(device, start_block.saturating_mul(size.into()), MAX_SLOTS * size).unwrap_or_default();
+
+    let mut blocks = Vec::new();
+    for (num, slot) in bytes.chunks_exact(size as usize).enumerate() {
+        if is_zeroed(slot) {
+            continue;
+        }
+        let found = Block::decode(slot);
+        if found.good && usize::from(found.block.node) == num {
+            blocks.push(found.block);
+        }
+    }
+    blocks
 }
 
 /// Whether a byte range has a heartbeat of another size than `size`.
