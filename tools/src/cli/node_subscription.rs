@@ -25,6 +25,8 @@ pub(crate) enum Observation {
     Silent(String),
     /// The node is running, but has ended the subscription for this reason. Events may have been missed.
     Interrupted(String),
+    /// Like `Interrupted`, but the node was reset. It has forgotten which peers are up.
+    Reset(String),
     /// The node is shutting down, for this reason.
     Stopping(String),
 }
@@ -67,10 +69,11 @@ impl Watcher {
 
         if let Some(why) = line.ended.clone() {
             self.state = State::Disconnected;
-            return Ok(if keeps_running(&line) {
-                Observation::Interrupted(why)
-            } else {
-                Observation::Stopping(why)
+            return Ok(match line.what.as_deref() {
+                Some("reset") => Observation::Reset(why),
+                Some("expelled") => Observation::Interrupted(why),
+                None if is_legacy_eviction(&why) => Observation::Interrupted(why),
+                _ => Observation::Stopping(why),
             });
         }
         if line.status.is_some() {
@@ -112,14 +115,6 @@ impl Watcher {
                 }
             }
         }
-    }
-}
-
-/// Whether the node keeps running after `last`, the final line of a stream.
-fn keeps_running(last: &Line) -> bool {
-    match &last.what {
-        Some(what) => what == "expelled" || what == "reset",
-        None => last.ended.as_deref().is_some_and(is_legacy_eviction),
     }
 }
 

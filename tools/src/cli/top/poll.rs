@@ -127,7 +127,7 @@ fn watch(client: Client, report: &dyn Fn(Update)) -> Result<(), Failure> {
                 next_poll = Instant::now() + POLL_INTERVAL;
                 report(Update::Unresponsive(why));
             }
-            Observation::Interrupted(_) => {}
+            Observation::Interrupted(_) | Observation::Reset(_) => {}
             Observation::Stopping(_) => return Ok(()),
         }
     }

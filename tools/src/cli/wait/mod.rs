@@ -31,7 +31,7 @@ const DEATH_MARGIN: Duration = Duration::from_secs(15);
 ///
 /// Returns immediately if the condition is already true. If the node has not been mounted yet, the command
 /// also waits for it to start. The wait continues while the node is paused, and after a reset unless it is
-/// for an event. Run `uo2cb help wait CONDITION` for the arguments of a condition.
+/// for `down` or an event. Run `uo2cb help wait CONDITION` for the arguments of a condition.
 ///
 /// The exit status is 0 if the condition is true, 1 on a timeout or if the node exits, and 2 on a usage
 /// error. On a timeout, the command prints the current state.
@@ -200,6 +200,7 @@ impl Wait {
         let mut next_poll = Instant::now();
         let mut options = self.options.clone();
         let mut has_seen_region = false;
+        let awaits_down = matches!(self.condition, Condition::Down(_));
 
         loop {
             watcher.client.set_deadline(Instant::now() + options.remaining(waiter));
@@ -210,10 +211,17 @@ impl Wait {
                         next_poll = self.schedule_poll(&current, &options, waiter, on_progress)?;
                         continue;
                     }
-                    Observation::Interrupted(why) if matches!(self.condition, Condition::Event { .. }) => {
+                    Observation::Interrupted(why) | Observation::Reset(why)
+                        if matches!(self.condition, Condition::Event { .. }) =>
+                    {
                         return Err(CommandError::new(format!("events were missed ({why})")));
                     }
-                    Observation::Interrupted(_) => continue,
+                    Observation::Reset(why) if awaits_down => {
+                        return Err(CommandError::new(format!(
+                            "{why}, so it no longer knows which nodes are up"
+                        )));
+                    }
+                    Observation::Interrupted(_) | Observation::Reset(_) => continue,
                     Observation::Stopping(why) => {
                         return Err(CommandError::new(format!("the node exited during the wait: {why}")));
                     }
@@ -237,6 +245,13 @@ impl Wait {
             }
             if self.condition.awaits_death() {
                 options.extend_default_for_death(&status);
+            }
+
+            // A node that stops or is reset drops its consumers, including this command, and marks all peers as down.
+            // It ends the stream only after its final heartbeat.
+            if awaits_down && status.consumers == 0 {
+                next_poll = self.schedule_poll("the node is stopping", &options, waiter, on_progress)?;
+                continue;
             }
 
             // A region may have the name of a node, and may be created or removed during the wait.
