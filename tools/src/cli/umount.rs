@@ -85,19 +85,24 @@ fn remove_stale_mount(dir: &Path) -> Result<bool, CommandError> {
 /// Removes all mounts of the killed node that had a tree on `dir`. Returns whether there was such a node.
 ///
 /// A script may unmount each tree separately, so this also succeeds once for each tree that an earlier call has
-/// removed.
+/// removed. A concurrent call may remove any of the trees at any time.
 fn remove_mounts_of_killed_node(dir: &Path) -> Result<bool, CommandError> {
     let tree = Tree::at(dir)?;
-    if tree.is_some_and(|tree| !tree.is_dead(dir)) {
+    if tree.is_some_and(|tree| !tree.is_dead(dir)) && is_tree(dir) {
         return Ok(false);
     }
 
     let siblings = take_stale_siblings(dir, tree);
-    let was_mounted = remove_stale_mount(dir)?;
-    for sibling in siblings.iter().flatten() {
-        remove_stale_mount(sibling)?;
+    let mut points = vec![dir];
+    points.extend(siblings.iter().flatten().map(PathBuf::as_path));
+    for point in points {
+        if let Err(error) = remove_stale_mount(point) {
+            if is_tree(point) {
+                return Err(error);
+            }
+        }
     }
-    Ok(was_mounted || siblings.is_some())
+    Ok(tree.is_some() || siblings.is_some())
 }
 
 fn stop_one(dir: &Path) -> Result<(), CommandError> {

@@ -15,6 +15,7 @@ use uo2cb_protocol::make;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::mountinfo::{Device, Id, Mount, Mounts};
 
+use super::killed_nodes::remove_marker;
 use super::socket_file::record_path;
 use crate::error::view_name;
 use crate::version::commit;
@@ -62,8 +63,12 @@ impl NodeInfo {
         })
     }
 
-    /// Writes the mount record next to `socket`.
+    /// Writes the mount record next to `socket`. It replaces the markers of killed nodes at the same mount points.
     pub(crate) fn write(&self, socket: &Path) -> io::Result<()> {
+        for tree in &self.trees {
+            remove_marker(socket.parent().unwrap_or(socket), &tree.point);
+        }
+
         let tree = |tree: &MountedTree| TreeRecord {
             device: tree.device.to_string(),
             point: tree.point.as_os_str().as_bytes().to_owned(),
@@ -141,17 +146,6 @@ pub(super) fn read(socket: &Path) -> Option<Vec<(PathBuf, Device)>> {
     let record: MountRecord = serde_json::from_slice(&text).unwrap_or_default();
     let tree = |tree: TreeRecord| Some((OsString::from_vec(tree.point).into(), tree.device.parse().ok()?));
     Some(record.mounts.into_iter().filter_map(tree).collect())
-}
-
-/// Removes the tree `device` from the mount record next to `socket`, and the record with its last tree.
-pub(super) fn forget_tree(socket: &Path, device: Device) -> io::Result<()> {
-    let mut record: MountRecord = serde_json::from_slice(&read_record_bytes(socket)?)?;
-    record.mounts.retain(|tree| tree.device != device.to_string());
-    if record.mounts.is_empty() {
-        super::socket_file::remove_record(socket);
-        return Ok(());
-    }
-    record.write(socket)
 }
 
 /// Like [`read`], but takes the mounts from `reply`. Used for a node that has no mount record.

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::FastClock;
 
-use super::killed_nodes::has_stale_siblings;
+use super::killed_nodes::{has_stale_siblings, remove_old_markers};
 use super::socket_file::{StaleSocket, files_with_extension, remove_record};
 use crate::error::with_context;
 
@@ -169,6 +169,7 @@ fn remove_stale_files(dir: &Path) {
             remove_record(&socket);
         }
     }
+    remove_old_markers(dir);
 }
 
 /// Finds the mount records in `dir` whose socket no longer exists. Returns the paths of those sockets.
