@@ -7,7 +7,7 @@ use serde::Deserialize;
 use uo2cb_node::control::{Client, Failure, choose};
 use uo2cb_protocol::{About, Time, View};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::escape::{escape_path, quote_path};
 use uo2cb_sys::escaped_names::find_by_name;
 
 #[derive(Clone, Debug)]
@@ -57,10 +57,9 @@ impl BridgedNode {
         let cluster = self.cluster()?;
         let dir = cluster.join("heartbeat").join(region);
         if !dir.is_dir() {
-            let dir = escape_path(&dir);
-            let quote = if dir.contains(char::is_whitespace) { "'" } else { "" };
             return Err(CommandError::new(format!(
-                "no such region; create it with mkdir {quote}{dir}{quote}"
+                "no such region; create it with mkdir {}",
+                quote_path(&dir)
             )));
         }
 

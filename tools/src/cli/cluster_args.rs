@@ -22,6 +22,7 @@ use uo2cb_node::device::slot_layout::{self, SlotArea, SlotHints};
 use uo2cb_sandbox::{ClusterFiles, o2cb_defaults};
 use uo2cb_sys::atomic_file::check_contents_not_input;
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::escape::quote_path;
 use uo2cb_sys::fast_clock::{FastClock, Waiter};
 
 use super::start_region::explain_refusal;
@@ -147,7 +148,8 @@ impl ClusterArgs {
         for NewRegion { name, device } in &self.regions {
             if device.is_none() && is_heartbeat_disk(Path::new(name)) {
                 warn(&format!(
-                    "warning: region {name} has no device; to use the file {name}, write --region R={name}"
+                    "warning: region {name} has no device; to use the file {name}, write --region R={}",
+                    quote_path(Path::new(name))
                 ));
             }
         }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, ValueHint};
 use uo2cb_process::print_text;
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::escape::quote_path;
 use uo2cb_timeline::Subject;
 
 /// Create an HTML timeline from the logs of one or more nodes
@@ -38,7 +38,7 @@ pub(crate) struct Timeline {
 impl Timeline {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         if let Some(lab) = self.logs.iter().find(|path| path.join("lab.log").exists()) {
-            let logs = escape_path(&lab.join("*.log"));
+            let logs = format!("{}*.log", quote_path(&lab.join("")));
             return Err(CommandError::at(lab, format!("Is a directory; pass the lab's logs: {logs}")));
         }
 

@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::json;
 
 use crate::common::labs::Labs;
-use crate::common::{User, send_request};
+use crate::common::{User, expect_error, expect_exit, ok, send_request};
 
 #[test]
 fn a_missing_lab_or_unusable_path_is_reported_in_one_line() {
@@ -13,6 +13,22 @@ fn a_missing_lab_or_unusable_path_is_reported_in_one_line() {
     labs.fails("lab status", "lab: no lab found; start one with `uo2cb lab up`");
     labs.fails("lab --dir . up", "directory is not empty");
     labs.fails("lab up --disk none", "none: no such file; create it with: uo2cb format none");
+}
+
+#[test]
+fn recommended_commands_quote_their_paths() {
+    let Some(labs) = Labs::of(User::Current) else { return };
+    let name = "my $lab";
+    expect_error(labs.command("lab up --disk").arg(name), 1, "uo2cb format 'my $lab'");
+    expect_error(labs.command("lab up").arg(name), 2, "uo2cb lab --dir 'my $lab' up");
+
+    ok(labs.command("lab up --nodes 1 --mode user --die-with-parent --dir").arg(name));
+    expect_error(labs.command("timeline -o -").arg(name), 1, "'my $lab/'*.log");
+    let (_, error) = expect_exit(labs.command("lab up --dir").arg(name), 1);
+
+    let (_, advice) = error.split_once("with: ").unwrap();
+    ok(labs.shell(advice).env("PATH", labs.search_path()));
+    assert!(!labs.path(name).exists());
 }
 
 #[test]

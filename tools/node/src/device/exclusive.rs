@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::escape::{escape_path, quote_path};
 use uo2cb_sys::mountinfo::{Device, Mounts};
 
 use super::in_use::{DiskWriter, identity, lock};
@@ -73,7 +73,8 @@ fn host_usage(disk: &Path) -> Option<String> {
         let number = read_attribute(&block, "dev").parse::<Device>().ok()?;
         if let Some(mount) = mounts.iter().find(|mount| mount.device == number) {
             let point = escape_path(&mount.point);
-            return Some(format!("{} is mounted on {point}; run `umount {point}` first", name(&block)));
+            let quoted = quote_path(&mount.point);
+            return Some(format!("{} is mounted on {point}; run `umount {quoted}` first", name(&block)));
         }
         if let Some(holder) = dir_entries(&block.join("holders")).first() {
             return Some(format!("{} is in use by {}", name(&block), name(holder)));

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum, ValueHint};
 use uo2cb::LogFormat;
-use uo2cb::control::escape_path;
 use uo2cb::core::Release;
 use uo2cb::setup::Settings;
 use uo2cb_lab::{LabConfig, NetworkMode, Supervisor, teardown, volume};
 use uo2cb_process::{daemonize, exit_on_panic, plural};
 use uo2cb_sandbox::fallback::{Fallback, Selection};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::escape::quote_path;
 
 use crate::cli::common_args::{self, OwnerOptions};
 use crate::cli::mount::{self, LogFormatArg};
@@ -174,7 +174,11 @@ impl Up {
     fn check_options(&self) -> Result<(), CommandError> {
         if let Some(arg) = &self.misplaced {
             let is_number = arg.parse::<u8>().is_ok();
-            let suggestion = if is_number { format!("up --nodes {arg}") } else { format!("--dir {arg} up") };
+            let suggestion = if is_number {
+                format!("up --nodes {arg}")
+            } else {
+                format!("--dir {} up", quote_path(Path::new(arg)))
+            };
             return Err(CommandError::usage(format!(
                 "unexpected argument '{arg}'; did you mean `uo2cb lab {suggestion}`?"
             )));
@@ -196,7 +200,7 @@ impl Up {
     fn check_disks(&self, dir: &Path) -> Result<(), CommandError> {
         if let Some(disk) = self.disk.iter().find(|disk| !disk.exists()) {
             let separator = if disk.as_os_str().as_encoded_bytes().starts_with(b"-") { "-- " } else { "" };
-            let why = format!("no such file; create it with: uo2cb format {separator}{}", escape_path(disk));
+            let why = format!("no such file; create it with: uo2cb format {separator}{}", quote_path(disk));
             return Err(CommandError::at(disk, why));
         }
 

@@ -13,7 +13,7 @@ use uo2cb_process::daemonize::runnable_exe;
 use uo2cb_protocol::error_record::{self, ErrorRecord};
 use uo2cb_protocol::{ErrorCode, Lab, LabNode};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::escape::{escape_path, quote_path};
 
 use crate::rpc::{LabAnswer, LabRequest, LabSnapshot, to_json, unknown_node_message};
 use crate::state_dir::LabDir;
@@ -27,10 +27,11 @@ const ERROR_PREFIX: &str = "uo2cb: ";
 /// node has reached the requested state.
 pub fn send_request(lab_dir: &LabDir, request: LabRequest) -> Result<LabAnswer, CommandError> {
     let dir = escape_path(lab_dir.path());
+    let quoted = quote_path(lab_dir.path());
     let Some(mut supervisor) = lab_dir.connect_supervisor() else {
         let reason = stop_reason_suffix(lab_dir);
         let why = format!(
-            "the lab supervisor has exited and all nodes are down{reason}; clean up with: uo2cb lab down --dir {dir}"
+            "the lab supervisor has exited and all nodes are down{reason}; clean up with: uo2cb lab down --dir {quoted}"
         );
         return Err(CommandError::at(lab_dir.path(), why));
     };
@@ -61,7 +62,7 @@ pub fn send_request(lab_dir: &LabDir, request: LabRequest) -> Result<LabAnswer, 
         }
         Err(Failure::Silent { pid, .. }) => CommandError::new(format!(
             "{dir}: the lab supervisor (pid {}) is not responding, and will carry out the request if it \
-             recovers; stop the lab with: uo2cb lab down --dir {dir}",
+             recovers; stop the lab with: uo2cb lab down --dir {quoted}",
             pid.unwrap_or_default()
         )),
         Err(other) => other.into(),

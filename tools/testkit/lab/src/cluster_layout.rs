@@ -12,7 +12,7 @@ use uo2cb_node::setup::{Cluster, Member, NAME as CLUSTER, Settings};
 use uo2cb_process::daemonize;
 use uo2cb_protocol::{Lab, LabRegion, make};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::escape::{escape_path, shell_quote};
+use uo2cb_sys::escape::{escape_path, quote_path, shell_quote};
 
 use crate::config::{LabConfig, NetworkMode};
 use crate::disks::ReservedDisks;
@@ -73,7 +73,7 @@ impl LabConfig {
             (Some(user_disk), None) if self.mount => {
                 let why = format!(
                     "no OCFS2 volume found; omit --disk, or create a volume with: mkfs.ocfs2 {}",
-                    escape_path(&user_disk.disk.path)
+                    quote_path(&user_disk.disk.path)
                 );
                 return Err(CommandError::at(&user_disk.disk.path, why));
             }

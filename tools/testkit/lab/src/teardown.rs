@@ -11,7 +11,7 @@ use uo2cb_node::mountpoint;
 use uo2cb_sandbox::fallback::PrivateDir;
 use uo2cb_sys::dir_tree;
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::escape::quote_path;
 
 use crate::rpc::{LabRequest, to_json};
 use crate::state_dir::{DESCRIPTION_FILE, FileNames, LabDir, is_temp_description};
@@ -126,7 +126,7 @@ pub(crate) fn take_over(lab_dir: &LabDir) -> Result<File, CommandError> {
         let is_starting = || supervisors().iter().any(|(_, dir)| dir == lab_dir.path());
         if lab_dir.connect_supervisor().is_some() || timed_out && is_starting() {
             let why = "a lab is already running in this directory; stop it with: uo2cb lab down --dir";
-            return Err(CommandError::at(lab_dir.path(), format!("{why} {}", escape_path(lab_dir.path()))));
+            return Err(CommandError::at(lab_dir.path(), format!("{why} {}", quote_path(lab_dir.path()))));
         }
         if timed_out {
             return kill(lab_dir);
