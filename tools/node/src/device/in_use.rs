@@ -56,7 +56,8 @@ impl Slots<'_> {
     /// counts as different if its addresses differ from `nodes`.
     ///
     /// `pid` is the process ID of the node that is starting. If that process already has the device open, the
-    /// slots are not checked. The node itself detects overlaps between its own regions.
+    /// slots are checked only if another process owns slot `own`. The node itself detects overlaps between its
+    /// own regions.
     ///
     /// The check is slow only if slot `own` was not released cleanly, as after a crash.
     ///
@@ -85,13 +86,20 @@ impl Slots<'_> {
         if occupied.is_empty() {
             return Ok(file);
         }
-        let all = others();
-        if all.iter().any(|process| process.pid == pid) {
-            return Ok(file);
-        }
 
         let own_slot = occupied.iter().find(|(slot, _)| *slot == usize::from(own));
         let last_generation = own_slot.map(|(_, found)| found.block.generation);
+        let is_owner = |process: &DiskWriter| {
+            last_generation.is_some_and(|generation| generation_lock::is_held_by(process.pid, generation))
+        };
+
+        let mut all = others();
+        let has_device_open = all.iter().any(|process| process.pid == pid);
+        all.retain(|process| process.pid != pid);
+        if has_device_open && !all.iter().any(is_owner) {
+            return Ok(file);
+        }
+
         if let Some(alive) = self.find_live_node(occupied, |slot| slot == usize::from(own))? {
             return reject(format!(
                 "this node's slot is in use by another {alive}; use a different node number or device"
@@ -115,9 +123,6 @@ impl Slots<'_> {
             return Ok(file);
         }
 
-        let is_owner = |process: &DiskWriter| {
-            last_generation.is_some_and(|generation| generation_lock::is_held_by(process.pid, generation))
-        };
         let has_owner = silent.iter().any(is_owner);
         let silent = silent.iter().map(DiskWriter::to_string).collect::<Vec<_>>().join(", ");
         if has_owner {
@@ -134,12 +139,29 @@ impl Slots<'_> {
         Ok(file)
     }
 
-    /// Fails if any node is heartbeating in these slots.
+    /// Fails if any node is heartbeating in these slots, or is paused while it uses one.
     pub fn check_all(self) -> Result<(), CommandError> {
-        let Some(alive) = self.find_live_node(self.occupied_slots()?, |_| true)? else { return Ok(()) };
-        let reason =
-            format!("device is in use by heartbeating {alive}; stop that node or use a different device");
-        Err(CommandError::at(self.path, reason))
+        let reject = |reason: String| {
+            Err(CommandError::at(self.path, format!("{reason}; stop that node or use a different device")))
+        };
+        if let Some(alive) = self.find_live_node(self.occupied_slots()?, |_| true)? {
+            return reject(format!("device is in use by heartbeating {alive}"));
+        }
+
+        let occupied = self.occupied_slots()?;
+        if occupied.is_empty() {
+            return Ok(());
+        }
+        for process in DiskWriter::find_all(self.path) {
+            for (slot, found) in &occupied {
+                if generation_lock::is_held_by(process.pid, found.block.generation) {
+                    return reject(format!(
+                        "slot {slot} belongs to a node that is paused or hung (opened by {process})"
+                    ));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Returns the slots that have not been released, each with its number. The node of such a slot is either
