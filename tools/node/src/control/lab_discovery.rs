@@ -3,13 +3,17 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use std::{env, fs};
 
 use uo2cb_sys::escape::quote_path;
 
 use super::client::Client;
 use super::runtime_dir::{LAB, sockets_in};
-use crate::mountpoint::canonical;
+use crate::mountpoint::{canonical, run_with_timeout};
+
+/// How long to wait for a lab's directory, which may be on a file system that hangs.
+const DIR_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns the PID and lab directory of each lab supervisor that is visible in /proc.
 ///
@@ -66,8 +70,14 @@ pub fn running_labs() -> Vec<PathBuf> {
     let default = default_lab();
     let mut labs: Vec<_> = default.clone().into_iter().collect();
     labs.extend(others.filter(|dir| Some(dir) != default.as_ref()));
-    labs.retain(|dir| sockets_in(&dir.join(LAB)).iter().any(|socket| Client::connect(socket).is_ok()));
+    labs.retain(|dir| has_running_node(dir));
     labs
+}
+
+fn has_running_node(lab: &Path) -> bool {
+    let dir = lab.join(LAB);
+    let sockets = run_with_timeout(DIR_TIMEOUT, move || sockets_in(&dir)).unwrap_or_default();
+    sockets.iter().any(|socket| Client::connect(socket).is_ok())
 }
 
 fn has_runtime_dir(pid: u32, wanted: &OsStr) -> bool {

@@ -8,10 +8,11 @@ use std::ffi::OsStr;
 use std::fmt;
 use std::fs::{self, File};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use rustix::fs::{AtFlags, CWD, FileType, StatxFlags, makedev, statx};
 use uo2cb_blockio::DirectFile;
 use uo2cb_core::heartbeat::disk::{DecodedBlock, PERIOD};
 use uo2cb_core::{escape_bytes, unescape_bytes};
@@ -207,9 +208,10 @@ impl Slots<'_> {
             };
             let ours = byte_range(self.area.start_block, self.area.block_bytes, self.area.blocks);
             let theirs = byte_range(disk.start_block, disk.block_bytes, disk.blocks);
-            let path = disk.path.as_deref().map(unescape_bytes);
-            let same =
-                path.is_some_and(|path| identity(OsStr::from_bytes(&path).as_ref()) == identity(self.path));
+            let Some(path) = disk.path.as_deref().map(unescape_bytes) else { return false };
+            let path = PathBuf::from(OsStr::from_bytes(&path));
+            // Do not look up the node's other disks, because their file system may hang.
+            let same = process.paths.contains(&path) && identity(&path) == identity(self.path);
             same && ours.0 < theirs.1 && theirs.0 < ours.1
         };
         if !status.regions.iter().filter_map(|region| region.disk.as_deref()).any(overlaps) {
@@ -239,6 +241,8 @@ pub(super) fn lock(file: &File, byte: u64) -> bool {
 /// A process on this host that has a disk open for writing.
 pub struct DiskWriter {
     pid: u32,
+    /// The paths under which the process has the disk open.
+    paths: Vec<PathBuf>,
     /// The state directory of the lab that the process belongs to.
     lab: Option<PathBuf>,
 }
@@ -250,17 +254,23 @@ impl DiskWriter {
         let Some(disk) = identity(disk) else { return Vec::new() };
         let pids = fs::read_dir("/proc").into_iter().flatten().flatten();
         let pids = pids.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
-        let writes = |pid: &u32| {
-            let files = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
-            // The mode of the /proc link shows the descriptor's access mode.
-            let mut files = files.map(|entry| entry.path());
-            files.any(|file| {
-                fs::symlink_metadata(&file).is_ok_and(|link| link.mode() & 0o200 != 0)
-                    && identity(&file) == Some(disk)
-            })
-        };
-        let others = pids.filter(|pid| *pid != std::process::id()).filter(writes);
-        let mut all: Vec<_> = others.map(|pid| Self { pid, lab: lab_of(pid) }).collect();
+
+        let mut all = Vec::new();
+        for pid in pids.filter(|pid| *pid != std::process::id()) {
+            let mut paths = Vec::new();
+            for entry in fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten() {
+                let link = entry.path();
+                // The mode of the /proc link shows the descriptor's access mode.
+                let is_writable = fs::symlink_metadata(&link).is_ok_and(|link| link.mode() & 0o200 != 0);
+                if is_writable && identity(&link) == Some(disk) {
+                    paths.push(fs::read_link(link).unwrap_or_default());
+                }
+            }
+            if !paths.is_empty() {
+                all.push(Self { pid, paths, lab: lab_of(pid) });
+            }
+        }
+
         all.sort_by_key(|process| process.lab.is_none());
         all
     }
@@ -293,13 +303,21 @@ impl fmt::Display for DiskWriter {
 /// Returns the state directory of the lab that `pid` belongs to. Lab processes have that directory as their
 /// standard input.
 fn lab_of(pid: u32) -> Option<PathBuf> {
+    // A lab locks its directory. Do not look into any other input, because its file system may hang.
+    if !fs::read_to_string(format!("/proc/{pid}/fdinfo/0")).ok()?.contains("FLOCK") {
+        return None;
+    }
+
     let dir = fs::read_link(format!("/proc/{pid}/fd/0")).ok()?;
     dir.join("lab.json").is_file().then_some(dir)
 }
 
 /// Identifies the file at `path` by its device number if it is a block device, and otherwise by its file
-/// system and inode.
+/// system and inode. Uses only cached attributes, so a descriptor in /proc may be on a file system that hangs.
 pub(super) fn identity(path: &Path) -> Option<(u64, u64)> {
-    let found = fs::metadata(path).ok()?;
-    Some(if found.file_type().is_block_device() { (found.rdev(), 0) } else { (found.dev(), found.ino()) })
+    let found = statx(CWD, path, AtFlags::STATX_DONT_SYNC, StatxFlags::TYPE | StatxFlags::INO).ok()?;
+    if FileType::from_raw_mode(found.stx_mode.into()) == FileType::BlockDevice {
+        return Some((makedev(found.stx_rdev_major, found.stx_rdev_minor), 0));
+    }
+    Some((makedev(found.stx_dev_major, found.stx_dev_minor), found.stx_ino))
 }

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::{CWD, FlockOperation, flock};
 use rustix::process::{Signal, geteuid};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -20,6 +20,7 @@ use uo2cb_protocol::Lab;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::process_handle::ProcessHandle;
 use uo2cb_sys::process_tree;
+use uo2cb_sys::statx::FileId;
 
 use crate::tmpfs_overmount;
 
@@ -230,15 +231,15 @@ impl LabDir {
     /// Kills all processes that hold the lock on the lab directory. They are recognized by having that
     /// directory as their standard input.
     pub(crate) fn kill_all(&self) {
-        let Ok(lab_dir) = fs::metadata(&self.0) else { return };
-        let is_lab_dir = |input: fs::Metadata| (input.dev(), input.ino()) == (lab_dir.dev(), lab_dir.ino());
+        let Ok(lab_dir) = FileId::at(CWD, &self.0) else { return };
         for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
             let pid =
                 entry.file_name().to_str().and_then(|name| name.parse().ok()).and_then(process_tree::to_pid);
             // Open the handle before checking standard input. In the opposite order, a new process could reuse
             // the pid after the check and be killed.
             let Some(Ok(Some(process))) = pid.map(ProcessHandle::open) else { continue };
-            if fs::metadata(entry.path().join("fd/0")).is_ok_and(is_lab_dir) {
+            // Unlike stat(2), this does not wait if the input is on a file system that hangs.
+            if FileId::at(CWD, entry.path().join("fd/0")).is_ok_and(|input| input.same_object(&lab_dir)) {
                 let _ = process.signal(Signal::KILL);
             }
         }
