@@ -229,6 +229,43 @@ fn requests_to_a_killed_node_give_advice_that_removes_all_its_mounts() {
 }
 
 #[test]
+fn each_tree_of_a_killed_node_can_be_unmounted() {
+    check_cells(
+        &["another node", "moved", "parallel", "restarted"],
+        "--sysfs job/s --debugfs job/g",
+        |cell, case| {
+            kill_and_wait(cell.pid, libc::SIGKILL);
+            let env = &cell.env;
+
+            match case {
+                "another node" => {
+                    env.ok("umount job/m");
+                    env.ok("mount config");
+                    env.ok("umount job/s job/g config");
+                }
+                "moved" => {
+                    fs::rename(env.path("job"), env.path("old")).unwrap();
+                    env.ok("umount old/m");
+                    env.ok("umount old/s old/g");
+                }
+                "parallel" => thread::scope(|scope| {
+                    for tree in ["m", "s", "g"] {
+                        scope.spawn(move || env.ok(&format!("umount job/{tree}")));
+                    }
+                }),
+                _ => {
+                    env.ok("umount job/m");
+                    env.ok("mount job/m --sysfs job/s");
+                    env.ok("umount job/m");
+                    env.fails("umount job/s", 1, "no uo2cb node of this user is mounted there");
+                }
+            }
+            assert!(env.mounts().is_empty(), "still mounted: {:?}", env.mounts());
+        },
+    );
+}
+
+#[test]
 fn requests_to_a_moved_node_leave_the_node_at_its_old_path_alone() {
     check_requests(|cell, command| {
         cell.move_away();
@@ -308,6 +345,32 @@ fn followers_outlast_a_reset_unless_it_removes_their_subject() {
             cell.expect_follower_to_fail(child, "the node was reset");
         }
         assert!(!cell.env.read("output").contains("exited"), "{}", cell.env.read("output"));
+    });
+}
+
+#[test]
+fn wait_down_does_not_take_a_reset_for_a_death() {
+    check_cells(
+        &["wait down n2", "wait down n2 R", "wait down all", "wait event down"],
+        "--mode user",
+        |cell, command| {
+            cell.link_n2();
+            let child = cell.follow(command);
+
+            cell.env.ok("reset");
+
+            cell.expect_follower_to_fail(child, "the node was reset");
+        },
+    );
+
+    // On a slow disk, the command polls the status while the node writes its final heartbeat.
+    check_cells(&["reset", "umount"], "--disk-fault delay=300ms", |cell, command| {
+        cell.env.ok("region start R disk");
+        let child = cell.follow("wait down all");
+
+        cell.env.ok(&cell.select(command));
+
+        cell.expect_follower_to_fail(child, if command == "reset" { "was reset" } else { "exited" });
     });
 }
 
@@ -399,6 +462,54 @@ fn a_node_without_peers_is_connected_to_all_and_has_no_quorum_hold() {
     env.ok("wait connected all --timeout 0");
     env.fails("wait connected n1 --timeout 0", 1, "n1 is not a peer");
     assert!(!env.ok("metrics").contains("quorum_hold"));
+}
+
+#[test]
+fn a_lab_and_a_second_region_spare_the_slot_of_a_paused_node() {
+    let Some(labs) = Labs::of(User::Current) else { return };
+    let cell = Cell::new("--set dead_threshold=200");
+    let disk = cell.env.path("disk");
+    File::options().write(true).open(&disk).unwrap().set_len(1 << 20).unwrap();
+    symlink(disk, labs.path("disk")).unwrap();
+    labs.ok(&format!("mount config --nodes x={} --local x", super::unused_address()));
+    thread::scope(|scope| {
+        scope.spawn(|| cell.env.ok("region start R disk"));
+        labs.ok("region start S disk --start-block 256");
+    });
+
+    cell.pause();
+
+    let why = "slot 1 belongs to a node that is paused";
+    thread::scope(|scope| {
+        scope.spawn(|| labs.fails("lab up --nodes 1 --disk disk", why));
+        labs.fails("region start R disk", why);
+    });
+}
+
+#[test]
+fn commands_do_not_wait_for_an_unrelated_mount_that_hangs() {
+    check_cells(&["paused"], "--sysfs job/s", |hung, _| {
+        let env = TestEnv::new();
+        env.create_dirs(&["a"]);
+        env.ok("format disk");
+        let nodes = format!("a={},b={}", super::unused_address(), super::unused_address());
+        let options = format!("--fast-clock=clock --nodes {nodes} --region R=disk");
+        env.ok(&format!("mount a --local a {options}"));
+
+        // This process has the disk open, and has its input and another file on the mount.
+        let mut shell = env.shell(r#"exec sleep 600 <"$1" 6>"$1/TCP" 7<>disk 8>opened"#);
+        let _writer = KillOnDrop(shell.arg(hung.env.path("job/s/fs/o2cb/logmask")).spawn().unwrap());
+        until("the files are open", || env.path("opened").exists());
+        hung.pause();
+
+        let script =
+            format!(r#"timeout -s KILL 60 "$0" dump disk --once && "$0" mount config --local b {options}"#);
+        let output = env.shell(&script).output().unwrap();
+        kill(hung.pid, libc::SIGCONT);
+
+        assert!(output.status.success(), "{output:?}");
+        env.ok("umount a config");
+    });
 }
 
 /// The dead time of 320 s exceeds the default timeout on a fast clock.
