@@ -351,7 +351,7 @@ tables! {
         phase: Option<RegionPhase>,
         disk: Option<Box<Disk>>,
         up: Vec<Member>,
-        /// Successful heartbeats. This and the next two counters are those of a method without a disk.
+        /// Successful heartbeats. Only a method without a disk has this counter and the next two.
         #[serde(skip_serializing_if = "Option::is_none")]
         good_beats: Option<u64>,
         #[serde(skip_serializing_if = "Option::is_none")]

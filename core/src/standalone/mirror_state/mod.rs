@@ -376,7 +376,7 @@ impl MirrorState {
         self.is_death_pending(node) && self.regions_keeping_alive(node).all(can_hold_back)
     }
 
-    /// A heartbeat that has ended cannot be taken back. A hold therefore lasts until the node is down in the kernel,
+    /// A final heartbeat cannot be taken back. A hold therefore lasts until the node is down in the kernel,
     /// unless another region prevents that.
     fn end_holds(&mut self) {
         let mut held = NodeSet::EMPTY;

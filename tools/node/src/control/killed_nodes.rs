@@ -1,6 +1,6 @@
 //! Finds the trees of a killed node through its mount record, which outlives its socket for that purpose.
 //!
-//! `uo2cb umount` removes all these trees at once, but a script may name each of them separately. So an empty marker
+//! `uo2cb umount` removes all these trees together, but a script may name each of them separately. So an empty marker
 //! file in the runtime directory stands for each mount point that has not been named yet.
 
 use std::fs;
