@@ -35,6 +35,7 @@ fn corpus() {
 
 /// Runs the fuzz targets on random inputs, for some coverage beyond the corpus without the fuzzer.
 #[test]
+#[ignore = "host tier: slow"]
 fn random_inputs() {
     let mut rng = uo2cb_tests::rng::Rng::new(7);
     for _ in 0..2000 {

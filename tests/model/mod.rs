@@ -1,7 +1,7 @@
 //! Model-based test. Runs random operations on the engine and on a naive reference model, and compares them
 //! after every call.
 //!
-//! `UO2CB_MODEL_SEQUENCES` sets the number of sequences (default 2000), and `UO2CB_MODEL_SEED` the first
+//! `UO2CB_MODEL_SEQUENCES` sets the number of sequences (default 200), and `UO2CB_MODEL_SEED` the first
 //! seed. A failing sequence is shrunk and printed, ready to be pasted into `regressions.rs`.
 
 mod attribute_values;
@@ -35,9 +35,16 @@ fn list(seed: u64) -> Vec<Op> {
 
 #[test]
 fn the_engine_matches_the_reference_model() {
-    let first = env_number("UO2CB_MODEL_SEED", 0);
-    let count = env_number("UO2CB_MODEL_SEQUENCES", 2000);
+    compare_sequences(env_number("UO2CB_MODEL_SEED", 0), env_number("UO2CB_MODEL_SEQUENCES", 200));
+}
 
+#[test]
+#[ignore = "host tier: slow"]
+fn more_sequences_match_the_reference_model() {
+    compare_sequences(200, 1800);
+}
+
+fn compare_sequences(first: u64, count: u64) {
     let began = std::time::Instant::now();
     let mut calls = 0;
     for seed in first..first + count {

@@ -1,7 +1,7 @@
 //! Runs the simulator (`uo2cb_tests::sim`) on random clusters, on configurations that once failed, and on a
 //! very large cluster.
 //!
-//! `UO2CB_SIM_SEEDS` sets the number of seeds (default 48). `UO2CB_SIM_FIRST` sets the first seed. If a
+//! `UO2CB_SIM_SEEDS` sets the number of seeds (default 4). `UO2CB_SIM_FIRST` sets the first seed. If a
 //! configuration fails, the test shrinks it and prints it in a form that can be pasted into `regressions.rs`.
 //! The test also prints the tail of the trace.
 
@@ -44,8 +44,16 @@ fn run_seeds(first: u64, count: u64) -> Vec<(u64, Result<Counters, String>)> {
 
 #[test]
 fn seeds() {
-    let first = env_number("UO2CB_SIM_FIRST", 0);
-    let count = env_number("UO2CB_SIM_SEEDS", 48);
+    check_seeds(env_number("UO2CB_SIM_FIRST", 0), env_number("UO2CB_SIM_SEEDS", 4));
+}
+
+#[test]
+#[ignore = "host tier: slow"]
+fn more_seeds() {
+    check_seeds(4, 44);
+}
+
+fn check_seeds(first: u64, count: u64) {
     let began = std::time::Instant::now();
     let results = run_seeds(first, count);
 
@@ -74,6 +82,7 @@ fn seeds() {
 }
 
 #[test]
+#[ignore = "host tier: slow"]
 fn equal_seeds_make_equal_traces() {
     let text = |seed| {
         Simulation::try_run(&SimConfig::from_seed(seed), true, Simulation::run).0.trace.unwrap_or_default()

@@ -299,6 +299,7 @@ fn sample_values(description: &str) -> (Vec<String>, Vec<String>) {
 }
 
 #[test]
+#[ignore = "host tier: slow, and depends on the user"]
 fn attributes_store_the_documented_values_and_nothing_outside_their_range() {
     if !can_mount() {
         return;
@@ -442,6 +443,7 @@ const ERROR_CASES: &[(Section, &[(&str, &str)])] = &[
 ];
 
 #[test]
+#[ignore = "host tier: slow, and depends on the user"]
 fn operations_fail_with_exactly_the_documented_errors() {
     if !can_mount() {
         return;

@@ -91,6 +91,7 @@ fn no_process_outlives_its_node_or_supervisor() {
 
 /// The command must fail as if it had been killed with the node.
 #[test]
+#[ignore = "host tier: slow, and depends on the user"]
 fn starting_command_fails_if_its_node_is_killed() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.ok("lab up --mode user --nodes 1");

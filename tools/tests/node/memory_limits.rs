@@ -23,9 +23,19 @@ fn lowest_limit_kib(env: &TestEnv) -> u32 {
 /// Only a narrow range of limits gives a thread its stack and nothing else. The size of the binary decides where
 /// that range lies, so the steps are small.
 #[test]
+#[ignore = "host tier: slow"]
 fn a_command_with_little_memory_does_not_abort() {
+    check_command_under_limits(16, 750);
+}
+
+#[test]
+fn a_command_does_not_abort_at_a_few_memory_limits() {
+    check_command_under_limits(400, 30);
+}
+
+fn check_command_under_limits(step_kib: usize, count: usize) {
     let env = TestEnv::new();
-    for kib in (lowest_limit_kib(&env) + 64..).step_by(16).take(750) {
+    for kib in (lowest_limit_kib(&env) + 64..).step_by(step_kib).take(count) {
         let output = env.shell(&format!("ulimit -v {kib}; exec \"$0\" mount missing")).output().unwrap();
         let printed = text(&output.stderr);
         assert_eq!(output.status.code(), Some(1), "{kib} KiB: {printed}");

@@ -514,6 +514,7 @@ fn commands_do_not_wait_for_an_unrelated_mount_that_hangs() {
 
 /// The dead time of 320 s exceeds the default timeout on a fast clock.
 #[test]
+#[ignore = "host tier: slow"]
 fn only_a_wait_for_a_death_outlasts_the_dead_time() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.ok("lab up --nodes 4 --fast-clock --set dead_threshold=160");

@@ -319,13 +319,23 @@ fn check_row(disk: Disk, options: Option<&str>, expected: Expected) {
 }
 
 #[test]
+#[ignore = "host tier: slow, and depends on the user"]
 fn a_start_writes_only_to_its_slot_or_is_refused() {
+    check_every_nth_row(1);
+}
+
+#[test]
+fn a_sample_of_starts_writes_only_to_its_slot_or_is_refused() {
+    check_every_nth_row(7);
+}
+
+fn check_every_nth_row(step: usize) {
     if !can_mount() {
         return;
     }
 
     let mut failed = Vec::new();
-    for &(disk, options, expected) in TABLE {
+    for &(disk, options, expected) in TABLE.iter().step_by(step) {
         if std::panic::catch_unwind(|| check_row(disk, Some(options), expected)).is_err() {
             failed.push(format!("{disk:?}: region start {options}"));
         }

@@ -178,6 +178,7 @@ fn fail_fast_ends_the_runs_and_a_signal_prints_the_best_result() {
 }
 
 #[test]
+#[ignore = "host tier: slow"]
 fn reports_and_logs_keep_the_end_of_much_output() {
     let stack =
         "[ $UO2CB_NODE = n2 ] || { seq -f 'debug: %01000.0f' 9000; echo 'fatal: why'; }; exec sleep 999";

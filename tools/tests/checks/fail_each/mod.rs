@@ -100,6 +100,7 @@ fn assert_findings(result: &FailEachResult, rules: &[&str]) {
 }
 
 #[test]
+#[ignore = "host tier: slow"]
 fn a_differing_line_with_a_duration_is_not_tested() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
     for (error_path, is_compared) in [("mode=none", false), ("mode=disk", true)] {
@@ -116,7 +117,7 @@ fn a_differing_line_with_a_duration_is_not_tested() {
 
 /// Defines a test in which the first script violates only `rule`, and the second script passes.
 macro_rules! broken_and_correct {
-    ($($test:ident {
+    ($($(#[$tier:meta])? $test:ident {
         rule: $rule:literal,
         $(options: $options:literal,)?
         $(setup: $setup:literal,)?
@@ -124,6 +125,7 @@ macro_rules! broken_and_correct {
         correct: $correct:literal,
     })+) => {$(
         #[test]
+        $(#[$tier])?
         fn $test() {
             let Some(labs) = Labs::with_namespaces(User::Current) else { return };
             let fail_each = FailEach::new(&labs)$(.options($options))?$(.setup($setup))?;
@@ -150,6 +152,7 @@ broken_and_correct! {
     }
 
     // A lasting fault makes the retry fail too, and the broken script then still reports success.
+    #[ignore = "host tier: slow"]
     a_lasting_fault_exhausts_the_retries {
         rule: "wrong-state",
         setup: "mkdir c",
@@ -157,6 +160,7 @@ broken_and_correct! {
         correct: "r=c/heartbeat/$$; mkdir $r || { echo retrying; mkdir $r; } && echo created $r",
     }
 
+    #[ignore = "host tier: slow"]
     a_wrong_answer_is_found {
         rule: "wrong-output",
         broken: "echo pid $$ mode $(cat heartbeat_mode)",
@@ -164,6 +168,7 @@ broken_and_correct! {
     }
 
     // The symlink is named x but points to n1. If it cannot be removed, node x still can and must be.
+    #[ignore = "host tier: slow"]
     a_symlink_keeps_its_target_whatever_its_name {
         rule: "leftovers",
         options: "--heartbeat-mode user --nodes n1=127.0.0.1 --local n1 --region R --calls unlink:*",
@@ -171,6 +176,7 @@ broken_and_correct! {
         correct: "cd c; mkdir node/x; ln -s $PWD/node/n1 heartbeat/R/x; rm heartbeat/R/x; s=$?; rmdir node/x; exit $s",
     }
 
+    #[ignore = "host tier: slow"]
     a_rollback_must_keep_what_existed {
         rule: "destruction",
         options: "--calls mkdir:*",
@@ -185,6 +191,7 @@ broken_and_correct! {
         correct: "flock /var/lock/tool mkdir c",
     }
 
+    #[ignore = "host tier: slow, and depends on the user"]
     a_process_is_a_leftover {
         rule: "leftovers",
         broken: "sleep 1000 & mkdir c && kill $!",
@@ -193,6 +200,7 @@ broken_and_correct! {
 
     // Neither script restores 40. The broken one "rolls back" to the default, 31. The correct one imitates a buffered
     // file, which repeats a failed write when it is closed. `fail-each` excuses such an immediate repetition.
+    #[ignore = "host tier: slow"]
     a_failed_write_may_be_repeated_but_not_replaced_by_a_default {
         rule: "partial-change",
         setup: "mkdir c; echo 40 >c/heartbeat/dead_threshold",
@@ -200,6 +208,7 @@ broken_and_correct! {
         correct: "cd c/heartbeat; echo 50 >dead_threshold || { echo 50 >dead_threshold; exit 1; }",
     }
 
+    #[ignore = "host tier: slow, and depends on the user"]
     a_state_file_with_a_process_id_must_be_restored {
         rule: "partial-change",
         setup: "echo up $$ >/run/state",
@@ -207,6 +216,7 @@ broken_and_correct! {
         correct: "echo down $$ >/run/state; mkdir c || { echo up $$ >/run/state; exit 1; }",
     }
 
+    #[ignore = "host tier: slow, and depends on the user"]
     cluster_conf_must_be_restored {
         rule: "partial-change",
         options: "--nodes n1=127.0.0.1 --local n1",
@@ -216,6 +226,7 @@ broken_and_correct! {
 }
 
 #[test]
+#[ignore = "host tier: slow"]
 fn a_failed_check_command_is_a_finding() {
     // Accepts only status 0 without a fault, and status 2 after the failed `mkdir`.
     let check_command = "#!/bin/sh
@@ -231,6 +242,7 @@ fn a_failed_check_command_is_a_finding() {
 }
 
 #[test]
+#[ignore = "host tier: slow"]
 fn a_report_in_the_control_runs_is_listed_as_untested() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
     let report = "t.c:3:5: runtime error: load of null pointer";
@@ -277,6 +289,7 @@ fn each_bug_is_reported_in_text_and_junit() {
 }
 
 #[test]
+#[ignore = "host tier: slow"]
 fn an_ignored_rule_is_reported_but_passes() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
     // The error path leaves the cluster behind and prints 9 MB.
@@ -305,6 +318,7 @@ fn assert_keys_are_documented(result: &FailEachResult) {
 }
 
 #[test]
+#[ignore = "host tier: slow"]
 fn identical_findings_are_shown_once_and_can_be_ignored_by_call() {
     let Some(labs) = labs_with_tool(&TOOL.replace("rmdir c/node/n1 c;", "")) else { return };
 
@@ -325,6 +339,7 @@ fn identical_findings_are_shown_once_and_can_be_ignored_by_call() {
 }
 
 #[test]
+#[ignore = "host tier: slow"]
 fn a_logged_traceback_is_a_note() {
     // The error path prints the first line of a Python traceback. The `!` makes it exit with 1.
     let tool =
@@ -335,6 +350,7 @@ fn a_logged_traceback_is_a_note() {
 }
 
 #[test]
+#[ignore = "host tier: slow"]
 fn the_printed_command_repeats_the_run() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
     let options = "--call-fault mkdir:node/*=delay:1ms";
@@ -353,6 +369,7 @@ fn the_printed_command_repeats_the_run() {
 }
 
 #[test]
+#[ignore = "host tier: slow, and depends on the user"]
 fn each_run_has_its_own_copy_of_a_sparse_disk() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
     let image = labs.path("disk");
@@ -448,6 +465,7 @@ fn the_fallback_stops_after_a_write_to_the_original_image() {
 }
 
 #[test]
+#[ignore = "host tier: slow"]
 fn an_unused_fault_of_the_setup_command_does_not_pass() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
     let add_fault = |rule| format!("{} call-fault {rule}", env!("CARGO_BIN_EXE_uo2cb").replace(' ', "\\ "));
@@ -460,6 +478,7 @@ fn an_unused_fault_of_the_setup_command_does_not_pass() {
 }
 
 #[test]
+#[ignore = "host tier: slow"]
 fn estale_eintr_and_eexist_are_special_cases() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
 
@@ -552,6 +571,7 @@ fn o2cb_register_cluster_is_tested() {
 }
 
 #[test]
+#[ignore = "host tier: slow"]
 fn a_rollback_that_needs_an_ignored_read_is_found() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
     // If the script ignores the failed read, it has no value to restore when `mkdir` fails too.

@@ -304,6 +304,7 @@ fn memory_checkers_decide_as_in_a_direct_run() {
 }
 
 #[test]
+#[ignore = "host tier: slow"]
 fn reports_count_as_unseen_only_if_errors_reach_neither_stream() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
     for (redirection, is_unseen) in
@@ -318,6 +319,7 @@ fn reports_count_as_unseen_only_if_errors_reach_neither_stream() {
 }
 
 #[test]
+#[ignore = "host tier: slow"]
 fn a_wrappers_default_takes_effect() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
     for (wrapper, is_limited) in [
@@ -357,6 +359,7 @@ fn a_sanitizer_exits_like_a_crash_unless_the_caller_has_chosen_a_status() {
 }
 
 #[test]
+#[ignore = "host tier: slow"]
 fn a_pass_says_that_reports_may_be_hidden() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
     for (redirection, options, may_be_hidden) in

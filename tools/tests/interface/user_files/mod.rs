@@ -30,6 +30,7 @@ fn for_each_fixture(seeds: u64, round: impl Fn(&mut Fixture)) {
 }
 
 #[test]
+#[ignore = "host tier: slow, and depends on the user"]
 fn reset_and_the_end_of_a_run() {
     for_each_fixture(3, |fixture| {
         fixture.plant_dirs(&["tmp/uo2cb-fallback-$UID/backup", "tmp/uo2cb-fallback-$UID/notes"]);
@@ -86,6 +87,7 @@ fn lab_up_and_down() {
 }
 
 #[test]
+#[ignore = "host tier: slow, and depends on the user"]
 fn lab_check() {
     for_each_fixture(1, |fixture| {
         fixture.plant_dirs(&["check/3-2", "check/3-copy", "check/3/notes"]);

@@ -139,6 +139,7 @@ fn a_sandbox_in_real_time_keeps_fast_nodes_off_its_image() {
 /// The fast clock must not skip time while TCP, the switch or the disk is still busy. Otherwise the faults
 /// below, which are harmless in real time, would fence a node.
 #[test]
+#[ignore = "host tier: slow"]
 fn transient_faults_fence_no_node() {
     let Some(labs) = start_lab(User::Current) else { return };
 
@@ -167,6 +168,7 @@ fn transient_faults_fence_no_node() {
 /// quorum decision can still fence a node. The expected states are those that `tests/benches/cut-sweep` finds in
 /// real time.
 #[test]
+#[ignore = "host tier: slow"]
 fn a_healed_partition_fences_the_same_nodes_as_in_real_time() {
     for (options, cut, seconds, expected) in [
         ("", "3", 9, "up up up"),

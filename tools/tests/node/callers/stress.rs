@@ -16,6 +16,7 @@ use crate::node::callers::worker::{SHARED, SHARED_NODE};
 const PROCESSES: usize = 8;
 
 #[test]
+#[ignore = "host tier: slow, and depends on the user"]
 fn tree_events_and_status_agree_after_many_processes() {
     let seconds = std::env::var("UO2CB_STRESS_SECONDS").map_or(5, |value| value.parse().unwrap());
     stress(Duration::from_secs(seconds), 1);

@@ -145,8 +145,18 @@ fn observe(env: &TestEnv) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "host tier: slow, and depends on the user"]
 fn a_node_that_was_reset_equals_a_new_one() {
-    for seed in 0..SEEDS {
+    compare_with_a_new_node(0..SEEDS);
+}
+
+#[test]
+fn a_reset_restores_a_node_with_an_initial_cluster() {
+    compare_with_a_new_node([2]);
+}
+
+fn compare_with_a_new_node(seeds: impl IntoIterator<Item = u64>) {
+    for seed in seeds {
         let Some(env) = TestEnv::mountable() else { return };
         let port = reserve();
         let options = match seed % 4 {

@@ -56,26 +56,31 @@ fn lab_run() {
 }
 
 #[test]
+#[ignore = "host tier: slow, and depends on the user"]
 fn lab_run_with_log() {
     compare_lab_run("1 --log", RELAY);
 }
 
 #[test]
+#[ignore = "host tier: slow, and depends on the user"]
 fn lab_run_with_shared_namespaces() {
     compare_lab_run("1 --shared-namespaces", RELAY);
 }
 
 #[test]
+#[ignore = "host tier: slow, and depends on the user"]
 fn lab_run_without_sandbox() {
     compare_lab_run("1 --no-sandbox", &[]);
 }
 
 #[test]
+#[ignore = "host tier: slow, and depends on the user"]
 fn lab_run_on_several_nodes() {
     compare_lab_run("all", SEVERAL_NODES);
 }
 
 #[test]
+#[ignore = "host tier: slow, and depends on the user"]
 fn rust_lab() {
     if Labs::with_namespaces(User::Current).is_none() {
         return;
@@ -94,6 +99,7 @@ fn run_in_the_shadow_fallback() {
 }
 
 #[test]
+#[ignore = "host tier: slow, and depends on the user"]
 fn lab_run_in_the_shadow_fallback() {
     let labs = Labs { env: TestEnv::new() };
     let mut up = labs.command("lab up --mode user --nodes 2");

@@ -309,7 +309,13 @@ fn assert_pass(seeds: impl IntoIterator<Item = u64>) {
 
 #[test]
 fn random_histories_lose_no_data_and_recover() {
-    assert_pass(0..std::env::var("UO2CB_MIRROR_SEEDS").map_or(200, |seeds| seeds.parse().unwrap()));
+    assert_pass(0..std::env::var("UO2CB_MIRROR_SEEDS").map_or(30, |seeds| seeds.parse().unwrap()));
+}
+
+#[test]
+#[ignore = "host tier: slow"]
+fn more_random_histories_lose_no_data_and_recover() {
+    assert_pass(30..200);
 }
 
 /// Seeds beyond the default range. In the first, a node links a peer long after that peer's final marker. The
