@@ -4,7 +4,7 @@
 //! The whole stack is one value, [`Engine`]. A driver passes in [`Input`]s, performs the resulting
 //! [`Action`]s in order, and calls [`Engine::handle_timeout`] at the time that [`Engine::poll_timeout`]
 //! returns. There are two drivers: the daemon runs one engine in real time, and the simulator (crate
-//! `uo2cb-tests`) runs many in virtual time. This crate is `no_std`, so it has no access to clocks, threads,
+//! `uo2cb-sim`) runs many in virtual time. This crate is `no_std`, so it has no access to clocks, threads,
 //! files, sockets or random numbers.
 //!
 //! # The path of an up event

@@ -1,4 +1,4 @@
-//! Runs the simulator (`uo2cb_tests::sim`) on random clusters, on configurations that once failed, and on a
+//! Runs the simulator (`uo2cb_sim`) on random clusters, on configurations that once failed, and on a
 //! very large cluster.
 //!
 //! `UO2CB_SIM_SEEDS` sets the number of seeds (default 4). `UO2CB_SIM_FIRST` sets the first seed. If a
@@ -8,9 +8,9 @@
 mod regressions;
 mod scenarios;
 
-use uo2cb_tests::sim::event_loop::{Counters, Simulation};
-use uo2cb_tests::sim::run_config::SimConfig;
-use uo2cb_tests::sim::{MS, SEC, event_loop, shrink};
+use uo2cb_sim::event_loop::{Counters, Simulation};
+use uo2cb_sim::run_config::SimConfig;
+use uo2cb_sim::{MS, SEC, event_loop, shrink};
 
 use crate::env_number;
 

@@ -1,7 +1,7 @@
 //! Shrunk simulator configurations that once failed. Each test is named after the property that must hold.
 
-use uo2cb_tests::sim::run_config::Kind::*;
-use uo2cb_tests::sim::run_config::{ALL, DiskFault, Fault, SimConfig};
+use uo2cb_sim::run_config::Kind::*;
+use uo2cb_sim::run_config::{ALL, DiskFault, Fault, SimConfig};
 
 use crate::simulation::check;
 

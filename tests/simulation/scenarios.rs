@@ -10,9 +10,9 @@
 //! Each scenario runs with several seeds, which shift the phases of heartbeats and keepalives. Scenarios 2b,
 //! 2c, 3 and 4 have no test here, because `sim::partition_invariants` covers them with random partitions.
 
-use uo2cb_tests::sim::event_loop::Simulation;
-use uo2cb_tests::sim::run_config::{ALL, DiskFault, Fault, Filter, Kind, SimConfig};
-use uo2cb_tests::sim::{MS, SEC, Us};
+use uo2cb_sim::event_loop::Simulation;
+use uo2cb_sim::run_config::{ALL, DiskFault, Fault, Filter, Kind, SimConfig};
+use uo2cb_sim::{MS, SEC, Us};
 
 const FAULT_START: Us = 60 * SEC;
 const SEEDS: u64 = 6;

@@ -8,7 +8,6 @@
 //!   For [`partition`] tests, every node is attached to one [`switch`].
 //! - A [`scenario`] is a script that lists commands to run on nodes, with their expected results.
 //! - Tests that check timing use the [`disk_latency_monitor`] to allow for delays of the host's disk.
-//! - [`sim`] simulates whole clusters in virtual time. It needs no guest.
 #![allow(missing_docs, reason = "an unpublished crate, in which many names need no explanation")]
 
 pub mod conformance;
@@ -34,7 +33,6 @@ pub mod partition;
 pub mod probe;
 pub mod result_diff;
 pub mod scenario;
-pub mod sim;
 pub mod slot_monitor;
 pub mod switch;
 

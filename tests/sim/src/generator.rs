@@ -4,7 +4,7 @@
 
 use super::run_config::{ALL, ClockFault, DiskFault, Fault, Filter, Kind, Misconfiguration, SimConfig};
 use super::{MS, SEC, Us};
-use crate::rng::Rng;
+use uo2cb_test_support::rng::Rng;
 
 const FIRST_FAULT: Us = 30 * SEC;
 /// The fault-free time at the end of a run, in which the cluster can recover.

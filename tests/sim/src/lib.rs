@@ -5,6 +5,7 @@
 //! A run is fully determined by its [`SimConfig`](run_config::SimConfig), which can be generated from one
 //! seed. The simulator uses no real clock, no threads and no unordered collections. A run returns event
 //! counters, or the message of the first failed check.
+#![allow(missing_docs, reason = "an unpublished crate, in which many names need no explanation")]
 
 mod action_executor;
 mod clock;

@@ -12,7 +12,7 @@ use super::node::Node;
 use super::run_config::{ALL, Fault, SimConfig};
 use super::simulated_tcp::Tcp;
 use super::{SEC, Us};
-use crate::rng::Rng;
+use uo2cb_test_support::rng::Rng;
 
 /// A scheduled callback.
 pub(super) type Event = Box<dyn FnOnce(&mut Simulation)>;

@@ -4,7 +4,7 @@ use std::panic::{set_hook, take_hook};
 
 use super::event_loop;
 use super::run_config::SimConfig;
-use crate::shrink;
+use uo2cb_test_support::shrink;
 
 /// Removes faults, then nodes and regions, as long as the same check fails. A check is identified by the text
 /// before the first colon in its message.
