@@ -32,11 +32,11 @@ pub enum Cause {
     Linked(u32),
     /// The node's symlink was removed from the region. The field is the id of the thread that removed it.
     Unlinked(u32),
-    /// The node's block on the disk changed twice.
+    /// The node's heartbeat was detected. On a disk, its block changed twice.
     Beats,
-    /// The node's block did not change for `dead_threshold` samples.
+    /// The node's heartbeat timed out. On a disk, its block did not change for `dead_threshold` samples.
     Silent,
-    /// The generation in the node's block changed, so the node has restarted.
+    /// The node has restarted. On a disk, the generation in its block changed.
     Restarted,
     /// The node stopped cleanly, or the region stopped on this node.
     Stopped,
