@@ -1,13 +1,17 @@
 //! Tests of the engine as a whole: logging, kernel version differences, sysfs and debugfs, and change
 //! notifications.
 
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::vec::Vec;
 
 use crate::heartbeat::disk::DiskResult;
+use crate::heartbeat::{Context, Method};
 use crate::testing::{Harness, Registration, up};
 use crate::tree::{Answer, Change, Object, Op, SetAttr};
-use crate::{Action, Config, Effect, Engine, Errno, Input, ItemId, Note, Now, Refusal, View};
+use crate::{
+    Action, Config, Effect, Engine, Errno, FenceReason, Input, ItemId, Level, Name, Note, Now, Refusal, View,
+};
 
 impl Engine {
     /// Passes a disk result to its heartbeat method without running the due timers first. Returns the effects
@@ -305,4 +309,36 @@ fn reset_removes_the_cluster_and_keeps_the_built_in_directories() {
     assert_eq!(harness.find(View::Config, "cluster"), Some(Object::Dir(clusters)));
     assert_eq!(harness.read_in(View::Sysfs, "fs/o2cb/interface_revision"), "5\n");
     assert_eq!(harness.mkdir("cluster/c"), Ok(()));
+}
+
+#[derive(Debug)]
+struct FencesWhenWoken;
+
+impl Method for FencesWhenWoken {
+    fn name(&self) -> &'static str {
+        "woken"
+    }
+
+    fn make_region(&mut self, _: Context<'_>, _: ItemId, _: &Name) -> Result<(), Refusal> {
+        Ok(())
+    }
+
+    fn drop_region(&mut self, _: Context<'_>, _: ItemId) {}
+
+    fn handle_wake(&mut self, mut cx: Context<'_>) {
+        cx.log(Note::Custom(Level::Info, "woken".into()));
+        cx.self_fence(FenceReason::Custom("no lease".into()));
+    }
+}
+
+#[test]
+fn a_wakeup_reaches_a_method_until_the_node_is_fenced() {
+    let mut harness = Harness::new();
+    harness.engine = Engine::new(&Config::default(), alloc::vec![Box::new(FencesWhenWoken)], harness.now());
+
+    harness.input(Input::Wake);
+    harness.input(Input::Wake);
+
+    let fence = "*** ocfs2 is very sorry to be fencing this system: no lease ***";
+    assert_eq!(harness.log_lines(), ["o2hb: woken", fence]);
 }
