@@ -1,4 +1,4 @@
-//! Reads the markers and the saved state that the kernel mirror of e9ecbf8 has written in its model test.
+//! Reads the markers and the saved state that the kernel mirror of each release has written in its model test.
 //!
 //! Nodes 0 to 2 had mounted the volumes A and B. Node 2 has rebooted, and waits in A. Node 0 has acknowledged its death.
 //! Node 1, whose state is saved, has replaced its link to node 2 only in A.
@@ -8,56 +8,78 @@ use std::time::Duration;
 use uo2cb_core::mirror_state::{KernelView, Marker, MarkerRead, MirrorState, Obstacle};
 use uo2cb_core::{NodeNum, NodeSet};
 
+const RECORDINGS: [&str; 2] = [include_str!("e9ecbf8/mirror.txt"), include_str!("24b0fdf/mirror.txt")];
 const NOW: Duration = Duration::from_secs(1300);
 
 fn node(number: u64) -> NodeNum {
     NodeNum::new(number).unwrap()
 }
 
-fn recorded(name: &str) -> Vec<u8> {
-    let mut lines = include_str!("e9ecbf8/mirror.txt").lines();
-    let hex = lines.find_map(|line| line.strip_prefix(name)).unwrap().trim();
+fn recorded(recording: &str, name: &str) -> Vec<u8> {
+    let hex = recording.lines().find_map(|line| line.strip_prefix(name)).unwrap().trim();
     let mut bytes: Vec<_> =
         (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect();
     bytes.resize(512, 0);
     bytes
 }
 
-fn read_markers(state: &mut MirrorState, volume: &str) {
-    let markers = (0..3).map(|slot| Marker::decode(&recorded(&format!("marker-{volume}{slot}")))).collect();
+fn read_markers(state: &mut MirrorState, recording: &str, volume: &str) {
+    let markers =
+        (0..3).map(|slot| Marker::decode(&recorded(recording, &format!("marker-{volume}{slot}")))).collect();
     let _ = state.markers_read(volume, &MarkerRead { began: NOW, ended: NOW, unix: NOW, markers });
 }
 
 #[test]
 fn a_waiting_node_reads_the_acknowledgments() {
-    let mut state = MirrorState::new(4);
-    for number in 0..3 {
-        state.event(Duration::ZERO, "A", Some(node(2)), node(number), true, true);
+    for recording in RECORDINGS {
+        let mut state = MirrorState::new(4);
+        for number in 0..3 {
+            state.event(Duration::ZERO, "A", Some(node(2)), node(number), true, true);
+        }
+
+        state.observe(KernelView { at: NOW, ..KernelView::default() });
+        read_markers(&mut state, recording, "A");
+
+        assert_eq!(
+            state.obstacles(),
+            [("A".into(), Obstacle::Unacknowledged([node(1)].into_iter().collect()))]
+        );
     }
-
-    state.observe(KernelView { at: NOW, ..KernelView::default() });
-    read_markers(&mut state, "A");
-
-    assert_eq!(state.obstacles(), [("A".into(), Obstacle::Unacknowledged([node(1)].into_iter().collect()))]);
 }
 
 #[test]
 fn a_restarted_daemon_keeps_a_pending_death() {
-    let mut state = MirrorState::new(2);
-    let peers: NodeSet = [node(0), node(2)].into_iter().collect();
-    for volume in ["A", "B"] {
-        state.restore(volume, node(1), &recorded(&format!("saved-{volume}")), peers);
-        read_markers(&mut state, volume);
+    for recording in RECORDINGS {
+        let mut state = MirrorState::new(2);
+        let peers: NodeSet = [node(0), node(2)].into_iter().collect();
+        for volume in ["A", "B"] {
+            state.restore(volume, node(1), &recorded(recording, &format!("saved-{volume}")), peers);
+            read_markers(&mut state, recording, volume);
+        }
+
+        state.observe(KernelView {
+            at: NOW,
+            live: peers,
+            used: vec!["A".into(), "B".into()],
+            ..KernelView::default()
+        });
+
+        let pending = Obstacle::PendingDeath(node(2), vec!["B".into()]);
+        assert_eq!(state.linked_peers("A"), peers);
+        assert_eq!(state.obstacles(), [("A".into(), pending.clone()), ("B".into(), pending)]);
     }
+}
 
-    state.observe(KernelView {
-        at: NOW,
-        live: peers,
-        used: vec!["A".into(), "B".into()],
-        ..KernelView::default()
-    });
+#[test]
+fn a_marker_keeps_all_its_fields() {
+    for recording in RECORDINGS {
+        for number in 0..3 {
+            let slot = recorded(recording, &format!("marker-A{number}"));
+            let mut encoded = vec![0; 512];
 
-    let pending = Obstacle::PendingDeath(node(2), vec!["B".into()]);
-    assert_eq!(state.linked_peers("A"), peers);
-    assert_eq!(state.obstacles(), [("A".into(), pending.clone()), ("B".into(), pending)]);
+            Marker::decode(&slot).encode(node(number), &mut encoded);
+
+            assert_eq!(encoded, slot);
+        }
+    }
 }

@@ -20,7 +20,7 @@
 //! | Nodes that are running or were killed when the command is upgraded | `upgrade.rs` | 541cf0a. Later nodes are discovered like current ones |
 //! | Heartbeat disks and files from `uo2cb format` | `file_formats.rs`, from `disk.txt` | All |
 //! | An image's record of its slot size | `file_formats.rs`, from `disk-4096.txt` | e9ecbf8 |
-//! | A volume's markers, and the kernel mirror's saved state | `mirror_formats.rs`, from `mirror.txt` | e9ecbf8 |
+//! | A volume's markers, and the kernel mirror's saved state | `mirror_formats.rs`, from `mirror.txt` | Since e9ecbf8 |
 //! | JSON logs for `timeline`, and fence records | `file_formats.rs`, from `log.json` and `fence.json` | Since 5d85687, the first to write them |
 //!
 //! A compile error in line N of the generated `rust-api.txt.rs` means that line N of `rust-api.txt` no longer

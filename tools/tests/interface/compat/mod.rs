@@ -15,9 +15,9 @@ use std::path::{Path, PathBuf};
 use crate::common::TestEnv;
 
 /// The commits that count as releases, oldest first.
-const RELEASED: [&str; 11] = [
+const RELEASED: [&str; 12] = [
     "541cf0a", "5d85687", "6a0bab8", "9f5bc3a", "40476f5", "b2185e8", "6bc3b2f", "71314a9", "7afdd6c",
-    "74e7f2b", "e9ecbf8",
+    "74e7f2b", "e9ecbf8", "24b0fdf",
 ];
 
 fn recorded(release: &str, name: &str) -> PathBuf {
