@@ -18,8 +18,8 @@ use uo2cb_tests::scenario::Target;
 use uo2cb_tests::{host_programs, ocfs2_volume, parallel, scenario};
 
 const SCRIPT: &str = include_str!("kernel_mirror.scenario");
-const TOOLS: [&str; 6] =
-    ["mount.ocfs2", "ocfs2_hb_ctl", "tunefs.ocfs2", "fsck.ocfs2", "mounted.ocfs2", "dmsetup"];
+const TOOLS: [&str; 7] =
+    ["mount.ocfs2", "ocfs2_hb_ctl", "tunefs.ocfs2", "fsck.ocfs2", "mkfs.ocfs2", "mounted.ocfs2", "dmsetup"];
 const GLOBAL: [&str; 3] = ["--cluster-stack=o2cb", "--cluster-name=c", "--global-heartbeat"];
 
 /// Creates a disk with volumes that a guest can attach as loop devices. Volume N starts at N times 64 MiB, and its UUID

@@ -239,6 +239,7 @@ tables! {
     /// The full status of a node.
     Status {
         clock: Option<Clock> | missing,
+        closed_volumes: Option<Vec<ClosedVolume>> | missing,
         cluster: Option<Cluster>,
         commit: Option<String>,
         consumers: usize,
@@ -307,6 +308,12 @@ tables! {
         time: Time,
         times: u64,
         why: Option<String> | missing,
+    }
+
+    /// A volume that ocfs2-tools cannot use, because the host's kernel might not see all its users.
+    ClosedVolume {
+        region: String,
+        why: String,
     }
 
     /// A region that is mirrored to the host kernel's o2cb, as the kernel sees it.

@@ -82,6 +82,9 @@ fn write_lines(out: &mut String, status: &protocol::Status) -> std::fmt::Result 
     for mirrored in status.kernel.iter().flatten() {
         write_kernel_region(out, mirrored)?;
     }
+    for closed in status.closed_volumes.iter().flatten() {
+        writeln!(out, "kernel     {}: closed, because {}", closed.region, closed.why)?;
+    }
     for warning in status.kernel_warnings.iter().flatten() {
         writeln!(out, "kernel     warning: {warning}")?;
     }

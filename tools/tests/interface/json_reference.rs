@@ -15,7 +15,7 @@ use crate::common::{TestEnv, User, can_mount, encode_slot, has_file, is_root, ok
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use serde_json::{Value, json};
 use uo2cb::core::heartbeat::disk::Block;
-use uo2cb::protocol::{Member, MirroredRegion, Recovery, Region, make};
+use uo2cb::protocol::{ClosedVolume, Member, MirroredRegion, Recovery, Region, make};
 use uo2cb_test_support::port::reserve;
 
 /// The JSON keys that have been printed, by section of the documentation.
@@ -114,6 +114,7 @@ fn collect_user_heartbeat(printed: &mut Printed) {
     let recoveries = vec![Recovery::default()];
     let mirrored = make!(MirroredRegion { live, recoveries });
     printed.add_lines(STATUS, json!({"kernel": [mirrored], "kernel_warnings": [""]}).to_string());
+    printed.add_lines(STATUS, json!({"closed_volumes": [ClosedVolume::default()]}).to_string());
     // Only a custom heartbeat method has these counters. The tests of the lease example cover the real output.
     let region = make!(Region { good_beats: Some(1), failed_beats: Some(0), late_ms: Some(0) });
     printed.add_lines(STATUS, json!({"regions": [region]}).to_string());

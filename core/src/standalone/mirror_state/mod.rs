@@ -17,7 +17,7 @@
 //!    death. The survivor first asks the node in its markers not to join, and then reads that the node has not.
 //! 5. A node that finds its own marker from an earlier boot replaces it with a *waiting* marker. It joins only after
 //!    each user has acknowledged that marker, which a user does once it has no pending death of the node.
-//! 6. A volume cannot be mounted while the kernel might not see its users. `devices` has the details.
+//! 6. A volume cannot be mounted while the kernel might not see its users. `gate` has the details.
 //!
 //! A region with the disk heartbeat has no markers. The kernel simply gets the nodes that are up in it.
 //!
@@ -26,13 +26,14 @@
 
 mod boots;
 mod devices;
+mod gate;
 mod marker;
 mod peer;
 #[cfg(test)]
 mod tests;
 mod volume;
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::SocketAddrV4;
@@ -40,7 +41,8 @@ use core::time::Duration;
 
 use self::boots::Boot;
 use self::devices::Devices;
-pub use self::devices::{Claim, Contents, DeviceUse};
+pub use self::devices::{Contents, DeviceUse, ListedDevice};
+pub use self::gate::{Closure, Gate};
 pub use self::marker::Marker;
 use self::peer::Peer;
 pub use self::volume::{MarkerRead, Probe};
@@ -97,8 +99,8 @@ pub enum Obstacle {
     DuplicateNumber(NodeNum),
     /// The join waits for a read or a write of the volume.
     SilentDisk,
-    /// The daemon must claim this device, but another program has it, or open(2) hangs.
-    BusyDevice(String),
+    /// The kernel keeps the region and its live nodes after the leave, until a waiting mount or tool has failed.
+    WaitingTool,
     /// The join has failed for this reason. It is repeated after a disk error, and otherwise at the next link.
     Failed(String),
 }
@@ -133,8 +135,8 @@ struct Region {
     failure: Option<String>,
     /// Why the last exchange of markers has failed.
     disk_error: Option<String>,
-    /// Whether the last event was the unlink of a peer.
-    is_peer_unlink: bool,
+    /// Whether a tool delays the leave, or `None` until that has been checked behind the closed gate.
+    has_waiting_tool: Option<bool>,
     /// The generation of the local node's markers, or 0 if it is not known yet.
     generation: u64,
     /// The local node's slot. Before the join, another host or an earlier boot may have written it.
@@ -213,11 +215,16 @@ pub struct MirrorState {
     addresses: BTreeMap<NodeNum, SocketAddrV4>,
     boots: BTreeMap<NodeNum, Boot>,
     devices: Devices,
+    /// The gates that are not open.
+    gates: BTreeMap<String, Gate>,
+    /// The regions whose device the daemon may have open exclusively.
+    claims: BTreeSet<String>,
+    is_shutting_down: bool,
 }
 
 impl MirrorState {
     /// The largest result of [`save`](Self::save).
-    pub const MAX_SAVED_BYTES: usize = SAVED_MAGIC.len() + 1 + NodeNum::LIMIT as usize * Peer::SAVED_BYTES;
+    pub const MAX_SAVED_BYTES: usize = SAVED_MAGIC.len() + 2 + NodeNum::LIMIT as usize * Peer::SAVED_BYTES;
 
     /// `boot` must differ for each boot of the host.
     pub fn new(boot: u64) -> Self {
@@ -255,7 +262,6 @@ impl MirrorState {
         region.peers.remove(&local);
         region.is_local_up = is_up;
         region.is_ready = false;
-        region.is_peer_unlink = false;
         region.linked_at = now;
         region.failure = None;
         region.follow_local_link();
@@ -266,7 +272,6 @@ impl MirrorState {
         let is_death_pending = self.is_death_pending(node);
         let region = self.regions.entry(name.into()).or_default();
         let reads_markers = region.has_markers && region.phase != Phase::Outside;
-        region.is_peer_unlink = !is_up;
 
         let peer = region.peer(node, &self.kernel);
         peer.is_linked = is_up;
@@ -283,6 +288,11 @@ impl MirrorState {
             region.failure = None;
             region.follow_local_link();
         }
+    }
+
+    /// Whether the local node is up in a region, according to the events.
+    pub fn is_local_up(&self, name: &str) -> bool {
+        self.regions.get(name).is_some_and(|region| region.is_local_up)
     }
 
     /// The other nodes that are up in a region, according to the events.
@@ -327,8 +337,8 @@ impl MirrorState {
         self.end_holds();
 
         let is_ready = |(name, region): (&String, &Region)| {
-            let has_peers = || self.kernel.regions.contains_key(name) && self.is_in_sync(name, region);
-            region.phase == Phase::Joined && (region.is_ready || has_peers())
+            let is_running = region.phase == Phase::Joined && self.kernel.regions.contains_key(name);
+            is_running && (region.is_ready || self.is_in_sync(name, region))
         };
         let readiness: Vec<_> = self.regions.iter().map(is_ready).collect();
         for (region, is_ready) in self.regions.values_mut().zip(readiness) {
@@ -414,6 +424,10 @@ impl MirrorState {
             if !self.is_live_in(name, node) {
                 return false;
             }
+            // A tool may be waiting for this node. After a leave, a stack also unlinks nodes that still use the volume.
+            if region.phase == Phase::Stopping {
+                return true;
+            }
 
             // While another region keeps a dead node in this volume, the region's live nodes should say so. A node
             // also stays until it is live in such a region, because a gap would evict it.
@@ -436,9 +450,11 @@ impl MirrorState {
                 let task = KernelTask::Start { local: region.local?, has_markers: region.has_markers };
                 return Some((name.clone(), task));
             }
-            // Without the region, a mount that is still waiting would continue without the volume's users.
-            (region.phase == Phase::Stopping && self.has_claims(name))
-                .then(|| (name.clone(), KernelTask::Stop))
+
+            // After the leave, the examinations decide whether the gate opens.
+            let is_drained = region.has_waiting_tool == Some(false) && self.are_devices_examined();
+            let can_stop = region.phase == Phase::Stopping && (is_drained || !region.has_markers);
+            can_stop.then(|| (name.clone(), KernelTask::Stop))
         })
     }
 
@@ -447,6 +463,7 @@ impl MirrorState {
     pub fn kernel_task_done(&mut self, name: &str, result: Result<(), String>) {
         let Some(region) = self.regions.get_mut(name) else { return };
         region.failure = result.err();
+        region.has_waiting_tool = None;
         region.phase = if region.phase == Phase::Starting && region.failure.is_none() {
             Phase::Joined
         } else if region.has_markers {
@@ -455,6 +472,11 @@ impl MirrorState {
             Phase::Outside
         };
         region.follow_local_link();
+    }
+
+    /// Closes all joined volumes, because the stopping daemon is about to remove their regions from the kernel.
+    pub fn begin_shutdown(&mut self) {
+        self.is_shutting_down = true;
     }
 
     /// Reports that the stopping daemon has removed all regions from the kernel, except those that are `kept`. Only
@@ -468,11 +490,13 @@ impl MirrorState {
     }
 
     /// Whether an event in the region `name` is complete, after it has `waited` this long. An event waits for the
-    /// kernel and for claims, but only briefly for disks and other nodes, because it delays all later events.
+    /// kernel and the gate. It waits only briefly for disks and other nodes, and not for a tool, because it delays all
+    /// later events.
     pub fn is_settled(&self, name: &str, waited: Duration) -> bool {
         let is_disk_late = waited >= MARKER_WAIT;
-        let has_released = self.has_no_needless_claim(name) || waited >= 2 * JOIN_WAIT;
-        let Some(region) = self.regions.get(name) else { return has_released };
+        let is_gate_settled = self.is_gate_settled(name);
+        let Some(region) = self.regions.get(name) else { return is_gate_settled };
+        let since_link = waited.max(self.kernel.at.saturating_sub(region.linked_at));
 
         let is_region_settled = match region.phase {
             Phase::Outside => true,
@@ -481,9 +505,12 @@ impl MirrorState {
                 // A refusal often needs another link, which this event would block.
                 region.refusal().is_some()
                     || is_disk_late && region.disk_error.is_some()
-                    || waited.max(self.kernel.at.saturating_sub(region.linked_at)) >= JOIN_WAIT
+                    || since_link >= JOIN_WAIT
             }
-            Phase::Starting | Phase::Stopping => false,
+            Phase::Starting => false,
+            Phase::Stopping => {
+                region.has_waiting_tool == Some(true) || matches!(self.gate(name), Gate::Failed(_))
+            }
             Phase::Joined if !region.is_ready => !self.kernel.regions.contains_key(name),
             Phase::Joined => {
                 let awaits_read = |(node, peer): (&NodeNum, &Peer)| {
@@ -493,13 +520,12 @@ impl MirrorState {
             }
         };
 
-        // A member mounts the volume as soon as a link is complete. Elsewhere, the program that has the device may be
-        // waiting for an unlink behind this event.
-        let needs_no_claim = region.is_peer_unlink || !region.is_local_up && waited >= JOIN_WAIT;
-        let has_claims = needs_no_claim || self.has_claims(name);
+        // A mount may follow the link immediately. The thread that has the claim may hang on the disk.
+        let has_released =
+            !self.claims.contains(name) || self.must_claim(name) || since_link >= 2 * JOIN_WAIT;
         // An unlink can deliver a death that was pending in another region.
         let is_in_sync = self.regions_in_kernel().all(|(name, region)| self.is_in_sync(name, region));
-        is_region_settled && has_claims && has_released && is_in_sync
+        is_region_settled && is_gate_settled && has_released && is_in_sync
     }
 
     fn is_in_sync(&self, name: &str, region: &Region) -> bool {
@@ -540,13 +566,11 @@ impl MirrorState {
         let mut all = Vec::new();
         for (name, region) in &self.regions {
             all.extend(self.marker_obstacle(region).map(|obstacle| (name.clone(), obstacle)));
-            let is_late = region.linked_at + JOIN_WAIT <= self.kernel.at
-                && !region.is_ready
-                && region.phase != Phase::Outside;
-            if let Some((device, _)) =
-                self.missing_claim(name).filter(|(_, claim)| *claim == Claim::Busy || is_late)
-            {
-                all.push((name.clone(), Obstacle::BusyDevice(device.clone())));
+            if let Gate::Failed(why) = self.gate(name) {
+                all.push((name.clone(), Obstacle::Failed(why.clone())));
+            }
+            if region.has_waiting_tool == Some(true) {
+                all.push((name.clone(), Obstacle::WaitingTool));
             }
 
             for node in region.nodes(|peer| peer.is_death_pending() && self.may_be_in_domain(peer)).iter() {
@@ -575,14 +599,18 @@ impl MirrorState {
             saved[0] = node.get();
             bytes.extend(saved);
         }
+        // Versions up to 0.9.2 leave 0 here.
+        bytes.push(u8::from(!region.is_local_up));
         bytes
     }
 
     /// Takes over a region with the user heartbeat that an earlier daemon has left in the kernel. Daemons up to version
     /// 0.9.0 have `saved` nothing. Their linked peers are those that are `beating`.
     pub fn restore(&mut self, name: &str, local: NodeNum, saved: &[u8], beating: NodeSet) {
+        let mut has_left = false;
         let peers = match saved.strip_prefix(SAVED_MAGIC).and_then(<[u8]>::split_first) {
             Some((count, entries)) => {
+                has_left = entries.get(usize::from(*count) * Peer::SAVED_BYTES) == Some(&1);
                 let entries = entries.chunks_exact(Peer::SAVED_BYTES).take((*count).into());
                 entries
                     .filter_map(|entry| Some((NodeNum::new(entry[0].into())?, Peer::restore(entry))))
@@ -595,8 +623,8 @@ impl MirrorState {
         let region = Region {
             has_markers: true,
             local: Some(local),
-            is_local_up: true,
-            phase: Phase::Joined,
+            is_local_up: !has_left,
+            phase: if has_left { Phase::Stopping } else { Phase::Joined },
             peers,
             ..Region::default()
         };

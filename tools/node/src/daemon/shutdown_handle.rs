@@ -110,7 +110,15 @@ mod tests {
 
         fn pin_mounted_regions(&self) {}
 
-        fn after_mkdir(&self, _: String, reply: Box<dyn FnOnce() + Send>) {
+        fn forbids_rmdir(&self, _: &str, _: uo2cb_core::Caller) -> bool {
+            false
+        }
+
+        fn closed_volumes(&self) -> Vec<(String, String)> {
+            Vec::new()
+        }
+
+        fn after_mkdir(&self, _: String, _: uo2cb_core::Caller, reply: Box<dyn FnOnce() + Send>) {
             reply();
         }
 

@@ -12,6 +12,8 @@ use crate::heartbeat::kernel_mirror::STEP;
 
 /// A disk without a volume. Each other disk has the name of its volume.
 const OTHER_DISK: &str = "other";
+/// How many ticks a stopping daemon waits for its final markers.
+const SHUTDOWN_TICKS: u32 = 4;
 
 #[derive(Default)]
 pub(super) struct Daemon {
@@ -22,8 +24,6 @@ pub(super) struct Daemon {
     pub(super) has_region: [bool; 3],
     /// The time at which the first event was handled.
     event_began: Option<Duration>,
-    /// The last time at which another program had a device, which an event may wait for.
-    device_taken_at: Duration,
     task: Option<usize>,
     next_read: [Duration; 3],
     /// Reads whose result has not been handled yet.
@@ -37,6 +37,9 @@ pub(super) struct Daemon {
     reported_regions: [bool; 3],
     /// The devices that the daemon has opened exclusively.
     pub(super) claims: [bool; 3],
+    pub(super) closed_gates: [bool; 3],
+    /// The gates whose thread has made a change, and reports it in the next tick.
+    changing_gates: [bool; 3],
 }
 
 fn volume_of(name: &str) -> usize {
@@ -52,6 +55,34 @@ impl Cluster {
                 self.hosts[index].regions[volume] = None;
             }
         }
+    }
+
+    /// Stops the daemon cleanly. The kernel keeps the regions that are in use.
+    pub(super) fn stop_daemon(&mut self, index: usize) {
+        let Some(mut daemon) = self.hosts[index].daemon.take() else { return };
+        daemon.state.begin_shutdown();
+        while !daemon.state.are_gates_closed() {
+            self.move_gates(index, &mut daemon);
+        }
+
+        let mut kept = Vec::new();
+        for volume in ALL {
+            let host = &mut self.hosts[index];
+            if host.domains[volume].is_some() || host.waiting[volume].is_some() {
+                kept.push(NAMES[volume].into());
+            } else {
+                self.remove_region(index, volume, &daemon);
+            }
+        }
+
+        daemon.state.shut_down(&kept);
+        for _ in 0..SHUTDOWN_TICKS {
+            daemon.next_read = [Duration::ZERO; 3];
+            for volume in ALL {
+                self.exchange_markers(index, volume, &mut daemon);
+            }
+        }
+        self.evict(index);
     }
 
     pub(super) fn start_daemon(&mut self, index: usize) {
@@ -96,7 +127,7 @@ impl Cluster {
         self.evict(index);
         self.write_heartbeats(index, &mut daemon);
         self.examine_devices(index, &mut daemon);
-        self.claim_devices(index, &mut daemon);
+        self.move_gates(index, &mut daemon);
         self.hosts[index].daemon = Some(daemon);
     }
 
@@ -118,15 +149,7 @@ impl Cluster {
             return;
         };
 
-        // The unlink of a peer never waits for a device.
-        let is_taken = host.is_disk_busy.contains(&true) || host.waiting_mounts[volume].is_some();
-        if is_taken && (is_up || node == index) {
-            daemon.device_taken_at = now;
-        }
-        assert!(
-            now - began.max(daemon.device_taken_at) < Duration::from_secs(60),
-            "an event hangs on {index}"
-        );
+        assert!(now - began < Duration::from_secs(40), "an event hangs on {index}");
 
         if daemon.state.is_settled(NAMES[volume], now - began) {
             daemon.events.pop_front();
@@ -146,7 +169,8 @@ impl Cluster {
                 if host.domains[volume].is_some() { DeviceUse::Mounted } else { DeviceUse::Free }
             };
             let volumes = ALL.map(|volume| (NAMES[volume].into(), usage(volume)));
-            let listed = volumes.into_iter().chain([(OTHER_DISK.into(), host.other_disk_use)]).collect();
+            let listed = volumes.into_iter().chain([(OTHER_DISK.into(), host.other_disk_use)]);
+            let listed = listed.map(|(name, usage)| (name, ListedDevice { usage, version: 0 })).collect();
             daemon.examinations.extend(daemon.state.devices_listed(host.uptime, &listed));
         }
 
@@ -175,19 +199,32 @@ impl Cluster {
         }
     }
 
-    fn claim_devices(&self, index: usize, daemon: &mut Daemon) {
-        let mut update = |device: &str, is_taken: bool| {
-            let claim = match (daemon.state.must_claim(device), is_taken) {
-                (false, _) => Claim::Released,
-                (true, false) => Claim::Held,
-                (true, true) => Claim::Busy,
-            };
-            daemon.state.set_claim(device, claim);
-            claim == Claim::Held
-        };
+    fn move_gates(&self, index: usize, daemon: &mut Daemon) {
+        if self.hosts[index].are_gates_stalled {
+            return;
+        }
 
-        update(OTHER_DISK, self.hosts[index].other_disk_use != DeviceUse::Free);
-        daemon.claims = ALL.map(|volume| update(NAMES[volume], self.hosts[index].is_device_taken(volume)));
+        for (volume, name) in NAMES.into_iter().enumerate() {
+            let is_closed = &mut daemon.closed_gates[volume];
+            if core::mem::take(&mut daemon.changing_gates[volume]) {
+                daemon.state.set_gate(name, if *is_closed { Gate::Closed } else { Gate::Open });
+            }
+            if daemon.state.closure(name).is_some() != *is_closed {
+                daemon.state.set_gate(name, Gate::Changing);
+                daemon.changing_gates[volume] = true;
+                *is_closed ^= true;
+            }
+        }
+    }
+
+    fn update_claim(&self, index: usize, volume: usize, daemon: &mut Daemon) {
+        let host = &self.hosts[index];
+        let is_available = !host.is_device_taken(volume) && !host.is_disk_exported[volume];
+        let is_claimed =
+            daemon.is_device_found[volume] && is_available && daemon.state.must_claim(NAMES[volume]);
+        if core::mem::replace(&mut daemon.claims[volume], is_claimed) != is_claimed {
+            daemon.state.set_claimed(NAMES[volume], is_claimed);
+        }
     }
 
     fn read(&self, index: usize, volume: usize) -> MarkerRead {
@@ -210,6 +247,9 @@ impl Cluster {
 
         let host = &self.hosts[index];
         let now = host.uptime;
+        if !host.is_disk_hung[volume] {
+            self.update_claim(index, volume, daemon);
+        }
         if daemon.state.marker_writer(name).is_none() {
             daemon.reads[volume] = None;
             daemon.is_device_found[volume] = false;
@@ -271,18 +311,32 @@ impl Cluster {
             return;
         }
 
+        for name in daemon.state.draining_regions() {
+            daemon.state.set_waiting_tool(&name, host.waiting[volume_of(&name)].is_some());
+        }
+
         let Some((name, task)) = daemon.state.kernel_task() else { return };
         let volume = volume_of(&name);
         if task == KernelTask::Stop {
-            assert!(
-                host.domains[volume].is_none(),
-                "{index} has left the mounted volume {volume} without a fence"
-            );
-            host.regions[volume] = None;
+            self.remove_region(index, volume, daemon);
             daemon.state.kernel_task_done(&name, Ok(()));
+        } else if host.do_starts_fail {
+            daemon.state.kernel_task_done(&name, Err("no loop device".into()));
         } else {
             host.regions[volume] = Some(KernelRegion::default());
             daemon.task = Some(volume);
+        }
+    }
+
+    fn remove_region(&mut self, index: usize, volume: usize, daemon: &Daemon) {
+        let host = &mut self.hosts[index];
+        assert!(
+            host.domains[volume].is_none(),
+            "{index} has left the mounted volume {volume} without a fence"
+        );
+        if host.regions[volume].take().is_some() && self.has_markers {
+            assert!(host.waiting[volume].is_none(), "{index} has left {volume} while a tool waits");
+            assert!(daemon.closed_gates[volume], "{index} has left {volume} with an open gate");
         }
     }
 

@@ -11,7 +11,7 @@ use core::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::super::{Marker, Obstacle};
-use super::model::{ALL, Cluster, NAMES};
+use super::model::{ALL, Cluster, NAMES, Program};
 use super::stack::{Stack, pairs};
 use crate::testing::Rng;
 
@@ -29,9 +29,14 @@ enum Fault {
     PowerFailure,
     SlowMount,
     ToolOnNonMember,
+    LastingClaim,
+    OfflineDisk,
+    WaitingTool,
+    FailedStart,
+    Shutdown,
 }
 
-const FAULTS: [Fault; 12] = {
+const FAULTS: [Fault; 17] = {
     use Fault::*;
     [
         KilledDaemon,
@@ -46,6 +51,11 @@ const FAULTS: [Fault; 12] = {
         PowerFailure,
         SlowMount,
         ToolOnNonMember,
+        LastingClaim,
+        OfflineDisk,
+        WaitingTool,
+        FailedStart,
+        Shutdown,
     ]
 };
 
@@ -62,7 +72,11 @@ impl History {
         let faults = FAULTS.into_iter().filter(|_| stack.rng.below(100) < percent).collect();
 
         let mut history = Self { stack, faults };
-        history.stack.do_mounts_wait = history.has(&[Fault::SlowMount]);
+        if history.has(&[Fault::WaitingTool]) {
+            history.stack.waiting_program = Some(Program::Fsck);
+        } else if history.has(&[Fault::SlowMount]) {
+            history.stack.waiting_program = Some(Program::Mount);
+        }
         history.stack.checks_unjoined_volumes = history.has(&[Fault::ToolOnNonMember]);
         history.stack.mounts_early = !history.has_outages();
         history.stack.links_everywhere = history.stack.pick() == 0;
@@ -76,7 +90,7 @@ impl History {
     /// Whether a running host can miss the markers or the responses of another.
     fn has_outages(&self) -> bool {
         use Fault::*;
-        self.has(&[StalledDisk, IoError, LateWrite, Partition, Suspension])
+        self.has(&[StalledDisk, IoError, OfflineDisk, LateWrite, Partition, Suspension])
     }
 
     fn crash(&mut self, host: usize) {
@@ -84,7 +98,7 @@ impl History {
         self.stack.run(2, 1);
     }
 
-    /// Ends the faults of a host, and boots it or restarts its daemon if necessary.
+    /// Ends the faults of a host, except lasting claims, and boots it or restarts its daemon if necessary.
     fn repair(&mut self, index: usize) {
         let has_wrong_clock = self.has(&[Fault::WrongClock]);
         let host = &mut self.stack.cluster.hosts[index];
@@ -93,6 +107,7 @@ impl History {
         host.is_write_stalled = [false; 3];
         host.is_disk_busy = [false; 3];
         host.is_other_disk_hung = false;
+        host.do_starts_fail = false;
         host.is_cut_off = false;
         host.is_paused = false;
 
@@ -129,7 +144,13 @@ impl History {
         match fault {
             Fault::KilledDaemon => self.stack.cluster.kill_daemon(index),
             Fault::StalledDisk => host.is_disk_hung[volume] ^= true,
-            Fault::IoError => host.is_disk_failed[volume] ^= true,
+            Fault::IoError | Fault::OfflineDisk => {
+                host.is_disk_failed[volume] ^= true;
+                host.are_failed_disks_offline = fault == Fault::OfflineDisk;
+            }
+            Fault::LastingClaim => host.is_disk_exported[volume] = true,
+            Fault::FailedStart => host.do_starts_fail ^= true,
+            Fault::Shutdown => self.shut_down(index),
             Fault::LateWrite => host.is_write_stalled[volume] ^= true,
             Fault::HungOtherDisk => host.is_other_disk_hung ^= true,
             Fault::BusyDevice => host.is_disk_busy[volume] = host.is_device_free(volume),
@@ -146,8 +167,21 @@ impl History {
             }
             Fault::WrongClock => host.wall_clock_offset = Duration::from_secs(1 << self.stack.rng.below(40)),
             Fault::PowerFailure if volume == 0 => self.fail_power(),
-            Fault::PowerFailure | Fault::SlowMount | Fault::ToolOnNonMember => {}
+            Fault::PowerFailure | Fault::SlowMount | Fault::WaitingTool | Fault::ToolOnNonMember => {}
         }
+    }
+
+    /// Unmounts all volumes, and stops the daemon without a leave.
+    fn shut_down(&mut self, index: usize) {
+        let cluster = &mut self.stack.cluster;
+        if cluster.hosts[index].is_paused || cluster.hosts[index].waiting.iter().any(Option::is_some) {
+            return;
+        }
+
+        for volume in ALL {
+            cluster.unmount(index, volume);
+        }
+        cluster.stop_daemon(index);
     }
 
     fn fail_power(&mut self) {
@@ -224,6 +258,9 @@ impl History {
             if let Obstacle::UnlinkedKernel(node) = obstacle {
                 return self.dismiss(host, volume, node.get().into());
             }
+            if let Obstacle::Failed(_) = obstacle {
+                return self.stack.leave(host, volume);
+            }
         }
 
         let mut deaths = Vec::new();
@@ -243,7 +280,7 @@ impl History {
         assert!(
             self.stack.cluster.may_have_dead_member(host, volume, node)
                 || self.has_outages()
-                || self.has(&[Fault::KilledDaemon]),
+                || self.has(&[Fault::KilledDaemon, Fault::Shutdown]),
             "{host} reports a death of {node} in {volume} without a reason"
         );
 
@@ -256,13 +293,16 @@ impl History {
         self.stack.leave(node, other);
     }
 
-    /// Links a node that has left, which makes the stack unlink it again. Only a daemon that was killed before its final
+    /// Links a node that has left, which makes the stack unlink it again. Only a daemon that has exited before its final
     /// marker can make this necessary.
     fn dismiss(&mut self, host: usize, volume: usize, node: usize) {
         let cluster = &self.stack.cluster;
         let boot = Marker::decode(&cluster.slots[volume][node]).boot();
         assert!(boot == Some(cluster.hosts[node].boot), "{host} has missed a reboot of {node}");
-        assert!(self.has(&[Fault::KilledDaemon]), "{node} has not written its final marker on {volume}");
+        assert!(
+            self.has(&[Fault::KilledDaemon, Fault::Shutdown]),
+            "{node} has not written its final marker on {volume}"
+        );
 
         self.stack.set_link(host, volume, node, u32::MAX);
     }
@@ -316,13 +356,6 @@ fn random_histories_lose_no_data_and_recover() {
 #[ignore = "host tier: slow"]
 fn more_random_histories_lose_no_data_and_recover() {
     assert_pass(30..200);
-}
-
-/// Seeds beyond the default range. In the first, a node links a peer long after that peer's final marker. The
-/// last two need a dismissed marker, and have an unlink that arrives after the next join.
-#[test]
-fn histories_with_late_links_recover() {
-    assert_pass([305, 595, 746, 934, 1054, 1158, 1520, 1665, 1862, 1947, 2328, 2626, 2867, 16137, 19480]);
 }
 
 #[test]

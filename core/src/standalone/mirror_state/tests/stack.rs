@@ -1,6 +1,6 @@
 //! A model of a cluster stack that obeys the manual. It handles each region separately, at random times.
 
-use super::model::{ALL, Cluster, NAMES, num};
+use super::model::{ALL, Cluster, NAMES, Program, num};
 use crate::testing::Rng;
 
 /// A daemon that has just started or resumed needs this long to find the users of a volume that it has not joined.
@@ -15,10 +15,13 @@ pub(super) struct Stack {
     links: [[[u32; 3]; 3]; 3],
     last_session: u32,
     is_leaving: [[bool; 3]; 3],
+    /// Whether a mount or a tool was waiting at the last unlink of the local node.
+    has_left_waiting: [[bool; 3]; 3],
     /// For each host and volume, how long a tool could have changed the volume without seeing its users.
     exposed_ticks: [[u32; 3]; 3],
 
-    pub(super) do_mounts_wait: bool,
+    /// The program with which a member uses its volume, if that program waits for the live nodes.
+    pub(super) waiting_program: Option<Program>,
     pub(super) checks_unjoined_volumes: bool,
     /// Whether a node mounts before all members have linked it. The manual forbids that, but the daemon tolerates it
     /// while the disks and the network work.
@@ -40,8 +43,9 @@ impl Stack {
             links: [[[0; 3]; 3]; 3],
             last_session: 0,
             is_leaving: [[false; 3]; 3],
+            has_left_waiting: [[false; 3]; 3],
             exposed_ticks: [[0; 3]; 3],
-            do_mounts_wait: false,
+            waiting_program: None,
             checks_unjoined_volumes: false,
             mounts_early: true,
             links_everywhere: true,
@@ -121,8 +125,8 @@ impl Stack {
         let peers = || ALL.into_iter().filter(|peer| self.cluster.hosts[*peer].boot != 0);
         let are_peers_ready = peers().all(is_ready);
 
-        if are_peers_ready && self.do_mounts_wait {
-            self.cluster.begin_mount(host, volume);
+        if let Some(program) = self.waiting_program.filter(|_| are_peers_ready) {
+            self.cluster.begin(program, host, volume);
         } else if are_peers_ready || peers().any(|peer| self.cluster.has_dead_member(peer, volume, host)) {
             self.cluster.mount(host, volume);
         }
@@ -138,7 +142,7 @@ impl Stack {
 
             while let Some((host, volume)) = self.cluster.fences.pop() {
                 // A waiting mount has succeeded after the unlink.
-                assert!(self.is_leaving[host][volume], "a host has fenced itself without a reason");
+                assert!(self.has_left_waiting[host][volume], "a host has fenced itself without a reason");
                 self.crash(host);
             }
             if self.checks_unjoined_volumes {
@@ -183,6 +187,7 @@ impl Stack {
         self.is_leaving[host][volume] = self.links[host][volume][host] != 0;
         if self.is_leaving[host][volume] {
             self.cluster.unmount(host, volume);
+            self.has_left_waiting[host][volume] = self.cluster.hosts[host].waiting[volume].is_some();
             self.set_link(host, volume, host, 0);
         } else {
             self.sessions[host][volume] = 0;
@@ -200,7 +205,7 @@ impl Stack {
         self.cluster.start_daemon(host);
         for (volume, node) in pairs() {
             let is_restored = if node == host {
-                self.cluster.hosts[host].has_joined(volume)
+                self.cluster.state(host).is_local_up(NAMES[volume])
             } else {
                 self.cluster.state(host).linked_peers(NAMES[volume]).contains(num(node))
             };

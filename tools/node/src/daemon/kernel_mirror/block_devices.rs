@@ -1,23 +1,30 @@
-//! Lists, examines and claims this host's block devices. A device is named by its path below /dev.
+//! Lists and examines this host's block devices. A device is named by its path below /dev.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{AtFlags, CWD, FileType, StatxFlags, statx};
 use rustix::io::Errno;
 use uo2cb_blockio::{Device as _, DirectFile, OpenError, read_any};
-use uo2cb_core::mirror_state::{Contents, DeviceUse, Marker, MarkerRead};
+use uo2cb_core::mirror_state::{Contents, DeviceUse, ListedDevice, Marker, MarkerRead};
 use uo2cb_core::ocfs2::{AreaError, heartbeat_area, volume_uuid};
 use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_sys::mountinfo::Mounts;
+use uo2cb_sys::procfs;
 
 use super::{private_disk, uptime};
 
 const BLOCK_DEVICES_DIR: &str = "/sys/class/block";
 /// Has a directory for each device with a mounted volume, whatever the mount namespace.
 const MOUNTED_DEVICES_DIR: &str = "/sys/fs/ocfs2";
+/// The index of the number of written sectors in a device's sysfs file `stat`.
+const WRITTEN_SECTORS_FIELD: usize = 6;
+/// `PROC_PID_INIT_INO`
+const INITIAL_PID_NAMESPACE: u64 = 0xEFFF_FFFC;
 
 pub(super) fn path(device: &str) -> PathBuf {
     Path::new("/dev").join(device)
@@ -49,8 +56,18 @@ fn has_partitions(dir: &Path, disk: &str) -> bool {
     fs::read_dir(dir).is_ok_and(|entries| entries.flatten().any(is_partition))
 }
 
+/// See [`ListedDevice::version`].
+fn version(dir: &Path) -> u64 {
+    let read = |file| fs::read_to_string(dir.join(file)).unwrap_or_default();
+    let mut hasher = DefaultHasher::new();
+    read("size").hash(&mut hasher);
+    read("diskseq").hash(&mut hasher);
+    read("stat").split_whitespace().nth(WRITTEN_SECTORS_FIELD).hash(&mut hasher);
+    hasher.finish()
+}
+
 /// Returns the devices from which a volume could be mounted for writing, or is mounted. Reads only sysfs and /proc.
-pub(super) fn list() -> io::Result<BTreeMap<String, DeviceUse>> {
+pub(super) fn list() -> io::Result<BTreeMap<String, ListedDevice>> {
     let mounts = Mounts::read()?;
     let other_file_systems: Vec<_> =
         mounts.iter().filter(|mount| mount.kind != "ocfs2").map(|mount| mount.device.to_string()).collect();
@@ -81,7 +98,7 @@ pub(super) fn list() -> io::Result<BTreeMap<String, DeviceUse>> {
         } else {
             DeviceUse::Free
         };
-        devices.insert(device, usage);
+        devices.insert(device, ListedDevice { usage, version: version(&dir) });
     }
     Ok(devices)
 }
@@ -137,7 +154,43 @@ fn read_volume(file: &DirectFile) -> Result<Contents, AreaError<Errno>> {
     ))
 }
 
-/// Opens a device exclusively, so that it cannot be mounted.
-pub(super) fn claim(device: &str) -> io::Result<File> {
-    File::options().read(true).custom_flags(libc::O_EXCL).open(path(device))
+/// Returns the devices that other processes have open, except processes in interruptible sleep. Fails if /proc may not
+/// show all of them. Waits for no device and no file system.
+pub(super) fn opened_by_active_processes() -> io::Result<Vec<String>> {
+    if fs::metadata("/proc/self/ns/pid")?.ino() != INITIAL_PID_NAMESPACE {
+        return Err(io::ErrorKind::Unsupported.into());
+    }
+
+    let mut devices = Vec::new();
+    for process in fs::read_dir("/proc")? {
+        let process = process?;
+        let Ok(pid) = process.file_name().to_string_lossy().parse::<u32>() else { continue };
+        if pid == std::process::id() || matches!(procfs::state_and_parent(process.path()), Some(('S', _))) {
+            continue;
+        }
+
+        match devices_of(&process.path()) {
+            Ok(found) => devices.extend(found),
+            Err(_) if procfs::is_gone(pid) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(devices)
+}
+
+fn devices_of(process: &Path) -> io::Result<Vec<String>> {
+    let mut devices = Vec::new();
+    for file in fs::read_dir(process.join("fd"))? {
+        let found = match statx(CWD, file?.path(), AtFlags::STATX_DONT_SYNC, StatxFlags::TYPE) {
+            Err(Errno::NOENT) => continue,
+            result => result?,
+        };
+
+        if FileType::from_raw_mode(found.stx_mode.into()) == FileType::BlockDevice {
+            let dir =
+                fs::read_link(format!("/sys/dev/block/{}:{}", found.stx_rdev_major, found.stx_rdev_minor))?;
+            devices.extend(dir.file_name().map(|name| name.to_string_lossy().replace('!', "/")));
+        }
+    }
+    Ok(devices)
 }

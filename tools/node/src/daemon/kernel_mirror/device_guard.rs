@@ -1,21 +1,18 @@
-//! The threads that examine this host's block devices, and keep closed volumes from being mounted.
+//! The threads that examine this host's block devices.
 //!
-//! Any call on a device can hang, so each examination and each claim has a thread of its own.
+//! Any call on a device can hang, so each examination has a thread of its own.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use uo2cb_core::heartbeat::kernel_mirror::STEP;
-use uo2cb_core::mirror_state::{Claim, Contents};
+use uo2cb_core::mirror_state::Contents;
 use uo2cb_core::ocfs2::Uuid;
 use uo2cb_sys::escape::strip_errno;
 
 use super::{REGION_BATCH_SIZE, Shared, State, block_devices, uptime};
 use crate::daemon::threads::{self, ThreadKind};
-
-/// How often to repeat an exclusive open. A mount attempt that fails holds the device briefly.
-const CLAIM_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A mkdir(2) that has created a region, but has not returned yet.
 pub(super) struct NewRegion {
@@ -40,13 +37,17 @@ impl Shared {
             drop(state);
 
             let regions = self.volume_regions();
+            for name in &regions {
+                self.references.lock().take(name, self.log());
+            }
             self.state.lock().machine.set_regions(uptime(), &regions);
+            self.close_gates();
+
             let error = self.examine_devices().err().map(|error| strip_errno(&error));
             if let Some(why) = error.as_ref().filter(|_| error != last_error) {
                 self.log().warn(&format!("cannot list the block devices, so links must wait: {why}"));
             }
             last_error = error;
-            self.start_claims();
 
             let mut state = self.state.lock();
             let is_settled = |state: &State, region: &NewRegion| {
@@ -115,69 +116,6 @@ impl Shared {
     fn report_contents(self: &Arc<Self>, device: &str, contents: Contents) {
         self.state.lock().machine.device_examined(device, contents);
         self.changed.notify_all();
-        self.start_claims();
-    }
-
-    /// Starts a thread for each device that needs a claim and has no thread yet.
-    pub(super) fn start_claims(self: &Arc<Self>) {
-        let mut state = self.state.lock();
-        let mut devices = state.machine.devices_to_claim();
-        devices.retain(|device| state.claim_threads.insert(device.clone()));
-        drop(state);
-
-        for device in devices {
-            let shared = Arc::clone(self);
-            let name = device.clone();
-            if threads::spawn("claim", ThreadKind::Ordinary, move || shared.claim(&name)).is_err() {
-                // The next call tries again.
-                self.state.lock().claim_threads.remove(&device);
-            }
-        }
-    }
-
-    /// Keeps a device open exclusively for as long as the state machine wants that.
-    fn claim(&self, device: &str) {
-        let mut file = None;
-        let mut claim = Claim::Changing;
-        let mut has_warned = false;
-        loop {
-            let mut state = self.state.lock();
-            if !state.machine.must_claim(device) {
-                state.machine.set_claim(device, Claim::Changing);
-                break;
-            }
-            state.machine.set_claim(device, claim);
-            if file.is_some() {
-                self.changed.wait_for(&mut state, STEP);
-                continue;
-            }
-            drop(state);
-
-            match block_devices::claim(device) {
-                Ok(opened) => {
-                    self.log().info(&format!(
-                        "holding /dev/{device} until the kernel sees all users of its volume"
-                    ));
-                    file = Some(opened);
-                    claim = Claim::Held;
-                    self.wake_after(|state| state.machine.set_claim(device, claim));
-                    continue;
-                }
-                Err(error) if error.raw_os_error() == Some(libc::EBUSY) => claim = Claim::Busy,
-                Err(error) if !has_warned => {
-                    self.log()
-                        .warn(&format!("cannot open /dev/{device} exclusively: {}", strip_errno(&error)));
-                    has_warned = true;
-                }
-                Err(_) => {}
-            }
-            std::thread::sleep(CLAIM_INTERVAL);
-        }
-
-        drop(file);
-        self.wake_after(|state| {
-            state.machine.set_claim(device, Claim::Released);
-            state.claim_threads.remove(device);
-        });
+        self.close_gates();
     }
 }

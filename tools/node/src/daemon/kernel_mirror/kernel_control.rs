@@ -1,6 +1,7 @@
 //! Carries out the state machine's tasks in the kernel's configfs tree. Starting a region blocks for seconds.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use uo2cb_core::heartbeat::kernel_mirror::{Kernel, STEP, SyntheticHeartbeat};
@@ -8,6 +9,7 @@ use uo2cb_core::mirror_state::KernelTask;
 use uo2cb_core::{ClusterStatus, NodeNum, NodeSet, View};
 use uo2cb_sys::escape::strip_errno;
 
+use super::gates::References;
 use super::private_disk::Disk;
 use super::{KERNEL_CLUSTER_DIR, Region, Shared, configfs, fence_for};
 use crate::daemon::in_process_tree::Tree;
@@ -26,6 +28,12 @@ impl Shared {
                     self.update_nodes(cluster);
                 }
                 nodes_in_kernel.clone_from(&cluster);
+            }
+
+            let draining = self.state.lock().machine.draining_regions();
+            for name in draining {
+                let is_waiting = self.has_waiting_tool(&name);
+                self.state.lock().machine.set_waiting_tool(&name, is_waiting);
             }
 
             let mut state = self.state.lock();
@@ -138,12 +146,20 @@ impl Shared {
 
     /// Removes the mirrored regions and the cluster from the kernel. A region whose volume is mounted stays,
     /// and so does the cluster. Such a region keeps its current state until another daemon takes it over.
-    pub(super) fn tear_down(&self) {
+    pub(super) fn tear_down(self: &Arc<Self>) {
+        self.state.lock().machine.begin_shutdown();
+        self.close_gates();
+        self.changed.wait_while_for(
+            &mut self.state.lock(),
+            |state| !state.machine.are_gates_closed(),
+            LEAVE_TIMEOUT,
+        );
+
         let mut kept = Vec::new();
         let regions = std::mem::take(&mut *self.mirrored.lock());
         for name in regions.keys() {
             let busy = || Err(io::Error::from_raw_os_error(libc::EBUSY));
-            let is_used = self.stack.is_used(name) || self.is_mounting(name);
+            let is_used = self.stack.is_used(name) || self.has_waiting_tool(name);
             if let Err(error) = if is_used { busy() } else { self.stack.remove_region(name) } {
                 self.log().warn(&format!(
                     "cannot remove region {name} from the kernel, where it is no longer updated: {error}"
@@ -159,6 +175,9 @@ impl Shared {
                 "timed out marking this node as gone on a volume; other nodes may have to link it to join",
             );
         }
+
+        self.changed.wait_while(&mut self.state.lock(), |state| !state.gate_threads.is_empty());
+        *self.references.lock() = References::default();
 
         if kept.is_empty() {
             // The kernel has no regions left, so its configfs tree can be made visible again. While regions

@@ -20,12 +20,13 @@
 //! | `mirror-poll` | Logs mounts and recoveries |
 //! | `mirror-devices` | Lists the block devices, and starts the next two |
 //! | `examine` | Reads the volume and the markers on one device |
-//! | `claim` | Keeps one device open exclusively |
+//! | `gate` | Keeps one volume closed |
 //! | `presence` | Reads and writes the markers of one volume |
 
 mod block_devices;
 mod configfs;
 mod device_guard;
+mod gates;
 mod join_files;
 mod kernel_control;
 mod observed_state;
@@ -49,7 +50,7 @@ use uo2cb_core::heartbeat::kernel_mirror::{Kernel, STEP, SyntheticHeartbeat};
 use uo2cb_core::heartbeat::{Cause, Edge, Event};
 use uo2cb_core::mirror_state::{KernelView, MirrorState};
 use uo2cb_core::ocfs2::Uuid;
-use uo2cb_core::{ClusterStatus, Engine, ItemId, NodeNum, NodeSet};
+use uo2cb_core::{Caller, ClusterStatus, Engine, NodeNum, NodeSet};
 use uo2cb_sys::fast_clock::unix_now;
 
 use super::fence;
@@ -63,6 +64,7 @@ use crate::setup::{Cluster, Member};
 pub(crate) use configfs::KERNEL_CLUSTER_DIR;
 use configfs::{ExistingCluster, KernelStack};
 use device_guard::{NewRegion, is_volume_name};
+use gates::References;
 use private_disk::Disk;
 use reboot_guard::RebootGuard;
 
@@ -72,7 +74,7 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// A warning is logged if the kernel takes longer than this to catch up with the tree. It normally takes a
 /// few seconds.
 const SLOW_SYNC_THRESHOLD: Duration = Duration::from_secs(30);
-/// Maximum number of new regions that are examined in one step.
+/// Maximum number of regions that are read under one lock of the monitor.
 const REGION_BATCH_SIZE: usize = 100;
 const PANIC_ON_OOPS: &str = "/proc/sys/kernel/panic_on_oops";
 /// The mirror's consumer priority, which puts it before all other consumers. When they get an event, they can
@@ -115,32 +117,12 @@ struct State {
     node_errors: Vec<String>,
     /// The regions that have a `presence` thread.
     presence_threads: BTreeSet<String>,
-    /// The devices that have a `claim` thread.
-    claim_threads: BTreeSet<String>,
+    /// The regions that have a `gate` thread, each with the amount that this thread has added to the tools' count.
+    gate_threads: BTreeMap<String, i16>,
+    /// For each region, the number of references that may belong to a waiting tool, and the time since which they may.
+    unknown_references: BTreeMap<String, (i16, Duration)>,
     new_regions: Vec<NewRegion>,
     stopping: bool,
-}
-
-/// The references that keep ocfs2-tools from removing regions with the user heartbeat.
-#[derive(Default)]
-struct References {
-    regions: BTreeSet<String>,
-    /// The newest region of the tree that `pin_mounted_regions` has examined. Its next call resumes after this region.
-    newest: Option<ItemId>,
-}
-
-impl References {
-    fn take(&mut self, region: &str, log: &Log) {
-        if !self.regions.insert(region.to_owned()) {
-            return;
-        }
-        if let Err(error) = ocfs2_tools_refcount::add_reference(region) {
-            log.warn(&format!(
-                "region {region}: cannot take a reference, so ocfs2-tools will remove the region \
-                 after a failed mount: {error}"
-            ));
-        }
-    }
 }
 
 /// The clock of [`MirrorState`].
@@ -297,9 +279,13 @@ fn restore(
 
         let region = format!("cluster/{}/heartbeat/{name}", cluster.name);
         config.mkdir(&region).map_err(|refusal| failed(refusal.into()))?;
+        let mut linked = machine.linked_peers(&name);
+        if machine.is_local_up(&name) {
+            linked.insert(local_node);
+        }
         let up = |member: &&Member| {
             let num = NodeNum::new(member.num.into());
-            num.is_some_and(|num| num == local_node || machine.linked_peers(&name).contains(num))
+            num.is_some_and(|num| linked.contains(num))
         };
         for Member { name, .. } in cluster.members.iter().filter(up) {
             let target = format!("cluster/{}/node/{name}", cluster.name);
@@ -362,13 +348,16 @@ impl Shared {
         }
 
         let local = self.monitor.read(|engine| engine.local_node().num);
-        if is_up && local != Some(node) {
+        if local == Some(node) {
+            self.state.lock().unknown_references.remove(&name);
+        } else if is_up {
             self.wait_for_node_update();
         }
 
         let began = uptime();
         let wakeup = self.wake_after(|state| state.machine.event(began, &name, local, node, is_up, is_link));
         self.fence_if_needed();
+        self.close_gates();
         self.start_presence_thread(&name);
 
         self.wait_until_settled(&name, began, wakeup);
@@ -505,8 +494,12 @@ impl MirrorHandle for Shared {
         let mirrored = self.mirrored.lock();
         // With global heartbeat, a volume depends on all regions, and need not have one of its own.
         let used = mirrored.keys().filter(|name| self.stack.is_used(name) || self.is_mounting(name));
-        let region = used.min_by_key(|name| !self.stack.has_lock_domain(name))?;
-        Some(format!("the volume of region {region} is still mounted; unmount it first"))
+        if let Some(region) = used.min_by_key(|name| !self.stack.has_lock_domain(name)) {
+            return Some(format!("the volume of region {region} is still mounted; unmount it first"));
+        }
+
+        let region = mirrored.keys().find(|name| self.has_waiting_tool(name))?;
+        Some(format!("a tool is using the volume of region {region}; wait until it has exited"))
     }
 
     fn regions(&self) -> BTreeMap<String, KernelState> {
@@ -523,9 +516,23 @@ impl MirrorHandle for Shared {
         self.current_warnings()
     }
 
-    fn after_mkdir(&self, name: String, reply: Box<dyn FnOnce() + Send>) {
+    fn closed_volumes(&self) -> Vec<(String, String)> {
+        let closures = self.state.lock().machine.closures();
+        closures.into_iter().map(|(region, closure)| (region, warnings::describe_closure(&closure))).collect()
+    }
+
+    fn forbids_rmdir(&self, name: &str, caller: Caller) -> bool {
+        self.references.lock().forbids_rmdir(name, caller.pid)
+    }
+
+    fn after_mkdir(&self, name: String, caller: Caller, reply: Box<dyn FnOnce() + Send>) {
+        if !is_volume_name(&name) {
+            return reply();
+        }
+        self.references.lock().record_mkdir(&name, caller.pid);
+
         let mut state = self.state.lock();
-        if state.stopping || !state.machine.can_mount() || !is_volume_name(&name) {
+        if state.stopping || !state.machine.can_mount() {
             drop(state);
             return reply();
         }
@@ -536,16 +543,6 @@ impl MirrorHandle for Shared {
     }
 
     fn pin_mounted_regions(&self) {
-        let mut references = self.references.lock();
-        for region in self.monitor.read(|engine| engine.regions_after(references.newest, REGION_BATCH_SIZE)) {
-            let name = region.name.to_string();
-            if region.method == "user" && name.parse::<Uuid>().is_ok() {
-                references.take(&name, self.log());
-            }
-            references.newest = Some(region.id);
-        }
-        drop(references);
-
         for (name, region) in self.mirrored.lock().iter_mut() {
             let options =
                 SubscriptionOptions { region: Some(name.as_bytes()), ..SubscriptionOptions::default() };

@@ -3,6 +3,7 @@
 //! With the kernel mirror, OCFS2 takes its membership from the uo2cb tree and ignores the volume's heartbeat area. The
 //! daemons use that area to show each other which nodes may be using the volume.
 
+use std::fs::File;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,6 +37,7 @@ impl Shared {
             name: name.to_owned(),
             volume,
             device: None,
+            claim: None,
             is_device_mounted: false,
             has_failed: false,
         };
@@ -53,6 +55,8 @@ struct Presence {
     name: String,
     volume: Uuid,
     device: Option<VolumeDevice>,
+    /// The exclusive open of `device` during a join.
+    claim: Option<File>,
     /// Whether `device` is known to be the one that is mounted.
     is_device_mounted: bool,
     /// Whether the last exchange has failed.
@@ -64,6 +68,7 @@ impl Presence {
         let shared = Arc::clone(&self.shared);
         let mut seen = shared.state.lock().wakeups;
         loop {
+            self.update_claim();
             let writer = shared.state.lock().machine.marker_writer(&self.name);
             if let Some(local) = writer {
                 if let Err(error) = self.exchange(local) {
@@ -75,12 +80,32 @@ impl Presence {
             shared.changed.notify_all();
             let interval = state.machine.marker_interval(&self.name);
             let Some(interval) = interval.filter(|_| !state.stopping || self.device.is_some()) else {
+                if self.claim.is_some() {
+                    continue;
+                }
                 state.presence_threads.remove(&self.name);
                 return;
             };
             drop(state);
             shared.sleep(&mut seen, interval.max(MIN_INTERVAL));
         }
+    }
+
+    /// Another program may have the device for good, as a SCSI target does, so a failed claim is no error.
+    fn update_claim(&mut self) {
+        let mut state = self.shared.state.lock();
+        let is_wanted =
+            state.machine.must_claim(&self.name) && state.machine.marker_writer(&self.name).is_some();
+        let device = self.device.as_ref().filter(|_| is_wanted);
+        if device.is_some() == self.claim.is_some() {
+            return;
+        }
+        state.machine.set_claimed(&self.name, true);
+        drop(state);
+
+        self.claim = device.and_then(|device| device.claim().ok());
+        self.shared.state.lock().machine.set_claimed(&self.name, self.claim.is_some());
+        self.shared.changed.notify_all();
     }
 
     /// Waits briefly for the search. Returns `None` if it continues.
@@ -109,7 +134,7 @@ impl Presence {
         let to_probe = state.machine.nodes_to_probe(&self.name);
         drop(state);
 
-        self.shared.start_claims();
+        self.shared.close_gates();
         if let Some(marker) = marker {
             device.write(local, &marker)?;
         }
@@ -134,9 +159,9 @@ impl Presence {
             return Ok(());
         }
 
-        for (device, usage) in block_devices::list()? {
+        for (device, listed) in block_devices::list()? {
             // Another volume's disk may hang.
-            if usage != DeviceUse::Mounted
+            if listed.usage != DeviceUse::Mounted
                 || self.shared.state.lock().machine.has_other_volume(&device, &self.name)
             {
                 continue;

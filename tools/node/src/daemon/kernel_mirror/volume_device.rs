@@ -2,7 +2,9 @@
 //!
 //! An error of the kind [`PERMANENT`] ends a join. All others are retried.
 
+use std::fs::File;
 use std::io;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use uo2cb_blockio::{Device as _, DirectFile, read_any};
@@ -81,6 +83,11 @@ impl VolumeDevice {
             return Err(io::Error::other(format!("the sector size exceeds {MAX_SECTOR_BYTES} bytes")));
         }
         Ok(Self { path: path.to_owned(), device, format })
+    }
+
+    /// Opens the device exclusively, so that it cannot be mounted.
+    pub(super) fn claim(&self) -> io::Result<File> {
+        File::options().read(true).custom_flags(libc::O_EXCL).open(&self.path)
     }
 
     pub(super) fn is_attached(&self) -> bool {

@@ -1,8 +1,8 @@
-//! Tells the user why the kernel does not follow the tree.
+//! Tells the user why the kernel does not follow the tree, and why a volume is closed.
 
 use std::fs;
 
-use uo2cb_core::mirror_state::Obstacle;
+use uo2cb_core::mirror_state::{Closure, Obstacle};
 use uo2cb_core::{ClusterStatus, NodeNum};
 use uo2cb_sys::escape::strip_errno;
 
@@ -82,10 +82,26 @@ fn describe(region: &str, obstacle: &Obstacle, cluster: Option<&ClusterStatus>) 
         Obstacle::SilentDisk => {
             "waiting for a block device that does not respond; repair or detach it".into()
         }
-        Obstacle::BusyDevice(device) => format!(
-            "waiting to open /dev/{device} exclusively; stop the program that has it, let its mount fail, or repair it"
-        ),
+        Obstacle::WaitingTool => {
+            return format!(
+                "region {region}: a mount or a tool is still waiting, so the kernel keeps this region and cannot \
+                 recover its nodes; that wait normally fails within 60 s"
+            );
+        }
         Obstacle::Failed(why) => why.clone(),
     };
     format!("cannot mirror region {region} into the kernel: {why}")
+}
+
+pub(super) fn describe_closure(closure: &Closure) -> String {
+    match closure {
+        Closure::NotFound => "this node has not joined, and no readable block device has the volume".into(),
+        Closure::Unreadable(device) => format!("this node has not joined, and cannot read /dev/{device}"),
+        Closure::OtherUser(node) => {
+            format!("this node has not joined, and node {node} may be using the volume")
+        }
+        Closure::Joining => "the join is not complete".into(),
+        Closure::UnseenUser(node) => format!("node {node} is using the volume but is not linked"),
+        Closure::Leaving => "the leave is not complete".into(),
+    }
 }

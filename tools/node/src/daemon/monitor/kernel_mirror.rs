@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use uo2cb_core::{NodeNum, Now};
+use uo2cb_core::{Caller, NodeNum, Now};
 use uo2cb_fusefs::Respond;
 
 /// Access to the kernel mirror, which passes the node's membership on to the host's OCFS2 file systems.
@@ -18,7 +18,13 @@ pub(crate) trait MirrorHandle: Send + Sync {
     fn pin_mounted_regions(&self);
 
     /// Calls `reply` once a new directory `name` does not let ocfs2-tools open a volume that other nodes use.
-    fn after_mkdir(&self, name: String, reply: Box<dyn FnOnce() + Send>);
+    fn after_mkdir(&self, name: String, caller: Caller, reply: Box<dyn FnOnce() + Send>);
+
+    /// Whether `caller` is one of ocfs2-tools, and tries to remove a region that belongs to the cluster stack.
+    fn forbids_rmdir(&self, name: &str, caller: Caller) -> bool;
+
+    /// The regions whose volumes ocfs2-tools cannot use, each with the reason.
+    fn closed_volumes(&self) -> Vec<(String, String)>;
 
     fn regions(&self) -> BTreeMap<String, KernelState>;
 
@@ -26,10 +32,15 @@ pub(crate) trait MirrorHandle: Send + Sync {
     fn warnings(&self) -> Vec<String>;
 }
 
-pub(super) fn delay_mkdir_reply(mirror: Arc<dyn MirrorHandle>, name: &[u8], respond: Respond) -> Respond {
+pub(super) fn delay_mkdir_reply(
+    mirror: Arc<dyn MirrorHandle>,
+    name: &[u8],
+    caller: Caller,
+    respond: Respond,
+) -> Respond {
     let name = String::from_utf8_lossy(name).into_owned();
     Box::new(move |result| match result {
-        Ok(_) => mirror.after_mkdir(name, Box::new(|| respond(result))),
+        Ok(_) => mirror.after_mkdir(name, caller, Box::new(|| respond(result))),
         Err(_) => respond(result),
     })
 }

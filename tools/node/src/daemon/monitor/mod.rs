@@ -81,7 +81,7 @@ pub(crate) struct MonitorConfig {
 /// The engine and the resources that execute its actions.
 pub(crate) struct Monitor {
     /// The engine and its bookkeeping. This lock is taken before the locks inside the other fields. Only the kernel
-    /// mirror's `mirrored` and `references` may be held when it is taken, and those are never taken under it.
+    /// mirror's `mirrored` may be held when it is taken, and that is never taken under it.
     state: Mutex<LockedState>,
     clock: Clock,
     /// Wakes the engine at its deadlines. A node on a fast clock uses `activity` for that instead.
@@ -234,12 +234,15 @@ impl Monitor {
         if let Op::Mkdir { name, .. } = op {
             failpoint::hit("fuse");
             if let Some(mirror) = self.kernel_mirror() {
-                let respond = kernel_mirror::delay_mkdir_reply(mirror, name, responder.defer());
+                let respond = kernel_mirror::delay_mkdir_reply(mirror, name, caller, responder.defer());
                 return self.submit(Some(view), view, caller, op, &mut Some(respond));
             }
         }
-        if matches!(op, Op::Rmdir { .. }) {
+        if let Op::Rmdir { name, .. } = op {
             if let Some(mirror) = self.kernel_mirror() {
+                if mirror.forbids_rmdir(&String::from_utf8_lossy(name), caller) {
+                    return responder.respond(Err(Refusal::Depended));
+                }
                 mirror.pin_mounted_regions();
             }
         }

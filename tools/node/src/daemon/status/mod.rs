@@ -40,11 +40,17 @@ pub(crate) fn status(monitor: &Monitor, about: About) -> protocol::Status {
         regions.map(|(region, state)| kernel_region(region, &state, of)).collect()
     });
 
+    let closed_volumes = monitor.kernel_mirror().map(|mirror| {
+        let volumes = mirror.closed_volumes().into_iter();
+        volumes.map(|(region, why)| make!(protocol::ClosedVolume { region, why })).collect()
+    });
+
     let Status { method, methods, stopping, consumers, .. } = overview;
     let (refusals, refused) = monitor.log.recent_errors();
     let About { commit, devices, hidden, mounts, pid, protocol, since, version, .. } = about;
     make!(protocol::Status {
         clock: monitor.fast_clock().map(describe_clock),
+        closed_volumes,
         cluster,
         commit,
         consumers,
