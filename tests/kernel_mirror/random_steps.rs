@@ -342,7 +342,9 @@ impl Run {
             Step::KillDaemon,
             Step::JoinOrLeave,
         ];
-        steps[1..].sort_by_cached_key(|_| self.rng.number());
+        // Even a run of two steps takes one of the three complex steps.
+        steps[1..4].sort_by_cached_key(|_| self.rng.number());
+        steps[2..].sort_by_cached_key(|_| self.rng.number());
         for step in steps.into_iter().cycle().take(number("steps", 2)? as usize) {
             self.step(step)?;
         }
