@@ -25,7 +25,7 @@
 
 mod block_devices;
 mod configfs;
-mod device_guard;
+mod device_search;
 mod gates;
 mod join_files;
 mod kernel_control;
@@ -63,7 +63,7 @@ use crate::error::{Error, with_context};
 use crate::setup::{Cluster, Member};
 pub(crate) use configfs::KERNEL_CLUSTER_DIR;
 use configfs::{ExistingCluster, KernelStack};
-use device_guard::{NewRegion, is_volume_name};
+use device_search::{NewRegion, is_volume_name};
 use gates::References;
 use private_disk::Disk;
 use reboot_guard::RebootGuard;
@@ -202,7 +202,7 @@ impl KernelMirror {
         let shared = Arc::clone(&mirror.shared);
         mirror
             .threads
-            .push(threads::spawn("mirror-devices", ThreadKind::Monitor, move || shared.guard_devices())?);
+            .push(threads::spawn("mirror-devices", ThreadKind::Monitor, move || shared.search_devices())?);
 
         let thread_shared = Arc::clone(&mirror.shared);
         let options =

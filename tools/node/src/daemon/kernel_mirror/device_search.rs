@@ -27,7 +27,7 @@ pub(super) fn is_volume_name(name: &str) -> bool {
 }
 
 impl Shared {
-    pub(super) fn guard_devices(self: &Arc<Self>) {
+    pub(super) fn search_devices(self: &Arc<Self>) {
         let mut new_regions = Vec::new();
         let mut last_error = None;
         loop {
