@@ -119,6 +119,13 @@ impl MirrorState {
         }
     }
 
+    /// Whether the kernel still has a region after the local node's unlink. The event is complete, so that other
+    /// regions proceed. However, unlink(2) must not return yet, because the stack would tell the peers that the node has
+    /// left.
+    pub fn is_leave_delayed(&self, name: &str) -> bool {
+        self.regions.get(name).is_some_and(|region| region.phase == Phase::Stopping)
+    }
+
     /// Whether the daemon should *claim* the device of a region's markers, by opening it exclusively. That also stops
     /// a direct mount(2), which does not pass the gate. Nothing waits for a claim to succeed.
     pub fn must_claim(&self, name: &str) -> bool {

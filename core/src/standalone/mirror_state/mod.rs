@@ -224,7 +224,7 @@ pub struct MirrorState {
 
 impl MirrorState {
     /// The largest result of [`save`](Self::save).
-    pub const MAX_SAVED_BYTES: usize = SAVED_MAGIC.len() + 2 + NodeNum::LIMIT as usize * Peer::SAVED_BYTES;
+    pub const MAX_SAVED_BYTES: usize = SAVED_MAGIC.len() + 1 + NodeNum::LIMIT as usize * Peer::SAVED_BYTES;
 
     /// `boot` must differ for each boot of the host.
     pub fn new(boot: u64) -> Self {
@@ -288,11 +288,6 @@ impl MirrorState {
             region.failure = None;
             region.follow_local_link();
         }
-    }
-
-    /// Whether the local node is up in a region, according to the events.
-    pub fn is_local_up(&self, name: &str) -> bool {
-        self.regions.get(name).is_some_and(|region| region.is_local_up)
     }
 
     /// The other nodes that are up in a region, according to the events.
@@ -597,20 +592,18 @@ impl MirrorState {
         for (node, peer) in &region.peers {
             let mut saved = peer.save();
             saved[0] = node.get();
+            // The next daemon restores the local link, so it must also link the nodes for which a tool may wait.
+            saved[1] |= u8::from(region.phase == Phase::Stopping && self.is_live_in(name, *node));
             bytes.extend(saved);
         }
-        // Versions up to 0.9.2 leave 0 here.
-        bytes.push(u8::from(!region.is_local_up));
         bytes
     }
 
     /// Takes over a region with the user heartbeat that an earlier daemon has left in the kernel. Daemons up to version
     /// 0.9.0 have `saved` nothing. Their linked peers are those that are `beating`.
     pub fn restore(&mut self, name: &str, local: NodeNum, saved: &[u8], beating: NodeSet) {
-        let mut has_left = false;
         let peers = match saved.strip_prefix(SAVED_MAGIC).and_then(<[u8]>::split_first) {
             Some((count, entries)) => {
-                has_left = entries.get(usize::from(*count) * Peer::SAVED_BYTES) == Some(&1);
                 let entries = entries.chunks_exact(Peer::SAVED_BYTES).take((*count).into());
                 entries
                     .filter_map(|entry| Some((NodeNum::new(entry[0].into())?, Peer::restore(entry))))
@@ -623,8 +616,8 @@ impl MirrorState {
         let region = Region {
             has_markers: true,
             local: Some(local),
-            is_local_up: !has_left,
-            phase: if has_left { Phase::Stopping } else { Phase::Joined },
+            is_local_up: true,
+            phase: Phase::Joined,
             peers,
             ..Region::default()
         };

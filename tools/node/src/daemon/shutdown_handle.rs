@@ -110,6 +110,15 @@ mod tests {
 
         fn pin_mounted_regions(&self) {}
 
+        fn after_unlink(
+            &self,
+            _: uo2cb_core::ItemId,
+            _: uo2cb_core::Caller,
+            reply: Box<dyn FnOnce() + Send>,
+        ) {
+            reply();
+        }
+
         fn forbids_rmdir(&self, _: &str, _: uo2cb_core::Caller) -> bool {
             false
         }

@@ -48,7 +48,8 @@ impl Cluster {
     }
 }
 
-/// Host 1 has mounted A. It has unlinked itself from B, where `program` waits for host 0.
+/// Host 1 has mounted A. It has unlinked itself from B, where `program` waits for host 0. Further
+/// calls in B can follow if the caller of that unlink is killed.
 fn after_a_leave_with_a_waiting(program: Program) -> Cluster {
     let mut cluster = Cluster::new(true);
     cluster.mount_on(A, &[1, 2]);
@@ -59,6 +60,7 @@ fn after_a_leave_with_a_waiting(program: Program) -> Cluster {
 
     cluster.set_link(1, B, 1, false);
     cluster.complete_calls(1);
+    assert!(cluster.state(1).is_leave_delayed("B"));
     cluster
 }
 
@@ -92,7 +94,7 @@ fn a_waiting_tool_does_not_delay_the_recovery_of_another_volume() {
 }
 
 #[test]
-fn a_restarted_daemon_completes_a_leave_behind_a_waiting_tool() {
+fn a_restarted_daemon_links_the_nodes_for_which_a_tool_may_wait() {
     let mut cluster = after_a_leave_with_a_waiting(Program::Fsck);
     cluster.set_link(1, B, 0, false);
     cluster.complete_calls(1);
@@ -101,8 +103,7 @@ fn a_restarted_daemon_completes_a_leave_behind_a_waiting_tool() {
     cluster.start_daemon(1);
     cluster.settle();
 
-    assert!(!cluster.hosts[1].has_joined(B));
-    assert!(Marker::decode(&cluster.slots[B][1]).is_final());
+    assert_eq!(cluster.state(1).linked_peers("B"), [num(0)].into_iter().collect());
 }
 
 #[test]

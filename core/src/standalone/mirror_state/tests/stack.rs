@@ -15,8 +15,6 @@ pub(super) struct Stack {
     links: [[[u32; 3]; 3]; 3],
     last_session: u32,
     is_leaving: [[bool; 3]; 3],
-    /// Whether a mount or a tool was waiting at the last unlink of the local node.
-    has_left_waiting: [[bool; 3]; 3],
     /// For each host and volume, how long a tool could have changed the volume without seeing its users.
     exposed_ticks: [[u32; 3]; 3],
 
@@ -43,7 +41,6 @@ impl Stack {
             links: [[[0; 3]; 3]; 3],
             last_session: 0,
             is_leaving: [[false; 3]; 3],
-            has_left_waiting: [[false; 3]; 3],
             exposed_ticks: [[0; 3]; 3],
             waiting_program: None,
             checks_unjoined_volumes: false,
@@ -59,7 +56,10 @@ impl Stack {
     /// Whether the daemon is running, and each call in the region has returned.
     pub(super) fn is_idle(&self, host: usize, volume: usize) -> bool {
         let daemon = self.cluster.hosts[host].daemon.as_ref();
-        daemon.is_some_and(|daemon| daemon.events.iter().all(|event| event.0 != volume))
+        daemon.is_some_and(|daemon| {
+            daemon.events.iter().all(|event| event.0 != volume)
+                && !daemon.state.is_leave_delayed(NAMES[volume])
+        })
     }
 
     fn can_act(&self, host: usize, volume: usize) -> bool {
@@ -142,7 +142,7 @@ impl Stack {
 
             while let Some((host, volume)) = self.cluster.fences.pop() {
                 // A waiting mount has succeeded after the unlink.
-                assert!(self.has_left_waiting[host][volume], "a host has fenced itself without a reason");
+                assert!(self.is_leaving[host][volume], "a host has fenced itself without a reason");
                 self.crash(host);
             }
             if self.checks_unjoined_volumes {
@@ -187,7 +187,6 @@ impl Stack {
         self.is_leaving[host][volume] = self.links[host][volume][host] != 0;
         if self.is_leaving[host][volume] {
             self.cluster.unmount(host, volume);
-            self.has_left_waiting[host][volume] = self.cluster.hosts[host].waiting[volume].is_some();
             self.set_link(host, volume, host, 0);
         } else {
             self.sessions[host][volume] = 0;
@@ -205,7 +204,7 @@ impl Stack {
         self.cluster.start_daemon(host);
         for (volume, node) in pairs() {
             let is_restored = if node == host {
-                self.cluster.state(host).is_local_up(NAMES[volume])
+                self.cluster.hosts[host].has_joined(volume)
             } else {
                 self.cluster.state(host).linked_peers(NAMES[volume]).contains(num(node))
             };

@@ -6,8 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
 
+use uo2cb_core::Caller;
 use uo2cb_core::mirror_state::Gate;
 use uo2cb_sys::escape::strip_errno;
+use uo2cb_sys::procfs;
 
 use super::ocfs2_tools_refcount::{self, Semaphores, Share};
 use super::{Shared, State, block_devices, uptime};
@@ -18,6 +20,15 @@ use crate::daemon::threads::{self, ThreadKind};
 const GATE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a reference counts as a waiting tool if /proc does not tell. `o2cb_cluster_check` gives up after 60 s.
 const UNKNOWN_REFERENCE_TIMEOUT: Duration = Duration::from_secs(70);
+
+/// An unlink(2) of the local node that has not returned, because a tool has delayed the leave.
+pub(super) struct PendingUnlink {
+    pub(super) name: String,
+    pub(super) caller: Caller,
+    /// The last time at which the kernel had the region.
+    pub(super) delayed_at: Duration,
+    pub(super) reply: Box<dyn FnOnce() + Send>,
+}
 
 /// The references that keep ocfs2-tools from removing regions with the user heartbeat.
 #[derive(Default)]
@@ -140,6 +151,30 @@ impl Shared {
             record_gate(&mut state, name, Gate::Changing, 0);
         }
         is_closed
+    }
+
+    /// Lets each unlink return whose leave is complete. A killed caller cannot exit before it has a reply.
+    pub(super) fn complete_unlinks(&self) {
+        let pending = std::mem::take(&mut self.state.lock().pending_unlinks);
+        for mut unlink in pending {
+            let status = procfs::read_text(format!("/proc/{}/status", unlink.caller.pid));
+            let is_killed = status.is_ok_and(|status| procfs::SignalSets::parse(&status).is_dying());
+
+            let mut state = self.state.lock();
+            let is_delayed = state.machine.is_leave_delayed(&unlink.name);
+            if is_delayed {
+                unlink.delayed_at = uptime();
+            }
+            let has_left =
+                !is_delayed && state.machine.is_settled(&unlink.name, uptime() - unlink.delayed_at);
+
+            if has_left || is_killed || state.stopping {
+                drop(state);
+                (unlink.reply)();
+            } else {
+                state.pending_unlinks.push(unlink);
+            }
+        }
     }
 
     /// Whether a mount or a tool may be waiting in the kernel for the nodes of a region with the user heartbeat.

@@ -50,7 +50,7 @@ use uo2cb_core::heartbeat::kernel_mirror::{Kernel, STEP, SyntheticHeartbeat};
 use uo2cb_core::heartbeat::{Cause, Edge, Event};
 use uo2cb_core::mirror_state::{KernelView, MirrorState};
 use uo2cb_core::ocfs2::Uuid;
-use uo2cb_core::{Caller, ClusterStatus, Engine, NodeNum, NodeSet};
+use uo2cb_core::{Caller, ClusterStatus, Engine, ItemId, NodeNum, NodeSet};
 use uo2cb_sys::fast_clock::unix_now;
 
 use super::fence;
@@ -122,6 +122,9 @@ struct State {
     /// For each region, the number of references that may belong to a waiting tool, and the time since which they may.
     unknown_references: BTreeMap<String, (i16, Duration)>,
     new_regions: Vec<NewRegion>,
+    /// The region of the last unlink whose event has ended before the leave.
+    delayed_leave: Option<(ItemId, String)>,
+    pending_unlinks: Vec<gates::PendingUnlink>,
     stopping: bool,
 }
 
@@ -279,13 +282,9 @@ fn restore(
 
         let region = format!("cluster/{}/heartbeat/{name}", cluster.name);
         config.mkdir(&region).map_err(|refusal| failed(refusal.into()))?;
-        let mut linked = machine.linked_peers(&name);
-        if machine.is_local_up(&name) {
-            linked.insert(local_node);
-        }
         let up = |member: &&Member| {
             let num = NodeNum::new(member.num.into());
-            num.is_some_and(|num| linked.contains(num))
+            num.is_some_and(|num| num == local_node || machine.linked_peers(&name).contains(num))
         };
         for Member { name, .. } in cluster.members.iter().filter(up) {
             let target = format!("cluster/{}/node/{name}", cluster.name);
@@ -304,6 +303,7 @@ impl Drop for KernelMirror {
             let _ = thread.join();
         }
         self.shared.tear_down();
+        self.shared.complete_unlinks();
     }
 }
 
@@ -361,6 +361,12 @@ impl Shared {
         self.start_presence_thread(&name);
 
         self.wait_until_settled(&name, began, wakeup);
+        let mut state = self.state.lock();
+        if local == Some(node) && !is_up && state.machine.is_leave_delayed(&name) {
+            state.delayed_leave = event.region.as_ref().map(|region| (region.id, name));
+        }
+        drop(state);
+
         // A restarted daemon must know every link whose call has returned.
         self.step();
         self.log_new_warnings();
@@ -419,6 +425,7 @@ impl Shared {
             self.step();
             self.pin_mounted_regions();
             self.log_new_warnings();
+            self.complete_unlinks();
         }
     }
 
@@ -540,6 +547,24 @@ impl MirrorHandle for Shared {
         state.new_regions.push(NewRegion { name, created_at: uptime(), reply });
         state.wakeups += 1;
         self.changed.notify_all();
+    }
+
+    fn after_unlink(&self, dir: ItemId, caller: Caller, reply: Box<dyn FnOnce() + Send>) {
+        let mut state = self.state.lock();
+        match state.delayed_leave.take_if(|(region, _)| *region == dir) {
+            Some((_, name)) if !state.stopping => {
+                state.pending_unlinks.push(gates::PendingUnlink {
+                    name,
+                    caller,
+                    delayed_at: uptime(),
+                    reply,
+                });
+            }
+            _ => {
+                drop(state);
+                reply();
+            }
+        }
     }
 
     fn pin_mounted_regions(&self) {

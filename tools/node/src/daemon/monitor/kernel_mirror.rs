@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use uo2cb_core::{Caller, NodeNum, Now};
+use uo2cb_core::{Caller, ItemId, NodeNum, Now};
 use uo2cb_fusefs::Respond;
 
 /// Access to the kernel mirror, which passes the node's membership on to the host's OCFS2 file systems.
@@ -19,6 +19,9 @@ pub(crate) trait MirrorHandle: Send + Sync {
 
     /// Calls `reply` once a new directory `name` does not let ocfs2-tools open a volume that other nodes use.
     fn after_mkdir(&self, name: String, caller: Caller, reply: Box<dyn FnOnce() + Send>);
+
+    /// Calls `reply` once the kernel has followed an unlink in `dir` whose event is complete.
+    fn after_unlink(&self, dir: ItemId, caller: Caller, reply: Box<dyn FnOnce() + Send>);
 
     /// Whether `caller` is one of ocfs2-tools, and tries to remove a region that belongs to the cluster stack.
     fn forbids_rmdir(&self, name: &str, caller: Caller) -> bool;
@@ -41,6 +44,18 @@ pub(super) fn delay_mkdir_reply(
     let name = String::from_utf8_lossy(name).into_owned();
     Box::new(move |result| match result {
         Ok(_) => mirror.after_mkdir(name, caller, Box::new(|| respond(result))),
+        Err(_) => respond(result),
+    })
+}
+
+pub(super) fn delay_unlink_reply(
+    mirror: Arc<dyn MirrorHandle>,
+    dir: ItemId,
+    caller: Caller,
+    respond: Respond,
+) -> Respond {
+    Box::new(move |result| match result {
+        Ok(_) => mirror.after_unlink(dir, caller, Box::new(|| respond(result))),
         Err(_) => respond(result),
     })
 }

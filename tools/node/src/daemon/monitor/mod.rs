@@ -257,6 +257,15 @@ impl Monitor {
         op: Op<'_>,
         responder: &mut dyn Responder,
     ) {
+        let mut delayed;
+        let mut responder = responder;
+        if let Op::Unlink { dir, .. } = op {
+            if let Some(mirror) = self.kernel_mirror() {
+                delayed = Some(kernel_mirror::delay_unlink_reply(mirror, dir, caller, responder.defer()));
+                responder = &mut delayed;
+            }
+        }
+
         // FUSE does not let signals interrupt the caller. So while a call through a mount is blocked, the
         // calling process is polled for pending signals.
         let interrupt_on = match op {
