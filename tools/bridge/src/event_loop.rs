@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::Receiver;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::json;
-use uo2cb_core::membership::{Fence, Input, Reason, Ring};
+use uo2cb_core::membership::{Fence, Input, Message, Reason, Ring};
 use uo2cb_node::control::{Client, listen};
 use uo2cb_process::json_server::{self, error, reply};
 use uo2cb_process::sd_notify::notify_ready;
@@ -24,11 +24,14 @@ use super::daemon_keepalive;
 use super::fence_confirm::{ConfirmationContext, FenceConfirmation};
 use super::local_node_client::BridgedNode;
 use super::loop_events::{BridgeEvent, BridgeRequest, Reporter, now};
+use super::peer_fencing::{PeerFencing, Program};
 use super::region::{ManagedRegion, Membership, RegionState};
 use super::symlink_worker::{self, LinkJob};
 
 /// Interval for resending messages that Corosync did not accept.
 const RESEND_INTERVAL: Duration = Duration::from_millis(20);
+/// How often to poll `--fence-peer` while a node awaits it.
+const FENCE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How often to reread Corosync's `token` and `consensus` timeouts.
 const CONFIG_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -44,13 +47,21 @@ struct Bridge {
     reporter: Reporter,
     inbox: Receiver<BridgeEvent>,
     confirmations: Vec<FenceConfirmation>,
+    peer_fencing: Option<PeerFencing>,
     /// Set during shutdown. The bridge exits with this result once it has left all regions.
     exit_result: Option<Result<(), CommandError>>,
 }
 
-/// Joins the given regions and maintains their symlinks until a termination signal arrives.
-pub fn run(mount: Option<&Path>, regions: &[String], fence: Fence) -> Result<(), CommandError> {
+/// Joins the given regions and maintains their symlinks until a termination signal arrives. `fence_peer` is the
+/// program that fences a failed member.
+pub fn run(
+    mount: Option<&Path>,
+    regions: &[String],
+    fence: Fence,
+    fence_peer: Option<&Path>,
+) -> Result<(), CommandError> {
     exit_on_panic();
+    let program = fence_peer.map(Program::find).transpose()?;
     let node = BridgedNode::new(mount)?;
     if matches!(fence, Fence::Wait(_)) && node.has_kernel_mirror()? {
         // With `--fence-policy wait`, the other nodes assume that a dead node has stopped using the volumes once the
@@ -77,6 +88,7 @@ pub fn run(mount: Option<&Path>, regions: &[String], fence: Fence) -> Result<(),
         handle_signals(&reporter)?;
         daemon_keepalive::start(&node, &reporter)?;
         watch_ring_timeout(nodes.ring_timeout, &reporter)?;
+        let peer_fencing = program.map(|program| PeerFencing::new(program, &corosync)).transpose()?;
 
         let mut bridge = Bridge {
             node,
@@ -89,6 +101,7 @@ pub fn run(mount: Option<&Path>, regions: &[String], fence: Fence) -> Result<(),
             reporter,
             inbox,
             confirmations: Vec::new(),
+            peer_fencing,
             exit_result: None,
         };
         for region in regions {
@@ -197,6 +210,10 @@ impl Bridge {
 
             self.poll_confirmations();
             self.poll_regions();
+            if let Some(fencing) = &mut self.peer_fencing {
+                let is_quorate = self.quorum.is_some_and(|(_, quorate)| quorate);
+                fencing.poll(&mut self.regions, is_quorate, &self.nodes, &self.reporter);
+            }
             self.check_corosync_responds();
             if let Some(fail) = self.startup_failure() {
                 self.shut_down(Err(fail));
@@ -212,8 +229,9 @@ impl Bridge {
     /// Handles the events of all Corosync connections, even if one of the connections has failed.
     fn dispatch_corosync(&mut self) {
         let mut last_failure = self.corosync.dispatch().err();
-        for membership in self.regions.values().filter_map(ManagedRegion::membership) {
-            let Some(connection) = &membership.connection else { continue };
+        let memberships = self.regions.values().filter_map(ManagedRegion::membership);
+        let connections = memberships.filter_map(|membership| membership.connection.as_ref());
+        for connection in connections.chain(self.peer_fencing.as_ref().map(|fencing| &fencing.connection)) {
             if let Err(failure) = connection.dispatch() {
                 last_failure = Some(failure);
             }
@@ -320,6 +338,12 @@ impl Bridge {
             let until = region.next_deadline().map(|until| until.saturating_duration_since(Instant::now()));
             timeout = timeout.min(until.unwrap_or(timeout));
         }
+        if let Some(fencing) = &self.peer_fencing {
+            fds.push(PollFd::from_borrowed_fd(fencing.connection.fd(), PollFlags::IN));
+            if fencing.is_busy() {
+                timeout = timeout.min(FENCE_POLL_INTERVAL);
+            }
+        }
 
         let timeout = Timespec::try_from(timeout).ok();
         // EINTR is harmless, because the loop finds no work and polls again.
@@ -351,7 +375,22 @@ impl Bridge {
                     (handle, Input::Ring { ring, nodes, whole })
                 }
             }
-            CorosyncEvent::Group(handle, input) => (handle, input),
+            CorosyncEvent::Group(handle, input) => {
+                if let (Some(fencing), Input::Members { members, .. }) =
+                    (self.peer_fencing_with(handle), &input)
+                {
+                    return fencing.on_members(members);
+                }
+                (handle, input)
+            }
+            CorosyncEvent::Message(handle, from, bytes) => {
+                if let Some(fencing) = self.peer_fencing_with(handle) {
+                    return fencing.on_message(from, &bytes);
+                }
+                // Ignore messages of another protocol version. Their sender therefore never gets a symlink in the region.
+                let Some(message) = Message::decode(&bytes) else { return };
+                (handle, Input::Message(from, message))
+            }
         };
 
         let has_handle =
@@ -359,6 +398,10 @@ impl Bridge {
         if let Some(region) = self.regions.values_mut().find(has_handle) {
             region.handle(Some(input), &self.nodes, &self.reporter);
         }
+    }
+
+    fn peer_fencing_with(&mut self, handle: u64) -> Option<&mut PeerFencing> {
+        self.peer_fencing.as_mut().filter(|fencing| fencing.connection.handle == handle)
     }
 
     fn on_event(&mut self, event: BridgeEvent) -> Result<(), CommandError> {
@@ -544,6 +587,7 @@ impl Bridge {
         };
         make!(protocol::Bridge {
             fence,
+            fencing: self.peer_fencing.as_ref().map(PeerFencing::describe),
             node: Some(self.name.clone()).filter(|name| !name.is_empty()),
             pid: std::process::id(),
             quorate: self.quorum.is_some_and(|(_, quorate)| quorate),

@@ -11,6 +11,7 @@ mod event_loop;
 mod fence_confirm;
 mod local_node_client;
 mod loop_events;
+mod peer_fencing;
 mod region;
 mod symlink_worker;
 

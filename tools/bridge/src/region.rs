@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::Sender;
 use serde_json::json;
-use uo2cb_core::membership::{Action, Departure, Fence, Group, Input, Member, Message, Note, Phase, Reason};
+use uo2cb_core::membership::{
+    Action, Departure, Fence, Group, Incarnation, Input, Member, Message, Note, Phase, Reason,
+};
 use uo2cb_process::json_server::{error, reply};
 use uo2cb_protocol::{BridgedLink, BridgedRegion, make};
 
@@ -56,7 +58,11 @@ pub(super) struct Membership {
     pub(super) own_link: PathBuf,
     /// The name of each node's symlink. Corosync's node list may have changed since the symlink was created.
     names: BTreeMap<u32, String>,
+    last_links: LastLinks,
 }
+
+/// The incarnation that was last linked for each node, and the time of that link.
+type LastLinks = BTreeMap<u32, (Incarnation, uo2cb_core::Instant)>;
 
 /// A client that is waiting for the local node to join or leave the region.
 struct Waiter {
@@ -85,6 +91,7 @@ impl Membership {
             unsent: VecDeque::new(),
             own_link,
             names: BTreeMap::new(),
+            last_links: LastLinks::new(),
         }
     }
 
@@ -94,7 +101,7 @@ impl Membership {
 
     /// Returns the name of a node's symlink. If the node has no symlink, returns its name from Corosync's
     /// node list.
-    fn name(&self, node: u32, nodes: &NodeList) -> String {
+    pub(super) fn name(&self, node: u32, nodes: &NodeList) -> String {
         self.names.get(&node).cloned().unwrap_or_else(|| nodes.display_name(node))
     }
 
@@ -106,9 +113,25 @@ impl Membership {
         named().find(dead).or_else(|| named().next())
     }
 
+    /// The incarnations that await fencing, each with the time of its link if this node has linked it.
+    pub(super) fn failures(&self) -> Vec<(Incarnation, Option<uo2cb_core::Instant>)> {
+        if !matches!(self.group.phase(), Phase::Joining | Phase::Up) {
+            return Vec::new();
+        }
+
+        let with_link_time = |incarnation: Incarnation| {
+            let link = self.last_links.get(&incarnation.node).filter(|(linked, _)| *linked == incarnation);
+            (incarnation, link.map(|(_, time)| *time))
+        };
+        // Another member's view can still have an incarnation that this node has seen leave or be fenced.
+        let elsewhere =
+            self.group.unfenced_elsewhere().map(with_link_time).filter(|(_, time)| time.is_none());
+        self.group.unfenced().map(with_link_time).chain(elsewhere).collect()
+    }
+
     fn flush(&mut self) -> bool {
         if let Some(connection) = &self.connection {
-            while self.unsent.front().is_some_and(|message| connection.send(message)) {
+            while self.unsent.front().is_some_and(|message| connection.send(&message.encode())) {
                 self.unsent.pop_front();
             }
         }
@@ -169,6 +192,7 @@ impl ManagedRegion {
                     if let Some(name) = &name {
                         membership.names.insert(incarnation.node, name.clone());
                     }
+                    membership.last_links.insert(incarnation.node, (incarnation, time));
                     unlinked.retain(|node| *node != incarnation.node);
                     let _ = self.jobs.send(LinkJob::Link(incarnation, name));
                 }
@@ -190,6 +214,10 @@ impl ManagedRegion {
         for node in unlinked {
             membership.names.remove(&node);
         }
+        if matches!(membership.group.ring(), Some((_, false))) {
+            // Without quorum, a joining node drops its links although their nodes are not fenced.
+            membership.last_links.clear();
+        }
         membership.flush();
 
         if before != Phase::Up && membership.group.phase() == Phase::Up {
@@ -199,6 +227,14 @@ impl ManagedRegion {
         }
         if let Some(departure) = departed {
             self.depart(departure);
+        }
+    }
+
+    /// Tells all members, including this node, that exactly this incarnation is fenced, if it has failed here.
+    pub(super) fn confirm_fence(&mut self, incarnation: Incarnation) {
+        let RegionState::InGroup(membership) = &mut self.state else { return };
+        if membership.failures().iter().any(|(failed, _)| *failed == incarnation) {
+            membership.unsent.push_back(Message::Fenced(incarnation, true));
         }
     }
 
@@ -395,5 +431,64 @@ fn format_log_record(record: Note, fence: Fence, name: impl Fn(u32) -> String) -
         Note::Fenced(node) => format!("the wait time for {} has expired", name(node)),
         Note::Alive(node) => format!("{} is still alive; ignoring the fencing confirmation", name(node)),
         Note::GivenUp(why) => format!("gave up the region: {}", why.words(name)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use uo2cb_core::membership::{ReportedLink, Ring, View};
+
+    use super::*;
+
+    const RING: Ring = Ring { node: 1, seq: 4 };
+    const PEER: Incarnation = Incarnation { node: 2, number: 2 };
+
+    fn member(node: u32) -> Member {
+        Member { node, pid: 1 }
+    }
+
+    fn view(node: u32, links: Vec<(Incarnation, ReportedLink)>) -> Input {
+        let view = View { ring: RING, number: node.into(), fence: Fence::Confirm, links, dead: Vec::new() };
+        Input::Message(member(node), Message::View(view))
+    }
+
+    fn members(nodes: &[u32], left: Vec<(Member, Departure)>) -> Input {
+        Input::Members { members: nodes.iter().copied().map(member).collect(), left, joined: Vec::new() }
+    }
+
+    /// Returns the failures on node 1, which has met `nodes` in the group, after further `inputs`.
+    fn failures(nodes: &[u32], inputs: Vec<Input>) -> Vec<Incarnation> {
+        let mut membership = Membership {
+            connection: None,
+            group: Group::new(member(1), 1, Fence::Confirm, now()),
+            unsent: VecDeque::new(),
+            own_link: "n1".into(),
+            names: BTreeMap::new(),
+            last_links: LastLinks::new(),
+        };
+
+        let ring = Input::Ring { ring: RING, nodes: vec![1, 2, 3], whole: true };
+        let start = [members(nodes, Vec::new()), ring, Input::Quorum(RING, true)];
+        let views = nodes.iter().map(|node| view(*node, Vec::new()));
+        for input in start.into_iter().chain(views).chain(inputs) {
+            membership.group.handle(now(), input);
+            while let Some(action) = membership.group.poll_action() {
+                if let Action::Link(incarnation) = action {
+                    membership.last_links.insert(incarnation.node, (incarnation, now()));
+                }
+            }
+        }
+        membership.failures().into_iter().map(|(incarnation, _)| incarnation).collect()
+    }
+
+    #[test]
+    fn only_a_member_that_has_failed_and_is_unconfirmed_must_be_fenced() {
+        let departs = |how| members(&[1, 3], vec![(member(2), how)]);
+        let reported = || view(3, vec![(PEER, ReportedLink::Unfenced)]);
+
+        assert_eq!(failures(&[1, 2, 3], vec![departs(Departure::Died)]), [PEER]);
+        assert_eq!(failures(&[1, 3], vec![reported()]), [PEER]);
+        assert_eq!(failures(&[1, 2, 3], vec![departs(Departure::Left), reported()]), []);
+        assert_eq!(failures(&[1, 2, 3], vec![departs(Departure::Died), reported(), Input::Fenced(2)]), []);
     }
 }

@@ -797,12 +797,22 @@ tables! {
     /// The status of a bridge to a cluster engine.
     Bridge {
         fence: String,
+        fencing: Option<Vec<BridgeFencing>> | missing,
         node: Option<String>,
         pid: u32,
         quorate: bool,
         regions: Vec<BridgedRegion>,
         ring: Option<String>,
         warning: Option<String>,
+    }
+
+    /// A failed node that awaits a bridge's `--fence-peer` program.
+    BridgeFencing {
+        name: String,
+        /// Whether this bridge is running the program.
+        running: bool,
+        /// Why this bridge's last run has failed.
+        why: Option<String>,
     }
 
     /// A region that a bridge manages or has managed.

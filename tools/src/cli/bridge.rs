@@ -1,5 +1,6 @@
 //! `uo2cb bridge`: runs the Corosync bridge, or sends it a request.
 
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
@@ -56,6 +57,9 @@ enum Command {
 Examples:
   # Keep a dead node's symlink until `uo2cb bridge fenced` confirms fencing
   uo2cb bridge corosync --region R --fence-policy confirm
+  # Let the bridge ask Pacemaker's fencer
+  uo2cb bridge corosync --fence-policy confirm \\
+    --fence-peer /usr/lib/uo2cb/fence-peer
   # Without a fence device, remove a dead node's symlink after 45 seconds
   uo2cb bridge corosync --region R --fence-policy wait=45s")]
     Corosync {
@@ -69,6 +73,12 @@ Examples:
         /// Corosync's token and consensus timeouts. All nodes must use the same value.
         #[arg(long = "fence-policy", alias = "fence", value_name = "WHEN", default_value = "wait=30s", value_parser = fence)]
         fence: Fence,
+        /// Run `PROGRAM NODE` to fence a failed member
+        ///
+        /// Exit status 0 confirms the fence. After any other status, or after 120s, the symlink stays and a survivor tries
+        /// again. Needs `--fence-policy confirm`. `uo2cb examples ocf/fence-peer` prints such a program for Pacemaker.
+        #[arg(long, value_name = "PROGRAM")]
+        fence_peer: Option<PathBuf>,
     },
     /// Join a region and wait until this node is a member
     ///
@@ -126,8 +136,11 @@ struct RegionRequest {
 impl Bridge {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let request = match self.command {
-            Command::Corosync { region, fence } => {
-                return uo2cb_bridge::run(self.selector.mount_point(), &region, fence);
+            Command::Corosync { region, fence, fence_peer } => {
+                if fence_peer.is_some() && fence != Fence::Confirm {
+                    return Err(CommandError::with_status(2, "--fence-peer needs --fence-policy confirm"));
+                }
+                return uo2cb_bridge::run(self.selector.mount_point(), &region, fence, fence_peer.as_deref());
             }
             Command::Status { json } => return status(&self.selector, json),
             Command::Join(RegionRequest { region, timeout }) => {
@@ -240,6 +253,12 @@ fn format_status(status: &protocol::Bridge) -> String {
         let links: Vec<_> = region.links.iter().map(link).collect();
         let why = region.why.as_ref().map_or_else(String::new, |why| format!(": {why}"));
         out += &format!("region {}: {}{why}; links: {}\n", region.name, region.state, links.join(", "));
+    }
+
+    for target in status.fencing.iter().flatten() {
+        let state = if target.running { "the program is running" } else { "waiting for this node's turn" };
+        let why = target.why.as_ref().map_or_else(String::new, |why| format!("; last attempt: {why}"));
+        out += &format!("fencing {}: {state}{why}\n", target.name);
     }
     out
 }

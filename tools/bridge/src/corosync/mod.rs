@@ -12,7 +12,7 @@ use std::os::fd::{BorrowedFd, RawFd};
 use std::sync::Arc;
 use std::time::Duration;
 
-use uo2cb_core::membership::{Departure, Input, Member, Message, Ring};
+use uo2cb_core::membership::{Departure, Input, Member, Ring};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::hang_detection::run_with_timeout;
 
@@ -37,7 +37,9 @@ const CPG_TYPE_AGREED: c_int = 2;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(12);
 
 pub(super) enum CorosyncEvent {
-    /// A message or membership change in the group with this connection handle.
+    /// A message in the group with this connection handle.
+    Message(u64, Member, Vec<u8>),
+    /// A membership change in the group with this connection handle.
     Group(u64, Input),
     /// A new ring and its member nodes, for the group with this connection handle.
     Ring(u64, Ring, Vec<u32>),
@@ -185,8 +187,7 @@ impl GroupConnection {
     }
 
     /// Returns false if Corosync is busy and the message must be sent again.
-    pub(super) fn send(&self, message: &Message) -> bool {
-        let bytes = message.encode();
+    pub(super) fn send(&self, bytes: &[u8]) -> bool {
         let iov = libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
         // SAFETY: the handle is open; the bytes are only read, and copied before this returns.
         let sent = unsafe { (self.cpg.send)(self.handle, CPG_TYPE_AGREED, &raw const iov, 1) };
@@ -242,10 +243,7 @@ extern "C" fn on_message(
 ) {
     // SAFETY: the library passes a valid message pointer and its length.
     let bytes = unsafe { slice_from_raw(message.cast::<u8>(), length) };
-    // Ignore messages of another protocol version. Their sender therefore never gets a symlink in the region.
-    if let Some(message) = Message::decode(bytes) {
-        push_event(CorosyncEvent::Group(handle, Input::Message(Member { node, pid }, message)));
-    }
+    push_event(CorosyncEvent::Message(handle, Member { node, pid }, bytes.to_vec()));
 }
 
 #[allow(clippy::too_many_arguments)]

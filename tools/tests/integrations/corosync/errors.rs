@@ -135,6 +135,9 @@ fn assert_status_keys_are_documented(status: &str) {
     let mut keys = Keys::new();
     // An empty list contributes no keys, so add an element to `unfenced`.
     let status = status.replace(r#""unfenced":[]"#, r#""unfenced":["n2"]"#);
+    // Only a bridge with `--fence-peer` has this list.
+    let fencing = serde_json::json!({"fencing": [uo2cb::protocol::BridgeFencing::default()]});
+    json_keys::collect_keys(&mut keys, "", &fencing);
     json_keys::collect_keys(&mut keys, "", &serde_json::from_str(&status).unwrap());
     assert_eq!(keys, json_keys::documented_keys("bridge status --json"));
 }

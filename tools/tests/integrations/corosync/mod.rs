@@ -276,6 +276,44 @@ fn failures_without_fencing_and_without_root() {
 
 #[test]
 #[ignore = "cluster tier: needs Corosync"]
+fn bridges_take_turns_until_the_fence_program_succeeds() {
+    let Some(mut cluster) = Cluster::start(User::Current, "confirm") else { return };
+    let program = "#!/bin/sh\n[ -e works ] || { echo no route; exit 1; }\necho $1 >>fences\n";
+    uo2cb_test_support::create_executable::script(&cluster.labs.path("fence"), program);
+    cluster.start_bridge(3);
+    cluster.fence = "confirm --fence-peer ./fence";
+    cluster.start_bridge(1);
+    cluster.start_bridge(2);
+    cluster.wait_for_links(&[1, 2, 3], ALL_NODES);
+    for node in [2, 3] {
+        cluster.on(node, "mkdir /sys/kernel/config/cluster/c/heartbeat/S; uo2cb bridge join S");
+    }
+
+    cluster.on(3, "uo2cb bridge leave R; uo2cb bridge join R");
+    cluster.on(3, "kill -9 $BRIDGE");
+    for node in [1, 2] {
+        cluster.wait_for_log(node, "cannot fence n3");
+        assert_eq!(cluster.links(node), ALL_NODES);
+    }
+    let status = cluster.on(1, "uo2cb bridge status");
+    assert!(status.contains("./fence has failed (exit status: 1): no route"), "{status}");
+
+    cluster.labs.write("works", "");
+    cluster.wait_for_links(&[1, 2], "n1 n2");
+    cluster.wait_for_log(2, "S: n3 is fenced");
+    assert_eq!(cluster.labs.read_or_empty("fences"), "n3\n");
+
+    // A bridge without the option gets the confirmation too.
+    cluster.fence = "confirm";
+    cluster.start_bridge(3);
+    cluster.wait_for_links(&[1, 2, 3], ALL_NODES);
+    cluster.on(1, "kill -9 $BRIDGE");
+    cluster.wait_for_links(&[2, 3], "n2 n3");
+    assert_eq!(cluster.labs.read_or_empty("fences"), "n3\nn1\n");
+}
+
+#[test]
+#[ignore = "cluster tier: needs Corosync"]
 fn bridge_example_passes_the_stack_check() {
     let Some(labs) = Labs::of(User::Current) else { return };
     if !cluster::can_run(User::Current) {
