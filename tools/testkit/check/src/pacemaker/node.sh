@@ -108,11 +108,18 @@ if [ -n "${sbd_mode:-}" ]; then
     done && reset panic &
 fi
 
+record_losses() { # copy Corosync's log, and record when it loses a node
+    while IFS= read -r line; do
+        [[ $line != *'A processor failed'* ]] || echo "$EPOCHREALTIME" >>"$run/losses.$me"
+        printf '%s\n' "$line" >&2
+    done
+}
+
 start() {
     until corosync-cfgtool -s >/dev/null 2>&1; do
         if ! kill -0 "${corosync:-0}" 2>/dev/null || [ -z "${corosync:-}" ]; then
             [ -z "${corosync:-}" ] || { say ended corosync; sleep 2; }
-            corosync -f &
+            corosync -f 2> >(record_losses) &
             corosync=$!
         fi
         sleep 0.2
@@ -138,7 +145,7 @@ while :; do # restart the daemons, as systemd does
         # If Corosync is killed, restart it only after the fault is healed. Pacemaker waits for it.
         while kill -0 "$corosync" 2>/dev/null; do sleep 0.5; done
         until [ -e "$run/healed" ]; do sleep 0.5; done
-        corosync -f &
+        corosync -f 2> >(record_losses) &
         echo $! >/run/corosync.pid
     ) &
     pacemakerd >/dev/null 2>&1

@@ -145,11 +145,13 @@ impl<'a> Driver<'a> {
             run_error = Some(error);
         }
 
-        // An overloaded host cannot cause the most severe violations, so those always count. Clusters with
+        // A stall alone cannot cause the most severe violations, so those count. Clusters with
         // sbd are the exception, because load can delay the mock sbd.
         let is_certain = model.sbd.is_none()
             && verdict.violations.first().is_some_and(|worst| worst.rule <= Rule::UnfencedFileSystem);
-        if !verdict.passed() && !is_certain && self.count_stalls() > self.earlier_stalls {
+        if self.has_second_fault(&verdict.violations) {
+            self.disturbance = Some("a rebooted node lost its peer without an injected fault");
+        } else if !verdict.passed() && !is_certain && self.count_stalls() > self.earlier_stalls {
             self.disturbance = Some("Corosync was starved of CPU");
         } else if verdict.passed() && self.expects_race && verdict.fences > 0 {
             self.disturbance = Some("one node won a fencing race although the delays favor neither");

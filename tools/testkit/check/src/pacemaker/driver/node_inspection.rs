@@ -2,9 +2,10 @@
 
 use std::fs;
 use std::process::Stdio;
+use std::time::Duration;
 
 use uo2cb_pacemaker::status_parser::{self, StableState};
-use uo2cb_pacemaker::{Scenario, clear_cib_env};
+use uo2cb_pacemaker::{Entry, Event, Scenario, Violation, clear_cib_env};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 
@@ -68,6 +69,22 @@ impl Driver<'_> {
         nodes.iter().any(|node| self.log(*node).contains(message))
     }
 
+    /// Whether a rebooted node has lost a running peer, before the first of the `violations`. Even a correct
+    /// configuration can have a split brain after such a second fault.
+    pub(super) fn has_second_fault(&self, violations: &[Violation]) -> bool {
+        self.all_nodes().into_iter().any(|node| {
+            let losses = fs::read_to_string(self.dir.join(format!("losses.n{}", lab_number(node))))
+                .unwrap_or_default();
+            // The decimal separator depends on the locale.
+            let parse = |line: &str| Duration::try_from_secs_f64(line.replace(',', ".").parse().ok()?).ok();
+
+            losses.lines().filter_map(parse).any(|time| {
+                let is_first = violations.iter().all(|violation| time < violation.time);
+                is_first && is_unexplained_loss(self.history.history.entries(), node, time)
+            })
+        })
+    }
+
     /// Counts Corosync's reports of CPU starvation in the nodes' logs. Skips the node that the scenario
     /// pauses on purpose.
     pub(super) fn count_stalls(&self) -> usize {
@@ -109,5 +126,51 @@ impl Driver<'_> {
         let why = why.trim_end_matches('.');
         let dir = escape_path(&self.params.common.output.join(self.params.name));
         CommandError::new(format!("the cluster did not start in the lab: {why}; see {dir}/n1.out"))
+    }
+}
+
+/// Whether `node` had rebooted at `time`, and no node or daemon had ended since.
+fn is_unexplained_loss(history: &[Entry], node: usize, time: Duration) -> bool {
+    let mut boots = 0;
+    let mut is_explained = false;
+    for entry in history.iter().filter(|entry| entry.time <= time) {
+        match entry.event {
+            Event::Boots if entry.node == node => {
+                boots += 1;
+                is_explained = false;
+            }
+            Event::Off(_) | Event::Resets { .. } | Event::DaemonExited { .. } | Event::Fault(..) => {
+                is_explained = true
+            }
+            _ => {}
+        }
+    }
+    boots > 1 && !is_explained
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_loss_is_unexplained_only_between_a_reboot_and_the_next_fence() {
+        let history = [
+            (0, 0, Event::Boots),
+            (0, 1, Event::Boots),
+            (10, 0, Event::Off(None)),
+            (20, 0, Event::Boots),
+            (30, 1, Event::Off(Some(0))),
+        ]
+        .map(|(time, node, event)| Entry { time: Duration::from_secs(time), node, event });
+
+        for (node, time, expected) in
+            [(0, 5, false), (1, 15, false), (1, 25, false), (0, 25, true), (0, 35, false)]
+        {
+            assert_eq!(
+                is_unexplained_loss(&history, node, Duration::from_secs(time)),
+                expected,
+                "{node} {time}"
+            );
+        }
     }
 }
