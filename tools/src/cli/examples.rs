@@ -79,6 +79,7 @@ const FILES: &[File] = files! {
     "systemd/uo2cb@.service": "systemd unit for a node",
     "systemd/uo2cb-bridge@.service": "systemd unit for the Corosync bridge",
     "ocf/group": "Pacemaker resource agent ocf:uo2cb:group",
+    "ocf/fence-peer": "the bridge's --fence-peer program for Pacemaker",
 };
 
 impl File {

@@ -2,6 +2,7 @@
 
 pub(crate) mod ci_examples;
 mod corosync;
+mod fence_peer;
 mod ocf;
 mod ocf_pacemaker;
 mod package;

@@ -15,6 +15,7 @@ use uo2cb_test_support::poll::until_every;
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/integrations/ocf_pacemaker");
 const AGENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/ocf/group");
+const FENCE_PEER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/ocf/fence-peer");
 const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/pacemaker.sh");
 
 /// Polling reads the FUSE trees or starts Pacemaker's tools, which is too expensive to do every 10 ms.
@@ -194,13 +195,17 @@ fn pacemaker_labs() -> Option<Labs> {
 }
 
 fn start_cluster(mode: &'static str) -> Option<Cluster> {
-    let mut cluster = Cluster::start(pacemaker_labs()?, mode);
+    Some(start_cluster_in(pacemaker_labs()?, mode))
+}
+
+fn start_cluster_in(labs: Labs, mode: &'static str) -> Cluster {
+    let mut cluster = Cluster::start(labs, mode);
     cluster.wait_until_all_are_online();
     for property in ["startup-fencing", "stop-all-resources"] {
         cluster.on(1, &format!("crm_attribute --type crm_config --name {property} --delete"));
     }
     cluster.expect_state("all start", [ALL, ALL, ALL]);
-    Some(cluster)
+    cluster
 }
 
 /// The expected state of a node: its heartbeat symlinks, and the events that its file system must receive.
@@ -428,6 +433,97 @@ fn a_blocked_stop_does_not_delay_the_unlink() {
 #[ignore = "cluster tier: needs Pacemaker"]
 fn a_blocked_stop_does_not_delay_the_bridge() {
     check_blocked_stop("cpg");
+}
+
+/// No operation times out in this cluster, so only the bridge can end a deadlock.
+fn start_cluster_with_fence_peer() -> Option<Cluster> {
+    let labs = pacemaker_labs()?;
+    uo2cb_test_support::create_executable::copy(FENCE_PEER.as_ref(), &labs.path("fence-peer"));
+
+    let mut cluster = start_cluster_in(labs, "cpg");
+    cluster.on(1, "crm_attribute --type crm_config --name load-threshold --update 10000%");
+    cluster.on(1, "crm_attribute --type op_defaults --name timeout --update 1h");
+    cluster.on(1, "crm_resource --wait");
+    Some(cluster)
+}
+
+const COUNT_FENCES: &str = "stonith_admin --history '*' --verbose --output-as=xml | grep -c '<fence_event '";
+
+/// Pacemaker computes no new transition while a stop runs, unless it has lost its DC.
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn fence_peer_fences_a_node_that_crashes_during_a_standby() {
+    let Some(mut cluster) = start_cluster_with_fence_peer() else { return };
+    let is_n3_dc = cluster.on(1, "crmadmin --dc_lookup --quiet").contains("n3");
+    let (victim, survivors) = if is_n3_dc { (2, "n1 n3") } else { (3, "n1 n2") };
+    cluster.labs.write("delay-unmount", "");
+    cluster.on(1, "crm_standby --node n1 --update on");
+    cluster.on(1, "until pgrep -f 'filesystem stop'; do sleep 0.2; done");
+
+    cluster.labs.ok(&format!("lab kill {victim}"));
+    until_every(POLL_INTERVAL, "n1 unlinks the dead node", || cluster.links(1) == survivors);
+
+    fs::remove_file(cluster.labs.path("delay-unmount")).unwrap();
+    until_every(POLL_INTERVAL, "n1 has left", || cluster.links(1).is_empty());
+    cluster.on(1, "crm_resource --wait");
+    assert_eq!(cluster.on(1, COUNT_FENCES), "1\n");
+}
+
+/// The executor waits for a canceled monitor that sleeps uninterruptibly, and then runs no action of the agent.
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn fence_peer_confirms_a_fence_while_a_monitor_blocks_the_executor() {
+    let Some(mut cluster) = start_cluster_with_fence_peer() else { return };
+    let monitor = r#"<operations><op id="web-monitor" name="monitor" interval="1s"/>"#;
+    let services =
+        cluster.labs.read_or_empty("services.xml").replace("<operations>", monitor).replace('\n', "");
+    cluster.on(1, &format!("cibadmin --modify --xml-text '{services}'"));
+    // Otherwise, the agent on n2 would confirm the fence.
+    cluster.on(1, "crm_resource --ban --resource groups --node n2; crm_resource --wait");
+
+    // A hanging symlink(2) holds the lock of its directory.
+    cluster.on(
+        1,
+        "cd /sys/kernel/config/cluster/c; mkdir heartbeat/SPARE; uo2cb call-fault 'symlink:SPARE/*=hang'",
+    );
+    cluster.on(1, "ln -s $PWD/node/n2 heartbeat/SPARE/n2 >/dev/null 2>&1 &");
+    cluster.on(1, "until ps -eo stat,args | grep -q '^D.*service monitor'; do sleep 0.2; done");
+    let is_blocked =
+        |cluster: &mut Cluster| cluster.on(1, "ps -C pacemaker-execd -o wchan= || true").contains("do_wait");
+
+    cluster.delay_fences();
+    cluster.labs.ok("lab kill 3");
+    until_every(POLL_INTERVAL, "the executor is blocked", || is_blocked(&mut cluster));
+    assert_eq!(cluster.links(1), "n1 n3");
+
+    fs::remove_file(cluster.labs.path("delay")).unwrap();
+    until_every(POLL_INTERVAL, "n1 unlinks n3", || cluster.links(1) != "n1 n3");
+    assert!(is_blocked(&mut cluster), "pacemakerd has had to kill the executor");
+    assert_eq!(cluster.on(1, COUNT_FENCES), "1\n");
+    cluster.on(1, "uo2cb call-fault none");
+}
+
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn a_node_whose_pacemaker_restarts_last_keeps_its_link() {
+    let Some(mut cluster) = start_cluster("notify") else { return };
+    cluster.on(1, "crm_attribute --type rsc_defaults --name is-managed --update false; crm_resource --wait");
+    for num in 1..=3 {
+        cluster.on(num, "stop_pacemaker");
+    }
+    cluster.on(
+        1,
+        r#"sed -i '1a [ "$1" != monitor ] || echo >>/run/monitors' /usr/lib/ocf/resource.d/uo2cb/group"#,
+    );
+
+    for num in [1, 2] {
+        cluster.on(num, "start_pacemaker");
+    }
+    cluster.on(1, "until [ -e /run/monitors ]; do sleep 0.2; done; crm_resource --wait; : >/run/monitors");
+    until_every(POLL_INTERVAL, "n1 has run two monitors", || cluster.on(1, "cat /run/monitors").len() > 2);
+
+    assert_eq!(cluster.links(1), "n1 n2 n3");
+    cluster.expect_state("Pacemaker runs on n1 and n2", [UNCHANGED, UNCHANGED, UNCHANGED]);
 }
 
 /// In `maintenance-mode`, Pacemaker can be upgraded while file systems stay mounted. Pacemaker does not fence

@@ -1,0 +1,87 @@
+//! Tests the program `ocf/fence-peer` with mock Pacemaker tools.
+
+use std::os::unix::fs::symlink;
+use std::process::Command;
+use std::{fs, thread};
+
+use crate::common::{program, text};
+
+const FENCE_PEER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/ocf/fence-peer");
+const MOCK_TOOLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/integrations/fence_peer/mock-tools");
+const REBOOT: &str = "--reboot n3 --timeout 60";
+
+fn event(action: &str, status: &str, year: u32) -> String {
+    format!(
+        r#"<fence_event action="{action}" target="n3" status="{status}" completed="{year}-01-01 00:00:00Z"/>"#
+    )
+}
+
+/// Returns whether the program succeeds for a node that has failed in 2020, and its requests to the fencer.
+fn run(files: &[(&str, String)]) -> (bool, String) {
+    let dir = tempfile::tempdir().unwrap();
+    for tool in ["stonith_admin", "crm_attribute", "cibadmin", "crm_simulate"] {
+        symlink(MOCK_TOOLS, dir.path().join(tool)).unwrap();
+    }
+    for (name, text) in files {
+        fs::write(dir.path().join(name), text).unwrap();
+    }
+
+    let mut command = Command::new(FENCE_PEER);
+    command.arg("n3").current_dir(&dir).env("UO2CB_FAILED_AFTER", "1590000000");
+    let output = command.env("PATH", format!("{}:/usr/bin:/bin", dir.path().display())).output().unwrap();
+
+    let requests = fs::read_to_string(dir.path().join("requests")).unwrap_or_default();
+    (output.status.success(), requests.trim().into())
+}
+
+#[test]
+#[ignore = "host tier: slow"]
+fn the_fencer_is_asked_unless_pacemaker_has_fenced_since_the_failure() {
+    let history = |action, status, year| ("history", event(action, status, year));
+    let file = |name, text: &str| (name, text.to_owned());
+    let empty = || file("history", "");
+    let priority = || file("priority-fencing-delay", "15s");
+    let fence = r#"<attributes CRM_meta_on_node="n3" CRM_meta_stonith_action="reboot""#;
+    let delayed_fence = format!(r#"{fence} CRM_meta_priority_fencing_delay="15""#);
+    let delayed = "--reboot n3 --delay 15 --timeout 75";
+
+    let cases = [
+        (vec![history("reboot", "success", 2021)], true, ""),
+        (vec![history("off", "pending", 2021), ("next-history", event("off", "success", 2021))], true, ""),
+        (vec![history("reboot", "pending", 2021)], true, REBOOT),
+        (vec![history("reboot", "success", 2020)], true, REBOOT),
+        (vec![history("reboot", "success", 2999)], true, REBOOT),
+        (vec![history("reboot", "failed", 2021)], true, REBOOT),
+        (vec![history("on", "success", 2021)], true, REBOOT),
+        (vec![], false, ""),
+        (vec![empty(), file("broken-device", "")], false, REBOOT),
+        (
+            vec![empty(), file("stonith-action", "off"), file("stonith-timeout", "2min")],
+            true,
+            "--fence n3 --timeout 120",
+        ),
+        (vec![empty(), priority(), file("graph", fence)], true, REBOOT),
+        (vec![empty(), priority(), file("graph", &delayed_fence)], true, delayed),
+        (vec![empty(), priority()], true, delayed),
+    ];
+
+    thread::scope(|scope| {
+        for (files, succeeds, requests) in cases {
+            scope.spawn(move || assert_eq!(run(&files), (succeeds, requests.into()), "{files:?}"));
+        }
+    });
+}
+
+#[test]
+fn a_missing_program_or_another_policy_fails_the_start() {
+    for (options, status, message) in [
+        ("--fence-policy confirm --fence-peer /no/such", 1, "--fence-peer: /no/such"),
+        ("--fence-peer /bin/true", 2, "needs --fence-policy confirm"),
+    ] {
+        let output =
+            Command::new(program()).args(["bridge", "corosync"]).args(options.split(' ')).output().unwrap();
+
+        assert_eq!(output.status.code(), Some(status));
+        assert!(text(&output.stderr).contains(message), "{}", text(&output.stderr));
+    }
+}
