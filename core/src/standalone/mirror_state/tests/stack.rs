@@ -22,7 +22,7 @@ pub(super) struct Stack {
     pub(super) waiting_program: Option<Program>,
     pub(super) checks_unjoined_volumes: bool,
     /// Whether a node mounts before all members have linked it. The manual forbids that, but the daemon tolerates it
-    /// while the disks and the network work.
+    /// while the disks and the network work, and it has read the markers.
     pub(super) mounts_early: bool,
     /// Whether a node also links the members of regions that it has not joined.
     pub(super) links_everywhere: bool,
@@ -119,7 +119,12 @@ impl Stack {
     /// the old incarnation cannot succeed.
     fn mount(&mut self, host: usize, volume: usize) {
         let is_ready = |peer: usize| {
-            let is_early = self.mounts_early && self.links[peer][volume][host] == 0;
+            let daemon = self.cluster.hosts[peer].daemon.as_ref();
+            let region = daemon.and_then(|daemon| daemon.state.regions.get(NAMES[volume]));
+            let is_just_restored = region.is_some_and(|region| {
+                region.is_in_kernel() && region.has_markers && region.read_at.is_none()
+            });
+            let is_early = self.mounts_early && !is_just_restored && self.links[peer][volume][host] == 0;
             self.is_idle(peer, volume) && (is_early || self.is_link_current(peer, volume, host))
         };
         let peers = || ALL.into_iter().filter(|peer| self.cluster.hosts[*peer].boot != 0);
