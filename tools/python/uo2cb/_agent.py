@@ -21,6 +21,7 @@ from ._errors import (
 )
 from ._program import (
     _command_error,
+    _subprocess,
 )
 from ._waiting import DEFAULT_TIMEOUT, wait_until
 
@@ -179,7 +180,7 @@ class _Agent:
         self.requests, theirs = socket.socketpair()
         self.requests.settimeout(None)
         with theirs, stderr.open("wb") as output:
-            self.process = subprocess.Popen(
+            self.process: subprocess.Popen[bytes] = _subprocess.Popen(
                 command, stdin=theirs.fileno(), stdout=output, stderr=output, env=env, start_new_session=True
             )
 

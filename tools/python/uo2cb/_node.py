@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import os
 import shlex
-import subprocess
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
@@ -27,6 +26,7 @@ from ._program import (
     _duration,
     _find_fallback_notice,
     _split,
+    _subprocess,
     find_program,
 )
 from ._records import Call, CallFault, Event
@@ -198,7 +198,7 @@ class Node(_Host):
             return self._request("control", request)
         except (Error, OSError):
             # A node that fences itself closes its socket shortly before its sandbox ends.
-            with contextlib.suppress(subprocess.TimeoutExpired):
+            with contextlib.suppress(_subprocess.TimeoutExpired):
                 self._sandbox.process.wait(1)
                 raise self._sandbox.exit_error() from None
             raise

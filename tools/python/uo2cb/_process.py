@@ -8,7 +8,6 @@ import select
 import shlex
 import signal
 import threading
-import time
 from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -19,7 +18,7 @@ from ._errors import (
     WaitTimeoutError,
 )
 from ._tree import _translate_newlines
-from ._waiting import DEFAULT_TIMEOUT, POLL_INTERVAL, _deadline
+from ._waiting import DEFAULT_TIMEOUT, POLL_INTERVAL, _deadline, _now, _sleep
 
 if TYPE_CHECKING:
     from ._host import _Host
@@ -128,7 +127,7 @@ class Process:
                 raise WaitTimeoutError(f"{shlex.join(self.args)}: still running after {timeout:g} s")
             self.returncode = int(self._channel.receive())
             self._channel.close()
-            self._wait_for_output(min(deadline, time.monotonic() + OUTPUT_GRACE_PERIOD))
+            self._wait_for_output(min(deadline, _now() + OUTPUT_GRACE_PERIOD))
             self._node._mark_log(self._describe(f"exit status {self.returncode}"))
             self._is_exit_logged = True
         return self.returncode
@@ -145,9 +144,9 @@ class Process:
     def _wait_for_output(self, deadline: float) -> None:
         """Wait for a process such as the `tee` of `exec > >(tee log)`, but not for a daemon, which leaves the group."""
         with contextlib.suppress(ProcessLookupError, NodeExitedError):
-            while time.monotonic() < deadline and not (self._stdout.is_closed() and self._stderr.is_closed()):
+            while _now() < deadline and not (self._stdout.is_closed() and self._stderr.is_closed()):
                 self._agent.request("signal_group", self.pid, 0)
-                time.sleep(POLL_INTERVAL)
+                _sleep(POLL_INTERVAL)
 
     def send_signal(self, number: int) -> None:
         """Send a signal to the command's process group, as a terminal would."""

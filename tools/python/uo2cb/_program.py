@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import importlib.metadata
+import importlib.util
 import json
 import os
 import shlex
@@ -12,7 +13,7 @@ import shutil
 import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Union
+from typing import Any, Union
 
 from ._errors import (
     CommandError,
@@ -32,6 +33,19 @@ _USING_FALLBACK = "using the ptrace fallback"
 
 # Arguments of uo2cb: a list, or a string that is split as in a shell.
 Words = Union[str, Sequence[Union[str, Path]]]
+
+
+def _load_private_subprocess() -> Any:
+    """Load a second copy of `subprocess`. It is not in `sys.modules`, so a test's mocks cannot reach it."""
+    spec = subprocess.__spec__
+    if spec is None or spec.loader is None:
+        return subprocess
+    module = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(module)
+    return module
+
+
+_subprocess = _load_private_subprocess()
 
 
 @functools.cache
@@ -88,9 +102,9 @@ def _find_fallback_notice(stderr: str) -> str | None:
 def _run_program(name: str, args: Sequence[str | Path], env: Mapping[str, str]) -> subprocess.CompletedProcess[str]:
     """Run uo2cb with these additional variables, and capture its output. `name` describes the command in an error."""
     __tracebackhide__ = True
-    done = subprocess.run(
+    done: subprocess.CompletedProcess[str] = _subprocess.run(
         [find_program(), *args],
-        stdin=subprocess.DEVNULL,
+        stdin=_subprocess.DEVNULL,
         capture_output=True,
         encoding="utf-8",
         errors="replace",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import math
 import time
 from collections.abc import Callable
@@ -13,10 +14,13 @@ from ._errors import (
 # The default limit for a command or a wait on a `Node`, in seconds.
 DEFAULT_TIMEOUT = 60.0
 POLL_INTERVAL = 0.005
+# A test may replace the functions of `time`. freezegun even replaces saved references to `time.monotonic`.
+_sleep = time.sleep
+_now = functools.partial(time.clock_gettime, time.CLOCK_MONOTONIC)
 
 
 def _deadline(timeout: float | None) -> float:
-    return math.inf if timeout is None else time.monotonic() + timeout
+    return math.inf if timeout is None else _now() + timeout
 
 
 def wait_until(
@@ -26,6 +30,6 @@ def wait_until(
     __tracebackhide__ = True
     deadline = _deadline(timeout)
     while not condition():
-        if time.monotonic() >= deadline:
+        if _now() >= deadline:
             raise WaitTimeoutError(f"timed out after {timeout:g} s waiting for {what}")
-        time.sleep(POLL_INTERVAL)
+        _sleep(POLL_INTERVAL)

@@ -112,6 +112,8 @@ __all__ = [
 MAX_REPORTED_LINES = 200
 # An attribute of a test's report. xdist sends it from the worker to the controller, which prints the summary.
 _FALLBACK_ATTRIBUTE = "_uo2cb_fallback_notice"
+# What a test's mocks can raise in a report hook. An exception there would abort the whole session.
+_HOOK_ERRORS = (Exception, SystemExit, pytest.fail.Exception, pytest.skip.Exception)
 
 
 class _FallbackSummary:
@@ -200,6 +202,23 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     """Record a use of the fallback in the report, and add the merged logs if the test has failed."""
     outcome = yield
     report: pytest.TestReport = outcome.get_result()
+    try:
+        _extend_report(item, call, report)
+    except _HOOK_ERRORS as error:
+        message = f"uo2cb cannot complete the report of this test: {error!r}"
+        if report.failed:
+            report.sections.append(("uo2cb", message))
+        else:
+            report.outcome = "failed"
+            report.longrepr = message
+
+    if report.when == "teardown":
+        # Another plugin may run the test again.
+        item.stash[_STARTED] = []
+        item.stash[_SHARED] = {}
+
+
+def _extend_report(item: pytest.Item, call: pytest.CallInfo[None], report: pytest.TestReport) -> None:
     if notice := _fallback_notice_of(item):
         setattr(report, _FALLBACK_ATTRIBUTE, notice)
 
@@ -212,17 +231,12 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
         # pytest 7 has no summary of a failure without a traceback, so --tb=line would print only "None".
         if item.stash.get(_STARTED, []) and call.excinfo and getattr(report.longrepr, "reprcrash", True) is None:
             vars(report.longrepr)["reprcrash"] = call.excinfo._getreprcrash()
-    if report.when == "teardown":
-        # Another plugin may run the test again.
-        item.stash[_STARTED] = []
-        item.stash[_SHARED] = {}
 
 
 def _log_section(started: Node | Lab) -> str:
-    # An exception would abort the whole test session.
     try:
         lines = started.log().splitlines()
-    except (Error, OSError, ValueError) as error:
+    except _HOOK_ERRORS as error:
         lines = [f"cannot read the log: {error}"]
 
     omitted = len(lines) - MAX_REPORTED_LINES

@@ -363,3 +363,23 @@ fn files_named_by_the_workflow_exist() {
         assert!(Path::new(EXAMPLES).join(name).exists(), "{name}");
     }
 }
+
+#[test]
+#[ignore = "host tier: needs pytest"]
+fn mocks_do_not_reach_the_plugin_and_a_failed_hook_fails_one_test() {
+    if !has_pytest() || !can_mount() {
+        return;
+    }
+    let env = TestEnv::new();
+    env.write("conftest.py", plugin_as_one_file());
+    env.write("test_mocks.py", include_str!("plugin_with_mocks.py"));
+
+    let mut pytest = env.external(PYTHON);
+    let (output, _) =
+        expect_exit(pytest.args(&PYTEST[1..]).arg("test_mocks.py").env("PATH", env.search_path()), 1);
+
+    assert_contains_all(
+        &output,
+        &["2 failed, 3 passed in", "cannot complete the report", "cannot read the log"],
+    );
+}
