@@ -37,6 +37,8 @@ enum Disk {
     TwoSizes(u64),
     /// The only heartbeat has a wrong checksum.
     Torn,
+    /// A new image in which this slot has only so many bytes of its first heartbeat.
+    TornFirst(u8, usize),
     /// Each sector but the first starts with a text that is shorter than a heartbeat.
     ShortRecords,
     /// The disk, with a wrong byte at this offset.
@@ -110,6 +112,11 @@ const TABLE: &[(Disk, &str, Expected)] = &[
     (TwoSizes(256), "--slots 10 --start-block 1", Layout(4096, 1, 10)),
     (TwoSizes(256), "--slots 10 --start-block 600", Layout(512, 600, 10)),
     (Torn, "", Layout(512, 1, 255)),
+    (TornFirst(9, 9), "", Layout(512, 1, 255)),
+    (TornFirst(0, 16), "", Layout(512, 1, 255)),
+    (TornFirst(9, 8), "--slots 255", OTHER_DATA),
+    (TornFirst(0, 9), "--slots 255", OTHER_DATA),
+    (Damaged(&TornFirst(9, 9), 10 * 512 + 30), "--slots 255", OTHER_DATA),
     (ShortRecords, "--slots 255", OTHER_DATA),
     (ShortRecords, "start_block=1", OTHER_DATA),
     (ShortRecords, "--start-block 1", Layout(512, 1, 255)),
@@ -248,6 +255,12 @@ fn create(env: &TestEnv, disk: Disk) {
             write_peer_slot(&open(&path), start_block * 512, 512);
         }
         Torn => create(env, Damaged(&Used(512, 1), 10 * 512)),
+        TornFirst(node, length) => {
+            create(env, Formatted(""));
+            let mut slot = [0; 512];
+            Block { seq: 1_800_000_000, node, generation: 7, dead_ms: 62_000 }.encode(&mut slot);
+            open(&path).write_all_at(&slot[..length], (1 + u64::from(node)) * 512).unwrap();
+        }
         ShortRecords => {
             create(env, Formatted(""));
             for sector in 1..256 {

@@ -20,6 +20,12 @@ use super::slot_size::{self, MAX_SLOTS, SLOT_SIZES, SlotCounts, is_zeroed};
 /// write to the disk.
 pub fn open(path: &Path) -> Result<DirectFile, CommandError> {
     DirectFile::open_to_read(path).map_err(|error| match error {
+        OpenError::Failed(errno @ rustix::io::Errno::NOENT)
+            if !path.starts_with("/dev") || path.starts_with("/dev/shm") =>
+        {
+            let command = format!("uo2cb format {}", uo2cb_sys::escape::quote_path(path));
+            CommandError::at(path, format!("{errno}; `{command}` creates an image"))
+        }
         OpenError::Failed(errno) => CommandError::at(path, errno),
         _ => CommandError::at(path, "not a regular file or block device"),
     })
@@ -68,6 +74,26 @@ pub struct SlotHints {
     pub blocks: Option<u32>,
 }
 
+/// Whether the slot `num` can be told to have a partly written heartbeat.
+fn is_torn(num: usize, slot: &[u8]) -> bool {
+    /// A sequence number is a Unix time. These are the years 2001 to 2242.
+    const PLAUSIBLE_SEQ: Range<u64> = 1_000_000_000..1 << 33;
+    const PADDING: Range<usize> = 9..12;
+
+    // A node writes its number and its dead time in every heartbeat, so a later torn write does not change them.
+    let DecodedBlock { block, cksum, .. } = Block::decode(slot);
+    if usize::from(block.node) != num {
+        return false;
+    }
+    if block.dead_ms != 0 {
+        return true;
+    }
+
+    // A torn first heartbeat is followed by zeros. In slot 0, the number could be one of those.
+    let has_number = num != 0 || cksum != 0;
+    has_number && PLAUSIBLE_SEQ.contains(&block.seq) && is_zeroed(&slot[PADDING]) && is_zeroed(&slot[24..])
+}
+
 /// The location and size of a region's slots on a device.
 pub struct SlotArea {
     pub start_block: u64,
@@ -91,6 +117,15 @@ impl SlotArea {
         device: &DirectFile,
         path: &Path,
     ) -> Result<Vec<(usize, DecodedBlock)>, CommandError> {
+        self.map_written_slots(device, path, |num, slot| (num, Block::decode(slot)))
+    }
+
+    fn map_written_slots<T>(
+        &self,
+        device: &DirectFile,
+        path: &Path,
+        convert: impl Fn(usize, &[u8]) -> T,
+    ) -> Result<Vec<T>, CommandError> {
         let mut bytes = vec![0; self.blocks as usize * self.block_bytes as usize];
         let offset = self.start_block.checked_mul(self.block_bytes.into());
         let offset = offset.filter(|offset| i64::try_from(*offset).is_ok());
@@ -101,19 +136,15 @@ impl SlotArea {
         }
         let slots = bytes[..count].chunks_exact(self.block_bytes as usize).enumerate();
         let written = slots.filter(|(_, slot)| !is_zeroed(slot));
-        Ok(written.map(|(num, slot)| (num, Block::decode(slot))).collect())
+        Ok(written.map(|(num, slot)| convert(num, slot)).collect())
     }
 
     /// Fails if the slots contain data but no heartbeat. [`SlotHints::choose`] accepts that in a disk's own slots, so
     /// that a command without `--start-block` can start on a damaged disk.
     pub fn check(&self, device: &DirectFile, path: &Path) -> Result<(), CommandError> {
-        let written = self.read_written_slots(device, path)?;
-        // A node writes its number and its dead time in every heartbeat, so a torn write does not change them.
-        let is_torn = |(num, found): &(usize, DecodedBlock)| {
-            usize::from(found.block.node) == *num && found.block.dead_ms != 0
-        };
-
-        if written.iter().any(|(_, found)| found.good) || written.iter().all(is_torn) {
+        let written =
+            self.map_written_slots(device, path, |num, slot| (Block::decode(slot).good, is_torn(num, slot)))?;
+        if written.iter().any(|(is_good, _)| *is_good) || written.iter().all(|(_, is_torn)| *is_torn) {
             return Ok(());
         }
         Err(CommandError::at(path, self.other_data_error(OVERWRITE_REMEDY)))
