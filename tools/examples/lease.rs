@@ -47,6 +47,7 @@ impl Renewal {
         fs::write(&new_file, &self.text)?;
         fs::rename(&new_file, &self.file)?;
 
+        // An unreadable file fails the renewal, even if its node is dead.
         let mut leases = Leases::new();
         for num in self.nodes.iter() {
             match fs::read_to_string(self.file.with_file_name(num.to_string())) {
@@ -85,7 +86,8 @@ impl Region {
         let Some(local) = cluster.local().and_then(|node| node.num) else { return };
 
         let file = self.dir.join(local.to_string());
-        let text = format!("{} {}\n", self.generation, self.count.good);
+        // A failed renewal may have written its text. Peers must see a change for each renewal that extends the lease.
+        let text = format!("{} {}\n", self.generation, self.count.good + self.count.failed);
         let (result, pending) = channel();
         self.pending = Some(pending);
         // If the worker has died, the lease expires.

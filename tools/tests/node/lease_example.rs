@@ -132,3 +132,18 @@ fn a_failed_renewal_fences_the_node_before_its_down_event() {
     let fence = lines.iter().find(|line| line.details.facts.why.as_deref() == Some("method"));
     assert!(fence.is_some_and(|line| line.message.contains(&reason)), "{log}");
 }
+
+/// Otherwise a later success would extend the lease with a text that the peers have long seen.
+#[test]
+fn a_renewal_after_a_failed_read_writes_a_new_text() {
+    let env = TestEnv::new();
+    fs::create_dir_all(env.path(DIR).join("2")).unwrap();
+    let nodes = format!("n1={},n2={}", unused_address(), unused_address());
+    let _n1 = start(Node::builder().stop_on_fence(true), &nodes, "n1", env.dir.path());
+
+    let mut texts = std::collections::BTreeSet::new();
+    until("n1 has written two texts", || {
+        texts.extend(fs::read_to_string(env.path(DIR).join("1")));
+        texts.len() == 2
+    });
+}
