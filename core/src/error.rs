@@ -244,6 +244,9 @@ refusals! {
     /// The region already has a symlink to this node. With two symlinks, removing one would report the node
     /// as down although the other still exists.
     NodeLinked: EEXIST, "the node is already linked in this region";
+    /// Like [`NodeLinked`](Self::NodeLinked), but under a temporary name of GNU `ln -sf`. On configfs, that command fails
+    /// at its rename(2), with this errno.
+    LinkNotReplaceable: EPERM, "the node is already linked in this region";
     // Others
     /// An unknown value written to a logmask file.
     BadMask: EINVAL, "a logmask value must be allow, deny or off";

@@ -7,7 +7,7 @@ use core::fmt;
 use core::time::Duration;
 
 use crate::address::Address;
-use crate::entry_name::{Name, is_ln_temporary_name};
+use crate::entry_name::Name;
 use crate::error::Refusal;
 use crate::escape::{escape_bytes, write_method_text};
 use crate::fence::{FenceMethod, FenceReason};
@@ -161,10 +161,9 @@ impl Note {
         topic
     }
 
-    /// Whether this is one of the many attempts of `ln -sf` to link a node that is already linked.
+    /// Whether this is an attempt of `ln -sf` to link a node that is already linked.
     pub fn is_ln_retry(&self) -> bool {
-        let Self::Refused { refusal: Refusal::NodeLinked, path, .. } = self else { return false };
-        path.rsplit(|byte| *byte == b'/').next().is_some_and(is_ln_temporary_name)
+        matches!(self, Self::Refused { refusal: Refusal::LinkNotReplaceable, .. })
     }
 
     fn classify(&self) -> (Subject, Level, Option<Topic>) {

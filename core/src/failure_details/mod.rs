@@ -9,7 +9,6 @@ use alloc::vec::Vec;
 use crate::address::parse_address;
 use crate::attr_text::list_missing;
 use crate::consumer_registry::Consumers;
-use crate::entry_name::is_ln_temporary_name;
 use crate::error::{Errno, Refusal};
 use crate::ids::{ItemId, NodeNum};
 use crate::kstrtox;
@@ -87,16 +86,22 @@ pub(crate) fn error_context(
         Refusal::UnknownMode => {
             Some(format!("expected one of {}", machines.heartbeat.available().collect::<Vec<_>>().join(", ")))
         }
+        Refusal::BadDiskMode => {
+            let is_named = |method: &&str| method.as_bytes().eq_ignore_ascii_case(value.trim_ascii());
+            let method = machines.heartbeat.available().find(is_named)?;
+            Some(format!(
+                "to select the {method} heartbeat, write to cluster/heartbeat_mode before you create the cluster"
+            ))
+        }
         Refusal::OtherVolume(uuid) => Some(format!("the UUID is {uuid}, not {}", region(item)?.name)),
         Refusal::TargetMissing => items.is_being_removed(target?).then(|| "it is being removed".into()),
         Refusal::StackInUse => Some(held_by(consumers.total_holders())),
         Refusal::LinkNotToNode => Some(format!("it is a {}", items.kind(target?)?.name)),
-        Refusal::NodeLinked => {
+        Refusal::NodeLinked | Refusal::LinkNotReplaceable => {
             let existing = items.children(item).find(|link| items.target(*link) == target)?;
             let mut description = format!("the existing symlink is {}", items.name(existing)?);
-            if is_ln_temporary_name(value) {
-                description += "; `ln -sf` retries this with thousands of temporary names, \
-                                so use `[ -L LINK ] || ln -s TARGET LINK`";
+            if refusal == Refusal::LinkNotReplaceable {
+                description += "; `ln -sf` cannot replace it, so use `[ -L LINK ] || ln -s TARGET LINK`";
             }
             Some(description)
         }

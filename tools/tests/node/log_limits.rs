@@ -35,13 +35,13 @@ fn retries_of_ln_are_explained_once() {
         for attempt in 0..CALLS {
             let temporary = env.at(&format!("cluster/c/heartbeat/R/Cu{attempt:06}"));
             let error = symlink(env.at("cluster/c/node/n2"), temporary).unwrap_err();
-            assert_eq!(error.kind(), ErrorKind::AlreadyExists);
+            assert_eq!(error.kind(), ErrorKind::PermissionDenied);
         }
     });
     let Some(log) = log else { return };
 
     // The line is written again only if this test was stalled between two attempts.
-    let explained = log.lines().filter(|line| line.contains("`ln -sf` retries")).count();
+    let explained = log.lines().filter(|line| line.contains("`ln -sf` cannot replace")).count();
     assert!((1..5).contains(&explained), "{log}");
     assert!(log.lines().count() < 20, "{log}");
 }

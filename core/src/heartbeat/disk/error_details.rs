@@ -6,7 +6,7 @@ use alloc::string::{String, ToString};
 use super::Disk;
 use crate::attr_text::list_missing;
 use crate::entry_name::Name;
-use crate::error::Refusal;
+use crate::error::{Errno, Refusal};
 use crate::ids::{ItemId, NodeNum};
 use crate::messages::disk_io::Extent;
 
@@ -42,6 +42,9 @@ pub(super) fn explain(
         ])),
         Refusal::BeyondBlocks => {
             Some(format!("its number is {}, but the slots are 0 to {}", local?, blocks.checked_sub(1)?))
+        }
+        Refusal::Unstable if region.start_error == Some(Errno::ENOSPC) => {
+            Some("its writes failed with ENOSPC, so free some space in the image's file system".into())
         }
         Refusal::Unreadable => {
             let needed = (u128::from(start_block) + u128::from(blocks)) * u128::from(block_bytes);

@@ -44,6 +44,8 @@ pub(super) struct DiskRegion {
     pub(super) key: u32,
     /// Whether an rmdir is waiting for the current heartbeat cycle to finish.
     pub(super) removal_pending: bool,
+    /// The last I/O error of the last start that did not become steady.
+    pub(super) start_error: Option<Errno>,
     pub(super) state: RegionState,
 }
 
@@ -75,6 +77,7 @@ impl DiskRegion {
             num,
             key,
             removal_pending: false,
+            start_error: None,
             state: RegionState::Idle,
         }
     }
@@ -283,6 +286,7 @@ impl DiskRegion {
             }
             StartProgress::Unstable => {
                 running.log(DiskNote::Unstable, cx);
+                self.start_error = running.findings().failed.map(|(_, errno)| errno);
                 self.abort_start(Refusal::Unstable, cx);
                 return;
             }
