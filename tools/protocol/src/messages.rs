@@ -372,6 +372,8 @@ tables! {
         device: String,
         path: Option<String>,
         deleted: bool,
+        /// Whether the disk uses direct I/O. Daemons up to version 0.9.2 do not tell.
+        direct: Option<bool> | missing,
         pid: u32,
         block_bytes: u32,
         start_block: u64,

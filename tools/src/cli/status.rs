@@ -137,9 +137,14 @@ fn write_region(out: &mut String, region: &Region) -> std::fmt::Result {
     match (&region.disk, &region.phase) {
         (Some(disk), phase) => {
             let path = disk.path.as_ref().map_or_else(String::new, |path| format!(" of {path}"));
+            let io = match disk.direct {
+                Some(true) => "; direct I/O",
+                Some(false) => "; buffered I/O",
+                None => "",
+            };
             writeln!(
                 out,
-                "  disk     {}, {}; {} slots of {} bytes starting at block {}{path}{}",
+                "  disk     {}, {}; {} slots of {} bytes starting at block {}{path}{}{io}",
                 disk.device,
                 describe_with_device(phase.as_ref(), disk),
                 disk.blocks,

@@ -100,3 +100,19 @@ fn without_a_kernel_a_region_is_mountable_once_the_local_node_is_up() {
     env.link("n1");
     env.ok("wait mountable R --timeout 0");
 }
+
+#[test]
+fn a_disk_region_is_mountable_only_once_it_is_steady() {
+    let Some(env) = TestEnv::mountable() else { return };
+    env.ok("format shared");
+    env.ok(&format!("mount config --nodes n1={} --local n1 --region R", super::unused_address()));
+    let mut start = env.command("region start R shared --json").stdout(Stdio::null()).spawn().unwrap();
+
+    env.ok("wait mountable R --timeout 120s");
+
+    let disk = env.status().regions.remove(0).disk.unwrap();
+    assert!(disk.steady);
+    let io = if disk.direct.unwrap() { "; direct I/O" } else { "; buffered I/O" };
+    assert!(env.ok("status").contains(io));
+    assert!(start.wait().unwrap().success());
+}

@@ -375,9 +375,18 @@ fn evaluate_steady(region: &Region) -> (bool, String) {
 /// Returns whether the local node can mount the volume of `region`, together with a description of its state.
 fn evaluate_mountable(region: &Region, status: &Status, cluster: &Cluster) -> (bool, String) {
     let name = &region.name;
-    let local = cluster.nodes.iter().find(|node| node.local);
-    if !local.is_some_and(|local| region.up.iter().any(|up| up.name == local.name)) {
+    let Some(local) = cluster.nodes.iter().find(|node| node.local) else {
+        return (
+            false,
+            "no node is local; write 1 to this node's `local` attribute, or start it with --local".into(),
+        );
+    };
+    if !region.up.iter().any(|up| up.name == local.name) {
         return (false, format!("the local node is not up in region {name}"));
+    }
+    // The local node is up before the region has found its peers.
+    if region.disk.as_ref().is_some_and(|disk| !disk.steady) {
+        return (false, evaluate_steady(region).1);
     }
 
     match kernel_obstacle(status, name) {

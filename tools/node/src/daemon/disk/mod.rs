@@ -297,6 +297,11 @@ impl Disks {
         device?.place()
     }
 
+    pub(crate) fn is_direct(&self, disk: ItemId) -> Option<bool> {
+        let device = self.devices.lock().get(&disk)?.device.upgrade();
+        Some(device?.info().direct)
+    }
+
     pub(crate) fn has_task(&self, region: ItemId) -> bool {
         self.devices.lock().contains_key(&region)
     }

@@ -28,7 +28,11 @@ pub(super) fn all(monitor: &Monitor) -> Vec<Region> {
         let now = monitor.now();
         all.extend(batch.iter().map(|(count, one)| {
             let device_path = if one.disk.is_some() { monitor.disks.device_path(one.id) } else { None };
-            region(one, *count, device_path.as_deref(), now)
+            let mut region = region(one, *count, device_path.as_deref(), now);
+            if let Some(disk) = &mut region.disk {
+                disk.direct = monitor.disks.is_direct(one.id);
+            }
+            region
         }));
     }
 }
