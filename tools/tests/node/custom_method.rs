@@ -120,3 +120,14 @@ fn a_duplicate_name_fails_the_start() {
     }
     assert!(Node::builder().mainline().method(named("user")).start().is_ok());
 }
+
+#[test]
+fn a_method_is_dropped_with_its_node_although_a_subscription_remains() {
+    let (node, jobs, waker) = start(Node::builder());
+    let _subscription = node.watch(|_| ()).unwrap();
+
+    waker.wake_by_ref();
+    drop(node);
+
+    assert!(jobs.send(Box::new(|_| ())).is_err());
+}

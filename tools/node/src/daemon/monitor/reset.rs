@@ -53,6 +53,18 @@ impl Monitor {
         written.and(released)
     }
 
+    /// Drops the heartbeat methods of a node that has shut down. A subscription or a thread can keep the monitor alive
+    /// for longer, so an empty, stopped engine takes their place.
+    pub(crate) fn drop_methods(&self) {
+        let old = self.enter(|state, now| {
+            let mut stopped = uo2cb_core::Engine::new(&Config::default(), methods(), now);
+            stopped.handle(now, uo2cb_core::Input::Shutdown);
+            while stopped.poll_action().is_some() {}
+            std::mem::replace(&mut state.engine, stopped)
+        });
+        drop(old);
+    }
+
     fn wait_for_released_calls(&self) -> Result<(), ResetTimeout> {
         let deadline = Instant::now() + STEP_TIMEOUT;
         while self.call_faults.is_releasing_calls() {
