@@ -13,6 +13,7 @@ use std::{env, thread};
 
 use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
+use uo2cb_sys::error::name_task_limit;
 use uo2cb_sys::hang_detection::{self, WaitTarget};
 use uo2cb_sys::which;
 
@@ -67,7 +68,7 @@ pub(super) fn attach(dir: BorrowedFd<'_>, spec: MountSpec, options: &Options) ->
     unsafe { command.pre_exec(prepare) };
 
     let begin = Instant::now();
-    let mut child = command.spawn()?;
+    let mut child = command.spawn().map_err(name_task_limit)?;
     drop(theirs);
 
     let receive = |time| match ours.set_read_timeout(Some(time)).and_then(|()| receive_descriptor(&ours)) {
@@ -140,6 +141,11 @@ fn wait_timeout(child: &mut Child, timeout: Duration) -> Option<io::Result<ExitS
     }
 }
 
+fn is_traced() -> bool {
+    let status = uo2cb_sys::procfs::read_text("/proc/thread-self/status").unwrap_or_default();
+    uo2cb_sys::procfs::field(&status, "TracerPid").is_some_and(|pid| pid != "0")
+}
+
 fn with_hint(message: &str) -> String {
     let uid = rustix::process::getuid().as_raw();
     // The message begins with the program's path.
@@ -155,6 +161,8 @@ fn with_hint(message: &str) -> String {
         "unmounting requires this file, so run `ln -s /proc/self/mounts /etc/mtab` as root"
     } else if message.contains("mounting over filesystem type") {
         "choose a directory on a disk file system or under /tmp"
+    } else if message.contains("mount failed: Operation not permitted") && uid != 0 && is_traced() {
+        "a tracer such as `strace -f` disables its setuid bit, so attach the tracer after the mount, or trace `uo2cb run`"
     } else if message.contains("mount failed: Operation not permitted") {
         "start the container with --cap-add SYS_ADMIN --security-opt apparmor=unconfined, or use `uo2cb run`"
     } else if message.contains("mount failed: Permission denied") {

@@ -26,6 +26,7 @@ use fuser::{
 };
 use parking_lot::Mutex;
 use rustix::fs::{CWD, OFlags};
+use uo2cb_sys::error::name_task_limit;
 use uo2cb_sys::statx;
 
 use crate::mount::{MountSpec, syscall};
@@ -87,7 +88,7 @@ pub fn mount_with_registry(dir: &Path, registry: Box<dyn Registry>) -> io::Resul
     let fuse = syscall::attach_for_all_users(dir.as_fd(), MOUNT_SPEC)?;
     let dlmfs = Dlmfs(Mutex::new(Inodes::new(registry)));
     let session = Session::from_fd(dlmfs, fuse, SessionACL::All, fuser::Config::default())?;
-    thread::Builder::new().name("dlmfs".into()).spawn(move || session.run())?;
+    thread::Builder::new().name("dlmfs".into()).spawn(move || session.run()).map_err(name_task_limit)?;
     Ok(())
 }
 

@@ -12,6 +12,7 @@ use fuser::{
     ReplyData, ReplyEmpty, ReplyOpen, Request, Session, SessionACL,
 };
 use parking_lot::Mutex;
+use uo2cb_sys::error::name_task_limit;
 
 use crate::mount::{MountSpec, syscall};
 use crate::read_reply::{NOMINAL_SIZE, ReadReply, size_of_text};
@@ -39,7 +40,10 @@ pub fn mount(target: BorrowedFd<'_>, generate: Make) -> io::Result<()> {
     let fuse = syscall::attach_for_all_users(target, MOUNT_SPEC)?;
     let text = GeneratedFile { generate, open: Mutex::default(), next: AtomicU64::new(1) };
     let session = Session::from_fd(text, fuse, SessionACL::All, fuser::Config::default())?;
-    thread::Builder::new().name("generated-file".into()).spawn(move || session.run())?;
+    thread::Builder::new()
+        .name("generated-file".into())
+        .spawn(move || session.run())
+        .map_err(name_task_limit)?;
     Ok(())
 }
 

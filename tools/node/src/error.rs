@@ -90,7 +90,7 @@ pub enum Error {
     #[error("{}: cannot remove the stale mount: {}", escape_path(.0), strip_errno(.1))]
     Stale(PathBuf, #[source] io::Error),
     /// Mounting failed for another reason.
-    #[error("{}: cannot mount: {}", escape_path(.0), strip_errno(.1))]
+    #[error("{}: cannot mount: {}", escape_path(.0), describe_start_error(.1))]
     Mount(PathBuf, #[source] io::Error),
     /// The `machine` fence action requires root.
     #[error("--fence reboot requires root because it reboots the host")]
@@ -99,13 +99,13 @@ pub enum Error {
     #[error("cannot use --fence reboot because this process cannot reboot the host: {}", strip_errno(.0))]
     FenceMachine(#[source] io::Error),
     /// The fence program cannot be executed.
-    #[error("{}: cannot run the fence program: {}", escape_path(.0), strip_errno(.1))]
+    #[error("{}: cannot run the fence program: {}", escape_path(.0), describe_start_error(.1))]
     FenceProgram(PathBuf, #[source] io::Error),
     /// The watchdog device cannot be used. The string gives the reason.
     #[error("{}: {}", escape_path(.0), .1)]
     Watchdog(PathBuf, String),
     /// The control socket cannot be created.
-    #[error("cannot create the control socket: {}", strip_errno(.0))]
+    #[error("cannot create the control socket: {}", describe_start_error(.0))]
     Control(#[source] io::Error),
     /// A device cannot be opened.
     #[error("cannot open the device: {}", strip_errno(.0))]
@@ -129,7 +129,17 @@ fn describe_setup(step: &str, refusal: &Refusal, f: &mut fmt::Formatter<'_>) -> 
 
 fn describe_system_error(error: &io::Error, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     let prefix = if error.raw_os_error().is_some() { "system call failed: " } else { "" };
-    write!(f, "{prefix}{}", strip_errno(error))
+    write!(f, "{prefix}{}", describe_start_error(error))
+}
+
+/// While a node starts, only the start of a thread or a process fails with EAGAIN.
+pub(crate) fn describe_start_error(error: &io::Error) -> String {
+    let text = strip_errno(error);
+    if error.raw_os_error() == Some(libc::EAGAIN) {
+        format!("{text}; {}", uo2cb_sys::error::TASK_LIMIT_HINT)
+    } else {
+        text
+    }
 }
 
 fn describe_fuse_denial(error: &io::Error, f: &mut fmt::Formatter<'_>) -> fmt::Result {

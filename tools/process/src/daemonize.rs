@@ -16,7 +16,7 @@ use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process};
 use serde::{Deserialize, Serialize};
 use uo2cb_sys::close_range;
-use uo2cb_sys::error::CommandError;
+use uo2cb_sys::error::{CommandError, name_task_limit};
 use uo2cb_sys::hang_detection::{AdaptiveTimeout, WaitTarget};
 
 use super::{Progress, json_line, parent_death, print_text};
@@ -133,8 +133,12 @@ fn launch_with(
     // The starting process may have blocked its signals, in order to forward them.
     // SAFETY: between fork and exec, the closure only makes one system call.
     unsafe { command.pre_exec(|| Ok(nix::sys::signal::SigSet::empty().thread_set_mask()?)) };
-    let mut child =
-        close_inherited(command).stdin(input).stdout(Stdio::piped()).spawn().map_err(start_error)?;
+    let mut child = close_inherited(command)
+        .stdin(input)
+        .stdout(Stdio::piped())
+        .spawn()
+        .map_err(name_task_limit)
+        .map_err(start_error)?;
 
     let pid = child.id();
     let Some(line) = child.stdout.take().and_then(|out| first_line(out, pid, timeout)) else {

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use rustix::fs::{Mode, OFlags};
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 use signal_hook::iterator::Signals;
-use uo2cb_sys::error::CommandError;
+use uo2cb_sys::error::{CommandError, name_task_limit};
 
 use super::spawn;
 
@@ -115,6 +115,10 @@ pub fn on_signal(
         }
     };
     ctrlc::set_handler(on_interrupt)
+        .map_err(|error| match error {
+            ctrlc::Error::System(error) => name_task_limit(error).to_string(),
+            other => other.to_string(),
+        })
         .map_err(|error| CommandError::new(format!("cannot install a signal handler: {error}")))?;
 
     spawn("termination", move || {

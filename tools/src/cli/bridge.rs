@@ -138,7 +138,7 @@ impl Bridge {
         let request = match self.command {
             Command::Corosync { region, fence, fence_peer } => {
                 if fence_peer.is_some() && fence != Fence::Confirm {
-                    return Err(CommandError::with_status(2, "--fence-peer needs --fence-policy confirm"));
+                    return Err(CommandError::usage("--fence-peer needs --fence-policy confirm"));
                 }
                 return uo2cb_bridge::run(self.selector.mount_point(), &region, fence, fence_peer.as_deref());
             }

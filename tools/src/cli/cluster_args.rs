@@ -151,6 +151,8 @@ impl ClusterArgs {
                     "warning: region {name} has no device; to use the file {name}, write --region R={}",
                     quote_path(Path::new(name))
                 ));
+            } else if let Some(hint) = region_name_hint(name, device.is_some()) {
+                warn(&format!("warning: --region creates one region with the name {name}; {hint}"));
             }
         }
 
@@ -177,6 +179,20 @@ impl ClusterArgs {
                 format!("region {first} and {more} more were not started; add --region UUID=DEVICE for each")
             }
         })
+    }
+}
+
+/// The hint for a region name that looks like a list, or like a name with a disk.
+fn region_name_hint(name: &str, has_device: bool) -> Option<&'static str> {
+    let last_part = name.rsplit_once([':', ',', '@', ' ']).map(|(_, last)| Path::new(last));
+    let is_disk = |path: &Path| path.is_file() || path.extension().is_some_and(|suffix| suffix == "img");
+
+    if !has_device && last_part.is_some_and(is_disk) {
+        Some("to give a region a disk, write --region NAME=FILE")
+    } else if name.contains(',') {
+        Some("for several regions, repeat the option")
+    } else {
+        None
     }
 }
 

@@ -41,7 +41,16 @@ pub(super) fn add(mut error: Error, root: &Command, args: &[OsString]) -> Error 
                 tips.push(for_help_topic(&rejected));
             }
         }
-        ErrorKind::UnknownArgument => tips.extend(for_argument(command, &path, &rejected).map(String::from)),
+        ErrorKind::UnknownArgument => {
+            if let Some(tip) = for_argument(command, &path, &rejected) {
+                if path == ["mount"] {
+                    // The usage line would repeat the option that is only spelled similarly.
+                    error.remove(ContextKind::SuggestedArg);
+                    error.remove(ContextKind::Usage);
+                }
+                tips.push(tip.into());
+            }
+        }
         ErrorKind::ValueValidation => tips.extend(for_value(&path, &rejected).map(String::from)),
         _ => {}
     }
@@ -55,6 +64,11 @@ pub(super) fn add(mut error: Error, root: &Command, args: &[OsString]) -> Error 
 fn for_subcommand(root: &Command, path: &[&str], name: &str) -> Option<String> {
     let suggested_path = match (path, name) {
         ([], "events") => return Some("`uo2cb watch` prints the events".into()),
+        ([], "stop" | "down") => {
+            return Some(format!(
+                "`uo2cb umount DIR` stops a node; only labs have this command: uo2cb lab {name}"
+            ));
+        }
         (["lab"], "crash") => return Some("`uo2cb lab kill NODE` crashes a node".into()),
         (["lab"], "watch" | "hold" | "metrics" | "region") => {
             return Some(format!("run it on a node: uo2cb lab run 1 -- uo2cb {name}"));
@@ -86,6 +100,9 @@ fn for_argument(command: &Command, path: &[&str], argument: &str) -> Option<&'st
     Some(match (path, argument) {
         (["watch"], _) if is_positional || argument == "--region" => {
             "`uo2cb hold REGION` prints the events of one region, and --mount DIR selects a node"
+        }
+        (["mount"], "--disk" | "--disks" | "--device" | "--dev") => {
+            "--region R=FILE starts the region R on a disk"
         }
         (["umount"], "--mount") => "pass the directory alone: uo2cb umount DIR",
         (["lab", "up"], "--region" | "--regions") => "--disks K creates K regions, also with --mode user",

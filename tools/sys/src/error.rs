@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use uo2cb_core::escape_control_chars;
 
-use crate::escape::escape_path;
+use crate::escape::{escape_path, strip_errno};
 use crate::escaped_names::display_name;
 
 /// An error that terminates the command, with a message for the user and an exit status.
@@ -79,6 +79,18 @@ impl CommandError {
     pub fn in_region(self, region: &str) -> Self {
         Self { message: format!("region {}: {}", display_name(region), self.message), ..self }
     }
+}
+
+/// What to do after EAGAIN from the start of a thread or a process.
+pub const TASK_LIMIT_HINT: &str =
+    "check the limit on tasks, which counts threads (ulimit -u, or a container's --pids-limit)";
+
+/// Adds [`TASK_LIMIT_HINT`] to an error from the start of a thread or a process, if it applies.
+pub fn name_task_limit(error: std::io::Error) -> std::io::Error {
+    if error.raw_os_error() != Some(libc::EAGAIN) {
+        return error;
+    }
+    std::io::Error::new(error.kind(), format!("{}; {TASK_LIMIT_HINT}", strip_errno(&error)))
 }
 
 /// Prints a warning on standard error. The exit status is not affected.

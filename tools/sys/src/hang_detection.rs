@@ -123,7 +123,25 @@ pub fn run_with_timeout<T: Send + 'static>(
     timeout: Duration,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Option<T> {
-    run_on_thread(timeout, |body| thread::Builder::new().name("timed".into()).spawn(body), work).flatten()
+    try_run_with_timeout(timeout, work).ok().flatten()
+}
+
+/// Like [`run_with_timeout`], but fails if the thread cannot be started.
+pub fn try_run_with_timeout<T: Send + 'static>(
+    timeout: Duration,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<Option<T>> {
+    let mut failure = None;
+    let spawn = |body| {
+        let started = thread::Builder::new().name("timed".into()).spawn(body);
+        started.map_err(|error| failure.insert(crate::error::name_task_limit(error)).kind().into())
+    };
+
+    let result = run_on_thread(timeout, spawn, work);
+    match failure {
+        Some(error) => Err(io::Error::new(error.kind(), format!("cannot start a thread: {error}"))),
+        None => Ok(result.flatten()),
+    }
 }
 
 /// Like [`run_with_timeout`], but starts the thread with `spawn`. Returns `None` on a timeout, and

@@ -28,6 +28,7 @@ mod slot_layouts;
 mod top;
 mod unresponsive;
 mod wait;
+mod wrong_guesses;
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::LazyLock;

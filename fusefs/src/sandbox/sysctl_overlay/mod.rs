@@ -24,6 +24,7 @@ use fuser::{
 use parking_lot::Mutex;
 use rustix::fs::{AtFlags, CWD, Dir, Mode, OFlags, openat, readlinkat, statat};
 use rustix::thread::{UnshareFlags, unshare_unsafe};
+use uo2cb_sys::error::name_task_limit;
 use uo2cb_sys::statx;
 
 pub use self::partition_names::{partition_name, partition_number};
@@ -113,7 +114,7 @@ pub fn mount_with_generator(path: &Path, overlay: SysctlOverlay, generate: Gener
             let _ = sender.send(Err(error));
         }
     };
-    thread::Builder::new().name("sysctl-overlay".into()).spawn(serve)?;
+    thread::Builder::new().name("sysctl-overlay".into()).spawn(serve).map_err(name_task_limit)?;
     mounted.recv().unwrap_or_else(|_| Err(io::ErrorKind::BrokenPipe.into()))
 }
 

@@ -16,10 +16,10 @@ use rustix::fs::{
 use rustix::io::Errno;
 use uo2cb_fusefs::resolve::{Met, Names, Walker, follow};
 use uo2cb_sys::fast_clock::unix_now;
+use uo2cb_sys::hang_detection::try_run_with_timeout;
 use uo2cb_sys::mountinfo::{Id, Mounts};
 use uo2cb_sys::statx::open;
 
-use super::run_with_timeout;
 use crate::error::Error;
 
 /// The time limit for resolving a path, because a file system on the path may hang.
@@ -102,8 +102,8 @@ impl PathHandle {
     /// it at any time.
     pub(crate) fn open(path: &Path, follow: Follow) -> Result<Self, Error> {
         let owned_path = path.to_owned();
-        let found = run_with_timeout(RESOLVE_TIMEOUT, move || walk(&owned_path, follow));
-        found.ok_or_else(|| Error::Hangs(path.to_owned()))?
+        let found = try_run_with_timeout(RESOLVE_TIMEOUT, move || walk(&owned_path, follow));
+        found.map_err(Error::System)?.ok_or_else(|| Error::Hangs(path.to_owned()))?
     }
 
     /// Whether `later` was reached through the same symlinks as `self`, and those symlinks have not changed

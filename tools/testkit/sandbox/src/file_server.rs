@@ -16,6 +16,7 @@ use rustix::process::Pid;
 use rustix::thread::UnshareFlags;
 use uo2cb_fusefs::receive_descriptor;
 use uo2cb_process::set_title;
+use uo2cb_sys::error::name_task_limit;
 use uo2cb_sys::mountinfo::Mounts;
 use uo2cb_sys::process_tree;
 
@@ -66,7 +67,7 @@ impl FileServer {
     pub(super) fn start(root: &Path, file_systems: Vec<FileSystem<'_>>) -> io::Result<Self> {
         let (descriptors, their_descriptors) = UnixStream::pair()?;
         let (mut errors, mut their_errors) = UnixStream::pair()?;
-        let Some(pid) = process_tree::fork()? else {
+        let Some(pid) = process_tree::fork().map_err(name_task_limit)? else {
             if let Err(error) = serve(root, file_systems, &their_descriptors) {
                 let _ = write!(their_errors, "{error}");
                 process_tree::exit_forked(1);

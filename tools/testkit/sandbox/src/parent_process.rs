@@ -15,7 +15,7 @@ use rustix::process::{Pid, Signal, WaitOptions, getppid, kill_process, waitpid};
 use uo2cb_process::daemonize::is_peer_closed;
 use uo2cb_process::signal_queue::{Received, SignalQueue};
 use uo2cb_process::signals::{is_ignored, reraise_signal};
-use uo2cb_sys::error::CommandError;
+use uo2cb_sys::error::{CommandError, name_task_limit};
 use uo2cb_sys::process_handle::ProcessHandle;
 use uo2cb_sys::process_tree;
 
@@ -112,7 +112,7 @@ impl ExitReason {
 }
 
 fn start_error(error: io::Error) -> CommandError {
-    sandbox_error("cannot start the sandbox's processes", error)
+    sandbox_error("cannot start the sandbox's processes", name_task_limit(error))
 }
 
 fn terminated(why: &str) -> ExitReason {

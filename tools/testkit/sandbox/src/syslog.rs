@@ -16,6 +16,7 @@ use rustix::net::{RecvFlags, recv};
 use serde_json::json;
 use uo2cb_process::log_file::STDERR;
 use uo2cb_protocol::utc;
+use uo2cb_sys::error::name_task_limit;
 use uo2cb_sys::unix_socket::with_short_path;
 
 use super::paths::RUNTIME_DIR;
@@ -74,8 +75,10 @@ impl Forwarder {
         let log = Arc::new(log);
         let stream = if log.metadata()?.is_file() { None } else { Some(Arc::clone(&log)) };
         let from = Arc::clone(&socket);
-        let thread =
-            thread::Builder::new().name("syslog".into()).spawn(move || forward(&from, &log, json))?;
+        let thread = thread::Builder::new()
+            .name("syslog".into())
+            .spawn(move || forward(&from, &log, json))
+            .map_err(name_task_limit)?;
         Ok(Self { stream, socket, thread })
     }
 

@@ -23,6 +23,7 @@ use rustix::fs::{Access, CWD, FileType, Mode, OFlags, access, fstat, openat, sta
 use rustix::process::{Pid, WaitOptions, waitpid};
 use uo2cb_sys::escape::strip_errno;
 use uo2cb_sys::exec_error::check_interpreter;
+use uo2cb_sys::hang_detection::try_run_with_timeout;
 use uo2cb_sys::which;
 
 use crate::control::fence_record::reason;
@@ -65,7 +66,8 @@ impl Exec {
     ) -> Result<Arc<Self>, Error> {
         let failed = |error| Error::FenceProgram(program.to_owned(), error);
         let name = program.to_owned();
-        let opened = mountpoint::run_with_timeout(LOOKUP_TIMEOUT, move || find(&name))
+        let opened = try_run_with_timeout(LOOKUP_TIMEOUT, move || find(&name))
+            .map_err(failed)?
             .unwrap_or_else(|| Err(io::Error::other("a file system in its path is not responding")));
         let mut launcher = Launcher::new(program, opened.map_err(failed)?).map_err(failed)?;
 

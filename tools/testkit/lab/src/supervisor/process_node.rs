@@ -19,7 +19,7 @@ use uo2cb_process::parent_death;
 use uo2cb_protocol::LabNodeState;
 use uo2cb_sandbox::fallback::{Fallback, PrivateDir, SHADOW_DIR};
 use uo2cb_sandbox::{isolation, namespaces};
-use uo2cb_sys::error::CommandError;
+use uo2cb_sys::error::{CommandError, name_task_limit};
 use uo2cb_sys::process_handle::ProcessHandle;
 
 use super::node::{NodeBackend, StateCallback, StateChange, create_mount_point, read_report, start_error};
@@ -94,7 +94,7 @@ impl ProcessNode {
         // SAFETY: between fork and exec this makes system calls only, and allocates nothing.
         unsafe { command.pre_exec(setup_child) };
 
-        let mut child = command.spawn().map_err(failed)?;
+        let mut child = command.spawn().map_err(name_task_limit).map_err(failed)?;
         // The child has not been reaped yet, so its pid cannot have been reused.
         let process = match ProcessHandle::of_child(&child) {
             Ok(process) => process,
@@ -122,7 +122,11 @@ impl ProcessNode {
         };
         // If the thread cannot be spawned, the early return drops `daemon`, which kills the process. Without
         // the thread, nothing would notice the daemon's exit.
-        std::thread::Builder::new().name(format!("n{num}")).spawn(monitor).map_err(failed)?;
+        std::thread::Builder::new()
+            .name(format!("n{num}"))
+            .spawn(monitor)
+            .map_err(name_task_limit)
+            .map_err(failed)?;
         Ok(daemon)
     }
 }

@@ -21,6 +21,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use parking_lot::Mutex;
 use uo2cb_core::{Engine, HeartbeatState, Instant};
+use uo2cb_sys::hang_detection::try_run_with_timeout;
 
 use self::device::Device;
 use self::ping_policy::{POLL_INTERVAL, Step};
@@ -29,7 +30,6 @@ use crate::daemon::log::Log;
 use crate::daemon::monitor::Monitor;
 use crate::daemon::threads::{self, ThreadKind};
 use crate::error::Error;
-use crate::mountpoint;
 
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the thread waits for the monitor's lock before it checks again whether the node is fenced.
@@ -73,10 +73,10 @@ impl Watchdog {
     pub(crate) fn prepare(path: &Path, log: &Log) -> Result<Arc<Self>, Error> {
         let failed = |why: String| Error::Watchdog(path.to_owned(), why);
         let owned = path.to_owned();
-        let device =
-            mountpoint::run_with_timeout(OPEN_TIMEOUT, move || Device::open(&owned, INITIAL_WRITE_TIMEOUT))
-                .unwrap_or_else(|| Err("the watchdog is not responding".into()))
-                .map_err(failed)?;
+        let device = try_run_with_timeout(OPEN_TIMEOUT, move || Device::open(&owned, INITIAL_WRITE_TIMEOUT))
+            .map_err(|error| failed(error.to_string()))?
+            .unwrap_or_else(|| Err("the watchdog is not responding".into()))
+            .map_err(failed)?;
 
         let (commands, command_receiver) = bounded(4);
         let (ack_sender, expire_ack) = bounded(1);
