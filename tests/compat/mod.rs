@@ -3,7 +3,7 @@
 //!
 //! The output of each release is stored in a directory named after its commit, created by
 //! `tests/compat/record COMMIT`. The same script updates `rust-api.txt` and `python-api.txt`, which cover all
-//! releases.
+//! releases. A release lacks each file that equals the previous release's.
 //!
 //! | Interface | Checked by | Releases |
 //! |---|---|---|

@@ -12,6 +12,20 @@ use crate::common::{TestEnv, can_mount};
 use crate::interface::compat::{RELEASED, recorded, start_region};
 
 const SECTOR: usize = 512;
+/// Since this release, newlines pad a fence record to `RECORD_BYTES`. The recordings omit them.
+const FIRST_WITH_PADDING: &str = "b2185e8";
+const RECORD_BYTES: usize = 4096;
+
+pub(super) fn without_padding(record: &str) -> String {
+    format!("{}\n", record.trim_end_matches('\n'))
+}
+
+fn with_padding(release: &str, record: String) -> String {
+    let is_padded =
+        RELEASED.iter().skip_while(|other| **other != FIRST_WITH_PADDING).any(|other| *other == release);
+    let padding = if is_padded { RECORD_BYTES - record.len() } else { 0 };
+    record + &"\n".repeat(padding)
+}
 
 /// Converts a disk image to text. Each nonzero sector gets a line with its number and its bytes in
 /// hexadecimal.
@@ -136,7 +150,7 @@ fn old_fence_records_are_reported() {
         let file = record_in(&env.path("run")).unwrap();
         env.ok("umount config");
 
-        fs::write(file, format!("{record}\n")).unwrap();
+        fs::write(file, with_padding(release, format!("{record}\n"))).unwrap();
         env.ok("mount config");
 
         let last = &env.json::<Value>("status --json")["last_fence"];

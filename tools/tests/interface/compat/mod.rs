@@ -20,7 +20,14 @@ const RELEASED: [&str; 12] = [
     "74e7f2b", "e9ecbf8", "24b0fdf",
 ];
 
+/// The file with a release's recording. A recording that equals the previous release's is not stored again.
 fn recorded(release: &str, name: &str) -> PathBuf {
+    let mut candidates =
+        RELEASED.iter().rev().skip_while(|other| **other != release).map(|other| stored(other, name));
+    candidates.find(|path| path.exists()).unwrap_or_else(|| panic!("{release} has no recording {name}"))
+}
+
+fn stored(release: &str, name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/compat").join(release).join(name)
 }
 
@@ -54,18 +61,28 @@ fn record() {
     let release = std::env::var("UO2CB_RECORD").expect("see tests/compat/record");
     let write = |name: &str, lines: BTreeSet<String>| {
         let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
-        fs::write(recorded(&release, name), text).unwrap();
+        fs::write(stored(&release, name), text).unwrap();
     };
 
     write("options.txt", command_options::options());
     let (keys, log, disk) = json_keys::run_session();
     write("keys.txt", keys);
-    fs::write(recorded(&release, "disk.txt"), file_formats::rows(&disk)).unwrap();
+    fs::write(stored(&release, "disk.txt"), file_formats::rows(&disk)).unwrap();
 
     // The first release logged no events and wrote no fence records.
     if release != RELEASED[0] {
         write("answers.txt", command_output::run_all());
-        fs::write(recorded(&release, "log.json"), log).unwrap();
-        fs::write(recorded(&release, "fence.json"), file_formats::fence()).unwrap();
+        fs::write(stored(&release, "log.json"), log).unwrap();
+        fs::write(stored(&release, "fence.json"), file_formats::without_padding(&file_formats::fence()))
+            .unwrap();
+    }
+
+    let earlier: Vec<_> = RELEASED.iter().take_while(|other| **other != release).collect();
+    for entry in fs::read_dir(stored(&release, "")).unwrap() {
+        let name = entry.unwrap().file_name().into_string().unwrap();
+        let previous = earlier.iter().rev().find_map(|other| fs::read(stored(other, &name)).ok());
+        if previous == Some(fs::read(stored(&release, &name)).unwrap()) {
+            fs::remove_file(stored(&release, &name)).unwrap();
+        }
     }
 }
