@@ -156,7 +156,10 @@ fn read_volume(file: &DirectFile) -> Result<Contents, AreaError<Errno>> {
 
 /// Returns the devices that other processes have open, except processes in interruptible sleep. Fails if /proc may not
 /// show all of them. Waits for no device and no file system.
-pub(super) fn opened_by_active_processes() -> io::Result<Vec<String>> {
+///
+/// Also omits the `lock_holder` of the tools' semaphores while it is blocked. That is a refused tool, whose rmdir(2) waits
+/// for the unlink that waits for this result.
+pub(super) fn opened_by_active_processes(lock_holder: Option<u32>) -> io::Result<Vec<String>> {
     if fs::metadata("/proc/self/ns/pid")?.ino() != INITIAL_PID_NAMESPACE {
         return Err(io::ErrorKind::Unsupported.into());
     }
@@ -165,7 +168,8 @@ pub(super) fn opened_by_active_processes() -> io::Result<Vec<String>> {
     for process in fs::read_dir("/proc")? {
         let process = process?;
         let Ok(pid) = process.file_name().to_string_lossy().parse::<u32>() else { continue };
-        if pid == std::process::id() || matches!(procfs::state_and_parent(process.path()), Some(('S', _))) {
+        let state = procfs::state_and_parent(process.path()).map(|(state, _)| state);
+        if pid == std::process::id() || state == Some('S') || state == Some('D') && lock_holder == Some(pid) {
             continue;
         }
 

@@ -193,7 +193,8 @@ impl Shared {
     /// A reference can outlive its tool: a killed mount.ocfs2 leaves one, and so does a second mount of a device.
     /// However, a waiting tool has the device open, and its waits for nodes and disks are uninterruptible.
     fn has_reference_holder(&self, name: &str, references: i16) -> bool {
-        let devices = block_devices::opened_by_active_processes();
+        let lock_holder = Semaphores::find(name).ok().and_then(Semaphores::lock_holder);
+        let devices = block_devices::opened_by_active_processes(lock_holder);
         let mut state = self.state.lock();
         let mut is_unknown = devices.is_err();
         for device in devices.iter().flatten() {
