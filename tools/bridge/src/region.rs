@@ -58,11 +58,9 @@ pub(super) struct Membership {
     pub(super) own_link: PathBuf,
     /// The name of each node's symlink. Corosync's node list may have changed since the symlink was created.
     names: BTreeMap<u32, String>,
-    last_links: LastLinks,
+    /// When each incarnation was linked. An entry outlasts its link while another member still reports it.
+    link_times: BTreeMap<Incarnation, uo2cb_core::Instant>,
 }
-
-/// The incarnation that was last linked for each node, and the time of that link.
-type LastLinks = BTreeMap<u32, (Incarnation, uo2cb_core::Instant)>;
 
 /// A client that is waiting for the local node to join or leave the region.
 struct Waiter {
@@ -91,7 +89,7 @@ impl Membership {
             unsent: VecDeque::new(),
             own_link,
             names: BTreeMap::new(),
-            last_links: LastLinks::new(),
+            link_times: BTreeMap::new(),
         }
     }
 
@@ -113,16 +111,19 @@ impl Membership {
         named().find(dead).or_else(|| named().next())
     }
 
+    fn record_link(&mut self, new: Incarnation) {
+        let reported: BTreeSet<_> = self.group.unfenced_elsewhere().collect();
+        self.link_times.retain(|old, _| old.node != new.node || reported.contains(old));
+        self.link_times.insert(new, now());
+    }
+
     /// The incarnations that await fencing, each with the time of its link if this node has linked it.
     pub(super) fn failures(&self) -> Vec<(Incarnation, Option<uo2cb_core::Instant>)> {
         if !matches!(self.group.phase(), Phase::Joining | Phase::Up) {
             return Vec::new();
         }
 
-        let with_link_time = |incarnation: Incarnation| {
-            let link = self.last_links.get(&incarnation.node).filter(|(linked, _)| *linked == incarnation);
-            (incarnation, link.map(|(_, time)| *time))
-        };
+        let with_link_time = |incarnation| (incarnation, self.link_times.get(&incarnation).copied());
         // Another member's view can still have an incarnation that this node has seen leave or be fenced.
         let elsewhere =
             self.group.unfenced_elsewhere().map(with_link_time).filter(|(_, time)| time.is_none());
@@ -192,7 +193,7 @@ impl ManagedRegion {
                     if let Some(name) = &name {
                         membership.names.insert(incarnation.node, name.clone());
                     }
-                    membership.last_links.insert(incarnation.node, (incarnation, time));
+                    membership.record_link(incarnation);
                     unlinked.retain(|node| *node != incarnation.node);
                     let _ = self.jobs.send(LinkJob::Link(incarnation, name));
                 }
@@ -216,7 +217,7 @@ impl ManagedRegion {
         }
         if matches!(membership.group.ring(), Some((_, false))) {
             // Without quorum, a joining node drops its links although their nodes are not fenced.
-            membership.last_links.clear();
+            membership.link_times.clear();
         }
         membership.flush();
 
@@ -464,7 +465,7 @@ mod tests {
             unsent: VecDeque::new(),
             own_link: "n1".into(),
             names: BTreeMap::new(),
-            last_links: LastLinks::new(),
+            link_times: BTreeMap::new(),
         };
 
         let ring = Input::Ring { ring: RING, nodes: vec![1, 2, 3], whole: true };
@@ -474,7 +475,7 @@ mod tests {
             membership.group.handle(now(), input);
             while let Some(action) = membership.group.poll_action() {
                 if let Action::Link(incarnation) = action {
-                    membership.last_links.insert(incarnation.node, (incarnation, now()));
+                    membership.record_link(incarnation);
                 }
             }
         }

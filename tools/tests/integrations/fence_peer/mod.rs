@@ -27,7 +27,7 @@ fn run(files: &[(&str, String)]) -> (bool, String) {
     }
 
     let mut command = Command::new(FENCE_PEER);
-    command.arg("n3").current_dir(&dir).env("UO2CB_FAILED_AFTER", "1590000000");
+    command.arg("n3").current_dir(&dir).env("HA_RSCTMP", ".").env("UO2CB_FAILED_AFTER", "1590000000");
     let output = command.env("PATH", format!("{}:/usr/bin:/bin", dir.path().display())).output().unwrap();
 
     let requests = fs::read_to_string(dir.path().join("requests")).unwrap_or_default();
@@ -53,6 +53,11 @@ fn the_fencer_is_asked_unless_pacemaker_has_fenced_since_the_failure() {
         (vec![history("reboot", "success", 2999)], true, REBOOT),
         (vec![history("reboot", "failed", 2021)], true, REBOOT),
         (vec![history("on", "success", 2021)], true, REBOOT),
+        (
+            vec![history("reboot", "success", 2021), file("uo2cb-fence-peer.wrong-times", "n3 1609459200")],
+            true,
+            REBOOT,
+        ),
         (vec![], false, ""),
         (vec![empty(), file("broken-device", "")], false, REBOOT),
         (
