@@ -1,4 +1,5 @@
 //! Tests the schedules of several bridges in virtual time, and the runs of real programs.
+#![allow(clippy::disallowed_methods, reason = "tests use temporary directories")]
 
 use std::collections::BTreeMap;
 use std::fs;
