@@ -1,6 +1,7 @@
 <!--
 Two nodes that mount two OCFS2 volumes. For real hosts, replace the nodes, the fence devices, and each volume's UUID,
-device and directory. Each host must run `uo2cb mount` with the kernel mirror; see `uo2cb help pacemaker-agent`.
+device and directory. Each host must run `uo2cb mount` with the kernel mirror, and the Corosync bridge with the
+program fence-peer; see `uo2cb help pacemaker-agent`.
 -->
 <cib validate-with="pacemaker-3.0" admin_epoch="1" epoch="1" num_updates="0">
   <configuration>
@@ -40,7 +41,7 @@ device and directory. Each host must run `uo2cb mount` with the kernel mirror; s
         <primitive id="group-a" class="ocf" provider="uo2cb" type="group">
           <instance_attributes id="group-a-parameters">
             <nvpair id="group-a-region" name="region" value="AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"/>
-            <nvpair id="group-a-mode" name="mode" value="notify"/>
+            <nvpair id="group-a-mode" name="mode" value="cpg"/>
           </instance_attributes>
           <operations>
             <op id="group-a-monitor" name="monitor" interval="10s"/>
@@ -71,7 +72,7 @@ device and directory. Each host must run `uo2cb mount` with the kernel mirror; s
         <primitive id="group-b" class="ocf" provider="uo2cb" type="group">
           <instance_attributes id="group-b-parameters">
             <nvpair id="group-b-region" name="region" value="BBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBB"/>
-            <nvpair id="group-b-mode" name="mode" value="notify"/>
+            <nvpair id="group-b-mode" name="mode" value="cpg"/>
           </instance_attributes>
           <operations>
             <op id="group-b-monitor" name="monitor" interval="10s"/>
@@ -102,7 +103,7 @@ device and directory. Each host must run `uo2cb mount` with the kernel mirror; s
     </constraints>
     <op_defaults>
       <meta_attributes id="operations">
-        <!-- An operation that uses a volume can wait for a fence, the group's next monitor, and the recovery. -->
+        <!-- An operation that uses a volume can wait for a fence and the recovery. -->
         <nvpair id="operations-timeout" name="timeout" value="180s"/>
       </meta_attributes>
     </op_defaults>

@@ -2,7 +2,8 @@
 # Usage: guest.sh SERVICE...
 #
 # Starts `corosync`, `bridge` or `pacemaker` in a guest of run.sh, as an init system would. The current directory must
-# contain cib.xml and the resource agents, as agents/PROVIDER/TYPE. With WAIT_FOR_ALL=0, the node starts without its peer.
+# contain cib.xml, fence-peer and the resource agents, as agents/PROVIDER/TYPE.
+# With WAIT_FOR_ALL=0, the node starts without its peer.
 set -eu
 : "${UO2CB_NODE:?run this script only in a guest of a lab}"
 
@@ -70,7 +71,8 @@ END
 }
 
 start_bridge() {
-    nice -n -10 uo2cb bridge corosync --fence-policy confirm &
+    case $services in *pacemaker*) set -- --fence-peer "$PWD/fence-peer" ;; esac
+    nice -n -10 uo2cb bridge corosync --fence-policy confirm "$@" &
     until uo2cb bridge status >/dev/null 2>&1; do sleep 1; done
 }
 
@@ -85,19 +87,6 @@ print_syslog() {
         print s/^<\d+>|\s+$//gr, "\n" while defined recv($log, $_, 4096, 0);'
 }
 
-# pacemakerd kills a child that is busy for 30 s, and has no setting for that. This function therefore lets the process
-# $1 run only while crm_mon needs it. Never do that on a real host.
-pause_pacemakerd() {
-    until [ "$(wc -w <"/proc/$1/task/$1/children")" -ge 6 ]; do sleep 2; done
-    perl -e '
-        sub is_crm_mon { my $comm; open($comm, "<", "/proc/$_[0]/comm") && <$comm> eq "crm_mon\n" }
-        for (my $pid = shift; ; sleep 1) {
-            opendir(my $processes, "/proc");
-            my $is_needed = grep { $_ > $pid && is_crm_mon($_) } readdir $processes;
-            kill($is_needed ? "CONT" : "STOP", $pid) or exit;
-        }' "$1"
-}
-
 start_pacemaker() {
     cp -R agents/. /usr/lib/ocf/resource.d
     install -d /run/resource-agents /run/schemas
@@ -107,13 +96,12 @@ start_pacemaker() {
 
     # Each of Pacemaker's programs loads all schemas in this directory, which is slow without KVM.
     cp /usr/share/pacemaker/pacemaker-3.0.rng /run/schemas
-    env --chdir / PCMK_schema_directory=/run/schemas PCMK_logfile=none PCMK_ipc_type=socket pacemakerd &
-    pause_pacemakerd $! &
+    env --chdir / PCMK_logfile=none PCMK_ipc_type=socket pacemakerd &
 }
 
 # A short PATH and these settings save time in each of the many programs that the agents start.
 PATH=/usr/bin:/usr/sbin:$(dirname "$(command -v uo2cb)")
-export GNUTLS_NO_IMPLICIT_INIT=1 LC_ALL=C FENCE_RECORDS="$PWD/fences"
+export GNUTLS_NO_IMPLICIT_INIT=1 LC_ALL=C PCMK_schema_directory=/run/schemas FENCE_RECORDS="$PWD/fences"
 umask 022
 
 for dir in /dev/shm /etc/corosync /var/lib/corosync /var/lib/pacemaker; do
@@ -122,5 +110,6 @@ done
 mkdir -p /srv/a /srv/b
 install_fence_agent
 
+services=$*
 for service; do "start_$service"; done
 wait

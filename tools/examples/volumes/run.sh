@@ -1,5 +1,5 @@
 #!/bin/bash
-# Boots two guests in which Corosync, Pacemaker and ocf:uo2cb:group mount two OCFS2 volumes. Then crashes n2, and shows
+# Boots two guests in which Corosync, its bridge and Pacemaker mount two OCFS2 volumes. Then crashes n2, and shows
 # that n1 fences it and recovers both volumes. Changes nothing on the host except a new directory with the logs.
 #
 #     uo2cb examples volumes/run.sh > run.sh
@@ -31,7 +31,7 @@ require() {
 }
 
 check_packages() {
-    require "qemu-system:qemu-system-$(uname -m)" kmod:modprobe ocfs2-tools:mkfs.ocfs2 corosync:corosync perl:perl "$@"
+    require qemu-system-x86:qemu-system-x86_64 kmod:modprobe ocfs2-tools:mkfs.ocfs2 corosync:corosync perl:perl "$@"
 }
 
 check_packages_with_pacemaker() {
@@ -65,6 +65,7 @@ prepare_files() {
     uo2cb examples volumes/guest.sh >guest.sh
     uo2cb examples volumes/cib.xml | adapt_cib >cib.xml
     uo2cb examples ocf/group | install -D /dev/stdin agents/uo2cb/group
+    uo2cb examples ocf/fence-peer | install /dev/stdin fence-peer
 
     for volume in a b; do
         truncate -s 256M "$volume.img"
@@ -75,8 +76,7 @@ prepare_files() {
 boot_guests() {
     report 'booting two guests'
     # Programs start faster under emulation with this CPU and these kernel parameters.
-    local options=(--append 'norandmaps init_on_alloc=0')
-    if [ "$(uname -m)" = x86_64 ]; then options+=(--qemu '-cpu qemu64'); fi
+    local options=(--append 'norandmaps init_on_alloc=0' --qemu '-cpu qemu64')
 
     uo2cb lab up --vm --mode user --nodes 2 --memory 1G --owner $$ --set idle_timeout_ms=30000 \
         --disk a.img --disk b.img "${options[@]}" >/dev/null
@@ -118,7 +118,7 @@ has_fenced() {
     compgen -G "fences/$1-fences-$2.*" >/dev/null
 }
 
-# Usage: has_started NODE RESOURCE. Includes the first monitor, because a crash during it can stall Pacemaker.
+# Usage: has_started NODE RESOURCE. Includes the first monitor.
 has_started() {
     grep -qsi "monitor operation for $2 on $1: ok" "$1.log"
 }
@@ -129,7 +129,7 @@ main() {
     prepare_files
     boot_guests
 
-    for node in n1 n2; do start_services "$node" corosync pacemaker; done
+    for node in n1 n2; do start_services "$node" corosync bridge pacemaker; done
     report 'waiting for Pacemaker, which takes minutes without KVM'
     for resource in group-a group-b files-a files-b; do
         for node in n1 n2; do wait_until "$node has started $resource" has_started "$node" "$resource"; done
