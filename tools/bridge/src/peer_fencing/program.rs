@@ -38,6 +38,9 @@ pub(super) struct Run {
 impl Program {
     /// Searches `PATH` for a name without a slash.
     pub(crate) fn find(name: &Path) -> Result<Self, CommandError> {
+        if name.as_os_str().as_encoded_bytes().contains(&b'/') && name.is_dir() {
+            return Err(CommandError::new(format!("--fence-peer: {}: is a directory", escape_path(name))));
+        }
         exec_error::check(name.as_os_str(), &env::var_os("PATH").unwrap_or_default())
             .map_err(|error| CommandError::new(format!("--fence-peer: {}", error.why)))?;
         Ok(Self(name.to_owned()))
