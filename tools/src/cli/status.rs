@@ -144,7 +144,7 @@ fn write_region(out: &mut String, region: &Region) -> std::fmt::Result {
             };
             writeln!(
                 out,
-                "  disk     {}, {}; {} slots of {} bytes starting at block {}{path}{}{io}",
+                "  disk     {}, {}{io}; {} slots of {} bytes starting at block {}{path}{}",
                 disk.device,
                 describe_with_device(phase.as_ref(), disk),
                 disk.blocks,

@@ -167,7 +167,11 @@ fn errors_are_explained() {
     let Some(env) = mount_node(9) else { return };
     let why = "its number is 9, but the slots are 0 to 8 (EINVAL); use a lower node number";
     env.fails("region start R shared", 1, why);
-    env.fails("region start R none", 1, "uo2cb: region R: none: No such file or directory\n");
+    env.fails(
+        "region start R none",
+        1,
+        "uo2cb: region R: none: No such file or directory; `uo2cb format none` creates an image\n",
+    );
     env.fails("region start a/b shared", 2, "must not be empty or contain a slash");
     env.fails(
         &format!("region start {} shared", "R".repeat(33)),
