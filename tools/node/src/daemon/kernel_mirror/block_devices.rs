@@ -154,12 +154,19 @@ fn read_volume(file: &DirectFile) -> Result<Contents, AreaError<Errno>> {
     ))
 }
 
+/// A device that another process has open.
+pub(super) struct OpenDevice {
+    pub(super) name: String,
+    /// The process may be blocked by the lock of a directory in the tree, and therefore by an unlink(2) that the daemon
+    /// delays. An unlimited wait for such a process could deadlock.
+    pub(super) may_wait_for_tree: bool,
+}
+
 /// Returns the devices that other processes have open, except processes in interruptible sleep. Fails if /proc may not
 /// show all of them. Waits for no device and no file system.
 ///
-/// Also omits the `lock_holder` of the tools' semaphores while it is blocked. That is a refused tool, whose rmdir(2) waits
-/// for the unlink that waits for this result.
-pub(super) fn opened_by_active_processes(lock_holder: Option<u32>) -> io::Result<Vec<String>> {
+/// `lock_holder` has the lock of the tools' semaphores, so its mkdir(2) is one in the tree.
+pub(super) fn opened_by_active_processes(lock_holder: Option<u32>) -> io::Result<Vec<OpenDevice>> {
     if fs::metadata("/proc/self/ns/pid")?.ino() != INITIAL_PID_NAMESPACE {
         return Err(io::ErrorKind::Unsupported.into());
     }
@@ -169,17 +176,35 @@ pub(super) fn opened_by_active_processes(lock_holder: Option<u32>) -> io::Result
         let process = process?;
         let Ok(pid) = process.file_name().to_string_lossy().parse::<u32>() else { continue };
         let state = procfs::state_and_parent(process.path()).map(|(state, _)| state);
-        if pid == std::process::id() || state == Some('S') || state == Some('D') && lock_holder == Some(pid) {
+        if pid == std::process::id() || state == Some('S') {
             continue;
         }
 
-        match devices_of(&process.path()) {
-            Ok(found) => devices.extend(found),
-            Err(_) if procfs::is_gone(pid) => {}
+        let names = match devices_of(&process.path()) {
+            Ok(names) => names,
+            Err(_) if procfs::is_gone(pid) => continue,
             Err(error) => return Err(error),
+        };
+        for name in names {
+            let may_wait_for_tree =
+                state == Some('D') && (lock_holder == Some(pid) || !may_wait_for_nodes(&process.path()));
+            devices.push(OpenDevice { name, may_wait_for_tree });
         }
     }
     Ok(devices)
+}
+
+/// The kernel waits for other nodes in mount(2), and in mkdir(2) on dlmfs.
+fn may_wait_for_nodes(process: &Path) -> bool {
+    let Ok(call) = fs::read_to_string(process.join("syscall")) else { return false };
+    match call.split(' ').next().and_then(|number| number.parse().ok()) {
+        Some(libc::SYS_mount | libc::SYS_mkdirat) => true,
+        #[cfg(target_arch = "x86_64")]
+        Some(libc::SYS_mkdir) => true,
+        Some(_) => false,
+        // The process has just woken up.
+        None => true,
+    }
 }
 
 fn devices_of(process: &Path) -> io::Result<Vec<String>> {

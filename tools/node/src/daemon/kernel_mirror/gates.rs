@@ -197,16 +197,17 @@ impl Shared {
         let devices = block_devices::opened_by_active_processes(lock_holder);
         let mut state = self.state.lock();
         let mut is_unknown = devices.is_err();
+        let mut is_waiting = false;
         for device in devices.iter().flatten() {
-            match state.machine.has_volume(device, name) {
-                Some(true) => return true,
+            match state.machine.has_volume(&device.name, name) {
+                Some(true) if !device.may_wait_for_tree => is_waiting = true,
+                Some(true) | None => is_unknown = true,
                 Some(false) => {}
-                None => is_unknown = true,
             }
         }
         if !is_unknown {
             state.unknown_references.remove(name);
-            return false;
+            return is_waiting;
         }
 
         let now = uptime();
@@ -214,7 +215,7 @@ impl Shared {
         if std::mem::replace(known, references) != references {
             *since = now;
         }
-        now < *since + UNKNOWN_REFERENCE_TIMEOUT
+        is_waiting || now < *since + UNKNOWN_REFERENCE_TIMEOUT
     }
 }
 
