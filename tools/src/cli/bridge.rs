@@ -256,7 +256,7 @@ fn format_status(status: &protocol::Bridge) -> String {
     }
 
     for target in status.fencing.iter().flatten() {
-        let state = if target.running { "the program is running" } else { "waiting for this node's turn" };
+        let state = if target.running { "the program is running" } else { "waiting for the next attempt" };
         let why = target.why.as_ref().map_or_else(String::new, |why| format!("; last attempt: {why}"));
         out += &format!("fencing {}: {state}{why}\n", target.name);
     }
