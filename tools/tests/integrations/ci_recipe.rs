@@ -1,4 +1,4 @@
-//! Runs the recipe of the CI page several times at once, and ends each job in another way.
+//! Runs the recipe of the CI page several times in parallel, and ends each job in another way.
 
 use std::fs;
 use std::process::{Command, Stdio};

@@ -1,4 +1,4 @@
-//! A natural mistake ends at once, and its error leads to the cause.
+//! A natural mistake fails immediately, and its error leads to the cause.
 
 use std::fs;
 

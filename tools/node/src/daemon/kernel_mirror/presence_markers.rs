@@ -91,7 +91,7 @@ impl Presence {
         }
     }
 
-    /// Another program may have the device for good, as a SCSI target does, so a failed claim is no error.
+    /// Another program may hold the device permanently, as a SCSI target does, so a failed claim is no error.
     fn update_claim(&mut self) {
         let mut state = self.shared.state.lock();
         let is_wanted =
