@@ -8,7 +8,7 @@ use crate::heartbeat::Edge::Up;
 use crate::heartbeat::{Cause, EventScope, NodeEdge, NodeName, RegionName};
 use crate::ids::ConsumerId;
 use crate::state_machines::StateMachines;
-use crate::testing::{Harness, Registration, name, node, up};
+use crate::testing::{Harness, REGION, Registration, name, node, up};
 use crate::time::Instant;
 use crate::{Action, Effects, ItemId, Now, Refusal, View};
 
@@ -159,4 +159,49 @@ fn region_is_forgotten_when_its_last_holder_unsubscribes() {
 
     consumers.unsubscribe(ConsumerId(2), &mut machines, &mut effects, Now::default());
     assert!(consumers.holder_counts.is_empty(), "{:?}", consumers.holder_counts);
+}
+
+#[test]
+fn new_consumer_learns_the_linked_nodes() {
+    let mut harness = Harness::user();
+    up(&mut harness, "n2", "R");
+
+    assert_eq!(harness.subscribe(Registration::of(1, "R")).unwrap(), [2]);
+}
+
+#[test]
+fn consumer_pins_its_region_and_the_local_node_until_it_unsubscribes() {
+    for path in [REGION, "cluster/c/node/n0"] {
+        let mut harness = Harness::user();
+
+        harness.subscribe(Registration::of(1, "R")).unwrap();
+        assert_eq!(harness.rmdir(path), Err(Refusal::Depended), "{path}");
+
+        harness.unsubscribe(1);
+        assert_eq!(harness.rmdir(path), Ok(()), "{path}");
+    }
+}
+
+#[test]
+fn consumer_that_unsubscribes_before_its_turn_gets_no_event() {
+    let mut harness = with_consumers(2);
+    let link = up(&mut harness, "n1", "R");
+
+    harness.unsubscribe(2);
+    harness.delivered(1, 0);
+
+    assert_eq!(harness.delivery_summary(), [(1, Up, 1)]);
+    assert_eq!(harness.done(link), Some(Ok(())));
+}
+
+#[test]
+fn interrupted_link_returns_without_the_acknowledgement() {
+    let mut harness = with_consumers(1);
+    let link = up(&mut harness, "n1", "R");
+    assert_eq!(harness.done(link), None);
+
+    harness.engine.stop_waiting_for_consumers(link);
+    harness.wait(0);
+
+    assert_eq!(harness.done(link), Some(Ok(())));
 }

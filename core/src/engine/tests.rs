@@ -1,16 +1,19 @@
-//! Tests of the engine as a whole: logging, kernel version differences, sysfs and debugfs, and change
-//! notifications.
+//! Tests of the engine as a whole: logging, kernel version differences, sysfs and debugfs, change
+//! notifications, shutdown and reset.
 
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::vec::Vec;
 
+use crate::address::Address;
 use crate::heartbeat::disk::DiskResult;
 use crate::heartbeat::{Context, Method};
-use crate::testing::{Harness, Registration, up};
+use crate::net::{NetEvent, NetRequest};
+use crate::testing::{Harness, REGION, Registration, up};
 use crate::tree::{Answer, Change, Object, Op, SetAttr};
 use crate::{
-    Action, Config, Effect, Engine, Errno, FenceReason, Input, ItemId, Level, Name, Note, Now, Refusal, View,
+    Action, Config, ConnectionId, Effect, Engine, Errno, FenceReason, Input, ItemId, Level, Name, Note, Now,
+    Refusal, View,
 };
 
 impl Engine {
@@ -309,6 +312,121 @@ fn reset_removes_the_cluster_and_keeps_the_built_in_directories() {
     assert_eq!(harness.find(View::Config, "cluster"), Some(Object::Dir(clusters)));
     assert_eq!(harness.read_in(View::Sysfs, "fs/o2cb/interface_revision"), "5\n");
     assert_eq!(harness.mkdir("cluster/c"), Ok(()));
+}
+
+#[test]
+fn reset_reports_the_removal_and_never_reuses_an_item_id() {
+    let mut harness = Harness::user();
+    let old_cluster = harness.dir("cluster/c");
+
+    harness.reset();
+
+    let is_removal = |action: &Action| match action {
+        Action::Changed { view: View::Config, change: Change::Removed { items, .. }, .. } => {
+            items.contains(&old_cluster)
+        }
+        _ => false,
+    };
+    assert!(harness.log.iter().any(is_removal));
+
+    harness.mkdir("cluster/c").unwrap();
+    assert_ne!(harness.dir("cluster/c"), old_cluster);
+}
+
+/// Returns a harness with a connection from node 1, and the action that closes that connection.
+fn with_connection() -> (Harness, Action) {
+    let mut harness = Harness::user();
+    let connection = ConnectionId::Accepted(1);
+    up(&mut harness, "n1", "R");
+    harness.input(Input::Net(NetEvent::Accepted { connection, from: Address([10, 0, 0, 1]), port: 40_000 }));
+
+    harness.log.clear();
+    (harness, Action::Net(NetRequest::Close(connection)))
+}
+
+#[test]
+fn reset_closes_all_sockets() {
+    let (mut harness, close) = with_connection();
+
+    harness.reset();
+
+    assert_eq!(harness.logged(&close), 1);
+    assert_eq!(harness.logged(&Action::StopListening), 1);
+}
+
+#[test]
+fn clearing_the_local_node_closes_all_sockets() {
+    let (mut harness, close) = with_connection();
+
+    harness.write("cluster/c/node/n0/local", "0").unwrap();
+
+    assert_eq!(harness.logged(&close), 1);
+    assert_eq!(harness.logged(&Action::StopListening), 1);
+}
+
+#[test]
+fn idle_timeout_can_change_only_without_connections() {
+    let (mut harness, _) = with_connection();
+    let file = "cluster/c/idle_timeout_ms";
+    assert_eq!(harness.write(file, "9000").map_err(Refusal::errno), Err(Errno::EINVAL));
+
+    harness.unlink("cluster/c/heartbeat/R/n1").unwrap();
+
+    assert_eq!(harness.write(file, "9000"), Ok(4));
+}
+
+#[test]
+fn watchers_learn_of_a_missing_connection() {
+    let mut harness = Harness::user();
+    up(&mut harness, "n1", "R");
+
+    harness.wait(30_000);
+
+    assert!(harness.log.iter().any(|action| matches!(action, Action::Watched(_, Note::Net(_)))));
+}
+
+#[test]
+fn shutdown_fails_a_write_that_waits_for_the_listening_socket() {
+    let mut harness = Harness::disk();
+    harness.node(0);
+    let write = harness.submit_local("n0", "1");
+
+    harness.input(Input::Shutdown);
+
+    assert_eq!(harness.done(write), Some(Err(Refusal::ShuttingDown)));
+}
+
+#[derive(Debug)]
+struct DefersRemovalForever;
+
+impl Method for DefersRemovalForever {
+    fn name(&self) -> &'static str {
+        "defers"
+    }
+
+    fn make_region(&mut self, _: Context<'_>, _: ItemId, _: &Name) -> Result<(), Refusal> {
+        Ok(())
+    }
+
+    fn drop_region(&mut self, _: Context<'_>, _: ItemId) {}
+
+    fn defer_removal(&mut self, _: ItemId) -> bool {
+        true
+    }
+}
+
+#[test]
+fn reset_fails_an_rmdir_that_its_method_never_resumes() {
+    let mut harness = Harness::new();
+    harness.engine =
+        Engine::new(&Config::default(), alloc::vec![Box::new(DefersRemovalForever)], harness.now());
+    harness.mkdir("cluster/c").unwrap();
+    harness.mkdir(REGION).unwrap();
+    let rmdir = harness.submit_rmdir(REGION);
+
+    harness.reset();
+
+    assert_eq!(harness.done(rmdir), Some(Err(Refusal::ShuttingDown)));
 }
 
 #[derive(Debug)]

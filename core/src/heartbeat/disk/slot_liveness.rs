@@ -230,6 +230,17 @@ mod tests {
     }
 
     #[test]
+    fn new_generation_resets_the_miss_count() {
+        let mut slot = live_slot();
+        feed_samples(&mut slot, &[13, 13, 13]);
+        assert_eq!(slot.equal_samples(), 2);
+
+        slot.check(&found(13, 8), 5);
+
+        assert_eq!(slot.equal_samples(), 0);
+    }
+
+    #[test]
     fn unchanged_slot_of_dead_node_is_skipped() {
         let bytes = |seq, generation| {
             let mut bytes = [0; 64];

@@ -266,3 +266,45 @@ fn established_connection_ignores_a_repeated_connect_result() {
     assert_eq!(net.sent(connection), [], "the handshake is sent only once");
     assert_eq!(net.net.connected().iter().collect::<Vec<_>>(), [node(1)]);
 }
+
+#[test]
+fn repeated_up_event_ends_the_wait_after_a_lost_connection() {
+    let (mut net, connection) = Fixture::outbound();
+    net.event(NetEvent::Closed(connection, CloseCause::Ended));
+    net.wait(2000);
+
+    net.up(1);
+    net.wait(0);
+
+    assert_eq!(net.attempts().last(), Some(&(2000, ConnectionId::Made(2))));
+}
+
+#[test]
+fn repeated_up_event_cancels_the_reconnect_delay() {
+    let mut net = Fixture::new(2);
+    net.up(1);
+    net.wait(100);
+
+    net.up(1);
+    net.event(NetEvent::Closed(net.attempt(), REFUSED));
+    net.wait(0);
+
+    assert_eq!(net.attempts().last(), Some(&(100, ConnectionId::Made(2))));
+}
+
+#[test]
+fn status_has_the_port_and_the_times_of_the_handshake_and_the_last_message() {
+    let status = |net: &Fixture| net.net.peers[&node(1)].status();
+    let mut net = Fixture::new(2);
+    net.up(1);
+    net.wait(100);
+
+    let connection = net.establish_outbound();
+    assert_eq!(status(&net).port, Some(1));
+    assert_eq!(status(&net).heard, Some(at_ms(100)));
+
+    net.wait(200);
+    net.message(connection, WireMessage::KeepaliveRequest);
+    assert_eq!(status(&net).since, Some(at_ms(100)));
+    assert_eq!(status(&net).heard, Some(at_ms(300)));
+}

@@ -153,3 +153,68 @@ fn new_connection_does_not_inherit_the_idle_state() {
     net.message(connection, WireMessage::KeepaliveAnswer);
     assert_eq!(net.edges(), []);
 }
+
+impl Fixture {
+    /// Pauses the process for a minute, and runs the timers. Only the effects since the pause are kept.
+    fn stall(&mut self) {
+        self.effects.clear();
+        self.now += 60_000;
+        self.wait(0);
+    }
+}
+
+#[test]
+fn stall_postpones_the_idle_timeout_and_the_decision_by_one_second() {
+    let (mut net, _) = Fixture::connected(1, 2);
+    net.wait(6000);
+
+    net.stall();
+    net.wait(1000);
+
+    assert_eq!(net.edges(), [(67_000, 2, ConnectionEdge::Error), (67_000, 2, ConnectionEdge::StillUp)]);
+}
+
+#[test]
+fn timers_are_postponed_again_after_a_message() {
+    let (mut net, connection) = Fixture::connected(1, 2);
+    net.stall();
+    net.message(connection, WireMessage::KeepaliveAnswer);
+
+    net.stall();
+
+    assert_eq!(net.edges(), []);
+}
+
+#[test]
+fn timers_are_postponed_again_after_an_idle_timeout() {
+    let (mut net, _) = Fixture::connected(1, 2);
+    net.stall();
+    net.wait(1000);
+
+    net.stall();
+
+    assert_eq!(net.edges(), []);
+}
+
+#[test]
+fn timers_are_postponed_again_on_a_new_connection() {
+    let (mut net, connection) = Fixture::connected(1, 2);
+    net.stall();
+    net.event(NetEvent::Closed(connection, CloseCause::Ended));
+    net.establish_inbound(2, 2);
+
+    net.stall();
+
+    assert_eq!(net.edges(), []);
+}
+
+#[test]
+fn recovery_from_an_idle_timeout_is_reported_once() {
+    let (mut net, connection) = Fixture::connected(1, 2);
+    net.wait(5000);
+
+    net.message(connection, WireMessage::KeepaliveAnswer);
+    net.message(connection, WireMessage::KeepaliveAnswer);
+
+    assert_eq!(net.edges(), [(5000, 2, ConnectionEdge::Error), (5000, 2, ConnectionEdge::Up)]);
+}

@@ -215,3 +215,17 @@ fn handshake_and_messages_may_be_fragmented() {
         assert_eq!(net.sent(connection).len(), HANDSHAKE_BYTES + 24);
     }
 }
+
+#[test]
+fn requests_are_counted_in_both_directions() {
+    let (mut net, connection) = Fixture::connected(1, 2);
+    net.net.register(KIND, 1, USER);
+    net.wait(300);
+
+    net.send(2, &[1]);
+    net.send(2, &[1]);
+    net.message(connection, WireMessage::Request { kind: KIND, ticket: 1.into(), payload: &[2] });
+
+    let last = Some(Message { kind: KIND, at: at_ms(300) });
+    assert_eq!(net.net.peers[&node(2)].status().counters, Counters { sent: 2, received: 1, last });
+}

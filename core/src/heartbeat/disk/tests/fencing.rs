@@ -74,3 +74,55 @@ fn reset_does_not_revive_a_fenced_node() {
     assert_eq!(sim.beats(), HeartbeatState::Fenced);
     assert_eq!(sim.harness.mkdir("cluster/d"), Err(Refusal::ShuttingDown));
 }
+
+#[test]
+fn first_call_after_a_long_pause_finds_the_node_fenced() {
+    let mut sim = Sim::running_with_short_timeout();
+
+    sim.harness.mono += Duration::from_secs(12);
+
+    assert_eq!(sim.harness.mkdir("cluster/c/node/new"), Err(Refusal::ShuttingDown));
+}
+
+#[test]
+fn reset_after_a_long_pause_fences_instead_of_writing_the_final_block() {
+    let mut sim = Sim::running_with_short_timeout();
+    sim.writes.clear();
+
+    sim.harness.mono += Duration::from_secs(12);
+    sim.harness.reset();
+    sim.serve();
+
+    assert_eq!(sim.fence_count(), 1);
+    assert_eq!(sim.writes, []);
+}
+
+/// The late read would show that node 2 has stopped.
+#[test]
+fn read_that_completes_after_the_fence_causes_no_event() {
+    let mut sim = Sim::running_with_short_timeout();
+    sim.peer_heartbeats('R', 2, 3, 1..4);
+    sim.harness.subscribe(Registration::all(1)).unwrap();
+    sim.fault.insert('R', Fault::Hang);
+    sim.wait(2000);
+    resume_after_write_timeout(&mut sim);
+
+    sim.put(2, block(2, 4, 0));
+    sim.recover();
+
+    assert_eq!(sim.fence_count(), 1);
+    assert_eq!(sim.harness.delivery_summary(), []);
+}
+
+#[test]
+fn rmdir_does_not_succeed_after_the_fence() {
+    let mut sim = with_two_regions();
+    sim.fault.insert('S', Fault::Hang);
+    let rmdir = sim.begin_remove('S');
+    resume_after_write_timeout(&mut sim);
+
+    sim.recover();
+
+    assert_eq!(sim.fence_count(), 1);
+    assert_eq!(sim.harness.done(rmdir), None);
+}

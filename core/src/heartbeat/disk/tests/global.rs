@@ -171,3 +171,18 @@ fn region_becomes_a_quorum_region_once() {
 
     assert_eq!(sim.log_lines("is now a quorum device").len(), 1);
 }
+
+#[test]
+fn removed_region_no_longer_counts_towards_a_fence() {
+    let mut sim = Sim::quorum("ABEH");
+    sim.fault.insert('A', Fault::Write);
+    sim.wait(62_000);
+    assert_eq!(sim.debugfs("failed_regions"), "0 \n");
+
+    sim.remove('A');
+    sim.fault.insert('B', Fault::Write);
+    sim.wait(62_000);
+
+    assert_eq!(sim.fence_count(), 0);
+    assert_eq!(sim.debugfs("failed_regions"), "1 \n");
+}

@@ -7,8 +7,10 @@ use super::super::timeout_negotiation::{NEGO_APPROVE_MSG, NEGO_TIMEOUT_MSG, key}
 use super::*;
 use crate::address::Address;
 use crate::ids::ConnectionId;
+use crate::log_record::Topic;
 use crate::messages::net_io::{CloseCause, NetEvent, NetRequest};
 use crate::messages::net_wire::{Handshake, Message, MessageKind, SystemStatus, Ticket};
+use crate::quorum::QuorumNote;
 use crate::testing::name;
 
 const GENERATION: u64 = 3;
@@ -253,4 +255,134 @@ fn live_node_that_never_connects_causes_a_warning() {
     sim.run_with_peers(&[2], 50);
 
     assert_eq!(sim.log_lines("quorum hold on node 2 has lasted 48 s").len(), 1);
+}
+
+#[test]
+fn decision_to_stay_is_logged_and_kept_for_the_status() {
+    let mut sim = Sim::with_peers("n0", &[2]);
+    let connection = sim.accept(2);
+
+    sim.harness.input(Input::Net(NetEvent::Closed(connection, CloseCause::Ended)));
+    sim.run_with_peers(&[2], 18);
+
+    let (_, decision) = sim.harness.engine.status().quorum.unwrap().decided.unwrap();
+    assert!(!decision.must_fence());
+    let note = Note::Quorum(QuorumNote::Decided(decision));
+    assert_eq!(sim.harness.logged(&Action::Watched(Topic::Decision, note)), 1);
+}
+
+#[test]
+fn connected_node_causes_no_warning() {
+    let mut sim = Sim::with_peers("n0", &[2]);
+    let connection = sim.accept(2);
+
+    for _ in 0..5 {
+        sim.run_with_peers(&[2], 10);
+        sim.receive(connection, Message::KeepaliveAnswer);
+    }
+
+    assert_eq!(sim.log_lines("has lasted").len(), 0);
+}
+
+#[test]
+fn removed_region_has_no_message_handler() {
+    let mut sim = Sim::with_peers("n0", &[2]);
+    let connection = sim.accept(2);
+    sim.add_region('S');
+    sim.remove('S');
+
+    let kind = MessageKind { message: NEGO_TIMEOUT_MSG, key: key(0, &name("S")) };
+    let ticket = 1.into();
+    sim.receive(connection, Message::Request { kind, ticket, payload: &[2] });
+
+    let reply = Message::Status { kind, ticket, system: SystemStatus::NoHandler, status: 0 };
+    assert_eq!(sim.sent().last(), Some(reply));
+}
+
+/// As in the kernel, the removal cancels the quorum delay (`o2net_disconnect_node`).
+#[test]
+fn lost_connection_to_a_removed_node_causes_no_fence() {
+    let mut sim = Sim::with_peers("n1", &[0]);
+    sim.connect_and_lose(&[0]);
+
+    sim.harness.rmdir("cluster/c/node/n0").unwrap();
+    sim.run_with_peers(&[0], 30);
+
+    assert_eq!(sim.fence_count(), 0);
+}
+
+#[test]
+fn call_at_the_end_of_the_quorum_delay_finds_the_node_fenced() {
+    let mut sim = Sim::with_peers("n1", &[0]);
+    sim.connect_and_lose(&[0]);
+    sim.run_with_peers(&[0], 17);
+
+    sim.harness.mono += Duration::from_secs(1);
+
+    assert_eq!(sim.harness.mkdir("cluster/c/node/new"), Err(Refusal::ShuttingDown));
+}
+
+/// Node 3 never connects, so its quorum hold has a timer.
+#[test]
+fn fenced_node_answers_no_keepalive_and_has_no_timers() {
+    let mut sim = Sim::with_peers("n0", &[2, 3]);
+    let connection = sim.accept(2);
+    sim.harness.wait(12_000);
+    assert_eq!(sim.fence_count(), 1);
+
+    sim.receive(connection, Message::KeepaliveRequest);
+
+    assert_eq!(sim.sent().count(), 0);
+    assert_eq!(sim.harness.engine.poll_timeout(), None);
+}
+
+#[test]
+fn clearing_the_local_node_stops_quorum() {
+    let mut sim = Sim::with_peers("n1", &[0]);
+    sim.connect_and_lose(&[0]);
+
+    sim.harness.write("cluster/c/node/n1/local", "0").unwrap();
+
+    assert_eq!(sim.harness.engine.status().quorum, None);
+    assert_eq!(sim.fence_count(), 0);
+}
+
+/// Returns a simulation with three global regions, of which R hangs and has timed out. One more failed region
+/// would fence the node.
+fn with_failed_global_region(local: &str, peer: u8) -> Sim {
+    let mut sim = Sim::with_nodes(local, &[0, 1]);
+    sim.harness.write("cluster/c/heartbeat/dead_threshold", "7").unwrap();
+    sim.harness.write("cluster/c/heartbeat/mode", "global").unwrap();
+    for region in ['R', 'A', 'E'] {
+        sim.add_region(region);
+        sim.steady(region);
+    }
+    sim.wait(4000);
+    sim.run_with_peers(&[peer], 6);
+
+    sim.fault.insert('R', Fault::Hang);
+    sim.wait(12_000);
+    assert_eq!(sim.debugfs("failed_regions"), "0 \n");
+    sim
+}
+
+#[test]
+fn late_approval_revives_a_failed_global_region() {
+    let mut sim = with_failed_global_region("n1", 0);
+
+    let master = sim.connect(0);
+    sim.receive_negotiation(master, NEGO_APPROVE_MSG, 0);
+
+    assert_eq!(sim.debugfs("failed_regions"), "\n");
+}
+
+#[test]
+fn late_request_revives_a_failed_global_region_on_the_master() {
+    let mut sim = with_failed_global_region("n0", 1);
+
+    let peer = sim.accept(1);
+    sim.receive_negotiation(peer, NEGO_TIMEOUT_MSG, 1);
+    sim.wait(1000);
+
+    assert_eq!(sim.debugfs("failed_regions"), "\n");
 }

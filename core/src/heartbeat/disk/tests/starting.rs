@@ -207,3 +207,16 @@ fn write_to_dev_waits_for_a_consumer_of_per_region_events() {
         assert_eq!(sim.harness.done(request), Some(Ok(())), "each_region: {each_region}");
     }
 }
+
+#[test]
+fn start_on_the_slots_of_a_running_region_fails_before_its_first_write() {
+    let mut sim = Sim::running();
+    sim.add_region('S');
+    sim.put_in('S', 0, sim.slot(0).block);
+    sim.fault.insert('S', Fault::Slow(100));
+
+    let start = sim.start_of('S');
+    sim.wait(100);
+
+    assert_eq!(sim.harness.done(start), Some(Err(Refusal::SlotsTaken(sim.harness.dir(REGION)))));
+}

@@ -352,3 +352,20 @@ fn regions_can_be_read_in_pages() {
     sim.harness.rmdir("cluster/c/heartbeat/R3").unwrap();
     assert_eq!(sim.harness.engine.regions_after(Some(fourth), 1)[0].id, all[4].id);
 }
+
+#[test]
+fn peer_that_restarts_with_the_local_threshold_is_no_longer_reported() {
+    let mut sim = Sim::running();
+    let mismatches =
+        |sim: &Sim| sim.harness.engine.status().regions.remove(0).disk.unwrap().findings.dead_ms.len();
+    for seq in 1..4 {
+        sim.put(2, Block { dead_ms: 14_000, ..block(2, seq, 3) });
+        sim.wait(2000);
+    }
+    assert_eq!(mismatches(&sim), 1);
+
+    sim.peer_heartbeats('R', 2, 4, 4..8);
+
+    assert_eq!(sim.debugfs("livenodes"), "0 2 \n");
+    assert_eq!(mismatches(&sim), 0);
+}

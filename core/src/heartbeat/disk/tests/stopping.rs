@@ -1,4 +1,4 @@
-//! Tests of stopping a region by rmdir, by clearing the local node and by shutdown, and of late I/O
+//! Tests of stopping a region by rmdir, by clearing the local node, by shutdown and by reset, and of late I/O
 //! completions.
 
 use super::*;
@@ -267,5 +267,101 @@ fn only_the_completion_of_the_final_write_ends_a_stopping_region() {
 
     sim.recover();
     assert_eq!(sim.harness.done(rmdir), Some(Ok(())));
+    assert_eq!(sim.close_count(), 1);
+}
+
+#[test]
+fn final_block_has_a_new_sequence_number() {
+    let mut sim = Sim::running();
+    let last_heartbeat = sim.slot(0).block;
+
+    sim.remove('R');
+
+    assert!(sim.slot(0).block.seq > last_heartbeat.seq);
+}
+
+#[test]
+fn shutdown_during_a_read_ends_only_after_the_final_write() {
+    let mut sim = Sim::running();
+    sim.fault.insert('R', Fault::Slow(500));
+    sim.wait(2000);
+
+    sim.harness.input(Input::Shutdown);
+
+    sim.wait(999);
+    assert_eq!(sim.harness.logged(&Action::Stopped), 0);
+    sim.wait(1);
+    assert_eq!(sim.harness.logged(&Action::Stopped), 1);
+}
+
+#[test]
+fn shutdown_delivers_no_down_events() {
+    let mut sim = with_live_peer();
+    sim.harness.subscribe(Registration::all(1)).unwrap();
+
+    sim.harness.input(Input::Shutdown);
+
+    assert_eq!(sim.harness.delivery_summary(), []);
+}
+
+/// Returns a simulation in which an rmdir waits for a hung read. The next heartbeat is overdue.
+fn with_waiting_rmdir() -> (Sim, RequestId) {
+    let mut sim = Sim::running();
+    sim.fault.insert('R', Fault::Hang);
+    sim.wait(5000);
+    sim.reads.clear();
+
+    let rmdir = sim.begin_remove('R');
+    (sim, rmdir)
+}
+
+#[test]
+fn waiting_rmdir_precedes_an_overdue_heartbeat() {
+    let (mut sim, rmdir) = with_waiting_rmdir();
+
+    sim.recover();
+
+    assert_eq!(sim.harness.done(rmdir), Some(Ok(())));
+    assert_eq!(sim.reads.len(), 1);
+}
+
+#[test]
+fn canceled_rmdir_fails_and_does_not_delay_an_overdue_heartbeat() {
+    let (mut sim, rmdir) = with_waiting_rmdir();
+
+    sim.harness.input(Input::Cancel(rmdir));
+    sim.recover();
+
+    assert_eq!(sim.harness.done(rmdir), Some(Err(Refusal::Interrupted)));
+    assert_eq!(sim.harness.engine.pending_requests(), 0);
+    assert_eq!(sim.reads.len(), 2);
+}
+
+#[test]
+fn region_cannot_be_held_while_its_rmdir_waits() {
+    let (mut sim, _) = with_waiting_rmdir();
+
+    assert_eq!(sim.harness.subscribe(Registration::of(1, "R")), Err(Refusal::BeingRemoved));
+}
+
+#[test]
+fn reset_fails_a_start_and_writes_its_final_block() {
+    let mut sim = Sim::new();
+    let start = sim.start();
+    sim.wait(3000);
+
+    sim.harness.reset();
+    sim.serve();
+
+    assert_eq!(sim.harness.done(start), Some(Err(Refusal::StartStopped)));
+    assert_eq!(sim.slot(0).block.generation, 0);
+}
+
+#[test]
+fn reset_closes_a_device_whose_final_write_is_in_flight() {
+    let mut sim = Sim::running();
+
+    sim.harness.reset();
+
     assert_eq!(sim.close_count(), 1);
 }

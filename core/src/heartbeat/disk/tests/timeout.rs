@@ -151,3 +151,18 @@ fn negotiated_deadline_survives_a_slow_write() {
     sim.wait(1000);
     assert_eq!(sim.fence_count(), 0);
 }
+
+/// The only live node is the master of the negotiation, so it extends its own timeout.
+#[test]
+fn earlier_io_error_does_not_prevent_the_negotiation() {
+    let mut sim = Sim::running_with_short_timeout();
+    sim.fault.insert('R', Fault::Read);
+    sim.wait(2000);
+    sim.recover();
+    sim.wait(2000);
+
+    sim.fault.insert('R', Fault::Hang);
+    sim.wait(30_000);
+
+    assert_eq!(sim.fence_count(), 0);
+}
