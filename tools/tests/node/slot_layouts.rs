@@ -116,7 +116,7 @@ const TABLE: &[(Disk, &str, Expected)] = &[
     (TornFirst(0, 16), "", Layout(512, 1, 255)),
     (TornFirst(9, 8), "--slots 255", OTHER_DATA),
     (TornFirst(0, 9), "--slots 255", OTHER_DATA),
-    (Damaged(&TornFirst(9, 9), 10 * 512 + 30), "--slots 255", OTHER_DATA),
+    (Damaged(&TornFirst(9, 9), 10 * 512 + 10), "--slots 255", OTHER_DATA),
     (ShortRecords, "--slots 255", OTHER_DATA),
     (ShortRecords, "start_block=1", OTHER_DATA),
     (ShortRecords, "--start-block 1", Layout(512, 1, 255)),
