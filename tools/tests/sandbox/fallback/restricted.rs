@@ -112,7 +112,8 @@ fn the_script_examples_pass(job: &Job) {
     let port = reserve();
     let [high, low] = port.to_be_bytes();
     let page = include_str!("../../../docs/start/ci.md").replace("7777", &port.to_string());
-    let block: Vec<_> = page.lines().filter_map(|line| line.strip_prefix("    ")).collect();
+    let outside_fenced_blocks = page.split("```").step_by(2).flat_map(str::lines);
+    let block: Vec<_> = outside_fenced_blocks.filter_map(|line| line.strip_prefix("    ")).collect();
 
     for (script, expected) in [
         (format!("JOB_NET=127.{high}.{low} ci/job.sh"), "passed\n"),
