@@ -3,7 +3,7 @@
 //!
 //! The scenarios are in `kernel_mirror.scenario`. By default, the `user`, `disk`, `host` and `guard` scenarios run.
 //! `UO2CB_SCENARIOS=leaves=20` instead makes each node leave cleanly 20 times. `UO2CB_SCENARIOS=global` runs
-//! the disk heartbeat scenario with one region for all volumes.
+//! the disk heartbeat scenario with one region for all volumes. Both tests read that variable, so run only one of them.
 
 mod random_steps;
 
@@ -69,19 +69,37 @@ fn boot(
 #[test]
 #[ignore = "vm tier: needs QEMU"]
 fn scenarios() {
+    run_selected(&["user", "disk"]);
+}
+
+/// The daemon skips a device that it cannot read within 3 s, so these scenarios fail in a starved guest. As a
+/// separate test, they get their own share of the CPU from `tests/run`.
+#[test]
+#[ignore = "vm tier: needs QEMU"]
+fn device_scenarios() {
+    run_selected(&["host", "guard"]);
+}
+
+/// Runs the scenarios in `UO2CB_SCENARIOS`, or `defaults` if that variable is not set.
+fn run_selected(defaults: &[&str]) {
     let precondition = ocfs2_volume::can_make().and_then(|()| guest::can_boot());
     parallel::run_group("kernel_mirror", precondition, |uo2cb| {
-        let selectors = parallel::selectors();
+        let mut selectors = parallel::selectors();
+        if selectors.is_empty() {
+            selectors.extend(defaults.iter().copied().map(String::from));
+        }
+        let is_selected = |name: &str| selectors.iter().any(|selector| selector == name);
+
         let leaves = selectors.iter().find_map(|selector| selector.strip_prefix("leaves="));
         let rounds = leaves.map_or(Ok(0), str::parse).map_err(|error| format!("leaves: {error}"))?;
         let leave = "play leaves one=n1 other=n2\nplay leaves one=n2 other=n1\n".repeat(rounds);
         let cases = [
             ("leaves", leaves.is_some(), format!("play begin\nplay join\n{leave}play end")),
-            ("global", selectors.iter().any(|selector| selector == "global"), "play global".into()),
-            ("user", selectors.is_empty(), "play user".into()),
-            ("disk", selectors.is_empty(), "play disk".into()),
-            ("host", selectors.is_empty() || selectors.contains(&"host".into()), "play host".into()),
-            ("guard", selectors.is_empty() || selectors.contains(&"guard".into()), "play guard".into()),
+            ("global", is_selected("global"), "play global".into()),
+            ("user", is_selected("user"), "play user".into()),
+            ("disk", is_selected("disk"), "play disk".into()),
+            ("host", is_selected("host"), "play host".into()),
+            ("guard", is_selected("guard"), "play guard".into()),
         ];
 
         let uo2cb_inside = &Program::read(uo2cb, "uo2cb")?;
