@@ -15,16 +15,30 @@ fn wait_until_n2_is_fenced(labs: &Labs) {
     assert_eq!(labs.node(1), ("up".into(), vec!["n1".into()]));
 }
 
-/// This test covers a partition and a death in real time. Its write timeout is 20 s.
-#[test]
-fn the_higher_of_two_partitioned_nodes_is_fenced() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
-    labs.ok("lab up --nodes 2 --net namespaces --set dead_threshold=11,idle_timeout_ms=3000");
+fn partition_two_nodes(labs: &Labs) {
     labs.ok("lab wait connected n2 --on 1");
     labs.ok("lab wait connected n1 --on 2");
 
     labs.ok("lab partition 2");
-    wait_until_n2_is_fenced(&labs);
+    wait_until_n2_is_fenced(labs);
+}
+
+#[test]
+fn the_higher_of_two_partitioned_nodes_is_fenced() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    labs.up_fast("--nodes 2 --net namespaces");
+
+    partition_two_nodes(&labs);
+}
+
+/// The write timeout is 20 s.
+#[test]
+#[ignore = "host tier: slow, and depends on the user"]
+fn the_higher_of_two_partitioned_nodes_is_fenced_in_real_time() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    labs.ok("lab up --nodes 2 --net namespaces --set dead_threshold=11,idle_timeout_ms=3000");
+
+    partition_two_nodes(&labs);
 }
 
 #[test]
