@@ -5,13 +5,9 @@ use super::*;
 
 impl Cluster {
     /// Runs until the calls of `host` have returned, and returns the number of ticks.
+    #[track_caller]
     pub(super) fn complete_calls(&mut self, host: usize) -> usize {
-        let mut ticks = 0;
-        while !self.is_idle(host) {
-            self.tick();
-            ticks += 1;
-        }
-        ticks
+        self.until(|cluster| cluster.is_idle(host))
     }
 
     pub(super) fn run(&mut self, ticks: usize) {
@@ -20,12 +16,12 @@ impl Cluster {
         }
     }
 
-    /// Runs until `condition` holds.
+    /// Runs until `condition` holds, and returns the number of ticks.
     #[track_caller]
-    pub(super) fn until(&mut self, condition: impl Fn(&Self) -> bool) {
-        for _ in 0..1000 {
+    pub(super) fn until(&mut self, condition: impl Fn(&Self) -> bool) -> usize {
+        for ticks in 0..1000 {
             if condition(self) {
-                return;
+                return ticks;
             }
             self.tick();
         }
