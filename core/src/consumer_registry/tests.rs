@@ -8,7 +8,7 @@ use crate::heartbeat::Edge::Up;
 use crate::heartbeat::{Cause, EventScope, NodeEdge, NodeName, RegionName};
 use crate::ids::ConsumerId;
 use crate::state_machines::StateMachines;
-use crate::testing::{Harness, REGION, Registration, name, node, up};
+use crate::testing::{Harness, REGION, Registration, at_ms, name, node, up};
 use crate::time::Instant;
 use crate::{Action, Effects, ItemId, Now, Refusal, View};
 
@@ -114,6 +114,21 @@ fn next_consumer_waits_only_until_the_previous_one_is_slow() {
     assert_eq!(harness.delivery_summary(), [(1, Up, 1)]);
     harness.wait(1);
     assert_eq!(harness.delivery_summary(), [(1, Up, 1), (2, Up, 1)]);
+}
+
+#[test]
+fn timer_is_set_for_the_slow_consumer_and_then_for_each_deadline() {
+    let mut harness = with_consumers(2);
+
+    // The link of a peer would also start o2net's timers.
+    up(&mut harness, "n0", "R");
+    assert_eq!(harness.engine.poll_timeout(), Some(at_ms(100)));
+
+    harness.wait(100);
+    assert_eq!(harness.engine.poll_timeout(), Some(at_ms(1600)));
+
+    harness.wait(1500);
+    assert_eq!(harness.engine.poll_timeout(), Some(at_ms(1700)));
 }
 
 #[test]

@@ -8,8 +8,8 @@ use super::disk::{DiskRequest, DiskResult, Extent, OpenRequest};
 use super::{Context, Disk, Method};
 use crate::net::SendError;
 use crate::state_machines::StateMachines;
-use crate::testing::{CALLER, Harness, REGION, name, node};
-use crate::{Action, Call, Effects, Errno, Input, ItemId, Name, NodeNum, Now, Refusal, View};
+use crate::testing::{CALLER, Harness, REGION, at_secs, name, node};
+use crate::{Action, Call, Effects, Errno, Input, Instant, ItemId, Name, NodeNum, Now, Refusal, View};
 
 #[test]
 fn global_mode_numbers_32_regions_and_takes_the_lowest_free() {
@@ -76,6 +76,48 @@ fn symlink_needs_a_numbered_node_not_yet_linked_in_the_region() {
     assert_eq!(harness.rmdir(REGION), Err(Refusal::NotEmpty));
     harness.unlink("cluster/c/heartbeat/R/any name").unwrap();
     assert_eq!(harness.link("cluster/c/node/n1", "cluster/c/heartbeat/R/x"), Ok(()));
+}
+
+#[test]
+fn region_name_has_at_most_32_bytes() {
+    let mut harness = Harness::disk();
+    let path = |length| alloc::format!("cluster/c/heartbeat/{}", "R".repeat(length));
+
+    assert_eq!(harness.mkdir(&path(32)), Ok(()));
+    assert_eq!(harness.mkdir(&path(33)), Err(Refusal::RegionNameTooLong));
+}
+
+#[derive(Debug)]
+struct WithTimer {
+    name: &'static str,
+    timeout: Option<Instant>,
+}
+
+impl Method for WithTimer {
+    fn name(&self) -> &'static str {
+        self.name
+    }
+
+    fn make_region(&mut self, _: Context<'_>, _: ItemId, _: &Name) -> Result<(), Refusal> {
+        Ok(())
+    }
+
+    fn drop_region(&mut self, _: Context<'_>, _: ItemId) {}
+
+    fn next_timeout(&self) -> Option<Instant> {
+        self.timeout
+    }
+}
+
+#[test]
+fn next_timeout_is_the_earliest_of_all_methods() {
+    let mut machines = StateMachines::default();
+
+    for (name, seconds) in [("none", None), ("late", Some(9)), ("early", Some(2)), ("middle", Some(5))] {
+        machines.heartbeat.register(Box::new(WithTimer { name, timeout: seconds.map(at_secs) }));
+    }
+
+    assert_eq!(machines.heartbeat.next_timeout(), Some(at_secs(2)));
 }
 
 /// A method with the names of 6bc3b2fb, which records its calls.

@@ -107,3 +107,12 @@ fn node_becomes_local_only_when_its_own_address_is_bound() {
     harness.listening(current, Ok(()));
     assert_eq!(harness.read("cluster/c/node/n1/local"), "1\n");
 }
+
+#[test]
+fn node_name_has_at_most_64_bytes() {
+    let mut harness = Harness::disk();
+    let path = |length| alloc::format!("cluster/c/node/{}", "n".repeat(length));
+
+    assert_eq!(harness.mkdir(&path(64)), Ok(()));
+    assert_eq!(harness.mkdir(&path(65)), Err(Refusal::NodeNameTooLong));
+}

@@ -151,6 +151,16 @@ fn sysfs_rejects_mkdir_without_checking_the_length_of_the_name() {
 }
 
 #[test]
+fn lookup_accepts_a_name_of_at_most_255_bytes() {
+    let (mut tree, dir) = tree_with_group();
+
+    for (length, refusal) in [(255, Refusal::NoSuchEntry), (256, Refusal::NameTooLong)] {
+        let lookup = Op::Lookup { dir, name: &[b'x'; 256][..length] };
+        assert_eq!(apply(&mut tree, &lookup), Outcome::Ready(Err(refusal)), "{length}");
+    }
+}
+
+#[test]
 fn directory_without_links_rejects_a_symlink_before_its_target_is_resolved() {
     let mut harness = Harness::user();
 

@@ -264,4 +264,18 @@ mod tests {
         assert!(!slot.can_skip(&bytes(13, 8)));
         assert_eq!(slot.check(&found(13, 8), 5), Joined);
     }
+
+    #[test]
+    fn slot_with_exactly_enough_changes_to_rejoin_is_not_skipped() {
+        let mut slot = live_slot();
+        let restarted = found(12, 8);
+        let mut bytes = [0; 64];
+        restarted.block.encode(&mut bytes);
+
+        assert_eq!(slot.check(&restarted, 5), SlotVerdict::Left(LeaveReason::Restarted));
+
+        assert_eq!(slot.changed_samples, LIVE_THRESHOLD);
+        assert!(!slot.can_skip(&bytes));
+        assert_eq!(slot.check(&restarted, 5), Joined);
+    }
 }

@@ -121,6 +121,23 @@ fn stopping_region_sets_deadline_only_if_none_is_steady() {
     }
 }
 
+/// Peers declare this node dead only when it has timed out in its last region.
+#[test]
+fn latest_heartbeat_sets_deadline_if_all_regions_are_stopping() {
+    let mut sim = Sim::started();
+    sim.add_region('S');
+    sim.steady('S');
+    sim.fault.insert('R', Fault::Hang);
+    sim.begin_remove('R');
+    sim.wait(20_000);
+    let deadlines_of_s = remaining_ms(&sim).unwrap();
+
+    sim.fault.insert('S', Fault::Hang);
+    sim.begin_remove('S');
+
+    assert_eq!(remaining_ms(&sim), Some(deadlines_of_s));
+}
+
 #[test]
 fn global_mode_fences_when_half_of_quorum_regions_time_out() {
     // The regions fail one after another, 10 s apart. The failure at index `last` is the one that fences the

@@ -45,6 +45,21 @@ fn start_time_of_recreated_region() {
 }
 
 #[test]
+fn regions_that_start_together_keep_their_own_phases() {
+    let mut sim = Sim::new();
+    sim.add_region('S');
+    sim.start_of('R');
+    sim.wait(700);
+    sim.start_of('S');
+
+    for (ms, region) in [(1300, 'R'), (700, 'S'), (1300, 'R'), (700, 'S')] {
+        sim.writes.clear();
+        sim.wait(ms);
+        assert_eq!(sim.writes, [(region, 0)], "at {:?}", sim.harness.mono);
+    }
+}
+
+#[test]
 fn start_time_of_second_region() {
     for pause in [0, 100, 300, 700, 1300, 1999] {
         let mut sim = with_second_region('S');

@@ -91,6 +91,35 @@ fn the_local_node_must_have_a_slot() {
 }
 
 #[test]
+fn device_is_opened_only_if_the_local_node_has_a_slot() {
+    for (local, result, opens) in [(7, None, 1), (8, Some(Err(Refusal::BeyondBlocks)), 0)] {
+        let mut sim = Sim::with_nodes(&alloc::format!("n{local}"), &[local]);
+        sim.add_region('R');
+
+        let request = sim.start();
+
+        assert_eq!(sim.harness.done(request), result, "node {local}");
+        assert_eq!(sim.starts, opens, "node {local}");
+    }
+}
+
+#[test]
+fn slot_of_the_local_node_is_checked_again_when_the_device_is_open() {
+    for (local, result) in [(7, None), (8, Some(Err(Refusal::BeyondBlocks)))] {
+        let mut sim = Sim::with_nodes("n0", &[0, local]);
+        sim.add_region('R');
+        let request = sim.write_dev('R');
+        let disk = sim.opening();
+
+        sim.harness.rmdir("cluster/c/node/n0").unwrap();
+        sim.harness.local(&alloc::format!("n{local}"));
+        sim.opened(disk);
+
+        assert_eq!(sim.harness.done(request), result, "node {local}");
+    }
+}
+
+#[test]
 fn removing_local_node_during_baseline_read_aborts_start() {
     let mut sim = Sim::new();
     sim.fault.insert('R', Fault::Slow(100));
