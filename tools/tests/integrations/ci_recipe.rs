@@ -1,6 +1,7 @@
 //! Runs the recipe of the CI page several times in parallel, and ends each job in another way.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -22,6 +23,22 @@ fn count_processes(namespace: &str) -> usize {
     members.filter(|dir| fs::read_link(dir.join("exe")).is_ok()).count()
 }
 
+/// Starts the job as nobody. The directory `NAME.host` is its /run and its TMPDIR, and is writable, so that it receives
+/// any file that the recipe does not confine.
+fn start_job(env: &TestEnv, name: &str) -> KillOnDrop {
+    let host_dir = env.path(format!("{name}.host"));
+    fs::create_dir(&host_dir).unwrap();
+    fs::set_permissions(&host_dir, fs::Permissions::from_mode(0o777)).unwrap();
+    // mount(8) would create this directory, which a real host has.
+    fs::create_dir(host_dir.join("mount")).unwrap();
+
+    let mut command = Command::new("unshare");
+    command.args(["--mount", "sh", "-ec", r#"mount --bind "$TMPDIR" /run; exec "$@""#, "sh"]);
+    command.args(AS_NOBODY).args(["sh", "job", name]).current_dir(&env.dir);
+    command.env_clear().env("PATH", env.search_path()).env("TMPDIR", host_dir);
+    KillOnDrop(command.stdin(Stdio::piped()).spawn().unwrap())
+}
+
 #[test]
 #[ignore = "host tier: needs iproute2"]
 fn a_job_leaves_nothing_behind_even_if_it_is_killed() {
@@ -30,21 +47,11 @@ fn a_job_leaves_nothing_behind_even_if_it_is_killed() {
     }
     let env = TestEnv::owned_by_nobody();
     env.write("job", [recipe(), include_str!("ci_recipe_job.sh")].concat());
-    let path = env.search_path();
     let count_files = || fs::read_dir(env.dir.path()).unwrap().count();
     let files_before = count_files();
 
     let endings = [("exit", None), ("term", Some(Signal::TERM)), ("kill", Some(Signal::KILL))];
-    let mut jobs = endings.map(|(name, _)| {
-        let mut command = Command::new(AS_NOBODY[0]);
-        command
-            .args(&AS_NOBODY[1..])
-            .args(["sh", "job", name])
-            .current_dir(&env.dir)
-            .env_clear()
-            .env("PATH", &path);
-        KillOnDrop(command.stdin(Stdio::piped()).spawn().unwrap())
-    });
+    let mut jobs = endings.map(|(name, _)| start_job(&env, name));
     for ((name, _), job) in endings.iter().zip(&mut jobs) {
         until("the job has failed its nodes", || {
             assert_eq!(job.0.try_wait().unwrap(), None);
@@ -65,7 +72,9 @@ fn a_job_leaves_nothing_behind_even_if_it_is_killed() {
         }
 
         until("the job's processes are gone", || count_processes(&namespace) == 0);
+        for dir in [format!("{name}.host/mount"), format!("{name}.host")] {
+            fs::remove_dir(env.path(&dir)).expect("the job leaves no file on the host");
+        }
     }
     assert_eq!(count_files(), files_before + endings.len());
-    assert!(!fs::exists("/run/job").unwrap());
 }

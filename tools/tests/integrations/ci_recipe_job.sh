@@ -8,6 +8,7 @@ pid() {
     uo2cb status --mount "$1" --json | sed 's/.*"pid":\([0-9]*\),"protocol".*/\1/'
 }
 
+mktemp >/dev/null
 start n1
 kill -STOP "$(pid n1)"
 start n2
