@@ -4,6 +4,8 @@ use std::os::unix::fs::symlink;
 use std::process::Command;
 use std::{fs, thread};
 
+use tempfile::TempDir;
+
 use crate::common::{program, text};
 
 const FENCE_PEER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/ocf/fence-peer");
@@ -18,7 +20,10 @@ fn event(action: &str, status: &str, year: u32) -> String {
 
 /// Returns whether the program succeeds for a node that has failed in 2020, and its requests to the fencer.
 fn run(files: &[(&str, String)]) -> (bool, String) {
-    let dir = tempfile::tempdir().unwrap();
+    run_in(&tempfile::tempdir().unwrap(), files)
+}
+
+fn run_in(dir: &TempDir, files: &[(&str, String)]) -> (bool, String) {
     for tool in ["stonith_admin", "crm_attribute", "cibadmin", "crm_simulate"] {
         symlink(MOCK_TOOLS, dir.path().join(tool)).unwrap();
     }
@@ -27,7 +32,7 @@ fn run(files: &[(&str, String)]) -> (bool, String) {
     }
 
     let mut command = Command::new(FENCE_PEER);
-    command.arg("n3").current_dir(&dir).env("HA_RSCTMP", ".").env("UO2CB_FAILED_AFTER", "1590000000");
+    command.arg("n3").current_dir(dir).env("HA_RSCTMP", ".").env("UO2CB_FAILED_AFTER", "1590000000");
     let output = command.env("PATH", format!("{}:/usr/bin:/bin", dir.path().display())).output().unwrap();
 
     let requests = fs::read_to_string(dir.path().join("requests")).unwrap_or_default();
@@ -75,6 +80,20 @@ fn the_fencer_is_asked_unless_pacemaker_has_fenced_since_the_failure() {
             scope.spawn(move || assert_eq!(run(&files), (succeeds, requests.into()), "{files:?}"));
         }
     });
+}
+
+/// The table above shows that a recorded time does not count once it lies in the past.
+#[test]
+#[ignore = "host tier: needs GNU date"]
+fn the_time_of_a_fence_in_the_future_is_recorded() {
+    let dir = tempfile::tempdir().unwrap();
+    let histories =
+        [("history", event("reboot", "success", 2999)), ("next-history", event("reboot", "success", 2021))];
+
+    assert_eq!(run_in(&dir, &histories), (true, String::new()));
+
+    let recorded = fs::read_to_string(dir.path().join("uo2cb-fence-peer.wrong-times")).unwrap();
+    assert_eq!(recorded, "n3 32472144000\n");
 }
 
 #[test]
