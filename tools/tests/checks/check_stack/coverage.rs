@@ -9,6 +9,8 @@ use crate::common::{User, assert_contains_all};
 /// Seed 2 crashes n1 and n3 briefly while n2 stays up. Seed 3 restarts stacks, which the guideline also needs.
 const CHECK_REBOOTS: &str = "lab check --seed 2 --runs 2 --faults kill,kill-stack --max-concurrent-faults 1 \
     --detection-time 1.5s --timeout 120s";
+/// One test requires this text and another forbids it, so the tests notice if its wording changes.
+const REBOOT_NOT_TESTED: &str = "guideline \"Mark a rebooted node as down, then as up\"";
 
 #[test]
 #[ignore = "host tier: needs python3"]
@@ -18,7 +20,8 @@ fn a_reboot_within_the_timeout_counts_as_tested() {
 
     let output = labs.ok(&format!("{CHECK_REBOOTS} -- ./stack.py"));
 
-    assert!(!output.contains("Mark a rebooted node"), "{output}");
+    assert_contains_all(&output, &["guideline \"Verify stop notifications\" (needs the fault "]);
+    assert!(!output.contains(REBOOT_NOT_TESTED), "{output}");
 }
 
 #[test]
@@ -30,7 +33,10 @@ fn a_reboot_is_not_tested_if_the_stack_starts_after_the_timeout() {
 
     let output = labs.ok(&format!("{CHECK_REBOOTS} -- ./late-stack"));
 
-    assert_contains_all(&output, &["then as up\" (no rebooted stack was seen running before"]);
+    assert_contains_all(
+        &output,
+        &[&format!("{REBOOT_NOT_TESTED} (no rebooted stack was seen running before")],
+    );
 }
 
 #[test]
