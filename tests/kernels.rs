@@ -8,8 +8,8 @@
 //! | `partition` | Partitions and hung disks | `3a kkkk ooko` |
 //! | `partition::on_the_fast_clock` | The same on the fast clock | `3a lines`: also print the log |
 //! | `fencing` | Fence actions that reboot | |
-//! | `kernel_mirror::scenarios` | `uo2cb mount --kernel` | `leaves=20`: rejoin 20 times; `global`: global heartbeat |
-//! | `kernel_mirror::device_scenarios` | The same, with copies of a volume and hung disks | `host` or `guard`: only that scenario |
+//! | `kernel_mirror` | `uo2cb mount --kernel` | |
+//! | `kernel_mirror::repeated_leaves` | Clean leaves and rejoins (in no tier) | `leaves=20` |
 //! | `kernel_mirror::random_steps` | Two volumes under random crashes and joins | `seed=2 steps=8 guests=3` |
 //! | `vm_failover` | Node failures under load (in no tier) | `rounds=20 cut=60` |
 //!

@@ -1,9 +1,7 @@
 //! Tests `uo2cb mount --kernel` with real OCFS2. Two guests with unmodified kernels and tools mount one
 //! volume, and the symlinks in the uo2cb tree alone determine which nodes are alive.
 //!
-//! The scenarios are in `kernel_mirror.scenario`. By default, the `user`, `disk`, `host` and `guard` scenarios run.
-//! `UO2CB_SCENARIOS=leaves=20` instead makes each node leave cleanly 20 times. `UO2CB_SCENARIOS=global` runs
-//! the disk heartbeat scenario with one region for all volumes. Both tests read that variable, so run only one of them.
+//! The scenarios are in `kernel_mirror.scenario`.
 
 mod random_steps;
 
@@ -68,58 +66,59 @@ fn boot(
 
 #[test]
 #[ignore = "vm tier: needs QEMU"]
-fn scenarios() {
-    run_selected(&["user", "disk"]);
+fn user_heartbeat() {
+    run_scenario("user", "play user");
 }
 
-/// The daemon skips a device that it cannot read within 3 s, so these scenarios fail in a starved guest. As a
-/// separate test, they get their own share of the CPU from `tests/run`.
 #[test]
 #[ignore = "vm tier: needs QEMU"]
-fn device_scenarios() {
-    run_selected(&["host", "guard"]);
+fn disk_heartbeat() {
+    run_scenario("disk", "play disk");
 }
 
-/// Runs the scenarios in `UO2CB_SCENARIOS`, or `defaults` if that variable is not set.
-fn run_selected(defaults: &[&str]) {
+#[test]
+#[ignore = "vm tier: needs QEMU"]
+fn host_with_several_devices() {
+    run_scenario("host", "play host");
+}
+
+#[test]
+#[ignore = "vm tier: needs QEMU"]
+fn guard_of_closed_volumes() {
+    run_scenario("guard", "play guard");
+}
+
+#[test]
+#[ignore = "manual: the disk heartbeat's scenario with one region for all volumes"]
+fn global_heartbeat() {
+    run_scenario("global", "play global");
+}
+
+#[test]
+#[ignore = "manual: each node leaves cleanly 20 times, or N times with UO2CB_SCENARIOS=leaves=N"]
+fn repeated_leaves() {
+    let selectors = parallel::selectors();
+    let rounds = selectors.iter().find_map(|selector| selector.strip_prefix("leaves="));
+    let rounds = rounds.unwrap_or("20").parse().expect("a number after leaves=");
+
+    let leaves = "play leaves one=n1 other=n2\nplay leaves one=n2 other=n1\n".repeat(rounds);
+    run_scenario("leaves", &format!("play begin\nplay join\n{leaves}play end"));
+}
+
+fn run_scenario(name: &str, steps: &str) {
     let precondition = ocfs2_volume::can_make().and_then(|()| guest::can_boot());
     parallel::run_group("kernel_mirror", precondition, |uo2cb| {
-        let mut selectors = parallel::selectors();
-        if selectors.is_empty() {
-            selectors.extend(defaults.iter().copied().map(String::from));
-        }
-        let is_selected = |name: &str| selectors.iter().any(|selector| selector == name);
-
-        let leaves = selectors.iter().find_map(|selector| selector.strip_prefix("leaves="));
-        let rounds = leaves.map_or(Ok(0), str::parse).map_err(|error| format!("leaves: {error}"))?;
-        let leave = "play leaves one=n1 other=n2\nplay leaves one=n2 other=n1\n".repeat(rounds);
-        let cases = [
-            ("leaves", leaves.is_some(), format!("play begin\nplay join\n{leave}play end")),
-            ("global", is_selected("global"), "play global".into()),
-            ("user", is_selected("user"), "play user".into()),
-            ("disk", is_selected("disk"), "play disk".into()),
-            ("host", is_selected("host"), "play host".into()),
-            ("guard", is_selected("guard"), "play guard".into()),
-        ];
-
         let uo2cb_inside = &Program::read(uo2cb, "uo2cb")?;
         let programs = guest_programs()?;
 
-        let run = |name: &str, steps: &str| {
-            let options = if name == "global" { &GLOBAL[..] } else { &[] };
-            let cluster = Cluster::with_image(uo2cb, [1, 2], |image| ocfs2_volume::make(image, options))?;
-            let mut disks = vec![cluster.image()];
-            if name == "host" || name == "guard" {
-                disks.push(make_spare_volumes(cluster.dir())?);
-            }
+        let options = if name == "global" { &GLOBAL[..] } else { &[] };
+        let cluster = Cluster::with_image(uo2cb, [1, 2], |image| ocfs2_volume::make(image, options))?;
+        let mut disks = vec![cluster.image()];
+        if name == "host" || name == "guard" {
+            disks.push(make_spare_volumes(cluster.dir())?);
+        }
 
-            let boot = |node: &str, _: &str| boot(&cluster, node, &disks, uo2cb_inside, &programs);
-            scenario::run_script(name, SCRIPT, steps, &cluster, &boot)
-        };
-
-        let run = &run;
-        let chosen = cases.into_iter().filter(|(_, chosen, _)| *chosen);
-        let jobs = chosen.map(|(name, _, steps)| (name, move || run(name, &steps)));
-        Ok(parallel::run_scenarios("kernel_mirror", &[], jobs))
+        let boot = |node: &str, _: &str| boot(&cluster, node, &disks, uo2cb_inside, &programs);
+        scenario::run_script(name, SCRIPT, steps, &cluster, &boot).map(|()| true)
     });
 }
