@@ -155,7 +155,8 @@ fn run_on_kernel(series: &str, sessions: &[Session], expected: &Recording) -> Re
         }
     };
 
-    let all = parallel::all(sessions.iter().map(|session| || run(session)));
+    let jobs = sessions.iter().map(|session| (session.name.clone(), || run(session)));
+    let all = parallel::at_most(guest::MAX_GUESTS, jobs);
     for (session, results) in sessions.iter().zip(all) {
         for (list, results) in session.lists.iter().zip(results?) {
             live.insert(list, results);

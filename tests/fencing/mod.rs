@@ -8,7 +8,7 @@ use std::path::Path;
 
 use parking_lot::Mutex;
 use uo2cb_tests::daemon_guest::DaemonGuest;
-use uo2cb_tests::guest::{self, Builder, Guest, Program};
+use uo2cb_tests::guest::{self, Builder, Guest, MAX_GUESTS, Program};
 use uo2cb_tests::nodes::cluster::Cluster;
 use uo2cb_tests::parallel;
 use uo2cb_tests::scenario::{self, MISSING_LAST_MESSAGE};
@@ -18,9 +18,6 @@ use uo2cb_tests::starvation_monitor::{Monitor, repeat_if_starved};
 const SCRIPT: &str = include_str!("fencing.scenario");
 const SHELL_VARIABLES: &str =
     "c=/o2cb/cluster/c; r=$c/heartbeat/R1 disk=/dev/vda watchdog=/sys/class/watchdog/watchdog0";
-/// The maximum number of concurrent guests. With more, each would get only a few percent of a CPU and spend
-/// all of that on timer interrupts.
-const MAX_GUESTS: usize = 6;
 /// The fake peer's node number.
 const PEER_NODE: u8 = 1;
 /// The disk block that holds the fake peer's slot.

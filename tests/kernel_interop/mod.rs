@@ -8,7 +8,7 @@
 //! value `long` adds a scenario with two kernels. With `long`, the scenarios that mount a volume also run all
 //! of their steps and stay idle for ten minutes.
 
-use uo2cb_tests::guest::{Builder, Error, Guest, Program, TREE};
+use uo2cb_tests::guest::{Builder, Error, Guest, MAX_GUESTS, Program, TREE};
 use uo2cb_tests::nodes::cluster::{Cluster, DEAD_THRESHOLD};
 use uo2cb_tests::nodes::{self, DaemonNode, KernelNode, Node as _};
 use uo2cb_tests::scenario::{self, Target};
@@ -46,7 +46,8 @@ fn scenarios() {
         };
 
         let names = scenario::names(SCRIPT).filter(|name| length == "long" || !name.contains("two"));
-        Ok(parallel::run_scenarios("kernel_interop", &filters, names.map(|name| (name, move || run(name)))))
+        let jobs = names.map(|name| (name, move || run(name)));
+        Ok(parallel::run_at_most(MAX_GUESTS, "kernel_interop", &filters, jobs))
     });
 }
 

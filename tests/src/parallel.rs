@@ -20,6 +20,34 @@ pub fn all<T: Send, J: FnOnce() -> Result<T, Error> + Send>(
     })
 }
 
+/// Like [`all`], but starts the jobs in order and runs at most `limit` at a time. Each job runs in a thread with its
+/// name.
+pub fn at_most<T: Send, J: FnOnce() -> Result<T, Error> + Send>(
+    limit: usize,
+    jobs: impl IntoIterator<Item = (String, J)>,
+) -> Vec<Result<T, Error>> {
+    let (sender, finished) = channel();
+
+    thread::scope(|scope| {
+        let mut started = Vec::new();
+        for (name, job) in jobs {
+            if started.len() >= limit {
+                // Wait until a running job finishes. This cannot fail, because `sender` is alive.
+                let _ = finished.recv();
+            }
+
+            let notifier = NotifyOnDrop(sender.clone());
+            started.push(thread::Builder::new().name(name).spawn_scoped(scope, move || {
+                let _notifier = notifier;
+                job()
+            }));
+        }
+
+        // A panicking thread has already printed its message.
+        started.into_iter().map(|job| job?.join().unwrap_or_else(|_| Err("panicked".into()))).collect()
+    })
+}
+
 /// Runs two jobs at the same time, the first one in this thread.
 pub fn both<A, B: Send>(
     one: impl FnOnce() -> Result<A, Error>,
@@ -72,41 +100,22 @@ pub fn run_at_most<N: Into<String>, S: FnOnce() -> Result<(), Error> + Send>(
     scenarios: impl IntoIterator<Item = (N, S)>,
 ) -> bool {
     let begin = Instant::now();
-    let (sender, finished) = channel();
-    let named = scenarios.into_iter().map(|(name, run)| (name.into(), run));
-    let chosen = named.filter(|(name, _): &(String, S)| filters.iter().all(|filter| name.contains(filter)));
+    let mut chosen: Vec<(String, S)> = scenarios.into_iter().map(|(name, run)| (name.into(), run)).collect();
+    chosen.retain(|(name, _)| filters.iter().all(|filter| name.contains(filter)));
+    let names: Vec<_> = chosen.iter().map(|(name, _)| name.clone()).collect();
 
-    let (failed, all) = thread::scope(|scope| {
-        let start = |(index, (name, run)): (usize, (String, S))| {
-            if index >= limit {
-                // Wait until a running scenario finishes. This cannot fail, because `sender` is alive.
-                let _ = finished.recv();
-            }
-            let notifier = NotifyOnDrop(sender.clone());
-            let run = move || {
-                let _notifier = notifier;
-                run()
-            };
-            (name.clone(), thread::Builder::new().name(name).spawn_scoped(scope, run))
-        };
-        let running: Vec<_> = chosen.enumerate().map(start).collect();
-
-        let mut failed = 0;
-        let all = running.len();
-        for (name, scenario) in running {
-            // A panicking thread has already printed its message.
-            let end = scenario.map_err(Error::from);
-            match end.and_then(|run| run.join().unwrap_or_else(|_| Err("panicked".into()))) {
-                Ok(()) => println!("{group}: {name}: good"),
-                Err(error) => {
-                    failed += 1;
-                    println!("failed: {name}: {error}");
-                }
+    let mut failed = 0;
+    for (name, result) in names.iter().zip(at_most(limit, chosen)) {
+        match result {
+            Ok(()) => println!("{group}: {name}: good"),
+            Err(error) => {
+                failed += 1;
+                println!("failed: {name}: {error}");
             }
         }
-        (failed, all)
-    });
+    }
 
+    let all = names.len();
     println!("{group}: {failed} of {all} scenarios failed, {:.0} s", begin.elapsed().as_secs_f64());
     if all == 0 {
         println!("failed: {group}: UO2CB_SCENARIOS matches no scenario");
@@ -114,12 +123,12 @@ pub fn run_at_most<N: Into<String>, S: FnOnce() -> Result<(), Error> + Send>(
     all > 0 && failed == 0
 }
 
-/// Reports that a scenario has finished, even if it has panicked.
+/// Reports that a job has finished, even if it has panicked.
 struct NotifyOnDrop(Sender<()>);
 
 impl Drop for NotifyOnDrop {
     fn drop(&mut self) {
-        // Cannot fail, because the receiver outlives the scenarios.
+        // Cannot fail, because the receiver outlives the jobs.
         let _ = self.0.send(());
     }
 }

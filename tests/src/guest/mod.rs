@@ -43,6 +43,9 @@ const MACHINE_ARGUMENTS: &str = "-accel tcg -cpu qemu64,+rdrand -m 256M -smp 1 -
 /// interpreting ACPI code for each device.
 const KERNEL_ARGUMENTS: &str = "console=ttyS0 panic=-1 quiet no_timer_check \
                                 cryptomgr.notests mitigations=off norandmaps pci=noacpi,lastbus=0";
+/// The maximum number of concurrent guests. With more, each would get only a few percent of a CPU and spend all of
+/// that on timer interrupts. `tests/run` and .config/nextest.toml apply the same limit to the whole `vm` tier.
+pub const MAX_GUESTS: usize = 6;
 pub const TREE: &str = "/sys/kernel/config";
 pub(crate) const DEBUGFS: &str = "/sys/kernel/debug";
 
