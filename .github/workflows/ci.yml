@@ -1,6 +1,11 @@
-# The scripts of .ci/run, in parallel jobs (see docs/dev/testing.md). This workflow has not run on GitHub yet.
+# Everything in `.ci/run full`, in parallel jobs (see docs/dev/testing.md). This workflow has not run on GitHub yet.
 name: ci
-on: [push, pull_request]
+on:
+  push:
+    branches: ['**']
+  pull_request:
+  # release.yml calls this workflow for a tag.
+  workflow_call:
 
 permissions:
   contents: read
@@ -48,7 +53,7 @@ jobs:
   root-tiers:
     name: ${{ matrix.tier }} tier
     runs-on: ubuntu-24.04
-    timeout-minutes: 45
+    timeout-minutes: 75
     strategy:
       fail-fast: false
       matrix:

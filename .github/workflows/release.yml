@@ -1,4 +1,4 @@
-# Builds the release files for a tag such as v0.4.0, and attaches them to that tag's release.
+# Builds the release files for a tag such as v0.4.0, and attaches them to that tag's release if all tests pass.
 name: release
 on:
   push:
@@ -11,6 +11,9 @@ env:
   CARGO_INCREMENTAL: 0
 
 jobs:
+  test:
+    uses: ./.github/workflows/ci.yml
+
   build:
     strategy:
       matrix:
@@ -42,7 +45,7 @@ jobs:
           path: target/packages
 
   publish:
-    needs: build
+    needs: [test, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     permissions:
