@@ -5,13 +5,14 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 
-use uo2cb::Node;
 use uo2cb::core::heartbeat::disk::Block;
 use uo2cb::setup::Cluster;
-use uo2cb_test_support::poll::until;
+use uo2cb::{FastClock, Node};
+use uo2cb_test_support::poll::{TIMEOUT, until};
 
 static COUNTING: AtomicBool = AtomicBool::new(false);
 static COUNT: AtomicUsize = AtomicUsize::new(0);
@@ -88,13 +89,29 @@ fn start_regions(node: &Node, disks: &[PathBuf]) {
     });
 }
 
+/// The counters are global, so only one test may run at a time.
+static TEST_LOCK: Mutex<()> = Mutex::new(());
+
 #[test]
 fn heartbeats_do_not_allocate() {
+    check_heartbeats(Some(FastClock::new().unwrap()));
+}
+
+#[test]
+#[ignore = "host tier: slow"]
+fn heartbeats_do_not_allocate_in_real_time() {
+    check_heartbeats(None);
+}
+
+/// `clock` skips the waits before the counted heartbeats.
+fn check_heartbeats(clock: Option<FastClock>) {
+    let _guard = TEST_LOCK.lock();
     let temp_dir = tempfile::tempdir().unwrap();
     let paths: Vec<_> = (0..REGIONS).map(|region| temp_dir.path().join(format!("disk{region}"))).collect();
     let port = uo2cb_test_support::port::reserve();
     let cluster = format!("n0:0=127.0.0.1:{port},n1:1=127.0.0.2:{port},n2:2=127.0.0.3:{port}");
-    let node = Node::builder().start().unwrap();
+    let builder = clock.iter().fold(Node::builder(), |builder, clock| builder.clock(clock));
+    let node = builder.start().unwrap();
     cluster.parse::<Cluster>().unwrap().apply(&node, "n0").unwrap();
 
     let disks: Vec<_> = paths.iter().map(|path| create_disk(path)).collect();
@@ -105,11 +122,15 @@ fn heartbeats_do_not_allocate() {
 
     // Writes a heartbeat for node 1 to keep it up. Then waits until the local node has written its next
     // heartbeat in every region.
-    let next = |seq: u64| {
+    let next = |seq: u64, clock: Option<&FastClock>| {
         disks.iter().for_each(|disk| write_block(disk, seq, 1));
         let seqs = || [0, 1, 2].map(|region: usize| read_own_block(&disks[region]).seq);
         let before = seqs();
-        until("the next heartbeat", || seqs().iter().zip(before).all(|(now, before)| *now != before));
+        let has_written = || seqs().iter().zip(before).all(|(now, before)| *now != before);
+        match clock {
+            Some(clock) => assert!(clock.wait_until(TIMEOUT, has_written), "the next heartbeat"),
+            None => until("the next heartbeat", has_written),
+        }
     };
 
     // Node 1 counts as up once a region has seen its slot change twice. A delayed region may miss a change,
@@ -118,12 +139,12 @@ fn heartbeats_do_not_allocate() {
     let mut seq = 0;
     until("both nodes are up in all regions", || {
         seq += 1;
-        next(seq);
+        next(seq, clock.as_ref());
         all_up()
     });
 
     COUNTING.store(true, Ordering::Relaxed);
-    (seq + 1..=seq + BEATS).for_each(next);
+    (seq + 1..=seq + BEATS).for_each(|seq| next(seq, None));
     let count = COUNT.load(Ordering::Relaxed);
     let bytes = BYTES.load(Ordering::Relaxed);
     thread::spawn(|| Box::new(1)).join().unwrap();
