@@ -56,8 +56,7 @@ fn all_bug_patches_apply_to_the_example() {
 
 /// The stack creates a symlink for every node. It keeps all of them, even when a node crashes at the end of
 /// the run.
-#[test]
-fn detects_a_shell_stack_that_never_removes_a_link() {
+fn check_stack_that_never_removes_a_link(options: &str) {
     let stack = r#"cd /sys/kernel/config/cluster/c
 link() { ln -s "$PWD/node/$1" "heartbeat/$UO2CB_REGION/$1"; }
 for node in $UO2CB_NODES; do [ "$node" = "$UO2CB_NODE" ] || link "$node"; done
@@ -67,12 +66,24 @@ link "$UO2CB_NODE"
 exec sleep 1000"#;
     let Some(labs) = labs_with_shell_stack(stack) else { return };
 
-    let (output, _) =
-        labs.expect_exit("lab check --json --seed 1 --only-faults none --timeout 15s -- ./stack.sh", 1);
+    let check = format!("lab check --json --seed 1 --only-faults none --timeout 15s {options} -- ./stack.sh");
+    let (output, _) = labs.expect_exit(&check, 1);
 
     let checked: CheckResult = serde_json::from_str(&output).unwrap();
     assert_eq!(checked.broken[0].rule, "dead", "{checked:?}");
     assert_contains_all(&labs.read("check/1/timeline.html"), &[&checked.broken[0].text]);
+}
+
+#[test]
+fn detects_a_shell_stack_that_never_removes_a_link() {
+    check_stack_that_never_removes_a_link("--no-minimize");
+}
+
+/// Each run of the minimizer waits for the whole timeout.
+#[test]
+#[ignore = "host tier: slow, and depends on the user"]
+fn detects_a_shell_stack_that_never_removes_a_link_with_the_minimizer() {
+    check_stack_that_never_removes_a_link("");
 }
 
 /// The stack waits for a timeout instead of fencing. Only a fault that outlasts the timeout exposes this bug,
