@@ -10,38 +10,41 @@ use crate::guest::Error;
 use crate::heartbeat_disks::LoopDevices;
 use crate::op_list::OpList;
 use crate::oracle::Tree;
-use crate::result_diff::Report;
+use crate::result_diff::{Report, Table};
 use crate::starvation_monitor::Monitor;
 use crate::{host_op_runner, host_programs, parallel};
+
+const PARALLEL_LISTS: usize = 6;
 
 /// Runs each list on a new mount and on a new node with a shadow, and prints how the results differ. Returns whether
 /// all differences are in `differences-fallback.txt`. The report calls the mount `kernel`.
 ///
-/// Each session gets its own network namespace, so this needs root, at least in a user namespace.
+/// Each list gets its own network namespace, so this needs root, at least in a user namespace.
 pub fn compare_fallback(sessions: &[Session]) -> Result<bool, Error> {
     let table = &load_table(&["differences-fallback.txt"], Release::default())?;
     // The nvmet tree is served by a test program, and not by a node.
     let sessions = sessions.iter().filter(|session| session.tree != Tree::Nvmet);
-    let reports = parallel::all(sessions.map(|session| {
-        move || {
-            uo2cb::lan::netns::enter_new()?;
-            let mut report = Report::default();
-            for list in &session.lists {
-                // The fallback supports no change of user.
-                let list = list.rootless();
-                let mounted = sort_listings(&list, run_mounted(session.tree, &list)?);
-                let traced = sort_listings(&list, run_traced(session.tree, &list)?);
-                report.add(session.tree.name(), table, &list, &mounted, &traced);
-            }
-            Ok::<_, Error>(report)
-        }
-    }));
+    let lists = sessions.flat_map(|session| session.lists.iter().map(|list| (session.tree, list)));
+    let jobs = lists.map(|(tree, list)| (list.name.clone(), move || compare_list(tree, list, table)));
+    let reports = parallel::at_most(PARALLEL_LISTS, jobs);
 
     let mut total = Report::default();
     for report in reports {
         total.merge(report?);
     }
     Ok(total.conclude(table, false))
+}
+
+fn compare_list(tree: Tree, list: &OpList, table: &Table) -> Result<Report, Error> {
+    uo2cb::lan::netns::enter_new()?;
+    // The fallback supports no change of user.
+    let list = list.rootless();
+    let mounted = sort_listings(&list, run_mounted(tree, &list)?);
+    let traced = sort_listings(&list, run_traced(tree, &list)?);
+
+    let mut report = Report::default();
+    report.add(tree.name(), table, &list, &mounted, &traced);
+    Ok(report)
 }
 
 /// The order of a listing differs, but its entries must not.

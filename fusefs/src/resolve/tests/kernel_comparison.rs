@@ -4,7 +4,7 @@
 //! call is in progress.
 
 use std::os::unix::fs::symlink;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
 use rustix::fs::{CWD, OFlags};
@@ -17,6 +17,9 @@ use super::fixture::{MountedTree, Tree};
 const NAMES: &str = ".. .. .. .. .  cluster cluster c c node heartbeat n1 R to-n1 to-n1 around to-num \
                      nowhere num mount mount outside outside whole part stacked absolute relative climb \
                      file proc self cwd \u{ff}";
+
+/// Each seed runs in a thread of its own.
+const SEEDS: [u64; 2] = [0x2545_f491_4f6c_dd1d, 0x9e37_79b9_7f4a_7c15];
 
 /// A xorshift generator.
 struct Rng(u64);
@@ -60,6 +63,38 @@ fn create_paths_into_tree(mount: &Path, out: &Path) {
     symlink("part/heartbeat/R/to-n1", out.join("climb")).unwrap();
 }
 
+/// Returns how many targets were found, and how many were rejected.
+fn compare_random_targets(
+    resolver: &Resolver,
+    mount: &Path,
+    out: &Path,
+    cwds: &[(Child, PathBuf)],
+    seed: u64,
+) -> (usize, usize) {
+    let names: Vec<_> = NAMES.split(' ').collect();
+    let mut rng = Rng(seed);
+    let mut found = 0;
+    let mut refused = 0;
+    for _ in 0..750 {
+        let (caller, cwd) = &cwds[rng.below(cwds.len())];
+        let start = [mount, mount, out, out, cwd][rng.below(5)];
+        let mut target = if start == cwd { ".".into() } else { start.display().to_string() };
+        // Append one random name at a time to a path that exists, and compare every result.
+        for _ in 0..16 {
+            let longer = format!("{target}/{}", names[rng.below(names.len())]);
+            let expected = resolve_with_kernel(resolver, cwd, &longer);
+            let ours = resolver.resolve(caller.id(), longer.as_bytes(), &Tree);
+            assert_eq!(ours, expected, "{longer} in {}", cwd.display());
+            match ours {
+                Ok(_) | Err(Failure::OutsideDirectory) => target = longer,
+                Err(_) => refused += 1,
+            }
+            found += usize::from(ours.is_ok());
+        }
+    }
+    (found, refused)
+}
+
 #[test]
 fn agrees_with_the_kernel() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
@@ -84,27 +119,12 @@ fn agrees_with_the_kernel() {
     .map(|cwd| (sleeper(&cwd), cwd))
     .collect();
 
-    let names: Vec<_> = NAMES.split(' ').collect();
-    let mut rng = Rng(0x2545_f491_4f6c_dd1d);
-    let mut found = 0;
-    let mut refused = 0;
-    for _ in 0..1500 {
-        let (caller, cwd) = &cwds[rng.below(cwds.len())];
-        let start = [mount, mount, out, out, cwd][rng.below(5)];
-        let mut target = if start == cwd { ".".into() } else { start.display().to_string() };
-        // Append one random name at a time to a path that exists, and compare every result.
-        for _ in 0..16 {
-            let longer = format!("{target}/{}", names[rng.below(names.len())]);
-            let expected = resolve_with_kernel(resolver, cwd, &longer);
-            let ours = resolver.resolve(caller.id(), longer.as_bytes(), &Tree);
-            assert_eq!(ours, expected, "{longer} in {}", cwd.display());
-            match ours {
-                Ok(_) | Err(Failure::OutsideDirectory) => target = longer,
-                Err(_) => refused += 1,
-            }
-            found += usize::from(ours.is_ok());
-        }
-    }
+    let compare = |seed| compare_random_targets(resolver, mount, out, &cwds, seed);
+    let counts = std::thread::scope(|scope| {
+        SEEDS.map(|seed| scope.spawn(move || compare(seed))).map(|thread| thread.join().unwrap())
+    });
+    let found: usize = counts.iter().map(|(found, _)| found).sum();
+    let refused: usize = counts.iter().map(|(_, refused)| refused).sum();
 
     for (mut caller, _) in cwds {
         caller.kill().unwrap();
