@@ -1,6 +1,7 @@
 //! The bridge's event loop, which handles events from Corosync, the region threads and clients.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
 use std::io::ErrorKind;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
@@ -10,7 +11,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::Receiver;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::json;
-use uo2cb_core::membership::{Fence, Input, Message, Reason, Ring};
+use uo2cb_core::membership::{Fence, Group, Input, Message, Reason, Ring};
 use uo2cb_node::control::{Client, listen};
 use uo2cb_process::json_server::{self, error, reply};
 use uo2cb_process::sd_notify::notify_ready;
@@ -499,8 +500,16 @@ impl Bridge {
         })?;
 
         let Some(region) = self.regions.get_mut(name) else { return Ok(()) };
-        let rejoining = rejoining || region.previous_reason.is_some();
-        let membership = Membership::new(connection, self.fence, dir.join(&local_name), rejoining);
+        let random_number = RandomState::new().hash_one(());
+        let mut group = Group::new(connection.local_member(), random_number, self.fence, now());
+        if rejoining || region.previous_reason.is_some() {
+            group = group.after_giving_up();
+        }
+        if self.peer_fencing.is_some() {
+            group = group.with_peer_fencing();
+        }
+
+        let membership = Membership::new(connection, group, dir.join(&local_name));
         self.name = local_name;
         region.state = RegionState::InGroup(Box::new(membership));
 

@@ -1,7 +1,6 @@
 //! The bridge's state for one region: group membership, symlink jobs and waiting clients.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::hash::{BuildHasher, RandomState};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -9,7 +8,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::Sender;
 use serde_json::json;
 use uo2cb_core::membership::{
-    Action, Departure, Fence, Group, Incarnation, Input, Member, Message, Note, Phase, Reason,
+    Action, Departure, Fence, Group, Incarnation, Input, Message, Note, Phase, Reason,
 };
 use uo2cb_process::json_server::{error, reply};
 use uo2cb_protocol::{BridgedLink, BridgedRegion, make};
@@ -73,16 +72,7 @@ struct Waiter {
 
 impl Membership {
     /// Creates the local node's membership state for the group of `connection`.
-    ///
-    /// `rejoining` is true if the local node was in the region before and did not leave it cleanly.
-    pub(super) fn new(connection: GroupConnection, fence: Fence, own_link: PathBuf, rejoining: bool) -> Self {
-        let local_member = Member { node: connection.node, pid: std::process::id() };
-        let random_number = RandomState::new().hash_one(());
-        let mut group = Group::new(local_member, random_number, fence, now());
-        if rejoining {
-            group = group.after_giving_up();
-        }
-
+    pub(super) fn new(connection: GroupConnection, group: Group, own_link: PathBuf) -> Self {
         Self {
             connection: Some(connection),
             group,
@@ -437,7 +427,7 @@ fn format_log_record(record: Note, fence: Fence, name: impl Fn(u32) -> String) -
 
 #[cfg(test)]
 mod tests {
-    use uo2cb_core::membership::{ReportedLink, Ring, View};
+    use uo2cb_core::membership::{Member, ReportedLink, Ring, View};
 
     use super::*;
 

@@ -39,6 +39,9 @@
 //!   never linked again, even if it has not noticed its eviction. After each change, every member sends a
 //!   [`View`] with its linked and dead incarnations. A member that finds itself among the dead gives up the
 //!   region.
+//! - **One of two members that have evicted each other survives.** This happens under Corosync's `two_node` option,
+//!   because both nodes keep quorum in a partition. After the merge, the first view wins. A node that
+//!   [fences its peers](Group::with_peer_fencing) instead stays until its own fence is confirmed.
 //! - **Giving up is not a clean leave.** The local users of the region are notified that the node is down,
 //!   but they may still be writing. The other nodes therefore treat the node as dead.
 //! - **A node without quorum never declares other nodes dead.** It gives up the region instead.

@@ -176,6 +176,10 @@ pub(super) struct GroupConnection {
 }
 
 impl GroupConnection {
+    pub(super) fn local_member(&self) -> Member {
+        Member { node: self.node, pid: std::process::id() }
+    }
+
     pub(super) fn fd(&self) -> BorrowedFd<'_> {
         // SAFETY: the library keeps the descriptor open as long as the handle is open.
         unsafe { BorrowedFd::borrow_raw(self.descriptor) }

@@ -43,7 +43,7 @@ impl PeerFencing {
         uo2cb_process::signals::reset_sigchld();
 
         let connection = corosync.join(GROUP, |_| Ok(()))?;
-        let schedule = Schedule::new(Member { node: connection.node, pid: std::process::id() });
+        let schedule = Schedule::new(connection.local_member());
         Ok(Self {
             program,
             connection,

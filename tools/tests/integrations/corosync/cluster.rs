@@ -1,4 +1,4 @@
-//! A three-node lab in which each node runs Corosync, a bridge and a consumer (`uo2cb hold`). All commands on
+//! A lab in which each node runs Corosync, a bridge and a consumer (`uo2cb hold`). All commands on
 //! a node go through one shell, which exits with the node.
 
 use std::io::{BufRead, BufReader, Write};
@@ -40,14 +40,19 @@ pub(crate) fn can_run(user: User) -> bool {
 impl Cluster {
     /// Starts three nodes with Corosync and waits for quorum. Starts no bridges.
     pub(crate) fn start(user: User, fence: &'static str) -> Option<Self> {
+        Self::start_with_nodes(3, user, fence)
+    }
+
+    /// `count` is 3, or 2 for a cluster with Corosync's `two_node` option.
+    pub(crate) fn start_with_nodes(count: usize, user: User, fence: &'static str) -> Option<Self> {
         let labs = Labs::of(user)?;
         if !can_run(user) {
             return None;
         }
 
-        labs.ok("lab up --nodes 3 --net namespaces --mode user");
-        let mut cluster = Self { labs, shells: vec![None, None, None], user, fence };
-        for node in 1..=3 {
+        labs.ok(&format!("lab up --nodes {count} --net namespaces --mode user"));
+        let mut cluster = Self { labs, shells: (0..count).map(|_| None).collect(), user, fence };
+        for node in 1..=count {
             cluster.set_up_node(node);
         }
         cluster.wait_for_quorum();
@@ -55,11 +60,10 @@ impl Cluster {
     }
 
     pub(crate) fn wait_for_quorum(&mut self) {
-        for node in 1..=3 {
-            until_every(QUORUM_POLL_INTERVAL, "three nodes in a ring", || {
-                let count = self.on(node, "corosync-quorumtool -s 2>&1 | grep -c 'Total votes:  *3'");
-                count.trim() == "1"
-            });
+        let count = self.shells.len();
+        let query = format!("corosync-quorumtool -s 2>&1 | grep -c 'Total votes:  *{count}'");
+        for node in 1..=count {
+            until_every(QUORUM_POLL_INTERVAL, "all nodes in a ring", || self.on(node, &query).trim() == "1");
         }
     }
 
@@ -69,7 +73,11 @@ impl Cluster {
         let (token, consensus) = if self.user == User::Nobody { ("3000", "3600") } else { ("1000", "1200") };
         let conf = include_str!("../ocf_pacemaker/corosync.conf");
         let conf = conf.replace("token: 1000", &format!("token: {token}"));
-        let conf = conf.replace("consensus: 1200", &format!("consensus: {consensus}"));
+        let mut conf = conf.replace("consensus: 1200", &format!("consensus: {consensus}"));
+        if self.shells.len() == 2 {
+            conf.replace_range(conf.rfind("    node {").unwrap().., "}\n");
+            conf = conf.replace("corosync_votequorum", "corosync_votequorum\n    two_node: 1");
+        }
         self.labs.write("corosync.conf", conf);
     }
 

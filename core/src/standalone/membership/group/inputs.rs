@@ -126,7 +126,9 @@ impl Group {
             Message::View(view) => self.on_view(now, from, view),
             Message::Fenced(incarnation, dead) => {
                 self.record_fence(incarnation, dead, now);
-                self.view_dirty |= incarnation == self.incarnation;
+                if incarnation == self.incarnation {
+                    self.on_own_fence(from);
+                }
             }
             Message::Echo(number) => {
                 let renews = self.is_surely_not_evicted();
@@ -137,6 +139,19 @@ impl Group {
                 }
             }
         }
+    }
+
+    /// Handles a confirmation from `from` that this node has been fenced. A node keeps running after a fence of its
+    /// storage.
+    fn on_own_fence(&mut self, from: Member) {
+        let has_evicted =
+            |(member, view): (Member, &View)| member == from && view.dead.contains(&self.incarnation);
+        if self.fences_peers && self.views().any(has_evicted) {
+            self.begin_departure(Some(Reason::Evicted(from.node)));
+        }
+
+        // A new view refutes a confirmation for a node that is not considered dead.
+        self.view_dirty = true;
     }
 
     fn on_view(&mut self, now: Instant, from: Member, view: View) {
@@ -153,7 +168,7 @@ impl Group {
             return;
         }
 
-        if self.may_evict(sender, view.ring) {
+        if self.may_evict(sender, &view) {
             for incarnation in &view.dead {
                 if *incarnation == self.incarnation {
                     self.begin_departure(Some(Reason::Evicted(from.node)));
@@ -189,11 +204,17 @@ impl Group {
         self.newcomers.remove(&from);
     }
 
-    /// Whether the `dead` list counts in a view that `sender` sent in `ring`.
-    fn may_evict(&self, sender: Incarnation, ring: Ring) -> bool {
+    /// Whether the `dead` list counts in a view from `sender`.
+    fn may_evict(&self, sender: Incarnation, view: &View) -> bool {
         // Ignore a view from an earlier ring. The sender will send a new view in the current ring.
+        let ring = view.ring;
         if self.ring != Some(ring) {
             return false;
+        }
+
+        // This node's fence of a dead sender may still succeed, so only a completed fence of this node counts.
+        if self.fences_peers {
+            return !self.dead.contains(&sender) || self.is_fenced_in(sender, view);
         }
 
         // Ignore the list if an earlier view in the same ring declared the sender dead. This rule picks the

@@ -27,6 +27,8 @@ pub struct Group {
     own: Member,
     incarnation: Incarnation,
     fence: Fence,
+    /// Whether the driver fences the members that this node declares dead.
+    fences_peers: bool,
     phase: Phase,
     /// The group's current ring. It is `None` from the first sign of a ring change until the new ring's id is
     /// known.
@@ -115,6 +117,7 @@ impl Group {
             own,
             incarnation: Incarnation { node: own.node, number },
             fence,
+            fences_peers: false,
             phase: Phase::Joining,
             ring: None,
             nodes: BTreeSet::new(),
@@ -143,6 +146,15 @@ impl Group {
     #[must_use]
     pub fn after_giving_up(mut self) -> Self {
         self.may_have_unknown_members = true;
+        self
+    }
+
+    /// Declares that the driver fences each member that this node declares dead. If such a member has also evicted this
+    /// node, the fence decides which of the two survives. Otherwise one node could give up the region while its fence
+    /// of the other is still in progress, and neither would survive. Has no effect with [`Fence::Wait`].
+    #[must_use]
+    pub fn with_peer_fencing(mut self) -> Self {
+        self.fences_peers = self.fence == Fence::Confirm;
         self
     }
 

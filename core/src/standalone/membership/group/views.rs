@@ -37,6 +37,14 @@ impl Group {
         view.link_state(self.incarnation) == Some(ReportedLink::Up)
     }
 
+    /// Whether a view from `sender` proves that this node has been fenced. A member that is up keeps its link for a
+    /// dead incarnation until then. Unlike the confirmation itself, this proof outlasts a partition of any length.
+    pub(super) fn is_fenced_in(&self, sender: Incarnation, view: &View) -> bool {
+        view.dead.contains(&self.incarnation)
+            && view.link_state(self.incarnation).is_none()
+            && view.link_state(sender) == Some(ReportedLink::Up)
+    }
+
     pub(super) fn views(&self) -> impl Iterator<Item = (Member, &View)> {
         self.members.iter().filter_map(|(member, view)| Some((*member, view.as_ref()?)))
     }

@@ -5,6 +5,7 @@ mod fence_confirmation;
 mod joining;
 mod leaving;
 mod partitions;
+mod peer_fencing;
 
 use alloc::vec;
 use alloc::vec::Vec;
