@@ -25,6 +25,8 @@ pub(crate) struct State {
     pub(crate) side: u8,
     ring: Ring,
     ring_nodes: BTreeSet<u32>,
+    /// Whether this instance has been in a ring with all nodes.
+    has_seen_all: bool,
     /// The bridge of this node, while it is in the group.
     own: Option<(Member, Incarnation)>,
     silent_member: Option<Member>,
@@ -51,6 +53,7 @@ impl Corosync {
             side: self.nodes.get(&node).map_or(0, |before| before.side),
             ring,
             ring_nodes: BTreeSet::from([node]),
+            has_seen_all: false,
             own: None,
             silent_member: None,
             reported: BTreeSet::new(),
@@ -101,8 +104,14 @@ impl Corosync {
         self.nodes[&one].ring == self.nodes[&other].ring
     }
 
-    fn is_majority(&self, nodes: &BTreeSet<u32>) -> bool {
-        nodes.len() * 2 > self.nodes.len()
+    pub(crate) fn is_two_node(&self) -> bool {
+        self.nodes.len() == 2
+    }
+
+    /// With `two_node`, a node has quorum from the moment at which it has seen its peer (`wait_for_all`).
+    pub(crate) fn has_quorum(&self, node: u32) -> bool {
+        let state = &self.nodes[&node];
+        if self.is_two_node() { state.has_seen_all } else { state.ring_nodes.len() * 2 > self.nodes.len() }
     }
 }
 
@@ -140,7 +149,7 @@ impl Sim {
         // A new member first receives the ring membership. It then receives the quorum state, which Corosync
         // sends over a separate connection.
         self.notify(incarnation.node, self.engine.ring_input(ring, &ring_nodes));
-        self.notify(incarnation.node, Input::Quorum(ring, self.engine.is_majority(&ring_nodes)));
+        self.notify(incarnation.node, Input::Quorum(ring, self.engine.has_quorum(incarnation.node)));
         self.schedule(0, Event::Join(incarnation, member));
     }
 
@@ -249,7 +258,7 @@ impl Sim {
         self.engine.seq += 4;
         let Some(first) = nodes.first() else { return };
         let ring = Ring { node: *first, seq: self.engine.seq };
-        let quorate = self.engine.is_majority(nodes);
+        let has_all_nodes = nodes.len() == self.nodes.len();
         self.log(|| format!("ring {ring:?} of {nodes:?}, final: {is_final}"));
 
         let before: BTreeMap<_, _> = nodes.iter().map(|node| (*node, self.engine.nodes[node].ring)).collect();
@@ -257,6 +266,7 @@ impl Sim {
             let state = self.engine.state_mut(*node);
             state.ring = ring;
             state.ring_nodes.clone_from(nodes);
+            state.has_seen_all |= has_all_nodes;
 
             // Do not report a member as leaving or joining if it already shared this node's previous ring.
             let shared_ring = |member: &Member| before.get(&Corosync::host(*member)) == before.get(node);
@@ -271,7 +281,7 @@ impl Sim {
             self.notify_members(*node, Vec::new(), joined);
             self.notify(*node, self.engine.ring_input(ring, nodes));
             if is_final {
-                self.notify(*node, Input::Quorum(ring, quorate));
+                self.notify(*node, Input::Quorum(ring, self.engine.has_quorum(*node)));
             }
         }
     }

@@ -1,12 +1,12 @@
 //! Fault generation, injection and recovery for the simulated cluster.
 
-use uo2cb_core::membership::{Fence, Incarnation, Input, Reason};
+use uo2cb_core::membership::{Input, Reason};
 
 use crate::sim::{Event, MS, Micros, SEC, Sim};
 
 pub(crate) const HEAL_TIME: Micros = 60 * SEC;
 /// The time that Corosync takes to detect a missing node.
-const TOKEN_TIMEOUT: Micros = 2200 * MS;
+pub(crate) const TOKEN_TIMEOUT: Micros = 2200 * MS;
 
 /// The maximum delay until all nodes receive a fence confirmation.
 const MAX_CONFIRM_DELAY: Micros = SEC;
@@ -31,16 +31,19 @@ pub(crate) enum Fault {
     /// The node is fenced, and all other nodes receive the confirmation within [`MAX_CONFIRM_DELAY`].
     Fence(u32),
     HealAll,
-    ReconfirmFences,
 }
 
 impl Sim {
     pub(crate) fn schedule_faults(&mut self) {
-        let mut time = 5 * SEC;
+        // A single fault comes late, so that every node is a member by then.
+        let mut time = if self.has_one_fault { 30 * SEC } else { 5 * SEC };
         while time < HEAL_TIME - 10 * SEC {
             let node = 1 + self.rng.below(self.nodes.len() as u64) as u32;
             let duration = self.rng.below(8 * SEC);
             let (fault, end) = match self.rng.below(9) {
+                _ if self.has_one_fault && self.rng.chance(60) => {
+                    (Fault::Partition(1 << node), Some(Fault::Heal))
+                }
                 0 | 1 => (Fault::Partition(self.rng.number() as u32), Some(Fault::Heal)),
                 2 => (Fault::KillEngine(node), Some(Fault::StartEngine(node))),
                 3 | 4 => (Fault::FreezeEngine(node), Some(Fault::ThawEngine(node))),
@@ -67,6 +70,9 @@ impl Sim {
                 self.schedule(time + duration, Event::Fault(end));
             }
 
+            if self.has_one_fault {
+                break;
+            }
             let soon = self.rng.chance(20);
             time += self.rng.below(if soon { 200 * MS } else { 12 * SEC });
         }
@@ -130,10 +136,9 @@ impl Sim {
                 }
                 TOKEN_TIMEOUT
             }
-            Fault::ReconfirmFences => return self.reconfirm_fences(),
             Fault::HealAll => {
                 self.healed = true;
-                self.schedule(10 * SEC, Event::Fault(Fault::ReconfirmFences));
+                self.schedule(10 * SEC, Event::ReviewFences);
                 for node in self.engine.nodes.keys().copied().collect::<Vec<_>>() {
                     self.power_on(node);
                     let state = self.engine.state_mut(node);
@@ -161,22 +166,9 @@ impl Sim {
         }
     }
 
-    /// Repeats the fence confirmations that a node may have missed, as a resource agent's monitor action
-    /// does.
-    fn reconfirm_fences(&mut self) {
-        let bridges = self.nodes.iter().filter_map(|(by, state)| Some((*by, state.bridge.as_ref()?)));
-        let unfenced = bridges
-            .flat_map(|(by, bridge)| bridge.group.unfenced().map(move |incarnation| (incarnation, by)));
-        if self.fence == Fence::Confirm {
-            for (incarnation, by) in unfenced.collect::<Vec<_>>() {
-                self.power_off_and_confirm(incarnation, by);
-            }
-        }
-    }
-
     /// Marks the nodes outside the majority as unhealthy. Removing the symlink of an unhealthy node is not a
     /// violation.
-    fn mark_minority_unhealthy(&mut self) {
+    pub(crate) fn mark_minority_unhealthy(&mut self) {
         let engine = &self.engine;
         let running = engine.nodes.iter().filter(|(node, _)| engine.runs(**node));
         let sides: Vec<_> = running.map(|(node, state)| (*node, state.side)).collect();
@@ -200,11 +192,12 @@ impl Sim {
         }
     }
 
-    fn power_off(&mut self, node: u32) {
+    pub(crate) fn power_off(&mut self, node: u32) {
         self.kill_engine(node);
         let state = self.nodes.get_mut(&node).unwrap();
         (state.powered, state.healthy, state.bridge) = (false, false, None);
         state.tree.clear();
+        state.fence_requests.clear();
     }
 
     fn power_on(&mut self, node: u32) {
@@ -214,23 +207,5 @@ impl Sim {
         if !std::mem::replace(&mut self.nodes.get_mut(&node).unwrap().powered, true) {
             self.schedule_within(3 * SEC, Event::Start(node));
         }
-    }
-
-    /// Fences the node of `incarnation` and confirms the fence to node `by`. The fenced node is powered off,
-    /// and powered on again later. If `incarnation` is no longer running, only the confirmation is sent.
-    pub(crate) fn power_off_and_confirm(&mut self, incarnation: Incarnation, by: u32) {
-        let node = incarnation.node;
-        let still_running = self.nodes[&node].tree.values().any(|linked| *linked == incarnation)
-            || self.nodes[&node].bridge.as_ref().is_some_and(|bridge| bridge.incarnation == incarnation);
-        if still_running {
-            self.log(|| format!("n{node} is fenced"));
-            self.power_off(node);
-            self.mark_minority_unhealthy();
-            self.schedule(TOKEN_TIMEOUT, Event::FormRings);
-            let after = 3 * SEC + self.rng.below(3 * SEC);
-            self.schedule(after, Event::Fault(Fault::PowerOn(node)));
-        }
-        debug_assert_eq!(self.fence, Fence::Confirm);
-        self.schedule_within(500 * MS, Event::Confirm(incarnation, by));
     }
 }

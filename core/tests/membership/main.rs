@@ -1,6 +1,7 @@
 //! Runs the membership protocol on simulated clusters. Rings split and merge, sometimes through transient
 //! rings, and nodes, Corosync instances and bridges crash, freeze and recover. `sim.rs` has the cluster,
-//! `corosync_model.rs` the Corosync model, and `faults.rs` the faults.
+//! `corosync_model.rs` the Corosync model, `fencing.rs` the fence devices, and `faults.rs` the faults. A cluster has
+//! three to five nodes, or two with Corosync's `two_node` option.
 //!
 //! `UO2CB_MEMBERSHIP_RUNS` sets the number of simulated clusters (default 600), and `UO2CB_MEMBERSHIP_FIRST`
 //! the first seed.
@@ -8,6 +9,7 @@
 
 mod corosync_model;
 mod faults;
+mod fencing;
 mod sim;
 
 use sim::Sim;

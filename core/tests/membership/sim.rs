@@ -11,6 +11,7 @@ use uo2cb_test_support::rng::Rng;
 
 use crate::corosync_model::Corosync;
 use crate::faults::Fault;
+use crate::fencing::Device;
 
 pub(crate) type Micros = u64;
 pub(crate) const MS: Micros = 1000;
@@ -41,9 +42,10 @@ pub(crate) enum Event {
     Fault(Fault),
     /// Confirms that the incarnation has been fenced. The `u32` is the node that receives the confirmation.
     Confirm(Incarnation, u32),
-    /// Powers off the node of this incarnation, unless the incarnation has already ended. Then sends a
-    /// `Confirm` for the incarnation to the node with the given number.
+    /// The fence device ends an attempt to fence the incarnation. The `u32` is the node that has asked for it.
     Fence(Incarnation, u32),
+    /// Occurs periodically once all faults have been healed.
+    ReviewFences,
 }
 
 #[derive(Default)]
@@ -55,6 +57,10 @@ pub(crate) struct Node {
     pub(crate) tree: BTreeMap<u32, Incarnation>,
     /// True until the node has a fault that would justify removing its symlink from the region.
     pub(crate) healthy: bool,
+    /// Whether this node's bridges have the option `--fence-peer`.
+    fences_peers: bool,
+    /// The fences that this node has requested, and that have not completed.
+    pub(crate) fence_requests: BTreeSet<Incarnation>,
 }
 
 pub(crate) struct Bridge {
@@ -67,6 +73,10 @@ pub(crate) struct Bridge {
     pub(crate) frozen_until: Micros,
     /// The time of the bridge's last report to the watchdog, and the lease expiry in that report.
     pub(crate) last_report: (Micros, Option<Micros>),
+    /// Whether the node's storage has been fenced since this bridge started.
+    pub(crate) is_fenced: bool,
+    /// The bridge that has received the confirmation of that fence.
+    pub(crate) fence_witness: Option<Incarnation>,
 }
 
 pub(crate) struct Sim {
@@ -79,6 +89,11 @@ pub(crate) struct Sim {
     pub(crate) nodes: BTreeMap<u32, Node>,
     pub(crate) engine: Corosync,
     pub(crate) fence: Fence,
+    pub(crate) device: Device,
+    /// Whether this run has only one fault.
+    pub(crate) has_one_fault: bool,
+    /// The members just before that fault, if one of them must survive it.
+    must_survive: Vec<Incarnation>,
     link_failure_percent: u64,
     last_incarnation: u64,
     /// The incarnations that have come up, by linking their own node into the region. An incarnation is also
@@ -95,19 +110,37 @@ pub(crate) struct Sim {
 impl Sim {
     pub(crate) fn new(seed: u64) -> Self {
         let mut rng = Rng::new(seed);
-        let count = 3 + rng.below(3) as u32;
-        let fence = if rng.chance(50) { Fence::Confirm } else { Fence::Wait(Duration::from_secs(10)) };
+        let count = 2 + rng.below(4) as u32;
+        // The bridge refuses `Fence::Wait` with `two_node`.
+        let fence =
+            if count == 2 || rng.chance(50) { Fence::Confirm } else { Fence::Wait(Duration::from_secs(10)) };
         let link_failure_percent = if rng.chance(10) { 25 } else { 1 };
-        let nodes = (1..=count).map(|node| (node, Node { powered: true, healthy: true, ..Node::default() }));
+
+        // A bridge without `--fence-peer` also stands for one of an earlier release.
+        let peer_fencing_percent = [0, 50, 100, 100][rng.below(4) as usize];
+        let mut nodes = BTreeMap::new();
+        for node in 1..=count {
+            let fences_peers = rng.chance(peer_fencing_percent);
+            nodes.insert(node, Node { powered: true, healthy: true, fences_peers, ..Node::default() });
+        }
+
+        // Without that option, the first view can pick a survivor that the fence device does not spare.
+        let fence_decides = count == 2 && peer_fencing_percent == 100;
+        let device = if fence_decides && rng.chance(50) { Device::Storage } else { Device::Power };
+        let has_one_fault = fence_decides && rng.chance(50);
+
         let mut sim = Self {
             now: 0,
             rng,
             queue: BTreeMap::new(),
             last_seq: 0,
             current_seq: 0,
-            nodes: nodes.collect(),
+            nodes,
             engine: Corosync::new(count),
             fence,
+            device,
+            has_one_fault,
+            must_survive: Vec::new(),
             link_failure_percent,
             last_incarnation: 0,
             was_up: BTreeSet::new(),
@@ -153,6 +186,7 @@ impl Sim {
             }
             (self.now, self.current_seq) = (time, number);
             self.handle_event(event);
+            self.check_survivor();
             if let Some(violation) = self.violation.take() {
                 return Err(format!("{violation} at {time}"));
             }
@@ -162,6 +196,9 @@ impl Sim {
             let linked: Vec<_> = state.tree.keys().copied().collect();
             if linked != all {
                 return Err(format!("at the end n{node} has linked {linked:?}"));
+            }
+            if self.is_fenced(*node) {
+                return Err(format!("at the end n{node} is fenced, but has not given up"));
             }
         }
         Ok(())
@@ -178,14 +215,36 @@ impl Sim {
             Event::Departed(incarnation, how) => self.departed(incarnation, how),
             Event::FormRings => self.form_rings(),
             Event::Start(node) => self.start(node),
-            Event::Fault(fault) => self.inject(fault),
-            Event::Confirm(incarnation, by) => {
-                let waits = |bridge: &&Bridge| bridge.group.unfenced().any(|dead| dead == incarnation);
-                if let Some(bridge) = self.nodes[&by].bridge.as_ref().filter(waits) {
-                    self.call(bridge.incarnation, Some(Input::Fenced(incarnation.node)));
+            Event::Fault(fault) => {
+                if self.has_one_fault
+                    && self.must_survive.is_empty()
+                    && self.members().len() == self.nodes.len()
+                {
+                    self.must_survive = self.members();
                 }
+                self.inject(fault);
             }
-            Event::Fence(incarnation, by) => self.power_off_and_confirm(incarnation, by),
+            Event::Confirm(incarnation, by) => self.confirm_fence(incarnation, by),
+            Event::Fence(incarnation, by) => self.complete_fence(incarnation, by),
+            Event::ReviewFences => {
+                self.reset_nodes_with_forgotten_fences();
+                self.repeat_fence_requests();
+                self.schedule(20 * SEC, Event::ReviewFences);
+            }
+        }
+    }
+
+    /// The incarnations that are up and can write.
+    pub(crate) fn members(&self) -> Vec<Incarnation> {
+        let unfenced = self.nodes.iter().filter(|(node, _)| !self.is_fenced(**node));
+        unfenced.filter_map(|(node, state)| state.tree.get(node)).copied().collect()
+    }
+
+    /// Checks that a member of a two-node cluster survives one fault. In larger clusters, `Node::healthy` covers that.
+    fn check_survivor(&mut self) {
+        if !self.must_survive.is_empty() && !self.members().iter().any(|one| self.must_survive.contains(one))
+        {
+            self.violation = Some("no member has survived one fault".into());
         }
     }
 
@@ -200,16 +259,21 @@ impl Sim {
         let now = self.now;
         let Some(state) = self.nodes.get(&node).filter(|node| node.powered) else { return };
         let blocked = state.bridge.is_some() || !self.engine.is_free(node) || state.tree.contains_key(&node);
-        if blocked || fence == Fence::Confirm && self.fence_missing(node) {
+        let waits_for_peer = self.engine.is_two_node() && !self.engine.has_quorum(node);
+        if blocked || waits_for_peer || fence == Fence::Confirm && self.fence_missing(node) {
             return self.schedule(SEC, Event::Start(node));
         }
 
+        self.reset_nodes_with_forgotten_fences();
         let state = self.nodes.get_mut(&node).unwrap();
         self.last_incarnation = number;
         let incarnation = Incarnation { node, number };
         // Give all bridges the same pid, as happens in containers.
         let member = Member { node, pid: 1 };
-        let group = Group::new(member, number, fence, instant(now));
+        let mut group = Group::new(member, number, fence, instant(now));
+        if state.fences_peers {
+            group = group.with_peer_fencing();
+        }
         state.tree.clear();
         state.bridge = Some(Bridge {
             group,
@@ -219,6 +283,8 @@ impl Sim {
             timeout: None,
             frozen_until: 0,
             last_report: (now, None),
+            is_fenced: false,
+            fence_witness: None,
         });
 
         self.log(|| format!("n{node} joins as {number}"));
@@ -226,18 +292,7 @@ impl Sim {
         self.schedule(WATCHDOG_TIMEOUT, Event::Watchdog(incarnation));
     }
 
-    /// Fences the nodes that are up but that `node` cannot reach. A cluster manager does the same before it
-    /// starts resources. Returns true if there were such nodes.
-    fn fence_missing(&mut self, node: u32) -> bool {
-        let active = self.nodes.iter().filter(|(node, state)| state.tree.contains_key(node));
-        let missing =
-            active.filter(|(other, _)| !self.engine.same_ring(node, **other) || !self.engine.runs(**other));
-        let incarnations: Vec<_> = missing.map(|(node, state)| state.tree[node]).collect();
-        incarnations.iter().for_each(|incarnation| self.power_off_and_confirm(*incarnation, node));
-        !incarnations.is_empty()
-    }
-
-    fn call(&mut self, incarnation: Incarnation, input: Option<Input>) {
+    pub(crate) fn call(&mut self, incarnation: Incarnation, input: Option<Input>) {
         let now = self.now;
         let line = if self.traced { format!("n{} {input:?}", incarnation.node) } else { String::new() };
         let Some(bridge) = self.bridge(incarnation) else { return };
@@ -304,12 +359,15 @@ impl Sim {
                 }
                 let bridge = self.nodes[&incarnation.node].bridge.as_ref().unwrap();
                 let dead = bridge.group.unfenced().find(|dead| dead.node == node);
-                if let (Fence::Confirm, Some(dead)) = (self.fence, dead) {
-                    self.schedule_within(4 * SEC, Event::Fence(dead, incarnation.node));
+                if let Some(dead) = dead {
+                    self.request_fence(dead, incarnation.node);
                 }
             }
             Action::Note(Note::Fenced(node)) => {
                 let gone = self.nodes[&incarnation.node].tree.get(&node);
+                if self.fence == Fence::Confirm && gone.is_some_and(|gone| self.members().contains(gone)) {
+                    self.violation = Some(format!("n{} unlinks n{node} without a fence", incarnation.node));
+                }
                 self.evicted.extend(gone.filter(|gone| self.was_up.contains(gone)));
             }
             Action::Note(Note::GivenUp(_) | Note::Alive(_)) => {}
@@ -318,7 +376,8 @@ impl Sim {
 
     fn run_link_op(&mut self, incarnation: Incarnation) {
         // Fence the unreachable nodes first, as a cluster manager would before it proceeds.
-        if self.fence == Fence::Confirm && self.nodes[&incarnation.node].tree.len() < self.nodes.len() {
+        let is_incomplete = self.nodes[&incarnation.node].tree.len() < self.nodes.len();
+        if self.fence == Fence::Confirm && is_incomplete && !self.is_fenced(incarnation.node) {
             self.fence_missing(incarnation.node);
         }
 
@@ -370,8 +429,7 @@ impl Sim {
     /// Checks that each node that is up has a symlink for every other node that is up. The symlink must be
     /// for the other node's current incarnation.
     fn check_invariant(&mut self) {
-        let active: Vec<_> =
-            self.nodes.iter().filter_map(|(node, state)| state.tree.get(node)).copied().collect();
+        let active = self.members();
         for one in &active {
             let tree = &self.nodes[&one.node].tree;
             if let Some(other) = active.iter().find(|other| tree.get(&other.node) != Some(other)) {
