@@ -230,8 +230,7 @@ impl Bridge {
     /// Handles the events of all Corosync connections, even if one of the connections has failed.
     fn dispatch_corosync(&mut self) {
         let mut last_failure = self.corosync.dispatch().err();
-        let memberships = self.regions.values().filter_map(ManagedRegion::membership);
-        let connections = memberships.filter_map(|membership| membership.connection.as_ref());
+        let connections = self.regions.values().flat_map(ManagedRegion::connections);
         for connection in connections.chain(self.peer_fencing.as_ref().map(|fencing| &fencing.connection)) {
             if let Err(failure) = connection.dispatch() {
                 last_failure = Some(failure);
@@ -264,6 +263,7 @@ impl Bridge {
             if due.is_some_and(|due| due <= time) {
                 region.handle(None, &self.nodes, &self.reporter);
             }
+            region.check_leave_timeout(&self.reporter);
             region.reply_to_waiters(&self.nodes, None);
             region.log_slow_join(&self.nodes, &self.reporter);
         }
@@ -284,8 +284,10 @@ impl Bridge {
 
     /// Returns `None` until the bridge is shutting down and has left all regions.
     fn take_exit_result(&mut self) -> Option<Result<(), CommandError>> {
-        let all_left = self.regions.values().all(|region| matches!(region.state, RegionState::Out(_)));
-        if !all_left {
+        let has_left = |region: &ManagedRegion| {
+            matches!(region.state, RegionState::Out(_)) && region.pending_leave.is_none()
+        };
+        if !self.regions.values().all(has_left) {
             return None;
         }
         let result = self.exit_result.take()?;
@@ -330,9 +332,8 @@ impl Bridge {
         let mut fds: Vec<_> = fds.map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)).collect();
         let mut timeout = if has_unsent { RESEND_INTERVAL } else { daemon_keepalive::KEEPALIVE_INTERVAL };
         for region in self.regions.values() {
+            fds.extend(region.connections().map(|group| PollFd::from_borrowed_fd(group.fd(), PollFlags::IN)));
             if let Some(membership) = region.membership() {
-                let group = membership.connection.as_ref().map(|group| group.fd());
-                fds.extend(group.map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)));
                 timeout =
                     timeout.min(membership.group.poll_timeout().map_or(timeout, |due| due.since(now())));
             }
@@ -381,6 +382,9 @@ impl Bridge {
                     (self.peer_fencing_with(handle), &input)
                 {
                     return fencing.on_members(members);
+                }
+                for region in self.regions.values_mut() {
+                    region.check_leave_delivery(handle, &input);
                 }
                 (handle, input)
             }
@@ -481,6 +485,11 @@ impl Bridge {
 
         let region = self.regions.get_mut(name).ok_or_else(|| CommandError::new("no such region"))?;
         if matches!(region.state, RegionState::Out(_) | RegionState::Clearing(_)) {
+            // Corosync refuses a join while this process has another connection to the group. It still delivers the
+            // leave first.
+            if region.pending_leave.take().is_some() {
+                region.reply_to_waiters(&self.nodes, None);
+            }
             region.prepare();
         }
         Ok(region)
@@ -543,9 +552,14 @@ impl Bridge {
     }
 
     fn on_corosync_lost(&mut self, fail: CommandError) {
-        self.exit_result = Some(Err(fail));
+        // A stop that has already left all regions keeps its result.
+        if self.exit_result.is_none() || self.regions.values().any(|region| region.membership().is_some()) {
+            self.exit_result = Some(Err(fail));
+        }
+
         for region in self.regions.values_mut() {
             region.handle(Some(Input::GiveUp(Reason::EngineLost)), &self.nodes, &self.reporter);
+            region.abandon_leave("lost the connection to Corosync during the leave", &self.reporter);
         }
     }
 

@@ -19,6 +19,8 @@ use super::symlink_worker::LinkJob;
 
 /// The bridge logs a condition that blocks a join for this long. A normal join takes less time.
 const SLOW_JOIN_THRESHOLD: Duration = Duration::from_secs(5);
+/// How long to wait for Corosync to deliver a clean leave. The bridge's systemd unit allows 90 s for a stop.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct ManagedRegion {
     pub(super) name: String,
@@ -38,7 +40,15 @@ pub(super) struct ManagedRegion {
     pub(super) was_up: bool,
     /// Symlinks that remain after the local node has left, because the region is still in use.
     pub(super) remaining_links: Vec<String>,
+    pub(super) pending_leave: Option<PendingLeave>,
     waiters: Vec<Waiter>,
+}
+
+/// A clean leave that Corosync has not delivered yet. cpg_leave(3) only queues a message, which waits while a new ring
+/// forms. If Corosync exits meanwhile, the other nodes see a failure.
+pub(super) struct PendingLeave {
+    pub(super) connection: GroupConnection,
+    deadline: Instant,
 }
 
 pub(super) enum RegionState {
@@ -142,12 +152,19 @@ impl ManagedRegion {
             blocked_since: None,
             was_up: false,
             remaining_links: Vec::new(),
+            pending_leave: None,
             waiters: Vec::new(),
         }
     }
 
     pub(super) fn membership(&self) -> Option<&Membership> {
         if let RegionState::InGroup(membership) = &self.state { Some(membership) } else { None }
+    }
+
+    /// The connections to the region's process group that receive events.
+    pub(super) fn connections(&self) -> impl Iterator<Item = &GroupConnection> {
+        let joined = self.membership().and_then(|membership| membership.connection.as_ref());
+        joined.into_iter().chain(self.pending_leave.as_ref().map(|leave| &leave.connection))
     }
 
     /// Returns true if Corosync has not accepted all queued messages.
@@ -270,13 +287,42 @@ impl ManagedRegion {
         match (membership.connection.take(), reason) {
             // Corosync is unresponsive, so closing the connection might hang.
             (Some(connection), Some(Reason::EngineLost | Reason::Silent)) => std::mem::forget(connection),
-            (Some(connection), _) if departure == Departure::Left => connection.leave(),
+            (Some(connection), _) if departure == Departure::Left => {
+                connection.leave();
+                if reason.is_none() {
+                    self.pending_leave =
+                        Some(PendingLeave { connection, deadline: Instant::now() + LEAVE_TIMEOUT });
+                }
+            }
             // Disconnect without leaving, so that the other nodes see a failure.
             (connection, _) => drop(connection),
         }
 
         self.state = RegionState::Clearing(reason);
         self.queue_job(LinkJob::Clear);
+    }
+
+    /// Completes a pending leave if `input` is the local process's own departure on the connection `handle`.
+    pub(super) fn check_leave_delivery(&mut self, handle: u64, input: &Input) {
+        let Input::Members { left, .. } = input else { return };
+        self.pending_leave.take_if(|leave| {
+            let own = leave.connection.local_member();
+            leave.connection.handle == handle && left.iter().any(|(member, _)| *member == own)
+        });
+    }
+
+    pub(super) fn check_leave_timeout(&mut self, reporter: &Reporter) {
+        if self.pending_leave.as_ref().is_some_and(|leave| Instant::now() >= leave.deadline) {
+            let why = format!("Corosync has not delivered the leave within {} s", LEAVE_TIMEOUT.as_secs());
+            self.abandon_leave(&why, reporter);
+        }
+    }
+
+    pub(super) fn abandon_leave(&mut self, why: &str, reporter: &Reporter) {
+        let Some(leave) = self.pending_leave.take() else { return };
+        reporter.log(&self.name, &format!("{why}; the other nodes may treat this node as failed"));
+        // Corosync may be unresponsive, so closing the connection might hang.
+        std::mem::forget(leave);
     }
 
     pub(super) fn add_waiter(&mut self, stream: UnixStream, join: bool, deadline: Instant) {
@@ -318,8 +364,10 @@ impl ManagedRegion {
         let name = &self.name;
         let refused = |why: &str| error(&format!("region {name}: {why}"));
         let blocker = self.describe_join_blocker(nodes);
+        let is_leave_pending = self.pending_leave.is_some();
 
         self.waiters.retain(|waiter| {
+            let has_timed_out = Instant::now() >= waiter.deadline;
             let answer = match (waiter.join, failed) {
                 (_, Some(why)) => refused(why),
                 (true, None) if up => json!({"joined": name}),
@@ -331,8 +379,11 @@ impl ManagedRegion {
                 (false, None) if out && !waiter.check_pending && why == Some(Reason::InUse) => {
                     refused(&Reason::InUse.to_string())
                 }
-                (false, None) if out && !waiter.check_pending => json!({"left": name}),
-                (_, None) if Instant::now() >= waiter.deadline => refused(&blocker),
+                // At the timeout, the node has left nevertheless. A running Corosync delivers the leave later.
+                (false, None) if out && !waiter.check_pending && (!is_leave_pending || has_timed_out) => {
+                    json!({"left": name})
+                }
+                (_, None) if has_timed_out => refused(&blocker),
                 _ => return true,
             };
             reply(&waiter.stream, &answer);

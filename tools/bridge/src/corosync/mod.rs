@@ -199,7 +199,8 @@ impl GroupConnection {
         sent != CS_ERR_TRY_AGAIN
     }
 
-    /// Leaves the process group cleanly, so that the other members see no failure.
+    /// Starts leaving the process group cleanly, so that the other members see no failure. The leave is complete when
+    /// this connection receives it as a membership change.
     pub(super) fn leave(&self) {
         // SAFETY: the handle is open, and the pointer is to the name of the joined group.
         let _ = call_with_retry("cpg", || unsafe { (self.cpg.leave)(self.handle, &raw const self.name) });

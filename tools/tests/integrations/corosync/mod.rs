@@ -5,6 +5,7 @@
 
 mod cluster;
 mod errors;
+mod leaving;
 mod two_nodes;
 
 use std::process::Command;
