@@ -72,7 +72,30 @@ fn the_fencer_is_asked_unless_pacemaker_has_fenced_since_the_failure() {
         ),
         (vec![empty(), priority(), file("graph", fence)], true, REBOOT),
         (vec![empty(), priority(), file("graph", &delayed_fence)], true, delayed),
-        (vec![empty(), priority()], true, delayed),
+        (vec![empty(), priority(), file("graph", "")], true, delayed),
+        (vec![history("poweroff", "success", 2021)], true, ""),
+        // Only the scheduler knows which of several values applies, and parses every duration.
+        (vec![empty(), file("stonith-action", "off\nreboot"), file("graph", fence)], true, REBOOT),
+        (
+            vec![
+                empty(),
+                file("stonith-action", "reboot\noff"),
+                file("graph", &fence.replace("reboot", "off")),
+            ],
+            true,
+            "--fence n3 --timeout 60",
+        ),
+        (
+            vec![empty(), file("priority-fencing-delay", "0\n15"), file("graph", &delayed_fence)],
+            true,
+            delayed,
+        ),
+        (
+            vec![empty(), file("priority-fencing-delay", "PT0M15S"), file("graph", &delayed_fence)],
+            true,
+            delayed,
+        ),
+        (vec![empty(), file("priority-fencing-delay", "0s")], true, REBOOT),
     ];
 
     thread::scope(|scope| {
@@ -82,7 +105,32 @@ fn the_fencer_is_asked_unless_pacemaker_has_fenced_since_the_failure() {
     });
 }
 
-/// The table above shows that a recorded time does not count once it lies in the past.
+#[test]
+#[ignore = "host tier: needs GNU date"]
+fn no_fence_is_requested_if_its_action_or_delay_is_unknown() {
+    let delay = ("priority-fencing-delay", "15s");
+    let cases = [
+        vec![("fail-fencing-action", ""), ("stonith-action", "off")],
+        vec![("fail-stonith-action", "")],
+        vec![("fail-priority-fencing-delay", "")],
+        vec![("fail-stonith-timeout", "")],
+        // crm_simulate fails without the file `graph`.
+        vec![delay],
+        vec![delay, ("graph", ""), ("fail-cibadmin", "")],
+        vec![("priority-fencing-delay", "soon"), ("graph", "")],
+        vec![("stonith-action", "off\nreboot")],
+        vec![("stonith-action", "off\nreboot"), ("graph", "")],
+    ];
+
+    for case in cases {
+        let mut files = vec![("history", String::new())];
+        files.extend(case.iter().map(|(name, text)| (*name, (*text).to_owned())));
+
+        assert_eq!(run(&files), (false, String::new()), "{case:?}");
+    }
+}
+
+/// The first test shows that a recorded time does not count once it lies in the past.
 #[test]
 #[ignore = "host tier: needs GNU date"]
 fn the_time_of_a_fence_in_the_future_is_recorded() {
