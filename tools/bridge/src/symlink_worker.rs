@@ -247,7 +247,8 @@ fn list_links(dir: &Path) -> Result<Vec<String>, CommandError> {
 }
 
 /// The contents of the record file, which lists the regions in which a bridge on this node has created
-/// symlinks. A new bridge reads the file to recognize symlinks that a killed bridge left behind.
+/// symlinks. A new bridge reads the file to recognize symlinks that a killed bridge left behind, and the resource
+/// agent searches it for a region's name to recognize a crash.
 #[derive(Default, Serialize, Deserialize)]
 struct LinkRecord {
     regions: BTreeSet<String>,

@@ -265,6 +265,12 @@ fn only_a_successful_fence_after_the_link_removes_it_during_a_transition() {
     assert_eq!(monitor(new_fence, "n1 n2 n3"), "n1 n2 n3", "n3 runs the resource again");
 
     assert_eq!(monitor(new_fence, "n1 n2"), "n1 n2");
+
+    // These are the actions that ocf/fence-peer accepts.
+    for action in ["off", "poweroff", "reboot"] {
+        node.env.link("n3");
+        assert_eq!(monitor(&format!("{action} success 2102-01-01 00:00:00Z"), "n1 n2"), "n1 n2", "{action}");
+    }
 }
 
 /// n2 and n3 have died without a notification. The agent must remove their old symlinks before n3 rejoins.
@@ -619,6 +625,57 @@ fn check_lost_bridge(node: &Node) {
     node.ok("stop", &[]);
     assert_eq!(node.take_bridge_requests(), ["leave R"]);
     assert!(!node.env.at("cluster/c/heartbeat/R").exists());
+}
+
+/// Returns a node whose bridge has joined R and has been replaced by another. The region is empty.
+fn node_with_a_new_bridge() -> Option<Node> {
+    let mut node = Node::new()?;
+    node.use_mock_bridge();
+    node.env.write("fence", "confirm");
+    node.start("n2", "n1");
+
+    node.env.unlink("n1");
+    node.env.unlink("n2");
+    node.env.write("pid", "8");
+    Some(node)
+}
+
+#[test]
+#[ignore = "host tier: needs resource-agents"]
+fn stop_succeeds_after_a_clean_leave_of_an_earlier_bridge() {
+    for is_bridge_running in [true, false] {
+        let Some(node) = node_with_a_new_bridge() else { return };
+        node.env.write("1.regions", r#"{"regions":["R2"]}"#);
+        if !is_bridge_running {
+            node.env.write("why", "no bridge is running");
+        }
+
+        node.ok("stop", &[]);
+
+        assert_eq!(node.exit_status("monitor", &[]), OCF_NOT_RUNNING);
+    }
+}
+
+#[test]
+#[ignore = "host tier: needs resource-agents"]
+fn stop_fails_without_evidence_of_a_clean_leave() {
+    let link_of_a_peer = |node: &Node| node.env.link("n2");
+    let record_of_the_only_member = |node: &Node| node.env.write("1.regions", r#"{"regions":["R"]}"#);
+    let new_tree = |node: &Node| {
+        node.env.ok("umount config");
+        node.env.ok("mount config --heartbeat-mode user");
+        node.env.create_cluster();
+    };
+
+    for leave_evidence in [link_of_a_peer, record_of_the_only_member, new_tree] {
+        let Some(node) = node_with_a_new_bridge() else { return };
+        leave_evidence(&node);
+
+        // Pacemaker can repeat a stop, and the first one has removed an empty region.
+        for _ in 0..2 {
+            node.fails("stop", &[], OCF_ERR_GENERIC, "the bridge that joined the region has exited");
+        }
+    }
 }
 
 /// The bridge joined the region without the agent, and the start fails. The stop action must still make the

@@ -503,6 +503,44 @@ fn fence_peer_confirms_a_fence_while_a_monitor_blocks_the_executor() {
     cluster.on(1, "uo2cb call-fault none");
 }
 
+/// Follows "Maintenance and upgrades" in docs/integrations/pacemaker-agent.md.
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn fence_peer_spares_a_node_that_restarts_in_standby() {
+    let Some(mut cluster) = start_cluster_with_fence_peer() else { return };
+
+    cluster.on(1, "crm_standby --node n3 --update on; crm_resource --wait");
+    cluster.expect_state("n3 is in standby", [N3_LEFT, N3_LEFT, STOPPED]);
+    cluster.on(3, "stop_pacemaker; stop_bridge_and_corosync");
+    cluster.labs.ok("lab stop 3");
+
+    cluster.boot(3);
+    cluster.on(1, "crm_standby --node n3 --delete");
+
+    cluster.expect_state("n3 is back", [N3_JOINED, N3_JOINED, ALL]);
+    assert_eq!(cluster.on(1, &format!("{COUNT_FENCES} || true")), "0\n");
+}
+
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn fence_peer_spares_a_node_whose_bridge_restarts_in_maintenance_mode() {
+    let Some(mut cluster) = start_cluster_with_fence_peer() else { return };
+    cluster.on(1, "crm_attribute --name maintenance-mode --update true; crm_resource --wait");
+    cluster.on(3, "/usr/lib/ocf/resource.d/test/filesystem stop");
+
+    cluster.on(3, "stop_pacemaker; stop_bridge_and_corosync");
+    cluster.expect_state("n3 has left", [N3_LEFT, N3_LEFT, STOPPED]);
+    cluster.on(3, "start_corosync_and_bridge; start_pacemaker");
+    // `crm_resource --wait` would wait for the recovery, which cannot begin in maintenance mode.
+    until_every(POLL_INTERVAL, "the probe has found that n3 has left", || {
+        cluster.on(1, "crm_mon --one-shot || true").contains("FAILED n3")
+    });
+    cluster.on(1, "crm_attribute --name maintenance-mode --update false");
+
+    cluster.expect_state("n3 is back", [N3_JOINED, N3_JOINED, ALL]);
+    assert_eq!(cluster.on(1, &format!("{COUNT_FENCES} || true")), "0\n");
+}
+
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn a_node_whose_pacemaker_restarts_last_keeps_its_link() {
