@@ -1,11 +1,13 @@
 #!/bin/sh
-# A cluster stack for one lab node: Corosync, the uo2cb bridge, and a loop that fences missing nodes and joins the
-# region. It resets its own node if the bridge gives up a region that is in use. It does not need root. Usage:
+# A cluster stack for one lab node: Corosync, the uo2cb bridge, and a loop that joins the region. The bridge fences the
+# members that fail. The loop fences only the nodes that are absent when the region gets its first member. It also
+# resets its own node if the bridge gives up a region that is in use. The script does not need root. Usage:
 #
 #     uo2cb lab check -- tools/examples/corosync.sh [OPTION...]
 #     uo2cb lab run N -- tools/examples/corosync.sh [OPTION...]
 #
-# The options are passed to `uo2cb bridge corosync`. The default is `--fence-policy confirm`.
+# The options are passed to `uo2cb bridge corosync`. The default is `--fence-policy confirm`. With that policy, the
+# script adds a `--fence-peer` program that kills the lab node, unless you name another.
 # With `lab check --regions N`, this script is also the mount helper.
 set -eu
 for argument; do
@@ -19,7 +21,13 @@ for argument; do
     action=$argument
 done
 [ $# -gt 0 ] || set -- --fence-policy confirm
+case " $* " in
+*' --fence-peer'[\ =]*) ;;
+*' --fence-policy'[\ =]'confirm '* | *' --fence'[\ =]'confirm '*) set -- "$@" --fence-peer /etc/corosync/fence ;;
+esac
 region=${UO2CB_REGION:-R}
+# The seconds that the other nodes have to start Corosync before this node may fence them.
+startup_timeout=15
 cd /sys/kernel/config/cluster/c/node
 nodes=$(echo *)
 # o2cb's node numbers can start at 0, which Corosync rejects.
@@ -66,13 +74,35 @@ done)
 END
 cd "$OLDPWD"
 
-# Prints the nodes that are not Corosync members. Fails if Corosync does not respond.
-missing() {
-    ring=$(corosync-quorumtool -l || true)
+cat >/etc/corosync/fence <<'END'
+#!/bin/sh
+exec uo2cb lab kill "$1"
+END
+chmod +x /etc/corosync/fence
+
+uptime_s() { cut -d . -f 1 /proc/uptime; }
+
+# Prints the nodes that are outside Corosync's ring. Fails unless that same list shows a majority in the ring.
+absent_nodes() {
+    ring=$(corosync-quorumtool -l | awk '$1 ~ /^[0-9]+$/ { print $3 }')
+    [ $(($(echo "$ring" | wc -w) * 2)) -gt "$(echo "$nodes" | wc -w)" ] || return
     for node in $nodes; do
-        echo "$ring" | grep -qw "$node" || printf '%s ' "$node"
+        echo "$ring" | grep -qxF "$node" || echo "$node"
     done
-    echo "$ring" | grep -q '(local)'
+}
+
+# Succeeds if this node may join. The bridges in the region know which nodes have left and which have failed. Without
+# them, an absent node may still be using the region, so it must be fenced first.
+fence_before_first_join() {
+    for target in $nodes; do
+        # A fence takes time, so ask Corosync again for each node.
+        groups=$(corosync-cpgtool -n) || return
+        if echo "$groups" | grep -qxF "ocfs2:$region"; then return 0; fi
+        absent=$(absent_nodes) || return
+        [ -n "$absent" ] || return 0
+        [ "$(uptime_s)" -ge "$startup_deadline" ] || return
+        if echo "$absent" | grep -qxF "$target"; then /etc/corosync/fence "$target" || return; fi
+    done
 }
 
 # A file system keeps writing after its node has lost its own symlink, so reset such a node.
@@ -88,40 +118,38 @@ reset_if_mounted() {
 
 reset_if_mounted
 # Survive SIGTERM and exit after the daemons do, so that the node shuts down cleanly.
-trap : TERM
-corosync -f &
+is_stopping=false
+trap is_stopping=true TERM
+# A shutdown sends SIGTERM to all processes, but Corosync must run until it has delivered the bridge's leave.
+if env --block-signal=TERM true 2>/dev/null; then env --block-signal=TERM corosync -f & else corosync -f & fi
 corosync=$!
-uo2cb bridge corosync "$@" &
-bridge=$!
-# Give the other nodes time to start before fencing any of them.
-for _ in $(seq 20); do
-    ! gone=$(missing) || [ -n "$gone" ] || break
+until corosync-cfgtool -s >/dev/null 2>&1; do
+    kill -0 "$corosync"
     sleep 0.2
 done
-off=
+startup_deadline=$(($(uptime_s) + startup_timeout))
+uo2cb bridge corosync "$@" &
+bridge=$!
+
 while sleep 0.3 && kill -0 "$bridge" 2>/dev/null; do
     status=$(uo2cb bridge status --json) || continue
     case $status in *'"given up"'*) reset_if_mounted ;; esac
-    case $status in *'"quorate":true'*) ;; *) continue ;; esac
     case $status in
-    *'"fence":"confirm"'*)
-        # Fence each missing node once, even if it was never seen. The bridge joins an empty region immediately, and
-        # cannot know whether a missing node is still using it.
-        gone=$(missing) || continue
-        dead=$(echo "$status" | grep -o '"unfenced":\[[^]]*' | cut -d [ -f 2 | tr -d '"' | tr , '\n' | sort -u)
-        for node in $gone $dead; do
-            case " $off " in *" $node "*) ;; *) uo2cb lab kill "$node" || continue 2 ;; esac
-        done
-        off=$gone
-        # If the bridge rejects a confirmation, the next iteration retries it.
-        for node in $dead; do uo2cb bridge fenced "$node" || true; done
-        ;;
+    # The bridge would complete this join when quorum returns, without the fences of a first join.
+    *'"quorate":false'*"\"name\":\"$region\",\"state\":\"joining\""*) uo2cb bridge leave "$region" || true ;;
+    *"\"name\":\"$region\",\"state\":\"joining\""* | *"\"name\":\"$region\",\"state\":\"up\""*) continue ;;
     esac
+    if "$is_stopping"; then continue; fi
+
     # Join for the first time, or rejoin after the bridge has given up the region.
+    case $status in *'"quorate":true'*) ;; *) continue ;; esac
+    case $status in *'"fence":"confirm"'*) fence_before_first_join || continue ;; esac
+    # The region is missing if this script was killed in reset_if_mounted.
+    mkdir -p "/sys/kernel/config/cluster/c/heartbeat/$region" || continue
     uo2cb bridge join "$region" --timeout 1s || true
 done
-kill "$corosync" || true
 status=0
 wait "$bridge" || status=$?
+kill -INT "$corosync" || true
 reset_if_mounted
 exit "$status"

@@ -5,6 +5,7 @@
 
 mod cluster;
 mod errors;
+mod example;
 mod leaving;
 mod two_nodes;
 
