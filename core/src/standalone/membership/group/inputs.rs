@@ -110,6 +110,11 @@ impl Group {
     }
 
     fn on_ring(&mut self, ring: Ring, nodes: Vec<u32>) {
+        // Until its own join is delivered, this node does not see which members drop out of the ring.
+        if !self.members.contains_key(&self.own) {
+            self.stable_since = None;
+        }
+
         let last = self.last_ring.replace(ring);
         let same_ring = self
             .views()

@@ -120,6 +120,19 @@ fn node_rejoining_after_an_outage_waits() {
     assert!(run(&mut group, 4000, 60_000).is_some_and(|up| up >= 14_000));
 }
 
+/// The Corosync of node 1 stalls before it has delivered the join. Node 3 drops out of the ring meanwhile, and may have
+/// been up until then.
+#[test]
+fn wait_restarts_if_the_ring_changes_before_the_join_is_delivered() {
+    let mut group = Group::new(member(1), incarnation(1).number, WAIT, at_ms(0));
+    form_ring(&mut group, 0, R1, &[1, 2, 3]);
+
+    form_ring(&mut group, 8000, R2, &[1, 2]);
+    feed(&mut group, 8000, members(&[1], &[], &[(1, false)]));
+
+    assert!(run(&mut group, 8000, 60_000).is_some_and(|up| up >= 18_000));
+}
+
 /// Nodes 1 and 2 join. Node 3 is outside the ring but could still be up, so they must wait. Node 1 is
 /// partitioned during the wait. It must then not link itself, because other nodes may have joined unnoticed.
 #[test]
