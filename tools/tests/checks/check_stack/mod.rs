@@ -10,6 +10,7 @@ mod fencing;
 mod fixture;
 mod groups;
 mod inconclusive;
+mod leases;
 mod output;
 mod patch;
 mod quorum;

@@ -15,8 +15,9 @@ use uo2cb_protocol::{Fault, FaultKind, LinkSet, MountProbe, make};
 use super::actions::{Action, Combination, EFFECTS};
 use super::config::StackConfig;
 use super::device_trials::{device_trial, isolation_trials};
-use super::fault_numbers::{FIRST_TIMED_TRIAL, FIRST_TRIAL, NUMBERS_PER_TRIAL};
+use super::fault_numbers::{FIRST_TIMED_TRIAL, FIRST_TRIAL, FREEZE_TRIAL, NUMBERS_PER_TRIAL};
 use super::fault_type::FaultType;
+use super::freeze_trial::freeze_trial;
 use super::generator::final_kill;
 use super::mount_generator::region_name;
 use super::schedule::{PERMANENT, end_of};
@@ -105,12 +106,17 @@ impl<'a> Trials<'a> {
         trials.extend(isolation_trials(self.seed, self.config, self.detection_time));
         // This one is last, because it can need more than its share of numbers. No seed has an isolation too.
         trials.extend(device_trial(self.seed, self.config, self.detection_time));
-        self.arrange(trials, FIRST_TIMED_TRIAL)
+
+        let mut trials = numbered(trials, FIRST_TIMED_TRIAL);
+        if let Some(freeze) = freeze_trial(self.seed, self.config, self.detection_time) {
+            trials.push((freeze, FREEZE_TRIAL));
+        }
+        self.arrange(trials)
     }
 
     /// The trials of 0.7.0, whose times are fixed.
     pub(super) fn released_steps(&self) -> Vec<ScheduledFault> {
-        let (steps, _) = self.arrange(self.action_trials(false), FIRST_TRIAL);
+        let (steps, _) = self.arrange(numbered(self.action_trials(false), FIRST_TRIAL));
         steps
     }
 
@@ -135,10 +141,10 @@ impl<'a> Trials<'a> {
     }
 
     /// Puts a recovery before each trial, and gives the steps their numbers and start times.
-    fn arrange(&self, trials: Vec<Trial>, first_number: usize) -> (Vec<ScheduledFault>, Timings) {
+    fn arrange(&self, trials: Vec<(Trial, usize)>) -> (Vec<ScheduledFault>, Timings) {
         let mut steps = Vec::new();
         let mut timings = Timings::new();
-        for (trial, number) in trials.into_iter().zip((first_number..).step_by(NUMBERS_PER_TRIAL)) {
+        for (trial, number) in trials {
             let start = self.earlier.iter().chain(&steps).map(end_of).max().unwrap_or_default() + MARGIN;
             let recovery = step(make!(Fault { kind: FaultKind::Recover }), start, Duration::ZERO);
             steps.push(ScheduledFault { number, ..recovery });
@@ -256,6 +262,11 @@ impl<'a> Trials<'a> {
         steps.extend([1, 3].map(|start| mount(node, ARMING_TIME + MOUNT_TIME * start / 2, MOUNT_TIME / 2)));
         (node, steps)
     }
+}
+
+/// Pairs each trial with the first of its numbers.
+fn numbered(trials: Vec<Trial>, first_number: usize) -> Vec<(Trial, usize)> {
+    trials.into_iter().zip((first_number..).step_by(NUMBERS_PER_TRIAL)).collect()
 }
 
 /// Whether `step` keeps `region` mounted on `node` until the end of the run.

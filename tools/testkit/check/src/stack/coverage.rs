@@ -28,14 +28,15 @@ enum Needs {
     /// Like `Faults`, and one of the crashes must be followed by a quick reboot.
     QuickReboot(&'static [&'static [FaultType]]),
     BusyLeave,
+    Freeze,
     Survivors,
 }
 
 /// The design guidelines of docs/stacks/writing-a-stack.md that depend on the options. The manual names those that
 /// the check cannot test.
-const GUIDELINES: [(&str, Needs); 11] = {
+const GUIDELINES: [(&str, Needs); 12] = {
     use FaultType::*;
-    use Needs::{BusyLeave, Faults, QuickReboot, Quorum, Survivors};
+    use Needs::{BusyLeave, Faults, Freeze, QuickReboot, Quorum, Survivors};
     [
         ("Remove a node only after it has left or been fenced", Faults(&[&[FenceFails], &[FenceSlow]])),
         ("Verify stop notifications", Faults(&[&[TermStack]])),
@@ -49,6 +50,7 @@ const GUIDELINES: [(&str, Needs); 11] = {
             "Make operations idempotent, and reconcile periodically",
             Faults(&[&[Loss, Cut], &[FenceMisreports]]),
         ),
+        ("Replace an expired lease", Freeze),
         ("Continue without a dead node", Survivors),
         ("Identify nodes by name", Faults(&[&[Renumber]])),
     ]
@@ -82,6 +84,7 @@ pub(super) struct Exercised {
     /// The latency of each answered request, unless it was trivial.
     latencies: Vec<(RequestKind, Duration)>,
     has_checked_survivors: bool,
+    has_frozen_all_nodes: bool,
     /// The size of the cluster.
     nodes: u8,
     /// The nodes whose isolation has made the stack ask for a fence.
@@ -121,6 +124,7 @@ impl Exercised {
             }
         }
 
+        self.has_frozen_all_nodes |= outcome.ends_with_freeze;
         self.has_checked_survivors |= outcome.has_checked_survivors;
         self.reboot_times.extend(outcome.shortest_reboot);
         self.detection_times.extend(outcome.detection_time);
@@ -271,7 +275,10 @@ impl Exercised {
                 Some("needs --regions, and a leave of a region in use".into())
             }
             Needs::Survivors if !self.has_checked_survivors => Some("the survivors were not checked".into()),
-            Needs::BusyLeave | Needs::Survivors => None,
+            Needs::Freeze if !self.has_frozen_all_nodes => {
+                Some("needs pause or hang-stack on all nodes together, as in seed 2 without --vm".into())
+            }
+            Needs::BusyLeave | Needs::Freeze | Needs::Survivors => None,
         }
     }
 
@@ -376,6 +383,14 @@ mod tests {
         assert!(line.contains("no run isolated n1, n3 in"), "{line}");
 
         assert_eq!(untested_line(&[1, 2, 3].map(|node| run(node, true)), "only while you have quorum"), None);
+    }
+
+    #[test]
+    fn an_expired_lease_is_tested_only_if_all_nodes_were_silent_together() {
+        let run = |ends_with_freeze| RunOutcome { ends_with_freeze, ..RunOutcome::default() };
+
+        assert_ne!(untested_line(&[run(false)], "expired lease"), None);
+        assert_eq!(untested_line(&[run(true), run(false)], "expired lease"), None);
     }
 
     #[test]

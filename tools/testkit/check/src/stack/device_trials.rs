@@ -69,7 +69,8 @@ fn entry(seed: u64, config: &StackConfig) -> Option<(FaultType, Situation)> {
     entries.cycle().nth(index)
 }
 
-fn table_index(seed: u64) -> usize {
+/// The position of `seed` among [`SEEDS_PER_TABLE`] consecutive seeds.
+pub(super) fn table_index(seed: u64) -> usize {
     (seed.wrapping_sub(1) % SEEDS_PER_TABLE) as usize
 }
 

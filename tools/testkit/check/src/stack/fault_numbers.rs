@@ -16,6 +16,7 @@ pub(super) const FIRST_MOUNT: usize = 101;
 pub(super) const FIRST_TRIAL: usize = 1001;
 /// The trials from this number on [wait for states](super::trial_timing).
 pub(super) const FIRST_TIMED_TRIAL: usize = 2001;
+pub(super) const FREEZE_TRIAL: usize = 3001;
 pub(super) const NUMBERS_PER_TRIAL: usize = 10;
 
 /// The numbers of the two steps of a [fence episode](super::episodes::fence_episode).

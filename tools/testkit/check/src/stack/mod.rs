@@ -7,8 +7,8 @@
 //!
 //! 1. `plan_run` (`campaign.rs`) passes a seed to [`generator::plan`], which draws the basic faults. The generator then
 //!    adds the mounts ([`mount_generator`]), a delayed call ([`call_faults`]) and the [`episodes`].
-//! 2. It appends the seed's share of the [`action_trials`] and the [`device_trials`]. The steps become a
-//!    [`Run`](outcome::Run). A replay reads them from a [`schedule_file`] instead.
+//! 2. It appends the seed's share of the [`action_trials`], the [`device_trials`] and the [`freeze_trial`]. The steps
+//!    become a [`Run`](outcome::Run). A replay reads them from a [`schedule_file`] instead.
 //! 3. [`parallel`] waits until the host has capacity, and calls [`runner::execute_run`]. The runner boots a lab, starts
 //!    the stack on each node, and waits for the cluster to form.
 //! 4. The runner sends the steps of the first stage to the lab supervisor. The supervisor injects the faults of nodes,
@@ -58,6 +58,7 @@ mod episodes;
 mod fault_numbers;
 pub(crate) mod fault_type;
 mod fence_loop;
+mod freeze_trial;
 mod generator;
 mod isolation;
 mod mount_generator;

@@ -133,6 +133,8 @@ pub(super) struct RunOutcome {
     pub(super) fence_requests: Vec<Fence>,
     pub(super) delayed_calls: usize,
     pub(super) requests: Vec<MountRequest>,
+    /// Whether the last stage has silenced all nodes together.
+    pub(super) ends_with_freeze: bool,
     /// Whether the survivors of the final kill were checked.
     pub(super) has_checked_survivors: bool,
     /// Whether a node was fenced although the faults only delayed calls or concerned other nodes, and the host was not

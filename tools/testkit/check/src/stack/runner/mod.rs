@@ -55,6 +55,7 @@ use self::service_manager::Services;
 use self::timed_steps::TimedSteps;
 use super::actions::is_interruption;
 use super::context::StackContext;
+use super::freeze_trial::{frozen_nodes, thaw_time};
 use super::outcome::{LastPhase, Run, RunOutcome};
 use super::schedule::{PERMANENT, end_of, last_requesters, stages};
 use super::simulated_mount::Consumer;
@@ -370,8 +371,14 @@ impl<'a> Runner<'a> {
 
     /// Runs until all `steps` have started, and those that end have ended.
     fn run_steps(&mut self, steps: Vec<ScheduledFault>) -> Result<(), Abort> {
-        let idle_time = if self.run.steps.is_empty() { self.run.idle_time } else { Duration::ZERO };
-        let length = steps.iter().map(end_of).max().unwrap_or(idle_time);
+        let mut idle_time = if self.run.steps.is_empty() { self.run.idle_time } else { Duration::ZERO };
+        let mut length = steps.iter().map(end_of).max().unwrap_or(idle_time);
+        let nodes = self.check.config.nodes;
+        let frozen = frozen_nodes(&steps, nodes, self.check.detection_time());
+        if frozen > nodes / 2 {
+            length += thaw_time(self.check.detection_time());
+            idle_time = length;
+        }
         self.start_stage(steps.clone(), idle_time)?;
 
         // A node may be fenced at the end of a hold, and then has to reboot.
@@ -384,7 +391,11 @@ impl<'a> Runner<'a> {
         self.deadlines.start_faults(extra_time);
 
         self.start_phase("the faults to end", length + self.timed.joins().join_limit());
-        self.run_until(Self::have_steps_ended)
+        self.run_until(Self::have_steps_ended)?;
+
+        self.outcome.ends_with_freeze =
+            frozen == nodes && steps.iter().all(|step| self.has_had_effect(step.number));
+        Ok(())
     }
 
     /// Waits for the requests and for the cluster, and removes the faults at actions. Those stay in place for the last

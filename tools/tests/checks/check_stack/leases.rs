@@ -1,0 +1,36 @@
+//! The trial in which the leases of all nodes expire together.
+
+use super::fixture::labs_with_example;
+use crate::common::{User, assert_contains_all};
+
+/// Runs the last trial of seed 2 on two nodes. The stack reacts to an expired lease with the Python `statement`.
+fn check_freeze(statement: &str, timeout: &str, status: i32) -> Option<String> {
+    let lease = include_str!("patches/lease.patch").replace("return True", statement);
+    let labs = labs_with_example(User::Current, &[include_str!("patches/long-silence.patch"), &lease])?;
+
+    let steps = "--nodes 2 --seed 2 --only-faults 3002,3003 --detection-time 6s";
+    let (report, _) =
+        labs.expect_exit(&format!("lab check {steps} --timeout {timeout} -- ./stack.py"), status);
+    Some(report)
+}
+
+#[test]
+#[ignore = "host tier: needs python3"]
+fn a_stack_that_never_replaces_its_lease_fails() {
+    let Some(report) = check_freeze("return False", "20s", 1) else { return };
+    assert_contains_all(&report, &["[dead-not-removed]", "n1 paused", "n2 paused"]);
+}
+
+#[test]
+#[ignore = "host tier: needs python3"]
+fn a_stack_may_replace_its_lease() {
+    check_freeze("return True", "120s", 0);
+}
+
+/// After a boot, this stack needs its peer. So the final kill must not begin until the stack has had time to react.
+#[test]
+#[ignore = "host tier: needs python3"]
+fn a_stack_may_fence_its_own_node_when_its_lease_expires() {
+    let Some(report) = check_freeze("time.sleep(3); return fence(ME)", "120s", 0) else { return };
+    assert!(!report.contains(" 0 nodes fenced"), "{report}");
+}
