@@ -22,6 +22,8 @@ pub struct Fault {
     pub(super) to: Option<Duration>,
     /// The fault in structured form. `None` for hand-written entries and for the journals of version 0.2.0.
     pub(super) details: Option<protocol::Fault>,
+    /// The number of the step in a check's schedule.
+    pub number: Option<usize>,
 }
 
 impl Fault {
@@ -141,7 +143,8 @@ pub(super) fn faults(logs: &[History]) -> (Vec<Fault>, Vec<String>) {
                 outages.push((faults.len(), node));
             }
             same.push(faults.len());
-            faults.push(Fault { text, from: event.at, to: None, details: details.as_deref().cloned() });
+            let details = details.as_deref().cloned();
+            faults.push(Fault { text, from: event.at, to: None, details, number: *number });
         } else if let Some(index) = same.pop() {
             faults[index].to = Some(event.at);
         } else {

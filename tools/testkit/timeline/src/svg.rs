@@ -486,7 +486,7 @@ mod tests {
                     // The faults cycle through four kinds: never healed, instantaneous, short and long.
                     to: (number % 4 > 0)
                         .then(|| first + (last - first) * (number + (number % 4 - 1).pow(2)).min(30) / 30),
-                    details: None,
+                    ..Fault::default()
                 })
                 .collect();
 

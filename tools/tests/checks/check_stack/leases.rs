@@ -18,7 +18,8 @@ fn check_freeze(statement: &str, timeout: &str, status: i32) -> Option<String> {
 #[ignore = "host tier: needs python3"]
 fn a_stack_that_never_replaces_its_lease_fails() {
     let Some(report) = check_freeze("return False", "20s", 1) else { return };
-    assert_contains_all(&report, &["[dead-not-removed]", "n1 paused", "n2 paused"]);
+    assert_contains_all(&report, &["[dead-not-removed]", "n1 paused", "n2 paused", "crash: n"]);
+    assert_eq!(report.matches(" fault: ").count(), 2, "{report}");
 }
 
 #[test]

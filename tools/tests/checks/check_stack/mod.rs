@@ -10,6 +10,7 @@ mod fencing;
 mod fixture;
 mod groups;
 mod inconclusive;
+mod join_race;
 mod leases;
 mod output;
 mod patch;

@@ -84,6 +84,11 @@ pub(super) fn all_delays(detection_time: Duration) -> Vec<ScheduledFault> {
     CALL_POINTS.iter().map(|point| point.to_delay(detection_time)).collect()
 }
 
+/// Returns the `slow-call` fault that makes the nodes slow to link a peer.
+pub(super) fn peer_link_delay(detection_time: Duration) -> ScheduledFault {
+    Before(SymlinkPeer).to_delay(detection_time)
+}
+
 /// Returns the `slow-call` fault of a seed.
 pub(super) fn delay(seed: u64, detection_time: Duration) -> ScheduledFault {
     entry_for_seed(&DELAYED_POINT_BY_SEED, seed).to_delay(detection_time)

@@ -12,6 +12,8 @@ pub(super) const RENUMBER: usize = 68;
 pub(super) const FENCE_EPISODE: FenceNumbers = FenceNumbers { cause: 69, device: 70 };
 pub(super) const FIRST_CRASH: usize = 71;
 pub(super) const FIRST_DELAY: usize = 81;
+/// The reboots of a [join race](super::join_race). Only their variants exist.
+pub(super) const FIRST_REBOOT: usize = 91;
 pub(super) const FIRST_MOUNT: usize = 101;
 pub(super) const FIRST_TRIAL: usize = 1001;
 /// The trials from this number on [wait for states](super::trial_timing).

@@ -61,6 +61,7 @@ mod fence_loop;
 mod freeze_trial;
 mod generator;
 mod isolation;
+mod join_race;
 mod mount_generator;
 mod mount_helper;
 mod numbered_steps;

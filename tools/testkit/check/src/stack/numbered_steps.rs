@@ -15,7 +15,7 @@ use super::generator::{
     Extras, Part, final_kill, omits_basic_faults, plan, random_steps, schedule_length, sequence,
 };
 use super::schedule::shift_to_start;
-use super::{call_faults, fault_numbers, variants};
+use super::{call_faults, fault_numbers, join_race, variants};
 
 /// Returns the steps of a seed that have these numbers. Fails if a number selects nothing.
 pub(super) fn select(
@@ -38,6 +38,7 @@ pub(super) fn select(
         faults.splice(..0, call_faults::all_delays(detection_time));
     }
     faults.extend(variants::all(&faults, config.nodes, detection_time));
+    faults.extend((1..=config.nodes).flat_map(|node| join_race::reboots(node, detection_time)));
     faults.retain(|fault| numbers.contains(&fault.number));
 
     if let Some(unknown) = numbers.iter().find(|number| faults.iter().all(|fault| fault.number != **number)) {

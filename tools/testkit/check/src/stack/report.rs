@@ -323,7 +323,11 @@ fn violation_record(violation: &Violation, run: &Run, outcome: &RunOutcome) -> C
 ///
 /// Each line has the same text as the label of its bar in the timeline.
 pub(super) fn fault_lines(outcome: &RunOutcome, violation: &Violation) -> String {
-    let is_earlier = |fault: &&RecordedFault| fault.from <= violation.time.unix();
+    // The journal may record a step of the saved schedule just after the violation.
+    let saved = outcome.steps_before(violation);
+    let is_earlier = |fault: &&RecordedFault| {
+        fault.from <= violation.time.unix() || saved.iter().any(|step| Some(step.number) == fault.number)
+    };
     let earlier = || outcome.recorded.iter().filter(is_earlier);
     let line = |kind, fault: &RecordedFault| format!("{INDENT}{kind}: {}\n", fault.label(outcome.start_time));
 
@@ -332,7 +336,7 @@ pub(super) fn fault_lines(outcome: &RunOutcome, violation: &Violation) -> String
     let (healed, recent): (Vec<_>, Vec<_>) =
         earlier().filter(|fault| fault.mounted_region().is_none()).partition(|fault| fault.from < recovery);
     let list = |faults: &[&RecordedFault]| -> String {
-        faults.iter().map(|fault| line(if fault.is_fence() { "fence" } else { "fault" }, fault)).collect()
+        faults.iter().map(|fault| line(kind_of(fault), fault)).collect()
     };
 
     let mut lines = list(&healed);
@@ -352,6 +356,16 @@ pub(super) fn fault_lines(outcome: &RunOutcome, violation: &Violation) -> String
         lines += &line("mount", mount);
     }
     lines
+}
+
+/// The label of a line in a report. Only the steps of the schedule are faults, so that their count matches the list.
+fn kind_of(fault: &RecordedFault) -> &'static str {
+    match fault.number {
+        _ if fault.is_fence() => "fence",
+        Some(_) => "fault",
+        // The final kill, or the effect of `crash-at-call`.
+        None => "crash",
+    }
 }
 
 /// Describes the fence loops that precede `violation`. Without one, describes how the stack exited on each node that

@@ -1,12 +1,15 @@
 //! Shrinks the fault schedule of a failed run to a minimal set that still causes a violation.
 //!
-//! The search has three parts:
+//! The search has four parts:
 //!
-//! 1. It reruns [subsets](super::shrink_candidates) of the steps, and keeps the smallest that reproduces the violation.
-//! 2. It measures how often that set fails. If some reruns pass, it tries other delays and the previous, larger set.
-//! 3. These reruns have a shortened deadline, so it confirms a hang with the full deadline.
+//! 1. If a [join race](super::join_race) can explain the violation, it tries the schedules that provoke one.
+//! 2. It reruns [subsets](super::shrink_candidates) of the steps, and keeps the smallest that reproduces the violation.
+//! 3. It measures how often that set fails. If some reruns pass, it tries the join race, the next larger set and
+//!    other delays.
+//! 4. These reruns have a shortened deadline, so it confirms a hang with the full deadline.
 //!
-//! A rerun *fails* if it reproduces the violation.
+//! A rerun *fails* if it reproduces the violation. The result always has exactly the steps that took effect in its
+//! *sample*, the failed rerun whose logs are kept. Any other step would keep a replay from passing after the fix.
 
 use std::iter::repeat_n;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,6 +23,7 @@ use super::actions::{is_interruption, is_repeated_delay};
 use super::context::StackContext;
 use super::fault_type::FaultType;
 use super::fence_loop::fence_loops;
+use super::join_race::JoinRace;
 use super::outcome::{LastPhase, Run, RunOutcome};
 use super::parallel::execute_runs;
 use super::report::startup_failure;
@@ -59,6 +63,7 @@ pub(super) struct Failure {
     /// How long the stack has been seen idle before it made progress.
     longest_idle_time: Duration,
     clues: Clues,
+    join_race: Option<JoinRace>,
 }
 
 impl Failure {
@@ -76,9 +81,12 @@ impl Failure {
             || matches!(rule, StackRule::Rest | StackRule::Dead | StackRule::Survivors | StackRule::Left);
         let clues = clues_from(outcome, violation, detection_time);
 
+        // A node may take a long time from its boot to the join that violates a rule.
+        let is_at_join = matches!(rule, StackRule::Unknown | StackRule::FormerLife);
         let last_phase = if outcome.killed_permanently {
             LastPhase::FinalKill
         } else if is_hang
+            || is_at_join
             || rule == StackRule::BusyLeave
             || steps.iter().any(|step| is_interruption(&step.fault))
         {
@@ -94,6 +102,7 @@ impl Failure {
             is_hang,
             longest_idle_time,
             clues,
+            join_race: JoinRace::of(violation),
         }
     }
 }
@@ -201,6 +210,15 @@ impl Candidate {
     fn new(steps: Vec<ScheduledFault>, rule: StackRule) -> Self {
         Self { steps, rule, failures: 1, runs: 1 }
     }
+
+    /// The steps that took effect in a failed rerun.
+    fn of(outcome: &RunOutcome, violation: &Violation) -> Self {
+        Self::new(shift_to_start(outcome.steps_before(violation)), violation.stack_rule())
+    }
+
+    fn is_reliable(&self) -> bool {
+        self.failures == self.runs
+    }
 }
 
 struct Minimizer<'a, E> {
@@ -222,8 +240,9 @@ impl<'a, E: Executor> Minimizer<'a, E> {
         let reduction = self.executor.budget(limit * REDUCTION_PERCENT / 100);
         let whole = self.executor.budget(limit);
 
+        let join_race = self.try_join_race(&reduction)?;
         let larger_set = self.reduce(&reduction)?;
-        self.make_reliable(larger_set, &whole)?;
+        self.make_reliable(join_race, larger_set, &whole)?;
 
         self.needs_full_deadline |= self.best.rule != self.failure.rule && is_liveness_rule(&self.best.rule);
         if self.needs_full_deadline && self.sample.is_some() {
@@ -251,11 +270,51 @@ impl<'a, E: Executor> Minimizer<'a, E> {
         self.check.progress.set_summary(&format!("minimizing seed {seed}: {activity} {counts}"));
     }
 
-    /// Replaces `best` by smaller and smaller subsets. Returns the last set that it has replaced.
+    /// Makes the steps that took effect in a failed rerun the best ones, and keeps the rerun as their sample.
+    fn adopt(
+        &mut self,
+        rerun: &Run,
+        outcome: &RunOutcome,
+        violation: &Violation,
+    ) -> Result<(), CommandError> {
+        self.sample = Some(self.executor.save_sample(rerun, outcome, violation)?);
+        self.best = Candidate::of(outcome, violation);
+        Ok(())
+    }
+
+    /// Returns the steps of a join race that reproduces the violation. They replace `best` if they are fewer.
+    fn try_join_race(&mut self, cancel: &Cancel) -> Result<Option<Candidate>, CommandError> {
+        let Some(race) = self.failure.join_race else { return Ok(None) };
+        self.show_progress("trying a join race instead of");
+        let sets = race.sets(&self.check.config, self.check.detection_time());
+
+        let mut found = None;
+        let is_found = AtomicBool::new(false);
+        let sets =
+            repeat_n(sets, ATTEMPTS_PER_SET).flatten().take_while(|_| !is_found.load(Ordering::Relaxed));
+        self.short_reruns(cancel).run(sets, |rerun, outcome, violation| {
+            let Some(violation) = violation else { return Ok(()) };
+
+            // The race can also occur by chance while the cluster forms, before any step.
+            let candidate = Candidate::of(outcome, violation);
+            if candidate.steps.is_empty() || is_found.swap(true, Ordering::Relaxed) {
+                return Ok(());
+            }
+
+            if candidate.steps.len() < self.best.steps.len() {
+                self.adopt(rerun, outcome, violation)?;
+            }
+            found = Some(candidate);
+            Ok(())
+        })?;
+        Ok(found)
+    }
+
+    /// Replaces `best` by smaller and smaller subsets. Returns the next larger set that has failed.
     fn reduce(&mut self, cancel: &Cancel) -> Result<Option<Candidate>, CommandError> {
         let mut tried = Vec::<Vec<ScheduledFault>>::new();
         let mut reproducers = Vec::new();
-        let mut replaced = None;
+        let mut failed_sets = vec![self.best.clone()];
         let mut clues = self.failure.clues.clone();
         let detection_time = self.check.detection_time();
 
@@ -280,7 +339,7 @@ impl<'a, E: Executor> Minimizer<'a, E> {
             }
             self.show_progress("reducing");
 
-            let before = self.best.clone();
+            let size_before = self.best.steps.len();
             let has_smaller_set = AtomicBool::new(false);
             let sets = sets.into_iter().take_while(|_| !has_smaller_set.load(Ordering::Relaxed));
             reproducers.clear();
@@ -288,36 +347,49 @@ impl<'a, E: Executor> Minimizer<'a, E> {
                 tried.push(rerun.steps.clone());
                 let Some(violation) = violation else { return Ok(()) };
 
-                // A step without an effect is not needed, and would keep a replay from passing after the fix.
-                let steps = shift_to_start(outcome.steps_before(violation));
-                if steps.len() < before.steps.len() {
+                let candidate = Candidate::of(outcome, violation);
+                let steps = &candidate.steps;
+                if steps.len() < size_before {
                     has_smaller_set.store(true, Ordering::Relaxed);
                     reproducers.push(steps.clone());
                 }
                 if steps.len() < self.best.steps.len() {
                     clues = clues_from(outcome, violation, detection_time);
-                    self.sample = Some(self.executor.save_sample(rerun, outcome, violation)?);
-                    self.best = Candidate::new(steps, violation.stack_rule());
-                    replaced = Some(before.clone());
+                    self.adopt(rerun, outcome, violation)?;
                 }
+                failed_sets.push(candidate);
                 Ok(())
             })?;
         }
 
         self.check.cancel.check()?;
-        Ok(replaced)
+        failed_sets.retain(|set| set.steps.len() > self.best.steps.len());
+        Ok(failed_sets.into_iter().min_by_key(|set| set.steps.len()))
     }
 
     /// Measures how often `best` fails. If it sometimes passes, looks for a set that fails more often.
-    fn make_reliable(&mut self, larger_set: Option<Candidate>, cancel: &Cancel) -> Result<(), CommandError> {
+    fn make_reliable(
+        &mut self,
+        join_race: Option<Candidate>,
+        mut larger_set: Option<Candidate>,
+        cancel: &Cancel,
+    ) -> Result<(), CommandError> {
         self.show_progress("confirming");
         self.confirm(self.best.clone(), cancel)?;
-        if self.best.failures == self.best.runs {
+
+        // These sets have failed already, and are hardly longer than one with a delay.
+        let one_more_step = larger_set.take_if(|set| set.steps.len() == self.best.steps.len() + 1);
+        for alternative in join_race.into_iter().chain(one_more_step) {
+            if !self.best.is_reliable() && alternative.steps != self.best.steps {
+                self.confirm(alternative, cancel)?;
+            }
+        }
+        if self.best.is_reliable() {
             return Ok(());
         }
 
         for alternative in self.find_delays(cancel)?.into_iter().chain(larger_set) {
-            if self.best.failures < self.best.runs {
+            if !self.best.is_reliable() {
                 self.confirm(alternative, cancel)?;
             }
         }
@@ -327,24 +399,35 @@ impl<'a, E: Executor> Minimizer<'a, E> {
     /// Reruns a candidate, and makes it the best one if it fails more often.
     fn confirm(&mut self, mut candidate: Candidate, cancel: &Cancel) -> Result<(), CommandError> {
         let sets = repeat_n(candidate.steps.clone(), CONFIRMATION_RUNS);
+        let mut trimmed = None;
         self.short_reruns(cancel).run(sets, |rerun, outcome, violation| {
             candidate.runs += 1;
             candidate.failures += usize::from(violation.is_some());
-
             let is_best = candidate.steps == self.best.steps;
-            let is_better = candidate.failures > self.best.failures;
-            let needs_sample = if is_best { self.sample.is_none() } else { is_better };
-            if let Some(violation) = violation {
-                if needs_sample {
-                    self.sample = Some(self.executor.save_sample(rerun, outcome, violation)?);
-                }
+            if is_best {
+                self.best = candidate.clone();
             }
+            let Some(violation) = violation else { return Ok(()) };
 
-            if is_best || is_better {
+            let effective = Candidate::of(outcome, violation);
+            if effective.steps.len() < candidate.steps.len() {
+                if self.sample.is_none() {
+                    self.adopt(rerun, outcome, violation)?;
+                }
+                trimmed.get_or_insert(effective);
+            } else if self.sample.is_none() || !is_best && candidate.failures > self.best.failures {
+                self.sample = Some(self.executor.save_sample(rerun, outcome, violation)?);
                 self.best = candidate.clone();
             }
             Ok(())
-        })
+        })?;
+
+        // The candidate may have lost only because some of its steps had no effect.
+        let is_settled = self.best.steps == candidate.steps || self.best.runs > 1 && self.best.is_reliable();
+        match trimmed {
+            Some(trimmed) if !is_settled => self.confirm(trimmed, cancel),
+            _ => Ok(()),
+        }
     }
 
     /// Tries `best` with other delays, because an intermittent failure is usually a race, and the right delay
@@ -386,7 +469,7 @@ impl<'a, E: Executor> Minimizer<'a, E> {
         let mut reruns = self.short_reruns(&cancel);
         reruns.template.idle_limit = None;
 
-        let attempts = if self.best.failures == self.best.runs { 2 } else { CONFIRMATION_RUNS };
+        let attempts = if self.best.is_reliable() { 2 } else { CONFIRMATION_RUNS };
         let mut passes = 0;
         reruns.run(repeat_n(self.best.steps.clone(), attempts), |rerun, outcome, violation| {
             let Some(violation) = violation else {
@@ -396,7 +479,11 @@ impl<'a, E: Executor> Minimizer<'a, E> {
 
             if self.needs_full_deadline {
                 cancel.request();
-                self.sample = Some(self.executor.save_sample(rerun, outcome, violation)?);
+                if outcome.steps_before(violation).len() < rerun.steps.len() {
+                    self.adopt(rerun, outcome, violation)?;
+                } else {
+                    self.sample = Some(self.executor.save_sample(rerun, outcome, violation)?);
+                }
                 self.needs_full_deadline = false;
             }
             Ok(())

@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 
-use StackRule::{Alive, Ended, Leave, NeedlessFence, Rest, Start};
+use StackRule::{Alive, Ended, FormerLife, Leave, NeedlessFence, Rest, Start, Unknown};
 
 use super::*;
 use crate::config::CommonConfig;
@@ -63,8 +63,13 @@ impl Executor for SimulatedExecutor<'_> {
         signal.check()
     }
 
-    fn save_sample(&self, rerun: &Run, _: &RunOutcome, _: &Violation) -> Result<String, CommandError> {
-        Ok(format!("{:?}", numbers(rerun)))
+    fn save_sample(
+        &self,
+        _: &Run,
+        outcome: &RunOutcome,
+        violation: &Violation,
+    ) -> Result<String, CommandError> {
+        Ok(format!("{:?}", Vec::from_iter(outcome.steps_before(violation).iter().map(|step| step.number))))
     }
 }
 
@@ -81,7 +86,8 @@ impl Search {
             timeout: None,
             reboot_delay: None,
         };
-        let faults = vec![if self.may_delay { FaultType::SlowCall } else { FaultType::Kill }];
+        let mut faults = vec![FaultType::Kill];
+        faults.extend(self.may_delay.then_some(FaultType::SlowCall));
         let config = StackConfig {
             nodes: 3,
             faults,
@@ -93,18 +99,18 @@ impl Search {
         let run = Run { steps: steps(schedule), keep: true, ..Run::default() };
         let outcome =
             RunOutcome { hung_since: (rule == Leave).then_some(START + ms(4_000)), ..history(&run.steps) };
-        let failure = Failure::new(
-            &run,
-            &outcome,
-            &violation(&rule, END),
-            self.longest_idle_time,
-            check.detection_time(),
-        );
+        let mut violation = violation(&rule, END);
+        violation.by = Some("n1".into());
+        violation.nodes = vec!["n1".into(), "n2".into()];
+        let failure =
+            Failure::new(&run, &outcome, &violation, self.longest_idle_time, check.detection_time());
         let (result, error) =
             shrink_with(&SimulatedExecutor { search: self, stack: &stack }, &check, &failure);
 
         let mut lines = Vec::new();
         if let Some(result) = result {
+            let saved: Vec<_> = result.steps.iter().map(|step| step.number).collect();
+            assert_eq!(format!("{saved:?}"), result.sample, "the saved steps differ from the listed ones");
             lines.push(format!(
                 "{} {}",
                 result.sample,
@@ -179,8 +185,72 @@ fn a_step_without_effect_is_dropped() {
         steps: Vec::new(),
         ..violates(Alive, run, search.reruns.borrow().len() > 1)
     });
-    assert_eq!(result, "[3, 4] minimal: no scheduled fault needed, failed in 5 of 5 runs");
+    assert_eq!(result, "[] minimal: no scheduled fault needed, failed in 5 of 5 runs");
     assert_eq!(search.reruns.borrow().len(), 2 + CONFIRMATION_RUNS, "the first failure ends the round");
+}
+
+#[test]
+fn a_step_that_has_no_effect_during_the_confirmation_is_dropped() {
+    let search = Search::default();
+    let result = search.run(FAULTS, Alive, |run| {
+        let is_confirming = search.attempts(&[1, 2, 3, 4]) > 1;
+        let mut outcome = violates(Alive, run, is_confirming && has(run, &[1, 2]));
+        outcome.steps.retain(|(_, step)| step.number <= 2);
+        outcome
+    });
+    assert_eq!(result, "[1, 2] minimal: 2 of 4 faults, failed in 5 of 5 runs");
+}
+
+#[test]
+fn a_larger_set_loses_its_steps_without_effect() {
+    let search = Search::default();
+    let result = search.run(FAULTS, Alive, |run| {
+        let is_confirming = search.attempts(&[]) > ATTEMPTS_PER_SET;
+        let is_lucky = run.steps.is_empty() && search.attempts(&[]) == 1;
+        let mut outcome = violates(Alive, run, is_lucky || is_confirming && has(run, &[1, 2]));
+        outcome.steps.retain(|(_, step)| step.number <= 2);
+        outcome
+    });
+    assert_eq!(result, "[1, 2] minimal: 2 of 4 faults, failed in 5 of 5 runs");
+}
+
+#[test]
+fn one_more_step_is_tried_before_other_delays() {
+    let search = Search { may_delay: true, ..Search::default() };
+    let result = search.run(FAULTS, Alive, |run| {
+        let is_lucky = numbers(run) == [4] && search.attempts(&[3, 4]) == 1 && search.attempts(&[4]) == 1;
+        violates(Alive, run, is_lucky || has(run, &[3, 4]))
+    });
+
+    assert_eq!(result, "[3, 4] minimal: 2 of 4 faults, failed in 5 of 5 runs");
+    assert_eq!(search.attempts(&[4]), 1 + CONFIRMATION_RUNS);
+    assert!(search.reruns.borrow().iter().all(|run| numbers(run).iter().all(|number| *number <= 4)));
+}
+
+/// The delay of n2, and the long reboot of n1.
+const JOIN_RACE: [usize; 2] = [20_082, 10_091];
+
+#[test]
+fn a_join_race_is_tried_first() {
+    let search = Search { may_delay: true, ..Search::default() };
+    let result = search.run(FAULTS, Unknown, |run| violates(Unknown, run, has(run, &JOIN_RACE)));
+
+    assert_eq!(result, format!("{JOIN_RACE:?} minimal: 2 of 4 faults, failed in 5 of 5 runs"));
+    assert_eq!(numbers(&search.reruns.borrow()[0]), JOIN_RACE);
+}
+
+#[test]
+fn a_join_race_replaces_a_smaller_set_that_failed_by_chance() {
+    for schedule in [FAULTS, ""] {
+        let search = Search { may_delay: true, ..Search::default() };
+        let result = search.run(schedule, Unknown, |run| {
+            let is_lucky = run.steps.is_empty() && search.attempts(&[]) == 1;
+            violates(Unknown, run, is_lucky || has(run, &JOIN_RACE))
+        });
+
+        assert!(result.starts_with(&format!("{JOIN_RACE:?} ")), "{result}");
+        assert!(result.ends_with("failed in 5 of 5 runs"), "{result}");
+    }
 }
 
 #[test]
@@ -321,6 +391,8 @@ fn a_rerun_has_only_the_steps_and_phases_that_the_failure_needed() {
     for (outcome, rule, phase) in [
         (&plain, Leave, LastPhase::Faults),
         (&plain, Rest, LastPhase::Recovery),
+        (&plain, Unknown, LastPhase::Recovery),
+        (&plain, FormerLife, LastPhase::Recovery),
         (&plain, StackRule::BusyLeave, LastPhase::Recovery),
         (&looping, Leave, LastPhase::Recovery),
         (&looping, Alive, LastPhase::Faults),
