@@ -25,6 +25,7 @@ mod config;
 mod entry_point;
 mod error_extraction;
 pub mod fail_each;
+mod guidelines;
 mod journal_writer;
 mod junit;
 mod lab_command;

@@ -324,6 +324,7 @@ mod tests {
         let mut headings: Vec<_> = section.lines().filter_map(|line| line.strip_prefix("### ")).collect();
         let always_or_never_tested = [
             "Never wait for the volume between a fence and the unlink",
+            "Keep sending heartbeats while a call blocks",
             "Monitor your own agent",
             "Fence the node if its tree disappears",
             "Use absolute symlink targets",

@@ -17,6 +17,7 @@ use super::outcome::{RequestKind, Run, RunOutcome};
 use super::schedule::PERMANENT;
 use super::shrink::Failure;
 use crate::artifact_paths::MERGED_LOG_FILE;
+use crate::guidelines::guideline_lines;
 use crate::junit::TestCase;
 use crate::summary::Summary;
 use crate::text_format::{INDENT, format_elapsed};
@@ -430,6 +431,7 @@ fn failure_text(violation: &Violation, run: &Run, outcome: &RunOutcome, page: &s
     for lost in outcome.violations.iter().skip(1).filter(|other| other.stack_rule() == StackRule::Data) {
         text += &format!("{INDENT}{}\n", headline(&lost.rule, &lost.text));
     }
+    text += &guideline_lines(&violation.stack_rule(), INDENT);
     text += &format!("{INDENT}log: {}\n", escape_path(&run.dir.join(MERGED_LOG_FILE)));
     text + &format!("{INDENT}timeline: {}\n", escape_path(&run.dir.join(page)))
 }
@@ -464,7 +466,11 @@ mod tests {
             "{text}"
         );
 
+        let guideline = "Keep existing symlinks when the stack restarts";
+        assert!(text.contains(&format!("guideline: \"{guideline}\"")), "{text}");
+
         let junit = report.summary().junit(None);
+        assert!(junit.contains(guideline), "{junit}");
         assert!(junit.contains("tests=\"2\" failures=\"1\""), "{junit}");
         assert!(junit.contains("name=\"seed 1\" time=\"21.3\"></testcase>"), "{junit}");
         assert!(

@@ -19,6 +19,7 @@ use crate::artifact_paths::{
     FULL_TIMELINE_FILE, LAB_SUBDIR, MERGED_LOG_FILE, MINIMAL_DIR, SCHEDULE_FILE, TIMELINE_FILE, log_paths,
     output_path, write_merged_log,
 };
+use crate::guidelines::guideline_lines;
 use crate::owned_files;
 use crate::text_format::INDENT;
 
@@ -57,7 +58,8 @@ pub(super) fn save_sample(
 
     let at = seconds_since(outcome.start_time, violation.time.unix());
     let headline = headline(&violation.rule, &violation.text);
-    Ok(format!("{}{INDENT}violation at {at}: {headline}\n", fault_lines(outcome, violation)))
+    let guidelines = guideline_lines(&violation.stack_rule(), INDENT);
+    Ok(format!("{}{INDENT}violation at {at}: {headline}\n{guidelines}", fault_lines(outcome, violation)))
 }
 
 struct StepCounts {
