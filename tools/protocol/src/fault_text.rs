@@ -96,6 +96,9 @@ impl Fault {
             FaultKind::Pause => format!("{node} paused"),
             FaultKind::KillStack => format!("stack on {node} killed"),
             FaultKind::TermStack => format!("stack on {node} sent SIGTERM"),
+            FaultKind::FenceFails if self.cables.node.is_some() => {
+                format!("request by {node} to fence {} failed", endpoint(self.cables.other, name))
+            }
             FaultKind::FenceFails => "fence device fails".into(),
             FaultKind::FenceSlow => format!("fence device takes {} ms", self.ms.unwrap_or_default()),
             FaultKind::FenceMisreports => "fence device works but reports failure".into(),

@@ -27,7 +27,7 @@ pub struct Fault {
 }
 
 impl Fault {
-    /// Whether this is a fence, that is, a kill by the cluster itself.
+    /// Whether this is a fence, that is, a kill by the cluster itself, or a failed request for one.
     pub fn is_fence(&self) -> bool {
         is_fence(&self.text, self.details.as_ref())
     }
@@ -66,7 +66,9 @@ impl Fault {
 
 pub(super) fn is_fence(text: &str, details: Option<&protocol::Fault>) -> bool {
     match details {
-        Some(fault) => fault.by.is_some(),
+        Some(fault) => {
+            fault.by.is_some() || fault.kind == FaultKind::FenceFails && fault.cables.node.is_some()
+        }
         None => legacy_journal::is_fence(text),
     }
 }

@@ -31,6 +31,21 @@ fn each_fault_of_the_fence_device_tells_a_broken_stack_from_a_correct_one() {
 
 #[test]
 #[ignore = "host tier: needs python3"]
+fn a_failed_fence_names_its_requester() {
+    let patch = include_str!("patches/fence-status-ignored.patch");
+    let Some(labs) = labs_with_long_silence(&[patch]) else { return };
+
+    let report = replay(&labs, &format!("0s fence-fails for 15s\n{PAUSE}"), "-- ./stack.py", 1);
+
+    let (_, violation) = report.split_once("[live-eviction]: ").unwrap();
+    let (requester, _) = violation.split_once(' ').unwrap();
+    let request = format!("request by {requester} to fence n2 failed");
+    assert_contains_all(&report, &[&format!("fence: {request}, at ")]);
+    assert_contains_all(&labs.read("check/replay/timeline.html"), &[&format!("fencing: {request}")]);
+}
+
+#[test]
+#[ignore = "host tier: needs python3"]
 fn a_stack_may_use_a_delayed_kill() {
     let patch = include_str!("patches/delayed-fence.patch");
     let Some(labs) = labs_with_long_silence(&[patch]) else { return };

@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use uo2cb_process::json_line;
 use uo2cb_protocol::journal::{FaultLine, FaultNames};
 use uo2cb_protocol::violation_names::stack_violation;
-use uo2cb_protocol::{Fault, Time, Violation, make};
+use uo2cb_protocol::{Fault, FaultKind, LinkSet, Time, Violation, make};
 use uo2cb_sys::fast_clock::{FastClock, unix_now};
 
 use super::fault_schedule::FaultSchedule;
@@ -26,6 +26,8 @@ pub(super) struct Journal {
     open: Vec<(Fault, Incarnation)>,
     /// The active faults of a check's schedule, each with its start time.
     scheduled: Vec<(ScheduledFault, Time)>,
+    /// The requests that the current fault of the fence device has refused.
+    failed_fences: Vec<Fault>,
     /// The first write error in any log of the lab, including the nodes' logs.
     error: Option<String>,
     /// The source of the timestamps, if it is not real time.
@@ -43,6 +45,7 @@ impl Journal {
             names,
             open: Vec::new(),
             scheduled: Vec::new(),
+            failed_fences: Vec::new(),
             error: None,
             clock: None,
         })
@@ -98,6 +101,9 @@ impl Journal {
         self.scheduled = active;
 
         for (scheduled, started) in ended {
+            if scheduled.fault.is_of_fence_device() {
+                self.failed_fences.clear();
+            }
             let time = if scheduled.duration.is_zero() { started } else { self.now() };
             let healed = Some(self.format_fault(&scheduled.fault));
             self.write_at(time, FaultLine { healed, ..scheduled_entry(&scheduled) });
@@ -130,6 +136,23 @@ impl Journal {
             self.write(make!(FaultLine { fault: Some(text), details: Some(fault.clone()) }));
             self.open.push((fault, incarnation));
         }
+    }
+
+    /// Records that the device has refused a request of the node `by` to fence `target`. Retries are omitted. The entry
+    /// does not use [`Fault::by`], because readers take that for a kill.
+    pub(super) fn record_failed_fence(&mut self, by: u8, target: u8) {
+        let cables = make!(LinkSet { node: Some(by), other: Some(target) });
+        let fault = make!(Fault { kind: FaultKind::FenceFails, cables });
+        if self.failed_fences.contains(&fault) {
+            return;
+        }
+
+        let text = self.format_fault(&fault);
+        let time = self.now();
+        self.log_line(&text);
+        self.write_at(time, make!(FaultLine { fault: Some(text.clone()), details: Some(fault.clone()) }));
+        self.write_at(time, make!(FaultLine { healed: Some(text), details: Some(fault.clone()) }));
+        self.failed_fences.push(fault);
     }
 
     pub(super) fn record_violation(&mut self, violation: Violation) {
@@ -173,7 +196,6 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use tempfile::NamedTempFile;
-    use uo2cb_protocol::{FaultKind, LinkSet};
 
     use super::*;
 
@@ -186,6 +208,7 @@ mod tests {
             names: Vec::new(),
             open: Vec::new(),
             scheduled: Vec::new(),
+            failed_fences: Vec::new(),
             error: None,
         }
     }
@@ -207,6 +230,20 @@ mod tests {
         let entry: FaultLine = serde_json::from_slice(&std::fs::read(file.path()).unwrap()).unwrap();
         assert_eq!(entry.fault.as_deref(), Some("b killed by a"));
         assert_eq!(entry.names, Some(FaultNames { node: "b".into(), by: Some("a".into()) }));
+    }
+
+    #[test]
+    fn each_requester_of_a_failed_fence_is_recorded_once() {
+        let file = NamedTempFile::new().unwrap();
+        let mut journal = journal(&file);
+        for by in [2, 2, 1, 2] {
+            journal.record_failed_fence(by, 3);
+        }
+
+        let text = std::fs::read_to_string(file.path()).unwrap();
+        let faults: Vec<_> =
+            text.lines().filter_map(|line| serde_json::from_str::<FaultLine>(line).unwrap().fault).collect();
+        assert_eq!(faults, ["request by n2 to fence n3 failed", "request by n1 to fence n3 failed"]);
     }
 
     #[test]

@@ -196,6 +196,8 @@ impl Supervisor {
                 observer.record_fence_request(by, num);
             }
             self.start_action(action, num, after_ms, by, client)?;
+        } else if let Some(by) = by {
+            self.journal.record_failed_fence(by, num);
         }
 
         let reports_failure = matches!(fault.kind, FaultKind::FenceFails | FaultKind::FenceMisreports);
