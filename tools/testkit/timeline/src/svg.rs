@@ -58,6 +58,9 @@ const ROW_HEIGHT: f64 = 23.0;
 const INDENT: f64 = 18.0;
 /// Shorter bars are widened so that they remain visible.
 const MIN_BAR_WIDTH: f64 = 2.0;
+/// A notch marks each gap between two bars that is narrower than this.
+const NOTCH_WIDTH: f64 = 3.0;
+const NOTCH_MEANING: &str = "brief interruption, such as down and up again";
 /// Marks that are closer together than this are merged.
 const MIN_MARK_DISTANCE: f64 = 14.0;
 const MAX_TOOLTIP_EVENTS: usize = 12;
@@ -223,6 +226,8 @@ fn draw_bars(
     };
 
     let mut bars = Vec::<MergedSpans>::new();
+    let mut short_gaps = Vec::new();
+    let mut previous = None;
     for span in row.iter().filter(|span| span.state == state) {
         if span.to.is_some_and(|to| to < axis.from) {
             continue;
@@ -236,6 +241,11 @@ fn draw_bars(
         let x = axis.x(span.from);
         let end = axis.x(span.to.unwrap_or(last)).max(x + MIN_BAR_WIDTH).min(RIGHT + MIN_BAR_WIDTH);
         let title = format!("{meaning}\n{}\n{}", axis.period(span.from, span.to), span.text);
+        if let Some(previous) = previous.replace(span) {
+            if bars.last().is_some_and(|bar| x < bar.end + NOTCH_WIDTH) {
+                short_gaps.push((previous, span));
+            }
+        }
         match bars.last_mut() {
             Some(bar) if x < bar.end + 0.5 => {
                 bar.end = end.max(bar.end);
@@ -256,6 +266,36 @@ fn draw_bars(
         add_uncertain(axis.x(last), axis.x(axis.to), &title);
     }
     shapes.extend(uncertain);
+
+    if matches!(state, RowState::Running | RowState::Up | RowState::Connected | RowState::Mounted) {
+        draw_notches(axis, &short_gaps, y, height, shapes);
+    }
+}
+
+/// Cuts a notch into a bar for each gap between two spans that would otherwise be invisible. Gaps that are close
+/// together share a notch.
+fn draw_notches(axis: Axis, gaps: &[(&Span, &Span)], y: f64, height: f64, shapes: &mut Vec<Shape>) {
+    let mut notches = Vec::<MergedSpans>::new();
+    for (before, after) in gaps {
+        let from = before.to.unwrap_or(after.from);
+        // Keep the start of the earlier bar visible, however short it is.
+        let x = axis.x(from).max(axis.x(before.from) + MIN_BAR_WIDTH);
+        let title = format!("{NOTCH_MEANING}\n{}\n{}", axis.period(from, Some(after.from)), before.text);
+        match notches.last_mut() {
+            Some(notch) if (notch.x..notch.end).contains(&x) => notch.count += 1,
+            _ => notches.push(MergedSpans { x, end: x + NOTCH_WIDTH * 2.0, count: 1, title }),
+        }
+    }
+
+    for MergedSpans { x, count, title, .. } in notches {
+        let title = if count > 1 { format!("{count} times; the first is: {title}") } else { title };
+        shapes.push(notch(x, y, height, title));
+    }
+}
+
+/// A notch in a bar that has this top edge and height.
+fn notch(x: f64, y: f64, height: f64, title: String) -> Shape {
+    Shape::Bar { x, y: y - 1.5, width: NOTCH_WIDTH, height: height + 3.0, class: "notch".into(), title }
 }
 
 /// Labels the end of each up span with the reason why the node went down, if the label fits before the next

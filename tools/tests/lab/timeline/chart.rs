@@ -383,6 +383,49 @@ fn a_down_event_at_the_very_end_is_labeled() {
     assert_contains_all(&chart_of_a_restart(), &[">heartbeat missed<"]);
 }
 
+/// Renders the page of a check in which n1 has logged `log`.
+fn page_of_n1(log: &[Value], journal: &[Value]) -> String {
+    let dir = logs(journal);
+    let lines: String = log.iter().map(|entry| format!("{entry}\n")).collect();
+    fs::write(dir.path().join("n1.log"), lines).unwrap();
+    ok(&mut timeline(dir.path(), &["n1.log", "faults.log", "-o", "-"]))
+}
+
+fn event_of_n2(edge: &str, at: u64) -> Value {
+    json!({"level": "INFO", "about": "node", "node": "n1", "node_num": 1, "peer": "n2", "peer_num": 2, "edge": edge,
+        "time": time(at)})
+}
+
+#[test]
+fn a_down_event_is_visible_however_short_the_gap() {
+    // One pixel is about 100 ms.
+    for (gap, has_notch) in [(0, true), (10, true), (100, true), (250, true), (1_000, false)] {
+        let log = [("up", 1_000), ("down", 40_000), ("up", 40_000 + gap), ("down", 99_000)];
+        let page = page_of_n1(&log.map(|(edge, at)| event_of_n2(edge, at)), &[time_zero()]);
+
+        let times: Vec<_> = elements(&page, "notch").iter().map(|notch| read_axis(&page, notch.x)).collect();
+        assert_eq!(times, Vec::from_iter(has_notch.then_some("40.0 s")), "a gap of {gap} ms");
+        assert_eq!(
+            texts(&page, "legend").concat().contains("brief interruption"),
+            has_notch,
+            "a gap of {gap} ms"
+        );
+    }
+}
+
+#[test]
+fn down_events_that_are_close_together_share_a_notch() {
+    let mut log = vec![event_of_n2("up", 1_000)];
+    for at in [40_000, 40_020, 40_040, 70_000] {
+        log.extend([event_of_n2("down", at), event_of_n2("up", at + 10)]);
+    }
+
+    let notches = texts(&page_of_n1(&log, &[time_zero()]), "notch");
+
+    assert_eq!(notches.len(), 2, "{notches:?}");
+    assert!(notches[0].starts_with("3 times; "), "{notches:?}");
+}
+
 /// librsvg has no CSS variables.
 #[test]
 fn colors_are_literal() {

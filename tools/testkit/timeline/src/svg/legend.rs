@@ -1,7 +1,7 @@
 //! The legend below the chart.
 
 use super::shapes::{MarkKind, STATES, Shape, bar_style};
-use super::{FONT_SIZE, LINE_HEIGHT, RIGHT, fault_bars, violation_markers, width};
+use super::{FONT_SIZE, LINE_HEIGHT, NOTCH_MEANING, RIGHT, fault_bars, notch, violation_markers, width};
 use crate::terminology::Subject;
 
 const SAMPLE_WIDTH: f64 = 18.0;
@@ -17,6 +17,10 @@ fn legend_items(subject: Subject, shapes: &[Shape]) -> Vec<(Shape, &'static str)
         if has_shape(&|shape| matches!(shape, Shape::Bar { class: found, .. } if found == class)) {
             items.push((Shape::bar(0.0, 8.0 - height / 2.0, SAMPLE_WIDTH, height, class), meaning));
         }
+    }
+
+    if has_shape(&|shape| shape.class() == Some("notch")) {
+        items.push((notch(SAMPLE_WIDTH / 2.0, 3.5, 9.0, String::new()), NOTCH_MEANING));
     }
 
     for kind in MarkKind::ALL {
