@@ -15,7 +15,7 @@ use uo2cb_sys::escape::escape_path;
 
 use crate::fault_intervals::{self, Fault};
 use crate::html::{self, Link, Page};
-use crate::node_history::History;
+use crate::node_history::{History, RowState};
 use crate::svg::{self, Axis};
 use crate::terminology::Subject;
 use crate::violations::Violation;
@@ -211,11 +211,12 @@ impl Timeline {
     }
 }
 
-/// The time of the first violation, and the earlier times at which a bar of the chart begins or ends.
+/// The time of the first violation, and the earlier times at which a bar of the chart begins or ends. A silent
+/// connection is no change, because o2net reports it again and again while a dead node stays linked.
 fn changes_until_violation(logs: &[History], faults: &[Fault], violations: &[Violation]) -> Vec<Duration> {
     let Some(end) = violations.iter().map(|violation| violation.at).min() else { return Vec::new() };
-    let spans =
-        logs.iter().flat_map(|log| log.rows.values().flatten()).map(|span| [Some(span.from), span.to]);
+    let spans = logs.iter().flat_map(|log| log.rows.values().flatten());
+    let spans = spans.filter(|span| span.state != RowState::Silent).map(|span| [Some(span.from), span.to]);
     let bars = spans.chain(faults.iter().map(|fault| [Some(fault.from), fault.to]));
     bars.flatten().flatten().filter(|at| *at < end).chain([end]).collect()
 }

@@ -426,6 +426,25 @@ fn down_events_that_are_close_together_share_a_notch() {
     assert!(notches[0].starts_with("3 times; "), "{notches:?}");
 }
 
+#[test]
+fn the_wait_for_the_removal_of_a_dead_node_is_compressed() {
+    for crash in [5_000, 200_000] {
+        let mut log: Vec<_> = (0..=crash / 5_000)
+            .map(|step| event_of_n2(["down", "up"][step as usize % 2], step * 5_000))
+            .collect();
+        // o2net repeats this message a little later than its timeout.
+        for repetition in 1..=11 {
+            log.push(json!({"level": "INFO", "about": "connection", "what": "idle", "silent_ms": 5_000, "peer_num": 2,
+                "time": time(crash + repetition * 5_001)}));
+        }
+
+        let page =
+            page_of_n1(&log, &[time_zero(), violation("dead", Some("n1"), &["n1", "n2"], crash + 60_000)]);
+
+        assert!(page.contains(">58 s idle<"), "a crash at {crash} ms: {:?}", texts(&page, "since"));
+    }
+}
+
 /// librsvg has no CSS variables.
 #[test]
 fn colors_are_literal() {

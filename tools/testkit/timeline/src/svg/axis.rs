@@ -16,8 +16,12 @@ const SECS_PER_DAY: u64 = 86_400;
 const STEPS: [u64; 17] =
     [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 21_600, 43_200, SECS_PER_DAY];
 
-/// An idle period is compressed if it is this long, and takes more than a third of the axis.
+/// A shorter idle period is never compressed.
 const MIN_IDLE_TIME: Duration = Duration::from_secs(8);
+/// An idle period must also take this part of the axis.
+const MIN_IDLE_SHARE: f64 = 1.0 / 3.0;
+/// The wait for a deadline, which is the last period, need only be wider than [`IDLE_WIDTH`].
+const MIN_WAIT_SHARE: f64 = 1.0 / 8.0;
 /// The time that is drawn at full scale before and after an idle period.
 const IDLE_MARGIN: Duration = Duration::from_secs(1);
 /// The width of a compressed period.
@@ -61,8 +65,11 @@ impl Axis {
         changes.sort();
 
         let gaps = changes.windows(2).map(|pair| (pair[0], pair[1]));
-        let longest = gaps.max_by_key(|(from, to)| *to - *from);
-        let idle = longest.filter(|(from, to)| *to - *from >= MIN_IDLE_TIME.max((self.to - self.from) / 3));
+        let is_long = |(from, to): &(Duration, Duration)| {
+            let share = if Some(to) == changes.last() { MIN_WAIT_SHARE } else { MIN_IDLE_SHARE };
+            *to - *from >= MIN_IDLE_TIME.max((self.to - self.from).mul_f64(share))
+        };
+        let idle = gaps.filter(is_long).max_by_key(|(from, to)| *to - *from);
         Self { idle: idle.map(|(from, to)| (from + IDLE_MARGIN, to - IDLE_MARGIN)), ..self }
     }
 
@@ -236,7 +243,7 @@ mod tests {
     fn only_a_long_idle_period_is_compressed() {
         let at = |seconds| FIRST + Duration::from_secs(seconds);
         let axis = Axis::of_check(FIRST, at(80), (FIRST, TimeZero::Run));
-        assert!(axis.compress_idle_time([20, 40, 60].map(at).into()).idle_band(0.0, 1.0).is_empty());
+        assert!(axis.compress_idle_time([20, 40, 60, 69].map(at).into()).idle_band(0.0, 1.0).is_empty());
 
         let axis = axis.compress_idle_time([3, 14, 79].map(at).into());
         assert!((axis.x(at(78)) - axis.x(at(15)) - IDLE_WIDTH).abs() < 0.01);
