@@ -15,7 +15,8 @@ use uo2cb_sys::escape::escape_path;
 
 use crate::fault_intervals::{self, Fault};
 use crate::html::{self, Link, Page};
-use crate::node_history::{History, RowState};
+use crate::log_entry::EntryKind;
+use crate::node_history::{Event, History, RowState};
 use crate::svg::{self, Axis};
 use crate::terminology::Subject;
 use crate::violations::Violation;
@@ -141,6 +142,12 @@ impl Timeline {
             log.has_sibling_logs = owners.iter().filter(|owner| **owner == owner_of(log)).count() > 1;
         }
 
+        if logs.iter().any(|log| matches!(log.time_zero, Some((_, TimeZero::Run)))) {
+            for log in &mut logs {
+                log.events.retain(|event| !is_unused_delay(event));
+            }
+        }
+
         fault_intervals::close_spans_of_killed_nodes(&mut logs);
         let (faults, unmatched) = fault_intervals::faults(&logs);
         for name in unmatched {
@@ -219,6 +226,14 @@ fn changes_until_violation(logs: &[History], faults: &[Fault], violations: &[Vio
     let spans = spans.filter(|span| span.state != RowState::Silent).map(|span| [Some(span.from), span.to]);
     let bars = spans.chain(faults.iter().map(|fault| [Some(fault.from), fault.to]));
     bars.flatten().flatten().filter(|at| *at < end).chain([end]).collect()
+}
+
+/// Whether a stopping node warns about a delay that the stack check has installed, and that no call has met. That is
+/// normal. The log has no field for this warning.
+fn is_unused_delay(event: &Event) -> bool {
+    let rule =
+        event.text.strip_prefix("the call fault ").and_then(|rest| rest.strip_suffix(" never matched"));
+    event.kind == EntryKind::Warning && rule.is_some_and(|rule| rule.contains("=delay"))
 }
 
 /// Whether `path` is a page or chart that `uo2cb timeline` wrote. Only such a file may be deleted as stale

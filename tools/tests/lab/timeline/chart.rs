@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use uo2cb_protocol::{CallFaultState, make};
 
 use super::{LAB, in_browser, timeline};
 use crate::common::{assert_contains_all, ok};
@@ -442,6 +443,23 @@ fn the_wait_for_the_removal_of_a_dead_node_is_compressed() {
             page_of_n1(&log, &[time_zero(), violation("dead", Some("n1"), &["n1", "n2"], crash + 60_000)]);
 
         assert!(page.contains(">58 s idle<"), "a crash at {crash} ms: {:?}", texts(&page, "since"));
+    }
+}
+
+#[test]
+fn only_the_unused_delays_of_the_check_cause_no_warning() {
+    for (rule, journal, is_shown) in [
+        ("symlink-peer:heartbeat/*/*=delay:500ms", time_zero(), false),
+        ("mkdir:heartbeat/*=delay-after:20s@1", time_zero(), false),
+        ("mkdir:heartbeat/*=EIO", time_zero(), true),
+        ("symlink-peer:heartbeat/*/*=delay:500ms", fault("no check", 0), true),
+    ] {
+        let state = make!(CallFaultState { rule: rule.to_owned() });
+        let warning = json!({"level": "WARN", "message": state.unused_warning(), "time": time(2_000)});
+
+        let page = page_of_n1(&[event_of_n2("up", 1_000), warning], &[journal]);
+
+        assert_eq!(page.contains(rule), is_shown, "{rule}");
     }
 }
 
