@@ -2,6 +2,7 @@
 //! blocking. An idle client therefore needs no thread of its own, and a client that does not read delays only
 //! itself.
 
+mod client_consumer;
 mod ephemeral_links;
 mod limits;
 mod outgoing;

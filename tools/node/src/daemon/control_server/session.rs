@@ -11,19 +11,17 @@ use rustix::event::PollFlags;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use uo2cb_blockio::{Script, Waker};
-use uo2cb_core::heartbeat::Event;
-use uo2cb_core::{ConsumerId, Engine, Note, Topic, escape_bytes, unescape_bytes};
+use uo2cb_core::{ConsumerId, Engine, escape_bytes, unescape_bytes};
 use uo2cb_protocol as protocol;
 use uo2cb_protocol::{Line, Request, make};
-use uo2cb_sys::fast_clock::FastClock;
 
+use super::client_consumer::ClientConsumer;
 use super::ephemeral_links::EphemeralLinks;
 use super::outgoing::Outgoing;
 use super::protocol_conversion;
-use super::starvation_check::StarvationCheck;
 use crate::CallFault;
-use crate::control::{MAX_LINE_BYTES, NodeInfo, peer_pid};
-use crate::daemon::monitor::{CloseReason, Consumer, Monitor, SubscriptionOptions};
+use crate::control::{MAX_LINE_BYTES, NodeInfo};
+use crate::daemon::monitor::{Monitor, SubscriptionOptions};
 use crate::daemon::reset_request::{ResetPolicy, ResetReply};
 use crate::daemon::shutdown_handle::ShutdownHandle;
 use crate::daemon::{failpoint, status};
@@ -310,13 +308,12 @@ impl Session {
 
         let consumer = node.monitor.subscribe(
             options,
-            Box::new(ClientConsumer {
-                out: Arc::clone(&self.out),
-                watches: region.is_none(),
-                clock: clock.clone(),
-                ack_timeout: node.ack_timeout,
-                starvation: peer_pid(&self.out.stream).map(|pid| StarvationCheck::new(pid, node.ack_timeout)),
-            }),
+            Box::new(ClientConsumer::new(
+                Arc::clone(&self.out),
+                region.is_none(),
+                clock.clone(),
+                node.ack_timeout,
+            )),
             Box::new(move |result| {
                 let line = match (&result, name) {
                     (Ok(initial), None) => protocol_conversion::watching(initial, clock.as_ref()),
@@ -448,63 +445,6 @@ fn change_call_faults(add: &[String], clear: bool, node: &Backend) -> Value {
         return protocol_conversion::error(&why);
     }
     json!(make!(protocol::CallFaults { call_faults: removed.unwrap_or_else(|| rules.states()) }))
-}
-
-struct ClientConsumer {
-    out: Arc<Outgoing>,
-    /// True for a watch, which covers all regions and also gets log records. False for a hold on one region.
-    watches: bool,
-    /// The source of the timestamps, or `None` for real time.
-    clock: Option<FastClock>,
-    ack_timeout: Duration,
-    /// Extends the timeout while the client is starved of CPU. It is `None` if the client's PID is unknown.
-    starvation: Option<StarvationCheck>,
-}
-
-impl Consumer for ClientConsumer {
-    fn deliver(&self, event: Event) {
-        let line = make!(Line { event: Some(protocol_conversion::event(&event)) });
-        self.out.send(&protocol_conversion::value(line));
-    }
-
-    fn on_engine_record(&self, topic: Topic, note: &Note) {
-        if self.watches {
-            self.out.send_droppable(|left_out| {
-                protocol_conversion::engine_record(topic, note, left_out, self.clock.as_ref())
-            });
-        }
-    }
-
-    fn on_daemon_record(&self, note: &protocol::Note) {
-        if self.watches {
-            self.out.send_droppable(|left_out| protocol_conversion::daemon_record(note, left_out));
-        }
-    }
-
-    fn timeout_extension(&mut self) -> Option<Duration> {
-        self.starvation.as_mut()?.extension()
-    }
-
-    fn close(self: Box<Self>, why: CloseReason) {
-        let timeout = self.ack_timeout;
-        let (ended, what) = match why {
-            // Clients of earlier versions recognize this case by the prefix "expelled: ".
-            CloseReason::Evicted => (
-                format!(
-                    "expelled: disconnected for not acknowledging an event within {timeout:?}; \
-                     for a slow consumer, start the node with a longer UO2CB_CONSUMER_TIMEOUT"
-                ),
-                "expelled",
-            ),
-            CloseReason::Stopping => ("the node is stopping".to_owned(), "stopping"),
-            CloseReason::Reset => ("the node was reset".to_owned(), "reset"),
-        };
-        let line = make!(Line { ended: Some(ended), what: Some(what.to_owned()) });
-        self.out.send(&protocol_conversion::value(line));
-        if why != CloseReason::Stopping {
-            self.out.stop_reading();
-        }
-    }
 }
 
 #[cfg(test)]
