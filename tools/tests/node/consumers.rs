@@ -4,6 +4,7 @@ use std::fs;
 use std::io::Write;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Stdio};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::common::{
@@ -12,6 +13,7 @@ use crate::common::{
 use serde_json::{Value, json};
 use uo2cb::control::Failure;
 use uo2cb::protocol::{Edge, Word};
+use uo2cb_test_support::poll::TIMEOUT;
 
 /// The consumers must have printed an event by the time `link` or `unlink` returns. The test therefore reads
 /// their output without polling.
@@ -84,7 +86,8 @@ fn stopped_watcher_delays_one_event_and_is_evicted() {
     env.link("n1");
     assert!(start.elapsed() >= Duration::from_millis(19_900), "{:?}", start.elapsed());
     assert_eq!(other.lines().len(), 2);
-    until("the timeout is logged", || env.log(env.pid()).contains("timed out on event 0"));
+    let message = format!("(pid {}) disconnected: timed out on event 0", stopped.pid());
+    until("the timeout is logged", || env.log(env.pid()).contains(&message));
 
     // The node has evicted the stopped watcher, so the next event is not delayed.
     assert_eq!(env.status().consumers, 1);
@@ -100,6 +103,35 @@ fn stopped_watcher_delays_one_event_and_is_evicted() {
                for a slow consumer, start the node with a longer UO2CB_CONSUMER_TIMEOUT";
     assert_eq!(last.ended.as_deref(), Some(why));
     assert_eq!(last.what.as_deref(), Some("expelled"));
+}
+
+#[test]
+fn a_wrong_acknowledgement_is_reported_with_both_numbers() {
+    let Some(env) = TestEnv::mounted("--consumer-timeout 5s") else { return };
+    let mut client = env.client();
+    client.send(&json!({"request": "watch"})).unwrap();
+    client.receive_line().unwrap();
+
+    let ended = thread::scope(|scope| {
+        scope.spawn(|| env.link("n1"));
+        loop {
+            let line = client.receive_line_within(TIMEOUT).unwrap().unwrap();
+            if line.event.is_some() {
+                client.send(&json!({"delivered": 7})).unwrap();
+            }
+            if let Some(ended) = line.ended {
+                return ended;
+            }
+        }
+    });
+
+    assert!(
+        ended.starts_with("expelled: disconnected for acknowledging event 7 instead of event 0; "),
+        "{ended}"
+    );
+    let message =
+        format!("(pid {}) disconnected: acknowledged event 7 instead of event 0", std::process::id());
+    until("the eviction is logged", || env.log(env.pid()).contains(&message));
 }
 
 #[test]

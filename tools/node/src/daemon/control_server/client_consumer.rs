@@ -1,10 +1,11 @@
 //! Delivers events and log records to a control client that has a watch or a hold.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
 use uo2cb_core::heartbeat::Event;
-use uo2cb_core::{Note, Topic};
+use uo2cb_core::{ConsumerId, Note, Topic};
 use uo2cb_protocol as protocol;
 use uo2cb_protocol::{Line, make};
 use uo2cb_sys::fast_clock::FastClock;
@@ -24,6 +25,16 @@ pub(super) struct ClientConsumer {
     ack_timeout: Duration,
     /// Extends the timeout while the client is starved of CPU. It is `None` if the client's PID is unknown.
     starvation: Option<StarvationCheck>,
+    pid: Option<u32>,
+    progress: Cell<Progress>,
+}
+
+/// What the client has done about the latest event.
+#[derive(Clone, Copy)]
+enum Progress {
+    Done,
+    Awaited(u64),
+    WrongNumber { expected: u64, received: u64 },
 }
 
 impl ClientConsumer {
@@ -33,13 +44,15 @@ impl ClientConsumer {
         clock: Option<FastClock>,
         ack_timeout: Duration,
     ) -> Self {
-        let starvation = peer_pid(&out.stream).map(|pid| StarvationCheck::new(pid, ack_timeout));
-        Self { out, watches, clock, ack_timeout, starvation }
+        let pid = peer_pid(&out.stream);
+        let starvation = pid.map(|pid| StarvationCheck::new(pid, ack_timeout));
+        Self { out, watches, clock, ack_timeout, starvation, pid, progress: Cell::new(Progress::Done) }
     }
 }
 
 impl Consumer for ClientConsumer {
     fn deliver(&self, event: Event) {
+        self.progress.set(Progress::Awaited(event.number));
         let line = make!(Line { event: Some(protocol_conversion::event(&event)) });
         self.out.send(&protocol_conversion::value(line));
     }
@@ -62,19 +75,46 @@ impl Consumer for ClientConsumer {
         self.starvation.as_mut()?.extension()
     }
 
+    fn on_acknowledgement(&mut self, received: u64) {
+        if let Progress::Awaited(expected) | Progress::WrongNumber { expected, .. } = self.progress.get() {
+            let is_right = received == expected;
+            self.progress.set(if is_right {
+                Progress::Done
+            } else {
+                Progress::WrongNumber { expected, received }
+            });
+        }
+    }
+
+    fn eviction_message(&self, ConsumerId(id): ConsumerId, event: &Event) -> Option<String> {
+        let process = self.pid.map_or_else(String::new, |pid| format!(" (pid {pid})"));
+        let why = match self.progress.get() {
+            Progress::WrongNumber { received, .. } => format!("acknowledged event {received} instead of"),
+            _ => "timed out on".into(),
+        };
+        Some(format!("o2hb: consumer {id}{process} disconnected: {why} event {} ({event})", event.number))
+    }
+
     fn close(self: Box<Self>, why: CloseReason) {
         let timeout = self.ack_timeout;
-        let (ended, what) = match why {
-            // Clients of earlier versions recognize this case by the prefix "expelled: ".
-            CloseReason::Evicted => (
+        let (ended, what) = match (why, self.progress.get()) {
+            // Clients of earlier versions recognize these two cases by the prefix "expelled: ".
+            (CloseReason::Evicted, Progress::WrongNumber { expected, received }) => (
+                format!(
+                    "expelled: disconnected for acknowledging event {received} instead of event {expected}; \
+                     send each event's `number` as `delivered`"
+                ),
+                "expelled",
+            ),
+            (CloseReason::Evicted, _) => (
                 format!(
                     "expelled: disconnected for not acknowledging an event within {timeout:?}; \
                      for a slow consumer, start the node with a longer UO2CB_CONSUMER_TIMEOUT"
                 ),
                 "expelled",
             ),
-            CloseReason::Stopping => ("the node is stopping".to_owned(), "stopping"),
-            CloseReason::Reset => ("the node was reset".to_owned(), "reset"),
+            (CloseReason::Stopping, _) => ("the node is stopping".to_owned(), "stopping"),
+            (CloseReason::Reset, _) => ("the node was reset".to_owned(), "reset"),
         };
         let line = make!(Line { ended: Some(ended), what: Some(what.to_owned()) });
         self.out.send(&protocol_conversion::value(line));

@@ -216,6 +216,11 @@ impl Log {
         }
     }
 
+    /// Logs a record from the engine with another message.
+    pub(crate) fn reworded_record(&self, note: &Note, message: &str) {
+        self.line(note.level(), Limit::of_record(note), message, || details(note));
+    }
+
     /// A trace is not rate-limited, because the user has asked for every call.
     pub(crate) fn traced_call(&self, record: &Note, is_trace: bool) {
         let limit = if is_trace { Limit::Exempt } else { Limit::by_call_site() };

@@ -125,6 +125,11 @@ impl LockedState {
             Action::Note(note) if !matches!(note, Note::Fence(_)) && !self.engine.logmask_allows(&note) => {
                 monitor.log.watched_record(note, self.engine.local_node());
             }
+            Action::Note(ref note @ Note::Expelled(id, ref event)) => {
+                let message =
+                    self.consumers.get(&id).and_then(|consumer| consumer.eviction_message(id, event));
+                monitor.log.reworded_record(note, &message.unwrap_or_else(|| note.to_string()));
+            }
             Action::Note(note) if monitor.traces => {
                 monitor.log.traced_engine_record(&note, self.engine.local_node())
             }

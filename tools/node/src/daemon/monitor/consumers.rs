@@ -37,6 +37,14 @@ pub(crate) trait Consumer: Send {
         None
     }
 
+    /// Called for each acknowledgement, even one with the wrong number.
+    fn on_acknowledgement(&mut self, _: u64) {}
+
+    /// The log message for the eviction of this consumer, if it knows more than the engine's record.
+    fn eviction_message(&self, _: ConsumerId, _: &Event) -> Option<String> {
+        None
+    }
+
     /// Called when no more events will come.
     fn close(self: Box<Self>, why: CloseReason);
 }
@@ -134,6 +142,9 @@ impl Monitor {
     pub(crate) fn delivered(&self, consumer: ConsumerId, event: u64) {
         self.enter(|state, now| {
             self.record_fast_clock_activity(|activity| activity.consumer_done(consumer));
+            if let Some(consumer) = state.consumers.get_mut(&consumer) {
+                consumer.on_acknowledgement(event);
+            }
             state.engine.handle(now, Input::Delivered { consumer, event });
         });
     }
