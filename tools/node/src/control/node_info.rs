@@ -30,9 +30,14 @@ pub(crate) struct MountedTree {
 }
 
 impl MountedTree {
-    /// The tree's entry in the mount table. Its mount point changes if a parent directory is renamed.
+    /// The tree's topmost mount at its mount point. That path changes if a parent directory is renamed.
     fn mount<'a>(&self, mounts: &'a Mounts) -> Option<&'a Mount> {
-        mounts.get(self.id?).filter(|mount| mount.device == self.device)
+        let original = mounts.get(self.id?).filter(|mount| mount.device == self.device);
+        let point = original.map_or(&self.point, |mount| &mount.point);
+
+        // In a sandbox, `mount -t configfs` binds the tree there again.
+        let is_tree = |mount: &&Mount| mount.device == self.device && mount.root == Path::new("/");
+        mounts.iter().filter(is_tree).filter(|mount| mount.point == *point).last().or(original)
     }
 }
 
@@ -195,6 +200,31 @@ mod tests {
         for invalid in ["", "[]", r#"{"mounts":[{}]}"#, r#"{"mounts":[{"point":[256],"device":"0:1"}]}"#] {
             std::fs::write(record_path(&socket), invalid).unwrap();
             assert_eq!(read(&socket), Some(Vec::new()));
+        }
+    }
+
+    #[test]
+    fn a_tree_that_is_mounted_again_is_not_hidden() {
+        let id = Id::of(std::fs::File::open("/").unwrap()).unwrap();
+        let device = Device { major: 0, minor: 51 };
+        let tree = MountedTree { view: View::Config, point: "/config".into(), device, id: Some(id) };
+
+        // Each mount has its ID and parent relative to the original mount's ID, its device, root and mount point.
+        for (table, expected) in [
+            (&[(1, 9, "0:51 / /config")][..], None),
+            (&[(0, 9, "0:51 / /config"), (1, 0, "0:52 / /config"), (2, 1, "0:51 / /config")], None),
+            (&[(1, 9, "0:51 / /config"), (2, 1, "0:52 / /config")], Some("another")),
+            (&[(1, 9, "0:51 / /backup")], Some("unmounted")),
+            (&[(1, 9, "0:51 /cluster /config")], Some("unmounted")),
+            (&[(1, 9, "0:52 / /config")], Some("unmounted")),
+        ] {
+            let line = |(own, parent, rest): &(u64, u64, &str)| {
+                format!("{} {} {rest} rw - fuse.uo2cb uo2cb rw\n", id.shown() + own, id.shown() + parent)
+            };
+            let mounts = Mounts::parse(String::from_iter(table.iter().map(line)).as_bytes());
+
+            let first_word = hidden_reason(&mounts, &tree).and_then(|reason| reason.split(' ').next());
+            assert_eq!(first_word, expected, "{table:?}");
         }
     }
 
