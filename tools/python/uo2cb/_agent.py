@@ -14,15 +14,13 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import IO, Any
 
+from ._children import _start_child
 from ._errors import (
     Error,
     NodeExitedError,
     WaitTimeoutError,
 )
-from ._program import (
-    _command_error,
-    _subprocess,
-)
+from ._program import _command_error
 from ._waiting import DEFAULT_TIMEOUT, wait_until
 
 
@@ -41,12 +39,15 @@ def _agent() -> None:
     import contextlib
     import json
     import os
+    import signal
     import socket
     import subprocess
     import sys
     import threading
 
     is_local = sys.argv[1:] == ["local"]
+    # If the test ignores SIGCHLD, this process has inherited that. Every command would then seem to succeed.
+    signal.signal(signal.SIGCHLD, signal.SIG_DFL)
 
     def kill_children() -> None:
         for pid in filter(str.isdigit, os.listdir("/proc")):
@@ -180,7 +181,7 @@ class _Agent:
         self.requests, theirs = socket.socketpair()
         self.requests.settimeout(None)
         with theirs, stderr.open("wb") as output:
-            self.process: subprocess.Popen[bytes] = _subprocess.Popen(
+            self.process: subprocess.Popen[bytes] = _start_child(
                 command, stdin=theirs.fileno(), stdout=output, stderr=output, env=env, start_new_session=True
             )
 

@@ -92,8 +92,8 @@ class Lab:
         self._nodes: dict[int, LabNode] = {}
         self._nodes_lock = threading.Lock()
 
-        done = self._run_lab_command(["up", "--die-with-parent", *_split(options)])
-        self._fallback_notice = _find_fallback_notice(done.stderr)
+        _, stderr = self._run_lab_command(["up", "--die-with-parent", *_split(options)])
+        self._fallback_notice = _find_fallback_notice(stderr)
 
         status = self.status()
         self.region: str = status["regions"][0]["name"]
@@ -103,9 +103,10 @@ class Lab:
     def call(self, words: Words) -> str:
         """Run `uo2cb lab` with these arguments, such as "kill 3" or "wait agreed R". Return its output."""
         __tracebackhide__ = True
-        return self._run_lab_command(_split(words)).stdout
+        stdout, _ = self._run_lab_command(_split(words))
+        return stdout
 
-    def _run_lab_command(self, args: list[str]) -> subprocess.CompletedProcess[str]:
+    def _run_lab_command(self, args: list[str]) -> tuple[str, str]:
         __tracebackhide__ = True
         return _run_program(f"lab {shlex.join(args)}", ["lab", "--dir", self.folder, *args], {})
 

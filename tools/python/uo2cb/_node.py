@@ -15,6 +15,7 @@ from ._errors import (
     NodeExitedError,
     UnusedFaultError,
     UsageError,
+    WaitTimeoutError,
 )
 from ._host import _Host
 from ._log import CALL_NAMES, _Log
@@ -26,7 +27,6 @@ from ._program import (
     _duration,
     _find_fallback_notice,
     _split,
-    _subprocess,
     find_program,
 )
 from ._records import Call, CallFault, Event
@@ -198,8 +198,9 @@ class Node(_Host):
             return self._request("control", request)
         except (Error, OSError):
             # A node that fences itself closes its socket shortly before its sandbox ends.
-            with contextlib.suppress(_subprocess.TimeoutExpired):
-                self._sandbox.process.wait(1)
+            with contextlib.suppress(WaitTimeoutError):
+                wait_until(lambda: self._sandbox.process.poll() is not None, 1)
+            if self._sandbox.process.returncode is not None:
                 raise self._sandbox.exit_error() from None
             raise
 

@@ -5,16 +5,15 @@ from __future__ import annotations
 import contextlib
 import functools
 import importlib.metadata
-import importlib.util
 import json
 import os
 import shlex
 import shutil
-import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any, Union
+from typing import Union
 
+from ._children import STATUS_LOST, _keeping_exit_statuses, _start_child, _subprocess
 from ._errors import (
     CommandError,
     Error,
@@ -33,19 +32,6 @@ _USING_FALLBACK = "using the ptrace fallback"
 
 # Arguments of uo2cb: a list, or a string that is split as in a shell.
 Words = Union[str, Sequence[Union[str, Path]]]
-
-
-def _load_private_subprocess() -> Any:
-    """Load a second copy of `subprocess`. It is not in `sys.modules`, so a test's mocks cannot reach it."""
-    spec = subprocess.__spec__
-    if spec is None or spec.loader is None:
-        return subprocess
-    module = importlib.util.module_from_spec(spec)
-    spec.loader.exec_module(module)
-    return module
-
-
-_subprocess = _load_private_subprocess()
 
 
 @functools.cache
@@ -81,6 +67,9 @@ def _command_error(command: str, status: int, stderr: str) -> Error:
         else:
             lines.append(line)
 
+    if status == STATUS_LOST and not record:
+        lines.append("its exit status was lost; do not ignore SIGCHLD, and wait only for your own child processes")
+
     message = f"{command}: " + ("\n".join(lines).strip() or f"exit status {status}")
     if record.get("timed_out"):
         return WaitTimeoutError(message)
@@ -99,17 +88,28 @@ def _find_fallback_notice(stderr: str) -> str | None:
     return None
 
 
-def _run_program(name: str, args: Sequence[str | Path], env: Mapping[str, str]) -> subprocess.CompletedProcess[str]:
-    """Run uo2cb with these additional variables, and capture its output. `name` describes the command in an error."""
+def _run_program(name: str, args: Sequence[str | Path], env: Mapping[str, str]) -> tuple[str, str]:
+    """Run uo2cb with these additional variables, and return its standard output and error.
+
+    `name` describes the command in an error.
+    """
     __tracebackhide__ = True
-    done: subprocess.CompletedProcess[str] = _subprocess.run(
-        [find_program(), *args],
-        stdin=_subprocess.DEVNULL,
-        capture_output=True,
-        encoding="utf-8",
-        errors="replace",
-        env={**os.environ, **ERROR_RECORD_ENV, **env},
-    )
-    if done.returncode != 0:
-        raise _command_error(name, done.returncode, done.stderr)
-    return done
+    with contextlib.ExitStack() as cleanup:
+        cleanup.enter_context(_keeping_exit_statuses())
+        child = _start_child(
+            [find_program(), *args],
+            stdin=_subprocess.DEVNULL,
+            stdout=_subprocess.PIPE,
+            stderr=_subprocess.PIPE,
+            encoding="utf-8",
+            errors="replace",
+            env={**os.environ, **ERROR_RECORD_ENV, **env},
+        )
+        cleanup.enter_context(child)
+        # This has an effect only if the test is interrupted.
+        cleanup.callback(child.kill)
+        stdout, stderr = child.communicate()
+
+    if child.returncode != 0:
+        raise _command_error(name, child.returncode, stderr)
+    return stdout, stderr

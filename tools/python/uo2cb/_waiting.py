@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import math
+import select
 import time
 from collections.abc import Callable
 
@@ -15,8 +16,16 @@ from ._errors import (
 DEFAULT_TIMEOUT = 60.0
 POLL_INTERVAL = 0.005
 # A test may replace the functions of `time`. freezegun even replaces saved references to `time.monotonic`.
-_sleep = time.sleep
+_real_sleep = time.sleep
 _now = functools.partial(time.clock_gettime, time.CLOCK_MONOTONIC)
+
+
+def _sleep(seconds: float) -> None:
+    # If gevent or eventlet has patched `select`, the test's other threads run only while this one waits there.
+    if str(getattr(select.select, "__module__", "")).startswith(("gevent", "eventlet")):
+        select.select([], [], [], seconds)
+    else:
+        _real_sleep(seconds)
 
 
 def _deadline(timeout: float | None) -> float:

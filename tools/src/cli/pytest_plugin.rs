@@ -16,6 +16,7 @@ const MODULES: &[&str] = modules! {
     "_errors",
     "_records",
     "_waiting",
+    "_children",
     "_program",
     "_options",
     "_agent",

@@ -365,6 +365,30 @@ fn files_named_by_the_workflow_exist() {
 }
 
 #[test]
+#[ignore = "host tier: needs pytest and gevent"]
+fn a_failed_command_fails_with_gevent_and_with_an_ignored_sigchld() {
+    if !has_pytest()
+        || !can_mount()
+        || !has_file("/usr/lib/python3/dist-packages/gevent", "the plugin with gevent")
+    {
+        return;
+    }
+    for (selection, patch) in
+        [("not gevent", ""), ("gevent", "import gevent.monkey\ngevent.monkey.patch_all()\n")]
+    {
+        let env = TestEnv::new();
+        env.write("conftest.py", plugin_as_one_file() + patch);
+        env.write("test_reapers.py", include_str!("plugin_with_reapers.py"));
+
+        let mut pytest = env.external(PYTHON);
+        pytest.args(&PYTEST[1..]).args(["test_reapers.py", "-k", selection]).env("PATH", env.search_path());
+        let (output, _) = expect_exit(&mut pytest, 0);
+
+        assert_contains_all(&output, &["2 passed, 2 deselected"]);
+    }
+}
+
+#[test]
 #[ignore = "host tier: needs pytest"]
 fn mocks_do_not_reach_the_plugin_and_a_failed_hook_fails_one_test() {
     if !has_pytest() || !can_mount() {
