@@ -177,14 +177,14 @@ impl Log {
 
     /// Logs a record from the engine. `own` is the current state of the local node.
     pub(crate) fn engine_record(&self, note: &Note, own: LocalNode<'_>) {
-        self.record(note, own, Limit::of_record(note), repetition_tag);
+        self.record(note, note, own, Limit::of_record(note), repetition_tag);
     }
 
     /// Like [`Self::engine_record`], for a node that traces its calls. The record of a rejected or ignored call is
     /// part of the trace, so it is neither rate-limited nor merged with a similar one.
     pub(crate) fn traced_engine_record(&self, note: &Note, own: LocalNode<'_>) {
         if matches!(note, Note::Refused { .. } | Note::Ignored { .. }) {
-            self.record(note, own, Limit::Exempt, |_| String::new());
+            self.record(note, note, own, Limit::Exempt, |_| String::new());
         } else {
             self.engine_record(note, own);
         }
@@ -204,7 +204,14 @@ impl Log {
         }
     }
 
-    fn record(&self, note: &Note, own: LocalNode<'_>, limit: Limit, tag: fn(&Note) -> String) {
+    fn record(
+        &self,
+        note: &Note,
+        message: &dyn fmt::Display,
+        own: LocalNode<'_>,
+        limit: Limit,
+        tag: fn(&Note) -> String,
+    ) {
         self.recent_errors.add(note, || unix_now(self.clock()));
         let Some(queues) = &self.queues else { return };
         let tag = tag(note);
@@ -212,13 +219,13 @@ impl Log {
             if queue.format == LogFormat::Json {
                 queue.identity.update(own);
             }
-            queue.line(note.level(), limit, &tag, note.to_string(), || details(note));
+            queue.line(note.level(), limit, &tag, message.to_string(), || details(note));
         }
     }
 
     /// Logs a record from the engine with another message.
-    pub(crate) fn reworded_record(&self, note: &Note, message: &str) {
-        self.line(note.level(), Limit::of_record(note), message, || details(note));
+    pub(crate) fn reworded_record(&self, note: &Note, message: &str, own: LocalNode<'_>) {
+        self.record(note, &message, own, Limit::of_record(note), repetition_tag);
     }
 
     /// A trace is not rate-limited, because the user has asked for every call.

@@ -128,7 +128,8 @@ impl LockedState {
             Action::Note(ref note @ Note::Expelled(id, ref event)) => {
                 let message =
                     self.consumers.get(&id).and_then(|consumer| consumer.eviction_message(id, event));
-                monitor.log.reworded_record(note, &message.unwrap_or_else(|| note.to_string()));
+                let message = message.unwrap_or_else(|| note.to_string());
+                monitor.log.reworded_record(note, &message, self.engine.local_node());
             }
             Action::Note(note) if monitor.traces => {
                 monitor.log.traced_engine_record(&note, self.engine.local_node())
