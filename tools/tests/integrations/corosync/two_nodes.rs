@@ -56,7 +56,7 @@ fn with_fence_peer_the_fence_decides_which_node_survives() {
     }
 }
 
-/// A script can wait for the node that gives up, and fence that one.
+/// A script can wait for the node that gives up its regions, and then fence it.
 #[test]
 #[ignore = "cluster tier: needs Corosync"]
 fn without_fence_peer_one_node_gives_up_before_any_fence() {

@@ -21,7 +21,7 @@ use super::freeze_trial::freeze_trial;
 use super::generator::final_kill;
 use super::mount_generator::region_name;
 use super::schedule::{PERMANENT, end_of};
-use super::trial_timing::{MARGIN, Timing, Timings, reaction_limit};
+use super::trial_timing::{MARGIN, Timing, Timings, reaction_limit, reaction_time};
 
 /// Any this many consecutive seeds cover the table.
 pub(super) const SEEDS_PER_TABLE: u64 = 20;
@@ -181,7 +181,7 @@ impl<'a> Trials<'a> {
         };
 
         let is_hold = matches!(effect, FaultType::SlowCall | FaultType::StallAtCall);
-        let reaction_time = self.detection_time + MARGIN * 4;
+        let reaction_time = reaction_time(self.detection_time);
         let timing = match cause {
             // The peer returns while the caller is still held.
             Cause::SilentPeer if is_hold => Some(Timing::EndsAfterHit(reaction_time)),

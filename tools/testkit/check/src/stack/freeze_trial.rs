@@ -12,7 +12,7 @@ use super::config::StackConfig;
 use super::device_trials::table_index;
 use super::fault_type::FaultType;
 use super::schedule::end_of;
-use super::trial_timing::{MARGIN, reaction_limit};
+use super::trial_timing::reaction_limit;
 
 /// `pause` also reaches a stack that has detached itself. `hang-stack` spares a detached service, which may expire a
 /// lease only while it runs.
@@ -43,13 +43,6 @@ pub(super) fn frozen_nodes(steps: &[ScheduledFault], nodes: u8, detection_time: 
     };
     let count_from = |start| (1..=nodes).filter(|node| is_silent_from(start, *node)).count() as u8;
     steps.iter().map(|step| count_from(step.at)).max().unwrap_or_default()
-}
-
-/// How long a run waits after a majority of the nodes was frozen. All symlinks are still in place, so the cluster
-/// already looks recovered. But a stack may be about to fence its own node, and may be unable to start again once the
-/// final kill has taken a peer.
-pub(super) fn thaw_time(detection_time: Duration) -> Duration {
-    detection_time + MARGIN * 4
 }
 
 #[cfg(test)]

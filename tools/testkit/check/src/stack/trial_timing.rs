@@ -19,6 +19,11 @@ use uo2cb_lab::rpc::{LabSnapshot, ScheduledFault};
 /// Keeps the order of two events in a replay, whose times vary.
 pub(super) const MARGIN: Duration = Duration::from_millis(500);
 
+/// How long a stack normally takes to detect a silent node and to act on it.
+pub(super) fn reaction_time(detection_time: Duration) -> Duration {
+    detection_time + MARGIN * 4
+}
+
 /// The planned duration of a fault to which the stack must react.
 pub(super) fn reaction_limit(detection_time: Duration) -> Duration {
     detection_time * 2 + MARGIN * 4

@@ -55,10 +55,11 @@ use self::service_manager::Services;
 use self::timed_steps::TimedSteps;
 use super::actions::is_interruption;
 use super::context::StackContext;
-use super::freeze_trial::{frozen_nodes, thaw_time};
+use super::freeze_trial::frozen_nodes;
 use super::outcome::{LastPhase, Run, RunOutcome};
 use super::schedule::{PERMANENT, end_of, last_requesters, stages};
 use super::simulated_mount::Consumer;
+use super::trial_timing::reaction_time;
 use super::workload::Workload;
 use crate::artifact_paths::{LAB_SUBDIR, check_writable, output_path, volume_path, write_merged_log};
 use crate::cancel::Cancel;
@@ -376,7 +377,9 @@ impl<'a> Runner<'a> {
         let nodes = self.check.config.nodes;
         let frozen = frozen_nodes(&steps, nodes, self.check.detection_time());
         if frozen > nodes / 2 {
-            length += thaw_time(self.check.detection_time());
+            // All symlinks are still in place, so the cluster already looks recovered. But a stack may be about to fence
+            // its own node, and may be unable to start again once the final kill has taken a peer.
+            length += reaction_time(self.check.detection_time());
             idle_time = length;
         }
         self.start_stage(steps.clone(), idle_time)?;
