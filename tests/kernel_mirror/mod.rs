@@ -89,6 +89,12 @@ fn guard_of_closed_volumes() {
 }
 
 #[test]
+#[ignore = "vm tier: needs QEMU"]
+fn mistakes_with_volumes() {
+    run_scenario("mistakes", "play mistakes");
+}
+
+#[test]
 #[ignore = "manual: the disk heartbeat's scenario with one region for all volumes"]
 fn global_heartbeat() {
     run_scenario("global", "play global");
@@ -114,7 +120,7 @@ fn run_scenario(name: &str, steps: &str) {
         let options = if name == "global" { &GLOBAL[..] } else { &[] };
         let cluster = Cluster::with_image(uo2cb, [1, 2], |image| ocfs2_volume::make(image, options))?;
         let mut disks = vec![cluster.image()];
-        if name == "host" || name == "guard" {
+        if ["host", "guard", "mistakes"].contains(&name) {
             disks.push(make_spare_volumes(cluster.dir())?);
         }
 

@@ -122,7 +122,7 @@ impl Presence {
             self.device = Some(VolumeDevice::choose(&devices, self.volume, local)?);
         }
         self.follow_mount(local)?;
-        let Some(device) = &self.device else { return Ok(()) };
+        let Some(device) = &mut self.device else { return Ok(()) };
 
         let began = uptime();
         let markers = device.read()?;

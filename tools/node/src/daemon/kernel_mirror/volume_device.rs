@@ -19,6 +19,10 @@ use super::private_disk::Aligned;
 use crate::error::with_context;
 
 const MAX_SECTOR_BYTES: usize = 4096;
+/// mkfs.ocfs2 fills the blocks before the superblock with this byte, except for some text in the first two sectors.
+const HEADER_FILL: u8 = 2;
+const HEADER_SIGNATURE: &[u8] = b"\x02\x02\x02\x02\x02\x02\x02\x02this is an ocfs2 volume\0";
+const HEADER_TEXT_BYTES: usize = 1024;
 pub(super) const PERMANENT: io::ErrorKind = io::ErrorKind::InvalidData;
 
 /// What a new file system on the device would change.
@@ -35,6 +39,12 @@ impl Format {
         let mut header = vec![0; 2 * area.block_size as usize];
         read_any(device, 0, &mut header).map_err(AreaError::Read)?;
         Ok(Self { area, header })
+    }
+
+    /// Whether mkfs.ocfs2 was the last program to write the header.
+    fn has_intact_header(&self) -> bool {
+        let is_filled = self.header.iter().skip(HEADER_TEXT_BYTES).all(|byte| *byte == HEADER_FILL);
+        self.header.starts_with(HEADER_SIGNATURE) && is_filled
     }
 }
 
@@ -140,19 +150,26 @@ impl VolumeDevice {
     }
 
     /// Reads all slots, and then checks that they still belong to the volume. Write only directly after this call.
-    pub(super) fn read(&self) -> io::Result<Vec<Marker>> {
-        let bytes = self.read_bytes(self.format.area.offset, self.slot_count() * self.sector())?;
-        match Format::read(&self.device) {
-            Ok(format) if format == self.format => {
-                Ok(bytes.chunks(self.sector()).map(Marker::decode).collect())
-            }
-            Err(AreaError::Read(errno)) => Err(self.error(errno)),
-            Ok(_) | Err(_) => {
-                let error =
-                    self.error("the device has been formatted again; unlink this node from the region");
-                Err(io::Error::new(PERMANENT, error))
+    ///
+    /// A new volume with the same UUID takes the place of the old one, although its heartbeat area may be elsewhere.
+    /// mkfs.ocfs2 writes the superblock last, so that area is complete.
+    pub(super) fn read(&mut self) -> io::Result<Vec<Marker>> {
+        for _ in 0..2 {
+            let slots = self.read_bytes(self.format.area.offset, self.slot_count() * self.sector());
+            match Format::read(&self.device) {
+                Ok(format) if format == self.format => {
+                    return Ok(slots?.chunks(self.sector()).map(Marker::decode).collect());
+                }
+                Ok(format) if format.area.uuid == self.format.area.uuid && format.has_intact_header() => {
+                    self.format = format;
+                }
+                Err(AreaError::Read(errno)) => return Err(self.error(errno)),
+                Ok(_) | Err(_) => break,
             }
         }
+
+        let error = self.error("the device has been formatted again; unlink this node from the region");
+        Err(io::Error::new(PERMANENT, error))
     }
 
     pub(super) fn write(&self, node: NodeNum, marker: &Marker) -> io::Result<()> {
