@@ -45,7 +45,7 @@ pub use self::devices::{Contents, DeviceUse, ListedDevice};
 pub use self::gate::{Closure, Gate};
 pub use self::marker::Marker;
 use self::peer::Peer;
-pub use self::volume::{MarkerRead, Probe};
+pub use self::volume::{MarkerFailure, MarkerRead, Probe};
 use crate::heartbeat::disk::PERIOD;
 use crate::ids::{NodeNum, NodeSet};
 

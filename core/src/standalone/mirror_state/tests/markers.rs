@@ -462,3 +462,45 @@ fn a_final_marker_does_not_replace_that_of_another_join() {
 
     assert_eq!(cluster.slot(A, 0), marker(7, 7000, 7000));
 }
+
+#[test]
+fn stopped_markers_are_reported_until_they_continue() {
+    let mut cluster = Cluster::alone(&[A, B, C]);
+    assert_eq!(cluster.state(0).marker_failures(), []);
+
+    cluster.hosts[0].is_disk_failed[A] = true;
+    cluster.hosts[0].is_disk_hung[B] = true;
+    cluster.hosts[0].is_write_stalled[C] = true;
+    cluster.run(24);
+    assert_eq!(
+        cluster.state(0).marker_failures(),
+        [
+            ("A".into(), MarkerFailure::Error("I/O error".into())),
+            ("B".into(), MarkerFailure::SilentDisk),
+            ("C".into(), MarkerFailure::SilentDisk),
+        ]
+    );
+
+    cluster.hosts[0].is_disk_failed[A] = false;
+    cluster.hosts[0].is_disk_hung[B] = false;
+    cluster.hosts[0].is_write_stalled[C] = false;
+    cluster.settle();
+    assert_eq!(cluster.state(0).marker_failures(), []);
+}
+
+#[test]
+fn a_restarted_daemon_reports_a_volume_only_if_its_search_takes_too_long() {
+    let mut cluster = Cluster::alone(&[A, B]);
+    cluster.kill_daemon(0);
+    cluster.hosts[0].is_disk_hung[B] = true;
+
+    cluster.start_daemon(0);
+    let at = cluster.hosts[0].uptime;
+    cluster.state_mut(0).observe(KernelView { at, ..KernelView::default() });
+    assert_eq!(cluster.state(0).marker_failures(), []);
+    cluster.run(2);
+    assert_eq!(cluster.state(0).marker_failures(), []);
+
+    cluster.settle();
+    assert_eq!(cluster.state(0).marker_failures(), [("B".into(), MarkerFailure::SilentDisk)]);
+}

@@ -185,12 +185,13 @@ impl Presence {
         if error.kind() == PERMANENT || is_detached {
             state.machine.markers_failed(&self.name, why.clone());
         }
+        let has_warning = state.machine.marker_failures().iter().any(|(name, _)| *name == self.name);
         drop(state);
 
         // Until the join and after the leave, the user must be able to replace a failed device.
         let is_joined = self.shared.mirrored.lock().contains_key(&self.name);
         self.device.take_if(|device| !is_joined || !device.is_attached());
-        if !std::mem::replace(&mut self.has_failed, true) && !is_obstacle {
+        if !std::mem::replace(&mut self.has_failed, true) && !is_obstacle && !has_warning {
             self.shared.log().warn(&format!("region {}: cannot update this node's marker: {why}", self.name));
         }
     }

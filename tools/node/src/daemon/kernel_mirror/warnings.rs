@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use uo2cb_core::mirror_state::{Closure, Obstacle};
+use uo2cb_core::mirror_state::{Closure, MarkerFailure, Obstacle};
 use uo2cb_core::{ClusterStatus, NodeNum};
 use uo2cb_sys::escape::strip_errno;
 
@@ -15,8 +15,11 @@ impl Shared {
         let errors = state.node_errors.iter();
         let mut warnings: Vec<_> =
             errors.map(|why| format!("cannot update the kernel's nodes: {why}")).collect();
+        let marker_failures = state.machine.marker_failures();
         drop(state);
 
+        warnings
+            .extend(marker_failures.iter().map(|(region, failure)| describe_marker_failure(region, failure)));
         if !obstacles.is_empty() {
             let cluster = self.cluster();
             warnings.extend(
@@ -91,6 +94,16 @@ fn describe(region: &str, obstacle: &Obstacle, cluster: Option<&ClusterStatus>) 
         Obstacle::Failed(why) => why.clone(),
     };
     format!("cannot mirror region {region} into the kernel: {why}")
+}
+
+fn describe_marker_failure(region: &str, failure: &MarkerFailure) -> String {
+    let why = match failure {
+        MarkerFailure::Error(why) => why,
+        MarkerFailure::SilentDisk => "the block device does not respond; repair it",
+    };
+    format!(
+        "region {region}: cannot update this node's marker, so other nodes may take the volume for idle: {why}"
+    )
 }
 
 pub(super) fn describe_closure(closure: &Closure) -> String {
