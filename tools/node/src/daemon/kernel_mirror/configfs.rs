@@ -313,6 +313,14 @@ impl KernelStack {
         fd_path(&self.debug).join(SUPERBLOCKS_DIR).join(region).exists()
     }
 
+    /// The volumes that are mounted with cluster locking, whether or not they have a region. The kernel crashes in
+    /// `ocfs2_do_node_down` if it loses its last region under one of them.
+    pub(super) fn clustered_mounts(&self) -> Vec<String> {
+        let mut volumes = self.lock_domains().unwrap_or_default();
+        volumes.retain(|volume| self.has_superblock(volume));
+        volumes
+    }
+
     /// Whether a file system depends on the region. The kernel does not pin a region that was started after the
     /// mount, or any of more than three global regions.
     pub(super) fn is_used(&self, region: &str) -> bool {

@@ -144,7 +144,7 @@ impl Shared {
         }
     }
 
-    /// Removes the mirrored regions and the cluster from the kernel. A region whose volume is mounted stays,
+    /// Removes the mirrored regions and the cluster from the kernel. A region stays if a mounted volume needs it,
     /// and so does the cluster. Such a region keeps its current state until another daemon takes it over.
     pub(super) fn tear_down(self: &Arc<Self>) {
         self.state.lock().machine.begin_shutdown();
@@ -157,9 +157,12 @@ impl Shared {
 
         let mut kept = Vec::new();
         let regions = std::mem::take(&mut *self.mirrored.lock());
-        for name in regions.keys() {
+        for (index, name) in regions.keys().enumerate() {
             let busy = || Err(io::Error::from_raw_os_error(libc::EBUSY));
-            let is_used = self.stack.is_used(name) || self.has_waiting_tool(name);
+            let is_last = kept.is_empty() && index + 1 == regions.len();
+            let is_used = self.stack.is_used(name)
+                || self.has_waiting_tool(name)
+                || is_last && !self.stack.clustered_mounts().is_empty();
             if let Err(error) = if is_used { busy() } else { self.stack.remove_region(name) } {
                 self.log().warn(&format!(
                     "cannot remove region {name} from the kernel, where it is no longer updated: {error}"

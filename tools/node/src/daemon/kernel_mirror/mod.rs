@@ -499,10 +499,14 @@ fn fence_for(region: &str) -> ! {
 impl MirrorHandle for Shared {
     fn stop_blocker(&self) -> Option<String> {
         let mirrored = self.mirrored.lock();
-        // With global heartbeat, a volume depends on all regions, and need not have one of its own.
-        let used = mirrored.keys().filter(|name| self.stack.is_used(name) || self.is_mounting(name));
-        if let Some(region) = used.min_by_key(|name| !self.stack.has_lock_domain(name)) {
-            return Some(format!("the volume of region {region} is still mounted; unmount it first"));
+        if mirrored.is_empty() {
+            return None;
+        }
+
+        let mounts = self.stack.clustered_mounts();
+        let used = || mirrored.keys().find(|name| self.stack.is_used(name) || self.is_mounting(name));
+        if let Some(volume) = mounts.first().or_else(used) {
+            return Some(format!("the volume {volume} is still mounted; unmount it first"));
         }
 
         let region = mirrored.keys().find(|name| self.has_waiting_tool(name))?;
