@@ -328,6 +328,14 @@ impl KernelStack {
         self.is_pinned(region) || self.has_lock_domain(region) || (self.is_global() && has_any_domain())
     }
 
+    /// Returns the lock domain of a tool, if only such domains make a region [used](Self::is_used). A tool that is
+    /// interrupted leaves its domain in dlmfs.
+    pub(super) fn tool_domain(&self, region: &str) -> Option<String> {
+        let mut domains = self.lock_domains().ok()?;
+        domains.retain(|domain| domain == region || self.is_global());
+        if domains.iter().any(|domain| self.has_superblock(domain)) { None } else { domains.pop() }
+    }
+
     /// Whether the kernel refuses to remove the region.
     pub(super) fn is_pinned(&self, region: &str) -> bool {
         self.debug(region, PINNED_FILE).is_ok_and(|pinned| pinned.trim() != "0")

@@ -121,7 +121,7 @@ impl Shared {
         let region = self.mirrored.lock().remove(name);
         match self.stack.remove_region(name) {
             // A mount has begun since the last check.
-            Err(error) if error.raw_os_error() == Some(libc::EBUSY) => fence_for(name),
+            Err(error) if error.raw_os_error() == Some(libc::EBUSY) => fence_for(&self.stack, name),
             Err(error) => {
                 self.log()
                     .warn(&format!("cannot remove region {name} from the kernel: {}", strip_errno(&error)));

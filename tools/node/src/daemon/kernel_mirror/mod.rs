@@ -250,10 +250,13 @@ fn restore(
     if regions.iter().any(|(_, device)| private_disk::used_disk_heartbeat(device)) {
         for (name, _) in &regions {
             if stack.is_used(name) {
+                let usage = match stack.tool_domain(name) {
+                    Some(domain) => format!("a tool still has the lock domain /dlm/{domain}"),
+                    None => format!("the volume of region {name} is still mounted"),
+                };
                 // The other nodes may already have replayed this node's journal.
                 fence::self_fence_with_volume_in_use(format_args!(
-                    "the volume of region {name} is still mounted, but peers consider this node dead \
-                     because its previous daemon exited"
+                    "{usage}, but peers consider this node dead because its previous daemon exited"
                 ));
             }
             stack.remove_region(name)?;
@@ -415,7 +418,7 @@ impl Shared {
         if let Some(name) =
             state.machine.region_to_fence_for(&queued, self.stack.is_global(), is_used, is_pinned)
         {
-            fence_for(name);
+            fence_for(&self.stack, name);
         }
     }
 
@@ -489,11 +492,17 @@ impl Region {
     }
 }
 
-fn fence_for(region: &str) -> ! {
-    // The other nodes may already be replaying this host's journal.
-    fence::self_fence_with_volume_in_use(format_args!(
-        "this node was removed from region {region} while its volume was mounted"
-    ))
+/// The other nodes may already be replaying this host's journal, or be using the locks of a tool.
+fn fence_for(stack: &KernelStack, region: &str) -> ! {
+    match stack.tool_domain(region) {
+        Some(domain) => fence::self_fence_with_volume_in_use(format_args!(
+            "this node was removed from region {region} while a tool had the lock domain /dlm/{domain}; after an \
+             interrupted tool, remove that directory with `rm -r` first"
+        )),
+        None => fence::self_fence_with_volume_in_use(format_args!(
+            "this node was removed from region {region} while its volume was mounted"
+        )),
+    }
 }
 
 impl MirrorHandle for Shared {
@@ -503,10 +512,17 @@ impl MirrorHandle for Shared {
             return None;
         }
 
-        let mounts = self.stack.clustered_mounts();
-        let used = || mirrored.keys().find(|name| self.stack.is_used(name) || self.is_mounting(name));
-        if let Some(volume) = mounts.first().or_else(used) {
-            return Some(format!("the volume {volume} is still mounted; unmount it first"));
+        let still_mounted = |volume| Some(format!("the volume {volume} is still mounted; unmount it first"));
+        if let Some(volume) = self.stack.clustered_mounts().first() {
+            return still_mounted(volume.clone());
+        }
+        if let Some(region) = mirrored.keys().find(|name| self.stack.is_used(name) || self.is_mounting(name))
+        {
+            let Some(domain) = self.stack.tool_domain(region) else { return still_mounted(region.clone()) };
+            return Some(format!(
+                "a tool still has the lock domain /dlm/{domain}; wait until it has exited, or run \
+                 `rm -r /dlm/{domain}` if it was interrupted"
+            ));
         }
 
         let region = mirrored.keys().find(|name| self.has_waiting_tool(name))?;
