@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use uo2cb_core::heartbeat::kernel_mirror::STEP;
 use uo2cb_core::mirror_state::Contents;
-use uo2cb_core::ocfs2::Uuid;
 use uo2cb_sys::escape::strip_errno;
 
-use super::{REGION_BATCH_SIZE, Shared, State, block_devices, uptime};
+use super::region_name::RegionName;
+use super::{Shared, State, block_devices, uptime};
 use crate::daemon::threads::{self, ThreadKind};
 
 /// A mkdir(2) that has created a region, but has not returned yet.
@@ -19,11 +19,6 @@ pub(super) struct NewRegion {
     pub(super) name: String,
     pub(super) created_at: Duration,
     pub(super) reply: Box<dyn FnOnce() + Send>,
-}
-
-/// Whether ocfs2-tools would look for a region with this name.
-pub(super) fn is_volume_name(name: &str) -> bool {
-    name.parse::<Uuid>().is_ok_and(|uuid| uuid.to_string() == name)
 }
 
 impl Shared {
@@ -79,19 +74,9 @@ impl Shared {
     }
 
     fn volume_regions(&self) -> BTreeSet<String> {
-        let mut names = BTreeSet::new();
-        let mut last = None;
-        loop {
-            let batch = self.monitor.read(|engine| engine.regions_after(last, REGION_BATCH_SIZE));
-            let with_links = batch.iter().filter(|region| region.method == "user");
-            names
-                .extend(with_links.map(|region| region.name.to_string()).filter(|name| is_volume_name(name)));
-
-            if batch.len() < REGION_BATCH_SIZE {
-                return names;
-            }
-            last = batch.last().map(|region| region.id);
-        }
+        let with_links = self.tree_regions().into_iter().filter(|region| region.method == "user");
+        let names = with_links.map(|region| region.name.to_string());
+        names.filter(|name| RegionName::of(name) == RegionName::Volume).collect()
     }
 
     fn examine_devices(self: &Arc<Self>) -> std::io::Result<()> {

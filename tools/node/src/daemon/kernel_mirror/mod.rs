@@ -34,6 +34,7 @@ mod ocfs2_tools_refcount;
 mod presence_markers;
 mod private_disk;
 mod reboot_guard;
+mod region_name;
 mod volume_device;
 mod warnings;
 
@@ -49,8 +50,7 @@ use rustix::time::{ClockId, clock_gettime};
 use uo2cb_core::heartbeat::kernel_mirror::{Kernel, STEP, SyntheticHeartbeat};
 use uo2cb_core::heartbeat::{Cause, Edge, Event};
 use uo2cb_core::mirror_state::{KernelView, MirrorState};
-use uo2cb_core::ocfs2::Uuid;
-use uo2cb_core::{Caller, ClusterStatus, Engine, ItemId, NodeNum, NodeSet};
+use uo2cb_core::{Caller, ClusterStatus, Engine, ItemId, NodeNum, NodeSet, RegionStatus};
 use uo2cb_sys::fast_clock::unix_now;
 
 use super::fence;
@@ -63,10 +63,11 @@ use crate::error::{Error, with_context};
 use crate::setup::{Cluster, Member};
 pub(crate) use configfs::KERNEL_CLUSTER_DIR;
 use configfs::{ExistingCluster, KernelStack};
-use device_search::{NewRegion, is_volume_name};
+use device_search::NewRegion;
 use gates::References;
 use private_disk::Disk;
 use reboot_guard::RebootGuard;
+use region_name::RegionName;
 
 /// How often the queued events are searched for the loss of the local node.
 const FENCE_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -319,6 +320,20 @@ impl Shared {
         self.monitor.read(Engine::status_without_regions).cluster
     }
 
+    fn tree_regions(&self) -> Vec<RegionStatus> {
+        let mut regions: Vec<RegionStatus> = Vec::new();
+        loop {
+            let last = regions.last().map(|region| region.id);
+            let batch = self.monitor.read(|engine| engine.regions_after(last, REGION_BATCH_SIZE));
+            let is_complete = batch.len() < REGION_BATCH_SIZE;
+
+            regions.extend(batch);
+            if is_complete {
+                return regions;
+            }
+        }
+    }
+
     /// Makes a change, and ends the [`sleep`](Self::sleep) of all threads. Returns the new number of wakeups.
     fn wake_after(&self, change: impl FnOnce(&mut State)) -> u64 {
         let mut state = self.state.lock();
@@ -339,13 +354,19 @@ impl Shared {
     /// Blocks until the kernel has seen the event, or the state machine has postponed it.
     fn on_event(self: &Arc<Self>, event: &Event) {
         let Some(name) = event.region.as_ref().map(|region| region.name.to_string()) else { return };
-        if name.parse::<Uuid>().is_err() {
-            // The region is not named after a volume UUID, so no volume can use it.
-            return;
-        }
         let node = event.node.num;
         let is_up = event.edge == Edge::Up;
         let is_link = matches!(event.cause, Cause::Linked(_) | Cause::Unlinked(_));
+        let is_mirrored = match RegionName::of(&name) {
+            RegionName::Volume => true,
+            // With the global disk heartbeat, a volume can use a region of any name. With the user heartbeat, only a
+            // daemon up to version 0.9.3 can have joined this region.
+            RegionName::Misspelled(_) => !is_link || self.state.lock().machine.marker_writer(&name).is_some(),
+            RegionName::Other => false,
+        };
+        if !is_mirrored {
+            return;
+        }
         if is_link {
             self.references.lock().take(&name, self.log());
         }
@@ -553,7 +574,7 @@ impl MirrorHandle for Shared {
     }
 
     fn after_mkdir(&self, name: String, caller: Caller, reply: Box<dyn FnOnce() + Send>) {
-        if !is_volume_name(&name) {
+        if RegionName::of(&name) != RegionName::Volume {
             return reply();
         }
         self.references.lock().record_mkdir(&name, caller.pid);

@@ -6,6 +6,7 @@ use uo2cb_core::mirror_state::{Closure, MarkerFailure, Obstacle};
 use uo2cb_core::{ClusterStatus, NodeNum};
 use uo2cb_sys::escape::strip_errno;
 
+use super::region_name::RegionName;
 use super::{Shared, join_files};
 
 impl Shared {
@@ -25,6 +26,15 @@ impl Shared {
             warnings.extend(
                 obstacles.iter().map(|(region, obstacle)| describe(region, obstacle, cluster.as_ref())),
             );
+        }
+
+        for region in self.tree_regions() {
+            let name = region.name.to_string();
+            if let RegionName::Misspelled(uuid) = RegionName::of(&name) {
+                warnings.push(format!(
+                    "region {name}: ocfs2-tools do not find a region with this name; remove it, and create {uuid} instead"
+                ));
+            }
         }
         warnings
     }
