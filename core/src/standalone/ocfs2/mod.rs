@@ -139,6 +139,8 @@ impl<E: fmt::Display> fmt::Display for AreaError<E> {
     }
 }
 
+impl<E: fmt::Debug + fmt::Display> core::error::Error for AreaError<E> {}
+
 const MAX_SLOTS: u64 = 255;
 /// The possible block sizes as powers of two, in the order in which ocfs2 probes for a superblock.
 const BLOCK_BITS: [u32; 4] = [9, 10, 11, 12];

@@ -279,3 +279,10 @@ fn random_damage_neither_panics_nor_loops() {
 
     assert!(intact > 1000, "most damage leaves the heartbeat area intact: {intact}");
 }
+
+#[test]
+fn an_area_error_converts_to_a_boxed_error() {
+    let error: alloc::boxed::Box<dyn core::error::Error> = AreaError::<&str>::NotOcfs2.into();
+
+    assert_eq!(alloc::format!("{error}"), "no ocfs2 superblock found");
+}
