@@ -59,12 +59,6 @@ impl fmt::Debug for Name {
     }
 }
 
-/// Whether this is a name under which GNU ln creates a symlink that is to replace another one. ln would take
-/// EEXIST for a collision of names, and try 238,328 of them.
-pub(crate) fn is_ln_temporary_name(name: &[u8]) -> bool {
-    name.len() == 8 && name.starts_with(b"Cu") && name.iter().all(u8::is_ascii_alphanumeric)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

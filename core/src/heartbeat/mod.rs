@@ -12,6 +12,7 @@ mod method_context;
 mod method_registry;
 mod method_trait;
 mod region_membership;
+pub(crate) mod second_link;
 #[cfg(test)]
 mod tests;
 mod user_method;

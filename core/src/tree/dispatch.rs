@@ -11,7 +11,7 @@ use super::op::{Answer, DirEntry, Forbidden, Op, Outcome, TargetError};
 use super::subsystem_trait::{Context, Stored, Subsystem};
 use super::{Change, Order, Tree};
 use crate::call_context::Call;
-use crate::entry_name::{Name, is_ln_temporary_name};
+use crate::entry_name::Name;
 use crate::error::Refusal;
 use crate::ids::ItemId;
 use crate::time::Now;
@@ -234,20 +234,9 @@ impl Tree {
             return Err(Refusal::TargetMissing);
         }
 
-        match subsystem.allow_link(&self.context(call), dir, target) {
-            Err(Refusal::NodeLinked) if self.is_temporary_link_name(&name, target) => {
-                return Err(Refusal::LinkNotReplaceable);
-            }
-            result => result?,
-        }
+        subsystem.allow_link(&self.context(call), dir, target)?;
         let id = self.insert_link(dir, name, target, call.now);
         self.attr(Object::Link(id))
-    }
-
-    /// The real name of `target` or of a sibling, such as `Customer`, can look like a temporary name.
-    fn is_temporary_link_name(&self, name: &Name, target: ItemId) -> bool {
-        let is_real = self.items.parent(target).is_some_and(|dir| self.lookup(dir, name.as_bytes()).is_ok());
-        is_ln_temporary_name(name.as_bytes()) && !is_real
     }
 
     fn unlink(

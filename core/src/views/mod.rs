@@ -15,6 +15,7 @@ use crate::call_context::Call;
 use crate::consumer_registry::Consumers;
 use crate::effect::Effects;
 use crate::error::Refusal;
+use crate::heartbeat::second_link;
 use crate::ids::{ItemId, View};
 use crate::state_machines::StateMachines;
 use crate::time::Now;
@@ -111,7 +112,11 @@ impl Views {
         op: &Op<'_>,
     ) -> Outcome {
         let (tree, mut stack) = self.tree_and_subsystem(view, machines, effects, consumers);
-        tree.apply(&mut stack, call, op)
+        let outcome = tree.apply(&mut stack, call, op);
+        if matches!(outcome, Outcome::Ready(Err(Refusal::NodeLinked))) {
+            return Outcome::Ready(Err(second_link::refusal(tree, op)));
+        }
+        outcome
     }
 
     /// Finishes a removal that waited for stores or for a heartbeat cycle.
