@@ -9,8 +9,8 @@ use uo2cb_core::mirror_state::KernelTask;
 use uo2cb_core::{ClusterStatus, NodeNum, NodeSet, View};
 use uo2cb_sys::escape::strip_errno;
 
-use super::gates::References;
 use super::private_disk::Disk;
+use super::references::References;
 use super::{KERNEL_CLUSTER_DIR, Region, Shared, configfs, fence_for};
 use crate::daemon::in_process_tree::Tree;
 

@@ -31,11 +31,14 @@ mod join_files;
 mod kernel_control;
 mod observed_state;
 mod ocfs2_tools_refcount;
+mod pending_unlinks;
 mod presence_markers;
 mod private_disk;
 mod reboot_guard;
+mod references;
 mod region_name;
 mod volume_device;
+mod waiting_tools;
 mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,9 +67,10 @@ use crate::setup::{Cluster, Member};
 pub(crate) use configfs::KERNEL_CLUSTER_DIR;
 use configfs::{ExistingCluster, KernelStack};
 use device_search::NewRegion;
-use gates::References;
+use pending_unlinks::PendingUnlink;
 use private_disk::Disk;
 use reboot_guard::RebootGuard;
+use references::References;
 use region_name::RegionName;
 
 /// How often the queued events are searched for the loss of the local node.
@@ -125,7 +129,7 @@ struct State {
     new_regions: Vec<NewRegion>,
     /// The region of the last unlink whose event has ended before the leave.
     delayed_leave: Option<(ItemId, String)>,
-    pending_unlinks: Vec<gates::PendingUnlink>,
+    pending_unlinks: Vec<PendingUnlink>,
     stopping: bool,
 }
 
@@ -594,12 +598,7 @@ impl MirrorHandle for Shared {
         let mut state = self.state.lock();
         match state.delayed_leave.take_if(|(region, _)| *region == dir) {
             Some((_, name)) if !state.stopping => {
-                state.pending_unlinks.push(gates::PendingUnlink {
-                    name,
-                    caller,
-                    delayed_at: uptime(),
-                    reply,
-                });
+                state.pending_unlinks.push(PendingUnlink { name, caller, delayed_at: uptime(), reply });
             }
             _ => {
                 drop(state);

@@ -1,0 +1,59 @@
+//! Keeps ocfs2-tools from removing the regions that belong to the cluster stack.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use super::ocfs2_tools_refcount::{Semaphores, Share};
+use crate::daemon::log::Log;
+
+/// The references that keep ocfs2-tools from removing regions with the user heartbeat.
+#[derive(Default)]
+pub(super) struct References {
+    /// An entry is `None` after a failure that has been logged.
+    by_region: BTreeMap<String, Option<Share>>,
+    /// The regions that a tool has created for a disk heartbeat of its own.
+    created_by_tools: BTreeSet<String>,
+}
+
+impl References {
+    /// Takes a region's reference, or restores it.
+    pub(super) fn take(&mut self, region: &str, log: &Log) {
+        if let Some(Some(share)) = self.by_region.get_mut(region) {
+            // This fails if the semaphores have been removed.
+            if share.hold_one().is_ok() {
+                return;
+            }
+        }
+
+        let result = Share::new(region).and_then(|mut share| share.hold_one().map(|()| share));
+        if let (Err(error), false) = (&result, self.by_region.contains_key(region)) {
+            log.warn(&format!(
+                "region {region}: cannot take a reference, so ocfs2-tools will remove the region \
+                 after a failed mount: {error}"
+            ));
+        }
+        self.by_region.insert(region.to_owned(), result.ok());
+    }
+
+    pub(super) fn record_mkdir(&mut self, region: &str, thread: u32) {
+        if locked_by(region, thread).is_some() {
+            self.created_by_tools.insert(region.to_owned());
+        } else {
+            self.created_by_tools.remove(region);
+        }
+    }
+
+    /// A tool that the gate has refused tries to remove the region, although the count is not zero.
+    pub(super) fn forbids_rmdir(&self, region: &str, thread: u32) -> bool {
+        let is_of_stack = self.by_region.contains_key(region) && !self.created_by_tools.contains(region);
+        is_of_stack && locked_by(region, thread).is_some_and(|set| set.count().is_ok_and(|count| count > 0))
+    }
+}
+
+/// Returns a region's semaphores if the process of `thread` has their lock, as a tool does during mkdir(2) and rmdir(2).
+fn locked_by(region: &str, thread: u32) -> Option<Semaphores> {
+    let set = Semaphores::find(region).ok()?;
+    let holder = set.lock_holder()?;
+    let is_holder = holder == thread || Path::new(&format!("/proc/{holder}/task/{thread}")).exists();
+    is_holder.then_some(set)
+}
