@@ -126,6 +126,11 @@ impl MirrorState {
         self.regions.get(name).is_some_and(|region| region.phase == Phase::Stopping)
     }
 
+    /// Whether the unlink(2) of a delayed leave can return. `since_stop` is the time since the kernel had the region.
+    pub fn is_leave_complete(&self, name: &str, since_stop: Duration) -> bool {
+        !self.is_leave_delayed(name) && self.is_settled(name, since_stop)
+    }
+
     /// Whether the daemon should *claim* the device of a region's markers, by opening it exclusively. That also stops
     /// a direct mount(2), which does not pass the gate. Nothing waits for a claim to succeed.
     pub fn must_claim(&self, name: &str) -> bool {

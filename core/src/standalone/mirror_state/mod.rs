@@ -32,6 +32,7 @@ mod peer;
 #[cfg(test)]
 mod tests;
 mod volume;
+mod waiting_tool;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -46,6 +47,8 @@ pub use self::gate::{Closure, Gate};
 pub use self::marker::Marker;
 use self::peer::Peer;
 pub use self::volume::{MarkerFailure, MarkerRead, Probe};
+use self::waiting_tool::UnknownReferences;
+pub use self::waiting_tool::{OpenDevice, ToolView};
 use crate::heartbeat::disk::PERIOD;
 use crate::ids::{NodeNum, NodeSet};
 
@@ -219,6 +222,7 @@ pub struct MirrorState {
     gates: BTreeMap<String, Gate>,
     /// The regions whose device the daemon may have open exclusively.
     claims: BTreeSet<String>,
+    unknown_references: BTreeMap<String, UnknownReferences>,
     is_shutting_down: bool,
 }
 
@@ -241,6 +245,10 @@ impl MirrorState {
         is_up: bool,
         is_link: bool,
     ) {
+        if local == Some(node) {
+            self.unknown_references.remove(name);
+        }
+
         // The attribute `local` can change while a node is linked.
         let joined_as =
             self.regions.get(name).filter(|region| region.is_local_up).and_then(|region| region.local);

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{AtFlags, CWD, FileType, StatxFlags, statx};
 use rustix::io::Errno;
 use uo2cb_blockio::{Device as _, DirectFile, OpenError, read_any};
-use uo2cb_core::mirror_state::{Contents, DeviceUse, ListedDevice, Marker, MarkerRead};
+use uo2cb_core::mirror_state::{Contents, DeviceUse, ListedDevice, Marker, MarkerRead, OpenDevice};
 use uo2cb_core::ocfs2::{AreaError, heartbeat_area, volume_uuid};
 use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_sys::mountinfo::Mounts;
@@ -152,14 +152,6 @@ fn read_volume(file: &DirectFile) -> Result<Contents, AreaError<Errno>> {
         volume.to_string(),
         MarkerRead { began, ended: uptime(), unix: unix_now(None), markers },
     ))
-}
-
-/// A device that another process has open.
-pub(super) struct OpenDevice {
-    pub(super) name: String,
-    /// The process may be blocked by the lock of a directory in the tree, and therefore by an unlink(2) that the daemon
-    /// delays. An unlimited wait for such a process could deadlock.
-    pub(super) may_wait_for_tree: bool,
 }
 
 /// Returns the devices that other processes have open, except processes in interruptible sleep. Fails if /proc may not

@@ -124,8 +124,6 @@ struct State {
     presence_threads: BTreeSet<String>,
     /// The regions that have a `gate` thread, each with the amount that this thread has added to the tools' count.
     gate_threads: BTreeMap<String, i16>,
-    /// For each region, the number of references that may belong to a waiting tool, and the time since which they may.
-    unknown_references: BTreeMap<String, (i16, Duration)>,
     new_regions: Vec<NewRegion>,
     /// The region of the last unlink whose event has ended before the leave.
     delayed_leave: Option<(ItemId, String)>,
@@ -376,9 +374,7 @@ impl Shared {
         }
 
         let local = self.monitor.read(|engine| engine.local_node().num);
-        if local == Some(node) {
-            self.state.lock().unknown_references.remove(&name);
-        } else if is_up {
+        if local != Some(node) && is_up {
             self.wait_for_node_update();
         }
 

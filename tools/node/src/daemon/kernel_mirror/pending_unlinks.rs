@@ -25,12 +25,10 @@ impl Shared {
             let is_killed = status.is_ok_and(|status| procfs::SignalSets::parse(&status).is_dying());
 
             let mut state = self.state.lock();
-            let is_delayed = state.machine.is_leave_delayed(&unlink.name);
-            if is_delayed {
+            if state.machine.is_leave_delayed(&unlink.name) {
                 unlink.delayed_at = uptime();
             }
-            let has_left =
-                !is_delayed && state.machine.is_settled(&unlink.name, uptime() - unlink.delayed_at);
+            let has_left = state.machine.is_leave_complete(&unlink.name, uptime() - unlink.delayed_at);
 
             if has_left || is_killed || state.stopping {
                 drop(state);
