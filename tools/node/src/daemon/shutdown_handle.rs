@@ -94,7 +94,7 @@ mod tests {
 
     use super::*;
     use crate::Node;
-    use crate::daemon::monitor::{KernelState, MirrorHandle};
+    use crate::daemon::monitor::{Creator, KernelState, MirrorHandle};
 
     /// A fake kernel mirror with one volume. The flag is true while that volume is mounted.
     struct Volume(AtomicBool);
@@ -127,7 +127,11 @@ mod tests {
             Vec::new()
         }
 
-        fn after_mkdir(&self, _: String, _: uo2cb_core::Caller, reply: Box<dyn FnOnce() + Send>) {
+        fn creator(&self, _: &str, _: uo2cb_core::Caller) -> Creator {
+            Creator::Stack
+        }
+
+        fn after_mkdir(&self, _: String, _: Creator, reply: Box<dyn FnOnce() + Send>) {
             reply();
         }
 

@@ -60,7 +60,7 @@ use super::fence;
 use super::in_process_consumers::{self, Subscription};
 use super::in_process_tree::Tree;
 use super::log::Log;
-use super::monitor::{KernelState, MirrorHandle, Monitor, SubscriptionOptions};
+use super::monitor::{Creator, KernelState, MirrorHandle, Monitor, SubscriptionOptions};
 use super::threads::{self, ThreadKind};
 use crate::error::{Error, with_context};
 use crate::setup::{Cluster, Member};
@@ -570,14 +570,20 @@ impl MirrorHandle for Shared {
     }
 
     fn forbids_rmdir(&self, name: &str, caller: Caller) -> bool {
-        self.references.lock().forbids_rmdir(name, caller.pid)
+        // `after_mkdir` takes this lock under the monitor's, so it must be free while /proc is read.
+        let belongs_to_stack = self.references.lock().belongs_to_stack(name);
+        belongs_to_stack && references::is_refused_tool(name, caller.pid)
     }
 
-    fn after_mkdir(&self, name: String, caller: Caller, reply: Box<dyn FnOnce() + Send>) {
+    fn creator(&self, name: &str, caller: Caller) -> Creator {
+        references::creator(name, caller.pid)
+    }
+
+    fn after_mkdir(&self, name: String, creator: Creator, reply: Box<dyn FnOnce() + Send>) {
         if RegionName::of(&name) != RegionName::Volume {
             return reply();
         }
-        self.references.lock().record_mkdir(&name, caller.pid);
+        self.references.lock().record_mkdir(&name, creator);
 
         let mut state = self.state.lock();
         if state.stopping || !state.machine.can_mount() {

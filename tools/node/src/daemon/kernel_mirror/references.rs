@@ -5,6 +5,7 @@ use std::path::Path;
 
 use super::ocfs2_tools_refcount::{Semaphores, Share};
 use crate::daemon::log::Log;
+use crate::daemon::monitor::Creator;
 
 /// The references that keep ocfs2-tools from removing regions with the user heartbeat.
 #[derive(Default)]
@@ -35,19 +36,27 @@ impl References {
         self.by_region.insert(region.to_owned(), result.ok());
     }
 
-    pub(super) fn record_mkdir(&mut self, region: &str, thread: u32) {
-        if locked_by(region, thread).is_some() {
+    pub(super) fn record_mkdir(&mut self, region: &str, creator: Creator) {
+        if creator == Creator::Tool {
             self.created_by_tools.insert(region.to_owned());
         } else {
             self.created_by_tools.remove(region);
         }
     }
 
-    /// A tool that the gate has refused tries to remove the region, although the count is not zero.
-    pub(super) fn forbids_rmdir(&self, region: &str, thread: u32) -> bool {
-        let is_of_stack = self.by_region.contains_key(region) && !self.created_by_tools.contains(region);
-        is_of_stack && locked_by(region, thread).is_some_and(|set| set.count().is_ok_and(|count| count > 0))
+    pub(super) fn belongs_to_stack(&self, region: &str) -> bool {
+        self.by_region.contains_key(region) && !self.created_by_tools.contains(region)
     }
+}
+
+/// Tells whether `thread`, which calls mkdir(2) for a region, belongs to one of ocfs2-tools. Reads /proc.
+pub(super) fn creator(region: &str, thread: u32) -> Creator {
+    if locked_by(region, thread).is_some() { Creator::Tool } else { Creator::Stack }
+}
+
+/// A tool that the gate has refused tries to remove the region, although the count is not zero. Reads /proc.
+pub(super) fn is_refused_tool(region: &str, thread: u32) -> bool {
+    locked_by(region, thread).is_some_and(|set| set.count().is_ok_and(|count| count > 0))
 }
 
 /// Returns a region's semaphores if the process of `thread` has their lock, as a tool does during mkdir(2) and rmdir(2).

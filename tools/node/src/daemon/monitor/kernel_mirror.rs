@@ -17,13 +17,19 @@ pub(crate) trait MirrorHandle: Send + Sync {
     /// Must not be called under the monitor's lock.
     fn pin_mounted_regions(&self);
 
+    /// Classifies the caller of a mkdir(2). Must not be called under the monitor's lock.
+    fn creator(&self, name: &str, caller: Caller) -> Creator;
+
     /// Calls `reply` once a new directory `name` does not let ocfs2-tools open a volume that other nodes use.
-    fn after_mkdir(&self, name: String, caller: Caller, reply: Box<dyn FnOnce() + Send>);
+    /// Runs under the monitor's lock.
+    fn after_mkdir(&self, name: String, creator: Creator, reply: Box<dyn FnOnce() + Send>);
 
     /// Calls `reply` once the kernel has followed an unlink in `dir` whose event is complete.
+    /// Runs under the monitor's lock.
     fn after_unlink(&self, dir: ItemId, caller: Caller, reply: Box<dyn FnOnce() + Send>);
 
     /// Whether `caller` is one of ocfs2-tools, and tries to remove a region that belongs to the cluster stack.
+    /// Must not be called under the monitor's lock.
     fn forbids_rmdir(&self, name: &str, caller: Caller) -> bool;
 
     /// The regions whose volumes ocfs2-tools cannot use, each with the reason.
@@ -35,6 +41,14 @@ pub(crate) trait MirrorHandle: Send + Sync {
     fn warnings(&self) -> Vec<String>;
 }
 
+/// The kind of program that creates a region.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Creator {
+    /// One of ocfs2-tools, for a disk heartbeat of its own.
+    Tool,
+    Stack,
+}
+
 pub(super) fn delay_mkdir_reply(
     mirror: Arc<dyn MirrorHandle>,
     name: &[u8],
@@ -42,8 +56,9 @@ pub(super) fn delay_mkdir_reply(
     respond: Respond,
 ) -> Respond {
     let name = String::from_utf8_lossy(name).into_owned();
+    let creator = mirror.creator(&name, caller);
     Box::new(move |result| match result {
-        Ok(_) => mirror.after_mkdir(name, caller, Box::new(|| respond(result))),
+        Ok(_) => mirror.after_mkdir(name, creator, Box::new(|| respond(result))),
         Err(_) => respond(result),
     })
 }

@@ -57,7 +57,7 @@ use call_faults::CallFaults;
 use call_tracing::TracedCaller;
 pub use consumers::UpIn;
 pub(crate) use consumers::{CloseReason, Consumer, InitialState, RegistrationCallback, SubscriptionOptions};
-pub(crate) use kernel_mirror::{KernelState, MirrorHandle, Recovery};
+pub(crate) use kernel_mirror::{Creator, KernelState, MirrorHandle, Recovery};
 pub(crate) use method_waker::give_wakers;
 use shutdown::StopLatch;
 
