@@ -1,11 +1,13 @@
 //! The monitor's interface to the kernel mirror, and the observed state of the kernel's OCFS2 file systems.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
-use uo2cb_core::{Caller, ItemId, NodeNum, Now};
-use uo2cb_fusefs::Respond;
+use uo2cb_core::tree::Op;
+use uo2cb_core::{Caller, ItemId, NodeNum, Now, Refusal};
+use uo2cb_fusefs::{Respond, Responder};
+
+use super::Monitor;
 
 /// Access to the kernel mirror, which passes the node's membership on to the host's OCFS2 file systems.
 pub(crate) trait MirrorHandle: Send + Sync {
@@ -49,30 +51,55 @@ pub(crate) enum Creator {
     Stack,
 }
 
-pub(super) fn delay_mkdir_reply(
-    mirror: Arc<dyn MirrorHandle>,
-    name: &[u8],
-    caller: Caller,
-    respond: Respond,
-) -> Respond {
-    let name = String::from_utf8_lossy(name).into_owned();
-    let creator = mirror.creator(&name, caller);
-    Box::new(move |result| match result {
-        Ok(_) => mirror.after_mkdir(name, creator, Box::new(|| respond(result))),
-        Err(_) => respond(result),
-    })
-}
+/// The mirror's hooks in the path of a call. They do nothing for other calls, or without a mirror.
+impl Monitor {
+    /// Refuses the rmdir of a tool that must keep its region, and updates the pins for any other rmdir.
+    pub(super) fn check_rmdir_with_mirror(&self, caller: Caller, op: &Op<'_>) -> Result<(), Refusal> {
+        let Op::Rmdir { name, .. } = *op else { return Ok(()) };
+        let Some(mirror) = self.kernel_mirror() else { return Ok(()) };
 
-pub(super) fn delay_unlink_reply(
-    mirror: Arc<dyn MirrorHandle>,
-    dir: ItemId,
-    caller: Caller,
-    respond: Respond,
-) -> Respond {
-    Box::new(move |result| match result {
-        Ok(_) => mirror.after_unlink(dir, caller, Box::new(|| respond(result))),
-        Err(_) => respond(result),
-    })
+        if mirror.forbids_rmdir(&String::from_utf8_lossy(name), caller) {
+            return Err(Refusal::Depended);
+        }
+        mirror.pin_mounted_regions();
+        Ok(())
+    }
+
+    /// Wraps `responder` so that a mkdir returns through [`MirrorHandle::after_mkdir`].
+    pub(super) fn delay_mkdir_for_mirror(
+        &self,
+        caller: Caller,
+        op: &Op<'_>,
+        responder: &mut dyn Responder,
+    ) -> Option<Respond> {
+        let Op::Mkdir { name, .. } = *op else { return None };
+        let mirror = self.kernel_mirror()?;
+
+        let name = String::from_utf8_lossy(name).into_owned();
+        let creator = mirror.creator(&name, caller);
+        let respond = responder.defer();
+        Some(Box::new(move |result| match result {
+            Ok(_) => mirror.after_mkdir(name, creator, Box::new(|| respond(result))),
+            Err(_) => respond(result),
+        }))
+    }
+
+    /// Wraps `responder` so that an unlink returns through [`MirrorHandle::after_unlink`].
+    pub(super) fn delay_unlink_for_mirror(
+        &self,
+        caller: Caller,
+        op: &Op<'_>,
+        responder: &mut dyn Responder,
+    ) -> Option<Respond> {
+        let Op::Unlink { dir, .. } = *op else { return None };
+        let mirror = self.kernel_mirror()?;
+
+        let respond = responder.defer();
+        Some(Box::new(move |result| match result {
+            Ok(_) => mirror.after_unlink(dir, caller, Box::new(|| respond(result))),
+            Err(_) => respond(result),
+        }))
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

@@ -54,7 +54,6 @@ use super::shadow::ShadowQueue;
 use super::shutdown_handle::ShutdownHandle;
 use super::threads::{self, ThreadKind};
 use call_faults::CallFaults;
-use call_tracing::TracedCaller;
 pub use consumers::UpIn;
 pub(crate) use consumers::{CloseReason, Consumer, InitialState, RegistrationCallback, SubscriptionOptions};
 pub(crate) use kernel_mirror::{Creator, KernelState, MirrorHandle, Recovery};
@@ -151,6 +150,14 @@ struct CurrentCall<'a> {
     responder: &'a mut dyn Responder,
 }
 
+/// Returns the `wrapper` that a hook has put around `responder`, if there is one.
+fn wrapped_or<'a>(
+    wrapper: &'a mut Option<Respond>,
+    responder: &'a mut dyn Responder,
+) -> &'a mut dyn Responder {
+    if wrapper.is_some() { wrapper } else { responder }
+}
+
 impl Monitor {
     /// Creates the monitor and its engine.
     ///
@@ -231,24 +238,19 @@ impl Monitor {
 
     #[inline]
     fn submit_from_mount(&self, view: View, caller: Caller, op: Op<'_>, responder: &mut dyn Responder) {
-        if let Op::Mkdir { name, .. } = op {
+        if matches!(op, Op::Mkdir { .. }) {
             failpoint::hit("fuse");
-            if let Some(mirror) = self.kernel_mirror() {
-                let respond = kernel_mirror::delay_mkdir_reply(mirror, name, caller, responder.defer());
-                return self.submit(Some(view), view, caller, op, &mut Some(respond));
-            }
         }
-        if let Op::Rmdir { name, .. } = op {
-            if let Some(mirror) = self.kernel_mirror() {
-                if mirror.forbids_rmdir(&String::from_utf8_lossy(name), caller) {
-                    return responder.respond(Err(Refusal::Depended));
-                }
-                mirror.pin_mounted_regions();
-            }
+        if let Err(refusal) = self.check_rmdir_with_mirror(caller, &op) {
+            return responder.respond(Err(refusal));
         }
-        self.submit(Some(view), view, caller, op, responder);
+
+        let mut delayed = self.delay_mkdir_for_mirror(caller, &op, responder);
+        self.submit(Some(view), view, caller, op, wrapped_or(&mut delayed, responder));
     }
 
+    /// Passes a call to the engine, and answers it or records it as pending. Each step that reads /proc precedes the
+    /// lock.
     fn submit(
         &self,
         source_mount: Option<View>,
@@ -257,49 +259,22 @@ impl Monitor {
         op: Op<'_>,
         responder: &mut dyn Responder,
     ) {
-        let mut delayed;
-        let mut responder = responder;
-        if let Op::Unlink { dir, .. } = op {
-            if let Some(mirror) = self.kernel_mirror() {
-                delayed = Some(kernel_mirror::delay_unlink_reply(mirror, dir, caller, responder.defer()));
-                responder = &mut delayed;
-            }
-        }
-
-        // FUSE does not let signals interrupt the caller. So while a call through a mount is blocked, the
-        // calling process is polled for pending signals.
-        let interrupt_on = match op {
-            _ if source_mount.is_none() || caller.pid == 0 => None,
-            Op::Store { .. } => Some(InterruptOn::AnySignal),
-            Op::Rmdir { .. } => Some(InterruptOn::Death),
-            // Unlike a client, the kernel mirror has no consumer timeout.
-            Op::Symlink { .. } | Op::Unlink { .. } if self.mirror.get().is_some() => Some(InterruptOn::Death),
-            _ => None,
+        let mut delayed = self.delay_unlink_for_mirror(caller, &op, responder);
+        let responder = wrapped_or(&mut delayed, responder);
+        let interrupt_on = self.interrupting_signals(source_mount, caller, &op);
+        let traced = self.traced_caller(source_mount, caller, &op);
+        let Some(state) = self.lock_for_call(caller, &op) else {
+            return responder.respond(Err(Refusal::System(Errno::EINTR)));
         };
-        let is_logged = self.traces
-            || self.logs_directories
-                && source_mount.is_some()
-                && matches!(op, Op::Mkdir { .. } | Op::Rmdir { .. });
-        let traced = if is_logged { TracedCaller::of(caller, &op) } else { None };
-
-        let state =
-            if matches!(op, Op::Symlink { .. }) { self.lock_for_symlink(caller) } else { Some(self.lock()) };
-        let Some(state) = state else { return responder.respond(Err(Refusal::System(Errno::EINTR))) };
 
         Self::run_and_unlock(state, |state| {
             let now = self.begin_input(state);
-            let mut wrapped;
-            let responder = if traced.is_some() || matches!(op, Op::Show { .. }) {
-                let mut respond =
-                    self.forward_pid_read(&state.engine, source_mount, view, caller, &op, responder.defer());
-                if let Some(traced) = traced {
-                    respond = call_tracing::traced(self, &state.engine, view, traced, &op, respond);
-                }
-                wrapped = Some(respond);
-                &mut wrapped
-            } else {
-                responder
-            };
+            let mut forwarded =
+                self.forward_pid_read(&state.engine, source_mount, view, caller, &op, responder);
+            let responder = wrapped_or(&mut forwarded, responder);
+            let mut logged =
+                traced.map(|traced| self.trace(&state.engine, view, traced, &op, responder.defer()));
+            let responder = wrapped_or(&mut logged, responder);
 
             let request = state.new_request_id();
             state.engine.handle(now, Input::Tree { request, caller, view, op });
@@ -307,21 +282,48 @@ impl Monitor {
             state.run_actions(self, &mut current);
 
             if let Some(blocked) = current {
-                state.pending.insert(request, PendingRequest::Call(source_mount, blocked.responder.defer()));
-                if let Some(on) = interrupt_on {
-                    self.callers.add(request, caller.pid, on);
-                }
-                self.record_fast_clock_activity(|activity| {
-                    activity.call_blocked(request, source_mount.is_some())
-                });
+                self.add_pending_call(state, blocked, caller, interrupt_on);
             }
             self.end_input(state);
         });
     }
 
-    /// Wraps `respond` so that a read of a region's `pid` attribute through a mount is forwarded to the
-    /// region's `o2hb-REGION` thread.
-    #[cold]
+    /// The signals that interrupt a call while it is blocked. FUSE does not let signals interrupt the caller, so the
+    /// calling process is polled for them.
+    fn interrupting_signals(
+        &self,
+        source_mount: Option<View>,
+        caller: Caller,
+        op: &Op<'_>,
+    ) -> Option<InterruptOn> {
+        match op {
+            _ if source_mount.is_none() || caller.pid == 0 => None,
+            Op::Store { .. } => Some(InterruptOn::AnySignal),
+            Op::Rmdir { .. } => Some(InterruptOn::Death),
+            // Unlike a client, the kernel mirror has no consumer timeout.
+            Op::Symlink { .. } | Op::Unlink { .. } if self.mirror.get().is_some() => Some(InterruptOn::Death),
+            _ => None,
+        }
+    }
+
+    /// Records a call that the engine has not answered yet.
+    fn add_pending_call(
+        &self,
+        state: &mut LockedState,
+        call: CurrentCall<'_>,
+        caller: Caller,
+        interrupt_on: Option<InterruptOn>,
+    ) {
+        let CurrentCall { request, source_mount, responder } = call;
+        state.pending.insert(request, PendingRequest::Call(source_mount, responder.defer()));
+        if let Some(on) = interrupt_on {
+            self.callers.add(request, caller.pid, on);
+        }
+        self.record_fast_clock_activity(|activity| activity.call_blocked(request, source_mount.is_some()));
+    }
+
+    /// Wraps `responder` if `op` reads a region's `pid` attribute through a mount. The region's `o2hb-REGION` thread
+    /// answers such a read.
     fn forward_pid_read(
         &self,
         engine: &Engine,
@@ -329,20 +331,19 @@ impl Monitor {
         view: View,
         caller: Caller,
         op: &Op<'_>,
-        respond: Respond,
-    ) -> Respond {
-        match *op {
-            Op::Show { item, attribute } if self.is_task_pid(engine, view, item, attribute) => {
-                let disks = Arc::clone(&self.disks);
-                Box::new(move |result| match result {
-                    Ok(Answer::Text(text)) if !text.is_empty() && source_mount.is_some() => {
-                        disks.read_pid(item, caller.pid, respond);
-                    }
-                    other => respond(other),
-                })
-            }
-            _ => respond,
+        responder: &mut dyn Responder,
+    ) -> Option<Respond> {
+        let Op::Show { item, attribute } = *op else { return None };
+        if source_mount.is_none() || !self.is_task_pid(engine, view, item, attribute) {
+            return None;
         }
+
+        let disks = Arc::clone(&self.disks);
+        let respond = responder.defer();
+        Some(Box::new(move |result| match result {
+            Ok(Answer::Text(text)) if !text.is_empty() => disks.read_pid(item, caller.pid, respond),
+            other => respond(other),
+        }))
     }
 
     /// Whether `attribute` is the `pid` attribute of a region that has an `o2hb-REGION` thread. The
@@ -428,8 +429,12 @@ impl Monitor {
         });
     }
 
-    /// Takes the lock, unless the caller has died and its tied links may already have been removed.
-    fn lock_for_symlink(&self, caller: Caller) -> Option<MutexGuard<'_, LockedState>> {
+    /// Takes the lock, unless the caller of a symlink has died and its tied links may already have been removed.
+    fn lock_for_call(&self, caller: Caller, op: &Op<'_>) -> Option<MutexGuard<'_, LockedState>> {
+        if !matches!(op, Op::Symlink { .. }) {
+            return Some(self.lock());
+        }
+
         loop {
             let removals = self.tied_link_removals.load(Ordering::Acquire);
             if removals > 0 && is_interrupted(caller.pid, InterruptOn::Death) {
