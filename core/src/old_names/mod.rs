@@ -9,8 +9,9 @@ use core::time::Duration;
 pub(crate) use self::traits::{forward_method, method_defaults, subsystem_defaults};
 use crate::fence::HeartbeatState;
 use crate::heartbeat::disk::{Block, SlotVerdict};
-use crate::heartbeat::{Cause, NodeName};
+use crate::heartbeat::{Cause, Edge, NodeName};
 use crate::messages::heartbeat_block::DecodedBlock;
+use crate::mirror_state::{HeartbeatMode, MirrorState, NodeEvent};
 use crate::nodeman::Node;
 use crate::status::LocalNode;
 use crate::tree::{Description, Items, Object};
@@ -299,5 +300,22 @@ impl crate::heartbeat::kernel_mirror::SyntheticHeartbeat {
 
     pub fn is_followed(&self, up: NodeSet) -> bool {
         self.is_in_sync(up)
+    }
+}
+
+#[doc(hidden)]
+impl MirrorState {
+    pub fn event(
+        &mut self,
+        now: Duration,
+        name: &str,
+        local: Option<NodeNum>,
+        node: NodeNum,
+        is_up: bool,
+        is_link: bool,
+    ) {
+        let edge = if is_up { Edge::Up } else { Edge::Down };
+        let mode = if is_link { HeartbeatMode::User } else { HeartbeatMode::Disk };
+        self.handle_event(now, name, local, NodeEvent { node, edge, mode });
     }
 }

@@ -49,6 +49,7 @@ use self::peer::Peer;
 pub use self::volume::{MarkerFailure, MarkerRead, Probe};
 use self::waiting_tool::UnknownReferences;
 pub use self::waiting_tool::{OpenDevice, ToolView};
+use crate::heartbeat::Edge;
 use crate::heartbeat::disk::PERIOD;
 use crate::ids::{NodeNum, NodeSet};
 
@@ -59,6 +60,26 @@ const MARKER_WAIT: Duration = Duration::from_secs(2);
 /// A marker that has not changed for this long has stopped.
 const INACTIVITY_TIMEOUT: Duration = PERIOD.saturating_mul(2);
 const SAVED_MAGIC: &[u8] = b"uo2s";
+
+/// An up or down event of the tree.
+#[derive(Clone, Copy, Debug)]
+pub struct NodeEvent {
+    /// The local node or a peer.
+    pub node: NodeNum,
+    /// Whether the node has come up or gone down.
+    pub edge: Edge,
+    /// The heartbeat of the event's region.
+    pub mode: HeartbeatMode,
+}
+
+/// How the tree learns which nodes are up in a region.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum HeartbeatMode {
+    /// From symlinks. The volume then has markers and a gate.
+    User,
+    /// From heartbeats on a disk.
+    Disk,
+}
 
 /// The kernel's state at one time.
 #[derive(Clone, Debug, Default)]
@@ -235,16 +256,9 @@ impl MirrorState {
         Self { boot, ..Self::default() }
     }
 
-    /// Handles an up or down event of `node`. `local` is the tree's local node. `is_link` is true for the user heartbeat.
-    pub fn event(
-        &mut self,
-        now: Duration,
-        name: &str,
-        local: Option<NodeNum>,
-        node: NodeNum,
-        is_up: bool,
-        is_link: bool,
-    ) {
+    /// Handles an event in the region `name`. `local` is the tree's local node.
+    pub fn handle_event(&mut self, now: Duration, name: &str, local: Option<NodeNum>, event: NodeEvent) {
+        let NodeEvent { node, edge, mode } = event;
         if local == Some(node) {
             self.unknown_references.remove(name);
         }
@@ -254,21 +268,21 @@ impl MirrorState {
             self.regions.get(name).filter(|region| region.is_local_up).and_then(|region| region.local);
         let local = joined_as.or(local);
         if local == Some(node) {
-            return self.local_event(now, name, node, is_up, is_link);
+            return self.local_event(now, name, node, edge, mode);
         }
 
-        self.peer_event(now, name, node, is_up);
+        self.peer_event(now, name, node, edge);
         if let Some(local) = local.filter(|local| self.linked_peers(name).contains(*local)) {
-            self.local_event(now, name, local, true, is_link);
+            self.local_event(now, name, local, Edge::Up, mode);
         }
     }
 
-    fn local_event(&mut self, now: Duration, name: &str, local: NodeNum, is_up: bool, has_markers: bool) {
+    fn local_event(&mut self, now: Duration, name: &str, local: NodeNum, edge: Edge, mode: HeartbeatMode) {
         let region = self.regions.entry(name.into()).or_default();
-        region.has_markers = has_markers;
+        region.has_markers = mode == HeartbeatMode::User;
         region.local = Some(local);
         region.peers.remove(&local);
-        region.is_local_up = is_up;
+        region.is_local_up = edge == Edge::Up;
         region.is_ready = false;
         region.linked_at = now;
         region.failure = None;
@@ -276,7 +290,8 @@ impl MirrorState {
         self.devices.needed_at = now;
     }
 
-    fn peer_event(&mut self, now: Duration, name: &str, node: NodeNum, is_up: bool) {
+    fn peer_event(&mut self, now: Duration, name: &str, node: NodeNum, edge: Edge) {
+        let is_up = edge == Edge::Up;
         let is_death_pending = self.is_death_pending(node);
         let region = self.regions.entry(name.into()).or_default();
         let reads_markers = region.has_markers && region.phase != Phase::Outside;

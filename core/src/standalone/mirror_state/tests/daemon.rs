@@ -19,7 +19,7 @@ const SHUTDOWN_TICKS: u32 = 4;
 pub(super) struct Daemon {
     pub(super) state: MirrorState,
     /// The region, the node and the direction of each event that is not complete.
-    pub(super) events: VecDeque<(usize, usize, bool)>,
+    pub(super) events: VecDeque<(usize, usize, Edge)>,
     /// Whether the tree has each region. The first link creates it.
     pub(super) has_region: [bool; 3],
     /// The time at which the first event was handled.
@@ -105,11 +105,19 @@ impl Cluster {
         &self.hosts[host].daemon.as_ref().unwrap().state
     }
 
-    /// Creates or removes the link to `node` on `host`.
-    pub(super) fn set_link(&mut self, host: usize, volume: usize, node: usize, is_up: bool) {
+    /// Begins the symlink(2) for `node` on `host`.
+    pub(super) fn begin_link(&mut self, host: usize, volume: usize, node: usize) {
+        self.queue_event(host, volume, node, Edge::Up);
+    }
+
+    pub(super) fn begin_unlink(&mut self, host: usize, volume: usize, node: usize) {
+        self.queue_event(host, volume, node, Edge::Down);
+    }
+
+    pub(super) fn queue_event(&mut self, host: usize, volume: usize, node: usize, edge: Edge) {
         let daemon = self.hosts[host].daemon.as_mut().unwrap();
         daemon.has_region[volume] = true;
-        daemon.events.push_back((volume, node, is_up));
+        daemon.events.push_back((volume, node, edge));
     }
 
     pub(super) fn run_daemon(&mut self, index: usize) {
@@ -132,18 +140,20 @@ impl Cluster {
     }
 
     fn volume_to_fence_for(&self, index: usize, daemon: &Daemon) -> Option<usize> {
-        let down = daemon.events.iter().filter(|(.., is_up)| !is_up);
+        let down = daemon.events.iter().filter(|(.., edge)| *edge == Edge::Down);
         let queued: Vec<_> = down.map(|(volume, node, _)| (NAMES[*volume].into(), num(*node))).collect();
         let is_used = |name: &str| self.hosts[index].domains[volume_of(name)].is_some();
-        daemon.state.region_to_fence_for(&queued, false, is_used, is_used).map(volume_of)
+        let is_global = false;
+        daemon.state.region_to_fence_for(&queued, is_global, is_used, is_used).map(volume_of)
     }
 
     fn handle_event(&self, index: usize, daemon: &mut Daemon) {
         let host = &self.hosts[index];
         let now = host.uptime;
-        let Some(&(volume, node, is_up)) = daemon.events.front() else { return };
+        let Some(&(volume, node, edge)) = daemon.events.front() else { return };
         let Some(began) = daemon.event_began else {
-            daemon.state.event(now, NAMES[volume], Some(num(index)), num(node), is_up, self.has_markers);
+            let event = NodeEvent { node: num(node), edge, mode: self.mode };
+            daemon.state.handle_event(now, NAMES[volume], Some(num(index)), event);
             daemon.event_began = Some(now);
             daemon.next_read = [now; 3];
             return;
@@ -334,7 +344,7 @@ impl Cluster {
             host.domains[volume].is_none(),
             "{index} has left the mounted volume {volume} without a fence"
         );
-        if host.regions[volume].take().is_some() && self.has_markers {
+        if host.regions[volume].take().is_some() && self.mode == HeartbeatMode::User {
             assert!(host.waiting[volume].is_none(), "{index} has left {volume} while a tool waits");
             assert!(daemon.closed_gates[volume], "{index} has left {volume} with an open gate");
         }

@@ -47,14 +47,14 @@ impl Cluster {
 /// Host 1 has mounted A. It has unlinked itself from B, where `program` waits for host 0. Further
 /// calls in B can follow if the caller of that unlink is killed.
 fn after_a_leave_with_a_waiting(program: Program) -> Cluster {
-    let mut cluster = Cluster::new(true);
+    let mut cluster = Cluster::new();
     cluster.mount_on(A, &[1, 2]);
     cluster.mount_on(B, &[0, 1]);
     cluster.unmount(1, B);
     cluster.hosts[0].is_cut_off = true;
     cluster.begin(program, 1, B);
 
-    cluster.set_link(1, B, 1, false);
+    cluster.begin_unlink(1, B, 1);
     cluster.complete_calls(1);
     assert!(cluster.state(1).is_leave_delayed("B"));
     cluster
@@ -65,7 +65,7 @@ fn the_kernel_keeps_a_region_and_its_peers_until_a_waiting_tool_has_failed() {
     for program in [Program::Mount, Program::Fsck] {
         let mut cluster = after_a_leave_with_a_waiting(program);
 
-        cluster.set_link(1, B, 0, false);
+        cluster.begin_unlink(1, B, 0);
         cluster.hosts[1].daemon.as_mut().unwrap().has_region[B] = false;
         cluster.run(40);
         assert_eq!(cluster.state(1).obstacles(), [("B".into(), Obstacle::WaitingTool)]);
@@ -82,7 +82,7 @@ fn a_waiting_tool_does_not_delay_the_recovery_of_another_volume() {
     let mut cluster = after_a_leave_with_a_waiting(Program::Fsck);
     cluster.crash(2);
 
-    cluster.set_link(1, A, 2, false);
+    cluster.begin_unlink(1, A, 2);
     cluster.complete_calls(1);
 
     assert!(!cluster.has_dead_member(1, A, 2));
@@ -92,7 +92,7 @@ fn a_waiting_tool_does_not_delay_the_recovery_of_another_volume() {
 #[test]
 fn a_restarted_daemon_links_the_nodes_for_which_a_tool_may_wait() {
     let mut cluster = after_a_leave_with_a_waiting(Program::Fsck);
-    cluster.set_link(1, B, 0, false);
+    cluster.begin_unlink(1, B, 0);
     cluster.complete_calls(1);
 
     cluster.kill_daemon(1);
@@ -106,7 +106,7 @@ fn a_restarted_daemon_links_the_nodes_for_which_a_tool_may_wait() {
 fn a_new_link_waits_for_the_tool_of_the_last_join() {
     let mut cluster = after_a_leave_with_a_waiting(Program::Fsck);
 
-    cluster.set_link(1, B, 1, true);
+    cluster.begin_link(1, B, 1);
     cluster.run(40);
     assert!(!cluster.is_mountable(1, B));
 
@@ -117,7 +117,7 @@ fn a_new_link_waits_for_the_tool_of_the_last_join() {
 #[test]
 fn a_tool_that_succeeds_after_a_leave_and_a_new_link_causes_a_self_fence() {
     let mut cluster = after_a_leave_with_a_waiting(Program::Fsck);
-    cluster.set_link(1, B, 1, true);
+    cluster.begin_link(1, B, 1);
     cluster.complete_calls(1);
 
     cluster.hosts[0].is_cut_off = false;
@@ -131,7 +131,7 @@ fn a_disk_that_is_offline_at_the_link_cannot_be_mounted_when_it_returns() {
     let mut cluster = with_separate_volumes();
     cluster.hosts[1].are_failed_disks_offline = true;
     cluster.hosts[1].is_disk_failed[B] = true;
-    cluster.link(0, B, 1, true);
+    cluster.link(0, B, 1);
     cluster.join(1, B, &[0, 1]);
 
     cluster.hosts[1].is_disk_failed[B] = false;
@@ -156,20 +156,20 @@ fn an_unjoined_volume_is_closed_without_a_claim_until_its_user_leaves() {
 
 #[test]
 fn an_idle_volume_is_open_from_its_mkdir_until_another_node_joins() {
-    let mut cluster = Cluster::new(true);
+    let mut cluster = Cluster::new();
     cluster.mount_on(A, &[1]);
 
     cluster.mkdir(1, B);
     assert!(cluster.hosts[1].is_device_free(B));
 
-    cluster.set_link(0, B, 0, true);
+    cluster.begin_link(0, B, 0);
     cluster.complete_calls(0);
     assert!(!cluster.hosts[1].is_device_free(B));
 }
 
 #[test]
 fn an_unjoined_volume_is_closed_while_its_disk_hangs() {
-    let mut cluster = Cluster::new(true);
+    let mut cluster = Cluster::new();
     cluster.mount_on(A, &[1]);
     cluster.hosts[1].is_disk_hung[B] = true;
 
@@ -181,7 +181,7 @@ fn an_unjoined_volume_is_closed_while_its_disk_hangs() {
 
 #[test]
 fn a_lasting_claim_blocks_neither_a_join_nor_a_leave() {
-    let mut cluster = Cluster::new(true);
+    let mut cluster = Cluster::new();
     cluster.hosts[0].is_disk_exported[B] = true;
 
     cluster.mount_on(B, &[0]);
@@ -192,8 +192,8 @@ fn a_lasting_claim_blocks_neither_a_join_nor_a_leave() {
 
 #[test]
 fn a_volume_is_claimed_during_the_join_and_free_when_the_link_returns() {
-    let mut cluster = Cluster::new(true);
-    cluster.set_link(0, A, 0, true);
+    let mut cluster = Cluster::new();
+    cluster.begin_link(0, A, 0);
     cluster.until(|cluster| cluster.hosts[0].regions[A].is_some());
     assert!(cluster.hosts[0].is_claimed(A));
 
@@ -209,8 +209,8 @@ fn a_volume_is_claimed_during_the_join_and_free_when_the_link_returns() {
 
 #[test]
 fn a_claim_on_a_hung_disk_does_not_block_events() {
-    let mut cluster = Cluster::new(true);
-    cluster.set_link(0, A, 0, true);
+    let mut cluster = Cluster::new();
+    cluster.begin_link(0, A, 0);
     cluster.until(|cluster| cluster.hosts[0].regions[A].is_some());
 
     cluster.hosts[0].is_disk_hung[A] = true;
@@ -221,10 +221,10 @@ fn a_claim_on_a_hung_disk_does_not_block_events() {
 
 #[test]
 fn the_first_region_starts_only_behind_closed_gates() {
-    let mut cluster = Cluster::new(true);
+    let mut cluster = Cluster::new();
     cluster.hosts[0].are_gates_stalled = true;
 
-    cluster.set_link(0, A, 0, true);
+    cluster.begin_link(0, A, 0);
     cluster.run(60);
 
     assert!(cluster.hosts[0].regions[A].is_none());
@@ -233,10 +233,10 @@ fn the_first_region_starts_only_behind_closed_gates() {
 
 #[test]
 fn a_leave_waits_for_the_gate_and_reports_its_failure() {
-    let mut cluster = Cluster::new(true);
+    let mut cluster = Cluster::new();
     cluster.join(0, A, &[]);
     cluster.hosts[0].are_gates_stalled = true;
-    cluster.set_link(0, A, 0, false);
+    cluster.begin_unlink(0, A, 0);
     cluster.run(20);
     assert!(!cluster.is_idle(0));
 
@@ -260,7 +260,7 @@ fn a_mkdir_waits_for_the_gate() {
 
 #[test]
 fn a_volume_with_an_unseen_user_is_not_mountable_even_before_its_gate_closes() {
-    let mut cluster = Cluster::new(true);
+    let mut cluster = Cluster::new();
     cluster.join(0, A, &[]);
     cluster.hosts[0].are_gates_stalled = true;
 
@@ -272,7 +272,7 @@ fn a_volume_with_an_unseen_user_is_not_mountable_even_before_its_gate_closes() {
 
 #[test]
 fn a_volume_is_closed_if_the_kernel_has_lost_its_region() {
-    let mut cluster = Cluster::new(true);
+    let mut cluster = Cluster::new();
     cluster.mount_on(A, &[1]);
     cluster.mount_on(B, &[0, 1]);
     cluster.unmount(1, B);
@@ -287,7 +287,7 @@ fn a_volume_is_closed_if_the_kernel_has_lost_its_region() {
 fn a_failed_start_leaves_the_volume_closed_until_the_next_link() {
     let mut cluster = with_separate_volumes();
     cluster.hosts[1].do_starts_fail = true;
-    cluster.link(0, B, 1, true);
+    cluster.link(0, B, 1);
     cluster.join(1, B, &[0, 1]);
 
     cluster.hosts[1].do_starts_fail = false;
@@ -324,15 +324,15 @@ fn a_shutdown_opens_all_gates() {
 
 #[test]
 fn an_unjoined_volume_is_closed_only_while_it_has_a_region_and_the_kernel_could_mount_it() {
-    let mut cluster = Cluster::new(true);
+    let mut cluster = Cluster::new();
     cluster.mount_on(B, &[0]);
-    cluster.link(1, B, 0, true);
+    cluster.link(1, B, 0);
     assert_eq!(cluster.state(1).closure("B"), None);
 
     cluster.mount_on(A, &[0, 1]);
     assert_eq!(cluster.state(1).closure("B"), Some(Closure::OtherUser(num(0))));
 
-    cluster.link(1, B, 0, false);
+    cluster.unlink(1, B, 0);
     cluster.hosts[1].daemon.as_mut().unwrap().has_region[B] = false;
     cluster.settle();
     assert_eq!(cluster.state(1).closure("B"), None);
@@ -340,10 +340,10 @@ fn an_unjoined_volume_is_closed_only_while_it_has_a_region_and_the_kernel_could_
 
 #[test]
 fn an_earlier_boot_does_not_dismiss_the_stopped_marker_of_a_later_one() {
-    let mut cluster = Cluster::new(true);
+    let mut cluster = Cluster::new();
     cluster.mount_on(A, &[0, 1]);
     cluster.reboot(1);
-    cluster.link(0, A, 1, false);
+    cluster.unlink(0, A, 1);
     cluster.mount_on(B, &[1]);
     cluster.kill_daemon(1);
 
@@ -354,11 +354,11 @@ fn an_earlier_boot_does_not_dismiss_the_stopped_marker_of_a_later_one() {
 
 #[test]
 fn a_volume_stays_open_while_a_dead_node_is_unlinked() {
-    let mut cluster = Cluster::new(true);
+    let mut cluster = Cluster::new();
     cluster.mount_on(A, &[0, 1]);
     cluster.crash(1);
 
-    cluster.set_link(0, A, 1, false);
+    cluster.begin_unlink(0, A, 1);
 
     for _ in 0..20 {
         cluster.tick();
@@ -369,14 +369,14 @@ fn a_volume_stays_open_while_a_dead_node_is_unlinked() {
 #[test]
 fn a_peer_that_is_linked_during_the_start_is_live_before_the_volume_opens() {
     for delay in 0..12 {
-        let mut cluster = Cluster::new(true);
+        let mut cluster = Cluster::new();
         cluster.hosts[0].is_disk_hung[A] = true;
-        cluster.link(0, A, 0, true);
+        cluster.link(0, A, 0);
         cluster.hosts[0].is_disk_hung[A] = false;
         cluster.until(|cluster| cluster.hosts[0].regions[A].is_some());
 
         cluster.run(delay);
-        cluster.set_link(0, A, 1, true);
+        cluster.begin_link(0, A, 1);
         cluster.until(|cluster| cluster.state(0).closure("A").is_none());
 
         assert!(cluster.hosts[0].live().contains(num(1)));
@@ -386,7 +386,7 @@ fn a_peer_that_is_linked_during_the_start_is_live_before_the_volume_opens() {
 #[test]
 fn a_permanent_disk_error_ends_the_join_and_leaves_the_volume_closed() {
     let mut cluster = with_separate_volumes();
-    cluster.link(1, B, 1, true);
+    cluster.link(1, B, 1);
 
     cluster.state_mut(1).markers_failed("B", "two copies".into());
     cluster.leave(0, B, &[]);
@@ -399,20 +399,21 @@ fn a_permanent_disk_error_ends_the_join_and_leaves_the_volume_closed() {
 #[test]
 fn a_region_with_the_disk_heartbeat_has_no_gate() {
     let mut state = MirrorState::new(1);
-    let event = |state: &mut MirrorState, node, is_up| {
-        state.event(Duration::ZERO, "A", Some(num(0)), num(node), is_up, false);
+    let event = |state: &mut MirrorState, node, edge| {
+        let event = NodeEvent { node: num(node), edge, mode: HeartbeatMode::Disk };
+        state.handle_event(Duration::ZERO, "A", Some(num(0)), event);
         state.observe(KernelView::default());
     };
-    event(&mut state, 0, true);
+    event(&mut state, 0, Edge::Up);
     state.kernel_task_done("A", Err("no loop device".into()));
     state.observe(KernelView::default());
 
-    event(&mut state, 1, true);
+    event(&mut state, 1, Edge::Up);
     assert!(matches!(state.kernel_task(), Some((_, KernelTask::Start { .. }))));
     assert_eq!(state.closures(), []);
 
     state.kernel_task_done("A", Ok(()));
-    event(&mut state, 1, false);
-    event(&mut state, 0, false);
+    event(&mut state, 1, Edge::Down);
+    event(&mut state, 0, Edge::Down);
     assert_eq!(state.kernel_task(), Some(("A".into(), KernelTask::Stop)));
 }

@@ -8,7 +8,7 @@ use super::*;
 impl Cluster {
     /// Only host 0 runs. It has mounted `volumes`.
     fn alone(volumes: &[usize]) -> Self {
-        let mut cluster = Self::new(true);
+        let mut cluster = Self::new();
         cluster.crash(1);
         cluster.crash(2);
         for &volume in volumes {
@@ -34,7 +34,7 @@ impl Cluster {
     }
 
     fn peer_joins(&mut self, volume: usize, boot: u64) {
-        self.link(0, volume, 1, true);
+        self.link(0, volume, 1);
         self.peer_writes(volume, boot);
     }
 
@@ -69,9 +69,9 @@ fn death_in_a_waits_for_b() -> (String, Obstacle) {
 fn a_link_and_an_unlink_return_when_the_kernel_has_followed() {
     let mut cluster = Cluster::alone(&[A]);
 
-    for is_up in [true, false] {
+    for (edge, is_up) in [(Edge::Up, true), (Edge::Down, false)] {
         cluster.hosts[0].is_kernel_stalled = true;
-        cluster.set_link(0, A, 1, is_up);
+        cluster.queue_event(0, A, 1, edge);
         cluster.run(20);
         cluster.hosts[0].is_kernel_stalled = false;
         cluster.complete_calls(0);
@@ -85,7 +85,7 @@ fn the_link_of_a_rebooted_node_returns_when_it_can_mount() {
     let mut cluster = Cluster::alone(&[A]);
     cluster.reboot(0);
 
-    cluster.set_link(0, A, 0, true);
+    cluster.begin_link(0, A, 0);
     cluster.complete_calls(0);
 
     assert!(cluster.mount(0, A));
@@ -95,7 +95,7 @@ fn the_link_of_a_rebooted_node_returns_when_it_can_mount() {
 fn a_refused_join_returns_early_and_writes_no_marker() {
     let mut cluster = Cluster::alone(&[]);
 
-    cluster.set_link(0, A, 0, true);
+    cluster.begin_link(0, A, 0);
     cluster.peer_writes(A, 7);
 
     assert!(cluster.is_idle(0));
@@ -105,10 +105,10 @@ fn a_refused_join_returns_early_and_writes_no_marker() {
 #[test]
 fn a_peer_needs_an_entry_in_the_kernel_to_become_live_but_not_to_stay_live() {
     let mut cluster = Cluster::alone(&[A]);
-    cluster.link(0, A, 1, true);
+    cluster.link(0, A, 1);
 
     cluster.state_mut(0).set_configured(NodeSet::EMPTY);
-    cluster.link(0, A, 2, true);
+    cluster.link(0, A, 2);
 
     assert_eq!(cluster.state(0).heartbeats("A"), [num(1)].into_iter().collect());
 }
@@ -121,7 +121,7 @@ fn a_node_that_moves_to_another_region_keeps_its_heartbeat_until_it_is_live_ther
     cluster.peer_writes(B, 7);
 
     cluster.put(A, 1, marker(7, 0, 99));
-    cluster.set_link(0, A, 1, false);
+    cluster.begin_unlink(0, A, 1);
     cluster.peer_writes(B, 7);
 
     assert!(cluster.state(0).heartbeats("A").contains(num(1)));
@@ -133,7 +133,7 @@ fn links_that_are_replaced_region_by_region_deliver_the_death_with_the_last_unli
     cluster.crash(1);
     cluster.relink(0, A, 1);
 
-    cluster.set_link(0, B, 1, false);
+    cluster.begin_unlink(0, B, 1);
     cluster.complete_calls(0);
 
     assert!(!cluster.has_dead_member(0, A, 1));
@@ -144,10 +144,10 @@ fn a_first_link_during_a_pending_death_is_held_back() {
     let mut cluster = Cluster::alone(&[A, B, C]);
     cluster.peer_joins(A, 7);
     cluster.peer_joins(B, 7);
-    cluster.link(0, A, 1, false);
+    cluster.unlink(0, A, 1);
 
-    cluster.link(0, C, 1, true);
-    cluster.set_link(0, B, 1, false);
+    cluster.link(0, C, 1);
+    cluster.begin_unlink(0, B, 1);
 
     assert!(cluster.peer_goes_down());
 }
@@ -159,8 +159,8 @@ fn a_user_that_is_first_linked_after_its_reboot_is_recovered() {
     cluster.peer_writes(B, 7);
     cluster.settle();
 
-    cluster.link(0, B, 1, true);
-    cluster.link(0, A, 1, false);
+    cluster.link(0, B, 1);
+    cluster.unlink(0, A, 1);
     assert_eq!(cluster.state(0).obstacles(), [death_in_a_waits_for_b()]);
 
     cluster.peer_waits(B);
@@ -173,7 +173,7 @@ fn a_user_that_was_never_linked_is_recovered_once_its_marker_stops() {
     cluster.peer_joins(A, 7);
     cluster.peer_writes(B, 7);
 
-    cluster.set_link(0, A, 1, false);
+    cluster.begin_unlink(0, A, 1);
     cluster.peer_writes(B, 7);
     assert!(cluster.hosts[0].live().contains(num(1)));
 
@@ -184,13 +184,13 @@ fn a_user_that_was_never_linked_is_recovered_once_its_marker_stops() {
 fn a_link_in_a_recreated_region_is_held_back() {
     let mut cluster = Cluster::alone(&[A]);
     cluster.peer_joins(A, 7);
-    cluster.link(0, B, 1, true);
-    cluster.link(0, B, 1, false);
+    cluster.link(0, B, 1);
+    cluster.unlink(0, B, 1);
     cluster.hosts[0].daemon.as_mut().unwrap().has_region[B] = false;
     cluster.settle();
 
     cluster.join(0, B, &[0, 1]);
-    cluster.set_link(0, A, 1, false);
+    cluster.begin_unlink(0, A, 1);
 
     assert!(cluster.peer_goes_down());
 }
@@ -200,13 +200,13 @@ fn a_link_after_a_slow_leave_is_held_back() {
     let mut cluster = Cluster::alone(&[A, B]);
     cluster.peer_joins(A, 7);
     cluster.peer_joins(B, 7);
-    cluster.set_link(0, B, 1, false);
+    cluster.begin_unlink(0, B, 1);
     cluster.peer_writes(B, 7);
     cluster.put(B, 1, marker(7, 0, 99));
     cluster.settle();
 
-    cluster.link(0, B, 1, true);
-    cluster.set_link(0, A, 1, false);
+    cluster.link(0, B, 1);
+    cluster.begin_unlink(0, A, 1);
 
     assert!(cluster.peer_goes_down());
 }
@@ -215,11 +215,11 @@ fn a_link_after_a_slow_leave_is_held_back() {
 fn a_link_long_after_the_final_marker_of_an_earlier_boot_is_no_reboot() {
     let mut cluster = Cluster::alone(&[A, B]);
     cluster.put(B, 1, marker(7, 0, 99));
-    cluster.link(0, C, 1, true);
+    cluster.link(0, C, 1);
     cluster.peer_writes(A, 8);
     cluster.settle();
 
-    cluster.link(0, B, 1, true);
+    cluster.link(0, B, 1);
 
     assert_eq!(cluster.state(0).obstacles(), [("A".into(), Obstacle::UnlinkedKernel(num(1)))]);
 }
@@ -243,7 +243,7 @@ fn an_unlink_that_arrives_after_the_next_join_does_not_evict_the_new_incarnation
     cluster.peer_joins(B, 8);
 
     for volume in [B, A] {
-        cluster.set_link(0, volume, 1, false);
+        cluster.begin_unlink(0, volume, 1);
         cluster.peer_writes(B, 8);
     }
 
@@ -256,7 +256,7 @@ fn an_unlinked_node_that_continues_or_resumes_its_markers_closes_the_volume() {
         let mut cluster = Cluster::alone(&[A]);
         cluster.peer_joins(A, 7);
 
-        cluster.set_link(0, A, 1, false);
+        cluster.begin_unlink(0, A, 1);
         cluster.run(pause);
         cluster.peer_writes(A, 7);
 
@@ -280,10 +280,10 @@ fn a_relinked_node_that_has_written_during_a_stall_is_not_dead() {
 #[test]
 fn an_unlinked_node_without_any_marker_is_dead_until_it_writes_a_final_one() {
     let mut cluster = Cluster::alone(&[A, B]);
-    cluster.link(0, A, 1, true);
-    cluster.link(0, B, 1, true);
+    cluster.link(0, A, 1);
+    cluster.link(0, B, 1);
 
-    cluster.link(0, A, 1, false);
+    cluster.unlink(0, A, 1);
     assert_eq!(cluster.state(0).obstacles(), [death_in_a_waits_for_b()]);
 
     cluster.put(A, 1, marker(7, 0, 99));
@@ -295,8 +295,8 @@ fn an_unlinked_node_without_any_marker_is_dead_until_it_writes_a_final_one() {
 fn a_crash_between_two_reads_is_a_new_death_and_the_survivor_asks_before_it_holds_the_link_back() {
     let mut cluster = Cluster::alone(&[A]);
     cluster.peer_joins(A, 7);
-    cluster.link(0, A, 1, false);
-    cluster.link(0, A, 1, true);
+    cluster.unlink(0, A, 1);
+    cluster.link(0, A, 1);
 
     cluster.put(A, 1, waiting(marker(9, 100, 100)));
     cluster.until(|cluster| cluster.asks_to_hold(A));
@@ -344,7 +344,7 @@ fn a_joining_node_obeys_a_hold_that_crosses_its_first_marker() {
     let mut cluster = Cluster::alone(&[B]);
     cluster.peer_joins(A, 7);
     cluster.hosts[0].is_write_stalled[A] = true;
-    cluster.link(0, A, 0, true);
+    cluster.link(0, A, 0);
 
     cluster.put(A, 1, acknowledging(marker(7, 7, 50), 0, HOLD));
     cluster.hosts[0].is_write_stalled[A] = false;
@@ -402,8 +402,8 @@ fn a_rebooted_node_ignores_a_marker_that_is_reported_dead_unless_it_has_linked_t
         cluster.put(A, 1, marker(7, 7, 20));
         cluster.put(A, 2, acknowledging(marker(5, 0, 30), 1, 20));
 
-        cluster.link(0, linked_in, 1, true);
-        cluster.link(0, A, 0, true);
+        cluster.link(0, linked_in, 1);
+        cluster.link(0, A, 0);
 
         assert_eq!(cluster.hosts[0].has_joined(A), joins);
     }
@@ -425,7 +425,7 @@ fn the_saved_state_of_version_0_9_1_keeps_a_pending_death() {
     let mut cluster = Cluster::alone(&[A, B]);
     cluster.peer_joins(A, 7);
     cluster.peer_joins(B, 7);
-    cluster.link(0, A, 1, false);
+    cluster.unlink(0, A, 1);
 
     cluster.kill_daemon(0);
     // These bytes have the `seq` of the first peer.
@@ -440,7 +440,7 @@ fn the_saved_state_of_version_0_9_1_keeps_a_pending_death() {
 fn a_marker_of_an_earlier_daemon_of_this_boot_is_not_announced_as_a_crash() {
     let mut cluster = Cluster::alone(&[]);
     cluster.put(A, 2, waiting(marker(5, 30, 30)));
-    cluster.set_link(0, A, 0, true);
+    cluster.begin_link(0, A, 0);
     cluster.peer_writes(A, 7);
 
     cluster.put(A, 0, marker(cluster.hosts[0].boot, 3, 3));

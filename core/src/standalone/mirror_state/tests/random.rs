@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use super::super::{Marker, Obstacle};
+use super::super::{HeartbeatMode, Marker, Obstacle};
 use super::model::{ALL, Cluster, NAMES, Program};
 use super::stack::{Stack, pairs};
 use crate::testing::Rng;
@@ -66,8 +66,8 @@ struct History {
 
 impl History {
     /// Many histories have few kinds of fault. They get further, and a failure points to its cause.
-    fn new(seed: u64, has_markers: bool) -> Self {
-        let mut stack = Stack::new(Cluster::new(has_markers), Rng(seed));
+    fn new(seed: u64, mode: HeartbeatMode) -> Self {
+        let mut stack = Stack::new(Cluster::with_mode(mode), Rng(seed));
         let percent = [10, 30, 80][stack.pick()];
         let faults = FAULTS.into_iter().filter(|_| stack.rng.below(100) < percent).collect();
 
@@ -130,7 +130,7 @@ impl History {
             return;
         }
         host.is_disk_hung = [true; 3];
-        cluster.set_link(index, volume, index, false);
+        cluster.begin_unlink(index, volume, index);
 
         cluster.run_daemon(index);
 
@@ -335,15 +335,15 @@ impl History {
 }
 
 /// Returns the seed, the faults and the message of a failed history.
-fn failure(seed: u64, has_markers: bool) -> Option<String> {
-    let mut history = History::new(seed, has_markers);
+fn failure(seed: u64, mode: HeartbeatMode) -> Option<String> {
+    let mut history = History::new(seed, mode);
     let panic = catch_unwind(AssertUnwindSafe(|| history.run())).err()?;
     let why = panic.downcast_ref::<String>().map_or("see above", String::as_str);
     Some(format!("seed {seed} with {:?}: {why}", history.faults))
 }
 
 fn assert_pass(seeds: impl IntoIterator<Item = u64>) {
-    let failures: Vec<_> = seeds.into_iter().filter_map(|seed| failure(seed, true)).collect();
+    let failures: Vec<_> = seeds.into_iter().filter_map(|seed| failure(seed, HeartbeatMode::User)).collect();
     assert!(failures.is_empty(), "\n{}", failures.join("\n"));
 }
 
@@ -360,5 +360,9 @@ fn more_random_histories_lose_no_data_and_recover() {
 
 #[test]
 fn without_the_markers_a_returning_node_causes_a_loss() {
-    assert!((0..200).filter_map(|seed| failure(seed, false)).any(|why| why.contains("old incarnation")));
+    assert!(
+        (0..200)
+            .filter_map(|seed| failure(seed, HeartbeatMode::Disk))
+            .any(|why| why.contains("old incarnation"))
+    );
 }

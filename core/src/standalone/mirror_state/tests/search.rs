@@ -79,9 +79,9 @@ impl Host {
         MarkerRead { began: self.now, ended: self.now, unix: self.now, markers }
     }
 
-    fn link(&mut self, region: &str, is_up: bool) {
+    fn local_event(&mut self, region: &str, edge: Edge) {
         self.now += STEP;
-        self.state.event(self.now, region, Some(num(0)), num(0), is_up, true);
+        self.state.handle_event(self.now, region, Some(num(0)), user_event(0, edge));
     }
 
     /// Returns the device of each examination.
@@ -119,9 +119,9 @@ impl Host {
 
 #[test]
 fn a_search_reads_a_known_device_again_only_every_30_s() {
-    for is_linked in [false, true] {
+    for edge in [Edge::Down, Edge::Up] {
         let mut host = Host::new(&[("a", idle("A")), ("blank", Disk::Blank), ("foreign", idle("F"))]);
-        host.link("B", is_linked);
+        host.local_event("B", edge);
         host.run(1);
 
         assert_eq!(host.run(40), ["a", "blank", "foreign"]);
@@ -138,7 +138,7 @@ fn only_an_unjoined_volume_is_read_once_it_has_been_found() {
 #[test]
 fn a_waiting_join_reads_only_the_volumes_again() {
     let mut host = Host::new(&[("b", idle("B")), ("blank", Disk::Blank), ("foreign", idle("F"))]);
-    host.link("B", true);
+    host.local_event("B", Edge::Up);
     host.run(1);
 
     let _ = host.state.markers_read("B", &host.read(Vec::new()));
@@ -209,7 +209,7 @@ fn a_join_chooses_its_device_only_after_a_new_read_of_all_devices() {
     let mut host = Host::new(&[("first", idle("B")), ("second", Disk::Blank)]);
     host.set("second", Disk::Hung);
 
-    host.link("B", true);
+    host.local_event("B", Edge::Up);
     host.run(1);
     assert_eq!(host.state.find_volume("B"), None);
 
@@ -223,7 +223,7 @@ fn a_join_uses_the_path_that_works() {
     let mut host = Host::new(&[("first", idle("B")), ("second", idle("B"))]);
     host.set("first", Disk::Failed);
 
-    host.link("B", true);
+    host.local_event("B", Edge::Up);
     host.run(1);
 
     assert_eq!(host.state.find_volume("B").unwrap(), ["second"]);
@@ -233,7 +233,7 @@ fn a_join_uses_the_path_that_works() {
 fn a_volume_counts_as_detached_only_if_no_unknown_device_has_failed() {
     let mut host = Host::new(&[("a", idle("A")), ("blank", Disk::Blank), ("unknown", Disk::Failed)]);
     host.set("a", Disk::Failed);
-    host.link("B", true);
+    host.local_event("B", Edge::Up);
     host.run(1);
     assert_eq!(host.state.find_volume("B"), None);
 
@@ -245,7 +245,7 @@ fn a_volume_counts_as_detached_only_if_no_unknown_device_has_failed() {
 #[test]
 fn a_leave_reads_the_volume_before_its_gate_can_open() {
     let mut host = Host::new(&[("a", idle("A"))]);
-    host.link("A", false);
+    host.local_event("A", Edge::Down);
     host.state.set_gate("A", Gate::Closed);
     host.state.set_waiting_tool("A", false);
     assert_eq!(host.state.kernel_task(), None);
@@ -308,7 +308,7 @@ fn a_reboot_shows_on_a_volume_without_a_region_only_if_the_address_matches() {
     for (address, closure) in [(PEER_ADDRESS, None), (elsewhere, Some(Closure::OtherUser(num(1))))] {
         let mut host = Host::new(&[("b", used("B", marker(7, 1, 1)))]);
         host.state.set_addresses([(num(1), address)].into());
-        host.link("C", true);
+        host.local_event("C", Edge::Up);
         let _ = host.state.markers_read("C", &host.read(Vec::new()));
 
         for seq in 1..=3 {

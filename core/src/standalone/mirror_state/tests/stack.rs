@@ -1,6 +1,7 @@
 //! A model of a cluster stack that obeys the manual. It handles each region separately, at random times.
 
 use super::model::{ALL, Cluster, NAMES, Program, num};
+use crate::heartbeat::Edge;
 use crate::testing::Rng;
 
 /// A daemon that has just started or resumed needs this long to find the users of a volume that it has not joined.
@@ -68,7 +69,7 @@ impl Stack {
 
     pub(super) fn set_link(&mut self, host: usize, volume: usize, node: usize, session: u32) {
         self.links[host][volume][node] = session;
-        self.cluster.set_link(host, volume, node, session != 0);
+        self.cluster.queue_event(host, volume, node, if session == 0 { Edge::Down } else { Edge::Up });
     }
 
     fn wanted_link(&self, host: usize, volume: usize, node: usize) -> u32 {

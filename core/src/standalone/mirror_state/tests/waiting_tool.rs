@@ -89,9 +89,9 @@ fn the_70_s_begin_again_at_an_event_of_the_local_node_but_not_of_a_peer() {
     let mut state = joined();
     assert!(waits(&mut state, 0, &view(1, None)));
 
-    state.event(Duration::from_secs(100), "A", Some(num(0)), num(1), false, true);
+    state.handle_event(Duration::from_secs(100), "A", Some(num(0)), user_event(1, Edge::Down));
     assert!(!waits(&mut state, 100, &view(1, None)));
 
-    state.event(Duration::from_secs(100), "A", Some(num(0)), num(0), false, true);
+    state.handle_event(Duration::from_secs(100), "A", Some(num(0)), user_event(0, Edge::Down));
     assert!(waits(&mut state, 100, &view(1, None)));
 }

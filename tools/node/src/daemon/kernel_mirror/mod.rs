@@ -52,7 +52,7 @@ use parking_lot::{Condvar, Mutex};
 use rustix::time::{ClockId, clock_gettime};
 use uo2cb_core::heartbeat::kernel_mirror::{Kernel, STEP, SyntheticHeartbeat};
 use uo2cb_core::heartbeat::{Cause, Edge, Event};
-use uo2cb_core::mirror_state::{KernelView, MirrorState};
+use uo2cb_core::mirror_state::{HeartbeatMode, KernelView, MirrorState, NodeEvent};
 use uo2cb_core::{Caller, ClusterStatus, Engine, ItemId, NodeNum, NodeSet, RegionStatus};
 use uo2cb_sys::fast_clock::unix_now;
 
@@ -379,7 +379,9 @@ impl Shared {
         }
 
         let began = uptime();
-        let wakeup = self.wake_after(|state| state.machine.event(began, &name, local, node, is_up, is_link));
+        let mode = if is_link { HeartbeatMode::User } else { HeartbeatMode::Disk };
+        let node_event = NodeEvent { node, edge: event.edge, mode };
+        let wakeup = self.wake_after(|state| state.machine.handle_event(began, &name, local, node_event));
         self.fence_if_needed();
         self.close_gates();
         self.start_presence_thread(&name);
