@@ -27,8 +27,11 @@
 mod boots;
 mod devices;
 mod gate;
+mod heartbeats;
 mod marker;
 mod peer;
+mod region;
+mod saved_state;
 #[cfg(test)]
 mod tests;
 mod volume;
@@ -46,6 +49,7 @@ pub use self::devices::{Contents, DeviceUse, ListedDevice};
 pub use self::gate::{Closure, Gate};
 pub use self::marker::Marker;
 use self::peer::Peer;
+use self::region::{Phase, Region};
 pub use self::volume::{MarkerFailure, MarkerRead, Probe};
 use self::waiting_tool::UnknownReferences;
 pub use self::waiting_tool::{OpenDevice, ToolView};
@@ -59,7 +63,6 @@ const JOIN_WAIT: Duration = Duration::from_secs(15);
 const MARKER_WAIT: Duration = Duration::from_secs(2);
 /// A marker that has not changed for this long has stopped.
 const INACTIVITY_TIMEOUT: Duration = PERIOD.saturating_mul(2);
-const SAVED_MAGIC: &[u8] = b"uo2s";
 
 /// An up or down event of the tree.
 #[derive(Clone, Copy, Debug)]
@@ -129,104 +132,6 @@ pub enum Obstacle {
     Failed(String),
 }
 
-/// The progress of the local node in a region.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-enum Phase {
-    #[default]
-    Outside,
-    /// The node reads the markers until it is safe to join.
-    Inspecting,
-    /// The node writes its marker and then reads the others again. Of two nodes that join concurrently, at least one
-    /// thus sees the other.
-    Announcing,
-    Starting,
-    Joined,
-    Stopping,
-    /// The kernel does not have the region, and the node writes its final marker.
-    Leaving,
-}
-
-#[derive(Debug, Default)]
-struct Region {
-    has_markers: bool,
-    is_in_tree: bool,
-    /// The local node, once it has been up in this region.
-    local: Option<NodeNum>,
-    is_local_up: bool,
-    phase: Phase,
-    /// Whether the kernel has had all linked peers since the join.
-    is_ready: bool,
-    failure: Option<String>,
-    /// Why the last exchange of markers has failed.
-    disk_error: Option<String>,
-    /// Whether a tool delays the leave, or `None` until that has been checked behind the closed gate.
-    has_waiting_tool: Option<bool>,
-    /// The generation of the local node's markers, or 0 if it is not known yet.
-    generation: u64,
-    /// The local node's slot. Before the join, another host or an earlier boot may have written it.
-    own_slot: Peer,
-    peers: BTreeMap<NodeNum, Peer>,
-    /// The time of the last link, which may start or continue the join.
-    linked_at: Duration,
-    /// The start of the last read of the markers.
-    read_at: Option<Duration>,
-    /// The time of the local node's last marker.
-    written_at: Option<Duration>,
-}
-
-impl Region {
-    fn is_in_kernel(&self) -> bool {
-        matches!(self.phase, Phase::Starting | Phase::Joined)
-    }
-
-    /// Whether the local node is linked, and waits for the markers.
-    fn is_joining(&self) -> bool {
-        self.is_local_up && matches!(self.phase, Phase::Inspecting | Phase::Announcing | Phase::Leaving)
-    }
-
-    /// Whether the volume may show the local node as a user.
-    fn may_have_marker(&self) -> bool {
-        self.has_markers && !matches!(self.phase, Phase::Outside | Phase::Inspecting)
-    }
-
-    /// Creates the entry on first use. A node without an entry was not live in the view `kernel`.
-    fn peer(&mut self, node: NodeNum, kernel: &KernelView) -> &mut Peer {
-        self.peers.entry(node).or_insert_with(|| Peer { absent_at: kernel.at, ..Peer::default() })
-    }
-
-    fn nodes(&self, filter: impl Fn(&Peer) -> bool) -> NodeSet {
-        self.peers.iter().filter(|(_, peer)| filter(peer)).map(|(node, _)| *node).collect()
-    }
-
-    /// Makes the transitions that depend only on the local node's link.
-    fn follow_local_link(&mut self) {
-        let wants_to_join = self.is_local_up && self.failure.is_none();
-        self.phase = match (self.phase, wants_to_join) {
-            (Phase::Outside, true) if self.has_markers => Phase::Inspecting,
-            (Phase::Outside, true) => Phase::Starting,
-            (Phase::Inspecting, false) => Phase::Outside,
-            (Phase::Announcing, false) => Phase::Leaving,
-            (Phase::Joined, false) => Phase::Stopping,
-            (phase, _) => phase,
-        };
-
-        if self.phase == Phase::Outside {
-            // Without reads, the knowledge about the volume becomes stale.
-            self.read_at = None;
-            self.disk_error = None;
-            self.own_slot = Peer::default();
-            for peer in self.peers.values_mut() {
-                *peer = Peer {
-                    is_linked: peer.is_linked,
-                    linked_at: peer.linked_at,
-                    is_link_new: peer.is_link_new,
-                    ..Peer::default()
-                };
-            }
-        }
-    }
-}
-
 /// The state of one host's kernel mirror.
 #[derive(Debug, Default)]
 pub struct MirrorState {
@@ -248,9 +153,6 @@ pub struct MirrorState {
 }
 
 impl MirrorState {
-    /// The largest result of [`save`](Self::save).
-    pub const MAX_SAVED_BYTES: usize = SAVED_MAGIC.len() + 1 + NodeNum::LIMIT as usize * Peer::SAVED_BYTES;
-
     /// `boot` must differ for each boot of the host.
     pub fn new(boot: u64) -> Self {
         Self { boot, ..Self::default() }
@@ -366,99 +268,6 @@ impl MirrorState {
 
     fn regions_in_kernel(&self) -> impl Iterator<Item = (&String, &Region)> {
         self.regions.iter().filter(|(_, region)| region.is_in_kernel())
-    }
-
-    /// Whether the kernel may have `peer` in the lock domain of its volume, as of the last view.
-    fn may_be_in_domain(&self, peer: &Peer) -> bool {
-        peer.absent_at < self.kernel.at
-    }
-
-    /// Whether the death of `node` is pending on any volume.
-    fn is_death_pending(&self, node: NodeNum) -> bool {
-        let mut peers = self.regions_in_kernel().filter_map(|(_, region)| region.peers.get(&node));
-        peers.any(|peer| peer.is_death_pending() && self.may_be_in_domain(peer))
-    }
-
-    /// Whether the kernel must consider `node` alive for the sake of this region.
-    fn keeps_alive(&self, region: &Region, node: NodeNum) -> bool {
-        let Some(peer) = region.peers.get(&node) else { return false };
-        if !peer.is_linked {
-            // A node that is live through another region can mount this volume before the stack links it here.
-            let was_unlinked = peer.is_dismissed || peer.unlinked_at.is_some();
-            return peer.is_user() && !was_unlinked && self.kernel.live.contains(node);
-        }
-        !peer.is_held_back && (self.configured.contains(node) || self.kernel.live.contains(node))
-    }
-
-    fn can_hold_back(&self, region: &Region, node: NodeNum) -> bool {
-        let peer = &region.peers[&node];
-        // A node that still writes to another volume was not fenced. Only its disk may have stalled.
-        let death = self.boots.get(&node).zip(peer.dead_by);
-        let is_running = death.is_some_and(|(boot, dead_by)| boot.has_outlived(&peer.marker, dead_by));
-        peer.is_link_new && !peer.is_user() && !is_running
-    }
-
-    /// Whether the death of `node` is pending only because of new links, in volumes that the node does not use.
-    fn must_hold_back(&self, node: NodeNum) -> bool {
-        let can_hold_back = |name: &String| self.can_hold_back(&self.regions[name], node);
-        self.is_death_pending(node) && self.regions_keeping_alive(node).all(can_hold_back)
-    }
-
-    /// A final heartbeat cannot be taken back. A hold therefore lasts until the node is down in the kernel,
-    /// unless another region prevents that.
-    fn end_holds(&mut self) {
-        let mut held = NodeSet::EMPTY;
-        for region in self.regions.values() {
-            held.extend(&region.nodes(|peer| peer.is_held_back));
-        }
-
-        for node in held.iter() {
-            let stays_live = self.regions_keeping_alive(node).any(|name| self.is_live_in(name, node));
-            if !self.kernel.live.contains(node) || stays_live && !self.must_hold_back(node) {
-                for peer in self.regions.values_mut().filter_map(|region| region.peers.get_mut(&node)) {
-                    peer.is_held_back = false;
-                }
-            }
-        }
-    }
-
-    fn regions_keeping_alive(&self, node: NodeNum) -> impl Iterator<Item = &String> {
-        self.regions_in_kernel()
-            .filter(move |(_, region)| self.keeps_alive(region, node))
-            .map(|(name, _)| name)
-    }
-
-    fn is_live_in(&self, name: &str, node: NodeNum) -> bool {
-        self.kernel.regions.get(name).is_some_and(|live| live.contains(node))
-    }
-
-    /// The peers that must have a synthetic heartbeat in a region.
-    pub fn heartbeats(&self, name: &str) -> NodeSet {
-        let Some(region) = self.regions.get(name) else { return NodeSet::EMPTY };
-        let needs_heartbeat = |node: NodeNum, peer: &Peer| {
-            if self.keeps_alive(region, node) {
-                return true;
-            }
-            if !self.is_live_in(name, node) {
-                return false;
-            }
-            // A tool may be waiting for this node. After a leave, a stack also unlinks nodes that still use the volume.
-            if region.phase == Phase::Stopping {
-                return true;
-            }
-
-            // While another region keeps a dead node in this volume, the region's live nodes should say so. A node
-            // also stays until it is live in such a region, because a gap would evict it.
-            let may_be_dead = peer.is_death_pending() || peer.unlinked_at.is_some();
-            let stays_in_domain = may_be_dead && self.may_be_in_domain(peer);
-            self.regions_keeping_alive(node).any(|other| stays_in_domain || !self.is_live_in(other, node))
-        };
-        region
-            .peers
-            .iter()
-            .filter(|(node, peer)| needs_heartbeat(**node, peer))
-            .map(|(node, _)| *node)
-            .collect()
     }
 
     /// Returns the next change to make in the kernel. Report its result before you ask again.
@@ -605,45 +414,5 @@ impl MirrorState {
             }
         }
         all
-    }
-
-    /// Encodes the knowledge about a region that a restarted daemon needs. Store it before writing the heartbeats.
-    pub fn save(&self, name: &str) -> Vec<u8> {
-        let Some(region) = self.regions.get(name) else { return Vec::new() };
-        let mut bytes = SAVED_MAGIC.to_vec();
-        bytes.push(region.peers.len() as u8);
-        for (node, peer) in &region.peers {
-            let mut saved = peer.save();
-            saved[0] = node.get();
-            // The next daemon restores the local link, so it must also link the nodes for which a tool may wait.
-            saved[1] |= u8::from(region.phase == Phase::Stopping && self.is_live_in(name, *node));
-            bytes.extend(saved);
-        }
-        bytes
-    }
-
-    /// Takes over a region with the user heartbeat that an earlier daemon has left in the kernel. Daemons up to version
-    /// 0.9.0 have `saved` nothing. Their linked peers are those that are `beating`.
-    pub fn restore(&mut self, name: &str, local: NodeNum, saved: &[u8], beating: NodeSet) {
-        let peers = match saved.strip_prefix(SAVED_MAGIC).and_then(<[u8]>::split_first) {
-            Some((count, entries)) => {
-                let entries = entries.chunks_exact(Peer::SAVED_BYTES).take((*count).into());
-                entries
-                    .filter_map(|entry| Some((NodeNum::new(entry[0].into())?, Peer::restore(entry))))
-                    .collect()
-            }
-            None => beating.iter().map(|node| (node, Peer { is_linked: true, ..Peer::default() })).collect(),
-        };
-
-        self.configured.extend(&beating);
-        let region = Region {
-            has_markers: true,
-            local: Some(local),
-            is_local_up: true,
-            phase: Phase::Joined,
-            peers,
-            ..Region::default()
-        };
-        self.regions.insert(name.into(), region);
     }
 }
