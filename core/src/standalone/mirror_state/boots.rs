@@ -37,8 +37,8 @@ impl MirrorState {
         }
 
         for peer in self.regions.values_mut().filter_map(|region| region.peers.get_mut(&node)) {
-            if let Some(time) = boot.end_of(&peer.marker, peer.quiet_since) {
-                peer.died_by(time);
+            if let Some(time) = boot.end_of(&peer.slot.marker, peer.slot.quiet_since) {
+                peer.death.record(time);
             }
         }
     }

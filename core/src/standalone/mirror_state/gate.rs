@@ -71,7 +71,8 @@ impl MirrorState {
 
     /// A user that the kernel lacks. The stack has not linked it, or has unlinked it although it still writes markers.
     pub(super) fn unseen_user(&self, region: &Region) -> Option<NodeNum> {
-        let unlinked = region.nodes(|peer| peer.is_user() && !peer.is_linked && peer.unlinked_at.is_none());
+        let unlinked =
+            region.nodes(|peer| peer.is_user() && !peer.link.exists && peer.link.unlinked_at.is_none());
         unlinked.iter().find(|node| !self.kernel.live.contains(*node))
     }
 

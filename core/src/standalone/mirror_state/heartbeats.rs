@@ -9,32 +9,32 @@ use crate::ids::{NodeNum, NodeSet};
 impl MirrorState {
     /// Whether the kernel may have `peer` in the lock domain of its volume, as of the last view.
     pub(super) fn may_be_in_domain(&self, peer: &Peer) -> bool {
-        peer.absent_at < self.kernel.at
+        peer.death.absent_at < self.kernel.at
     }
 
     /// Whether the death of `node` is pending on any volume.
     pub(super) fn is_death_pending(&self, node: NodeNum) -> bool {
         let mut peers = self.regions_in_kernel().filter_map(|(_, region)| region.peers.get(&node));
-        peers.any(|peer| peer.is_death_pending() && self.may_be_in_domain(peer))
+        peers.any(|peer| peer.death.is_pending() && self.may_be_in_domain(peer))
     }
 
     /// Whether the kernel must consider `node` alive for the sake of this region.
     fn keeps_alive(&self, region: &Region, node: NodeNum) -> bool {
         let Some(peer) = region.peers.get(&node) else { return false };
-        if !peer.is_linked {
+        if !peer.link.exists {
             // A node that is live through another region can mount this volume before the stack links it here.
-            let was_unlinked = peer.is_dismissed || peer.unlinked_at.is_some();
+            let was_unlinked = peer.link.is_dismissed || peer.link.unlinked_at.is_some();
             return peer.is_user() && !was_unlinked && self.kernel.live.contains(node);
         }
-        !peer.is_held_back && (self.configured.contains(node) || self.kernel.live.contains(node))
+        !peer.link.is_held_back && (self.configured.contains(node) || self.kernel.live.contains(node))
     }
 
     pub(super) fn can_hold_back(&self, region: &Region, node: NodeNum) -> bool {
         let peer = &region.peers[&node];
         // A node that still writes to another volume was not fenced. Only its disk may have stalled.
-        let death = self.boots.get(&node).zip(peer.dead_by);
-        let is_running = death.is_some_and(|(boot, dead_by)| boot.has_outlived(&peer.marker, dead_by));
-        peer.is_link_new && !peer.is_user() && !is_running
+        let death = self.boots.get(&node).zip(peer.death.dead_by);
+        let is_running = death.is_some_and(|(boot, dead_by)| boot.has_outlived(&peer.slot.marker, dead_by));
+        peer.link.is_new && !peer.is_user() && !is_running
     }
 
     /// Whether the death of `node` is pending only because of new links, in volumes that the node does not use.
@@ -48,14 +48,14 @@ impl MirrorState {
     pub(super) fn end_holds(&mut self) {
         let mut held = NodeSet::EMPTY;
         for region in self.regions.values() {
-            held.extend(&region.nodes(|peer| peer.is_held_back));
+            held.extend(&region.nodes(|peer| peer.link.is_held_back));
         }
 
         for node in held.iter() {
             let stays_live = self.regions_keeping_alive(node).any(|name| self.is_live_in(name, node));
             if !self.kernel.live.contains(node) || stays_live && !self.must_hold_back(node) {
                 for peer in self.regions.values_mut().filter_map(|region| region.peers.get_mut(&node)) {
-                    peer.is_held_back = false;
+                    peer.link.is_held_back = false;
                 }
             }
         }
@@ -88,7 +88,7 @@ impl MirrorState {
 
             // While another region keeps a dead node in this volume, the region's live nodes should say so. A node
             // also stays until it is live in such a region, because a gap would evict it.
-            let may_be_dead = peer.is_death_pending() || peer.unlinked_at.is_some();
+            let may_be_dead = peer.death.is_pending() || peer.link.unlinked_at.is_some();
             let stays_in_domain = may_be_dead && self.may_be_in_domain(peer);
             self.regions_keeping_alive(node).any(|other| stays_in_domain || !self.is_live_in(other, node))
         };

@@ -199,16 +199,16 @@ impl MirrorState {
         let reads_markers = region.has_markers && region.phase != Phase::Outside;
 
         let peer = region.peer(node, &self.kernel);
-        peer.is_linked = is_up;
-        peer.is_link_new |= !is_up || is_death_pending || peer.marker.generation != 0;
+        peer.link.exists = is_up;
+        peer.link.is_new |= !is_up || is_death_pending || peer.slot.marker.generation != 0;
         // While a death is pending, the unlink may be for that death. It then does not dismiss a node that still writes.
-        peer.is_dismissed = !is_up && reads_markers && !is_death_pending;
+        peer.link.is_dismissed = !is_up && reads_markers && !is_death_pending;
         if !is_up && reads_markers {
-            peer.unlinked_at = Some(now);
+            peer.link.unlinked_at = Some(now);
         }
 
         if is_up {
-            peer.linked_at = now;
+            peer.link.linked_at = now;
             region.linked_at = now;
             region.failure = None;
             region.follow_local_link();
@@ -217,7 +217,7 @@ impl MirrorState {
 
     /// The other nodes that are up in a region, according to the events.
     pub fn linked_peers(&self, name: &str) -> NodeSet {
-        self.regions.get(name).map(|region| region.nodes(|peer| peer.is_linked)).unwrap_or_default()
+        self.regions.get(name).map(|region| region.nodes(|peer| peer.link.exists)).unwrap_or_default()
     }
 
     /// Sets the nodes that the kernel has with the same number and address as the tree.
@@ -243,14 +243,14 @@ impl MirrorState {
             for (node, peer) in &mut region.peers {
                 let is_live = kernel.live.contains(*node);
                 if !is_live || !is_used {
-                    peer.absent_at = kernel.at;
+                    peer.death.absent_at = kernel.at;
                 }
-                peer.is_link_new &= is_live || peer.marker.generation != 0;
+                peer.link.is_new &= is_live || peer.slot.marker.generation != 0;
             }
         }
 
         self.regions.retain(|_, region| {
-            let has_links = region.peers.values().any(|peer| peer.is_linked || peer.is_link_new);
+            let has_links = region.peers.values().any(|peer| peer.link.exists || peer.link.is_new);
             has_links || region.is_in_tree || region.is_local_up || region.phase != Phase::Outside
         });
         self.kernel = kernel;
@@ -341,7 +341,7 @@ impl MirrorState {
             Phase::Joined if !region.is_ready => !self.kernel.regions.contains_key(name),
             Phase::Joined => {
                 let awaits_read = |(node, peer): (&NodeNum, &Peer)| {
-                    peer.unlinked_at > region.read_at || self.must_hold_back(*node)
+                    peer.link.unlinked_at > region.read_at || self.must_hold_back(*node)
                 };
                 is_disk_late || !region.peers.iter().any(awaits_read)
             }
@@ -400,7 +400,7 @@ impl MirrorState {
                 all.push((name.clone(), Obstacle::WaitingTool));
             }
 
-            for node in region.nodes(|peer| peer.is_death_pending() && self.may_be_in_domain(peer)).iter() {
+            for node in region.nodes(|peer| peer.death.is_pending() && self.may_be_in_domain(peer)).iter() {
                 let is_in_the_way = |other: &&String| {
                     let other = &self.regions[*other];
                     let is_disk_late =

@@ -5,7 +5,7 @@ use alloc::string::String;
 use core::time::Duration;
 
 use super::KernelView;
-use super::peer::Peer;
+use super::peer::{Death, Peer, Slot};
 use crate::ids::{NodeNum, NodeSet};
 
 /// The progress of the local node in a region.
@@ -43,7 +43,9 @@ pub(super) struct Region {
     /// The generation of the local node's markers, or 0 if it is not known yet.
     pub(super) generation: u64,
     /// The local node's slot. Before the join, another host or an earlier boot may have written it.
-    pub(super) own_slot: Peer,
+    pub(super) own_slot: Slot,
+    /// Whether the marker in `own_slot` cannot come from another running host.
+    pub(super) is_own_slot_free: bool,
     pub(super) peers: BTreeMap<NodeNum, Peer>,
     /// The time of the last link, which may start or continue the join.
     pub(super) linked_at: Duration,
@@ -68,9 +70,17 @@ impl Region {
         self.has_markers && !matches!(self.phase, Phase::Outside | Phase::Inspecting)
     }
 
+    /// Whether another host may be using the volume under the local node's number.
+    pub(super) fn is_own_slot_taken(&self) -> bool {
+        self.own_slot.marker.generation != 0 && !self.is_own_slot_free
+    }
+
     /// Creates the entry on first use. A node without an entry was not live in the view `kernel`.
     pub(super) fn peer(&mut self, node: NodeNum, kernel: &KernelView) -> &mut Peer {
-        self.peers.entry(node).or_insert_with(|| Peer { absent_at: kernel.at, ..Peer::default() })
+        self.peers.entry(node).or_insert_with(|| Peer {
+            death: Death { dead_by: None, absent_at: kernel.at },
+            ..Peer::default()
+        })
     }
 
     pub(super) fn nodes(&self, filter: impl Fn(&Peer) -> bool) -> NodeSet {
@@ -93,14 +103,10 @@ impl Region {
             // Without reads, the knowledge about the volume becomes stale.
             self.read_at = None;
             self.disk_error = None;
-            self.own_slot = Peer::default();
+            self.own_slot = Slot::default();
+            self.is_own_slot_free = false;
             for peer in self.peers.values_mut() {
-                *peer = Peer {
-                    is_linked: peer.is_linked,
-                    linked_at: peer.linked_at,
-                    is_link_new: peer.is_link_new,
-                    ..Peer::default()
-                };
+                peer.forget_volume();
             }
         }
     }
