@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::devices::DEVICE_TIMEOUT;
-use super::{MirrorState, Phase, Region};
+use super::{Drain, MirrorState, Phase, Region};
 use crate::heartbeat::disk::PERIOD;
 use crate::ids::NodeNum;
 
@@ -57,7 +57,7 @@ impl MirrorState {
 
         if !region.is_local_up || self.is_shutting_down {
             Some(Closure::Leaving)
-        } else if !region.is_ready {
+        } else if !region.is_ready() {
             Some(Closure::Joining)
         } else {
             self.unseen_user(region).map(Closure::UnseenUser)
@@ -107,16 +107,17 @@ impl MirrorState {
     /// The regions that the kernel can lose as soon as no tool waits in them. Report on each with
     /// [`set_waiting_tool`](Self::set_waiting_tool).
     pub fn draining_regions(&self) -> Vec<String> {
-        let is_draining = |(name, region): &(&String, &Region)| {
-            region.phase == Phase::Stopping && *self.gate(name) == Gate::Closed
-        };
+        let is_draining =
+            |(name, region): &(&String, &Region)| region.is_stopping() && *self.gate(name) == Gate::Closed;
         self.regions.iter().filter(is_draining).map(|(name, _)| name.clone()).collect()
     }
 
     /// Reports whether a mount or a tool has passed a region's gate, and may be waiting in the kernel.
     pub fn set_waiting_tool(&mut self, name: &str, is_waiting: bool) {
-        if let Some(region) = self.regions.get_mut(name) {
-            region.has_waiting_tool = Some(is_waiting);
+        if let Some(Phase::Stopping { drain, .. }) =
+            self.regions.get_mut(name).map(|region| &mut region.phase)
+        {
+            *drain = if is_waiting { Drain::ToolWaits } else { Drain::Complete };
         }
     }
 
@@ -124,7 +125,7 @@ impl MirrorState {
     /// regions proceed. However, unlink(2) must not return yet, because the stack would tell the peers that the node has
     /// left.
     pub fn is_leave_delayed(&self, name: &str) -> bool {
-        self.regions.get(name).is_some_and(|region| region.phase == Phase::Stopping)
+        self.regions.get(name).is_some_and(Region::is_stopping)
     }
 
     /// Whether the unlink(2) of a delayed leave can return. `since_stop` is the time since the kernel had the region.
@@ -151,7 +152,7 @@ impl MirrorState {
     pub fn mountable_regions(&self) -> BTreeMap<String, bool> {
         let is_mountable = |name: &str, region: &Region| {
             let is_open = *self.gate(name) == Gate::Open && !self.claims.contains(name);
-            region.is_ready && self.closure(name).is_none() && is_open
+            region.is_ready() && self.closure(name).is_none() && is_open
         };
         let joined = self.regions.iter().filter(|(_, region)| region.is_local_up);
         joined.map(|(name, region)| (name.clone(), is_mountable(name, region))).collect()

@@ -3,7 +3,7 @@
 use alloc::string::String;
 
 use super::peer::Peer;
-use super::{MirrorState, Phase, Region};
+use super::{MirrorState, Region};
 use crate::ids::{NodeNum, NodeSet};
 
 impl MirrorState {
@@ -82,7 +82,7 @@ impl MirrorState {
                 return false;
             }
             // A tool may be waiting for this node. After a leave, a stack also unlinks nodes that still use the volume.
-            if region.phase == Phase::Stopping {
+            if region.is_stopping() {
                 return true;
             }
 

@@ -49,7 +49,7 @@ pub use self::devices::{Contents, DeviceUse, ListedDevice};
 pub use self::gate::{Closure, Gate};
 pub use self::marker::Marker;
 use self::peer::Peer;
-use self::region::{Phase, Region};
+use self::region::{Drain, Phase, Region};
 pub use self::volume::{MarkerFailure, MarkerRead, Probe};
 use self::waiting_tool::UnknownReferences;
 pub use self::waiting_tool::{OpenDevice, ToolView};
@@ -185,7 +185,9 @@ impl MirrorState {
         region.local = Some(local);
         region.peers.remove(&local);
         region.is_local_up = edge == Edge::Up;
-        region.is_ready = false;
+        if let Phase::Joined { is_ready, .. } = &mut region.phase {
+            *is_ready = false;
+        }
         region.linked_at = now;
         region.failure = None;
         region.follow_local_link();
@@ -257,12 +259,15 @@ impl MirrorState {
         self.end_holds();
 
         let is_ready = |(name, region): (&String, &Region)| {
-            let is_running = region.phase == Phase::Joined && self.kernel.regions.contains_key(name);
-            is_running && (region.is_ready || self.is_in_sync(name, region))
+            let is_running =
+                matches!(region.phase, Phase::Joined { .. }) && self.kernel.regions.contains_key(name);
+            is_running && (region.is_ready() || self.is_in_sync(name, region))
         };
         let readiness: Vec<_> = self.regions.iter().map(is_ready).collect();
-        for (region, is_ready) in self.regions.values_mut().zip(readiness) {
-            region.is_ready = is_ready;
+        for (region, readiness) in self.regions.values_mut().zip(readiness) {
+            if let Phase::Joined { is_ready, .. } = &mut region.phase {
+                *is_ready = readiness;
+            }
         }
     }
 
@@ -273,15 +278,23 @@ impl MirrorState {
     /// Returns the next change to make in the kernel. Report its result before you ask again.
     pub fn kernel_task(&self) -> Option<(String, KernelTask)> {
         self.regions.iter().find_map(|(name, region)| {
-            if region.phase == Phase::Starting {
-                let task = KernelTask::Start { local: region.local?, has_markers: region.has_markers };
-                return Some((name.clone(), task));
-            }
-
-            // After the leave, the examinations decide whether the gate opens.
-            let is_drained = region.has_waiting_tool == Some(false) && self.are_devices_examined();
-            let can_stop = region.phase == Phase::Stopping && (is_drained || !region.has_markers);
-            can_stop.then(|| (name.clone(), KernelTask::Stop))
+            let task = match region.phase {
+                Phase::Starting { .. } => {
+                    KernelTask::Start { local: region.local?, has_markers: region.has_markers }
+                }
+                Phase::Stopping { .. } if !region.has_markers => KernelTask::Stop,
+                // After the leave, the examinations decide whether the gate opens.
+                Phase::Stopping { drain: Drain::Complete, .. } if self.are_devices_examined() => {
+                    KernelTask::Stop
+                }
+                Phase::Outside
+                | Phase::Inspecting
+                | Phase::Announcing { .. }
+                | Phase::Joined { .. }
+                | Phase::Stopping { .. }
+                | Phase::Leaving { .. } => return None,
+            };
+            Some((name.clone(), task))
         })
     }
 
@@ -290,11 +303,11 @@ impl MirrorState {
     pub fn kernel_task_done(&mut self, name: &str, result: Result<(), String>) {
         let Some(region) = self.regions.get_mut(name) else { return };
         region.failure = result.err();
-        region.has_waiting_tool = None;
-        region.phase = if region.phase == Phase::Starting && region.failure.is_none() {
-            Phase::Joined
+        let generation = region.phase.generation();
+        region.phase = if matches!(region.phase, Phase::Starting { .. }) && region.failure.is_none() {
+            Phase::Joined { generation, is_ready: false }
         } else if region.has_markers {
-            Phase::Leaving
+            Phase::Leaving { generation }
         } else {
             Phase::Outside
         };
@@ -312,7 +325,7 @@ impl MirrorState {
         self.regions.retain(|name, region| !kept.contains(name) && region.may_have_marker());
         for region in self.regions.values_mut() {
             region.is_local_up = false;
-            region.phase = Phase::Leaving;
+            region.phase = Phase::Leaving { generation: region.phase.generation() };
         }
     }
 
@@ -327,21 +340,21 @@ impl MirrorState {
 
         let is_region_settled = match region.phase {
             Phase::Outside => true,
-            Phase::Leaving if !region.is_local_up => is_disk_late,
-            Phase::Inspecting | Phase::Announcing | Phase::Leaving => {
+            Phase::Leaving { .. } if !region.is_local_up => is_disk_late,
+            Phase::Inspecting | Phase::Announcing { .. } | Phase::Leaving { .. } => {
                 // A refusal often needs another link, which this event would block.
                 region.refusal().is_some()
-                    || is_disk_late && region.disk_error.is_some()
+                    || is_disk_late && region.exchange.disk_error.is_some()
                     || since_link >= JOIN_WAIT
             }
-            Phase::Starting => false,
-            Phase::Stopping => {
-                region.has_waiting_tool == Some(true) || matches!(self.gate(name), Gate::Failed(_))
+            Phase::Starting { .. } => false,
+            Phase::Stopping { drain, .. } => {
+                drain == Drain::ToolWaits || matches!(self.gate(name), Gate::Failed(_))
             }
-            Phase::Joined if !region.is_ready => !self.kernel.regions.contains_key(name),
-            Phase::Joined => {
+            Phase::Joined { is_ready: false, .. } => !self.kernel.regions.contains_key(name),
+            Phase::Joined { is_ready: true, .. } => {
                 let awaits_read = |(node, peer): (&NodeNum, &Peer)| {
-                    peer.link.unlinked_at > region.read_at || self.must_hold_back(*node)
+                    peer.link.unlinked_at > region.exchange.read_at || self.must_hold_back(*node)
                 };
                 is_disk_late || !region.peers.iter().any(awaits_read)
             }
@@ -372,13 +385,11 @@ impl MirrorState {
         is_used: impl Fn(&str) -> bool,
         is_pinned: impl Fn(&str) -> bool,
     ) -> Option<&str> {
-        let mirrored = self
-            .regions
-            .iter()
-            .filter(|(_, region)| region.is_in_kernel() || region.phase == Phase::Stopping);
+        let mirrored =
+            self.regions.iter().filter(|(_, region)| region.is_in_kernel() || region.is_stopping());
         let (kept, lost): (Vec<_>, Vec<_>) = mirrored.partition(|(name, region)| {
             let is_queued = queued.iter().any(|(other, node)| other == *name && Some(*node) == region.local);
-            region.is_local_up && region.phase != Phase::Stopping && !is_queued
+            region.is_local_up && !region.is_stopping() && !is_queued
         });
 
         let mut lost = lost.into_iter().map(|(name, _)| name.as_str());
@@ -396,16 +407,16 @@ impl MirrorState {
             if let Gate::Failed(why) = self.gate(name) {
                 all.push((name.clone(), Obstacle::Failed(why.clone())));
             }
-            if region.has_waiting_tool == Some(true) {
+            if matches!(region.phase, Phase::Stopping { drain: Drain::ToolWaits, .. }) {
                 all.push((name.clone(), Obstacle::WaitingTool));
             }
 
             for node in region.nodes(|peer| peer.death.is_pending() && self.may_be_in_domain(peer)).iter() {
                 let is_in_the_way = |other: &&String| {
                     let other = &self.regions[*other];
-                    let is_disk_late =
-                        other.read_at.unwrap_or(other.linked_at) + INACTIVITY_TIMEOUT <= self.kernel.at;
-                    !self.can_hold_back(other, node) || is_disk_late || other.disk_error.is_some()
+                    let is_disk_late = other.exchange.read_at.unwrap_or(other.linked_at) + INACTIVITY_TIMEOUT
+                        <= self.kernel.at;
+                    !self.can_hold_back(other, node) || is_disk_late || other.exchange.disk_error.is_some()
                 };
                 let links: Vec<_> = self.regions_keeping_alive(node).filter(is_in_the_way).cloned().collect();
                 if !links.is_empty() {

@@ -42,7 +42,7 @@ impl MirrorState {
 
         for (&node, peer) in &region.peers {
             // The next daemon restores the local link, so it must also link the nodes for which a tool may wait.
-            let is_awaited = region.phase == Phase::Stopping && self.is_live_in(name, node);
+            let is_awaited = region.is_stopping() && self.is_live_in(name, node);
             let link = Link { exists: peer.link.exists || is_awaited, ..peer.link };
             bytes.extend(encode_entry(node, &link, &peer.slot.marker, &peer.death));
         }
@@ -67,7 +67,7 @@ impl MirrorState {
             has_markers: true,
             local: Some(local),
             is_local_up: true,
-            phase: Phase::Joined,
+            phase: Phase::Joined { generation: 0, is_ready: false },
             peers,
             ..Region::default()
         };
