@@ -1,25 +1,19 @@
 //! The decisions of the kernel mirror: which peers get a synthetic heartbeat, when this node may use a volume, and
 //! when it must self-fence. The daemon's threads report what they observe, and carry out the results.
 //!
-//! The user heartbeat has events for each region, but the kernel reports a death to its lock manager only when the
-//! node leaves its *last* region. Until then, the death is *pending*, and the dead incarnation stays in the volume's
-//! lock domain. If the rebooted node tried to mount that volume, it would deny that it masters any lock. The
-//! survivors would then take its old locks without replaying its journal.
+//! Read docs/dev/kernel-mirror.md first. It has the terms, the invariants and the phases.
 //!
-//! The kernel's debugfs file `dlm_state` lists a domain's members, but is not safe to read during an unmount. These
-//! rules use the [`Marker`]s on the volumes instead:
+//! | Module | Subject |
+//! |---|---|
+//! | `region`, `peer` | What is known about the local node and about each other node, in one region |
+//! | `heartbeats` | Which peers the kernel sees |
+//! | `volume`, `boots` | What follows from the markers, and which [`Marker`] to write |
+//! | `devices` | Which block devices to read |
+//! | `gate`, `waiting_tool` | Which volumes are closed, and when a leave can proceed |
+//! | `marker`, `saved_state` | The two stored formats |
 //!
-//! 1. A node writes only its own slot, so a late write can hide no other node. It writes a final marker when it leaves.
-//! 2. A node has died if the stack has unlinked it and its marker has stopped, or if it writes under a new boot ID. An
-//!    unlink applies only to its own region, and to no later join.
-//! 3. A death is pending until the kernel is seen without the node, or without the volume.
-//! 4. If only new links keep such a node alive, they are *held back*: they get no heartbeat until the kernel has the
-//!    death. The survivor first asks the node in its markers not to join, and then reads that the node has not.
-//! 5. A node that finds its own marker from an earlier boot replaces it with a *waiting* marker. It joins only after
-//!    each user has acknowledged that marker, which a user does once it has no pending death of the node.
-//! 6. A volume cannot be mounted while the kernel might not see its users. `gate` has the details.
-//!
-//! A region with the disk heartbeat has no markers. The kernel simply gets the nodes that are up in it.
+//! The kernel's debugfs file `dlm_state` lists the members of a lock domain, but is not safe to read during an unmount.
+//! The decisions use the markers instead.
 //!
 //! All times are uptimes of the local host, so they remain valid for a restarted daemon. A death is dated by this host's
 //! own observations, and never by another host's clock. A date that is too late costs time, but no data.

@@ -105,6 +105,7 @@ pub(super) const PARTS: [(&str, &[Page]); 7] = [
         pages! {
             "dev":
             "architecture",
+            "kernel-mirror",
             "contributing",
             "testing",
         },
