@@ -5,11 +5,15 @@
 #     uo2cb examples volumes/run.sh > run.sh
 #     bash run.sh
 #
+# The script takes guest.sh, cib.xml, group and fence-peer from its own directory if they are there, and otherwise from
+# the installed uo2cb. To keep an adapted copy working after an upgrade, save these four examples beside it.
+#
 # Other scripts can source this file for its functions.
 set -euo pipefail
 PATH=$PATH:/usr/sbin:/sbin
 # The limit for each step, in seconds.
 STEP_TIMEOUT=900
+SCRIPT_DIR=$(realpath "$(dirname "${BASH_SOURCE[0]:-.}")")
 
 report() {
     printf '[%4d s] %s\n' "$SECONDS" "$*"
@@ -54,6 +58,17 @@ uuid() {
     printf "${1^^}%.0s" {1..32}
 }
 
+# Usage: example NAME. Prints the file of that name beside this script, or else the example in uo2cb.
+example() {
+    local saved=$SCRIPT_DIR/${1##*/}
+    if [ -f "$saved" ]; then
+        report "using $saved" >&2
+        cat "$saved"
+    else
+        uo2cb examples "$1"
+    fi
+}
+
 # Creates and enters a directory that the guests share with the host.
 prepare_files() {
     local volume
@@ -62,10 +77,10 @@ prepare_files() {
     report "the logs are in $PWD"
 
     mkdir fences
-    uo2cb examples volumes/guest.sh >guest.sh
-    uo2cb examples volumes/cib.xml | adapt_cib >cib.xml
-    uo2cb examples ocf/group | install -D /dev/stdin agents/uo2cb/group
-    uo2cb examples ocf/fence-peer | install /dev/stdin fence-peer
+    example volumes/guest.sh >guest.sh
+    example volumes/cib.xml | adapt_cib >cib.xml
+    example ocf/group | install -D /dev/stdin agents/uo2cb/group
+    example ocf/fence-peer | install /dev/stdin fence-peer
 
     for volume in a b; do
         truncate -s 256M "$volume.img"

@@ -8,4 +8,5 @@ mod ocf;
 mod ocf_pacemaker;
 mod package;
 mod systemd;
+mod volumes_example;
 mod wheel;
