@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::common::labs::can_unshare;
-use crate::common::{AS_NOBODY, KillOnDrop, TestEnv, User, nobody_can_mount, until};
+use crate::common::{AS_NOBODY, KillOnDrop, TestEnv, User, expect_exit, nobody_can_mount, until};
 
 fn recipe() -> &'static str {
     let page = include_str!("../../../docs/start/ci.md");
@@ -37,6 +37,20 @@ fn start_job(env: &TestEnv, name: &str) -> KillOnDrop {
     command.args(AS_NOBODY).args(["sh", "job", name]).current_dir(&env.dir);
     command.env_clear().env("PATH", env.search_path()).env("TMPDIR", host_dir);
     KillOnDrop(command.stdin(Stdio::piped()).spawn().unwrap())
+}
+
+#[test]
+#[ignore = "host tier: needs iproute2"]
+fn a_bash_script_continues_in_bash() {
+    if !can_unshare(User::Current) {
+        return;
+    }
+    let env = TestEnv::new();
+    env.write("job", [recipe(), r#"words=("$@"); echo "${words[1]} in $PWD""#].concat());
+
+    let (output, _) = expect_exit(env.external("bash").args(["job", "one", "two"]), 0);
+
+    assert_eq!(output, "two in /run/job\n");
 }
 
 #[test]
