@@ -1,4 +1,4 @@
-//! Runs the fence program on a thread of its own.
+//! Runs the program of `--fence-peer` on a thread of its own.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};

@@ -1,4 +1,5 @@
-//! Decides when this bridge runs the fence program, and which incarnations a success confirms. Does no I/O.
+//! Decides when this bridge runs the program of `--fence-peer`, and which incarnations a success confirms. Does no
+//! I/O.
 //!
 //! Each bridge sends a [`Report`] of the failed incarnations in its regions. Of the bridges that report a node, only the
 //! one whose turn it is runs the program. That run covers the incarnations that any bridge has reported before it
