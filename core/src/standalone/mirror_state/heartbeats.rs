@@ -14,7 +14,7 @@ impl MirrorState {
 
     /// Whether the death of `node` is pending on any volume.
     pub(super) fn is_death_pending(&self, node: NodeNum) -> bool {
-        let mut peers = self.regions_in_kernel().filter_map(|(_, region)| region.peers.get(&node));
+        let mut peers = self.followed_regions().filter_map(|(_, region)| region.peers.get(&node));
         peers.any(|peer| peer.death.is_pending() && self.may_be_in_domain(peer))
     }
 
@@ -62,7 +62,7 @@ impl MirrorState {
     }
 
     pub(super) fn regions_keeping_alive(&self, node: NodeNum) -> impl Iterator<Item = &String> {
-        self.regions_in_kernel()
+        self.followed_regions()
             .filter(move |(_, region)| self.keeps_alive(region, node))
             .map(|(name, _)| name)
     }

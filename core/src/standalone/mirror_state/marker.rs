@@ -98,6 +98,10 @@ impl Marker {
         self.details.as_ref().is_some_and(|details| details.acknowledged.contains(&entry))
     }
 
+    pub(super) fn requests_hold(&self, node: NodeNum) -> bool {
+        self.acknowledges(node, HOLD)
+    }
+
     /// Decodes a slot of at least 512 bytes.
     pub fn decode(slot: &[u8]) -> Self {
         let Block { seq, generation, .. } = Block::fields(slot).unwrap_or_default().0;

@@ -265,8 +265,8 @@ impl MirrorState {
         }
     }
 
-    fn regions_in_kernel(&self) -> impl Iterator<Item = (&String, &Region)> {
-        self.regions.iter().filter(|(_, region)| region.is_in_kernel())
+    fn followed_regions(&self) -> impl Iterator<Item = (&String, &Region)> {
+        self.regions.iter().filter(|(_, region)| region.kernel_follows_links())
     }
 
     /// Returns the next change to make in the kernel. Report its result before you ask again.
@@ -358,7 +358,7 @@ impl MirrorState {
         let has_released =
             !self.claims.contains(name) || self.must_claim(name) || since_link >= 2 * JOIN_WAIT;
         // An unlink can deliver a death that was pending in another region.
-        let is_in_sync = self.regions_in_kernel().all(|(name, region)| self.is_in_sync(name, region));
+        let is_in_sync = self.followed_regions().all(|(name, region)| self.is_in_sync(name, region));
         is_region_settled && is_gate_settled && has_released && is_in_sync
     }
 
@@ -380,7 +380,7 @@ impl MirrorState {
         is_pinned: impl Fn(&str) -> bool,
     ) -> Option<&str> {
         let mirrored =
-            self.regions.iter().filter(|(_, region)| region.is_in_kernel() || region.is_stopping());
+            self.regions.iter().filter(|(_, region)| region.kernel_follows_links() || region.is_stopping());
         let (kept, lost): (Vec<_>, Vec<_>) = mirrored.partition(|(name, region)| {
             let is_queued = queued.iter().any(|(other, node)| other == *name && Some(*node) == region.local);
             region.is_local_up && !region.is_stopping() && !is_queued

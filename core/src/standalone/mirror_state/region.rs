@@ -87,7 +87,7 @@ pub(super) struct Region {
 
 impl Region {
     /// Whether the kernel follows the links of this region. In [`Phase::Stopping`], it only keeps the nodes that it has.
-    pub(super) fn is_in_kernel(&self) -> bool {
+    pub(super) fn kernel_follows_links(&self) -> bool {
         matches!(self.phase, Phase::Starting { .. } | Phase::Joined { .. })
     }
 

@@ -123,7 +123,7 @@ impl Stack {
             let daemon = self.cluster.hosts[peer].daemon.as_ref();
             let region = daemon.and_then(|daemon| daemon.state.regions.get(NAMES[volume]));
             let is_just_restored = region.is_some_and(|region| {
-                region.is_in_kernel() && region.has_markers && region.exchange.read_at.is_none()
+                region.kernel_follows_links() && region.has_markers && region.exchange.read_at.is_none()
             });
             let is_early = self.mounts_early && !is_just_restored && self.links[peer][volume][host] == 0;
             self.is_idle(peer, volume) && (is_early || self.is_link_current(peer, volume, host))
