@@ -43,8 +43,8 @@ impl MirrorState {
         self.is_death_pending(node) && self.regions_keeping_alive(node).all(can_hold_back)
     }
 
-    /// A final heartbeat cannot be taken back. A hold therefore lasts until the node is down in the kernel,
-    /// unless another region prevents that.
+    /// Ends a hold once the kernel has lost the node, or once a region that cannot be held back keeps it live. It must
+    /// not end earlier, because the last synthetic heartbeat cannot be taken back.
     pub(super) fn end_holds(&mut self) {
         let mut held = NodeSet::EMPTY;
         for region in self.regions.values() {
@@ -86,8 +86,8 @@ impl MirrorState {
                 return true;
             }
 
-            // While another region keeps a dead node in this volume, the region's live nodes should say so. A node
-            // also stays until it is live in such a region, because a gap would evict it.
+            // Keep the heartbeat while a dead node may be in this lock domain and another region keeps it live. Also
+            // keep it until the node is live in such a region, because a gap would evict it.
             let may_be_dead = peer.death.is_pending() || peer.link.unlinked_at.is_some();
             let stays_in_domain = may_be_dead && self.may_be_in_domain(peer);
             self.regions_keeping_alive(node).any(|other| stays_in_domain || !self.is_live_in(other, node))

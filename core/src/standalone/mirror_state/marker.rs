@@ -48,7 +48,8 @@ pub(super) struct Details {
     pub(super) boot: u64,
     pub(super) uptime: Duration,
     pub(super) address: [u8; 6],
-    /// The dead nodes that the writer's kernel no longer has, each with the token of its marker.
+    /// The dead nodes that the writer's kernel no longer has, each with the token of its marker. Also the nodes that
+    /// must not join, each with [`HOLD`].
     pub(super) acknowledged: Vec<(u8, u32)>,
 }
 
