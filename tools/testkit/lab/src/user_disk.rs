@@ -75,7 +75,8 @@ impl UserDisk {
         }
         if self.bytes < volume.bytes {
             return refuse(format!(
-                "the volume is truncated: only {} of {} bytes are present",
+                "the volume is truncated: only {} of {} bytes are present; use a complete copy, or \
+                 repair it with fsck.ocfs2",
                 self.bytes, volume.bytes
             ));
         }
