@@ -28,14 +28,15 @@ impl Shared {
         loop {
             let mut state = self.state.lock();
             let seen = state.wakeups;
-            new_regions.append(&mut state.new_regions);
+            let mut created = std::mem::take(&mut state.new_regions);
             drop(state);
 
             let regions = self.volume_regions();
             for name in &regions {
                 self.references.lock().take(name, self.log());
             }
-            self.state.lock().machine.set_regions(uptime(), &regions);
+            self.report_regions(&regions, &created);
+            new_regions.append(&mut created);
             self.close_gates();
 
             let error = self.examine_devices().err().map(|error| strip_errno(&error));
@@ -77,6 +78,19 @@ impl Shared {
         let with_links = self.tree_regions().into_iter().filter(|region| region.method == "user");
         let names = with_links.map(|region| region.name.to_string());
         names.filter(|name| RegionName::of(name) == RegionName::Volume).collect()
+    }
+
+    /// A region can be removed and created again between two passes. Its mkdir(2) must still wait for a new
+    /// examination, so the state machine first learns of the tree without the `created` regions.
+    fn report_regions(&self, regions: &BTreeSet<String>, created: &[NewRegion]) {
+        let mut older_regions = regions.clone();
+        for region in created {
+            older_regions.remove(&region.name);
+        }
+
+        let mut state = self.state.lock();
+        state.machine.set_regions(uptime(), &older_regions);
+        state.machine.set_regions(uptime(), regions);
     }
 
     fn examine_devices(self: &Arc<Self>) -> std::io::Result<()> {
