@@ -255,6 +255,22 @@ fn a_leave_reads_the_volume_before_its_gate_can_open() {
 }
 
 #[test]
+fn a_leave_is_complete_once_the_disk_has_had_time_to_clear_the_marker() {
+    let mut host = Host::new(&[("a", idle("A"))]);
+    host.local_event("A", Edge::Down);
+    host.state.set_gate("A", Gate::Closed);
+    host.state.set_waiting_tool("A", true);
+    host.run(1);
+    assert!(!host.state.is_leave_complete("A", MARKER_WAIT));
+
+    host.state.set_waiting_tool("A", false);
+    host.state.kernel_task_done("A", Ok(()));
+    host.state.set_gate("A", Gate::Open);
+    assert!(!host.state.is_leave_complete("A", Duration::ZERO));
+    assert!(host.state.is_leave_complete("A", MARKER_WAIT));
+}
+
+#[test]
 fn a_mkdir_returns_although_the_devices_cannot_be_listed() {
     let mut host = Host::new(&[]);
     host.state.set_regions(host.now + STEP, &["A".into(), "C".into()].into());
