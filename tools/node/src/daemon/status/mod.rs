@@ -29,6 +29,11 @@ pub(crate) fn line(monitor: &Monitor, about: About) -> Vec<u8> {
 
 /// Builds the status. `about` supplies the information that does not come from the engine.
 pub(crate) fn status(monitor: &Monitor, about: About) -> protocol::Status {
+    // The mirror's own poll may lag behind a mount or an unmount, but the bridge decides a leave by `holds`.
+    if let Some(mirror) = monitor.kernel_mirror() {
+        mirror.pin_mounted_regions();
+    }
+
     let (overview, cluster, events) =
         monitor.read(|engine| (engine.status_without_regions(), cluster(engine), engine.event_count()));
     let now = monitor.timestamp();
