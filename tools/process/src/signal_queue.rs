@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use std::{fs, io, ptr};
 
 use nix::sys::signal::{SigSet, SigmaskHow, Signal};
-use nix::sys::signalfd::{SfdFlags, SignalFd};
+use nix::sys::signalfd::{SfdFlags, SignalFd, siginfo};
 use nix::unistd::{getpgrp, getpid, getsid};
 use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -65,6 +65,12 @@ struct Delivery {
     time: Instant,
 }
 
+impl Delivery {
+    fn is_repeated_by(&self, number: i32) -> bool {
+        self.number == number && self.time.elapsed() < TIMEOUT_MERGE_PERIOD
+    }
+}
+
 /// A signal that has been taken from the queue.
 #[derive(Clone, Copy)]
 pub struct Received {
@@ -107,7 +113,7 @@ impl SignalQueue {
         loop {
             let info = self.fd.read_signal().ok()??;
             let number = info.ssi_signo.try_into().ok()?;
-            let is_from_timeout = Some(info.ssi_pid) == self.timeout_pid;
+            let is_from_timeout = self.is_from_timeout(&info, number);
             if is_from_timeout && self.merge_copy_from_timeout(number) {
                 continue;
             }
@@ -139,6 +145,19 @@ impl SignalQueue {
         unsafe { libc::sigtimedwait(SigSet::from(Signal::SIGTERM).as_ref(), ptr::null_mut(), &no_wait) };
     }
 
+    fn is_from_timeout(&self, info: &siginfo, number: i32) -> bool {
+        let Some(timeout_pid) = self.timeout_pid else { return false };
+        if info.ssi_pid != 0 || info.ssi_code != libc::SI_USER {
+            return info.ssi_pid == timeout_pid;
+        }
+
+        // Once kill(2) has reached a group member in a child PID namespace, Linux reports the sender as 0 to the other
+        // members. A sender in an outer namespace is 0 too. Only the child of timeout(1) can tell them apart, because
+        // it has already received the signal directly.
+        let is_child = std::os::unix::process::parent_id() == timeout_pid;
+        !is_child || self.last_from_timeout.lock().as_ref().is_some_and(|last| last.is_repeated_by(number))
+    }
+
     /// Returns true if this signal from timeout(1) only repeats the previous one.
     fn merge_copy_from_timeout(&self, number: i32) -> bool {
         if number == libc::SIGCONT {
@@ -146,9 +165,7 @@ impl SignalQueue {
         }
 
         let mut last = self.last_from_timeout.lock();
-        let is_repeated = last
-            .take()
-            .is_some_and(|last| last.number == number && last.time.elapsed() < TIMEOUT_MERGE_PERIOD);
+        let is_repeated = last.take().is_some_and(|last| last.is_repeated_by(number));
         if !is_repeated {
             *last = Some(Delivery { number, time: Instant::now() });
         }
