@@ -19,6 +19,7 @@ use nix::sys::signalfd::{SfdFlags, SignalFd, siginfo};
 use nix::unistd::{getpgrp, getpid, getsid};
 use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use uo2cb_sys::procfs;
 
 use super::signals;
 
@@ -152,10 +153,12 @@ impl SignalQueue {
         }
 
         // Once kill(2) has reached a group member in a child PID namespace, Linux reports the sender as 0 to the other
-        // members. A sender in an outer namespace is 0 too. Only the child of timeout(1) can tell them apart, because
-        // it has already received the signal directly.
-        let is_child = std::os::unix::process::parent_id() == timeout_pid;
-        !is_child || self.last_from_timeout.lock().as_ref().is_some_and(|last| last.is_repeated_by(number))
+        // members. A sender in an outer namespace is 0 too, so the signal counts only if timeout(1) has sent it.
+        if std::os::unix::process::parent_id() == timeout_pid {
+            // Its child has already received the signal directly.
+            return self.last_from_timeout.lock().as_ref().is_some_and(|last| last.is_repeated_by(number));
+        }
+        has_signaled_its_group(timeout_pid, number)
     }
 
     /// Returns true if this signal from timeout(1) only repeats the previous one.
@@ -224,6 +227,13 @@ fn timeout_of_group() -> Option<u32> {
         return None;
     }
     leader.as_raw().try_into().ok()
+}
+
+/// timeout(1) starts to ignore a signal just before it sends that signal to its own group. Returns false if it has
+/// exited, because a lost signal is worse than a duplicate.
+fn has_signaled_its_group(timeout_pid: u32, number: i32) -> bool {
+    let status = procfs::read_text(format!("/proc/{timeout_pid}/status")).unwrap_or_default();
+    procfs::set(&status, "SigIgn").is_some_and(|ignored| ignored & procfs::signal_bit(number) != 0)
 }
 
 /// Whether the NUL-separated command line of timeout(1) has `-f` or `--foreground`, which may be abbreviated.

@@ -3,13 +3,17 @@
 use std::fs;
 use std::process::Stdio;
 
+use uo2cb_sys::procfs;
+
 use super::cases::{PERL, SIGNAL_COUNTER};
 use super::differences::assert_same_environment;
 use super::fixture::lab;
 use super::launcher::Launcher;
 use crate::common::labs::Labs;
 use crate::common::terminal::Terminal;
-use crate::common::{TestEnv, User, has_file, kill, ok, stdout_lines, until, wait_for_exit};
+use crate::common::{
+    KillOnDrop, TestEnv, User, has_file, is_root, kill, ok, stdout_lines, until, wait_for_exit,
+};
 
 /// In each script, `"$@"` is the command.
 const SHELL_WRAPPERS: [&str; 2] = [r#"timeout 600 "$@""#, r#""$@" & wait $!"#];
@@ -114,6 +118,37 @@ fn an_expired_timeout_signals_once() {
             assert_eq!(found, expected, "{session} timeout {options} uo2cb {arguments}");
         }
     }
+}
+
+/// The sender of such a signal is 0, which it can also be for the group signal of timeout(1).
+#[test]
+#[ignore = "host tier: needs root"]
+fn a_signal_from_outside_a_container_is_not_attributed_to_timeout() {
+    if !is_root("a PID namespace") || !has_file(PERL, "signals into a container") {
+        return;
+    }
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+
+    let container = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc"];
+    let wrapper = [&container[..], &["timeout", "600", "sh", "-c", r#""$@"; exit"#, "sh"]].concat();
+    let observe = |launcher: Launcher<'_>| {
+        let counter = [PERL, "-e", SIGNAL_COUNTER, &libc::SIGUSR1.to_string(), "child"];
+        let mut job =
+            KillOnDrop(launcher.command(&wrapper, &counter).stdout(Stdio::piped()).spawn().unwrap());
+        let mut lines = stdout_lines(&mut job.0);
+        assert_eq!(lines.next().unwrap(), "ready");
+
+        let child_of = |pid: u32| procfs::children(pid).unwrap()[0];
+        let timeout = child_of(job.0.id());
+        let command = child_of(child_of(timeout)) as i32;
+        kill(command, libc::SIGUSR1);
+        let mut output = vec![lines.next().unwrap()];
+
+        kill(command, libc::SIGUSR2);
+        output.extend(lines);
+        output
+    };
+    assert_eq!(observe(Launcher::new(&labs, "run")), observe(Launcher::direct(&labs)));
 }
 
 #[test]
