@@ -1,4 +1,4 @@
-//! Compares uo2cb mounts with the recordings of real kernels in `tests/ops/recorded`.
+//! Compares uo2cb mounts with the recordings of real kernels in `tests/ops/recorded` and `tests/ops/suse`.
 //!
 //! `UO2CB_SCENARIOS` selects the operation lists to run: `o2cb`, `nvmet`, `sysfs`, `regions` or
 //! `regions/NAME`.
@@ -36,6 +36,14 @@ fn full_lists_match_kernel_6_1() {
 #[ignore = "host tier: needs root, other users and loop devices"]
 fn full_lists_match_the_newest_kernel() {
     compare_as_root(NEWEST, false);
+}
+
+#[test]
+fn the_user_heartbeat_matches_suse() {
+    run_as_mapped_root("conformance::the_user_heartbeat_matches_suse", || {
+        let matches = conformance::compare_with_suse().unwrap_or_else(|error| panic!("{error}"));
+        assert!(matches, "see the lines above that begin with `failed: `");
+    });
 }
 
 #[test]

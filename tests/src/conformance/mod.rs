@@ -3,6 +3,7 @@
 
 mod fallback;
 mod recording;
+mod suse;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -20,6 +21,7 @@ use crate::starvation_monitor::{Monitor, repeat_if_starved};
 use crate::{host_op_runner, host_programs, op_generator, parallel};
 pub use fallback::compare_fallback;
 pub use recording::{RENEW_COMMAND, Recording};
+pub use suse::compare_with_suse;
 
 /// Number of randomly generated lists.
 const SEEDS: u64 = 25;

@@ -30,6 +30,7 @@ use std::fs::Permissions;
 use std::io::{BufRead as _, Write as _};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
 use std::process::ExitCode;
 
 use rustix::io::Errno;
@@ -38,6 +39,7 @@ use rustix::thread;
 
 use args::Args;
 use base_paths::BasePaths;
+pub(crate) use tree_reset::remove_objects;
 
 /// Any result of an operation other than `ok`.
 enum Failure {
@@ -65,7 +67,7 @@ type OpResult = Result<String, Failure>;
 
 /// Runs operations against one tree; holds the descriptors that they open.
 #[derive(Default)]
-struct Probe {
+pub(crate) struct Probe {
     paths: BasePaths,
     descriptors: HashMap<String, OwnedFd>,
     streams: HashMap<String, readdir::Stream>,
@@ -74,8 +76,14 @@ struct Probe {
 }
 
 impl Probe {
+    /// Creates a probe in this process, whose working directory must be `root`.
+    pub(crate) fn new(root: &Path, scratch: &Path) -> Self {
+        let paths = BasePaths { root: root.into(), scratch: scratch.into(), ..BasePaths::default() };
+        Self { paths, ..Self::default() }
+    }
+
     /// Executes one line and formats its result.
-    fn run_line(&mut self, line: &str) -> String {
+    pub(crate) fn run_line(&mut self, line: &str) -> String {
         match self.execute(line) {
             Ok(data) if data.is_empty() => "ok".to_owned(),
             Ok(data) => format!("ok {data}"),

@@ -15,10 +15,7 @@ const NOW: Timestamps = Timestamps {
 /// Removes all removable objects. Also resets the attributes `dead_threshold` and `mode`, and the permissions
 /// and owner of the permanent directories.
 pub(super) fn clean(root: &Path) -> io::Result<()> {
-    // Run two passes. The target of a symlink cannot be removed before the symlink, and the first pass may
-    // reach the target first.
-    remove_contents(root);
-    remove_contents(root);
+    remove_objects(root);
     reset_heartbeat(&root.join("cluster"))?;
     for permanent in permanent(root)? {
         chown(&permanent, Some(0), Some(0))?;
@@ -27,6 +24,14 @@ pub(super) fn clean(root: &Path) -> io::Result<()> {
         utimensat(CWD, &permanent, &NOW, AtFlags::empty())?;
     }
     Ok(())
+}
+
+/// Removes all removable objects.
+pub(crate) fn remove_objects(root: &Path) {
+    // Run two passes. The target of a symlink cannot be removed before the symlink, and the first pass may
+    // reach the target first.
+    remove_contents(root);
+    remove_contents(root);
 }
 
 /// Removes the contents of `directory` depth first. Ignores errors, because default groups and attributes
