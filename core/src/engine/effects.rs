@@ -13,7 +13,7 @@ use crate::fence::FenceReason;
 use crate::ids::{RequestId, View};
 use crate::log_record::Note;
 use crate::logmask::Subject;
-use crate::messages::node_event::{Edge, NodeEdge};
+use crate::messages::node_event::{Cause, Edge, NodeEdge};
 use crate::net::{Handler, Incoming, Net, NetRequest};
 use crate::quorum::NodeChange;
 use crate::time::{Instant, Now};
@@ -199,6 +199,10 @@ impl Engine {
                     self.machines.with_net(now.mono, effects, |net, cx| net.disconnect(node, cx));
                 }
             }
+        } else if let Cause::Linked(_) = edge.cause {
+            // As in SUSE's user heartbeat, each link ends the wait for a reconnect.
+            let node = edge.node.num;
+            self.machines.with_net(now.mono, &mut self.effects, |net, cx| net.heartbeat_up(node, cx));
         }
 
         let log_enabled = self.should_log(Subject::Heartbeat, true);

@@ -132,7 +132,7 @@ impl Net {
     }
 
     /// Handles a node's up event (`o2net_hb_node_up_cb`). It is also called when a node that is already up
-    /// gets configured.
+    /// gets configured, or is linked in a further region.
     pub(crate) fn heartbeat_up(&mut self, num: NodeNum, mut cx: NetContext<'_>) {
         self.peer_up(num, &mut cx);
     }
