@@ -89,7 +89,11 @@ impl Listeners {
     }
 }
 
-fn record_callbacks(mut client: Client, listener: &str, callbacks: &Mutex<Vec<Callback>>) -> Result<(), Failure> {
+fn record_callbacks(
+    mut client: Client,
+    listener: &str,
+    callbacks: &Mutex<Vec<Callback>>,
+) -> Result<(), Failure> {
     let mut observer = Client::connect(client.socket())?;
     client.disable_timeout()?;
 

@@ -64,12 +64,18 @@ fn load_recording(path: &Path) -> Result<Vec<Outcome>, Error> {
     fs::read_to_string(path)?.lines().filter(|line| is_operation(line)).map(Outcome::parse).collect()
 }
 
-fn compare_list(list: &OpList, recorded: &[Outcome], table: &Table, monitor: &Monitor) -> Result<Report, Error> {
+fn compare_list(
+    list: &OpList,
+    recorded: &[Outcome],
+    table: &Table,
+    monitor: &Monitor,
+) -> Result<Report, Error> {
     let mut replay = Replay::start(monitor)?;
     let mut suse_results = Vec::new();
     let mut our_results = Vec::new();
     for ((line, operation), suse) in list.operations().zip(recorded) {
-        let ours = replay.run(operation).map_err(|error| format!("{}:{line}: {operation}: {error}", list.name))?;
+        let ours =
+            replay.run(operation).map_err(|error| format!("{}:{line}: {operation}: {error}", list.name))?;
         suse_results.push(suse.describe_beside(&ours));
         our_results.push(ours.describe_beside(suse));
     }

@@ -21,7 +21,12 @@ pub(super) struct Peers {
 }
 
 impl Peers {
-    pub(super) fn dial(&mut self, peer: &str, from: SocketAddrV4, to: SocketAddrV4) -> Result<&'static str, Error> {
+    pub(super) fn dial(
+        &mut self,
+        peer: &str,
+        from: SocketAddrV4,
+        to: SocketAddrV4,
+    ) -> Result<&'static str, Error> {
         let socket = socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
         bind(&socket, &from)?;
         connect(&socket, &to)?;

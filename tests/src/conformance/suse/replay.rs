@@ -1,11 +1,10 @@
 //! Executes the operations of SUSE's recording on a mounted tree, and describes their outcomes in its notation.
 
+use std::env;
 use std::net::SocketAddrV4;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::MetadataExt as _;
 use std::process::Command;
 use std::time::Duration;
-use std::{env, fs};
 
 use tempfile::TempDir;
 use uo2cb::control::{Client, Failure, sockets_in};
@@ -76,7 +75,10 @@ impl Replay {
         let ok = |data: &str| format!("ok {data}");
 
         let result = match operation.split(' ').collect::<Vec<_>>()[..] {
-            ["mode", path] => ok(&format!("{:06o}", fs::symlink_metadata(path)?.mode())),
+            ["mode", path] => match self.probe.run_line(&format!("lstat {path}")) {
+                line if line.starts_with("ok ") => line.split(' ').take(2).collect::<Vec<_>>().join(" "),
+                errno => errno,
+            },
             ["watch", id] => {
                 self.listeners.register(id, &Request::Watch)?;
                 "ok".into()
