@@ -5,6 +5,7 @@ use core::time::Duration;
 
 use super::heartbeat_block::{Block, DecodedBlock, OwnSlotCheck};
 use super::net_io::SendError;
+use super::net_wire::SystemStatus;
 use crate::entry_name::Name;
 use crate::error::Errno;
 use crate::ids::NodeNum;
@@ -233,7 +234,16 @@ impl DiskNote {
                 write!(f, "negotiate timeout approved by master node on region {region} ({device}).")
             }
             Self::NotSent { message, node, error } => {
-                write!(f, "send {message} msg to node {node} fail {error}")
+                write!(f, "send {message} msg to node {node} fail {error}")?;
+                if *error == SendError::System(SystemStatus::NoHandler) {
+                    write!(
+                        f,
+                        "; node {node} does not know the key of region {region}, probably because it lacks the \
+                         region or has created the global regions in another order; start the same regions in the \
+                         same order on all nodes"
+                    )?;
+                }
+                Ok(())
             }
         }
     }

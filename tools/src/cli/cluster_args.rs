@@ -47,7 +47,8 @@ pub(crate) struct ClusterArgs {
     /// Configure the cluster from an ocfs2-tools cluster.conf, which may be a pipe
     ///
     /// A warning is printed for anything that ocfs2-tools would reject. A global heartbeat region listed in
-    /// the file is created only if you give its device with --region UUID=DEVICE.
+    /// the file is created only if you give its device with --region UUID=DEVICE. Such regions start in the
+    /// order of the file.
     #[arg(long, value_name = "FILE", group = "members", value_hint = ValueHint::FilePath)]
     pub(crate) cluster_conf: Option<PathBuf>,
     /// Name of the cluster [default: c, or the only cluster in the cluster.conf]
@@ -156,7 +157,10 @@ impl ClusterArgs {
             }
         }
 
-        let regions = self.regions.clone();
+        let mut regions = self.regions.clone();
+        if cluster.settings.global == Some(true) {
+            sort_like_conf(&mut regions, &cluster.regions);
+        }
         Ok(Some(ClusterSetup { cluster, local, regions, own_disks: self.own_disks, file }))
     }
 
@@ -166,11 +170,8 @@ impl ClusterArgs {
             return None;
         }
 
-        // blkid prints UUIDs in lower case and with dashes.
-        let normalize = |name: &str| name.replace('-', "").to_ascii_lowercase();
-        let has_device = |name: &str| {
-            self.regions.iter().any(|one| one.device.is_some() && normalize(&one.name) == normalize(name))
-        };
+        let has_device =
+            |name: &str| self.regions.iter().any(|one| one.device.is_some() && is_same_uuid(&one.name, name));
         let mut missing = cluster.regions.iter().filter(|name| !has_device(name));
         let first = missing.next()?;
         Some(match missing.count() {
@@ -180,6 +181,21 @@ impl ClusterArgs {
             }
         })
     }
+}
+
+/// blkid prints UUIDs in lower case and with dashes.
+fn is_same_uuid(one: &str, other: &str) -> bool {
+    one.replace('-', "").eq_ignore_ascii_case(&other.replace('-', ""))
+}
+
+/// Puts the regions that a cluster.conf has `listed` first, in its order, as `o2cb start-heartbeat` does.
+///
+/// A global region's o2net message key depends on the order of creation. Nodes with different keys cannot agree to
+/// extend their write timeouts.
+fn sort_like_conf(regions: &mut [NewRegion], listed: &[String]) {
+    regions.sort_by_key(|region| {
+        listed.iter().position(|name| is_same_uuid(name, &region.name)).unwrap_or(listed.len())
+    });
 }
 
 /// The hint for a region name that looks like a list, or like a name with a disk.

@@ -282,3 +282,29 @@ fn local_node_is_chosen_as_by_ocfs2_tools() {
         }
     }
 }
+
+#[test]
+fn global_regions_start_in_the_order_of_the_cluster_conf() {
+    let Some(env) = TestEnv::mountable() else { return };
+    let [first, second, unlisted] = ["2", "1", "3"].map(|digit| digit.repeat(32));
+    let port = reserve();
+
+    for (mode, expected) in
+        [("global", [&first, &second, &unlisted]), ("local", [&unlisted, &second, &first])]
+    {
+        let conf = format!(
+            "cluster:\n\tname = c\n\theartbeat_mode = {mode}\n\tnode_count = 1\n\n\
+             heartbeat:\n\tcluster = c\n\tregion = {first}\n\n\
+             heartbeat:\n\tcluster = c\n\tregion = {second}\n\n\
+             node:\n\tcluster = c\n\tname = n1\n\tnumber = 1\n\tip_address = 127.0.0.1\n\tip_port = {port}\n"
+        );
+        env.write("cluster.conf", conf);
+
+        let regions = format!("--region {unlisted} --region {second} --region {first}");
+        env.ok(&format!("mount config --cluster-conf cluster.conf --local n1 {regions}"));
+
+        let created: Vec<_> = env.status().regions.into_iter().map(|region| region.name).collect();
+        assert_eq!(Vec::from_iter(&created), expected, "{mode}");
+        env.ok("umount config");
+    }
+}

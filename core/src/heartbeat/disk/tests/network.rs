@@ -285,6 +285,22 @@ fn connected_node_causes_no_warning() {
 }
 
 #[test]
+fn only_an_unknown_key_is_logged_with_the_order_of_regions() {
+    for (system, hints) in [(SystemStatus::NoHandler, 1), (SystemStatus::Overflow, 0)] {
+        let mut sim = Sim::with_peers("n1", &[0]);
+        let master = sim.connect(0);
+        sim.fault.insert('R', Fault::Hang);
+        sim.wait(6000);
+
+        let ticket = sim.sent_negotiations(NEGO_TIMEOUT_MSG)[0];
+        sim.receive(master, Message::Status { kind: kind(NEGO_TIMEOUT_MSG), ticket, system, status: 0 });
+
+        assert_eq!(sim.log_lines("send NEGO_TIMEOUT msg to node 0 fail").len(), 1);
+        assert_eq!(sim.log_lines("start the same regions in the same order").len(), hints, "{system:?}");
+    }
+}
+
+#[test]
 fn removed_region_has_no_message_handler() {
     let mut sim = Sim::with_peers("n0", &[2]);
     let connection = sim.accept(2);
