@@ -31,6 +31,7 @@ const CALLBACK_STACK_BYTES: usize = 2 * 1024 * 1024;
 /// The role of a thread, which determines its priority, stack size and panic handling.
 #[derive(Debug)]
 pub(crate) enum ThreadKind {
+    /// A thread that never takes the monitor's lock.
     Ordinary,
     /// A thread that takes the monitor's lock. It gets real-time priority once the first disk is opened.
     Monitor,
@@ -108,6 +109,7 @@ fn init_thread(kind: &ThreadKind) {
         ThreadKind::Urgent => {
             prefault_stack();
             make_current_thread_realtime();
+            THREAD_PRIORITY.set(Priority::Raised);
         }
     }
 }
@@ -220,7 +222,7 @@ static REALTIME: AtomicBool = AtomicBool::new(false);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Priority {
-    /// A thread of the embedding program, whose priority is never changed.
+    /// A thread of the embedding program, or of [`ThreadKind::Ordinary`]. Its priority is never changed.
     Unmanaged,
     Ordinary,
     /// Like `Ordinary`, but worker threads that this thread starts inherit its raised priority.
@@ -237,7 +239,11 @@ thread_local! {
 #[inline]
 pub(crate) fn raise_priority_if_needed() {
     let flags = match THREAD_PRIORITY.get() {
-        Priority::Unmanaged | Priority::Raised => return,
+        Priority::Unmanaged => {
+            debug_assert!(!IS_NODE_THREAD.get(), "a thread of ordinary priority takes the monitor's lock");
+            return;
+        }
+        Priority::Raised => return,
         Priority::Ordinary => libc::SCHED_RESET_ON_FORK,
         Priority::OrdinaryWithWorkers => 0,
     };

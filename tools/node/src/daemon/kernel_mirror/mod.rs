@@ -201,10 +201,10 @@ impl KernelMirror {
         }
 
         let mut mirror = Self { shared, events: None, threads: Vec::new() };
-        mirror.spawn("mirror-beats", ThreadKind::Ordinary, Shared::write_heartbeats)?;
-        mirror.spawn("mirror-control", ThreadKind::Monitor, Shared::control_kernel)?;
-        mirror.spawn("mirror-fence", ThreadKind::Monitor, Shared::watch_local_node)?;
-        mirror.spawn("mirror-poll", ThreadKind::Monitor, Shared::poll_loop)?;
+        mirror.spawn("mirror-beats", Shared::write_heartbeats)?;
+        mirror.spawn("mirror-control", Shared::control_kernel)?;
+        mirror.spawn("mirror-fence", Shared::watch_local_node)?;
+        mirror.spawn("mirror-poll", Shared::poll_loop)?;
         let shared = Arc::clone(&mirror.shared);
         mirror
             .threads
@@ -226,9 +226,9 @@ impl KernelMirror {
         Ok(mirror)
     }
 
-    fn spawn(&mut self, name: &str, kind: ThreadKind, main: fn(&Shared)) -> io::Result<()> {
+    fn spawn(&mut self, name: &str, main: fn(&Shared)) -> io::Result<()> {
         let shared = Arc::clone(&self.shared);
-        self.threads.push(threads::spawn(name, kind, move || main(&shared))?);
+        self.threads.push(threads::spawn(name, ThreadKind::Monitor, move || main(&shared))?);
         Ok(())
     }
 

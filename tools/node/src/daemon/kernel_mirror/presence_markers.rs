@@ -41,7 +41,7 @@ impl Shared {
             is_device_mounted: false,
             has_failed: false,
         };
-        if let Err(error) = threads::spawn("presence", ThreadKind::Ordinary, move || presence.run()) {
+        if let Err(error) = threads::spawn("presence", ThreadKind::Monitor, move || presence.run()) {
             self.wake_after(|state| {
                 state.presence_threads.remove(name);
                 state.machine.markers_failed(name, strip_errno(&error));
