@@ -176,7 +176,7 @@ impl Resolver {
         let path_cache = MountPathCache::new(&proc);
         Ok(Self {
             mount,
-            proc_is_own: procfs::is_own(&proc),
+            proc_is_own: procfs::try_is_own(&proc)?,
             proc,
             root,
             uid: rustix::process::geteuid().as_raw(),

@@ -47,7 +47,7 @@ impl ProcessHandle {
         };
 
         match open(format!("/proc/{pid}/stat"), OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty()) {
-            Ok(stat) if procfs::proc_is_own() => Self::from_identity(pid, stat).map(Some),
+            Ok(stat) if procfs::try_proc_is_own()? => Self::from_identity(pid, stat).map(Some),
             _ if test_kill_process(pid) == Err(Errno::SRCH) => Ok(None),
             Err(errno @ (Errno::MFILE | Errno::NFILE | Errno::NOMEM)) => Err(errno.into()),
             _ => Err(io::Error::other(format!(

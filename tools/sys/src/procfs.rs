@@ -143,21 +143,45 @@ pub fn name(pid: u32) -> Option<Vec<u8>> {
 
 /// Returns whether /proc belongs to the PID namespace of this process. After `unshare --pid` without
 /// `--mount-proc`, it does not. A PID from this namespace then refers to an unrelated process in /proc.
+///
+/// Also returns false if descriptors or memory have run out. [`try_proc_is_own`] tells the two cases apart.
 #[must_use]
 pub fn proc_is_own() -> bool {
-    openat(CWD, "/proc", OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).is_ok_and(is_own)
+    try_proc_is_own() == Ok(true)
+}
+
+/// Like [`proc_is_own`], but fails if descriptors or memory have run out.
+#[doc(hidden)]
+pub fn try_proc_is_own() -> rustix::io::Result<bool> {
+    match openat(CWD, "/proc", OFlags::PATH | OFlags::CLOEXEC, Mode::empty()) {
+        Ok(proc) => try_is_own(proc),
+        Err(errno) => false_unless_exhausted(errno),
+    }
 }
 
 /// Like [`proc_is_own`], for a given /proc.
 pub fn is_own(proc: impl AsFd) -> bool {
+    try_is_own(proc) == Ok(true)
+}
+
+/// Like [`try_proc_is_own`], for a given /proc.
+#[doc(hidden)]
+pub fn try_is_own(proc: impl AsFd) -> rustix::io::Result<bool> {
     let is_proc = is_proc(&proc) == Ok(true);
-    let Ok(status) = read(proc, "self/status") else { return false };
+    let status = match read(proc, "self/status") {
+        Ok(status) => status,
+        Err(errno) => return false_unless_exhausted(errno),
+    };
     let status = String::from_utf8_lossy(&status);
 
     // `NSpid` lists one PID per namespace, from the namespace of /proc down to that of the process. If it
     // lists only one PID, /proc belongs to the process's own namespace.
     let pids = field(&status, "NSpid").or_else(|| field(&status, "Pid"));
-    is_proc && pids == Some(&getpid().as_raw_nonzero().to_string())
+    Ok(is_proc && pids == Some(&getpid().as_raw_nonzero().to_string()))
+}
+
+fn false_unless_exhausted(errno: Errno) -> rustix::io::Result<bool> {
+    if matches!(errno, Errno::MFILE | Errno::NFILE | Errno::NOMEM) { Err(errno) } else { Ok(false) }
 }
 
 pub(crate) fn is_proc(fd: impl AsFd) -> rustix::io::Result<bool> {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use uo2cb_core::RequestId;
-use uo2cb_sys::procfs::{SignalSets, field, is_gone, proc_is_own, read_text};
+use uo2cb_sys::procfs::{SignalSets, field, is_gone, read_text, try_proc_is_own};
 
 use super::failpoint;
 
@@ -149,7 +149,11 @@ impl Caller {
     fn status(&self) -> Option<String> {
         // If /proc belongs to another PID namespace, `self.thread` would name an unrelated thread there.
         static PROC_IS_OWN: OnceLock<bool> = OnceLock::new();
-        if !PROC_IS_OWN.get_or_init(proc_is_own) {
+        if PROC_IS_OWN.get().is_none() {
+            // A lack of descriptors may pass, so do not store it as the answer.
+            let _ = PROC_IS_OWN.set(try_proc_is_own().ok()?);
+        }
+        if PROC_IS_OWN.get() != Some(&true) {
             return None;
         }
         read_text(format!("/proc/{}/status", self.thread)).ok().filter(|status| !status.is_empty())

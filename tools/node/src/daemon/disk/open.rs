@@ -11,7 +11,7 @@ use uo2cb_core::heartbeat::disk::{DiskInfo, OpenRequest};
 use uo2cb_core::ocfs2::{AreaError, Uuid, volume_uuid};
 use uo2cb_core::{Errno, Name, Refusal, escape_bytes};
 use uo2cb_sys::mountinfo::{Id, Mounts};
-use uo2cb_sys::procfs::proc_is_own;
+use uo2cb_sys::procfs::try_proc_is_own;
 use uo2cb_sys::statx;
 
 use super::super::log::Log;
@@ -46,8 +46,18 @@ pub(super) fn device(
     if caller.pid == 0 {
         return Err(refused(access_denied, &"the caller is outside the daemon's PID namespace"));
     }
-    if !proc_is_own() {
-        return Err(refused(access_denied, &"/proc belongs to a different PID namespace than the daemon"));
+    match try_proc_is_own() {
+        Ok(true) => {}
+        Ok(false) => {
+            return Err(refused(
+                access_denied,
+                &"/proc belongs to a different PID namespace than the daemon",
+            ));
+        }
+        Err(errno) => {
+            let why = "the daemon has run out of file descriptors or memory; raise its limits";
+            return Err(refused(Refusal::System(Errno(errno.raw_os_error())), &why));
+        }
     }
     let Some(permit) = OPENS.acquire() else {
         let why = format!(
