@@ -81,6 +81,8 @@ refusals! {
     NoHardLinks: EPERM, "hard links are not supported";
     /// rename(2).
     NoRename: EPERM, "renaming is not supported";
+    /// fsync(2) or fdatasync(2).
+    NoSync: EINVAL, "fsync is not supported; write attributes with echo, and not with an editor";
     /// Unlink of an attribute.
     AttributeStays: EPERM, "an attribute can only be removed with its directory";
     /// rmdir of a default group or of a subsystem's directory (`configfs_rmdir`).

@@ -73,6 +73,7 @@ impl Tree {
                 }
                 Answer::Done
             }
+            Op::Sync(_) => return Err(Refusal::NoSync),
             Op::Forbidden { dir, name, call } => return Err(self.forbidden_error(dir, name, call)),
         };
         Ok(Outcome::Ready(Ok(answer)))

@@ -49,6 +49,8 @@ pub enum Op<'a> {
     /// Updates atime after a directory was listed or a link was read, if the update is
     /// [due](super::Meta::is_access_due). Answer: [`Answer::Done`].
     Accessed(Object),
+    /// fsync(2) of a file or directory that does not support it. Always fails.
+    Sync(Object),
     /// A call that configfs never allows.
     Forbidden {
         dir: ItemId,
@@ -113,6 +115,7 @@ impl Op<'_> {
                 ("symlink", entry(dir, name), target.ok().map(|target| items.object_path(target)))
             }
             Op::SetAttr(object, _) => ("change of attributes", items.object_path(object), None),
+            Op::Sync(object) => ("fsync", items.object_path(object), None),
             Op::Forbidden { dir, name, call } => (call.name(), entry(dir, name), None),
         })
     }

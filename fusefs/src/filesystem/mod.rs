@@ -85,6 +85,11 @@ impl TreeFilesystem {
         });
     }
 
+    /// The call reaches the service only so that it is logged.
+    fn reject_sync(&self, request: &Request, ino: INodeNo, reply: ReplyEmpty) {
+        self.call(request, Op::Sync(inode::object(ino.0)), move |_, _| reply.error(Errno::EINVAL));
+    }
+
     fn forbidden(
         &self,
         request: &Request,

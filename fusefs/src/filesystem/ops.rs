@@ -387,20 +387,20 @@ impl Filesystem for TreeFilesystem {
         reply.ok();
     }
 
-    fn fsync(&self, _: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        self.state.count_request();
+    fn fsync(&self, request: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
         if self.view == View::Sysfs {
+            self.state.count_request();
             return reply.ok();
         }
-        reply.error(Errno::EINVAL);
+        self.reject_sync(request, ino, reply);
     }
 
-    fn fsyncdir(&self, _: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        self.state.count_request();
+    fn fsyncdir(&self, request: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
         if self.view == View::Debugfs {
+            self.state.count_request();
             return reply.ok();
         }
-        reply.error(Errno::EINVAL);
+        self.reject_sync(request, ino, reply);
     }
 
     fn opendir(&self, request: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
