@@ -76,6 +76,12 @@ fn measure(arguments: impl Iterator<Item = OsString>) -> Result<bool, Error> {
     null_fs.env(ROLE_VAR, "null-fs");
     let servers = [Server::uo2cb(&dir.path().join("log"))?, Server::null_fs(null_fs)?];
 
+    let options = servers[0].mount_options()?;
+    let null_options = servers[1].mount_options()?;
+    if options != null_options {
+        return Err(format!("uo2cb is mounted with {options}, but the null FS with {null_options}").into());
+    }
+
     print_header(cpu);
 
     let mut passed = true;

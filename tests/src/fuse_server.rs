@@ -49,7 +49,12 @@ impl Mount {
         let mut daemon = Command::new(host_programs::release_uo2cb()?);
         daemon.arg("mount");
         let log = log.to_str().ok_or("the temporary directory's path is not UTF-8")?;
-        Self::start(daemon, &["--heartbeat-mode", "user", "--foreground", "--log", log])
+        let mut options = vec!["--heartbeat-mode", "user", "--foreground", "--log", log];
+        // Root's mount would otherwise lack `default_permissions`, unlike any other user's.
+        if rustix::process::geteuid().is_root() {
+            options.push("--allow-other");
+        }
+        Self::start(daemon, &options)
     }
 
     /// Starts an arbitrary FUSE server with the command line `server MOUNT_POINT options`. The server is

@@ -1,6 +1,6 @@
 //! A null FUSE file system, with a fixed tree and constant replies. It shows the cost of FUSE itself.
 //!
-//! The TTLs and the INIT and OPEN flags are the same as the daemon's. The mount uses `default_permissions`.
+//! The TTLs, the INIT and OPEN flags, and the FUSE mount options are the same as the daemon's.
 
 use std::ffi::OsStr;
 use std::io;
@@ -39,6 +39,9 @@ struct NullFs {
 pub(crate) fn serve(dir: &Path) -> io::Result<()> {
     let mut config = fuser::Config::default();
     config.mount_options = vec![MountOption::FSName("null-fs".into()), MountOption::DefaultPermissions];
+    if rustix::process::geteuid().is_root() {
+        config.acl = fuser::SessionACL::All;
+    }
     Session::new(NullFs { next_inode: AtomicU64::new(FIRST_NEW_INODE) }, dir, &config)?.spawn()?.join()
 }
 

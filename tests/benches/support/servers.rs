@@ -39,6 +39,16 @@ impl Server {
         self.0.root()
     }
 
+    /// The options of the FUSE driver, such as `default_permissions`.
+    pub(crate) fn mount_options(&self) -> Result<String, Error> {
+        let mut findmnt = Command::new("findmnt");
+        let output = findmnt.args(["--noheadings", "--output=FS-OPTIONS"]).arg(self.root()).output()?;
+        if !output.status.success() {
+            return Err("findmnt does not show the server's mount".into());
+        }
+        Ok(String::from_utf8(output.stdout)?.trim().to_owned())
+    }
+
     pub(crate) fn usage(&self) -> Result<Usage, Error> {
         let proc = PathBuf::from(format!("/proc/{}", self.0.pid()));
         let mut usage = Usage::default();
