@@ -8,6 +8,7 @@ mod ocfs2_dump;
 mod region_overlap;
 mod sector_sizes;
 mod slot_conflict;
+mod stalled_journal;
 
 use std::process::Command;
 
