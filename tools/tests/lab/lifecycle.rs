@@ -138,3 +138,33 @@ fn global_heartbeat_is_written_to_cluster_conf() {
     labs.ok(&format!("lab --dir global up --nodes 1 --fast-clock {O2CB_TIMEOUTS},mode=global"));
     assert_contains_all(&labs.read("global/cluster.conf"), &["heartbeat_mode = global"]);
 }
+
+#[test]
+fn the_parents_of_the_directory_are_created_and_remain() {
+    let Some(labs) = Labs::of(User::Current) else { return };
+
+    labs.ok("lab up --nodes 1 --mode user --die-with-parent --dir out/labs/one");
+    labs.ok("lab down --dir out/labs/one");
+
+    assert_eq!(fs::read_dir(labs.path("out/labs")).unwrap().count(), 0);
+}
+
+fn a_mount_point_without_a_visible_tree_is_read_only(user: User) {
+    let Some(labs) = Labs::with_namespaces(user) else { return };
+    let mode = |path| fs::metadata(labs.path(path)).unwrap().permissions().mode() & 0o777;
+
+    // Only root sees the trees of a lab with network namespaces.
+    if !user.is_root() {
+        labs.ok("lab up --nodes 1 --mode user --net namespaces");
+        assert_eq!([mode("lab/n1"), mode("lab/n1.sys"), mode("lab/n1.debug")], [0o555; 3]);
+        labs.ok("lab down");
+    }
+
+    labs.ok("lab up --nodes 1 --mode user");
+    labs.ok("lab kill 1");
+    assert_eq!(mode("lab/n1"), 0o555);
+
+    labs.ok("lab start 1");
+    labs.ok("status --mount lab/n1");
+}
+crate::common::for_each_user!(a_mount_point_without_a_visible_tree_is_read_only);

@@ -84,6 +84,11 @@ impl LabDir {
     /// lab. Also returns whether the directory was created.
     pub(crate) fn create(dir: &Path) -> Result<(Self, bool), CommandError> {
         let failed = |error: io::Error| CommandError::at(dir, error);
+        // The parents are not part of the lab, so they remain after it.
+        if let Some(parent) = dir.parent() {
+            fs::create_dir_all(parent).map_err(|error| CommandError::at(parent, error))?;
+        }
+
         // Close the directory to other users, who could otherwise lock it and enter the mount points.
         let created = match DirBuilder::new().mode(0o700).create(dir) {
             Ok(()) => true,

@@ -2,10 +2,10 @@
 //! nodes or the supervisor.
 
 use std::fmt::Display;
-use std::fs::DirBuilder;
+use std::fs::{DirBuilder, File, Permissions};
 use std::io::{self, BufRead};
 use std::net::SocketAddrV4;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
@@ -83,7 +83,20 @@ pub(super) fn start_error(num: u8, error: &impl Display) -> CommandError {
 
 /// Succeeds if the directory exists from an earlier incarnation.
 pub(super) fn create_mount_point(path: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o755).create(path)
+    DirBuilder::new().recursive(true).mode(0o755).create(path)?;
+    make_read_only(path)
+}
+
+/// Makes a write below a mount point fail wherever the tree is not visible: outside the lab's mount namespace, on the
+/// host of a VM, or while the node is down. The write would otherwise succeed, but never reach the node.
+pub(super) fn make_read_only(mount_point: &Path) -> io::Result<()> {
+    set_mode(mount_point, 0o555)
+}
+
+/// Follows no symlink.
+pub(super) fn set_mode(dir: &Path, mode: u32) -> io::Result<()> {
+    let dir = File::options().read(true).custom_flags(libc::O_DIRECTORY | libc::O_NOFOLLOW).open(dir)?;
+    dir.set_permissions(Permissions::from_mode(mode))
 }
 
 /// Reads the daemon's reports until its startup report arrives, and returns that report. Returns `None` when
