@@ -147,11 +147,10 @@ pub(crate) fn request_error(failure: Failure, client: &Client) -> CommandError {
 }
 
 fn describe_failure(failure: Failure, client: &Client, exited: &str) -> CommandError {
-    if !is_closed(&failure) {
-        return failure.into();
+    // A new connection to a node that is gone fails with yet another error.
+    let may_be_gone = matches!(failure, Failure::Closed | Failure::Connection(_));
+    if let Some(fenced) = may_be_gone.then(|| client.fenced()).flatten() {
+        return CommandError::new(format!("the node was fenced: {}", fenced.reason()));
     }
-    match client.fenced() {
-        Some(fenced) => CommandError::new(format!("the node was fenced: {}", fenced.reason())),
-        None => CommandError::new(exited),
-    }
+    if is_closed(&failure) { CommandError::new(exited) } else { failure.into() }
 }

@@ -13,6 +13,7 @@ use super::status_text::{
     overdue_heartbeat_age_ms, repeat_suffix, seconds,
 };
 use crate::cli::common_args::NodeSelector;
+use crate::cli::node_subscription::request_error;
 
 /// Show a node's cluster, peers, regions and members
 ///
@@ -37,12 +38,13 @@ impl Status {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let mut client = self.selector.connect()?;
         if !self.json {
-            print_text(&format_status(&client.state()?));
+            let status = client.state().map_err(|failure| request_error(failure, &client))?;
+            print_text(&format_status(&status));
             return Ok(());
         }
 
         // Print the raw JSON, so that the output includes fields that only a newer node sends.
-        let mut status = client.status()?;
+        let mut status = client.status().map_err(|failure| request_error(failure, &client))?;
         // The daemon's own path for its socket may not exist in this mount namespace.
         if let Some(keys) = status.as_object_mut() {
             keys.insert("socket".into(), uo2cb::control::escape_path(client.socket()).into());

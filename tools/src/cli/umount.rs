@@ -1,5 +1,6 @@
 //! `uo2cb umount`: stops nodes and removes stale mounts.
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -8,8 +9,8 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use clap_complete::ArgValueCompleter;
 use uo2cb::control::{
-    Client, Failure, Found, choose, describe_unreachable_trees, escape_path, lab_command, running_labs,
-    sockets, take_stale_siblings,
+    Client, Failure, Fenced, Found, GoneNode, choose, describe_unreachable_trees, escape_path, lab_command,
+    running_labs, sockets, take_stale_siblings,
 };
 use uo2cb::mountpoint::{self, Tree, parallel_map};
 use uo2cb_process::print_text;
@@ -25,7 +26,8 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(8);
 ///
 /// The node answers all pending operations, notifies its consumers and unmounts all of its trees. The command
 /// returns when the mounts are gone. It also removes stale mounts left by a killed daemon. If a daemon does
-/// not respond within a few seconds, the command prints its pid and suggests what to do.
+/// not respond within a few seconds, the command prints its pid and suggests what to do. If the node on DIR has
+/// self-fenced, the command prints the reason and fails.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
@@ -73,13 +75,13 @@ fn is_tree(dir: &Path) -> bool {
     Tree::at(dir).is_ok_and(|tree| tree.is_some())
 }
 
-/// Removes the mount that a killed daemon has left on `dir`. Returns whether there was one.
-fn remove_stale_mount(dir: &Path) -> Result<bool, CommandError> {
-    let dead = mountpoint::recover(dir)?;
-    if dead {
-        print_text(&format!("{}: removed a stale mount left by a killed daemon\n", escape_path(dir)));
+/// Removes the mount that a killed or self-fenced daemon has left on `dir`.
+fn remove_stale_mount(dir: &Path) -> Result<(), CommandError> {
+    if mountpoint::recover(dir)? {
+        let daemon = if Fenced::find(GoneNode::At(dir)).is_some() { "self-fenced" } else { "killed" };
+        print_text(&format!("{}: removed a stale mount left by a {daemon} daemon\n", escape_path(dir)));
     }
-    Ok(dead)
+    Ok(())
 }
 
 /// Removes all mounts of the killed node that had a tree on `dir`. Returns whether there was such a node.
@@ -87,7 +89,8 @@ fn remove_stale_mount(dir: &Path) -> Result<bool, CommandError> {
 /// A script may unmount each tree separately, so this also succeeds once for each tree that an earlier call has
 /// removed. A concurrent call may remove any of the trees at any time.
 fn remove_mounts_of_killed_node(dir: &Path) -> Result<bool, CommandError> {
-    let tree = Tree::at(dir)?;
+    // `choose` reports a path that cannot be reached, and the fence that may have removed it.
+    let Ok(tree) = Tree::at(dir) else { return Ok(false) };
     if tree.is_some_and(|tree| !tree.is_dead(dir)) && is_tree(dir) {
         return Ok(false);
     }
@@ -107,14 +110,17 @@ fn remove_mounts_of_killed_node(dir: &Path) -> Result<bool, CommandError> {
 
 fn stop_one(dir: &Path) -> Result<(), CommandError> {
     if remove_mounts_of_killed_node(dir)? {
-        return Ok(());
+        return fail_if_fenced(Fenced::find(GoneNode::At(dir)));
     }
 
     let tree = Tree::at(dir).ok().flatten();
     let mut may_be_exiting = true;
+    let mut fence = None;
     let stopped = match choose(Some(dir)) {
         Ok(node) => {
-            let result = node.client().stop();
+            let mut client = node.client();
+            let result = client.stop();
+            fence = client.fenced();
             if let Err(failure) = &result {
                 may_be_exiting = !keeps_running_after(failure);
             }
@@ -138,7 +144,19 @@ fn stop_one(dir: &Path) -> Result<(), CommandError> {
         }
         thread::sleep(Duration::from_millis(10));
     }
-    Ok(())
+
+    // Without a connection, only the mount point identifies the node.
+    if stopped.is_err() && fence.is_none() {
+        fence = Fenced::find(GoneNode::At(dir));
+    }
+    fail_if_fenced(fence)
+}
+
+fn fail_if_fenced(fence: Option<Fenced>) -> Result<(), CommandError> {
+    match fence {
+        Some(fence) => Err(CommandError::new(fence.describe())),
+        None => Ok(()),
+    }
 }
 
 /// Whether the node did not respond or rejected the request. Such a node is not going to exit.
@@ -152,6 +170,11 @@ fn stop_all() -> Vec<CommandError> {
     let mut failed: Vec<_> = results.into_iter().filter_map(Result::err).collect();
     let dead = Tree::all_dead();
     failed.extend(remove_stale_mounts(&dead));
+
+    let fences = dead.iter().filter_map(|point| Fenced::find(GoneNode::At(point)));
+    for fence in fences.map(|fence| fence.describe()).collect::<BTreeSet<_>>() {
+        warn(&fence);
+    }
 
     // Only warn, because parallel jobs may keep their nodes apart on purpose.
     if let Some(others) = describe_unreachable_trees(&dead) {

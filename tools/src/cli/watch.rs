@@ -187,7 +187,8 @@ fn print_events(
     end: &mut StreamEnd,
 ) -> Result<(), CommandError> {
     if json {
-        end.clock = NodeClock::of(&client.state()?);
+        let status = client.state().map_err(|failure| stream_error(failure, &client))?;
+        end.clock = NodeClock::of(&status);
     }
     client.request(request)?;
 

@@ -17,8 +17,9 @@ use uo2cb_sys::hang_detection::{self, WaitTarget};
 use uo2cb_sys::procfs::state_and_parent;
 use uo2cb_sys::unix_socket::connect_with_timeout;
 
+use super::runtime_dir::pid_in_name;
 use super::socket_file::{error_with_path, peer_pid, pid_from_socket_name};
-use super::{Fenced, MAX_LINE_BYTES, error_code};
+use super::{Fenced, GoneNode, MAX_LINE_BYTES, error_code};
 use crate::CallFault;
 use crate::call_fault::{MAX_RULES, too_many_rules};
 
@@ -185,11 +186,10 @@ impl Client {
 
     /// The node's fence record, if it has exited by self-fencing.
     pub fn fenced(&self) -> Option<Fenced> {
-        let pid = u64::from(self.pid?);
-        let records = Fenced::all(self.socket.parent()?).into_iter();
-        records
-            .filter(|fenced| fenced.pid == pid && fenced.time >= self.since)
-            .max_by(|one, other| one.time.cmp(&other.time))
+        // The socket's name and the record have the PID in the node's own namespace, unlike `self.pid`.
+        let named = pid_in_name(&self.socket).and_then(|pid| pid.parse().ok());
+        let find = |pid| Fenced::find(GoneNode::Connected { socket: &self.socket, pid, since: &self.since });
+        named.into_iter().chain(self.pid).find_map(find)
     }
 
     /// The control socket that this client has connected to.

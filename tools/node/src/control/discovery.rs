@@ -5,25 +5,21 @@ use std::fmt;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use serde_json::Value;
-use uo2cb_protocol::{Status, utc};
+use uo2cb_protocol::Status;
 use uo2cb_sys::escape::{escape_path, quote_path};
-use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_sys::mountinfo::{Device, Mounts};
 use uo2cb_sys::shadow_socket::is_shadow_device;
 
 use super::client::{Client, Failure, REPLY_TIMEOUT};
-use super::fence_record::Fenced;
+use super::fence_record::{Fenced, GoneNode};
 use super::lab_discovery::{lab_command, running_labs, supervisors};
 use super::node_info;
-use super::runtime_dir::{LAB, is_private_dir, remove_stale_socket, runtime_dirs, sockets, sockets_in};
+use super::runtime_dir::{LAB, remove_stale_socket, runtime_dirs, sockets, sockets_in};
 use super::stop_record::describe_recent_stop;
 use crate::mountpoint::{Tree, canonical, parallel_map, run_with_timeout};
-
-/// How long after a fence an error still mentions it although the command has not selected that node.
-const RECENT_FENCE_AGE: Duration = Duration::from_secs(3600);
 
 /// A running node that was found through its control socket.
 #[derive(Debug)]
@@ -166,9 +162,12 @@ pub(crate) fn serving_pid(device: Device) -> Option<u32> {
 
 fn stale_mount_error(path: &Path) -> Failure {
     let quoted = quote_path(path);
+    let fence = Fenced::find(GoneNode::At(path));
+    let daemon = if fence.is_some() { "a self-fenced daemon" } else { "a killed daemon" };
     let path = escape_path(path);
     Failure::Choice(format!(
-        "{path}: stale mount left by a killed daemon; remove it with `uo2cb umount {quoted}`"
+        "{path}: stale mount left by {daemon}; remove it with `uo2cb umount {quoted}`{}",
+        fence_suffix(fence)
     ))
 }
 
@@ -198,7 +197,7 @@ fn no_node_error(path: &Path) -> Failure {
     if let Some(point) = &point {
         text += &describe_recent_stop(Some(point));
     }
-    Failure::Choice(text + &point.and_then(|point| describe_fence(Some(&point))).unwrap_or_default())
+    Failure::Choice(text + &fence_suffix(Fenced::find(GoneNode::At(path))))
 }
 
 /// Finds a node for a traced program. The tracer reports the device number of the node's tree.
@@ -213,7 +212,10 @@ fn node_with_shadow_at(path: &Path) -> Option<Found> {
 }
 
 fn node_at(path: &Path, deadline: Option<Instant>) -> Result<Option<Found>, Failure> {
-    let Some(tree) = Tree::at(path).map_err(|error| Failure::Choice(error.to_string()))? else {
+    // A path inside a tree no longer exists after the tree's node has self-fenced.
+    let unreachable =
+        |error| Failure::Choice(format!("{error}{}", fence_suffix(Fenced::find(GoneNode::At(path)))));
+    let Some(tree) = Tree::at(path).map_err(unreachable)? else {
         return Ok(node_with_shadow_at(path));
     };
 
@@ -255,21 +257,9 @@ fn node_at(path: &Path, deadline: Option<Instant>) -> Result<Option<Found>, Fail
     Err(Failure::Choice(format!("{path}: the daemon (pid {pid}) no longer serves this mount")))
 }
 
-/// Returns a suffix for an error message, which describes the self-fence that ended the last node at `mount`.
-/// Without `mount`, the suffix describes the latest recent self-fence at any mount point.
-fn describe_fence(mount: Option<&Path>) -> Option<String> {
-    let since = utc(unix_now(None).saturating_sub(RECENT_FENCE_AGE));
-    let is_relevant = |record: &Fenced| match mount {
-        Some(mount) => record.place == mount.to_string_lossy(),
-        None => record.time > since,
-    };
-
-    let dirs = runtime_dirs().into_iter().filter(|dir| is_private_dir(dir));
-    let records = dirs.flat_map(|dir| Fenced::not_restarted(&dir)).filter(is_relevant);
-    let last = records.max_by(|one, other| one.time.cmp(&other.time))?;
-
-    let mount_point = escape_path(last.place.as_ref());
-    Some(format!("; the node at {mount_point} was fenced at {}: {}", last.time, last.reason()))
+/// A suffix for an error message. It is empty without a fence.
+fn fence_suffix(fence: Option<Fenced>) -> String {
+    fence.map(|fence| format!("; {}", fence.describe())).unwrap_or_default()
 }
 
 fn describe_runtime_dirs() -> String {
@@ -346,8 +336,9 @@ pub fn choose_until(mount: Option<&Path>, deadline: Option<Instant>) -> Result<F
             };
             let stale_mounts: String =
                 dead.iter().map(|point| format!("; {}", stale_mount_error(point))).collect();
-            let fence_here = canonical(here).ok().and_then(|here| describe_fence(Some(&here)));
-            let fence = fence_here.or_else(|| describe_fence(None)).unwrap_or_default();
+            let fence = Fenced::find(GoneNode::At(here)).or_else(|| Fenced::find(GoneNode::Any));
+            // The error for a stale mount already describes its fence.
+            let fence = fence_suffix(fence.filter(|fence| !dead.contains(&PathBuf::from(&fence.place))));
             Err(Failure::Choice(format!("{text}{stale_mounts}{fence}{}", describe_recent_stop(None))))
         }
         (Some(last), false) => {

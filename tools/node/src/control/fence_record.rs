@@ -1,11 +1,24 @@
-//! The record file that a node writes when it self-fences.
+//! The record file that a node writes when it self-fences, and the search for the record of a node that is gone.
 
-use std::fs;
-use std::path::Path;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{env, fs};
 
 use serde::{Deserialize, Serialize};
+use uo2cb_protocol::utc;
+use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::fast_clock::unix_now;
 
+use super::runtime_dir::{LAB, is_private_dir, runtime_dirs, state_dir};
 use super::socket_file::files_with_extension;
+use crate::mountpoint::{Tree, canonical};
+
+/// How long after a fence an error still mentions it although the command has not selected that node.
+const RECENT_FENCE_AGE: Duration = Duration::from_secs(3600);
+/// Where a command in a sandbox sees its node.
+const SANDBOX_MOUNT_POINT: &str = "/sys/kernel/config";
 
 /// Release 0.9.0 appends this to the record's line when the node is started again.
 const LEGACY_RESTART_MARKER: &[u8] = b" ";
@@ -30,6 +43,28 @@ pub(crate) struct StoredFence {
     pub(crate) fence: Fenced,
     /// Whether a node has since started successfully at the same place. Releases up to 0.9.0 omit this key.
     pub(crate) restarted: Option<bool>,
+    /// The mount points of the node's other trees. Releases up to 0.9.4 omit this key.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) other_mounts: Vec<String>,
+}
+
+/// What a command knows about a node that is gone.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub enum GoneNode<'a> {
+    /// The path at which, or below which, one of its trees was mounted.
+    At(&'a Path),
+    /// The command was connected to it.
+    Connected {
+        /// The node's control socket.
+        socket: &'a Path,
+        /// The node's PID in its own PID namespace.
+        pid: u32,
+        /// An older record is that of an earlier node with the same PID.
+        since: &'a str,
+    },
+    /// The command has selected no node. This finds the latest recent fence.
+    Any,
 }
 
 impl StoredFence {
@@ -43,8 +78,12 @@ impl StoredFence {
         Some(stored)
     }
 
+    fn read(path: &Path) -> Option<Self> {
+        Self::parse(&fs::read(path).ok()?)
+    }
+
     fn all(dir: &Path) -> impl Iterator<Item = Self> {
-        files_with_extension(dir, "fence").into_iter().filter_map(|path| Self::parse(&fs::read(path).ok()?))
+        files_with_extension(dir, "fence").into_iter().filter_map(|path| Self::read(&path))
     }
 
     fn is_restarted(&self) -> bool {
@@ -62,9 +101,34 @@ impl Fenced {
         StoredFence::all(dir).map(|stored| stored.fence).collect()
     }
 
-    /// Like [`all`](Self::all), but omits the nodes that have been started again since their fence.
-    pub(super) fn not_restarted(dir: &Path) -> Vec<Self> {
-        StoredFence::all(dir).filter(|stored| !stored.is_restarted()).map(|stored| stored.fence).collect()
+    /// Returns the record of the self-fence that has ended a node, or `None` if the node has ended in another way.
+    #[doc(hidden)]
+    pub fn find(node: GoneNode<'_>) -> Option<Self> {
+        match node {
+            GoneNode::At(path) => find_at(&mount_point_of(path)?),
+            GoneNode::Connected { socket, pid, since } => {
+                let mut records = Self::all(socket.parent()?);
+                records.extend(private([state_dir()]).flat_map(|dir| Self::all(&dir)));
+                records.retain(|record| record.pid == u64::from(pid) && record.time.as_str() >= since);
+                latest(records)
+            }
+            GoneNode::Any => {
+                let since = utc(unix_now(None).saturating_sub(RECENT_FENCE_AGE));
+                let mut records = Vec::new();
+                for dir in private(runtime_dirs()) {
+                    let current = StoredFence::all(&dir).filter(|stored| !stored.is_restarted());
+                    records.extend(current.map(|stored| stored.fence).filter(|record| record.time > since));
+                }
+                latest(records)
+            }
+        }
+    }
+
+    /// Describes the fence for a command that finds the node gone.
+    #[doc(hidden)]
+    pub fn describe(&self) -> String {
+        let place = escape_path(self.place.as_ref());
+        format!("the node at {place} was fenced at {}: {}", self.time, self.reason())
     }
 
     /// The reason without the `fenced:` prefix, for a message that already mentions the fence.
@@ -75,4 +139,63 @@ impl Fenced {
 
 pub(crate) fn reason(why: &str) -> &str {
     why.strip_prefix("fenced: ").unwrap_or(why)
+}
+
+/// The file in `dir` for the record of the node at `place`. Its name is the FNV-1a hash, which is stable across
+/// versions of this program.
+pub(crate) fn record_file(dir: &Path, place: &Path) -> PathBuf {
+    let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
+    let hash = place.as_os_str().as_bytes().iter().fold(0xcbf2_9ce4_8422_2325, step);
+    dir.join(format!("{hash:016x}.fence"))
+}
+
+fn private(dirs: impl IntoIterator<Item = PathBuf>) -> impl Iterator<Item = PathBuf> {
+    dirs.into_iter().filter(|dir| is_private_dir(dir))
+}
+
+fn latest(records: Vec<Fenced>) -> Option<Fenced> {
+    records.into_iter().max_by(|one, other| one.time.cmp(&other.time))
+}
+
+/// Returns the directory on which the daemon has mounted the tree that contained `path`. Unless a stale mount is
+/// left, that is the longest part of the path that still exists.
+fn mount_point_of(path: &Path) -> Option<PathBuf> {
+    let path = std::path::absolute(path).ok()?;
+    let point = path.ancestors().find_map(|dir| stale_mount_point(dir).or_else(|| canonical(dir).ok()))?;
+
+    match (env::var_os("UO2CB_LAB"), env::var_os("UO2CB_NODE")) {
+        (Some(lab), Some(node)) if point == OsStr::new(SANDBOX_MOUNT_POINT) => {
+            Some(Path::new(&lab).join(node))
+        }
+        _ => Some(point),
+    }
+}
+
+fn stale_mount_point(dir: &Path) -> Option<PathBuf> {
+    Tree::at(dir).ok()??.point()
+}
+
+/// Each node writes its file when it starts. The newest file for `point` therefore belongs to the last node there, and
+/// is empty if that node was killed.
+fn find_at(point: &Path) -> Option<Fenced> {
+    let mut dirs = runtime_dirs();
+    dirs.push(state_dir());
+    dirs.extend(point.parent().map(|lab| lab.join(LAB)));
+
+    let shown = point.to_string_lossy().into_owned();
+    let was_at_point =
+        |stored: &StoredFence| stored.fence.place == shown || stored.other_mounts.contains(&shown);
+    let mut files = Vec::new();
+    for dir in private(dirs) {
+        let own_file = record_file(&dir, point);
+        for file in files_with_extension(&dir, "fence") {
+            let record = StoredFence::read(&file).filter(was_at_point);
+            if record.is_some() || file == own_file {
+                files.push((fs::metadata(&file).and_then(|file| file.modified()).ok(), record));
+            }
+        }
+    }
+
+    let (_, newest) = files.into_iter().max_by_key(|(modified, _)| *modified)?;
+    newest.filter(|stored| !stored.is_restarted()).map(|stored| stored.fence)
 }

@@ -31,12 +31,14 @@ pub use error_code::refusal_code;
 pub use fast_clock_status::{describe_clock, open_clock, try_open_clock};
 pub use fence_record::Fenced;
 #[doc(hidden)]
+pub use fence_record::GoneNode;
+#[doc(hidden)]
 pub use killed_nodes::take_stale_siblings;
 #[doc(hidden)]
 pub use lab_discovery::{lab_command, running_labs, supervisors};
 pub(crate) use node_info::{MountedTree, NodeInfo};
-pub(crate) use runtime_dir::sockets_of;
 pub use runtime_dir::{LAB, new_socket, sockets, sockets_in};
+pub(crate) use runtime_dir::{sockets_of, state_dir};
 pub use socket_file::{listen, peer_pid};
 #[doc(hidden)]
 pub use stop_record::{clear_stop_records, record_stop};

@@ -48,6 +48,24 @@ fn runtime_dirs_for(variable: impl Fn(&str) -> Option<OsString>) -> Vec<PathBuf>
     dirs
 }
 
+/// The directory for this user's files that must survive a reboot. `UO2CB_STATE_DIR` overrides it.
+pub(crate) fn state_dir() -> PathBuf {
+    let named = |name| env::var_os(name).map(PathBuf::from).filter(|dir| dir.is_absolute());
+    if let Some(dir) = named("UO2CB_STATE_DIR") {
+        return dir;
+    }
+    if rustix::process::geteuid().is_root() {
+        return "/var/lib/uo2cb".into();
+    }
+    let state = named("XDG_STATE_HOME").or_else(|| Some(named("HOME")?.join(".local/state")));
+    // The last resort is the shared temporary directory. There, the name includes the UID, because another
+    // user may already own a directory called `uo2cb`.
+    state.map_or_else(
+        || env::temp_dir().join(format!("uo2cb-{}", rustix::process::geteuid().as_raw())),
+        |state| state.join("uo2cb"),
+    )
+}
+
 pub(super) fn is_private_dir(dir: &Path) -> bool {
     fs::symlink_metadata(dir).is_ok_and(|found| {
         let mine = found.uid() == rustix::process::geteuid().as_raw();
@@ -200,7 +218,7 @@ pub(crate) fn sockets_of(pid: u32) -> Vec<PathBuf> {
 }
 
 /// The first part of a name such as `PID.log` or `PID-N.sock`.
-fn pid_in_name(path: &Path) -> Option<&str> {
+pub(super) fn pid_in_name(path: &Path) -> Option<&str> {
     path.file_stem()?.to_str()?.split('-').next()
 }
 

@@ -4,10 +4,8 @@
 //! The file is opened and a writer thread is started at node startup. Only that thread writes during a fence, so a
 //! hung file system cannot delay it. If the process exits before the write, there is no record.
 
-use std::env;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Seek};
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,8 +22,8 @@ use uo2cb_sys::fast_clock::{FastClock, unix_now};
 
 use super::exit::worker::Worker;
 use super::exit::{FenceHook, register};
-use crate::control::Fenced;
-use crate::control::fence_record::StoredFence;
+use crate::control::fence_record::{StoredFence, record_file};
+use crate::control::{Fenced, state_dir};
 use crate::daemon::log::Log;
 use crate::daemon::threads;
 
@@ -47,6 +45,8 @@ pub(crate) struct FenceRecordFile {
     path: PathBuf,
     /// The node's mount point or socket, by which later daemons find the record.
     node_path: String,
+    /// The mount points of the node's other trees.
+    other_mounts: Vec<String>,
     /// The open file, on which every daemon that uses it holds a shared flock(2).
     lock: File,
     /// The same file. The mutex keeps `mark_restarted` from overwriting the record of a new fence.
@@ -62,8 +62,14 @@ pub(crate) struct FenceRecordFile {
 impl FenceRecordFile {
     /// Opens or creates a node's record file in `dir`. `node_path` is the node's mount point or socket. If
     /// `durable` is true, the record survives a reboot.
-    fn open(dir: &Path, node_path: &Path, durable: bool, log: &Log) -> io::Result<Arc<Self>> {
-        let path = dir.join(format!("{:016x}.fence", hash(node_path.as_os_str().as_bytes())));
+    fn open(
+        dir: &Path,
+        node_path: &Path,
+        other_mounts: &[&Path],
+        durable: bool,
+        log: &Log,
+    ) -> io::Result<Arc<Self>> {
+        let path = record_file(dir, node_path);
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false).mode(0o600);
         options.custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK);
@@ -103,6 +109,7 @@ impl FenceRecordFile {
         let record = Arc::new(Self {
             path,
             node_path,
+            other_mounts: other_mounts.iter().map(|point| point.to_string_lossy().into_owned()).collect(),
             lock,
             file,
             previous,
@@ -122,6 +129,7 @@ impl FenceRecordFile {
     pub(crate) fn open_for_node(
         socket: &Path,
         node_path: &Path,
+        other_mounts: &[&Path],
         reboots: bool,
         log: &Log,
     ) -> Option<Arc<Self>> {
@@ -130,7 +138,7 @@ impl FenceRecordFile {
         let created =
             if reboots { DirBuilder::new().recursive(true).mode(0o700).create(&dir) } else { Ok(()) };
 
-        match created.and_then(|()| Self::open(&dir, node_path, reboots, log)) {
+        match created.and_then(|()| Self::open(&dir, node_path, other_mounts, reboots, log)) {
             Ok(record) => {
                 if let Some(Fenced { time, pid, why, .. }) = record.previous() {
                     log.warn(&format!(
@@ -157,8 +165,14 @@ impl FenceRecordFile {
         let file = self.file.lock();
         if Fenced::parse(&read(&file).unwrap_or_default()) == self.previous {
             // After a failure, error messages merely continue to mention the previous fence.
-            let _ = overwrite(&file, to_line(fence, true));
+            let _ = overwrite(&file, self.to_line(fence, true));
         }
+    }
+
+    fn to_line(&self, fence: Fenced, restarted: bool) -> String {
+        let stored =
+            StoredFence { fence, restarted: Some(restarted), other_mounts: self.other_mounts.clone() };
+        format!("{}\n", json!(stored))
     }
 
     /// Removes the file after the node has stopped without a fence. The file is kept if it records an earlier
@@ -191,33 +205,11 @@ fn open_locked(options: &OpenOptions, path: &Path) -> io::Result<File> {
     Err(io::ErrorKind::TimedOut.into())
 }
 
-/// The directory for this user's files that must survive a reboot. `UO2CB_STATE_DIR` overrides it.
-fn state_dir() -> PathBuf {
-    let named = |name| env::var_os(name).map(PathBuf::from).filter(|dir| dir.is_absolute());
-    if let Some(dir) = named("UO2CB_STATE_DIR") {
-        return dir;
-    }
-    if rustix::process::geteuid().is_root() {
-        return "/var/lib/uo2cb".into();
-    }
-    let state = named("XDG_STATE_HOME").or_else(|| Some(named("HOME")?.join(".local/state")));
-    // The last resort is the shared temporary directory. There, the name includes the UID, because another
-    // user may already own a directory called `uo2cb`.
-    state.map_or_else(
-        || env::temp_dir().join(format!("uo2cb-{}", rustix::process::geteuid().as_raw())),
-        |state| state.join("uo2cb"),
-    )
-}
-
 fn read(mut file: &File) -> io::Result<Vec<u8>> {
     file.rewind()?;
     let mut bytes = Vec::new();
     file.take(MAX_RECORD_BYTES).read_to_end(&mut bytes)?;
     Ok(bytes)
-}
-
-fn to_line(fence: Fenced, restarted: bool) -> String {
-    format!("{}\n", json!(StoredFence { fence, restarted: Some(restarted) }))
 }
 
 /// Replaces the file's content in a single write. The padding covers a longer record and keeps the space allocated.
@@ -228,20 +220,13 @@ fn overwrite(file: &File, line: String) -> io::Result<()> {
     file.write_all_at(&bytes, 0)
 }
 
-/// The FNV-1a hash, which is stable across versions of this program.
-fn hash(bytes: &[u8]) -> u64 {
-    bytes
-        .iter()
-        .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
-}
-
 impl FenceHook for FenceRecordFile {
     fn report_reason(&self, why: &str) {
         self.fencing.store(true, Ordering::SeqCst);
         let pid = std::process::id().into();
         let place = self.node_path.clone();
         let time = utc(unix_now(self.clock.as_ref()));
-        let _ = self.writer.submit(to_line(Fenced { place, time, pid, why: why.to_owned() }, false));
+        let _ = self.writer.submit(self.to_line(Fenced { place, time, pid, why: why.to_owned() }, false));
     }
 
     fn report_failure(&self, why: &str) {
@@ -268,7 +253,7 @@ mod tests {
     fn next_daemon_on_the_same_path_reads_the_last_fence() {
         let dir = tempfile::tempdir().unwrap();
         let open = |node_path: &str| {
-            FenceRecordFile::open(dir.path(), Path::new(node_path), false, &Log::discard()).unwrap()
+            FenceRecordFile::open(dir.path(), Path::new(node_path), &[], false, &Log::discard()).unwrap()
         };
         let count = || fs::read_dir(dir.path()).unwrap().count();
 
@@ -302,7 +287,8 @@ mod tests {
     fn the_file_is_the_json_of_the_latest_fence() {
         let dir = tempfile::tempdir().unwrap();
         for length in [100, 1, 2 * PREALLOCATED_BYTES, 1] {
-            let record = FenceRecordFile::open(dir.path(), Path::new("/a"), false, &Log::discard()).unwrap();
+            let record =
+                FenceRecordFile::open(dir.path(), Path::new("/a"), &[], false, &Log::discard()).unwrap();
             let why = "x".repeat(length);
 
             fenced(&record, &why);
@@ -318,7 +304,7 @@ mod tests {
     #[test]
     fn space_for_the_record_is_allocated_before_a_fence() {
         let dir = tempfile::tempdir().unwrap();
-        let record = FenceRecordFile::open(dir.path(), Path::new("/a"), false, &Log::discard()).unwrap();
+        let record = FenceRecordFile::open(dir.path(), Path::new("/a"), &[], false, &Log::discard()).unwrap();
         let size = || fs::metadata(&record.path).unwrap().len();
         assert_eq!(size(), PREALLOCATED_BYTES as u64);
         fenced(&record, "why");
@@ -328,7 +314,7 @@ mod tests {
     #[test]
     fn invalid_records_are_ignored() {
         let dir = tempfile::tempdir().unwrap();
-        let open = || FenceRecordFile::open(dir.path(), Path::new("/a"), true, &Log::discard());
+        let open = || FenceRecordFile::open(dir.path(), Path::new("/a"), &[], true, &Log::discard());
         let record = open().unwrap();
         let path = record.path.clone();
         fenced(&record, "why");

@@ -1,0 +1,102 @@
+//! Each command that finds a node gone says whether the node has self-fenced, and why.
+
+use std::fs;
+use std::process::Stdio;
+
+use crate::common::labs::Labs;
+use crate::common::processes::exhaust_descriptors;
+use crate::common::{TestEnv, User, assert_contains_all, kill_and_wait, stderr_of, text, until};
+
+const REASON: &str = "panicked: on purpose";
+
+/// Mounts a node that self-fences at its first mkdir(2). Returns its PID.
+fn mount_with_failpoint(env: &TestEnv, options: &str) -> i32 {
+    env.ok(&format!("mount config --panic-at fuse {options}"));
+    env.pid()
+}
+
+fn trigger_fence(env: &TestEnv, pid: i32) {
+    fs::create_dir(env.at("cluster/c")).unwrap_err();
+    crate::common::wait_for_termination(pid);
+}
+
+#[test]
+fn each_tree_and_each_path_in_it_leads_to_the_reason() {
+    let Some(env) = TestEnv::mountable() else { return };
+    env.create_dirs(&["sys"]);
+    let pid = mount_with_failpoint(&env, "--sysfs sys");
+    trigger_fence(&env, pid);
+    until("the trees are unmounted", || !env.has_mounts());
+
+    for path in ["config", "config/cluster", "sys"] {
+        for command in
+            ["status --mount", "watch --mount", "hold R --mount", "wait up n1 --timeout 0 --mount", "umount"]
+        {
+            env.fails(&format!("{command} {path}"), 1, REASON);
+        }
+    }
+}
+
+#[test]
+fn a_mount_that_the_fence_could_not_detach_leads_to_the_reason() {
+    let Some(env) = TestEnv::mountable() else { return };
+    let pid = mount_with_failpoint(&env, "");
+    exhaust_descriptors(pid);
+    trigger_fence(&env, pid);
+    assert!(env.has_mounts(), "the daemon has found a descriptor to detach its mount");
+
+    for command in ["status", "status --mount config", "watch --mount config/cluster"] {
+        let error = env.expect_error(command, 1, REASON);
+        assert!(!error.contains("killed"), "{error}");
+    }
+
+    env.fails("umount config", 1, REASON);
+    assert!(!env.has_mounts());
+}
+
+#[test]
+fn a_kill_is_not_attributed_to_an_earlier_fence() {
+    let Some(env) = TestEnv::mountable() else { return };
+    env.create_dirs(&["sys"]);
+    let pid = mount_with_failpoint(&env, "--sysfs sys");
+    trigger_fence(&env, pid);
+    until("the trees are unmounted", || !env.has_mounts());
+
+    // The record of the fence names both directories.
+    for dir in ["sys", "config"] {
+        env.ok(&format!("mount {dir}"));
+        kill_and_wait(env.pid(), libc::SIGKILL);
+
+        let error = stderr_of(&mut env.command(&format!("status --mount {dir}")));
+        assert_contains_all(&error, &["left by a killed daemon"]);
+        assert!(!error.contains(REASON), "{error}");
+        env.ok(&format!("umount {dir}"));
+    }
+}
+
+#[test]
+fn the_mount_point_of_a_lab_node_leads_to_the_reason() {
+    let Some(labs) = Labs::of(User::Current) else { return };
+    labs.up_fast("--nodes 2");
+    labs.ok("lab disk-fault 2 eio");
+    labs.ok("lab wait fenced n2");
+
+    for command in ["status --mount lab/n2", "watch --mount lab/n2.sys", "umount lab/n2"] {
+        labs.env.fails(command, 1, "write timeout");
+    }
+}
+
+/// Across a PID namespace, the kernel does not tell a client the daemon's PID.
+#[test]
+fn a_client_in_another_pid_namespace_finds_the_reason() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let pid = mount_with_failpoint(&labs, "");
+    let mut watch = labs.external("unshare");
+    watch.args(["--user", "--map-current-user", "--pid", "--fork"]).arg(labs.program_for_user_namespace());
+    let watch = watch.arg("watch").stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    until("the client has subscribed", || labs.env.status().consumers == 1);
+
+    trigger_fence(&labs, pid);
+
+    assert_contains_all(&text(&watch.wait_with_output().unwrap().stderr), &["the node was fenced: ", REASON]);
+}
