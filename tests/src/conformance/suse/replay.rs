@@ -79,6 +79,8 @@ impl Replay {
                 line if line.starts_with("ok ") => line.split(' ').take(2).collect::<Vec<_>>().join(" "),
                 errno => errno,
             },
+            // The recording marks a regular file with another letter.
+            ["readdir", _] => self.probe.run_line(&operation).replace(" r:", " f:"),
             ["watch", id] => {
                 self.listeners.register(id, &Request::Watch)?;
                 "ok".into()
