@@ -20,7 +20,7 @@ use uo2cb_protocol as protocol;
 use uo2cb_protocol::make;
 use uo2cb_sys::error::CommandError;
 
-use super::corosync::{Corosync, CorosyncEvent, NodeList};
+use super::corosync::{Connection, Corosync, CorosyncEvent, NodeList};
 use super::daemon_keepalive;
 use super::fence_confirm::{ConfirmationContext, FenceConfirmation};
 use super::local_node_client::BridgedNode;
@@ -112,7 +112,8 @@ pub fn run(
 
         let result = bridge.run_loop();
         bridge.reporter.flush();
-        if result.is_err() {
+        let has_overdue_leave = bridge.regions.values().any(|region| region.connection().is_some());
+        if result.is_err() || has_overdue_leave {
             // Leak the Corosync connections, because closing them could hang if Corosync is unresponsive. The
             // other nodes will see this process as failed.
             std::mem::forget(bridge);
@@ -200,7 +201,7 @@ impl Bridge {
         loop {
             let mut has_unsent = false;
             for region in self.regions.values_mut() {
-                has_unsent |= region.flush();
+                has_unsent |= region.flush(&self.reporter);
             }
             self.wait(has_unsent);
 
@@ -230,8 +231,9 @@ impl Bridge {
     /// Handles the events of all Corosync connections, even if one of the connections has failed.
     fn dispatch_corosync(&mut self) {
         let mut last_failure = self.corosync.dispatch().err();
-        let connections = self.regions.values().flat_map(ManagedRegion::connections);
-        for connection in connections.chain(self.peer_fencing.as_ref().map(|fencing| &fencing.connection)) {
+        let connections = self.regions.values().filter_map(ManagedRegion::connection);
+        let of_fencing = self.peer_fencing.as_ref().map(|fencing| &fencing.connection as &dyn Connection);
+        for connection in connections.chain(of_fencing) {
             if let Err(failure) = connection.dispatch() {
                 last_failure = Some(failure);
             }
@@ -263,7 +265,7 @@ impl Bridge {
             if due.is_some_and(|due| due <= time) {
                 region.handle(None, &self.nodes, &self.reporter);
             }
-            region.check_leave_timeout(&self.reporter);
+            region.check_leave_timeout(time, &self.reporter);
             region.reply_to_waiters(&self.nodes, None);
             region.log_slow_join(&self.nodes, &self.reporter);
         }
@@ -284,10 +286,7 @@ impl Bridge {
 
     /// Returns `None` until the bridge is shutting down and has left all regions.
     fn take_exit_result(&mut self) -> Option<Result<(), CommandError>> {
-        let has_left = |region: &ManagedRegion| {
-            matches!(region.state, RegionState::Out(_)) && region.pending_leave.is_none()
-        };
-        if !self.regions.values().all(has_left) {
+        if !self.regions.values().all(ManagedRegion::is_out) {
             return None;
         }
         let result = self.exit_result.take()?;
@@ -305,7 +304,8 @@ impl Bridge {
     /// Starts leaving all regions. The bridge then exits with `result`.
     fn shut_down(&mut self, result: Result<(), CommandError>) {
         self.exit_result.get_or_insert(result);
-        for region in self.regions.values() {
+        for region in self.regions.values_mut() {
+            region.cancel_queued_join();
             region.queue_job(LinkJob::CheckUnused { shutting_down: true });
         }
     }
@@ -332,7 +332,7 @@ impl Bridge {
         let mut fds: Vec<_> = fds.map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)).collect();
         let mut timeout = if has_unsent { RESEND_INTERVAL } else { daemon_keepalive::KEEPALIVE_INTERVAL };
         for region in self.regions.values() {
-            fds.extend(region.connections().map(|group| PollFd::from_borrowed_fd(group.fd(), PollFlags::IN)));
+            fds.extend(region.connection().map(|group| PollFd::from_borrowed_fd(group.fd(), PollFlags::IN)));
             if let Some(membership) = region.membership() {
                 timeout =
                     timeout.min(membership.group.poll_timeout().map_or(timeout, |due| due.since(now())));
@@ -459,21 +459,16 @@ impl Bridge {
     ///   node as dead, and wait until it is fenced.
     fn leave(&mut self, name: &str, unused: Result<(), CommandError>, shutting_down: bool) {
         let Some(region) = self.regions.get_mut(name) else { return };
-        let input = match unused {
-            Ok(()) => {
-                region.allow_leave();
-                region.clear_remaining_links();
-                Input::Leave
-            }
-            Err(fail) if !shutting_down => return region.reject_leave(&fail.message),
+        match unused {
+            Ok(()) => region.leave(&self.nodes, &self.reporter),
+            Err(fail) if !shutting_down => region.reject_leave(&fail.message),
             Err(fail) => {
                 if matches!(region.state, RegionState::InGroup(_)) {
                     self.exit_result = Some(Err(fail.in_region(name)));
                 }
-                Input::GiveUp(Reason::InUse)
+                region.handle(Some(Input::GiveUp(Reason::InUse)), &self.nodes, &self.reporter);
             }
-        };
-        region.handle(Some(input), &self.nodes, &self.reporter);
+        }
     }
 
     /// Starts joining a region, unless the local node is already in it.
@@ -484,14 +479,7 @@ impl Bridge {
         }
 
         let region = self.regions.get_mut(name).ok_or_else(|| CommandError::new("no such region"))?;
-        if matches!(region.state, RegionState::Out(_) | RegionState::Clearing(_)) {
-            // Corosync refuses a join while this process has another connection to the group. It still delivers the
-            // leave first.
-            if region.pending_leave.take().is_some() {
-                region.reply_to_waiters(&self.nodes, None);
-            }
-            region.prepare();
-        }
+        region.join();
         Ok(region)
     }
 
@@ -518,7 +506,7 @@ impl Bridge {
             group = group.with_peer_fencing();
         }
 
-        let membership = Membership::new(connection, group, dir.join(&local_name));
+        let membership = Membership::new(Box::new(connection), group, dir.join(&local_name));
         self.name = local_name;
         region.state = RegionState::InGroup(Box::new(membership));
 
@@ -559,7 +547,7 @@ impl Bridge {
 
         for region in self.regions.values_mut() {
             region.handle(Some(Input::GiveUp(Reason::EngineLost)), &self.nodes, &self.reporter);
-            region.abandon_leave("lost the connection to Corosync during the leave", &self.reporter);
+            region.abandon_leave(&self.reporter);
         }
     }
 

@@ -90,7 +90,8 @@ Examples:
     Join(RegionRequest),
     /// Leave a region and wait until this node has left
     ///
-    /// Fails while the region is in use on this node, for example by a mounted file system.
+    /// Fails while the region is in use on this node, for example by a mounted file system. Warns, but
+    /// succeeds, if Corosync has not delivered the leave to the other nodes. Do not stop Corosync then.
     #[command(after_help = "\
 Examples:
   uo2cb bridge leave R")]
@@ -135,33 +136,46 @@ struct RegionRequest {
 
 impl Bridge {
     pub(crate) fn run(self) -> Result<(), CommandError> {
-        let request = match self.command {
+        match self.command {
             Command::Corosync { region, fence, fence_peer } => {
                 if fence_peer.is_some() && fence != Fence::Confirm {
                     return Err(CommandError::usage("--fence-peer needs --fence-policy confirm"));
                 }
-                return uo2cb_bridge::run(self.selector.mount_point(), &region, fence, fence_peer.as_deref());
+                uo2cb_bridge::run(self.selector.mount_point(), &region, fence, fence_peer.as_deref())
             }
-            Command::Status { json } => return status(&self.selector, json),
-            Command::Join(RegionRequest { region, timeout }) => {
-                return join(&self.selector, &region, timeout);
-            }
-            Command::Leave(RegionRequest { region, timeout }) => {
-                BridgeRequest::Leave { region, timeout_ms: timeout.as_millis() as u64 }
-            }
+            Command::Status { json } => status(&self.selector, json),
+            Command::Join(RegionRequest { region, timeout }) => join(&self.selector, &region, timeout),
+            Command::Leave(RegionRequest { region, timeout }) => leave(&self.selector, &region, timeout),
             Command::Fenced { nodes, region } => {
                 for node in nodes {
                     send_request(&self.selector, &BridgeRequest::Fenced { node, region: region.clone() })?;
                 }
-                return Ok(());
+                Ok(())
             }
-        };
-
-        if let BridgeRequest::Leave { region, .. } = &request {
-            warn_if_not_joined(&self.selector, region)?;
         }
-        send_request(&self.selector, &request).map(drop)
     }
+}
+
+/// Succeeds even if the other nodes do not know of the leave, because the resource agent's `stop` would otherwise get
+/// this node fenced.
+fn leave(selector: &NodeSelector, region: &str, timeout: Duration) -> Result<(), CommandError> {
+    warn_if_not_joined(selector, region)?;
+
+    let request = BridgeRequest::Leave { region: region.to_owned(), timeout_ms: timeout.as_millis() as u64 };
+    if let Some(warning) = leave_warning(region, &send_request(selector, &request)?) {
+        warn(&warning);
+    }
+    Ok(())
+}
+
+fn leave_warning(region: &str, reply: &Value) -> Option<String> {
+    (reply["undelivered"] == true).then(|| {
+        format!(
+            "region {}: this node has left, but Corosync has not delivered that to the other nodes; stopping \
+             Corosync now will get this node fenced",
+            display_name(region)
+        )
+    })
 }
 
 fn join(selector: &NodeSelector, region: &str, timeout: Duration) -> Result<(), CommandError> {
@@ -293,4 +307,19 @@ fn fence(text: &str) -> Result<Fence, String> {
 
     // Truncate to milliseconds, the precision with which nodes exchange and compare this value.
     Ok(Fence::Wait(Duration::from_millis(time.as_millis() as u64)))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_an_undelivered_leave_causes_a_warning() {
+        let warning = leave_warning("R", &json!({"left": "R", "undelivered": true})).unwrap();
+        assert!(warning.contains("stopping Corosync now will get this node fenced"), "{warning}");
+
+        assert_eq!(leave_warning("R", &json!({"left": "R"})), None);
+    }
 }

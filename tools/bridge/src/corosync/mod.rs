@@ -164,7 +164,7 @@ impl Drop for Corosync {
     }
 }
 
-/// Membership in a process group. If this is dropped without [`leave`](Self::leave), the other members see a
+/// Membership in a process group. If this is dropped without [`leave`](Connection::leave), the other members see a
 /// process failure.
 pub(super) struct GroupConnection {
     cpg: Arc<Cpg>,
@@ -175,23 +175,46 @@ pub(super) struct GroupConnection {
     descriptor: RawFd,
 }
 
-impl GroupConnection {
-    pub(super) fn local_member(&self) -> Member {
+/// What a region needs from its process group. Tests implement this without Corosync.
+pub(super) trait Connection {
+    /// Identifies the connection in a [`CorosyncEvent`].
+    fn handle(&self) -> u64;
+
+    fn local_member(&self) -> Member;
+
+    fn fd(&self) -> BorrowedFd<'_>;
+
+    fn dispatch(&self) -> Result<(), CommandError>;
+
+    /// Returns false if Corosync is busy and the message must be sent again.
+    fn send(&self, bytes: &[u8]) -> bool;
+
+    /// Starts leaving the process group cleanly, so that the other members see no failure. The leave is complete when
+    /// this connection receives it as a membership change. Returns false if Corosync is busy and the call must be
+    /// repeated.
+    fn leave(&self) -> Result<bool, CommandError>;
+}
+
+impl Connection for GroupConnection {
+    fn handle(&self) -> u64 {
+        self.handle
+    }
+
+    fn local_member(&self) -> Member {
         Member { node: self.node, pid: std::process::id() }
     }
 
-    pub(super) fn fd(&self) -> BorrowedFd<'_> {
+    fn fd(&self) -> BorrowedFd<'_> {
         // SAFETY: the library keeps the descriptor open as long as the handle is open.
         unsafe { BorrowedFd::borrow_raw(self.descriptor) }
     }
 
-    pub(super) fn dispatch(&self) -> Result<(), CommandError> {
+    fn dispatch(&self) -> Result<(), CommandError> {
         // SAFETY: the handle is open.
         check_dispatch_result(unsafe { (self.cpg.dispatch)(self.handle, CS_DISPATCH_ALL) })
     }
 
-    /// Returns false if Corosync is busy and the message must be sent again.
-    pub(super) fn send(&self, bytes: &[u8]) -> bool {
+    fn send(&self, bytes: &[u8]) -> bool {
         let iov = libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
         // SAFETY: the handle is open; the bytes are only read, and copied before this returns.
         let sent = unsafe { (self.cpg.send)(self.handle, CPG_TYPE_AGREED, &raw const iov, 1) };
@@ -199,11 +222,14 @@ impl GroupConnection {
         sent != CS_ERR_TRY_AGAIN
     }
 
-    /// Starts leaving the process group cleanly, so that the other members see no failure. The leave is complete when
-    /// this connection receives it as a membership change.
-    pub(super) fn leave(&self) {
+    fn leave(&self) -> Result<bool, CommandError> {
+        let _guard = BlockingCallGuard::new();
         // SAFETY: the handle is open, and the pointer is to the name of the joined group.
-        let _ = call_with_retry("cpg", || unsafe { (self.cpg.leave)(self.handle, &raw const self.name) });
+        match unsafe { (self.cpg.leave)(self.handle, &raw const self.name) } {
+            CS_OK => Ok(true),
+            CS_ERR_TRY_AGAIN => Ok(false),
+            other => Err(CommandError::new(format!("cpg_leave has failed (error {other})"))),
+        }
     }
 }
 

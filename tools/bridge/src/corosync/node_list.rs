@@ -13,8 +13,8 @@ use crate::daemon_keepalive::BlockingCallGuard;
 /// Includes the terminating NUL.
 const KEY_BUFFER_SIZE: usize = 256;
 
+#[derive(Default)]
 pub(crate) struct NodeList {
-    cmap: Cmap,
     names: BTreeMap<u32, String>,
     pub(crate) count: usize,
     /// With Corosync's `two_node` option, each of the two nodes stays quorate on its own.
@@ -25,9 +25,7 @@ pub(crate) struct NodeList {
 
 impl NodeList {
     pub(crate) fn load() -> Result<Self, CommandError> {
-        let cmap = Cmap::load()?;
-        let names = BTreeMap::new();
-        let mut nodes = Self { cmap, names, count: 0, two_node: false, ring_timeout: Duration::ZERO };
+        let mut nodes = Self::default();
         nodes.update()?;
         Ok(nodes)
     }
@@ -35,24 +33,24 @@ impl NodeList {
     pub(crate) fn update(&mut self) -> Result<(), CommandError> {
         let _guard = BlockingCallGuard::new();
         let mut handle = 0;
-        let cmap = &self.cmap;
+        let cmap = Cmap::load()?;
         // SAFETY: the pointer is to a live value.
         call_with_retry("cmap", || unsafe { (cmap.initialize)(&raw mut handle) })?;
 
-        let keys = self.keys(handle);
+        let keys = cmap.keys(handle);
         let mut two_node = 0;
         // SAFETY: the handle is open, the key is NUL-terminated, and the pointer is to a live integer.
         unsafe { (cmap.get_u8)(handle, c"runtime.votequorum.two_node".as_ptr(), &raw mut two_node) };
 
         let ids = keys.iter().filter(|key| key.to_bytes().ends_with(b".nodeid"));
-        let ids: Vec<_> = ids.filter_map(|key| Some((key, self.get_u32(handle, key)?))).collect();
+        let ids: Vec<_> = ids.filter_map(|key| Some((key, cmap.get_u32(handle, key)?))).collect();
 
         let timeouts = [c"runtime.config.totem.token", c"runtime.config.totem.consensus"];
-        let ring_timeout = timeouts.iter().filter_map(|key| self.get_u32(handle, key)).map(u64::from).sum();
+        let ring_timeout = timeouts.iter().filter_map(|key| cmap.get_u32(handle, key)).map(u64::from).sum();
 
         let name = |key: &CStr| {
             let key = key.to_str().ok()?.strip_suffix("nodeid")?;
-            self.get_string(handle, &CString::new(format!("{key}name")).ok()?)
+            cmap.get_string(handle, &CString::new(format!("{key}name")).ok()?)
         };
         let names = ids.iter().filter_map(|(key, number)| Some((*number, name(key)?))).collect();
         let count = ids.len();
@@ -84,12 +82,14 @@ impl NodeList {
     pub(crate) fn display_name(&self, node: u32) -> String {
         self.name(node).map_or_else(|| format!("node {node}"), str::to_owned)
     }
+}
 
+impl Cmap {
     fn keys(&self, handle: u64) -> Vec<CString> {
         let mut iter = 0;
         let mut keys = Vec::new();
         // SAFETY: the handle is open, and the prefix is NUL-terminated.
-        let result = unsafe { (self.cmap.iter_init)(handle, c"nodelist.node.".as_ptr(), &raw mut iter) };
+        let result = unsafe { (self.iter_init)(handle, c"nodelist.node.".as_ptr(), &raw mut iter) };
         if result != CS_OK {
             return keys;
         }
@@ -98,7 +98,7 @@ impl NodeList {
         let mut length = 0;
         let mut kind = 0;
         // SAFETY: the buffer has the size that the library requires for a key.
-        while unsafe { (self.cmap.iter_next)(handle, iter, key.as_mut_ptr(), &raw mut length, &raw mut kind) }
+        while unsafe { (self.iter_next)(handle, iter, key.as_mut_ptr(), &raw mut length, &raw mut kind) }
             == CS_OK
         {
             // SAFETY: the library has written a NUL-terminated key.
@@ -106,21 +106,21 @@ impl NodeList {
         }
 
         // SAFETY: the iteration is open, and not used after this.
-        unsafe { (self.cmap.iter_finalize)(handle, iter) };
+        unsafe { (self.iter_finalize)(handle, iter) };
         keys
     }
 
     fn get_u32(&self, handle: u64, key: &CStr) -> Option<u32> {
         let mut number = 0;
         // SAFETY: the handle is open, the key is NUL-terminated, and the pointer is to a live integer.
-        let status = unsafe { (self.cmap.get_u32)(handle, key.as_ptr(), &raw mut number) };
+        let status = unsafe { (self.get_u32)(handle, key.as_ptr(), &raw mut number) };
         (status == CS_OK).then_some(number)
     }
 
     fn get_string(&self, handle: u64, key: &CStr) -> Option<String> {
         let mut text = std::ptr::null_mut();
         // SAFETY: the handle is open, the key is NUL-terminated, and the output pointer is to a live value.
-        let status = unsafe { (self.cmap.get_string)(handle, key.as_ptr(), &raw mut text) };
+        let status = unsafe { (self.get_string)(handle, key.as_ptr(), &raw mut text) };
         if status != CS_OK || text.is_null() {
             return None;
         }

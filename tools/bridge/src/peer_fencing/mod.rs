@@ -18,7 +18,7 @@ use uo2cb_sys::fast_clock::unix_now;
 pub(super) use self::program::Program;
 use self::program::Run;
 use self::schedule::{Failures, RUN_TIMEOUT, Schedule, Step, before};
-use super::corosync::{Corosync, GroupConnection, NodeList};
+use super::corosync::{Connection, Corosync, GroupConnection, NodeList};
 use super::loop_events::{Reporter, now};
 use super::region::ManagedRegion;
 

@@ -1,4 +1,13 @@
 //! The bridge's state for one region: group membership, symlink jobs and waiting clients.
+//!
+//! ```text
+//! Out --join--> Preparing --> InGroup --clean leave--> Leaving --delivered--> Clearing --> Out
+//!                                +-------------------failure--------------------^
+//! ```
+//!
+//! A join during `Leaving` is queued until the delivery.
+
+mod pending_leave;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::os::unix::net::UnixStream;
@@ -6,21 +15,21 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::Sender;
-use serde_json::json;
+use serde_json::{Value, json};
 use uo2cb_core::membership::{
     Action, Departure, Fence, Group, Incarnation, Input, Message, Note, Phase, Reason,
 };
 use uo2cb_process::json_server::{error, reply};
 use uo2cb_protocol::{BridgedLink, BridgedRegion, make};
 
-use super::corosync::{GroupConnection, NodeList};
+use self::pending_leave::{LEAVE_TIMEOUT, PendingLeave};
+use super::corosync::{Connection, NodeList};
 use super::loop_events::{Reporter, now};
 use super::symlink_worker::LinkJob;
 
 /// The bridge logs a condition that blocks a join for this long. A normal join takes less time.
 const SLOW_JOIN_THRESHOLD: Duration = Duration::from_secs(5);
-/// How long to wait for Corosync to deliver a clean leave. The bridge's systemd unit allows 90 s for a stop.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(60);
+const UNDELIVERED: &str = "Corosync has not delivered the leave yet";
 
 pub(super) struct ManagedRegion {
     pub(super) name: String,
@@ -40,27 +49,23 @@ pub(super) struct ManagedRegion {
     pub(super) was_up: bool,
     /// Symlinks that remain after the local node has left, because the region is still in use.
     pub(super) remaining_links: Vec<String>,
-    pub(super) pending_leave: Option<PendingLeave>,
+    /// Whether the last leave has ended without reaching the other nodes.
+    has_leave_failed: bool,
     waiters: Vec<Waiter>,
-}
-
-/// A clean leave that Corosync has not delivered yet. cpg_leave(3) only queues a message, which waits while a new ring
-/// forms. If Corosync exits meanwhile, the other nodes see a failure.
-pub(super) struct PendingLeave {
-    pub(super) connection: GroupConnection,
-    deadline: Instant,
 }
 
 pub(super) enum RegionState {
     Preparing,
     InGroup(Box<Membership>),
+    /// The local node is no longer in the region, but the other nodes do not know that yet.
+    Leaving(PendingLeave),
     /// The local node is no longer in the region, and the bridge is removing the other nodes' symlinks.
     Clearing(Option<Reason>),
     Out(Option<Reason>),
 }
 
 pub(super) struct Membership {
-    pub(super) connection: Option<GroupConnection>,
+    pub(super) connection: Option<Box<dyn Connection>>,
     pub(super) group: Group,
     /// Messages that Corosync has not accepted yet.
     unsent: VecDeque<Message>,
@@ -82,7 +87,7 @@ struct Waiter {
 
 impl Membership {
     /// Creates the local node's membership state for the group of `connection`.
-    pub(super) fn new(connection: GroupConnection, group: Group, own_link: PathBuf) -> Self {
+    pub(super) fn new(connection: Box<dyn Connection>, group: Group, own_link: PathBuf) -> Self {
         Self {
             connection: Some(connection),
             group,
@@ -94,7 +99,7 @@ impl Membership {
     }
 
     pub(super) fn handle(&self) -> Option<u64> {
-        self.connection.as_ref().map(|connection| connection.handle)
+        self.connection.as_ref().map(|connection| connection.handle())
     }
 
     /// Returns the name of a node's symlink. If the node has no symlink, returns its name from Corosync's
@@ -152,7 +157,7 @@ impl ManagedRegion {
             blocked_since: None,
             was_up: false,
             remaining_links: Vec::new(),
-            pending_leave: None,
+            has_leave_failed: false,
             waiters: Vec::new(),
         }
     }
@@ -161,15 +166,38 @@ impl ManagedRegion {
         if let RegionState::InGroup(membership) = &self.state { Some(membership) } else { None }
     }
 
-    /// The connections to the region's process group that receive events.
-    pub(super) fn connections(&self) -> impl Iterator<Item = &GroupConnection> {
-        let joined = self.membership().and_then(|membership| membership.connection.as_ref());
-        joined.into_iter().chain(self.pending_leave.as_ref().map(|leave| &leave.connection))
+    /// The connection to the region's process group.
+    pub(super) fn connection(&self) -> Option<&dyn Connection> {
+        match &self.state {
+            RegionState::InGroup(membership) => membership.connection.as_deref(),
+            RegionState::Leaving(leave) => Some(&*leave.connection),
+            RegionState::Preparing | RegionState::Clearing(_) | RegionState::Out(_) => None,
+        }
     }
 
-    /// Returns true if Corosync has not accepted all queued messages.
-    pub(super) fn flush(&mut self) -> bool {
-        if let RegionState::InGroup(membership) = &mut self.state { membership.flush() } else { false }
+    /// Whether the local node is out of the region, and a stopping bridge need not wait for anything.
+    pub(super) fn is_out(&self) -> bool {
+        match &self.state {
+            RegionState::Out(_) => true,
+            RegionState::Leaving(leave) => leave.is_cleared && leave.is_overdue(),
+            RegionState::Preparing | RegionState::InGroup(_) | RegionState::Clearing(_) => false,
+        }
+    }
+
+    /// Returns true if Corosync has not accepted all queued messages, or the leave.
+    pub(super) fn flush(&mut self, reporter: &Reporter) -> bool {
+        match &mut self.state {
+            RegionState::InGroup(membership) => membership.flush(),
+            RegionState::Leaving(leave) => match leave.send() {
+                Ok(is_accepted) => !is_accepted,
+                Err(error) => {
+                    // Closing the connection makes the other nodes see a failure, and not a silent member.
+                    drop(self.fail_leave(&error.message, reporter));
+                    false
+                }
+            },
+            RegionState::Preparing | RegionState::Clearing(_) | RegionState::Out(_) => false,
+        }
     }
 
     pub(super) fn queue_job(&self, job: LinkJob) {
@@ -246,18 +274,43 @@ impl ManagedRegion {
         }
     }
 
-    pub(super) fn prepare(&mut self) {
+    /// Starts a join, unless the local node is in the region. During a pending leave, the join waits its turn.
+    pub(super) fn join(&mut self) {
+        match &mut self.state {
+            RegionState::Out(_) | RegionState::Clearing(_) => self.prepare(),
+            RegionState::Leaving(leave) => leave.is_join_queued = true,
+            RegionState::Preparing | RegionState::InGroup(_) => {}
+        }
+    }
+
+    /// Starts a leave of the unused region.
+    pub(super) fn leave(&mut self, nodes: &NodeList, reporter: &Reporter) {
+        for waiter in &mut self.waiters {
+            waiter.check_pending = false;
+        }
+        self.clear_remaining_links();
+        self.handle(Some(Input::Leave), nodes, reporter);
+    }
+
+    pub(super) fn cancel_queued_join(&mut self) {
+        if let RegionState::Leaving(leave) = &mut self.state {
+            leave.is_join_queued = false;
+        }
+    }
+
+    fn prepare(&mut self) {
         if let RegionState::Out(why) | RegionState::Clearing(why) = self.state {
             self.previous_reason = why;
         }
         self.state = RegionState::Preparing;
         self.was_up = false;
+        self.has_leave_failed = false;
         self.queue_job(LinkJob::Prepare);
     }
 
     /// If the local node is out of the region, forgets why it left and removes the remaining symlinks. Call
     /// this only when the region is no longer in use.
-    pub(super) fn clear_remaining_links(&mut self) {
+    fn clear_remaining_links(&mut self) {
         if matches!(self.state, RegionState::Out(_)) {
             self.state = RegionState::Out(None);
             if !self.remaining_links.is_empty() {
@@ -273,10 +326,19 @@ impl ManagedRegion {
     /// node was already up when it was evicted, it stays out.
     pub(super) fn on_cleared(&mut self, remaining: Vec<String>, may_rejoin: bool) {
         self.remaining_links = remaining;
-        let RegionState::Clearing(why) = self.state else { return };
-        self.state = RegionState::Out(why);
-        if may_rejoin && !self.was_up && matches!(why, Some(Reason::Evicted(_))) {
-            self.prepare();
+        match &mut self.state {
+            RegionState::Clearing(why) => {
+                let why = *why;
+                self.state = RegionState::Out(why);
+                if may_rejoin && !self.was_up && matches!(why, Some(Reason::Evicted(_))) {
+                    self.prepare();
+                }
+            }
+            RegionState::Leaving(leave) => {
+                leave.is_cleared = true;
+                leave.is_join_queued |= may_rejoin && matches!(leave.reason, Some(Reason::Evicted(_)));
+            }
+            RegionState::Preparing | RegionState::InGroup(_) | RegionState::Out(_) => {}
         }
     }
 
@@ -284,60 +346,104 @@ impl ManagedRegion {
         let RegionState::InGroup(membership) = &mut self.state else { return };
         let Phase::Ended(reason) = membership.group.phase() else { return };
 
-        match (membership.connection.take(), reason) {
+        self.state = match (membership.connection.take(), reason) {
             // Corosync is unresponsive, so closing the connection might hang.
-            (Some(connection), Some(Reason::EngineLost | Reason::Silent)) => std::mem::forget(connection),
+            (Some(connection), Some(Reason::EngineLost | Reason::Silent)) => {
+                std::mem::forget(connection);
+                RegionState::Clearing(reason)
+            }
             (Some(connection), _) if departure == Departure::Left => {
-                connection.leave();
-                if reason.is_none() {
-                    self.pending_leave =
-                        Some(PendingLeave { connection, deadline: Instant::now() + LEAVE_TIMEOUT });
-                }
+                RegionState::Leaving(PendingLeave::new(connection, reason, now()))
             }
             // Disconnect without leaving, so that the other nodes see a failure.
-            (connection, _) => drop(connection),
-        }
-
-        self.state = RegionState::Clearing(reason);
+            _ => RegionState::Clearing(reason),
+        };
         self.queue_job(LinkJob::Clear);
     }
 
     /// Completes a pending leave if `input` is the local process's own departure on the connection `handle`.
     pub(super) fn check_leave_delivery(&mut self, handle: u64, input: &Input) {
-        let Input::Members { left, .. } = input else { return };
-        self.pending_leave.take_if(|leave| {
-            let own = leave.connection.local_member();
-            leave.connection.handle == handle && left.iter().any(|(member, _)| *member == own)
-        });
-    }
-
-    pub(super) fn check_leave_timeout(&mut self, reporter: &Reporter) {
-        if self.pending_leave.as_ref().is_some_and(|leave| Instant::now() >= leave.deadline) {
-            let why = format!("Corosync has not delivered the leave within {} s", LEAVE_TIMEOUT.as_secs());
-            self.abandon_leave(&why, reporter);
+        if matches!(&self.state, RegionState::Leaving(leave) if leave.is_delivered_by(handle, input)) {
+            drop(self.end_leave());
         }
     }
 
-    pub(super) fn abandon_leave(&mut self, why: &str, reporter: &Reporter) {
-        let Some(leave) = self.pending_leave.take() else { return };
-        reporter.log(&self.name, &format!("{why}; the other nodes may treat this node as failed"));
-        // Corosync may be unresponsive, so closing the connection might hang.
-        std::mem::forget(leave);
+    /// An overdue leave stays pending, because a running Corosync still delivers it, and refuses a join until then.
+    pub(super) fn check_leave_timeout(&mut self, now: uo2cb_core::Instant, reporter: &Reporter) {
+        let RegionState::Leaving(leave) = &mut self.state else { return };
+        if leave.expire(now) {
+            let why = format!("Corosync has not delivered the leave within {} s", LEAVE_TIMEOUT.as_secs());
+            self.log_undelivered_leave(&why, reporter);
+        }
     }
 
+    /// Ends a pending leave after the connection to Corosync was lost.
+    pub(super) fn abandon_leave(&mut self, reporter: &Reporter) {
+        self.cancel_queued_join();
+        // Corosync may be unresponsive, so closing the connection might hang.
+        std::mem::forget(self.fail_leave("lost the connection to Corosync during the leave", reporter));
+    }
+
+    fn fail_leave(&mut self, why: &str, reporter: &Reporter) -> Option<Box<dyn Connection>> {
+        if matches!(self.state, RegionState::Leaving(_)) {
+            self.has_leave_failed = true;
+            self.log_undelivered_leave(why, reporter);
+        }
+        self.end_leave()
+    }
+
+    fn log_undelivered_leave(&self, why: &str, reporter: &Reporter) {
+        reporter.log(&self.name, &format!("{why}; the other nodes may treat this node as failed"));
+    }
+
+    /// Ends the state `Leaving`, and starts a queued join. Returns the old connection.
+    fn end_leave(&mut self) -> Option<Box<dyn Connection>> {
+        let leave = match std::mem::replace(&mut self.state, RegionState::Preparing) {
+            RegionState::Leaving(leave) => leave,
+            other => {
+                self.state = other;
+                return None;
+            }
+        };
+
+        self.state = if leave.is_cleared {
+            RegionState::Out(leave.reason)
+        } else {
+            RegionState::Clearing(leave.reason)
+        };
+        if leave.is_join_queued {
+            // The next state would keep these clients waiting.
+            let answer = self.leave_reply();
+            self.waiters.retain(|waiter| {
+                let is_leaving = !waiter.join && !waiter.check_pending;
+                if is_leaving {
+                    reply(&waiter.stream, &answer);
+                }
+                !is_leaving
+            });
+            self.prepare();
+        }
+        Some(leave.connection)
+    }
+
+    /// The local node has left even if the other nodes do not know that, so the reply is never an error.
+    fn leave_reply(&self) -> Value {
+        if self.has_leave_failed || matches!(self.state, RegionState::Leaving(_)) {
+            return json!({"left": self.name, "undelivered": true});
+        }
+        json!({"left": self.name})
+    }
+
+    /// A request to leave cancels a queued join.
     pub(super) fn add_waiter(&mut self, stream: UnixStream, join: bool, deadline: Instant) {
+        if !join {
+            self.cancel_queued_join();
+        }
         self.waiters.push(Waiter { stream, join, check_pending: !join, deadline });
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         self.waiters.iter().map(|waiter| waiter.deadline).min()
-    }
-
-    /// Marks the pending leave requests as having passed the usage check.
-    pub(super) fn allow_leave(&mut self) {
-        for waiter in &mut self.waiters {
-            waiter.check_pending = false;
-        }
     }
 
     pub(super) fn reject_leave(&mut self, why: &str) {
@@ -356,22 +462,27 @@ impl ManagedRegion {
             return;
         }
 
-        let (up, out, why) = match &self.state {
-            RegionState::InGroup(membership) => (membership.group.phase() == Phase::Up, false, None),
-            RegionState::Out(why) => (false, true, *why),
-            RegionState::Preparing | RegionState::Clearing(_) => (false, false, None),
+        let up = self.membership().is_some_and(|membership| membership.group.phase() == Phase::Up);
+        let (out, why) = match &self.state {
+            RegionState::Out(why) => (true, *why),
+            RegionState::Leaving(leave) => (leave.is_cleared, leave.reason),
+            RegionState::Preparing | RegionState::InGroup(_) | RegionState::Clearing(_) => (false, None),
+        };
+        let (is_join_queued, awaits_delivery) = match &self.state {
+            RegionState::Leaving(leave) => (leave.is_join_queued, !leave.is_overdue()),
+            _ => (false, false),
         };
         let name = &self.name;
         let refused = |why: &str| error(&format!("region {name}: {why}"));
         let blocker = self.describe_join_blocker(nodes);
-        let is_leave_pending = self.pending_leave.is_some();
+        let left = self.leave_reply();
 
         self.waiters.retain(|waiter| {
             let has_timed_out = Instant::now() >= waiter.deadline;
             let answer = match (waiter.join, failed) {
                 (_, Some(why)) => refused(why),
                 (true, None) if up => json!({"joined": name}),
-                (true, None) if out => match why {
+                (true, None) if out && !is_join_queued => match why {
                     Some(why) => refused(&why.words(|node| nodes.display_name(node))),
                     None => refused("this node left before the join completed"),
                 },
@@ -379,9 +490,8 @@ impl ManagedRegion {
                 (false, None) if out && !waiter.check_pending && why == Some(Reason::InUse) => {
                     refused(&Reason::InUse.to_string())
                 }
-                // At the timeout, the node has left nevertheless. A running Corosync delivers the leave later.
-                (false, None) if out && !waiter.check_pending && (!is_leave_pending || has_timed_out) => {
-                    json!({"left": name})
+                (false, None) if out && !waiter.check_pending && (!awaits_delivery || has_timed_out) => {
+                    left.clone()
                 }
                 (_, None) if has_timed_out => refused(&blocker),
                 _ => return true,
@@ -406,6 +516,9 @@ impl ManagedRegion {
     }
 
     fn describe_join_blocker(&self, nodes: &NodeList) -> String {
+        if matches!(&self.state, RegionState::Leaving(leave) if leave.is_cleared) {
+            return UNDELIVERED.into();
+        }
         let Some(membership) = self.membership() else {
             return "waiting for the configfs tree to respond".into();
         };
@@ -441,6 +554,9 @@ impl ManagedRegion {
                 Phase::Up => ("up", None),
                 Phase::Ending(why) | Phase::Ended(why) => ("leaving", why.map(reason_text)),
             },
+            RegionState::Leaving(leave) if leave.is_join_queued => ("joining", Some(UNDELIVERED.into())),
+            RegionState::Leaving(PendingLeave { reason: None, .. }) => ("left", Some(UNDELIVERED.into())),
+            RegionState::Leaving(leave) => ("given up", leave.reason.map(reason_text)),
             RegionState::Clearing(None) | RegionState::Out(None) => ("left", None),
             RegionState::Clearing(why) | RegionState::Out(why) => ("given up", why.map(reason_text)),
         };

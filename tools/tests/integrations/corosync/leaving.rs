@@ -1,7 +1,7 @@
 //! A clean leave while Corosync's ring is stalled.
 
 use super::cluster::{ALL_NODES, Cluster};
-use crate::common::User;
+use crate::common::{User, assert_contains_all};
 
 fn start_cluster() -> Option<Cluster> {
     let mut cluster = Cluster::start(User::Current, "confirm")?;
@@ -55,7 +55,16 @@ fn the_wait_for_a_stalled_ring_is_limited() {
     cluster.on(3, "until corosync-cmapctl runtime.config.totem.token | grep -q 300000; do sleep 0.2; done");
     cluster.on(1, "kill -STOP $COROSYNC");
 
-    assert_eq!(cluster.on(3, "uo2cb bridge leave R --timeout 2s 2>&1; echo $?"), "0");
+    assert_eq!(cluster.on(3, "uo2cb bridge leave R --timeout 2s 2>/run/warning; echo $?"), "0");
+    assert_contains_all(
+        &cluster.on(3, "cat /run/warning"),
+        &["stopping Corosync now will get this node fenced"],
+    );
+
+    // A bridge that called cpg_join(3) now would fail with "Corosync is busy", and forget the leave.
+    let join = cluster.on(3, "uo2cb bridge join R --timeout 1s 2>&1");
+    assert_contains_all(&join, &["region R: Corosync has not delivered the leave yet"]);
+
     assert_eq!(cluster.on(3, "kill $BRIDGE; wait $BRIDGE; echo $?"), "0");
 
     cluster.wait_for_log(3, "Corosync has not delivered the leave within 60 s");
