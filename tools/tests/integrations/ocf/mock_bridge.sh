@@ -1,5 +1,6 @@
 #!/bin/sh
 cd FOLDER || exit
+[ "$1" = bridge ] || [ ! -e no-status ] || exit
 [ "$1" = bridge ] || exec echo '{"pid":1,"socket":"FOLDER/1.sock"}'
 case $2 in
 join) ln -s CLUSTER/node/n1 CLUSTER/node/n2 CLUSTER/heartbeat/R ;;

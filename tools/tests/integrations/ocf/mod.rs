@@ -666,8 +666,13 @@ fn stop_fails_without_evidence_of_a_clean_leave() {
         node.env.ok("mount config --heartbeat-mode user");
         node.env.create_cluster();
     };
+    let failing_status = |node: &Node| node.env.write("no-status", "");
+    let unreadable_record = |node: &Node| node.env.create_dirs(&["1.regions"]);
+    let empty_record = |node: &Node| node.env.write("1.regions", "");
 
-    for leave_evidence in [link_of_a_peer, record_of_the_only_member, new_tree] {
+    for leave_evidence in
+        [link_of_a_peer, record_of_the_only_member, new_tree, failing_status, unreadable_record, empty_record]
+    {
         let Some(node) = node_with_a_new_bridge() else { return };
         leave_evidence(&node);
 
