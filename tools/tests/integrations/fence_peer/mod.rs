@@ -96,6 +96,17 @@ fn the_fencer_is_asked_unless_pacemaker_has_fenced_since_the_failure() {
             delayed,
         ),
         (vec![empty(), file("priority-fencing-delay", "0s")], true, REBOOT),
+        (vec![empty(), file("stonith-timeout", "PT1M40S")], true, "--reboot n3 --timeout 100"),
+        (vec![empty(), file("stonith-timeout", "PT1H")], true, "--reboot n3 --timeout 3600"),
+        (
+            vec![
+                empty(),
+                file("stonith-timeout", "30\n90s"),
+                file("graph", r#"<transition_graph cluster-delay="60s" stonith-timeout="90s">"#),
+            ],
+            true,
+            "--reboot n3 --timeout 90",
+        ),
     ];
 
     thread::scope(|scope| {
@@ -114,6 +125,8 @@ fn no_fence_is_requested_if_its_action_or_delay_is_unknown() {
         vec![("fail-stonith-action", "")],
         vec![("fail-priority-fencing-delay", "")],
         vec![("fail-stonith-timeout", "")],
+        vec![("stonith-timeout", "soon")],
+        vec![("stonith-timeout", "P1M"), ("graph", r#"<transition_graph stonith-timeout="P1M">"#)],
         // crm_simulate fails without the file `graph`.
         vec![delay],
         vec![delay, ("graph", ""), ("fail-cibadmin", "")],
