@@ -6,8 +6,8 @@
 #     uo2cb lab check -- tools/examples/corosync.sh [OPTION...]
 #     uo2cb lab run N -- tools/examples/corosync.sh [OPTION...]
 #
-# The options are passed to `uo2cb bridge corosync`. The default is `--fence-policy confirm`. With that policy, the
-# script adds a `--fence-peer` program that kills the lab node, unless you name another.
+# The options are passed to `uo2cb bridge corosync`. The script adds `--fence-policy confirm`, unless you name another
+# policy. With `confirm`, it also adds a `--fence-peer` program that kills the lab node, unless you name another.
 # With `lab check --regions N`, this script is also the mount helper.
 set -eu
 for argument; do
@@ -20,7 +20,10 @@ for argument; do
     esac
     action=$argument
 done
-[ $# -gt 0 ] || set -- --fence-policy confirm
+case " $* " in
+*' --fence-policy'[\ =]* | *' --fence'[\ =]*) ;;
+*) set -- --fence-policy confirm "$@" ;;
+esac
 case " $* " in
 *' --fence-peer'[\ =]*) ;;
 *' --fence-policy'[\ =]'confirm '* | *' --fence'[\ =]'confirm '*) set -- "$@" --fence-peer /etc/corosync/fence ;;
@@ -116,6 +119,16 @@ reset_if_mounted() {
     done
 }
 
+# The bridge may have received the same SIGTERM as this script, and a second one would make it exit without leaving.
+# It therefore gets a signal only after it has left every unused region.
+stop_bridge() {
+    for dir in /sys/kernel/config/cluster/c/heartbeat/*/; do
+        uo2cb bridge leave "$(basename "$dir")" 2>/dev/null || true
+    done
+    sleep 1 || true
+    kill "$bridge" 2>/dev/null || true
+}
+
 reset_if_mounted
 # Survive SIGTERM and exit after the daemons do, so that the node shuts down cleanly.
 is_stopping=false
@@ -131,8 +144,14 @@ startup_deadline=$(($(uptime_s) + startup_timeout))
 uo2cb bridge corosync "$@" &
 bridge=$!
 
-while sleep 0.3 && kill -0 "$bridge" 2>/dev/null; do
-    status=$(uo2cb bridge status --json) || continue
+while kill -0 "$bridge" 2>/dev/null; do
+    sleep 0.3 || true
+    if "$is_stopping"; then
+        stop_bridge
+        break
+    fi
+
+    status=$(uo2cb bridge status --json 2>/dev/null) || continue
     case $status in *'"given up"'*) reset_if_mounted ;; esac
     case $status in
     # The bridge would complete this join when quorum returns, without the fences of a first join.

@@ -10,7 +10,7 @@ use uo2cb_test_support::poll::until_every;
 use super::EXAMPLE;
 use super::cluster::{POLL_INTERVAL, can_run};
 use crate::common::labs::Labs;
-use crate::common::{KillOnDrop, User, program, text};
+use crate::common::{KillOnDrop, User, program, text, wait_for_exit};
 
 const WRAPPER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/integrations/corosync/example-tools");
 
@@ -96,6 +96,27 @@ fn only_a_majority_fences_an_absent_node_before_the_first_join() {
     wait_for_status(&labs, &[1, 2], "R: up; links: n1, n2\n");
     let fences = labs.read("fences");
     assert!(fences.lines().all(|target| target == "n3"), "{fences}");
+}
+
+#[test]
+#[ignore = "cluster tier: needs Corosync"]
+fn a_sigterm_to_the_script_alone_is_a_clean_leave() {
+    let Some(labs) = start_lab() else { return };
+    let _peers = [1, 2].map(|node| start_stack(&labs, node));
+    // The option names no policy, so the script must keep `confirm`. The peers would refuse any other.
+    let script = r#"PATH=$PWD/real:/usr/sbin:/usr/bin:/sbin:/bin
+        "$0" --mount /sys/kernel/config &
+        until [ -e stop ]; do sleep 0.2; done
+        kill $!
+        wait $!"#;
+    let mut stack = KillOnDrop(labs.command("lab run 3 -- sh -c").args([script, EXAMPLE]).spawn().unwrap());
+    wait_for_status(&labs, &[1, 2, 3], "R: up; links: n1, n2, n3\n");
+
+    labs.write("stop", "");
+
+    assert_eq!(wait_for_exit(&mut stack.0).code(), Some(0));
+    wait_for_status(&labs, &[1, 2], "R: up; links: n1, n2\n");
+    assert_eq!(labs.read_or_empty("fences"), "");
 }
 
 /// Replays `steps` on the example with `uo2cb lab check`, which must pass. Returns the number of fenced nodes, which
