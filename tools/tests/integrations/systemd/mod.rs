@@ -25,6 +25,10 @@ const MASKED: [&str; 8] = [
 const MOCK_BRIDGE: &str = "[Service]\nType=simple\nRestart=no\nExecStart=\nExecStart=/bin/sh -c \"while systemctl is-active -q corosync && \
                       systemctl is-active -q uo2cb@a; do sleep 0.1; done; exit 1\"\n";
 
+/// Has the dependencies of the real unit. When it stops, it records how often Pacemaker has stopped.
+const MOCK_QUORUM_DEVICE: &str = "[Unit]\nRequires=corosync.service\nAfter=corosync.service\n[Service]\nExecStart=/bin/sleep 1000\n\
+                                  ExecStop=/bin/sh -c 'grep -c \"Pacemaker has stopped\" /var/log/seen >/var/log/qdevice'\n";
+
 const TEST_FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/integrations/systemd");
 const UNITS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/systemd");
 
@@ -65,6 +69,7 @@ fn install_test_units(files: &Path) {
 
     fs::copy(tests.join("pacemaker.service"), etc.join("pacemaker.service")).unwrap();
     write(&etc.join("corosync.service"), "[Service]\nExecStart=/bin/sleep 1000\n");
+    write(&etc.join("corosync-qdevice.service"), MOCK_QUORUM_DEVICE);
     fs::copy(tests.join("session"), files.join("session")).unwrap();
     write(
         &etc.join("session.service"),
@@ -142,4 +147,7 @@ Pacemaker has stopped, trees: /srv/o2cb/cluster/c
 the node ends, volumes: 0
 ";
     assert_eq!(fs::read_to_string(files.join("var/log/seen")).unwrap(), expected);
+
+    let pacemaker_stops = fs::read_to_string(files.join("var/log/qdevice")).unwrap();
+    assert_eq!(pacemaker_stops, "2\n", "the quorum device has stopped before Pacemaker");
 }
