@@ -87,7 +87,7 @@ fn isolated_node(step: &ScheduledFault, nodes: u8) -> Option<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::stack::test_history::{fence, history, steps};
+    use crate::stack::test_history::{START, fence, history, steps};
 
     /// The requesting node, the target and the time.
     type Fences<'a> = &'a [(u8, u8, u64)];
@@ -111,6 +111,20 @@ mod tests {
             violation(schedule, BOTH_SIDES, &[]).unwrap(),
             "the isolated n3 asked to fence n1, and n2 asked to fence n3"
         );
+    }
+
+    #[test]
+    fn an_isolation_at_the_time_of_a_recovery_follows_it() {
+        let steps = steps("1s pause n1 for 1s\n10s recover\n10s partition n3 for 9s");
+
+        for cut_us in [9_999_000, 10_000_000, 10_000_900] {
+            let mut outcome = history(&[]);
+            for (time_us, step) in [1_000_000, 10_000_700, cut_us].into_iter().zip(&steps) {
+                outcome.add_step(START + Duration::from_micros(time_us), step.clone());
+            }
+
+            assert_eq!(Isolation::all(&outcome, 3).len(), 1, "isolations with a cut at {cut_us} us");
+        }
     }
 
     #[test]

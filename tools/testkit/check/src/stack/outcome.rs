@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use uo2cb_lab::rpc::{Fence, ScheduledFault, affected_links};
-use uo2cb_protocol::{Fault, FaultKind, Violation};
+use uo2cb_protocol::{Fault, FaultKind, Time, Violation};
 use uo2cb_sys::error::CommandError;
 use uo2cb_timeline::RecordedFault;
 
@@ -151,6 +151,16 @@ pub(super) struct RunOutcome {
 }
 
 impl RunOutcome {
+    /// Records that `step` has taken effect at the Unix time `time`.
+    ///
+    /// The times of steps come from several processes. They are rounded like those of the journal, and a step is never
+    /// earlier than the recovery that it follows.
+    pub(super) fn add_step(&mut self, time: Duration, step: ScheduledFault) {
+        let time = Time::from(time).unix().saturating_sub(self.start_time);
+        let last_recovery = self.recoveries().max().unwrap_or_default();
+        self.steps.push((time.max(last_recovery), step));
+    }
+
     /// The record of a step, if it has taken effect.
     pub(super) fn step_mut(&mut self, number: usize) -> Option<&mut ScheduledFault> {
         self.steps.iter_mut().map(|(_, step)| step).find(|step| step.number == number)

@@ -82,7 +82,7 @@ impl<'a> Runner<'a> {
         let step = self.run.step(number)?;
         if !self.has_had_effect(number) {
             let recorded = ScheduledFault { at: self.saved_start(step), ..step.clone() };
-            self.outcome.steps.push((time.saturating_sub(self.outcome.start_time), recorded));
+            self.outcome.add_step(time, recorded);
         }
         Some(step)
     }
