@@ -35,3 +35,11 @@ fn a_stack_may_fence_its_own_node_when_its_lease_expires() {
     let Some(report) = check_freeze("time.sleep(3); return fence(ME)", "120s", 0) else { return };
     assert!(!report.contains(" 0 nodes fenced"), "{report}");
 }
+
+/// The stack stops its services for longer than the check waits, so the survivor's fence follows the final kill.
+#[test]
+#[ignore = "host tier: needs python3"]
+fn a_slow_fence_of_the_own_node_leaves_the_survivors_untested() {
+    let Some(report) = check_freeze("time.sleep(20); return fence(ME)", "60s", 0) else { return };
+    assert_contains_all(&report, &["not tested: the survivors of the final crash in seed 2, because "]);
+}

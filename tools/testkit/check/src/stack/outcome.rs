@@ -137,6 +137,8 @@ pub(super) struct RunOutcome {
     pub(super) ends_with_freeze: bool,
     /// Whether the survivors of the final kill were checked.
     pub(super) has_checked_survivors: bool,
+    /// Whether the run ended early, because the final kill had overtaken a fence that followed a freeze.
+    pub(super) has_late_fence: bool,
     /// Whether a node was fenced although the faults only delayed calls or concerned other nodes, and the host was not
     /// starved.
     pub(super) has_suspicious_fence: bool,

@@ -65,6 +65,8 @@ pub(super) struct Report {
     /// The first violation of each failed run.
     violations: Vec<CheckViolation>,
     hints: Vec<Hint>,
+    /// The seeds of the runs with a [late fence](RunOutcome::has_late_fence).
+    late_fences: BTreeSet<u64>,
     /// Whether the cluster formed in at least one run.
     pub(super) started: bool,
     /// Whether this host could not inject network faults.
@@ -91,6 +93,7 @@ impl Report {
             runs: Vec::new(),
             violations: Vec::new(),
             hints: Vec::new(),
+            late_fences: BTreeSet::new(),
             started: false,
             lacks_network_faults: false,
             ignored_rules: Vec::new(),
@@ -139,6 +142,9 @@ impl Report {
         self.exercised.add(outcome, self.nodes);
         self.longest_idle_time = self.longest_idle_time.max(outcome.longest_idle_time);
         self.regions.extend(outcome.regions.iter().cloned());
+        if outcome.has_late_fence {
+            self.late_fences.insert(run.seed);
+        }
 
         let is_longer = |step: &&ScheduledFault| {
             step.duration != PERMANENT
@@ -292,6 +298,11 @@ impl Report {
         if self.violations.is_empty() && !self.runs.is_empty() {
             self.exercised.require(&self.requested, &mut evidence);
             self.exercised.list_untested(&self.requested, &mut evidence);
+            for seed in &self.late_fences {
+                evidence.not_tested(format!(
+                    "the survivors of the final crash in seed {seed}, because one of them was fenced late after a freeze"
+                ));
+            }
         }
 
         Summary { json: self.json(), tests: self.runs.clone(), evidence, notes, totals: self.totals() }

@@ -53,6 +53,8 @@ impl Runner<'_> {
                 }
             } else if let Some(error) = self.lab_error() {
                 return Err(Abort::Error(error));
+            } else if self.freeze_watch.has_lost_a_survivor(&self.snapshot) {
+                return Err(Abort::LateFence);
             } else if done(self) {
                 return Ok(());
             }

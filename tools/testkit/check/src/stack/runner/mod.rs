@@ -18,11 +18,13 @@
 //! | [`service_manager`] | [`Services`] | Starts and restarts stacks and consumers. |
 //! | [`mounts`] | [`NodeMounts`], [`FinalRequests`] | Requests joins and leaves, and checks the answers. |
 //! | [`fences`] | [`FenceWatch`] | Finds needless fences, and those of an isolated node. |
+//! | [`freeze_watch`] | [`FreezeWatch`] | Notices a fence that the final kill has overtaken. |
 
 mod action_faults;
 mod deadlines;
 mod event_loop;
 mod fences;
+mod freeze_watch;
 mod goals;
 mod injector;
 mod mounts;
@@ -48,6 +50,7 @@ use self::action_faults::ActionFaults;
 use self::deadlines::Deadlines;
 use self::event_loop::EventLoop;
 use self::fences::{FenceWatch, unprovoked_fences};
+use self::freeze_watch::FreezeWatch;
 use self::goals::GoalWait;
 use self::injector::{Injector, SlowFault};
 use self::mounts::{FinalRequests, NodeMounts};
@@ -189,6 +192,8 @@ enum Abort {
     Violation,
     /// The lab or the check has failed, or the check was cancelled.
     Error(CommandError),
+    /// A survivor of the final kill has gone down, which may be its late reaction to a freeze.
+    LateFence,
 }
 
 impl From<CommandError> for Abort {
@@ -219,6 +224,7 @@ struct Runner<'a> {
     action_faults: ActionFaults,
     final_requests: FinalRequests,
     fence_watch: FenceWatch,
+    freeze_watch: FreezeWatch,
 
     /// The history of the run, to which all parts add.
     outcome: RunOutcome,
@@ -273,6 +279,7 @@ impl<'a> Runner<'a> {
             action_faults: ActionFaults::new()?,
             final_requests: FinalRequests::default(),
             fence_watch: FenceWatch::default(),
+            freeze_watch: FreezeWatch::default(),
             outcome: RunOutcome { start_time, ..RunOutcome::default() },
         })
     }
@@ -280,6 +287,7 @@ impl<'a> Runner<'a> {
     /// Goes through the phases, adds what is unfinished to the journal, and then checks the volume and the logs.
     fn run_and_verify(&mut self) -> Result<(), CommandError> {
         let result = self.run();
+        self.outcome.has_late_fence = matches!(result, Err(Abort::LateFence));
         let recorded = self.record_unfinished_holds();
         if let Err(Abort::Error(error)) = result {
             return Err(error);
@@ -343,6 +351,7 @@ impl<'a> Runner<'a> {
         let fault = make!(Fault { kind: FaultKind::Kill, cables: make!(LinkSet { node: Some(target) }) });
         let kill = ScheduledFault { number: 0, fault, at: Duration::ZERO, duration: PERMANENT };
         let killed_at = unix_now(None);
+        self.freeze_watch.start_final_kill(&self.snapshot, self.nodes.keys().copied(), target);
         send_request(&self.lab_dir, LabRequest::Schedule { faults: vec![kill] })?;
         self.outcome.killed_permanently = true;
         self.final_requests.exclude_dead_node(target);
@@ -381,6 +390,7 @@ impl<'a> Runner<'a> {
             // its own node, and may be unable to start again once the final kill has taken a peer.
             length += reaction_time(self.check.detection_time());
             idle_time = length;
+            self.freeze_watch.record_freeze();
         }
         self.start_stage(steps.clone(), idle_time)?;
 
