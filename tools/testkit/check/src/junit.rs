@@ -93,16 +93,24 @@ pub(crate) fn count(tests: &[TestCase], result: Outcome) -> usize {
     tests.iter().filter(|test| test.verdict.result() == result).count()
 }
 
-/// Formats a JUnit report. `error` is a reason that keeps the check as a whole from passing.
+/// Formats a JUnit report. Each `unavailable` kind of fault becomes a skipped test. `error` is a reason that keeps the
+/// check as a whole from passing.
 pub(crate) fn format_junit(
     suite: Suite,
     tests: &[TestCase],
+    unavailable: &[String],
     duration: Duration,
     untested: &[String],
     error: Option<&str>,
 ) -> String {
     let Suite { name, class } = suite;
     let mut cases: String = tests.iter().map(|test| test.format(class)).collect();
+    for faults in unavailable {
+        let faults = escape_xml(faults);
+        cases += &format!(
+            "<testcase classname=\"{class}\" name=\"{faults}\"><skipped message=\"unavailable\"/></testcase>\n"
+        );
+    }
     if let Some(error) = error {
         let error = escape_xml(error);
         cases += &format!(
@@ -117,13 +125,15 @@ pub(crate) fn format_junit(
         cases += "</system-out>\n";
     }
 
-    let total = tests.len() + usize::from(error.is_some());
+    let total = tests.len() + unavailable.len() + usize::from(error.is_some());
     let failures = count(tests, Outcome::Fail);
     let errors = count(tests, Outcome::Inconclusive) + usize::from(error.is_some());
+    let skipped =
+        if unavailable.is_empty() { String::new() } else { format!(" skipped=\"{}\"", unavailable.len()) };
     let time = duration.as_secs_f64();
     format!(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n\
-         <testsuite name=\"{name}\" tests=\"{total}\" failures=\"{failures}\" errors=\"{errors}\" time=\"{time:.1}\">\n\
+         <testsuite name=\"{name}\" tests=\"{total}\" failures=\"{failures}\" errors=\"{errors}\"{skipped} time=\"{time:.1}\">\n\
          {cases}</testsuite>\n"
     )
 }

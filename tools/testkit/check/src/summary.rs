@@ -49,6 +49,8 @@ pub(crate) struct Summary<J = CheckResult> {
     pub(crate) tests: Vec<TestCase>,
     /// The evidence that belongs to no single run.
     pub(crate) evidence: Evidence,
+    /// The kinds of fault that were unavailable, for example `network faults`.
+    pub(crate) unavailable: Vec<String>,
     /// Console lines that precede the verdict.
     pub(crate) notes: String,
     /// The totals for the verdict line, for example `20 runs (215 faults, 3 min 2 s)`.
@@ -57,7 +59,23 @@ pub(crate) struct Summary<J = CheckResult> {
 
 impl<J: JsonResult> Summary<J> {
     pub(crate) fn junit(&self, error: Option<&str>) -> String {
-        format_junit(J::SUITE, &self.tests, self.json.duration(), self.verdict(None).untested(), error)
+        let verdict = self.verdict(None);
+        format_junit(
+            J::SUITE,
+            &self.tests,
+            &self.unavailable,
+            self.json.duration(),
+            verdict.untested(),
+            error,
+        )
+    }
+
+    /// The end of the last line, which is all that many users read.
+    fn unavailable_note(&self) -> String {
+        if self.unavailable.is_empty() {
+            return String::new();
+        }
+        format!("; not tested, because unavailable: {}", self.unavailable.join(", "))
     }
 
     /// `error` is the reason why the check stopped early.
@@ -165,10 +183,9 @@ impl Reporter {
         if self.json {
             print_text(&json_line(&summary.json));
         } else if verdict.result() == Outcome::Pass {
-            self.print(&format!(
-                "PASS  no violations in {totals}; checked: {}\n",
-                verdict.checked().join("; ")
-            ));
+            let checked = verdict.checked().join("; ");
+            let unavailable = summary.unavailable_note();
+            self.print(&format!("PASS  no violations in {totals}; checked: {checked}{unavailable}\n"));
         } else if summary.verdict(None).result() == Outcome::Pass {
             self.print(&format!("stopped early: no violations in {totals}\n"));
         }
@@ -228,6 +245,7 @@ impl Reporter {
                 }
             }
         };
-        Err(CommandError::with_status(result.exit_status(), format!("{result}: {why}")))
+        let unavailable = summary.unavailable_note();
+        Err(CommandError::with_status(result.exit_status(), format!("{result}: {why}{unavailable}")))
     }
 }

@@ -2,9 +2,9 @@
 
 use uo2cb_test_support::create_executable;
 
-use super::fixture::{labs_with_example, labs_with_shell_stack};
+use super::fixture::{NO_FALSE_TIMEOUTS, labs_with_example, labs_with_shell_stack};
 use super::replay::replay;
-use crate::common::{User, assert_contains_all};
+use crate::common::{User, assert_contains_all, expect_exit};
 
 /// Seed 2 crashes n1 and n3 briefly while n2 stays up. Seed 3 restarts stacks, which the guideline also needs.
 const CHECK_REBOOTS: &str = "lab check --seed 2 --runs 2 --faults kill,kill-stack --max-concurrent-faults 1 \
@@ -47,4 +47,17 @@ fn a_progress_line_gives_the_deadline() {
     let report = replay(&labs, "", "--timeout 22s -- ./stack.sh", 3);
 
     assert_contains_all(&report, &["for the cluster to form (deadline 22 s"]);
+}
+
+#[test]
+#[ignore = "host tier: needs python3"]
+fn the_last_line_names_the_unavailable_faults() {
+    let Some(labs) = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS]) else { return };
+    let mut check =
+        labs.command("lab check --seed 1 --only-faults none --faults available --junit r.xml -- ./stack.py");
+
+    let (output, _) = expect_exit(check.env("UO2CB_FALLBACK", "force"), 0);
+
+    assert!(output.ends_with("; not tested, because unavailable: network faults\n"), "{output}");
+    assert_contains_all(&labs.read("r.xml"), &["skipped=\"1\"", "name=\"network faults\"><skipped "]);
 }

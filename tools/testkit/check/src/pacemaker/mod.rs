@@ -311,6 +311,7 @@ impl PacemakerCheck<'_> {
 
         let totals = format!("{} ({}){see}", plural(results.len(), "scenario"), format_elapsed(start));
         Summary {
+            unavailable: Vec::new(),
             json,
             tests: results.iter().map(|one| one.test_case(model)).collect(),
             evidence,

@@ -105,6 +105,9 @@ impl Campaign<'_> {
             self.choose_network()?;
             report.lacks_network_faults = self.check.loopback;
         }
+        let config = &self.check.config;
+        let has_chosen_steps = config.replay.is_some() || config.only.is_some();
+        report.is_limited_by_vm = config.vm && !self.check.has_chosen_faults && !has_chosen_steps;
 
         let needs_measurement = self.check.config.detection_time.is_none()
             && self.check.config.only.as_ref().is_none_or(|only| !only.is_empty());

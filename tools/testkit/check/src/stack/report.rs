@@ -71,6 +71,8 @@ pub(super) struct Report {
     pub(super) started: bool,
     /// Whether this host could not inject network faults.
     pub(super) lacks_network_faults: bool,
+    /// Whether the user has asked for all faults, of which VM nodes support only some.
+    pub(super) is_limited_by_vm: bool,
     pub(super) ignored_rules: Vec<StackRule>,
     /// Whether the runs that pass keep their logs.
     pub(super) keeps_all_logs: bool,
@@ -96,6 +98,7 @@ impl Report {
             late_fences: BTreeSet::new(),
             started: false,
             lacks_network_faults: false,
+            is_limited_by_vm: false,
             ignored_rules: Vec::new(),
             keeps_all_logs: false,
             first_failure: None,
@@ -258,6 +261,22 @@ impl Report {
         exclusions
     }
 
+    /// The kinds of fault that no run could have. A check without a finished run has tested nothing anyway.
+    fn unavailable_faults(&self) -> Vec<String> {
+        let mut kinds = Vec::new();
+        if self.runs.is_empty() {
+            return kinds;
+        }
+
+        if self.lacks_network_faults {
+            kinds.push("network faults".into());
+        }
+        if self.is_limited_by_vm {
+            kinds.push("the faults that --vm does not support".into());
+        }
+        kinds
+    }
+
     fn json(&self) -> CheckResult {
         let Activity { links, unlinks, fences, delayed_calls } = self.activity;
         make!(CheckResult {
@@ -305,7 +324,14 @@ impl Report {
             }
         }
 
-        Summary { json: self.json(), tests: self.runs.clone(), evidence, notes, totals: self.totals() }
+        Summary {
+            json: self.json(),
+            tests: self.runs.clone(),
+            evidence,
+            unavailable: self.unavailable_faults(),
+            notes,
+            totals: self.totals(),
+        }
     }
 }
 
@@ -596,6 +622,20 @@ mod tests {
         assert!(junit.contains(&format!("<system-out>not tested: {text}\n")), "{junit}");
         assert_eq!(summary.json.untested.unwrap(), [text]);
         assert_eq!(summary.evidence.verdict("").untested()[0], text);
+    }
+
+    #[test]
+    fn unavailable_faults_are_a_skipped_test() {
+        for (lacks_network_faults, is_limited_by_vm, name) in
+            [(true, false, "network faults"), (false, true, "the faults that --vm does not support")]
+        {
+            let mut report = Report { lacks_network_faults, is_limited_by_vm, ..Report::new(3) };
+            report.add(&Run::default(), &history(&[]), TIMELINE_FILE);
+
+            let junit = report.summary().junit(None);
+            assert!(junit.contains("tests=\"2\" failures=\"0\" errors=\"0\" skipped=\"1\""), "{junit}");
+            assert!(junit.contains(&format!("name=\"{name}\"><skipped ")), "{junit}");
+        }
     }
 
     #[test]
