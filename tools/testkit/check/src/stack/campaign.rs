@@ -423,7 +423,7 @@ impl Campaign<'_> {
             nodes: self.check.config.nodes,
             regions: self.check.config.regions,
             seed: run.seed,
-            detection_time: self.check.detection_time(),
+            detection_time: Some(self.check.detection_time()),
             final_kill: run.final_kill,
             timeout: self.check.config.timeout,
             reboot_delay: self.check.config.reboot_delay,

@@ -12,6 +12,7 @@ use crate::owned_files::Layout;
 /// The region of which all nodes must be members.
 pub(super) const REGION: &str = "R";
 const DEFAULT_RUNS: u64 = 20;
+pub(super) const DEFAULT_SEED: u64 = 1;
 const MIN_BOOT_TIME: Duration = Duration::from_secs(4);
 /// The highest number of nodes.
 pub const MAX_NODES: u8 = 16;
@@ -73,7 +74,7 @@ impl StackConfig {
             nodes: schedule.nodes,
             regions: schedule.regions,
             seed: Some(schedule.seed),
-            detection_time: Some(schedule.detection_time),
+            detection_time: schedule.detection_time,
             timeout: schedule.timeout,
             reboot_delay: schedule.reboot_delay,
             ignored_rules: [&self.ignored_rules[..], &schedule.ignored_rules].concat(),
@@ -90,7 +91,10 @@ impl StackConfig {
 
     /// The first seed and the number of runs.
     pub(super) fn seeds(&self) -> (u64, u64) {
-        (self.seed.unwrap_or(1), self.runs.unwrap_or(if self.seed.is_some() { 1 } else { DEFAULT_RUNS }))
+        (
+            self.seed.unwrap_or(DEFAULT_SEED),
+            self.runs.unwrap_or(if self.seed.is_some() { 1 } else { DEFAULT_RUNS }),
+        )
     }
 
     /// How long a fenced node takes to reboot. By default, the node stays down until its peers have had time

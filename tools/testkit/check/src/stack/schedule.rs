@@ -19,7 +19,8 @@ pub struct Schedule {
     pub(super) regions: u8,
     /// The value of `UO2CB_SEED`.
     pub(super) seed: u64,
-    pub(super) detection_time: Duration,
+    /// If the file lacks it, the check measures it.
+    pub(super) detection_time: Option<Duration>,
     /// The node that the last phase kills permanently.
     pub(super) final_kill: u8,
     pub(super) timeout: Option<Duration>,

@@ -16,15 +16,19 @@ use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::{escape_path, strip_errno};
 
 use super::actions::{Action, EFFECTS};
-use super::config::{MAX_NODES, MAX_REGIONS};
+use super::config::{DEFAULT_SEED, MAX_NODES, MAX_REGIONS};
 use super::fault_type::FaultType;
+use super::generator;
 use super::mount_generator::region_name;
 use super::schedule::{PERMANENT, Schedule};
 
 pub(crate) const MAGIC: &str = "uo2cb-schedule";
 const VERSION: u32 = 1;
-const SETTINGS: [&str; 5] = ["nodes", "regions", "seed", "detection-time", "final-kill"];
-const OPTIONAL_SETTINGS: [&str; 3] = ["timeout", "reboot-delay", "ignore-rule"];
+const SETTINGS: [&str; 8] =
+    ["nodes", "regions", "seed", "detection-time", "final-kill", "timeout", "reboot-delay", "ignore-rule"];
+/// The steps are checked against these settings.
+const EARLY_SETTINGS: [&str; 2] = ["nodes", "regions"];
+const DEFAULT_NODES: u8 = 3;
 const MAX_FILE_BYTES: u64 = 1 << 20;
 const MAX_STEPS: usize = 1000;
 const MAX_TIME: Duration = Duration::from_secs(24 * 3600);
@@ -90,7 +94,10 @@ impl fmt::Display for Schedule {
         writeln!(f, "{MAGIC} {VERSION}")?;
         writeln!(f, "# `uo2cb help schedule-files` describes this file.")?;
         writeln!(f, "nodes {nodes}\nregions {regions}\nseed {seed}")?;
-        writeln!(f, "detection-time {}\nfinal-kill n{final_kill}", seconds(*detection_time))?;
+        if let Some(time) = detection_time {
+            writeln!(f, "detection-time {}", seconds(*time))?;
+        }
+        writeln!(f, "final-kill n{final_kill}")?;
 
         for (setting, time) in [("timeout", self.timeout), ("reboot-delay", self.reboot_delay)] {
             if let Some(time) = time {
@@ -197,16 +204,26 @@ impl Schedule {
     pub(super) fn parse(text: &str, supported: &[FaultType]) -> Result<Self, String> {
         let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
         let lines = text.split(['\n', '\r']).map(|line| line.split('#').next().unwrap_or_default()).zip(1..);
-        let mut schedule = Self::default();
+        let mut schedule = Self { nodes: DEFAULT_NODES, seed: DEFAULT_SEED, ..Self::default() };
         let mut seen = Vec::new();
 
         for (line, number) in lines.filter(|(line, _)| !line.trim().is_empty()) {
             let mut words = Words(line.split_whitespace().peekable());
             let parsed = schedule.parse_line(&mut words, &mut seen, supported).and_then(|()| words.end());
-            parsed.map_err(|why| format!("line {number}: {why}"))?;
+            let Err(why) = parsed else { continue };
+
+            let mut nodes = line.split([' ', '\t', ',']).filter_map(|word| parse_node(word, MAX_NODES));
+            let needs_more_nodes = !seen.contains(&"nodes") && nodes.any(|node| node > DEFAULT_NODES);
+            let hint = if needs_more_nodes { "; add a line `nodes N` before the steps" } else { "" };
+            return Err(format!("line {number}: {why}{hint}"));
         }
 
-        require_settings(&seen)?;
+        if seen.is_empty() {
+            return Err(format!("a line `{MAGIC} ...` must precede the steps"));
+        }
+        if !seen.contains(&"final-kill") {
+            schedule.final_kill = generator::final_kill(schedule.seed, schedule.nodes);
+        }
         if schedule.final_kill > schedule.nodes {
             return Err(format!("final-kill must be a node from n1 to n{}", schedule.nodes));
         }
@@ -232,15 +249,16 @@ impl Schedule {
         }
 
         if words.0.peek().is_some_and(|word| !word.starts_with(char::is_alphabetic)) {
-            require_settings(seen)?;
-            return self.parse_step(words, supported);
+            return self.parse_step(words, seen, supported);
         }
 
-        let settings = [&SETTINGS[..], &OPTIONAL_SETTINGS].concat();
-        let expected = format!("the start time of a step, or one of {}", settings.join(", "));
-        let setting = words.parse(&expected, |word| settings.into_iter().find(|setting| *setting == word))?;
+        let expected = format!("the start time of a step, or one of {}", SETTINGS.join(", "));
+        let setting = words.parse(&expected, |word| SETTINGS.into_iter().find(|setting| *setting == word))?;
         if seen.contains(&setting) {
             return Err(format!("{setting} is set twice"));
+        }
+        if EARLY_SETTINGS.contains(&setting) && !self.steps.is_empty() {
+            return Err(format!("{setting} must precede the steps"));
         }
         seen.push(setting);
 
@@ -248,7 +266,7 @@ impl Schedule {
             "nodes" => self.nodes = words.number(2..=MAX_NODES)?,
             "regions" => self.regions = words.number(0..=MAX_REGIONS)?,
             "seed" => self.seed = words.number(0..=u64::MAX)?,
-            "detection-time" => self.detection_time = words.time(MAX_TIME)?,
+            "detection-time" => self.detection_time = Some(words.time(MAX_TIME)?),
             "timeout" => self.timeout = Some(words.time(MAX_TIME)?),
             "reboot-delay" => self.reboot_delay = Some(words.time(MAX_TIME)?),
             "ignore-rule" => self.ignored_rules = words.rules()?,
@@ -257,14 +275,19 @@ impl Schedule {
         Ok(())
     }
 
-    fn parse_step(&mut self, words: &mut Words<'_>, supported: &[FaultType]) -> Result<(), String> {
+    fn parse_step(
+        &mut self,
+        words: &mut Words<'_>,
+        seen: &[&str],
+        supported: &[FaultType],
+    ) -> Result<(), String> {
         if self.steps.len() == MAX_STEPS {
             return Err(format!("a schedule can have at most {MAX_STEPS} steps"));
         }
         let at = words.time(MAX_TIME)?;
 
         let fault = if words.skip("mount") {
-            self.parse_mount(words)?
+            self.parse_mount(words, seen.contains(&"regions"))?
         } else if words.skip("recover") {
             make!(Fault { kind: FaultKind::Recover })
         } else {
@@ -306,11 +329,17 @@ impl Schedule {
         Ok(())
     }
 
-    fn parse_mount(&self, words: &mut Words<'_>) -> Result<Fault, String> {
+    /// Without the setting `regions`, the schedule has as many regions as its mounts need.
+    fn parse_mount(&mut self, words: &mut Words<'_>, has_setting: bool) -> Result<Fault, String> {
         let cables = make!(LinkSet { node: Some(words.node(self.nodes)?) });
-        let expected = format!("one of the regions V1, V2, ... (the schedule has {})", self.regions);
-        let region =
-            words.parse(&expected, |word| (1..=self.regions).map(region_name).find(|name| name == word))?;
+
+        let limit = if has_setting { self.regions } else { MAX_REGIONS };
+        let expected = format!("one of the regions V1, V2, ... (the schedule has at most {limit})");
+        let number =
+            words.parse(&expected, |word| (1..=limit).find(|number| region_name(*number) == word))?;
+        self.regions = self.regions.max(number);
+
+        let region = region_name(number);
         let probe = [MountProbe::BusyLeave, MountProbe::RepeatedJoin]
             .into_iter()
             .find(|probe| words.skip(&probe.to_string()));
@@ -383,18 +412,11 @@ impl Schedule {
     }
 }
 
-fn require_settings(seen: &[&str]) -> Result<(), String> {
-    match [MAGIC].iter().chain(&SETTINGS).find(|setting| !seen.contains(setting)) {
-        Some(missing) => Err(format!("a line `{missing} ...` must precede the steps")),
-        None => Ok(()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::actions::is_repeated_delay;
     use super::super::config::StackConfig;
-    use super::super::{generator, variants};
+    use super::super::variants;
     use super::*;
 
     const HEADER: &str = "uo2cb-schedule 1\nnodes 3\nregions 1\nseed 7\ndetection-time 2s\nfinal-kill n2\n";
@@ -419,7 +441,7 @@ mod tests {
                 nodes: 5,
                 regions: 3,
                 seed,
-                detection_time,
+                detection_time: Some(detection_time),
                 final_kill: 4,
                 steps,
                 timeout: (seed % 2 == 0).then_some(Duration::from_secs(90)),
@@ -435,6 +457,21 @@ mod tests {
             assert_eq!(Schedule { steps: Vec::new(), ..read }, Schedule { steps: Vec::new(), ..schedule });
         }
         assert_eq!(types.len(), FaultType::ALL.len());
+    }
+
+    #[test]
+    fn missing_settings_have_the_defaults_of_the_check() {
+        let final_kill = |seed, nodes| format!("final-kill n{}", generator::final_kill(seed, nodes));
+        for (typed, complete) in [
+            ("1s kill n3 for 1s", format!("nodes 3\nregions 0\nseed 1\n{}", final_kill(1, 3))),
+            ("1s mount n1 V2\n2s mount n1 V1", format!("nodes 3\nregions 2\nseed 1\n{}", final_kill(1, 3))),
+            ("nodes 9\n1s kill n9 for 1s\nseed 5", format!("regions 0\n{}", final_kill(5, 9))),
+        ] {
+            let schedule = parse(&format!("uo2cb-schedule 1\n{typed}")).unwrap();
+
+            assert_eq!(schedule, parse(&format!("uo2cb-schedule 1\n{complete}\n{typed}")).unwrap());
+            assert_eq!(schedule.detection_time, None);
+        }
     }
 
     #[test]
@@ -460,7 +497,11 @@ mod tests {
                 "line 1: expected version 1 (another version needs a newer uo2cb), found `2`",
             ),
             ("uo2cb-schedule 1\nnodes 1", "line 2: expected a number from 2 to 16"),
-            ("uo2cb-schedule 1\nnodes 3\n1s kill n1 for 1s", "line 3: a line `regions ...` must precede"),
+            ("uo2cb-schedule 1\n1s kill n3 for 1s\nnodes 2", "line 3: nodes must precede the steps"),
+            (
+                "uo2cb-schedule 1\n1s kill n4 for 1s",
+                "line 2: expected a node from n1 to n3, found `n4`; add a line",
+            ),
             (&HEADER.replace("n2", "n4"), "final-kill must be a node from n1 to n3"),
         ] {
             assert!(parse(text).unwrap_err().starts_with(message), "{text}: {:?}", parse(text));
