@@ -41,7 +41,7 @@ const GENERATOR_OPTIONS: [&str; 6] =
 /// Starts COMMAND on every node of a lab, as an init system would. A first run kills one node to measure the
 /// stack's failure detection time. Each further run injects faults that are shorter and longer than that time,
 /// heals them, and finally kills one node permanently. The check compares the stack's heartbeat symlinks with
-/// the real state of the nodes and reports each violation. It then minimizes the first failed run.
+/// the real state of the nodes and reports each violation. It then minimizes a failed run for each rule.
 ///
 /// COMMAND finds its node name in UO2CB_NODE, all node names in UO2CB_NODES, and the region in UO2CB_REGION.
 /// It fences a node with `uo2cb lab kill NODE`. See `uo2cb help writing-a-stack` for the rules and
@@ -101,7 +101,7 @@ pub(crate) struct Check {
     /// Rules to ignore. For example, ignore `survivors-stopped` if the stack is designed to stop when a node dies
     #[arg(long, alias = "without", value_name = "RULES", value_delimiter = ',', value_parser = rule_parser())]
     ignore_rule: Vec<String>,
-    /// Do not minimize the first failed run
+    /// Do not minimize failed runs
     #[arg(long, alias = "no-shrink")]
     no_minimize: bool,
     /// End the other runs at the first violation

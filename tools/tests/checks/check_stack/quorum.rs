@@ -45,8 +45,11 @@ fn a_report_marks_the_last_recovery() {
 
     let report = replay(&labs, steps, "-- ./stack.py", 1);
 
-    let labels: Vec<_> = report.lines().filter_map(|line| Some(line.trim().split_once(": ")?.0)).collect();
-    assert_eq!(labels[1..5], ["fault", "recovery", "fault", "fault"], "{report}");
+    let (_, block) =
+        report.split_once("\nrule minority-fencing: violated in 1 of 1 run (seed 1)\n").expect(&report);
+    let labels: Vec<_> = block.lines().filter_map(|line| Some(line.trim().split_once(": ")?.0)).collect();
+    assert_eq!(labels[..3], ["recovery", "fault", "fault"], "{report}");
+    assert_contains_all(&labs.read("check/replay/merged.log"), &["loss 1%"]);
 }
 
 /// The peers still hear n3, so they do not fence it. A stack with a tiebreaker makes the same calls.

@@ -174,7 +174,7 @@ fn fail_fast_ends_the_runs_and_a_signal_prints_the_best_result() {
     assert_contains_all(&report, &[" reproducer for seed ", "      violation at "]);
     assert!(!report.contains("--only-faults"), "{report}");
     let replay = report.rsplit_once("replay: uo2cb ").unwrap().1.lines().next().unwrap();
-    labs.expect_exit(&replay.replace(" -- ", " --repeat 3 -- "), 1);
+    labs.expect_exit(&replay.replace(" --repeat 20", "").replace(" -- ", " --repeat 3 -- "), 1);
 }
 
 #[test]

@@ -1,14 +1,15 @@
-//! The phases of a stack check: measure the failure detection time, perform the runs, and minimize the first failure.
+//! The phases of a stack check: measure the failure detection time, perform the runs, and minimize the failures.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::thread;
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use crossbeam_channel::{Receiver, Sender};
+use parking_lot::RwLock;
 use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_process::json_line;
-use uo2cb_protocol::{CheckViolation, Reproducer, StackRule, Violation};
+use uo2cb_protocol::{CheckViolation, StackRule, Violation};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 
@@ -16,15 +17,17 @@ use super::action_trials::selected_effects;
 use super::config::StackConfig;
 use super::context::StackContext;
 use super::coverage::Requested;
+use super::failure_text::{headline, startup_failure};
 use super::fault_type::FaultType;
 use super::outcome::{RequestKind, Run, RunOutcome};
 use super::parallel::execute_runs;
-use super::report::{Report, headline, pass_line, startup_failure};
+use super::report::{Report, pass_line};
 use super::repro_script::script;
 use super::schedule::Schedule;
 use super::shrink::{Failure, shrink};
-use super::shrink_report::{MinimizedRun, replay_line, write_timelines};
+use super::shrink_report::{MinimizedRun, write_timelines};
 use super::trial_timing::Timings;
+use super::violated_rules::FailedRun;
 use super::{generator, numbered_steps};
 use crate::admission::AdmissionControl;
 use crate::artifact_paths::{
@@ -36,6 +39,9 @@ use crate::config::CommonConfig;
 use crate::lab_command::probe_lab;
 use crate::summary::{Reporter, Summary};
 use crate::{owned_files, stack_process};
+
+/// The number of rules whose failures are minimized at the same time. The others wait, and then get the same time.
+const PARALLEL_MINIMIZERS: usize = 2;
 
 /// Removes the results of earlier checks for the planned seeds. Fails if a run would overwrite a file that no
 /// check created.
@@ -111,12 +117,13 @@ impl Campaign<'_> {
 
         let needs_measurement = self.check.config.detection_time.is_none()
             && self.check.config.only.as_ref().is_none_or(|only| !only.is_empty());
-        let proceed = !needs_measurement || self.measure_detection_time(first, report)?;
+        let (failures, unminimized) = crossbeam_channel::unbounded();
+        let proceed = !needs_measurement || self.measure_detection_time(first, report, &failures)?;
         report.detection_time = self.check.config.detection_time;
 
         report.requested = self.requested(first)?;
 
-        self.run_seeds(first, if proceed { count } else { 0 }, report)
+        self.run_seeds(first, if proceed { count } else { 0 }, report, failures, &unminimized)
     }
 
     /// What the options ask the runs to exercise.
@@ -143,7 +150,12 @@ impl Campaign<'_> {
 
     /// Measures the stack's failure detection time in a run without generated faults. Returns false if that
     /// run already violates a rule.
-    fn measure_detection_time(&mut self, first_seed: u64, report: &mut Report) -> Result<bool, CommandError> {
+    fn measure_detection_time(
+        &mut self,
+        first_seed: u64,
+        report: &mut Report,
+        failures: &Sender<Failure>,
+    ) -> Result<bool, CommandError> {
         self.check.progress.set_summary("measuring the stack's failure detection time");
         let run = Run { idle_time: Duration::ZERO, ..self.plan_run(first_seed, 0, Some(&[])) };
 
@@ -158,7 +170,7 @@ impl Campaign<'_> {
             |run, outcome| {
                 detection_time = outcome.detection_time;
                 violated = !outcome.violations.is_empty();
-                if violated { self.record_outcome(&run, &outcome, report) } else { Ok(()) }
+                if violated { self.record_outcome(&run, &outcome, report, failures) } else { Ok(()) }
             },
         )?;
 
@@ -172,61 +184,49 @@ impl Campaign<'_> {
         Ok(!violated)
     }
 
-    /// Performs the runs, and minimizes the first failure beside them. No further run starts until that is done.
-    fn run_seeds(&self, first_seed: u64, count: u64, report: &mut Report) -> Result<(), CommandError> {
-        let minimizing = Mutex::new(());
-        let minimize = |failure: Failure| {
-            let _turn = minimizing.lock();
-            self.minimize(&failure).map(|reproducer| (failure.run.seed, reproducer))
+    /// Performs the runs. Beside them, minimizes the failures that they send. No further run starts meanwhile.
+    fn run_seeds(
+        &self,
+        first_seed: u64,
+        count: u64,
+        report: &mut Report,
+        failures: Sender<Failure>,
+        unminimized: &Receiver<Failure>,
+    ) -> Result<(), CommandError> {
+        let minimizing = RwLock::new(());
+        let minimize_all = || {
+            let mut results = Vec::new();
+            for failure in unminimized {
+                // A waiting run must not delay the second minimizer.
+                let _turn = minimizing.read_recursive();
+                let result = self.minimize(&failure);
+                results.push((failure, result));
+            }
+            results
         };
-        let cancel = self.check.cancel.child(None);
-        let steps = report.requested.steps.clone();
+        // Each minimizer may use all of the user's jobs.
+        let minimizer_count = if self.check.common.jobs.is_some() { 1 } else { PARALLEL_MINIMIZERS };
 
         thread::scope(|scope| {
-            let mut minimizer = None;
-            let mut start_minimizer = |report: &Report| {
-                let Some(failure) = report.first_failure.clone() else { return Ok(()) };
-                if self.check.config.fail_fast {
-                    cancel.request();
-                }
-                if minimizer.is_none() && self.check.config.minimizes() {
-                    let started = thread::Builder::new().spawn_scoped(scope, || minimize(failure));
-                    let failed = |error| CommandError::new(format!("cannot start a thread: {error}"));
-                    minimizer = Some(started.map_err(failed)?);
-                }
-                Ok::<_, CommandError>(())
-            };
-            // The run that measures the detection time may have failed already.
-            start_minimizer(report)?;
+            // The minimizers end when the sender is dropped, which must also happen after an error.
+            let failures = failures;
+            let mut minimizers = Vec::new();
+            for _ in 0..minimizer_count {
+                let started = thread::Builder::new().spawn_scoped(scope, minimize_all);
+                minimizers.push(
+                    started.map_err(|error| CommandError::new(format!("cannot start a thread: {error}")))?,
+                );
+            }
 
-            let show_progress = |report: &Report| {
-                if !minimizing.is_locked() {
-                    self.check.progress.set_summary(&report.progress(count));
-                }
-            };
-            show_progress(report);
+            let result = self.execute_seeds(first_seed, count, report, &failures, &minimizing);
+            drop(failures);
 
-            let runs = (0..count).map(|run| self.plan_run(first_seed, run, steps.as_deref()));
-            let wait_for_minimizer = || drop(minimizing.lock());
-            let mut result = execute_runs(
-                &self.check,
-                &cancel,
-                &AdmissionControl::for_stack_check(),
-                runs,
-                wait_for_minimizer,
-                |run, outcome| {
-                    self.record_outcome(&run, &outcome, report)?;
-                    show_progress(report);
-                    start_minimizer(report)
-                },
-            );
-
-            if let Some(minimizer) = minimizer {
-                // Save the results now, because the user or a CI timeout may interrupt the minimization.
-                result = result.and_then(|()| self.reporter.update_junit(&report.summary(), true));
+            // Save the results now, because the user or a CI timeout may interrupt the minimization.
+            let result = result.and_then(|()| self.reporter.update_junit(&report.summary(), true));
+            for minimizer in minimizers {
                 // The panic hook has already printed the message of a panic.
-                if let Ok(Some((seed, reproducer))) = minimizer.join() {
-                    report.set_reproducer(seed, reproducer);
+                for (failure, reproducer) in minimizer.join().unwrap_or_default() {
+                    self.record_reproducer(&failure, reproducer, report);
                 }
             }
             self.check.progress.set_summary("");
@@ -234,9 +234,56 @@ impl Campaign<'_> {
         })
     }
 
-    /// Searches for a minimal set of faults, and reports it. The violation still counts if that fails, so this only
-    /// reports an error.
-    fn minimize(&self, failure: &Failure) -> Option<Reproducer> {
+    /// A run starts only while no minimizer holds the lock `minimizing`.
+    fn execute_seeds(
+        &self,
+        first_seed: u64,
+        count: u64,
+        report: &mut Report,
+        failures: &Sender<Failure>,
+        minimizing: &RwLock<()>,
+    ) -> Result<(), CommandError> {
+        let show_progress = |report: &Report| {
+            if !minimizing.is_locked() {
+                self.check.progress.set_summary(&report.progress(count));
+            }
+        };
+        show_progress(report);
+
+        let cancel = self.check.cancel.child(None);
+        let steps = report.requested.steps.clone();
+        let runs = (0..count).map(|run| self.plan_run(first_seed, run, steps.as_deref()));
+        let wait_for_minimizers = || drop(minimizing.write());
+        let admission = AdmissionControl::for_stack_check();
+
+        execute_runs(&self.check, &cancel, &admission, runs, wait_for_minimizers, |run, outcome| {
+            self.record_outcome(&run, &outcome, report, failures)?;
+            show_progress(report);
+            if self.check.config.fail_fast && !outcome.violations.is_empty() {
+                cancel.request();
+            }
+            Ok(())
+        })
+    }
+
+    fn record_reproducer(&self, failure: &Failure, result: Result<MinimizedRun, &str>, report: &mut Report) {
+        let Failure { run, rule, .. } = failure;
+        match result {
+            Ok(reproducer) => {
+                report.violated_rules.set_reproducer(rule, Ok(reproducer.text(&self.check, run)));
+                report.set_reproducer(run.seed, reproducer.record);
+            }
+            Err(why) => {
+                report
+                    .violated_rules
+                    .set_reproducer(rule, Err(format!("no reproducer for seed {}: {why}", run.seed)));
+            }
+        }
+    }
+
+    /// Searches for a minimal set of faults, and saves it, or says why there is none. The violation counts in either
+    /// case, so an error is only reported.
+    fn minimize(&self, failure: &Failure) -> Result<MinimizedRun, &'static str> {
         let run = &failure.run;
         let (mut reproducer, mut error) = shrink(&self.check, failure);
         self.check.progress.set_summary("");
@@ -252,8 +299,7 @@ impl Campaign<'_> {
             CommandError::new(format!("minimization stopped: {}", error.message)).report();
         }
         if let Some(reproducer) = reproducer {
-            self.reporter.print(&reproducer.text(&self.check, run));
-            return Some(reproducer.record);
+            return Ok(reproducer);
         }
 
         // After an error, the files stay.
@@ -262,14 +308,12 @@ impl Campaign<'_> {
             Ok(())
         });
 
-        let why = if error.is_some() {
-            "the minimization stopped before the violation recurred"
-        } else {
-            "the violation did not recur within the time limit; it depends on timing, or the host was overloaded"
-        };
-        let replay = replay_line(&self.check, run);
-        self.reporter.print(&format!("no reproducer for seed {}: {why}\n{replay}", run.seed));
-        None
+        if error.is_some() {
+            return Err("the minimization stopped before the violation recurred");
+        }
+        Err(
+            "the violation did not recur within the time limit; it depends on timing, or the host was overloaded",
+        )
     }
 
     fn save_reproducer(&self, run: &Run, reproducer: &MinimizedRun) -> Result<(), CommandError> {
@@ -281,47 +325,57 @@ impl Campaign<'_> {
         })
     }
 
-    /// Prints and saves a violation immediately, without waiting for the other runs.
+    /// Announces and saves a violation immediately, without waiting for the other runs. Sends the first violation of
+    /// each rule to the minimizers.
     fn record_outcome(
         &self,
         run: &Run,
         outcome: &RunOutcome,
         report: &mut Report,
+        failures: &Sender<Failure>,
     ) -> Result<(), CommandError> {
         self.check_start(report, run, outcome)?;
 
-        // Choose the timeline that the report refers to. If this run will be minimized, `TIMELINE_FILE` will
-        // be overwritten, and only `FULL_TIMELINE_FILE` will match the times printed now.
-        let will_minimize = self.check.config.minimizes() && report.first_failure.is_none();
-        let page = if will_minimize { FULL_TIMELINE_FILE } else { TIMELINE_FILE };
-        let Some((mut text, violation)) = report.add(run, outcome, page) else {
+        let Some(((text, record), violation)) = report.add(run, outcome).zip(outcome.violations.first())
+        else {
             owned_files::seal(&run.dir);
             self.reporter.print_if_noninteractive(&pass_line(run, outcome));
             return self.reporter.update_junit(&report.summary(), false);
         };
 
-        let steps = outcome.violations.first().map(|first| outcome.steps_before(first)).unwrap_or_default();
-        let saved = self.save_violation(run, &violation, &steps, page);
-        owned_files::seal(&run.dir);
+        let rule = violation.stack_rule();
+        let will_minimize = self.check.config.minimizes() && !report.violated_rules.contains(&rule);
+        report.violated_rules.add(
+            rule.clone(),
+            run.seed,
+            FailedRun::new(&self.check, run, outcome, violation),
+        );
 
-        if !will_minimize && self.check.config.replay.is_none() {
-            text += &replay_line(&self.check, run);
-        }
+        let saved = self.save_violation(run, &record, &outcome.steps_before(violation), will_minimize);
+        owned_files::seal(&run.dir);
         self.reporter.print(&text);
-        let updated = self.reporter.update_junit(&report.summary(), false);
-        saved.and(updated)
+        saved.and(self.reporter.update_junit(&report.summary(), false))?;
+
+        if will_minimize {
+            self.check.minimized_rules.lock().push(rule);
+            let detection_time = report.detection_time.unwrap_or_default();
+            let failure = Failure::new(run, outcome, violation, report.longest_idle_time, detection_time);
+            // The receiver outlives all runs.
+            let _ = failures.send(failure);
+        }
+        Ok(())
     }
 
     /// Saves a violation in the run's directory. Unless the run is a replay, also saves the `steps` that led to it.
-    /// `page` is the file name of the run's timeline.
     fn save_violation(
         &self,
         run: &Run,
         violation: &CheckViolation,
         steps: &[ScheduledFault],
-        page: &str,
+        will_minimize: bool,
     ) -> Result<(), CommandError> {
-        if page == FULL_TIMELINE_FILE {
+        // The reproducer will replace the run's timeline.
+        if will_minimize {
             let copy = run.dir.join(FULL_TIMELINE_FILE);
             fs::copy(run.dir.join(TIMELINE_FILE), &copy).map_err(|error| CommandError::at(&copy, error))?;
         }

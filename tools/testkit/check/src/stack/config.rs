@@ -58,7 +58,7 @@ pub struct StackConfig {
     pub max_concurrent_faults: Option<u64>,
     /// The rules to ignore.
     pub ignored_rules: Vec<StackRule>,
-    /// Whether to minimize the first failed run. Has no effect with `vm`, `repeat`, `only` or `replay`.
+    /// Whether to minimize the first failed run of each rule. Has no effect with `vm`, `repeat`, `only` or `replay`.
     pub minimize: bool,
     /// Whether the nodes are VMs that write to a shared ocfs2 volume.
     pub vm: bool,

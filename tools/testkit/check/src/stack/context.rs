@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use uo2cb_lab::rpc::Goal;
+use uo2cb_protocol::StackRule;
 
 use super::config::StackConfig;
 use super::crash_loop_detector::CrashLoops;
@@ -40,6 +42,8 @@ pub(super) struct StackContext<'a> {
     pub(super) cancel: &'a Cancel,
     /// The nodes share the host's network because network namespaces are unavailable.
     pub(super) loopback: bool,
+    /// The violated rules for which the check searches a reproducer.
+    pub(super) minimized_rules: Mutex<Vec<StackRule>>,
 }
 
 impl<'a> StackContext<'a> {
@@ -63,6 +67,7 @@ impl<'a> StackContext<'a> {
             progress: Progress::new(),
             cancel,
             loopback: false,
+            minimized_rules: Mutex::default(),
         }
     }
 

@@ -162,13 +162,11 @@ impl Exercised {
         Some(make!(ActionCoverage { exercised: self.combinations.len(), not_exercised }))
     }
 
-    /// The line of the summary about the faults at actions. With the number of `runs`, it also explains the gaps.
-    pub(super) fn action_summary(&self, requested: &Requested, runs: Option<usize>) -> String {
+    /// The line of the summary about the faults at actions. The number of `runs` may explain the gaps.
+    pub(super) fn action_summary(&self, requested: &Requested, runs: usize) -> String {
         let Some(coverage) = self.action_coverage(requested) else { return String::new() };
         let total = coverage.exercised + coverage.not_exercised.len();
         let mut text = format!("faults at actions: {} of {total} combinations exercised", coverage.exercised);
-
-        let Some(runs) = runs else { return text + "\n" };
 
         let is_unseen = |action: &Action| self.combinations.iter().all(|one| one.action != *action);
         let unseen: Vec<_> = Action::all().filter(is_unseen).map(Action::name).collect();

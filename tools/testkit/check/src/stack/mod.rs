@@ -21,8 +21,9 @@
 //!    continue without it.
 //! 8. The runner stops the lab, and returns a [`RunOutcome`](outcome::RunOutcome) with the steps that took effect. A
 //!    violation in any phase leads here early.
-//! 9. `record_outcome` (`campaign.rs`) adds the outcome to the [`report`]. It prints and saves a violation immediately.
-//!    For the first one, the minimizer ([`shrink`]) searches for the fewest steps that reproduce it.
+//! 9. `record_outcome` (`campaign.rs`) adds the outcome to the [`report`]. It announces and saves a violation immediately.
+//!    For the first one of each rule, the minimizer ([`shrink`]) searches for the fewest steps that reproduce it. The
+//!    check ends with a block for each of the [`violated_rules`].
 //! 10. When all runs have finished, [`coverage`] compares what took effect with what the user has asked for.
 //!     [`summary`](crate::summary) turns that evidence into the verdict: FAIL after any violation, INCONCLUSIVE after
 //!     an error or if required evidence is missing, and PASS otherwise.
@@ -55,6 +56,7 @@ mod coverage;
 mod crash_loop_detector;
 mod device_trials;
 mod episodes;
+mod failure_text;
 mod fault_numbers;
 pub(crate) mod fault_type;
 mod fence_loop;
@@ -81,4 +83,5 @@ mod simulated_mount;
 mod test_history;
 mod trial_timing;
 mod variants;
+mod violated_rules;
 mod workload;

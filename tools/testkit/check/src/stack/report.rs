@@ -6,24 +6,20 @@ use std::time::{Duration, Instant};
 use uo2cb_lab::rpc::{Fence, ScheduledFault};
 use uo2cb_process::plural;
 use uo2cb_protocol::verdict::Evidence;
-use uo2cb_protocol::violation_names::{STACK, stack_violation};
+use uo2cb_protocol::violation_names::STACK;
 use uo2cb_protocol::{CheckResult, CheckViolation, Hint, Latency, Reproducer, StackRule, Violation, make};
 use uo2cb_sys::escape::escape_path;
-use uo2cb_timeline::{RecordedFault, seconds_since};
+use uo2cb_timeline::seconds_since;
 
 use super::coverage::{Exercised, Requested};
-use super::fence_loop::fence_loops;
+use super::failure_text::{causes, failure_lines};
 use super::outcome::{RequestKind, Run, RunOutcome};
 use super::schedule::PERMANENT;
-use super::shrink::Failure;
-use crate::artifact_paths::MERGED_LOG_FILE;
-use crate::guidelines::guideline_lines;
+use super::violated_rules::ViolatedRules;
 use crate::junit::TestCase;
 use crate::summary::Summary;
 use crate::text_format::{INDENT, format_elapsed};
 
-/// The maximum number of mounts that are listed with a violation.
-const MAX_LISTED_MOUNTS: usize = 6;
 const NETWORK_UNTESTED: &str = "network faults, because the nodes had no network namespaces";
 
 /// What the stack has done in all runs.
@@ -58,7 +54,7 @@ pub(super) struct Report {
     pub(super) requested: Requested,
     pub(super) exercised: Exercised,
     /// The highest [`RunOutcome::longest_idle_time`] so far.
-    longest_idle_time: Duration,
+    pub(super) longest_idle_time: Duration,
     /// The regions that had a member.
     regions: BTreeSet<String>,
     runs: Vec<TestCase>,
@@ -76,7 +72,7 @@ pub(super) struct Report {
     pub(super) ignored_rules: Vec<StackRule>,
     /// Whether the runs that pass keep their logs.
     pub(super) keeps_all_logs: bool,
-    pub(super) first_failure: Option<Failure>,
+    pub(super) violated_rules: ViolatedRules,
 }
 
 impl Report {
@@ -101,35 +97,16 @@ impl Report {
             is_limited_by_vm: false,
             ignored_rules: Vec::new(),
             keeps_all_logs: false,
-            first_failure: None,
+            violated_rules: ViolatedRules::default(),
         }
     }
 
-    /// Adds a run. If it failed, returns its console report and its first violation. `page` is the file name
-    /// of the run's timeline.
-    pub(super) fn add(
-        &mut self,
-        run: &Run,
-        outcome: &RunOutcome,
-        page: &str,
-    ) -> Option<(String, CheckViolation)> {
+    /// Adds a run. If it failed, returns its console lines and its first violation.
+    pub(super) fn add(&mut self, run: &Run, outcome: &RunOutcome) -> Option<(String, CheckViolation)> {
         self.add_totals(run, outcome);
 
-        let mut failure = None;
-        if let Some(violation) = outcome.violations.first() {
-            if self.first_failure.is_none() {
-                self.first_failure = Some(Failure::new(
-                    run,
-                    outcome,
-                    violation,
-                    self.longest_idle_time,
-                    self.detection_time.unwrap_or_default(),
-                ));
-            }
-
-            let record = violation_record(violation, run, outcome);
-            failure = Some((failure_text(violation, run, outcome, page), record));
-        }
+        let describe = |first| (failure_lines(first, run, outcome), violation_record(first, run, outcome));
+        let failure = outcome.violations.first().map(describe);
 
         let name = format!("seed {}", run.seed);
         let violations: Vec<_> = failure.iter().map(|(_, record)| record.clone()).collect();
@@ -302,12 +279,16 @@ impl Report {
     }
 
     pub(super) fn summary(&self) -> Summary {
-        // A violation ends its run early, so the missing combinations say nothing about the stack.
-        let complete_runs = self.violations.is_empty().then_some(self.runs.len());
-        let notes = self.warning().unwrap_or_default()
-            + &self.region_summary()
-            + &self.exercised.action_summary(&self.requested, complete_runs)
-            + &self.activity_summary();
+        let mut notes = self.warning().unwrap_or_default() + &self.region_summary();
+        let mut totals = self.totals();
+        // A violation ends its run early, so the figures of a failed check say little about the stack.
+        if self.violations.is_empty() {
+            notes += &self.exercised.action_summary(&self.requested, self.runs.len());
+            notes += &self.activity_summary();
+        } else {
+            notes += &self.violated_rules.text(self.runs.len());
+            totals += &format!(": {}", self.violated_rules.names());
+        }
 
         let mut evidence = Evidence::default();
         for exclusion in self.exclusions() {
@@ -330,14 +311,9 @@ impl Report {
             evidence,
             unavailable: self.unavailable_faults(),
             notes,
-            totals: self.totals(),
+            totals,
         }
     }
-}
-
-/// Formats the first line of a violation, for example `live node evicted [live-eviction]: n1 removed n2 ...`.
-pub(super) fn headline(rule: &str, details: &str) -> String {
-    format!("{}: {details}", stack_violation(rule))
 }
 
 /// The entry of a violation in the JSON output.
@@ -356,121 +332,9 @@ fn violation_record(violation: &Violation, run: &Run, outcome: &RunOutcome) -> C
     })
 }
 
-/// Lists all faults and fences that took effect before `violation`, because even the oldest can be its cause.
-/// Marks the last recovery among them, and adds the latest mounts of the violation's region.
-///
-/// Each line has the same text as the label of its bar in the timeline.
-pub(super) fn fault_lines(outcome: &RunOutcome, violation: &Violation) -> String {
-    // The journal may record a step of the saved schedule just after the violation.
-    let saved = outcome.steps_before(violation);
-    let is_earlier = |fault: &&RecordedFault| {
-        fault.from <= violation.time.unix() || saved.iter().any(|step| Some(step.number) == fault.number)
-    };
-    let earlier = || outcome.recorded.iter().filter(is_earlier);
-    let line = |kind, fault: &RecordedFault| format!("{INDENT}{kind}: {}\n", fault.label(outcome.start_time));
-
-    let recoveries = outcome.recoveries().map(|time| outcome.start_time + time);
-    let recovery = recoveries.filter(|time| *time <= violation.time.unix()).max().unwrap_or_default();
-    let (healed, recent): (Vec<_>, Vec<_>) =
-        earlier().filter(|fault| fault.mounted_region().is_none()).partition(|fault| fault.from < recovery);
-    let list = |faults: &[&RecordedFault]| -> String {
-        faults.iter().map(|fault| line(kind_of(fault), fault)).collect()
-    };
-
-    let mut lines = list(&healed);
-    if !healed.is_empty() {
-        let at = seconds_since(outcome.start_time, recovery);
-        lines += &format!("{INDENT}recovery: the cluster had formed again after all of the above, at {at}\n");
-    }
-    lines += &list(&recent);
-
-    let mounts: Vec<_> =
-        earlier().filter(|fault| fault.mounted_region() == Some(&violation.region)).collect();
-    let omitted = mounts.len().saturating_sub(MAX_LISTED_MOUNTS);
-    if omitted > 0 {
-        lines += &format!("{INDENT}mount: {omitted} earlier\n");
-    }
-    for mount in &mounts[omitted..] {
-        lines += &line("mount", mount);
-    }
-    lines
-}
-
-/// The label of a line in a report. Only the steps of the schedule are faults, so that their count matches the list.
-fn kind_of(fault: &RecordedFault) -> &'static str {
-    match fault.number {
-        _ if fault.is_fence() => "fence",
-        Some(_) => "fault",
-        // The final kill, or the effect of `crash-at-call`.
-        None => "crash",
-    }
-}
-
-/// Describes the fence loops that precede `violation`. Without one, describes how the stack exited on each node that
-/// the violation names, if that can explain it.
-fn causes(violation: &Violation, outcome: &RunOutcome) -> Vec<String> {
-    let loops = fence_loops(outcome, violation);
-    if !loops.is_empty() {
-        return loops;
-    }
-
-    if !matches!(violation.stack_rule(), StackRule::Start | StackRule::Rest | StackRule::Ended) {
-        return Vec::new();
-    }
-
-    let exits = outcome.exits.iter().filter(|(node, _)| violation.nodes.contains(&format!("n{node}")));
-    exits
-        .map(|(node, exits)| format!("the stack on n{node} {exits}; {}", last_output(outcome, [*node])))
-        .collect()
-}
-
-/// Quotes the last error of the first node in `nodes` whose stack has printed anything.
-fn last_output(outcome: &RunOutcome, nodes: impl IntoIterator<Item = u8>) -> String {
-    let mut lines = nodes.into_iter().filter_map(|node| outcome.last_errors.get(&node));
-    let line = lines.find(|line| !line.is_empty());
-    line.map_or_else(|| "the stack printed nothing".into(), |line| format!("stack output: {line}"))
-}
-
-/// Explains in one line why the cluster did not form.
-pub(super) fn startup_failure(violation: &Violation, run: &Run, outcome: &RunOutcome, nodes: u8) -> String {
-    let mut headline = headline(&violation.rule, &violation.text);
-    if let Some(step) = run.renumbering() {
-        headline += &format!(" ({})", step.fault);
-    }
-    if let Some(fence_loop) = fence_loops(outcome, violation).first() {
-        return format!("{headline}; {fence_loop}");
-    }
-
-    // Report the node whose stack exited most often. The other nodes are probably just waiting for it.
-    match outcome.exits.iter().max_by_key(|(_, exits)| exits.count) {
-        Some((node, exits)) => {
-            format!("the stack on n{node} {exits}; {headline}; {}", last_output(outcome, [*node]))
-        }
-        None => format!("{headline}; {}", last_output(outcome, (1..=nodes).rev())),
-    }
-}
-
 pub(super) fn pass_line(run: &Run, outcome: &RunOutcome) -> String {
     let faults = plural(outcome.real_faults().count(), "fault");
     format!("PASS  seed {} ({faults}, {} s)\n", run.seed, outcome.duration.as_secs())
-}
-
-/// The console report of a failed run. `page` is the file name of its timeline.
-fn failure_text(violation: &Violation, run: &Run, outcome: &RunOutcome, page: &str) -> String {
-    let at = seconds_since(outcome.start_time, violation.time.unix());
-    let mut text =
-        format!("FAIL  {}\n{INDENT}seed {}, at {at}\n", headline(&violation.rule, &violation.text), run.seed);
-    for cause in causes(violation, outcome) {
-        text += &format!("{INDENT}cause: {cause}\n");
-    }
-    text += &fault_lines(outcome, violation);
-
-    for lost in outcome.violations.iter().skip(1).filter(|other| other.stack_rule() == StackRule::Data) {
-        text += &format!("{INDENT}{}\n", headline(&lost.rule, &lost.text));
-    }
-    text += &guideline_lines(&violation.stack_rule(), INDENT);
-    text += &format!("{INDENT}log: {}\n", escape_path(&run.dir.join(MERGED_LOG_FILE)));
-    text + &format!("{INDENT}timeline: {}\n", escape_path(&run.dir.join(page)))
 }
 
 #[cfg(test)]
@@ -478,7 +342,6 @@ mod tests {
     use uo2cb_protocol::verdict::Outcome;
 
     use super::*;
-    use crate::artifact_paths::TIMELINE_FILE;
     use crate::stack::fault_type::FaultType;
     use crate::stack::test_history::{fence, history, ms, steps, violation};
 
@@ -489,7 +352,7 @@ mod tests {
 
         let passed =
             RunOutcome { duration: Duration::from_millis(21_340), started: true, ..RunOutcome::default() };
-        assert_eq!(report.add(&run(1), &passed, TIMELINE_FILE), None);
+        assert_eq!(report.add(&run(1), &passed), None);
 
         let violations = vec![make!(Violation {
             nodes: vec!["n2".to_owned()],
@@ -497,14 +360,14 @@ mod tests {
             text: "the stack on n2 exited".to_owned(),
         })];
         let failed = RunOutcome { violations, ..RunOutcome::default() };
-        let (text, _) = report.add(&run(2), &failed, TIMELINE_FILE).unwrap();
+        let (text, _) = report.add(&run(2), &failed).unwrap();
         assert!(
             text.starts_with("FAIL  stack exited [stack-exit]: the stack on n2 exited\n      seed 2, at "),
             "{text}"
         );
 
         let guideline = "Keep existing symlinks when the stack restarts";
-        assert!(text.contains(&format!("guideline: \"{guideline}\"")), "{text}");
+        assert_eq!(text.lines().count(), 2, "{text}");
 
         let junit = report.summary().junit(None);
         assert!(junit.contains(guideline), "{junit}");
@@ -525,7 +388,7 @@ mod tests {
 
     fn summary_of(requested: Requested, outcome: &RunOutcome) -> Summary {
         let mut report = Report { requested, detection_time: Some(ms(2_000)), ..Report::new(3) };
-        report.add(&Run::default(), outcome, TIMELINE_FILE);
+        report.add(&Run::default(), outcome);
         report.summary()
     }
 
@@ -578,7 +441,7 @@ mod tests {
             let requested = Requested { effects: vec![FaultType::CrashAtCall], ..Requested::default() };
             let mut report = Report { requested, ..Report::new(3) };
             for _ in 0..runs {
-                report.add(&Run::default(), outcome, TIMELINE_FILE);
+                report.add(&Run::default(), outcome);
             }
             report.summary().notes
         };
@@ -590,7 +453,7 @@ mod tests {
         );
 
         outcome.violations.push(violation(&StackRule::Alive, 1_000));
-        assert!(notes(&outcome, 1).contains(" exercised\n"));
+        assert!(!notes(&outcome, 1).contains(" exercised"));
     }
 
     #[test]
@@ -601,7 +464,7 @@ mod tests {
             [(true, "seed 0, at 2.0 s"), (false, "use --keep to keep the logs of such runs")]
         {
             let mut report = Report { keeps_all_logs, ..Report::new(3) };
-            report.add(&Run::default(), &outcome, TIMELINE_FILE);
+            report.add(&Run::default(), &outcome);
             let notes = report.summary().notes;
             assert!(
                 notes
@@ -614,7 +477,7 @@ mod tests {
     #[test]
     fn each_format_names_the_ignored_rules() {
         let mut report = Report { ignored_rules: vec![StackRule::Alive; 2], ..Report::new(3) };
-        report.add(&Run::default(), &history(&[]), TIMELINE_FILE);
+        report.add(&Run::default(), &history(&[]));
         let summary = report.summary();
 
         let text = "the rule live-eviction, which was ignored";
@@ -630,37 +493,11 @@ mod tests {
             [(true, false, "network faults"), (false, true, "the faults that --vm does not support")]
         {
             let mut report = Report { lacks_network_faults, is_limited_by_vm, ..Report::new(3) };
-            report.add(&Run::default(), &history(&[]), TIMELINE_FILE);
+            report.add(&Run::default(), &history(&[]));
 
             let junit = report.summary().junit(None);
             assert!(junit.contains("tests=\"2\" failures=\"0\" errors=\"0\" skipped=\"1\""), "{junit}");
             assert!(junit.contains(&format!("name=\"{name}\"><skipped ")), "{junit}");
         }
-    }
-
-    #[test]
-    fn a_fence_loop_is_reported_with_its_fences() {
-        let cause = |fences: &[(u8, u64)]| {
-            let mut outcome = history(&steps("0s mount n3 V1 for 9s\n0s pause n1 for 9s\n1s kill n3 for 2s"));
-            outcome.fences =
-                fences.iter().map(|&(by, at)| fence(by, 3, at)).chain([fence(1, 2, 5_000)]).collect();
-            let text = failure_text(&violation(&StackRule::Rest, 9_000), &Run::default(), &outcome, "");
-            String::from_iter(text.lines().filter_map(|line| line.trim().strip_prefix("cause: fence loop: ")))
-        };
-
-        assert_eq!(cause(&[(3, 2_999), (3, 4_000), (3, 5_000), (3, 9_001)]), "");
-        assert_eq!(
-            cause(&[(3, 3_000), (1, 4_000), (3, 5_000), (3, 9_000)]),
-            "n3 fenced itself after each of 3 boots, at 3.0 s, 5.0 s, 9.0 s"
-        );
-        assert_eq!(
-            cause(&[(3, 3_000), (1, 4_000), (3, 5_000)]),
-            "n3 was fenced after each of 3 boots, at 3.0 s by n3, 4.0 s by n1, 5.0 s by n3"
-        );
-
-        let six_fences = cause(&[(3, 4_000); 6]);
-        assert!(six_fences.ends_with(" s"), "a list of six fences is cut: {six_fences}");
-        let seven_fences = cause(&[(3, 4_000); 7]);
-        assert!(seven_fences.ends_with(" s, ..."), "a list of seven fences is not cut: {seven_fences}");
     }
 }

@@ -21,12 +21,12 @@ use uo2cb_sys::error::CommandError;
 
 use super::actions::{is_interruption, is_repeated_delay};
 use super::context::StackContext;
+use super::failure_text::startup_failure;
 use super::fault_type::FaultType;
 use super::fence_loop::fence_loops;
 use super::join_race::JoinRace;
 use super::outcome::{LastPhase, Run, RunOutcome};
 use super::parallel::execute_runs;
-use super::report::startup_failure;
 use super::schedule::shift_to_start;
 use super::shrink_candidates::{Clues, candidate_sets, delayed_sets, is_mount, race_sets};
 use super::shrink_report::{MinimizedRun, save_sample};
@@ -57,7 +57,7 @@ const IDLE_MARGIN: Duration = Duration::from_secs(1);
 pub(super) struct Failure {
     /// Contains only the steps that took effect before the violation.
     pub(super) run: Run,
-    rule: StackRule,
+    pub(super) rule: StackRule,
     /// Whether the stack has missed a deadline after the faults.
     is_hang: bool,
     /// How long the stack has been seen idle before it made progress.
@@ -506,6 +506,14 @@ struct Reruns<'a, E> {
 }
 
 impl<E: Executor> Reruns<'_, E> {
+    /// A rule with a search of its own may have a bug of its own, so it cannot stand in for another rule.
+    fn is_reproduction(&self, found: &StackRule) -> bool {
+        let is_other_bug = *found != self.rule
+            && !is_liveness_rule(found)
+            && self.check.minimized_rules.lock().contains(found);
+        counts_as_reproduction(found, &self.rule) && !is_other_bug
+    }
+
     /// Calls `on_result` for each run that finishes in time, with the violation if it has recurred.
     fn run(
         &self,
@@ -519,8 +527,7 @@ impl<E: Executor> Reruns<'_, E> {
         });
 
         executor.execute(cancel, runs, |run, outcome| {
-            let recurred =
-                outcome.violations.iter().find(|found| counts_as_reproduction(&found.stack_rule(), rule));
+            let recurred = outcome.violations.iter().find(|found| self.is_reproduction(&found.stack_rule()));
             match unrelated_startup_failure(outcome, rule) {
                 Some(violation) => {
                     let reason = startup_failure(violation, run, outcome, check.config.nodes);
@@ -534,14 +541,16 @@ impl<E: Executor> Reruns<'_, E> {
 
 /// Whether a rerun reproduces the original violation. The rerun violated `found`, and the original run
 /// violated `rule`. Any rule against data loss also counts as a match, because one bug can violate several
-/// rules. A stack that is stuck misses whichever deadline comes first, so those rules match each other.
+/// rules, but it never explains a missing quorum rule. A stack that is stuck misses whichever deadline comes first, so
+/// those rules match each other.
 fn counts_as_reproduction(found: &StackRule, rule: &StackRule) -> bool {
     found == rule
         || is_liveness_rule(found) && is_liveness_rule(rule)
-        || matches!(
-            found,
-            StackRule::Alive | StackRule::Unknown | StackRule::FormerLife | StackRule::BusyLeave
-        )
+        || *rule != StackRule::Minority
+            && matches!(
+                found,
+                StackRule::Alive | StackRule::Unknown | StackRule::FormerLife | StackRule::BusyLeave
+            )
 }
 
 fn is_liveness_rule(rule: &StackRule) -> bool {
@@ -572,6 +581,7 @@ mod tests {
         assert!(counts_as_reproduction(&StackRule::FormerLife, &StackRule::Rest));
         assert!(counts_as_reproduction(&StackRule::Rest, &StackRule::Leave));
         assert!(!counts_as_reproduction(&StackRule::Rest, &StackRule::FormerLife));
+        assert!(!counts_as_reproduction(&StackRule::FormerLife, &StackRule::Minority));
     }
 
     /// The supervisor fills the key `rule` with the `Display` form of the checker's rule.

@@ -6,22 +6,22 @@ use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_process::plural;
 use uo2cb_protocol::{Reproducer, Violation};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::escape::escape_path;
-use uo2cb_timeline::{Link, Subject, Timeline, seconds_since};
+use uo2cb_timeline::{Link, Subject, Timeline};
 
 use super::context::StackContext;
+use super::failure_text::{RunKind, explanation};
 use super::outcome::{Run, RunOutcome};
-use super::report::{fault_lines, headline};
-use super::repro_script::replay_command;
 use super::schedule::is_fault;
 use super::shrink_candidates::is_mount;
+use super::violated_rules::command_lines;
 use crate::artifact_paths::{
-    FULL_TIMELINE_FILE, LAB_SUBDIR, MERGED_LOG_FILE, MINIMAL_DIR, SCHEDULE_FILE, TIMELINE_FILE, log_paths,
-    output_path, write_merged_log,
+    FULL_TIMELINE_FILE, LAB_SUBDIR, MINIMAL_DIR, TIMELINE_FILE, log_paths, output_path, write_merged_log,
 };
-use crate::guidelines::guideline_lines;
 use crate::owned_files;
 use crate::text_format::INDENT;
+
+/// How often the printed command replays a reproducer that fails only sometimes. This many runs fit in parallel.
+const RACE_REPEATS: &str = "20";
 
 /// The smallest set of faults that still caused a violation.
 pub(super) struct MinimizedRun {
@@ -56,10 +56,7 @@ pub(super) fn save_sample(
         write_merged_log(&rerun.dir.join(LAB_SUBDIR), &minimal)
     })?;
 
-    let at = seconds_since(outcome.start_time, violation.time.unix());
-    let headline = headline(&violation.rule, &violation.text);
-    let guidelines = guideline_lines(&violation.stack_rule(), INDENT);
-    Ok(format!("{}{INDENT}violation at {at}: {headline}\n{guidelines}", fault_lines(outcome, violation)))
+    Ok(explanation(outcome, violation, RunKind::Reproducer))
 }
 
 struct StepCounts {
@@ -106,15 +103,11 @@ impl MinimizedRun {
 
     pub(super) fn text(&self, check: &StackContext<'_>, original: &Run) -> String {
         let title = self.title(original);
-        let page = escape_path(&original.dir.join(TIMELINE_FILE));
-        let log = escape_path(&original.dir.join(MINIMAL_DIR).join(MERGED_LOG_FILE));
-        let replay = replay_line(check, original);
-        format!("{title}\n{}{INDENT}log: {log}\n{INDENT}timeline: {page}\n{replay}", self.sample)
+        let options: &[&str] =
+            if self.record.breaks < self.record.of { &["--repeat", RACE_REPEATS] } else { &[] };
+        let commands = command_lines(check, original, &original.dir.join(MINIMAL_DIR), options);
+        format!("{INDENT}{title}\n{}{commands}", self.sample)
     }
-}
-
-pub(super) fn replay_line(check: &StackContext<'_>, run: &Run) -> String {
-    format!("{INDENT}replay: {}\n", replay_command(check, &run.dir.join(SCHEDULE_FILE), &[]))
 }
 
 /// Writes the timelines of the minimal reproducer and of the original run, each with a link to the other.
