@@ -4,6 +4,7 @@
 //!
 //! 1. If a [join race](super::join_race) can explain the violation, it tries the schedules that provoke one.
 //! 2. It reruns [subsets](super::shrink_candidates) of the steps, and keeps the smallest that reproduces the violation.
+//!    Many bugs are races, so it repeats the likeliest short subset before it gives that up.
 //! 3. It measures how often that set fails. If some reruns pass, it tries the join race, the next larger set and
 //!    other delays.
 //! 4. These reruns have a shortened deadline, so it confirms a hang with the full deadline.
@@ -28,7 +29,9 @@ use super::join_race::JoinRace;
 use super::outcome::{LastPhase, Run, RunOutcome};
 use super::parallel::execute_runs;
 use super::schedule::shift_to_start;
-use super::shrink_candidates::{Clues, candidate_sets, delayed_sets, is_mount, race_sets};
+use super::shrink_candidates::{
+    Clues, SHORT_SCHEDULE, candidate_sets, delayed_sets, is_mount, race_sets, short_guess,
+};
 use super::shrink_report::{MinimizedRun, save_sample};
 use super::trial_timing::Timings;
 use crate::admission::AdmissionControl;
@@ -37,6 +40,9 @@ use crate::owned_files::clear;
 
 /// How many times each set of faults is tried. A single run may pass by chance.
 const ATTEMPTS_PER_SET: usize = 2;
+/// The likeliest short set is tried in two batches of this many parallel runs. They find a race that strikes in one of
+/// six runs with a probability of 95 %.
+const RACE_BATCH: usize = 8;
 /// How many times the minimal set is rerun at the end, to measure how reliably it fails.
 const CONFIRMATION_RUNS: usize = 4;
 /// How many sets with other delays may be confirmed when the minimal set is unreliable.
@@ -191,10 +197,19 @@ fn shrink_with(
 
     let Minimizer { best, sample, is_minimal, needs_full_deadline, .. } = minimizer;
     let Candidate { steps, rule, failures, runs } = best;
+    let record = make!(Reproducer {
+        breaks: failures,
+        faults: step_numbers(&steps),
+        of: runs,
+        rule: rule.to_string()
+    });
+    (sample.map(|sample| MinimizedRun { steps, record, sample, is_minimal, needs_full_deadline }), error)
+}
+
+fn step_numbers(steps: &[ScheduledFault]) -> Vec<usize> {
     let mut numbers: Vec<_> = steps.iter().map(|step| step.number).collect();
     numbers.sort_unstable();
-    let record = make!(Reproducer { breaks: failures, faults: numbers, of: runs, rule: rule.to_string() });
-    (sample.map(|sample| MinimizedRun { steps, record, sample, is_minimal, needs_full_deadline }), error)
+    numbers
 }
 
 /// A set of faults that has violated `rule` at least once.
@@ -218,6 +233,19 @@ impl Candidate {
 
     fn is_reliable(&self) -> bool {
         self.failures == self.runs
+    }
+
+    /// Whether this set fails more often than `other`, even if all its remaining confirmation runs pass.
+    fn fails_more_often_than(&self, other: &Self) -> bool {
+        let confirmed_runs = 1 + CONFIRMATION_RUNS;
+        self.failures * other.runs.max(confirmed_runs) > other.failures * confirmed_runs
+    }
+
+    /// Whether a more reliable `other` would be a better reproducer. A short set that fails repeatedly is worth more
+    /// than a long one, because the user can repeat it.
+    fn may_yield_to(&self, other: &Self) -> bool {
+        let is_short_race = self.steps.len() <= SHORT_SCHEDULE && self.failures > 1;
+        !self.is_reliable() && (other.steps.len() <= SHORT_SCHEDULE || !is_short_race)
     }
 }
 
@@ -333,6 +361,7 @@ impl<'a, E: Executor> Minimizer<'a, E> {
             // Mounts are tried only once. There are many of them, and a few too many do little harm.
             let attempts = if self.best.steps.iter().any(is_mount) { 1 } else { ATTEMPTS_PER_SET };
             sets.retain(|set| tried.iter().filter(|other| *other == set).count() < attempts);
+            self.add_race_batches(&mut sets, &tried);
             if sets.is_empty() {
                 self.is_minimal = true;
                 break;
@@ -343,8 +372,10 @@ impl<'a, E: Executor> Minimizer<'a, E> {
             let has_smaller_set = AtomicBool::new(false);
             let sets = sets.into_iter().take_while(|_| !has_smaller_set.load(Ordering::Relaxed));
             reproducers.clear();
+            let mut results = Vec::new();
             self.short_reruns(cancel).run(sets, |rerun, outcome, violation| {
                 tried.push(rerun.steps.clone());
+                results.push((step_numbers(&rerun.steps), violation.is_some()));
                 let Some(violation) = violation else { return Ok(()) };
 
                 let candidate = Candidate::of(outcome, violation);
@@ -360,11 +391,31 @@ impl<'a, E: Executor> Minimizer<'a, E> {
                 failed_sets.push(candidate);
                 Ok(())
             })?;
+
+            // The other runs of a repeated set show how often it fails.
+            results.retain(|(numbers, _)| *numbers == step_numbers(&self.best.steps));
+            if self.best.steps.len() < size_before && results.len() > 1 {
+                self.best.runs = results.len();
+                self.best.failures = results.iter().filter(|(_, has_failed)| *has_failed).count().max(1);
+            }
         }
 
         self.check.cancel.check()?;
         failed_sets.retain(|set| set.steps.len() > self.best.steps.len());
         Ok(failed_sets.into_iter().min_by_key(|set| set.steps.len()))
+    }
+
+    /// Puts one batch of the likeliest short set first, and another after the other likely sets.
+    fn add_race_batches(&self, sets: &mut Vec<Vec<ScheduledFault>>, tried: &[Vec<ScheduledFault>]) {
+        let Some(guess) = short_guess(&self.best.steps) else { return };
+        if tried.iter().filter(|set| **set == guess).count() >= RACE_BATCH * 2 {
+            return;
+        }
+
+        sets.retain(|set| *set != guess);
+        for position in [sets.len().min(RACE_BATCH), 0] {
+            sets.splice(position..position, repeat_n(guess.clone(), RACE_BATCH));
+        }
     }
 
     /// Measures how often `best` fails. If it sometimes passes, looks for a set that fails more often.
@@ -380,7 +431,7 @@ impl<'a, E: Executor> Minimizer<'a, E> {
         // These sets have failed already, and are hardly longer than one with a delay.
         let one_more_step = larger_set.take_if(|set| set.steps.len() == self.best.steps.len() + 1);
         for alternative in join_race.into_iter().chain(one_more_step) {
-            if !self.best.is_reliable() && alternative.steps != self.best.steps {
+            if self.best.may_yield_to(&alternative) && alternative.steps != self.best.steps {
                 self.confirm(alternative, cancel)?;
             }
         }
@@ -389,7 +440,7 @@ impl<'a, E: Executor> Minimizer<'a, E> {
         }
 
         for alternative in self.find_delays(cancel)?.into_iter().chain(larger_set) {
-            if !self.best.is_reliable() {
+            if self.best.may_yield_to(&alternative) {
                 self.confirm(alternative, cancel)?;
             }
         }
@@ -415,7 +466,7 @@ impl<'a, E: Executor> Minimizer<'a, E> {
                     self.adopt(rerun, outcome, violation)?;
                 }
                 trimmed.get_or_insert(effective);
-            } else if self.sample.is_none() || !is_best && candidate.failures > self.best.failures {
+            } else if self.sample.is_none() || !is_best && candidate.fails_more_often_than(&self.best) {
                 self.sample = Some(self.executor.save_sample(rerun, outcome, violation)?);
                 self.best = candidate.clone();
             }

@@ -42,6 +42,9 @@ const MOUNT_PARTS: usize = 4;
 /// How many faults from the end of the schedule are tried together.
 const FAULT_SUFFIX_LENGTHS: [usize; 3] = [2, 3, 5];
 
+/// A schedule of at most this many steps is easy to understand, and quick to run.
+pub(super) const SHORT_SCHEDULE: usize = 5;
+
 type Steps = Vec<ScheduledFault>;
 
 /// What the failed run says about the steps that are likely to be needed.
@@ -96,6 +99,23 @@ pub(super) fn is_mount(step: &ScheduledFault) -> bool {
 
 fn is_delay(step: &ScheduledFault) -> bool {
     is_repeated_delay(&step.fault)
+}
+
+/// The steps since the last recovery.
+fn last_stage(all: &[ScheduledFault]) -> &[ScheduledFault] {
+    let last_recovery = all.iter().rposition(|step| step.fault.kind == FaultKind::Recover);
+    &all[last_recovery.map_or(0, |index| index + 1)..]
+}
+
+/// Returns the short subset of a long schedule that is likeliest to cause the violation: the last steps since the last
+/// recovery. There is none if those are many, and some of them are mounts.
+pub(super) fn short_guess(all: &[ScheduledFault]) -> Option<Steps> {
+    let stage = last_stage(all);
+    let omitted = stage.len().saturating_sub(SHORT_SCHEDULE);
+    if all.len() <= SHORT_SCHEDULE || omitted > 0 && stage.iter().any(is_mount) {
+        return None;
+    }
+    Some(shift_to_start(stage[omitted..].to_vec()))
 }
 
 /// Returns the proper subsets of `all` to try in one round, the most promising first.
@@ -158,8 +178,7 @@ impl StepGroups {
     /// The guesses with which a round starts, in the order in which they are tried.
     fn likely_sets(&self, all: &[ScheduledFault], clues: &Clues, reproducers: &[Steps]) -> Vec<Steps> {
         let Self { faults, likely_faults, near_faults, early_mounts, local_mounts, .. } = self;
-        let last_recovery = all.iter().rposition(|step| step.fault.kind == FaultKind::Recover);
-        let last_stage = &all[last_recovery.map_or(0, |index| index + 1)..];
+        let last_stage = last_stage(all);
         let is_in_every_reproducer = |step: &ScheduledFault| {
             reproducers.iter().all(|set| set.iter().any(|other| other.number == step.number))
         };

@@ -178,6 +178,21 @@ fn a_set_of_faults_is_tried_twice_and_a_set_of_mounts_once() {
     }
 }
 
+/// The last stage fails in every fifth run. The whole schedule always fails, but is too long to be of use.
+#[test]
+fn a_race_in_the_last_stage_is_repeated_and_kept() {
+    let schedule = format!("{FAULTS}\n9s recover\n9s fence-slow 2s for 9s\n10s partition n2 for 9s");
+    let search = Search::default();
+
+    let result = search.run(&schedule, StackRule::Minority, |run| {
+        let is_race = numbers(run) == [6, 7] && search.attempts(&[6, 7]) % 5 == 0;
+        violates(StackRule::Minority, run, is_race || run.steps.len() == 7)
+    });
+
+    assert!(result.starts_with("[6, 7] minimal: 2 of 6 faults, failed in 2 of "), "{result}");
+    assert_eq!(numbers(&search.reruns.borrow()[0]), [6, 7]);
+}
+
 #[test]
 fn a_step_without_effect_is_dropped() {
     let search = Search::default();
