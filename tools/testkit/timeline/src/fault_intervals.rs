@@ -132,22 +132,26 @@ pub(super) fn faults(logs: &[History]) -> (Vec<Fault>, Vec<String>) {
 
     let mut faults = Vec::<Fault>::new();
     let mut unmatched = Vec::new();
-    // `active` tracks the faults that are not yet healed. It maps a fault number and name to indexes into
-    // `faults`. A heal entry ends the latest fault with the same number and name.
-    let mut active = HashMap::<_, Vec<usize>>::new();
+    // These map a fault number and a name to indexes into `faults`. A heal entry ends the latest active fault with
+    // exactly its name, because `n1 -> n2` and `n1 <-> n2` are two faults. Without one, a similar name is enough.
+    let mut by_name = HashMap::<_, Vec<usize>>::new();
+    let mut by_similar_name = HashMap::<_, Vec<usize>>::new();
     let mut outages = Vec::new();
     for event in events {
         let EntryKind::Fault { healed, details, names, number } = &event.kind else { continue };
-        let same = active.entry((*number, normalize_name(&event.text).collect::<String>())).or_default();
+        let same = by_name.entry((*number, &event.text)).or_default();
+        let similar =
+            by_similar_name.entry((*number, normalize_name(&event.text).collect::<String>())).or_default();
         let text = event.text.clone();
         if !healed {
             if let Effect::Off(node) = effect(&event.text, details.as_deref(), names.as_ref()) {
                 outages.push((faults.len(), node));
             }
             same.push(faults.len());
+            similar.push(faults.len());
             let details = details.as_deref().cloned();
             faults.push(Fault { text, from: event.at, to: None, details, number: *number });
-        } else if let Some(index) = same.pop() {
+        } else if let Some(index) = pop_active(same, &faults).or_else(|| pop_active(similar, &faults)) {
             faults[index].to = Some(event.at);
         } else {
             unmatched.push(text);
@@ -161,6 +165,16 @@ pub(super) fn faults(logs: &[History]) -> (Vec<Fault>, Vec<String>) {
         }
     }
     (faults, unmatched)
+}
+
+/// Removes and returns the last of `indexes` whose fault is not yet healed.
+fn pop_active(indexes: &mut Vec<usize>, faults: &[Fault]) -> Option<usize> {
+    while let Some(index) = indexes.pop() {
+        if faults[index].to.is_none() {
+            return Some(index);
+        }
+    }
+    None
 }
 
 /// Ends the outage of `node` at its boot. A lab writes the heal entry only when the node's regions are steady, and
@@ -183,6 +197,23 @@ mod tests {
     use uo2cb_protocol::{LinkSet, make};
 
     use super::*;
+
+    #[test]
+    fn a_heal_ends_the_fault_with_exactly_its_name() {
+        for (first, second) in [("partition n1 -> n2", "partition n1 <-> n2"), ("loss 1.5%", "loss 15%")] {
+            let mut log = History::new("faults");
+            for (at, healed, text) in
+                [(1, false, first), (2, false, second), (3, true, first), (4, true, first)]
+            {
+                let kind = EntryKind::Fault { healed, details: None, names: None, number: None };
+                log.add_at(Duration::from_secs(at), text, kind);
+            }
+            log.finish();
+
+            let ends: Vec<_> = faults(&[log]).0.iter().map(|fault| fault.to.map(|to| to.as_secs())).collect();
+            assert_eq!(ends, [Some(3), Some(4)], "{first}");
+        }
+    }
 
     #[test]
     fn a_fault_ends_when_it_is_healed() {
