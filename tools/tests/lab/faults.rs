@@ -119,3 +119,20 @@ fn faults_can_be_injected_and_healed() {
     assert_eq!([1, 2].map(|num| labs.node(num).0), ["up", "up"]);
     labs.ok("lab down");
 }
+
+#[test]
+fn a_partial_heal_ends_a_partition_and_records_the_rest() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    labs.ok("lab up --nodes 3 --mode user --net namespaces --die-with-parent");
+
+    labs.ok("lab partition 3");
+    labs.ok("lab heal 3 1");
+    labs.ok("lab heal 2 3 --one-way");
+    labs.ok("lab heal");
+
+    let log = labs.ok("lab logs");
+    let records: Vec<_> = log.lines().filter_map(|line| Some(line.split_once("  lab  ")?.1)).collect();
+    let expected = ["n3 <-> all", "n2 <-> n3", "n3 -> n2"]
+        .map(|links| [format!("fault: partition {links}"), format!("healed: partition {links}")]);
+    assert_eq!(records, expected.concat(), "{log}");
+}

@@ -148,7 +148,33 @@ impl Supervisor {
         self.network_faults.heal(&links);
         self.network.set_link_table(self.network_faults.link_table())?;
         self.journal.log_line(&format!("heal {cables}"));
+        self.log_partial_heals(&links);
         Ok(LabAnswer::done("healed", self.track_outages()))
+    }
+
+    /// Ends each manual fault that has lost some of its links in `healed`, and records what remains as new faults.
+    fn log_partial_heals(&mut self, healed: &Links) {
+        let link_table = self.network_faults.link_table();
+        for fault in self.journal.open_network_faults() {
+            let mut links = rpc::affected_links(&fault, self.ports());
+            links.retain(is_between_nodes);
+            if links.is_disjoint(healed) {
+                continue;
+            }
+            links.retain(|link| link_table.get(link).is_some_and(|wire| is_impaired(*wire, &fault)));
+
+            self.journal.record_healed(|open, _| *open != fault);
+            for &(from, to) in &links {
+                let one_way = !links.contains(&(to, from));
+                if one_way || from < to {
+                    let cables = make!(LinkSet { node: Some(from), other: Some(to), one_way });
+                    let mut remainder = fault.clone();
+                    remainder.cables = cables;
+                    remainder.group = None;
+                    self.journal.record_unscheduled_fault(remainder, (0, 0));
+                }
+            }
+        }
     }
 
     /// Records a change of the network. Returns a warning if the fast clock cannot predict its outcome.

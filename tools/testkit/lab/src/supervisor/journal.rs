@@ -164,6 +164,11 @@ impl Journal {
         self.write(make!(FaultLine { healed: Some(text), broken: Some(violation) }));
     }
 
+    /// The active network faults that do not come from a check's schedule.
+    pub(super) fn open_network_faults(&self) -> Vec<Fault> {
+        self.open.iter().map(|(fault, _)| fault.clone()).filter(Fault::is_of_network).collect()
+    }
+
     pub(super) fn record_healed(&mut self, is_active: impl Fn(&Fault, Incarnation) -> bool) {
         let open = std::mem::take(&mut self.open);
         let (open, ended) = open.into_iter().partition(|(fault, incarnation)| is_active(fault, *incarnation));
