@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use roxmltree::Node;
-use uo2cb_sys::error::CommandError;
+use uo2cb_sys::error::{CommandError, warn};
 use uo2cb_sys::escape::{as_operand, escape_path, shell_quote};
 use uo2cb_sys::magic_bytes;
 
@@ -46,7 +46,12 @@ impl ClusterFiles {
     /// configure show`, which is converted to XML.
     pub fn read(corosync: &Path, cib: &Path, tools: &Tools) -> Result<Self, CommandError> {
         let text = read_text(cib)?;
-        let conf = read_text(corosync)?;
+        let conf = read_bytes(corosync)?;
+        if let Some(problem) = unreadable_by_corosync(&conf) {
+            let path = escape_path(corosync);
+            warn(&format!("{path}: {problem}, which Corosync cannot read; the check uses a corrected copy"));
+        }
+        let conf = decode(conf);
 
         let is_statement =
             |line: &str| line.split_once(' ').is_some_and(|(word, _)| CRMSH_KEYWORDS.contains(&word));
@@ -259,12 +264,31 @@ fn wrong_format_message(text: &str, path: &Path) -> String {
 /// Reads a text file in UTF-8, UTF-16 or Latin-1 and normalizes its line endings. Rejects archives,
 /// compressed files and oversized files.
 fn read_text(path: &Path) -> Result<String, CommandError> {
+    read_bytes(path).map(decode)
+}
+
+fn read_bytes(path: &Path) -> Result<Vec<u8>, CommandError> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take((MAX_FILE_MIB << 20) + 1).read_to_end(&mut bytes));
     read.map_err(|error| read_error(path, error))?;
 
     check_plain_text(path, &bytes)?;
-    Ok(decode(bytes))
+    Ok(bytes)
+}
+
+/// Finds what [`decode`] corrects in a corosync.conf, but Corosync does not. The user may be about to install the file.
+fn unreadable_by_corosync(conf: &[u8]) -> Option<String> {
+    if magic_bytes::byte_order(conf).is_some() {
+        return Some("the file is in UTF-16".into());
+    }
+
+    let text = String::from_utf8_lossy(conf);
+    if text.starts_with('\u{feff}') {
+        return Some("the file begins with a byte order mark".into());
+    }
+    let is_comment = |line: &str| line.trim_start_matches([' ', '\t']).starts_with('#');
+    let index = text.lines().position(|line| line.contains('\u{a0}') && !is_comment(line))?;
+    Some(format!("line {} has a no-break space (U+00A0)", index + 1))
 }
 
 /// Adds a hint to the errors that have a common cause.
@@ -372,6 +396,19 @@ mod tests {
 
         let message = read_text(Path::new("/dev/zero")).unwrap_err().message;
         assert!(message.starts_with("/dev/zero: is larger than 16 MiB"), "{message}");
+    }
+
+    #[test]
+    fn text_that_corosync_cannot_read_is_named() {
+        for (conf, problem) in [
+            ("totem {\n\u{a0}token: 1\n}\n", Some("line 2 has a no-break space (U+00A0)")),
+            ("\u{a0}# a comment\n", Some("line 1 has a no-break space (U+00A0)")),
+            ("\u{feff}totem {\n}\n", Some("the file begins with a byte order mark")),
+            ("\t# 5\u{a0}s\ntotem {\r\n}\r\n", None),
+        ] {
+            assert_eq!(unreadable_by_corosync(conf.as_bytes()).as_deref(), problem, "{conf:?}");
+        }
+        assert_eq!(unreadable_by_corosync(b"\xff\xfet\0").unwrap(), "the file is in UTF-16");
     }
 
     #[test]
