@@ -6,7 +6,6 @@ import contextlib
 import functools
 import inspect
 import json
-import select
 import socket
 import subprocess
 import sys
@@ -21,7 +20,7 @@ from ._errors import (
     WaitTimeoutError,
 )
 from ._program import _command_error
-from ._waiting import DEFAULT_TIMEOUT, wait_until
+from ._waiting import DEFAULT_TIMEOUT, _wait_readable, wait_until
 
 
 def _agent() -> None:
@@ -231,9 +230,7 @@ class _Channel:
                 self._socket.sendall(line)
 
     def has_reply(self, timeout: float | None) -> bool:
-        poll = select.poll()
-        poll.register(self._socket, select.POLLIN)
-        return b"\n" in self._received or bool(poll.poll(None if timeout is None else max(timeout, 0) * 1000))
+        return b"\n" in self._received or _wait_readable(self._socket.fileno(), timeout)
 
     def receive(self) -> Any:
         __tracebackhide__ = True

@@ -11,6 +11,7 @@ import subprocess
 import sys
 from collections.abc import Iterator, Sequence
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 # The `returncode` of a child that something else has reaped. `subprocess` would report 0.
@@ -29,6 +30,8 @@ def _load_private_subprocess() -> Any:
 
 _subprocess = _load_private_subprocess()
 _waitpid = os.waitpid
+_get_signal_handler = signal.getsignal
+_set_signal_handler = signal.signal
 
 
 class _Child(_subprocess.Popen):  # type: ignore[misc,name-defined]
@@ -58,12 +61,31 @@ class _Child(_subprocess.Popen):  # type: ignore[misc,name-defined]
         return self.returncode
 
 
+class _Gevent:
+    """Private references into gevent, which are taken once it has patched this process."""
+
+    popen: Any = None
+    get_hub: Any = None
+
+    @classmethod
+    def is_in_control(cls) -> bool:
+        """Whether gevent reaps this thread's children. It has then changed `os`, and only its own `Popen` works."""
+        monkey = sys.modules.get("gevent.monkey")
+        # A test may have replaced the package or its `Popen` with a mock.
+        if cls.popen is None and isinstance(monkey, ModuleType):
+            if any(monkey.is_module_patched(name) is True for name in ("os", "subprocess")):
+                popen = importlib.import_module("gevent.subprocess").Popen
+                if isinstance(popen, type):
+                    cls.popen = popen
+                    cls.get_hub = importlib.import_module("gevent.hub").get_hub
+
+        # Only the default loop can watch children. Each further thread of the operating system has another loop.
+        return cls.popen is not None and bool(cls.get_hub().loop.default)
+
+
 def _start_child(command: Sequence[str | Path], **options: Any) -> subprocess.Popen[Any]:
     """Like `subprocess.Popen`. Its `wait` supports no timeout."""
-    # gevent reaps all children, and changes `os` so that only its own `Popen` works.
-    monkey = sys.modules.get("gevent.monkey")
-    has_gevent = monkey is not None and any(map(monkey.is_module_patched, ("os", "subprocess")))
-    popen = importlib.import_module("gevent.subprocess").Popen if has_gevent else _Child
+    popen = _Gevent.popen if _Gevent.is_in_control() else _Child
 
     child: subprocess.Popen[Any] = popen(command, **options)
     return child
@@ -73,8 +95,8 @@ def _start_child(command: Sequence[str | Path], **options: Any) -> subprocess.Po
 def _keeping_exit_statuses() -> Iterator[None]:
     """Stop ignoring SIGCHLD, because the kernel then discards exit statuses. Only the main thread can do that."""
     with contextlib.ExitStack() as cleanup:
-        if signal.getsignal(signal.SIGCHLD) == signal.SIG_IGN:
+        if _get_signal_handler(signal.SIGCHLD) == signal.SIG_IGN:
             with contextlib.suppress(ValueError):
-                signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-                cleanup.callback(signal.signal, signal.SIGCHLD, signal.SIG_IGN)
+                _set_signal_handler(signal.SIGCHLD, signal.SIG_DFL)
+                cleanup.callback(_set_signal_handler, signal.SIGCHLD, signal.SIG_IGN)
         yield

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import select
 import shlex
 import signal
 import threading
@@ -18,7 +17,7 @@ from ._errors import (
     WaitTimeoutError,
 )
 from ._tree import _translate_newlines
-from ._waiting import DEFAULT_TIMEOUT, POLL_INTERVAL, _deadline, _now, _sleep
+from ._waiting import DEFAULT_TIMEOUT, POLL_INTERVAL, _deadline, _now, _sleep, _wait_readable
 
 if TYPE_CHECKING:
     from ._host import _Host
@@ -44,10 +43,8 @@ class _Output:
         threading.Thread(target=self._copy_until_closed, daemon=True).start()
 
     def _copy_until_closed(self) -> None:
-        poll = select.poll()
-        poll.register(self._reader, select.POLLIN)
         while self._copy():
-            poll.poll()
+            _wait_readable(self._reader, None)
         os.close(self._reader)
 
     def _copy(self) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import math
 import select
+import selectors
 import time
 from collections.abc import Callable
 
@@ -26,6 +27,14 @@ def _sleep(seconds: float) -> None:
         select.select([], [], [], seconds)
     else:
         _real_sleep(seconds)
+
+
+def _wait_readable(descriptor: int, timeout: float | None) -> bool:
+    # select(2) cannot watch a high descriptor, but eventlet leaves nothing else.
+    selector_type = getattr(selectors, "PollSelector", selectors.SelectSelector)
+    with selector_type() as selector:
+        selector.register(descriptor, selectors.EVENT_READ)
+        return bool(selector.select(timeout))
 
 
 def _deadline(timeout: float | None) -> float:

@@ -389,6 +389,33 @@ fn a_failed_command_fails_with_gevent_and_with_an_ignored_sigchld() {
 }
 
 #[test]
+#[ignore = "host tier: needs pytest, gevent and eventlet"]
+fn the_plugin_works_beside_mocks_gevent_and_eventlet() {
+    if !has_pytest()
+        || !can_mount()
+        || !has_file("/usr/lib/python3/dist-packages/eventlet", "the plugin with eventlet")
+    {
+        return;
+    }
+    for patch in [
+        "",
+        // This is what `import grequests` does.
+        "import gevent.monkey\ngevent.monkey.patch_all(thread=False, select=False)\n",
+        "import eventlet\neventlet.monkey_patch()\n",
+    ] {
+        let env = TestEnv::new();
+        env.write("conftest.py", plugin_as_one_file() + patch);
+        env.write("test_patches.py", include_str!("plugin_with_patches.py"));
+
+        let mut pytest = env.external(PYTHON);
+        pytest.args(&PYTEST[1..]).args(["-W", "ignore", "test_patches.py"]).env("PATH", env.search_path());
+        let (output, _) = expect_exit(&mut pytest, 0);
+
+        assert_contains_all(&output, &["4 passed"]);
+    }
+}
+
+#[test]
 #[ignore = "host tier: needs pytest"]
 fn mocks_do_not_reach_the_plugin_and_a_failed_hook_fails_one_test() {
     if !has_pytest() || !can_mount() {
