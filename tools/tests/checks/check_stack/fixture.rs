@@ -12,7 +12,8 @@ use crate::common::{PYTHON, User, has_file};
 
 /// The number of labs that a test with many cases runs in parallel. .config/nextest.toml has the same number.
 pub(super) const PARALLEL_LABS: usize = 4;
-const EXAMPLE_STACK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/stack.py");
+/// The example of 0.9.4. The patches apply to it, so that detection rates stay comparable when the example changes.
+const EXAMPLE_STACK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/checks/check_stack/stacks/stack.py");
 const SCHEDULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/checks/check_stack/schedules");
 
 /// A patch that makes the example stack declare a silent node dead without fencing it.

@@ -12,7 +12,8 @@ use super::replay::replay;
 use crate::common::labs::Labs;
 use crate::common::{User, assert_contains_all};
 
-const EXAMPLE: &str = include_str!("../../../examples/groups.py");
+/// The example of 0.9.4, to which the patches apply.
+const EXAMPLE: &str = include_str!("stacks/groups.py");
 const SLOW_LEAVE: &str = include_str!("patches/groups-slow-leave.patch");
 
 pub(super) fn labs_with_groups(patches: &[&str]) -> Option<Labs> {

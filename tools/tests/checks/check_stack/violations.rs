@@ -41,8 +41,7 @@ fn buggy_stacks_are_detected() {
     });
 }
 
-/// `apply_patches` panics if a patch no longer matches. This test is in the default tier, so an incompatible
-/// edit of the example is noticed early.
+/// `apply_patches` panics if a patch does not match. This test is in the default tier, so that is noticed early.
 #[test]
 fn all_bug_patches_apply_to_the_example() {
     let stack = patched_example(&[NO_FALSE_TIMEOUTS]);
