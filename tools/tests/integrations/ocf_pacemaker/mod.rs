@@ -2,6 +2,8 @@
 //! node. On each node, a mock file system resource depends on the agent's resource and holds the region, as a
 //! mounted volume would.
 
+mod procedures;
+
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdout, Stdio};
@@ -72,6 +74,11 @@ struct Cluster {
 
 impl Cluster {
     fn start(labs: Labs, mode: &'static str) -> Self {
+        Self::install_files(&labs, mode);
+        Self::boot_all(labs, mode)
+    }
+
+    fn install_files(labs: &Labs, mode: &str) {
         for file in fs::read_dir(FILES).unwrap() {
             let path = file.unwrap().path();
             let dir = labs.dir.path().to_str().unwrap();
@@ -79,7 +86,9 @@ impl Cluster {
             fs::write(labs.path(path.file_name().unwrap().to_str().unwrap()), content).unwrap();
         }
         fs::copy(AGENT, labs.path("group")).unwrap();
+    }
 
+    fn boot_all(labs: Labs, mode: &'static str) -> Self {
         labs.ok("lab up --mode user --net namespaces");
         let shells = (1..=3).map(|num| NodeShell::new(&labs, num, mode)).collect();
         Self { mode, shells, checked_events: [0; 3], labs, begin: Instant::now() }
