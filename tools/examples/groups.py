@@ -1,4 +1,4 @@
-#!/usr/bin/python3 -S
+#!/usr/bin/python3
 """A group manager for the ocfs2 user heartbeat: each node joins and leaves regions on request.
 
     groups.py [--timeout SECONDS]   runs the stack; a peer that is silent for SECONDS is fenced
@@ -10,23 +10,12 @@ Check it with: chmod +x groups.py; uo2cb lab check --regions 3 -- ./groups.py
 Every node repeats its whole state in UDP heartbeats, so a lost message does no harm. To join a region, a node announces
 a new ticket for it. A peer acknowledges the ticket at once if it does not use the region, and otherwise after it has
 linked the node. The node links itself when all live peers have acknowledged. To leave, it removes its own symlink
-first, and only then withdraws the ticket."""
+first, and only then withdraws the ticket.
 
-import _socket
-import sys
+Start reading at Stack.reconcile(). Comments quote the guidelines of `uo2cb help writing-a-stack`.
+"""
 
-SOCKET = "/run/groups.sock"
-
-# Most of a check's CPU time goes into starting this program for each request. So a request skips the imports below,
-# and the site packages: remove -S from the first line if you need them.
-# ruff: noqa: E402
-if sys.argv[-2:-1] in (["join"], ["leave"]):
-    stack = _socket.socket(_socket.AF_UNIX)
-    if stack.connect_ex(SOCKET) != 0:
-        sys.exit("the stack is not running")
-    stack.sendall(" ".join(sys.argv[-2:]).encode())
-    answer = stack.recv(200).decode() or "the stack has exited"
-    sys.exit(0 if answer == "ok" else answer)
+from __future__ import annotations
 
 import argparse
 import contextlib
@@ -36,49 +25,329 @@ import os
 import select
 import socket
 import subprocess
+import sys
 import threading
 import time
-from typing import Any
+from dataclasses import asdict, dataclass, field
 
-parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-parser.add_argument("--timeout", type=float, default=1.5, metavar="SECONDS")
-TIMEOUT: float = parser.parse_args().timeout
-ME = os.environ["UO2CB_NODE"]
-OTHERS = [node for node in os.environ["UO2CB_NODES"].split() if node != ME]
-if len(OTHERS) == 1 and ME > OTHERS[0]:
-    TIMEOUT *= 2.5  # in a two-node cluster, delay one node to avoid a fencing race
 CLUSTER = "/sys/kernel/config/cluster/c"
+STATE_FILE = "/run/groups.json"  # survives a restart of this program, but not a reboot
+REQUEST_SOCKET = "/run/groups.sock"
 PORT = 7000
-STATE = "/run/groups.json"  # survives a restart of this program, but not a reboot
+HEARTBEATS_PER_TIMEOUT = 15
+TWO_NODE_FACTOR = 2.5  # one of two nodes waits this much longer, to avoid a fencing race
+
+Tickets = dict[str, int]  # for each region of a node, a number that identifies its join
 
 
-def path(region: str, node: str = "") -> str:
-    return f"{CLUSTER}/heartbeat/{region}/{node}"
+class Stack:
+    """Decides which nodes are linked in each region of the local node."""
+
+    def __init__(self, name: str, nodes: list[str], timeout: float) -> None:
+        self.name = name
+        self.peer_names = [node for node in nodes if node != name]
+        self.timeout = timeout
+        if len(self.peer_names) == 1 and name > self.peer_names[0]:
+            self.timeout *= TWO_NODE_FACTOR
+
+        self.state = State.load()
+        self.requests = Requests()
+        self.heartbeats = Heartbeats(name, self.peer_names, self.state, self.timeout / HEARTBEATS_PER_TIMEOUT)
+        self.joining: list[Request] = []
+        self.last_without_quorum = time.monotonic()
+
+    def wait_for_input(self) -> None:
+        select.select([self.heartbeats.socket, *self.requests.sockets()], [], [], self.heartbeats.interval)
+
+    def reconcile(self) -> None:
+        """Guideline: "Make operations idempotent, and reconcile periodically"."""
+        for request in self.requests.receive():
+            self.serve(request)
+        self.heartbeats.receive()
+
+        if self.has_quorum():
+            self.fence_silent_peers()
+        else:
+            self.last_without_quorum = time.monotonic()
+
+        for name in self.state.tickets:
+            region = Region(name, self.state)
+            region.create()
+            self.update_links_of_peers(region)
+            self.join(region)
+
+        # Only now do the symlinks agree with the tickets that this node acknowledges.
+        self.heartbeats.announce()
+        self.answer_joins()
+
+    def has_quorum(self) -> bool:
+        """Guideline: "Remove other nodes only while you have quorum"."""
+        # Count only recent heartbeats. An isolated node loses its peers moments apart, and must not fence the first.
+        votes = 1 + sum(self.heartbeats.silence(name) < self.timeout / 2 for name in self.peer_names)
+        node_count = 1 + len(self.peer_names)
+        majority = 2 * votes > node_count
+
+        # One of two nodes has no majority. It may continue if it has met its peer since it booted.
+        return majority or (node_count == 2 and len(self.state.peers) == 1)
+
+    def fence_silent_peers(self) -> None:
+        # When quorum returns, each peer gets the whole timeout again.
+        if time.monotonic() - self.last_without_quorum <= self.timeout:
+            return
+
+        # A fence takes time, and no heartbeat is read meanwhile. So choose the peers before the first fence.
+        silent = [name for name in self.peer_names if self.heartbeats.silence(name) > self.timeout]
+        for name in silent:
+            peer = self.state.peers.get(name, Peer())
+            if not peer.dead and fence(name):
+                self.state.peers[name] = peer.after_fence()
+                self.state.save()
+
+    def update_links_of_peers(self, region: Region) -> None:
+        """Guideline: "Remove a node only after it has left or been fenced". Both end the peer's ticket."""
+        for name, peer in self.state.peers.items():
+            if region.name in peer.tickets:
+                region.link(name, peer.tickets[region.name])
+            else:
+                region.unlink(name)
+
+    def join(self, region: Region) -> None:
+        """Guideline: "Link a node everywhere before it mounts"."""
+        ticket = self.state.tickets[region.name]
+        peers = [self.state.peers.get(name, Peer()) for name in self.peer_names]
+        if all(peer.dead or peer.has_acknowledged(self.name, region.name, ticket) for peer in peers):
+            region.link(self.name, ticket)
+
+    def leave(self, region: Region) -> bool:
+        """Guideline: "Check that a region is unused before removing its symlinks". Return whether the node has left."""
+        if not region.remove_unless_in_use(link_order=[self.name, *self.peer_names]):
+            return False
+
+        self.state.tickets.pop(region.name, None)
+        self.state.links.pop(region.name, None)
+        self.state.save()
+        return True
+
+    def serve(self, request: Request) -> None:
+        if request.action == "join":
+            self.state.tickets.setdefault(request.region, time.time_ns())
+            self.state.save()
+            self.joining.append(request)
+        elif request.action == "leave":
+            has_left = self.leave(Region(request.region, self.state))
+            request.answer("ok" if has_left else "the region is in use")
+        else:
+            request.answer("unknown request")
+
+    def answer_joins(self) -> None:
+        waiting = []
+        for request in self.joining:
+            if request.region not in self.state.tickets:
+                request.answer("the node has left again")
+            elif Region(request.region, self.state).is_linked(self.name):
+                request.answer("ok")
+            else:
+                waiting.append(request)
+        self.joining = waiting
 
 
-def is_linked(region: str, node: str) -> bool:
-    return os.path.islink(path(region, node))
+class Region:
+    """The symlinks in one region of the local tree."""
+
+    def __init__(self, name: str, state: State) -> None:
+        self.name = name
+        self.directory = f"{CLUSTER}/heartbeat/{name}"
+        self.state = state
+
+    def create(self) -> None:
+        if not os.path.isdir(self.directory):
+            os.mkdir(self.directory)
+
+    def is_linked(self, node: str) -> bool:
+        return os.path.islink(f"{self.directory}/{node}")
+
+    def link(self, node: str, ticket: int) -> None:
+        """Guideline: "Mark a rebooted node as down, then as up". Each join has a new ticket."""
+        linked_tickets = self.state.links.setdefault(self.name, {})
+        if self.is_linked(node) and linked_tickets.get(node) == ticket:
+            return
+
+        self.unlink(node)
+        # Save first, so that a restarted stack knows the ticket of every symlink.
+        linked_tickets[node] = ticket
+        self.state.save()
+        os.symlink(f"{CLUSTER}/node/{node}", f"{self.directory}/{node}")
+
+    def unlink(self, node: str) -> None:
+        if self.is_linked(node):
+            os.unlink(f"{self.directory}/{node}")
+
+    def remove_unless_in_use(self, link_order: list[str]) -> bool:
+        """Return whether the region is gone. The first rmdir(2) tests whether it is in use."""
+        try:
+            os.rmdir(self.directory)
+        except OSError as error:
+            if error.errno == errno.EBUSY:
+                return False
+
+        if os.path.isdir(self.directory):
+            for node in link_order:
+                self.unlink(node)
+            os.rmdir(self.directory)
+        return True
 
 
-def save() -> None:
-    with open(STATE + ".new", "w") as file:
-        json.dump(state, file)
-    os.rename(STATE + ".new", STATE)
+@dataclass
+class Peer:
+    """Another node, as its last heartbeat has described it."""
+
+    tickets: Tickets = field(default_factory=dict)
+    acks: dict[str, Tickets] = field(default_factory=dict)  # the tickets of each node that the peer has acknowledged
+    version: list[int] = field(default_factory=lambda: [0, 0])  # the heartbeat's incarnation and sequence number
+    dead: bool = False  # whether this node has fenced the peer
+
+    def incarnation(self) -> int:
+        return self.version[0]
+
+    def has_acknowledged(self, node: str, region: str, ticket: int) -> bool:
+        return self.acks.get(node, {}).get(region) == ticket
+
+    def differs_from(self, old: Peer) -> bool:
+        return self.incarnation() != old.incarnation() or self.tickets != old.tickets or self.acks != old.acks
+
+    def after_fence(self) -> Peer:
+        """A fenced peer has no tickets, and only a later boot can bring it back."""
+        return Peer(version=[self.incarnation() + 1, 0], dead=True)
 
 
-def unlink(region: str, node: str) -> None:
-    if is_linked(region, node):
-        os.unlink(path(region, node))
+@dataclass
+class State:
+    """Everything that a restarted stack must remember."""
+
+    boot: int  # the local node's incarnation
+    tickets: Tickets = field(default_factory=dict)
+    links: dict[str, dict[str, int]] = field(default_factory=dict)  # for each region, the ticket of each symlink
+    peers: dict[str, Peer] = field(default_factory=dict)
+
+    @staticmethod
+    def load() -> State:
+        """Guideline: "Keep existing symlinks when the stack restarts"."""
+        if os.path.exists(STATE_FILE):
+            with open(STATE_FILE) as file:
+                saved = json.load(file)
+            peers = {name: Peer(**peer) for name, peer in saved["peers"].items()}
+            return State(saved["boot"], saved["tickets"], saved["links"], peers)
+
+        state = State(boot=time.time_ns())
+        state.save()
+        return state
+
+    def save(self) -> None:
+        with open(STATE_FILE + ".new", "w") as file:
+            json.dump(asdict(self), file)
+        os.rename(STATE_FILE + ".new", STATE_FILE)
 
 
-def link(region: str, node: str, ticket: int) -> None:
-    """Link a node. A symlink from an earlier join or boot is removed first, so that the node is recovered."""
-    links = state["links"].setdefault(region, {})
-    if links.get(node) != ticket or not is_linked(region, node):
-        unlink(region, node)
-        links[node] = ticket
-        save()
-        os.symlink(f"{CLUSTER}/node/{node}", path(region, node))
+class Heartbeats:
+    """Exchanges the UDP messages [name, incarnation, sequence number, announcement] with the peers."""
+
+    def __init__(self, name: str, peer_names: list[str], state: State, interval: float) -> None:
+        self.name = name
+        self.peer_names = peer_names
+        self.state = state
+        self.interval = interval
+        self.last_heard = {name: time.monotonic() for name in peer_names}
+        self.announcement: dict[str, object] | None = None  # None until the symlinks have been updated once
+        self.has_changed = threading.Event()
+
+        self.socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+        self.socket.bind((name, PORT))
+        threading.Thread(target=self.send_forever, daemon=True).start()
+
+    def silence(self, name: str) -> float:
+        return time.monotonic() - self.last_heard[name]
+
+    def announce(self) -> None:
+        """Publish the local node's tickets, and acknowledge those of its peers."""
+        acks = {name: peer.tickets for name, peer in self.state.peers.items()}
+        announcement: dict[str, object] = {"tickets": dict(self.state.tickets), "acks": acks}
+        if announcement != self.announcement:
+            self.announcement = announcement
+            self.has_changed.set()
+
+    def send_forever(self) -> None:
+        """Guideline: "Keep sending heartbeats while a call blocks". This runs in its own thread."""
+        while True:
+            self.has_changed.wait(self.interval)
+            self.has_changed.clear()
+
+            message = json.dumps([self.name, self.state.boot, time.monotonic_ns(), self.announcement]).encode()
+            for name in self.peer_names:
+                with contextlib.suppress(OSError):
+                    self.socket.sendto(message, (name, PORT))
+
+    def receive(self) -> None:
+        """Read all heartbeats that have arrived."""
+        while is_readable(self.socket):
+            name, incarnation, sequence, announcement = json.loads(self.socket.recv(65536))
+            old = self.state.peers.get(name, Peer())
+            if [incarnation, sequence] <= old.version:
+                continue  # a delayed heartbeat, or one from a node that has been fenced since
+
+            self.last_heard[name] = time.monotonic()
+            if announcement is None:
+                continue
+
+            peer = Peer(announcement["tickets"], announcement["acks"], version=[incarnation, sequence])
+            self.state.peers[name] = peer
+            # A restarted stack must not act on heartbeats that are older than the ones it has acted on.
+            if peer.differs_from(old):
+                self.state.save()
+
+
+@dataclass
+class Request:
+    """A request of `groups.py join` or `groups.py leave`."""
+
+    action: str
+    region: str
+    client: socket.socket
+
+    def answer(self, text: str) -> None:
+        with self.client, contextlib.suppress(OSError):
+            self.client.sendall(text.encode())
+
+
+class Requests:
+    """Accepts requests on a Unix socket, without ever blocking."""
+
+    def __init__(self) -> None:
+        with contextlib.suppress(FileNotFoundError):
+            os.unlink(REQUEST_SOCKET)
+        self.listener = socket.socket(socket.AF_UNIX)
+        self.listener.bind(REQUEST_SOCKET)
+        self.listener.listen()
+        self.clients: list[socket.socket] = []  # the connections whose request has not arrived yet
+
+    def sockets(self) -> list[socket.socket]:
+        return [self.listener, *self.clients]
+
+    def receive(self) -> list[Request]:
+        while is_readable(self.listener):
+            client, _ = self.listener.accept()
+            self.clients.append(client)
+
+        requests = []
+        for client in [client for client in self.clients if is_readable(client)]:
+            self.clients.remove(client)
+            action, _, region = client.recv(200).decode().partition(" ")
+            requests.append(Request(action, region, client))
+        return requests
+
+
+def is_readable(connection: socket.socket) -> bool:
+    readable, _, _ = select.select([connection], [], [], 0)
+    return bool(readable)
 
 
 def fence(node: str) -> bool:
@@ -86,148 +355,54 @@ def fence(node: str) -> bool:
     return subprocess.run(["uo2cb", "lab", "kill", node]).returncode == 0
 
 
-def announce() -> None:
-    """Publish this node's tickets, and acknowledge those of its peers. The symlinks must be up to date."""
-    global announcement
-    acks = {node: peer["tickets"] for node, peer in state["peers"].items()}
-    update = {"tickets": dict(state["tickets"]), "acks": acks}
-    if update != announcement:
-        announcement = update
-        changed.set()
-
-
-def send_heartbeats() -> None:
-    """This needs its own thread: with a mounted file system, symlink(2) can block for seconds."""
-    while True:
-        changed.wait(TIMEOUT / 15)
-        changed.clear()
-        message = json.dumps([ME, state["boot"], time.monotonic_ns(), announcement]).encode()
-        for node in OTHERS:
-            with contextlib.suppress(OSError):
-                wire.sendto(message, (node, PORT))
-
-
-def receive_heartbeats() -> None:
-    while select.select([wire], [], [], 0)[0]:
-        node, boot, sequence, content = json.loads(wire.recv(65536))
-        known = state["peers"].get(node)
-        if known and [boot, sequence] <= known["version"]:
-            continue  # a delayed message, or one from a node that has been fenced since
-        heard[node] = time.monotonic()
-        if content is not None:
-            state["peers"][node] = {**content, "version": [boot, sequence], "dead": False}
-            # A restarted stack must not act on messages that are older than the ones it has acted on.
-            if not known or known["version"][0] != boot or any(known[key] != content[key] for key in content):
-                save()
-
-
-def fence_silent_nodes() -> None:
-    global without_quorum
-    now = time.monotonic()
-    # Count only recent heartbeats. An isolated node loses its peers moments apart, and must not fence the first.
-    majority = 2 * (1 + sum(now - heard[node] < TIMEOUT / 2 for node in OTHERS)) > 1 + len(OTHERS)
-    # One of two nodes has no majority. It may continue if it has met its peer since it booted.
-    if not majority and (len(OTHERS) > 1 or not state["peers"]):
-        without_quorum = now
-        return
-    for node in OTHERS:
-        peer = state["peers"].get(node, {"version": [0, 0], "dead": False})
-        if not peer["dead"] and now - max(heard[node], without_quorum) > TIMEOUT and fence(node):
-            state["peers"][node] = {"tickets": {}, "acks": {}, "version": [peer["version"][0] + 1, 0], "dead": True}
-            save()
-
-
-def has_acknowledged(node: str, region: str) -> bool:
-    peer = state["peers"].get(node)
-    return bool(peer and (peer["dead"] or peer["acks"].get(ME, {}).get(region) == state["tickets"][region]))
-
-
-def update_region(region: str) -> None:
-    """Link exactly the peers that have a ticket. Link the local node last."""
-    if not os.path.isdir(path(region)):
-        os.mkdir(path(region))
-    for node, peer in state["peers"].items():
-        if region in peer["tickets"]:
-            link(region, node, peer["tickets"][region])
-        else:
-            unlink(region, node)
-    if all(has_acknowledged(node, region) for node in OTHERS):
-        link(region, ME, state["tickets"][region])
-
-
-def leave(region: str) -> str:
-    """Return the answer to the request."""
+def fence_self_if_tree_is_gone(name: str) -> None:
+    """Guideline: "Fence the node if its tree disappears"."""
     try:
-        os.rmdir(path(region))  # tests whether the region is in use
+        os.listdir(CLUSTER)  # unlike stat(2), this is never answered from the kernel's cache
     except OSError as error:
-        if error.errno == errno.EBUSY:
-            return "the region is in use"
-    if os.path.isdir(path(region)):
-        for node in [ME, *OTHERS]:
-            unlink(region, node)
-        os.rmdir(path(region))
-    state["tickets"].pop(region, None)
-    state["links"].pop(region, None)
-    save()
-    return "ok"
+        fence(name)
+        # If that has failed, the end of the heartbeats makes the peers fence this node.
+        sys.exit(f"the tree has disappeared: {error}")
 
 
-def reply(client: socket.socket, answer: str) -> None:
-    with client, contextlib.suppress(OSError):
-        client.sendall(answer.encode())
+def run_stack(timeout: float) -> None:
+    name = os.environ["UO2CB_NODE"]
+    stack = Stack(name, os.environ["UO2CB_NODES"].split(), timeout)
+
+    while True:
+        stack.wait_for_input()
+        try:
+            stack.reconcile()
+        finally:
+            fence_self_if_tree_is_gone(name)
 
 
-def accept_requests() -> None:
-    while select.select([listener], [], [], 0)[0]:
-        clients.append(listener.accept()[0])
-    for client in select.select(clients, [], [], 0)[0]:
-        clients.remove(client)
-        action, _, region = client.recv(200).decode().partition(" ")
-        if action == "join":
-            state["tickets"].setdefault(region, time.time_ns())
-            save()
-            joining.append((region, client))
-        else:
-            reply(client, leave(region) if action == "leave" else "unknown request")
+def send_request(action: str, region: str) -> None:
+    """Exit with an error unless the stack has carried out the request."""
+    with socket.socket(socket.AF_UNIX) as stack:
+        if stack.connect_ex(REQUEST_SOCKET) != 0:
+            sys.exit("the stack is not running")
+        stack.sendall(f"{action} {region}".encode())
+        answer = stack.recv(200).decode()
+
+    if answer != "ok":
+        sys.exit(answer or "the stack has exited")
 
 
-def answer_joins() -> None:
-    for region, client in list(joining):
-        if is_linked(region, ME) or region not in state["tickets"]:
-            joining.remove((region, client))
-            reply(client, "ok" if region in state["tickets"] else "the node has left again")
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--timeout", type=float, default=1.5, metavar="SECONDS")
+    parser.add_argument("action", nargs="?", choices=["join", "leave"])
+    parser.add_argument("region", nargs="?")
+    arguments = parser.parse_args()
+
+    if arguments.action is None:
+        run_stack(arguments.timeout)
+    elif arguments.region is None:
+        parser.error(f"{arguments.action} needs a region")
+    else:
+        send_request(arguments.action, arguments.region)
 
 
-state: dict[str, Any]
-try:  # If only this program was restarted, keep the tickets and the symlinks.
-    with open(STATE) as file:
-        state = json.load(file)
-except FileNotFoundError:
-    state = {"boot": time.time_ns(), "tickets": {}, "links": {}, "peers": {}}
-    save()
-
-wire = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-wire.bind((ME, PORT))
-with contextlib.suppress(FileNotFoundError):
-    os.unlink(SOCKET)
-listener = socket.socket(socket.AF_UNIX)
-listener.bind(SOCKET)
-listener.listen()
-
-clients: list[socket.socket] = []  # connections whose request has not arrived yet
-joining: list[tuple[str, socket.socket]] = []
-heard = {node: time.monotonic() for node in OTHERS}
-without_quorum = time.monotonic()  # the last time at which this node had no quorum
-announcement: "dict[str, Any] | None" = None  # None until the symlinks have been updated for the first time
-changed = threading.Event()
-threading.Thread(target=send_heartbeats, daemon=True).start()
-
-while True:
-    select.select([wire, listener, *clients], [], [], TIMEOUT / 15)
-    accept_requests()
-    receive_heartbeats()
-    fence_silent_nodes()
-    for region in state["tickets"]:
-        update_region(region)
-    announce()
-    answer_joins()
+if __name__ == "__main__":
+    main()

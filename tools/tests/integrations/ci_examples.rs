@@ -58,7 +58,7 @@ pub(crate) fn copy_examples(env: &TestEnv) -> PathBuf {
 
     // Raise the stack's timeout, because on a busy host it would mistake a slow node for a dead one.
     let stack = fs::read_to_string(STACK).unwrap();
-    let tolerant = stack.replace("SILENT = 1.5", "SILENT = 10");
+    let tolerant = stack.replace("TIMEOUT = 1.5", "TIMEOUT = 10");
     assert_ne!(stack, tolerant);
     fs::remove_file(job_dir.join("stack.py")).unwrap();
     script(&job_dir.join("stack.py"), &tolerant);

@@ -170,7 +170,7 @@ fn run_page(page: &str) {
 fn compare_page(page: &str) {
     const EXAMPLE_STACK: &str = "uo2cb examples stack.py";
     // With its own timeout of 1.5 s, the stack could fence a healthy node on a busy host.
-    let with_long_timeout = format!("{EXAMPLE_STACK} | sed 's/^SILENT = 1.5/SILENT = 5/'");
+    let with_long_timeout = format!("{EXAMPLE_STACK} | sed 's/^TIMEOUT = 1.5/TIMEOUT = 5/'");
 
     if !can_mount() || !can_unshare(User::Current) {
         return;

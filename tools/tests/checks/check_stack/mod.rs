@@ -6,6 +6,7 @@ mod buggy_stacks;
 mod correct_stacks;
 mod coverage;
 mod detection_rate;
+mod examples;
 mod fencing;
 mod fixture;
 mod groups;

@@ -1,0 +1,89 @@
+//! The example stacks that users copy. The other tests use their predecessors in stacks/.
+
+use std::fs;
+
+use uo2cb_test_support::create_executable;
+use uo2cb_test_support::poll::until;
+
+use super::fixture::labs_with_example;
+use super::groups::labs_with_groups;
+use super::replay::replay;
+use crate::common::labs::Labs;
+use crate::common::{KillOnDrop, PYTHON, User, assert_contains_all};
+
+/// Saves the current example `name` as `new-NAME`.
+fn add_example(labs: &Labs, name: &str) {
+    create_executable::script(&labs.path(format!("new-{name}")), &labs.ok(&format!("examples {name}")));
+}
+
+#[test]
+#[ignore = "host tier: needs python3"]
+fn the_current_example_stack_passes() {
+    let Some(labs) = labs_with_example(User::Current, &[]) else { return };
+    add_example(&labs, "stack.py");
+
+    labs.ok("lab check --runs 2 --jobs 2 --timeout 120s -- ./new-stack.py");
+}
+
+#[test]
+#[ignore = "host tier: needs python3"]
+fn the_current_group_example_stack_passes() {
+    let Some(labs) = labs_with_groups(&[]) else { return };
+    add_example(&labs, "groups.py");
+
+    labs.ok("lab check --nodes 2 --regions 2 --runs 2 --jobs 2 --timeout 120s -- ./new-groups.py");
+}
+
+/// Each node alternates between the versions, so each version reads the messages and the state file of the other.
+#[test]
+#[ignore = "host tier: needs python3"]
+fn each_example_forms_a_cluster_with_its_old_version() {
+    let Some(labs) = labs_with_groups(&[]) else { return };
+    let faults = "3s kill-stack n1\n6s kill-stack n2\n9s kill n3 for 0.1s";
+
+    for (name, mounts, helper) in [
+        ("stack.py", "", ""),
+        ("groups.py", "0s mount n1 V1 for 12s\n0s mount n2 V1", "--mount-helper ./new-groups.py"),
+    ] {
+        add_example(&labs, name);
+        let script = format!(
+            "#!/bin/sh
+[ -e /run/starts ] || [ $UO2CB_NODE != n1 ] || echo >/run/starts
+echo >>/run/starts
+if [ $(($(wc -l </run/starts) % 2)) = 0 ]; then exec ./new-{name}; else exec ./{name}; fi
+"
+        );
+        create_executable::script(&labs.path("mixed"), &script);
+
+        let options = format!("--timeout 120s {helper} -- ./mixed");
+        assert_contains_all(&replay(&labs, &format!("{mounts}\n{faults}"), &options, 0), &["PASS"]);
+    }
+}
+
+#[test]
+#[ignore = "host tier: needs python3"]
+fn each_example_fences_its_node_if_the_tree_disappears() {
+    for name in ["stack.py", "groups.py"] {
+        let Some(labs) = labs_with_example(User::Current, &[]) else { return };
+        // A lab ends a node's programs together with its daemon, so a directory stands in for the tree.
+        let example = labs.ok(&format!("examples {name}")).replace("/sys/kernel/config/cluster/c", "tree");
+        labs.write("example.py", example.replace("\"/run/", "\"").replace("PORT = 7000", "PORT = 0"));
+        fs::create_dir_all(labs.path("tree/heartbeat")).unwrap();
+        create_executable::script(&labs.path("uo2cb"), "#!/bin/sh\necho \"$@\" >fence\n");
+
+        let mut stack = labs.external(PYTHON);
+        stack.arg("example.py").env("PATH", labs.path("")).env("UO2CB_REGION", "R");
+        stack.env("UO2CB_NODE", "127.0.0.1").env("UO2CB_NODES", "127.0.0.1");
+        let mut stack = KillOnDrop(stack.spawn().unwrap());
+        until("the stack has started", || labs.path(name.replace(".py", ".json")).exists());
+        until("the stack has a region or a socket", || {
+            labs.path("tree/heartbeat/R").exists() || labs.path("groups.sock").exists()
+        });
+        assert!(!labs.path("fence").exists(), "{name} has fenced too early");
+
+        fs::rename(labs.path("tree"), labs.path("gone")).unwrap();
+
+        until("the stack has exited", || stack.0.try_wait().unwrap().is_some());
+        assert_eq!(labs.read("fence"), "lab kill 127.0.0.1\n", "{name}");
+    }
+}
