@@ -2,7 +2,7 @@
 //!
 //! An *action* is a call on the tree or a fence request. A fault at an action holds its caller just before or after
 //! it, and then has one of four effects. So the fault hits a window of a few milliseconds, and hits it again in a
-//! replay. [`action_trials`](super::action_trials) gives each combination a situation in which its action occurs.
+//! replay. [`action_trials`](crate::stack::generating::action_trials) gives each combination a situation in which its action occurs.
 
 use std::fmt;
 
@@ -136,8 +136,8 @@ pub(super) fn rule(fault: &Fault, node: u8) -> Option<CallFault> {
 mod tests {
     use std::time::Duration;
 
-    use super::super::call_faults::{all_delays, crashes};
     use super::*;
+    use crate::stack::generating::call_faults::{all_delays, crashes};
     use uo2cb_sys::random::Random;
 
     #[test]

@@ -13,22 +13,11 @@ use uo2cb_protocol::{CheckViolation, StackRule, Violation};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 
-use super::action_trials::selected_effects;
 use super::config::StackConfig;
 use super::context::StackContext;
-use super::coverage::Requested;
-use super::failure_text::{headline, startup_failure};
 use super::fault_type::FaultType;
 use super::outcome::{RequestKind, Run, RunOutcome};
-use super::parallel::execute_runs;
-use super::report::{Report, pass_line};
-use super::repro_script::script;
 use super::schedule::Schedule;
-use super::shrink::{Failure, shrink};
-use super::shrink_report::{MinimizedRun, write_timelines};
-use super::trial_timing::Timings;
-use super::violated_rules::FailedRun;
-use super::{generator, numbered_steps};
 use crate::admission::AdmissionControl;
 use crate::artifact_paths::{
     FULL_TIMELINE_FILE, MINIMAL_DIR, REPRO_SCRIPT_FILE, SCHEDULE_FILE, TIMELINE_FILE, VIOLATION_FILE,
@@ -37,6 +26,18 @@ use crate::artifact_paths::{
 use crate::cancel::Cancel;
 use crate::config::CommonConfig;
 use crate::lab_command::probe_lab;
+use crate::stack::generating::action_trials::selected_effects;
+use crate::stack::generating::generator;
+use crate::stack::generating::numbered_steps;
+use crate::stack::generating::trial_timing::Timings;
+use crate::stack::minimizing::shrink::{Failure, shrink};
+use crate::stack::minimizing::shrink_report::{MinimizedRun, write_timelines};
+use crate::stack::reporting::coverage::Requested;
+use crate::stack::reporting::failure_text::{headline, startup_failure};
+use crate::stack::reporting::report::{Report, pass_line};
+use crate::stack::reporting::repro_script::script;
+use crate::stack::reporting::violated_rules::FailedRun;
+use crate::stack::running::parallel::execute_runs;
 use crate::summary::{Reporter, Summary};
 use crate::{owned_files, stack_process};
 

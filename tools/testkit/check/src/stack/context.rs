@@ -7,11 +7,11 @@ use uo2cb_lab::rpc::Goal;
 use uo2cb_protocol::StackRule;
 
 use super::config::StackConfig;
-use super::crash_loop_detector::CrashLoops;
 use super::fault_type::FaultType;
-use super::progress::Progress;
 use crate::cancel::Cancel;
 use crate::config::CommonConfig;
+use crate::stack::running::crash_loop_detector::CrashLoops;
+use crate::stack::running::progress::Progress;
 
 /// The time limit for the nodes to agree on the membership for the first time.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);

@@ -3,6 +3,15 @@
 //! A check is a [`campaign`] of independent runs, each in its own lab. Unless the user has given the stack's failure
 //! detection time, a first run without generated faults measures it, because most durations derive from it.
 //!
+//! | Module | Job |
+//! |---|---|
+//! | [`generating`] | Turns a seed into the steps of a run. |
+//! | [`running`] | Executes runs in labs. |
+//! | [`minimizing`] | Searches for the fewest steps that reproduce a violation. |
+//! | [`reporting`] | Describes what the runs have found, and what they have not tested. |
+//!
+//! The files beside them have the campaign, and the types that all four share.
+//!
 //! # The path of one run
 //!
 //! 1. `plan_run` (`campaign.rs`) passes a seed to [`generator::plan`], which draws the basic faults. The generator then
@@ -13,7 +22,7 @@
 //!    the stack on each node, and waits for the cluster to form.
 //! 4. The runner sends the steps of the first stage to the lab supervisor. The supervisor injects the faults of nodes,
 //!    the network and the fence device, and checks the stack's symlinks against the rules of membership.
-//! 5. The supervisor reports each change in a snapshot. `apply_snapshot` (`runner/event_loop.rs`) collects its
+//! 5. The supervisor reports each change in a snapshot. `apply_snapshot` (`running/runner/event_loop.rs`) collects its
 //!    violations, and injects the faults that the supervisor delegates, such as killing a stack. For a mount, the
 //!    runner calls the [`mount_helper`], and then keeps the region in use with a [`simulated_mount`].
 //! 6. When the steps have ended, the cluster must recover within a deadline. Then the next stage starts.
@@ -45,43 +54,35 @@
 //!
 //! Users have recorded seeds and [`fault_numbers`], so a seed must keep its steps. Do not reorder the generator's
 //! random draws, or the tables that a seed indexes.
+//!
+//! [`action_trials`]: generating::action_trials
+//! [`call_faults`]: generating::call_faults
+//! [`coverage`]: reporting::coverage
+//! [`device_trials`]: generating::device_trials
+//! [`episodes`]: generating::episodes
+//! [`fault_numbers`]: generating::fault_numbers
+//! [`freeze_trial`]: generating::freeze_trial
+//! [`generator::plan`]: generating::generator::plan
+//! [`mount_generator`]: generating::mount_generator
+//! [`mount_helper`]: running::mount_helper
+//! [`parallel`]: running::parallel
+//! [`report`]: reporting::report
+//! [`runner::execute_run`]: running::runner::execute_run
+//! [`shrink`]: minimizing::shrink
+//! [`simulated_mount`]: running::simulated_mount
+//! [`violated_rules`]: reporting::violated_rules
 
-mod action_trials;
 mod actions;
-mod call_faults;
 pub(crate) mod campaign;
 pub(crate) mod config;
 mod context;
-mod coverage;
-mod crash_loop_detector;
-mod device_trials;
-mod episodes;
-mod failure_text;
-mod fault_numbers;
 pub(crate) mod fault_type;
-mod fence_loop;
-mod freeze_trial;
-mod generator;
-mod isolation;
-mod join_race;
-mod mount_generator;
-mod mount_helper;
-mod numbered_steps;
+mod generating;
+mod minimizing;
 mod outcome;
-mod parallel;
-mod progress;
-mod report;
-mod repro_script;
-mod runner;
+mod reporting;
+mod running;
 pub(crate) mod schedule;
 pub(crate) mod schedule_file;
-mod shrink;
-mod shrink_candidates;
-mod shrink_report;
-mod simulated_mount;
 #[cfg(test)]
 mod test_history;
-mod trial_timing;
-mod variants;
-mod violated_rules;
-mod workload;

@@ -10,9 +10,9 @@ use uo2cb_sys::error::CommandError;
 use uo2cb_timeline::RecordedFault;
 
 use super::actions::is_repeated_delay;
-use super::crash_loop_detector::Exits;
 use super::schedule::is_fault;
-use super::trial_timing::Timings;
+use crate::stack::generating::trial_timing::Timings;
+use crate::stack::running::crash_loop_detector::Exits;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Run {

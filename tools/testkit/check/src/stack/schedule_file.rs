@@ -18,9 +18,9 @@ use uo2cb_sys::escape::{escape_path, strip_errno};
 use super::actions::{Action, EFFECTS};
 use super::config::{DEFAULT_SEED, MAX_NODES, MAX_REGIONS};
 use super::fault_type::FaultType;
-use super::generator;
-use super::mount_generator::region_name;
 use super::schedule::{PERMANENT, Schedule};
+use crate::stack::generating::generator;
+use crate::stack::generating::mount_generator::region_name;
 
 pub(crate) const MAGIC: &str = "uo2cb-schedule";
 const VERSION: u32 = 1;
@@ -416,8 +416,8 @@ impl Schedule {
 mod tests {
     use super::super::actions::is_repeated_delay;
     use super::super::config::StackConfig;
-    use super::super::variants;
     use super::*;
+    use crate::stack::generating::variants;
 
     const HEADER: &str = "uo2cb-schedule 1\nnodes 3\nregions 1\nseed 7\ndetection-time 2s\nfinal-kill n2\n";
 

@@ -1,0 +1,293 @@
+//! Decides whether the stack had a reason to fence a node.
+
+use std::fs;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use uo2cb_lab::rpc::{FENCE_ACTION, Fence, ScheduledFault};
+use uo2cb_protocol::{Fault, FaultKind, StackRule};
+use uo2cb_sys::error::CommandError;
+use uo2cb_sys::fast_clock::unix_now;
+
+use super::Runner;
+use crate::stack::actions::is_interruption;
+use crate::stack::config::REGION;
+use crate::stack::outcome::RunOutcome;
+use crate::stack::running::isolation::Isolation;
+use crate::stack::schedule::{is_disturbance, is_fault, may_affect};
+
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
+/// The host is starved if this many threads per CPU were runnable, on average.
+const STARVING_THREADS_PER_CPU: usize = 4;
+/// The host is also starved if the check, which wakes up several times a second, did not run for this long.
+const STARVING_PAUSE: Duration = Duration::from_millis(800);
+
+struct Sample {
+    at: Instant,
+    /// The time since the previous sample.
+    pause: Duration,
+    runnable_threads: usize,
+}
+
+/// Watches the start of a run, until a fault or a node's exit gives the stack a reason to fence.
+#[derive(Default)]
+pub(super) struct FenceWatch {
+    is_over: bool,
+    samples: Vec<Sample>,
+}
+
+impl FenceWatch {
+    pub(super) fn end(&mut self) {
+        self.is_over = true;
+    }
+
+    fn sample(&mut self) {
+        let pause = self.samples.last().map(|sample| sample.at.elapsed());
+        if pause.is_some_and(|pause| pause < SAMPLE_INTERVAL) {
+            return;
+        }
+
+        // The fourth field is RUNNABLE/TOTAL.
+        let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
+        let runnable = load.split([' ', '/']).nth(3).and_then(|count| count.parse().ok());
+        let pause = pause.unwrap_or_default();
+        self.samples.push(Sample {
+            at: Instant::now(),
+            pause,
+            runnable_threads: runnable.unwrap_or(usize::from(u16::MAX)),
+        });
+    }
+
+    /// Whether the start of the cluster or a starved host explains a fence that occurred `age` before `now`.
+    fn explains(
+        &self,
+        fence: &Fence,
+        outcome: &RunOutcome,
+        detection_time: Duration,
+        age: Duration,
+        now: Instant,
+    ) -> bool {
+        !outcome.started
+            || fence.time.unix() < outcome.schedule_start
+            || self.was_starved_within(detection_time * 2 + age, now)
+    }
+
+    fn was_starved_within(&self, period: Duration, now: Instant) -> bool {
+        let recent: Vec<_> = self.samples.iter().filter(|sample| now - sample.at <= period).collect();
+        let cpus = thread::available_parallelism().map_or(1, usize::from);
+        let runnable: usize = recent.iter().map(|sample| sample.runnable_threads).sum();
+        runnable >= recent.len() * cpus * STARVING_THREADS_PER_CPU
+            || recent.iter().any(|sample| sample.pause >= STARVING_PAUSE)
+    }
+}
+
+impl Runner<'_> {
+    /// Reports the first fence after the cluster has formed, if neither a fault nor the host can explain it.
+    pub(super) fn check_first_fence(&mut self) -> Result<(), CommandError> {
+        if self.fence_watch.is_over || self.outcome.killed_permanently {
+            return Ok(());
+        }
+        self.fence_watch.sample();
+
+        let Some(fence) = self.snapshot.fences.first().cloned() else { return Ok(()) };
+        self.fence_watch.end();
+        let age = unix_now(None).saturating_sub(fence.time.unix());
+        if self.fence_watch.explains(&fence, &self.outcome, self.check.detection_time(), age, Instant::now())
+        {
+            return Ok(());
+        }
+
+        let has_begun = |number| self.snapshot.injected.iter().any(|fault| fault.number == number);
+        let steps = self.run.steps.iter().filter(|step| has_begun(step.number));
+        match excuse(&fence, steps.map(|step| &step.fault)) {
+            Excuse::Fault => Ok(()),
+            Excuse::Doubtful => {
+                self.outcome.has_suspicious_fence = true;
+                Ok(())
+            }
+            Excuse::None => {
+                let Fence { by, node, .. } = fence;
+                let target = if by == node { "itself".into() } else { format!("n{node}") };
+                let text = format!("n{by} fenced {target}, although no fault had been injected");
+                self.report_violation(StackRule::NeedlessFence, by, REGION, text)
+            }
+        }
+    }
+
+    /// Reports an isolated node that fences a peer.
+    pub(super) fn check_isolations(&mut self) -> Result<(), CommandError> {
+        if !self.outcome.violations.is_empty() || self.outcome.killed_permanently {
+            return Ok(());
+        }
+
+        for isolation in Isolation::all(&self.outcome, self.check.config.nodes) {
+            if let Some(text) = isolation.violation(&self.outcome) {
+                return self.report_violation(StackRule::Minority, isolation.node, REGION, text);
+            }
+        }
+        Ok(())
+    }
+}
+
+#[derive(PartialEq, Debug)]
+enum Excuse {
+    None,
+    /// The faults only delay calls, or concern other nodes.
+    Doubtful,
+    Fault,
+}
+
+/// Whether the steps that have begun explain a fence.
+fn excuse<'a>(fence: &Fence, steps: impl Iterator<Item = &'a Fault>) -> Excuse {
+    let mut excuse = Excuse::None;
+    for fault in steps.filter(|fault| is_fault(fault) && fault.kind != FaultKind::Renumber) {
+        if is_disturbance(fault) && (may_affect(fault, fence.node) || may_affect(fault, fence.by)) {
+            return Excuse::Fault;
+        }
+        excuse = Excuse::Doubtful;
+    }
+    excuse
+}
+
+/// Returns the fences that targeted a healthy node, each with its time since the start of the run. A node is
+/// healthy if no fault or other fence affected it within `grace_period` before the fence.
+pub(super) fn unprovoked_fences(
+    outcome: &RunOutcome,
+    fences: &[Fence],
+    grace_period: Duration,
+) -> Vec<(Duration, Fence)> {
+    let offset_of = |fence: &Fence| fence.time.unix().saturating_sub(outcome.start_time);
+    let mut unprovoked = Vec::new();
+    for fence in fences {
+        let time = offset_of(fence);
+        let is_recent = |begin: Duration, end: Duration| begin <= time && end + grace_period > time;
+
+        let follows_fault = outcome.steps.iter().any(|(begin, step)| {
+            is_fault(&step.fault)
+                && may_affect(&step.fault, fence.node)
+                && is_recent(*begin, end_of_effect(outcome, *begin, step))
+        });
+        let follows_fence = fences.iter().any(|other| {
+            other.node == fence.node
+                && other.time < fence.time
+                && is_recent(offset_of(other), offset_of(other))
+        });
+        if !follows_fault && !follows_fence {
+            unprovoked.push((time, fence.clone()));
+        }
+    }
+    unprovoked
+}
+
+/// The time at which a fault that took effect at `begin` has ended. A fault at an action has no planned end.
+fn end_of_effect(outcome: &RunOutcome, begin: Duration, step: &ScheduledFault) -> Duration {
+    let fault = &step.fault;
+    let Some(call) = &fault.call else { return begin + step.duration };
+
+    let hits_once = is_interruption(fault) && fault.cables.node.is_some()
+        || call.name == FENCE_ACTION && call.once == Some(true);
+    if hits_once {
+        return begin + Duration::from_millis(fault.ms.unwrap_or_default());
+    }
+    // The fault can hit again until the end of its stage.
+    outcome.recoveries().filter(|time| *time > begin).min().unwrap_or(begin + step.duration)
+}
+
+#[cfg(test)]
+mod tests {
+    use uo2cb_protocol::{LinkSet, make};
+
+    use super::*;
+    use crate::stack::test_history::{START, fence, history, ms, steps};
+
+    #[test]
+    fn only_a_fault_on_one_of_its_nodes_excuses_a_fence() {
+        let fence = Fence { by: 1, node: 2, time: Duration::ZERO.into() };
+        let on = |kind, node| make!(Fault { kind, cables: make!(LinkSet { node: Some(node) }) });
+        for (steps, expected) in [
+            (vec![], Excuse::None),
+            (vec![on(FaultKind::Mount, 2), on(FaultKind::Renumber, 2)], Excuse::None),
+            (vec![on(FaultKind::SlowCall, 2), on(FaultKind::Pause, 3)], Excuse::Doubtful),
+            (vec![on(FaultKind::Pause, 3), on(FaultKind::Pause, 2)], Excuse::Fault),
+            (vec![on(FaultKind::Pause, 1)], Excuse::Fault),
+        ] {
+            assert_eq!(excuse(&fence, steps.iter()), expected, "{steps:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_long_run_queue_or_a_pause_is_starvation() {
+        let cpus = thread::available_parallelism().unwrap().get();
+        let is_starved = |samples: &[(usize, u64)]| {
+            let sample = |&(per_cpu, pause_ms): &(usize, u64)| Sample {
+                at: Instant::now(),
+                pause: Duration::from_millis(pause_ms),
+                runnable_threads: per_cpu * cpus,
+            };
+            FenceWatch { is_over: false, samples: samples.iter().map(sample).collect() }
+                .was_starved_within(Duration::MAX, Instant::now())
+        };
+
+        assert!(!is_starved(&[(1, 300), (8, 300), (1, 300)]));
+        assert!(is_starved(&[(8, 300), (8, 300), (1, 300)]));
+        assert!(is_starved(&[(1, 300), (1, 800)]));
+        assert!(!is_starved(&[(1, 799)]));
+        assert!(is_starved(&[(4, 300); 3]));
+        assert!(!is_starved(&[(4, 300), (4, 300), (3, 300)]));
+        assert!(is_starved(&[]));
+    }
+
+    #[test]
+    fn the_start_and_recent_starvation_explain_a_fence() {
+        let start = Instant::now();
+        let sample = |at, pause| Sample { at: start + ms(at), pause: ms(pause), runnable_threads: 0 };
+        let watch = FenceWatch { is_over: false, samples: vec![sample(0, 900), sample(6_000, 200)] };
+
+        for (started, at, now, expected) in [
+            (true, 100, 6_501, false),
+            (true, 100, 6_500, true),
+            (true, 99, 6_501, true),
+            (false, 100, 6_501, true),
+        ] {
+            let outcome = RunOutcome { started, schedule_start: START + ms(100), ..history(&[]) };
+            let is_explained =
+                watch.explains(&fence(1, 2, at), &outcome, ms(3_000), ms(500), start + ms(now));
+            assert_eq!(is_explained, expected, "a fence at {at} ms, seen at {now} ms, started: {started}");
+        }
+    }
+
+    #[test]
+    fn a_fault_or_fence_of_the_victim_provokes_fences_for_the_grace_period() {
+        let outcome = history(&steps("0s mount n2 V1\n0s pause n1 for 60s\n2s pause n2 for 3s"));
+        let unprovoked = |fences: &[Fence]| {
+            Vec::from_iter(
+                unprovoked_fences(&outcome, fences, ms(10_000)).iter().map(|(at, _)| at.as_millis()),
+            )
+        };
+
+        for (at, count) in [(1_999, 1), (2_000, 0), (14_999, 0), (15_000, 1)] {
+            assert_eq!(unprovoked(&[fence(1, 2, at)]).len(), count, "unprovoked fences at {at} ms");
+        }
+
+        let fences = [fence(1, 3, 20_000), fence(1, 2, 21_000), fence(1, 3, 29_999), fence(1, 2, 31_000)];
+        assert_eq!(unprovoked(&fences), [20_000, 21_000, 31_000]);
+    }
+
+    #[test]
+    fn a_fault_at_an_action_ends_with_its_hold_or_its_stage() {
+        for (fault, end) in [
+            ("slow-call any after fence 2s", 3_000),
+            ("stall-at-call n2 before symlink-peer 4s", 5_000),
+            ("crash-at-call n2 after mkdir", 1_000),
+            ("kill-stack-at-call all before unlink-peer", 8_000),
+            ("slow-call n2 before unlink-peer 1s", 8_000),
+        ] {
+            let outcome = history(&steps(&format!("0s recover\n1s {fault}\n8s recover\n9s recover")));
+
+            for (at, count) in [(end + 9_999, 0), (end + 10_000, 1)] {
+                let unprovoked = unprovoked_fences(&outcome, &[fence(1, 2, at)], ms(10_000));
+                assert_eq!(unprovoked.len(), count, "unprovoked fences at {at} ms after {fault}");
+            }
+        }
+    }
+}
