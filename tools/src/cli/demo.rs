@@ -23,18 +23,26 @@ use super::examples;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long to retry removing a lab that was interrupted during startup.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
+const NEXT_STEPS: &str = "\
+#
+# Next steps:
+#   uo2cb help running-a-node    mount a node of your own
+#   uo2cb help testing-a-tool    test a tool that uses the tree
+#   uo2cb help tutorial          run a cluster stack, and find a bug in it
+#   uo2cb demo --help            see the other demos
+";
 
 /// Run a narrated demo of a small cluster
 ///
 /// Starts a lab in a temporary directory, shows each command with its output and the heartbeat events that it
-/// causes, and then cleans up. The default demo uses three nodes and the user heartbeat. It needs no
-/// privileges, and neither does --disk. To print the script, run `uo2cb examples demo.sh`.
+/// causes, and then cleans up. The default demo shows both heartbeats and a self-fence. It needs no privileges, and
+/// neither does --disk. To print the script, run `uo2cb examples demo.sh`.
 ///
 /// The exit status is 0 if every command behaved as expected, and 1 otherwise.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
-  # Nodes join, leave and crash under the user heartbeat
+  # Symlinks cause events, and a node that loses its disk self-fences
   uo2cb demo
   # A network partition makes a node self-fence
   uo2cb demo --partition")]
@@ -81,6 +89,7 @@ impl Demo {
                 print_text(
                     "\n# Demo complete. All commands behaved as expected; temporary files were removed.\n",
                 );
+                print_text(NEXT_STEPS);
                 Ok(())
             }
             Some(_) => Err(CommandError::new("demo: the last command returned an unexpected exit status")),

@@ -51,7 +51,7 @@ const FILES: &[File] = files! {
     "examples/volumes/run.sh": "Pacemaker mounts two ocfs2 volumes in two VMs",
     "examples/volumes/cib.xml": "its CIB, which also suits real hosts",
     "examples/volumes/guest.sh": "start its services in a VM",
-    "examples/demo.sh": "`uo2cb demo`: nodes join, leave and crash",
+    "examples/demo.sh": "`uo2cb demo`: both heartbeats, and a self-fence",
     "examples/demo-disk.sh": "`uo2cb demo --disk`: disk heartbeat",
     "examples/demo-cut.sh": "`uo2cb demo --partition`: partition and self-fencing",
     "examples/demo-mount.sh": "`uo2cb demo --volume`: an ocfs2 volume in VMs",

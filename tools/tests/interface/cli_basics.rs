@@ -276,6 +276,16 @@ fn demo_succeeds_and_cleans_up() {
         &out,
         &["n3 (3) up, linked", " exists\n", "n2 (2) down", "n3 (3) down", "released", "Demo complete"],
     );
+    let (_, disk_part) = out.split_once("# Part 2").unwrap();
+    let story = [
+        "R.disk, steady",
+        "3     alive",
+        "n3 (3) down, heartbeat timed out",
+        "fenced: heartbeat write",
+        "Next",
+    ];
+    assert!(story.map(|text| disk_part.find(text).expect(text)).is_sorted(), "{out}");
+    assert!(out.lines().count() <= 110, "{out}");
     assert!(!out.contains("FAIL"), "the demo violates a rule: {out}");
     assert!(!out.contains("sleep"), "the demo shows a polling loop: {out}");
     assert_no_files(&env);

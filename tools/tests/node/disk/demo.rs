@@ -26,10 +26,7 @@ fn partition_demo_matches_kernel_timing() {
     }
     let out = run_demo("--cut");
 
-    // Estimate the time of the partition from the idle timeout, which expires 5 s after the last message.
-    // That message arrived up to 1 s before the partition.
-    let (_, second_cut) = out.split_once("# Isolate n2 permanently").unwrap();
-    let cut = timestamp(second_cut.split_inclusive("has been idle").next().unwrap(), "has been idle") - 5.0;
+    let cut = timestamp(&out, "fault: partition");
     let fence = timestamp(&out, "not fencing this node") - cut;
     assert!((20.4..25.4 + TOLERANCE_SECS).contains(&fence), "{fence}: {out}");
 
@@ -41,6 +38,7 @@ fn partition_demo_matches_kernel_timing() {
     let why = "half-quorum of 1 out of 2 nodes which doesn't include the lowest active node 1";
     assert!(out.contains(why), "{out}");
     assert_eq!(out.matches("n2 (2) down").count(), 1, "reported once: {out}");
+    assert!(!out.contains("has been idle"), "{out}");
 }
 
 #[test]

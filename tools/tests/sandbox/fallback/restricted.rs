@@ -65,9 +65,9 @@ macro_rules! for_each_restriction {
 }
 
 fn the_demos_run(job: &Job) {
-    for demo in ["uo2cb demo", "uo2cb demo --disk"] {
+    for (demo, labs) in [("uo2cb demo", 2), ("uo2cb demo --disk", 1)] {
         let out = ok(job.shell(demo).env_remove("UO2CB_FALLBACK"));
-        assert_eq!(out.matches(NOTICE).count(), 1, "{out}");
+        assert_eq!(out.matches(NOTICE).count(), labs, "{out}");
         assert!(out.contains("Demo complete"), "missing `Demo complete`: {out}");
     }
 }
