@@ -23,6 +23,7 @@ mod pytest_plugin;
 mod region;
 mod reset;
 mod run;
+mod short_help;
 mod start_region;
 mod status;
 mod status_text;
@@ -64,10 +65,10 @@ struct Cli {
 /// The subcommands, grouped by purpose for `--help`.
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Getting started", &["demo", "examples", "completions"]),
-    ("Test clusters", &["lab", "timeline", "vm"]),
     ("Single node", &["mount", "umount", "run", "reset", "status", "top", "watch", "hold", "wait"]),
-    ("Error paths of tools", &["call-fault", "fail-each"]),
     ("Disk heartbeat", &["format", "region", "dump"]),
+    ("Error paths of tools", &["call-fault", "fail-each"]),
+    ("Test clusters", &["lab", "timeline", "vm"]),
     ("Integration", &["bridge", "metrics"]),
 ];
 
@@ -251,6 +252,10 @@ fn parse(mut args: Vec<OsString>) -> Result<Cli, clap::Error> {
 
     let first = args.get(1).and_then(|first| first.to_str());
     let mut command = first.and_then(partial_command).unwrap_or_else(Cli::command);
+    if args.iter().any(|arg| arg == "-h") {
+        command = short_help::apply(command);
+    }
+
     let matches = match command.try_get_matches_from_mut(&args) {
         Err(error) if error.use_stderr() => return Err(usage_tips::add(error, &Cli::command(), &args)),
         result => result?,
