@@ -1,8 +1,11 @@
 //! `uo2cb status`: prints the state of a node.
 
+use std::env;
 use std::fmt::Write;
+use std::path::PathBuf;
 
 use clap::Args;
+use clap_complete::ArgValueCompleter;
 use uo2cb::protocol::{self, MirroredRegion, Node, Region};
 use uo2cb_process::{json_line, print_text};
 use uo2cb_sys::error::CommandError;
@@ -12,7 +15,7 @@ use super::status_text::{
     describe_without_device, is_node_overdue, join_or_none, name_and_number, node_title, or_dash,
     overdue_heartbeat_age_ms, repeat_suffix, seconds,
 };
-use crate::cli::common_args::NodeSelector;
+use crate::cli::common_args::{self, NodeSelector};
 use crate::cli::node_subscription::request_error;
 
 /// Show a node's cluster, peers, regions and members
@@ -25,8 +28,11 @@ use crate::cli::node_subscription::request_error;
 Examples:
   uo2cb status
   # Select one of several running nodes
-  uo2cb status --mount /tmp/o2cb --json")]
+  uo2cb status /tmp/o2cb --json")]
 pub(crate) struct Status {
+    /// Mount point of the node, as with --mount
+    #[arg(add = ArgValueCompleter::new(common_args::mounts))]
+    dir: Option<PathBuf>,
     /// Print the status as one line of JSON
     #[arg(long)]
     json: bool,
@@ -35,7 +41,17 @@ pub(crate) struct Status {
 }
 
 impl Status {
-    pub(crate) fn run(self) -> Result<(), CommandError> {
+    pub(crate) fn run(mut self) -> Result<(), CommandError> {
+        if let Some(dir) = self.dir {
+            // The argument overrides the variable, but clap would report that as a conflict too.
+            let option = self.selector.mount.replace(dir);
+            if option.is_some() && option != env::var_os("UO2CB_MOUNT").map(PathBuf::from) {
+                return Err(CommandError::usage(
+                    "select the node either with DIR or with --mount, not with both",
+                ));
+            }
+        }
+
         let mut client = self.selector.connect()?;
         if !self.json {
             let status = client.state().map_err(|failure| request_error(failure, &client))?;

@@ -506,6 +506,33 @@ fn help_pages_use_the_pager_on_a_terminal() {
 }
 
 #[test]
+fn status_accepts_the_tree_as_an_argument() {
+    let Some(env) = TestEnv::mounted("") else { return };
+    let status = |options: &str| {
+        let mut command = env.command(&format!("status {options}"));
+        command.arg(&env.mount).env("UO2CB_MOUNT", "elsewhere");
+        command
+    };
+
+    assert_contains_all(&ok(&mut status("")), &[&format!("pid {},", env.pid())]);
+    crate::common::expect_error(&mut status("--mount other"), 2, "either with DIR or with --mount");
+}
+
+#[test]
+fn mount_recommends_status_only_on_a_terminal() {
+    const HINT: &str = "`uo2cb status` says why";
+    let Some(env) = TestEnv::mountable() else { return };
+    let (program, dir) = (program(), env.mount.display());
+    let line = format!("'{0}' mount '{dir}' && '{0}' umount '{dir}'", program.display());
+
+    assert!(!ok(&mut env.shell(&line)).contains(HINT));
+
+    let mut terminal = Terminal::new(&env, &format!("sh -c \"{line}\""));
+    terminal.wait(HINT);
+    terminal.wait_for_exit();
+}
+
+#[test]
 fn demo_reports_a_full_output_device() {
     let env = TestEnv::new();
     let mut full = env.shell("\"$0\" demo >/dev/full");

@@ -8,7 +8,7 @@ fn usage_errors_name_the_working_form() {
     for (guess, tip) in [
         ("watch A", "uo2cb hold REGION"),
         ("watch --region A", "uo2cb hold REGION"),
-        ("status o2cb", "--mount DIR"),
+        ("metrics o2cb", "--mount DIR"),
         ("umount --mount o2cb", "uo2cb umount DIR"),
         ("lab status other", "--dir DIR"),
         ("lab up --regions 2", "--disks K"),
