@@ -125,7 +125,10 @@ fn corosync() {
 
 fn first_session(user: User) {
     let Some(env) = TestEnv::for_user(user) else { return };
-    run_whole_page(&env, README, user.prefix());
+    let (_, first_node) = &sections(README)[0];
+    run_with_busy_port(&env, README, first_node, user.prefix());
+
+    compare_node_page(user, README);
 }
 for_each_user!(first_session);
 
@@ -197,11 +200,8 @@ fn setup_commands(page: &str) -> String {
     commands
 }
 
-/// Runs the commands of a section. Apart from startup messages, they must print the section's `text` blocks.
+/// Runs the commands of a section, which must print the section's `text` blocks.
 fn compare_output(user: User, page: &str, title: &str, commands: &str) {
-    const STARTUP_MESSAGES: [&str; 4] =
-        ["mounted on ", "logging to ", "2 nodes are up; ", "3 nodes are up; "];
-
     let Some(env) = TestEnv::for_user(user) else { return };
     let port = uo2cb_test_support::port::reserve().to_string();
     let mut shell = env.external("env");
@@ -210,11 +210,20 @@ fn compare_output(user: User, page: &str, title: &str, commands: &str) {
     let page = fs::read_to_string(repository(page)).unwrap();
     let script = setup_commands(&page) + &commands.replace("7777", &port);
     let output = run(&env, shell, &script, title);
+
+    let section = page.split("\n## ").find(|section| section.lines().next() == Some(title)).unwrap();
+    assert_shown(section, &output, title);
+}
+
+/// Asserts that the `text` blocks of `markdown` show `output`, apart from its startup messages.
+fn assert_shown(markdown: &str, output: &str, title: &str) {
+    const STARTUP_MESSAGES: [&str; 4] =
+        ["mounted on ", "logging to ", "2 nodes are up; ", "3 nodes are up; "];
+
     let mut printed: Vec<_> = output.lines().collect();
     printed.retain(|line| !STARTUP_MESSAGES.iter().any(|message| line.starts_with(message)));
 
-    let section = page.split("\n## ").find(|section| section.lines().next() == Some(title)).unwrap();
-    let blocks = section.split("```text\n").skip(1);
+    let blocks = markdown.split("```text\n").skip(1);
     let shown: Vec<_> = blocks.flat_map(|block| block.split_once("```").unwrap().0.lines()).collect();
 
     assert!(output_matches(&shown, &printed), "{title}: the page shows {shown:#?}, but got:\n{output}");
@@ -257,26 +266,23 @@ fn tutorial() {
         real_time = &[];
     }
 
-    let output = run_whole_page(&env, TUTORIAL, &[real_time, &AS_NOBODY].concat());
-    assert_contains_all(
-        &output,
-        &["PASS", "FAIL  live node evicted [live-eviction]", "exit status 1", " passed in "],
-    );
+    let commands: String = sections(TUTORIAL).into_iter().map(|(_, commands)| commands).collect();
+    let output = run_with_busy_port(&env, TUTORIAL, &commands, &[real_time, &AS_NOBODY].concat());
+
+    assert_shown(&fs::read_to_string(repository(TUTORIAL)).unwrap(), &output, TUTORIAL);
 }
 
-/// Runs all sections of a page in one shell, which is started through the command `prefix`.
+/// Runs `commands` of `page` in one shell, which is started through the command `prefix`.
 ///
 /// These pages are the first that a new user tries, so they must work unchanged while another program uses
 /// o2net's port.
-fn run_whole_page(env: &TestEnv, page: &str, prefix: &[&str]) -> String {
+fn run_with_busy_port(env: &TestEnv, page: &str, commands: &str, prefix: &[&str]) -> String {
     let listener = TcpListener::bind("127.0.0.1:7777");
     assert!(listener.as_ref().err().is_none_or(|error| error.kind() == ErrorKind::AddrInUse), "{listener:?}");
 
-    let commands: String = sections(page).into_iter().map(|(_, commands)| commands).collect();
-    assert!(!commands.is_empty(), "{page} has commands");
     let mut shell = env.external("env");
     shell.args(prefix).arg("bash");
-    run(env, shell, &commands, page)
+    run(env, shell, commands, page)
 }
 
 /// Runs each section of a page in a new directory that contains copies of `files`.

@@ -17,11 +17,13 @@ fn is_duration(word: &str) -> bool {
 }
 
 /// Compares two lines word by word. On the page, a timestamp stands for any timestamp, a duration for any duration, a
-/// number above 999 for any process ID, a nonzero generation for any other, /tmp for any directory, and `...` for the
-/// rest of the line.
+/// number above 999 for any process ID, a nonzero generation or a lab's loopback address for any other, /tmp for any
+/// directory, and `...` for the rest of the line.
 fn line_matches(shown: &str, printed: &str) -> bool {
     let is_timestamp = |word: &str| word.starts_with("20") && word.trim_end_matches(',').ends_with('Z');
     let is_generation = |word: &str| word.strip_prefix("0x").is_some_and(|digits| digits != "0".repeat(16));
+    let is_lab_address =
+        |word: &str| word.starts_with("127.") && !word.starts_with("127.0.") && word.ends_with(":7777");
     let mut words = printed.split_whitespace();
 
     for expected in shown.split_whitespace() {
@@ -34,6 +36,8 @@ fn line_matches(shown: &str, printed: &str) -> bool {
             is_timestamp(word)
         } else if is_generation(expected) {
             is_generation(word)
+        } else if is_lab_address(expected) {
+            word.starts_with("127.") && word.rsplit('.').next() == expected.rsplit('.').next()
         } else if let Some(path) = expected.strip_prefix("/tmp/") {
             word.ends_with(path)
         } else if is_duration(expected) {
