@@ -119,7 +119,7 @@ pub(crate) struct ShareOption {
     /// Share a file, directory, socket or device with the host, so that changes to it reach the host
     ///
     /// Repeat the option for several paths. The working directory, your home directory and /tmp are always
-    /// shared. See `uo2cb help sandbox-isolation`.
+    /// shared. See `uo2cb help sandbox`.
     #[arg(long, value_name = "PATH", value_hint = ValueHint::AnyPath)]
     pub(crate) share: Vec<PathBuf>,
 }

@@ -29,7 +29,7 @@ fn usage_errors_name_the_working_form() {
         ("wait fenced", "uo2cb lab wait fenced"),
         ("wait down n1 n2 n3", "n1,n2"),
         ("help quorum", "pages: network-and-quorum"),
-        ("help Sandbox", "pages: sandbox-isolation"),
+        ("help Sandbox", "pages: sandbox"),
         ("help watchdog", "fencing"),
         ("help xyzzy", "`uo2cb help` lists"),
     ] {

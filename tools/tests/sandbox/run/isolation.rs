@@ -1,4 +1,4 @@
-//! Tests that a sandbox shares only the user's data with the host (docs/reference/sandbox-isolation.md).
+//! Tests that a sandbox shares only the user's data with the host (docs/reference/sandbox.md).
 //!
 //! Throw-away namespaces, mounts and loop devices act as the host, so a failure of the isolation does no
 //! harm.

@@ -1,4 +1,4 @@
-//! Finds the conditions of a pass that a run does not meet. docs/reference/pacemaker-check-details.md lists them.
+//! Finds the conditions of a pass that a run does not meet. docs/reference/pacemaker-check.md lists them.
 
 use std::collections::BTreeSet;
 

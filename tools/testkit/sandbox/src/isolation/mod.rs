@@ -1,7 +1,7 @@
 //! Isolates the sandbox from the host. A command can change the user's data on the host. All other changes
 //! stay inside the sandbox or are refused. Command-line options can share more with the host.
 //!
-//! The isolation protects against accidents and is not a security boundary. `docs/reference/sandbox-isolation.md` lists
+//! The isolation protects against accidents and is not a security boundary. `docs/reference/sandbox.md` lists
 //! what is isolated and what is shared. /proc and /sys are isolated in `proc_and_sys.rs`, and /etc in
 //! `etc_overlay.rs`.
 //!
