@@ -80,7 +80,7 @@ pub(crate) struct MonitorConfig {
 /// The engine and the resources that execute its actions.
 pub(crate) struct Monitor {
     /// The engine and its bookkeeping. This lock is taken before the locks inside the other fields. Only the kernel
-    /// mirror's `mirrored` may be held when it is taken, and that is never taken under it.
+    /// mirror's `mirrored` and `logged_warnings` may be held when it is taken. Neither is ever taken under it.
     state: Mutex<LockedState>,
     clock: Clock,
     /// Wakes the engine at its deadlines. A node on a fast clock uses `activity` for that instead.
