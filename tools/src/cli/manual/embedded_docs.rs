@@ -51,8 +51,7 @@ pub(super) const PARTS: [(&str, &[Page]); 7] = [
         "Tools",
         pages! {
             "tools":
-            "testing-a-tool",
-            "testing-a-library",
+            "testing-a-tool" "testing-a-library",
             "unmodified-tools" "tools" "RUN",
             "error-paths",
             "rust-library",
@@ -101,8 +100,7 @@ pub(super) const PARTS: [(&str, &[Page]); 7] = [
             "integration-limits",
             "environment-and-exit-status",
             "platforms" "without-privileges" "fallback-differences",
-            "sandbox" "sandbox-isolation",
-            "sandbox-emulation",
+            "sandbox" "sandbox-isolation" "sandbox-emulation",
             "kernel-differences",
             "performance",
             "renamed",

@@ -54,7 +54,7 @@ pub type SystemctlParser = fn(&[String]) -> Option<SystemctlOptions>;
 
 fn unsupported(what: &str) -> CommandError {
     CommandError::new(format!(
-        "{what} is not supported, because systemd does not run in the sandbox; see `uo2cb help sandbox-emulation`"
+        "{what} is not supported, because systemd does not run in the sandbox; see `uo2cb help sandbox`"
     ))
 }
 
