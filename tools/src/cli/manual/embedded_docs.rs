@@ -96,7 +96,7 @@ pub(super) const PARTS: [(&str, &[Page]); 7] = [
             "resetting-a-node",
             "schedule-files",
             "commands-on-a-node",
-            "lab-details",
+            "lab-files" "lab-details",
             "integration-limits",
             "environment-and-exit-status",
             "platforms" "without-privileges" "fallback-differences",
