@@ -245,7 +245,9 @@ mod tests {
     fn page_names_of_released_versions_still_work() {
         let names = "node stacks check cluster labs ci tools disks network fence kernels filesystems corosync pacemaker \
                      install protocol NODE STACKS CHECK CLUSTER LAB CI RUN DISKS NETWORK FENCE KERNELS FILESYSTEMS COROSYNC \
-                     PACEMAKER INSTALL PROTOCOL control-socket-and-json operations without-privileges fallback-differences";
+                     PACEMAKER INSTALL PROTOCOL control-socket-and-json operations without-privileges fallback-differences \
+                     fail-each-details stack-check-details pacemaker-check-details lab-details integration-limits \
+                     sandbox-isolation sandbox-emulation testing-a-library";
         let missing: Vec<_> = names.split(' ').filter(|name| find(name).is_none()).collect();
         assert_eq!(missing, [""; 0]);
     }
