@@ -1,4 +1,4 @@
-# Everything in `.ci/run full`, in parallel jobs (see docs/dev/testing.md). This workflow has not run on GitHub yet.
+# Everything in `.ci/run full`, in parallel jobs (see docs/dev/testing.md).
 name: ci
 on:
   push:
