@@ -84,6 +84,8 @@ fn the_mount_point_of_a_lab_node_leads_to_the_reason() {
     for command in ["status --mount lab/n2", "watch --mount lab/n2.sys", "umount lab/n2"] {
         labs.env.fails(command, 1, "write timeout");
     }
+    labs.env.fails("lab run 2 -- uo2cb status", 125, "write timeout");
+    labs.env.fails("lab wait --on 2 up n1 --timeout 1s", 1, "write timeout");
 }
 
 /// Across a PID namespace, the kernel does not tell a client the daemon's PID.

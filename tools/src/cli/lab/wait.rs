@@ -318,6 +318,9 @@ fn poll(
 fn find_running_nodes(lab: &Lab, nums: &[u8]) -> Result<Vec<LabNode>, CommandError> {
     let find = |&num| match find_node(lab, num)? {
         node if node.state == LabNodeState::Up => Ok(node.clone()),
+        node if node.state == LabNodeState::Fenced => {
+            Err(CommandError::new(format!("cannot query n{num} (state: fenced): {}", node.why)))
+        }
         node => Err(CommandError::new(format!("cannot query n{num} (state: {})", node.state))),
     };
     nums.iter().map(find).collect()

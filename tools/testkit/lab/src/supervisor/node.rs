@@ -161,6 +161,7 @@ impl Node {
         let num = self.num;
         match &self.state {
             LabNodeState::Failed => Err(format!("n{num} is not running (it failed)")),
+            LabNodeState::Fenced => Err(format!("n{num} is not running (it was fenced): {}", self.reason)),
             state if self.is_down() => Err(format!("n{num} is not running (it was {state})")),
             _ => Ok(self),
         }
