@@ -32,6 +32,7 @@ uo2cb lab run 1 -- uo2cb status | grep ' disk  '
 uo2cb dump lab/R.disk
 # n3 loses its disk. Its peers will soon declare it dead, so it must not write
 # again: after 60 s without a heartbeat, it fences itself, which stops it.
+# `watch` also prints how n1 reacts to the failing disk and the lost connection.
 uo2cb lab run 1 -- uo2cb watch &
 uo2cb lab disk-fault 3 hang
 uo2cb lab wait fenced n3
