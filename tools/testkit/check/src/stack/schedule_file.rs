@@ -334,7 +334,7 @@ impl Schedule {
         let cables = make!(LinkSet { node: Some(words.node(self.nodes)?) });
 
         let limit = if has_setting { self.regions } else { MAX_REGIONS };
-        let expected = format!("one of the regions V1, V2, ... (the schedule has at most {limit})");
+        let expected = format!("one of the regions V1, V2, ... (at most {limit}; R always stays mounted)");
         let number =
             words.parse(&expected, |word| (1..=limit).find(|number| region_name(*number) == word))?;
         self.regions = self.regions.max(number);
