@@ -30,9 +30,14 @@ def _sleep(seconds: float) -> None:
 
 
 def _wait_readable(descriptor: int, timeout: float | None) -> bool:
-    # select(2) cannot watch a high descriptor, but eventlet leaves nothing else.
-    selector_type = getattr(selectors, "PollSelector", selectors.SelectSelector)
-    with selector_type() as selector:
+    # gevent may have patched `select` but not `selectors`, whose poll(2) would then block all other threads.
+    if hasattr(select, "poll"):
+        poll = select.poll()
+        poll.register(descriptor, select.POLLIN)
+        return bool(poll.poll(None if timeout is None else max(timeout, 0) * 1000))
+
+    # eventlet removes `poll`.
+    with selectors.DefaultSelector() as selector:
         selector.register(descriptor, selectors.EVENT_READ)
         return bool(selector.select(timeout))
 

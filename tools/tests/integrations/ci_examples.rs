@@ -401,6 +401,7 @@ fn the_plugin_works_beside_mocks_gevent_and_eventlet() {
         "",
         // This is what `import grequests` does.
         "import gevent.monkey\ngevent.monkey.patch_all(thread=False, select=False)\n",
+        "from gevent import monkey\nfor name in 'socket', 'select', 'thread', 'time': getattr(monkey, f'patch_{name}')()\n",
         "import eventlet\neventlet.monkey_patch()\n",
     ] {
         let env = TestEnv::new();
