@@ -60,4 +60,10 @@ fn the_last_line_names_the_unavailable_faults() {
 
     assert!(output.ends_with("; not tested, because unavailable: network faults\n"), "{output}");
     assert_contains_all(&labs.read("r.xml"), &["skipped=\"1\"", "name=\"network faults\"><skipped "]);
+
+    // A user who has chosen the faults misses none.
+    let mut check =
+        labs.command("lab check --seed 1 --only-faults none --faults kill --junit r.xml -- ./stack.py");
+    expect_exit(check.env("UO2CB_FALLBACK", "force"), 0);
+    assert!(!labs.read("r.xml").contains("skipped"), "{}", labs.read("r.xml"));
 }

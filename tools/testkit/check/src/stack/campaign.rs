@@ -112,9 +112,7 @@ impl Campaign<'_> {
             self.choose_network()?;
             report.lacks_network_faults = self.check.loopback;
         }
-        let config = &self.check.config;
-        let has_chosen_steps = config.replay.is_some() || config.only.is_some();
-        report.is_limited_by_vm = config.vm && !self.check.has_chosen_faults && !has_chosen_steps;
+        report.unavailable = self.unavailable_faults();
 
         let needs_measurement = self.check.config.detection_time.is_none()
             && self.check.config.only.as_ref().is_none_or(|only| !only.is_empty());
@@ -125,6 +123,24 @@ impl Campaign<'_> {
         report.requested = self.requested(first)?;
 
         self.run_seeds(first, if proceed { count } else { 0 }, report, failures, &unminimized)
+    }
+
+    /// The kinds of fault that are missing although the user has not chosen single types or steps.
+    fn unavailable_faults(&self) -> Vec<String> {
+        let StackContext { config, has_chosen_faults, .. } = &self.check;
+        let wants_all_faults = config.available_faults || !has_chosen_faults;
+        if !wants_all_faults || config.replay.is_some() {
+            return Vec::new();
+        }
+
+        let mut kinds = Vec::new();
+        if self.check.loopback {
+            kinds.push("network faults".into());
+        }
+        if config.vm {
+            kinds.push("the faults that --vm does not support".into());
+        }
+        kinds
     }
 
     /// What the options ask the runs to exercise.

@@ -67,8 +67,8 @@ pub(crate) struct Report {
     pub(crate) started: bool,
     /// Whether this host could not inject network faults.
     pub(crate) lacks_network_faults: bool,
-    /// Whether the user has asked for all faults, of which VM nodes support only some.
-    pub(crate) is_limited_by_vm: bool,
+    /// The kinds of fault that the user has asked for, but no run could have.
+    pub(crate) unavailable: Vec<String>,
     pub(crate) ignored_rules: Vec<StackRule>,
     /// Whether the runs that pass keep their logs.
     pub(crate) keeps_all_logs: bool,
@@ -94,7 +94,7 @@ impl Report {
             late_fences: BTreeSet::new(),
             started: false,
             lacks_network_faults: false,
-            is_limited_by_vm: false,
+            unavailable: Vec::new(),
             ignored_rules: Vec::new(),
             keeps_all_logs: false,
             violated_rules: ViolatedRules::default(),
@@ -238,22 +238,6 @@ impl Report {
         exclusions
     }
 
-    /// The kinds of fault that no run could have. A check without a finished run has tested nothing anyway.
-    fn unavailable_faults(&self) -> Vec<String> {
-        let mut kinds = Vec::new();
-        if self.runs.is_empty() {
-            return kinds;
-        }
-
-        if self.lacks_network_faults {
-            kinds.push("network faults".into());
-        }
-        if self.is_limited_by_vm {
-            kinds.push("the faults that --vm does not support".into());
-        }
-        kinds
-    }
-
     fn json(&self) -> CheckResult {
         let Activity { links, unlinks, fences, delayed_calls } = self.activity;
         make!(CheckResult {
@@ -309,7 +293,8 @@ impl Report {
             json: self.json(),
             tests: self.runs.clone(),
             evidence,
-            unavailable: self.unavailable_faults(),
+            // A check without a finished run has tested nothing anyway.
+            unavailable: if self.runs.is_empty() { Vec::new() } else { self.unavailable.clone() },
             notes,
             totals,
         }
@@ -489,15 +474,11 @@ mod tests {
 
     #[test]
     fn unavailable_faults_are_a_skipped_test() {
-        for (lacks_network_faults, is_limited_by_vm, name) in
-            [(true, false, "network faults"), (false, true, "the faults that --vm does not support")]
-        {
-            let mut report = Report { lacks_network_faults, is_limited_by_vm, ..Report::new(3) };
-            report.add(&Run::default(), &history(&[]));
+        let mut report = Report { unavailable: vec!["network faults".into()], ..Report::new(3) };
+        report.add(&Run::default(), &history(&[]));
 
-            let junit = report.summary().junit(None);
-            assert!(junit.contains("tests=\"2\" failures=\"0\" errors=\"0\" skipped=\"1\""), "{junit}");
-            assert!(junit.contains(&format!("name=\"{name}\"><skipped ")), "{junit}");
-        }
+        let junit = report.summary().junit(None);
+        assert!(junit.contains("tests=\"2\" failures=\"0\" errors=\"0\" skipped=\"1\""), "{junit}");
+        assert!(junit.contains("name=\"network faults\"><skipped "), "{junit}");
     }
 }
