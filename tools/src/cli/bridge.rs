@@ -172,7 +172,7 @@ fn leave_warning(region: &str, reply: &Value) -> Option<String> {
     (reply["undelivered"] == true).then(|| {
         format!(
             "region {}: this node has left, but Corosync has not delivered that to the other nodes; stopping \
-             Corosync now will get this node fenced",
+             Corosync now will get this node fenced, so wait and repeat this command",
             display_name(region)
         )
     })
