@@ -41,6 +41,12 @@ fn each_tree_and_each_path_in_it_leads_to_the_reason() {
 fn a_mount_that_the_fence_could_not_detach_leads_to_the_reason() {
     let Some(env) = TestEnv::mountable() else { return };
     let pid = mount_with_failpoint(&env, "");
+    // The daemon could reuse the descriptor of a connection that it closes later.
+    let socket = env.socket().unwrap().display().to_string();
+    until("only the listening socket is open", || {
+        fs::read_to_string("/proc/net/unix").unwrap().lines().filter(|line| line.ends_with(&socket)).count()
+            <= 1
+    });
     exhaust_descriptors(pid);
     trigger_fence(&env, pid);
     assert!(env.has_mounts(), "the daemon has found a descriptor to detach its mount");

@@ -115,7 +115,7 @@ fn a_file_that_is_edited_while_a_check_runs_is_kept() {
 
     let mut first = KillOnDrop(check(1000).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
     let mut lines = stdout_lines(&mut first.0);
-    lines.find(|line| line.contains("replay:")).unwrap();
+    lines.find(|line| line.starts_with("FAIL")).unwrap();
 
     let mut schedule = fs::File::options().append(true).open(labs.path("check/3/schedule.txt")).unwrap();
     writeln!(schedule, "# mine").unwrap();
