@@ -428,6 +428,16 @@ impl<'a, E: Executor> Minimizer<'a, E> {
         self.show_progress("confirming");
         self.confirm(self.best.clone(), cancel)?;
 
+        // A short set that has failed only once may be a rare race. Repeat it before a long one replaces it.
+        let is_short = |set: &Candidate| set.steps.len() <= SHORT_SCHEDULE;
+        if is_short(&self.best) && larger_set.as_ref().is_some_and(|set| !is_short(set)) {
+            for _ in 0..RACE_BATCH / CONFIRMATION_RUNS {
+                if self.best.failures == 1 {
+                    self.confirm(self.best.clone(), cancel)?;
+                }
+            }
+        }
+
         // These sets have failed already, and are hardly longer than one with a delay.
         let one_more_step = larger_set.take_if(|set| set.steps.len() == self.best.steps.len() + 1);
         for alternative in join_race.into_iter().chain(one_more_step) {
