@@ -51,9 +51,12 @@ fn a_mount_that_the_fence_could_not_detach_leads_to_the_reason() {
     trigger_fence(&env, pid);
     assert!(env.has_mounts(), "the daemon has found a descriptor to detach its mount");
 
+    let own_dir = env.mount.to_string_lossy();
     for command in ["status", "status --mount config", "watch --mount config/cluster"] {
         let error = env.expect_error(command, 1, REASON);
-        assert!(!error.contains("killed"), "{error}");
+        // Without --mount, the error also lists the stale mounts of other tests.
+        let mut own_parts = error.split("; ").filter(|part| !part.contains('/') || part.contains(&*own_dir));
+        assert!(!own_parts.any(|part| part.contains("killed")), "{error}");
     }
 
     env.fails("umount config", 1, REASON);
