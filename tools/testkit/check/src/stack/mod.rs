@@ -18,7 +18,7 @@
 //!    adds the mounts ([`mount_generator`]), a delayed call ([`call_faults`]) and the [`episodes`].
 //! 2. It appends the seed's share of the [`action_trials`], the [`device_trials`] and the [`freeze_trial`]. The steps
 //!    become a [`Run`](outcome::Run). A replay reads them from a [`schedule_file`] instead.
-//! 3. [`parallel`] waits until the host has capacity, and calls [`runner::execute_run`]. The runner boots a lab, starts
+//! 3. [`parallel`] waits until the host has capacity, and calls `runner::execute_run`. The runner boots a lab, starts
 //!    the stack on each node, and waits for the cluster to form.
 //! 4. The runner sends the steps of the first stage to the lab supervisor. The supervisor injects the faults of nodes,
 //!    the network and the fence device, and checks the stack's symlinks against the rules of membership.
@@ -67,7 +67,6 @@
 //! [`mount_helper`]: running::mount_helper
 //! [`parallel`]: running::parallel
 //! [`report`]: reporting::report
-//! [`runner::execute_run`]: running::runner::execute_run
 //! [`shrink`]: minimizing::shrink
 //! [`simulated_mount`]: running::simulated_mount
 //! [`violated_rules`]: reporting::violated_rules
