@@ -160,9 +160,10 @@ fn a_mount_point_without_a_visible_tree_is_read_only(user: User) {
         labs.ok("lab down");
     }
 
+    // fusermount3 needs a writable directory.
     labs.ok("lab up --nodes 1 --mode user");
     labs.ok("lab kill 1");
-    assert_eq!(mode("lab/n1"), 0o555);
+    assert_eq!(mode("lab/n1"), if user.is_root() { 0o555 } else { 0o755 });
 
     labs.ok("lab start 1");
     labs.ok("status --mount lab/n1");

@@ -82,15 +82,12 @@ pub(super) fn start_error(num: u8, error: &impl Display) -> CommandError {
 }
 
 /// Succeeds if the directory exists from an earlier incarnation.
+///
+/// The directory is read-only, because the tree is not visible outside the lab's mount namespace or on the host of a
+/// VM. A write there would otherwise succeed, but never reach the node.
 pub(super) fn create_mount_point(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o755).create(path)?;
-    make_read_only(path)
-}
-
-/// Makes a write below a mount point fail wherever the tree is not visible: outside the lab's mount namespace, on the
-/// host of a VM, or while the node is down. The write would otherwise succeed, but never reach the node.
-pub(super) fn make_read_only(mount_point: &Path) -> io::Result<()> {
-    set_mode(mount_point, 0o555)
+    set_mode(path, 0o555)
 }
 
 /// Follows no symlink.

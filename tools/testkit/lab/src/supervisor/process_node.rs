@@ -23,8 +23,7 @@ use uo2cb_sys::error::{CommandError, name_task_limit};
 use uo2cb_sys::process_handle::ProcessHandle;
 
 use super::node::{
-    NodeBackend, StateCallback, StateChange, create_mount_point, make_read_only, read_report, set_mode,
-    start_error,
+    NodeBackend, StateCallback, StateChange, create_mount_point, read_report, set_mode, start_error,
 };
 use super::node_processes::NodeProcesses;
 use crate::rpc::NodeEntry;
@@ -119,9 +118,7 @@ impl ProcessNode {
             let (state, why) = wait_for_exit(child, &sockets, &on_change);
             for tree in &trees {
                 // If this fails, the unmount is retried when the node restarts and when the lab is removed.
-                if mountpoint::recover(tree).is_ok() {
-                    let _ = make_read_only(tree);
-                }
+                let _ = mountpoint::recover(tree);
             }
             on_change(StateChange::Down(state, why));
         };
@@ -192,7 +189,7 @@ fn mount_arguments(num: u8, trees: &[PathBuf; 3]) -> Result<Vec<OsString>, Comma
     }
     for tree in trees {
         create_mount_point(tree).map_err(|error| start_error(num, &error))?;
-        // fusermount3 mounts only on a writable directory.
+        // fusermount3 mounts only on a writable directory. Its mounts are never hidden.
         if !mountpoint::has_mount_right() {
             set_mode(tree, 0o755).map_err(|error| start_error(num, &error))?;
         }
