@@ -513,7 +513,9 @@ fn assert_status_reports_the_fence(daemon: &Daemon) {
 #[test]
 fn errors_mention_a_fence_until_the_node_is_started_again() {
     let Some(env) = TestEnv::mountable() else { return };
-    let mentions_fence = |args| stderr_of(&mut env.command(args)).contains("config was fenced at");
+    // A bare `status` also describes the stale mounts of other tests.
+    let own_fence = format!("{} was fenced at", env.mount.display());
+    let mentions_fence = |args| stderr_of(&mut env.command(args)).contains(&own_fence);
 
     env.ok("format disk");
 
