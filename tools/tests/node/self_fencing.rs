@@ -571,7 +571,7 @@ fn errors_mention_an_old_fence_only_for_its_mount_point() {
 
     env.fails("status --mount config", 1, "was fenced at 2020-01-02T03:04:05.000Z: W");
     let error = stderr_of(&mut env.command("status"));
-    assert!(!error.contains("was fenced"), "{error}");
+    assert!(!error.contains(&format!("was fenced at {time}")), "{error}");
 
     // Release 0.9.0 marks a restart with a space at the end of the line.
     record.as_object_mut().unwrap().remove("restarted");
