@@ -116,14 +116,14 @@ fn a_node_is_removed_and_added_and_the_cluster_is_stopped() {
     cluster.labs.ok("lab stop 3");
     cluster.labs.write("corosync.conf", conf.replace(NODE_3, ""));
     cluster.reload_corosync(&[1, 2]);
-    until_every(POLL_INTERVAL, "n3 is lost", || cluster.on(1, "crm_node --list").contains("n3 lost"));
-    cluster.on(1, "crm_node --force --remove n3");
+    // Pacemaker ignores the removal while it is still handling the node's departure.
+    until_every(POLL_INTERVAL, "Pacemaker has forgotten n3", || {
+        cluster.on(1, "crm_node --force --remove n3");
+        [1, 2].iter().all(|num| !cluster.on(*num, "crm_node --list").contains("n3"))
+    });
     for num in [1, 2] {
         cluster.on(num, &format!("rmdir {NODE_DIR}/n3"));
     }
-    until_every(POLL_INTERVAL, "Pacemaker has forgotten n3", || {
-        !cluster.on(1, "crm_node --list").contains("n3")
-    });
     cluster.expect_state("n3 is removed", [("n1 n2", &[]), ("n1 n2", &[]), DEAD]);
 
     for num in [1, 2] {
