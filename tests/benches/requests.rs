@@ -9,9 +9,7 @@
 //! add time, so the fastest rounds are the undisturbed ones. The very fastest round could be an outlier, so
 //! the result of a trial is the lower quartile of its rounds.
 //!
-//! The null file system is mounted with `default_permissions`, as is usual for FUSE. The daemon omits that
-//! option if only root may access the mount, as in this benchmark. The kernel therefore sends the daemon
-//! fewer requests.
+//! The mount options decide which requests the kernel sends, so the benchmark fails if they differ between the two.
 //!
 //! Request counts are exact, so the benchmark fails if the daemon receives more requests than the baseline.
 //! Times are noisy, so a slow operation is only flagged in the output.
