@@ -3,9 +3,11 @@
 use std::fs;
 use std::process::Stdio;
 
+use uo2cb_test_support::port::reserve;
+
 use crate::common::labs::Labs;
 use crate::common::processes::exhaust_descriptors;
-use crate::common::{TestEnv, User, assert_contains_all, kill_and_wait, stderr_of, text, until};
+use crate::common::{Daemon, TestEnv, User, assert_contains_all, kill_and_wait, stderr_of, text, until};
 
 const REASON: &str = "panicked: on purpose";
 
@@ -81,6 +83,40 @@ fn a_kill_is_not_attributed_to_an_earlier_fence() {
         assert!(!error.contains(REASON), "{error}");
         env.ok(&format!("umount {dir}"));
     }
+}
+
+#[test]
+fn the_kill_of_a_node_that_reuses_a_path_for_another_tree_is_no_fence() {
+    let Some(env) = TestEnv::mountable() else { return };
+    env.create_dirs(&["sys", "second"]);
+    let pid = mount_with_failpoint(&env, "--sysfs sys");
+    trigger_fence(&env, pid);
+    until("the trees are unmounted", || !env.has_mounts());
+
+    for dir in ["sys", "config"] {
+        env.ok(&format!("mount second --sysfs {dir}"));
+        kill_and_wait(env.pid_at("second"), libc::SIGKILL);
+
+        assert_contains_all(&env.ok(&format!("umount {dir}")), &["left by a killed daemon"]);
+        assert!(!env.has_mounts());
+    }
+}
+
+#[test]
+fn a_kill_during_the_next_start_is_no_fence() {
+    let Some(env) = TestEnv::mountable() else { return };
+    let pid = mount_with_failpoint(&env, "");
+    trigger_fence(&env, pid);
+    until("the tree is unmounted", || !env.has_mounts());
+
+    env.ok("format disk");
+    let options = format!("--nodes n1=127.0.0.1:{} --local n1 --region R=disk --disk-fault hang", reserve());
+    let mut daemon = Daemon::spawn(env, &options, |_| {});
+    until("the tree is mounted", || daemon.env.has_mounts());
+    daemon.child.kill().unwrap();
+    daemon.wait_for_exit();
+
+    assert_contains_all(&daemon.env.ok("umount config"), &["left by a killed daemon"]);
 }
 
 #[test]

@@ -11,6 +11,7 @@ use uo2cb_protocol::utc;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::unix_now;
 
+use super::pid_file::last_daemon_at;
 use super::runtime_dir::{LAB, is_private_dir, runtime_dirs, state_dir};
 use super::socket_file::files_with_extension;
 use crate::mountpoint::{Tree, canonical};
@@ -175,27 +176,22 @@ fn stale_mount_point(dir: &Path) -> Option<PathBuf> {
     Tree::at(dir).ok()??.point()
 }
 
-/// Each node writes its file when it starts. The newest file for `point` therefore belongs to the last node there, and
-/// is empty if that node was killed.
 fn find_at(point: &Path) -> Option<Fenced> {
     let mut dirs = runtime_dirs();
     dirs.push(state_dir());
     dirs.extend(point.parent().map(|lab| lab.join(LAB)));
+    dirs.retain(|dir| is_private_dir(dir));
 
     let shown = point.to_string_lossy().into_owned();
-    let was_at_point =
-        |stored: &StoredFence| stored.fence.place == shown || stored.other_mounts.contains(&shown);
-    let mut files = Vec::new();
-    for dir in private(dirs) {
-        let own_file = record_file(&dir, point);
-        for file in files_with_extension(&dir, "fence") {
-            let record = StoredFence::read(&file).filter(was_at_point);
-            if record.is_some() || file == own_file {
-                files.push((fs::metadata(&file).and_then(|file| file.modified()).ok(), record));
-            }
+    let last_daemon = last_daemon_at(point, &dirs);
+    let mut records = Vec::new();
+    for stored in dirs.iter().flat_map(|dir| StoredFence::all(dir)) {
+        let was_at_point = stored.fence.place == shown || stored.other_mounts.contains(&shown);
+        if was_at_point && last_daemon.is_none_or(|pid| pid == stored.fence.pid) {
+            records.push(stored);
         }
     }
 
-    let (_, newest) = files.into_iter().max_by_key(|(modified, _)| *modified)?;
-    newest.filter(|stored| !stored.is_restarted()).map(|stored| stored.fence)
+    let newest = records.into_iter().max_by(|one, other| one.fence.time.cmp(&other.fence.time))?;
+    (!newest.is_restarted()).then_some(newest.fence)
 }

@@ -11,6 +11,7 @@ pub(crate) mod fence_record;
 mod killed_nodes;
 mod lab_discovery;
 mod node_info;
+mod pid_file;
 mod runtime_dir;
 pub(crate) mod socket_file;
 mod stop_record;
@@ -37,6 +38,7 @@ pub use killed_nodes::take_stale_siblings;
 #[doc(hidden)]
 pub use lab_discovery::{lab_command, running_labs, supervisors};
 pub(crate) use node_info::{MountedTree, NodeInfo};
+pub(crate) use pid_file::PidFile;
 pub use runtime_dir::{LAB, new_socket, sockets, sockets_in};
 pub(crate) use runtime_dir::{sockets_of, state_dir};
 pub use socket_file::{listen, peer_pid};

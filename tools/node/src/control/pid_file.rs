@@ -1,0 +1,50 @@
+//! The files that name the last daemon on each mount point. They tell whether a stale mount belongs to the node of a
+//! fence record, or to a later node that was killed.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::fence_record::record_file;
+
+/// A script may keep its own files in the runtime directory, and run `kill $(cat *.pid)`.
+const EXTENSION: &str = "uo2cb-pid";
+
+/// The PID file of one mount point. Only a daemon that self-fences or is killed leaves it behind.
+#[derive(Debug)]
+pub(crate) struct PidFile(PathBuf);
+
+impl PidFile {
+    /// Call this before mounting on `point`. `dir` is the directory of the control socket.
+    pub(crate) fn create(dir: &Path, point: &Path) -> Self {
+        let path = path_for(dir, point);
+        // Without the file, a command may merely attribute a kill to an earlier fence.
+        if fs::write(&path, format!("{}\n", std::process::id())).is_err() {
+            let _ = fs::remove_file(&path);
+        }
+        Self(path)
+    }
+}
+
+impl Drop for PidFile {
+    fn drop(&mut self) {
+        // The next daemon may already have replaced the content.
+        if read(&self.0) == Some(std::process::id().into()) {
+            let _ = fs::remove_file(&self.0);
+        }
+    }
+}
+
+/// The PID of the last daemon that has mounted a tree on `point`, unless that daemon has stopped by itself.
+pub(super) fn last_daemon_at(point: &Path, dirs: &[PathBuf]) -> Option<u64> {
+    // Daemons with different environments use different directories.
+    let files = dirs.iter().map(|dir| path_for(dir, point)).filter(|file| file.is_file());
+    read(&files.max_by_key(|file| fs::metadata(file).and_then(|file| file.modified()).ok())?)
+}
+
+fn path_for(dir: &Path, point: &Path) -> PathBuf {
+    record_file(dir, point).with_extension(EXTENSION)
+}
+
+fn read(file: &Path) -> Option<u64> {
+    fs::read_to_string(file).ok()?.trim().parse().ok()
+}
