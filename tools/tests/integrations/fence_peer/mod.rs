@@ -116,6 +116,31 @@ fn the_fencer_is_asked_unless_pacemaker_has_fenced_since_the_failure() {
     });
 }
 
+/// The seconds are the results of crm_parse_interval_spec() in Pacemaker 2.1.5.
+#[test]
+#[ignore = "host tier: needs GNU date"]
+fn a_timeout_can_have_any_spelling_of_its_unit() {
+    let cases = [
+        ("90seconds", 90),
+        ("2mins", 120),
+        ("2 Hours", 7200),
+        ("90000msecs", 90),
+        ("90000000us", 90),
+        (" 90 ", 90),
+        ("2.5min", 120),
+        ("P0DT2M", 120),
+        ("P0Y0M0DT0H2M0S", 120),
+    ];
+
+    thread::scope(|scope| {
+        for (text, seconds) in cases {
+            let files = [("history", String::new()), ("stonith-timeout", text.into())];
+            let expected = (true, format!("--reboot n3 --timeout {seconds}"));
+            scope.spawn(move || assert_eq!(run(&files), expected, "{text}"));
+        }
+    });
+}
+
 #[test]
 #[ignore = "host tier: needs GNU date"]
 fn no_fence_is_requested_if_its_action_or_delay_is_unknown() {
