@@ -15,9 +15,9 @@ use std::path::{Path, PathBuf};
 use crate::common::TestEnv;
 
 /// The commits that count as releases, oldest first.
-const RELEASED: [&str; 14] = [
+const RELEASED: [&str; 15] = [
     "541cf0a", "5d85687", "6a0bab8", "9f5bc3a", "40476f5", "b2185e8", "6bc3b2f", "71314a9", "7afdd6c",
-    "74e7f2b", "e9ecbf8", "24b0fdf", "e245bd5", "2ced9f1",
+    "74e7f2b", "e9ecbf8", "24b0fdf", "e245bd5", "2ced9f1", "b023d58",
 ];
 
 /// The file with a release's recording. A recording that equals the previous release's is not stored again.
