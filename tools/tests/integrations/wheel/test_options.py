@@ -79,7 +79,7 @@ def test_a_project_keeps_its_own_names(pytester):
         @pytest.fixture
         def lab(): return "own"
 
-        def test_released_name(node, start_node, lab):
+        def test_short_name(node, start_node, lab):
             assert (node.status()["cluster"], start_node, lab) == (None, "own", "own")
 
         class TestOwnNode:

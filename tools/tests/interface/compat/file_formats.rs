@@ -8,9 +8,14 @@ use std::thread;
 use serde_json::Value;
 use uo2cb_test_support::poll::until;
 
-use crate::common::{TestEnv, can_mount};
-use crate::interface::compat::{RELEASED, recorded, start_region};
+use crate::common::{TestEnv, can_mount, expect_error};
+use crate::interface::compat::{recorded, start_region};
 
+/// The commits of the releases, oldest first.
+const RELEASES: [&str; 15] = [
+    "541cf0a", "5d85687", "6a0bab8", "9f5bc3a", "40476f5", "b2185e8", "6bc3b2f", "71314a9", "7afdd6c",
+    "74e7f2b", "e9ecbf8", "24b0fdf", "e245bd5", "2ced9f1", "b023d58",
+];
 const SECTOR: usize = 512;
 /// Since this release, newlines pad a fence record to `RECORD_BYTES`. The recordings omit them.
 const FIRST_WITH_PADDING: &str = "b2185e8";
@@ -22,7 +27,7 @@ pub(super) fn without_padding(record: &str) -> String {
 
 fn with_padding(release: &str, record: String) -> String {
     let is_padded =
-        RELEASED.iter().skip_while(|other| **other != FIRST_WITH_PADDING).any(|other| *other == release);
+        RELEASES.iter().skip_while(|other| **other != FIRST_WITH_PADDING).any(|other| *other == release);
     let padding = if is_padded { RECORD_BYTES - record.len() } else { 0 };
     record + &"\n".repeat(padding)
 }
@@ -51,7 +56,7 @@ fn restore_disk(path: &Path, rows: &str) {
 /// Makes a node self-fence because of disk write errors, and returns its fence record.
 pub(crate) fn fence() -> String {
     let env = TestEnv::new();
-    let node = env.command("mount config --foreground --fault eio=write@15s..").spawn();
+    let node = env.command("mount config --foreground --disk-fault eio=write@15s..").spawn();
     let mut node = node.unwrap();
     until("it is mounted", || env.at("cluster").exists());
     env.create_cluster();
@@ -98,7 +103,7 @@ fn disks_are_read_and_used() {
 
     // Each region takes eight seconds to become steady, so wait for all of them at the same time.
     thread::scope(|scope| {
-        for release in RELEASED {
+        for release in RELEASES {
             scope.spawn(move || check(release));
         }
     });
@@ -121,7 +126,7 @@ fn a_recorded_slot_size_is_read() {
 /// The first release is left out, because its logs contain no events.
 #[test]
 fn json_logs_make_a_timeline() {
-    for release in &RELEASED[1..] {
+    for release in &RELEASES[1..] {
         let env = TestEnv::new();
         fs::copy(recorded(release, "log.json"), env.path("log")).unwrap();
         env.ok("timeline log -o page.html");
@@ -138,7 +143,7 @@ fn old_fence_records_are_reported() {
         return;
     }
 
-    for release in &RELEASED[1..] {
+    for release in &RELEASES[1..] {
         let env = TestEnv::new();
         let record = fs::read_to_string(recorded(release, "fence.json")).unwrap();
         let mut record: Value = serde_json::from_str(record.lines().next().unwrap()).unwrap();
@@ -157,5 +162,21 @@ fn old_fence_records_are_reported() {
         for key in ["why", "time", "pid"] {
             assert_eq!(last[key], record[key], "{release}: {key}");
         }
+    }
+}
+
+/// The systemd units pass these lines to the commands. Each error shows that its option was understood.
+#[test]
+fn options_in_old_configuration_files_are_understood() {
+    let env = TestEnv::new();
+    for (line, error) in [
+        ("mount config --fence machine --fast", "a fence that reboots the host"),
+        ("mount config --patience 0s", "for '--consumer-timeout"),
+        ("mount config --like none", "for '--kernel-version"),
+        ("mount config --fault none-such", "for '--disk-fault"),
+        ("mount config --strict=1", "for '--block-devices-only"),
+        ("bridge corosync --fence sometimes", "for '--fence-policy"),
+    ] {
+        expect_error(&mut env.command(line), 2, error);
     }
 }
