@@ -136,7 +136,7 @@ fn the_gitlab_job_catches_a_stack_that_ignores_a_failed_fence() {
     let (options, _) = rest.split_once(" -- ").unwrap();
     // Of the job's 20 runs, keep only one failure of the fence device.
     let check =
-        format!("uo2cb lab check {options} --seed 6 --only-faults 62,63 --detection-time 4s --timeout 120s");
+        format!("uo2cb lab check {options} --seed 15 --only-faults 69,70 --detection-time 4s --timeout 120s");
     let (report, _) = expect_exit(&mut job.shell(&format!("{check} -- ./buggy.py")), 1);
     assert_contains_all(&report, &["[live-eviction]", "\nnot tested: network faults"]);
 
