@@ -3,8 +3,7 @@
 //! Every acknowledged record must survive, fsck.ocfs2 must find no error, and no kernel may evict a live node.
 //!
 //! `UO2CB_SCENARIOS` can set `seed=N`, `steps=N` and `guests=N`. Six steps include each [`Step`].
-//! With `n2=PATH`, that node runs another build. Add
-//! `together` for version 0.9.0, which is safe only if a dead node is unlinked from all regions before it returns.
+//! With `n2=PATH`, that node runs another build.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -104,8 +103,7 @@ impl Run {
     }
 
     fn kill_daemon(&mut self, node: u8) -> Result<(), Error> {
-        // Version 0.9.0 restores only the regions that the kernel has.
-        self.on(node, "kill_daemon; daemon $options; mkdir -p $(region A) $(region B)").map(drop)
+        self.on(node, "kill_daemon; daemon $options").map(drop)
     }
 
     /// Returns when the node has linked itself. The mount follows in the background.
@@ -175,7 +173,7 @@ impl Run {
         for &volume in volumes {
             actions.push(Action::Return(volume));
             for peer in self.peers(node, volume) {
-                actions.push(Action::Unlink(peer, volume, !is_together() && self.rng.chance(75)));
+                actions.push(Action::Unlink(peer, volume, self.rng.chance(75)));
                 if self.rng.chance(25) {
                     actions.push(Action::KillDaemon(peer));
                 }
@@ -187,9 +185,6 @@ impl Run {
             if let Action::Unlink(peer, volume, false) = action {
                 actions.push(Action::Link(peer, volume));
             }
-        }
-        if is_together() {
-            actions.sort_by_key(|action| matches!(action, Action::Return(_)));
         }
         actions
     }
@@ -208,8 +203,7 @@ impl Run {
 
         // The recovery then has to wait until the node has left this volume again. With an old marker on the volume,
         // the join would wait for the recovery instead.
-        let detour =
-            others.into_iter().find(|volume| !is_together() && !self.old_markers.contains(&(node, *volume)));
+        let detour = others.into_iter().find(|volume| !self.old_markers.contains(&(node, *volume)));
         if let Some(volume) = detour {
             self.join(node, volume)?;
         }
@@ -420,10 +414,6 @@ impl Run {
         println!("volume {volume} is clean and has all {} acknowledged records", acknowledged.len());
         Ok(())
     }
-}
-
-fn is_together() -> bool {
-    parallel::selectors().contains(&"together".into())
 }
 
 #[test]
