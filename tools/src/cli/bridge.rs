@@ -71,6 +71,7 @@ Examples:
         /// `confirm` waits until `uo2cb bridge fenced` reports the node as fenced. `wait=TIME` waits for TIME, within which
         /// an unreachable node gives up the region by itself. TIME must be at least 6s, and more than 8/7 of the sum of
         /// Corosync's token and consensus timeouts. All nodes must use the same value.
+        // Files in /etc/uo2cb from 0.4.0 and earlier have the alias.
         #[arg(long = "fence-policy", alias = "fence", value_name = "WHEN", default_value = "wait=30s", value_parser = fence)]
         fence: Fence,
         /// Run `PROGRAM NODE` to fence a failed member
