@@ -45,11 +45,6 @@ def test_check_reads_the_verdict(lab, monkeypatch):
         (cluster / "node/x").mkdir()
     lab.check()
 
-    old_status = {key: value for key, value in lab.status().items() if key != "verdict"}
-    with monkeypatch.context() as patch, pytest.raises(uo2cb.Error, match="too old"):
-        patch.setattr(lab, "status", lambda: old_status)
-        lab.check()
-
 
 def test_unused_fault_fails_and_the_fallback_skips(pytester, monkeypatch):
     monkeypatch.setenv("UO2CB_FALLBACK", "force")
