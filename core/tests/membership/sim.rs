@@ -116,7 +116,6 @@ impl Sim {
             if count == 2 || rng.chance(50) { Fence::Confirm } else { Fence::Wait(Duration::from_secs(10)) };
         let link_failure_percent = if rng.chance(10) { 25 } else { 1 };
 
-        // A bridge without `--fence-peer` also stands for one of an earlier release.
         let peer_fencing_percent = [0, 50, 100, 100][rng.below(4) as usize];
         let mut nodes = BTreeMap::new();
         for node in 1..=count {

@@ -412,7 +412,6 @@ fn mount_starts_on_a_damaged_disk_without_peers() {
     check_row(Damaged(&Volume(None), HEARTBEAT_AREA + 100), None, Layout(512, 2184, 255));
 }
 
-/// Earlier releases accept only an empty leading block.
 #[test]
 fn format_records_only_a_size_that_is_not_the_default() {
     let env = TestEnv::new();

@@ -150,16 +150,8 @@ fn send_action(lab_dir: &LabDir, request: NodeAction, node: u8, after_ms: Option
             }
             Ok(())
         }
-        // Fencing must be idempotent, but the supervisor of uo2cb 0.1.0 refuses to kill a node that is
-        // already down. Treat that failure as a success.
-        Err(_) if request == NodeAction::Kill && is_down(lab_dir, node) => Ok(()),
         Err(error) => Err(error.message),
     }
-}
-
-fn is_down(lab_dir: &LabDir, num: u8) -> bool {
-    let Ok(lab) = query_status(lab_dir) else { return false };
-    lab.nodes.iter().any(|node| node.num == num && !is_running(&node.state))
 }
 
 fn is_running(state: &LabNodeState) -> bool {

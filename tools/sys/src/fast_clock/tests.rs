@@ -174,7 +174,7 @@ fn a_file_is_shared_and_the_slot_of_a_killed_process_is_ignored() {
     assert_skips(&one);
 }
 
-/// Version 0.4.0 writes these bytes, and accepts only a file of this length.
+/// Version 0.4.0 writes these bytes.
 #[test]
 fn the_file_format_is_unchanged() {
     let dir = tempfile::tempdir().unwrap();

@@ -207,7 +207,7 @@ pub(crate) fn clear(dir: &Path) -> Result<(), CommandError> {
     let Some(manifest) = stored.or_else(|| Manifest::infer_legacy(dir)) else { return Ok(()) };
 
     if let Some(lab) = lab_in(dir) {
-        // A running lab may belong to an older uo2cb that does not take the output lock, so leave it alone.
+        // A running lab may be one that the user has started here, so leave it alone.
         // The exception is a manifest without checksums. Its check was killed, so its lab may still be
         // shutting down and can be stopped.
         if !is_unfinished && lab.connect_supervisor().is_some() {

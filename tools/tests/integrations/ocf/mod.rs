@@ -539,16 +539,10 @@ fn agent_forwards_notifications_to_the_bridge() {
 }
 
 fn check_unusable_bridges(node: &Node) {
-    let without = "error: unrecognized subcommand 'bridge'\n\nUsage: uo2cb <COMMAND>\n";
-    for (message, why) in [
-        (without, "this version of uo2cb has no Corosync bridge"),
-        ("no bridge is running", "no bridge is running"),
-    ] {
-        node.env.write("why", message);
-        node.fails("start", &[], OCF_ERR_INSTALLED, why);
-        node.ok("stop", &[]);
-        assert_eq!(node.exit_status("monitor", &[]), OCF_NOT_RUNNING);
-    }
+    node.env.write("why", "no bridge is running");
+    node.fails("start", &[], OCF_ERR_INSTALLED, "no bridge is running");
+    node.ok("stop", &[]);
+    assert_eq!(node.exit_status("monitor", &[]), OCF_NOT_RUNNING);
 
     fs::remove_file(node.env.path("why")).unwrap();
     node.env.write("fence", "wait=30000ms");
