@@ -2,6 +2,5 @@
 
 pub mod checker;
 pub mod kernel_mirror;
-pub mod membership;
 pub mod mirror_state;
 pub mod ocfs2;

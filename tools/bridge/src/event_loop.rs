@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::Receiver;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::json;
-use uo2cb_core::membership::{Fence, Group, Input, Message, Reason, Ring};
 use uo2cb_node::control::{Client, listen};
 use uo2cb_process::json_server::{self, error, reply};
 use uo2cb_process::sd_notify::notify_ready;
@@ -28,6 +27,7 @@ use super::loop_events::{BridgeEvent, BridgeRequest, Reporter, now};
 use super::peer_fencing::{PeerFencing, Program};
 use super::region::{ManagedRegion, Membership, RegionState};
 use super::symlink_worker::{self, LinkJob};
+use crate::membership::{Fence, Group, Input, Message, Reason, Ring};
 
 /// Interval for resending messages that Corosync did not accept.
 const RESEND_INTERVAL: Duration = Duration::from_millis(20);

@@ -6,12 +6,12 @@ use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use uo2cb_core::membership::Input;
 use uo2cb_process::json_server::{error, reply};
 
 use super::corosync::NodeList;
 use super::loop_events::Reporter;
 use super::region::ManagedRegion;
+use crate::membership::Input;
 
 /// How long to wait for a node to prove that it is alive after a client has reported it as fenced.
 const REFUTATION_TIMEOUT: Duration = Duration::from_secs(1);

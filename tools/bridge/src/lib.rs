@@ -1,7 +1,7 @@
 //! Mirrors Corosync membership into the symlinks of the user heartbeat.
 //!
 //! This is the engine behind `uo2cb bridge`. The protocol itself is the sans-I/O state machine in
-//! [`uo2cb_core::membership`]. [`run()`] drives it from an event loop that reads from Corosync and serves
+//! [`membership`]. [`run()`] drives it from an event loop that reads from Corosync and serves
 //! each [`BridgeRequest`]. One thread per region creates and removes the symlinks. The local node's own
 //! symlinks are ephemeral, which means that the daemon removes them if the bridge dies or hangs.
 
@@ -11,6 +11,7 @@ mod event_loop;
 mod fence_confirm;
 mod local_node_client;
 mod loop_events;
+pub mod membership;
 mod peer_fencing;
 mod region;
 mod symlink_worker;

@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use serde::{Deserialize, Serialize};
-use uo2cb_core::membership::Input;
 use uo2cb_process::{print_text, spawn};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::event_fd::EventFd;
 use uo2cb_sys::fast_clock::{since_boot, unix_now};
+
+use crate::membership::Input;
 
 /// A request from another uo2cb command to the bridge.
 #[derive(Serialize, Deserialize)]

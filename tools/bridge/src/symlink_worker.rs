@@ -11,7 +11,6 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use uo2cb_core::membership::{Incarnation, Input, Reason};
 use uo2cb_process::spawn;
 use uo2cb_protocol::Time;
 use uo2cb_sys::error::CommandError;
@@ -19,6 +18,7 @@ use uo2cb_sys::escape::escape_path;
 
 use super::local_node_client::BridgedNode;
 use super::loop_events::{BridgeEvent, Reporter};
+use crate::membership::{Incarnation, Input, Reason};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 

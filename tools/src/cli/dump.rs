@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use clap::{Args, ValueHint};
 use uo2cb::core::heartbeat::disk::{Block, DecodedBlock, SEQ_LIMIT};
-use uo2cb::core::ocfs2::{Area, Uuid};
 use uo2cb::protocol::{self, Slot, Volume, make};
 use uo2cb::utc;
 use uo2cb_blockio::DirectFile;
+use uo2cb_core::ocfs2::{Area, Uuid};
 use uo2cb_node::device::in_use::{DiskWriter, LIVENESS_WINDOW};
 use uo2cb_node::device::slot_layout::{self, SlotArea};
 use uo2cb_process::{json_line, print_text};

@@ -12,17 +12,16 @@ use std::os::fd::{BorrowedFd, RawFd};
 use std::sync::Arc;
 use std::time::Duration;
 
-use uo2cb_core::membership::{Departure, Input, Member, Ring};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::hang_detection::run_with_timeout;
-
-pub(super) use self::node_list::NodeList;
 
 use self::ffi::{
     CPG_MAX_NAME_LENGTH, CS_ERR_TRY_AGAIN, CS_OK, Cpg, CpgModel, GroupMember, GroupName, Quorum, QuorumModel,
     RingId, call_with_retry,
 };
+pub(super) use self::node_list::NodeList;
 use super::daemon_keepalive::BlockingCallGuard;
+use crate::membership::{Departure, Input, Member, Ring};
 
 const CS_DISPATCH_ALL: c_int = 2;
 /// Requests a callback with the current quorum state.

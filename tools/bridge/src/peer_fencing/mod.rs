@@ -10,7 +10,6 @@ mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use uo2cb_core::membership::Member;
 use uo2cb_protocol::{BridgeFencing, make};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::unix_now;
@@ -21,6 +20,7 @@ use self::schedule::{Failures, RUN_TIMEOUT, Schedule, Step, before};
 use super::corosync::{Connection, Corosync, GroupConnection, NodeList};
 use super::loop_events::{Reporter, now};
 use super::region::ManagedRegion;
+use crate::membership::Member;
 
 const GROUP: &str = "uo2cb:fence-peer";
 /// Takes the place of the region in a log line.

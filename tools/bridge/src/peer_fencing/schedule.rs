@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use uo2cb_core::Instant;
-use uo2cb_core::membership::{Incarnation, Member};
+
+use crate::membership::{Incarnation, Member};
 
 /// How long a run may take.
 pub(super) const RUN_TIMEOUT: Duration = Duration::from_secs(120);

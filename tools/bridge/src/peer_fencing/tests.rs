@@ -7,11 +7,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use uo2cb_core::Instant;
-use uo2cb_core::membership::{Incarnation, Member};
 use uo2cb_test_support::poll;
 
 use super::program::{Program, Run};
 use super::schedule::{Failures, Schedule, Step};
+use crate::membership::{Incarnation, Member};
 
 /// The node that fails.
 const VICTIM: u32 = 9;

@@ -16,9 +16,6 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::Sender;
 use serde_json::{Value, json};
-use uo2cb_core::membership::{
-    Action, Departure, Fence, Group, Incarnation, Input, Message, Note, Phase, Reason,
-};
 use uo2cb_process::json_server::{error, reply};
 use uo2cb_protocol::{BridgedLink, BridgedRegion, make};
 
@@ -26,6 +23,7 @@ use self::pending_leave::{LEAVE_TIMEOUT, PendingLeave};
 use super::corosync::{Connection, NodeList};
 use super::loop_events::{Reporter, now};
 use super::symlink_worker::LinkJob;
+use crate::membership::{Action, Departure, Fence, Group, Incarnation, Input, Message, Note, Phase, Reason};
 
 /// The bridge logs a condition that blocks a join for this long. A normal join takes less time.
 const SLOW_JOIN_THRESHOLD: Duration = Duration::from_secs(5);

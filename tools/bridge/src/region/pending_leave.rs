@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use uo2cb_core::Instant;
-use uo2cb_core::membership::{Input, Reason};
 use uo2cb_sys::error::CommandError;
 
 use crate::corosync::Connection;
+use crate::membership::{Input, Reason};
 
 /// How long clients and a stopping bridge wait for the delivery. The bridge's systemd unit allows 90 s for a stop.
 pub(super) const LEAVE_TIMEOUT: Duration = Duration::from_secs(60);

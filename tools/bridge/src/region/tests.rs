@@ -4,10 +4,10 @@ use std::os::fd::BorrowedFd;
 use std::rc::Rc;
 
 use crossbeam_channel::{Receiver, unbounded};
-use uo2cb_core::membership::{Member, ReportedLink, Ring, View};
 use uo2cb_sys::error::CommandError;
 
 use super::*;
+use crate::membership::{Member, ReportedLink, Ring, View};
 
 const RING: Ring = Ring { node: 1, seq: 4 };
 const PEER: Incarnation = Incarnation { node: 2, number: 2 };

@@ -7,12 +7,15 @@ mod leaving;
 mod partitions;
 mod peer_fencing;
 
-use alloc::vec;
-use alloc::vec::Vec;
-use core::time::Duration;
+use std::time::Duration;
+
+use uo2cb_core::Instant;
 
 use super::*;
-use crate::testing::at_ms;
+
+fn at_ms(ms: u64) -> Instant {
+    Instant::at(Duration::from_millis(ms))
+}
 
 const R1: Ring = Ring { node: 1, seq: 4 };
 const R2: Ring = Ring { node: 1, seq: 8 };

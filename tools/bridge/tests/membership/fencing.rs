@@ -1,6 +1,6 @@
 //! The fence devices of the simulated cluster, and the programs that use them.
 
-use uo2cb_core::membership::{Fence, Incarnation, Input};
+use uo2cb_bridge::membership::{Fence, Incarnation, Input};
 
 use crate::faults::{Fault, TOKEN_TIMEOUT};
 use crate::sim::{Bridge, Event, MS, SEC, Sim};

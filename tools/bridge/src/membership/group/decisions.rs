@@ -1,12 +1,12 @@
 //! The decision rules, in the order in which they are applied after each input or timeout.
 
-use alloc::collections::btree_map::Entry;
-use alloc::vec::Vec;
+use std::collections::btree_map::Entry;
+
+use uo2cb_core::Instant;
 
 use super::{FENCE_RETENTION_TIME, Group, LINK_RETRY_INTERVAL, Link, LinkState, Phase};
 use crate::membership::message::MAX_INCARNATIONS;
 use crate::membership::{Action, Fence, Incarnation, Member, Message, Note, Reason, ReportedLink, View};
-use crate::time::Instant;
 
 impl Group {
     pub(super) fn decide(&mut self, now: Instant) {
@@ -73,7 +73,7 @@ impl Group {
         // those links, because this node has not linked itself.
         self.dead.clear();
         self.may_have_unknown_members |= !self.links.is_empty();
-        for (node, link) in core::mem::take(&mut self.links) {
+        for (node, link) in std::mem::take(&mut self.links) {
             if !matches!(link.state, LinkState::Failed(_)) {
                 self.actions.push_back(Action::Unlink(node));
             }
@@ -84,7 +84,7 @@ impl Group {
     /// returning nodes may have been in a separate ring with an incarnation that counts as dead here. That
     /// incarnation may have been up until now, so it needs the full time to give up the region.
     fn restart_waits_after_merge(&mut self, now: Instant) {
-        let dropped = core::mem::take(&mut self.dropped_nodes);
+        let dropped = std::mem::take(&mut self.dropped_nodes);
         if dropped.iter().any(|node| self.nodes.contains(node)) {
             let linked = self.links.values_mut().filter_map(|link| link.dead_since.as_mut());
             for since in linked.chain(self.awaiting_fence.values_mut()) {

@@ -1,7 +1,5 @@
 //! The messages that group members exchange, and their wire format.
 
-use alloc::vec::Vec;
-
 use super::{Fence, Incarnation, Ring};
 
 /// The first byte of each message. Messages with another version are ignored, so their sender is never

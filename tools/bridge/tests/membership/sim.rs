@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use uo2cb_core::Instant;
-use uo2cb_core::membership::{
+use uo2cb_bridge::membership::{
     Action, Departure, Fence, Group, Incarnation, Input, Member, Message, Note, Phase,
 };
+use uo2cb_core::Instant;
 use uo2cb_test_support::rng::Rng;
 
 use crate::corosync_model::Corosync;

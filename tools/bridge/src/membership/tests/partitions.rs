@@ -28,7 +28,7 @@ impl TwoNodeCluster {
     /// Delivers these messages and all resulting ones to both nodes in the same order.
     fn settle(&mut self, mut messages: Messages) {
         while !messages.is_empty() {
-            for (from, message) in core::mem::take(&mut messages) {
+            for (from, message) in std::mem::take(&mut messages) {
                 for group in &mut self.0 {
                     group.handle(at_ms(1), Input::Message(from, message.clone()));
                 }
@@ -151,6 +151,6 @@ fn returning_dead_incarnation_is_not_linked() {
     merge_node(&mut group, 15_000, R3, &[1, 2, 3], 3);
     feed(&mut group, 15_000, with_fence(WAIT, view(2, R3, &[1, 2], &[3])));
     group.handle(at_ms(15_000), with_fence(WAIT, view(3, R3, &[1, 2, 3], &[])));
-    let asked: Vec<_> = core::iter::from_fn(|| group.poll_action()).collect();
+    let asked: Vec<_> = std::iter::from_fn(|| group.poll_action()).collect();
     assert!(!asked.contains(&Action::Link(incarnation(3))), "{asked:?}");
 }

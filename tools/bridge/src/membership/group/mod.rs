@@ -5,12 +5,13 @@ mod fences;
 mod inputs;
 mod views;
 
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
-use core::time::Duration;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use uo2cb_core::Instant;
 
 use super::lease::Lease;
 use super::{Action, Departure, Fence, Incarnation, Member, Note, Reason, Ring, View};
-use crate::time::Instant;
 
 const LINK_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a fence confirmation is kept, in case the cluster engine has not yet detected the node's failure.

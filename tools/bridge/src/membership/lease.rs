@@ -2,10 +2,11 @@
 //! it by sending echo messages to itself. A limit is needed because the other nodes eventually declare a
 //! silent node dead.
 
-use core::time::Duration;
+use std::time::Duration;
+
+use uo2cb_core::Instant;
 
 use super::{Fence, Message};
-use crate::time::Instant;
 
 const ECHOES_PER_LEASE: u32 = 8;
 

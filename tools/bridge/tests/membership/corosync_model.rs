@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use uo2cb_core::membership::{Departure, Incarnation, Input, Member, Ring};
+use uo2cb_bridge::membership::{Departure, Incarnation, Input, Member, Ring};
 
 use crate::faults::Fault;
 use crate::sim::{Event, MS, Micros, Sim};

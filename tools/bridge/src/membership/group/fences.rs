@@ -1,13 +1,13 @@
 //! Tracks fence confirmations, and the deaths of members that this node has not linked. This node must wait
 //! until those members are fenced before it links itself.
 
-use alloc::collections::BTreeSet;
-use alloc::vec::Vec;
+use std::collections::BTreeSet;
+
+use uo2cb_core::Instant;
 
 use super::Group;
 use crate::membership::message::MAX_INCARNATIONS;
 use crate::membership::{Departure, Incarnation, Member};
-use crate::time::Instant;
 
 impl Group {
     /// Records a fence confirmation, and returns whether it applies to `incarnation`. `dead` says whether the

@@ -70,7 +70,7 @@ fn confirmation_is_resent_in_a_new_ring() {
     feed(&mut group, 1, Input::Fenced(3));
     feed(&mut group, 2, ring(R2, &[1, 2]));
     group.handle(at_ms(2), Input::Quorum(R2, true));
-    let actions: Vec<_> = core::iter::from_fn(|| group.poll_action()).collect();
+    let actions: Vec<_> = std::iter::from_fn(|| group.poll_action()).collect();
     assert!(actions.contains(&Action::Send(Message::Fenced(incarnation(3), true))), "{actions:?}");
 }
 

@@ -1,6 +1,6 @@
 //! Fault generation, injection and recovery for the simulated cluster.
 
-use uo2cb_core::membership::{Input, Reason};
+use uo2cb_bridge::membership::{Input, Reason};
 
 use crate::sim::{Event, MS, Micros, SEC, Sim};
 

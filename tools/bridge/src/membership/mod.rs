@@ -56,11 +56,8 @@ mod message;
 #[cfg(test)]
 mod tests;
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-use core::fmt;
-use core::time::Duration;
+use std::fmt;
+use std::time::Duration;
 
 pub use group::{Group, Phase};
 pub use message::{Message, ReportedLink, View};

@@ -1,13 +1,12 @@
 //! Updates a group's state from its inputs: membership changes, messages and the results of link requests.
 
-use alloc::vec::Vec;
+use uo2cb_core::Instant;
 
 use super::{Group, LINK_RETRY_INTERVAL, LinkState, Phase};
 use crate::membership::message::MAX_INCARNATIONS;
 use crate::membership::{
     Action, Departure, Incarnation, Input, Member, Message, Note, Reason, ReportedLink, Ring, View,
 };
-use crate::time::Instant;
 
 impl Group {
     /// Processes an input.
@@ -87,7 +86,7 @@ impl Group {
             }
         }
 
-        let mut views = core::mem::take(&mut self.members);
+        let mut views = std::mem::take(&mut self.members);
         // Discard the view of every member that left, even if the same change shows it joining again.
         views.retain(|member, _| !left.iter().any(|(gone, _)| gone == member));
         self.never_separated.retain(|member| views.contains_key(member));
