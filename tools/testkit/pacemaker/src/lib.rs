@@ -11,6 +11,7 @@
 //! 5. [`ClusterModel::diagnose`] finds the setting that explains a [`Violation`], and may suggest a [`Fix`].
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
+pub mod checker;
 mod cib_query;
 mod corosync_conf;
 mod diagnosis;

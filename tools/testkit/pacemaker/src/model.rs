@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use roxmltree::Node;
-use uo2cb_core::checker::service::Service;
 use uo2cb_sys::error::CommandError;
 
 use super::cib_query::{
@@ -26,6 +25,7 @@ use super::scheduler::{ClusterOptions, Parameters, Placement, Scheduler};
 use super::secrets::References;
 use super::stopped_resources::Exemption;
 use super::tools::Tools;
+use crate::checker::Service;
 
 /// The promotion score of a node for which the status section records none.
 pub(crate) const PROMOTION_SCORE: &str = "10";

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use uo2cb_core::checker::service::{self, Checker, Fault};
 use uo2cb_core::{Instant, NodeNum};
 
 use super::model::{ClusterModel, Resource, Role, Roles};
 use super::run_history::{Entry, Event, FenceStep, History};
 use super::scenario::Scenario;
+use crate::checker::{self, Checker, Fault};
 
 /// The fault of a run.
 #[derive(Clone, Copy, Debug)]
@@ -188,14 +188,14 @@ impl<'a> Replay<'a> {
         self.end = time;
 
         let forwarded = match event {
-            Event::Boots => service::Event::Boots(num),
+            Event::Boots => checker::Event::Boots(num),
             Event::Off(by) => {
                 let was_absent = self.absent.remove(&node);
                 // A hung node cannot log its own watchdog reset, so infer the reset from the power-off.
                 if by == Some(node) && self.is_scenario(Scenario::NodeHang) && was_absent {
                     self.add_fencing(Fencing { time, by: node, target: node, method: FenceMethod::Watchdog });
                 }
-                service::Event::Off(num, by.map(node_num))
+                checker::Event::Off(num, by.map(node_num))
             }
             Event::Started(instance) | Event::Promoted(instance) => {
                 let role = Role { resource: instance.service, promoted: matches!(event, Event::Promoted(_)) };
@@ -208,28 +208,28 @@ impl<'a> Replay<'a> {
                     *self.restarts.entry(role.resource).or_default() += 1;
                 }
                 if role.promoted {
-                    service::Event::Promoted(num, instance)
+                    checker::Event::Promoted(num, instance)
                 } else {
                     self.find_double_mount(time, role.resource, node);
-                    service::Event::Active(num, instance)
+                    checker::Event::Active(num, instance)
                 }
             }
-            Event::Stopped(instance) => service::Event::Inactive(num, instance),
-            Event::Demoted(instance) => service::Event::Demoted(num, instance),
+            Event::Stopped(instance) => checker::Event::Inactive(num, instance),
+            Event::Demoted(instance) => checker::Event::Demoted(num, instance),
             Event::Paused => {
                 self.absent.insert(node);
-                service::Event::Pauses(num)
+                checker::Event::Pauses(num)
             }
             Event::Resumed => {
                 self.absent.remove(&node);
-                service::Event::Resumes(num)
+                checker::Event::Resumes(num)
             }
             Event::Fault(scenario, resource) => {
                 return self.inject(Injection { time, scenario, target: node, resource });
             }
             Event::Released => {
                 self.downtime.get_or_insert(self.checker.away());
-                service::Event::Healed
+                checker::Event::Healed
             }
             Event::Healed => return self.heal(time),
             _ => return self.observe(time, node, event),
@@ -316,7 +316,7 @@ impl<'a> Replay<'a> {
         let mut stopped: Vec<_> = self.checker.active().filter(|(on, ..)| node_index(*on) == node).collect();
         stopped.retain(|(_, instance, _)| self.model.resources[instance.service].needs_shared_disk);
         for (on, instance, _) in stopped {
-            self.checker.handle(Instant::at(time), service::Event::Inactive(on, instance));
+            self.checker.handle(Instant::at(time), checker::Event::Inactive(on, instance));
         }
     }
 
@@ -324,7 +324,7 @@ impl<'a> Replay<'a> {
         self.injection = Some(injection);
         self.before_fault = self.roles();
         let alone = scenario.is_partition().then(|| node_num(target));
-        self.checker.handle(Instant::at(time), service::Event::Fault(Fault { alone, returns: false }));
+        self.checker.handle(Instant::at(time), checker::Event::Fault(Fault { alone, returns: false }));
         if let Some(resource) = resource {
             self.checker.set_available(Instant::at(time), node_num(target), resource, false);
         }
@@ -347,7 +347,7 @@ impl<'a> Replay<'a> {
         for resource in stranded.clone() {
             self.checker.set_available(now, num, resource, false);
         }
-        self.checker.handle(now, service::Event::Healed);
+        self.checker.handle(now, checker::Event::Healed);
         for resource in stranded {
             self.checker.set_available(now, num, resource, true);
         }

@@ -5,10 +5,9 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use uo2cb_core::checker::service::Instance;
-
 use super::model::ClusterModel;
 use super::scenario::Scenario;
+use crate::checker::Instance;
 
 /// An event on a node. Resources, devices and other nodes are given by their index in the model.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

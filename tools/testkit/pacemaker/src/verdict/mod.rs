@@ -10,7 +10,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use uo2cb_core::Instant;
-use uo2cb_core::checker::service::{self, Checker, Fence};
 use uo2cb_sys::error::CommandError;
 
 use super::message_lists::{MAX_LISTED, join_with_and};
@@ -19,6 +18,7 @@ use super::replay::{DoubleMount, FenceMethod, Fencing, Injection, Replay, node_i
 use super::resource_agents::{Locking, is_address, writes_data};
 use super::scenario::Scenario;
 use super::stopped_resources::Exemption;
+use crate::checker::{self, Checker, Fence};
 
 /// A resource that starts this many times on each node after the fault was healed is flapping.
 const FLAPPING_STARTS: usize = 3;
@@ -172,7 +172,7 @@ impl Replay<'_> {
         let is_certain = self.noticed && self.stabilized.during_fault == Some(true);
         let ended_stable = self.stabilized.after_fault == Some(true);
         for violation in checker.end(Instant::at(self.end), ended_stable) {
-            let service::Violation::Nobody { services, promoted, back } = violation else {
+            let checker::Violation::Nobody { services, promoted, back } = violation else {
                 verdict.violations.extend(self.convert(violation));
                 continue;
             };
@@ -398,7 +398,7 @@ impl Replay<'_> {
         Violation { roles, nodes, ..self.violation(Rule::NoFailover, text) }
     }
 
-    fn convert(&self, violation: service::Violation) -> Option<Violation> {
+    fn convert(&self, violation: checker::Violation) -> Option<Violation> {
         let model = self.model;
         let time = violation.at().map_or(self.end, Instant::since_start);
         let name = |node| &model.nodes()[node_index(node)];
@@ -417,7 +417,7 @@ impl Replay<'_> {
         };
 
         Some(match violation {
-            service::Violation::Twice { services, promoted, on, time: duration, .. } => {
+            checker::Violation::Twice { services, promoted, on, time: duration, .. } => {
                 let roles: Vec<_> =
                     services.into_iter().map(|resource| Role { resource, promoted }).collect();
                 let names = model.role_list(&roles);
@@ -438,21 +438,21 @@ impl Replay<'_> {
                     ..self.violation(Rule::SplitBrain, text)
                 }
             }
-            service::Violation::AllDead(fences) if fences.iter().all(|fence| fence.by == fence.of) => {
+            checker::Violation::AllDead(fences) if fences.iter().all(|fence| fence.by == fence.of) => {
                 let roles: Vec<_> = self.before_fault.keys().copied().filter(|role| !role.promoted).collect();
                 let text =
                     format!("{}, so {} did not run on any node", list(&fences), model.role_list(&roles));
                 Violation { roles, ..with_fences(Rule::NoFailover, text, &fences) }
             }
-            service::Violation::AllDead(fences) => {
+            checker::Violation::AllDead(fences) => {
                 with_fences(Rule::FencingRace, format!("{}, leaving all nodes down", list(&fences)), &fences)
             }
-            service::Violation::Loop(fences) => {
+            checker::Violation::Loop(fences) => {
                 let (last, earlier) = fences.split_last()?;
                 let text = format!("{}; after its reboot, {}", list(earlier), fence(last));
                 with_fences(Rule::FencingLoop, text, &fences)
             }
-            service::Violation::Minority { by, of } => {
+            checker::Violation::Minority { by, of } => {
                 let targets = model.node_list(&of.iter().map(node_index).collect(), " and ");
                 let text = format!("{} fenced {targets} while it was isolated", name(by));
                 let first = self.fencings.iter().find(|fencing| fencing.by == node_index(by));
@@ -460,7 +460,7 @@ impl Replay<'_> {
                 Violation { time, nodes: vec![node_index(by)], ..self.violation(Rule::Minority, text) }
             }
             // `missing_roles`, `no_failover` and `flapping` report these.
-            service::Violation::Start(_) | service::Violation::Nobody { .. } | service::Violation::Rest => {
+            checker::Violation::Start(_) | checker::Violation::Nobody { .. } | checker::Violation::Rest => {
                 return None;
             }
         })

@@ -15,12 +15,10 @@
 //!
 //! [`Checker::end`] turns these records into violations.
 
-use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::vec::Vec;
-use core::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use crate::ids::{NodeNum, NodeSet};
-use crate::time::Instant;
+use uo2cb_core::{Instant, NodeNum, NodeSet};
 
 /// The placement constraints of a service.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -320,7 +318,7 @@ impl Checker {
 
     /// Adds the elapsed time to each split brain that is in progress.
     fn advance_to(&mut self, now: Instant) {
-        let before = core::mem::replace(&mut self.now, now);
+        let before = std::mem::replace(&mut self.now, now);
         let passed = now.since(before);
         if passed.is_zero() {
             return;
@@ -487,10 +485,16 @@ impl Checker {
 
 #[cfg(test)]
 mod tests {
-    use alloc::vec;
 
     use super::*;
-    use crate::testing::{at_secs, node};
+
+    fn node(num: u8) -> NodeNum {
+        NodeNum::new(num.into()).unwrap()
+    }
+
+    fn at_secs(secs: u64) -> Instant {
+        Instant::at(Duration::from_secs(secs))
+    }
 
     const DATA: Instance = Instance { service: 0, number: 0 };
     const SINGLETON: Service = Service { most: 1, promoted: 0, expected: true };
