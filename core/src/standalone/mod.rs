@@ -1,6 +1,5 @@
 //! Sans-I/O code that the engine does not use. The daemon, the bridge and the test kit import it.
 
-pub mod checker;
 pub mod kernel_mirror;
 pub mod mirror_state;
 pub mod ocfs2;

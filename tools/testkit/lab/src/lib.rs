@@ -5,6 +5,7 @@
 //!
 //! - [`LabConfig`] describes the lab to start.
 //! - [`Supervisor`] is a background process that is the parent of all nodes and runs the switch between them.
+//! - [`checker`] finds the violations of the user heartbeat's rules, without I/O.
 //! - [`LabDir`] is the lab directory. It identifies the lab and holds its trees, logs, disks and sockets.
 //! - Other processes send the requests in [`rpc`] to the supervisor through [`client`], and stop the lab through [`teardown`].
 //! - `lab run` uses [`node_namespaces`] and [`parallel_commands`]. `lab status` and `lab wait` use [`node_status`] and
@@ -12,6 +13,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod boot_config;
+pub mod checker;
 pub mod client;
 mod cluster_layout;
 pub mod conditions;

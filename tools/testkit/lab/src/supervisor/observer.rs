@@ -23,7 +23,6 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use serde_json::json;
 use uo2cb_core as core;
-use uo2cb_core::checker::{Checker, Event, Link, RequiredMembers, Verdict};
 use uo2cb_core::{Name, NodeNum, NodeSet};
 use uo2cb_node::control::{Client, Failure};
 use uo2cb_node::setup::Member;
@@ -37,6 +36,7 @@ use uo2cb_sys::psi::cpu_stall_time;
 
 use super::reboot_watch::RebootWatch;
 use super::violation_text::{describe_violation, rule_key};
+use crate::checker::{Checker, Event, Link, RequiredMembers, Verdict};
 use crate::rpc::{Fence, Goal, LabSnapshot, Membership};
 
 /// Maximum time between a node closing its connections and the exit of its process.
@@ -484,8 +484,9 @@ fn parse_region(name: &str) -> Option<Name> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::process::Command;
+
+    use super::*;
 
     #[test]
     fn a_node_that_cannot_be_observed_is_an_observation_gap() {

@@ -1,8 +1,9 @@
 //! Formats the checker's verdicts as human-readable text.
 
 use uo2cb_core::NodeSet;
-use uo2cb_core::checker::{LivenessGoal, UnmetCondition, Verdict, Violation};
 use uo2cb_protocol::StackRule;
+
+use crate::checker::{LivenessGoal, UnmetCondition, Verdict, Violation};
 
 const MAX_LISTED_CONDITIONS: usize = 3;
 

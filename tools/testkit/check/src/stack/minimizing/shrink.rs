@@ -648,7 +648,7 @@ mod tests {
     /// The supervisor fills the key `rule` with the `Display` form of the checker's rule.
     #[test]
     fn every_rule_of_the_checker_is_recognized() {
-        use uo2cb_core::checker::Rule;
+        use uo2cb_lab::checker::Rule;
 
         for (rule, expected) in [
             (Rule::Alive, StackRule::Alive),

@@ -1,15 +1,24 @@
 //! Compares the checker with a naive reference implementation of the rules in docs/stacks/writing-a-stack.md, on
 //! random histories.
 
-use alloc::collections::BTreeSet;
-use alloc::string::String;
-use alloc::{format, vec};
+use std::collections::BTreeSet;
 
 use uo2cb_test_support::rng::Rng;
 use uo2cb_test_support::shrink::shrink;
 
 use super::*;
-use crate::testing::{at_ms, name, node};
+
+fn node(num: u8) -> NodeNum {
+    NodeNum::new(num.into()).unwrap()
+}
+
+fn name(text: &str) -> Name {
+    Name::new(text.as_bytes()).unwrap()
+}
+
+fn at_ms(ms: u64) -> Instant {
+    Instant::at(Duration::from_millis(ms))
+}
 
 fn link(on: u8, of: u8) -> Link {
     Link { on: node(on), of: node(of), region: name("R") }
@@ -119,7 +128,7 @@ fn run_checker(history: &[Event]) -> Vec<BTreeSet<String>> {
     let mut checker = Checker::default();
     let per_event = history.iter().map(|event| {
         checker.handle(at_ms(0), event.clone());
-        let verdicts = core::iter::from_fn(|| checker.poll_verdict());
+        let verdicts = std::iter::from_fn(|| checker.poll_verdict());
         sorted(verdicts.map(|verdict| (verdict.region, verdict.breach)))
     });
     per_event.collect()
@@ -321,7 +330,7 @@ fn a_mounted_node_is_a_writer_without_its_own_link() {
         checker.handle(at_ms(0), Event::Unlinked(link(2, 2)));
         then(&mut checker);
         checker.handle(at_ms(0), Event::Unlinked(removal));
-        core::iter::from_fn(|| checker.poll_verdict()).map(|verdict| verdict.breach).collect::<Vec<_>>()
+        std::iter::from_fn(|| checker.poll_verdict()).map(|verdict| verdict.breach).collect::<Vec<_>>()
     };
 
     assert_eq!(evictions(2, &|_| {}, link(1, 2)), [Violation::Alive { by: node(1), of: node(2) }]);

@@ -21,22 +21,20 @@
 //! `GOAL_SETTLE_TIME`. It is missed if a condition is unmet at or after the deadline.
 //!
 //! A driver passes in the [`Event`]s of all nodes in one causal order, and collects the violations with
-//! [`Checker::poll_verdict`]. [`Engine`](crate::Engine) does not use this module, because an engine knows
+//! [`Checker::poll_verdict`]. The engine does not use this module, because an engine knows
 //! only one node.
 
 mod region_model;
 #[cfg(test)]
 mod tests;
 
-use alloc::collections::{BTreeMap, VecDeque};
-use alloc::vec::Vec;
-use core::fmt;
-use core::time::Duration;
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::time::Duration;
+
+use uo2cb_core::{Instant, Name, NodeNum, NodeSet};
 
 use self::region_model::Region;
-use crate::entry_name::Name;
-use crate::ids::{NodeNum, NodeSet};
-use crate::time::Instant;
 
 /// An event in the history of the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]

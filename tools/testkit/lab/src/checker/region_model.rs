@@ -1,10 +1,10 @@
 //! The checker's model of one region: the links on all nodes.
 
-use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
+use std::collections::BTreeMap;
+
+use uo2cb_core::{NodeNum, NodeSet};
 
 use super::{Incarnations, LivenessGoal, RequiredMembers, UnmetCondition, Violation};
-use crate::ids::{NodeNum, NodeSet};
 
 #[derive(Debug, Default)]
 pub(super) struct Region {
