@@ -2,7 +2,6 @@
 //! wait.
 #![allow(clippy::unwrap_used)]
 
-mod compat;
 #[path = "conformance/daemon_comparison.rs"]
 mod conformance;
 #[path = "fuzz/replay.rs"]

@@ -15,7 +15,7 @@ pub const SEQ_LIMIT: u64 = 1 << 36;
 
 /// Returns the next sequence number. It is the wall clock in seconds, but at least `last` + 1, so that a
 /// stopped or rewound clock does not make this node look dead. `last` is 0 before the first write.
-pub(crate) fn next_seq(last: u64, clock: Duration) -> u64 {
+pub fn next_seq(last: u64, clock: Duration) -> u64 {
     clock.as_secs().min(CLOCK_LIMIT).max(last.saturating_add(1))
 }
 
@@ -78,7 +78,7 @@ impl Block {
     }
 
     /// Stores the checksum of the whole `slot`, which must be long enough for the fields.
-    pub(crate) fn update_checksum(slot: &mut [u8]) {
+    pub fn update_checksum(slot: &mut [u8]) {
         let cksum = checksum(slot);
         slot[12..16].copy_from_slice(&cksum.to_le_bytes());
     }
@@ -90,7 +90,7 @@ impl Block {
     }
 
     /// Returns the fields and the stored checksum, which is not verified.
-    pub(crate) fn fields(slot: &[u8]) -> Option<(Self, u32)> {
+    pub fn fields(slot: &[u8]) -> Option<(Self, u32)> {
         let block = Self {
             seq: u64::from_le_bytes(field(slot, 0)?),
             node: *slot.get(8)?,

@@ -1,5 +1,3 @@
 //! Sans-I/O code that the engine does not use. The daemon, the bridge and the test kit import it.
 
-pub mod kernel_mirror;
-pub mod mirror_state;
 pub mod ocfs2;

@@ -1,21 +1,20 @@
 //! Lists and examines this host's block devices. A device is named by its path below /dev.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use rustix::fs::{AtFlags, CWD, FileType, StatxFlags, statx};
 use rustix::io::Errno;
 use uo2cb_blockio::{Device as _, DirectFile, OpenError, read_any};
-use uo2cb_core::mirror_state::{Contents, DeviceUse, ListedDevice, Marker, MarkerRead, OpenDevice};
 use uo2cb_core::ocfs2::{AreaError, heartbeat_area, volume_uuid};
 use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_sys::mountinfo::Mounts;
 use uo2cb_sys::procfs;
 
+use super::state::{Contents, DeviceUse, ListedDevice, Marker, MarkerRead, OpenDevice};
 use super::{private_disk, uptime};
 
 const BLOCK_DEVICES_DIR: &str = "/sys/class/block";

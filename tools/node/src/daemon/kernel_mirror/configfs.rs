@@ -13,12 +13,12 @@ use rustix::fs::{CWD, Mode, OFlags, fstatfs, openat, statfs};
 use rustix::io::Errno;
 use rustix::mount::{UnmountFlags, mount_bind, unmount};
 use rustix::process::geteuid;
-use uo2cb_core::heartbeat::kernel_mirror::DEAD_THRESHOLD;
-use uo2cb_core::mirror_state::Probe;
 use uo2cb_core::{ClusterStatus, NodeNum, NodeSet, NodeStatus};
 
 use super::private_disk::{self, SLOT_BYTES, SLOT_COUNT, START_BLOCK};
 use super::reboot_guard::RebootGuard;
+use super::state::Probe;
+use super::synthetic_heartbeat::DEAD_THRESHOLD;
 use crate::daemon::log::Log;
 use crate::error::with_context;
 use crate::mountpoint::fd_path;

@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use uo2cb_core::heartbeat::kernel_mirror::STEP;
-use uo2cb_core::mirror_state::Contents;
 use uo2cb_sys::escape::strip_errno;
 
 use super::region_name::RegionName;
+use super::state::Contents;
+use super::synthetic_heartbeat::STEP;
 use super::{Shared, State, block_devices, uptime};
 use crate::daemon::threads::{self, ThreadKind};
 

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
 
-use uo2cb_core::mirror_state::Gate;
 use uo2cb_sys::escape::strip_errno;
 
 use super::ocfs2_tools_refcount::{self, Share};
+use super::state::Gate;
 use super::{Shared, State};
 use crate::daemon::threads::{self, ThreadKind};
 

@@ -4,13 +4,13 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use uo2cb_core::heartbeat::kernel_mirror::{Kernel, STEP, SyntheticHeartbeat};
-use uo2cb_core::mirror_state::KernelTask;
 use uo2cb_core::{ClusterStatus, NodeNum, NodeSet, View};
 use uo2cb_sys::escape::strip_errno;
 
 use super::private_disk::Disk;
 use super::references::References;
+use super::state::KernelTask;
+use super::synthetic_heartbeat::{Kernel, STEP, SyntheticHeartbeat};
 use super::{KERNEL_CLUSTER_DIR, Region, Shared, configfs, fence_for};
 use crate::daemon::in_process_tree::Tree;
 

@@ -18,11 +18,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use uo2cb_core::heartbeat::kernel_mirror::STEP;
 use uo2cb_core::{ClusterStatus, NodeNum, NodeSet, Now};
 use uo2cb_protocol::{LogFields, Note, make};
 
 use super::Shared;
+use super::synthetic_heartbeat::STEP;
 use crate::daemon::monitor::{KernelState, Recovery};
 
 const KMSG_PATH: &str = "/dev/kmsg";

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use uo2cb_core::NodeNum;
-use uo2cb_core::heartbeat::kernel_mirror::STEP;
-use uo2cb_core::mirror_state::{Contents, DeviceUse, MarkerRead};
 use uo2cb_core::ocfs2::Uuid;
 use uo2cb_sys::escape::strip_errno;
 use uo2cb_sys::fast_clock::unix_now;
 
+use super::state::{Contents, DeviceUse, MarkerRead};
+use super::synthetic_heartbeat::STEP;
 use super::volume_device::{PERMANENT, VolumeDevice};
 use super::{Shared, State, block_devices, configfs, uptime};
 use crate::daemon::threads::{self, ThreadKind};

@@ -1,8 +1,7 @@
 //! Looks for the mounts and tools that had passed a gate before it closed.
 
-use uo2cb_core::mirror_state::ToolView;
-
 use super::ocfs2_tools_refcount::Semaphores;
+use super::state::ToolView;
 use super::{Shared, block_devices, uptime};
 
 impl Shared {

@@ -2,11 +2,11 @@
 
 use std::fs;
 
-use uo2cb_core::mirror_state::{Closure, MarkerFailure, Obstacle};
 use uo2cb_core::{ClusterStatus, NodeNum};
 use uo2cb_sys::escape::strip_errno;
 
 use super::region_name::RegionName;
+use super::state::{Closure, MarkerFailure, Obstacle};
 use super::{Shared, join_files};
 
 impl Shared {

@@ -2,13 +2,12 @@
 //!
 //! It panics if a kernel would lose data or evict a live node.
 
-use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
-use core::time::Duration;
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::super::*;
 use super::daemon::Daemon;
-use crate::heartbeat::kernel_mirror::STEP;
+use crate::daemon::kernel_mirror::synthetic_heartbeat::STEP;
 
 pub(super) const ALL: [usize; 3] = [0, 1, 2];
 pub(super) const NAMES: [&str; 3] = ["A", "B", "C"];
@@ -18,7 +17,7 @@ const TICKS_UNTIL_STEADY: u32 = 3 * TICKS_PER_HEARTBEAT;
 const MOUNT_TIMEOUT_TICKS: u32 = 120;
 
 pub(super) fn num(host: usize) -> NodeNum {
-    crate::testing::node(host as u8)
+    NodeNum::new(host as u64).unwrap()
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -278,7 +277,7 @@ impl Cluster {
 
             // The local node is live one heartbeat before its peers.
             if region.age > TICKS_PER_HEARTBEAT {
-                let leaving = core::mem::take(&mut region.leaving);
+                let leaving = std::mem::take(&mut region.leaving);
                 region.live = region.beating.iter().filter(|node| !leaving.contains(*node)).collect();
             }
             region.live.insert(num(index));

@@ -1,12 +1,12 @@
 //! The local node's progress in one region.
 
-use alloc::collections::BTreeMap;
-use alloc::string::String;
-use core::time::Duration;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use uo2cb_core::{NodeNum, NodeSet};
 
 use super::KernelView;
 use super::peer::{Death, Peer, Slot};
-use crate::ids::{NodeNum, NodeSet};
 
 /// The steps of a join and a leave, in order. A region with the disk heartbeat omits those that only concern markers.
 ///

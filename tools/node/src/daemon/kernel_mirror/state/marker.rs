@@ -14,16 +14,16 @@
 //! | 496 | The writer's IPv4 address and port, in network byte order. Version 0.9.1 omits them |
 //! | 504 | A value without meaning (64 bits), which shows whether two devices are the same disk |
 
-use alloc::vec::Vec;
-use core::net::SocketAddrV4;
+use std::net::SocketAddrV4;
 
-use crate::heartbeat::disk::Block;
-use crate::heartbeat::kernel_mirror::DEAD_MS;
-use crate::ids::NodeNum;
+use uo2cb_core::NodeNum;
+use uo2cb_core::heartbeat::disk::Block;
+
+use crate::daemon::kernel_mirror::synthetic_heartbeat::DEAD_MS;
 
 const MAGIC: &[u8] = b"uo2m";
-const ACKNOWLEDGMENTS: core::ops::Range<usize> = 56..496;
-const ADDRESS: core::ops::Range<usize> = 496..502;
+const ACKNOWLEDGMENTS: std::ops::Range<usize> = 56..496;
+const ADDRESS: std::ops::Range<usize> = 496..502;
 const ACKNOWLEDGMENT_BYTES: usize = 5;
 pub(super) const MAX_ACKNOWLEDGMENTS: usize =
     (ACKNOWLEDGMENTS.end - ACKNOWLEDGMENTS.start) / ACKNOWLEDGMENT_BYTES;
@@ -32,7 +32,7 @@ pub(super) const HOLD: u32 = 0;
 
 /// The contents of a slot. The default is a slot that has never been written.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Marker {
+pub(crate) struct Marker {
     pub(super) seq: u64,
     /// Identifies one join of the node. It is 0 if no kernel has the node in this volume any more.
     pub(super) generation: u64,
@@ -102,7 +102,7 @@ impl Marker {
     }
 
     /// Decodes a slot of at least 512 bytes.
-    pub fn decode(slot: &[u8]) -> Self {
+    pub(crate) fn decode(slot: &[u8]) -> Self {
         let Block { seq, generation, .. } = Block::fields(slot).unwrap_or_default().0;
         let details = (&slot[32..36] == MAGIC).then(|| {
             let entries = slot[ACKNOWLEDGMENTS].chunks_exact(ACKNOWLEDGMENT_BYTES).take(slot[37].into());
@@ -117,7 +117,7 @@ impl Marker {
     }
 
     /// Fills the slot of `node`, which has at least 512 bytes.
-    pub fn encode(&self, node: NodeNum, slot: &mut [u8]) {
+    pub(crate) fn encode(&self, node: NodeNum, slot: &mut [u8]) {
         Block { seq: self.seq, node: node.get(), generation: self.generation, dead_ms: DEAD_MS }.encode(slot);
         let Some(details) = &self.details else { return };
 
@@ -138,7 +138,7 @@ impl Marker {
     }
 
     /// Changes the bytes of a slot without changing the marker in it.
-    pub fn tag(slot: &mut [u8], tag: u64) {
+    pub(crate) fn tag(slot: &mut [u8], tag: u64) {
         slot[504..512].copy_from_slice(&tag.to_le_bytes());
         Block::update_checksum(slot);
     }

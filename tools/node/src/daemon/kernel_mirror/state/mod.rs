@@ -31,25 +31,24 @@ mod tests;
 mod volume;
 mod waiting_tool;
 
-use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::string::String;
-use alloc::vec::Vec;
-use core::net::SocketAddrV4;
-use core::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddrV4;
+use std::time::Duration;
+
+use uo2cb_core::heartbeat::Edge;
+use uo2cb_core::heartbeat::disk::PERIOD;
+use uo2cb_core::{NodeNum, NodeSet};
 
 use self::boots::Boot;
 use self::devices::Devices;
-pub use self::devices::{Contents, DeviceUse, ListedDevice};
-pub use self::gate::{Closure, Gate};
-pub use self::marker::Marker;
+pub(crate) use self::devices::{Contents, DeviceUse, ListedDevice};
+pub(crate) use self::gate::{Closure, Gate};
+pub(crate) use self::marker::Marker;
 use self::peer::Peer;
 use self::region::{Drain, Phase, Region};
-pub use self::volume::{MarkerFailure, MarkerRead, Probe};
+pub(crate) use self::volume::{MarkerFailure, MarkerRead, Probe};
 use self::waiting_tool::UnknownReferences;
-pub use self::waiting_tool::{OpenDevice, ToolView};
-use crate::heartbeat::Edge;
-use crate::heartbeat::disk::PERIOD;
-use crate::ids::{NodeNum, NodeSet};
+pub(crate) use self::waiting_tool::{OpenDevice, ToolView};
 
 /// How long an event waits for a join that depends on a disk or on other nodes. The join continues afterwards.
 const JOIN_WAIT: Duration = Duration::from_secs(15);
@@ -60,7 +59,7 @@ const INACTIVITY_TIMEOUT: Duration = PERIOD.saturating_mul(2);
 
 /// An up or down event of the tree.
 #[derive(Clone, Copy, Debug)]
-pub struct NodeEvent {
+pub(crate) struct NodeEvent {
     /// The local node or a peer.
     pub node: NodeNum,
     /// Whether the node has come up or gone down.
@@ -71,7 +70,7 @@ pub struct NodeEvent {
 
 /// How the tree learns which nodes are up in a region.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum HeartbeatMode {
+pub(crate) enum HeartbeatMode {
     /// From symlinks. The volume then has markers and a gate.
     User,
     /// From heartbeats on a disk.
@@ -80,7 +79,7 @@ pub enum HeartbeatMode {
 
 /// The kernel's state at one time.
 #[derive(Clone, Debug, Default)]
-pub struct KernelView {
+pub(crate) struct KernelView {
     /// The time just before the state was read.
     pub at: Duration,
     /// The nodes that are live in any region.
@@ -93,7 +92,7 @@ pub struct KernelView {
 
 /// A change that the daemon must make in the kernel.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum KernelTask {
+pub(crate) enum KernelTask {
     /// Create and start a region.
     Start {
         /// The local node.
@@ -107,7 +106,7 @@ pub enum KernelTask {
 
 /// Why the kernel does not follow the tree in a region.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Obstacle {
+pub(crate) enum Obstacle {
     /// This node's death cannot be delivered, because it is still up in these regions.
     PendingDeath(NodeNum, Vec<String>),
     /// The join waits until these nodes have acknowledged the local node's crash.
@@ -128,7 +127,7 @@ pub enum Obstacle {
 
 /// The state of one host's kernel mirror.
 #[derive(Debug, Default)]
-pub struct MirrorState {
+pub(crate) struct MirrorState {
     /// Identifies this boot of the host.
     boot: u64,
     regions: BTreeMap<String, Region>,
@@ -148,12 +147,18 @@ pub struct MirrorState {
 
 impl MirrorState {
     /// `boot` must differ for each boot of the host.
-    pub fn new(boot: u64) -> Self {
+    pub(crate) fn new(boot: u64) -> Self {
         Self { boot, ..Self::default() }
     }
 
     /// Handles an event in the region `name`. `local` is the tree's local node.
-    pub fn handle_event(&mut self, now: Duration, name: &str, local: Option<NodeNum>, event: NodeEvent) {
+    pub(crate) fn handle_event(
+        &mut self,
+        now: Duration,
+        name: &str,
+        local: Option<NodeNum>,
+        event: NodeEvent,
+    ) {
         let NodeEvent { node, edge, mode } = event;
         if local == Some(node) {
             self.unknown_references.remove(name);
@@ -212,22 +217,22 @@ impl MirrorState {
     }
 
     /// The other nodes that are up in a region, according to the events.
-    pub fn linked_peers(&self, name: &str) -> NodeSet {
+    pub(crate) fn linked_peers(&self, name: &str) -> NodeSet {
         self.regions.get(name).map(|region| region.nodes(|peer| peer.link.exists)).unwrap_or_default()
     }
 
     /// Sets the nodes that the kernel has with the same number and address as the tree.
-    pub fn set_configured(&mut self, nodes: NodeSet) {
+    pub(crate) fn set_configured(&mut self, nodes: NodeSet) {
         self.configured = nodes;
     }
 
     /// Sets the addresses of the tree's nodes.
-    pub fn set_addresses(&mut self, addresses: BTreeMap<NodeNum, SocketAddrV4>) {
+    pub(crate) fn set_addresses(&mut self, addresses: BTreeMap<NodeNum, SocketAddrV4>) {
         self.addresses = addresses;
     }
 
     /// Takes in the kernel's state.
-    pub fn observe(&mut self, kernel: KernelView) {
+    pub(crate) fn observe(&mut self, kernel: KernelView) {
         for (name, region) in &mut self.regions {
             for node in kernel.live.iter() {
                 if Some(node) != region.local && region.phase != Phase::Outside {
@@ -270,7 +275,7 @@ impl MirrorState {
     }
 
     /// Returns the next change to make in the kernel. Report its result before you ask again.
-    pub fn kernel_task(&self) -> Option<(String, KernelTask)> {
+    pub(crate) fn kernel_task(&self) -> Option<(String, KernelTask)> {
         self.regions.iter().find_map(|(name, region)| {
             let task = match region.phase {
                 Phase::Starting { .. } => {
@@ -294,7 +299,7 @@ impl MirrorState {
 
     /// Reports the result of a [`kernel_task`](Self::kernel_task). After a failed start, the kernel must not have the
     /// region.
-    pub fn kernel_task_done(&mut self, name: &str, result: Result<(), String>) {
+    pub(crate) fn kernel_task_done(&mut self, name: &str, result: Result<(), String>) {
         let Some(region) = self.regions.get_mut(name) else { return };
         region.failure = result.err();
         let generation = region.phase.generation();
@@ -309,13 +314,13 @@ impl MirrorState {
     }
 
     /// Closes all joined volumes, because the stopping daemon is about to remove their regions from the kernel.
-    pub fn begin_shutdown(&mut self) {
+    pub(crate) fn begin_shutdown(&mut self) {
         self.is_shutting_down = true;
     }
 
     /// Reports that the stopping daemon has removed all regions from the kernel, except those that are `kept`. Only
     /// the final markers remain to be written.
-    pub fn shut_down(&mut self, kept: &[String]) {
+    pub(crate) fn shut_down(&mut self, kept: &[String]) {
         self.regions.retain(|name, region| !kept.contains(name) && region.may_have_marker());
         for region in self.regions.values_mut() {
             region.is_local_up = false;
@@ -326,7 +331,7 @@ impl MirrorState {
     /// Whether an event in the region `name` is complete, after it has `waited` this long. An event waits for the
     /// kernel and the gate. It waits only briefly for disks and other nodes, and not for a tool, because it delays all
     /// later events.
-    pub fn is_settled(&self, name: &str, waited: Duration) -> bool {
+    pub(crate) fn is_settled(&self, name: &str, waited: Duration) -> bool {
         let is_disk_late = waited >= MARKER_WAIT;
         let is_gate_settled = self.is_gate_settled(name);
         let Some(region) = self.regions.get(name) else { return is_gate_settled };
@@ -372,7 +377,7 @@ impl MirrorState {
     /// `queued` has the region and the node of each down event that is not complete. `is_used` tells
     /// whether a file system depends on a region now. With the global heartbeat, it depends on the regions that the
     /// kernel has pinned, and on at least one.
-    pub fn region_to_fence_for(
+    pub(crate) fn region_to_fence_for(
         &self,
         queued: &[(String, NodeNum)],
         is_global: bool,
@@ -394,7 +399,7 @@ impl MirrorState {
     }
 
     /// Returns what keeps the kernel from following the tree, with the region concerned.
-    pub fn obstacles(&self) -> Vec<(String, Obstacle)> {
+    pub(crate) fn obstacles(&self) -> Vec<(String, Obstacle)> {
         let mut all = Vec::new();
         for (name, region) in &self.regions {
             all.extend(self.marker_obstacle(region).map(|obstacle| (name.clone(), obstacle)));

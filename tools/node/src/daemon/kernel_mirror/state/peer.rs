@@ -3,7 +3,7 @@
 //!
 //! All times are uptimes of the local host.
 
-use core::time::Duration;
+use std::time::Duration;
 
 use super::INACTIVITY_TIMEOUT;
 use super::marker::Marker;

@@ -1,18 +1,17 @@
 //! Decides which block devices the daemon reads. It must find the device for a region's markers, and the users of each
 //! volume that the node has not joined.
 
-use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::string::String;
-use alloc::vec::Vec;
-use core::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use uo2cb_core::NodeNum;
+use uo2cb_core::heartbeat::disk::PERIOD;
 
 use super::gate::Closure;
 use super::marker::{Marker, is_acknowledged};
 use super::volume::MarkerRead;
 use super::{MirrorState, Phase, Region};
-use crate::heartbeat::disk::PERIOD;
-use crate::heartbeat::kernel_mirror::STEP;
-use crate::ids::NodeNum;
+use crate::daemon::kernel_mirror::synthetic_heartbeat::STEP;
 
 /// A device that has not answered after this long may have any contents.
 pub(super) const DEVICE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -21,7 +20,7 @@ const RESCAN_INTERVAL: Duration = Duration::from_secs(30);
 
 /// What an examination has found on a device.
 #[derive(Debug)]
-pub enum Contents {
+pub(crate) enum Contents {
     /// An OCFS2 volume with this UUID, in the form that names a region.
     Volume(String, MarkerRead),
     /// No OCFS2 volume.
@@ -34,7 +33,7 @@ pub enum Contents {
 
 /// How a device is used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum DeviceUse {
+pub(crate) enum DeviceUse {
     /// Nothing suggests that the device is in use.
     #[default]
     Free,
@@ -46,7 +45,7 @@ pub enum DeviceUse {
 
 /// What sysfs says about a device.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct ListedDevice {
+pub(crate) struct ListedDevice {
     /// How the device is used.
     pub usage: DeviceUse,
     /// Changes when the device gets another medium or size, or this host writes to it.
@@ -108,7 +107,7 @@ impl Region {
 
 impl MirrorState {
     /// Sets the tree's regions that have the user heartbeat and are named after a volume.
-    pub fn set_regions(&mut self, now: Duration, names: &BTreeSet<String>) {
+    pub(crate) fn set_regions(&mut self, now: Duration, names: &BTreeSet<String>) {
         for name in names {
             if !self.regions.get(name).is_some_and(|region| region.is_in_tree) {
                 self.regions.entry(name.clone()).or_default().has_markers = true;
@@ -125,7 +124,7 @@ impl MirrorState {
     }
 
     /// Whether the kernel has a region with the user heartbeat, or is about to get one.
-    pub fn can_mount(&self) -> bool {
+    pub(crate) fn can_mount(&self) -> bool {
         self.regions.values().any(|region| region.may_have_marker() && !region.is_leaving())
     }
 
@@ -138,7 +137,7 @@ impl MirrorState {
     }
 
     /// Whether a device is known to have the volume of another region than `name`.
-    pub fn has_other_volume(&self, device: &str, name: &str) -> bool {
+    pub(crate) fn has_other_volume(&self, device: &str, name: &str) -> bool {
         self.devices
             .by_name
             .get(device)
@@ -174,7 +173,7 @@ impl MirrorState {
     }
 
     /// Whether the daemon must now list the devices, and call [`devices_listed`](Self::devices_listed).
-    pub fn must_list_devices(&self, now: Duration) -> bool {
+    pub(crate) fn must_list_devices(&self, now: Duration) -> bool {
         let watches_volumes =
             self.can_mount() && self.guarded_regions().any(|(_, region)| !region.is_ready());
         if !(watches_volumes || self.is_searching() || self.needs_boot_ids()) {
@@ -193,7 +192,11 @@ impl MirrorState {
     /// Takes in the devices that could be mounted for writing at the time `at`.
     /// Returns the devices to examine, each independently of the others.
     #[must_use]
-    pub fn devices_listed(&mut self, at: Duration, listed: &BTreeMap<String, ListedDevice>) -> Vec<String> {
+    pub(crate) fn devices_listed(
+        &mut self,
+        at: Duration,
+        listed: &BTreeMap<String, ListedDevice>,
+    ) -> Vec<String> {
         self.devices.listed_at = Some(at);
         self.devices.by_name.retain(|name, _| listed.contains_key(name));
 
@@ -221,11 +224,11 @@ impl MirrorState {
     }
 
     /// Takes in the result of an examination that [`devices_listed`](Self::devices_listed) has asked for.
-    pub fn device_examined(&mut self, name: &str, contents: Contents) {
+    pub(crate) fn device_examined(&mut self, name: &str, contents: Contents) {
         let had_user = self.devices.by_name.get(name).is_some_and(|device| self.user_of(device).is_some());
         let Some(device) = self.devices.by_name.get_mut(name) else { return };
-        let previous_read = core::mem::replace(&mut device.examined_at, device.examining_since.take());
-        let previous_markers = core::mem::take(&mut device.markers);
+        let previous_read = std::mem::replace(&mut device.examined_at, device.examining_since.take());
+        let previous_markers = std::mem::take(&mut device.markers);
         device.has_failed = match contents {
             Contents::Unknown => true,
             // An idle copy on another device must not open the volume.
@@ -278,7 +281,7 @@ impl MirrorState {
 
     /// Returns the readable devices that have a region's volume, or only the mounted one. Returns `None` while the
     /// search continues.
-    pub fn find_volume(&self, name: &str) -> Option<Vec<String>> {
+    pub(crate) fn find_volume(&self, name: &str) -> Option<Vec<String>> {
         if !self.are_devices_examined() {
             return None;
         }
@@ -299,7 +302,7 @@ impl MirrorState {
     }
 
     /// Whether a device has the volume of the region `name`, or `None` if that is not known.
-    pub fn has_volume(&self, device: &str, name: &str) -> Option<bool> {
+    pub(crate) fn has_volume(&self, device: &str, name: &str) -> Option<bool> {
         let device = self.devices.by_name.get(device)?;
         let is_read = device.version.is_some() && device.examining_since.is_none();
         (is_read || device.has(name)).then(|| device.has(name))

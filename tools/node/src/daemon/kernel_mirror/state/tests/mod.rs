@@ -9,11 +9,13 @@ mod model;
 mod random;
 mod search;
 mod stack;
+mod stored_formats;
 mod waiting_tool;
+
+use uo2cb_core::heartbeat::disk::Block;
 
 use self::model::{ALL, Cluster, Program, num};
 use super::*;
-use crate::heartbeat::disk::Block;
 
 const A: usize = 0;
 const B: usize = 1;

@@ -1,21 +1,19 @@
 //! The decisions that follow from a volume's markers: which nodes have died, whether the local node may join, and which
 //! markers to write.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-use core::time::Duration;
+use std::time::Duration;
+
+use uo2cb_core::heartbeat::disk::{PERIOD, next_seq};
+use uo2cb_core::{NodeNum, NodeSet};
 
 use super::marker::{Details, HOLD, MAX_ACKNOWLEDGMENTS, Marker, encode_address, is_acknowledged};
 use super::peer::{DeathState, Peer, SignOfLife};
 use super::{INACTIVITY_TIMEOUT, JOIN_WAIT, MirrorState, Obstacle, Phase, Region};
-use crate::heartbeat::disk::PERIOD;
-use crate::heartbeat::kernel_mirror::STEP;
-use crate::ids::{NodeNum, NodeSet};
-use crate::messages::heartbeat_block::next_seq;
+use crate::daemon::kernel_mirror::synthetic_heartbeat::STEP;
 
 /// One read of a volume's heartbeat area.
 #[derive(Debug)]
-pub struct MarkerRead {
+pub(crate) struct MarkerRead {
     /// The time just before the read.
     pub began: Duration,
     /// The time just after the read.
@@ -34,7 +32,7 @@ impl MarkerRead {
 
 /// Why the local node writes no markers on a volume that it has joined.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum MarkerFailure {
+pub(crate) enum MarkerFailure {
     /// The last exchange of markers has failed for this reason.
     Error(String),
     /// A read, a write or the search for the device has not ended.
@@ -43,7 +41,7 @@ pub enum MarkerFailure {
 
 /// The result of a connection attempt to the o2net port of another node's kernel.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Probe {
+pub(crate) enum Probe {
     /// The kernel has a cluster.
     Accepted,
     /// The host is running, and its kernel has no cluster.
@@ -147,7 +145,7 @@ impl Region {
 
 impl MirrorState {
     /// How long to wait before the next read of a region's markers. Returns `None` if no read is needed.
-    pub fn marker_interval(&self, name: &str) -> Option<Duration> {
+    pub(crate) fn marker_interval(&self, name: &str) -> Option<Duration> {
         let region = self.regions.get(name).filter(|region| region.has_markers)?;
         let is_unsettled = |(node, peer): (&NodeNum, &Peer)| {
             let may_return = peer.death.is_known() && peer.slot.marker.generation != 0 && peer.link.exists;
@@ -178,19 +176,19 @@ impl MirrorState {
     }
 
     /// Whether the join of a region waits for the markers. A disk error is then an [`Obstacle`].
-    pub fn is_joining(&self, name: &str) -> bool {
+    pub(crate) fn is_joining(&self, name: &str) -> bool {
         self.regions.get(name).is_some_and(Region::is_joining)
     }
 
     /// Returns the local node if the markers of a region must be exchanged.
-    pub fn marker_writer(&self, name: &str) -> Option<NodeNum> {
+    pub(crate) fn marker_writer(&self, name: &str) -> Option<NodeNum> {
         self.regions.get(name).filter(|region| region.has_markers && region.phase != Phase::Outside)?.local
     }
 
     /// Takes in a read of a region's markers. Returns the local node's next marker, which must be written before the
     /// next read begins.
     #[must_use]
-    pub fn markers_read(&mut self, name: &str, read: &MarkerRead) -> Option<Marker> {
+    pub(crate) fn markers_read(&mut self, name: &str, read: &MarkerRead) -> Option<Marker> {
         let local = self.marker_writer(name)?;
         for (node, marker) in read.slots() {
             if node == local {
@@ -222,14 +220,14 @@ impl MirrorState {
     }
 
     /// Reports why a region's volume cannot be found, read or written, or `None` after a success. The daemon retries.
-    pub fn set_disk_error(&mut self, name: &str, why: Option<String>) {
+    pub(crate) fn set_disk_error(&mut self, name: &str, why: Option<String>) {
         if let Some(region) = self.regions.get_mut(name) {
             region.exchange.disk_error = why;
         }
     }
 
     /// The joined regions in which the local node's markers have stopped. Other nodes may take those volumes for idle.
-    pub fn marker_failures(&self) -> Vec<(String, MarkerFailure)> {
+    pub(crate) fn marker_failures(&self) -> Vec<(String, MarkerFailure)> {
         let mut failures = Vec::new();
         for (name, region) in self.followed_regions().filter(|(_, region)| region.has_markers) {
             // A restarted daemon begins its search when it learns of the region in the tree.
@@ -245,7 +243,7 @@ impl MirrorState {
     }
 
     /// Ends a join or a leave after an error that a retry cannot cure.
-    pub fn markers_failed(&mut self, name: &str, why: String) {
+    pub(crate) fn markers_failed(&mut self, name: &str, why: String) {
         let Some(region) = self.regions.get_mut(name) else { return };
         match region.phase {
             Phase::Inspecting | Phase::Announcing { .. } => region.failure = Some(why),
@@ -347,7 +345,7 @@ impl MirrorState {
 
     /// The nodes whose markers have stopped, and still delay a join or a recovery. Such a node has crashed, or only
     /// its daemon or its disk has. Report a connection attempt to each with [`probed`](Self::probed).
-    pub fn nodes_to_probe(&self, name: &str) -> NodeSet {
+    pub(crate) fn nodes_to_probe(&self, name: &str) -> NodeSet {
         let Some(region) = self.regions.get(name) else { return NodeSet::EMPTY };
 
         let mut delaying = region.unlinked_users();
@@ -363,7 +361,7 @@ impl MirrorState {
     }
 
     /// Takes in the result of a connection attempt that ended at the time `at`.
-    pub fn probed(&mut self, at: Duration, name: &str, node: NodeNum, probe: Probe) {
+    pub(crate) fn probed(&mut self, at: Duration, name: &str, node: NodeNum, probe: Probe) {
         let is_linked = self.regions.keys().any(|name| self.linked_peers(name).contains(node));
         let Some(peer) = self.regions.get_mut(name).and_then(|region| region.peers.get_mut(&node)) else {
             return;

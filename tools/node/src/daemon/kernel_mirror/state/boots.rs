@@ -2,11 +2,12 @@
 //!
 //! If a node writes a marker after one of its markers with another boot ID has been read, that other boot has ended.
 
-use core::time::Duration;
+use std::time::Duration;
+
+use uo2cb_core::NodeNum;
 
 use super::MirrorState;
 use super::marker::Marker;
-use crate::ids::NodeNum;
 
 /// The latest boot of a node that was seen to write a marker.
 #[derive(Clone, Copy, Debug)]

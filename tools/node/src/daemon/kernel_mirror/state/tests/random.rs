@@ -4,16 +4,14 @@
 
 extern crate std;
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-use core::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
+
+use uo2cb_test_support::rng::Rng;
 
 use super::super::{HeartbeatMode, Marker, Obstacle};
 use super::model::{ALL, Cluster, NAMES, Program};
 use super::stack::{Stack, pairs};
-use crate::testing::Rng;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Fault {
@@ -67,7 +65,7 @@ struct History {
 impl History {
     /// Many histories have few kinds of fault. They get further, and a failure points to its cause.
     fn new(seed: u64, mode: HeartbeatMode) -> Self {
-        let mut stack = Stack::new(Cluster::with_mode(mode), Rng(seed));
+        let mut stack = Stack::new(Cluster::with_mode(mode), Rng::new(seed));
         let percent = [10, 30, 80][stack.pick()];
         let faults = FAULTS.into_iter().filter(|_| stack.rng.below(100) < percent).collect();
 

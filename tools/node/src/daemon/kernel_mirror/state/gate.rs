@@ -7,19 +7,18 @@
 //! A tool that has passed the gate can wait in the kernel for a live node that is unreachable. If the kernel lost that
 //! node, the tool would continue alone. A leave therefore closes the gate, and then keeps the region until no tool waits.
 
-use alloc::collections::BTreeMap;
-use alloc::string::String;
-use alloc::vec::Vec;
-use core::time::Duration;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use uo2cb_core::NodeNum;
+use uo2cb_core::heartbeat::disk::PERIOD;
 
 use super::devices::DEVICE_TIMEOUT;
 use super::{Drain, MirrorState, Phase, Region};
-use crate::heartbeat::disk::PERIOD;
-use crate::ids::NodeNum;
 
 /// The state of a volume's gate.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Gate {
+pub(crate) enum Gate {
     /// Tools can pass.
     Open,
     /// The daemon is opening or closing the gate.
@@ -32,7 +31,7 @@ pub enum Gate {
 
 /// Why a volume is closed.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Closure {
+pub(crate) enum Closure {
     /// The local node has not joined, and no readable device has the volume.
     NotFound,
     /// The local node has not joined, and this device of the volume hangs or fails.
@@ -49,7 +48,7 @@ pub enum Closure {
 
 impl MirrorState {
     /// Why the volume of a region must be closed, or `None` if it must be open.
-    pub fn closure(&self, name: &str) -> Option<Closure> {
+    pub(crate) fn closure(&self, name: &str) -> Option<Closure> {
         let region = self.regions.get(name).filter(|region| region.is_guarded())?;
         if region.is_unjoined() {
             return self.unjoined_closure(name).filter(|_| self.can_mount());
@@ -65,7 +64,7 @@ impl MirrorState {
     }
 
     /// All regions whose volumes must be closed.
-    pub fn closures(&self) -> Vec<(String, Closure)> {
+    pub(crate) fn closures(&self) -> Vec<(String, Closure)> {
         self.regions.keys().filter_map(|name| Some((name.clone(), self.closure(name)?))).collect()
     }
 
@@ -77,7 +76,7 @@ impl MirrorState {
     }
 
     /// Reports the state of a gate. Report [`Gate::Changing`] before you change it.
-    pub fn set_gate(&mut self, name: &str, gate: Gate) {
+    pub(crate) fn set_gate(&mut self, name: &str, gate: Gate) {
         if gate == Gate::Open {
             self.gates.remove(name);
         } else {
@@ -90,7 +89,7 @@ impl MirrorState {
     }
 
     /// Whether the gate of each closed volume is closed.
-    pub fn are_gates_closed(&self) -> bool {
+    pub(crate) fn are_gates_closed(&self) -> bool {
         self.closures().iter().all(|(name, _)| *self.gate(name) == Gate::Closed)
     }
 
@@ -106,14 +105,14 @@ impl MirrorState {
 
     /// The regions that the kernel can lose as soon as no tool waits in them. Report on each with
     /// [`set_waiting_tool`](Self::set_waiting_tool).
-    pub fn draining_regions(&self) -> Vec<String> {
+    pub(crate) fn draining_regions(&self) -> Vec<String> {
         let is_draining =
             |(name, region): &(&String, &Region)| region.is_stopping() && *self.gate(name) == Gate::Closed;
         self.regions.iter().filter(is_draining).map(|(name, _)| name.clone()).collect()
     }
 
     /// Reports whether a mount or a tool has passed a region's gate, and may be waiting in the kernel.
-    pub fn set_waiting_tool(&mut self, name: &str, is_waiting: bool) {
+    pub(crate) fn set_waiting_tool(&mut self, name: &str, is_waiting: bool) {
         if let Some(Phase::Stopping { drain, .. }) =
             self.regions.get_mut(name).map(|region| &mut region.phase)
         {
@@ -124,23 +123,23 @@ impl MirrorState {
     /// Whether the kernel still has a region after the local node's unlink. The event is complete, so that other
     /// regions proceed. However, unlink(2) must not return yet, because the stack would tell the peers that the node has
     /// left.
-    pub fn is_leave_delayed(&self, name: &str) -> bool {
+    pub(crate) fn is_leave_delayed(&self, name: &str) -> bool {
         self.regions.get(name).is_some_and(Region::is_stopping)
     }
 
     /// Whether the unlink(2) of a delayed leave can return. `since_stop` is the time since the kernel had the region.
-    pub fn is_leave_complete(&self, name: &str, since_stop: Duration) -> bool {
+    pub(crate) fn is_leave_complete(&self, name: &str, since_stop: Duration) -> bool {
         !self.is_leave_delayed(name) && self.is_settled(name, since_stop)
     }
 
     /// Whether the daemon should *claim* the device of a region's markers, by opening it exclusively. That also stops
     /// a direct mount(2), which does not pass the gate. Nothing waits for a claim to succeed.
-    pub fn must_claim(&self, name: &str) -> bool {
+    pub(crate) fn must_claim(&self, name: &str) -> bool {
         self.closure(name) == Some(Closure::Joining)
     }
 
     /// Reports a claim before the device is opened, and its end after the device has been closed.
-    pub fn set_claimed(&mut self, name: &str, is_claimed: bool) {
+    pub(crate) fn set_claimed(&mut self, name: &str, is_claimed: bool) {
         if is_claimed {
             self.claims.insert(name.into());
         } else {
@@ -149,7 +148,7 @@ impl MirrorState {
     }
 
     /// Tells for each region in which the local node is up whether the daemon lets its volume be mounted.
-    pub fn mountable_regions(&self) -> BTreeMap<String, bool> {
+    pub(crate) fn mountable_regions(&self) -> BTreeMap<String, bool> {
         let is_mountable = |name: &str, region: &Region| {
             let is_open = *self.gate(name) == Gate::Open && !self.claims.contains(name);
             region.is_ready() && self.closure(name).is_none() && is_open
@@ -159,7 +158,7 @@ impl MirrorState {
     }
 
     /// Whether the mkdir(2) of a region can return, after it has `waited` this long. A tool may follow immediately.
-    pub fn is_creation_settled(&self, name: &str, waited: Duration) -> bool {
+    pub(crate) fn is_creation_settled(&self, name: &str, waited: Duration) -> bool {
         let is_search_done = self.are_devices_examined() || waited >= DEVICE_TIMEOUT + PERIOD;
         is_search_done && self.is_gate_settled(name)
     }

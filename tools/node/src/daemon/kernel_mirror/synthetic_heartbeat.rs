@@ -3,7 +3,7 @@
 //! for that disk, so that the kernel's live nodes are exactly the nodes that are up in the tree.
 //!
 //! A node goes down by way of its final block, which has generation 0 and marks a clean stop. The kernel
-//! checks slots as [`Slot`](crate::heartbeat::disk::Slot) does. Those rules have three pitfalls:
+//! checks slots as [`Slot`](uo2cb_core::heartbeat::disk::Slot) does. Those rules have three pitfalls:
 //!
 //! - Writing a node's final block twice makes the node live again.
 //! - A single final block has the same effect if the node has just joined and the kernel has not read its
@@ -14,25 +14,23 @@
 //! generation while it heartbeats. Its final block waits until the kernel has seen it live and has read its
 //! slot again. After that block, the slot is not written until the kernel sees the node as dead.
 
-use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
-use core::time::Duration;
+use std::collections::BTreeMap;
+use std::time::Duration;
 
-use crate::heartbeat::disk::{Block, DecodedBlock, PERIOD};
-use crate::ids::{NodeNum, NodeSet};
-use crate::messages::heartbeat_block::next_seq;
+use uo2cb_core::heartbeat::disk::{Block, DecodedBlock, PERIOD, next_seq};
+use uo2cb_core::{NodeNum, NodeSet};
 
 /// The dead threshold to configure in the kernel. The value is too large for the kernel's 16-bit counter of
 /// missed heartbeats. So peers stay live during a pause in the synthetic heartbeats.
 ///
 /// The value also makes the write timeout and the quorum delay very long. In practice, these timers never
 /// make the kernel self-fence.
-pub const DEAD_THRESHOLD: u32 = 1_000_000;
+pub(crate) const DEAD_THRESHOLD: u32 = 1_000_000;
 /// [`DEAD_THRESHOLD`] in milliseconds, as stored in the blocks.
 pub(crate) const DEAD_MS: u32 = DEAD_THRESHOLD * PERIOD.as_millis() as u32;
 /// The interval at which to call [`SyntheticHeartbeat::step`]. It is a quarter of the heartbeat period, so
 /// that the kernel finds new blocks in every cycle.
-pub const STEP: Duration = Duration::from_millis(PERIOD.as_millis() as u64 / 4);
+pub(crate) const STEP: Duration = Duration::from_millis(PERIOD.as_millis() as u64 / 4);
 /// After a node becomes live, its final block must wait for this many kernel heartbeats. The wait ensures
 /// that the kernel reads the node's slot once more. One heartbeat is not enough, because it may have started
 /// before the node became live.
@@ -41,7 +39,7 @@ const MIN_KERNEL_BEATS_BEFORE_LEAVE: u32 = 2;
 /// The observed state of the kernel's heartbeat. Read `live` before `seq`. Otherwise a heartbeat that
 /// happened before a node became live could be counted as a later one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Kernel {
+pub(crate) struct Kernel {
     /// The nodes that are live in the region, from `livenodes` in its debugfs directory.
     pub live: NodeSet,
     /// The sequence number in the kernel's own slot. It changes with each heartbeat.
@@ -50,7 +48,7 @@ pub struct Kernel {
 
 /// Generates the heartbeats of all peers on one kernel's private disk.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct SyntheticHeartbeat {
+pub(crate) struct SyntheticHeartbeat {
     /// The kernel's own node. Only the kernel writes its slot.
     own: NodeNum,
     /// The slots of the peers that are heartbeating or leaving. Every other slot has its original contents or
@@ -74,7 +72,11 @@ enum Phase {
 impl SyntheticHeartbeat {
     /// Resumes from the current contents of the slots, given in slot order. On a new disk, the slots are
     /// empty. After a daemon restart, they contain the blocks that the previous daemon wrote.
-    pub fn resume(slots: impl IntoIterator<Item = DecodedBlock>, own: NodeNum, kernel: Kernel) -> Self {
+    pub(crate) fn resume(
+        slots: impl IntoIterator<Item = DecodedBlock>,
+        own: NodeNum,
+        kernel: Kernel,
+    ) -> Self {
         let found = (0..).map_while(NodeNum::new).zip(slots).filter(|(node, _)| *node != own);
         let mut synthetic = Self { own, slots: BTreeMap::new(), seq: 0, kernel };
         for (node, DecodedBlock { block, .. }) in found {
@@ -92,7 +94,7 @@ impl SyntheticHeartbeat {
 
     /// The peers that have a synthetic heartbeat. Directly after [`resume`](Self::resume), these are the
     /// nodes that were up in the tree before the restart.
-    pub fn beating_peers(&self) -> NodeSet {
+    pub(crate) fn beating_peers(&self) -> NodeSet {
         let beating = self.slots.iter().filter(|(_, phase)| matches!(phase, Phase::Beating { .. }));
         beating.map(|(node, _)| *node).collect()
     }
@@ -101,7 +103,7 @@ impl SyntheticHeartbeat {
     /// that are up in uo2cb's tree. The caller writes each block to the slot of its node. If any write fails,
     /// start over with [`resume`](Self::resume).
     #[must_use]
-    pub fn step(&mut self, unix: Duration, kernel: Kernel, up: NodeSet) -> Vec<Block> {
+    pub(crate) fn step(&mut self, unix: Duration, kernel: Kernel, up: NodeSet) -> Vec<Block> {
         let beats = u32::from(kernel.seq != self.kernel.seq);
         self.kernel = kernel;
         self.seq = next_seq(self.seq, unix);
@@ -134,7 +136,7 @@ impl SyntheticHeartbeat {
     }
 
     /// Whether the kernel's live peers are exactly the peers in `up`.
-    pub fn is_in_sync(&self, mut up: NodeSet) -> bool {
+    pub(crate) fn is_in_sync(&self, mut up: NodeSet) -> bool {
         let mut live = self.kernel.live;
         live.remove(self.own);
         up.remove(self.own);
@@ -144,9 +146,14 @@ impl SyntheticHeartbeat {
 
 #[cfg(test)]
 mod tests {
+    use uo2cb_core::heartbeat::disk::{Slot, SlotVerdict};
+    use uo2cb_test_support::rng::Rng;
+
     use super::*;
-    use crate::heartbeat::disk::{Slot, SlotVerdict};
-    use crate::testing::{Rng, node as num};
+
+    fn num(number: u8) -> NodeNum {
+        NodeNum::new(number.into()).unwrap()
+    }
 
     const OWN: u8 = 1;
     const NODES: u8 = 4;
@@ -230,7 +237,7 @@ mod tests {
             let kernel = Kernel { live: self.live, seq: self.disk[usize::from(OWN)].seq };
             let found = self.disk.map(|block| DecodedBlock { block, good: true, cksum: 0 });
             self.synthetic = SyntheticHeartbeat::resume(found, num(OWN), kernel);
-            let before = core::mem::replace(&mut self.up, self.synthetic.beating_peers());
+            let before = std::mem::replace(&mut self.up, self.synthetic.beating_peers());
             for node in (0..NODES).filter(|node| *node != OWN) {
                 let up = self.up.contains(num(node));
                 if up != before.contains(num(node)) {
@@ -291,7 +298,7 @@ mod tests {
     #[test]
     fn kernel_mirrors_the_tree_under_random_interleavings() {
         for seed in 0..10_000 {
-            let mut rng = Rng(seed);
+            let mut rng = Rng::new(seed);
             let mut sim = Sim::new();
             for _ in 0..30 {
                 let speed = [1, 10, 100][rng.below(3) as usize];

@@ -1,8 +1,9 @@
 //! A model of a cluster stack that obeys the manual. It handles each region separately, at random times.
 
+use uo2cb_core::heartbeat::Edge;
+use uo2cb_test_support::rng::Rng;
+
 use super::model::{ALL, Cluster, NAMES, Program, num};
-use crate::heartbeat::Edge;
-use crate::testing::Rng;
 
 /// A daemon that has just started or resumed needs this long to find the users of a volume that it has not joined.
 const MAX_EXPOSED_TICKS: u32 = 14;

@@ -1,10 +1,9 @@
 //! Decides which peers get a synthetic heartbeat, and thus when the kernel learns of a death.
 
-use alloc::string::String;
+use uo2cb_core::{NodeNum, NodeSet};
 
 use super::peer::Peer;
 use super::{MirrorState, Region};
-use crate::ids::{NodeNum, NodeSet};
 
 impl MirrorState {
     /// Whether the kernel may have `peer` in the lock domain of its volume, as of the last view.
@@ -72,7 +71,7 @@ impl MirrorState {
     }
 
     /// The peers that must have a synthetic heartbeat in a region.
-    pub fn heartbeats(&self, name: &str) -> NodeSet {
+    pub(crate) fn heartbeats(&self, name: &str) -> NodeSet {
         let Some(region) = self.regions.get(name) else { return NodeSet::EMPTY };
         let needs_heartbeat = |node: NodeNum, peer: &Peer| {
             if self.keeps_alive(region, node) {

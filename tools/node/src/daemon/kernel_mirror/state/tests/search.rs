@@ -1,10 +1,10 @@
 //! Single histories of one host with further devices: copies, second paths, and volumes of other clusters.
 
-use core::net::Ipv4Addr;
+use std::net::Ipv4Addr;
 
 use super::super::marker::{Details, encode_address};
 use super::*;
-use crate::heartbeat::kernel_mirror::STEP;
+use crate::daemon::kernel_mirror::synthetic_heartbeat::STEP;
 
 const PEER_ADDRESS: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::LOCALHOST, 1);
 

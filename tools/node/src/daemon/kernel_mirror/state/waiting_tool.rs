@@ -4,9 +4,7 @@
 //! mount.ocfs2 leaves one, and so does a second mount of a device. However, a waiting program has the volume's device
 //! open, and its waits for nodes and disks are uninterruptible.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-use core::time::Duration;
+use std::time::Duration;
 
 use super::MirrorState;
 
@@ -15,7 +13,7 @@ const UNKNOWN_REFERENCE_TIMEOUT: Duration = Duration::from_secs(70);
 
 /// What the host shows about the mounts and tools of one volume.
 #[derive(Debug)]
-pub struct ToolView {
+pub(crate) struct ToolView {
     /// The number of references in the tools' count, without those of the daemon.
     pub references: i16,
     /// The devices that processes have open, except processes in interruptible sleep. It is `None` if /proc may not show
@@ -27,7 +25,7 @@ pub struct ToolView {
 
 /// A device that another process has open.
 #[derive(Debug)]
-pub struct OpenDevice {
+pub(crate) struct OpenDevice {
     /// The device's path below /dev.
     pub name: String,
     /// The process may be blocked by the lock of a directory in the tree, and therefore by an unlink(2) that the daemon
@@ -45,7 +43,7 @@ pub(super) struct UnknownReferences {
 
 impl MirrorState {
     /// Whether a mount or a tool may be waiting in the kernel for the nodes of a region with the user heartbeat.
-    pub fn has_waiting_tool(&mut self, now: Duration, name: &str, view: &ToolView) -> bool {
+    pub(crate) fn has_waiting_tool(&mut self, now: Duration, name: &str, view: &ToolView) -> bool {
         let is_referenced = view.references > 0 && self.may_reference_be_in_use(now, name, view);
         is_referenced || view.has_superblock
     }

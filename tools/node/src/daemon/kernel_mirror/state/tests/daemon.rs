@@ -1,14 +1,12 @@
 //! A model of the daemon's threads, which connect the state machine to a host.
 
-use alloc::collections::VecDeque;
-use alloc::string::String;
-use alloc::vec::Vec;
-use core::net::{Ipv4Addr, SocketAddrV4};
-use core::time::Duration;
+use std::collections::VecDeque;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::time::Duration;
 
 use super::super::*;
 use super::model::{ALL, Cluster, KernelRegion, NAMES, num};
-use crate::heartbeat::kernel_mirror::STEP;
+use crate::daemon::kernel_mirror::synthetic_heartbeat::STEP;
 
 /// A disk without a volume. Each other disk has the name of its volume.
 const OTHER_DISK: &str = "other";
@@ -169,7 +167,7 @@ impl Cluster {
 
     fn examine_devices(&self, index: usize, daemon: &mut Daemon) {
         let host = &self.hosts[index];
-        if core::mem::replace(&mut daemon.reported_regions, daemon.has_region) != daemon.has_region {
+        if std::mem::replace(&mut daemon.reported_regions, daemon.has_region) != daemon.has_region {
             let regions = ALL.into_iter().filter(|volume| daemon.has_region[*volume]);
             daemon.state.set_regions(host.uptime, &regions.map(|volume| NAMES[volume].into()).collect());
         }
@@ -184,7 +182,7 @@ impl Cluster {
             daemon.examinations.extend(daemon.state.devices_listed(host.uptime, &listed));
         }
 
-        for device in core::mem::take(&mut daemon.examinations) {
+        for device in std::mem::take(&mut daemon.examinations) {
             match self.contents(index, &device) {
                 Some(contents) => daemon.state.device_examined(&device, contents),
                 None => daemon.examinations.push(device),
@@ -216,7 +214,7 @@ impl Cluster {
 
         for (volume, name) in NAMES.into_iter().enumerate() {
             let is_closed = &mut daemon.closed_gates[volume];
-            if core::mem::take(&mut daemon.changing_gates[volume]) {
+            if std::mem::take(&mut daemon.changing_gates[volume]) {
                 daemon.state.set_gate(name, if *is_closed { Gate::Closed } else { Gate::Open });
             }
             if daemon.state.closure(name).is_some() != *is_closed {
@@ -232,7 +230,7 @@ impl Cluster {
         let is_available = !host.is_device_taken(volume) && !host.is_disk_exported[volume];
         let is_claimed =
             daemon.is_device_found[volume] && is_available && daemon.state.must_claim(NAMES[volume]);
-        if core::mem::replace(&mut daemon.claims[volume], is_claimed) != is_claimed {
+        if std::mem::replace(&mut daemon.claims[volume], is_claimed) != is_claimed {
             daemon.state.set_claimed(NAMES[volume], is_claimed);
         }
     }

@@ -17,14 +17,14 @@
 //! | 32 | [`Death::absent_at`] |
 //! | 40 | [`Link::linked_at`] |
 
-use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
-use core::time::Duration;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use uo2cb_core::{NodeNum, NodeSet};
 
 use super::marker::{Marker, little_endian};
 use super::peer::{Death, Link, Peer, Slot};
 use super::{MirrorState, Phase, Region};
-use crate::ids::{NodeNum, NodeSet};
 
 const MAGIC: &[u8] = b"uo2s";
 const ENTRY_BYTES: usize = 48;
@@ -33,10 +33,10 @@ const IS_HELD_BACK: u8 = 2;
 
 impl MirrorState {
     /// The largest result of [`save`](Self::save).
-    pub const MAX_SAVED_BYTES: usize = MAGIC.len() + 1 + NodeNum::LIMIT as usize * ENTRY_BYTES;
+    pub(crate) const MAX_SAVED_BYTES: usize = MAGIC.len() + 1 + NodeNum::LIMIT as usize * ENTRY_BYTES;
 
     /// Encodes the knowledge about a region that a restarted daemon needs. Store it before writing the heartbeats.
-    pub fn save(&self, name: &str) -> Vec<u8> {
+    pub(crate) fn save(&self, name: &str) -> Vec<u8> {
         let Some(region) = self.regions.get(name) else { return Vec::new() };
         let mut bytes = MAGIC.to_vec();
         bytes.push(region.peers.len() as u8);
@@ -51,7 +51,7 @@ impl MirrorState {
     }
 
     /// Takes over a region with the user heartbeat that an earlier daemon has left in the kernel.
-    pub fn restore(&mut self, name: &str, local: NodeNum, saved: &[u8], beating: NodeSet) {
+    pub(crate) fn restore(&mut self, name: &str, local: NodeNum, saved: &[u8], beating: NodeSet) {
         let peers = match saved.strip_prefix(MAGIC).and_then(<[u8]>::split_first) {
             Some((count, entries)) => {
                 entries.chunks_exact(ENTRY_BYTES).take((*count).into()).filter_map(decode_entry).collect()
