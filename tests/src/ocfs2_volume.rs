@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use uo2cb_core::ocfs2::{Uuid, heartbeat_area};
+use uo2cb_node::device::ocfs2::{Uuid, heartbeat_area};
 
 use crate::guest::Error;
 use crate::host_programs::output;

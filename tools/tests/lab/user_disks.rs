@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use uo2cb_core::ocfs2::{Superblock, Users, superblock};
+use uo2cb_node::device::ocfs2::{Superblock, Users, superblock};
 use uo2cb_test_support::port::reserve;
 
 use crate::common::labs::{Labs, O2CB_TIMEOUTS};

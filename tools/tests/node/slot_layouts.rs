@@ -18,7 +18,7 @@ use crate::common::{TestEnv, assert_contains_all, can_mount, kill, kill_and_wait
 const MIB: u64 = 1 << 20;
 const NODE: u64 = 7;
 /// The metadata of a volume from mkfs.ocfs2. Its heartbeat area has 1 MiB.
-const VOLUME_ROWS: &str = include_str!("../../../core/src/standalone/ocfs2/volume-4096.txt");
+const VOLUME_ROWS: &str = include_str!("../../node/src/device/ocfs2/volume-4096.txt");
 const HEARTBEAT_AREA: u64 = 273 * 4096;
 /// The table shortens the volume to this size.
 const VOLUME_BYTES: u64 = 4 * MIB;

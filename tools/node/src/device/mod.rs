@@ -5,6 +5,7 @@ pub mod exclusive;
 pub mod format;
 pub(crate) mod generation_lock;
 pub mod in_use;
+pub mod ocfs2;
 mod partitions;
 pub mod slot_layout;
 mod slot_size;

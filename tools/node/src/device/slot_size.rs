@@ -7,7 +7,8 @@ use std::ops::Range;
 
 use uo2cb_blockio::{Device as _, DirectFile, Kind, read_any};
 use uo2cb_core::heartbeat::disk::Block;
-use uo2cb_core::ocfs2::Area;
+
+use crate::device::ocfs2::Area;
 
 pub(super) const MAX_SLOTS: u32 = 255;
 pub(super) const SLOT_SIZES: [u32; 4] = [512, 1024, 2048, 4096];

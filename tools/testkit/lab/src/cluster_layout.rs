@@ -5,9 +5,9 @@ use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};
 
 use uo2cb_core::Release;
-use uo2cb_core::ocfs2::Users;
 use uo2cb_node::LogFormat;
 use uo2cb_node::device::exclusive::ExclusiveDevice;
+use uo2cb_node::device::ocfs2::Users;
 use uo2cb_node::setup::{Cluster, Member, NAME as CLUSTER, Settings};
 use uo2cb_process::daemonize;
 use uo2cb_protocol::{Lab, LabRegion, make};

@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use uo2cb_blockio::{Device as _, read_any};
-use uo2cb_core::ocfs2::{AreaError, Superblock, Users, superblock};
 use uo2cb_node::device::exclusive::ExclusiveDevice;
 use uo2cb_node::device::in_use::Slots;
+use uo2cb_node::device::ocfs2::{AreaError, Superblock, Users, superblock};
 use uo2cb_node::device::slot_layout::{self, SlotHints};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;

@@ -8,7 +8,6 @@ use rustix::fs::{CWD, OFlags};
 use rustix::rand::{GetRandomFlags, getrandom};
 use uo2cb_blockio::{Device, DirectFile, Holder, Info, Kind, OpenError, read_any};
 use uo2cb_core::heartbeat::disk::{DiskInfo, OpenRequest};
-use uo2cb_core::ocfs2::{AreaError, Uuid, volume_uuid};
 use uo2cb_core::{Errno, Name, Refusal, escape_bytes};
 use uo2cb_sys::mountinfo::{Id, Mounts};
 use uo2cb_sys::procfs::try_proc_is_own;
@@ -17,6 +16,7 @@ use uo2cb_sys::statx;
 use super::super::log::Log;
 use super::open_queue::{OpenPermit, OpenQueue};
 use super::to_core_errno;
+use crate::device::ocfs2::{AreaError, Uuid, volume_uuid};
 
 /// How many devices can be opened concurrently. Each open occupies a thread, and a hung device may never
 /// respond.
@@ -146,11 +146,13 @@ pub(super) fn generation() -> Result<u64, Refusal> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::fs::File;
     use std::os::fd::AsRawFd;
+
     use uo2cb_core::heartbeat::disk::Extent;
     use uo2cb_core::{Caller, RequestId};
+
+    use super::*;
 
     #[test]
     fn opens_only_disk_descriptors_of_a_visible_caller() {

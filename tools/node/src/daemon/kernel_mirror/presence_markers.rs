@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use uo2cb_core::NodeNum;
-use uo2cb_core::ocfs2::Uuid;
 use uo2cb_sys::escape::strip_errno;
 use uo2cb_sys::fast_clock::unix_now;
 
@@ -18,6 +17,7 @@ use super::synthetic_heartbeat::STEP;
 use super::volume_device::{PERMANENT, VolumeDevice};
 use super::{Shared, State, block_devices, configfs, uptime};
 use crate::daemon::threads::{self, ThreadKind};
+use crate::device::ocfs2::Uuid;
 
 /// Keeps a disk that loses writes from causing a busy loop.
 const MIN_INTERVAL: Duration = Duration::from_millis(5);

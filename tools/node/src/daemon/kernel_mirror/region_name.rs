@@ -1,6 +1,6 @@
 //! Tells whether a region is named after a volume.
 
-use uo2cb_core::ocfs2::Uuid;
+use crate::device::ocfs2::Uuid;
 
 /// What a region's name says about its volume.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -136,6 +136,7 @@ impl SyntheticHeartbeat {
     }
 
     /// Whether the kernel's live peers are exactly the peers in `up`.
+    #[cfg(test)]
     pub(crate) fn is_in_sync(&self, mut up: NodeSet) -> bool {
         let mut live = self.kernel.live;
         live.remove(self.own);

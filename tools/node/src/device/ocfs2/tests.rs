@@ -3,10 +3,8 @@
 //! hexadecimal.
 #![allow(clippy::unwrap_used)]
 
-use alloc::collections::BTreeMap;
-use alloc::string::ToString;
-use alloc::vec::Vec;
-use core::convert::Infallible;
+use std::collections::BTreeMap;
+use std::convert::Infallible;
 
 use uo2cb_test_support::rng::Rng;
 
@@ -282,7 +280,7 @@ fn random_damage_neither_panics_nor_loops() {
 
 #[test]
 fn an_area_error_converts_to_a_boxed_error() {
-    let error: alloc::boxed::Box<dyn core::error::Error> = AreaError::<&str>::NotOcfs2.into();
+    let error: std::boxed::Box<dyn std::error::Error> = AreaError::<&str>::NotOcfs2.into();
 
-    assert_eq!(alloc::format!("{error}"), "no ocfs2 superblock found");
+    assert_eq!(format!("{error}"), "no ocfs2 superblock found");
 }

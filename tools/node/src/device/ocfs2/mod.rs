@@ -21,11 +21,10 @@
 //! - A directory entry has the inode's block (64 bits, 0 if unused), the entry length (16 bits), the name
 //!   length (8 bits), the type, and the name from offset 12. The entries fill each block completely.
 
-use alloc::string::String;
-use core::fmt;
+use std::fmt;
 
-use crate::escape::escape_bytes;
-pub use crate::uuid::Uuid;
+pub use uo2cb_core::Uuid;
+use uo2cb_core::escape_bytes;
 
 #[cfg(test)]
 mod tests;
@@ -136,13 +135,13 @@ impl<E: fmt::Display> fmt::Display for AreaError<E> {
     }
 }
 
-impl<E: fmt::Debug + fmt::Display> core::error::Error for AreaError<E> {}
+impl<E: fmt::Debug + fmt::Display> std::error::Error for AreaError<E> {}
 
 const MAX_SLOTS: u64 = 255;
 /// The possible block sizes as powers of two, in the order in which ocfs2 probes for a superblock.
 const BLOCK_BITS: [u32; 4] = [9, 10, 11, 12];
 /// Cluster sizes: 4 KiB to 1 MiB.
-const CLUSTER_BITS: core::ops::RangeInclusive<u32> = 12..=20;
+const CLUSTER_BITS: std::ops::RangeInclusive<u32> = 12..=20;
 const MAX_BLOCK_SIZE: usize = 4096;
 /// The maximum number of system directory blocks to read. A volume with 255 node slots needs 2 % of this.
 const MAX_DIRECTORY_BLOCKS: u32 = 8192;
