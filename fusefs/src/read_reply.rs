@@ -22,19 +22,19 @@ use uo2cb_sys::mountinfo::{Device, Mounts};
 use uo2cb_sys::procfs;
 
 /// The size of a file whose length is not known. Programs know from sysfs not to trust this size.
-pub(crate) const NOMINAL_SIZE: u64 = 4096;
+pub const NOMINAL_SIZE: u64 = 4096;
 
 /// Reading a process's mappings needs a lock. Another of its threads may hold that lock while it waits for
 /// the page that is being read.
 const MAPS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the size to report for a file with this text. It is never 0.
-pub(crate) fn size_of_text(text: &[u8]) -> u64 {
+pub fn size_of_text(text: &[u8]) -> u64 {
     text.len().max(1) as u64
 }
 
 /// The reply to a READ request that may be served.
-pub(crate) struct ReadReply {
+pub struct ReadReply {
     reply: ReplyData,
     is_mapped: bool,
 }
@@ -42,7 +42,7 @@ pub(crate) struct ReadReply {
 impl ReadReply {
     /// Returns `None`, after replying with EINVAL, if the request must not be served. `subtype` is the
     /// subtype of the mount.
-    pub(crate) fn accept(
+    pub fn accept(
         request: &Request,
         subtype: &'static str,
         ino: INodeNo,
@@ -63,12 +63,14 @@ impl ReadReply {
         None
     }
 
-    pub(crate) fn data(self, data: &[u8]) {
+    /// Replies with this text.
+    pub fn data(self, data: &[u8]) {
         // An empty page would shrink the inode's size to 0.
         self.reply.data(if self.is_mapped && data.is_empty() { &[0] } else { data });
     }
 
-    pub(crate) fn error(self, errno: Errno) {
+    /// Replies with an error.
+    pub fn error(self, errno: Errno) {
         self.reply.error(errno);
     }
 }

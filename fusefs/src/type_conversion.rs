@@ -40,7 +40,8 @@ pub(crate) fn attr(attr: &Attr) -> FileAttr {
     }
 }
 
-pub(crate) fn default_attr(ino: INodeNo, kind: fuser::FileType, perm: u16) -> FileAttr {
+/// The attributes of an empty inode that belongs to root.
+pub fn default_attr(ino: INodeNo, kind: fuser::FileType, perm: u16) -> FileAttr {
     FileAttr {
         ino,
         size: 0,
@@ -135,7 +136,8 @@ pub(crate) fn access(flags: i32) -> (bool, bool) {
     }
 }
 
-pub(crate) fn read_slice(text: &[u8], offset: u64, size: u32) -> &[u8] {
+/// The part of `text` that a read of `size` bytes at `offset` returns.
+pub fn read_slice(text: &[u8], offset: u64, size: u32) -> &[u8] {
     let from = usize::try_from(offset).unwrap_or(usize::MAX).min(text.len());
     let to = from.saturating_add(size as usize).min(text.len());
     &text[from..to]

@@ -16,6 +16,8 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use fuser::{Session, SessionACL};
+pub use fusermount::{fusermount, receive_descriptor};
+pub use handle::MountHandle;
 use rustix::fs::{AtFlags, CWD, OFlags, StatxFlags, readlinkat, statx};
 use rustix::io::Errno;
 use uo2cb_core::View;
@@ -28,9 +30,6 @@ use crate::cache_invalidation::Invalidator;
 use crate::filesystem::{MountState, TreeFilesystem};
 use crate::resolve::{MountId, Resolver};
 use crate::service_trait::Service;
-
-pub use fusermount::{fusermount, receive_descriptor};
-pub use handle::MountHandle;
 
 /// How a view is mounted.
 #[derive(Clone, Debug, Default)]
@@ -257,10 +256,13 @@ pub fn mount_and_unmount(dir: &Path) -> io::Result<()> {
 
 /// The source, subtype and `noexec` flag that a mount shows in the mount table.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct MountSpec {
-    pub(crate) source: &'static str,
-    pub(crate) subtype: &'static str,
-    pub(crate) noexec: bool,
+pub struct MountSpec {
+    /// The first field of the entry.
+    pub source: &'static str,
+    /// The type is `fuse.SUBTYPE`.
+    pub subtype: &'static str,
+    /// Whether programs cannot be executed from the mount.
+    pub noexec: bool,
 }
 
 /// Describes a view's entry in the mount table. The source is the name of the kernel file system that the

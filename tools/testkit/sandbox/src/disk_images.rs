@@ -12,7 +12,6 @@ use std::os::unix::fs::{FileExt, FileTypeExt};
 use std::path::{Path, PathBuf};
 
 use uo2cb_blockio::{Device as _, DirectFile};
-use uo2cb_fusefs::sysctl_overlay::{SysctlOverlay, partition_name, partition_number};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::loop_device;
@@ -20,6 +19,7 @@ use uo2cb_sys::loop_device;
 use super::config::{Sandbox, TreeSource, warn_verbatim};
 use super::isolation::dev::NOT_COPIED;
 use super::mount_helpers::with_path;
+use crate::fuse::sysctl_overlay::{SysctlOverlay, partition_name, partition_number};
 
 /// A `--device` option: a host file, and its name in the sandbox's /dev.
 #[derive(Clone, PartialEq, Eq, Debug)]

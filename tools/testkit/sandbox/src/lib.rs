@@ -44,6 +44,7 @@ pub mod etc_hosts;
 mod etc_overlay;
 pub mod fallback;
 mod file_server;
+mod fuse;
 mod host_identity;
 mod init;
 pub mod isolation;

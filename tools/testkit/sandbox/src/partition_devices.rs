@@ -17,7 +17,6 @@ use parking_lot::Mutex;
 use rustix::fs::{CWD, FileType, Mode, major, minor, mknodat};
 use rustix::io::Errno;
 use rustix::mount::{UnmountFlags, unmount};
-use uo2cb_fusefs::sysctl_overlay::{partition_name, partition_number};
 use uo2cb_sys::which;
 
 use super::config::warn_verbatim;
@@ -27,6 +26,7 @@ use super::isolation::syscall_errno::last_errno;
 use super::mount_helpers::with_path;
 use super::paths::subdirectories;
 use super::statfs::IoctlHandler;
+use crate::fuse::sysctl_overlay::{partition_name, partition_number};
 
 /// Requests from linux/fs.h and linux/blkpg.h.
 const BLKRRPART: u32 = 0x125f;

@@ -12,7 +12,6 @@ use rustix::fs::CWD;
 use rustix::mount::{
     MountFlags, UnmountFlags, mount, mount_bind, mount_bind_recursive, mount_remount, open_tree, unmount,
 };
-use uo2cb_fusefs::sysctl_overlay::{self, SysctlOverlay};
 use uo2cb_sys::mountinfo::Mounts;
 
 use super::disk_images::Disk;
@@ -22,6 +21,7 @@ use super::isolation::shared_paths::CLONE_TREE;
 use super::mount_helpers::{attach, bind_entries, ignore_missing, mount_tmpfs, with_path};
 use super::paths::{CONFIG, DEBUGFS, KERNEL_SYSFS, PERSISTENT_ETC, SYSFS, WRITTEN_SETTINGS, in_root};
 use super::{Net, Sandbox, kernel_modules};
+use crate::fuse::sysctl_overlay::{self, SysctlOverlay};
 
 /// The sysctls that belong to the sandbox's own IPC, UTS and PID namespaces. Writes to them go to the kernel.
 const NAMESPACED_SYSCTLS: [&str; 16] = [

@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use rustix::fs::{CWD, OFlags};
 use rustix::mount::{UnmountFlags, unmount};
-use uo2cb_fusefs::{SUBTYPE, generated_file};
+use uo2cb_fusefs::SUBTYPE;
 use uo2cb_sys::mountinfo::{Mounts, unescape};
 use uo2cb_sys::statx;
 
@@ -16,6 +16,7 @@ use super::file_server::{FileSystem, INIT, sandbox_mounts};
 use super::kernel_modules;
 use super::mount_helpers::{bind, create_mount_point};
 use super::paths::{CONFIG, DEBUGFS, MODULE_LIST, backup_mount, in_root};
+use crate::fuse::generated_file;
 
 const FILE_SYSTEMS: &str = "/proc/filesystems";
 const KERNEL_MODULE_LIST: &str = "/proc/modules";

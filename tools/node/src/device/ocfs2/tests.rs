@@ -280,7 +280,7 @@ fn random_damage_neither_panics_nor_loops() {
 
 #[test]
 fn an_area_error_converts_to_a_boxed_error() {
-    let error: std::boxed::Box<dyn std::error::Error> = AreaError::<&str>::NotOcfs2.into();
+    let error: Box<dyn std::error::Error> = AreaError::<&str>::NotOcfs2.into();
 
     assert_eq!(format!("{error}"), "no ocfs2 superblock found");
 }

@@ -5,7 +5,6 @@ use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
-use uo2cb_fusefs::sysctl_overlay::SysctlOverlay;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::strip_errno;
 use uo2cb_sys::shadow_socket::Tree;
@@ -14,6 +13,7 @@ use uo2cb_tracer::{HOSTNAME_FILE, MOUNT_TABLES, Trees};
 use super::private_dir::files_dir;
 use crate::disk_images::{self, Disk};
 use crate::etc_overlay::{HOSTNAME, HOSTS, MACHINE_ID};
+use crate::fuse::sysctl_overlay::SysctlOverlay;
 use crate::host_identity::FALLBACK_ADDRESS;
 use crate::mount_helpers::with_path;
 use crate::paths::{CONFIG, DEBUGFS, RUN_MEDIA, dir_entries, in_root, link_current_system};

@@ -13,13 +13,13 @@ use std::{fs, io};
 
 use rustix::system::{sethostname, uname};
 use serde::{Deserialize, Serialize};
-use uo2cb_fusefs::sysctl_overlay::originals_dir;
 use uo2cb_node::control::{Found, sockets_in};
 use uo2cb_sys::dir_tree::SavedFiles;
 use uo2cb_sys::error::CommandError;
 
 use self::mounts::SavedMounts;
 use crate::fallback::files_dir;
+use crate::fuse::sysctl_overlay::originals_dir;
 use crate::isolation::shared_paths;
 use crate::mount_helpers::{ignore_missing, with_path};
 use crate::paths::{

@@ -26,12 +26,9 @@ use fuser::{
 };
 use parking_lot::Mutex;
 use rustix::fs::{CWD, OFlags};
+use uo2cb_fusefs::{MountSpec, ReadReply, attach_for_all_users, default_attr, read_slice};
 use uo2cb_sys::error::name_task_limit;
 use uo2cb_sys::statx;
-
-use crate::mount::{MountSpec, syscall};
-use crate::read_reply::ReadReply;
-use crate::type_conversion::{default_attr, read_slice};
 
 const MOUNT_SPEC: MountSpec = MountSpec { source: "ocfs2_dlmfs", subtype: "dlmfs", noexec: false };
 
@@ -49,7 +46,7 @@ const MAX_INODES: usize = 1 << 18;
 const TTL: Duration = Duration::ZERO;
 
 /// The cluster stack, with which each lock domain registers.
-pub trait Registry: Send {
+pub(crate) trait Registry: Send {
     /// Registers a new domain.
     ///
     /// # Errors
@@ -63,15 +60,15 @@ pub trait Registry: Send {
 }
 
 /// A value that lives as long as its domain. It is dropped before rmdir(2) returns.
-pub type Registration = Box<dyn Send>;
+pub(crate) type Registration = Box<dyn Send>;
 
 /// Mounts an empty dlmfs on a directory, for all users. A thread serves it until this process exits.
 ///
 /// # Errors
 /// The errors of mount(2), which requires `CAP_SYS_ADMIN`.
-pub fn mount(dir: &Path, registry: Box<dyn Registry>) -> io::Result<()> {
+pub(crate) fn mount(dir: &Path, registry: Box<dyn Registry>) -> io::Result<()> {
     let dir = statx::open(CWD, dir, OFlags::DIRECTORY)?;
-    let fuse = syscall::attach_for_all_users(dir.as_fd(), MOUNT_SPEC)?;
+    let fuse = attach_for_all_users(dir.as_fd(), MOUNT_SPEC)?;
     let dlmfs = Dlmfs(Mutex::new(Inodes::new(registry)));
     let session = Session::from_fd(dlmfs, fuse, SessionACL::All, fuser::Config::default())?;
     thread::Builder::new().name("dlmfs".into()).spawn(move || session.run()).map_err(name_task_limit)?;

@@ -12,11 +12,10 @@ use fuser::{
     ReplyData, ReplyEmpty, ReplyOpen, Request, Session, SessionACL,
 };
 use parking_lot::Mutex;
+use uo2cb_fusefs::{
+    MountSpec, NOMINAL_SIZE, ReadReply, attach_for_all_users, default_attr, read_slice, size_of_text,
+};
 use uo2cb_sys::error::name_task_limit;
-
-use crate::mount::{MountSpec, syscall};
-use crate::read_reply::{NOMINAL_SIZE, ReadReply, size_of_text};
-use crate::type_conversion::{default_attr, read_slice};
 
 /// The size changes with each open, so the kernel must not cache it.
 const TTL: Duration = Duration::ZERO;
@@ -27,7 +26,7 @@ const MOUNT_SPEC: MountSpec = MountSpec { source: "text", subtype: "text", noexe
 
 /// Generates the file's contents. The argument is the thread ID of the reader, or 0 if the reader is outside
 /// this PID namespace.
-pub type Make = Box<dyn Fn(u32) -> Vec<u8> + Send + Sync>;
+pub(crate) type Make = Box<dyn Fn(u32) -> Vec<u8> + Send + Sync>;
 
 /// Mounts a generated file on `target`, for all users. The file is served until this process exits. This
 /// process must never open the generated file.
@@ -36,8 +35,8 @@ pub type Make = Box<dyn Fn(u32) -> Vec<u8> + Send + Sync>;
 ///
 /// # Errors
 /// The errors of mount(2). The caller needs the privilege to mount.
-pub fn mount(target: BorrowedFd<'_>, generate: Make) -> io::Result<()> {
-    let fuse = syscall::attach_for_all_users(target, MOUNT_SPEC)?;
+pub(crate) fn mount(target: BorrowedFd<'_>, generate: Make) -> io::Result<()> {
+    let fuse = attach_for_all_users(target, MOUNT_SPEC)?;
     let text = GeneratedFile { generate, open: Mutex::default(), next: AtomicU64::new(1) };
     let session = Session::from_fd(text, fuse, SessionACL::All, fuser::Config::default())?;
     thread::Builder::new()

@@ -24,14 +24,12 @@ use fuser::{
 use parking_lot::Mutex;
 use rustix::fs::{AtFlags, CWD, Dir, Mode, OFlags, openat, readlinkat, statat};
 use rustix::thread::{UnshareFlags, unshare_unsafe};
+use uo2cb_fusefs::{MountSpec, NOMINAL_SIZE, ReadReply, attach_for_all_users, default_attr, read_slice};
 use uo2cb_sys::error::name_task_limit;
 use uo2cb_sys::statx;
 
-pub use self::partition_names::{partition_name, partition_number};
+pub(crate) use self::partition_names::{partition_name, partition_number};
 use self::value_format::value_after_write;
-use crate::mount::{MountSpec, syscall};
-use crate::read_reply::{NOMINAL_SIZE, ReadReply};
-use crate::type_conversion::{default_attr, read_slice};
 
 const TTL: Duration = Duration::from_secs(1);
 /// The overlay uses several threads, so that a slow read of one kernel file does not delay other requests.
@@ -39,14 +37,12 @@ const FUSE_THREADS: usize = 3;
 /// No settings file accepts more than a page.
 const MAX_VALUE_LEN: usize = 4096;
 
-/// The file system type of the overlay in the mount table.
-pub const KIND: &str = "fuse.apart";
 const MOUNT_SPEC: MountSpec = MountSpec { source: "apart", subtype: "apart", noexec: false };
 
 /// The differences between the overlay and the underlying kernel directory. Paths are relative to that
 /// directory.
 #[derive(Debug, Default)]
-pub struct SysctlOverlay {
+pub(crate) struct SysctlOverlay {
     /// File contents that override the kernel's. A file that the kernel lacks is added.
     pub texts: Mutex<BTreeMap<PathBuf, Vec<u8>>>,
     /// A directory in which written values are stored. Other overlays may share this directory. If `None`,
@@ -68,7 +64,7 @@ pub struct SysctlOverlay {
 
 /// The directory next to [`SysctlOverlay::kept`] that has the former values of the settings that were written
 /// through to the kernel.
-pub fn originals_dir(kept: &Path) -> PathBuf {
+pub(crate) fn originals_dir(kept: &Path) -> PathBuf {
     kept.with_extension("original")
 }
 
@@ -91,18 +87,22 @@ impl SysctlOverlay {
 ///
 /// # Errors
 /// The errors of mount(2). The caller needs the privilege to mount.
-pub fn mount(path: &Path, overlay: SysctlOverlay) -> io::Result<()> {
+pub(crate) fn mount(path: &Path, overlay: SysctlOverlay) -> io::Result<()> {
     mount_with_generator(path, overlay, |_| None)
 }
 
 /// Returns the current contents of a file in the overlay, or `None` if the file is not a generated one.
-pub type Generator = fn(&Path) -> Option<Vec<u8>>;
+pub(crate) type Generator = fn(&Path) -> Option<Vec<u8>>;
 
 /// Like [`mount`], but `generate` can override the contents of a file each time the file is opened.
 ///
 /// # Errors
 /// The same as for [`mount`].
-pub fn mount_with_generator(path: &Path, overlay: SysctlOverlay, generate: Generator) -> io::Result<()> {
+pub(crate) fn mount_with_generator(
+    path: &Path,
+    overlay: SysctlOverlay,
+    generate: Generator,
+) -> io::Result<()> {
     let path = path.to_owned();
     let (sender, mounted) = mpsc::sync_channel(1);
     let serve = move || match start_session(&path, overlay, generate) {
@@ -135,7 +135,7 @@ fn start_session(
         uo2cb_sys::close_range::close_from(3);
     }
     let directory = statx::open(CWD, path, OFlags::DIRECTORY)?;
-    let fuse = syscall::attach_for_all_users(directory.as_fd(), MOUNT_SPEC)?;
+    let fuse = attach_for_all_users(directory.as_fd(), MOUNT_SPEC)?;
     let inodes = Mutex::default();
     let open = Mutex::default();
     let next_id = AtomicU64::new(2);
