@@ -112,13 +112,6 @@ pub(crate) fn error_context(
         // The error must come from opening the device. That is the only system call that an operation on a
         // region needs.
         Refusal::System(_) if region(item).is_some() => Some("cannot open the device".into()),
-        // A path is the usual mistake. The method cannot explain it, because it is not told the attribute.
-        Refusal::NotANumber | Refusal::NotStrictNumber
-            if region(item).is_some_and(|region| region.method == "disk")
-                && stored_attribute(op, items) == Some("dev") =>
-        {
-            Some("write the number of a file descriptor that is open in the writing process".into())
-        }
         _ => {
             let heartbeat = &machines.heartbeat;
             let kind = items.kind(item)?;
@@ -127,12 +120,6 @@ pub(crate) fn error_context(
             heartbeat.owner(item).or(group_method)?.explain_error(local, refusal, item, value)
         }
     }
-}
-
-/// The name of the attribute that `op` writes to, if it is a store.
-fn stored_attribute(op: &Op<'_>, items: &Items) -> Option<&'static str> {
-    let Op::Store { item, attribute, .. } = *op else { return None };
-    Some(items.kind(item)?.attributes.get(usize::from(attribute))?.name)
 }
 
 /// The arguments of a failed call.

@@ -299,16 +299,6 @@ fn message_names_missing_region_attributes() {
 }
 
 #[test]
-fn message_asks_for_a_descriptor_only_in_dev() {
-    let rule = Refusal::NotANumber.message();
-    let advice = "write the number of a file descriptor that is open in the writing process";
-    let mut harness = disk([None, None, None]);
-
-    assert_calls_log(&mut harness, &[&format!("store {R}/dev \"/dev/sdb\": {rule}: {advice} (EINVAL)")]);
-    assert_calls_log(&mut harness, &[&format!("store {R}/blocks \"/dev/sdb\": {rule} (EINVAL)")]);
-}
-
-#[test]
 fn message_explains_unusable_device() {
     let bad_descriptor = format!("{} (EINVAL)", Refusal::BadDescriptor.message());
     for (blocks, result, rest) in [

@@ -105,15 +105,15 @@ pub(super) fn blocks(data: &[u8], kernel: KernelBehavior) -> Result<u32, Refusal
 /// Parses the file descriptor number written to `dev`. Unlike the other attributes, `dev` is parsed as a
 /// signed number (`simple_strtol`, `kstrtol`).
 pub(super) fn descriptor(data: &[u8], kernel: KernelBehavior) -> Result<i32, Refusal> {
+    // A path is the usual mistake, so a syntax error also asks for a descriptor.
+    let parse = |digits| parse_number(digits, kernel, Refusal::BadDescriptor).or(Err(Refusal::BadDescriptor));
     let number = match data.strip_prefix(b"-") {
         // Strict parsing rejects a `+` after the minus sign. Strict parsing also does not wrap negative
         // numbers around, so `-0` is the only valid descriptor with a minus sign.
-        Some([b'+', ..]) if kernel.strict => return Err(Refusal::NotStrictNumber),
-        Some(digits) if kernel.strict => parse_number(digits, kernel, Refusal::BadDescriptor)?
-            .checked_neg()
-            .ok_or(Refusal::BadDescriptor)?,
-        Some(digits) => parse_number(digits, kernel, Refusal::BadDescriptor)?.wrapping_neg(),
-        None => parse_number(data, kernel, Refusal::BadDescriptor)?,
+        Some([b'+', ..]) if kernel.strict => return Err(Refusal::BadDescriptor),
+        Some(digits) if kernel.strict => parse(digits)?.checked_neg().ok_or(Refusal::BadDescriptor)?,
+        Some(digits) => parse(digits)?.wrapping_neg(),
+        None => parse(data)?,
     };
     i32::try_from(number).map_err(|_| Refusal::BadDescriptor)
 }
