@@ -3,29 +3,25 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::address::Address;
 use crate::consumer_registry::Consumers;
 use crate::entry_name::Name;
 use crate::fence::FenceMethod;
 use crate::heartbeat::Method;
 use crate::ids::{ItemId, NodeNum, NodeSet};
-use crate::messages::disk_status::{DiskPhase, DiskStatus, StoppingStatus};
+use crate::messages::disk_status::{BeatCount, DiskPhase, DiskStatus, StoppingStatus};
 use crate::messages::node_event::NodeName;
 use crate::net::PeerStatus;
-use crate::nodeman::{Cluster, Node};
 use crate::quorum::QuorumStatus;
 use crate::state_machines::StateMachines;
 use crate::tree::Tree;
 
-/// The state of the whole stack.
+/// The state of the engine, apart from the configuration in [`Engine::cluster`](crate::Engine::cluster).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Status {
     /// The active heartbeat method.
     pub method: Option<&'static str>,
     /// All registered methods.
     pub methods: Vec<&'static str>,
-    /// The cluster, if there is one.
-    pub cluster: Option<ClusterStatus>,
     /// All regions, oldest first.
     pub regions: Vec<RegionStatus>,
     /// The disk regions that are stopping and still writing their last heartbeat block. A region can be
@@ -45,15 +41,10 @@ impl Status {
     /// The status, with an empty list of regions.
     pub(crate) fn without_regions(machines: &StateMachines, consumers: &Consumers) -> Self {
         let heartbeat = &machines.heartbeat;
-        let cluster = machines
-            .nodes
-            .cluster()
-            .map(|cluster| ClusterStatus::new(cluster, heartbeat.layer.fill_node_map(None)));
 
         Self {
             method: heartbeat.active_name(),
             methods: heartbeat.available().collect(),
-            cluster,
             regions: Vec::new(),
             stopping: heartbeat.methods().flat_map(Method::stopping_regions).collect(),
             consumers: consumers.delivery.callbacks().len(),
@@ -91,51 +82,11 @@ pub(crate) fn regions_after<'a>(
             pins: tree.dependents(region.id),
             phase: method.and_then(|method| method.disk_phase(region.id)),
             disk: disk_status,
+            beat_count: method.map(|method| method.beat_count(region.id)).unwrap_or_default(),
             up: region.members().collect(),
             unconfigured: region.up().iter().filter(|num| !configured.contains(*num)).collect(),
         }
     })
-}
-
-/// The cluster and its nodes.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ClusterStatus {
-    /// The cluster's name.
-    pub name: Name,
-    /// How a node self-fences.
-    pub fence_method: FenceMethod,
-    /// The time without a message after which a connection counts as idle.
-    pub idle_timeout: Duration,
-    /// The time without a message after which this node sends a keepalive request.
-    pub keepalive_delay: Duration,
-    /// The time between two attempts to connect.
-    pub reconnect_delay: Duration,
-    /// The configured nodes, oldest first.
-    pub nodes: Vec<NodeStatus>,
-    /// Nodes that are up in at least one region.
-    pub up: NodeSet,
-}
-
-impl ClusterStatus {
-    fn new(cluster: &Cluster, up: NodeSet) -> Self {
-        let node_status = |node: &Node| NodeStatus {
-            name: node.name.clone(),
-            num: node.num,
-            address: node.address,
-            port: node.port,
-            local: cluster.local().is_some_and(|local| local.id == node.id),
-        };
-
-        Self {
-            name: cluster.name.clone(),
-            fence_method: cluster.fence_method,
-            idle_timeout: Duration::from_millis(cluster.idle_timeout_ms.into()),
-            keepalive_delay: Duration::from_millis(cluster.keepalive_delay_ms.into()),
-            reconnect_delay: Duration::from_millis(cluster.reconnect_delay_ms.into()),
-            nodes: cluster.nodes().map(node_status).collect(),
-            up,
-        }
-    }
 }
 
 /// The identity and state of the local node.
@@ -151,21 +102,6 @@ pub struct LocalNode<'a> {
     pub up: bool,
     /// How this node self-fences.
     pub fence_method: FenceMethod,
-}
-
-/// The configuration of a node.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct NodeStatus {
-    /// The node's name.
-    pub name: Name,
-    /// The node number, if set.
-    pub num: Option<NodeNum>,
-    /// The IPv4 address, if set.
-    pub address: Option<Address>,
-    /// The TCP port, if set.
-    pub port: Option<u16>,
-    /// Whether it is the local node.
-    pub local: bool,
 }
 
 /// A region and the nodes that are up in it.
@@ -186,6 +122,8 @@ pub struct RegionStatus {
     pub phase: Option<DiskPhase>,
     /// The disk status, if the region has an open device.
     pub disk: Option<DiskStatus>,
+    /// The heartbeat counters since the region started.
+    pub beat_count: BeatCount,
     /// The nodes that are up, sorted by number, each with its name and the wall-clock time (since the epoch)
     /// when it came up.
     pub up: Vec<(NodeName, Duration)>,

@@ -29,7 +29,7 @@ use crate::driver_interface::{Action, Input};
 use crate::effect::{Effect, Effects};
 use crate::error::Refusal;
 use crate::fence::HeartbeatState;
-use crate::heartbeat::disk::{BeatCount, DiskRequest, DiskResult};
+use crate::heartbeat::disk::{DiskRequest, DiskResult};
 use crate::heartbeat::{Context, Disk, Method};
 use crate::ids::{ConsumerId, ItemId, NodeSet, View};
 use crate::kernel_version::Release;
@@ -280,12 +280,6 @@ impl Engine {
     pub fn regions_after(&self, after: Option<ItemId>, count: usize) -> Vec<RegionStatus> {
         let tree = &self.views.config;
         status::regions_after(&self.machines, &self.consumers, tree, after).take(count).collect()
-    }
-
-    /// Returns the heartbeat counters of a region since it started. They are not part of
-    /// [`RegionStatus`], because adding fields to that struct would break the public API.
-    pub fn beat_count(&self, region: ItemId) -> BeatCount {
-        self.machines.heartbeat.owner(region).map(|method| method.beat_count(region)).unwrap_or_default()
     }
 
     /// Calls `f` for each heartbeat method, with a context that has no caller.

@@ -73,9 +73,11 @@ fn change_is_attributed_to_the_deferred_rmdir() {
 #[test]
 fn status_lists_configured_nodes() {
     let harness = Harness::user();
-    let cluster = harness.engine.status().cluster.unwrap();
+    let cluster = harness.engine.cluster().unwrap();
     assert_eq!(cluster.name.as_bytes(), b"c");
-    let nodes = cluster.nodes.iter().map(|node| (node.name.to_string(), node.num.unwrap().get(), node.local));
+    let nodes = cluster
+        .nodes()
+        .map(|node| (node.name.to_string(), node.num.unwrap().get(), cluster.local() == Some(node)));
     let nodes: Vec<_> = nodes.collect();
     assert_eq!(nodes[0], ("n0".to_string(), 0, true));
     assert_eq!(nodes[3], ("n3".to_string(), 3, false));

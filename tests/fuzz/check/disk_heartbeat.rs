@@ -331,7 +331,7 @@ impl Harness {
     /// Compares the live nodes of the cluster and of each region with the model.
     fn check_live_nodes(&self) {
         let status = self.fixture.engine.status();
-        let up = status.cluster.map(|cluster| cluster.up).unwrap_or_default();
+        let up = self.fixture.engine.live_nodes();
         assert!(up.iter().map(|num| num.get()).eq(self.live_map.0.keys().copied()), "live: {up}");
 
         for found in &status.regions {

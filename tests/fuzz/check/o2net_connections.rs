@@ -267,7 +267,7 @@ impl Harness {
     }
 
     fn live(&self) -> NodeSet {
-        self.fixture.engine.status_without_regions().cluster.map(|cluster| cluster.up).unwrap_or_default()
+        self.fixture.engine.live_nodes()
     }
 
     fn accept(&mut self, from: u8) {
@@ -275,9 +275,9 @@ impl Harness {
         let connection = ConnectionId::Accepted(self.accepted);
         let live = self.live().iter().any(|num| num.get() == from);
         let address = Address([10, 0, 0, from]);
-        let cluster = self.fixture.engine.status_without_regions().cluster;
-        let mut nodes = cluster.iter().flat_map(|cluster| &cluster.nodes);
-        let configured = nodes.any(|node| node.address == Some(address));
+        let cluster = self.fixture.engine.cluster();
+        let configured =
+            cluster.is_some_and(|cluster| cluster.nodes().any(|node| node.address == Some(address)));
         let already_connected = self.sockets.values().any(|socket| socket.peer == from);
         let should_accept = from > OWN && live && configured && !already_connected;
 

@@ -94,7 +94,7 @@ impl Run {
         assert_eq!(up, expected, "up in each region");
 
         let all: BTreeSet<_> = expected.iter().map(|(_, num, ..)| *num).collect();
-        let union = status.cluster.map(|cluster| cluster.up).unwrap_or_default();
+        let union = self.engine.live_nodes();
         assert!(union.iter().map(|num| u64::from(num.get())).eq(all), "up in all: {union}");
 
         assert_eq!(self.engine.pending_requests(), self.model.waiting(), "waiting requests");

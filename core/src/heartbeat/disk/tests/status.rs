@@ -18,7 +18,7 @@ impl Sim {
     }
 
     fn beat_count(&self) -> BeatCount {
-        self.harness.engine.beat_count(self.region_status().id)
+        self.region_status().beat_count
     }
 
     fn now(&self) -> Instant {

@@ -148,19 +148,19 @@ fn link_exists(engine: &Engine, path: &str) -> Result<bool, String> {
         }
     }
 
-    let status = engine.status_without_regions();
-    if let Some(other) = status.cluster.filter(|other| other.name.as_bytes() != cluster.as_bytes()) {
+    if let Some(other) = engine.cluster().filter(|other| other.name.as_bytes() != cluster.as_bytes()) {
         let cluster = escape_bytes(cluster.as_bytes());
         return Err(format!("cluster {cluster} does not exist; this node's cluster is {}", other.name));
     }
 
+    let method = engine.status_without_regions().method;
     let links = match dir {
         Some(Object::Dir(region)) => items.kind(region).is_some_and(|kind| kind.links),
-        _ => status.method != Some("disk"),
+        _ => method != Some("disk"),
     };
     if !links {
         let region = escape_bytes(region.as_bytes());
-        let method = status.method.unwrap_or("none");
+        let method = method.unwrap_or("none");
         return Err(format!("region {region} does not accept symlinks in heartbeat mode {method}"));
     }
     Ok(exists)

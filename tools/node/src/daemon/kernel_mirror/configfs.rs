@@ -13,7 +13,7 @@ use rustix::fs::{CWD, Mode, OFlags, fstatfs, openat, statfs};
 use rustix::io::Errno;
 use rustix::mount::{UnmountFlags, mount_bind, unmount};
 use rustix::process::geteuid;
-use uo2cb_core::{ClusterStatus, NodeNum, NodeSet, NodeStatus};
+use uo2cb_core::{NodeNum, NodeSet, nodeman};
 
 use super::private_disk::{self, SLOT_BYTES, SLOT_COUNT, START_BLOCK};
 use super::reboot_guard::RebootGuard;
@@ -188,13 +188,12 @@ impl KernelStack {
     }
 
     /// Creates the cluster if it does not exist.
-    pub(super) fn set_up(&self, cluster: &ClusterStatus, mode: Option<&str>) -> io::Result<()> {
+    pub(super) fn set_up(&self, cluster: &nodeman::Cluster, mode: Option<&str>) -> io::Result<()> {
         let dir = self.path(&cluster.name.to_string());
         if ensure_dir(&dir)? {
-            let ms = |time: Duration| time.as_millis().to_string();
-            write(&dir, "idle_timeout_ms", &ms(cluster.idle_timeout))?;
-            write(&dir, "keepalive_delay_ms", &ms(cluster.keepalive_delay))?;
-            write(&dir, "reconnect_delay_ms", &ms(cluster.reconnect_delay))?;
+            write(&dir, "idle_timeout_ms", &cluster.idle_timeout_ms.to_string())?;
+            write(&dir, "keepalive_delay_ms", &cluster.keepalive_delay_ms.to_string())?;
+            write(&dir, "reconnect_delay_ms", &cluster.reconnect_delay_ms.to_string())?;
             let _ = self.saved_threshold.set(read(&dir, THRESHOLD_FILE)?);
             write(&dir, THRESHOLD_FILE, &DEAD_THRESHOLD.to_string())?;
             write(&dir, MODE_FILE, mode.unwrap_or(DEFAULT_MODE).trim())?;
@@ -217,7 +216,7 @@ impl KernelStack {
     /// Returns the nodes that are now equal, and an error for each remaining difference.
     pub(super) fn update_nodes(
         &self,
-        cluster: &ClusterStatus,
+        cluster: &nodeman::Cluster,
         in_use: NodeSet,
     ) -> io::Result<(NodeSet, Vec<io::Error>)> {
         let dir = self.path(&cluster.name.to_string()).join("node");
@@ -228,7 +227,7 @@ impl KernelStack {
         }
 
         let mut missing: Vec<_> =
-            cluster.nodes.iter().filter_map(|node| Some((member(node)?, node.local))).collect();
+            cluster.nodes().filter_map(|node| Some((member(node)?, cluster.local() == Some(node)))).collect();
         for path in directories(&dir)? {
             let found = read_node(&path)?;
             let num = NodeNum::new(found.num.into());
@@ -366,8 +365,8 @@ fn kernel_port(port: u16) -> u16 {
 }
 
 /// Tries to connect to the kernel of another node.
-pub(super) fn probe_kernel(cluster: Option<&ClusterStatus>, node: NodeNum) -> Probe {
-    let node = cluster.and_then(|cluster| cluster.nodes.iter().find(|known| known.num == Some(node)));
+pub(super) fn probe_kernel(cluster: Option<&nodeman::Cluster>, node: NodeNum) -> Probe {
+    let node = cluster.and_then(|cluster| cluster.node_by_num(node));
     let Some(Member { address, .. }) = node.and_then(member) else { return Probe::Unreachable };
     match TcpStream::connect_timeout(&(*address.ip(), kernel_port(address.port())).into(), CONNECT_TIMEOUT) {
         Ok(_) => Probe::Accepted,
@@ -377,7 +376,7 @@ pub(super) fn probe_kernel(cluster: Option<&ClusterStatus>, node: NodeNum) -> Pr
 }
 
 /// Returns `None` if the node is not completely configured.
-pub(super) fn member(node: &NodeStatus) -> Option<Member> {
+pub(super) fn member(node: &nodeman::Node) -> Option<Member> {
     let address = SocketAddrV4::new(node.address?.0.into(), node.port?);
     Some(Member { name: node.name.to_string(), num: node.num?.get(), address })
 }

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use uo2cb_core::{ClusterStatus, NodeNum, NodeSet, View};
+use uo2cb_core::{NodeNum, NodeSet, View, nodeman};
 use uo2cb_sys::escape::strip_errno;
 
 use super::private_disk::Disk;
@@ -21,13 +21,16 @@ impl Shared {
     pub(super) fn control_kernel(&self) {
         let mut seen = 0;
         let mut nodes_in_kernel = None;
+        let mut last_live = NodeSet::EMPTY;
         while self.sleep(&mut seen, STEP) {
-            let cluster = self.cluster();
-            if cluster != nodes_in_kernel || !self.state.lock().node_errors.is_empty() {
+            let (cluster, live) =
+                self.monitor.read(|engine| (engine.cluster().cloned(), engine.live_nodes()));
+            if cluster != nodes_in_kernel || live != last_live || !self.state.lock().node_errors.is_empty() {
                 if let Some(cluster) = &cluster {
                     self.update_nodes(cluster);
                 }
                 nodes_in_kernel.clone_from(&cluster);
+                last_live = live;
             }
 
             let draining = self.state.lock().machine.draining_regions();
@@ -58,7 +61,7 @@ impl Shared {
     }
 
     /// Gives the kernel the nodes of the tree. Returns the nodes that it now has.
-    fn update_nodes(&self, cluster: &ClusterStatus) -> NodeSet {
+    fn update_nodes(&self, cluster: &nodeman::Cluster) -> NodeSet {
         let result = self.stack.live_in_any_region().and_then(|mut in_use| {
             for region in self.mirrored.lock().values() {
                 in_use.extend(&region.synthetic.beating_peers());
@@ -69,8 +72,7 @@ impl Shared {
 
         let mut state = self.state.lock();
         state.machine.set_configured(configured);
-        let addresses =
-            cluster.nodes.iter().filter_map(|node| Some((node.num?, configfs::member(node)?.address)));
+        let addresses = cluster.nodes().filter_map(|node| Some((node.num?, configfs::member(node)?.address)));
         state.machine.set_addresses(addresses.collect());
         state.node_errors = errors.iter().map(strip_errno).collect();
         configured
@@ -79,7 +81,7 @@ impl Shared {
     /// Creates and starts a region in the kernel. Also creates the cluster if the kernel does not have it yet.
     fn start_region(
         &self,
-        cluster: Option<ClusterStatus>,
+        cluster: Option<nodeman::Cluster>,
         name: &str,
         local_node: NodeNum,
         has_markers: bool,

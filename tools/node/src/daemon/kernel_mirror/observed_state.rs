@@ -18,7 +18,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use uo2cb_core::{ClusterStatus, NodeNum, NodeSet, Now};
+use uo2cb_core::{NodeNum, NodeSet, Now, nodeman};
 use uo2cb_protocol::{LogFields, Note, make};
 
 use super::Shared;
@@ -265,7 +265,7 @@ impl Shared {
     }
 }
 
-fn log_record(at: Duration, region: String, change: Change, cluster: Option<&ClusterStatus>) -> Note {
+fn log_record(at: Duration, region: String, change: Change, cluster: Option<&nodeman::Cluster>) -> Note {
     let (what, node, took) = match change {
         Change::Mounted => ("mounted", None, None),
         Change::Unmounted => ("unmounted", None, None),
@@ -275,9 +275,8 @@ fn log_record(at: Duration, region: String, change: Change, cluster: Option<&Clu
         Change::Recovered(node, took) => ("recovered", Some(node), Some(took)),
     };
 
-    let peer = cluster.zip(node).and_then(|(cluster, node)| {
-        Some(cluster.nodes.iter().find(|one| one.num == Some(node))?.name.to_string())
-    });
+    let peer =
+        cluster.zip(node).and_then(|(cluster, node)| Some(cluster.node_by_num(node)?.name.to_string()));
     let num = node.map_or(0, NodeNum::get);
     let named = peer.as_ref().map_or_else(|| format!("node {num}"), |name| format!("{name} ({num})"));
     let description = match change {

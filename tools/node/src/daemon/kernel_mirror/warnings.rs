@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use uo2cb_core::{ClusterStatus, NodeNum};
+use uo2cb_core::{NodeNum, nodeman};
 use uo2cb_sys::escape::strip_errno;
 
 use super::region_name::RegionName;
@@ -61,9 +61,9 @@ impl Shared {
     }
 }
 
-fn describe(region: &str, obstacle: &Obstacle, cluster: Option<&ClusterStatus>) -> String {
+fn describe(region: &str, obstacle: &Obstacle, cluster: Option<&nodeman::Cluster>) -> String {
     let name = |num: NodeNum| {
-        let node = cluster.and_then(|cluster| cluster.nodes.iter().find(|node| node.num == Some(num)));
+        let node = cluster.and_then(|cluster| cluster.node_by_num(num));
         node.map_or_else(|| format!("node {num}"), |node| node.name.to_string())
     };
 

@@ -19,16 +19,13 @@ pub(super) fn all(monitor: &Monitor) -> Vec<Region> {
     let mut all = Vec::new();
     let mut after = None;
     loop {
-        let batch = monitor.read(|engine| {
-            let batch = engine.regions_after(after, BATCH_SIZE).into_iter();
-            batch.map(|region| (engine.beat_count(region.id), region)).collect::<Vec<_>>()
-        });
-        let Some((_, last)) = batch.last() else { return all };
+        let batch = monitor.read(|engine| engine.regions_after(after, BATCH_SIZE));
+        let Some(last) = batch.last() else { return all };
         after = Some(last.id);
         let now = monitor.now();
-        all.extend(batch.iter().map(|(count, one)| {
+        all.extend(batch.iter().map(|one| {
             let device_path = if one.disk.is_some() { monitor.disks.device_path(one.id) } else { None };
-            let mut region = region(one, *count, device_path.as_deref(), now);
+            let mut region = region(one, device_path.as_deref(), now);
             if let Some(disk) = &mut region.disk {
                 disk.direct = monitor.disks.is_direct(one.id);
             }
@@ -37,12 +34,8 @@ pub(super) fn all(monitor: &Monitor) -> Vec<Region> {
     }
 }
 
-pub(super) fn region(
-    region: &RegionStatus,
-    count: BeatCount,
-    device_path: Option<&Path>,
-    now: Instant,
-) -> Region {
+pub(super) fn region(region: &RegionStatus, device_path: Option<&Path>, now: Instant) -> Region {
+    let count = region.beat_count;
     // A disk has its own counters, and a method such as `user` counts nothing.
     let has_counters = region.disk.is_none() && count != BeatCount::default();
 

@@ -46,6 +46,7 @@ fn region(disk: Option<DiskStatus>, phase: Option<DiskPhase>) -> RegionStatus {
         pins: 2,
         phase,
         disk,
+        beat_count: COUNT,
         up: vec![node(1), node(2)],
         unconfigured: [num(2)].into_iter().collect(),
     }
@@ -53,7 +54,7 @@ fn region(disk: Option<DiskStatus>, phase: Option<DiskPhase>) -> RegionStatus {
 
 fn region_json(region: &RegionStatus, device_path: Option<&str>, seconds: u64) -> Value {
     let now = Instant::at(Duration::from_secs(seconds));
-    json!(super::regions::region(region, COUNT, device_path.map(Path::new), now))
+    json!(super::regions::region(region, device_path.map(Path::new), now))
 }
 
 #[test]
