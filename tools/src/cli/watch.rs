@@ -14,7 +14,7 @@ use clap_complete::ArgValueCompleter;
 use rustix::event::{PollFd, PollFlags, poll};
 use serde::Deserialize;
 use serde_json::json;
-use uo2cb::control::Client;
+use uo2cb::control::{Client, Failure};
 use uo2cb::protocol::{Cause, ErrorCode, Event, Line, NodeRef, Request, Time, Up, Word, make};
 use uo2cb_process::{json_line, print_text, signals, spawn};
 use uo2cb_sys::error::{CommandError, warn};
@@ -195,7 +195,9 @@ fn print_events(
     loop {
         // Keep the raw JSON, so that the output includes fields that only a newer node sends.
         let received = client.receive();
-        end.error_code = client.last_error_code().cloned();
+        if let Err(Failure::Refused(refused)) = &received {
+            end.error_code = refused.code.clone();
+        }
         let raw = received.map_err(|failure| stream_error(failure, &client))?;
         let line = Line::deserialize(&raw).map_err(|error| CommandError::new(error.to_string()))?;
         // Only the node's first line has a timeout.

@@ -22,22 +22,20 @@ use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
-use serde::de::DeserializeOwned;
-use tempfile::TempDir;
-
 pub use daemon::Daemon;
 pub use processes::{KillOnDrop, has_terminated, kill, kill_and_wait, wait_for_exit, wait_for_termination};
-pub use uo2cb_test_support::poll::until;
-pub use uo2cb_test_support::{configfs_setup, skip};
-pub use user::User;
-pub(crate) use user::for_each_user;
-
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use tempfile::TempDir;
 use uo2cb::control::{Client, Failure};
 use uo2cb::core::heartbeat::disk::Block;
 use uo2cb::protocol::{Event, Line, Status};
 use uo2cb_sys::escape::shell_quote;
+pub use uo2cb_test_support::poll::until;
 use uo2cb_test_support::port::reserve;
+pub use uo2cb_test_support::{configfs_setup, skip};
+pub use user::User;
+pub(crate) use user::for_each_user;
 
 pub const AS_NOBODY: [&str; 4] = ["/usr/bin/setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"];
 
@@ -508,7 +506,7 @@ pub fn mounts_below(dir: &Path) -> Vec<PathBuf> {
 pub fn receive_response(client: &mut Client) -> Value {
     match client.receive() {
         Ok(answer) => answer,
-        Err(Failure::Refused(message, _)) => json!({"error": message}),
+        Err(Failure::Refused(refused)) => json!({"error": refused.message}),
         Err(other) => panic!("{other}"),
     }
 }

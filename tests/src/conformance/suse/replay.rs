@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 use uo2cb::control::{Client, Failure, sockets_in};
-use uo2cb::protocol::{PeerPhase, Request};
+use uo2cb::protocol::{PeerPhase, Refused, Request};
 
 use super::Outcome;
 use super::listeners::{Callback, Listeners, Members, NodeNumbers, members};
@@ -88,7 +88,7 @@ impl Replay {
             ["hold", id, region, priority] => {
                 let request = Request::Hold { region: region.into(), priority: priority.parse()? };
                 match self.listeners.register(id, &request) {
-                    Err(Failure::Refused(_, Some(errno))) => errno,
+                    Err(Failure::Refused(Refused { errno: Some(errno), .. })) => errno,
                     up => ok(&describe_numbers(&up?)),
                 }
             }

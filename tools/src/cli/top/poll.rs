@@ -93,7 +93,7 @@ fn poll_node(socket: &Path, wanted: &dyn Fn(&Found) -> bool, report: &dyn Fn(Upd
     loop {
         match watch(client, report) {
             Ok(()) => return report(Update::Exited(Health::Stopped)),
-            Err(Failure::Refused(why, _)) => report(Update::Unresponsive(why)),
+            Err(Failure::Refused(refused)) => report(Update::Unresponsive(refused.message)),
             Err(_) => {}
         }
 

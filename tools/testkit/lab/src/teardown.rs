@@ -98,7 +98,7 @@ fn shut_down(lab_dir: &LabDir) -> Result<(File, ShutdownErrors), CommandError> {
     while let Some(supervisor) = &mut supervisor {
         match supervisor.receive_within(Duration::from_millis(100)) {
             Ok(Some(answer)) => errors.log = answer["log_error"].as_str().map(String::from),
-            Err(Failure::Refused(why, _)) => errors.crash = errors.crash.or(Some(why)),
+            Err(Failure::Refused(refused)) => errors.crash = errors.crash.or(Some(refused.message)),
             _ => break,
         }
     }
