@@ -35,15 +35,9 @@ pub struct Fenced {
     pub pid: u64,
     /// The last line of the node's log, which gives the reason for the fence.
     pub why: String,
-}
-
-/// The content of a record file.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct StoredFence {
-    #[serde(flatten)]
-    pub(crate) fence: Fenced,
     /// Whether a node has since started successfully at the same place. Releases up to 0.9.0 omit this key.
-    pub(crate) restarted: Option<bool>,
+    #[serde(default)]
+    pub(crate) restarted: bool,
     /// The mount points of the node's other trees. Releases up to 0.9.4 omit this key.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) other_mounts: Vec<String>,
@@ -68,38 +62,24 @@ pub enum GoneNode<'a> {
     Any,
 }
 
-impl StoredFence {
+impl Fenced {
     /// Reads only the first line, because releases up to 0.9.0 leave the end of a longer record behind it.
-    fn parse(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
         let line = bytes.split(|byte| *byte == b'\n').next()?;
-        let mut stored: Self = serde_json::from_slice(line).ok()?;
+        let mut record: Self = serde_json::from_slice(line).ok()?;
         if line.ends_with(LEGACY_RESTART_MARKER) {
-            stored.restarted = Some(true);
+            record.restarted = true;
         }
-        Some(stored)
+        Some(record)
     }
 
     fn read(path: &Path) -> Option<Self> {
         Self::parse(&fs::read(path).ok()?)
     }
 
-    fn all(dir: &Path) -> impl Iterator<Item = Self> {
-        files_with_extension(dir, "fence").into_iter().filter_map(|path| Self::read(&path))
-    }
-
-    fn is_restarted(&self) -> bool {
-        self.restarted == Some(true)
-    }
-}
-
-impl Fenced {
-    pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
-        Some(StoredFence::parse(bytes)?.fence)
-    }
-
     /// Reads all fence records in a control socket directory.
     pub fn all(dir: &Path) -> Vec<Self> {
-        StoredFence::all(dir).map(|stored| stored.fence).collect()
+        files_with_extension(dir, "fence").iter().filter_map(|path| Self::read(path)).collect()
     }
 
     /// Returns the record of the self-fence that has ended a node, or `None` if the node has ended in another way.
@@ -117,8 +97,9 @@ impl Fenced {
                 let since = utc(unix_now(None).saturating_sub(RECENT_FENCE_AGE));
                 let mut records = Vec::new();
                 for dir in private(runtime_dirs()) {
-                    let current = StoredFence::all(&dir).filter(|stored| !stored.is_restarted());
-                    records.extend(current.map(|stored| stored.fence).filter(|record| record.time > since));
+                    records.extend(
+                        Self::all(&dir).into_iter().filter(|record| !record.restarted && record.time > since),
+                    );
                 }
                 latest(records)
             }
@@ -185,13 +166,12 @@ fn find_at(point: &Path) -> Option<Fenced> {
     let shown = point.to_string_lossy().into_owned();
     let last_daemon = last_daemon_at(point, &dirs);
     let mut records = Vec::new();
-    for stored in dirs.iter().flat_map(|dir| StoredFence::all(dir)) {
-        let was_at_point = stored.fence.place == shown || stored.other_mounts.contains(&shown);
-        if was_at_point && last_daemon.is_none_or(|pid| pid == stored.fence.pid) {
-            records.push(stored);
+    for record in dirs.iter().flat_map(|dir| Fenced::all(dir)) {
+        let was_at_point = record.place == shown || record.other_mounts.contains(&shown);
+        if was_at_point && last_daemon.is_none_or(|pid| pid == record.pid) {
+            records.push(record);
         }
     }
 
-    let newest = records.into_iter().max_by(|one, other| one.fence.time.cmp(&other.fence.time))?;
-    (!newest.is_restarted()).then_some(newest.fence)
+    latest(records).filter(|newest| !newest.restarted)
 }

@@ -22,7 +22,7 @@ use uo2cb_sys::fast_clock::{FastClock, unix_now};
 
 use super::exit::worker::Worker;
 use super::exit::{FenceHook, register};
-use crate::control::fence_record::{StoredFence, record_file};
+use crate::control::fence_record::record_file;
 use crate::control::{Fenced, state_dir};
 use crate::daemon::log::Log;
 use crate::daemon::threads;
@@ -165,14 +165,9 @@ impl FenceRecordFile {
         let file = self.file.lock();
         if Fenced::parse(&read(&file).unwrap_or_default()) == self.previous {
             // After a failure, error messages merely continue to mention the previous fence.
-            let _ = overwrite(&file, self.to_line(fence, true));
+            let fence = Fenced { restarted: true, other_mounts: self.other_mounts.clone(), ..fence };
+            let _ = overwrite(&file, to_line(&fence));
         }
-    }
-
-    fn to_line(&self, fence: Fenced, restarted: bool) -> String {
-        let stored =
-            StoredFence { fence, restarted: Some(restarted), other_mounts: self.other_mounts.clone() };
-        format!("{}\n", json!(stored))
     }
 
     /// Removes the file after the node has stopped without a fence. The file is kept if it records an earlier
@@ -220,13 +215,22 @@ fn overwrite(file: &File, line: String) -> io::Result<()> {
     file.write_all_at(&bytes, 0)
 }
 
+fn to_line(record: &Fenced) -> String {
+    format!("{}\n", json!(record))
+}
+
 impl FenceHook for FenceRecordFile {
     fn report_reason(&self, why: &str) {
         self.fencing.store(true, Ordering::SeqCst);
-        let pid = std::process::id().into();
-        let place = self.node_path.clone();
-        let time = utc(unix_now(self.clock.as_ref()));
-        let _ = self.writer.submit(self.to_line(Fenced { place, time, pid, why: why.to_owned() }, false));
+        let record = Fenced {
+            place: self.node_path.clone(),
+            time: utc(unix_now(self.clock.as_ref())),
+            pid: std::process::id().into(),
+            why: why.to_owned(),
+            restarted: false,
+            other_mounts: self.other_mounts.clone(),
+        };
+        let _ = self.writer.submit(to_line(&record));
     }
 
     fn report_failure(&self, why: &str) {
@@ -295,9 +299,9 @@ mod tests {
             // A fence can overtake the end of the start.
             record.mark_restarted();
 
-            let stored: StoredFence = serde_json::from_slice(&fs::read(&record.path).unwrap()).unwrap();
-            assert_eq!(stored.fence.why, why);
-            assert_eq!(stored.restarted, Some(false));
+            let stored: serde_json::Value = serde_json::from_slice(&fs::read(&record.path).unwrap()).unwrap();
+            assert_eq!(stored["why"], why);
+            assert_eq!(stored["restarted"], false);
         }
     }
 

@@ -117,7 +117,9 @@ impl VmNode {
             let before = Fenced::all(&records);
             let exit = session.run_daemon(&identity, &task, journal, &on_change);
             let mut records = Fenced::all(&records).into_iter();
-            let fenced = records.find(|record| record.place == mount_path && !before.contains(record));
+            let is_new =
+                |record: &Fenced| before.iter().all(|old| (&old.time, old.pid) != (&record.time, record.pid));
+            let fenced = records.find(|record| record.place == mount_path && is_new(record));
             on_change(session.exit_state(exit, fenced, &console_name));
         })?;
         Ok((vm_node, net_socket))
