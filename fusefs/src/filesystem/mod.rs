@@ -46,7 +46,7 @@ impl TreeFilesystem {
     ) {
         self.state.count_request();
         let mut responder = FuseResponder { state: &self.state, respond: Some(respond) };
-        self.service.call_borrowed(self.view, caller(request), op, &mut responder);
+        self.service.call(self.view, caller(request), op, &mut responder);
     }
 
     fn read_tree<T: Default>(&self, read: impl Fn(&Tree) -> T) -> T {
@@ -69,7 +69,12 @@ impl TreeFilesystem {
     /// Updates the access time of an object whose contents were read, if an update is due.
     fn update_atime(&self, request: &Request, object: Object) {
         if self.read_tree(|tree| is_access_due(tree, object)) {
-            self.service.call(self.view, caller(request), Op::Accessed(object), Box::new(drop));
+            self.service.call(
+                self.view,
+                caller(request),
+                Op::Accessed(object),
+                &mut Some(Box::new(drop) as Respond),
+            );
         }
     }
 

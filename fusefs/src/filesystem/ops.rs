@@ -25,7 +25,7 @@ use super::{MountState, TreeFilesystem, errno_or_eio, is_access_due, reply_entry
 use crate::read_reply::ReadReply;
 use crate::symlink_target::Resolved;
 use crate::type_conversion::{self, caller, errno, read_slice};
-use crate::{SUBTYPE, inode};
+use crate::{Respond, SUBTYPE, inode};
 
 impl Filesystem for TreeFilesystem {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> std::io::Result<()> {
@@ -183,8 +183,8 @@ impl Filesystem for TreeFilesystem {
         let service = self.service.clone();
         let name = name.to_vec();
         self.targets.resolve_later(caller, target, move |target| {
-            let respond = Box::new(move |result| reply_entry(&state, parent, result, reply));
-            service.call(view, caller, symlink_op(parent, &name, &target), respond);
+            let respond: Respond = Box::new(move |result| reply_entry(&state, parent, result, reply));
+            service.call(view, caller, symlink_op(parent, &name, &target), &mut Some(respond));
         });
     }
 
@@ -406,7 +406,12 @@ impl Filesystem for TreeFilesystem {
     fn opendir(&self, request: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
         self.state.count_request();
         if self.traces {
-            self.service.call(self.view, caller(request), Op::List(inode::item(ino.0)), Box::new(drop));
+            self.service.call(
+                self.view,
+                caller(request),
+                Op::List(inode::item(ino.0)),
+                &mut Some(Box::new(drop) as Respond),
+            );
         }
         let noatime = flags.0 & libc::O_NOATIME != 0;
         self.reply_from_tree(reply, |tree, state, reply| match tree.attr(inode::object(ino.0)) {

@@ -151,40 +151,14 @@ fn detach(root: OwnedFd, mount: &Mount) -> io::Result<()> {
 /// mount was unmounted or its connection was aborted from outside.
 pub type End = Option<io::Error>;
 
-/// Mounts a view on an existing directory; see [`mount_on`].
-pub fn mount(
-    dir: &Path,
-    view: View,
-    service: Arc<dyn Service>,
-    options: &Options,
-    on_exit: Box<dyn FnOnce(End) + Send>,
-) -> io::Result<Mounted> {
-    let dir = statx::open(CWD, dir, OFlags::DIRECTORY)?;
-    mount_on(dir.as_fd(), view, service, options, on_exit)
-}
-
 /// Mounts a view on an open directory, even if the directory's path has changed. An `O_PATH` descriptor is
-/// sufficient. `on_exit` is called once, when the mount is no longer served.
+/// sufficient. `on_exit` is called once, when the mount is no longer served. `attached` is called as soon as the mount
+/// exists, before anything is allocated to serve it.
 ///
 /// # Errors
 /// The errors of mount(2), or the error message of fusermount3 if it is used. `EBUSY` if another mount was
 /// created on the directory first. After an error, nothing remains mounted.
-pub fn mount_on(
-    dir: BorrowedFd<'_>,
-    view: View,
-    service: Arc<dyn Service>,
-    options: &Options,
-    on_exit: Box<dyn FnOnce(End) + Send>,
-) -> io::Result<Mounted> {
-    mount_and_notify(dir, view, service, options, |_| {}, on_exit)
-}
-
-/// Like [`mount_on`], but calls `attached` as soon as the mount exists, before anything is allocated to serve it.
-///
-/// # Errors
-/// The same as for [`mount_on`].
-#[doc(hidden)]
-pub fn mount_and_notify(
+pub fn mount(
     dir: BorrowedFd<'_>,
     view: View,
     service: Arc<dyn Service>,
@@ -243,7 +217,7 @@ pub fn mount_and_notify(
 /// Creates a mount on `dir` and removes it again, to find out whether the host permits both.
 ///
 /// # Errors
-/// The errors of [`mount_on`] and [`unmount`].
+/// The errors of [`mount`] and [`unmount`].
 pub fn mount_and_unmount(dir: &Path) -> io::Result<()> {
     let dir = statx::open(CWD, dir, OFlags::DIRECTORY)?;
     let (fuse, id, mount) = attach(dir.as_fd(), mount_spec(View::Config), &Options::default())?;

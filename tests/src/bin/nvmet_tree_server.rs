@@ -5,7 +5,8 @@
 //! rules of configfs. nvmet also shows that the tree engine is independent of o2cb.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::fs::File;
+use std::os::fd::AsFd;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -14,7 +15,7 @@ use uo2cb_core::tree::{
     Attribute, Context, ItemType, NewDirectory, Op, Outcome, Owner, Stored, Subsystem, Tree,
 };
 use uo2cb_core::{Call, Caller, Errno, ItemId, Name, Now, Refusal, Release, RequestId, UnknownRelease, View};
-use uo2cb_fusefs::{Mounted, Options, Respond, Service, mount};
+use uo2cb_fusefs::{Mounted, Options, Responder, Service, mount};
 
 const fn kind(name: &'static str, makes: bool, links: bool, attributes: &'static [Attribute]) -> ItemType {
     ItemType { name, makes, links, attributes }
@@ -119,7 +120,7 @@ struct Server {
 }
 
 impl Service for Server {
-    fn call(&self, _: View, caller: Caller, op: Op<'_>, respond: Respond) {
+    fn call(&self, _: View, caller: Caller, op: Op<'_>, responder: &mut dyn Responder) {
         let call = Call { now: now(self.start.elapsed()), caller, request: RequestId(0) };
         let (outcome, changes) = {
             let (tree, nvmet) = &mut *self.state.lock();
@@ -131,7 +132,7 @@ impl Service for Server {
             }
         }
         if let Outcome::Ready(result) = outcome {
-            respond(result);
+            responder.respond(result);
         }
     }
 
@@ -163,7 +164,8 @@ fn main() -> Result<(), String> {
     let (end, ended) = mpsc::channel::<()>();
     let options = Options { allow_other: true };
     let done = Box::new(move |_| drop(end));
-    let mounted = mount(Path::new(dir), View::Config, server.clone(), &options, done);
+    let dir = File::open(dir).map_err(|error| format!("{dir}: {error}"))?;
+    let mounted = mount(dir.as_fd(), View::Config, server.clone(), &options, |_| {}, done);
     *server.mounted.lock() = Some(mounted.map_err(|error| error.to_string())?);
 
     // Block until the tree is unmounted. The callback `done` then drops the sender.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rustix::process::{getegid, geteuid};
 use uo2cb_core::tree::{Answer, Attr, FileType, Forbidden, Object, Op, SetAttr, SetTime, TargetError};
 use uo2cb_core::{Caller, Errno, ItemId, Refusal, Timestamp};
-use uo2cb_fusefs::Service;
+use uo2cb_fusefs::{Respond, Service};
 use uo2cb_sys::shadow_socket::{
     AttributeId, Call, Changes, Metadata, Reply, Request, Success, Target, Time, Tree,
 };
@@ -55,7 +55,8 @@ pub(super) fn submit(
     }
 
     let caller = Caller { pid: request.thread, uid: geteuid().as_raw(), gid: getegid().as_raw() };
-    monitor.call(view_of(tree), caller, op, Box::new(move |answer| done(call, answer)));
+    let respond: Respond = Box::new(move |answer| done(call, answer));
+    monitor.call(view_of(tree), caller, op, &mut Some(respond));
     Ok(())
 }
 
