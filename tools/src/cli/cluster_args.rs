@@ -511,7 +511,9 @@ fn wait_until_steady(
         pending.retain(|region| {
             let Some(result) = region.start.wait(std::mem::take(&mut timeout)) else { return true };
             if let Err(error) = result {
-                first_failure.get_or_insert_with(|| explain(node, &region.dir, error).in_region(region.name));
+                first_failure.get_or_insert_with(|| {
+                    explain(node, &region.dir, error.refusal()).in_region(region.name)
+                });
             }
             false
         });
@@ -533,7 +535,7 @@ fn explain(node: &Node, dir: &str, error: Refusal) -> CommandError {
 fn start_region(node: &Node, region: &str, disk: &Disk) -> Result<Starting, CommandError> {
     let Disk { path: device, area, .. } = disk;
     for (file, value) in area.attributes() {
-        node.write(format!("{region}/{file}"), value.to_string()).map_err(|refusal| match refusal {
+        node.write(format!("{region}/{file}"), value.to_string()).map_err(|error| match error.refusal() {
             Refusal::NoSuchEntry => CommandError::at(device, "only disk heartbeat regions use a device"),
             other => CommandError::at(device, other),
         })?;

@@ -5,16 +5,14 @@ mod observer;
 
 use std::any::Any;
 use std::fmt::Debug;
-use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::thread;
 use std::time::{Duration, Instant, SystemTime};
+use std::{fs, thread};
 
-use crate::common::{KillOnDrop, TestEnv, can_mount, until};
 use crossbeam_channel::{Receiver, unbounded};
 use parking_lot::Mutex;
 use serde_json::json;
@@ -25,6 +23,8 @@ use uo2cb::setup::Cluster;
 use uo2cb::{Builder, Error, FastClock, Node, Subscription};
 use uo2cb_sys::shadow_socket;
 use uo2cb_test_support::poll::TIMEOUT;
+
+use crate::common::{KillOnDrop, TestEnv, can_mount, until};
 
 const FAST_CLOCK_TIMEOUT: Duration = Duration::from_secs(600);
 const REGION: &str = "cluster/c/heartbeat/R";
@@ -52,7 +52,7 @@ fn link(node: &Node, name: &str) {
     node.symlink(format!("cluster/c/node/{name}"), format!("cluster/c/heartbeat/R/{name}")).unwrap();
 }
 
-fn errno<T: Debug>(result: Result<T, uo2cb::core::Refusal>) -> Errno {
+fn errno<T: Debug>(result: Result<T, uo2cb::CallError>) -> Errno {
     result.unwrap_err().errno()
 }
 
@@ -394,25 +394,22 @@ fn errors_name_the_failed_call_and_the_reason() {
 
     let node = Node::builder().start().unwrap();
     let debug_text = |path| format!("{:?}", call(&node, path).unwrap_err());
-    assert_eq!(
-        debug_text("cluster/c/x/y"),
-        "no such entry (ENOENT); last operation with this error: mkdir cluster/c/x/y"
-    );
+    assert_eq!(debug_text("cluster/c/x/y"), "mkdir cluster/c/x/y: no such entry (ENOENT)");
 
-    // This thread's call must not be presented as the cause of another thread's error.
-    let foreign = thread::scope(|scope| scope.spawn(|| call(&node, "cluster").unwrap_err()).join().unwrap());
-    assert_eq!(foreign.to_string(), "the name already exists (EEXIST)");
-    for path in ["cluster/heartbeat_mode", "cluster"] {
-        call(&node, path).unwrap_err();
-        let text = format!("the name already exists (EEXIST); last operation with this error: mkdir {path}");
-        assert_eq!(foreign.to_string(), text);
-    }
+    // An error keeps its path on another thread, and after a later error of the same kind.
+    let foreign = thread::scope(|scope| scope.spawn(|| node.mkdir("cluster").unwrap_err()).join().unwrap());
+    node.mkdir("cluster/heartbeat_mode").unwrap_err();
+    assert_eq!(foreign.to_string(), "mkdir cluster: the name already exists (EEXIST)");
+    assert_eq!(foreign.path(), Path::new("cluster"));
 
     #[track_caller]
     fn assert_error<T: Debug>(result: Result<T, impl Debug>, why: &str) {
         assert_eq!(format!("{:?}", result.unwrap_err()), why);
     }
-    assert_error(node.rmdir("cluster"), "a default group can only be removed with its parent (EPERM)");
+    assert_error(
+        node.rmdir("cluster"),
+        "rmdir cluster: a default group can only be removed with its parent (EPERM)",
+    );
     let misuse = "disk faults can be changed only on a node that was started with changeable_faults(true)";
     assert_error(node.set_faults("hang".parse().unwrap()), misuse);
     let device = node.start_region("cluster/c/heartbeat/R", "/nowhere/disk");
@@ -438,7 +435,7 @@ fn the_kernel_version_decides_how_numbers_are_parsed() {
         let node = Node::builder().kernel_version(kernel.parse().unwrap()).start().unwrap();
         node.mkdir("cluster/c").unwrap();
         let written = node.write("cluster/c/heartbeat/dead_threshold", "+9");
-        assert_eq!(written.map_err(|error| error.to_string()), value, "{kernel}");
+        assert_eq!(written.map_err(|error| error.refusal().to_string()), value, "{kernel}");
     }
 }
 
@@ -547,12 +544,13 @@ fn every_wait_for_a_starting_region_returns_the_same_result() {
 
     for (device, result) in [(Path::new("/dev/null"), not_a_disk), (disk.path(), Ok(()))] {
         let starting = node.begin_region(REGION, device).unwrap();
+        let wait = |timeout| Some(starting.wait(timeout)?.map_err(|error| error.refusal()));
         thread::scope(|scope| {
             for _ in 0..2 {
-                scope.spawn(|| assert_eq!(starting.wait(FAST_CLOCK_TIMEOUT), Some(result)));
+                scope.spawn(|| assert_eq!(wait(FAST_CLOCK_TIMEOUT), Some(result)));
             }
         });
-        assert_eq!(starting.wait(Duration::ZERO), Some(result));
+        assert_eq!(wait(Duration::ZERO), Some(result));
     }
 }
 

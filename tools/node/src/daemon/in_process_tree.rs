@@ -13,7 +13,7 @@ use uo2cb_sys::fast_clock::FastClock;
 use super::fast_clock_activity::MAX_SKIP_PER_CALL;
 use super::monitor::Monitor;
 use super::threads::{self, ThreadKind};
-use crate::last_failed_call;
+use crate::CallError;
 
 /// An entry of a directory.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -41,25 +41,25 @@ impl<'a> Tree<'a> {
     }
 
     /// Creates a directory, like mkdir(2).
-    pub fn mkdir(&self, path: impl AsRef<Path>) -> Result<(), Refusal> {
+    pub fn mkdir(&self, path: impl AsRef<Path>) -> Result<(), CallError> {
         let path = path.as_ref();
         let result = self.entry(path).and_then(|(dir, name)| self.call(Op::Mkdir { dir, name }));
-        last_failed_call::record("mkdir", path, result.map(drop))
+        result.map(drop).map_err(CallError::of("mkdir", path))
     }
 
     /// Removes a directory, like rmdir(2).
-    pub fn rmdir(&self, path: impl AsRef<Path>) -> Result<(), Refusal> {
+    pub fn rmdir(&self, path: impl AsRef<Path>) -> Result<(), CallError> {
         let path = path.as_ref();
         let removed = self.entry(path).and_then(|(dir, name)| self.remove(Op::Rmdir { dir, name }));
-        last_failed_call::record("rmdir", path, removed)
+        removed.map_err(CallError::of("rmdir", path))
     }
 
     /// Creates `link` pointing to `target`, like symlink(2). Returns when every consumer has handled the
     /// event.
-    pub fn symlink(&self, target: impl AsRef<Path>, link: impl AsRef<Path>) -> Result<(), Refusal> {
+    pub fn symlink(&self, target: impl AsRef<Path>, link: impl AsRef<Path>) -> Result<(), CallError> {
         let target = target.as_ref();
         let link = link.as_ref();
-        last_failed_call::record("symlink", link, self.make_link(target, link))
+        self.make_link(target, link).map_err(CallError::of("symlink", link))
     }
 
     fn make_link(&self, target: &Path, link: &Path) -> Result<(), Refusal> {
@@ -75,10 +75,10 @@ impl<'a> Tree<'a> {
     }
 
     /// Removes a symlink, like unlink(2). Returns when every consumer has handled the event.
-    pub fn unlink(&self, path: impl AsRef<Path>) -> Result<(), Refusal> {
+    pub fn unlink(&self, path: impl AsRef<Path>) -> Result<(), CallError> {
         let path = path.as_ref();
         let removed = self.entry(path).and_then(|(dir, name)| self.remove(Op::Unlink { dir, name }));
-        last_failed_call::record("unlink", path, removed)
+        removed.map_err(CallError::of("unlink", path))
     }
 
     /// Like [`unlink`](Self::unlink), but on behalf of the process `pid` and without waiting for the result.
@@ -90,8 +90,8 @@ impl<'a> Tree<'a> {
     }
 
     /// Reads the text of an attribute.
-    pub fn read(&self, path: impl AsRef<Path>) -> Result<String, Refusal> {
-        last_failed_call::record("read", path.as_ref(), self.show(path.as_ref()))
+    pub fn read(&self, path: impl AsRef<Path>) -> Result<String, CallError> {
+        self.show(path.as_ref()).map_err(CallError::of("read", path.as_ref()))
     }
 
     fn show(&self, path: &Path) -> Result<String, Refusal> {
@@ -102,12 +102,12 @@ impl<'a> Tree<'a> {
 
     /// Performs one write(2) to an attribute. Returns the number of bytes accepted, which is at most 4095
     /// (4096 in sysfs).
-    pub fn write(&self, path: impl AsRef<Path>, data: impl AsRef<[u8]>) -> Result<usize, Refusal> {
+    pub fn write(&self, path: impl AsRef<Path>, data: impl AsRef<[u8]>) -> Result<usize, CallError> {
         let path = path.as_ref();
         let stored = self
             .begin_write(path, data, None)
             .and_then(|receiver| wait_for_reply(self.monitor.fast_clock(), &receiver));
-        match last_failed_call::record("write", path, stored)? {
+        match stored.map_err(CallError::of("write", path))? {
             Answer::Stored(length) => Ok(length),
             _ => Ok(0),
         }
@@ -139,8 +139,8 @@ impl<'a> Tree<'a> {
     }
 
     /// Lists a directory: its items and links, newest first, followed by its attributes.
-    pub fn list(&self, path: impl AsRef<Path>) -> Result<Vec<Entry>, Refusal> {
-        last_failed_call::record("list", path.as_ref(), self.entries(path.as_ref()))
+    pub fn list(&self, path: impl AsRef<Path>) -> Result<Vec<Entry>, CallError> {
+        self.entries(path.as_ref()).map_err(CallError::of("list", path.as_ref()))
     }
 
     fn entries(&self, path: &Path) -> Result<Vec<Entry>, Refusal> {
@@ -155,8 +155,8 @@ impl<'a> Tree<'a> {
     }
 
     /// Reads the target of a symlink, like readlink(2).
-    pub fn readlink(&self, path: impl AsRef<Path>) -> Result<String, Refusal> {
-        last_failed_call::record("readlink", path.as_ref(), self.target(path.as_ref()))
+    pub fn readlink(&self, path: impl AsRef<Path>) -> Result<String, CallError> {
+        self.target(path.as_ref()).map_err(CallError::of("readlink", path.as_ref()))
     }
 
     fn target(&self, path: &Path) -> Result<String, Refusal> {
@@ -165,12 +165,12 @@ impl<'a> Tree<'a> {
     }
 
     /// Returns the attributes of a file without following a final symlink, like lstat(2).
-    pub fn stat(&self, path: impl AsRef<Path>) -> Result<Attr, Refusal> {
+    pub fn stat(&self, path: impl AsRef<Path>) -> Result<Attr, CallError> {
         let path = path.as_ref();
         let found = self.find(path, false).and_then(|object| self.call(Op::Stat(object)));
-        match last_failed_call::record("stat", path, found)? {
+        match found.map_err(CallError::of("stat", path))? {
             Answer::Attr(attr) => Ok(attr),
-            _ => Err(Refusal::Gone),
+            _ => Err(CallError::of("stat", path)(Refusal::Gone)),
         }
     }
 

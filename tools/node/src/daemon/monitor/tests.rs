@@ -36,7 +36,9 @@ fn add_node(monitor: &Monitor, name: &str, address: &str, port: u16, num: u8) {
 }
 
 fn link(monitor: &Monitor, name: &str) -> Result<(), Refusal> {
-    tree(monitor).symlink(format!("cluster/c/node/{name}"), format!("cluster/c/heartbeat/R/{name}"))
+    tree(monitor)
+        .symlink(format!("cluster/c/node/{name}"), format!("cluster/c/heartbeat/R/{name}"))
+        .map_err(|error| error.refusal())
 }
 
 #[derive(PartialEq, Debug)]
@@ -78,7 +80,7 @@ fn shutdown_answers_all_requests_and_closes_consumers() {
         assert_eq!(calls.map(|call| call.join().unwrap()), [Ok(()), Ok(())]);
     });
     assert_eq!(next(), Observed::Closed(CloseReason::Stopping));
-    assert_eq!(tree(&monitor).mkdir("cluster/d"), Err(Refusal::ShuttingDown));
+    assert_eq!(tree(&monitor).mkdir("cluster/d").unwrap_err().refusal(), Refusal::ShuttingDown);
     assert_eq!(monitor.pending_count(), 0);
 }
 

@@ -87,14 +87,16 @@ struct Writer<'a> {
 impl Writer<'_> {
     fn mkdir(&self, path: &str) -> Result<(), Error> {
         let path = format!("{}{path}", self.dir);
-        self.node.mkdir(&path).map_err(|refusal| Error::Setup(format!("mkdir {path}"), refusal))
+        self.node.mkdir(&path).map_err(|error| Error::Setup(format!("mkdir {path}"), error.refusal()))
     }
 
     fn write(&self, file: &str, value: impl ToString) -> Result<(), Error> {
         let path = format!("{}/{file}", self.dir);
         let value = value.to_string();
         let written = self.node.write(&path, &value);
-        written.map(drop).map_err(|refusal| Error::Setup(format!("cannot write {value} to {path}"), refusal))
+        written
+            .map(drop)
+            .map_err(|error| Error::Setup(format!("cannot write {value} to {path}"), error.refusal()))
     }
 }
 
