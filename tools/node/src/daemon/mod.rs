@@ -23,7 +23,7 @@ mod fast_clock_activity;
 pub(crate) mod fence;
 pub(crate) mod in_process_consumers;
 pub(crate) mod in_process_tree;
-mod kernel_mirror;
+pub(crate) mod kernel_mirror;
 pub(crate) mod log;
 mod mailbox;
 pub(crate) mod monitor;
