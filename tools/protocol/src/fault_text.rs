@@ -24,28 +24,10 @@ impl CallFaultState {
 impl Fault {
     /// Formats a network fault as the `uo2cb lab` subcommand that injects it, such as `loss 5%`.
     pub fn command(&self) -> String {
-        match self.kind {
-            FaultKind::Cut => "partition".into(),
-            FaultKind::Lose => format!("loss {}%", f64::from(self.ppm.unwrap_or_default()) / PERCENT),
-            _ => self.order(),
-        }
-    }
-
-    /// Describes the fault for people, for example as `partition n2 <-> all`.
-    pub fn title(&self) -> String {
-        if self.is_of_network() {
-            format!("{} {}", self.command(), self.describe_ends(&default_name))
-        } else {
-            self.to_string()
-        }
-    }
-
-    /// Like [`command`](Self::command), but with the words that a journal stores, such as `lose 5%`.
-    #[doc(hidden)]
-    pub fn order(&self) -> String {
         let delay_ms = self.ms.unwrap_or_default();
         match (&self.kind, self.jitter_ms) {
-            (FaultKind::Lose, _) => format!("lose {}%", f64::from(self.ppm.unwrap_or_default()) / PERCENT),
+            (FaultKind::Cut, _) => "partition".into(),
+            (FaultKind::Lose, _) => format!("loss {}%", f64::from(self.ppm.unwrap_or_default()) / PERCENT),
             (FaultKind::Delay, None) => format!("delay {delay_ms}ms"),
             (FaultKind::Delay, Some(jitter)) => format!("delay {delay_ms}ms --jitter {jitter}ms"),
             (kind, _) => kind.to_string(),
@@ -127,7 +109,7 @@ impl Fault {
             }
             FaultKind::Renumber => "nodes numbered in reverse, from 0".into(),
             FaultKind::Recover => "cluster recovers".into(),
-            _ => format!("{} {}", self.order(), self.describe_ends(name)),
+            _ => format!("{} {}", self.command(), self.describe_ends(name)),
         };
 
         match self.by {
@@ -137,7 +119,7 @@ impl Fault {
     }
 }
 
-/// Formats the fault as a journal stores it, for example as `n2 killed by n1` or `cut n2 <-> all`.
+/// Formats the fault for people, for example as `n2 killed by n1` or `partition n2 <-> all`.
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.describe(&default_name))

@@ -87,7 +87,8 @@ fn describe_fault(line: &FaultLine) -> Option<String> {
     }
 
     let fault = line.details.clone().unwrap_or_default();
-    let text = if fault.is_of_network() { fault.title() } else { text.clone() };
+    // Journals up to version 1.0.0 say `cut` and `lose`.
+    let text = if fault.is_of_network() { fault.to_string() } else { text.clone() };
     match (fault.kind, is_healed) {
         // The requests to join and leave are in the node's log.
         (FaultKind::Mount, _)

@@ -129,8 +129,10 @@ pub(super) fn parse(mut line: Value, raw_time: &mut Option<String>) -> Option<Lo
         let number = fault_line.fault_number;
         let names = fault_line.names.or_else(|| legacy_journal::parse_names(&text, details.as_deref()?));
         let text = match &details {
-            // The journal has the names that these commands had up to version 0.4.0.
-            Some(fault) if fault.is_of_network() && has_default_names(fault, names.as_ref()) => fault.title(),
+            // Journals up to version 1.0.0 say `cut` and `lose`.
+            Some(fault) if fault.is_of_network() && has_default_names(fault, names.as_ref()) => {
+                fault.to_string()
+            }
             _ => text,
         };
         let kind = match fault_line.broken {
@@ -311,8 +313,9 @@ fn parse_integer(value: &Value) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn integers_are_parsed_from_floats_and_strings() {
