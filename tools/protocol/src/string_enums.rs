@@ -5,8 +5,6 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Violation;
-
 /// Defines string enums. An unknown value from a newer version becomes `Other`.
 /// docs/reference/json-output.md describes the values.
 macro_rules! string_enums {
@@ -53,6 +51,7 @@ macro_rules! string_enums {
         }
     )+};
 }
+pub(crate) use string_enums;
 
 /// An enum that is serialized as a string.
 pub trait Word {
@@ -153,33 +152,5 @@ string_enums! {
         Killed = "killed",
         Fenced = "fenced",
         Failed = "failed",
-    }
-
-    /// A rule of the stack check, as the key `rule` of a violation names it.
-    StackRule {
-        Alive = "alive",
-        BusyLeave = "busy-leave",
-        Data = "data",
-        Dead = "dead",
-        Ended = "ended",
-        FormerLife = "former life",
-        Join = "join-failure",
-        Kernel = "kernel",
-        Leave = "leave-failure",
-        Left = "left-not-removed",
-        Minority = "minority",
-        NeedlessFence = "needless-fence",
-        Rest = "rest",
-        Start = "start",
-        Survivors = "survivors",
-        Unknown = "unknown",
-    }
-}
-
-impl Violation {
-    /// The violated rule, if the stack check reported this violation.
-    #[doc(hidden)]
-    pub fn stack_rule(&self) -> StackRule {
-        self.rule.as_str().into()
     }
 }

@@ -9,14 +9,15 @@ use std::os::unix::net::UnixStream;
 use std::process::Stdio;
 use std::time::Duration;
 
-use crate::common::json_keys::{Keys, collect_keys, documented_keys, section};
-use crate::common::labs::{Labs, can_unshare};
-use crate::common::{TestEnv, User, can_mount, encode_slot, has_file, is_root, ok, text, until};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use serde_json::{Value, json};
 use uo2cb::core::heartbeat::disk::Block;
 use uo2cb::protocol::{ClosedVolume, Member, MirroredRegion, Recovery, Region, make};
 use uo2cb_test_support::port::reserve;
+
+use crate::common::json_keys::{Keys, collect_keys, documented_keys, section};
+use crate::common::labs::{Labs, can_unshare};
+use crate::common::{TestEnv, User, can_mount, encode_slot, has_file, is_root, ok, text, until};
 
 /// The JSON keys that have been printed, by section of the documentation.
 #[derive(Default)]
@@ -326,4 +327,13 @@ fn keys_of_status_watch_and_dump_match_the_documentation() {
         }
     }
     printed.check(&[STATUS, WATCH, "dump --json"]);
+}
+
+#[test]
+fn each_rule_of_the_stack_check_is_documented_with_both_names() {
+    let page = include_str!("../../docs/reference/json-output.md");
+    for rule in uo2cb_protocol::violation_names::STACK {
+        let cells = format!("| `{}` | `{}` |", rule.key, rule.name);
+        assert!(page.contains(&cells), "the table of rule names lacks {cells}");
+    }
 }

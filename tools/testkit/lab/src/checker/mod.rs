@@ -29,10 +29,10 @@ mod region_model;
 mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::fmt;
 use std::time::Duration;
 
 use uo2cb_core::{Instant, Name, NodeNum, NodeSet};
+use uo2cb_protocol::StackRule;
 
 use self::region_model::Region;
 
@@ -94,47 +94,18 @@ pub enum Violation {
     Ended { on: NodeNum },
 }
 
-/// The rules, named as in the documentation.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-#[allow(missing_docs, reason = "docs/stacks/writing-a-stack.md explains them")]
-pub enum Rule {
-    Alive,
-    Unknown,
-    FormerLife,
-    Start,
-    Rest,
-    Dead,
-    Survivors,
-    Ended,
-}
-
-impl fmt::Display for Rule {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Alive => "alive",
-            Self::Unknown => "unknown",
-            Self::FormerLife => "former life",
-            Self::Start => "start",
-            Self::Rest => "rest",
-            Self::Dead => "dead",
-            Self::Survivors => "survivors",
-            Self::Ended => "ended",
-        })
-    }
-}
-
 impl Violation {
     /// The violated rule.
-    pub fn rule(&self) -> Rule {
+    pub fn rule(&self) -> StackRule {
         match self {
-            Self::Alive { .. } => Rule::Alive,
-            Self::Unknown { .. } => Rule::Unknown,
-            Self::FormerLife { .. } => Rule::FormerLife,
-            Self::Late(LivenessGoal::Start, _) => Rule::Start,
-            Self::Late(LivenessGoal::Rest, _) => Rule::Rest,
-            Self::Late(LivenessGoal::Dead(_), _) => Rule::Dead,
-            Self::Late(LivenessGoal::Survivors(_), _) => Rule::Survivors,
-            Self::Ended { .. } => Rule::Ended,
+            Self::Alive { .. } => StackRule::Alive,
+            Self::Unknown { .. } => StackRule::Unknown,
+            Self::FormerLife { .. } => StackRule::FormerLife,
+            Self::Late(LivenessGoal::Start, _) => StackRule::Start,
+            Self::Late(LivenessGoal::Rest, _) => StackRule::Rest,
+            Self::Late(LivenessGoal::Dead(_), _) => StackRule::Dead,
+            Self::Late(LivenessGoal::Survivors(_), _) => StackRule::Survivors,
+            Self::Ended { .. } => StackRule::Ended,
         }
     }
 

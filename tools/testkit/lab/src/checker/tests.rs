@@ -252,7 +252,7 @@ fn observation_gap_causes_no_violation() {
     assert_eq!((checker.poll_verdict(), checker.members(&name("R")).len()), (None, 2));
     checker.handle(at_ms(2), Event::Unlinked(link(1, 2)));
     let verdict = checker.poll_verdict().unwrap();
-    assert_eq!((verdict.breach.rule(), verdict.breach.by()), (Rule::Alive, Some(node(1))));
+    assert_eq!((verdict.breach.rule(), verdict.breach.by()), (StackRule::Alive, Some(node(1))));
     checker.handle(at_ms(3), Event::Found(node(2), all(&[])));
     assert!(checker.is_in(node(1)));
     assert!(!checker.is_in(node(2)));

@@ -644,23 +644,4 @@ mod tests {
         assert!(!counts_as_reproduction(&StackRule::Rest, &StackRule::FormerLife));
         assert!(!counts_as_reproduction(&StackRule::FormerLife, &StackRule::Minority));
     }
-
-    /// The supervisor fills the key `rule` with the `Display` form of the checker's rule.
-    #[test]
-    fn every_rule_of_the_checker_is_recognized() {
-        use uo2cb_lab::checker::Rule;
-
-        for (rule, expected) in [
-            (Rule::Alive, StackRule::Alive),
-            (Rule::Unknown, StackRule::Unknown),
-            (Rule::FormerLife, StackRule::FormerLife),
-            (Rule::Start, StackRule::Start),
-            (Rule::Rest, StackRule::Rest),
-            (Rule::Dead, StackRule::Dead),
-            (Rule::Survivors, StackRule::Survivors),
-            (Rule::Ended, StackRule::Ended),
-        ] {
-            assert_eq!(make!(Violation { rule: rule.to_string() }).stack_rule(), expected);
-        }
-    }
 }
