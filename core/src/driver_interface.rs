@@ -69,7 +69,7 @@ pub struct Subscribe<'a> {
     pub each_region: bool,
     /// The acknowledgement timeout: the time to wait for [`Input::Delivered`] before the consumer is evicted.
     /// `None` means no limit.
-    pub patience: Option<Duration>,
+    pub ack_timeout: Option<Duration>,
 }
 
 /// An action for the driver. Actions must be performed in order and must not block. New versions add
@@ -86,11 +86,11 @@ pub enum Action {
     /// Deliver an event to a consumer, then pass in [`Input::Delivered`].
     Deliver { consumer: ConsumerId, event: Event },
     /// The consumer was evicted and receives no further events.
-    Expelled { consumer: ConsumerId },
+    Evicted { consumer: ConsumerId },
     /// A tree changed, so the driver must invalidate its caches.
     Changed {
         view: View,
-        /// The call that made the change, or `None` if the stack made it.
+        /// The call that made the change, or `None` if the engine made it.
         request: Option<RequestId>,
         change: Change,
     },

@@ -17,7 +17,7 @@ use crate::messages::node_event::NodeEdge;
 #[allow(missing_docs, reason = "most fields say by their names what they are")]
 pub enum Effect {
     /// An action for the driver, passed on unchanged.
-    Do(Action),
+    Action(Action),
     /// A log record. It is logged if `logmask` enables its subject.
     Note(Note),
     /// A node joined or left a region, so the up or down callbacks must be fired.
@@ -27,12 +27,12 @@ pub enum Effect {
     EndStore { request: RequestId, result: Result<(), Refusal> },
     /// Resume the [deferred](crate::heartbeat::Method::defer_removal) removal of this region, because its
     /// heartbeat cycle has finished.
-    Quiet(ItemId),
-    /// The reply to this rmdir must wait for [`Effect::Stopped`], because the region is still writing its
+    ResumeRemoval(ItemId),
+    /// The reply to this rmdir must wait for [`Effect::CompleteRmdir`], because the region is still writing its
     /// final heartbeat block.
-    Stopping(RequestId),
+    BlockRmdir(RequestId),
     /// The region has written its final heartbeat block, so the reply to this rmdir can be sent.
-    Stopped(RequestId),
+    CompleteRmdir(RequestId),
     /// Pin an item of the config tree.
     Pin(ItemId),
     /// Remove a pin of an item.
@@ -59,16 +59,16 @@ pub enum Effect {
         result: Result<i32, SendError>,
     },
     /// Register a handler for messages of this kind, with this maximum payload length in bytes.
-    Handle(MessageKind, usize, Handler),
+    RegisterHandler(MessageKind, usize, Handler),
     /// Unregister this handler for all message kinds.
-    HandleNothing(Handler),
+    UnregisterHandlers(Handler),
     /// A node was assigned its number.
     NodeNumbered(NodeNum),
     /// The node with this number was removed from the configuration.
     NodeRemoved(NodeNum),
     /// The local node was cleared. Close the listening socket and all connections.
     StopListening,
-    /// The local node was cleared, or the stack is shutting down. Stop all regions.
+    /// The local node was cleared, or the engine is shutting down. Stop all regions.
     StopRegions,
     /// This node must fence itself.
     Fence(FenceReason),
@@ -86,7 +86,7 @@ impl Effects {
 
     /// Adds an action for the driver.
     pub fn push_action(&mut self, action: Action) {
-        self.push(Effect::Do(action));
+        self.push(Effect::Action(action));
     }
 
     /// Adds a log record.

@@ -1,4 +1,4 @@
-//! The stack's error type. Each variant maps to one errno and one message.
+//! The engine's error type. Each variant maps to one errno and one message.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -72,7 +72,7 @@ refusals! {
     NotALink: EINVAL, "not a symbolic link";
     // Operations that configfs rejects
     /// mkdir in a directory whose type has neither `make_item` nor `make_group` (`configfs_mkdir`).
-    NothingMadeHere: EPERM, "cannot create subdirectories in this directory";
+    MkdirNotAllowed: EPERM, "cannot create subdirectories in this directory";
     /// open(O_CREAT) or mknod of a regular file.
     NoNewFiles: EACCES, "cannot create files; attributes are created with their directory";
     /// mknod of a device, pipe or socket.
@@ -84,11 +84,11 @@ refusals! {
     /// fsync(2) or fdatasync(2).
     NoSync: EINVAL, "fsync is not supported; write attributes with echo, and not with an editor";
     /// Unlink of an attribute.
-    AttributeStays: EPERM, "an attribute can only be removed with its directory";
+    CannotUnlinkAttribute: EPERM, "an attribute can only be removed with its directory";
     /// rmdir of a default group or of a subsystem's directory (`configfs_rmdir`).
     DefaultGroup: EPERM, "a default group can only be removed with its parent";
     /// rmdir of a pinned item (`configfs_depend_item`).
-    Depended: EBUSY, "the item is in use";
+    Pinned: EBUSY, "the item is in use";
     /// rmdir of the target of a link (`configfs_detach_prep`).
     LinkedTo: EBUSY, "the item is the target of a symlink";
     /// rmdir of a directory that is not empty (`configfs_detach_prep`).
@@ -170,7 +170,7 @@ refusals! {
     /// `ipv4_port` is already set and cannot be changed.
     PortSet: EBUSY, "ipv4_port is already set";
     /// `local` written before address, port and number (`o2nm_node_local_store`).
-    LocalNeedsAll: EINVAL, "ipv4_address, ipv4_port and num must be set before local";
+    NodeIncomplete: EINVAL, "ipv4_address, ipv4_port and num must be set before local";
     /// `local` written while another node is the local one.
     OtherLocal: EBUSY, "another node is already the local node";
     /// `local` was set again after being cleared. The emulated kernel version rejects this, because it never
@@ -213,7 +213,7 @@ refusals! {
     /// `dev` written with a file descriptor that does not refer to a block device.
     NotABlockDevice: EINVAL, "the file descriptor does not refer to a block device";
     /// The local node's number is too high for the region's slot count.
-    BeyondBlocks: EINVAL, "the region has no slot for the local node";
+    SlotOutOfRange: EINVAL, "the region has no slot for the local node";
     /// The device's sector size differs from the region's slot size. The field is the sector size in bytes.
     WrongBlockSize(u32): EINVAL, "block_bytes does not match the sector size of the device";
     /// The region's slots overlap the slots of another region on this node. The field identifies the other
@@ -234,7 +234,7 @@ refusals! {
     Unstable: EIO, "the region did not become steady";
     /// A write to the attribute `dev` was interrupted while it waited for the region to become steady.
     StartInterrupted: EIO, "interrupted before the region became steady";
-    /// The local node was cleared, or the stack shut down, while a write to the attribute `dev` waited for
+    /// The local node was cleared, or the engine shut down, while a write to the attribute `dev` waited for
     /// the region to become steady.
     StartStopped: EIO, "heartbeat stopped before the region became steady";
     /// A consumer tried to hold a region that does not exist.

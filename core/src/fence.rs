@@ -81,10 +81,10 @@ pub enum HeartbeatState {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FenceDeadlines {
     /// The time at which the heartbeat method fences this node, unless another heartbeat succeeds first.
-    pub until: Instant,
+    pub self_fence_at: Instant,
     /// The earliest time at which peers declare this node dead. The node must have stopped by then.
-    pub dead: Instant,
+    pub declared_dead_at: Instant,
     /// The write timeout. It is the time between the start of the last successful heartbeat write and
-    /// `until`.
+    /// `self_fence_at`.
     pub timeout: Duration,
 }

@@ -30,14 +30,14 @@ pub struct RequestId(pub u64);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ConsumerId(pub u64);
 
-/// Identifies a disk request. The stack chooses a new id for each request.
+/// Identifies a disk request. The engine chooses a new id for each request.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct OpId(pub u64);
 
 /// Identifies a connection to another node. Ids are never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum ConnectionId {
-    /// An outbound connection. The stack chooses the number.
+    /// An outbound connection. The engine chooses the number.
     Made(u64),
     /// An inbound connection. The driver chooses the number.
     Accepted(u64),
@@ -156,8 +156,9 @@ impl fmt::Display for NodeSet {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use alloc::string::ToString;
+
+    use super::*;
 
     #[test]
     fn node_numbers_are_below_255() {

@@ -110,7 +110,7 @@ pub enum Note {
     DiskMode(&'static str),
     /// A heartbeat method was selected.
     Method(&'static str),
-    /// The stack listens for other nodes on this address and port.
+    /// The engine listens for other nodes on this address and port.
     Listening(Address, u16),
     /// An event was queued.
     Event(Event),
@@ -123,12 +123,12 @@ pub enum Note {
     /// This node fences itself.
     Fence(FenceReason),
     /// A consumer was evicted because it did not acknowledge this event in time.
-    Expelled(ConsumerId, Event),
+    Evicted(ConsumerId, Event),
     /// The driver reported a result for a request that was not pending. The result was ignored.
     Stale(RequestId),
     /// A summary of log messages that the rate limit suppressed. The limit applies to messages that other
     /// nodes trigger.
-    LeftOut {
+    Suppressed {
         /// The number of suppressed messages.
         count: u64,
         /// The length of the counting window.
@@ -170,7 +170,7 @@ impl Note {
         use Level::{Debug, Info, Warning};
         match self {
             Self::Event(_) => (Subject::Heartbeat, Debug, None),
-            Self::Expelled(..) | Self::Stale(_) => (Subject::Error, Warning, None),
+            Self::Evicted(..) | Self::Stale(_) => (Subject::Error, Warning, None),
             Self::Fence(_) => (Subject::Error, Warning, Some(Topic::Fence)),
             Self::Disk { note, .. } => {
                 let topic = note.is_heartbeat_trouble().then_some(Topic::Beat);
@@ -182,10 +182,10 @@ impl Note {
             }
             // Rejecting a peer that is not yet heartbeating is normal. It happens whenever the peer sees this
             // node's heartbeat before this node sees the peer's.
-            Self::Net(NetNote::Stranger(RejectReason::NotHeartbeating { .. })) => {
+            Self::Net(NetNote::Rejected(RejectReason::NotHeartbeating { .. })) => {
                 (Subject::Conn, Warning, None)
             }
-            Self::Net(NetNote::Stranger(_)) => (Subject::Notice, Warning, None),
+            Self::Net(NetNote::Rejected(_)) => (Subject::Notice, Warning, None),
             Self::Net(note) => {
                 let connected = matches!(note, NetNote::Connected(..) | NetNote::Accepted(..));
                 (Subject::Notice, if connected { Info } else { Warning }, Some(Topic::Connection))
@@ -199,9 +199,9 @@ impl Note {
                 QuorumNote::Held { .. } | QuorumNote::Free { .. } => {
                     (Subject::Quorum, Debug, Some(Topic::Hold))
                 }
-                QuorumNote::Moved(..) => (Subject::Quorum, Debug, None),
+                QuorumNote::CountChanged(..) => (Subject::Quorum, Debug, None),
             },
-            Self::LeftOut { last, .. } => last.classify(),
+            Self::Suppressed { last, .. } => last.classify(),
             Self::Custom(Debug, _) => (Subject::Heartbeat, Debug, None),
             Self::Custom(level, _) => (Subject::Notice, *level, None),
             Self::Called { .. }
@@ -291,15 +291,15 @@ impl fmt::Display for Note {
                 note.line(region, device, f)
             }
             Self::Net(note) => write!(f, "o2net: {note}"),
-            Self::Quorum(note @ QuorumNote::Moved(..)) => note.fmt(f),
+            Self::Quorum(note @ QuorumNote::CountChanged(..)) => note.fmt(f),
             Self::Quorum(note) => write!(f, "o2quo: {note}"),
             Self::Fence(reason) => {
                 write!(f, "*** ocfs2 is very sorry to be fencing this system: {reason} ***")
             }
-            Self::Expelled(ConsumerId(id), event) => {
+            Self::Evicted(ConsumerId(id), event) => {
                 write!(f, "o2hb: consumer {id} disconnected: timed out on event {} ({event})", event.number)
             }
-            Self::LeftOut { count, within, last } => {
+            Self::Suppressed { count, within, last } => {
                 let within = within.as_secs();
                 write!(f, "suppressed {count} similar messages in {within} s; the last was: {last}")
             }

@@ -1,4 +1,4 @@
-//! Holds the stack's state machines, and builds the context that a call to a state machine needs.
+//! Holds the engine's state machines, and builds the context that a call to a state machine needs.
 
 use core::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A snapshot of the stack's state.
+//! A snapshot of the engine's state.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -67,11 +67,11 @@ pub(crate) fn regions_after<'a>(
         let method = machines.heartbeat.owner(region.id);
         let mut disk_status = method.and_then(|method| method.disk_status(region.id));
         if let Some(status) = &mut disk_status {
-            // `strangers` lists the unconfigured nodes that the last heartbeat cycle found. Remove the nodes
+            // `unconfigured` lists the unconfigured nodes that the last heartbeat cycle found. Remove the nodes
             // that have been configured or have come up since then.
-            let strangers = status.findings.strangers.iter();
-            status.findings.strangers =
-                strangers.filter(|num| !configured.contains(*num) && !region.up().contains(*num)).collect();
+            let found = status.findings.unconfigured.iter();
+            status.findings.unconfigured =
+                found.filter(|num| !configured.contains(*num) && !region.up().contains(*num)).collect();
         }
 
         RegionStatus {

@@ -286,7 +286,7 @@ impl Harness {
             edge: None,
             each_region,
             priority: 0,
-            patience: timeout_ms.map(Duration::from_millis),
+            ack_timeout: timeout_ms.map(Duration::from_millis),
         }));
         match self.answer(request).expect("an immediate reply")? {
             Reply::Subscribed(up) => Ok(up.into_iter().map(|up| up.node.num.get()).collect()),

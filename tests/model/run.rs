@@ -111,7 +111,7 @@ impl Run {
                     edge: subscription.edge,
                     each_region: false,
                     priority: subscription.priority,
-                    patience: subscription.timeout,
+                    ack_timeout: subscription.timeout,
                 };
                 self.engine.handle(now, Input::Subscribe(subscribe));
             }
@@ -196,7 +196,7 @@ impl Run {
                     &result.map(|reply| self.format_reply(reply)).map_err(Refusal::errno),
                 )),
                 Action::Deliver { consumer, event } => Some(format_event(consumer, event)),
-                Action::Expelled { consumer } => Some(format!("{} is evicted", consumer.0)),
+                Action::Evicted { consumer } => Some(format!("{} is evicted", consumer.0)),
                 Action::Changed { view: View::Config, change, .. } => {
                     self.update_cache(change);
                     None

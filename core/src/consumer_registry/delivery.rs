@@ -150,7 +150,7 @@ impl Delivery {
     /// If `wants_copy` is set, returns a copy of the event in the form used for [`Scope::Everything`]. There
     /// is no copy if that scope does not include the event.
     pub(crate) fn queue(&mut self, edge: NodeEdge, wants_copy: bool) -> Option<Event> {
-        let NodeEdge { edge, node, region, whole: is_first_or_last_region, telling: scope, cause, at } = edge;
+        let NodeEdge { edge, node, region, is_first_or_last_region, scope, cause, at } = edge;
         let is_reported = is_first_or_last_region || scope == EventScope::Regions;
         if !is_reported && !self.has_each_region_callback() {
             return None;

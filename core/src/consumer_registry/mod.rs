@@ -4,7 +4,8 @@ mod delivery;
 #[cfg(test)]
 mod tests;
 
-use alloc::collections::{BTreeMap, btree_map::Entry};
+use alloc::collections::BTreeMap;
+use alloc::collections::btree_map::Entry;
 use alloc::vec::Vec;
 
 pub(crate) use self::delivery::{Callback, Delivery, Scope, Step};
@@ -48,7 +49,7 @@ impl Consumers {
         effects: &mut Effects,
         now: Now,
     ) -> Result<Vec<LiveNode>, Refusal> {
-        let Subscribe { consumer, edge, priority, patience: ack_timeout, each_region, .. } = *subscribe;
+        let Subscribe { consumer, edge, priority, ack_timeout, each_region, .. } = *subscribe;
         let region = match subscribe.region {
             Some(name) => Some(self.hold(consumer, name, tree, machines, effects, now)?),
             None => None,

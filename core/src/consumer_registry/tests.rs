@@ -22,12 +22,12 @@ fn event_without_region_reaches_all_consumers() {
     };
     register(&mut delivery, ConsumerId(1), Scope::Region(region), 0);
     register(&mut delivery, ConsumerId(2), Scope::Everything, 0);
-    let edge = |whole| NodeEdge {
+    let edge = |is_first_or_last_region| NodeEdge {
         edge: Up,
         node: NodeName { num: node(3), name: name("n3") },
         region: RegionName { id: ItemId(8), name: name("R") },
-        whole,
-        telling: EventScope::Nodes,
+        is_first_or_last_region,
+        scope: EventScope::Nodes,
         cause: Cause::Beats,
         at: Duration::ZERO,
     };
@@ -147,7 +147,7 @@ fn consumer_that_acknowledges_in_time_is_not_evicted() {
 #[test]
 fn consumer_gets_one_grace_period_after_this_process_stalls() {
     let mut harness = with_consumers(1);
-    let eviction = Action::Expelled { consumer: ConsumerId(1) };
+    let eviction = Action::Evicted { consumer: ConsumerId(1) };
     up(&mut harness, "n1", "R");
 
     harness.wait(5000);
@@ -190,7 +190,7 @@ fn consumer_pins_its_region_and_the_local_node_until_it_unsubscribes() {
         let mut harness = Harness::user();
 
         harness.subscribe(Registration::of(1, "R")).unwrap();
-        assert_eq!(harness.rmdir(path), Err(Refusal::Depended), "{path}");
+        assert_eq!(harness.rmdir(path), Err(Refusal::Pinned), "{path}");
 
         harness.unsubscribe(1);
         assert_eq!(harness.rmdir(path), Ok(()), "{path}");

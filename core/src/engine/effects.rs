@@ -95,8 +95,8 @@ impl Engine {
     fn apply_effect(&mut self, now: Now, request: Option<RequestId>, effect: Effect) {
         match effect {
             // A self-fencing node must not write to its disks.
-            Effect::Do(action) if self.lifecycle == Lifecycle::Fenced && action.is_disk_write() => {}
-            Effect::Do(action) => self.actions.push_back(action),
+            Effect::Action(action) if self.lifecycle == Lifecycle::Fenced && action.is_disk_write() => {}
+            Effect::Action(action) => self.actions.push_back(action),
             Effect::Note(note) => {
                 if let Some(note) = self.rate_limiter.filter(now.mono, note) {
                     self.log(note);
@@ -118,10 +118,10 @@ impl Engine {
                     method.handle_reply(cx, region, kind.message, node, result);
                 }
             }
-            Effect::Handle(kind, max_len, handler) => {
+            Effect::RegisterHandler(kind, max_len, handler) => {
                 self.machines.net.register(kind, max_len, handler);
             }
-            Effect::HandleNothing(handler) => self.machines.net.unregister(handler),
+            Effect::UnregisterHandlers(handler) => self.machines.net.unregister(handler),
 
             // If the node is already heartbeating, report it to o2net now. o2net could not connect to the
             // node while it had no number.
@@ -142,12 +142,12 @@ impl Engine {
                 self.report_changes(request);
                 self.complete_store(now, store, result);
             }
-            Effect::Quiet(region) => {
+            Effect::ResumeRemoval(region) => {
                 self.report_changes(request);
                 self.resume_removal(now, region);
             }
-            Effect::Stopping(request) => self.pending.blocked_rmdirs.push(request),
-            Effect::Stopped(request) => self.pending.unblock_rmdir(request),
+            Effect::BlockRmdir(request) => self.pending.blocked_rmdirs.push(request),
+            Effect::CompleteRmdir(request) => self.pending.unblock_rmdir(request),
             Effect::Pin(item) => self.views.config.pin(item),
             Effect::Unpin(item) => self.views.config.undepend(item),
 
@@ -185,7 +185,7 @@ impl Engine {
     /// This function does not wait for the consumers. Only the reply to the call that caused the event waits
     /// for their acknowledgements.
     fn fire_callbacks(&mut self, now: Now, edge: NodeEdge) {
-        let is_first_or_last_region = edge.whole;
+        let is_first_or_last_region = edge.is_first_or_last_region;
         if is_first_or_last_region {
             let node = edge.node.num;
             let effects = &mut self.effects;
@@ -238,7 +238,7 @@ impl Engine {
     pub(super) fn report_changes(&mut self, request: Option<RequestId>) {
         let actions = &mut self.actions;
         self.views.take_changes(|view, change| {
-            // Changes to debugfs are never attributed to a request, because only the stack itself makes them.
+            // Changes to debugfs are never attributed to a request, because only the engine itself makes them.
             let request = request.filter(|_| view != View::Debugfs);
             actions.push_back(Action::Changed { view, request, change });
         });

@@ -54,7 +54,7 @@ pub struct Config {
     /// machine-readable logs. A subject that `logmask` denies is still not logged.
     pub log_watched: bool,
     /// The kernel release whose behavior to emulate.
-    pub like: Release,
+    pub kernel_version: Release,
 }
 
 /// The lifecycle state of the engine.
@@ -69,7 +69,7 @@ enum Lifecycle {
     Fenced,
 }
 
-/// The cluster stack of one node.
+/// The o2cb logic of one node: its trees, node manager, heartbeat, quorum and o2net.
 ///
 /// - **Inputs**: [`handle`](Self::handle) and [`handle_timeout`](Self::handle_timeout) never block and never
 ///   fail. Their results are actions. Time must not go backwards between calls.
@@ -97,7 +97,7 @@ impl Engine {
     /// Creates an engine without a cluster. The first entry of `methods` becomes the active heartbeat method
     /// (see [`methods`](crate::heartbeat::methods)).
     pub fn new(config: &Config, methods: Vec<Box<dyn Method>>, now: Now) -> Self {
-        let kernel = config.like.behavior();
+        let kernel = config.kernel_version.behavior();
         let mut machines = StateMachines { nodes: NodeManager::new(kernel), ..StateMachines::default() };
         for method in methods {
             machines.heartbeat.register(method);
@@ -329,8 +329,8 @@ impl Engine {
                 Step::Deliver(consumer, event) => self.actions.push_back(Action::Deliver { consumer, event }),
                 Step::Evict(consumer, event) => {
                     self.unsubscribe(now, consumer);
-                    self.log(Note::Expelled(consumer, event));
-                    self.actions.push_back(Action::Expelled { consumer });
+                    self.log(Note::Evicted(consumer, event));
+                    self.actions.push_back(Action::Evicted { consumer });
                 }
             }
         }

@@ -97,7 +97,7 @@ fn logmask_suppresses_log_records() {
 }
 
 fn harness_for_release(release: &str) -> Harness {
-    Harness::with(&Config { like: release.parse().unwrap(), ..Config::default() })
+    Harness::with(&Config { kernel_version: release.parse().unwrap(), ..Config::default() })
 }
 
 /// The expected results were observed on Debian's kernels. The operation lists in tests/ops cover more cases
@@ -230,7 +230,7 @@ fn debugfs_rejects_mkdir_rmdir_and_store() {
         other => panic!("{other:?}"),
     };
     let mkdir = Op::Mkdir { dir: o2hb, name: b"x" };
-    assert_eq!(harness.tree(View::Debugfs, mkdir), Err(Refusal::NothingMadeHere));
+    assert_eq!(harness.tree(View::Debugfs, mkdir), Err(Refusal::MkdirNotAllowed));
     let rmdir = Op::Rmdir { dir: o2hb, name: b"R" };
     assert_eq!(harness.tree(View::Debugfs, rmdir), Err(Refusal::DefaultGroup));
     let store = Op::Store { item: o2hb, attribute: 0, data: b"1" };
@@ -250,7 +250,7 @@ fn change_names_its_request_and_precedes_the_reply() {
         panic!("{:?}", harness.log)
     };
     assert_eq!((by, *parent, name.as_bytes()), (request, harness.dir("cluster/c/heartbeat"), &b"S"[..]));
-    // Changes to debugfs are never attributed to a request, because only the stack itself makes them.
+    // Changes to debugfs are never attributed to a request, because only the engine itself makes them.
     assert!(matches!(debug, Action::Changed { view: View::Debugfs, request: None, .. }));
     harness.log.clear();
     let port = harness.find(View::Config, "cluster/c/node/n1/ipv4_port").unwrap();

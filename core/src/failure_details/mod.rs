@@ -47,8 +47,8 @@ pub(crate) fn error_context(
         Refusal::NameTooLong | Refusal::NodeNameTooLong | Refusal::RegionNameTooLong => {
             Some(format!("got {} bytes", value.len()))
         }
-        Refusal::NothingMadeHere | Refusal::NoLinksHere => describe_directory(refusal, item, items, machines),
-        Refusal::Depended => describe_pins(item, machines, consumers),
+        Refusal::MkdirNotAllowed | Refusal::NoLinksHere => describe_directory(refusal, item, items, machines),
+        Refusal::Pinned => describe_pins(item, machines, consumers),
         Refusal::LinkedTo => Some(path(items, items.links_to(item)?)),
         Refusal::NotEmpty => {
             let (first, count) = items.user_entries(item)?;
@@ -70,12 +70,12 @@ pub(crate) fn error_context(
         Refusal::NumberSet => Some(node?.num?.to_string()),
         Refusal::AddressSet => Some(node?.address?.to_string()),
         Refusal::PortSet => Some(node?.port?.to_string()),
-        Refusal::NumberNeedsAddress | Refusal::LocalNeedsAll => {
+        Refusal::NumberNeedsAddress | Refusal::NodeIncomplete => {
             let Node { address, port, num, .. } = node?;
             Some(list_missing([
                 ("ipv4_address", address.is_none()),
                 ("ipv4_port", port.is_none()),
-                ("num", num.is_none() && refusal == Refusal::LocalNeedsAll),
+                ("num", num.is_none() && refusal == Refusal::NodeIncomplete),
             ]))
         }
         Refusal::OtherLocal => Some(cluster?.local().or(cluster?.pending_local())?.name.to_string()),

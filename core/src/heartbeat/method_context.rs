@@ -1,4 +1,4 @@
-//! The context through which a heartbeat method acts on the rest of the stack.
+//! The context through which a heartbeat method acts on the rest of the engine.
 
 use alloc::vec::Vec;
 
@@ -48,7 +48,7 @@ impl Context<'_> {
     }
 
     fn queue_edge(&mut self, edge: NodeEdge) -> bool {
-        let is_first_or_last_region = edge.whole;
+        let is_first_or_last_region = edge.is_first_or_last_region;
         self.effects.push(Effect::Edge(edge));
         is_first_or_last_region
     }
@@ -86,18 +86,18 @@ impl Context<'_> {
 
     /// Lets an rmdir continue that [`defer_removal`](super::Method::defer_removal) has deferred.
     pub fn resume_removal(&mut self, region: ItemId) {
-        self.effects.push(Effect::Quiet(region));
+        self.effects.push(Effect::ResumeRemoval(region));
     }
 
     /// Blocks the caller of an rmdir until [`complete_rmdir`](Self::complete_rmdir), although the directory is gone.
     /// `request` is `call.request` during [`drop_region`](super::Method::drop_region).
     pub fn block_rmdir(&mut self, request: RequestId) {
-        self.effects.push(Effect::Stopping(request));
+        self.effects.push(Effect::BlockRmdir(request));
     }
 
     /// Lets a [blocked](Self::block_rmdir) rmdir return.
     pub fn complete_rmdir(&mut self, request: RequestId) {
-        self.effects.push(Effect::Stopped(request));
+        self.effects.push(Effect::CompleteRmdir(request));
     }
 }
 
@@ -143,12 +143,12 @@ impl Context<'_> {
     /// Passes the messages of `kind` to [`handle_message`](super::Method::handle_message) for this region
     /// (`o2net_register_handler`). Their payload may have up to `max_len` bytes.
     pub fn register_handler(&mut self, region: ItemId, kind: MessageKind, max_len: usize) {
-        self.effects.push(Effect::Handle(kind, max_len, Handler::Region(region)));
+        self.effects.push(Effect::RegisterHandler(kind, max_len, Handler::Region(region)));
     }
 
     /// Removes all handlers of a region (`o2net_unregister_handler_list`).
     pub fn unregister_handlers(&mut self, region: ItemId) {
-        self.effects.push(Effect::HandleNothing(Handler::Region(region)));
+        self.effects.push(Effect::UnregisterHandlers(Handler::Region(region)));
     }
 
     /// Sends a message to another node (`o2net_send_message`). The result arrives in

@@ -104,7 +104,7 @@ impl Heartbeat {
         self.methods
             .iter()
             .filter_map(|method| method.fence_deadlines())
-            .min_by_key(|deadlines| deadlines.until)
+            .min_by_key(|deadlines| deadlines.self_fence_at)
     }
 
     /// Adds a region that the active method has just created.

@@ -21,7 +21,7 @@ pub struct Region {
     pub name: Name,
     /// The name of the heartbeat method that created the region.
     pub method: &'static str,
-    /// The event scope of that method, which is copied to [`NodeEdge::telling`].
+    /// The event scope of that method, which is copied to [`NodeEdge::scope`].
     event_scope: EventScope,
     up: UpNodes,
 }
@@ -201,8 +201,8 @@ impl Layer {
             edge: Edge::Up,
             node,
             region: region.region_name(),
-            whole: is_first_region,
-            telling: region.event_scope,
+            is_first_or_last_region: is_first_region,
+            scope: region.event_scope,
             cause,
             at,
         })
@@ -227,8 +227,8 @@ impl Layer {
             edge: Edge::Down,
             node: NodeName { num, name },
             region: region.region_name(),
-            whole: is_last_region,
-            telling: region.event_scope,
+            is_first_or_last_region: is_last_region,
+            scope: region.event_scope,
             cause,
             at,
         })
@@ -266,7 +266,7 @@ mod tests {
         let at = Duration::from_secs;
 
         let join = |layer: &mut Layer, id, secs| {
-            layer.join(ItemId(id), node(), Cause::Beats, at(secs)).map(|edge| edge.whole)
+            layer.join(ItemId(id), node(), Cause::Beats, at(secs)).map(|edge| edge.is_first_or_last_region)
         };
         assert_eq!(join(&mut layer, 1, 10), Some(true));
         assert_eq!(join(&mut layer, 1, 11), None);
@@ -276,11 +276,14 @@ mod tests {
         assert_eq!(layer.by_name(b"R2").and_then(|region| region.up_since(num)), Some(at(12)));
 
         let leave = |layer: &mut Layer, id| layer.leave(ItemId(id), num, Cause::Silent, at(20));
-        assert_eq!(leave(&mut layer, 1).map(|edge| edge.whole), Some(false));
+        assert_eq!(leave(&mut layer, 1).map(|edge| edge.is_first_or_last_region), Some(false));
         assert_eq!(leave(&mut layer, 1), None);
         assert!(layer.check_node_status(None, num));
         assert!(!layer.check_node_status(Some(ItemId(1)), num));
-        assert_eq!(leave(&mut layer, 2).map(|edge| (edge.whole, edge.node)), Some((true, node())));
+        assert_eq!(
+            leave(&mut layer, 2).map(|edge| (edge.is_first_or_last_region, edge.node)),
+            Some((true, node()))
+        );
         assert!(layer.fill_node_map(None).is_empty());
     }
 

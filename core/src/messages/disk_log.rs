@@ -17,7 +17,7 @@ pub enum DiskNote {
     /// No node is configured, so the region skips its heartbeat.
     NoNodes,
     /// Some nodes have no slot, because their numbers are too high. The field is the region's slot count.
-    BeyondBlocks(u32),
+    SlotOutOfRange(u32),
     /// The initial read of the slots failed when the region was starting.
     Unreadable(Errno),
     /// The device's sector size does not match the region's slot size.
@@ -97,18 +97,18 @@ pub enum DiskNote {
         master: Option<NodeNum>,
     },
     /// A node asks for an extension of the write timeout.
-    TimeAsked {
+    ExtensionRequested {
         /// The node number in the message payload.
         said: u8,
         /// The node on whose connection the message arrived.
         from: NodeNum,
     },
     /// A request to extend the write timeout contained no valid node number.
-    TimeAskedByNobody,
+    ExtensionRequestedByNobody,
     /// The heartbeat writes of all live nodes hang.
     AllHung,
     /// The master approved a timeout extension.
-    TimeGiven,
+    ExtensionGranted,
     /// A message was not delivered.
     NotSent {
         /// The message's name in the kernel's log line.
@@ -130,9 +130,9 @@ impl DiskNote {
                 | Self::StartAborted
                 | Self::QuorumDevice
                 | Self::Hung { .. }
-                | Self::TimeAsked { .. }
+                | Self::ExtensionRequested { .. }
                 | Self::AllHung
-                | Self::TimeGiven
+                | Self::ExtensionGranted
         )
     }
 
@@ -143,9 +143,9 @@ impl DiskNote {
                 | Self::WriteTimeout(_)
                 | Self::HalfSilent { .. }
                 | Self::Hung { .. }
-                | Self::TimeAsked { .. }
+                | Self::ExtensionRequested { .. }
                 | Self::AllHung
-                | Self::TimeGiven
+                | Self::ExtensionGranted
                 | Self::NotSent { .. }
         )
     }
@@ -156,7 +156,7 @@ impl DiskNote {
             Self::NoNodes => {
                 write!(f, "No configured nodes found! Skipping heartbeat on region {region} ({device})")
             }
-            Self::BeyondBlocks(blocks) => {
+            Self::SlotOutOfRange(blocks) => {
                 write!(f, "Nodes numbered {blocks} or higher have no slot in region {region} ({device})")
             }
             Self::Unreadable(errno) => {
@@ -225,12 +225,12 @@ impl DiskNote {
                     None => f.write_str("."),
                 }
             }
-            Self::TimeAsked { said: node, .. } => {
+            Self::ExtensionRequested { said: node, .. } => {
                 write!(f, "receive negotiate timeout message from node {node} on region {region} ({device}).")
             }
-            Self::TimeAskedByNobody => f.write_str("got nego timeout message from bad node."),
+            Self::ExtensionRequestedByNobody => f.write_str("got nego timeout message from bad node."),
             Self::AllHung => write!(f, "all nodes hb write hung, maybe region {region} ({device}) is down."),
-            Self::TimeGiven => {
+            Self::ExtensionGranted => {
                 write!(f, "negotiate timeout approved by master node on region {region} ({device}).")
             }
             Self::NotSent { message, node, error } => {

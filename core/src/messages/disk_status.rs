@@ -66,7 +66,7 @@ pub struct DiskStatus {
     /// While starting, how many more heartbeats must succeed without a membership change.
     pub beats_left: u32,
     /// While starting, the number of heartbeat cycles left before the start is aborted.
-    pub beats_limit: u32,
+    pub attempts_left: u32,
     /// The time of the next heartbeat of a starting region. `None` if the region uses the tick that all
     /// steady regions share.
     pub next_beat: Option<Instant>,
@@ -105,7 +105,7 @@ impl DiskStatus {
         if self.beats_left == 0 {
             return None;
         }
-        Some((self.time_for_beats(self.beats_left, now), self.time_for_beats(self.beats_limit, now)))
+        Some((self.time_for_beats(self.beats_left, now), self.time_for_beats(self.attempts_left, now)))
     }
 
     /// The time until the last of `count` heartbeats starts. A cycle that is in progress counts as the first.
@@ -122,7 +122,7 @@ impl DiskStatus {
     /// Whether the region's start is certain to fail. That is the case when too few cycles remain for the
     /// heartbeats that must still succeed.
     pub fn start_must_fail(&self) -> bool {
-        self.beats_left > self.beats_limit
+        self.beats_left > self.attempts_left
     }
 }
 
@@ -146,7 +146,7 @@ pub struct Findings {
     pub dead_ms: Vec<(NodeNum, u32)>,
     /// The nodes that are neither configured nor live but are writing heartbeats. Only writers within the
     /// range of slots that this node reads are detected.
-    pub strangers: NodeSet,
+    pub unconfigured: NodeSet,
 }
 
 /// Heartbeat counters of a region.

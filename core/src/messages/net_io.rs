@@ -1,4 +1,4 @@
-//! The types that o2net exchanges with the driver and with the rest of the stack.
+//! The types that o2net exchanges with the driver and with the rest of the engine.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -129,7 +129,7 @@ pub struct Outgoing {
     pub payload: Vec<u8>,
 }
 
-/// A component of the stack that sends and handles messages. A new component needs a variant here, and a
+/// A component of the engine that sends and handles messages. A new component needs a variant here, and a
 /// match arm where the engine dispatches messages.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Handler {
@@ -143,7 +143,7 @@ pub enum SendError {
     /// There is no connection.
     NotConnected,
     /// Too many requests are outstanding, or the payload is too long.
-    TooMuch,
+    OverLimit,
     /// The peer did not pass the request to a handler, or the peer died.
     System(SystemStatus),
 }
@@ -153,7 +153,7 @@ impl SendError {
     pub fn errno(self) -> Errno {
         match self {
             Self::NotConnected => Errno::ENOTCONN,
-            Self::TooMuch => Errno::ENOBUFS,
+            Self::OverLimit => Errno::ENOBUFS,
             Self::System(SystemStatus::NoHandler) => Errno::ENOPROTOOPT,
             Self::System(SystemStatus::Overflow) => Errno::EOVERFLOW,
             Self::System(SystemStatus::Died) => Errno::EHOSTDOWN,

@@ -53,10 +53,10 @@ pub enum NetNote {
     /// No connection was established within this time after the first attempt.
     NotEstablished(NodeNum, Duration),
     /// An inbound connection was rejected before the handshake.
-    Stranger(RejectReason),
+    Rejected(RejectReason),
     /// A timeout could not be changed because connected peers have agreed to it. The fields are the timeout's
     /// name and the number of peers.
-    Agreed(&'static str, u32),
+    TimeoutChangeRefused(&'static str, u32),
 }
 
 /// Formats seconds and milliseconds as the kernel does, without zero-padding the milliseconds.
@@ -97,8 +97,8 @@ impl fmt::Display for NetNote {
                 "No connection established with node {num} after {} seconds, check network and cluster configuration.",
                 Seconds(*idle)
             ),
-            Self::Stranger(reason) => reason.fmt(f),
-            Self::Agreed(what, peers) => write!(
+            Self::Rejected(reason) => reason.fmt(f),
+            Self::TimeoutChangeRefused(what, peers) => write!(
                 f,
                 "cannot change {what} after the first peer has agreed to it.  {peers} connected peers"
             ),

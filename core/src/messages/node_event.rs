@@ -1,4 +1,4 @@
-//! Node up/down events. [`NodeEdge`] is the form used inside the stack, and [`Event`] is the form delivered
+//! Node up/down events. [`NodeEdge`] is the form used inside the engine, and [`Event`] is the form delivered
 //! to consumers.
 
 use core::fmt;
@@ -73,7 +73,7 @@ pub struct NodeName {
     pub name: Name,
 }
 
-/// A node joined or left a region. If `whole` is set, the engine notifies quorum and o2net first, and then
+/// A node joined or left a region. In its first or last region, the engine notifies quorum and o2net first, and then
 /// the consumers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeEdge {
@@ -84,9 +84,9 @@ pub struct NodeEdge {
     /// The region that the node joined or left.
     pub region: RegionName,
     /// True if the node was in no region before the transition, or is in none after it.
-    pub whole: bool,
+    pub is_first_or_last_region: bool,
     /// Which transitions the region's heartbeat method reports to consumers.
-    pub telling: EventScope,
+    pub scope: EventScope,
     /// The cause of the transition.
     pub cause: Cause,
     /// The wall-clock time (since the epoch) of the transition.

@@ -126,7 +126,7 @@ pub enum QuorumNote {
     /// A debug message in the kernel's format. The fields are the name of the kernel function, the affected
     /// node, and a node count. Depending on the function, the count is of heartbeating nodes, connected nodes
     /// or nodes on hold.
-    Moved(&'static str, NodeNum, usize),
+    CountChanged(&'static str, NodeNum, usize),
 }
 
 impl fmt::Display for QuorumNote {
@@ -142,7 +142,7 @@ impl fmt::Display for QuorumNote {
                 write!(f, "quorum hold set on node {node} ({why}), {total} total")
             }
             Self::Free { node, total } => write!(f, "quorum hold released on node {node}, {total} total"),
-            Self::Moved(what, node, total) => write!(f, "{what} node {node}, {total} total"),
+            Self::CountChanged(what, node, total) => write!(f, "{what} node {node}, {total} total"),
         }
     }
 }

@@ -195,7 +195,7 @@ fn store_local(
 ) -> Result<Stored, Refusal> {
     let node = node_mut(cluster, item)?;
     let (Some(address), Some(port), Some(_)) = (node.address, node.port, node.num) else {
-        return Err(Refusal::LocalNeedsAll);
+        return Err(Refusal::NodeIncomplete);
     };
 
     // A node whose address is still being bound already counts as the local node.
@@ -249,7 +249,7 @@ fn parse_timeout_ms(data: &[u8], overflow: Overflow) -> Result<u32, Refusal> {
 /// handshakes.
 fn check_no_peers_connected(what: &'static str, peers: u32, effects: &mut Effects) -> Result<(), Refusal> {
     if peers > 0 {
-        effects.note(Note::Net(NetNote::Agreed(what, peers)));
+        effects.note(Note::Net(NetNote::TimeoutChangeRefused(what, peers)));
         return Err(Refusal::PeerConnected);
     }
     Ok(())

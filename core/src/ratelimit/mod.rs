@@ -40,13 +40,16 @@ fn line_kind(note: &Note) -> Option<LineKind> {
             NetNote::Closed(node, _) => ("closed", Some(node.num)),
             NetNote::Mismatch(node, _) => ("refused by its handshake", Some(node.num)),
             NetNote::Broken(node, _) => ("no message", Some(node.num)),
-            NetNote::Stranger(RejectReason::Unknown { .. }) => ("refused", None),
-            NetNote::Stranger(
+            NetNote::Rejected(RejectReason::Unknown { .. }) => ("refused", None),
+            NetNote::Rejected(
                 RejectReason::Lower { node, .. }
                 | RejectReason::NotHeartbeating { node, .. }
                 | RejectReason::Second { node, .. },
             ) => ("refused", Some(node.num)),
-            NetNote::HalfIdle(..) | NetNote::Idle(..) | NetNote::NotEstablished(..) | NetNote::Agreed(..) => {
+            NetNote::HalfIdle(..)
+            | NetNote::Idle(..)
+            | NetNote::NotEstablished(..)
+            | NetNote::TimeoutChangeRefused(..) => {
                 return None;
             }
         },
@@ -54,13 +57,13 @@ fn line_kind(note: &Note) -> Option<LineKind> {
         Note::Quorum(QuorumNote::Free { node, .. }) => ("free", Some(*node)),
         // Count each region separately, because a node may legitimately request a write timeout extension in
         // all regions simultaneously.
-        Note::Disk { region, note: DiskNote::TimeAsked { from, .. }, .. } => {
+        Note::Disk { region, note: DiskNote::ExtensionRequested { from, .. }, .. } => {
             return Some(("time asked", Some(*from), Some(region.clone())));
         }
-        Note::Disk { region, note: DiskNote::TimeAskedByNobody, .. } => {
+        Note::Disk { region, note: DiskNote::ExtensionRequestedByNobody, .. } => {
             return Some(("time asked by nobody", None, Some(region.clone())));
         }
-        Note::Disk { region, note: DiskNote::TimeGiven, .. } => {
+        Note::Disk { region, note: DiskNote::ExtensionGranted, .. } => {
             return Some(("time given", None, Some(region.clone())));
         }
         _ => return None,
@@ -173,7 +176,7 @@ impl RateLimiter {
 
     /// Returns a summary of the suppressed messages for each kind whose window has expired.
     pub(crate) fn take_due(&mut self, now: Instant) -> Vec<Note> {
-        let summary = |(count, last)| Note::LeftOut { count, within: WINDOW, last: Box::new(last) };
+        let summary = |(count, last)| Note::Suppressed { count, within: WINDOW, last: Box::new(last) };
         self.take_expired(now).into_iter().map(summary).collect()
     }
 }

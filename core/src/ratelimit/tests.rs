@@ -8,7 +8,7 @@ use crate::testing::{Harness, at_ms, name, node};
 use crate::{ConnectionId, Input};
 
 fn unknown_node_record(port: u16) -> Note {
-    Note::Net(NetNote::Stranger(RejectReason::Unknown { from: Address([10, 9, 0, 99]), port }))
+    Note::Net(NetNote::Rejected(RejectReason::Unknown { from: Address([10, 9, 0, 99]), port }))
 }
 
 /// Submits one log record for each time in `lines`, and runs the limiter until `end`. All times are in
@@ -120,7 +120,7 @@ fn negotiation_by_many_nodes_in_many_regions_is_not_limited() {
     let ask = |from: u8, region: u8, said: u8| {
         let region = Name::new(&[b'a' + region]).unwrap();
         let from = node(from);
-        Note::Disk { region, device: "vda".into(), note: DiskNote::TimeAsked { said, from } }
+        Note::Disk { region, device: "vda".into(), note: DiskNote::ExtensionRequested { said, from } }
     };
     let mut limiter = RateLimiter::default();
     for node in 0..255 {

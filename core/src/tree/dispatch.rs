@@ -104,16 +104,22 @@ impl Tree {
 
         match (object, &entry.body) {
             (Object::Dir(_), Body::Dir(dir)) => {
-                Ok(Attr { object, meta: entry.meta, nlink: 2 + dir.subdirs, size: 0, waits: false })
+                Ok(Attr { object, meta: entry.meta, nlink: 2 + dir.subdirs, size: 0, is_blocking: false })
             }
             (Object::Link(_), Body::Link { .. }) => {
-                Ok(Attr { object, meta: entry.meta, nlink: 1, size: 0, waits: false })
+                Ok(Attr { object, meta: entry.meta, nlink: 1, size: 0, is_blocking: false })
             }
             (Object::Attribute(_, number), Body::Dir(dir)) => {
                 let attribute = dir.attributes.get(usize::from(number)).ok_or(Refusal::Gone)?;
                 let initial = Meta::new(attribute.permissions(), self.owner, dir.created);
                 let meta = dir.attribute_meta.get(&number).copied().unwrap_or(initial);
-                Ok(Attr { object, meta, nlink: 1, size: self.attribute_size, waits: attribute.waits })
+                Ok(Attr {
+                    object,
+                    meta,
+                    nlink: 1,
+                    size: self.attribute_size,
+                    is_blocking: attribute.is_blocking,
+                })
             }
             (Object::Attribute(..), Body::Link { .. }) => Err(Refusal::NotADirectory),
             (Object::Dir(_), Body::Link { .. }) | (Object::Link(_), Body::Dir(_)) => Err(Refusal::Gone),
@@ -190,7 +196,7 @@ impl Tree {
         call: Call,
     ) -> Result<Attr, Refusal> {
         if self.sysfs {
-            return Err(Refusal::NothingMadeHere);
+            return Err(Refusal::MkdirNotAllowed);
         }
 
         let name = Name::new(name)?;
@@ -198,7 +204,7 @@ impl Tree {
 
         let parent = self.items.dir(dir)?;
         if !parent.kind.makes {
-            return Err(Refusal::NothingMadeHere);
+            return Err(Refusal::MkdirNotAllowed);
         }
         if self.items.is_being_removed(dir) {
             return Err(Refusal::BeingRemoved);
@@ -250,7 +256,7 @@ impl Tree {
         let link = match self.lookup(dir, name)? {
             Object::Link(link) => link,
             Object::Dir(_) => return Err(Refusal::IsADirectory),
-            Object::Attribute(..) => return Err(Refusal::AttributeStays),
+            Object::Attribute(..) => return Err(Refusal::CannotUnlinkAttribute),
         };
 
         subsystem.drop_link(&self.context(call), dir, self.items.link(link)?);
@@ -397,7 +403,7 @@ impl Tree {
             return Err(Refusal::BeingRemoved);
         }
         if dir.dependents > 0 {
-            return Err(Refusal::Depended);
+            return Err(Refusal::Pinned);
         }
         self.check_detach(dir)?;
 

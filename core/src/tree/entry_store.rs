@@ -35,7 +35,7 @@ pub(super) struct Dir {
     /// The attributes of `kind` that this tree exposes.
     pub(super) attributes: &'static [Attribute],
     /// Whether this is a default group. A default group is added and removed together with its parent, or by
-    /// the stack itself.
+    /// the engine itself.
     pub(super) default: bool,
     pub(super) by_name: HashMap<Name, Object>,
     /// The children in order of creation, since ids are allocated in ascending order.

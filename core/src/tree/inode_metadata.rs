@@ -90,7 +90,7 @@ pub struct Attr {
     /// The size given to [`Tree::new`](super::Tree::new) for an attribute, 0 otherwise.
     pub size: u64,
     /// Whether a write to the object may take a long time. See [`Attribute::waits`](super::Attribute::waits).
-    pub waits: bool,
+    pub is_blocking: bool,
 }
 
 /// A new time stamp.

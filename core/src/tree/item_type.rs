@@ -46,7 +46,7 @@ pub struct Attribute {
     pub mode: u16,
     /// Whether a write to the attribute can be deferred ([`Stored::Later`](super::Stored::Later)). Other
     /// calls must be able to proceed while such a write is pending.
-    pub waits: bool,
+    pub is_blocking: bool,
 }
 
 /// The flag in [`Attribute::mode`] for an attribute that mainline kernels lack. It is outside the range of
@@ -68,17 +68,17 @@ impl Attribute {
 
     /// A read-write attribute (0644) for which a write may take a long time.
     pub const fn blocking(name: &'static str) -> Self {
-        Self { name, mode: 0o644, waits: true }
+        Self { name, mode: 0o644, is_blocking: true }
     }
 
     /// A read-write attribute (0644).
     pub const fn read_write(name: &'static str) -> Self {
-        Self { name, mode: 0o644, waits: false }
+        Self { name, mode: 0o644, is_blocking: false }
     }
 
     /// A read-only attribute (0444).
     pub const fn read_only(name: &'static str) -> Self {
-        Self { name, mode: 0o444, waits: false }
+        Self { name, mode: 0o444, is_blocking: false }
     }
 }
 
@@ -153,4 +153,5 @@ macro_rules! kinds {
     };
 }
 
-pub(crate) use {files, kinds};
+pub(crate) use files;
+pub(crate) use kinds;

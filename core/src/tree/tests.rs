@@ -14,7 +14,7 @@ static GROUP: ItemType = ItemType {
     name: "group",
     makes: true,
     links: true,
-    attributes: &[Attribute { name: "write_only", mode: 0o200, waits: false }],
+    attributes: &[Attribute { name: "write_only", mode: 0o200, is_blocking: false }],
 };
 
 /// A subsystem that accepts every call and defers every removal, so that only the tree rejects calls.
@@ -147,7 +147,7 @@ fn sysfs_rejects_mkdir_without_checking_the_length_of_the_name() {
     let mkdir = Op::Mkdir { dir: ItemId::ROOT, name: &[b'x'; 256] };
 
     assert_eq!(harness.tree(View::Config, mkdir.clone()), Err(Refusal::NameTooLong));
-    assert_eq!(harness.tree(View::Sysfs, mkdir), Err(Refusal::NothingMadeHere));
+    assert_eq!(harness.tree(View::Sysfs, mkdir), Err(Refusal::MkdirNotAllowed));
 }
 
 #[test]

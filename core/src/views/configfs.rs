@@ -3,7 +3,7 @@
 
 use alloc::vec::Vec;
 
-use super::StackSubsystem;
+use super::EngineSubsystem;
 use crate::effect::Effect;
 use crate::entry_name::Name;
 use crate::error::Refusal;
@@ -54,7 +54,7 @@ pub(super) fn mount_point() -> NewDirectory {
     NewDirectory::plain(Directory::Other.kind())
 }
 
-impl Subsystem for StackSubsystem<'_> {
+impl Subsystem for EngineSubsystem<'_> {
     fn make_item(
         &mut self,
         cx: &Context<'_>,
@@ -68,7 +68,7 @@ impl Subsystem for StackSubsystem<'_> {
                 self.machines.nodes.make_node(id, name)?;
                 Ok(NewDirectory::plain(Directory::Node.kind()))
             }
-            Some(Directory::Cluster | Directory::Node | Directory::Other) => Err(Refusal::NothingMadeHere),
+            Some(Directory::Cluster | Directory::Node | Directory::Other) => Err(Refusal::MkdirNotAllowed),
             // The parent is `heartbeat`, whose kind belongs to the method.
             None => self.make_region(cx, id, name),
         }
@@ -173,7 +173,7 @@ impl Subsystem for StackSubsystem<'_> {
     }
 }
 
-impl StackSubsystem<'_> {
+impl EngineSubsystem<'_> {
     fn make_cluster(&mut self, id: ItemId, name: &Name) -> Result<NewDirectory, Refusal> {
         let heartbeat = self.machines.heartbeat.active().ok_or(Refusal::NoMethod)?.group_type();
         self.machines.nodes.make_cluster(id, name)?;

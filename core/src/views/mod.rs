@@ -33,7 +33,7 @@ pub(crate) struct Views {
 }
 
 /// Adapts the state machines to the `Subsystem` trait.
-struct StackSubsystem<'a> {
+struct EngineSubsystem<'a> {
     view: View,
     machines: &'a mut StateMachines,
     effects: &'a mut Effects,
@@ -92,14 +92,14 @@ impl Views {
         machines: &'a mut StateMachines,
         effects: &'a mut Effects,
         consumers: &'a Consumers,
-    ) -> (&'a mut Tree, StackSubsystem<'a>) {
+    ) -> (&'a mut Tree, EngineSubsystem<'a>) {
         let Self { config, sysfs, debugfs: Debugfs { tree: debugfs, regions, .. }, cluster_stack } = self;
         let tree = match view {
             View::Config => config,
             View::Sysfs => sysfs,
             View::Debugfs => debugfs,
         };
-        (tree, StackSubsystem { view, machines, effects, consumers, cluster_stack, regions })
+        (tree, EngineSubsystem { view, machines, effects, consumers, cluster_stack, regions })
     }
 
     pub(crate) fn apply(
@@ -111,8 +111,8 @@ impl Views {
         call: Call,
         op: &Op<'_>,
     ) -> Outcome {
-        let (tree, mut stack) = self.tree_and_subsystem(view, machines, effects, consumers);
-        let outcome = tree.apply(&mut stack, call, op);
+        let (tree, mut subsystem) = self.tree_and_subsystem(view, machines, effects, consumers);
+        let outcome = tree.apply(&mut subsystem, call, op);
         if matches!(outcome, Outcome::Ready(Err(Refusal::NodeLinked))) {
             return Outcome::Ready(Err(second_link::refusal(tree, op)));
         }
@@ -128,8 +128,8 @@ impl Views {
         item: ItemId,
         call: Call,
     ) {
-        let (tree, mut stack) = self.tree_and_subsystem(View::Config, machines, effects, consumers);
-        tree.finish_removal(&mut stack, item, call);
+        let (tree, mut subsystem) = self.tree_and_subsystem(View::Config, machines, effects, consumers);
+        tree.finish_removal(&mut subsystem, item, call);
     }
 
     /// Calls `report` for each change that has not been taken yet, one tree after another.

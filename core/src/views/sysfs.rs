@@ -3,7 +3,7 @@
 
 use alloc::vec::Vec;
 
-use super::StackSubsystem;
+use super::EngineSubsystem;
 use crate::attr_text::{chomp, line};
 use crate::error::Refusal;
 use crate::fence::FenceMethod;
@@ -78,7 +78,7 @@ pub(super) fn tree(owner: Owner, mainline: bool, now: Now) -> Tree {
     tree
 }
 
-impl StackSubsystem<'_> {
+impl EngineSubsystem<'_> {
     /// Whether the cluster stack counts as in use, which is the case while a consumer holds a region. In the
     /// kernel, the stack is in use while a file system is mounted.
     fn is_stack_in_use(&self) -> bool {

@@ -44,7 +44,7 @@ impl Fixture {
             edge: None,
             each_region: false,
             priority: 0,
-            patience: None,
+            ack_timeout: None,
         }));
         fixture.actions.clear();
         fixture

@@ -377,7 +377,7 @@ impl Harness {
 
         let status = self.fixture.engine.status_without_regions();
         let live = self.live();
-        let made = status.peers.iter().filter(|peer| peer.made.is_some()).map(|peer| peer.num.get());
+        let made = status.peers.iter().filter(|peer| peer.is_outbound.is_some()).map(|peer| peer.num.get());
         let connected: BTreeSet<u8> = self.sockets.values().map(|socket| socket.peer).collect();
         assert!(made.eq(connected), "a socket of each peer at most");
         for peer in &status.peers {

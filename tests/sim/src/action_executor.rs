@@ -64,7 +64,7 @@ impl Simulation {
             Action::Net(request) => self.net_request(n, request),
             Action::StopListening => self.nodes[n].listens = None,
             Action::Reply { .. }
-            | Action::Expelled { .. }
+            | Action::Evicted { .. }
             | Action::Watched(..)
             | Action::Changed { .. }
             | Action::Note(_)

@@ -29,8 +29,15 @@ impl Simulation {
     pub(super) fn subscribe(&mut self, n: usize, consumer: ConsumerId, region: Option<&str>, priority: i32) {
         let request = self.nodes[n].request(Purpose::Call);
         let region = region.map(str::as_bytes);
-        let subscribe =
-            Subscribe { request, consumer, region, edge: None, each_region: false, priority, patience: None };
+        let subscribe = Subscribe {
+            request,
+            consumer,
+            region,
+            edge: None,
+            each_region: false,
+            priority,
+            ack_timeout: None,
+        };
         self.input(n, Input::Subscribe(subscribe), Completion::None);
 
         let node = &mut self.nodes[n];

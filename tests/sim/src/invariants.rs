@@ -9,8 +9,7 @@ use super::fencing_invariants::write_timeout;
 use super::node::Purpose;
 use super::region_model::{ActiveRegion, LastBlock, Region};
 use super::slot_model::Slot;
-use super::tree_setup;
-use super::{SEC, Us};
+use super::{SEC, Us, tree_setup};
 
 impl Simulation {
     /// Checks and performs the actions that resulted from an input. If `must_fence` is set, they must include

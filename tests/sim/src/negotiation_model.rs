@@ -29,7 +29,7 @@ impl Simulation {
         let Some(active) = region.and_then(|region| region.active.as_mut()) else { return };
 
         match note {
-            DiskNote::TimeAsked { said: other, .. } => {
+            DiskNote::ExtensionRequested { said: other, .. } => {
                 active.requesters.insert(*other);
             }
             DiskNote::Hung { node: other, master, .. } => {
@@ -62,7 +62,7 @@ impl Simulation {
                 active.extend(timeout, now);
                 self.count("extensions");
             }
-            DiskNote::TimeGiven if active.steady => active.extend(timeout, now),
+            DiskNote::ExtensionGranted if active.steady => active.extend(timeout, now),
             _ => {}
         }
     }

@@ -172,7 +172,7 @@ impl Simulation {
                     self.nodes[n].quorum = QuorumModel { streams, ..QuorumModel::default() };
                 }
                 Action::Note(Note::Net(note)) => self.check_net_record(n, note),
-                Action::Note(Note::Quorum(QuorumNote::Moved(what, node, _))) => {
+                Action::Note(Note::Quorum(QuorumNote::CountChanged(what, node, _))) => {
                     self.check_quorum_input(n, what, node.get())
                 }
                 Action::Note(Note::Quorum(QuorumNote::Decided(decision))) => {

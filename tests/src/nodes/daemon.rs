@@ -7,17 +7,16 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use uo2cb::control::{Client, sockets_in};
-use uo2cb::{CRASH_STATUS, FastClock};
+use uo2cb::{FastClock, SELF_FENCE_STATUS};
 
+use super::cluster::{self, Call, Cluster, Region};
+use super::{Node, wait_for};
 use crate::fuse_server::Mount;
 use crate::guest::Error;
 use crate::host_programs;
 use crate::log_lines::{self, Line, Lines};
 use crate::partition::NodeExit;
 use crate::switch::netns::NetNamespace;
-
-use super::cluster::{self, Call, Cluster, Region};
-use super::{Node, wait_for};
 
 /// How long to wait for the last log lines of an exited daemon, or for the first output of `uo2cb hold`.
 const OUTPUT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -215,7 +214,7 @@ impl Node for DaemonNode {
             if let Some(status) = self.mount.try_wait()? {
                 self.log.wait_for_eof(OUTPUT_TIMEOUT);
                 self.exit = Some(match status.code() {
-                    Some(CRASH_STATUS) => NodeExit::Fenced,
+                    Some(SELF_FENCE_STATUS) => NodeExit::Fenced,
                     _ => NodeExit::Other(format!("our daemon: {status}")),
                 });
             }

@@ -27,7 +27,7 @@ use super::loop_events::{BridgeEvent, BridgeRequest, Reporter, now};
 use super::peer_fencing::{PeerFencing, Program};
 use super::region::{ManagedRegion, Membership, RegionState};
 use super::symlink_worker::{self, LinkJob};
-use crate::membership::{Fence, Group, Input, Message, Reason, Ring};
+use crate::membership::{FencePolicy, Group, Input, Message, Reason, Ring};
 
 /// Interval for resending messages that Corosync did not accept.
 const RESEND_INTERVAL: Duration = Duration::from_millis(20);
@@ -42,7 +42,7 @@ struct Bridge {
     nodes: NodeList,
     /// The local node's name.
     name: String,
-    fence: Fence,
+    fence: FencePolicy,
     quorum: Option<(Ring, bool)>,
     regions: BTreeMap<String, ManagedRegion>,
     reporter: Reporter,
@@ -58,13 +58,13 @@ struct Bridge {
 pub fn run(
     mount: Option<&Path>,
     regions: &[String],
-    fence: Fence,
+    fence: FencePolicy,
     fence_peer: Option<&Path>,
 ) -> Result<(), CommandError> {
     exit_on_panic();
     let program = fence_peer.map(Program::find).transpose()?;
     let node = BridgedNode::new(mount)?;
-    if matches!(fence, Fence::Wait(_)) && node.has_kernel_mirror()? {
+    if matches!(fence, FencePolicy::Wait(_)) && node.has_kernel_mirror()? {
         // With `--fence-policy wait`, the other nodes assume that a dead node has stopped using the volumes once the
         // wait time is over. That is false for kernel file systems, which keep running if the daemon is
         // killed.
@@ -156,8 +156,8 @@ fn handle_signals(reporter: &Reporter) -> Result<(), CommandError> {
 
 /// Whether `--fence-policy wait` is combined with Corosync's `two_node` option. With `two_node`, both nodes stay
 /// quorate in a partition. Both would then continue after the wait, although neither has been fenced.
-fn risks_split_brain(nodes: &NodeList, fence: Fence) -> bool {
-    nodes.two_node && matches!(fence, Fence::Wait(_))
+fn risks_split_brain(nodes: &NodeList, fence: FencePolicy) -> bool {
+    nodes.two_node && matches!(fence, FencePolicy::Wait(_))
 }
 
 /// Returns an error message if the `--fence-policy wait` time is too short for Corosync's ring timeout.
@@ -165,9 +165,9 @@ fn risks_split_brain(nodes: &NodeList, fence: Fence) -> bool {
 /// The wait time is also the length of a node's lease, which the node renews by sending a message to itself.
 /// Corosync delivers no messages while a new ring forms. A short lease would expire during that time, and all
 /// nodes would give up their regions.
-fn check_fence_wait(fence: Fence, ring_timeout: Duration) -> Option<String> {
-    let Fence::Wait(time) = fence else { return None };
-    let minimum = Fence::least_wait(ring_timeout);
+fn check_fence_wait(fence: FencePolicy, ring_timeout: Duration) -> Option<String> {
+    let FencePolicy::Wait(time) = fence else { return None };
+    let minimum = FencePolicy::least_wait(ring_timeout);
     if time > minimum {
         return None;
     }
@@ -319,7 +319,7 @@ impl Bridge {
 
         let refused = |region: &ManagedRegion| match region.state {
             RegionState::Out(Some(why)) if region.required => Some(
-                CommandError::new(why.words(|node| self.nodes.display_name(node))).in_region(&region.name),
+                CommandError::new(why.describe(|node| self.nodes.display_name(node))).in_region(&region.name),
             ),
             _ => None,
         };
@@ -593,8 +593,8 @@ impl Bridge {
 
     fn describe(&self) -> protocol::Bridge {
         let fence = match self.fence {
-            Fence::Confirm => "confirm".into(),
-            Fence::Wait(time) => format!("wait={}ms", time.as_millis()),
+            FencePolicy::Confirm => "confirm".into(),
+            FencePolicy::Wait(time) => format!("wait={}ms", time.as_millis()),
         };
         make!(protocol::Bridge {
             fence,

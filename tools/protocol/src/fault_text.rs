@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::{CallFaultState, Fault, FaultKind, LinkSet, TreeCall};
+use crate::{CallFaultState, Fault, FaultKind, FaultTarget, TreeCall};
 
 /// One percent, in parts per million.
 const PERCENT: f64 = 10_000.0;
@@ -26,8 +26,8 @@ impl Fault {
     pub fn command(&self) -> String {
         let delay_ms = self.ms.unwrap_or_default();
         match (&self.kind, self.jitter_ms) {
-            (FaultKind::Cut, _) => "partition".into(),
-            (FaultKind::Lose, _) => format!("loss {}%", f64::from(self.ppm.unwrap_or_default()) / PERCENT),
+            (FaultKind::Partition, _) => "partition".into(),
+            (FaultKind::Loss, _) => format!("loss {}%", f64::from(self.ppm.unwrap_or_default()) / PERCENT),
             (FaultKind::Delay, None) => format!("delay {delay_ms}ms"),
             (FaultKind::Delay, Some(jitter)) => format!("delay {delay_ms}ms --jitter {jitter}ms"),
             (kind, _) => kind.to_string(),
@@ -36,7 +36,7 @@ impl Fault {
 
     /// Returns whether the fault affects the network between the nodes.
     pub fn is_of_network(&self) -> bool {
-        matches!(self.kind, FaultKind::Cut | FaultKind::Delay | FaultKind::Lose)
+        matches!(self.kind, FaultKind::Partition | FaultKind::Delay | FaultKind::Loss)
     }
 
     /// Returns whether the fault affects the fence device.
@@ -46,11 +46,11 @@ impl Fault {
 
     /// Returns whether the fault explicitly names this node. A partition into groups concerns all nodes.
     pub fn concerns(&self, node: u8) -> bool {
-        [self.cables.node, self.cables.other].contains(&Some(node)) || self.group.is_some()
+        [self.target.node, self.target.other].contains(&Some(node)) || self.group.is_some()
     }
 
     fn describe_ends(&self, name: &dyn Fn(u8) -> String) -> String {
-        let Some(group) = &self.group else { return describe_links(&self.cables, name) };
+        let Some(group) = &self.group else { return describe_links(&self.target, name) };
         let names: Vec<_> = group.iter().map(|node| name(*node)).collect();
         format!("{} <-> others", names.join(","))
     }
@@ -69,7 +69,7 @@ impl Fault {
     /// Like the `Display` form, but `name` gives the name of each node.
     #[doc(hidden)]
     pub fn describe(&self, name: &dyn Fn(u8) -> String) -> String {
-        let node = endpoint(self.cables.node, name);
+        let node = endpoint(self.target.node, name);
         let region = self.region.as_deref().unwrap_or_default();
 
         let text = match &self.kind {
@@ -78,8 +78,8 @@ impl Fault {
             FaultKind::Pause => format!("{node} paused"),
             FaultKind::KillStack => format!("stack on {node} killed"),
             FaultKind::TermStack => format!("stack on {node} sent SIGTERM"),
-            FaultKind::FenceFails if self.cables.node.is_some() => {
-                format!("request by {node} to fence {} failed", endpoint(self.cables.other, name))
+            FaultKind::FenceFails if self.target.node.is_some() => {
+                format!("request by {node} to fence {} failed", endpoint(self.target.other, name))
             }
             FaultKind::FenceFails => "fence device fails".into(),
             FaultKind::FenceSlow => format!("fence device takes {} ms", self.ms.unwrap_or_default()),
@@ -91,7 +91,7 @@ impl Fault {
             FaultKind::Clock => format!("clock on {node} skewed by {} s", self.seconds.unwrap_or_default()),
             FaultKind::Mount => format!("{node} mounts {region}"),
             FaultKind::SlowCall => {
-                let subject = if self.cables.node.is_some() {
+                let subject = if self.target.node.is_some() {
                     format!("{node} waits")
                 } else {
                     "all nodes wait".into()
@@ -127,13 +127,13 @@ impl fmt::Display for Fault {
 }
 
 /// Formats the links as, for example, `n2 <-> all`.
-impl fmt::Display for LinkSet {
+impl fmt::Display for FaultTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&describe_links(self, &default_name))
     }
 }
 
-fn describe_links(links: &LinkSet, name: &dyn Fn(u8) -> String) -> String {
+fn describe_links(links: &FaultTarget, name: &dyn Fn(u8) -> String) -> String {
     let arrow = if links.one_way { "->" } else { "<->" };
     format!("{} {arrow} {}", endpoint(links.node, name), endpoint(links.other, name))
 }

@@ -11,7 +11,7 @@ use uo2cb::core::heartbeat::REGION_NAME_MAX;
 use uo2cb::core::{Name, Refusal};
 use uo2cb::protocol::{self, BridgedLink};
 use uo2cb_bridge::BridgeRequest;
-use uo2cb_bridge::membership::Fence;
+use uo2cb_bridge::membership::FencePolicy;
 use uo2cb_process::{json_line, print_text};
 use uo2cb_sys::error::{CommandError, warn};
 use uo2cb_sys::escaped_names::{display_name, name_matches};
@@ -73,7 +73,7 @@ Examples:
         /// Corosync's token and consensus timeouts. All nodes must use the same value.
         // Files in /etc/uo2cb from 0.4.0 and earlier have the alias.
         #[arg(long = "fence-policy", alias = "fence", value_name = "WHEN", default_value = "wait=30s", value_parser = fence)]
-        fence: Fence,
+        fence: FencePolicy,
         /// Run `PROGRAM NODE` to fence a failed member
         ///
         /// Exit status 0 confirms the fence. After any other status, or after 120s, the symlink stays and a survivor tries
@@ -139,7 +139,7 @@ impl Bridge {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         match self.command {
             Command::Corosync { region, fence, fence_peer } => {
-                if fence_peer.is_some() && fence != Fence::Confirm {
+                if fence_peer.is_some() && fence != FencePolicy::Confirm {
                     return Err(CommandError::usage("--fence-peer needs --fence-policy confirm"));
                 }
                 uo2cb_bridge::run(self.selector.mount_point(), &region, fence, fence_peer.as_deref())
@@ -290,9 +290,9 @@ fn region_name(text: &str) -> Result<String, String> {
     }
 }
 
-fn fence(text: &str) -> Result<Fence, String> {
+fn fence(text: &str) -> Result<FencePolicy, String> {
     if text == "confirm" {
-        return Ok(Fence::Confirm);
+        return Ok(FencePolicy::Confirm);
     }
 
     let time = text.strip_prefix("wait=").ok_or("expected `confirm` or `wait=TIME`")?;
@@ -307,7 +307,7 @@ fn fence(text: &str) -> Result<Fence, String> {
     }
 
     // Truncate to milliseconds, the precision with which nodes exchange and compare this value.
-    Ok(Fence::Wait(Duration::from_millis(time.as_millis() as u64)))
+    Ok(FencePolicy::Wait(Duration::from_millis(time.as_millis() as u64)))
 }
 
 #[cfg(test)]

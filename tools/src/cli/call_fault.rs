@@ -142,7 +142,7 @@ fn wait_for_injection(
             match client.add_call_faults(&[]) {
                 Ok(states) => rules.call_faults = states,
                 // A paused node can resume. Its late reply then answers the next request, which is the same.
-                Err(Failure::Silent { .. }) => {}
+                Err(Failure::Timeout { .. }) => {}
                 Err(failure) => return Err(request_error(failure, client)),
             }
         }

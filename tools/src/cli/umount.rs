@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use clap_complete::ArgValueCompleter;
 use uo2cb::control::{
-    Client, Failure, Fenced, Found, GoneNode, choose, describe_unreachable_trees, escape_path, lab_command,
-    running_labs, sockets, take_stale_siblings,
+    Client, Failure, FenceRecord, Found, GoneNode, choose, describe_unreachable_trees, escape_path,
+    lab_command, running_labs, sockets, take_stale_siblings,
 };
-use uo2cb::mountpoint::{self, Tree, parallel_map};
+use uo2cb::mountpoint::{self, MountedTree, parallel_map};
 use uo2cb_process::print_text;
 use uo2cb_sys::error::{CommandError, warn};
 
@@ -72,13 +72,13 @@ fn stop_each(dirs: &[PathBuf]) -> Vec<CommandError> {
 
 /// Whether the path leads to or into a uo2cb tree.
 fn is_tree(dir: &Path) -> bool {
-    Tree::at(dir).is_ok_and(|tree| tree.is_some())
+    MountedTree::at(dir).is_ok_and(|tree| tree.is_some())
 }
 
 /// Removes the mount that a killed or self-fenced daemon has left on `dir`.
 fn remove_stale_mount(dir: &Path) -> Result<(), CommandError> {
     if mountpoint::recover(dir)? {
-        let daemon = if Fenced::find(GoneNode::At(dir)).is_some() { "self-fenced" } else { "killed" };
+        let daemon = if FenceRecord::find(GoneNode::At(dir)).is_some() { "self-fenced" } else { "killed" };
         print_text(&format!("{}: removed a stale mount left by a {daemon} daemon\n", escape_path(dir)));
     }
     Ok(())
@@ -90,7 +90,7 @@ fn remove_stale_mount(dir: &Path) -> Result<(), CommandError> {
 /// removed. A concurrent call may remove any of the trees at any time.
 fn remove_mounts_of_killed_node(dir: &Path) -> Result<bool, CommandError> {
     // `choose` reports a path that cannot be reached, and the fence that may have removed it.
-    let Ok(tree) = Tree::at(dir) else { return Ok(false) };
+    let Ok(tree) = MountedTree::at(dir) else { return Ok(false) };
     if tree.is_some_and(|tree| !tree.is_dead(dir)) && is_tree(dir) {
         return Ok(false);
     }
@@ -110,10 +110,10 @@ fn remove_mounts_of_killed_node(dir: &Path) -> Result<bool, CommandError> {
 
 fn stop_one(dir: &Path) -> Result<(), CommandError> {
     if remove_mounts_of_killed_node(dir)? {
-        return fail_if_fenced(Fenced::find(GoneNode::At(dir)));
+        return fail_if_fenced(FenceRecord::find(GoneNode::At(dir)));
     }
 
-    let tree = Tree::at(dir).ok().flatten();
+    let tree = MountedTree::at(dir).ok().flatten();
     let mut may_be_exiting = true;
     let mut fence = None;
     let stopped = match choose(Some(dir)) {
@@ -138,7 +138,7 @@ fn stop_one(dir: &Path) -> Result<(), CommandError> {
     // Wait until the mount disappears, and remove it if it becomes stale. Wait even if the stop request has
     // failed, because another process may already have told the node to exit.
     let deadline = Instant::now() + EXIT_TIMEOUT;
-    while tree.is_some() && Tree::at(dir).ok().flatten() == tree && !mountpoint::recover(dir)? {
+    while tree.is_some() && MountedTree::at(dir).ok().flatten() == tree && !mountpoint::recover(dir)? {
         if Instant::now() > deadline {
             return stopped;
         }
@@ -147,12 +147,12 @@ fn stop_one(dir: &Path) -> Result<(), CommandError> {
 
     // Without a connection, only the mount point identifies the node.
     if stopped.is_err() && fence.is_none() {
-        fence = Fenced::find(GoneNode::At(dir));
+        fence = FenceRecord::find(GoneNode::At(dir));
     }
     fail_if_fenced(fence)
 }
 
-fn fail_if_fenced(fence: Option<Fenced>) -> Result<(), CommandError> {
+fn fail_if_fenced(fence: Option<FenceRecord>) -> Result<(), CommandError> {
     match fence {
         Some(fence) => Err(CommandError::new(fence.describe())),
         None => Ok(()),
@@ -161,17 +161,17 @@ fn fail_if_fenced(fence: Option<Fenced>) -> Result<(), CommandError> {
 
 /// Whether the node did not respond or rejected the request. Such a node is not going to exit.
 fn keeps_running_after(failure: &Failure) -> bool {
-    matches!(failure, Failure::Silent { .. } | Failure::Refused(..))
+    matches!(failure, Failure::Timeout { .. } | Failure::Refused(..))
 }
 
 /// Stops all nodes in parallel, so that an unresponsive node does not delay the others.
 fn stop_all() -> Vec<CommandError> {
     let results = parallel_map(sockets(), |socket| stop_at_socket(&socket));
     let mut failed: Vec<_> = results.into_iter().filter_map(Result::err).collect();
-    let dead = Tree::all_dead();
+    let dead = MountedTree::all_dead();
     failed.extend(remove_stale_mounts(&dead));
 
-    let fences = dead.iter().filter_map(|point| Fenced::find(GoneNode::At(point)));
+    let fences = dead.iter().filter_map(|point| FenceRecord::find(GoneNode::At(point)));
     for fence in fences.map(|fence| fence.describe()).collect::<BTreeSet<_>>() {
         warn(&fence);
     }
@@ -219,7 +219,7 @@ fn remove_stale_mounts(points: &[PathBuf]) -> Vec<CommandError> {
     // Ignore an error if another process has removed the mount in the meantime. Search only once more, because each
     // search waits for the unresponsive nodes.
     if !failed.is_empty() {
-        let remaining = Tree::all_dead();
+        let remaining = MountedTree::all_dead();
         failed.retain(|(point, _)| remaining.contains(point));
     }
     failed.into_iter().map(|(_, error)| error).collect()

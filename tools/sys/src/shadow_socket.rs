@@ -39,13 +39,13 @@ const FIRST_MAJOR: u32 = 4000;
 /// One of a node's trees.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[allow(missing_docs)]
-pub enum Tree {
+pub enum TreeKind {
     Config,
     Sysfs,
     Debugfs,
 }
 
-impl Tree {
+impl TreeKind {
     /// All trees.
     pub const ALL: [Self; 3] = [Self::Config, Self::Sysfs, Self::Debugfs];
 
@@ -74,7 +74,7 @@ pub fn is_shadow_device(device: Device) -> bool {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[allow(missing_docs)]
 pub struct AttributeId {
-    pub tree: Tree,
+    pub tree: TreeKind,
     pub item: u64,
     pub index: u8,
 }
@@ -89,7 +89,7 @@ impl AttributeId {
     pub fn from_file_name(name: &[u8]) -> Option<Self> {
         let mut parts = std::str::from_utf8(name).ok()?.split('.');
         let tree = parts.next()?;
-        let tree = Tree::ALL.into_iter().find(|known| known.name() == tree)?;
+        let tree = TreeKind::ALL.into_iter().find(|known| known.name() == tree)?;
         Some(Self { tree, item: parts.next()?.parse().ok()?, index: parts.next()?.parse().ok()? })
     }
 }
@@ -98,7 +98,7 @@ impl AttributeId {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Target {
     /// A path from the root of a tree. Only its last component can be a symlink, which is not followed.
-    Path(Tree, Vec<u8>),
+    Path(TreeKind, Vec<u8>),
     /// An attribute that was reached through a descriptor.
     Attribute(AttributeId),
 }
@@ -272,7 +272,7 @@ mod tests {
 
     #[test]
     fn the_name_of_a_deleted_file_still_identifies_its_attribute() {
-        let id = AttributeId { tree: Tree::Sysfs, item: 70, index: 3 };
+        let id = AttributeId { tree: TreeKind::Sysfs, item: 70, index: 3 };
         let link = id.file_name(true) + " (deleted)";
         assert_eq!(AttributeId::from_file_name(link.as_bytes()), Some(id));
         assert_eq!(AttributeId::from_file_name(b"new"), None);

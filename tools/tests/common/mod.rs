@@ -498,7 +498,7 @@ impl Subscriber {
 
 pub fn mounts_below(dir: &Path) -> Vec<PathBuf> {
     let dir = fs::canonicalize(dir).unwrap();
-    let mounts = uo2cb::mountpoint::Tree::all();
+    let mounts = uo2cb::mountpoint::MountedTree::all();
     mounts.into_iter().map(|(point, _)| point).filter(|point| point.starts_with(&dir)).collect()
 }
 

@@ -3,13 +3,11 @@
 #[path = "../../examples/logger.rs"]
 mod example;
 
-use std::env;
-use std::fs;
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
-use std::thread;
 use std::time::Instant;
+use std::{env, fs, thread};
 
 use serde_json::Value;
 use slog::{Drain, Logger, Never, OwnedKVList, Record, o};
@@ -150,7 +148,7 @@ fn a_fence_does_not_wait_for_a_logger() {
     }
 
     let mut child = rerun_in_child("a_fence_does_not_wait_for_a_logger");
-    let (_, stderr) = expect_exit(&mut child, uo2cb::CRASH_STATUS);
+    let (_, stderr) = expect_exit(&mut child, uo2cb::SELF_FENCE_STATUS);
     assert!(stderr.lines().any(|line| line.starts_with("told: ") && line.contains("on purpose")), "{stderr}");
     assert!(!stderr.contains("the logger has returned"), "{stderr}");
 }

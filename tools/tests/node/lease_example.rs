@@ -9,7 +9,7 @@ use std::process::{Child, Stdio};
 use std::{env, fs};
 
 use crossbeam_channel::{Receiver, unbounded};
-use uo2cb::control::Fenced;
+use uo2cb::control::FenceRecord;
 use uo2cb::protocol::{Cause, Edge, Event, LogLine};
 use uo2cb::setup::Cluster;
 use uo2cb::{Builder, FenceAction, LogFormat, LogTarget, Node, Subscription};
@@ -119,8 +119,8 @@ fn a_failed_renewal_fences_the_node_before_its_down_event() {
 
     let down = pair.next_event();
     assert_eq!(down.edge, Edge::Down);
-    assert_eq!(wait_for_exit(&mut pair.n2).code(), Some(uo2cb::CRASH_STATUS));
-    let record = Fenced::all(&pair.env.run_dir()).remove(0);
+    assert_eq!(wait_for_exit(&mut pair.n2).code(), Some(uo2cb::SELF_FENCE_STATUS));
+    let record = FenceRecord::all(&pair.env.run_dir()).remove(0);
     assert!(record.time < down.time.to_string(), "{record:?}, {down:?}");
 
     assert_eq!(record.reason(), reason);

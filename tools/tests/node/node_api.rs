@@ -319,7 +319,7 @@ fn the_shadow_creates_no_link_for_a_dead_client() {
     until("the tied link is removed", || node.list(REGION).unwrap().is_empty());
 
     for (thread, links) in [(dead.id(), 0), (std::process::id(), 1)] {
-        let target = shadow_socket::Target::Path(shadow_socket::Tree::Config, path.clone().into());
+        let target = shadow_socket::Target::Path(shadow_socket::TreeKind::Config, path.clone().into());
         let call = shadow_socket::Call::Symlink(Ok("cluster/c/node/n2".into()));
         tracer
             .send(&shadow_socket::Request { id: 0, thread, sent: SystemTime::now(), target, call })
@@ -335,7 +335,7 @@ fn the_shadow_creates_no_link_for_a_dead_client() {
 fn a_core_dump_in_the_shadow_prevents_no_change() {
     let env = TestEnv::new();
     let node = start_shadow_node(&env);
-    let nodes = env.at(shadow_socket::Tree::Config.name()).join("cluster/c/node");
+    let nodes = env.at(shadow_socket::TreeKind::Config.name()).join("cluster/c/node");
     until("the shadow has n2", || nodes.join("n2").exists());
     fs::write(nodes.join("core"), "").unwrap();
     fs::write(nodes.join("n2/core"), "").unwrap();

@@ -13,11 +13,6 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::common::labs::can_unshare;
-use crate::common::{
-    Daemon, TestEnv, User, assert_contains_all, can_mount, configfs_setup, expect_error, kill, ok, processes,
-    skip, stderr_of, text, until,
-};
 use rustix::net::sockopt::socket_acceptconn;
 use rustix::process::{
     Pid, PidfdFlags, PidfdGetfdFlags, Resource, Rlimit, getrlimit, pidfd_getfd, pidfd_open, setrlimit,
@@ -25,6 +20,12 @@ use rustix::process::{
 use uo2cb::mountpoint;
 use uo2cb_test_support::create_executable;
 use uo2cb_test_support::port::reserve;
+
+use crate::common::labs::can_unshare;
+use crate::common::{
+    Daemon, TestEnv, User, assert_contains_all, can_mount, configfs_setup, expect_error, kill, ok, processes,
+    skip, stderr_of, text, until,
+};
 
 /// A self-fence that takes longer than this counts as blocked. A working one is far faster on any host.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -47,7 +48,7 @@ impl Daemon {
             status.is_some() || begin.elapsed() > FENCE_TIMEOUT
         });
         let code = status.and_then(|status| status.code());
-        assert_eq!(code, Some(uo2cb::CRASH_STATUS), "{what}: {}", self.stderr());
+        assert_eq!(code, Some(uo2cb::SELF_FENCE_STATUS), "{what}: {}", self.stderr());
         assert_unmounted(&self.env.mount, what);
     }
 }
@@ -139,7 +140,7 @@ fn a_fence_unmounts_when_the_stderr_file_hangs() {
     kill(stopped, libc::SIGCONT);
 
     assert!(!mkdir.wait().unwrap().success());
-    assert_eq!(daemon.wait_for_exit().code(), Some(uo2cb::CRASH_STATUS));
+    assert_eq!(daemon.wait_for_exit().code(), Some(uo2cb::SELF_FENCE_STATUS));
     assert!(!still_mounted, "the fence did not unmount");
 }
 
@@ -176,7 +177,7 @@ fn hung_directory_in_path_does_not_delay_a_fence() {
     hung.ok("umount config");
 
     let status = daemon.child.try_wait().unwrap().expect("the daemon has exited");
-    assert_eq!(status.code(), Some(uo2cb::CRASH_STATUS), "{status}");
+    assert_eq!(status.code(), Some(uo2cb::SELF_FENCE_STATUS), "{status}");
     assert!(daemon.result_file().exists(), "the fence program did not run");
     let line = "uo2cb: fenced: cannot run the fence program: a file system in its path is not responding\n";
     assert_eq!(text(&refused.unwrap().stderr), line);
@@ -202,7 +203,7 @@ fn a_fence_unmounts_a_mount_that_has_moved() {
     assert!(mountpoint::ours(&after));
 
     kill(child.id() as i32, libc::SIGTERM);
-    assert_eq!(child.wait().unwrap().code(), Some(uo2cb::CRASH_STATUS));
+    assert_eq!(child.wait().unwrap().code(), Some(uo2cb::SELF_FENCE_STATUS));
     // For an ordinary user, fusermount3 may finish unmounting after the daemon has exited.
     until("unmounted", || !mountpoint::ours(&after));
 }
@@ -253,7 +254,7 @@ fn fence_in_child(test: &str, body: fn(&Path), reason: &str) {
     // All threads share one heap, as in the daemon.
     command.env(CHILD_MOUNT, &env.mount).env("MALLOC_ARENA_MAX", "1");
     // This assertion also catches a misspelled test name, because the child then exits with 0.
-    let stderr = expect_error(&mut command, uo2cb::CRASH_STATUS, reason);
+    let stderr = expect_error(&mut command, uo2cb::SELF_FENCE_STATUS, reason);
     assert_unmounted(&env.mount, &stderr);
 }
 
@@ -463,7 +464,7 @@ fn write_timeout_runs_the_fence_program_and_is_reported_later() {
     let mut watch = env.subscribe("watch --json");
 
     env.ok("region start R disk");
-    assert_eq!(daemon.wait_for_exit().code(), Some(uo2cb::CRASH_STATUS));
+    assert_eq!(daemon.wait_for_exit().code(), Some(uo2cb::SELF_FENCE_STATUS));
 
     assert_eq!(watch.wait_for_exit(), Some(1));
     let lines = watch.messages();

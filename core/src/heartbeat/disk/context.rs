@@ -1,5 +1,5 @@
 //! The state shared by all disk regions of a node, and the context through which a heartbeat cycle reaches
-//! the rest of the stack.
+//! the rest of the engine.
 
 use alloc::vec::Vec;
 use core::time::Duration;

@@ -325,7 +325,7 @@ impl RunningRegion {
 
         if !self.missing_slot_logged && monitored.iter().any(|num| !has_slot(&num)) {
             self.missing_slot_logged = true;
-            self.log(DiskNote::BeyondBlocks(slot_count as u32), cx);
+            self.log(DiskNote::SlotOutOfRange(slot_count as u32), cx);
         }
 
         let op = cx.next_op();

@@ -18,7 +18,7 @@ pub(super) struct Diagnostics {
     /// The raw data for `findings()`, which corrects two fields:
     ///
     /// - `dead_ms` still includes nodes that have died.
-    /// - `strangers` lacks the unconfigured nodes in `previous_window`.
+    /// - `unconfigured` lacks the unconfigured nodes in `previous_window`.
     findings: Findings,
     pub(super) count: BeatCount,
     /// The unconfigured nodes that wrote heartbeats during the previous window.
@@ -62,7 +62,7 @@ impl Diagnostics {
         let Some((block, _)) = Block::fields(slot) else { return };
         if block.seq != *last_seq && block.generation != 0 && Block::decode(slot).good {
             *last_seq = block.seq;
-            self.findings.strangers.insert(num);
+            self.findings.unconfigured.insert(num);
         }
     }
 
@@ -72,7 +72,7 @@ impl Diagnostics {
         self.cycles_in_window += 1;
         if self.cycles_in_window >= UNCONFIGURED_WINDOW_CYCLES {
             self.cycles_in_window = 0;
-            self.previous_window = core::mem::take(&mut self.findings.strangers);
+            self.previous_window = core::mem::take(&mut self.findings.unconfigured);
         }
     }
 
@@ -80,7 +80,7 @@ impl Diagnostics {
         let mut findings = self.findings.clone();
         findings.dead_ms.retain(|(num, _)| live(num));
         findings.dead_ms.sort_unstable();
-        findings.strangers.extend(&self.previous_window);
+        findings.unconfigured.extend(&self.previous_window);
         findings
     }
 }

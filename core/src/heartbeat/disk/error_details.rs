@@ -40,7 +40,7 @@ pub(super) fn explain(
             ("start_block", start_block == 0),
             ("blocks", blocks == 0),
         ])),
-        Refusal::BeyondBlocks => {
+        Refusal::SlotOutOfRange => {
             Some(format!("its number is {}, but the slots are 0 to {}", local?, blocks.checked_sub(1)?))
         }
         Refusal::Unstable if region.start_error == Some(Errno::ENOSPC) => {

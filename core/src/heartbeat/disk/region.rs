@@ -154,7 +154,7 @@ impl DiskRegion {
         let local_num = local.num.ok_or(Refusal::NoLocalNode)?;
         let Extent { block_bytes, blocks, .. } = self.extent;
         if u32::from(local_num.get()) >= blocks {
-            return Err(Refusal::BeyondBlocks);
+            return Err(Refusal::SlotOutOfRange);
         }
         if !info.supports_block_size(block_bytes) {
             let device = info.sector_bytes;
@@ -510,15 +510,15 @@ impl DiskRegion {
     /// Records that a node has asked for more time (`o2hb_nego_timeout_handler`).
     fn handle_nego_timeout(&mut self, from: NodeNum, payload: &[u8], cx: &mut DiskContext<'_>) {
         let Some(&claimed) = payload.first() else {
-            self.log(DiskNote::TimeAskedByNobody, cx);
+            self.log(DiskNote::ExtensionRequestedByNobody, cx);
             return;
         };
-        self.log(DiskNote::TimeAsked { said: claimed, from }, cx);
+        self.log(DiskNote::ExtensionRequested { said: claimed, from }, cx);
 
         // As in the kernel, the sender is identified by the node number in the payload, not by the
         // connection.
         let Some(sender) = NodeNum::new(claimed.into()) else {
-            self.log(DiskNote::TimeAskedByNobody, cx);
+            self.log(DiskNote::ExtensionRequestedByNobody, cx);
             return;
         };
         if let Some(running) = self.running_mut() {
@@ -528,7 +528,7 @@ impl DiskRegion {
 
     /// Restarts the write timeout, because the master has granted more time (`o2hb_nego_approve_handler`).
     fn handle_nego_approve(&mut self, cx: &mut DiskContext<'_>) {
-        self.log(DiskNote::TimeGiven, cx);
+        self.log(DiskNote::ExtensionGranted, cx);
 
         let Some(running) = self.running_mut() else { return };
         if running.is_steady() {
@@ -582,7 +582,7 @@ impl DiskRegion {
             blocks,
             steady: running.is_some_and(RunningRegion::is_steady),
             beats_left: starting.map_or(0, |start| start.steady_cycles_left),
-            beats_limit: starting.map_or(0, |start| start.start_cycles_left),
+            attempts_left: starting.map_or(0, |start| start.start_cycles_left),
             next_beat: if starting.is_some() { self.next_region_tick() } else { None },
             beating: self.has_io_in_flight(),
             last_good: running.and_then(|running| running.last_success),

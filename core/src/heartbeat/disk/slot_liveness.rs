@@ -168,8 +168,9 @@ impl Slot {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use SlotVerdict::{Joined, Same};
+
+    use super::*;
 
     fn found(seq: u64, generation: u64) -> DecodedBlock {
         DecodedBlock { block: Block { seq, node: 1, generation, dead_ms: 62_000 }, cksum: 0, good: true }

@@ -108,7 +108,7 @@ impl Peer {
         cx: &mut NetContext<'_>,
     ) -> Result<(), SendError> {
         if let Some(&PeerConnection { id, .. }) = self.established_connection() {
-            let bytes = self.requests.register_and_encode(kind, payload, user).ok_or(SendError::TooMuch)?;
+            let bytes = self.requests.register_and_encode(kind, payload, user).ok_or(SendError::OverLimit)?;
             self.counters.sent += 1;
             cx.request(NetRequest::Send { connection: id, bytes });
             return Ok(());
@@ -119,7 +119,7 @@ impl Peer {
         }
 
         let queued = self.requests.enqueue(kind, payload, user);
-        if queued { Ok(()) } else { Err(SendError::TooMuch) }
+        if queued { Ok(()) } else { Err(SendError::OverLimit) }
     }
 
     pub(in crate::net) fn send_status(

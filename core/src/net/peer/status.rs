@@ -51,11 +51,11 @@ pub struct PeerStatus {
     /// The state of the connection.
     pub phase: PeerPhase,
     /// `true` for an outbound connection, `false` for an inbound one, and `None` if there is no connection.
-    pub made: Option<bool>,
+    pub is_outbound: Option<bool>,
     /// The time at which the connection entered this phase.
     pub since: Option<Instant>,
     /// The time at which the last message arrived.
-    pub heard: Option<Instant>,
+    pub last_received: Option<Instant>,
     /// The time at which the idle timer was last restarted.
     pub idle_since: Option<Instant>,
     /// The ephemeral source port. It is this node's port for an outbound connection, and the peer's port for
@@ -64,7 +64,7 @@ pub struct PeerStatus {
     /// The number of received bytes that do not yet form a complete message.
     pub inbox: usize,
     /// The time at which a quorum decision will be requested, unless a message arrives first.
-    pub still_up: Option<Instant>,
+    pub decision_at: Option<Instant>,
     /// The number of requests that are queued or awaiting a reply.
     pub requests: usize,
     /// How many requests were sent and handled.
@@ -87,18 +87,19 @@ impl Peer {
         let connection = self.connection.as_ref();
         let established = self.established_connection();
         // The quorum delay keeps running after a reconnect, but is not shown then.
-        let still_up = if phase == PeerPhase::Connected { None } else { self.timers.get(PeerTimer::StillUp) };
+        let decision_at =
+            if phase == PeerPhase::Connected { None } else { self.timers.get(PeerTimer::StillUp) };
 
         PeerStatus {
             num: self.num,
             phase,
-            made: connection.map(|connection| matches!(connection.id, ConnectionId::Made(_))),
+            is_outbound: connection.map(|connection| matches!(connection.id, ConnectionId::Made(_))),
             since: connection.map(|connection| connection.since),
-            heard: established.map(|connection| connection.last_received),
+            last_received: established.map(|connection| connection.last_received),
             idle_since: established.map(|connection| connection.idle_since),
             port: connection.map(|connection| connection.port),
             inbox: connection.map_or(0, |connection| connection.inbox.len()),
-            still_up,
+            decision_at,
             requests: self.requests.len(),
             counters: self.counters,
         }

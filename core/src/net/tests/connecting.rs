@@ -18,8 +18,9 @@ fn the_higher_node_connects_when_it_sees_the_lower_one() {
     let from = Address([10, 9, 0, 2]);
     let to = Address([10, 9, 0, 1]);
     let connect = NetRequest::Connect { connection, from, to, port: 7777 };
-    let asked: Vec<_> = net.effects.iter().filter(|(_, effect)| matches!(effect, Effect::Do(_))).collect();
-    assert_eq!(asked, [&(9000, Effect::Do(Action::Net(connect)))]);
+    let asked: Vec<_> =
+        net.effects.iter().filter(|(_, effect)| matches!(effect, Effect::Action(_))).collect();
+    assert_eq!(asked, [&(9000, Effect::Action(Action::Net(connect)))]);
     assert_eq!(net.pins(), [(1, 1)]);
     net.event(NetEvent::Connected { connection, port: 50_000 });
     // The handshake of a kernel with the same timeouts.
@@ -301,10 +302,10 @@ fn status_has_the_port_and_the_times_of_the_handshake_and_the_last_message() {
 
     let connection = net.establish_outbound();
     assert_eq!(status(&net).port, Some(1));
-    assert_eq!(status(&net).heard, Some(at_ms(100)));
+    assert_eq!(status(&net).last_received, Some(at_ms(100)));
 
     net.wait(200);
     net.message(connection, WireMessage::KeepaliveRequest);
     assert_eq!(status(&net).since, Some(at_ms(100)));
-    assert_eq!(status(&net).heard, Some(at_ms(300)));
+    assert_eq!(status(&net).last_received, Some(at_ms(300)));
 }

@@ -149,7 +149,7 @@ impl Fixture {
 
     fn attempts(&self) -> Vec<(u64, ConnectionId)> {
         let attempts = self.effects.iter().filter_map(|(at, effect)| match effect {
-            Effect::Do(Action::Net(NetRequest::Connect { connection, .. })) => Some((*at, *connection)),
+            Effect::Action(Action::Net(NetRequest::Connect { connection, .. })) => Some((*at, *connection)),
             _ => None,
         });
         attempts.collect()
@@ -157,7 +157,7 @@ impl Fixture {
 
     fn closed(&self) -> Vec<(u64, ConnectionId)> {
         let closed = self.effects.iter().filter_map(|(at, effect)| match effect {
-            Effect::Do(Action::Net(NetRequest::Close(connection))) => Some((*at, *connection)),
+            Effect::Action(Action::Net(NetRequest::Close(connection))) => Some((*at, *connection)),
             _ => None,
         });
         closed.collect()
@@ -165,7 +165,7 @@ impl Fixture {
 
     fn sent(&self, over: ConnectionId) -> Vec<u8> {
         let sent = self.effects.iter().filter_map(|(_, effect)| match effect {
-            Effect::Do(Action::Net(NetRequest::Send { connection, bytes })) if *connection == over => {
+            Effect::Action(Action::Net(NetRequest::Send { connection, bytes })) if *connection == over => {
                 Some(bytes)
             }
             _ => None,

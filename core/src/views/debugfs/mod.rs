@@ -6,7 +6,7 @@ mod o2net;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::StackSubsystem;
+use super::EngineSubsystem;
 use crate::attr_text::line;
 use crate::error::Refusal;
 use crate::heartbeat::Disk;
@@ -15,7 +15,7 @@ use crate::time::{Instant, Now};
 use crate::tree::{Attribute, Context, ItemType, NewDirectory, Owner, Tree, files, kinds};
 
 const fn file(name: &'static str) -> Attribute {
-    Attribute { name, mode: 0o400, waits: false }
+    Attribute { name, mode: 0o400, is_blocking: false }
 }
 
 files! {
@@ -82,7 +82,7 @@ impl Debugfs {
     }
 }
 
-impl StackSubsystem<'_> {
+impl EngineSubsystem<'_> {
     pub(super) fn show_debugfs(
         &self,
         cx: &Context<'_>,

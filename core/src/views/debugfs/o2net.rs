@@ -21,7 +21,7 @@ files! {
 }
 
 pub(super) fn show(machines: &StateMachines, file: File, out: &mut Vec<u8>) {
-    let with_socket = machines.net.status().filter(|peer| peer.made.is_some());
+    let with_socket = machines.net.status().filter(|peer| peer.is_outbound.is_some());
     match file {
         File::ConnectedNodes => line(out, machines.net.connected()),
         File::Stats => {
@@ -49,14 +49,14 @@ fn show_stats(peer: &PeerStatus, out: &mut Vec<u8>) {
 fn show_sock_container(machines: &StateMachines, peer: &PeerStatus, out: &mut Vec<u8>) {
     let local = machines.nodes.local_node().and_then(Node::endpoint);
     let node = machines.nodes.node_by_num(peer.num).and_then(Node::endpoint);
-    let (Some(local), Some(node), Some(outbound)) = (local, node, peer.made) else { return };
+    let (Some(local), Some(node), Some(outbound)) = (local, node, peer.is_outbound) else { return };
 
     let ephemeral_port = peer.port.unwrap_or_default();
     let (local_port, remote_port) =
         if outbound { (ephemeral_port, node.port) } else { (local.port, ephemeral_port) };
 
     let usecs = |at: Option<Instant>| at.map_or(0, |at| at.since_start().as_micros());
-    let heard = usecs(peer.heard);
+    let heard = usecs(peer.last_received);
     let last = peer.counters.last;
     let handshake_ok = matches!(peer.phase, PeerPhase::Connected | PeerPhase::Silent);
     let handled = usecs(last.map(|last| last.at));

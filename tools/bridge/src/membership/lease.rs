@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use uo2cb_core::Instant;
 
-use super::{Fence, Message};
+use super::{FencePolicy, Message};
 
 const ECHOES_PER_LEASE: u32 = 8;
 
-impl Fence {
-    /// The shortest safe time for [`Fence::Wait`]. `ring` is how long the cluster engine takes to form a new
+impl FencePolicy {
+    /// The shortest safe time for [`FencePolicy::Wait`]. `ring` is how long the cluster engine takes to form a new
     /// ring. The result is `ring` plus the interval between two lease renewals.
     ///
     /// When a node dies, no other node can renew its lease until the new ring has formed. With a shorter

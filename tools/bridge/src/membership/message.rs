@@ -1,6 +1,6 @@
 //! The messages that group members exchange, and their wire format.
 
-use super::{Fence, Incarnation, Ring};
+use super::{FencePolicy, Incarnation, Ring};
 
 /// The first byte of each message. Messages with another version are ignored, so their sender is never
 /// linked.
@@ -28,7 +28,7 @@ pub struct View {
     /// The sender's incarnation number.
     pub number: u64,
     /// The sender's policy for removing the links of dead nodes.
-    pub fence: Fence,
+    pub fence: FencePolicy,
     /// The sender's links and their states.
     pub links: Vec<(Incarnation, ReportedLink)>,
     /// The incarnations that the sender considers dead, whether or not it has a link for them.
@@ -96,7 +96,7 @@ impl Message {
             0 => Self::View(View {
                 ring: Ring { node: u32::from_le_bytes(take(&mut rest)?), seq: read_u64(&mut rest)? },
                 number: read_u64(&mut rest)?,
-                fence: Fence::from_millis(read_u64(&mut rest)?),
+                fence: FencePolicy::from_millis(read_u64(&mut rest)?),
                 links: read_list(&mut rest, |rest| Some((read_incarnation(rest)?, read_link_state(rest)?)))?,
                 dead: read_list(&mut rest, read_incarnation)?,
             }),

@@ -16,13 +16,13 @@
 //! 1. **Join.** The new member sends a view with its incarnation. When every member has sent a view in the
 //!    current ring, each member links the others and reports those links in its next view. The new member
 //!    links itself when all other views show it as up.
-//! 2. **Stay.** With [`Fence::Wait`], a member holds a lease, which it renews by sending echo messages to
+//! 2. **Stay.** With [`FencePolicy::Wait`], a member holds a lease, which it renews by sending echo messages to
 //!    itself. If the lease expires, the member gives up the region.
 //! 3. **Leave.** A member removes its own link, waits until its local consumers have been notified, and
 //!    leaves the group. The other members then remove their links for it.
 //! 4. **Fail.** If a member disappears in any other way, the others mark its incarnation as dead and report
 //!    it in their views. They remove its link when it counts as fenced: its fence is confirmed, the
-//!    [`Fence::Wait`] time has passed, or a member that is up has no link for it.
+//!    [`FencePolicy::Wait`] time has passed, or a member that is up has no link for it.
 //!
 //! Each input first updates the group's state (`group/inputs.rs`). Then the same decisions run in a fixed
 //! order, whatever the input was (`group/decisions.rs`).
@@ -47,7 +47,7 @@
 //! - **A node without quorum never declares other nodes dead.** It gives up the region instead.
 //! - **A joining node links itself last**, after all other members have linked it and no fence is
 //!   outstanding. If no other member is up, the joining node cannot know whether a node outside the ring is
-//!   still up. With [`Fence::Wait`], it waits long enough for that node to give up. With [`Fence::Confirm`],
+//!   still up. With [`FencePolicy::Wait`], it waits long enough for that node to give up. With [`FencePolicy::Confirm`],
 //!   it relies on the cluster manager, which fences absent nodes during startup.
 
 mod group;
@@ -93,7 +93,7 @@ pub struct Incarnation {
 
 /// The policy for removing the link of a member that died or was partitioned.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Fence {
+pub enum FencePolicy {
     /// Remove the link once the node's fence has been confirmed.
     Confirm,
     /// Remove the link after this time. This is safe because a member gives up the region by itself after
@@ -103,7 +103,7 @@ pub enum Fence {
     Wait(Duration),
 }
 
-impl Fence {
+impl FencePolicy {
     /// The policy as messages carry it: the time in milliseconds, or 0 for [`Confirm`](Self::Confirm).
     fn to_millis(self) -> u64 {
         match self {
@@ -117,7 +117,7 @@ impl Fence {
     }
 }
 
-impl fmt::Display for Fence {
+impl fmt::Display for FencePolicy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Confirm => f.write_str("confirm"),
@@ -215,7 +215,7 @@ pub enum Reason {
     /// The connection to the cluster engine was lost.
     EngineLost,
     /// The node with this id uses the given [`Fence`] policy, which differs from the local node's policy.
-    OtherFence(u32, Fence),
+    OtherFence(u32, FencePolicy),
     /// This node had to leave while a local process was still using the region.
     InUse,
     /// Another process removed links from the region.
@@ -224,7 +224,7 @@ pub enum Reason {
 
 impl Reason {
     /// Describes the reason. `node` maps a node id to its display name.
-    pub fn words(self, node: impl Fn(u32) -> String) -> String {
+    pub fn describe(self, node: impl Fn(u32) -> String) -> String {
         match self {
             Self::NoQuorum => "this node has lost quorum".into(),
             Self::TwoNodes => {
@@ -250,7 +250,7 @@ impl Reason {
 
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.words(|node| format!("node {node}")))
+        f.write_str(&self.describe(|node| format!("node {node}")))
     }
 }
 

@@ -23,7 +23,9 @@ use self::pending_leave::{LEAVE_TIMEOUT, PendingLeave};
 use super::corosync::{Connection, NodeList};
 use super::loop_events::{Reporter, now};
 use super::symlink_worker::LinkJob;
-use crate::membership::{Action, Departure, Fence, Group, Incarnation, Input, Message, Note, Phase, Reason};
+use crate::membership::{
+    Action, Departure, FencePolicy, Group, Incarnation, Input, Message, Note, Phase, Reason,
+};
 
 /// The bridge logs a condition that blocks a join for this long. A normal join takes less time.
 const SLOW_JOIN_THRESHOLD: Duration = Duration::from_secs(5);
@@ -481,7 +483,7 @@ impl ManagedRegion {
                 (_, Some(why)) => refused(why),
                 (true, None) if up => json!({"joined": name}),
                 (true, None) if out && !is_join_queued => match why {
-                    Some(why) => refused(&why.words(|node| nodes.display_name(node))),
+                    Some(why) => refused(&why.describe(|node| nodes.display_name(node))),
                     None => refused("this node left before the join completed"),
                 },
                 // A consumer started using the region while the node was leaving.
@@ -544,7 +546,7 @@ impl ManagedRegion {
     }
 
     pub(super) fn describe(&self, nodes: &NodeList) -> BridgedRegion {
-        let reason_text = |why: Reason| why.words(|node| nodes.display_name(node));
+        let reason_text = |why: Reason| why.describe(|node| nodes.display_name(node));
         let (state, why) = match &self.state {
             RegionState::Preparing => ("joining", None),
             RegionState::InGroup(membership) => match membership.group.phase() {
@@ -577,16 +579,16 @@ impl ManagedRegion {
     }
 }
 
-fn format_log_record(record: Note, fence: Fence, name: impl Fn(u32) -> String) -> String {
+fn format_log_record(record: Note, fence: FencePolicy, name: impl Fn(u32) -> String) -> String {
     match record {
         Note::Died(node) => {
-            let until = if fence == Fence::Confirm { "it is fenced" } else { "the wait time expires" };
+            let until = if fence == FencePolicy::Confirm { "it is fenced" } else { "the wait time expires" };
             format!("{} is dead or unreachable; keeping its symlink until {until}", name(node))
         }
-        Note::Fenced(node) if fence == Fence::Confirm => format!("{} is fenced", name(node)),
+        Note::Fenced(node) if fence == FencePolicy::Confirm => format!("{} is fenced", name(node)),
         Note::Fenced(node) => format!("the wait time for {} has expired", name(node)),
         Note::Alive(node) => format!("{} is still alive; ignoring the fencing confirmation", name(node)),
-        Note::GivenUp(why) => format!("gave up the region: {}", why.words(name)),
+        Note::GivenUp(why) => format!("gave up the region: {}", why.describe(name)),
     }
 }
 

@@ -17,7 +17,7 @@ fn member(node: u32) -> Member {
 }
 
 fn view(node: u32, links: Vec<(Incarnation, ReportedLink)>) -> Input {
-    let view = View { ring: RING, number: node.into(), fence: Fence::Confirm, links, dead: Vec::new() };
+    let view = View { ring: RING, number: node.into(), fence: FencePolicy::Confirm, links, dead: Vec::new() };
     Input::Message(member(node), Message::View(view))
 }
 
@@ -29,7 +29,7 @@ fn members(nodes: &[u32], left: Vec<(Member, Departure)>) -> Input {
 fn failures(nodes: &[u32], inputs: Vec<Input>) -> Vec<Incarnation> {
     let mut membership = Membership {
         connection: None,
-        group: Group::new(member(1), 1, Fence::Confirm, now()),
+        group: Group::new(member(1), 1, FencePolicy::Confirm, now()),
         unsent: VecDeque::new(),
         own_link: "n1".into(),
         names: BTreeMap::new(),
@@ -137,8 +137,11 @@ impl Fixture {
         let (sender, jobs) = unbounded();
         let group = Rc::<RefCell<MockGroup>>::default();
         let connection = Box::new(MockConnection(Rc::clone(&group)));
-        let membership =
-            Membership::new(connection, Group::new(member(1), 1, Fence::Confirm, now()), "node 1".into());
+        let membership = Membership::new(
+            connection,
+            Group::new(member(1), 1, FencePolicy::Confirm, now()),
+            "node 1".into(),
+        );
         let mut region = ManagedRegion::new("R", sender);
         region.state = RegionState::InGroup(Box::new(membership));
 

@@ -1,6 +1,6 @@
 //! The fence devices of the simulated cluster, and the programs that use them.
 
-use uo2cb_bridge::membership::{Fence, Incarnation, Input};
+use uo2cb_bridge::membership::{FencePolicy, Incarnation, Input};
 
 use crate::faults::{Fault, TOKEN_TIMEOUT};
 use crate::sim::{Bridge, Event, MS, SEC, Sim};
@@ -24,7 +24,9 @@ impl Sim {
     /// Node `by` asks for a fence of `target`. Like Pacemaker's fencer, the device carries out the request even if the
     /// bridge gives up the region meanwhile. A slow fence outlasts any partition.
     pub(crate) fn request_fence(&mut self, target: Incarnation, by: u32) {
-        if self.fence == Fence::Confirm && self.nodes.get_mut(&by).unwrap().fence_requests.insert(target) {
+        if self.fence == FencePolicy::Confirm
+            && self.nodes.get_mut(&by).unwrap().fence_requests.insert(target)
+        {
             let limit = if self.rng.chance(30) { 15 * SEC } else { 4 * SEC };
             self.schedule_within(limit, Event::Fence(target, by));
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use uo2cb_bridge::membership::{
-    Action, Departure, Fence, Group, Incarnation, Input, Member, Message, Note, Phase,
+    Action, Departure, FencePolicy, Group, Incarnation, Input, Member, Message, Note, Phase,
 };
 use uo2cb_core::Instant;
 use uo2cb_test_support::rng::Rng;
@@ -88,7 +88,7 @@ pub(crate) struct Sim {
     current_seq: u64,
     pub(crate) nodes: BTreeMap<u32, Node>,
     pub(crate) engine: Corosync,
-    pub(crate) fence: Fence,
+    pub(crate) fence: FencePolicy,
     pub(crate) device: Device,
     /// Whether this run has only one fault.
     pub(crate) has_one_fault: bool,
@@ -111,9 +111,12 @@ impl Sim {
     pub(crate) fn new(seed: u64) -> Self {
         let mut rng = Rng::new(seed);
         let count = 2 + rng.below(4) as u32;
-        // The bridge refuses `Fence::Wait` with `two_node`.
-        let fence =
-            if count == 2 || rng.chance(50) { Fence::Confirm } else { Fence::Wait(Duration::from_secs(10)) };
+        // The bridge refuses `FencePolicy::Wait` with `two_node`.
+        let fence = if count == 2 || rng.chance(50) {
+            FencePolicy::Confirm
+        } else {
+            FencePolicy::Wait(Duration::from_secs(10))
+        };
         let link_failure_percent = if rng.chance(10) { 25 } else { 1 };
 
         let peer_fencing_percent = [0, 50, 100, 100][rng.below(4) as usize];
@@ -259,7 +262,7 @@ impl Sim {
         let Some(state) = self.nodes.get(&node).filter(|node| node.powered) else { return };
         let blocked = state.bridge.is_some() || !self.engine.is_free(node) || state.tree.contains_key(&node);
         let waits_for_peer = self.engine.is_two_node() && !self.engine.has_quorum(node);
-        if blocked || waits_for_peer || fence == Fence::Confirm && self.fence_missing(node) {
+        if blocked || waits_for_peer || fence == FencePolicy::Confirm && self.fence_missing(node) {
             return self.schedule(SEC, Event::Start(node));
         }
 
@@ -364,7 +367,9 @@ impl Sim {
             }
             Action::Note(Note::Fenced(node)) => {
                 let gone = self.nodes[&incarnation.node].tree.get(&node);
-                if self.fence == Fence::Confirm && gone.is_some_and(|gone| self.members().contains(gone)) {
+                if self.fence == FencePolicy::Confirm
+                    && gone.is_some_and(|gone| self.members().contains(gone))
+                {
                     self.violation = Some(format!("n{} unlinks n{node} without a fence", incarnation.node));
                 }
                 self.evicted.extend(gone.filter(|gone| self.was_up.contains(gone)));
@@ -376,7 +381,7 @@ impl Sim {
     fn run_link_op(&mut self, incarnation: Incarnation) {
         // Fence the unreachable nodes first, as a cluster manager would before it proceeds.
         let is_incomplete = self.nodes[&incarnation.node].tree.len() < self.nodes.len();
-        if self.fence == Fence::Confirm && is_incomplete && !self.is_fenced(incarnation.node) {
+        if self.fence == FencePolicy::Confirm && is_incomplete && !self.is_fenced(incarnation.node) {
             self.fence_missing(incarnation.node);
         }
 

@@ -14,7 +14,7 @@ use uo2cb_sys::fast_clock::unix_now;
 use super::pid_file::last_daemon_at;
 use super::runtime_dir::{LAB, is_private_dir, runtime_dirs, state_dir};
 use super::socket_file::files_with_extension;
-use crate::mountpoint::{Tree, canonical};
+use crate::mountpoint::{MountedTree, canonical};
 
 /// How long after a fence an error still mentions it although the command has not selected that node.
 const RECENT_FENCE_AGE: Duration = Duration::from_secs(3600);
@@ -26,16 +26,17 @@ const LEGACY_RESTART_MARKER: &[u8] = b" ";
 
 /// The record of a node that has self-fenced.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Fenced {
+pub struct FenceRecord {
     /// The node's mount point or, if it had none, the path of its control socket.
-    pub place: String,
+    #[serde(rename = "place")]
+    pub mount_point: String,
     /// The time of the fence, in the format of all JSON output.
     pub time: String,
     /// The PID of the node's daemon.
     pub pid: u64,
     /// The last line of the node's log, which gives the reason for the fence.
     pub why: String,
-    /// Whether a node has since started successfully at the same place. Releases up to 0.9.0 omit this key.
+    /// Whether a node has since started successfully at the same mount point. Releases up to 0.9.0 omit this key.
     #[serde(default)]
     pub(crate) restarted: bool,
     /// The mount points of the node's other trees. Releases up to 0.9.4 omit this key.
@@ -62,7 +63,7 @@ pub enum GoneNode<'a> {
     Any,
 }
 
-impl Fenced {
+impl FenceRecord {
     /// Reads only the first line, because releases up to 0.9.0 leave the end of a longer record behind it.
     pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
         let line = bytes.split(|byte| *byte == b'\n').next()?;
@@ -109,7 +110,7 @@ impl Fenced {
     /// Describes the fence for a command that finds the node gone.
     #[doc(hidden)]
     pub fn describe(&self) -> String {
-        let place = escape_path(self.place.as_ref());
+        let place = escape_path(self.mount_point.as_ref());
         format!("the node at {place} was fenced at {}: {}", self.time, self.reason())
     }
 
@@ -135,7 +136,7 @@ fn private(dirs: impl IntoIterator<Item = PathBuf>) -> impl Iterator<Item = Path
     dirs.into_iter().filter(|dir| is_private_dir(dir))
 }
 
-fn latest(records: Vec<Fenced>) -> Option<Fenced> {
+fn latest(records: Vec<FenceRecord>) -> Option<FenceRecord> {
     records.into_iter().max_by(|one, other| one.time.cmp(&other.time))
 }
 
@@ -154,10 +155,10 @@ fn mount_point_of(path: &Path) -> Option<PathBuf> {
 }
 
 fn stale_mount_point(dir: &Path) -> Option<PathBuf> {
-    Tree::at(dir).ok()??.point()
+    MountedTree::at(dir).ok()??.point()
 }
 
-fn find_at(point: &Path) -> Option<Fenced> {
+fn find_at(point: &Path) -> Option<FenceRecord> {
     let mut dirs = runtime_dirs();
     dirs.push(state_dir());
     dirs.extend(point.parent().map(|lab| lab.join(LAB)));
@@ -166,8 +167,8 @@ fn find_at(point: &Path) -> Option<Fenced> {
     let shown = point.to_string_lossy().into_owned();
     let last_daemon = last_daemon_at(point, &dirs);
     let mut records = Vec::new();
-    for record in dirs.iter().flat_map(|dir| Fenced::all(dir)) {
-        let was_at_point = record.place == shown || record.other_mounts.contains(&shown);
+    for record in dirs.iter().flat_map(|dir| FenceRecord::all(dir)) {
+        let was_at_point = record.mount_point == shown || record.other_mounts.contains(&shown);
         if was_at_point && last_daemon.is_none_or(|pid| pid == record.pid) {
             records.push(record);
         }

@@ -13,7 +13,7 @@ use uo2cb_sys::mountinfo::{Device, Mounts};
 use super::node_info;
 use super::runtime_dir::{is_private_dir, orphaned_records, remove_stale_socket, runtime_dirs};
 use super::socket_file::{files_with_extension, remove_record};
-use crate::mountpoint::{Tree, canonical};
+use crate::mountpoint::{MountedTree, canonical};
 
 const MARKER_EXTENSION: &str = "uo2cb-unmounted";
 const MAX_MARKER_AGE: Duration = Duration::from_secs(24 * 3600);
@@ -38,13 +38,13 @@ pub(super) fn has_stale_siblings(socket: &Path) -> bool {
 /// Finds the stale mount of the tree `device`. The parents of its `original` mount point may have been renamed.
 fn stale_point(mounts: &Mounts, original: &Path, device: Device) -> Option<PathBuf> {
     let point = mounts.points_of(device).find(|point| point.file_name() == original.file_name())?;
-    let tree = Tree::at(point).ok()??;
+    let tree = MountedTree::at(point).ok()??;
     (tree.device == device && tree.is_dead(point)).then(|| point.to_owned())
 }
 
 /// If a killed node had several trees and one of them was on `dir`, returns the node's other stale mounts, and
 /// replaces its record with markers for them. `stale` is the tree that is still mounted on `dir`, if any.
-pub fn take_stale_siblings(dir: &Path, stale: Option<Tree>) -> Option<Vec<PathBuf>> {
+pub fn take_stale_siblings(dir: &Path, stale: Option<MountedTree>) -> Option<Vec<PathBuf>> {
     let point = stale.and_then(|tree| tree.point()).or_else(|| canonical(dir).ok())?;
     let is_at_dir = |(original, device): &(PathBuf, Device)| match stale {
         Some(tree) => tree.device == *device && original.file_name() == point.file_name(),

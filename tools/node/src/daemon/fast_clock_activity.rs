@@ -115,7 +115,7 @@ impl Activity {
                 state.consumers.insert(*consumer);
                 state.changed = true;
             }),
-            Action::Expelled { consumer } => self.consumer_done(*consumer),
+            Action::Evicted { consumer } => self.consumer_done(*consumer),
             Action::Watched(..) | Action::Stopped => self.update(|state| state.changed = true),
             _ => {}
         }

@@ -115,7 +115,7 @@ impl Slots<'_> {
                         return reject(reason);
                     }
                 }
-                Some(Err(Failure::Silent { .. })) => silent.push(process),
+                Some(Err(Failure::Timeout { .. })) => silent.push(process),
                 None if is_stopped(process.pid) => silent.push(process),
                 Some(Err(_)) | None => {}
             }

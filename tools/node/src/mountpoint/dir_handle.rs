@@ -103,7 +103,7 @@ impl PathHandle {
     pub(crate) fn open(path: &Path, follow: Follow) -> Result<Self, Error> {
         let owned_path = path.to_owned();
         let found = try_run_with_timeout(RESOLVE_TIMEOUT, move || walk(&owned_path, follow));
-        found.map_err(Error::System)?.ok_or_else(|| Error::Hangs(path.to_owned()))?
+        found.map_err(Error::System)?.ok_or_else(|| Error::UnresponsivePath(path.to_owned()))?
     }
 
     /// Whether `later` was reached through the same symlinks as `self`, and those symlinks have not changed
@@ -260,7 +260,7 @@ impl Walker for Resolver<'_> {
 
         let named = OsStr::from_bytes(name);
         if is_other_user(found.stx_uid) {
-            return Err(Error::Link(self.path.to_owned(), named.into(), found.stx_uid));
+            return Err(Error::ForeignSymlink(self.path.to_owned(), named.into(), found.stx_uid));
         }
 
         self.watcher.add(&fd, named);

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use clap::Args;
 use uo2cb::mountpoint::parallel_map;
-use uo2cb::protocol::{Lab, LabNodeState, LinkSet, make};
+use uo2cb::protocol::{FaultTarget, Lab, LabNodeState, make};
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{check_nodes, find_node, query_status, send_request};
 use uo2cb_lab::rpc::{LabAnswer, LabRequest, NodeAction};
@@ -203,7 +203,7 @@ impl LinkSelector {
     pub(super) fn apply(
         &self,
         dir: &Path,
-        request: impl Fn(LinkSet) -> LabRequest,
+        request: impl Fn(FaultTarget) -> LabRequest,
     ) -> Result<(), CommandError> {
         if let (Some(NodeList::Listed(nodes)), Some(NodeList::Listed(others))) = (&self.node, &self.other) {
             if nodes.iter().any(|node| others.contains(node)) {
@@ -215,7 +215,7 @@ impl LinkSelector {
         let mut warnings = BTreeSet::new();
         for [node, other] in self.endpoints(&query_status(&lab_dir)?)? {
             let answer =
-                send_request(&lab_dir, request(make!(LinkSet { node, other, one_way: self.one_way })))?;
+                send_request(&lab_dir, request(make!(FaultTarget { node, other, one_way: self.one_way })))?;
             warnings.extend(answer.warnings().to_vec());
         }
 
@@ -307,7 +307,7 @@ mod tests {
     fn parses_loss_percentages() {
         for (text, ppm) in [("20%", 200_000), ("0.5%", 5_000), ("100%", 1_000_000), ("0%", 0)] {
             assert_eq!(parse_ppm(text), Ok(ppm));
-            let fault = make!(Fault { kind: FaultKind::Lose, ppm: Some(ppm) });
+            let fault = make!(Fault { kind: FaultKind::Loss, ppm: Some(ppm) });
             assert_eq!(fault.command(), format!("loss {text}"));
         }
 

@@ -16,14 +16,14 @@ const HEARTBEATS: &str = "Keep sending heartbeats while a call blocks";
 /// The headings of the guidelines whose neglect most often violates `rule`.
 fn headings(rule: &StackRule) -> &'static [&'static str] {
     match rule {
-        StackRule::Alive | StackRule::Data => &[FENCE_FIRST],
+        StackRule::LiveEviction | StackRule::Data => &[FENCE_FIRST],
         StackRule::Minority => &[QUORUM],
-        StackRule::FormerLife => &[REBOOT, LINK_FIRST],
-        StackRule::Unknown | StackRule::Start => &[LINK_FIRST],
+        StackRule::StaleLink => &[REBOOT, LINK_FIRST],
+        StackRule::PrematureJoin | StackRule::Start => &[LINK_FIRST],
         StackRule::BusyLeave => &[UNUSED_REGION],
-        StackRule::Ended => &[RESTART],
+        StackRule::StackExit => &[RESTART],
         StackRule::Dead => &[RECONCILE, LEASE],
-        StackRule::Rest | StackRule::Left | StackRule::Join | StackRule::Leave => &[RECONCILE],
+        StackRule::NoConvergence | StackRule::Left | StackRule::Join | StackRule::Leave => &[RECONCILE],
         StackRule::Survivors => &[SURVIVORS],
         StackRule::NeedlessFence => &[HEARTBEATS],
         // The stack is not at fault for a kernel crash.

@@ -70,7 +70,7 @@ fn shut_down(lab_dir: &LabDir) -> Result<(File, ShutdownErrors), CommandError> {
     });
     let (timeout, log) = match &response {
         Some(Ok(answer)) => (SUPERVISOR_EXIT_TIMEOUT, answer["log_error"].as_str().map(String::from)),
-        Some(Err(Failure::Silent { .. })) => (Duration::ZERO, None),
+        Some(Err(Failure::Timeout { .. })) => (Duration::ZERO, None),
         // The supervisor is gone, so its nodes exit on their own.
         _ => (ORPHAN_EXIT_TIMEOUT, None),
     };

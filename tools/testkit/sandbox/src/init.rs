@@ -11,7 +11,7 @@ use std::time::Duration;
 use rustix::fs::Mode;
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, umask, wait, waitpid};
 use uo2cb_node::control::listen;
-use uo2cb_node::{CRASH_STATUS, HeartbeatProxies, mountpoint};
+use uo2cb_node::{HeartbeatProxies, SELF_FENCE_STATUS, mountpoint};
 use uo2cb_process::log_file::open_log;
 use uo2cb_process::{print_text, set_title, spawn};
 use uo2cb_sys::error::CommandError;
@@ -103,7 +103,7 @@ pub(super) fn supervise(
     if let Some(daemon) = daemon {
         daemon_process::explain_failure(daemon, status, Path::new(paths::RUNTIME_DIR));
         if let Some(status) = stop(daemon) {
-            if status.exit_status() == Some(CRASH_STATUS) {
+            if status.exit_status() == Some(SELF_FENCE_STATUS) {
                 // The daemon has self-fenced and its trees are gone, which probably made the command fail.
                 // Report the fence instead of the command's status.
                 return Err(daemon_process::exit_error(daemon, status, Path::new(paths::RUNTIME_DIR)));

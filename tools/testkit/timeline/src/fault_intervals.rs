@@ -67,7 +67,7 @@ impl Fault {
 pub(super) fn is_fence(text: &str, details: Option<&protocol::Fault>) -> bool {
     match details {
         Some(fault) => {
-            fault.by.is_some() || fault.kind == FaultKind::FenceFails && fault.cables.node.is_some()
+            fault.by.is_some() || fault.kind == FaultKind::FenceFails && fault.target.node.is_some()
         }
         None => legacy_journal::is_fence(text),
     }
@@ -194,7 +194,7 @@ fn normalize_name(name: &str) -> impl Iterator<Item = char> {
 
 #[cfg(test)]
 mod tests {
-    use uo2cb_protocol::{LinkSet, make};
+    use uo2cb_protocol::{FaultTarget, make};
 
     use super::*;
 
@@ -243,7 +243,8 @@ mod tests {
             assert_eq!(heal_text(text, None, None), expected);
         }
 
-        let stop = make!(protocol::Fault { kind: FaultKind::Stop, cables: make!(LinkSet { node: Some(2) }) });
+        let stop =
+            make!(protocol::Fault { kind: FaultKind::Stop, target: make!(FaultTarget { node: Some(2) }) });
         let names = legacy_journal::parse_names("n2 shut down", &stop);
         assert_eq!(heal_text("any wording", Some(&stop), names.as_ref()), "n2 started");
     }

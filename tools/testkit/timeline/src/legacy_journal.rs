@@ -23,7 +23,7 @@ pub(super) fn parse_names(text: &str, fault: &Fault) -> Option<FaultNames> {
     let mut words = text.split(' ');
     let node = match fault.kind {
         FaultKind::Kill | FaultKind::Stop | FaultKind::Pause => words.next()?,
-        FaultKind::Cut if fault.cables.node.is_some() => words.nth(1)?,
+        FaultKind::Partition if fault.target.node.is_some() => words.nth(1)?,
         _ => return None,
     };
     let by = fault.by.and(words.next_back());

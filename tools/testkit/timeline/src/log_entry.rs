@@ -172,7 +172,7 @@ fn from_watch_line(line: protocol::Line) -> Option<LogEntry> {
 
 /// Whether the fault's nodes are called n1, n2, ...
 fn has_default_names(fault: &protocol::Fault, names: Option<&FaultNames>) -> bool {
-    names.zip(fault.cables.node).is_none_or(|(names, num)| names.node == format!("n{num}"))
+    names.zip(fault.target.node).is_none_or(|(names, num)| names.node == format!("n{num}"))
 }
 
 /// Restores a line to the form in which the node wrote it.

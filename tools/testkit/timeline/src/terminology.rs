@@ -93,12 +93,12 @@ impl Subject {
                 cause.clear();
             }
             EntryKind::Fault { details: Some(fault), names: Some(FaultNames { node, by }), .. } => {
-                let isolates = fault.cables.other.is_none() && !fault.cables.one_way;
+                let isolates = fault.target.other.is_none() && !fault.target.one_way;
                 entry.text = match (&fault.kind, by) {
                     (FaultKind::Kill, Some(by)) => format!("{node} fenced by {by}"),
                     (FaultKind::Kill, None) => format!("{node} crashed"),
                     (FaultKind::Pause, _) => format!("{node} hung"),
-                    (FaultKind::Cut, _) if isolates => format!("network partition ({node} isolated)"),
+                    (FaultKind::Partition, _) if isolates => format!("network partition ({node} isolated)"),
                     _ => entry.text,
                 };
             }

@@ -73,10 +73,10 @@ impl Violation {
         };
 
         row(match self.report.stack_rule() {
-            StackRule::Alive | StackRule::FormerLife => peers.next()?,
-            StackRule::Unknown => &own,
+            StackRule::LiveEviction | StackRule::StaleLink => peers.next()?,
+            StackRule::PrematureJoin => &own,
             StackRule::Dead => peers.find(|peer| !is_running(peer))?,
-            StackRule::Start | StackRule::Rest | StackRule::Survivors => {
+            StackRule::Start | StackRule::NoConvergence | StackRule::Survivors => {
                 [&own].into_iter().chain(peers).find(|node| is_running(node) && !is_linked(node))?
             }
             _ => return None,

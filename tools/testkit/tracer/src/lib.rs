@@ -24,7 +24,7 @@ use std::io;
 use std::path::PathBuf;
 
 use uo2cb_sys::escape::strip_errno;
-use uo2cb_sys::shadow_socket::Tree;
+use uo2cb_sys::shadow_socket::TreeKind;
 
 #[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
 pub use ptrace::{Tracer, check_support};
@@ -52,7 +52,7 @@ pub struct Config {
 /// Where a node's trees are.
 #[derive(Clone, Debug)]
 pub enum Trees {
-    /// The FUSE mount points, in the order of [`Tree::ALL`].
+    /// The FUSE mount points, in the order of [`TreeKind::ALL`].
     Mounted([PathBuf; 3]),
     /// The directory of the node's shadow.
     Shadow(PathBuf),
@@ -60,7 +60,7 @@ pub enum Trees {
 
 impl Trees {
     /// The top directory of a tree.
-    pub fn root(&self, tree: Tree) -> PathBuf {
+    pub fn root(&self, tree: TreeKind) -> PathBuf {
         match self {
             Self::Mounted(points) => points[tree as usize].clone(),
             Self::Shadow(dir) => dir.join(tree.name()),

@@ -15,7 +15,7 @@ pub struct Identity {
     /// The node number in a [network](uo2cb_lan), which determines the guest's addresses.
     pub node: Option<u8>,
     /// Directories that start empty and are private to the guest, even inside a shared directory.
-    pub own: Vec<PathBuf>,
+    pub private_dirs: Vec<PathBuf>,
     /// The host sockets that are exposed in the guest.
     pub sockets: Vec<PathBuf>,
     /// The paths and contents of files to create once the root file system is mounted. A file that starts
@@ -42,15 +42,15 @@ pub(super) struct GuestConfig {
 #[derive(Clone, Debug)]
 pub struct Task {
     /// The program and its arguments.
-    pub words: Vec<OsString>,
+    pub args: Vec<OsString>,
     /// The complete environment of the command.
     pub environment: Vec<(OsString, OsString)>,
     /// The working directory.
-    pub folder: PathBuf,
+    pub cwd: PathBuf,
     /// The rows and columns of the command's terminal, or `None` for no terminal.
     pub terminal: Option<(u16, u16)>,
     /// When the command's descendants are killed.
-    pub stay: KillScope,
+    pub kill_scope: KillScope,
 }
 
 /// How long the processes that a command has started may keep running.
@@ -72,24 +72,24 @@ impl Task {
         arguments: impl IntoIterator<Item = T>,
     ) -> Self {
         Self {
-            words: std::iter::once(program.into()).chain(arguments.into_iter().map(Into::into)).collect(),
+            args: std::iter::once(program.into()).chain(arguments.into_iter().map(Into::into)).collect(),
             environment: std::env::vars_os().collect(),
-            folder: std::env::current_dir().unwrap_or_else(|_| "/".into()),
+            cwd: std::env::current_dir().unwrap_or_else(|_| "/".into()),
             terminal: None,
-            stay: KillScope::default(),
+            kill_scope: KillScope::default(),
         }
     }
 
     pub(super) fn encode(&self) -> io::Result<Vec<u8>> {
-        let Self { words, environment, folder, terminal, stay } = self;
-        Ok(serde_json::to_vec(&(words, environment, folder.as_os_str(), terminal, stay))?)
+        let Self { args, environment, cwd, terminal, kill_scope } = self;
+        Ok(serde_json::to_vec(&(args, environment, cwd.as_os_str(), terminal, kill_scope))?)
     }
 
     pub(super) fn decode(data: &[u8]) -> io::Result<Self> {
         // The directory is sent as an `OsString`, because serde requires paths to be UTF-8.
         type Sent = (Vec<OsString>, Vec<(OsString, OsString)>, OsString, Option<(u16, u16)>, KillScope);
-        let (words, environment, folder, terminal, stay) = serde_json::from_slice::<Sent>(data)?;
-        Ok(Self { words, environment, folder: folder.into(), terminal, stay })
+        let (args, environment, cwd, terminal, kill_scope) = serde_json::from_slice::<Sent>(data)?;
+        Ok(Self { args, environment, cwd: cwd.into(), terminal, kill_scope })
     }
 }
 
@@ -106,16 +106,17 @@ pub enum Exit {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::ffi::OsStr;
     use std::os::unix::ffi::OsStrExt as _;
+
+    use super::*;
 
     #[test]
     fn task_survives_encoding_and_decoding() {
         let mut task = Task::new("sh", ["-c", "", "\u{e4} b"]);
-        task.folder = OsStr::from_bytes(b"/\xff").into();
+        task.cwd = OsStr::from_bytes(b"/\xff").into();
         task.environment = vec![("A".into(), "b=c".into()), ("EMPTY".into(), "".into())];
-        task.stay = KillScope::System;
+        task.kill_scope = KillScope::System;
         for terminal in [None, Some((24, 80))] {
             task.terminal = terminal;
             let decoded = task.encode().and_then(|sent| Task::decode(&sent));

@@ -54,7 +54,7 @@ fn check_self_fence(what: &str, break_device: fn(&Device)) {
     let status = daemon.exit_status();
     let took = last_good.elapsed();
 
-    assert_eq!(status, Some(uo2cb::CRASH_STATUS), "{}", daemon.log());
+    assert_eq!(status, Some(uo2cb::SELF_FENCE_STATUS), "{}", daemon.log());
     let formula = (DEAD_THRESHOLD - 1) * 2000;
     println!("{what}: {:.2} s", took.as_secs_f64());
     // Allow a tolerance in both directions. The test can be late in noticing the last good write, and also in

@@ -55,7 +55,7 @@ fn duplicate_node_number() {
         |started: &Result<(), i32>| started.err().iter().map(|errno| format!("errno {errno}")).collect();
     assert_eq!(repeat_if_starved("the second start", start, problems).unwrap(), Ok(()), "{}", second.log());
 
-    assert_eq!(first.exit_status(), Some(uo2cb::CRASH_STATUS));
+    assert_eq!(first.exit_status(), Some(uo2cb::SELF_FENCE_STATUS));
     assert!(first.lines("Heartbeat generation mismatch on device") > 0, "{}", first.log());
     assert!(second.lines("Heartbeat generation mismatch on device") > 0, "{}", second.log());
     assert!(second.is_running());

@@ -1,9 +1,10 @@
 //! Global heartbeat: a node survives as long as more than half of its quorum regions work.
 
-use super::*;
-use crate::common::encode_slot;
 use uo2cb::core::heartbeat::disk::Block;
 use uo2cb_test_support::heartbeat_peer::FakePeer;
+
+use super::*;
+use crate::common::encode_slot;
 
 /// A dead threshold of 4 gives a write timeout of 6 s.
 const DEAD_THRESHOLD: u32 = 4;
@@ -109,7 +110,7 @@ fn a_node_that_loses_half_of_its_regions_is_fenced() {
     assert_eq!(live_nodes, "0 1", "no node is declared dead");
 
     // With R1, half of the regions have failed.
-    assert_eq!(daemon.wait_for_exit().code(), Some(uo2cb::CRASH_STATUS));
+    assert_eq!(daemon.wait_for_exit().code(), Some(uo2cb::SELF_FENCE_STATUS));
     let stderr = daemon.stderr();
     let log = daemon.log();
     assert!(stderr.contains("fenced: heartbeat write timeout on region R1 ("), "{stderr}");

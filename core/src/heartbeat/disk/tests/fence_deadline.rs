@@ -8,7 +8,7 @@ use crate::FenceMethod;
 fn remaining_ms(sim: &Sim) -> Option<[u128; 2]> {
     let HeartbeatState::Good(good) = sim.beats() else { return None };
     let now = Instant::at(sim.harness.mono);
-    Some([good.until, good.dead].map(|at| at.since(now).as_millis()))
+    Some([good.self_fence_at, good.declared_dead_at].map(|at| at.since(now).as_millis()))
 }
 
 fn assert_fenced_at_deadline(sim: &mut Sim, case: &str) {
@@ -32,7 +32,10 @@ fn no_deadline_before_first_region_is_steady() {
         sim.wait(100);
     }
     let HeartbeatState::Good(good) = sim.beats() else { panic!() };
-    assert_eq!((good.timeout, good.dead.since(good.until)), (Duration::from_secs(60), PERIOD));
+    assert_eq!(
+        (good.timeout, good.declared_dead_at.since(good.self_fence_at)),
+        (Duration::from_secs(60), PERIOD)
+    );
     // A start that fails changes nothing.
     sim.add_region('S');
     sim.fault.insert('S', Fault::Write);

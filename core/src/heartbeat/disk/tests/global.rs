@@ -78,7 +78,7 @@ fn a_consumer_pins_every_region_up_to_three_quorum_regions() {
     sim.harness.subscribe(Registration::of(1, "B")).unwrap();
     sim.harness.subscribe(Registration::of(2, "B")).unwrap();
     assert_eq!(pinned(&mut sim, "ABE"), "111");
-    assert_eq!(sim.harness.rmdir("cluster/c/heartbeat/A"), Err(Refusal::Depended));
+    assert_eq!(sim.harness.rmdir("cluster/c/heartbeat/A"), Err(Refusal::Pinned));
     // A fourth quorum region exceeds `PIN_CUT_OFF`, so all regions are unpinned.
     sim.add_region('H');
     sim.steady('H');
@@ -86,7 +86,7 @@ fn a_consumer_pins_every_region_up_to_three_quorum_regions() {
     assert_eq!(pinned(&mut sim, "ABEH"), "0000");
     sim.remove('A');
     assert_eq!(pinned(&mut sim, "BEH"), "111");
-    assert_eq!(sim.harness.rmdir("cluster/c/heartbeat/E"), Err(Refusal::Depended));
+    assert_eq!(sim.harness.rmdir("cluster/c/heartbeat/E"), Err(Refusal::Pinned));
     sim.harness.unsubscribe(1);
     assert_eq!(pinned(&mut sim, "BEH"), "111");
     sim.harness.unsubscribe(2);
@@ -116,7 +116,7 @@ fn pin_applies_after_pending_rmdir_is_canceled() {
     sim.harness.input(Input::Cancel(rmdir));
     assert_eq!(sim.until_done(start).1, Ok(()));
     assert_eq!(pinned(&mut sim, "AB"), "11");
-    assert_eq!(sim.harness.rmdir("cluster/c/heartbeat/B"), Err(Refusal::Depended));
+    assert_eq!(sim.harness.rmdir("cluster/c/heartbeat/B"), Err(Refusal::Pinned));
 }
 
 /// Regions E and H are created after the first consumer has subscribed. As in the kernel, a second consumer

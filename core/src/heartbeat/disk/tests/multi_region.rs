@@ -91,7 +91,7 @@ fn in_local_mode_a_consumer_pins_only_its_region_until_it_unsubscribes() {
     sim.add_region('S');
 
     sim.harness.subscribe(Registration::of(1, "R")).unwrap();
-    assert_eq!(sim.harness.rmdir(&Sim::path('R')), Err(Refusal::Depended));
+    assert_eq!(sim.harness.rmdir(&Sim::path('R')), Err(Refusal::Pinned));
     assert_eq!(sim.harness.rmdir(&Sim::path('S')), Ok(()));
 
     sim.harness.unsubscribe(1);

@@ -15,7 +15,7 @@ fn running_region_shows_device_pid_and_live_nodes() {
     assert_eq!(sim.harness.delivery_summary(), [(1, Edge::Up, 0)]);
     assert_eq!(sim.harness.write(&alloc::format!("{REGION}/blocks"), "9"), Err(Refusal::RegionStarted));
     assert_eq!(sim.harness.write(&alloc::format!("{REGION}/dev"), "3"), Err(Refusal::RegionStarted));
-    assert_eq!(sim.harness.rmdir("cluster/c/node/n0"), Err(Refusal::Depended));
+    assert_eq!(sim.harness.rmdir("cluster/c/node/n0"), Err(Refusal::Pinned));
     let before = sim.slot(0).block;
     let request = sim.harness.submit_rmdir(REGION);
     assert_eq!(sim.harness.done(request), None);
@@ -83,16 +83,16 @@ fn the_local_node_must_have_a_slot() {
     sim.harness.rmdir("cluster/c/node/n0").unwrap();
     sim.harness.local("n9");
     sim.opened(disk);
-    assert_eq!(sim.harness.done(first), Some(Err(Refusal::BeyondBlocks)));
+    assert_eq!(sim.harness.done(first), Some(Err(Refusal::SlotOutOfRange)));
     assert_eq!(sim.close_count(), 1);
     let second = sim.write_dev('R');
-    assert_eq!(sim.harness.done(second), Some(Err(Refusal::BeyondBlocks)));
-    assert_eq!(Refusal::BeyondBlocks.errno(), Errno::EINVAL);
+    assert_eq!(sim.harness.done(second), Some(Err(Refusal::SlotOutOfRange)));
+    assert_eq!(Refusal::SlotOutOfRange.errno(), Errno::EINVAL);
 }
 
 #[test]
 fn device_is_opened_only_if_the_local_node_has_a_slot() {
-    for (local, result, opens) in [(7, None, 1), (8, Some(Err(Refusal::BeyondBlocks)), 0)] {
+    for (local, result, opens) in [(7, None, 1), (8, Some(Err(Refusal::SlotOutOfRange)), 0)] {
         let mut sim = Sim::with_nodes(&alloc::format!("n{local}"), &[local]);
         sim.add_region('R');
 
@@ -105,7 +105,7 @@ fn device_is_opened_only_if_the_local_node_has_a_slot() {
 
 #[test]
 fn slot_of_the_local_node_is_checked_again_when_the_device_is_open() {
-    for (local, result) in [(7, None), (8, Some(Err(Refusal::BeyondBlocks)))] {
+    for (local, result) in [(7, None), (8, Some(Err(Refusal::SlotOutOfRange)))] {
         let mut sim = Sim::with_nodes("n0", &[0, local]);
         sim.add_region('R');
         let request = sim.write_dev('R');

@@ -221,8 +221,8 @@ fn live_unconfigured_node_is_listed_and_marked() {
     assert_eq!(up(&sim), (both(), nodes(&[2])));
     sim.peer_heartbeats('R', 2, 7, 104..107);
     assert_eq!(up(&sim), (both(), nodes(&[2])));
-    // Node 2 is live, so it is not listed in `strangers`.
-    assert_eq!(sim.disk_status().findings.strangers, nodes(&[]));
+    // Node 2 is live, so it is not listed in `unconfigured`.
+    assert_eq!(sim.disk_status().findings.unconfigured, nodes(&[]));
 }
 
 #[test]
@@ -233,29 +233,33 @@ fn unconfigured_writer_is_detected_within_the_read_range() {
     // A stale block does not indicate an active writer.
     sim.put(2, block(2, 5, 7));
     sim.steady('R');
-    assert_eq!(sim.disk_status().findings.strangers, nodes(&[]));
+    assert_eq!(sim.disk_status().findings.unconfigured, nodes(&[]));
 
     sim.peer_heartbeats('R', 2, 7, 100..101);
     sim.peer_heartbeats('R', 7, 7, 100..101);
-    assert_eq!(sim.disk_status().findings.strangers, nodes(&[2]), "slot 7 is outside the range that is read");
+    assert_eq!(
+        sim.disk_status().findings.unconfigured,
+        nodes(&[2]),
+        "slot 7 is outside the range that is read"
+    );
 
     // The unconfigured node does not become live, and is dropped from the list after it stops writing.
     assert_eq!(sim.region_status().up.len(), 1);
     sim.wait(2000 * 8);
-    assert_eq!(sim.disk_status().findings.strangers, nodes(&[]));
+    assert_eq!(sim.disk_status().findings.unconfigured, nodes(&[]));
 
     // Neither a final block nor a corrupt block indicates an active writer.
     sim.put(3, block(3, 200, 0));
     sim.put(4, block(4, 200, 9));
     sim.corrupt(4);
     sim.wait(2000);
-    assert_eq!(sim.disk_status().findings.strangers, nodes(&[]));
+    assert_eq!(sim.disk_status().findings.unconfigured, nodes(&[]));
 
     // The node is dropped from the list as soon as it is configured.
     sim.peer_heartbeats('R', 2, 7, 101..102);
-    assert_eq!(sim.disk_status().findings.strangers, nodes(&[2]));
+    assert_eq!(sim.disk_status().findings.unconfigured, nodes(&[2]));
     sim.harness.node(2);
-    assert_eq!(sim.disk_status().findings.strangers, nodes(&[]));
+    assert_eq!(sim.disk_status().findings.unconfigured, nodes(&[]));
 }
 
 /// As in the kernel, a node's heartbeats count towards joining only once the node is configured.

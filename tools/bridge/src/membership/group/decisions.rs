@@ -6,7 +6,9 @@ use uo2cb_core::Instant;
 
 use super::{FENCE_RETENTION_TIME, Group, LINK_RETRY_INTERVAL, Link, LinkState, Phase};
 use crate::membership::message::MAX_INCARNATIONS;
-use crate::membership::{Action, Fence, Incarnation, Member, Message, Note, Reason, ReportedLink, View};
+use crate::membership::{
+    Action, FencePolicy, Incarnation, Member, Message, Note, Reason, ReportedLink, View,
+};
 
 impl Group {
     pub(super) fn decide(&mut self, now: Instant) {
@@ -80,7 +82,7 @@ impl Group {
         }
     }
 
-    /// Restarts the `Fence::Wait` time of every dead incarnation when dropped nodes return to the ring. The
+    /// Restarts the `FencePolicy::Wait` time of every dead incarnation when dropped nodes return to the ring. The
     /// returning nodes may have been in a separate ring with an incarnation that counts as dead here. That
     /// incarnation may have been up until now, so it needs the full time to give up the region.
     fn restart_waits_after_merge(&mut self, now: Instant) {
@@ -121,13 +123,13 @@ impl Group {
         let up_views: Vec<_> =
             if self.has_established_views() { self.views_of_up().cloned().collect() } else { Vec::new() };
 
-        // Measure the `Fence::Wait` time up to the last lease renewal, not up to now. This node may have been
+        // Measure the `FencePolicy::Wait` time up to the last lease renewal, not up to now. This node may have been
         // partitioned since the renewal, and a partitioned node cannot conclude that other nodes are gone.
         let lease_start = self.lease.map(|lease| lease.renewed_at());
         let is_fenced = |incarnation: Incarnation, since: Instant| {
             let waited = match (self.fence, lease_start) {
-                (Fence::Wait(time), Some(lease_start)) => lease_start >= since.after(time),
-                (Fence::Wait(_), None) | (Fence::Confirm, _) => false,
+                (FencePolicy::Wait(time), Some(lease_start)) => lease_start >= since.after(time),
+                (FencePolicy::Wait(_), None) | (FencePolicy::Confirm, _) => false,
             };
             waited
                 || self.fenced.contains_key(&incarnation)
@@ -225,11 +227,11 @@ impl Group {
         self.link(self.incarnation, self.own.pid);
     }
 
-    /// Whether unknown nodes may still be up. This node gives such nodes the `Fence::Wait` time to give up
+    /// Whether unknown nodes may still be up. This node gives such nodes the `FencePolicy::Wait` time to give up
     /// the region, and then waits for one more lease renewal. The renewal shows that this node was not
     /// partitioned, so it has not missed any node that joined.
     fn unknown_nodes_may_be_up(&self) -> bool {
-        let (Fence::Wait(time), Some(lease), Some(since)) = (self.fence, self.lease, self.stable_since)
+        let (FencePolicy::Wait(time), Some(lease), Some(since)) = (self.fence, self.lease, self.stable_since)
         else {
             return false;
         };

@@ -11,7 +11,7 @@ use std::time::Duration;
 use uo2cb_core::Instant;
 
 use super::lease::Lease;
-use super::{Action, Departure, Fence, Incarnation, Member, Note, Reason, Ring, View};
+use super::{Action, Departure, FencePolicy, Incarnation, Member, Note, Reason, Ring, View};
 
 const LINK_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a fence confirmation is kept, in case the cluster engine has not yet detected the node's failure.
@@ -27,7 +27,7 @@ const FENCE_RETENTION_TIME: Duration = Duration::from_secs(60);
 pub struct Group {
     own: Member,
     incarnation: Incarnation,
-    fence: Fence,
+    fence: FencePolicy,
     /// Whether the driver fences the members that this node declares dead.
     fences_peers: bool,
     phase: Phase,
@@ -106,12 +106,12 @@ enum LinkState {
 impl Group {
     /// Starts joining the group as process `own`. `number` identifies this incarnation, and must never have
     /// been used on this node before.
-    pub fn new(own: Member, number: u64, fence: Fence, now: Instant) -> Self {
+    pub fn new(own: Member, number: u64, fence: FencePolicy, now: Instant) -> Self {
         // Members compare their policies, so use the value that the other members will receive.
-        let fence = Fence::from_millis(fence.to_millis());
+        let fence = FencePolicy::from_millis(fence.to_millis());
         let lease = match fence {
-            Fence::Confirm => None,
-            Fence::Wait(time) => Some(Lease::new(time, now)),
+            FencePolicy::Confirm => None,
+            FencePolicy::Wait(time) => Some(Lease::new(time, now)),
         };
 
         Self {
@@ -152,10 +152,10 @@ impl Group {
 
     /// Declares that the driver fences each member that this node declares dead. If such a member has also evicted this
     /// node, the fence decides which of the two survives. Otherwise one node could give up the region while its fence
-    /// of the other is still in progress, and neither would survive. Has no effect with [`Fence::Wait`].
+    /// of the other is still in progress, and neither would survive. Has no effect with [`FencePolicy::Wait`].
     #[must_use]
     pub fn with_peer_fencing(mut self) -> Self {
-        self.fences_peers = self.fence == Fence::Confirm;
+        self.fences_peers = self.fence == FencePolicy::Confirm;
         self
     }
 
@@ -224,7 +224,7 @@ impl Group {
 
 impl Group {
     /// The policy for removing a dead node's link.
-    pub fn fence(&self) -> Fence {
+    pub fn fence(&self) -> FencePolicy {
         self.fence
     }
 
@@ -239,7 +239,7 @@ impl Group {
     }
 
     /// The end of this node's lease. Unless the lease is renewed, other nodes may evict this node after that
-    /// time. Returns `None` with `Fence::Confirm`, which has no lease, or if this node has not linked itself.
+    /// time. Returns `None` with `FencePolicy::Confirm`, which has no lease, or if this node has not linked itself.
     pub fn good_until(&self) -> Option<Instant> {
         let linked = self.links.contains_key(&self.own.node) || matches!(self.phase, Phase::Ending(_));
         if !linked {

@@ -12,7 +12,13 @@ fn a_wait_time_is_rounded_up_in_messages() {
         (Duration::from_secs(1 << 61), millis(u64::MAX)),
     ] {
         let message = |time| {
-            Message::View(View { ring: R1, number: 7, fence: Fence::Wait(time), links: vec![], dead: vec![] })
+            Message::View(View {
+                ring: R1,
+                number: 7,
+                fence: FencePolicy::Wait(time),
+                links: vec![],
+                dead: vec![],
+            })
         };
         assert_eq!(Message::decode(&message(time).encode()), Some(message(received)), "{time:?}");
     }
@@ -23,7 +29,7 @@ fn messages_round_trip() {
     let view = View {
         ring: R1,
         number: 7,
-        fence: Fence::Wait(Duration::from_secs(9)),
+        fence: FencePolicy::Wait(Duration::from_secs(9)),
         links: vec![(incarnation(1), ReportedLink::Up), (incarnation(2), ReportedLink::Unfenced)],
         dead: vec![incarnation(2)],
     };

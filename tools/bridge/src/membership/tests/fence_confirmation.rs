@@ -6,7 +6,7 @@ use super::*;
 /// death.
 #[test]
 fn a_fence_may_come_before_the_death() {
-    let mut group = three_up(Fence::Confirm);
+    let mut group = three_up(FencePolicy::Confirm);
     assert_eq!(feed(&mut group, 1, Input::Fenced(3)), []);
     let gone = [Action::Note(Note::Died(3)), Action::Note(Note::Fenced(3)), Action::Unlink(3)];
     assert_eq!(feed(&mut group, 2000, death(3, &[1, 2])), gone);
@@ -16,18 +16,18 @@ fn a_fence_may_come_before_the_death() {
 /// must not count as a fence of the new incarnation.
 #[test]
 fn duplicate_confirmation_does_not_apply_to_next_incarnation() {
-    let mut group = three_up(Fence::Confirm);
+    let mut group = three_up(FencePolicy::Confirm);
     feed(&mut group, 1, death(3, &[1, 2]));
     feed(&mut group, 2, Input::Fenced(3));
     feed(&mut group, 3, members(&[1, 2, 3], &[], &[(3, false)]));
-    let peer_view = View { ring: R1, number: 31, fence: Fence::Confirm, links: vec![], dead: vec![] };
+    let peer_view = View { ring: R1, number: 31, fence: FencePolicy::Confirm, links: vec![], dead: vec![] };
     let new = Incarnation { node: 3, number: 31 };
     assert_eq!(feed(&mut group, 3, Input::Message(member(3), Message::View(peer_view))), [Action::Link(new)]);
     // Node 2 has also linked the new incarnation.
     let links =
         vec![(incarnation(1), ReportedLink::Up), (incarnation(2), ReportedLink::Up), (new, ReportedLink::Up)];
     let peer_view =
-        View { ring: R1, number: incarnation(2).number, fence: Fence::Confirm, links, dead: vec![] };
+        View { ring: R1, number: incarnation(2).number, fence: FencePolicy::Confirm, links, dead: vec![] };
     feed(&mut group, 4, Input::Message(member(2), Message::View(peer_view)));
     feed(&mut group, 4, Input::Fenced(3));
     assert!(!group.takes_fence_of(3));
@@ -39,7 +39,7 @@ fn duplicate_confirmation_does_not_apply_to_next_incarnation() {
 /// The confirmation is forwarded even though this node has no link for the fenced node.
 #[test]
 fn confirmation_is_forwarded_to_waiting_members() {
-    let mut group = joining(Fence::Confirm);
+    let mut group = joining(FencePolicy::Confirm);
     feed(&mut group, 1, unfenced(view(2, R1, &[1, 2], &[4]), 4));
     assert_eq!(group.waits_for(), [3, 4].into());
     group.handle(at_ms(2), Input::Fenced(4));
@@ -50,7 +50,7 @@ fn confirmation_is_forwarded_to_waiting_members() {
 /// 3.
 #[test]
 fn retry_of_own_link_waits_for_fences() {
-    let mut group = joining(Fence::Confirm);
+    let mut group = joining(FencePolicy::Confirm);
     group.handle(at_ms(0), view(3, R1, &[1, 2, 3], &[]));
     assert_eq!(group.poll_action(), Some(Action::Link(incarnation(1))));
     group.handle(at_ms(0), Input::Refused(incarnation(1)));
@@ -65,7 +65,7 @@ fn retry_of_own_link_waits_for_fences() {
 /// Node 2 may have been partitioned when node 3 was fenced, so the confirmation must be resent.
 #[test]
 fn confirmation_is_resent_in_a_new_ring() {
-    let mut group = three_up(Fence::Confirm);
+    let mut group = three_up(FencePolicy::Confirm);
     feed(&mut group, 1, death(3, &[1, 2]));
     feed(&mut group, 1, Input::Fenced(3));
     feed(&mut group, 2, ring(R2, &[1, 2]));
@@ -78,7 +78,7 @@ fn confirmation_is_resent_in_a_new_ring() {
 /// the node's next incarnation is ignored as a duplicate.
 #[test]
 fn resent_confirmation_keeps_its_original_time() {
-    let mut group = three_up(Fence::Confirm);
+    let mut group = three_up(FencePolicy::Confirm);
     feed(&mut group, 1, death(3, &[1, 2]));
     feed(&mut group, 2, Input::Fenced(3));
     let new = Incarnation { node: 3, number: 31 };
@@ -88,7 +88,7 @@ fn resent_confirmation_keeps_its_original_time() {
             (incarnation(2), ReportedLink::Up),
             (new, ReportedLink::Up),
         ];
-        let view = View { ring, number, fence: Fence::Confirm, links, dead: vec![] };
+        let view = View { ring, number, fence: FencePolicy::Confirm, links, dead: vec![] };
         Input::Message(member(node), Message::View(view))
     };
     feed(&mut group, 20_000, members(&[1, 2, 3], &[], &[(3, false)]));
@@ -106,7 +106,7 @@ fn resent_confirmation_keeps_its_original_time() {
 /// lists node 3 as unfenced.
 #[test]
 fn confirmation_applies_without_message_delivery() {
-    let mut group = three_up(Fence::Confirm);
+    let mut group = three_up(FencePolicy::Confirm);
     feed(&mut group, 1, death(3, &[1, 2]));
     group.handle(at_ms(2), Input::Fenced(3));
     while group.poll_action().is_some() {}

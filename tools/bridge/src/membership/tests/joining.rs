@@ -7,7 +7,7 @@ use super::*;
 /// 1's missing link as proof that node 3 was fenced.
 #[test]
 fn joining_node_waits_for_death_not_yet_reported() {
-    let mut group = newcomer(Fence::Confirm, &[1, 2, 3], &[1, 2, 3]);
+    let mut group = newcomer(FencePolicy::Confirm, &[1, 2, 3], &[1, 2, 3]);
     feed(&mut group, 0, view(2, R1, &[1, 2, 3], &[]));
     let died = feed(&mut group, 1, death(3, &[1, 2]));
     assert_eq!((died, group.waits_for()), (vec![Action::Link(incarnation(2))], [3].into()));
@@ -20,7 +20,7 @@ fn joining_node_waits_for_death_not_yet_reported() {
 /// the detection, the node must not be reported as up.
 #[test]
 fn fenced_node_is_not_linked_while_still_in_the_group() {
-    let mut group = newcomer(Fence::Confirm, &[1, 2, 3], &[1, 2, 3]);
+    let mut group = newcomer(FencePolicy::Confirm, &[1, 2, 3], &[1, 2, 3]);
     feed(&mut group, 0, view(3, R1, &[1, 2, 3], &[]));
     feed(&mut group, 0, Input::Message(member(2), Message::Fenced(incarnation(3), false)));
     assert_eq!(feed(&mut group, 1, view(2, R1, &[1, 2, 3], &[])), [Action::Link(incarnation(2))]);
@@ -32,7 +32,7 @@ fn fenced_node_is_not_linked_while_still_in_the_group() {
 
 #[test]
 fn failed_link_is_not_retried_after_the_fence() {
-    let mut group = joining(Fence::Confirm);
+    let mut group = joining(FencePolicy::Confirm);
     group.handle(at_ms(0), Input::Refused(incarnation(3)));
     feed(&mut group, 0, view(3, R1, &[1, 2, 3], &[]));
     feed(&mut group, 0, Input::Fenced(3));
@@ -55,7 +55,7 @@ fn lease_applies_only_once_linked() {
 }
 
 /// Node 3 joined first and is hung, so node 1 cannot tell whether node 3 is up. When node 3 dies, node 1 must
-/// wait for the full `Fence::Wait` time.
+/// wait for the full `FencePolicy::Wait` time.
 #[test]
 fn silent_member_is_assumed_to_have_been_up() {
     let mut group = newcomer(WAIT, &[1, 2, 3], &[1, 3]);
@@ -82,7 +82,7 @@ fn members_that_die_while_joining_are_not_waited_for() {
 #[test]
 fn member_that_was_up_is_waited_for_even_if_never_linked() {
     for (how, now) in [(Departure::Died, R1), (Departure::NodeDown, R2)] {
-        let mut group = newcomer(Fence::Confirm, &[1, 2, 3], &[1, 3]);
+        let mut group = newcomer(FencePolicy::Confirm, &[1, 2, 3], &[1, 3]);
         feed(&mut group, 0, members(&[1, 2, 3], &[], &[(2, false)]));
         assert_eq!(feed(&mut group, 0, view(3, R1, &[3], &[])), []);
         feed(&mut group, 3000, members(&[1, 2], &[(3, how)], &[]));
@@ -162,7 +162,7 @@ fn node_partitioned_while_waiting_does_not_link_itself() {
 #[test]
 fn a_second_process_of_the_node_is_refused() {
     let second = Member { node: 1, pid: 2 };
-    let mut group = Group::new(second, 7, Fence::Confirm, at_ms(0));
+    let mut group = Group::new(second, 7, FencePolicy::Confirm, at_ms(0));
     let joins =
         Input::Members { members: vec![member(1), second], left: vec![], joined: vec![(second, false)] };
     group.handle(at_ms(0), joins);
@@ -173,11 +173,11 @@ fn a_second_process_of_the_node_is_refused() {
 fn joining_node_must_use_the_groups_fence_policy() {
     let mut group = Group::new(member(1), incarnation(1).number, WAIT, at_ms(0));
     feed(&mut group, 0, members(&[1, 2], &[], &[(1, false)]));
-    let why = Reason::OtherFence(2, Fence::Confirm);
+    let why = Reason::OtherFence(2, FencePolicy::Confirm);
     let end = [Action::Note(Note::GivenUp(why)), Action::Depart(Departure::Left)];
     assert_eq!(feed(&mut group, 0, view(2, R1, &[2], &[])), end);
     // A node that is already up stays up when another node uses a different policy.
-    let mut group = three_up(Fence::Confirm);
+    let mut group = three_up(FencePolicy::Confirm);
     feed(&mut group, 1, with_fence(WAIT, view(2, R1, &[1, 2, 3], &[])));
     assert_eq!(group.phase(), Phase::Up);
 }
@@ -200,12 +200,12 @@ fn silent_process_from_the_same_ring_is_harmless() {
 /// because it joined first.
 #[test]
 fn newcomer_with_other_fence_policy_does_not_affect_members() {
-    let mut group = newcomer(Fence::Confirm, &[1, 2, 3], &[1]);
+    let mut group = newcomer(FencePolicy::Confirm, &[1, 2, 3], &[1]);
     feed(&mut group, 1, members(&[1, 2], &[], &[(2, false)]));
-    feed(&mut group, 1, with_fence(Fence::Wait(Duration::from_secs(9)), view(2, R1, &[], &[])));
+    feed(&mut group, 1, with_fence(FencePolicy::Wait(Duration::from_secs(9)), view(2, R1, &[], &[])));
     assert_eq!(group.phase(), Phase::Up);
-    let mut group = joining(Fence::Confirm);
+    let mut group = joining(FencePolicy::Confirm);
     feed(&mut group, 1, members(&[1, 2, 3, 4], &[], &[(4, false)]));
-    feed(&mut group, 1, with_fence(Fence::Wait(Duration::from_secs(9)), view(4, R1, &[], &[])));
+    feed(&mut group, 1, with_fence(FencePolicy::Wait(Duration::from_secs(9)), view(4, R1, &[], &[])));
     assert_eq!(group.phase(), Phase::Joining);
 }

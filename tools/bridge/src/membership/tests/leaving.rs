@@ -6,7 +6,7 @@ use super::*;
 /// as a clean leave.
 #[test]
 fn member_declared_dead_cannot_leave_cleanly() {
-    let mut group = three_up(Fence::Confirm);
+    let mut group = three_up(FencePolicy::Confirm);
     feed(&mut group, 1, ring(R2, &[1, 2, 3]));
     feed(&mut group, 1, unfenced(view(2, R2, &[1, 2], &[3]), 3));
     feed(&mut group, 1, members(&[1, 2], &[(3, Departure::Left)], &[]));
@@ -18,7 +18,7 @@ fn member_declared_dead_cannot_leave_cleanly() {
 /// the other nodes wait for a fence.
 #[test]
 fn leaving_while_region_is_in_use_counts_as_death() {
-    let mut group = three_up(Fence::Confirm);
+    let mut group = three_up(FencePolicy::Confirm);
     group.handle(at_ms(1), Input::Leave);
     while group.poll_action().is_some() {}
     group.handle(at_ms(1), Input::Unlinked { used: true });

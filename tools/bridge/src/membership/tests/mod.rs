@@ -20,7 +20,7 @@ fn at_ms(ms: u64) -> Instant {
 const R1: Ring = Ring { node: 1, seq: 4 };
 const R2: Ring = Ring { node: 1, seq: 8 };
 const R3: Ring = Ring { node: 1, seq: 12 };
-const WAIT: Fence = Fence::Wait(Duration::from_secs(10));
+const WAIT: FencePolicy = FencePolicy::Wait(Duration::from_secs(10));
 
 fn member(node: u32) -> Member {
     Member { node, pid: 1 }
@@ -52,11 +52,11 @@ fn feed(group: &mut Group, now: u64, input: Input) -> Vec<Action> {
 fn view(node: u32, ring: Ring, up: &[u32], dead: &[u32]) -> Input {
     let links = up.iter().map(|node| (incarnation(*node), ReportedLink::Up)).collect();
     let dead = dead.iter().map(|node| incarnation(*node)).collect();
-    let view = View { ring, number: incarnation(node).number, fence: Fence::Confirm, links, dead };
+    let view = View { ring, number: incarnation(node).number, fence: FencePolicy::Confirm, links, dead };
     Input::Message(member(node), Message::View(view))
 }
 
-fn with_fence(fence: Fence, input: Input) -> Input {
+fn with_fence(fence: FencePolicy, input: Input) -> Input {
     let Input::Message(from, Message::View(view)) = input else { unreachable!() };
     Input::Message(from, Message::View(View { fence, ..view }))
 }
@@ -124,7 +124,7 @@ fn merge_node(group: &mut Group, now: u64, next: Ring, nodes: &[u32], back: u32)
 
 /// Returns the group of node 1 just after it has joined. `nodes` lists the ring's nodes, and `present` lists
 /// the group's members.
-fn newcomer(fence: Fence, nodes: &[u32], present: &[u32]) -> Group {
+fn newcomer(fence: FencePolicy, nodes: &[u32], present: &[u32]) -> Group {
     let mut group = Group::new(member(1), incarnation(1).number, fence, at_ms(0));
     form_ring(&mut group, 0, R1, nodes);
     feed(&mut group, 0, members(present, &[], &[(1, false)]));
@@ -133,7 +133,7 @@ fn newcomer(fence: Fence, nodes: &[u32], present: &[u32]) -> Group {
 
 /// Returns the `Group` of node 1 in the joining phase. Nodes 2 and 3 are up, but node 3 has not linked node 1
 /// yet.
-fn joining(fence: Fence) -> Group {
+fn joining(fence: FencePolicy) -> Group {
     let mut group = newcomer(fence, &[1, 2, 3], &[1, 2, 3]);
     feed(&mut group, 0, with_fence(fence, view(2, R1, &[2, 3], &[])));
     let actions = feed(&mut group, 0, with_fence(fence, view(3, R1, &[2, 3], &[])));
@@ -143,7 +143,7 @@ fn joining(fence: Fence) -> Group {
     group
 }
 
-fn three_up(fence: Fence) -> Group {
+fn three_up(fence: FencePolicy) -> Group {
     let mut group = joining(fence);
     let actions = feed(&mut group, 0, with_fence(fence, view(3, R1, &[1, 2, 3], &[])));
     assert_eq!(actions, [Action::Link(incarnation(1))]);

@@ -44,7 +44,7 @@ impl TwoNodeCluster {
 fn first_view_delivered_wins_after_two_node_partition() {
     for late in [false, true] {
         let mut two = TwoNodeCluster([1, 2].map(|own| {
-            let mut group = Group::new(member(own), incarnation(own).number, Fence::Confirm, at_ms(0));
+            let mut group = Group::new(member(own), incarnation(own).number, FencePolicy::Confirm, at_ms(0));
             group.handle(at_ms(0), Input::Ring { ring: R1, nodes: vec![1, 2], whole: true });
             group.handle(at_ms(0), Input::Quorum(R1, true));
             group.handle(at_ms(0), members(&[1, 2], &[], &[(own, false)]));
@@ -108,7 +108,7 @@ fn silent_member_that_never_left_the_ring_is_harmless() {
 /// omission must not be taken as proof that node 4 was fenced.
 #[test]
 fn stale_view_does_not_confirm_a_fence() {
-    let mut group = three_up(Fence::Confirm);
+    let mut group = three_up(FencePolicy::Confirm);
     drop_node(&mut group, 1, R2, &[1, 2], 3);
     feed(&mut group, 1, view(2, R2, &[1, 2], &[3]));
     feed(&mut group, 2, members(&[1, 2, 4], &[], &[(4, false)]));

@@ -6,7 +6,7 @@ const GAVE_UP: Phase = Phase::Ended(Some(Reason::Evicted(2)));
 
 /// Returns the group of node 1, which has declared node 2 dead in a partition.
 fn partitioned() -> Group {
-    let mut group = newcomer(Fence::Confirm, &[1, 2], &[1, 2]).with_peer_fencing();
+    let mut group = newcomer(FencePolicy::Confirm, &[1, 2], &[1, 2]).with_peer_fencing();
     feed(&mut group, 0, view(2, R1, &[1, 2], &[]));
     assert_eq!(group.phase(), Phase::Up);
 
@@ -92,7 +92,7 @@ fn dead_member_that_is_not_up_proves_no_fence() {
 
 #[test]
 fn dead_member_that_does_not_know_this_node_evicts_no_other() {
-    let mut group = three_up(Fence::Confirm).with_peer_fencing();
+    let mut group = three_up(FencePolicy::Confirm).with_peer_fencing();
     drop_node(&mut group, 1, R2, &[1, 3], 2);
     merge_node(&mut group, 2, R3, &[1, 2, 3], 2);
 
@@ -103,7 +103,7 @@ fn dead_member_that_does_not_know_this_node_evicts_no_other() {
 
 #[test]
 fn live_member_evicts_this_node_immediately() {
-    let mut group = three_up(Fence::Confirm).with_peer_fencing();
+    let mut group = three_up(FencePolicy::Confirm).with_peer_fencing();
 
     feed(&mut group, 1, unfenced(view(2, R1, &[2, 3], &[1]), 1));
 
@@ -112,7 +112,7 @@ fn live_member_evicts_this_node_immediately() {
 
 #[test]
 fn node_that_is_not_evicted_survives_a_false_confirmation() {
-    let mut group = three_up(Fence::Confirm).with_peer_fencing();
+    let mut group = three_up(FencePolicy::Confirm).with_peer_fencing();
 
     feed(&mut group, 1, confirmation_from_peer());
 

@@ -39,13 +39,13 @@ impl Reboot {
     /// host, as in a container.
     pub(crate) fn prepare(identity: &Arc<NodeIdentity>) -> Result<Arc<Self>, Error> {
         if !rustix::process::geteuid().is_root() {
-            return Err(Error::FenceRoot);
+            return Err(Error::RebootNeedsRoot);
         }
         let opened = open_sysrq_trigger();
         let may_reboot = may_reboot();
         if !may_reboot {
             if let Err(error) = &opened {
-                return Err(Error::FenceMachine(with_context(SYSRQ_TRIGGER, error)));
+                return Err(Error::CannotReboot(with_context(SYSRQ_TRIGGER, error)));
             }
         }
 

@@ -23,7 +23,7 @@ use uo2cb_sys::fast_clock::{FastClock, unix_now};
 use super::exit::worker::Worker;
 use super::exit::{FenceHook, register};
 use crate::control::fence_record::record_file;
-use crate::control::{Fenced, state_dir};
+use crate::control::{FenceRecord, state_dir};
 use crate::daemon::log::Log;
 use crate::daemon::threads;
 
@@ -51,7 +51,7 @@ pub(crate) struct FenceRecordFile {
     lock: File,
     /// The same file. The mutex keeps `mark_restarted` from overwriting the record of a new fence.
     file: Arc<Mutex<File>>,
-    previous: Option<Fenced>,
+    previous: Option<FenceRecord>,
     durable: bool,
     /// The source of the time in the record, or `None` for real time.
     clock: Option<FastClock>,
@@ -80,7 +80,7 @@ impl FenceRecordFile {
 
         let node_path = node_path.to_string_lossy().into_owned();
         let bytes = read(&file).unwrap_or_default();
-        let previous = Fenced::parse(&bytes).filter(|fenced| fenced.place == node_path);
+        let previous = FenceRecord::parse(&bytes).filter(|fenced| fenced.mount_point == node_path);
         if previous.is_none() {
             file.write_all_at(&[b'\n'; PREALLOCATED_BYTES], 0)?;
             if durable {
@@ -140,7 +140,7 @@ impl FenceRecordFile {
 
         match created.and_then(|()| Self::open(&dir, node_path, other_mounts, reboots, log)) {
             Ok(record) => {
-                if let Some(Fenced { time, pid, why, .. }) = record.previous() {
+                if let Some(FenceRecord { time, pid, why, .. }) = record.previous() {
                     log.warn(&format!(
                         "a previous daemon at this path (pid {pid}) self-fenced at {time}: {why}"
                     ));
@@ -155,7 +155,7 @@ impl FenceRecordFile {
     }
 
     /// The last self-fence of an earlier daemon on the same path.
-    pub(crate) fn previous(&self) -> Option<&Fenced> {
+    pub(crate) fn previous(&self) -> Option<&FenceRecord> {
         self.previous.as_ref()
     }
 
@@ -163,9 +163,9 @@ impl FenceRecordFile {
     pub(crate) fn mark_restarted(&self) {
         let Some(fence) = self.previous.clone() else { return };
         let file = self.file.lock();
-        if Fenced::parse(&read(&file).unwrap_or_default()) == self.previous {
+        if FenceRecord::parse(&read(&file).unwrap_or_default()) == self.previous {
             // After a failure, error messages merely continue to mention the previous fence.
-            let fence = Fenced { restarted: true, other_mounts: self.other_mounts.clone(), ..fence };
+            let fence = FenceRecord { restarted: true, other_mounts: self.other_mounts.clone(), ..fence };
             let _ = overwrite(&file, to_line(&fence));
         }
     }
@@ -215,15 +215,15 @@ fn overwrite(file: &File, line: String) -> io::Result<()> {
     file.write_all_at(&bytes, 0)
 }
 
-fn to_line(record: &Fenced) -> String {
+fn to_line(record: &FenceRecord) -> String {
     format!("{}\n", json!(record))
 }
 
 impl FenceHook for FenceRecordFile {
     fn report_reason(&self, why: &str) {
         self.fencing.store(true, Ordering::SeqCst);
-        let record = Fenced {
-            place: self.node_path.clone(),
+        let record = FenceRecord {
+            mount_point: self.node_path.clone(),
             time: utc(unix_now(self.clock.as_ref())),
             pid: std::process::id().into(),
             why: why.to_owned(),

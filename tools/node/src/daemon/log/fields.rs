@@ -32,7 +32,7 @@ pub(crate) fn fields(record: &Note) -> LogFields {
             };
             make!(LogFields { what: Some("fenced".into()), why: Some(why.into()) })
         }
-        Note::LeftOut { last, .. } => fields(last),
+        Note::Suppressed { last, .. } => fields(last),
         _ => LogFields::default(),
     }
 }
@@ -107,13 +107,13 @@ fn net(record: &NetNote) -> LogFields {
         NetNote::HalfIdle(node, time) => silent("silent", node, *time),
         NetNote::Idle(node, time) => silent("idle", node, *time),
         NetNote::NotEstablished(num, _) => fields_for_node("not connected", *num),
-        NetNote::Stranger(RejectReason::Unknown { .. }) => fields_for("stranger"),
-        NetNote::Stranger(
+        NetNote::Rejected(RejectReason::Unknown { .. }) => fields_for("stranger"),
+        NetNote::Rejected(
             RejectReason::Lower { node, .. }
             | RejectReason::NotHeartbeating { node, .. }
             | RejectReason::Second { node, .. },
         ) => about("stranger", node),
-        NetNote::Agreed(..) => fields_for("agreed"),
+        NetNote::TimeoutChangeRefused(..) => fields_for("agreed"),
     }
 }
 
@@ -127,7 +127,7 @@ fn quorum(record: &QuorumNote) -> LogFields {
             facts.held_ms = ms(*held);
             facts
         }
-        QuorumNote::Moved(..) => LogFields::default(),
+        QuorumNote::CountChanged(..) => LogFields::default(),
     }
 }
 
@@ -142,9 +142,9 @@ fn disk(record: &DiskNote) -> LogFields {
         DiskNote::WriteTimeout(time) => silent("timeout", *time, None),
         DiskNote::HalfSilent { silent: time, timeout, .. } => silent("silent", *time, Some(*timeout)),
         DiskNote::Hung { half, .. } => silent("hung", *half, None),
-        DiskNote::TimeAsked { from, .. } => fields_for_node("time asked", *from),
+        DiskNote::ExtensionRequested { from, .. } => fields_for_node("time asked", *from),
         DiskNote::AllHung => fields_for("all hung"),
-        DiskNote::TimeGiven => fields_for("time given"),
+        DiskNote::ExtensionGranted => fields_for("time given"),
         DiskNote::NotSent { node, .. } => fields_for_node("not sent", *node),
         _ => LogFields::default(),
     }

@@ -41,10 +41,10 @@ impl Limit {
     pub(super) fn of_record(record: &Note) -> Self {
         match record {
             // This record explains a failed call.
-            Note::Net(NetNote::Agreed(timeout, _)) => Self::by(timeout),
+            Note::Net(NetNote::TimeoutChangeRefused(timeout, _)) => Self::by(timeout),
             // Timelines and checks need every change of membership, connections and quorum. The engine
             // limits the records that peers can trigger.
-            Note::Event(_) | Note::Net(_) | Note::Quorum(_) | Note::LeftOut { .. } => Self::Exempt,
+            Note::Event(_) | Note::Net(_) | Note::Quorum(_) | Note::Suppressed { .. } => Self::Exempt,
             _ if record.topic().is_some() => Self::Exempt,
             // Each of these takes at least one heartbeat.
             Note::Disk { note: DiskNote::Started | DiskNote::Stopped | DiskNote::QuorumDevice, .. } => {

@@ -104,7 +104,7 @@ impl LockedState {
                     consumer.deliver(event);
                 }
             }
-            Action::Expelled { consumer } => {
+            Action::Evicted { consumer } => {
                 if let Some(consumer) = self.consumers.remove(&consumer) {
                     consumer.close(CloseReason::Evicted);
                 }
@@ -125,7 +125,7 @@ impl LockedState {
             Action::Note(note) if !matches!(note, Note::Fence(_)) && !self.engine.logmask_allows(&note) => {
                 monitor.log.watched_record(note, self.engine.local_node());
             }
-            Action::Note(ref note @ Note::Expelled(id, ref event)) => {
+            Action::Note(ref note @ Note::Evicted(id, ref event)) => {
                 let message =
                     self.consumers.get(&id).and_then(|consumer| consumer.eviction_message(id, event));
                 let message = message.unwrap_or_else(|| note.to_string());

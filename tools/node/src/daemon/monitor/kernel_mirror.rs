@@ -59,7 +59,7 @@ impl Monitor {
         let Some(mirror) = self.kernel_mirror() else { return Ok(()) };
 
         if mirror.forbids_rmdir(&String::from_utf8_lossy(name), caller) {
-            return Err(Refusal::Depended);
+            return Err(Refusal::Pinned);
         }
         mirror.pin_mounted_regions();
         Ok(())

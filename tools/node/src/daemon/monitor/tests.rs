@@ -134,7 +134,7 @@ fn internal_error_exits_the_process_with_one_message() {
             .output()
             .unwrap();
         let error = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(crate::CRASH_STATUS), "{error}");
+        assert_eq!(output.status.code(), Some(crate::SELF_FENCE_STATUS), "{error}");
         let lines = error.lines().filter(|found| found.starts_with("uo2cb: ") && found.contains(line));
         assert_eq!(lines.count(), 1, "{error}");
     }

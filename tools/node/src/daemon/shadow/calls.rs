@@ -7,7 +7,7 @@ use uo2cb_core::tree::{Answer, Attr, FileType, Forbidden, Object, Op, SetAttr, S
 use uo2cb_core::{Caller, Errno, ItemId, Refusal, Timestamp};
 use uo2cb_fusefs::{Respond, Service};
 use uo2cb_sys::shadow_socket::{
-    AttributeId, Call, Changes, Metadata, Reply, Request, Success, Target, Time, Tree,
+    AttributeId, Call, Changes, Metadata, Reply, Request, Success, Target, Time, TreeKind,
 };
 
 use super::files::ShadowFiles;
@@ -21,7 +21,7 @@ const FRESH_REQUEST_AGE: Duration = Duration::from_millis(10);
 /// A request that the engine has yet to answer.
 pub(super) struct PendingCall {
     id: u64,
-    tree: Tree,
+    tree: TreeKind,
     kind: Kind,
 }
 
@@ -60,7 +60,7 @@ pub(super) fn submit(
     Ok(())
 }
 
-fn translate<'a>(monitor: &Monitor, request: &'a Request) -> Result<(Tree, Op<'a>, Kind), Errno> {
+fn translate<'a>(monitor: &Monitor, request: &'a Request) -> Result<(TreeKind, Op<'a>, Kind), Errno> {
     let (tree, path) = match &request.target {
         Target::Path(tree, path) => (*tree, &path[..]),
         Target::Attribute(id) => (id.tree, &[][..]),
@@ -91,7 +91,7 @@ fn translate<'a>(monitor: &Monitor, request: &'a Request) -> Result<(Tree, Op<'a
             let id = AttributeId { tree, item: item.0, index };
             return Ok((tree, open(monitor, id, *flags)?, Kind::Open(id, flags & libc::O_ACCMODE)));
         }
-        Call::Write(_) if tree == Tree::Debugfs => return Err(Errno::EINVAL),
+        Call::Write(_) if tree == TreeKind::Debugfs => return Err(Errno::EINVAL),
         Call::Write(data) => {
             let Object::Attribute(item, attribute) = object()? else { return Err(Errno::EISDIR) };
             let id = AttributeId { tree, item: item.0, index: attribute };
@@ -116,7 +116,7 @@ fn translate<'a>(monitor: &Monitor, request: &'a Request) -> Result<(Tree, Op<'a
     Ok((tree, op, Kind::Change))
 }
 
-fn find(monitor: &Monitor, tree: Tree, path: &[u8]) -> Result<Object, Refusal> {
+fn find(monitor: &Monitor, tree: TreeKind, path: &[u8]) -> Result<Object, Refusal> {
     let mut found = Ok(Object::Dir(ItemId::ROOT));
     monitor.with_tree(view_of(tree), &mut |tree| {
         for name in path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {
@@ -142,7 +142,7 @@ fn open(monitor: &Monitor, id: AttributeId, flags: i32) -> Result<Op<'static>, E
 
     // debugfs allows every access mode.
     let mut is_allowed = true;
-    if id.tree != Tree::Debugfs {
+    if id.tree != TreeKind::Debugfs {
         monitor.with_tree(view_of(id.tree), &mut |tree| {
             is_allowed = tree.may_open(item, attribute, read, write).is_ok()
         });
@@ -211,7 +211,7 @@ fn write_result(answer: Result<Answer, Refusal>) -> Result<Success, i32> {
     }
 }
 
-fn metadata(tree: Tree, attr: &Attr) -> Metadata {
+fn metadata(tree: TreeKind, attr: &Attr) -> Metadata {
     let file_type = match attr.object.file_type() {
         FileType::Directory => libc::S_IFDIR,
         FileType::File => libc::S_IFREG,

@@ -20,7 +20,7 @@ use uo2cb_core::{ItemId, View};
 use uo2cb_fusefs::Service;
 use uo2cb_sys::dir_tree;
 use uo2cb_sys::escape::escape_path;
-use uo2cb_sys::shadow_socket::{AttributeId, OPEN_DIR, Tree};
+use uo2cb_sys::shadow_socket::{AttributeId, OPEN_DIR, TreeKind};
 
 use super::view_of;
 use crate::daemon::monitor::Monitor;
@@ -74,7 +74,7 @@ impl ShadowFiles {
             items: HashMap::new(),
             opened: HashMap::new(),
         };
-        for tree in Tree::ALL {
+        for tree in TreeKind::ALL {
             files.copy(view_of(tree), tree.name().into(), |_| Some(Object::Dir(ItemId::ROOT)))?;
         }
         Ok(files)

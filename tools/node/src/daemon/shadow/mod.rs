@@ -20,7 +20,7 @@ use rustix::event::{PollFd, PollFlags, poll};
 use uo2cb_core::tree::{Answer, Change};
 use uo2cb_core::{Refusal, View};
 use uo2cb_sys::event_fd::EventFd;
-use uo2cb_sys::shadow_socket::{self, Connection, Reply, Request, Tree};
+use uo2cb_sys::shadow_socket::{self, Connection, Reply, Request, TreeKind};
 
 use self::calls::PendingCall;
 use self::files::ShadowFiles;
@@ -75,11 +75,11 @@ impl ShadowQueue {
     }
 }
 
-pub(crate) fn view_of(tree: Tree) -> View {
+pub(crate) fn view_of(tree: TreeKind) -> View {
     match tree {
-        Tree::Config => View::Config,
-        Tree::Sysfs => View::Sysfs,
-        Tree::Debugfs => View::Debugfs,
+        TreeKind::Config => View::Config,
+        TreeKind::Sysfs => View::Sysfs,
+        TreeKind::Debugfs => View::Debugfs,
     }
 }
 

@@ -84,7 +84,7 @@ fn split_deleted_suffix(link_target: &Path) -> (String, bool) {
 fn disk(disk: &DiskStatus, count: BeatCount, device_path: Option<&Path>, now: Instant) -> Disk {
     let (path, deleted) = device_path.map(split_deleted_suffix).unzip();
     let (least, most) = disk.remaining_start_time(now).unzip();
-    let Findings { own_slot, failed, dead_ms, strangers } = &disk.findings;
+    let Findings { own_slot, failed, dead_ms, unconfigured } = &disk.findings;
     let other_dead_time = |&(num, dead_ms): &(NodeNum, u32)| make!(OtherDeadTime { num: num.get(), dead_ms });
 
     make!(Disk {
@@ -97,7 +97,7 @@ fn disk(disk: &DiskStatus, count: BeatCount, device_path: Option<&Path>, now: In
         blocks: disk.blocks,
         steady: disk.steady,
         beats_left: disk.beats_left,
-        beats_limit: disk.beats_limit,
+        beats_limit: disk.attempts_left,
         dead_ms: disk.dead_ms,
         write_timeout_in_ms: ms(disk.write_timeout),
         elapsed_time_in_ms: disk.last_good.map(|good| ms(now.since(good))),
@@ -109,7 +109,7 @@ fn disk(disk: &DiskStatus, count: BeatCount, device_path: Option<&Path>, now: In
         failed_beats: count.failed,
         late_ms: ms(count.late),
         last_failure: failed.as_ref().map(failure),
-        strangers: strangers.iter().map(NodeNum::get).collect(),
+        strangers: unconfigured.iter().map(NodeNum::get).collect(),
         other_dead_ms: dead_ms.iter().map(other_dead_time).collect(),
         warnings: warnings(disk),
     })
@@ -136,7 +136,7 @@ fn warnings(disk: &DiskStatus) -> Vec<String> {
     if disk.start_must_fail() {
         warnings.push(format!(
             "the region can no longer become steady (successful heartbeats needed: {}, attempts left: {})",
-            disk.beats_left, disk.beats_limit
+            disk.beats_left, disk.attempts_left
         ));
     }
 
@@ -157,7 +157,7 @@ fn warnings(disk: &DiskStatus) -> Vec<String> {
     if let Some((at, errno)) = &disk.findings.failed {
         warnings.push(format!("a heartbeat failed, most recently at {} ({errno})", utc(*at)));
     }
-    for num in disk.findings.strangers.iter() {
+    for num in disk.findings.unconfigured.iter() {
         warnings.push(format!("node {num} is heartbeating in this region but is not configured"));
     }
 

@@ -24,7 +24,7 @@ fn disk() -> DiskStatus {
         blocks: 8,
         steady: true,
         beats_left: 0,
-        beats_limit: 0,
+        attempts_left: 0,
         next_beat: None,
         beating: false,
         last_good: Some(Instant::at(Duration::from_secs(10))),
@@ -98,9 +98,9 @@ fn findings_and_warnings() {
         own_slot: Some(OwnSlotMismatch { at, own: OwnSlotCheck::OtherNode, found, beats: 3 }),
         failed: Some((at, Errno::EIO)),
         dead_ms: vec![(num(1), 20_000), (num(2), 64_000)],
-        strangers: [num(5), num(6)].into_iter().collect(),
+        unconfigured: [num(5), num(6)].into_iter().collect(),
     };
-    let disk = DiskStatus { findings, beats_left: 3, beats_limit: 2, steady: false, ..disk() };
+    let disk = DiskStatus { findings, beats_left: 3, attempts_left: 2, steady: false, ..disk() };
 
     let actual = region_json(&region(Some(disk), Some(DiskPhase::Starting)), None, 11);
     let disk = &actual["disk"];
@@ -138,13 +138,13 @@ fn status(phase: PeerPhase) -> PeerStatus {
     PeerStatus {
         num: NodeNum::new(2).unwrap(),
         phase,
-        made: Some(true),
+        is_outbound: Some(true),
         since: Some(at(1000)),
-        heard: Some(at(7400)),
+        last_received: Some(at(7400)),
         idle_since: Some(at(7400)),
         port: Some(40_000),
         inbox: 0,
-        still_up: None,
+        decision_at: None,
         requests: 0,
         counters: Counters::default(),
     }

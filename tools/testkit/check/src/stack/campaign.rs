@@ -27,9 +27,8 @@ use crate::cancel::Cancel;
 use crate::config::CommonConfig;
 use crate::lab_command::probe_lab;
 use crate::stack::generating::action_trials::selected_effects;
-use crate::stack::generating::generator;
-use crate::stack::generating::numbered_steps;
 use crate::stack::generating::trial_timing::Timings;
+use crate::stack::generating::{generator, numbered_steps};
 use crate::stack::minimizing::shrink::{Failure, shrink};
 use crate::stack::minimizing::shrink_report::{MinimizedRun, write_timelines};
 use crate::stack::reporting::coverage::Requested;
@@ -155,7 +154,7 @@ impl Campaign<'_> {
         };
 
         let mut types = config.faults.clone();
-        types.retain(|kind| *kind != FaultType::CutGroups || config.nodes >= 4);
+        types.retain(|kind| *kind != FaultType::PartitionGroups || config.nodes >= 4);
         Ok(Requested {
             steps,
             types,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use uo2cb_protocol::{Fault, FaultKind, LinkSet, Word, make};
+use uo2cb_protocol::{Fault, FaultKind, FaultTarget, Word, make};
 
 use super::actions::EFFECTS;
 
@@ -16,13 +16,13 @@ pub enum FaultType {
     /// Pause a node, then resume it.
     Pause,
     /// Isolate a node from the network.
-    Cut,
+    Partition,
     /// Drop all packets that a node sends.
-    CutOut,
+    PartitionOut,
     /// Drop all packets sent to a node.
-    CutIn,
+    PartitionIn,
     /// Drop all packets between two nodes.
-    CutPair,
+    PartitionPair,
     /// Delay all packets to and from a node.
     Delay,
     /// Delay packets to and from a node by random amounts, which reorders them.
@@ -38,7 +38,7 @@ pub enum FaultType {
     /// Step a node's clock by minutes, then restore it (VMs only).
     Clock,
     /// Split the nodes into two groups. Needs at least four nodes.
-    CutGroups,
+    PartitionGroups,
     /// Delay the caller of an action.
     SlowCall,
     /// Crash a node at one of its actions.
@@ -84,10 +84,10 @@ impl FaultType {
         Self::Kill,
         Self::Stop,
         Self::Pause,
-        Self::Cut,
-        Self::CutOut,
-        Self::CutIn,
-        Self::CutPair,
+        Self::Partition,
+        Self::PartitionOut,
+        Self::PartitionIn,
+        Self::PartitionPair,
         Self::Delay,
         Self::Jitter,
         Self::Loss,
@@ -95,7 +95,7 @@ impl FaultType {
         Self::HangStack,
         Self::Slow,
         Self::Clock,
-        Self::CutGroups,
+        Self::PartitionGroups,
         Self::SlowCall,
         Self::CrashAtCall,
         Self::TermStack,
@@ -114,10 +114,10 @@ impl FaultType {
             Self::Kill => "kill",
             Self::Stop => "stop",
             Self::Pause => "pause",
-            Self::Cut => "partition",
-            Self::CutOut => "partition-out",
-            Self::CutIn => "partition-in",
-            Self::CutPair => "partition-pair",
+            Self::Partition => "partition",
+            Self::PartitionOut => "partition-out",
+            Self::PartitionIn => "partition-in",
+            Self::PartitionPair => "partition-pair",
             Self::Delay => "delay",
             Self::Jitter => "jitter",
             Self::Loss => "loss",
@@ -125,7 +125,7 @@ impl FaultType {
             Self::HangStack => "hang-stack",
             Self::Slow => "slow",
             Self::Clock => "clock",
-            Self::CutGroups => "partition-groups",
+            Self::PartitionGroups => "partition-groups",
             Self::SlowCall => "slow-call",
             Self::CrashAtCall => "crash-at-call",
             Self::TermStack => "term-stack",
@@ -145,15 +145,15 @@ impl FaultType {
 
     /// Returns the type of a step, or `None` for a mount or a recovery.
     pub(super) fn of(fault: &Fault) -> Option<Self> {
-        let LinkSet { node, other, one_way, .. } = fault.cables;
+        let FaultTarget { node, other, one_way, .. } = fault.target;
         match fault.kind {
-            FaultKind::Cut if fault.group.is_some() => Some(Self::CutGroups),
-            FaultKind::Cut if one_way && node.is_some() => Some(Self::CutOut),
-            FaultKind::Cut if one_way => Some(Self::CutIn),
-            FaultKind::Cut if other.is_some() => Some(Self::CutPair),
-            FaultKind::Cut => Some(Self::Cut),
+            FaultKind::Partition if fault.group.is_some() => Some(Self::PartitionGroups),
+            FaultKind::Partition if one_way && node.is_some() => Some(Self::PartitionOut),
+            FaultKind::Partition if one_way => Some(Self::PartitionIn),
+            FaultKind::Partition if other.is_some() => Some(Self::PartitionPair),
+            FaultKind::Partition => Some(Self::Partition),
             FaultKind::Delay if fault.jitter_ms.is_some() => Some(Self::Jitter),
-            FaultKind::Lose => Some(Self::Loss),
+            FaultKind::Loss => Some(Self::Loss),
             // The other kinds have the names of their types.
             _ => Self::from_name(fault.kind.word()),
         }
@@ -171,8 +171,13 @@ impl FaultType {
     }
 
     pub(super) fn is_network_fault(self) -> bool {
-        use FaultType::{Cut, CutGroups, CutIn, CutOut, CutPair, Delay, Jitter, Loss};
-        matches!(self, Cut | CutOut | CutIn | CutPair | CutGroups | Delay | Jitter | Loss)
+        use FaultType::{
+            Delay, Jitter, Loss, Partition, PartitionGroups, PartitionIn, PartitionOut, PartitionPair,
+        };
+        matches!(
+            self,
+            Partition | PartitionOut | PartitionIn | PartitionPair | PartitionGroups | Delay | Jitter | Loss
+        )
     }
 
     /// Whether the generator draws faults of this type first. It adds the others afterwards, so that a seed keeps
@@ -195,45 +200,51 @@ impl FaultType {
     pub(super) fn without_node(self) -> Fault {
         let any_node = 1;
         let mut fault = self.on(any_node);
-        fault.cables = LinkSet::default();
+        fault.target = FaultTarget::default();
         fault
     }
 
     /// Builds a fault of this type on `node`. `other` is the peer for a fault between two nodes.
     pub(super) fn to_fault(self, node: u8, other: u8, severity: Severity) -> Fault {
         let Severity { delay_ms, loss_ppm } = severity;
-        let all = make!(LinkSet { node: Some(node) });
+        let all = make!(FaultTarget { node: Some(node) });
 
-        let (kind, cables) = match self {
+        let (kind, target) = match self {
             Self::Kill => (FaultKind::Kill, all),
             Self::Stop => (FaultKind::Stop, all),
             Self::Pause => (FaultKind::Pause, all),
             Self::KillStack => (FaultKind::KillStack, all),
             Self::HangStack => (FaultKind::HangStack, all),
             Self::TermStack => (FaultKind::TermStack, all),
-            Self::FenceFails => (FaultKind::FenceFails, LinkSet::default()),
-            Self::FenceMisreports => (FaultKind::FenceMisreports, LinkSet::default()),
+            Self::FenceFails => (FaultKind::FenceFails, FaultTarget::default()),
+            Self::FenceMisreports => (FaultKind::FenceMisreports, FaultTarget::default()),
             Self::FenceSlow => return make!(Fault { kind: FaultKind::FenceSlow, ms: Some(delay_ms) }),
             Self::Slow => (FaultKind::Slow, all),
             Self::SlowCall => (FaultKind::SlowCall, all),
             Self::CrashAtCall => (FaultKind::CrashAtCall, all),
             Self::KillStackAtCall => (FaultKind::KillStackAtCall, all),
             Self::StallAtCall => (FaultKind::StallAtCall, all),
-            Self::Renumber => (FaultKind::Renumber, LinkSet::default()),
-            Self::Cut | Self::CutGroups => (FaultKind::Cut, all),
-            Self::CutOut => (FaultKind::Cut, make!(LinkSet { node: Some(node), one_way: true })),
-            Self::CutIn => (FaultKind::Cut, make!(LinkSet { other: Some(node), one_way: true })),
-            Self::CutPair => (FaultKind::Cut, make!(LinkSet { node: Some(node), other: Some(other) })),
-            Self::Delay => return make!(Fault { kind: FaultKind::Delay, cables: all, ms: Some(delay_ms) }),
-            Self::Jitter => {
-                return make!(Fault { kind: FaultKind::Delay, cables: all, jitter_ms: Some(delay_ms) });
+            Self::Renumber => (FaultKind::Renumber, FaultTarget::default()),
+            Self::Partition | Self::PartitionGroups => (FaultKind::Partition, all),
+            Self::PartitionOut => {
+                (FaultKind::Partition, make!(FaultTarget { node: Some(node), one_way: true }))
             }
-            Self::Loss => return make!(Fault { kind: FaultKind::Lose, cables: all, ppm: Some(loss_ppm) }),
+            Self::PartitionIn => {
+                (FaultKind::Partition, make!(FaultTarget { other: Some(node), one_way: true }))
+            }
+            Self::PartitionPair => {
+                (FaultKind::Partition, make!(FaultTarget { node: Some(node), other: Some(other) }))
+            }
+            Self::Delay => return make!(Fault { kind: FaultKind::Delay, target: all, ms: Some(delay_ms) }),
+            Self::Jitter => {
+                return make!(Fault { kind: FaultKind::Delay, target: all, jitter_ms: Some(delay_ms) });
+            }
+            Self::Loss => return make!(Fault { kind: FaultKind::Loss, target: all, ppm: Some(loss_ppm) }),
             Self::Clock => {
                 let seconds = if node < other { delay_ms as i64 } else { -(delay_ms as i64) };
-                return make!(Fault { kind: FaultKind::Clock, cables: all, seconds: Some(seconds) });
+                return make!(Fault { kind: FaultKind::Clock, target: all, seconds: Some(seconds) });
             }
         };
-        make!(Fault { kind, cables })
+        make!(Fault { kind, target })
     }
 }

@@ -189,13 +189,13 @@ impl RunOutcome {
         let Some((begin, _)) = self.steps.iter().find(|(_, other)| other == step) else {
             return Duration::ZERO;
         };
-        let Fault { kind, cables, .. } = &step.fault;
-        let is_on_node = |other: &Fault| cables.node.is_some() && other.cables.node == cables.node;
+        let Fault { kind, target, .. } = &step.fault;
+        let is_on_node = |other: &Fault| target.node.is_some() && other.target.node == target.node;
         let is_suspension = matches!(kind, FaultKind::Pause | FaultKind::HangStack);
 
         let mut ends = vec![*begin + step.duration];
         if is_suspension {
-            for fence in self.fences.iter().filter(|fence| Some(fence.node) == cables.node) {
+            for fence in self.fences.iter().filter(|fence| Some(fence.node) == target.node) {
                 ends.push(fence.time.unix().saturating_sub(self.start_time));
             }
         }
@@ -206,7 +206,7 @@ impl RunOutcome {
             let is_cancelled = match later.fault.kind {
                 FaultKind::Kill | FaultKind::CrashAtCall => is_suspension && is_on_node(&later.fault),
                 FaultKind::KillStack => *kind == FaultKind::HangStack && is_on_node(&later.fault),
-                FaultKind::Lose | FaultKind::Delay if later.fault.kind == *kind => {
+                FaultKind::Loss | FaultKind::Delay if later.fault.kind == *kind => {
                     links = &links - &affected_links(&later.fault, 1..=nodes);
                     links.is_empty()
                 }

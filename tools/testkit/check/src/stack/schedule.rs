@@ -82,7 +82,7 @@ pub(super) fn is_disturbance(step: &Fault) -> bool {
 
 /// Whether a step names `node`, or may hit it.
 pub(super) fn may_affect(step: &Fault, node: u8) -> bool {
-    step.concerns(node) || is_interruption(step) && step.cables.node.is_none()
+    step.concerns(node) || is_interruption(step) && step.target.node.is_none()
 }
 
 /// The two nodes that end a run by leaving the regions that they have mounted, and joining the others.

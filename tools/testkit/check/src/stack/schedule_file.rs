@@ -11,7 +11,7 @@ use std::time::Duration;
 use uo2cb_core::escape_control_chars;
 use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_protocol::violation_names::STACK;
-use uo2cb_protocol::{Fault, FaultKind, LinkSet, MountProbe, StackRule, TreeCall, Word, make};
+use uo2cb_protocol::{Fault, FaultKind, FaultTarget, MountProbe, StackRule, TreeCall, Word, make};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::{escape_path, strip_errno};
 
@@ -60,13 +60,13 @@ pub(super) fn format_step(ScheduledFault { fault, at, duration, .. }: &Scheduled
         vec![seconds(*at), FaultType::of(fault).map_or(fault.kind.word(), |kind| kind.name()).into()];
     let name = |node: &u8| format!("n{node}");
 
-    words.extend([fault.cables.node, fault.cables.other].iter().flatten().map(name));
+    words.extend([fault.target.node, fault.target.other].iter().flatten().map(name));
     words.extend(fault.group.iter().map(|group| group.iter().map(name).collect::<Vec<_>>().join(",")));
 
     let once = fault.call.as_ref().filter(|call| call.once == Some(true));
-    let is_any = fault.cables.node.is_none() && once.and_then(Action::of) == Some(Action::Fence);
+    let is_any = fault.target.node.is_none() && once.and_then(Action::of) == Some(Action::Fence);
     if let Some(call) = &fault.call {
-        if fault.cables.node.is_none() {
+        if fault.target.node.is_none() {
             words.push(if is_any { "any" } else { "all" }.into());
         }
         words.push(if call.after { "after" } else { "before" }.into());
@@ -318,7 +318,7 @@ impl Schedule {
 
         let overlaps = |other: &&ScheduledFault| {
             let is_same = fault.region.is_some()
-                && (&other.fault.region, &other.fault.cables) == (&fault.region, &fault.cables);
+                && (&other.fault.region, &other.fault.target) == (&fault.region, &fault.target);
             is_same && other.at < at + duration && at < other.at + other.duration
         };
         if let Some(other) = self.steps.iter().find(overlaps) {
@@ -331,7 +331,7 @@ impl Schedule {
 
     /// Without the setting `regions`, the schedule has as many regions as its mounts need.
     fn parse_mount(&mut self, words: &mut Words<'_>, has_setting: bool) -> Result<Fault, String> {
-        let cables = make!(LinkSet { node: Some(words.node(self.nodes)?) });
+        let target = make!(FaultTarget { node: Some(words.node(self.nodes)?) });
 
         let limit = if has_setting { self.regions } else { MAX_REGIONS };
         let expected = format!("one of the regions V1, V2, ... (at most {limit}; R always stays mounted)");
@@ -343,14 +343,14 @@ impl Schedule {
         let probe = [MountProbe::BusyLeave, MountProbe::RepeatedJoin]
             .into_iter()
             .find(|probe| words.skip(&probe.to_string()));
-        Ok(make!(Fault { kind: FaultKind::Mount, cables, region: Some(region), probe }))
+        Ok(make!(Fault { kind: FaultKind::Mount, target, region: Some(region), probe }))
     }
 
     fn parse_fault_at_action(&self, kind: FaultType, words: &mut Words<'_>) -> Result<Fault, String> {
         let is_any = words.skip("any");
         let node = if is_any || words.skip("all") { None } else { Some(words.node(self.nodes)?) };
         let mut fault = kind.without_node();
-        fault.cables.node = node;
+        fault.target.node = node;
 
         let mut call = words.call()?;
         if is_any && Action::of(&call) != Some(Action::Fence) {
@@ -370,7 +370,7 @@ impl Schedule {
 
     fn parse_fault(&self, kind: FaultType, words: &mut Words<'_>) -> Result<Fault, String> {
         let nodes = self.nodes;
-        let needs_node = !matches!(kind, FaultType::CutGroups | FaultType::Renumber)
+        let needs_node = !matches!(kind, FaultType::PartitionGroups | FaultType::Renumber)
             && !FaultType::OF_FENCE_DEVICE.contains(&kind);
         let node = if needs_node { Some(words.node(nodes)?) } else { None };
         let mut fault = match node {
@@ -379,12 +379,12 @@ impl Schedule {
         };
 
         match kind {
-            FaultType::CutPair => {
+            FaultType::PartitionPair => {
                 let expected = format!("another node from n1 to n{nodes}");
                 let parse = |word| parse_node(word, nodes).filter(|other| Some(*other) != node);
-                fault.cables.other = Some(words.parse(&expected, parse)?);
+                fault.target.other = Some(words.parse(&expected, parse)?);
             }
-            FaultType::CutGroups => {
+            FaultType::PartitionGroups => {
                 let parse = |word: &str| {
                     word.split(',').map(|name| parse_node(name, nodes)).collect::<Option<Vec<_>>>()
                 };

@@ -6,15 +6,15 @@
 //!
 //! Most rules follow from one invariant: **any two members of a region have links for each other, and each
 //! link was created after its target last booted.** The invariant is checked at every event, and needs
-//! neither time limits nor cooperation from the stack. Its violations are classified as [`Violation::Alive`],
-//! [`Violation::Unknown`] and [`Violation::FormerLife`].
+//! neither time limits nor cooperation from the stack. Its violations are classified as [`Violation::LiveEviction`],
+//! [`Violation::PrematureJoin`] and [`Violation::StaleLink`].
 //!
 //! The checker counts each node's boots, and stamps each link with its target's count. A boot or a crash
 //! discards the node's own tree. Only two events can then break the invariant:
 //!
-//! - A node joins. It and every member must already have links for each other. A missing link is `Unknown`.
-//!   A link with an old stamp is `FormerLife`, if its target was a member before its last boot.
-//! - A member removes a link with a current stamp while the target is a member. This is `Alive`.
+//! - A node joins. It and every member must already have links for each other. A missing link is `PrematureJoin`.
+//!   A link with an old stamp is `StaleLink`, if its target was a member before its last boot.
+//! - A member removes a link with a current stamp while the target is a member. This is `LiveEviction`.
 //!
 //! Liveness goals are checked only on request, one at a time (see [`Checker::expect`]). The goal's conditions
 //! are evaluated after each event and timeout. The goal is reached once they have held for
@@ -81,40 +81,40 @@ pub struct Verdict {
 #[allow(missing_docs, reason = "the variants say what the nodes have done")]
 pub enum Violation {
     /// Member `by` removed its link for `of`, although `of` is still a live member.
-    Alive { by: NodeNum, of: NodeNum },
+    LiveEviction { by: NodeNum, of: NodeNum },
     /// When node `came` joined, node `by` had no link for node `of`. One of those two nodes is `came`, and
     /// the other was already a member.
-    Unknown { came: NodeNum, by: NodeNum, of: NodeNum },
+    PrematureJoin { came: NodeNum, by: NodeNum, of: NodeNum },
     /// When node `came` joined, node `by` had a stale link for node `of`. A link is stale if it was created
     /// before `of` last booted. This is a violation only if `of` was a member before that boot.
-    FormerLife { came: NodeNum, by: NodeNum, of: NodeNum },
+    StaleLink { came: NodeNum, by: NodeNum, of: NodeNum },
     /// A liveness goal was not reached in time. The list has the unmet conditions.
     Late(LivenessGoal, Vec<UnmetCondition>),
     /// The cluster stack exited on its own while its node was a member.
-    Ended { on: NodeNum },
+    StackExit { on: NodeNum },
 }
 
 impl Violation {
     /// The violated rule.
     pub fn rule(&self) -> StackRule {
         match self {
-            Self::Alive { .. } => StackRule::Alive,
-            Self::Unknown { .. } => StackRule::Unknown,
-            Self::FormerLife { .. } => StackRule::FormerLife,
+            Self::LiveEviction { .. } => StackRule::LiveEviction,
+            Self::PrematureJoin { .. } => StackRule::PrematureJoin,
+            Self::StaleLink { .. } => StackRule::StaleLink,
             Self::Late(LivenessGoal::Start, _) => StackRule::Start,
-            Self::Late(LivenessGoal::Rest, _) => StackRule::Rest,
+            Self::Late(LivenessGoal::Recovery, _) => StackRule::NoConvergence,
             Self::Late(LivenessGoal::Dead(_), _) => StackRule::Dead,
             Self::Late(LivenessGoal::Survivors(_), _) => StackRule::Survivors,
-            Self::Ended { .. } => StackRule::Ended,
+            Self::StackExit { .. } => StackRule::StackExit,
         }
     }
 
     /// The node that appears to be responsible for the violation.
     pub fn by(&self) -> Option<NodeNum> {
         match self {
-            Self::Alive { by, .. } | Self::FormerLife { by, .. } => Some(*by),
-            Self::Unknown { came, .. } => Some(*came),
-            Self::Ended { on } => Some(*on),
+            Self::LiveEviction { by, .. } | Self::StaleLink { by, .. } => Some(*by),
+            Self::PrematureJoin { came, .. } => Some(*came),
+            Self::StackExit { on } => Some(*on),
             Self::Late(_, unmet) => unmet.first().map(|condition| match condition {
                 UnmetCondition::Off(on)
                 | UnmetCondition::Out(on)
@@ -127,10 +127,10 @@ impl Violation {
     /// The nodes involved in the violation.
     pub fn nodes(&self) -> NodeSet {
         match self {
-            Self::Alive { by, of } | Self::Unknown { by, of, .. } | Self::FormerLife { by, of, .. } => {
-                [*by, *of].into_iter().collect()
-            }
-            Self::Ended { on } => [*on].into_iter().collect(),
+            Self::LiveEviction { by, of }
+            | Self::PrematureJoin { by, of, .. }
+            | Self::StaleLink { by, of, .. } => [*by, *of].into_iter().collect(),
+            Self::StackExit { on } => [*on].into_iter().collect(),
             Self::Late(goal, unmet) => {
                 let nodes_of = |condition: &UnmetCondition| match condition {
                     UnmetCondition::Off(node) | UnmetCondition::Out(node) => [*node; 2],
@@ -148,7 +148,7 @@ pub enum LivenessGoal {
     /// After all nodes have started, every node is a member and has linked every other node.
     Start,
     /// The same condition as `Start`, after all faults have healed.
-    Rest,
+    Recovery,
     /// The given node stays down, and no node has a link for it any more.
     Dead(NodeNum),
     /// The given node stays down, and all other nodes are members and have linked each other.
@@ -158,7 +158,7 @@ pub enum LivenessGoal {
 impl LivenessGoal {
     fn dead(self) -> Option<NodeNum> {
         match self {
-            Self::Start | Self::Rest => None,
+            Self::Start | Self::Recovery => None,
             Self::Dead(node) | Self::Survivors(node) => Some(node),
         }
     }
@@ -291,7 +291,7 @@ impl Checker {
             Event::Ended(node) => self.node_down(node),
             Event::StackEnded(on) => {
                 for (name, _) in self.regions.iter().filter(|(_, region)| region.is_member(on)) {
-                    self.verdicts.push_back(verdict(name, Violation::Ended { on }));
+                    self.verdicts.push_back(verdict(name, Violation::StackExit { on }));
                 }
             }
             Event::Linked(link) if self.incarnations.is_running(link.on) => {
@@ -330,7 +330,7 @@ impl Checker {
     }
 
     /// Records that a running node has mounted a file system in `region`. Until it unmounts or terminates, the node
-    /// counts as a member for [`Violation::Alive`], even if it removes its own link.
+    /// counts as a member for [`Violation::LiveEviction`], even if it removes its own link.
     pub fn mount(&mut self, node: NodeNum, region: Name) {
         if self.incarnations.is_running(node) {
             self.regions.entry(region).or_default().mount(node);

@@ -64,14 +64,14 @@ impl Region {
         incarnations: &Incarnations,
     ) -> Option<Violation> {
         let Some(linked_incarnation) = self.links.get(&(by, of)) else {
-            return Some(Violation::Unknown { came, by, of });
+            return Some(Violation::PrematureJoin { came, by, of });
         };
 
         let current = incarnations.of(of);
         // A link that predates its target's last boot is a violation only if the target was a member before
         // that boot. A node that was never a member has left nothing to recover.
         let was_member = self.first_joined.get(&of).is_some_and(|first| *first < current);
-        (*linked_incarnation < current && was_member).then_some(Violation::FormerLife { came, by, of })
+        (*linked_incarnation < current && was_member).then_some(Violation::StaleLink { came, by, of })
     }
 
     pub(super) fn unlink(&mut self, on: NodeNum, of: NodeNum, incarnations: &Incarnations) -> Vec<Violation> {
@@ -82,7 +82,7 @@ impl Region {
             && on != of
             && self.is_writer(on)
             && self.is_writer(of);
-        if evicts_live_member { Vec::from([Violation::Alive { by: on, of }]) } else { Vec::new() }
+        if evicts_live_member { Vec::from([Violation::LiveEviction { by: on, of }]) } else { Vec::new() }
     }
 
     /// Replaces a node's links after a period in which the node could not be observed. It is unknown when the

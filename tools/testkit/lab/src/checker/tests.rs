@@ -73,7 +73,7 @@ impl Reference<'_> {
                     && self.is_member(*of, region)
                     && self.is_for_current_incarnation(gone)
                 {
-                    violations.push((region.clone(), Violation::Alive { by: *on, of: *of }));
+                    violations.push((region.clone(), Violation::LiveEviction { by: *on, of: *of }));
                 }
             }
             Event::Linked(Link { on, of, region }) if self.start(*on).is_some() && on == of => {
@@ -82,15 +82,15 @@ impl Reference<'_> {
                 for (by, of) in others.flat_map(|other| [(other, *on), (*on, other)]) {
                     let link = Link { on: by, of, region: region.clone() };
                     if self.created_at(&link).is_none() {
-                        violations.push((region.clone(), Violation::Unknown { came: *on, by, of }));
+                        violations.push((region.clone(), Violation::PrematureJoin { came: *on, by, of }));
                     } else if !self.is_for_current_incarnation(&link) && self.was_member(of, region) {
-                        violations.push((region.clone(), Violation::FormerLife { came: *on, by, of }));
+                        violations.push((region.clone(), Violation::StaleLink { came: *on, by, of }));
                     }
                 }
             }
             Event::StackEnded(on) => {
                 let regions = ["R", "S"].map(name).into_iter().filter(|region| self.is_member(*on, region));
-                violations.extend(regions.map(|region| (region, Violation::Ended { on: *on })));
+                violations.extend(regions.map(|region| (region, Violation::StackExit { on: *on })));
             }
             _ => {}
         }
@@ -209,7 +209,7 @@ fn missed_goal_lists_unmet_conditions() {
             UnmetCondition::Out(node(3)),
         ],
     );
-    late(LivenessGoal::Rest, &[Event::Ended(node(1))], &[UnmetCondition::Off(node(1))]);
+    late(LivenessGoal::Recovery, &[Event::Ended(node(1))], &[UnmetCondition::Off(node(1))]);
     late(LivenessGoal::Dead(node(1)), &[Event::Ended(node(1))], &[UnmetCondition::Left(node(2), node(1))]);
     let leaves = [Event::Ended(node(1)), Event::Unlinked(link(2, 2))];
     late(LivenessGoal::Survivors(node(1)), &leaves, &[UnmetCondition::Out(node(2))]);
@@ -229,7 +229,7 @@ fn single_survivor_satisfies_the_goal() {
 fn cpu_starvation_extends_the_deadline() {
     let mut checker = two_members();
     checker.handle(at_ms(0), Event::Unlinked(link(2, 2)));
-    checker.expect(at_ms(0), LivenessGoal::Rest, name("R"), Duration::from_secs(1));
+    checker.expect(at_ms(0), LivenessGoal::Recovery, name("R"), Duration::from_secs(1));
     checker.delay(Duration::from_secs(4));
     checker.handle_timeout(at_ms(4_999));
     assert!(checker.expects());
@@ -252,7 +252,7 @@ fn observation_gap_causes_no_violation() {
     assert_eq!((checker.poll_verdict(), checker.members(&name("R")).len()), (None, 2));
     checker.handle(at_ms(2), Event::Unlinked(link(1, 2)));
     let verdict = checker.poll_verdict().unwrap();
-    assert_eq!((verdict.breach.rule(), verdict.breach.by()), (StackRule::Alive, Some(node(1))));
+    assert_eq!((verdict.breach.rule(), verdict.breach.by()), (StackRule::LiveEviction, Some(node(1))));
     checker.handle(at_ms(3), Event::Found(node(2), all(&[])));
     assert!(checker.is_in(node(1)));
     assert!(!checker.is_in(node(2)));
@@ -298,7 +298,7 @@ fn missed(
 
 #[test]
 fn goals_cover_every_region() {
-    use LivenessGoal::{Dead, Rest};
+    use LivenessGoal::{Dead, Recovery};
     let unlink_in_a = |on, of| Event::Unlinked(Link { region: name("A"), ..link(on, of) });
     let left_in_a = |on, of| Some((name("A"), vec![UnmetCondition::Left(node(on), node(of))]));
 
@@ -309,16 +309,16 @@ fn goals_cover_every_region() {
 
     let mut has_left = checker_with_second_region();
     has_left.handle(at_ms(0), unlink_in_a(2, 2));
-    assert_eq!(missed(has_left, Rest, None, Vec::new()), left_in_a(1, 2));
+    assert_eq!(missed(has_left, Recovery, None, Vec::new()), left_in_a(1, 2));
     // A stack that manages a region itself may begin another leave at any time.
-    assert_eq!(missed(checker_with_second_region(), Rest, None, vec![unlink_in_a(2, 2)]), None);
+    assert_eq!(missed(checker_with_second_region(), Recovery, None, vec![unlink_in_a(2, 2)]), None);
 
-    assert_eq!(missed(checker_with_second_region(), Rest, Some(&[1, 2]), Vec::new()), None);
+    assert_eq!(missed(checker_with_second_region(), Recovery, Some(&[1, 2]), Vec::new()), None);
     assert_eq!(
-        missed(checker_with_second_region(), Rest, Some(&[1]), vec![unlink_in_a(2, 2)]),
+        missed(checker_with_second_region(), Recovery, Some(&[1]), vec![unlink_in_a(2, 2)]),
         left_in_a(1, 2)
     );
-    let (_, unmet) = missed(checker_with_second_region(), Rest, Some(&[1, 2, 3]), Vec::new()).unwrap();
+    let (_, unmet) = missed(checker_with_second_region(), Recovery, Some(&[1, 2, 3]), Vec::new()).unwrap();
     assert!(unmet.contains(&UnmetCondition::Out(node(3))), "{unmet:?}");
 }
 
@@ -333,8 +333,8 @@ fn a_mounted_node_is_a_writer_without_its_own_link() {
         std::iter::from_fn(|| checker.poll_verdict()).map(|verdict| verdict.breach).collect::<Vec<_>>()
     };
 
-    assert_eq!(evictions(2, &|_| {}, link(1, 2)), [Violation::Alive { by: node(1), of: node(2) }]);
-    assert_eq!(evictions(2, &|_| {}, link(2, 1)), [Violation::Alive { by: node(2), of: node(1) }]);
+    assert_eq!(evictions(2, &|_| {}, link(1, 2)), [Violation::LiveEviction { by: node(1), of: node(2) }]);
+    assert_eq!(evictions(2, &|_| {}, link(2, 1)), [Violation::LiveEviction { by: node(2), of: node(1) }]);
     assert_eq!(evictions(3, &|_| {}, link(1, 2)), []);
     assert_eq!(evictions(2, &|checker| checker.unmount(node(2), &name("R")), link(1, 2)), []);
     assert_eq!(evictions(2, &|checker| checker.handle(at_ms(0), Event::Ended(node(2))), link(1, 2)), []);

@@ -115,23 +115,23 @@ mod tests {
     use std::time::Duration;
 
     use uo2cb_lan::GATEWAY;
-    use uo2cb_protocol::{FaultKind, LinkSet, make};
+    use uo2cb_protocol::{FaultKind, FaultTarget, make};
 
     use super::*;
     use crate::rpc::selected_links;
 
     const PORTS: RangeInclusive<u8> = GATEWAY..=3;
 
-    fn cables(node: u8, other: Option<u8>) -> LinkSet {
-        make!(LinkSet { node: Some(node), other })
+    fn target(node: u8, other: Option<u8>) -> FaultTarget {
+        make!(FaultTarget { node: Some(node), other })
     }
 
     fn cut(node: u8) -> Fault {
-        make!(Fault { kind: FaultKind::Cut, cables: cables(node, None) })
+        make!(Fault { kind: FaultKind::Partition, target: target(node, None) })
     }
 
     fn loss(node: u8, ppm: u32) -> Fault {
-        make!(Fault { kind: FaultKind::Lose, ppm: Some(ppm), cables: cables(node, None) })
+        make!(Fault { kind: FaultKind::Loss, ppm: Some(ppm), target: target(node, None) })
     }
 
     fn scheduled(number: usize, fault: Fault) -> ScheduledFault {
@@ -139,7 +139,7 @@ mod tests {
     }
 
     fn inject(faults: &mut ActiveFaults, fault: &Fault) {
-        faults.inject(fault, selected_links(&fault.cables, PORTS));
+        faults.inject(fault, selected_links(&fault.target, PORTS));
     }
 
     #[test]
@@ -176,7 +176,7 @@ mod tests {
         let mut faults = ActiveFaults::default();
         faults.sync_schedule(&[&first], PORTS);
 
-        faults.heal(&selected_links(&LinkSet::default(), PORTS));
+        faults.heal(&selected_links(&FaultTarget::default(), PORTS));
         faults.sync_schedule(&[&first, &second], PORTS);
 
         for (link, wire) in faults.link_table().iter() {
@@ -199,10 +199,10 @@ mod tests {
     fn links_to_the_gateway_heal_with_the_last_other_link() {
         let mut faults = ActiveFaults::default();
         inject(&mut faults, &cut(1));
-        faults.heal(&selected_links(&cables(1, Some(2)), PORTS));
+        faults.heal(&selected_links(&target(1, Some(2)), PORTS));
         let impaired = Vec::from_iter(faults.link_table().into_keys());
         assert_eq!(impaired, [(GATEWAY, 1), (1, GATEWAY), (1, 3), (3, 1)]);
-        faults.heal(&selected_links(&cables(1, Some(3)), PORTS));
+        faults.heal(&selected_links(&target(1, Some(3)), PORTS));
         assert!(faults.link_table().is_empty());
     }
 }

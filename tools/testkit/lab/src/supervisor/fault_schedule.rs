@@ -142,7 +142,7 @@ impl FaultSchedule {
     /// Records that a fence request of the node `by` meets a fault, and returns that fault's number and hold time.
     pub(super) fn hit_fence(&mut self, by: u8, is_after: bool) -> Option<(usize, Duration)> {
         for (_, ScheduledFault { number, fault, .. }) in &self.active {
-            if !is_at_fence(fault, is_after) || fault.cables.node.is_some_and(|node| node != by) {
+            if !is_at_fence(fault, is_after) || fault.target.node.is_some_and(|node| node != by) {
                 continue;
             }
             let hits = &mut self.injected.iter_mut().find(|injected| injected.number == *number)?.hits;
@@ -219,7 +219,7 @@ fn needs_running_node(fault: &Fault) -> bool {
 
 /// Whether a node that the fault names is down.
 fn is_down(fault: &Fault, down: &BTreeSet<u8>) -> bool {
-    [fault.cables.node, fault.cables.other].iter().flatten().any(|node| down.contains(node))
+    [fault.target.node, fault.target.other].iter().flatten().any(|node| down.contains(node))
 }
 
 /// A kill or stop cannot be healed until its node is down.
@@ -230,14 +230,14 @@ fn can_heal(fault: &Fault, down: &BTreeSet<u8>) -> bool {
 /// The node that stays down while `fault` is active, if any.
 fn downed_node(fault: &Fault) -> Option<u8> {
     match fault.kind {
-        FaultKind::Kill | FaultKind::Stop => fault.cables.node,
+        FaultKind::Kill | FaultKind::Stop => fault.target.node,
         _ => None,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use uo2cb_protocol::{LinkSet, make};
+    use uo2cb_protocol::{FaultTarget, make};
 
     use super::*;
 
@@ -249,7 +249,7 @@ mod tests {
         let at = |seconds| start + second * seconds;
         let up = BTreeSet::new();
         let down = BTreeSet::from([2]);
-        let kill = make!(Fault { kind: FaultKind::Kill, cables: make!(LinkSet { node: Some(2) }) });
+        let kill = make!(Fault { kind: FaultKind::Kill, target: make!(FaultTarget { node: Some(2) }) });
         let scheduled = ScheduledFault { number: 1, fault: kill.clone(), at: second, duration: second };
         schedule.add(start, vec![scheduled]);
 
@@ -272,10 +272,10 @@ mod tests {
         let mut schedule = FaultSchedule::default();
         let start = Instant::now();
         let scheduled = |number, kind| {
-            let fault = make!(Fault { kind, cables: make!(LinkSet { node: Some(2) }) });
+            let fault = make!(Fault { kind, target: make!(FaultTarget { node: Some(2) }) });
             ScheduledFault { number, fault, at: Duration::ZERO, duration: Duration::from_secs(9) }
         };
-        let partition = scheduled(3, FaultKind::Cut);
+        let partition = scheduled(3, FaultKind::Partition);
         schedule.add(
             start,
             vec![scheduled(1, FaultKind::Pause), scheduled(2, FaultKind::KillStack), partition.clone()],
@@ -295,7 +295,7 @@ mod tests {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let scheduled = |number, kind, at, duration| {
-            let fault = make!(Fault { kind, cables: make!(LinkSet { node: Some(2) }) });
+            let fault = make!(Fault { kind, target: make!(FaultTarget { node: Some(2) }) });
             let at = Duration::from_millis(at);
             let duration = Duration::from_millis(duration);
             ScheduledFault { number, fault, at, duration }
@@ -330,11 +330,12 @@ mod tests {
 
     #[test]
     fn a_pause_ends_when_its_node_goes_down() {
-        for (kind, ends) in [(FaultKind::Pause, true), (FaultKind::HangStack, true), (FaultKind::Cut, false)]
+        for (kind, ends) in
+            [(FaultKind::Pause, true), (FaultKind::HangStack, true), (FaultKind::Partition, false)]
         {
             let mut schedule = FaultSchedule::default();
             let now = Instant::now();
-            let fault = make!(Fault { kind, cables: make!(LinkSet { node: Some(2) }) });
+            let fault = make!(Fault { kind, target: make!(FaultTarget { node: Some(2) }) });
             let duration = Duration::from_secs(9);
             schedule.add(
                 now,
@@ -355,7 +356,8 @@ mod tests {
             schedule.set_reboot_delay(Some(Duration::ZERO));
             let now = Instant::now();
             let at = Duration::from_secs(9);
-            let fault = make!(Fault { kind: FaultKind::Kill, by, cables: make!(LinkSet { node: Some(2) }) });
+            let fault =
+                make!(Fault { kind: FaultKind::Kill, by, target: make!(FaultTarget { node: Some(2) }) });
             schedule.add(
                 now,
                 vec![ScheduledFault { number: 0, fault: fault.clone(), at, duration: Duration::ZERO }],

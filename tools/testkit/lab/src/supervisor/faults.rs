@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use uo2cb_lan::{GATEWAY, Impairment};
-use uo2cb_protocol::{Fault, FaultKind, LabNodeState, LinkSet, make};
+use uo2cb_protocol::{Fault, FaultKind, FaultTarget, LabNodeState, make};
 
 use super::active_faults::Links;
 use super::fault_schedule::Step;
@@ -39,7 +39,7 @@ impl Supervisor {
     }
 
     fn inject_scheduled(&mut self, fault: Fault) {
-        let node = fault.cables.node.and_then(|num| find_node(&mut self.nodes, num).ok());
+        let node = fault.target.node.and_then(|num| find_node(&mut self.nodes, num).ok());
         let incarnation = node.as_ref().map_or((0, 0), |node| node.incarnation());
         match (&fault.kind, node) {
             (FaultKind::Kill, Some(node)) if node.is_down() => return,
@@ -58,11 +58,11 @@ impl Supervisor {
     /// Heals a scheduled fault whose duration is over. If another fault of the same kind is still active on
     /// the target, that fault stays in effect.
     fn heal_scheduled(&mut self, fault: &Fault) {
-        let is_same = |other: &Fault| (&other.kind, &other.cables) == (&fault.kind, &fault.cables);
+        let is_same = |other: &Fault| (&other.kind, &other.target) == (&fault.kind, &fault.target);
         if fault.is_of_network() {
             self.update_switch();
         } else if fault.kind == FaultKind::Pause && !self.schedule.active_faults().any(is_same) {
-            let node = fault.cables.node.and_then(|num| find_node(&mut self.nodes, num).ok());
+            let node = fault.target.node.and_then(|num| find_node(&mut self.nodes, num).ok());
             if let Some(node) = node {
                 node.resume();
             }
@@ -91,7 +91,7 @@ impl Supervisor {
         let schedule = &self.schedule;
 
         self.journal.record_healed(|fault, incarnation| {
-            let node = nodes.iter().find(|node| Some(node.num) == fault.cables.node);
+            let node = nodes.iter().find(|node| Some(node.num) == fault.target.node);
             let is_in_state = |state| node.is_some_and(|node| node.state == state);
             let is_affected = |pair| link_table.get(&pair).is_some_and(|wire| is_impaired(*wire, fault));
             match fault.kind {
@@ -101,7 +101,7 @@ impl Supervisor {
                 }
                 FaultKind::Pause => is_in_state(LabNodeState::Paused),
                 _ if fault.is_of_network() => {
-                    rpc::selected_links(&fault.cables, ports.clone()).into_iter().any(is_affected)
+                    rpc::selected_links(&fault.target, ports.clone()).into_iter().any(is_affected)
                 }
                 _ => schedule.active_faults().any(|active| active == fault),
             }
@@ -125,13 +125,13 @@ impl Supervisor {
         if let Some(observer) = &self.observer {
             observer.record_kill(by, num);
         }
-        let cables = make!(LinkSet { node: Some(num) });
-        self.journal.record_fault(make!(Fault { kind: FaultKind::Kill, by, cables }), incarnation);
+        let target = make!(FaultTarget { node: Some(num) });
+        self.journal.record_fault(make!(Fault { kind: FaultKind::Kill, by, target }), incarnation);
     }
 
     /// Injects a manual network fault in addition to the active ones.
     pub(super) fn impair(&mut self, fault: Fault) -> Result<LabAnswer, String> {
-        let links = self.resolve_links(&fault.cables)?;
+        let links = self.resolve_links(&fault.target)?;
         self.network_faults.inject(&fault, links);
         self.network.set_link_table(self.network_faults.link_table())?;
         // A loss or delay of zero only heals an earlier fault, so it is not recorded as a new one.
@@ -143,11 +143,11 @@ impl Supervisor {
         Ok(LabAnswer::done("impaired", self.track_outages()))
     }
 
-    pub(super) fn heal(&mut self, cables: &LinkSet) -> Result<LabAnswer, String> {
-        let links = self.resolve_links(cables)?;
+    pub(super) fn heal(&mut self, target: &FaultTarget) -> Result<LabAnswer, String> {
+        let links = self.resolve_links(target)?;
         self.network_faults.heal(&links);
         self.network.set_link_table(self.network_faults.link_table())?;
-        self.journal.log_line(&format!("heal {cables}"));
+        self.journal.log_line(&format!("heal {target}"));
         self.log_partial_heals(&links);
         Ok(LabAnswer::done("healed", self.track_outages()))
     }
@@ -167,9 +167,9 @@ impl Supervisor {
             for &(from, to) in &links {
                 let one_way = !links.contains(&(to, from));
                 if one_way || from < to {
-                    let cables = make!(LinkSet { node: Some(from), other: Some(to), one_way });
+                    let target = make!(FaultTarget { node: Some(from), other: Some(to), one_way });
                     let mut remainder = fault.clone();
-                    remainder.cables = cables;
+                    remainder.target = target;
                     remainder.group = None;
                     self.journal.record_unscheduled_fault(remainder, (0, 0));
                 }
@@ -207,11 +207,11 @@ impl Supervisor {
         vec![UNCERTAIN_OUTCOME.into()]
     }
 
-    /// Fails if `cables` names an unknown node.
-    fn resolve_links(&mut self, cables: &LinkSet) -> Result<Links, String> {
-        for num in [cables.node, cables.other].into_iter().flatten() {
+    /// Fails if `target` names an unknown node.
+    fn resolve_links(&mut self, target: &FaultTarget) -> Result<Links, String> {
+        for num in [target.node, target.other].into_iter().flatten() {
             find_node(&mut self.nodes, num)?;
         }
-        Ok(rpc::selected_links(cables, self.ports()))
+        Ok(rpc::selected_links(target, self.ports()))
     }
 }

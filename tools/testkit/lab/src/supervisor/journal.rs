@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use uo2cb_process::json_line;
 use uo2cb_protocol::journal::{FaultLine, FaultNames};
 use uo2cb_protocol::violation_names::stack_violation;
-use uo2cb_protocol::{Fault, FaultKind, LinkSet, Time, Violation, make};
+use uo2cb_protocol::{Fault, FaultKind, FaultTarget, Time, Violation, make};
 use uo2cb_sys::fast_clock::{FastClock, unix_now};
 
 use super::fault_schedule::FaultSchedule;
@@ -88,7 +88,7 @@ impl Journal {
     }
 
     fn node_names(&self, fault: &Fault) -> Option<FaultNames> {
-        let node = self.node_name(fault.cables.node?);
+        let node = self.node_name(fault.target.node?);
         Some(FaultNames { node, by: fault.by.map(|by| self.node_name(by)) })
     }
 
@@ -140,9 +140,9 @@ impl Journal {
 
     /// Records that the device has refused a request of the node `by` to fence `target`. Retries are omitted. The entry
     /// does not use [`Fault::by`], because readers take that for a kill.
-    pub(super) fn record_failed_fence(&mut self, by: u8, target: u8) {
-        let cables = make!(LinkSet { node: Some(by), other: Some(target) });
-        let fault = make!(Fault { kind: FaultKind::FenceFails, cables });
+    pub(super) fn record_failed_fence(&mut self, by: u8, peer: u8) {
+        let target = make!(FaultTarget { node: Some(by), other: Some(peer) });
+        let fault = make!(Fault { kind: FaultKind::FenceFails, target });
         if self.failed_fences.contains(&fault) {
             return;
         }
@@ -229,8 +229,8 @@ mod tests {
     fn a_fault_is_recorded_with_the_names_of_its_nodes() {
         let file = NamedTempFile::new().unwrap();
         let mut journal = Journal { names: vec!["a".into(), "b".into()], ..journal(&file) };
-        let cables = make!(LinkSet { node: Some(2) });
-        journal.record_fault(make!(Fault { kind: FaultKind::Kill, by: Some(1), cables }), (0, 0));
+        let target = make!(FaultTarget { node: Some(2) });
+        journal.record_fault(make!(Fault { kind: FaultKind::Kill, by: Some(1), target }), (0, 0));
 
         let entry: FaultLine = serde_json::from_slice(&std::fs::read(file.path()).unwrap()).unwrap();
         assert_eq!(entry.fault.as_deref(), Some("b killed by a"));
@@ -255,7 +255,7 @@ mod tests {
     fn a_manual_fault_is_recorded_beside_an_identical_scheduled_one() {
         let file = NamedTempFile::new().unwrap();
         let mut journal = journal(&file);
-        let cut = make!(Fault { kind: FaultKind::Cut, cables: make!(LinkSet { node: Some(2) }) });
+        let cut = make!(Fault { kind: FaultKind::Partition, target: make!(FaultTarget { node: Some(2) }) });
         let mut schedule = FaultSchedule::default();
         let start = Instant::now();
         let second = Duration::from_secs(1);
@@ -278,7 +278,7 @@ mod tests {
     fn identical_scheduled_faults_are_recorded_separately() {
         let file = NamedTempFile::new().unwrap();
         let mut journal = journal(&file);
-        let cut = make!(Fault { kind: FaultKind::Cut, cables: make!(LinkSet { node: Some(2) }) });
+        let cut = make!(Fault { kind: FaultKind::Partition, target: make!(FaultTarget { node: Some(2) }) });
         let mut schedule = FaultSchedule::default();
         let start = Instant::now();
         let second = Duration::from_secs(1);

@@ -98,8 +98,8 @@ pub(super) fn is_between_nodes((from, to): &(u8, u8)) -> bool {
 pub(super) fn impair(wire: &mut Impairment, fault: &Fault) {
     let time = |ms: Option<u64>| Duration::from_millis(ms.unwrap_or_default());
     match fault.kind {
-        FaultKind::Cut => wire.cut = true,
-        FaultKind::Lose => wire.loss = fault.ppm.unwrap_or_default(),
+        FaultKind::Partition => wire.cut = true,
+        FaultKind::Loss => wire.loss = fault.ppm.unwrap_or_default(),
         FaultKind::Delay => (wire.delay, wire.jitter) = (time(fault.ms), time(fault.jitter_ms)),
         _ => {}
     }
@@ -158,8 +158,8 @@ mod tests {
         let delay = |ms, jitter_ms| make!(Fault { kind: FaultKind::Delay, ms: Some(ms), jitter_ms });
         let first = delay(100, Some(300));
         let second = delay(100, None);
-        let cut = make!(Fault { kind: FaultKind::Cut });
-        let loss = make!(Fault { kind: FaultKind::Lose, ppm: Some(1) });
+        let cut = make!(Fault { kind: FaultKind::Partition });
+        let loss = make!(Fault { kind: FaultKind::Loss, ppm: Some(1) });
 
         let mut wire = Impairment::default();
         for fault in [&first, &cut, &loss] {

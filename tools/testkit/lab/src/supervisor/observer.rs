@@ -238,7 +238,7 @@ impl Observer {
         mounted: &BTreeMap<String, BTreeSet<u8>>,
         limit: Duration,
     ) {
-        let Some(aim) = goal.to_aim() else { return };
+        let Some(aim) = goal.to_liveness_goal() else { return };
         let mut required = Vec::from_iter(parse_region(region).map(|name| (name, RequiredMembers::All)));
         for (region, nodes) in mounted {
             let nodes = nodes.iter().filter_map(|node| NodeNum::new((*node).into())).collect();

@@ -12,8 +12,8 @@ use std::process::{Child, Command, Stdio};
 use rustix::fd::{AsFd, OwnedFd};
 use rustix::process::{Pid, Signal, set_parent_process_death_signal};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
-use uo2cb_node::control::Fenced;
-use uo2cb_node::{CRASH_STATUS, Error, mountpoint};
+use uo2cb_node::control::FenceRecord;
+use uo2cb_node::{Error, SELF_FENCE_STATUS, mountpoint};
 use uo2cb_process::daemonize::{Report, close_inherited, runnable_exe};
 use uo2cb_process::parent_death;
 use uo2cb_protocol::LabNodeState;
@@ -234,10 +234,10 @@ fn wait_for_exit(mut child: Child, sockets: &Path, on_change: &StateCallback) ->
     let state = match (report, status.code(), status.signal()) {
         (Some(Report::Failed { error, .. }), ..) => return (LabNodeState::Failed, error),
         (_, Some(0), _) => LabNodeState::Stopped,
-        (_, Some(CRASH_STATUS), _) => {
-            let records = Fenced::all(sockets);
+        (_, Some(SELF_FENCE_STATUS), _) => {
+            let records = FenceRecord::all(sockets);
             let record = records.iter().find(|one| one.pid == u64::from(child.id()));
-            let why = record.map_or("no reason was recorded; check the node's log", Fenced::reason);
+            let why = record.map_or("no reason was recorded; check the node's log", FenceRecord::reason);
             return (LabNodeState::Fenced, why.to_owned());
         }
         (.., Some(libc::SIGKILL)) => LabNodeState::Killed,

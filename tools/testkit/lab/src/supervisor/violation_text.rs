@@ -18,7 +18,7 @@ pub(super) fn rule_key(violation: &Violation) -> String {
 
 /// Whether the cluster has recovered, except that members keep symlinks for nodes that are none.
 fn is_about_former_members(violation: &Violation) -> bool {
-    let Violation::Late(LivenessGoal::Rest | LivenessGoal::Survivors(_), unmet) = violation else {
+    let Violation::Late(LivenessGoal::Recovery | LivenessGoal::Survivors(_), unmet) = violation else {
         return false;
     };
     unmet.iter().all(|condition| matches!(condition, UnmetCondition::Left(..)))
@@ -28,31 +28,31 @@ fn is_about_former_members(violation: &Violation) -> bool {
 pub(super) fn describe_violation(verdict: &Verdict, members: NodeSet) -> String {
     let region = &verdict.region;
     match &verdict.breach {
-        Violation::Alive { by, of } if !members.contains(*of) => {
+        Violation::LiveEviction { by, of } if !members.contains(*of) => {
             format!(
                 "n{by} removed n{of} from region {region}, which n{of} had left with its file system mounted"
             )
         }
-        Violation::Alive { by, of } if !members.contains(*by) => {
+        Violation::LiveEviction { by, of } if !members.contains(*by) => {
             format!(
                 "n{by} left region {region} with its file system mounted, and then removed live member n{of}"
             )
         }
-        Violation::Alive { by, of } => {
+        Violation::LiveEviction { by, of } => {
             format!("n{by} removed n{of} from region {region} while n{of} was still a live member")
         }
-        Violation::Unknown { came, by, of } if came == of => {
+        Violation::PrematureJoin { came, by, of } if came == of => {
             format!("n{came} joined region {region} before n{by} had a symlink to it")
         }
-        Violation::Unknown { came, of, .. } => {
+        Violation::PrematureJoin { came, of, .. } => {
             format!("n{came} joined region {region} without a symlink to member n{of}")
         }
-        Violation::FormerLife { came, by, of } if came == of => {
+        Violation::StaleLink { came, by, of } if came == of => {
             format!(
                 "n{came} rejoined region {region} while n{by} still had a symlink from before n{came} rebooted"
             )
         }
-        Violation::FormerLife { came, of, .. } => {
+        Violation::StaleLink { came, of, .. } => {
             format!("n{came} joined region {region} with a symlink to n{of} from before n{of} rebooted")
         }
         Violation::Late(aim, unmet) => {
@@ -67,7 +67,7 @@ pub(super) fn describe_violation(verdict: &Verdict, members: NodeSet) -> String 
                 listed.map(|condition| describe_condition(condition, &region.to_string())).collect();
             format!("{summary} ({})", unmet.join(", "))
         }
-        Violation::Ended { on } => {
+        Violation::StackExit { on } => {
             format!("the stack on n{on} exited while the node was a member of region {region}")
         }
     }
@@ -76,7 +76,7 @@ pub(super) fn describe_violation(verdict: &Verdict, members: NodeSet) -> String 
 fn describe_missed_goal(goal: &LivenessGoal) -> String {
     match goal {
         LivenessGoal::Start => "timed out waiting for all nodes to join".to_owned(),
-        LivenessGoal::Rest => "timed out waiting for all nodes to rejoin after the last fault".to_owned(),
+        LivenessGoal::Recovery => "timed out waiting for all nodes to rejoin after the last fault".to_owned(),
         LivenessGoal::Dead(node) => format!("timed out waiting for the removal of dead node n{node}"),
         LivenessGoal::Survivors(node) => {
             format!("timed out waiting for the survivors to continue without n{node}")

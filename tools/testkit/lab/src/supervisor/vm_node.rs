@@ -12,7 +12,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use rustix::net::Shutdown;
 use rustix::process::{Pid, Signal};
-use uo2cb_node::control::{Fenced, listen};
+use uo2cb_node::control::{FenceRecord, listen};
 use uo2cb_process::daemonize::Report;
 use uo2cb_process::spawn;
 use uo2cb_protocol::LabNodeState;
@@ -99,7 +99,7 @@ impl VmNode {
             node: Some(num),
             // The guest gets a private runtime directory, because it cannot use the other nodes' sockets.
             // Only the supervisor's socket is forwarded.
-            own: vec![lab_dir.runtime_dir()],
+            private_dirs: vec![lab_dir.runtime_dir()],
             sockets: vec![lab_dir.supervisor_socket()],
             files,
         };
@@ -114,12 +114,13 @@ impl VmNode {
         spawn(&format!("n{num}"), move || {
             // List the existing fence records, to recognize a new record after the daemon exits. Timestamps
             // cannot be used for that, because the guest's clock may be wrong.
-            let before = Fenced::all(&records);
+            let before = FenceRecord::all(&records);
             let exit = session.run_daemon(&identity, &task, journal, &on_change);
-            let mut records = Fenced::all(&records).into_iter();
-            let is_new =
-                |record: &Fenced| before.iter().all(|old| (&old.time, old.pid) != (&record.time, record.pid));
-            let fenced = records.find(|record| record.place == mount_path && is_new(record));
+            let mut records = FenceRecord::all(&records).into_iter();
+            let is_new = |record: &FenceRecord| {
+                before.iter().all(|old| (&old.time, old.pid) != (&record.time, record.pid))
+            };
+            let fenced = records.find(|record| record.mount_point == mount_path && is_new(record));
             on_change(session.exit_state(exit, fenced, &console_name));
         })?;
         Ok((vm_node, net_socket))
@@ -128,18 +129,18 @@ impl VmNode {
     /// The `uo2cb mount` command that runs in the guest.
     fn daemon_task(lab_dir: &LabDir, num: u8, tree: PathBuf, options: Vec<OsString>) -> Task {
         let mut task = Task::new(GUEST_EXE, ["mount", "--report", ""]);
-        task.words.extend([tree.into(), "--log".into(), lab_dir.node_path(num, "log").into()]);
-        task.words.extend(options);
+        task.args.extend([tree.into(), "--log".into(), lab_dir.node_path(num, "log").into()]);
+        task.args.extend(options);
         let args = ["--kernel", "--fence", "reboot", "--allow-other", "--changeable-faults"];
-        task.words.extend(args.map(Into::into));
+        task.args.extend(args.map(Into::into));
 
         task.environment.retain(|(name, _)| name != "UO2CB_MOUNT" && name != "UO2CB_BELONGS_TO");
         task.environment.push(("UO2CB_RUNTIME_DIR".into(), lab_dir.runtime_dir().into()));
         // The record of a self-fence must outlive the VM, so the daemon's state is in the lab directory.
         task.environment.push(("UO2CB_STATE_DIR".into(), lab_dir.node_path(num, "state").into()));
 
-        task.folder = "/".into();
-        task.stay = KillScope::System;
+        task.cwd = "/".into();
+        task.kill_scope = KillScope::System;
         task
     }
 }
@@ -204,7 +205,7 @@ impl VmSession {
                 return session.kill(LabNodeState::Stopped, STOPPED_STATUS);
             };
             let mut task = Task::new("/bin/sh", ["-c", UNMOUNT_SCRIPT]);
-            task.stay = KillScope::System;
+            task.kill_scope = KillScope::System;
             // If a volume cannot be unmounted, the daemon keeps running and logs the reason.
             let _ = run_quietly(&session.vm, &task);
             daemon.signal(libc::SIGTERM);
@@ -224,7 +225,7 @@ impl VmSession {
     fn exit_state(
         &self,
         exit: Result<Option<Exit>, String>,
-        fenced: Option<Fenced>,
+        fenced: Option<FenceRecord>,
         console: &str,
     ) -> StateChange {
         // `lost` kills a guest that is still running. Call it first, so that `crash` sees the complete

@@ -7,7 +7,7 @@ use std::{env, fs, io};
 
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::strip_errno;
-use uo2cb_sys::shadow_socket::Tree;
+use uo2cb_sys::shadow_socket::TreeKind;
 use uo2cb_tracer::{HOSTNAME_FILE, MOUNT_TABLES, Trees};
 
 use super::private_dir::files_dir;
@@ -76,10 +76,10 @@ impl<'a> FileView<'a> {
             fs::create_dir_all(sys.join("kernel"))?;
             fs::create_dir_all(sys.join("fs"))?;
         }
-        view.redirect(CONFIG, trees.root(Tree::Config));
-        view.redirect(DEBUGFS, trees.root(Tree::Debugfs));
+        view.redirect(CONFIG, trees.root(TreeKind::Config));
+        view.redirect(DEBUGFS, trees.root(TreeKind::Debugfs));
         for path in ["fs/o2cb", "fs/ocfs2", "o2cb"] {
-            view.redirect(Path::new("/sys").join(path), trees.root(Tree::Sysfs).join(path));
+            view.redirect(Path::new("/sys").join(path), trees.root(TreeKind::Sysfs).join(path));
         }
 
         let mut kept = sandbox.shared_paths.clone();
@@ -87,7 +87,7 @@ impl<'a> FileView<'a> {
         kept.extend([node_dir.into(), env::temp_dir(), "/etc/resolv.conf".into(), ".".into()]);
         kept.extend(env::current_exe());
         kept.extend(
-            Tree::ALL
+            TreeKind::ALL
                 .map(|tree| trees.root(tree))
                 .iter()
                 .filter_map(|root| root.parent())

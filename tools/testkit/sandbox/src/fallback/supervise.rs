@@ -13,7 +13,7 @@ use rustix::process::{
     Pid, Signal, WaitId, WaitIdOptions, WaitOptions, WaitStatus, getpid, kill_process, set_child_subreaper,
     set_parent_process_death_signal, wait, waitid,
 };
-use uo2cb_node::{CRASH_STATUS, mountpoint};
+use uo2cb_node::{SELF_FENCE_STATUS, mountpoint};
 use uo2cb_process::log_file::open_log;
 use uo2cb_process::{daemonize, parent_death, spawn};
 use uo2cb_sys::dir_tree::TempDir;
@@ -26,12 +26,11 @@ use super::file_view::{FileView, check_redirection};
 use super::private_dir::{SEMAPHORE_DIR, files_dir};
 use super::{Fallback, LabNode, PrivateDir, SHADOW_DIR};
 use crate::config::sandbox_error;
-use crate::init;
 use crate::parent_link::{ExitReason, Message, ParentLink};
 use crate::parent_process::Parent;
 use crate::paths::{CLUSTER_CONF, CONFIG, RUNTIME_DIR, RUNTIME_DIR_ENV, in_root};
 use crate::reset::InitialState;
-use crate::{Net, Sandbox, TreeSource, command_line, daemon_process, disk_images, not_started, syslog};
+use crate::{Net, Sandbox, TreeSource, command_line, daemon_process, disk_images, init, not_started, syslog};
 
 /// How long the command's killed descendants may take to exit.
 const REAP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -239,7 +238,9 @@ fn run_command(
         (Some(daemon), _) => {
             let status = init::stop(daemon, session.syslog.as_ref());
             // A fence has probably made the command fail, so report the fence instead of the command's status.
-            status.filter(|status| status.exit_status() == Some(CRASH_STATUS)).map(|status| (daemon, status))
+            status
+                .filter(|status| status.exit_status() == Some(SELF_FENCE_STATUS))
+                .map(|status| (daemon, status))
         }
         (None, _) => None,
     };

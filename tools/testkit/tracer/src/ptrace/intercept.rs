@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::ffi::OsStringExt;
 
 use rustix::io::Errno;
-use uo2cb_sys::shadow_socket::Tree;
+use uo2cb_sys::shadow_socket::TreeKind;
 
 use super::action::{Action, Args, Correction, Failure, Rewrite};
 use super::cpu::LEGACY_READS;
@@ -233,8 +233,8 @@ impl Intercepted<'_> {
 
         let kind = self.lookup.tracee.read_path(self.args[2]).unwrap_or_default();
         match (self.lookup.map.tree_of(&found.real), &kind[..]) {
-            (Some((Tree::Config, b"" | b"/")), b"configfs")
-            | (Some((Tree::Debugfs, b"" | b"/")), b"debugfs") => Ok(Action::Return(0)),
+            (Some((TreeKind::Config, b"" | b"/")), b"configfs")
+            | (Some((TreeKind::Debugfs, b"" | b"/")), b"debugfs") => Ok(Action::Return(0)),
             _ => Err(Errno::PERM.into()),
         }
     }
@@ -322,10 +322,10 @@ fn redirect(files: &[(Operand, Found)]) -> Rewrite {
 }
 
 /// The `f_type` of the kernel's file system.
-fn magic(tree: Tree) -> i64 {
+fn magic(tree: TreeKind) -> i64 {
     match tree {
-        Tree::Config => 0x6265_6570,
-        Tree::Sysfs => libc::SYSFS_MAGIC,
-        Tree::Debugfs => libc::DEBUGFS_MAGIC,
+        TreeKind::Config => 0x6265_6570,
+        TreeKind::Sysfs => libc::SYSFS_MAGIC,
+        TreeKind::Debugfs => libc::DEBUGFS_MAGIC,
     }
 }

@@ -5,7 +5,7 @@ use std::os::fd::AsRawFd;
 
 use rustix::fs::{CWD, FileType, Mode, OFlags, ResolveFlags, lstat, open, openat2, readlinkat, stat};
 use rustix::io::Errno;
-use uo2cb_sys::shadow_socket::{AttributeId, Target, Tree};
+use uo2cb_sys::shadow_socket::{AttributeId, Target, TreeKind};
 
 use super::action::Failure;
 use super::path_map::PathMap;
@@ -28,13 +28,13 @@ pub(super) enum Place {
     Outside,
     /// A directory that has been removed from the shadow.
     Removed,
-    Mounted(Tree),
+    Mounted(TreeKind),
     Shadow(Entry),
 }
 
 /// An object in the shadow, or a free name in one of its directories.
 pub(super) struct Entry {
-    pub(super) tree: Tree,
+    pub(super) tree: TreeKind,
     pub(super) target: Target,
     /// `None` for a free name.
     pub(super) file_type: Option<FileType>,
@@ -89,9 +89,9 @@ fn read_link(path: &[u8]) -> Result<Vec<u8>, Errno> {
     Ok(readlinkat(CWD, path, Vec::new())?.into_bytes())
 }
 
-fn is_region(tree: Tree, path: &[u8]) -> bool {
+fn is_region(tree: TreeKind, path: &[u8]) -> bool {
     let names: Vec<_> = path.split(|byte| *byte == b'/').collect();
-    tree == Tree::Config && matches!(names[..], [b"", b"cluster", _, b"heartbeat", _])
+    tree == TreeKind::Config && matches!(names[..], [b"", b"cluster", _, b"heartbeat", _])
 }
 
 /// Whether `path` is in the directory of a process in /proc, whose symlinks lead directly to open files.
@@ -265,7 +265,7 @@ impl Walk<'_> {
                 Ok(found) => Some(FileType::from_raw_mode(found.st_mode)),
                 Err(Errno::NOENT) => None,
                 // Unlike the shadow's file system, sysfs has no limit for a name.
-                Err(Errno::NAMETOOLONG) if tree == Some(Tree::Sysfs) => None,
+                Err(Errno::NAMETOOLONG) if tree == Some(TreeKind::Sysfs) => None,
                 Err(errno) => return self.fail(errno),
             };
             if self.file_type != Some(FileType::Symlink) || !is_followed {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use uo2cb_sys::mountinfo::{Device, Mounts, SUBTYPE, unescape};
-use uo2cb_sys::shadow_socket::Tree;
+use uo2cb_sys::shadow_socket::TreeKind;
 
 use super::lookup::Lookup;
 use super::path_map::{PathMap, mount_table_name};
@@ -24,7 +24,7 @@ struct TreeMount {
 impl MountTable {
     /// `shadow_pid` is the PID of the node, if it has a shadow.
     pub(super) fn new(trees: &Trees, map: &PathMap, mounts: &Mounts, shadow_pid: Option<u32>) -> Self {
-        let describe = |(tree, kind): (Tree, _)| {
+        let describe = |(tree, kind): (TreeKind, _)| {
             let root = trees.root(tree);
             let point = OsStr::from_bytes(&map.to_visible(root.as_os_str().as_bytes())?).into();
             let device = match shadow_pid {
@@ -34,7 +34,7 @@ impl MountTable {
             Some(TreeMount { kind, point, device })
         };
         Self(
-            [(Tree::Config, "configfs"), (Tree::Debugfs, "debugfs")]
+            [(TreeKind::Config, "configfs"), (TreeKind::Debugfs, "debugfs")]
                 .into_iter()
                 .filter_map(describe)
                 .collect(),

@@ -5,14 +5,14 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
 use uo2cb_sys::mountinfo::Mounts;
-use uo2cb_sys::shadow_socket::{AttributeId, OPEN_DIR, Tree};
+use uo2cb_sys::shadow_socket::{AttributeId, OPEN_DIR, TreeKind};
 
 use crate::{Config, MOUNT_TABLES, Trees};
 
 pub(super) struct PathMap {
     /// Pairs of a visible and a real path, with the longest visible path first.
     pairs: Vec<(Vec<u8>, Vec<u8>)>,
-    roots: [(Tree, Vec<u8>); 3],
+    roots: [(TreeKind, Vec<u8>); 3],
     /// The FUSE mount points of this node and of all others.
     mount_points: Vec<Vec<u8>>,
     /// The shadow's directory of open attributes. `None` if the trees are mounted.
@@ -51,7 +51,7 @@ impl PathMap {
         Self {
             pairs,
             mount_points,
-            roots: Tree::ALL.map(|tree| (tree, bytes(config.trees.root(tree)))),
+            roots: TreeKind::ALL.map(|tree| (tree, bytes(config.trees.root(tree)))),
             open_dir,
         }
     }
@@ -80,7 +80,7 @@ impl PathMap {
     }
 
     /// Returns the tree that contains a real path, and the path from the tree's root.
-    pub(super) fn tree_of<'a>(&self, real: &'a [u8]) -> Option<(Tree, &'a [u8])> {
+    pub(super) fn tree_of<'a>(&self, real: &'a [u8]) -> Option<(TreeKind, &'a [u8])> {
         self.roots.iter().find_map(|(tree, root)| Some((*tree, below(real, root)?)))
     }
 
@@ -116,7 +116,7 @@ mod tests {
         assert_eq!(map.to_real(b"/run/user/0"), None);
         assert_eq!(map.to_real(b"/runner"), None);
         assert_eq!(map.to_visible(b"/s/config/cluster").unwrap(), b"/sys/kernel/config/cluster");
-        assert_eq!(map.tree_of(b"/s/config/cluster"), Some((Tree::Config, &b"/cluster"[..])));
+        assert_eq!(map.tree_of(b"/s/config/cluster"), Some((TreeKind::Config, &b"/cluster"[..])));
         assert!(map.leads_to_pair(b"/sys/kernel"));
         assert!(!map.leads_to_pair(b"/sys/kernel/config"));
     }

@@ -3,7 +3,7 @@
 
 use rustix::fs::{FileType, lstat, stat};
 use rustix::io::Errno;
-use uo2cb_sys::shadow_socket::{Call, Changes, MAX_WRITE_BYTES, Metadata, Target, Time, Tree};
+use uo2cb_sys::shadow_socket::{Call, Changes, MAX_WRITE_BYTES, Metadata, Target, Time, TreeKind};
 
 use super::action::{Action, Completion, Failure};
 use super::cpu::{self, pair};
@@ -67,7 +67,7 @@ impl ShadowCall<'_> {
             Operation::Sync => {
                 self.access()?;
                 return match (entry.tree, entry.is_dir()) {
-                    (Tree::Sysfs, false) | (Tree::Debugfs, true) => Ok(Some(Action::Return(0))),
+                    (TreeKind::Sysfs, false) | (TreeKind::Debugfs, true) => Ok(Some(Action::Return(0))),
                     _ => Err(Errno::INVAL.into()),
                 };
             }

@@ -213,15 +213,15 @@ fn dispatch_frame(sessions: &mut HashMap<u32, Entry>, id: u32, frame: u8, data: 
 
 fn run(port: &Arc<Port>, id: u32, data: &[u8], sessions: &Sessions, shares: &Shares) -> io::Result<i32> {
     let task = Task::decode(data)?;
-    if task.stay != KillScope::System {
+    if task.kill_scope != KillScope::System {
         shares.drop_dentry_cache();
     }
 
-    let (program, arguments) = task.words.split_first().ok_or(io::ErrorKind::InvalidData)?;
+    let (program, arguments) = task.args.split_first().ok_or(io::ErrorKind::InvalidData)?;
     let mut command = Command::new(program);
-    command.args(arguments).env_clear().envs(task.environment).current_dir(task.folder);
+    command.args(arguments).env_clear().envs(task.environment).current_dir(task.cwd);
     let terminal = task.terminal.map(open_pty).transpose()?;
-    let cgroup = if task.stay == KillScope::System { None } else { Some(Cgroup::new(id)?) };
+    let cgroup = if task.kill_scope == KillScope::System { None } else { Some(Cgroup::new(id)?) };
 
     // `running` is closed after the command has exited, which tells the output threads to stop. They must not
     // wait for EOF, because background processes could keep the output open forever.
@@ -238,7 +238,7 @@ fn run(port: &Arc<Port>, id: u32, data: &[u8], sessions: &Sessions, shares: &Sha
     activate(sessions, id, Session { group, terminal, ..Session::connection(streams) });
 
     let mut status = child.wait().map_or(libc::SIGKILL, ExitStatusExt::into_raw);
-    if let (Some(cgroup), KillScope::Command) = (&cgroup, task.stay) {
+    if let (Some(cgroup), KillScope::Command) = (&cgroup, task.kill_scope) {
         let _ = fs::write(cgroup.0.join("cgroup.kill"), "1");
     }
     if let Err(error) = shares.sync() {
@@ -396,7 +396,7 @@ mod tests {
     }
 
     fn start(agent: &Agent, program: impl Into<OsString>, input: OwnedFd) -> Running {
-        let task = Task { stay: KillScope::System, ..Task::new(program, [""; 0]) };
+        let task = Task { kill_scope: KillScope::System, ..Task::new(program, [""; 0]) };
         let null = || File::options().write(true).open("/dev/null").unwrap().into();
         agent.run(&task, [input, null(), null()]).unwrap()
     }

@@ -74,7 +74,7 @@ fn boot() -> io::Result<(Port, Shares, Vec<PathBuf>)> {
         let result = shares.share(Path::new(dir));
         result.map_err(|error| io::Error::other(format!("{}: {error}", Path::new(dir).display())))?;
     }
-    for dir in &identity.own {
+    for dir in &identity.private_dirs {
         mount_fs("own", dir, "tmpfs", MountFlags::empty(), "mode=700")?;
     }
 

@@ -102,13 +102,13 @@ pub(super) fn step(beats: HeartbeatState, now: Instant, range: RebootRange) -> S
         HeartbeatState::Unwatched => return Step::Disarm,
         HeartbeatState::Fenced => return Step::StopPinging,
         // The timer thread should have fenced the node by now, so it is late or hung.
-        HeartbeatState::Good(good) if now >= good.until => return Step::StopPinging,
+        HeartbeatState::Good(good) if now >= good.self_fence_at => return Step::StopPinging,
         HeartbeatState::Good(good) => good,
     };
     if range.unsuitable_reason(good.timeout).is_some() {
         return Step::Unsuitable(good.timeout);
     }
-    let remaining = good.dead.since(now).saturating_sub(MAX_PING_DELAY);
+    let remaining = good.declared_dead_at.since(now).saturating_sub(MAX_PING_DELAY);
     if remaining < range.required_margin() {
         return Step::FenceNow;
     }
@@ -117,8 +117,9 @@ pub(super) fn step(beats: HeartbeatState, now: Instant, range: RebootRange) -> S
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use uo2cb_core::FenceDeadlines;
+
+    use super::*;
 
     const SOFT: RebootRange = range(1, 60);
 
@@ -136,7 +137,15 @@ mod tests {
         let beat = Duration::from_secs(2);
         let timeout = (dead_threshold - 1) * beat;
         let dead = dead_threshold * beat;
-        (HeartbeatState::Good(FenceDeadlines { until: at(timeout), dead: at(dead), timeout }), timeout, dead)
+        (
+            HeartbeatState::Good(FenceDeadlines {
+                self_fence_at: at(timeout),
+                declared_dead_at: at(dead),
+                timeout,
+            }),
+            timeout,
+            dead,
+        )
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use uo2cb_lab::rpc::{LabRequest, NodeAction, ScheduledFault};
 use uo2cb_pacemaker::{Event, Scenario, status_parser};
-use uo2cb_protocol::{FaultKind, LinkSet, make};
+use uo2cb_protocol::{FaultKind, FaultTarget, make};
 use uo2cb_sys::error::CommandError;
 
 use super::{Driver, lab_number};
@@ -58,7 +58,7 @@ impl Driver<'_> {
         let target = self.outcome.target;
         let number = lab_number(target);
         let fault = format!("fault {}", scenario.name());
-        let cables = make!(LinkSet { node: Some(number) });
+        let links = make!(FaultTarget { node: Some(number) });
 
         self.keeps_nodes_off = self.params.common.reboot_delay.is_none();
         self.earlier_stalls = self.count_stalls();
@@ -80,7 +80,8 @@ impl Driver<'_> {
 
                 // Simulate sbd's hardware watchdog, which resets a hung node, by scheduling a kill after the
                 // watchdog timeout.
-                let fault = make!(uo2cb_protocol::Fault { kind: FaultKind::Kill, by: Some(number), cables });
+                let fault =
+                    make!(uo2cb_protocol::Fault { kind: FaultKind::Kill, by: Some(number), target: links });
                 let reset = ScheduledFault { number: 0, fault, at: sbd.timeout, duration: Duration::ZERO };
                 self.send(LabRequest::Schedule { faults: vec![reset] })
             }
@@ -88,7 +89,7 @@ impl Driver<'_> {
                 self.choose_fence_delays()?;
                 self.write_marker(&format!("fail/cut.n{number}"), "")?;
                 self.record(&fault)?;
-                self.send(LabRequest::Cut(cables))
+                self.send(LabRequest::Cut(links))
             }
             Scenario::CorosyncCrash => {
                 self.record(&fault)?;
@@ -153,7 +154,7 @@ impl Driver<'_> {
             // The request fails if the node has just been fenced, which is harmless.
             let _ = self.request_on_target(NodeAction::Resume);
         }
-        self.send(LabRequest::Heal(LinkSet::default()))
+        self.send(LabRequest::Heal(FaultTarget::default()))
     }
 
     pub(super) fn write_marker(&self, name: &str, text: &str) -> Result<(), CommandError> {

@@ -58,7 +58,7 @@ fn entry(seed: u64, config: &StackConfig) -> Option<(FaultType, Situation)> {
     let is_allowed = |situation: Situation| match situation {
         Situation::VictimIsPaused | Situation::VictimResumes => true,
         Situation::VictimIsPartitioned => {
-            config.faults.contains(&FaultType::Cut) || splits_into_groups(config)
+            config.faults.contains(&FaultType::Partition) || splits_into_groups(config)
         }
         Situation::VictimReboots => config.faults.contains(&FaultType::Kill),
         Situation::PeerStacksRestart => config.faults.contains(&FaultType::KillStack),
@@ -75,7 +75,7 @@ pub(crate) fn table_index(seed: u64) -> usize {
 }
 
 fn splits_into_groups(config: &StackConfig) -> bool {
-    config.nodes >= 4 && config.faults.contains(&FaultType::CutGroups)
+    config.nodes >= 4 && config.faults.contains(&FaultType::PartitionGroups)
 }
 
 /// Returns the seed's trial, if it has one: a fault of the device, a fault that makes the stack fence, and any faults
@@ -91,9 +91,9 @@ pub(crate) fn device_trial(seed: u64, config: &StackConfig, detection_time: Dura
     let cause = match situation {
         Situation::VictimIsPartitioned if splits_into_groups(config) => {
             let group = Some(peers.clone().take(usize::from(config.nodes.div_ceil(2))).collect());
-            make!(Fault { kind: FaultKind::Cut, group })
+            make!(Fault { kind: FaultKind::Partition, group })
         }
-        Situation::VictimIsPartitioned => fault(FaultType::Cut, victim),
+        Situation::VictimIsPartitioned => fault(FaultType::Partition, victim),
         _ => fault(FaultType::Pause, victim),
     };
 
@@ -122,7 +122,7 @@ pub(crate) fn device_trial(seed: u64, config: &StackConfig, detection_time: Dura
 /// Returns the seed's trials that isolate a node. A slow device lets both sides ask for a fence before either dies.
 pub(crate) fn isolation_trials(seed: u64, config: &StackConfig, detection_time: Duration) -> Vec<Trial> {
     let Some(index) = table_index(seed).checked_sub(TABLE.len()) else { return Vec::new() };
-    if config.vm || config.nodes < isolation::MIN_NODES || !config.faults.contains(&FaultType::Cut) {
+    if config.vm || config.nodes < isolation::MIN_NODES || !config.faults.contains(&FaultType::Partition) {
         return Vec::new();
     }
 
@@ -130,7 +130,7 @@ pub(crate) fn isolation_trials(seed: u64, config: &StackConfig, detection_time: 
     let delay = fence_delay(detection_time) * 3 / 2;
     let duration = reaction_limit(detection_time);
     let trial = |node| {
-        let cut = step(FaultType::Cut.on(node), ARMING_TIME, duration);
+        let cut = step(FaultType::Partition.on(node), ARMING_TIME, duration);
         if !config.allows_extra(FaultType::FenceSlow) {
             return vec![(cut, None)];
         }
@@ -168,7 +168,7 @@ mod tests {
                 (first..first + SEEDS_PER_TABLE).flat_map(|seed| isolation_trials(seed, &config, MARGIN));
 
             let isolated: BTreeSet<_> =
-                trials.flatten().filter_map(|(step, _)| step.fault.cables.node).collect();
+                trials.flatten().filter_map(|(step, _)| step.fault.target.node).collect();
 
             assert_eq!(isolated, (1..=nodes).filter(|_| nodes > 2).collect());
         }
@@ -176,11 +176,12 @@ mod tests {
 
     #[test]
     fn a_trial_adds_only_a_pause_to_the_selected_faults() {
-        use FaultType::{CutGroups, FenceSlow, Kill, Pause};
+        use FaultType::{FenceSlow, Kill, PartitionGroups, Pause};
 
-        for (faults, expected) in
-            [(vec![CutGroups, FenceSlow], vec![Pause, CutGroups, FenceSlow]), (vec![Kill], vec![])]
-        {
+        for (faults, expected) in [
+            (vec![PartitionGroups, FenceSlow], vec![Pause, PartitionGroups, FenceSlow]),
+            (vec![Kill], vec![]),
+        ] {
             let config = StackConfig { nodes: 4, faults, ..StackConfig::default() };
             let steps = (1..=20).filter_map(|seed| device_trial(seed, &config, MARGIN)).flatten();
             let mut kinds: Vec<_> = steps.filter_map(|(step, _)| FaultType::of(&step.fault)).collect();

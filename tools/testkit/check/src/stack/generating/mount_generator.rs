@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use uo2cb_lab::rpc::ScheduledFault;
-use uo2cb_protocol::{Fault, FaultKind, LinkSet, MountProbe, make};
+use uo2cb_protocol::{Fault, FaultKind, FaultTarget, MountProbe, make};
 use uo2cb_sys::random::Random;
 
 use super::fault_numbers::FIRST_MOUNT;
@@ -58,7 +58,7 @@ pub(crate) fn mounts(
     // About half of the faults coincide with a request.
     for fault in faults {
         let region = pick(random, regions);
-        let node = fault.fault.cables.node.unwrap_or(1);
+        let node = fault.fault.target.node.unwrap_or(1);
         match random.below(4) {
             // The fault interrupts the node's own request.
             0 => toggles.add(region, node, fault.at.saturating_sub(up_to(random, MAX_OVERLAP_OFFSET_MS))),
@@ -123,9 +123,9 @@ impl Toggles {
             times.sort();
             times.dedup_by(|later, earlier| *later < *earlier + MIN_GAP);
             for period in times.chunks(2) {
-                let cables = make!(LinkSet { node: Some(node) });
+                let target = make!(FaultTarget { node: Some(node) });
                 let fault =
-                    make!(Fault { kind: FaultKind::Mount, cables, region: Some(region_name(region)) });
+                    make!(Fault { kind: FaultKind::Mount, target, region: Some(region_name(region)) });
                 let duration = period.get(1).map_or(PERMANENT, |end| *end - period[0]);
                 mounts.push(ScheduledFault { number: 0, fault, at: period[0], duration });
             }

@@ -25,7 +25,7 @@ pub(crate) fn all(faults: &[ScheduledFault], nodes: u8, detection_time: Duration
 pub(crate) fn on_one_node(delay: &ScheduledFault, node: u8) -> ScheduledFault {
     let mut variant = delay.clone();
     variant.number = fault_numbers::of_variant(delay.number, node);
-    variant.fault.cables.node = Some(node);
+    variant.fault.target.node = Some(node);
     variant
 }
 
@@ -33,7 +33,7 @@ pub(crate) fn on_one_node(delay: &ScheduledFault, node: u8) -> ScheduledFault {
 /// order, instead of the order in which the helpers happen to start. Other entries are returned unchanged.
 pub(crate) fn staggered(step: &ScheduledFault, detection_time: Duration) -> ScheduledFault {
     let mut variant = step.clone();
-    if let (FaultKind::Mount, Some(node)) = (&step.fault.kind, step.fault.cables.node) {
+    if let (FaultKind::Mount, Some(node)) = (&step.fault.kind, step.fault.target.node) {
         variant.number = fault_numbers::of_variant(step.number, node);
         variant.at += detection_time / 8 * u32::from(node - 1);
     }
@@ -46,8 +46,7 @@ mod tests {
 
     use uo2cb_sys::random::Random;
 
-    use super::super::call_faults;
-    use super::super::mount_generator;
+    use super::super::{call_faults, mount_generator};
     use super::*;
     use crate::stack::actions;
 
@@ -75,7 +74,7 @@ mod tests {
         let mounts = mount_generator::mounts(&mut Random(1), 3, 3, Duration::from_secs(12), &[]);
         for mount in mounts {
             let variant = staggered(&mount, DETECTION_TIME);
-            let lag = [0, 250, 500][usize::from(mount.fault.cables.node.unwrap()) - 1];
+            let lag = [0, 250, 500][usize::from(mount.fault.target.node.unwrap()) - 1];
 
             assert_eq!(variant.at - mount.at, Duration::from_millis(lag), "the lag of {mount:?}");
             assert_eq!(variant.duration, mount.duration, "the duration of {mount:?}");

@@ -30,8 +30,8 @@ impl JoinRace {
         let other = violation.nodes.iter().filter_map(number).find(|node| *node != blamed)?;
 
         match violation.stack_rule() {
-            StackRule::Unknown => Some(Self { joiner: blamed, member: other }),
-            StackRule::FormerLife => Some(Self { joiner: other, member: blamed }),
+            StackRule::PrematureJoin => Some(Self { joiner: blamed, member: other }),
+            StackRule::StaleLink => Some(Self { joiner: other, member: blamed }),
             _ => None,
         }
     }
@@ -76,9 +76,9 @@ mod tests {
 
     #[test]
     fn only_the_rules_about_joins_have_a_race() {
-        assert_eq!(race(&StackRule::Unknown), Some(JoinRace { joiner: 3, member: 1 }));
-        assert_eq!(race(&StackRule::FormerLife), Some(JoinRace { joiner: 1, member: 3 }));
-        assert_eq!(race(&StackRule::Alive), None);
+        assert_eq!(race(&StackRule::PrematureJoin), Some(JoinRace { joiner: 3, member: 1 }));
+        assert_eq!(race(&StackRule::StaleLink), Some(JoinRace { joiner: 1, member: 3 }));
+        assert_eq!(race(&StackRule::LiveEviction), None);
     }
 
     #[test]

@@ -84,11 +84,14 @@ impl Failure {
         let rule = violation.stack_rule();
         let is_hang = outcome.hung_since.is_some()
             || is_liveness_rule(&rule) && !fence_loops(outcome, violation).is_empty()
-            || matches!(rule, StackRule::Rest | StackRule::Dead | StackRule::Survivors | StackRule::Left);
+            || matches!(
+                rule,
+                StackRule::NoConvergence | StackRule::Dead | StackRule::Survivors | StackRule::Left
+            );
         let clues = clues_from(outcome, violation, detection_time);
 
         // A node may take a long time from its boot to the join that violates a rule.
-        let is_at_join = matches!(rule, StackRule::Unknown | StackRule::FormerLife);
+        let is_at_join = matches!(rule, StackRule::PrematureJoin | StackRule::StaleLink);
         let last_phase = if outcome.killed_permanently {
             LastPhase::FinalKill
         } else if is_hang
@@ -610,13 +613,16 @@ fn counts_as_reproduction(found: &StackRule, rule: &StackRule) -> bool {
         || *rule != StackRule::Minority
             && matches!(
                 found,
-                StackRule::Alive | StackRule::Unknown | StackRule::FormerLife | StackRule::BusyLeave
+                StackRule::LiveEviction
+                    | StackRule::PrematureJoin
+                    | StackRule::StaleLink
+                    | StackRule::BusyLeave
             )
 }
 
 fn is_liveness_rule(rule: &StackRule) -> bool {
-    use StackRule::{Dead, Join, Leave, Left, Rest, Survivors};
-    matches!(rule, Join | Leave | Rest | Dead | Survivors | Left)
+    use StackRule::{Dead, Join, Leave, Left, NoConvergence, Survivors};
+    matches!(rule, Join | Leave | NoConvergence | Dead | Survivors | Left)
 }
 
 /// Returns the violation of a rerun in which the stack did not start. Such a rerun injected no faults, so it
@@ -625,7 +631,7 @@ fn is_liveness_rule(rule: &StackRule) -> bool {
 fn unrelated_startup_failure<'a>(outcome: &'a RunOutcome, rule: &StackRule) -> Option<&'a Violation> {
     let first = outcome.violations.first()?;
     let found = first.stack_rule();
-    let is_startup = matches!(found, StackRule::Start | StackRule::Ended);
+    let is_startup = matches!(found, StackRule::Start | StackRule::StackExit);
     (!outcome.started && found != *rule && is_startup).then_some(first)
 }
 
@@ -638,10 +644,10 @@ mod tests {
 
     #[test]
     fn any_rule_against_data_loss_counts_as_a_reproduction() {
-        assert!(counts_as_reproduction(&StackRule::Rest, &StackRule::Rest));
-        assert!(counts_as_reproduction(&StackRule::FormerLife, &StackRule::Rest));
-        assert!(counts_as_reproduction(&StackRule::Rest, &StackRule::Leave));
-        assert!(!counts_as_reproduction(&StackRule::Rest, &StackRule::FormerLife));
-        assert!(!counts_as_reproduction(&StackRule::FormerLife, &StackRule::Minority));
+        assert!(counts_as_reproduction(&StackRule::NoConvergence, &StackRule::NoConvergence));
+        assert!(counts_as_reproduction(&StackRule::StaleLink, &StackRule::NoConvergence));
+        assert!(counts_as_reproduction(&StackRule::NoConvergence, &StackRule::Leave));
+        assert!(!counts_as_reproduction(&StackRule::NoConvergence, &StackRule::StaleLink));
+        assert!(!counts_as_reproduction(&StackRule::StaleLink, &StackRule::Minority));
     }
 }

@@ -300,7 +300,7 @@ fn mount_subsets(mounts: &[ScheduledFault], by_age: &[ScheduledFault]) -> Vec<St
 
     // Keep one node, omit one node, or omit one region.
     for mount in mounts {
-        let is_same_node = |step: &ScheduledFault| step.fault.cables == mount.fault.cables;
+        let is_same_node = |step: &ScheduledFault| step.fault.target == mount.fault.target;
         sets.push(select(mounts, is_same_node));
         sets.push(select(mounts, |step| !is_same_node(step)));
         sets.push(select(mounts, |step| step.fault.region != mount.fault.region));
@@ -353,7 +353,7 @@ pub(crate) fn delayed_sets(steps: &[ScheduledFault], detection_time: Duration) -
     let delays = all_delays(detection_time);
     let undelayed = select(steps, |step| !is_delay(step));
     let in_order = shift_to_start(undelayed.iter().map(|step| staggered(step, detection_time)).collect());
-    let nodes: BTreeSet<_> = undelayed.iter().filter_map(|step| step.fault.cables.node).collect();
+    let nodes: BTreeSet<_> = undelayed.iter().filter_map(|step| step.fault.target.node).collect();
 
     let mut sets = Vec::new();
     for (point, delay) in delays.iter().enumerate() {

@@ -40,7 +40,10 @@ const GUIDELINES: [(&str, Needs); 12] = {
     [
         ("Remove a node only after it has left or been fenced", Faults(&[&[FenceFails], &[FenceSlow]])),
         ("Verify stop notifications", Faults(&[&[TermStack]])),
-        ("Remove other nodes only while you have quorum", Quorum(&[&[Cut, CutIn, CutGroups]])),
+        (
+            "Remove other nodes only while you have quorum",
+            Quorum(&[&[Partition, PartitionIn, PartitionGroups]]),
+        ),
         ("Mark a rebooted node as down, then as up", QuickReboot(&[&[Kill], &[KillStack, TermStack]])),
         ("Link a node everywhere before it mounts", Faults(&[&[SlowCall, Slow]])),
         ("Check that a region is unused before removing its symlinks", BusyLeave),
@@ -48,7 +51,7 @@ const GUIDELINES: [(&str, Needs); 12] = {
         ("Keep existing symlinks when the stack restarts", Faults(&[&[KillStack, TermStack]])),
         (
             "Make operations idempotent, and reconcile periodically",
-            Faults(&[&[Loss, Cut], &[FenceMisreports]]),
+            Faults(&[&[Loss, Partition], &[FenceMisreports]]),
         ),
         ("Replace an expired lease", Freeze),
         ("Continue without a dead node", Survivors),
@@ -262,7 +265,7 @@ impl Exercised {
                 self.unmet_need(&Needs::Faults(lists), selected)
             }
             Needs::Quorum(_) => {
-                let faults = Needs::Faults(&[&[FaultType::Cut], &[FaultType::FenceSlow]]);
+                let faults = Needs::Faults(&[&[FaultType::Partition], &[FaultType::FenceSlow]]);
                 self.unmet_need(&faults, selected).or_else(|| self.missing_isolations())
             }
             Needs::QuickReboot(lists) => match self.unmet_need(&Needs::Faults(lists), selected) {

@@ -122,7 +122,7 @@ pub(crate) fn causes(violation: &Violation, outcome: &RunOutcome) -> Vec<String>
         return loops;
     }
 
-    if !matches!(violation.stack_rule(), StackRule::Start | StackRule::Rest | StackRule::Ended) {
+    if !matches!(violation.stack_rule(), StackRule::Start | StackRule::NoConvergence | StackRule::StackExit) {
         return Vec::new();
     }
 
@@ -169,7 +169,7 @@ mod tests {
             let mut outcome = history(&steps("0s mount n3 V1 for 9s\n0s pause n1 for 9s\n1s kill n3 for 2s"));
             outcome.fences =
                 fences.iter().map(|&(by, at)| fence(by, 3, at)).chain([fence(1, 2, 5_000)]).collect();
-            let text = explanation(&outcome, &violation(&StackRule::Rest, 9_000), RunKind::Original);
+            let text = explanation(&outcome, &violation(&StackRule::NoConvergence, 9_000), RunKind::Original);
             String::from_iter(text.lines().filter_map(|line| line.trim().strip_prefix("cause: fence loop: ")))
         };
 

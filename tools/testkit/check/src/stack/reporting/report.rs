@@ -437,7 +437,7 @@ mod tests {
             notes(&outcome, 20).contains(" exercised; the stack never made these calls in a trial: fence, ")
         );
 
-        outcome.violations.push(violation(&StackRule::Alive, 1_000));
+        outcome.violations.push(violation(&StackRule::LiveEviction, 1_000));
         assert!(!notes(&outcome, 1).contains(" exercised"));
     }
 
@@ -461,7 +461,7 @@ mod tests {
 
     #[test]
     fn each_format_names_the_ignored_rules() {
-        let mut report = Report { ignored_rules: vec![StackRule::Alive; 2], ..Report::new(3) };
+        let mut report = Report { ignored_rules: vec![StackRule::LiveEviction; 2], ..Report::new(3) };
         report.add(&Run::default(), &history(&[]));
         let summary = report.summary();
 

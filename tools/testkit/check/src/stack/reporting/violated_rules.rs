@@ -134,7 +134,7 @@ mod tests {
         let mut rules = ViolatedRules::default();
         for (rule, seed, steps) in [
             (StackRule::Minority, 14, 20),
-            (StackRule::FormerLife, 18, 9),
+            (StackRule::StaleLink, 18, 9),
             (StackRule::Minority, 2, 5),
             (StackRule::Minority, 16, 7),
         ] {
@@ -142,7 +142,7 @@ mod tests {
         }
 
         rules.set_reproducer(&StackRule::Minority, Err("no reproducer".into()));
-        rules.set_reproducer(&StackRule::FormerLife, Ok(format!("{INDENT}reproducer\n")));
+        rules.set_reproducer(&StackRule::StaleLink, Ok(format!("{INDENT}reproducer\n")));
 
         assert_eq!(rules.names(), "minority-fencing, stale-link");
         assert_eq!(

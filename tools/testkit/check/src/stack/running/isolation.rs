@@ -77,7 +77,7 @@ impl Isolation {
 
 /// The node that `step` cuts off from the packets of all its peers.
 fn isolated_node(step: &ScheduledFault, nodes: u8) -> Option<u8> {
-    if step.fault.kind != FaultKind::Cut || nodes < MIN_NODES {
+    if step.fault.kind != FaultKind::Partition || nodes < MIN_NODES {
         return None;
     }
     let links = affected_links(&step.fault, 1..=nodes);

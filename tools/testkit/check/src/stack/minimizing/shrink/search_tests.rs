@@ -2,7 +2,9 @@
 
 use std::cell::{Cell, RefCell};
 
-use StackRule::{Alive, Ended, FormerLife, Leave, NeedlessFence, Rest, Start, Unknown};
+use StackRule::{
+    Leave, LiveEviction, NeedlessFence, NoConvergence, PrematureJoin, StackExit, StaleLink, Start,
+};
 
 use super::*;
 use crate::config::CommonConfig;
@@ -152,7 +154,7 @@ fn exactly_the_needed_faults_remain() {
         (&[1, 2, 3, 4], "unreduced: 4 of 4 faults"),
     ] {
         let search = Search { may_delay: true, ..Search::default() };
-        let result = search.run(FAULTS, Alive, |run| violates(Alive, run, has(run, cause)));
+        let result = search.run(FAULTS, LiveEviction, |run| violates(LiveEviction, run, has(run, cause)));
 
         assert_eq!(result, format!("{cause:?} {title}, failed in 5 of 5 runs"));
         assert_eq!(search.full_deadlines(), 0);
@@ -169,7 +171,7 @@ fn a_set_of_faults_is_tried_twice_and_a_set_of_mounts_once() {
     for (schedule, attempts) in [(FAULTS, 2), (MOUNTS, 1)] {
         let search = Search::default();
         assert_eq!(
-            search.run(schedule, Alive, |run| violates(Rest, run, true)),
+            search.run(schedule, LiveEviction, |run| violates(NoConvergence, run, true)),
             "",
             "another rule is no reproduction"
         );
@@ -196,9 +198,9 @@ fn a_race_in_the_last_stage_is_repeated_and_kept() {
 #[test]
 fn a_step_without_effect_is_dropped() {
     let search = Search::default();
-    let result = search.run(FAULTS, Alive, |run| RunOutcome {
+    let result = search.run(FAULTS, LiveEviction, |run| RunOutcome {
         steps: Vec::new(),
-        ..violates(Alive, run, search.reruns.borrow().len() > 1)
+        ..violates(LiveEviction, run, search.reruns.borrow().len() > 1)
     });
     assert_eq!(result, "[] minimal: no scheduled fault needed, failed in 5 of 5 runs");
     assert_eq!(search.reruns.borrow().len(), 2 + CONFIRMATION_RUNS, "the first failure ends the round");
@@ -207,9 +209,9 @@ fn a_step_without_effect_is_dropped() {
 #[test]
 fn a_step_that_has_no_effect_during_the_confirmation_is_dropped() {
     let search = Search::default();
-    let result = search.run(FAULTS, Alive, |run| {
+    let result = search.run(FAULTS, LiveEviction, |run| {
         let is_confirming = search.attempts(&[1, 2, 3, 4]) > 1;
-        let mut outcome = violates(Alive, run, is_confirming && has(run, &[1, 2]));
+        let mut outcome = violates(LiveEviction, run, is_confirming && has(run, &[1, 2]));
         outcome.steps.retain(|(_, step)| step.number <= 2);
         outcome
     });
@@ -219,10 +221,10 @@ fn a_step_that_has_no_effect_during_the_confirmation_is_dropped() {
 #[test]
 fn a_larger_set_loses_its_steps_without_effect() {
     let search = Search::default();
-    let result = search.run(FAULTS, Alive, |run| {
+    let result = search.run(FAULTS, LiveEviction, |run| {
         let is_confirming = search.attempts(&[]) > ATTEMPTS_PER_SET;
         let is_lucky = run.steps.is_empty() && search.attempts(&[]) == 1;
-        let mut outcome = violates(Alive, run, is_lucky || is_confirming && has(run, &[1, 2]));
+        let mut outcome = violates(LiveEviction, run, is_lucky || is_confirming && has(run, &[1, 2]));
         outcome.steps.retain(|(_, step)| step.number <= 2);
         outcome
     });
@@ -232,9 +234,9 @@ fn a_larger_set_loses_its_steps_without_effect() {
 #[test]
 fn one_more_step_is_tried_before_other_delays() {
     let search = Search { may_delay: true, ..Search::default() };
-    let result = search.run(FAULTS, Alive, |run| {
+    let result = search.run(FAULTS, LiveEviction, |run| {
         let is_lucky = numbers(run) == [4] && search.attempts(&[3, 4]) == 1 && search.attempts(&[4]) == 1;
-        violates(Alive, run, is_lucky || has(run, &[3, 4]))
+        violates(LiveEviction, run, is_lucky || has(run, &[3, 4]))
     });
 
     assert_eq!(result, "[3, 4] minimal: 2 of 4 faults, failed in 5 of 5 runs");
@@ -248,7 +250,7 @@ const JOIN_RACE: [usize; 2] = [20_082, 10_091];
 #[test]
 fn a_join_race_is_tried_first() {
     let search = Search { may_delay: true, ..Search::default() };
-    let result = search.run(FAULTS, Unknown, |run| violates(Unknown, run, has(run, &JOIN_RACE)));
+    let result = search.run(FAULTS, PrematureJoin, |run| violates(PrematureJoin, run, has(run, &JOIN_RACE)));
 
     assert_eq!(result, format!("{JOIN_RACE:?} minimal: 2 of 4 faults, failed in 5 of 5 runs"));
     assert_eq!(numbers(&search.reruns.borrow()[0]), JOIN_RACE);
@@ -258,9 +260,9 @@ fn a_join_race_is_tried_first() {
 fn a_join_race_replaces_a_smaller_set_that_failed_by_chance() {
     for schedule in [FAULTS, ""] {
         let search = Search { may_delay: true, ..Search::default() };
-        let result = search.run(schedule, Unknown, |run| {
+        let result = search.run(schedule, PrematureJoin, |run| {
             let is_lucky = run.steps.is_empty() && search.attempts(&[]) == 1;
-            violates(Unknown, run, is_lucky || has(run, &JOIN_RACE))
+            violates(PrematureJoin, run, is_lucky || has(run, &JOIN_RACE))
         });
 
         assert!(result.starts_with(&format!("{JOIN_RACE:?} ")), "{result}");
@@ -278,7 +280,7 @@ fn the_time_limits_follow_the_detection_time_and_the_idle_time() {
             longest_idle_time: ms(idle_time),
             ..Search::default()
         };
-        search.run(FAULTS, Rest, |run| violates(Rest, run, true));
+        search.run(FAULTS, NoConvergence, |run| violates(NoConvergence, run, true));
         assert_eq!(Vec::from_iter(search.deadlines.borrow().iter().map(|(at, _)| at.as_secs())), budgets);
         assert_eq!(search.reruns.borrow()[0].idle_limit, Some(ms(idle_limit)));
     }
@@ -287,15 +289,15 @@ fn the_time_limits_follow_the_detection_time_and_the_idle_time() {
 #[test]
 fn the_best_result_survives_the_end_of_the_budget_and_a_signal() {
     let search = Search { rerun_time: ms(84_000), ..Search::default() };
-    let result = search.run(FAULTS, Alive, |run| violates(Alive, run, true));
+    let result = search.run(FAULTS, LiveEviction, |run| violates(LiveEviction, run, true));
     assert!(result.ends_with("failed in 2 of 2 runs"), "{result}");
 
     let search = Search::default();
-    let result = search.run(FAULTS, Alive, |run| {
+    let result = search.run(FAULTS, LiveEviction, |run| {
         if numbers(run) == [4] {
             search.signal.request();
         }
-        violates(Alive, run, numbers(run) == [4])
+        violates(LiveEviction, run, numbers(run) == [4])
     });
     assert_eq!(result, "[4] reduced: 1 of 4 faults, failed in 1 of 1 runs; interrupted by a signal");
 }
@@ -308,9 +310,9 @@ fn a_larger_set_wins_only_if_it_fails_more_often() {
         (2, "[1] unreduced: 1 of 1 fault, failed in 3 of 5 runs"),
     ] {
         let search = Search::default();
-        let result = search.run(ONE_FAULT, Alive, |run| {
+        let result = search.run(ONE_FAULT, LiveEviction, |run| {
             let limit = if run.steps.is_empty() { 2 } else { failures };
-            violates(Alive, run, search.attempts(&numbers(run)) <= limit)
+            violates(LiveEviction, run, search.attempts(&numbers(run)) <= limit)
         });
         assert_eq!(result, expected);
     }
@@ -320,8 +322,8 @@ fn a_larger_set_wins_only_if_it_fails_more_often() {
 fn a_race_gets_a_delay_only_if_delays_are_selected_and_take_effect() {
     for (may_delay, has_effect) in [(true, true), (true, false), (false, true)] {
         let search = Search { may_delay, ..Search::default() };
-        let result = search.run(ONE_FAULT, Alive, |run| {
-            let mut outcome = violates(Alive, run, run.steps.len() == 2);
+        let result = search.run(ONE_FAULT, LiveEviction, |run| {
+            let mut outcome = violates(LiveEviction, run, run.steps.len() == 2);
             outcome.steps.retain(|(_, step)| has_effect || step.number == 1);
             outcome
         });
@@ -344,7 +346,7 @@ fn a_race_gets_a_delay_only_if_delays_are_selected_and_take_effect() {
 fn a_race_between_mounts_is_minimized_with_its_delay() {
     let cause = [all_delays(ms(0))[0].number, 1, 2];
     let search = Search { may_delay: true, ..Search::default() };
-    let result = search.run(MOUNTS, Alive, |run| violates(Alive, run, has(run, &cause)));
+    let result = search.run(MOUNTS, LiveEviction, |run| violates(LiveEviction, run, has(run, &cause)));
     assert_eq!(result, format!("{cause:?} minimal: 1 of 1 fault, 2 of 4 mounts, failed in 5 of 5 runs"));
 }
 
@@ -361,8 +363,8 @@ fn a_stack_that_is_only_slow_has_no_reproducer() {
     let is_slow = |run: &Run| has(run, &[1]) && run.idle_limit.is_some();
     for (failures, full_deadlines) in [(9, 2), (2, 4), (0, 0)] {
         let search = Search::default();
-        let result = search.run(ONE_FAULT, Rest, |run| {
-            violates(Rest, run, is_slow(run) && search.attempts(&[1]) <= failures)
+        let result = search.run(ONE_FAULT, NoConvergence, |run| {
+            violates(NoConvergence, run, is_slow(run) && search.attempts(&[1]) <= failures)
         });
 
         assert_eq!(result, "", "the reproducer after {failures} failures");
@@ -370,21 +372,25 @@ fn a_stack_that_is_only_slow_has_no_reproducer() {
     }
 
     // The original violation is a wrong answer, but the reruns miss a deadline.
-    assert_eq!(Search::default().run(FAULTS, StackRule::Join, |run| violates(Rest, run, is_slow(run))), "");
+    assert_eq!(
+        Search::default().run(FAULTS, StackRule::Join, |run| violates(NoConvergence, run, is_slow(run))),
+        ""
+    );
 
     let search = Search { rerun_time: ms(200_000), ..Search::default() };
-    let result = search.run(ONE_FAULT, Rest, |run| violates(Rest, run, run.idle_limit.is_some()));
+    let result =
+        search.run(ONE_FAULT, NoConvergence, |run| violates(NoConvergence, run, run.idle_limit.is_some()));
     assert!(result.ends_with("1 of 1 runs with a short deadline"), "{result}");
 }
 
 #[test]
 fn only_an_unrelated_startup_failure_stops_the_search() {
     for (rule, found, started, stops) in [
-        (Alive, Start, false, true),
-        (Alive, Ended, false, true),
-        (Alive, Ended, true, false),
-        (Ended, Ended, false, false),
-        (Rest, Alive, false, false),
+        (LiveEviction, Start, false, true),
+        (LiveEviction, StackExit, false, true),
+        (LiveEviction, StackExit, true, false),
+        (StackExit, StackExit, false, false),
+        (NoConvergence, LiveEviction, false, false),
     ] {
         let result = Search::default()
             .run(FAULTS, rule, |run| RunOutcome { started, ..violates(found.clone(), run, true) });
@@ -398,21 +404,21 @@ fn a_rerun_has_only_the_steps_and_phases_that_the_failure_needed() {
     let rerun =
         |outcome: &RunOutcome, rule| Failure::new(&run, outcome, &violation(&rule, 5_000), ms(0), ms(0)).run;
     let plain = history(&steps(FAULTS));
-    assert_eq!(numbers(&rerun(&plain, Alive)), [1, 2, 3]);
-    assert_eq!(rerun(&plain, Alive).idle_time, ms(0));
+    assert_eq!(numbers(&rerun(&plain, LiveEviction)), [1, 2, 3]);
+    assert_eq!(rerun(&plain, LiveEviction).idle_time, ms(0));
     assert_eq!(rerun(&plain, NeedlessFence).idle_time, ms(9));
 
     let looping = RunOutcome { fences: vec![fence(1, 1, 0); 3], ..history(&[]) };
     for (outcome, rule, phase) in [
         (&plain, Leave, LastPhase::Faults),
-        (&plain, Rest, LastPhase::Recovery),
-        (&plain, Unknown, LastPhase::Recovery),
-        (&plain, FormerLife, LastPhase::Recovery),
+        (&plain, NoConvergence, LastPhase::Recovery),
+        (&plain, PrematureJoin, LastPhase::Recovery),
+        (&plain, StaleLink, LastPhase::Recovery),
         (&plain, StackRule::BusyLeave, LastPhase::Recovery),
         (&looping, Leave, LastPhase::Recovery),
-        (&looping, Alive, LastPhase::Faults),
-        (&history(&steps("0s crash-at-call any after fence")), Alive, LastPhase::Recovery),
-        (&RunOutcome { killed_permanently: true, ..history(&[]) }, Alive, LastPhase::FinalKill),
+        (&looping, LiveEviction, LastPhase::Faults),
+        (&history(&steps("0s crash-at-call any after fence")), LiveEviction, LastPhase::Recovery),
+        (&RunOutcome { killed_permanently: true, ..history(&[]) }, LiveEviction, LastPhase::FinalKill),
     ] {
         assert_eq!(rerun(outcome, rule).last_phase, phase);
     }

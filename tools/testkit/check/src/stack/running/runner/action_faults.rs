@@ -170,7 +170,7 @@ impl Runner<'_> {
         }
 
         let mut step = planned.clone();
-        step.fault.cables.node = Some(hit.node);
+        step.fault.target.node = Some(hit.node);
         self.count_effect(hit.number, hit.time.unix());
         let extension = self.action_faults.extensions.get(&hit.number).copied();
         if extension.is_none() {

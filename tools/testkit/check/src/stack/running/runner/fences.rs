@@ -1,8 +1,7 @@
 //! Decides whether the stack had a reason to fence a node.
 
-use std::fs;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use uo2cb_lab::rpc::{FENCE_ACTION, Fence, ScheduledFault};
 use uo2cb_protocol::{Fault, FaultKind, StackRule};
@@ -184,7 +183,7 @@ fn end_of_effect(outcome: &RunOutcome, begin: Duration, step: &ScheduledFault) -
     let fault = &step.fault;
     let Some(call) = &fault.call else { return begin + step.duration };
 
-    let hits_once = is_interruption(fault) && fault.cables.node.is_some()
+    let hits_once = is_interruption(fault) && fault.target.node.is_some()
         || call.name == FENCE_ACTION && call.once == Some(true);
     if hits_once {
         return begin + Duration::from_millis(fault.ms.unwrap_or_default());
@@ -195,7 +194,7 @@ fn end_of_effect(outcome: &RunOutcome, begin: Duration, step: &ScheduledFault) -
 
 #[cfg(test)]
 mod tests {
-    use uo2cb_protocol::{LinkSet, make};
+    use uo2cb_protocol::{FaultTarget, make};
 
     use super::*;
     use crate::stack::test_history::{START, fence, history, ms, steps};
@@ -203,7 +202,7 @@ mod tests {
     #[test]
     fn only_a_fault_on_one_of_its_nodes_excuses_a_fence() {
         let fence = Fence { by: 1, node: 2, time: Duration::ZERO.into() };
-        let on = |kind, node| make!(Fault { kind, cables: make!(LinkSet { node: Some(node) }) });
+        let on = |kind, node| make!(Fault { kind, target: make!(FaultTarget { node: Some(node) }) });
         for (steps, expected) in [
             (vec![], Excuse::None),
             (vec![on(FaultKind::Mount, 2), on(FaultKind::Renumber, 2)], Excuse::None),

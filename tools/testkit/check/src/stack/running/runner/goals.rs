@@ -50,7 +50,7 @@ impl Runner<'_> {
 
         let rule = match goal {
             Goal::Start => Some(StackRule::Start),
-            Goal::Recovery => Some(StackRule::Rest),
+            Goal::Recovery => Some(StackRule::NoConvergence),
             Goal::Dead(_) | Goal::Survivors(_) => None,
         };
         let is_enforced = rule.is_some_and(|rule| !self.check.config.ignored_rules.contains(&rule));

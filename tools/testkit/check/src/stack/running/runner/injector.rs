@@ -70,7 +70,7 @@ impl<'a> Runner<'a> {
     }
 
     pub(super) fn has_active_fault(&self, num: u8, kind: &FaultKind) -> bool {
-        self.active_steps().iter().any(|step| step.fault.kind == *kind && step.fault.cables.node == Some(num))
+        self.active_steps().iter().any(|step| step.fault.kind == *kind && step.fault.target.node == Some(num))
     }
 
     pub(super) fn has_had_effect(&self, number: usize) -> bool {
@@ -118,7 +118,7 @@ impl<'a> Runner<'a> {
                 continue;
             }
 
-            let Some(node) = step.fault.cables.node.and_then(|num| self.nodes.get(&num)) else { continue };
+            let Some(node) = step.fault.target.node.and_then(|num| self.nodes.get(&num)) else { continue };
             let Some(started) = node.slow.started else { continue };
             if node.slow.delayed_calls() > node.slow.earlier_calls {
                 self.record_effect(step.number, started)?;
@@ -129,7 +129,7 @@ impl<'a> Runner<'a> {
 
     pub(super) fn inject(&mut self, step: &ScheduledFault) -> Result<(), CommandError> {
         let fault = &step.fault;
-        let Some(num) = fault.cables.node else { return Ok(()) };
+        let Some(num) = fault.target.node else { return Ok(()) };
         // On a busy host, the supervisor may already have carried out a later kill.
         let is_killed = self.has_active_fault(num, &FaultKind::Kill);
         let Some(node) = self.nodes.get_mut(&num) else { return Ok(()) };
@@ -177,7 +177,7 @@ impl<'a> Runner<'a> {
             self.record_end(step.number)?;
         }
 
-        let Some(num) = fault.cables.node else { return Ok(()) };
+        let Some(num) = fault.target.node else { return Ok(()) };
         if self.has_active_fault(num, &fault.kind) {
             return Ok(());
         }

@@ -41,7 +41,7 @@ use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{Subscription, query_status, send_request};
 use uo2cb_lab::rpc::{Goal, LabRequest, LabSnapshot, ScheduledFault};
 use uo2cb_lab::volume::{self, VolumeSpec};
-use uo2cb_protocol::{Fault, FaultKind, LinkSet, StackRule, Time, make};
+use uo2cb_protocol::{Fault, FaultKind, FaultTarget, StackRule, Time, make};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_timeline::recorded_faults;
@@ -348,7 +348,7 @@ impl<'a> Runner<'a> {
     /// Kills one node permanently. The survivors must remove it, and continue without it.
     fn run_final_kill(&mut self) -> Result<(), Abort> {
         let target = self.run.final_kill;
-        let fault = make!(Fault { kind: FaultKind::Kill, cables: make!(LinkSet { node: Some(target) }) });
+        let fault = make!(Fault { kind: FaultKind::Kill, target: make!(FaultTarget { node: Some(target) }) });
         let kill = ScheduledFault { number: 0, fault, at: Duration::ZERO, duration: PERMANENT };
         let killed_at = unix_now(None);
         self.freeze_watch.start_final_kill(&self.snapshot, self.nodes.keys().copied(), target);

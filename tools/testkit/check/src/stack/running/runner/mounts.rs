@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use uo2cb_lab::client::send_request;
 use uo2cb_lab::rpc::{Fence, LabAnswer, LabRequest, Membership, ScheduledFault};
 use uo2cb_node::control::Client;
-use uo2cb_protocol::{Fault, FaultKind, LinkSet, StackRule, make};
+use uo2cb_protocol::{Fault, FaultKind, FaultTarget, StackRule, make};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::unix_now;
@@ -246,7 +246,7 @@ impl Runner<'_> {
     fn wanted_mount(&self, node: u8, region: &str) -> Option<usize> {
         let mut active = self.active_steps().into_iter();
         let scheduled = active
-            .find(|one| one.fault.cables.node == Some(node) && one.fault.region.as_deref() == Some(region));
+            .find(|one| one.fault.target.node == Some(node) && one.fault.region.as_deref() == Some(region));
         let is_reversed = self.final_requests.reversed_nodes.contains(&node);
         match scheduled {
             Some(step) if !is_reversed => Some(step.number),
@@ -263,7 +263,7 @@ impl Runner<'_> {
         }
 
         let is_missed = |step: &&ScheduledFault| {
-            step.fault.cables.node == Some(node)
+            step.fault.target.node == Some(node)
                 && step.fault.region.as_deref() == Some(region)
                 && self.snapshot.injected.iter().any(|one| one.number == step.number && one.healed)
                 && !self.has_had_effect(step.number)
@@ -637,7 +637,7 @@ impl Runner<'_> {
             let Some(request) = delivered else { continue };
             let kind = if kind.is_join() { FaultKind::UnfinishedJoin } else { FaultKind::UnfinishedLeave };
             let fault =
-                make!(Fault { kind, cables: make!(LinkSet { node: Some(node) }), region: Some(region) });
+                make!(Fault { kind, target: make!(FaultTarget { node: Some(node) }), region: Some(region) });
             let step =
                 ScheduledFault { number: request.step, fault, at: Duration::ZERO, duration: PERMANENT };
             record_fault(&self.lab_dir, &step, request.started)?;

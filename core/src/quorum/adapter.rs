@@ -1,4 +1,4 @@
-//! Connects quorum to the stack. It forwards heartbeat and connection changes, logs holds and decisions, and
+//! Connects quorum to the engine. It forwards heartbeat and connection changes, logs holds and decisions, and
 //! requests the fence.
 
 use alloc::collections::BTreeMap;
@@ -114,7 +114,7 @@ impl QuorumAdapter {
             NodeChange::Up | NodeChange::Down => quorum.heartbeating.len(),
             NodeChange::Connection(_) => quorum.connected.len(),
         };
-        effects.note(Note::Quorum(QuorumNote::Moved(change.kernel_function(), node, count)));
+        effects.note(Note::Quorum(QuorumNote::CountChanged(change.kernel_function(), node, count)));
 
         let is_held = quorum.held.contains(node);
         if is_held == was_held {
@@ -129,14 +129,14 @@ impl QuorumAdapter {
             let warn_at = if is_local { None } else { Some(now.after(warn_after)) };
             self.holds.insert(node, TimedHold { hold: Hold { node, since: now, why }, warn_at });
             if is_local {
-                QuorumNote::Moved("o2quo_set_hold", node, total)
+                QuorumNote::CountChanged("o2quo_set_hold", node, total)
             } else {
                 QuorumNote::Held { node, why, total }
             }
         } else {
             self.holds.remove(&node);
             if is_local {
-                QuorumNote::Moved("o2quo_clear_hold", node, total)
+                QuorumNote::CountChanged("o2quo_clear_hold", node, total)
             } else {
                 QuorumNote::Free { node, total }
             }
