@@ -5,8 +5,10 @@ use uo2cb_tests::{host_programs, skip};
 
 /// Like [`mapped_root::run`], but skips `body` if FUSE does not work in the namespaces.
 pub(crate) fn run_as_mapped_root(test: &str, body: impl FnOnce()) {
-    mapped_root::run(test, &host_programs::uo2cb().unwrap(), || match uo2cb::mountpoint::may_mount(false) {
-        Ok(()) => body(),
-        Err(why) => skip(&format!("FUSE in a user namespace: {why}")),
+    mapped_root::run(test, &host_programs::uo2cb().unwrap(), || {
+        match uo2cb_node::mountpoint::may_mount(false) {
+            Ok(()) => body(),
+            Err(why) => skip(&format!("FUSE in a user namespace: {why}")),
+        }
     });
 }

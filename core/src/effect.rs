@@ -14,8 +14,7 @@ use crate::messages::node_event::NodeEdge;
 
 /// A request from a state machine to the engine.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[allow(missing_docs, reason = "most fields say by their names what they are")]
-pub enum Effect {
+pub(crate) enum Effect {
     /// An action for the driver, passed on unchanged.
     Action(Action),
     /// A log record. It is logged if `logmask` enables its subject.
@@ -76,26 +75,26 @@ pub enum Effect {
 
 /// The queue of effects that have not yet been executed.
 #[derive(Debug, Default)]
-pub struct Effects(Vec<Effect>);
+pub(crate) struct Effects(Vec<Effect>);
 
 impl Effects {
     /// Adds an effect.
-    pub fn push(&mut self, effect: Effect) {
+    pub(crate) fn push(&mut self, effect: Effect) {
         self.0.push(effect);
     }
 
     /// Adds an action for the driver.
-    pub fn push_action(&mut self, action: Action) {
+    pub(crate) fn push_action(&mut self, action: Action) {
         self.push(Effect::Action(action));
     }
 
     /// Adds a log record.
-    pub fn note(&mut self, note: Note) {
+    pub(crate) fn note(&mut self, note: Note) {
         self.push(Effect::Note(note));
     }
 
     /// Whether the queue is empty.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 

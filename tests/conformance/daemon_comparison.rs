@@ -67,7 +67,9 @@ fn compare_fallback(with_disks: bool) {
 }
 
 fn compare_as_root(series: &str, is_complete: bool) {
-    match uo2cb::mountpoint::may_mount(true).map_err(Error::from).and_then(|()| LoopDevices::new(1).map(drop))
+    match uo2cb_node::mountpoint::may_mount(true)
+        .map_err(Error::from)
+        .and_then(|()| LoopDevices::new(1).map(drop))
     {
         Ok(()) => compare(series, conformance::full_sessions(series), is_complete),
         Err(why) => skip(&format!("root, FUSE and loop devices: {why}")),

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use rustix::mount::{UnmountFlags, unmount};
 use rustix::process::Signal;
 use tempfile::TempDir;
-use uo2cb::core::Release;
+use uo2cb_core::Release;
 
 use crate::guest::Error;
 use crate::host_programs;

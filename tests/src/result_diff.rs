@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use uo2cb::core::Release;
+use uo2cb_core::Release;
 
 use crate::op_list::OpList;
 

@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use uo2cb::Node;
-use uo2cb::control::Client;
 use uo2cb::setup::Cluster;
+use uo2cb_node::control::Client;
 
 const EVENTS: usize = 5_000;
 
 fn main() {
-    if let Err(why) = uo2cb::mountpoint::may_mount(false) {
+    if let Err(why) = uo2cb_node::mountpoint::may_mount(false) {
         return println!("not run: {why}");
     }
 

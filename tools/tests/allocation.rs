@@ -9,9 +9,9 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 
-use uo2cb::core::heartbeat::disk::Block;
 use uo2cb::setup::Cluster;
 use uo2cb::{FastClock, Node};
+use uo2cb_core::heartbeat::disk::Block;
 use uo2cb_test_support::poll::{TIMEOUT, until};
 
 static COUNTING: AtomicBool = AtomicBool::new(false);

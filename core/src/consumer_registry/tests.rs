@@ -4,13 +4,14 @@
 use core::time::Duration;
 
 use super::{Callback, Consumers, Delivery, Hold, Scope, Step};
+use crate::effect::Effects;
 use crate::heartbeat::Edge::Up;
 use crate::heartbeat::{Cause, EventScope, NodeEdge, NodeName, RegionName};
 use crate::ids::ConsumerId;
 use crate::state_machines::StateMachines;
 use crate::testing::{Harness, REGION, Registration, at_ms, name, node, up};
 use crate::time::Instant;
-use crate::{Action, Effects, ItemId, Now, Refusal, View};
+use crate::{Action, ItemId, Now, Refusal, View};
 
 #[test]
 fn event_without_region_reaches_all_consumers() {

@@ -223,7 +223,6 @@ impl Engine {
     }
 
     /// Whether `logmask` allows the record's subject, so that it is logged even without `log_watched`.
-    #[doc(hidden)]
     pub fn logmask_allows(&self, note: &Note) -> bool {
         self.machines.logmask.allows(note.subject())
     }

@@ -258,14 +258,12 @@ impl Engine {
     }
 
     /// The events that a consumer has yet to acknowledge, oldest first.
-    #[doc(hidden)]
     pub fn queued_events(&self) -> impl Iterator<Item = &crate::heartbeat::Event> {
         self.consumers.delivery.queued_events()
     }
 
     /// Lets a call that has already taken effect return without waiting for the consumers. The reply follows the next
     /// input. A write keeps waiting, because its caller may survive the signal.
-    #[doc(hidden)]
     pub fn stop_waiting_for_consumers(&mut self, request: crate::RequestId) {
         self.pending.release_reply(request);
     }

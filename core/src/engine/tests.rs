@@ -6,14 +6,15 @@ use alloc::format;
 use alloc::vec::Vec;
 
 use crate::address::Address;
+use crate::effect::Effect;
 use crate::heartbeat::disk::DiskResult;
 use crate::heartbeat::{Context, Method};
 use crate::net::{NetEvent, NetRequest};
 use crate::testing::{Harness, REGION, Registration, up};
 use crate::tree::{Answer, Change, Object, Op, SetAttr};
 use crate::{
-    Action, Config, ConnectionId, Effect, Engine, Errno, FenceReason, Input, ItemId, Level, Name, Note, Now,
-    Refusal, View,
+    Action, Config, ConnectionId, Engine, Errno, FenceReason, Input, ItemId, Level, Name, Note, Now, Refusal,
+    View,
 };
 
 impl Engine {

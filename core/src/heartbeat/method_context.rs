@@ -30,7 +30,7 @@ pub struct Context<'a> {
     /// The configured nodes.
     pub nodes: &'a NodeManager,
     /// The queue of requests. The functions of this type fill it.
-    pub effects: &'a mut Effects,
+    pub(crate) effects: &'a mut Effects,
 }
 
 /// Membership and fencing.

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::process::Command;
 
-use uo2cb::core::Release;
+use uo2cb_core::Release;
 
 use super::{Session, load_table, mount, probe_paths};
 use crate::guest::Error;
@@ -36,7 +36,7 @@ pub fn compare_fallback(sessions: &[Session]) -> Result<bool, Error> {
 }
 
 fn compare_list(tree: Tree, list: &OpList, table: &Table) -> Result<Report, Error> {
-    uo2cb::lan::netns::enter_new()?;
+    uo2cb_lan::netns::enter_new()?;
     // The fallback supports no change of user.
     let list = list.rootless();
     let mounted = sort_listings(&list, run_mounted(tree, &list)?);

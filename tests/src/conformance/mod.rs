@@ -9,7 +9,10 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use uo2cb::core::Release;
+pub use fallback::compare_fallback;
+pub use recording::{RENEW_COMMAND, Recording};
+pub use suse::compare_with_suse;
+use uo2cb_core::Release;
 
 use crate::fuse_server::Mount;
 use crate::guest::{self, Error};
@@ -19,9 +22,6 @@ use crate::oracle::Tree;
 use crate::result_diff::{Report, Table};
 use crate::starvation_monitor::{Monitor, repeat_if_starved};
 use crate::{host_op_runner, host_programs, op_generator, parallel};
-pub use fallback::compare_fallback;
-pub use recording::{RENEW_COMMAND, Recording};
-pub use suse::compare_with_suse;
 
 /// Number of randomly generated lists.
 const SEEDS: u64 = 25;
@@ -132,7 +132,7 @@ pub fn compare_mounts(sessions: &[Session], recording: &Recording, is_complete: 
 
     let reports = parallel::all(sessions.iter().map(|session| {
         move || {
-            uo2cb::lan::netns::enter_new()?;
+            uo2cb_lan::netns::enter_new()?;
             let compare = |monitor: &Monitor| compare_session(session, recording, table, monitor);
             if session.tree == Tree::Regions {
                 repeat_if_starved(&session.name, compare, Report::unexplained)

@@ -5,11 +5,10 @@
 //! new recording.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::fs;
 use std::path::PathBuf;
+use std::{fmt, fs};
 
-use uo2cb::core::Release;
+use uo2cb_core::Release;
 
 use crate::guest::Error;
 use crate::op_list::OpList;

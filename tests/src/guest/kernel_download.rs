@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use rustix::fs::{FlockOperation, flock};
-use uo2cb::core::Release;
-use uo2cb::vm::Kernel;
+use uo2cb_core::Release;
+use uo2cb_vm::Kernel;
 
 use super::Error;
 use crate::host_programs::{output, target_dir};

@@ -20,14 +20,14 @@ use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, SystemTime};
 
+pub use kernel_download::{DEFAULT_SERIES, NEWEST, default_series, release};
+pub use program_upload::Program;
 use rustix::process::Signal;
-use uo2cb::vm::Initramfs;
+use shell::{DRAIN_TIMEOUT, Shell};
+use uo2cb_vm::Initramfs;
 
 use crate::dedicated_thread::DedicatedThread;
 use crate::log_lines::Line;
-pub use kernel_download::{DEFAULT_SERIES, NEWEST, default_series, release};
-pub use program_upload::Program;
-use shell::{DRAIN_TIMEOUT, Shell};
 
 const QEMU: &str = "qemu-system-x86_64";
 const INIT: &[u8] = include_bytes!("init.sh");

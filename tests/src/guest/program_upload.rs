@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use uo2cb::vm::Initramfs;
+use uo2cb_vm::Initramfs;
 
 use super::Error;
 use crate::host_programs::output;

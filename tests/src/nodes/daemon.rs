@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use uo2cb::control::{Client, sockets_in};
 use uo2cb::{FastClock, SELF_FENCE_STATUS};
+use uo2cb_node::control::{Client, sockets_in};
 
 use super::cluster::{self, Call, Cluster, Region};
 use super::{Node, wait_for};

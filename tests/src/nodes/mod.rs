@@ -7,13 +7,14 @@ mod kernel;
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
+use cluster::Call;
+pub use daemon::DaemonNode;
+pub use kernel::KernelNode;
+
 use crate::guest::Error;
 use crate::log_lines::Line;
 use crate::partition::NodeExit;
 use crate::switch::netns;
-use cluster::Call;
-pub use daemon::DaemonNode;
-pub use kernel::KernelNode;
 
 /// The implementation that a node runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,7 +111,7 @@ fn start_disk_heartbeat(node: &mut dyn Node) -> Result<(), Error> {
 /// Checks that this host permits the network namespaces and FUSE mounts that nodes need.
 pub fn can_run() -> Result<(), Error> {
     netns::can_run()?;
-    Ok(uo2cb::mountpoint::may_mount(false)?)
+    Ok(uo2cb_node::mountpoint::may_mount(false)?)
 }
 
 /// Parses the node numbers in a debugfs file.

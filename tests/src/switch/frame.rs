@@ -2,8 +2,8 @@
 
 use std::net::Ipv4Addr;
 
-pub use uo2cb::lan::frame::{address, mac};
-use uo2cb::lan::frame::{checksum, ip, ipv4, packet, refusal};
+pub use uo2cb_lan::frame::{address, mac};
+use uo2cb_lan::frame::{checksum, ip, ipv4, packet, refusal};
 
 const TCP: u8 = 6;
 /// The TCP flag that opens a connection. The first segment of a connection has no other flag.

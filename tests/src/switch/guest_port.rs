@@ -6,7 +6,7 @@ use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use uo2cb::lan::Link;
+use uo2cb_lan::Link;
 
 /// A counter that keeps socket names unique, even when a guest reboots.
 static NEXT: AtomicUsize = AtomicUsize::new(0);

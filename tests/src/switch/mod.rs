@@ -1,4 +1,4 @@
-//! The test network, a wrapper around the product's [`Switch`](uo2cb::lan::Switch). Each port leads to a
+//! The test network, a wrapper around the product's [`Switch`](uo2cb_lan::Switch). Each port leads to a
 //! network namespace or to a QEMU guest. The switch can filter TCP connections to a node. It writes delivered
 //! frames to one pcap file and dropped frames to another.
 
@@ -11,13 +11,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use netns::NetNamespace;
 use parking_lot::Mutex;
+use pcap::Capture;
 use uo2cb::FastClock;
-use uo2cb::lan::{Inspector, Switch as LanSwitch, Verdict};
+use uo2cb_lan::{Inspector, Switch as LanSwitch, Verdict};
 
 use crate::guest::{Builder, Error};
-use netns::NetNamespace;
-use pcap::Capture;
 
 /// The o2net port of all nodes. Filters apply only to this port.
 pub const PORT: u16 = 7777;

@@ -16,7 +16,7 @@ impl NetNamespace {
     /// Creates a namespace with its loopback interface up.
     pub fn new() -> Result<Self, Error> {
         let thread = DedicatedThread::new()?;
-        thread.run(uo2cb::lan::netns::enter_new)??;
+        thread.run(uo2cb_lan::netns::enter_new)??;
         Ok(Self(thread))
     }
 
@@ -38,7 +38,7 @@ impl NetNamespace {
     /// Creates the network interface of `node` and assigns the node's address. Returns the file through which
     /// the switch sends and receives the interface's frames.
     pub(super) fn create_interface(&self, node: u8) -> Result<File, Error> {
-        Ok(self.run(move || uo2cb::lan::netns::cable(node))??)
+        Ok(self.run(move || uo2cb_lan::netns::cable(node))??)
     }
 }
 

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use rustix::net::{AddressFamily, SocketType, bind, connect, socket};
 use uo2cb::Node;
-use uo2cb::core::net::wire::{HANDSHAKE_BYTES, HEADER_BYTES};
 use uo2cb::setup::Cluster;
+use uo2cb_core::net::wire::{HANDSHAKE_BYTES, HEADER_BYTES};
 
 use super::median;
 

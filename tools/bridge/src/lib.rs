@@ -1,5 +1,7 @@
 //! Mirrors Corosync membership into the symlinks of the user heartbeat.
 //!
+//! This crate is internal to uo2cb and unstable: any release may change it. Programs use the `uo2cb` crate.
+//!
 //! This is the engine behind `uo2cb bridge`. The protocol itself is the sans-I/O state machine in
 //! [`membership`]. [`run()`] drives it from an event loop that reads from Corosync and serves
 //! each [`BridgeRequest`]. One thread per region creates and removes the symlinks. The local node's own

@@ -1,5 +1,7 @@
 //! Process-wide facilities: daemonizing, signal handling, parent-death tracking and terminal output.
 //!
+//! This crate is internal to uo2cb and unstable: any release may change it. Programs use the `uo2cb` crate.
+//!
 //! The `uo2cb` command and the crates that implement it (sandbox, bridge, lab and checks) use this crate. The
 //! library API does not use it, because these functions change the state of the whole process.
 

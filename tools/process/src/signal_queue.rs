@@ -207,7 +207,6 @@ impl SignalQueue {
 }
 
 /// Sends a signal that the [`SignalQueue`] of `child` reports as sent to the whole group.
-#[doc(hidden)]
 pub fn relay_group_signal(child: &Child, number: i32) {
     let value = libc::sigval { sival_ptr: ptr::without_provenance_mut(GROUP_SIGNAL_VALUE) };
     // SAFETY: sigqueue(3) only copies the value.

@@ -5,14 +5,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueHint};
-use uo2cb::core::heartbeat::disk::{Block, DecodedBlock, SEQ_LIMIT};
 use uo2cb::protocol::{self, Slot, Volume, make};
-use uo2cb::utc;
 use uo2cb_blockio::DirectFile;
+use uo2cb_core::heartbeat::disk::{Block, DecodedBlock, SEQ_LIMIT};
 use uo2cb_node::device::in_use::{DiskWriter, LIVENESS_WINDOW};
 use uo2cb_node::device::ocfs2::{Area, Uuid};
 use uo2cb_node::device::slot_layout::{self, SlotArea};
 use uo2cb_process::{json_line, print_text};
+use uo2cb_protocol::utc;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::{self, Waiter};
 

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueHint};
-use uo2cb::control::escape_path;
-use uo2cb::core::escape_control_chars;
 use uo2cb::protocol::{Disk, Peer, PeerPhase, Region, Status};
+use uo2cb_core::escape_control_chars;
+use uo2cb_node::control::escape_path;
 use uo2cb_process::print_text;
 use uo2cb_sys::atomic_file::write_atomically;
 use uo2cb_sys::error::CommandError;

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use clap_complete::ArgValueCompleter;
-use uo2cb::control::{
+use uo2cb_node::control::{
     Client, Failure, FenceRecord, Found, GoneNode, choose, describe_unreachable_trees, escape_path,
     lab_command, running_labs, sockets, take_stale_siblings,
 };
-use uo2cb::mountpoint::{self, MountedTree, parallel_map};
+use uo2cb_node::mountpoint::{self, MountedTree, parallel_map};
 use uo2cb_process::print_text;
 use uo2cb_sys::error::{CommandError, warn};
 

@@ -151,7 +151,6 @@ pub fn proc_is_own() -> bool {
 }
 
 /// Like [`proc_is_own`], but fails if descriptors or memory have run out.
-#[doc(hidden)]
 pub fn try_proc_is_own() -> rustix::io::Result<bool> {
     match openat(CWD, "/proc", OFlags::PATH | OFlags::CLOEXEC, Mode::empty()) {
         Ok(proc) => try_is_own(proc),
@@ -165,7 +164,6 @@ pub fn is_own(proc: impl AsFd) -> bool {
 }
 
 /// Like [`try_proc_is_own`], for a given /proc.
-#[doc(hidden)]
 pub fn try_is_own(proc: impl AsFd) -> rustix::io::Result<bool> {
     let is_proc = is_proc(&proc) == Ok(true);
     let status = match read(proc, "self/status") {

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::process::{Child, Command, ExitStatus};
 
-use uo2cb::mountpoint;
+use uo2cb_node::mountpoint;
 use uo2cb_test_support::poll::until;
 
 use super::TestEnv;

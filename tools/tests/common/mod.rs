@@ -27,9 +27,9 @@ pub use processes::{KillOnDrop, has_terminated, kill, kill_and_wait, wait_for_ex
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use uo2cb::control::{Client, Failure};
-use uo2cb::core::heartbeat::disk::Block;
 use uo2cb::protocol::{Event, Line, Status};
+use uo2cb_core::heartbeat::disk::Block;
+use uo2cb_node::control::{Client, Failure};
 use uo2cb_sys::escape::shell_quote;
 pub use uo2cb_test_support::poll::until;
 use uo2cb_test_support::port::reserve;
@@ -40,7 +40,7 @@ pub(crate) use user::for_each_user;
 pub const AS_NOBODY: [&str; 4] = ["/usr/bin/setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"];
 
 pub fn can_mount() -> bool {
-    let result = uo2cb::mountpoint::may_mount(false);
+    let result = uo2cb_node::mountpoint::may_mount(false);
     if let Err(why) = &result {
         skip(&format!("tests of the command with mounts: {why}"));
     }
@@ -459,7 +459,7 @@ impl Drop for TestEnv {
         // A failed test may leave mounts whose daemons do not respond. Detach them, so that removing the
         // directory does not hang.
         for point in self.mounts() {
-            let _ = uo2cb::mountpoint::detach(&point);
+            let _ = uo2cb_node::mountpoint::detach(&point);
         }
     }
 }
@@ -498,7 +498,7 @@ impl Subscriber {
 
 pub fn mounts_below(dir: &Path) -> Vec<PathBuf> {
     let dir = fs::canonicalize(dir).unwrap();
-    let mounts = uo2cb::mountpoint::MountedTree::all();
+    let mounts = uo2cb_node::mountpoint::MountedTree::all();
     mounts.into_iter().map(|(point, _)| point).filter(|point| point.starts_with(&dir)).collect()
 }
 

@@ -10,6 +10,10 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use uo2cb::protocol::{Line, View};
+use uo2cb_node::mountpoint;
+use uo2cb_test_support::port::reserve;
+
 use crate::common::processes::marked;
 use crate::common::random_kill::MARKER_VAR;
 use crate::common::terminal::Terminal;
@@ -17,9 +21,6 @@ use crate::common::{
     Daemon, Subscriber, TestEnv, assert_contains_all, can_mount, configfs_setup, fails, kill, ok, program,
     skip, stdout_lines, stdout_of, text, until, wait_for_exit, wait_for_termination,
 };
-use uo2cb::mountpoint;
-use uo2cb::protocol::{Line, View};
-use uo2cb_test_support::port::reserve;
 
 #[test]
 fn mount_returns_when_the_tree_is_usable_and_umount_when_it_is_gone() {

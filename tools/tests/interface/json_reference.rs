@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use serde_json::{Value, json};
-use uo2cb::core::heartbeat::disk::Block;
 use uo2cb::protocol::{ClosedVolume, Member, MirroredRegion, Recovery, Region, make};
+use uo2cb_core::heartbeat::disk::Block;
 use uo2cb_test_support::port::reserve;
 
 use crate::common::json_keys::{Keys, collect_keys, documented_keys, section};
@@ -288,7 +288,7 @@ fn keys_of_a_lab_match_the_documentation() {
         let mut lab: Value = labs.json(&format!("lab --dir {dir} status --json"));
         for node in lab["nodes"].as_array_mut().unwrap().iter_mut().filter(|node| node["fenced_by"].is_null())
         {
-            assert_eq!(node["status"].take()["protocol"], uo2cb::control::PROTOCOL);
+            assert_eq!(node["status"].take()["protocol"], uo2cb_node::control::PROTOCOL);
         }
         printed.add_lines("lab status --json", lab.to_string());
     }

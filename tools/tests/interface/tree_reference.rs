@@ -9,9 +9,10 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::{io, thread};
 
-use crate::common::{Subscriber, TestEnv, can_mount, collapse_whitespace, until};
-use uo2cb::core::Errno;
+use uo2cb_core::Errno;
 use uo2cb_test_support::port::reserve;
+
+use crate::common::{Subscriber, TestEnv, can_mount, collapse_whitespace, until};
 
 const PAGE: &str = include_str!("../../docs/reference/configfs-tree.md");
 

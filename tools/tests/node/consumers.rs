@@ -1,19 +1,19 @@
 //! Tests of `uo2cb watch`, `uo2cb hold` and other clients of the control socket.
 
-use std::fs;
 use std::io::Write;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Stdio};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use serde_json::{Value, json};
+use uo2cb::protocol::{Edge, Word};
+use uo2cb_node::control::Failure;
+use uo2cb_test_support::poll::TIMEOUT;
 
 use crate::common::{
     TestEnv, assert_contains_all, kill, receive_response, send_request, stdout_lines, until, wait_for_exit,
 };
-use serde_json::{Value, json};
-use uo2cb::control::Failure;
-use uo2cb::protocol::{Edge, Word};
-use uo2cb_test_support::poll::TIMEOUT;
 
 /// The consumers must have printed an event by the time `link` or `unlink` returns. The test therefore reads
 /// their output without polling.

@@ -132,7 +132,7 @@ fn panicking_logger_does_not_stop_the_node() {
 #[test]
 fn a_fence_does_not_wait_for_a_logger() {
     if env::var_os(CHILD_VAR).is_some() {
-        uo2cb::panic_at("main");
+        uo2cb_node::panic_at("main");
         let node = Node::builder().user_heartbeat().logger(logger(|line| {
             eprintln!("told: {line}");
             if line.contains("on purpose") {
@@ -140,7 +140,7 @@ fn a_fence_does_not_wait_for_a_logger() {
                 eprintln!("the logger has returned");
             }
         }));
-        uo2cb::dedicate_process();
+        uo2cb_node::dedicate_process();
         let node = node.start().unwrap();
         node.shutdown_handle().stop("now");
         node.finish();

@@ -5,10 +5,11 @@ use std::os::unix::fs::FileExt;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::{Duration, SystemTime};
 
-use crate::common::{TestEnv, assert_contains_all, encode_slot};
-use uo2cb::core::heartbeat::disk::Block;
 use uo2cb::protocol::Dump;
+use uo2cb_core::heartbeat::disk::Block;
 use uo2cb_test_support::poll::until_some;
+
+use crate::common::{TestEnv, assert_contains_all, encode_slot};
 
 fn slot(seq: u64, node: u8, generation: u64) -> [u8; 512] {
     encode_slot(Block { seq, node, generation, dead_ms: 62_000 })

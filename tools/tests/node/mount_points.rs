@@ -13,16 +13,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use rustix::mount::{MountFlags, UnmountFlags, mount, mount_remount, unmount};
+use uo2cb::protocol::{Status, View};
+use uo2cb_node::mountpoint;
+use uo2cb_test_support::create_executable;
+use uo2cb_test_support::restriction::Restriction;
+
 use crate::common::{
     TestEnv, assert_contains_all, fails, has_terminated, kill, kill_and_wait, ok, skip, text,
     wait_for_termination,
 };
-use rustix::fs::{CWD, RenameFlags, renameat_with};
-use rustix::mount::{MountFlags, UnmountFlags, mount, mount_remount, unmount};
-use uo2cb::mountpoint;
-use uo2cb::protocol::{Status, View};
-use uo2cb_test_support::create_executable;
-use uo2cb_test_support::restriction::Restriction;
 
 const ATTEMPTS: usize = 150;
 

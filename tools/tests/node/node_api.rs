@@ -16,11 +16,11 @@ use std::{fs, thread};
 use crossbeam_channel::{Receiver, unbounded};
 use parking_lot::Mutex;
 use serde_json::json;
-use uo2cb::control::Client;
-use uo2cb::core::Errno;
 use uo2cb::protocol::{Edge, Event, Request};
 use uo2cb::setup::Cluster;
 use uo2cb::{Builder, Error, FastClock, Node, Subscription};
+use uo2cb_core::Errno;
+use uo2cb_node::control::Client;
 use uo2cb_sys::shadow_socket;
 use uo2cb_test_support::poll::TIMEOUT;
 

@@ -17,7 +17,7 @@ use rustix::net::sockopt::socket_acceptconn;
 use rustix::process::{
     Pid, PidfdFlags, PidfdGetfdFlags, Resource, Rlimit, getrlimit, pidfd_getfd, pidfd_open, setrlimit,
 };
-use uo2cb::mountpoint;
+use uo2cb_node::mountpoint;
 use uo2cb_test_support::create_executable;
 use uo2cb_test_support::port::reserve;
 
@@ -261,7 +261,7 @@ fn fence_in_child(test: &str, body: fn(&Path), reason: &str) {
 #[test]
 fn a_fence_unmounts_when_memory_is_exhausted() {
     let body = |dir: &Path| {
-        uo2cb::dedicate_process();
+        uo2cb_node::dedicate_process();
         let _node = uo2cb::Node::builder().mount(dir).start().unwrap();
         let statm = fs::read_to_string("/proc/self/statm").unwrap();
         let pages: u64 = statm.split(' ').next().unwrap().parse().unwrap();

@@ -7,8 +7,8 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use rustix::fs::FlockOperation;
-use uo2cb::core::heartbeat::disk::Block;
 use uo2cb::protocol::Dump;
+use uo2cb_core::heartbeat::disk::Block;
 use uo2cb_test_support::port::reserve;
 
 use self::Disk::*;

@@ -9,18 +9,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use rustix::fs::{CWD, FileType, Mode, mknodat};
+use rustix::net::sockopt::{Timeout, set_socket_timeout};
+use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, socket_with};
+use serde_json::json;
+use uo2cb::{Error, Node};
+use uo2cb_node::control::Client;
+use uo2cb_test_support::{create_executable, poll};
+
 use crate::common::random_kill::{MARKER_VAR, MarkedProcesses};
 use crate::common::{
     TestEnv, assert_contains_all, fails, kill, kill_and_wait, send_request, text, until, wait_for_exit,
 };
 use crate::node::mount_points::umount_all;
-use rustix::fs::{CWD, FileType, Mode, mknodat};
-use rustix::net::sockopt::{Timeout, set_socket_timeout};
-use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, socket_with};
-use serde_json::json;
-use uo2cb::control::Client;
-use uo2cb::{Error, Node};
-use uo2cb_test_support::{create_executable, poll};
 
 /// Runs a command that must give up while its node stays unresponsive.
 fn gives_up(env: &TestEnv, args: &str, with: &str) {

@@ -3,8 +3,8 @@
 use std::fs;
 
 use uo2cb::Node;
-use uo2cb::core::Errno;
 use uo2cb::setup::Cluster;
+use uo2cb_core::Errno;
 
 use super::unused_address;
 use crate::common::{TestEnv, assert_contains_all};

@@ -69,7 +69,7 @@ fn script(env: &TestEnv, script: &str) -> Command {
 
 /// A seccomp filter keeps fusermount3 from gaining privileges, so only root can mount under one.
 fn tour(env: &TestEnv) -> Command {
-    let can_mount = uo2cb::mountpoint::open_fuse().is_ok() && uo2cb::mountpoint::has_mount_right();
+    let can_mount = uo2cb_node::mountpoint::open_fuse().is_ok() && uo2cb_node::mountpoint::has_mount_right();
     let mut tour = script(env, TOUR);
     tour.env("CAN_MOUNT", if can_mount { "yes" } else { "" });
     tour

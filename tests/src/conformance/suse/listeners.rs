@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
 use parking_lot::Mutex;
-use uo2cb::control::{Client, Failure};
 use uo2cb::protocol::{Event, Request, Status};
+use uo2cb_node::control::{Client, Failure};
 
 use crate::guest::Error;
 

@@ -28,7 +28,7 @@ mod replay;
 use std::fs;
 use std::path::Path;
 
-use uo2cb::core::Release;
+use uo2cb_core::Release;
 
 use self::replay::Replay;
 use super::{load_table, ops_directory};
@@ -43,7 +43,7 @@ use crate::starvation_monitor::{Monitor, repeat_if_starved};
 ///
 /// This changes the working directory of the process, and needs root, at least in a user namespace.
 pub fn compare_with_suse() -> Result<bool, Error> {
-    uo2cb::lan::netns::enter_new()?;
+    uo2cb_lan::netns::enter_new()?;
     let table = load_table(&["differences-suse.txt"], Release::default())?;
     let directory = ops_directory().join("suse");
 

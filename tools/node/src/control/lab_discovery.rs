@@ -19,7 +19,6 @@ const DIR_TIMEOUT: Duration = Duration::from_secs(3);
 ///
 /// The supervisor of every version locks its lab directory and keeps it open as its standard input. The nodes
 /// inherit that descriptor, but the kernel names only the supervisor as the owner of the lock.
-#[doc(hidden)]
 pub fn supervisors() -> Vec<(u32, PathBuf)> {
     let supervisor = |process: fs::DirEntry| {
         let pid = process.file_name().to_str()?.parse().ok()?;
@@ -50,7 +49,6 @@ fn default_lab() -> Option<PathBuf> {
 
 /// Returns the `uo2cb lab` command to suggest in a message. The command includes `--dir` unless `dir` is the
 /// default lab.
-#[doc(hidden)]
 pub fn lab_command(dir: &Path) -> String {
     if default_lab().as_deref() == Some(dir) {
         "uo2cb lab".into()
@@ -63,7 +61,6 @@ pub fn lab_command(dir: &Path) -> String {
 ///
 /// Any other lab is listed only if it has the same `UO2CB_RUNTIME_DIR` as this process. Users set that
 /// variable to isolate jobs from each other.
-#[doc(hidden)]
 pub fn running_labs() -> Vec<PathBuf> {
     let own = env::var_os("UO2CB_RUNTIME_DIR").unwrap_or_default();
     let others = supervisors().into_iter().filter(|(pid, _)| has_runtime_dir(*pid, &own)).map(|(_, dir)| dir);

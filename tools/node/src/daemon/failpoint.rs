@@ -5,7 +5,6 @@ use std::sync::OnceLock;
 static ENABLED: OnceLock<String> = OnceLock::new();
 
 /// Makes the named failpoint panic when it is reached. To find the valid names, search for calls to [`hit`].
-#[doc(hidden)]
 pub fn panic_at(name: &str) {
     let _ = ENABLED.set(name.to_owned());
 }

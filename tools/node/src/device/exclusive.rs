@@ -18,6 +18,7 @@ const QEMU_WRITE_LOCK_BYTE: u64 = 101;
 /// A disk that is locked for this process until the value is dropped.
 #[derive(Debug)]
 pub struct ExclusiveDevice {
+    /// The path that was opened.
     pub path: PathBuf,
     _lock: File,
 }

@@ -42,8 +42,11 @@ pub type NodeAddress = (u8, String);
 /// The heartbeat slots on a device.
 #[derive(Clone, Copy)]
 pub struct Slots<'a> {
+    /// The path of the disk, for messages.
     pub path: &'a Path,
+    /// The open disk.
     pub device: &'a DirectFile,
+    /// The slots that the region will use.
     pub area: &'a SlotArea,
     /// The fast clock of the node that will use the slots, if it has one.
     pub clock: Option<&'a FastClock>,

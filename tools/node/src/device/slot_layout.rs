@@ -96,8 +96,11 @@ fn is_torn(num: usize, slot: &[u8]) -> bool {
 
 /// The location and size of a region's slots on a device.
 pub struct SlotArea {
+    /// The first slot, in units of `block_bytes`.
     pub start_block: u64,
+    /// The size of a slot.
     pub block_bytes: u32,
+    /// The number of slots.
     pub blocks: u32,
     /// The OCFS2 volume that this heartbeat area belongs to, if any.
     pub volume: Option<Area>,

@@ -5,9 +5,9 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueHint};
-use uo2cb::control::escape_path;
 use uo2cb_lab::LabDir;
 use uo2cb_lab::teardown::{logs, remove, remove_runtime_files, stop, would_remove};
+use uo2cb_node::control::escape_path;
 use uo2cb_process::Progress;
 use uo2cb_sys::atomic_file::check_not_input;
 use uo2cb_sys::error::CommandError;

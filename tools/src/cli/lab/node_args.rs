@@ -7,11 +7,11 @@ use std::panic::catch_unwind;
 use std::path::Path;
 
 use clap::Args;
-use uo2cb::mountpoint::parallel_map;
 use uo2cb::protocol::{FaultTarget, Lab, LabNodeState, make};
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{check_nodes, find_node, query_status, send_request};
 use uo2cb_lab::rpc::{LabAnswer, LabRequest, NodeAction};
+use uo2cb_node::mountpoint::parallel_map;
 use uo2cb_process::Progress;
 use uo2cb_sys::error::{CommandError, warn};
 
@@ -140,7 +140,7 @@ impl Nodes {
 
 /// Asks the supervisor to act on one node, and prints its warnings. The error is a message for the user.
 fn send_action(lab_dir: &LabDir, request: NodeAction, node: u8, after_ms: Option<u64>) -> Result<(), String> {
-    uo2cb::fault_point(&format!("request-n{node}"));
+    uo2cb_node::fault_point(&format!("request-n{node}"));
 
     match send_request(lab_dir, LabRequest::Node { request, node, after_ms }) {
         Ok(LabAnswer::FenceFailed(why)) => Err(why),

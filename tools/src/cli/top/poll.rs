@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use uo2cb::control::{Client, Failure, Found, escape_path};
-use uo2cb::core::escape_control_chars;
+use uo2cb_core::escape_control_chars;
+use uo2cb_node::control::{Client, Failure, Found, escape_path};
 use uo2cb_process::spawn;
 use uo2cb_sys::error::CommandError;
 

@@ -9,7 +9,6 @@ use std::{env, fs};
 use crossterm::terminal;
 use parking_lot::Mutex;
 use rustix::process::{Signal, getpid, kill_process};
-use uo2cb::vm::{Agent, Booted, Control, Error, Exit, Identity, Task, own_streams};
 use uo2cb_node::device::exclusive::ExclusiveDevice;
 use uo2cb_process::signal_queue::SignalQueue;
 use uo2cb_process::signals::reraise_signal;
@@ -17,6 +16,7 @@ use uo2cb_process::{Progress, spawn};
 use uo2cb_sandbox::{command_line, not_started};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::{exec_error, which};
+use uo2cb_vm::{Agent, Booted, Control, Error, Exit, Identity, Task, own_streams};
 
 use super::{BootNotices, VmOptions};
 

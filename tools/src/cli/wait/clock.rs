@@ -2,8 +2,8 @@
 
 use std::sync::Once;
 
-use uo2cb::control::try_open_clock;
 use uo2cb::protocol::Clock;
+use uo2cb_node::control::try_open_clock;
 use uo2cb_sys::error::warn;
 use uo2cb_sys::fast_clock::FastClock;
 

@@ -7,8 +7,8 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use uo2cb::control::running;
 use uo2cb::protocol::{Event, Status, WaitResult, make};
+use uo2cb_node::control::running;
 use uo2cb_process::{Progress, json_line, print_text};
 use uo2cb_sys::error::{CommandError, warn};
 use uo2cb_sys::fast_clock::Waiter;

@@ -1,7 +1,9 @@
 //! Runs fault campaigns on labs and reports violations, for a user's cluster stack or for Pacemaker.
 //!
+//! This crate is internal to uo2cb and unstable: any release may change it. Programs use the `uo2cb` crate.
+//!
 //! This crate implements `uo2cb lab check`, and only the command line uses it. It starts labs by running the current
-//! executable as `uo2cb lab`, and controls them through `uo2cb-lab`. Programs use the `uo2cb` crate instead.
+//! executable as `uo2cb lab`, and controls them through `uo2cb-lab`.
 //!
 //! [`run_check`] is the entry point. It takes a [`CommonConfig`], a [`Cancel`] token, and one of two [`Target`]s:
 //!

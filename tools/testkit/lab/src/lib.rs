@@ -1,7 +1,9 @@
 //! Supervises the nodes of a test cluster, called a lab, and injects faults.
 //!
+//! This crate is internal to uo2cb and unstable: any release may change it. Programs use the `uo2cb` crate.
+//!
 //! This crate implements `uo2cb lab`. It builds on the node, sandbox, switch and VM crates, and is used by the command
-//! line and the checks. It is an implementation detail: programs use the `uo2cb` crate.
+//! line and the checks.
 //!
 //! - [`LabConfig`] describes the lab to start.
 //! - [`Supervisor`] is a background process that is the parent of all nodes and runs the switch between them.

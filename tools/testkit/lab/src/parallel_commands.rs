@@ -81,7 +81,6 @@ pub fn run_all(commands: Vec<(u8, Command)>, output: &OutputOptions) -> Result<i
 }
 
 /// Like [`run_all`], for uo2cb processes that forward their signals to a command in another process group.
-#[doc(hidden)]
 pub fn run_relays(commands: Vec<(u8, Command)>, output: &OutputOptions) -> Result<i32, CommandError> {
     run(commands, output, true)
 }

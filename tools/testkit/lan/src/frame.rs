@@ -38,7 +38,6 @@ const ETHERTYPE_IPV4: [u8; 2] = [8, 0];
 pub(super) const ICMP: u8 = 1;
 
 /// Returns the IPv4 packet in a frame and the length of its header.
-#[doc(hidden)]
 pub fn ipv4(frame: &[u8]) -> Option<(&[u8], usize)> {
     let packet = frame.get(ETHERNET_HEADER_LEN..)?;
     let header = usize::from(packet.first()? & 15) * 4;
@@ -60,14 +59,12 @@ pub(super) fn tcp_payload_len(frame: &[u8]) -> usize {
 }
 
 /// Reads the IPv4 address at offset `at` of a packet.
-#[doc(hidden)]
 pub fn ip(packet: &[u8], at: usize) -> Ipv4Addr {
     Ipv4Addr::new(packet[at], packet[at + 1], packet[at + 2], packet[at + 3])
 }
 
 /// Builds an ICMP Destination Unreachable reply to `frame` with the given `code`. It quotes the start of the
 /// original packet.
-#[doc(hidden)]
 pub fn refusal(frame: &[u8], from: Ipv4Addr, code: u8) -> Option<Vec<u8>> {
     let (original, header) = ipv4(frame)?;
     let mut icmp = vec![3, code, 0, 0, 0, 0, 0, 0];
@@ -78,7 +75,6 @@ pub fn refusal(frame: &[u8], from: Ipv4Addr, code: u8) -> Option<Vec<u8>> {
 }
 
 /// Builds an IPv4 frame addressed to the sender of `frame`.
-#[doc(hidden)]
 pub fn packet(frame: &[u8], protocol: u8, from: Ipv4Addr, content: &[u8]) -> Option<Vec<u8>> {
     let (original, _) = ipv4(frame)?;
     let length = u16::try_from(20 + content.len()).ok()?;
@@ -93,7 +89,6 @@ pub fn packet(frame: &[u8], protocol: u8, from: Ipv4Addr, content: &[u8]) -> Opt
 }
 
 /// Computes the Internet checksum (RFC 1071). The result is 0 for data that includes a correct checksum.
-#[doc(hidden)]
 pub fn checksum(data: &[u8]) -> u16 {
     let words = data.chunks(2).map(|word| u32::from(word[0]) << 8 | u32::from(*word.get(1).unwrap_or(&0)));
     let sum: u32 = words.sum();

@@ -1,7 +1,9 @@
 //! Prepares a Pacemaker cluster's CIB and corosync.conf for a lab, and judges what happened there.
 //!
+//! This crate is internal to uo2cb and unstable: any release may change it. Programs use the `uo2cb` crate.
+//!
 //! This crate is the model behind `uo2cb lab check-pacemaker`. It runs Pacemaker's tools on copies of the CIB, but
-//! starts no cluster. `uo2cb-check` runs the labs. Programs use the `uo2cb` crate instead.
+//! starts no cluster. `uo2cb-check` runs the labs.
 //!
 //! 1. [`ClusterFiles`] reads the user's configuration.
 //! 2. [`ClusterModel`] asks Pacemaker what the CIB means, and derives the lab's configuration and the behavior of

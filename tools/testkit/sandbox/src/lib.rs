@@ -1,6 +1,8 @@
 //! The sandbox of `uo2cb run` and `uo2cb lab run`: private Linux namespaces in which a node's trees appear at
 //! the kernel's paths, so that unmodified programs such as ocfs2-tools can use the node.
 //!
+//! This crate is internal to uo2cb and unstable: any release may change it. Programs use the `uo2cb` crate.
+//!
 //! This crate sits above the node and the FUSE file systems, and below the lab and the command line. Callers
 //! describe a sandbox with [`Sandbox`], choose the source of its trees with [`TreeSource`] and its network
 //! with [`Net`], and then call [`Sandbox::run`].

@@ -1,5 +1,7 @@
 //! Shows a node's trees to a command at the kernel's paths, on a host that allows no namespaces or no FUSE.
 //!
+//! This crate is internal to uo2cb and unstable: any release may change it. Programs use the `uo2cb` crate.
+//!
 //! A seccomp filter stops the command's threads at the system calls that take a path, and the [`Tracer`] handles each
 //! stop with ptrace(2). It looks the path up as the command should see it, and then does one of these things:
 //!

@@ -9,10 +9,10 @@ use std::io::Read;
 use std::process::Stdio;
 use std::time::Duration;
 
-use uo2cb::core::heartbeat::disk::Block;
 use uo2cb::lab::Lab;
 use uo2cb::protocol::{LabNodeState, StartResult, WaitResult};
 use uo2cb::{FastClock, FenceAction, Node};
+use uo2cb_core::heartbeat::disk::Block;
 use uo2cb_test_support::heartbeat_peer::FakePeer;
 use uo2cb_test_support::port::reserve;
 

@@ -16,7 +16,7 @@ use crate::common::{assert_contains_all, ok};
 
 /// The timestamp `ms` milliseconds after the start of the run. The run does not start on a whole second.
 fn time(ms: u64) -> String {
-    uo2cb::utc(Duration::from_millis(1_767_225_600_370 + ms))
+    uo2cb_protocol::utc(Duration::from_millis(1_767_225_600_370 + ms))
 }
 
 fn time_zero() -> Value {

@@ -48,7 +48,7 @@ fn command_sees_host_files_on_the_guest_kernel() {
         vm.wait_with_output().unwrap()
     });
 
-    let release = uo2cb::vm::Kernel::below(&kernel).unwrap().release().to_owned();
+    let release = uo2cb_vm::Kernel::below(&kernel).unwrap().release().to_owned();
     let stderr = without_boot_notices(&text(&output.stderr));
     assert_eq!(stderr, format!("{release}\ntree\nx86-64-v2 (supported\n"));
     assert!(output.stdout == sent, "{} bytes came back", output.stdout.len());

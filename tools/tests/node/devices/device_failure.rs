@@ -70,7 +70,7 @@ fn check_self_fence(what: &str, break_device: fn(&Device)) {
     {
         daemon.until_line(line);
     }
-    assert!(!uo2cb::mountpoint::ours(&daemon.at("")));
+    assert!(!uo2cb_node::mountpoint::ours(&daemon.at("")));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use tempfile::NamedTempFile;
-use uo2cb::core::heartbeat::disk::{Block, DecodedBlock};
+use uo2cb_core::heartbeat::disk::{Block, DecodedBlock};
 use uo2cb_test_support::heartbeat_peer::FakePeer;
 use uo2cb_test_support::loop_device::LoopDevice;
 

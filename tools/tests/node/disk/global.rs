@@ -1,6 +1,6 @@
 //! Global heartbeat: a node survives as long as more than half of its quorum regions work.
 
-use uo2cb::core::heartbeat::disk::Block;
+use uo2cb_core::heartbeat::disk::Block;
 use uo2cb_test_support::heartbeat_peer::FakePeer;
 
 use super::*;

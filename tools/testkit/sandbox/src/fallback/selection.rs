@@ -240,7 +240,6 @@ pub fn try_mount() -> io::Result<bool> {
 }
 
 /// Like [`try_mount`], on a given empty directory. AppArmor can allow fusermount3 to mount only below some paths.
-#[doc(hidden)]
 pub fn try_mount_on(point: &Path) -> bool {
     may_mount_and_unmount() && uo2cb_fusefs::mount_and_unmount(point).is_ok()
 }
