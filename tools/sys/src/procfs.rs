@@ -158,11 +158,6 @@ pub fn try_proc_is_own() -> rustix::io::Result<bool> {
     }
 }
 
-/// Like [`proc_is_own`], for a given /proc.
-pub fn is_own(proc: impl AsFd) -> bool {
-    try_is_own(proc) == Ok(true)
-}
-
 /// Like [`try_proc_is_own`], for a given /proc.
 pub fn try_is_own(proc: impl AsFd) -> rustix::io::Result<bool> {
     let is_proc = is_proc(&proc) == Ok(true);

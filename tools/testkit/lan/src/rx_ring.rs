@@ -24,7 +24,7 @@ const SLOT_SIZE: usize = 2048;
 const BLOCK_SIZE: usize = 64 << 10;
 
 /// The switch's end of a node's network interface. It wraps the packet socket from
-/// [`netns::new`](super::netns::new) for a [`Switch`](super::Switch).
+/// [`netns::with_peers`](super::netns::with_peers) for a [`Switch`](super::Switch).
 #[derive(Debug)]
 pub struct RingPort {
     socket: File,

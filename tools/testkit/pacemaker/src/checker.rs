@@ -380,11 +380,6 @@ impl Checker {
         (0..self.services.len()).filter(|service| !self.ever_active.contains(service))
     }
 
-    /// The fences since the fault began.
-    pub fn fences(&self) -> &[Fence] {
-        &self.fences
-    }
-
     /// Whether a fencing loop has occurred, in which a fenced node rebooted and fenced another node.
     pub fn goes_on(&self) -> bool {
         self.fencing_loop

@@ -40,14 +40,6 @@ impl Booted {
     /// # Errors
     /// QEMU is not installed, the kernel lacks a module, or the VM exited. In the last case, the error
     /// contains the VM's last message.
-    pub fn new(config: VmConfig) -> Result<Self, Error> {
-        Self::with(config, Hardware::default())
-    }
-
-    /// Like [`new`](Self::new), but with custom hardware.
-    ///
-    /// # Errors
-    /// The same as for `new`.
     pub fn with(config: VmConfig, hardware: Hardware) -> Result<Self, Error> {
         let (machine, accelerator) = boot(&config, &hardware)?;
         Ok(Self { machine, config, hardware, accelerator })
@@ -193,16 +185,8 @@ impl Snapshot {
     }
 
     /// Starts a clone. The caller must then call [`begin`](Machine::begin) on it. If the clone has a network
-    /// interface, the host's end of it is returned too. Kernel output is copied to `console`.
-    ///
-    /// # Errors
-    /// QEMU cannot be started.
-    pub fn copy(&self, console: Option<File>) -> Result<(Machine, Option<UnixDatagram>), Error> {
-        self.copy_for(0, console)
-    }
-
-    /// Like [`copy`](Self::copy), but replaces `%n` in the additional QEMU arguments with the lab node number
-    /// `node`.
+    /// interface, the host's end of it is returned too. Kernel output is copied to `console`. `%n` in the
+    /// additional QEMU arguments is replaced with the lab node number `node`.
     ///
     /// # Errors
     /// The same as for `copy`.
