@@ -18,6 +18,7 @@ macro_rules! refusals {
         /// value as the kernel and is stable. `{:?}` gives the same text as `{}`, so that returning this
         /// error from `main` prints a readable message.
         #[derive(Clone, Copy, PartialEq, Eq)]
+        #[non_exhaustive]
         pub enum Refusal {
             $($(#[$meaning])* $name $(($with))?,)+
             /// A system call that the driver made on the caller's behalf failed with this errno. Examples are

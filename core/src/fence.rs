@@ -34,6 +34,7 @@ impl FenceMethod {
 /// Why this node fences itself.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[allow(missing_docs, reason = "most fields say by their names what they are")]
+#[non_exhaustive]
 pub enum FenceReason {
     /// No heartbeat succeeded within the write timeout, so peers may declare this node dead.
     WriteTimeout {
@@ -49,6 +50,19 @@ pub enum FenceReason {
     Quorum(Decision),
     /// A heartbeat method's own reason. It is shown like the text of [`Note::Custom`](crate::Note::Custom).
     Custom(String),
+}
+
+impl FenceReason {
+    /// The value of the key `why` in the JSON log.
+    #[doc(hidden)]
+    pub fn kind(&self) -> &'static str {
+        match self {
+            Self::WriteTimeout { .. } => "write timeout",
+            Self::Network { .. } => "network",
+            Self::Quorum(_) => "quorum",
+            Self::Custom(_) => "method",
+        }
+    }
 }
 
 impl fmt::Display for FenceReason {

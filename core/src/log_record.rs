@@ -60,6 +60,7 @@ impl Topic {
 /// A log record. New versions add variants.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[allow(missing_docs, reason = "most fields say by their names what they are")]
+#[non_exhaustive]
 pub enum Note {
     /// A call failed.
     Refused {

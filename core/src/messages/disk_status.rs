@@ -12,6 +12,7 @@ use crate::time::Instant;
 
 /// The phase of a disk region.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
 pub enum DiskPhase {
     /// The region has no device and is not heartbeating.
     NoDevice {

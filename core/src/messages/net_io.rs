@@ -139,6 +139,7 @@ pub enum Handler {
 
 /// The reason that a request failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
 pub enum SendError {
     /// There is no connection.
     NotConnected,

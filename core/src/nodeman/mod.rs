@@ -38,6 +38,7 @@ pub const NODE_NAME_MAX: usize = 64;
 
 /// A node as configured so far.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
 pub struct Node {
     /// The node's configfs directory.
     pub id: ItemId,

@@ -17,6 +17,7 @@ use crate::CallError;
 
 /// An entry of a directory.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[non_exhaustive]
 pub struct Entry {
     /// The entry's name, with invalid UTF-8 escaped.
     pub name: String,

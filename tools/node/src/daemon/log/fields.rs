@@ -7,7 +7,7 @@ use uo2cb_core::heartbeat::disk::DiskNote;
 use uo2cb_core::heartbeat::{Cause, Edge, Event, NodeName};
 use uo2cb_core::net::{Endpoint, NetNote, RejectReason};
 use uo2cb_core::quorum::QuorumNote;
-use uo2cb_core::{FenceReason, NodeNum, Note, Topic, escape_bytes};
+use uo2cb_core::{NodeNum, Note, Topic, escape_bytes};
 use uo2cb_protocol::{self as protocol, Details, LogFields, make};
 
 /// Returns the structured fields of a log record. The field `what` holds the event type. `peer` and
@@ -24,13 +24,7 @@ pub(crate) fn fields(record: &Note) -> LogFields {
             facts
         }
         Note::Fence(reason) => {
-            let why = match reason {
-                FenceReason::WriteTimeout { .. } => "write timeout",
-                FenceReason::Network { .. } => "network",
-                FenceReason::Quorum(_) => "quorum",
-                FenceReason::Custom(_) => "method",
-            };
-            make!(LogFields { what: Some("fenced".into()), why: Some(why.into()) })
+            make!(LogFields { what: Some("fenced".into()), why: Some(reason.kind().into()) })
         }
         Note::Suppressed { last, .. } => fields(last),
         _ => LogFields::default(),

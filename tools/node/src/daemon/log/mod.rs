@@ -57,6 +57,7 @@ const NOTICE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The destination of the log.
 #[derive(Debug, Default)]
+#[non_exhaustive]
 pub enum LogTarget {
     /// The log is discarded.
     #[default]

@@ -28,6 +28,7 @@ use crate::daemon::failpoint;
 
 /// The format of log lines.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
 pub enum LogFormat {
     /// `2026-11-22T07:55:31.123Z WARN  message`
     #[default]
@@ -493,8 +494,9 @@ impl LineWriter {
 mod tests {
     use std::sync::{Arc, Mutex};
 
-    use super::*;
     use crossbeam_channel::unbounded;
+
+    use super::*;
 
     fn line(key: u64) -> Job {
         let at = uo2cb_core::Instant::default();
