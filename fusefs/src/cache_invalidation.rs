@@ -12,11 +12,11 @@ use std::time::Duration;
 
 use fuser::{INodeNo, Notifier};
 use parking_lot::Mutex;
+use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 use uo2cb_core::tree::{Attr, Change, Object, SetAttr};
 use uo2cb_core::{ItemId, View};
 
-use crate::id_hash_map::IdMap;
 use crate::service_trait::Service;
 use crate::{inode, type_conversion};
 
@@ -31,7 +31,7 @@ pub(crate) fn time_to_live(view: View) -> Duration {
 /// The inodes that the kernel has looked up and not yet forgotten, by item. An item has one inode for
 /// itself and one for each attribute.
 #[derive(Default)]
-pub(crate) struct KnownInodes(Mutex<IdMap<ItemId, SmallVec<[Inode; 1]>>>);
+pub(crate) struct KnownInodes(Mutex<FxHashMap<ItemId, SmallVec<[Inode; 1]>>>);
 
 struct Inode {
     /// The attributes that were last sent to the kernel.

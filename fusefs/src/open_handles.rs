@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
+use rustc_hash::FxHashMap;
 
-use crate::id_hash_map::IdMap;
 use crate::read_reply::size_of_text;
 use crate::readdir::DirCursor;
 use crate::type_conversion::read_slice;
@@ -26,7 +26,7 @@ struct Table {
     /// The most recently opened file, which is not in `files`. Nearly every file is closed before the next
     /// one is opened, so this usually saves an insertion into the map.
     latest: Option<((u64, u64), OpenFile)>,
-    directories: IdMap<u64, DirCursor>,
+    directories: FxHashMap<u64, DirCursor>,
 }
 
 impl Table {

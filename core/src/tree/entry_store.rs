@@ -4,7 +4,6 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
-use super::hash_map::HashMap;
 use super::id_list::IdList;
 use super::inode_metadata::{Meta, Object};
 use super::item_type::{Attribute, ItemType};
@@ -12,6 +11,12 @@ use crate::entry_name::Name;
 use crate::error::Refusal;
 use crate::ids::ItemId;
 use crate::time::Timestamp;
+
+/// Use it only for lookups, so that no behavior depends on the order of its entries.
+///
+/// The hash function has no secret key, so a user could choose names that collide. This is acceptable, because
+/// collisions only slow down calls, and only users who may configure the cluster can create names.
+type HashMap<K, V> = hashbrown::HashMap<K, V, rustc_hash::FxBuildHasher>;
 
 /// A directory or link.
 #[derive(Debug)]
