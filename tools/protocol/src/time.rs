@@ -3,51 +3,22 @@
 use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
-use time::{Date, OffsetDateTime};
 
 /// A timestamp in milliseconds since the Unix epoch, formatted as `2026-11-22T07:55:31.123Z`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Time(u64);
 
-const TEXT_LEN: usize = 24;
-const SECS_PER_DAY: u64 = 86_400;
-const EPOCH: Date = OffsetDateTime::UNIX_EPOCH.date();
+/// The end of the year 9999. Later times are clamped, so the length of the text is constant.
+const MAX_MILLIS: u64 = 253_402_300_799_999;
 
 impl Time {
     /// Returns the time since the Unix epoch.
     #[must_use]
     pub fn unix(self) -> Duration {
         Duration::from_millis(self.0)
-    }
-
-    /// Formats the timestamp. Years after 9999 are clamped, so the length is constant. This does not
-    /// allocate, because one status can contain 250,000 timestamps.
-    fn text(self) -> [u8; TEXT_LEN] {
-        let ms = (self.0 % 1000) as u32;
-        let seconds = self.0 / 1000;
-        let (year, month, day) = civil_from_days(seconds / SECS_PER_DAY);
-        let second = (seconds % SECS_PER_DAY) as u32;
-
-        let mut text = *b"0000-00-00T00:00:00.000Z";
-        let mut put = |index: usize, two: u32| {
-            text[index] += (two / 10 % 10) as u8;
-            text[index + 1] += (two % 10) as u8;
-        };
-
-        let year = year.min(9999) as u32;
-        put(0, year / 100);
-        put(2, year % 100);
-        put(5, month as u32);
-        put(8, day as u32);
-        put(11, second / 3600);
-        put(14, second / 60 % 60);
-        put(17, second % 60);
-        put(20, ms / 10);
-        text[22] += (ms % 10) as u8;
-        text
     }
 }
 
@@ -60,7 +31,10 @@ impl From<Duration> for Time {
 
 impl fmt::Display for Time {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(std::str::from_utf8(&self.text()).unwrap_or_default())
+        let time = UNIX_EPOCH + Duration::from_millis(self.0.min(MAX_MILLIS));
+        let text = humantime::format_rfc3339_millis(time);
+        // Only padding needs an allocation. One status can contain 250,000 timestamps.
+        if f.width().is_some() { f.pad(&text.to_string()) } else { text.fmt(f) }
     }
 }
 
@@ -80,25 +54,14 @@ impl FromStr for Time {
     type Err = ParseTimeError;
 
     fn from_str(text: &str) -> Result<Self, ParseTimeError> {
-        let number = |index: usize, digits: usize| {
-            let digits =
-                text.get(index..index + digits).filter(|part| part.bytes().all(|c| c.is_ascii_digit()));
-            digits.and_then(|part| part.parse::<u64>().ok()).ok_or(ParseTimeError)
-        };
-
-        let day = days_from_civil(number(0, 4)?, number(5, 2)?, number(8, 2)?).ok_or(ParseTimeError)?;
-        let second = number(11, 2)? * 3600 + number(14, 2)? * 60 + number(17, 2)?;
-        let time = Self((day * SECS_PER_DAY + second) * 1000 + number(20, 3)?);
-
-        // Format the parsed time and compare it with the input. This validates the separators and the range
-        // of each field.
-        if time.text() == text.as_bytes() { Ok(time) } else { Err(ParseTimeError) }
+        let time = humantime::parse_rfc3339(text).map_err(|_| ParseTimeError)?;
+        time.duration_since(UNIX_EPOCH).map(Self::from).map_err(|_| ParseTimeError)
     }
 }
 
 impl Serialize for Time {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.serialize_str(std::str::from_utf8(&self.text()).unwrap_or_default())
+        to.collect_str(self)
     }
 }
 
@@ -106,23 +69,6 @@ impl<'de> Deserialize<'de> for Time {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         Cow::<'de, str>::deserialize(from)?.parse().map_err(de::Error::custom)
     }
-}
-
-/// Converts days since 1970-01-01 to a Gregorian year, month and day.
-fn civil_from_days(days: u64) -> (u64, u64, u64) {
-    // A `Date` ends in the year 9999, but the calendar repeats.
-    const DAYS_PER_400_YEARS: u64 = 146_097;
-
-    let date = EPOCH + time::Duration::days((days % DAYS_PER_400_YEARS) as i64);
-    let (year, month, day) = date.to_calendar_date();
-    (year as u64 + days / DAYS_PER_400_YEARS * 400, month as u64, day.into())
-}
-
-/// The inverse of [`civil_from_days`]. Returns `None` for an invalid date, or one before 1970.
-fn days_from_civil(year: u64, month: u64, day: u64) -> Option<u64> {
-    let month = u8::try_from(month).ok()?.try_into().ok()?;
-    let date = Date::from_calendar_date(year.try_into().ok()?, month, day.try_into().ok()?).ok()?;
-    (date - EPOCH).whole_days().try_into().ok()
 }
 
 /// Formats a Unix time as `2026-11-22T07:55:31.123Z`.
@@ -148,11 +94,6 @@ mod tests {
             assert_eq!(time.to_string(), text);
             assert_eq!(text.parse(), Ok(time));
         }
-
-        for day in 0..150_000 {
-            let (year, month, of_month) = civil_from_days(day);
-            assert_eq!(days_from_civil(year, month, of_month), Some(day));
-        }
     }
 
     #[test]
@@ -172,6 +113,11 @@ mod tests {
             assert_eq!(text.parse::<Time>(), Err(ParseTimeError), "{text}");
         }
 
-        assert_eq!(Time(u64::MAX).to_string().len(), TEXT_LEN);
+        assert_eq!(Time(u64::MAX).to_string(), "9999-12-31T23:59:59.999Z");
+    }
+
+    #[test]
+    fn timestamps_are_padded() {
+        assert_eq!(format!("{:<25}|", Time(7)), "1970-01-01T00:00:00.007Z |");
     }
 }
