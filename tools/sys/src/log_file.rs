@@ -1,19 +1,16 @@
 //! Opens a log file, and reopens it after log rotation.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, fcntl_setfl, openat2};
-use rustix::io::Errno;
+use rustix::fs::{OFlags, fcntl_setfl};
 
-use crate::statx;
+use crate::atomic_file::Destination;
 
 /// Only the owner may read a new log file, because it may contain information that other users must not see.
 const MODE: u32 = 0o600;
-/// The kernel's limit for one path.
-const MAX_SYMLINKS: u32 = 40;
 
 /// Opens a file for appending, and creates it if it does not exist.
 pub fn open(path: &Path) -> io::Result<File> {
@@ -30,50 +27,19 @@ pub fn open(path: &Path) -> io::Result<File> {
 /// Returns `None` if the path is a magic link such as /dev/stdout, which cannot have been rotated. Opening it
 /// would be unsafe, because the descriptor behind the link may now refer to anything, even a shared disk.
 pub fn reopen(path: &Path) -> io::Result<Option<File>> {
-    let flags = OFlags::WRONLY | OFlags::APPEND | OFlags::CREATE | OFlags::CLOEXEC;
-    let flags = flags | OFlags::NONBLOCK | OFlags::NOCTTY;
-
-    match openat2(CWD, path, flags, Mode::from_raw_mode(MODE), ResolveFlags::NO_MAGICLINKS) {
-        Ok(file) => {
-            fcntl_setfl(&file, OFlags::APPEND)?;
-            Ok(Some(file.into()))
-        }
-        Err(Errno::LOOP) => Ok(None),
-        Err(Errno::NOSYS | Errno::PERM) => reopen_without_openat2(path),
-        Err(errno) => Err(errno.into()),
+    match Destination::of(path)? {
+        Destination::Descriptor(_) => Ok(None),
+        // Only a link in /proc is left unresolved.
+        Destination::Stream(link) if link.is_symlink() => Ok(None),
+        Destination::Stream(path) | Destination::File(path) => open(&path).map(Some),
     }
-}
-
-/// For kernels before Linux 5.6, and for seccomp profiles that deny openat2(2).
-fn reopen_without_openat2(path: &Path) -> io::Result<Option<File>> {
-    let mut budget = MAX_SYMLINKS;
-    if has_magic_link(path, &mut budget) { Ok(None) } else { open(path).map(Some) }
-}
-
-fn has_magic_link(path: &Path, budget: &mut u32) -> bool {
-    for link in path.ancestors() {
-        let Ok(target) = fs::read_link(link) else { continue };
-        // /proc/self has no length either, but it is followed by its text.
-        let is_self = link.ends_with("self") || link.ends_with("thread-self");
-        let fd = statx::open(CWD, link, OFlags::NOFOLLOW);
-        if !is_self && fd.and_then(statx::is_magic_link) == Ok(true) {
-            return true;
-        }
-
-        // With too many symlinks, the caller's open(2) fails.
-        let Some(remaining) = budget.checked_sub(1) else { return false };
-        *budget = remaining;
-        if has_magic_link(&link.with_file_name(target), budget) {
-            return true;
-        }
-    }
-    false
 }
 
 #[cfg(test)]
 mod tests {
     use std::os::fd::AsRawFd;
     use std::os::unix::fs::symlink;
+    use std::process::{Command, Stdio};
 
     use super::*;
     use crate::dir_tree::TempDir;
@@ -87,11 +53,17 @@ mod tests {
         symlink("log", path("plain")).unwrap();
         symlink(&descriptor, path("magic")).unwrap();
 
-        for reopen in [reopen, reopen_without_openat2] {
-            assert!(reopen(&path("log")).unwrap().is_some());
-            assert!(reopen(&path("plain")).unwrap().is_some());
-            assert!(reopen(&path("magic")).unwrap().is_none());
-            assert!(reopen(Path::new(&descriptor)).unwrap().is_none());
-        }
+        let mut other =
+            Command::new("cat").stdin(Stdio::piped()).stdout(log.try_clone().unwrap()).spawn().unwrap();
+        let foreign = reopen(Path::new(&format!("/proc/{}/fd/1", other.id())));
+        drop(other.stdin.take());
+        other.wait().unwrap();
+
+        assert!(reopen(&path("log")).unwrap().is_some());
+        assert!(reopen(&path("plain")).unwrap().is_some());
+        assert!(reopen(Path::new("/dev/null")).unwrap().is_some());
+        assert!(reopen(&path("magic")).unwrap().is_none());
+        assert!(reopen(Path::new(&descriptor)).unwrap().is_none());
+        assert!(foreign.unwrap().is_none());
     }
 }
