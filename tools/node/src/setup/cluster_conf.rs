@@ -332,6 +332,14 @@ mod tests {
         );
     }
 
+    #[test]
+    fn utf16_without_a_byte_order_mark_is_rejected() {
+        for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+            let file: Vec<_> = two_nodes().encode_utf16().flat_map(bytes).collect();
+            assert_diagnostics(&file, &[(1, "found a NUL byte; the file must be text in UTF-8")]);
+        }
+    }
+
     /// Each variant of the file must yield the same two nodes.
     #[test]
     fn unambiguous_deviations_are_accepted_with_a_warning() {
@@ -352,7 +360,7 @@ mod tests {
             (edited("\tnumber", "# by hand\n\tcolour =\n\tnumber"), &[]),
             (edited("\n", "\r\n"), &[(1, "the line ends with a carriage return")]),
             (edited("\n", "\r"), &[(1, "the line ends with a carriage return")]),
-            (utf16(&two_nodes()), &[(1, "the file is encoded in UTF-16")]),
+            ([b"# gr\xfcn\n", two_nodes().as_bytes()].concat(), &[]),
             (utf16(&format!("\u{feff}{}", two_nodes())), &[(1, "the file is encoded in UTF-16")]),
             (edited("cluster:\n", "\u{feff}cluster:\n"), &[(1, "the file begins with a byte-order mark")]),
             (edited("\tnumber", "\t# by hand\n\tnumber"), &[(8, "the comment is indented")]),

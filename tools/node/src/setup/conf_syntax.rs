@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use uo2cb_sys::text::{self, ByteOrderMark};
+
 use super::validation::Diagnostics;
 
 /// The stanza types that ocfs2-tools knows.
@@ -77,31 +79,29 @@ impl<'a> Stanza<'a> {
 
 /// Decodes the file's bytes. Warns about an encoding that ocfs2-tools cannot read, such as UTF-16.
 pub(super) fn decode<'a>(file: &'a [u8], diagnostics: &mut Diagnostics) -> Cow<'a, str> {
-    let unit: Option<fn([u8; 2]) -> u16> = match file {
-        [0xff, 0xfe, ..] | [1..=255, 0, ..] => Some(u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, 1..=255, ..] => Some(u16::from_be_bytes),
-        _ => None,
-    };
-    if let Some(unit) = unit {
-        diagnostics.tools_would_reject(1, "the file is encoded in UTF-16 instead of UTF-8");
-        let units = file.chunks_exact(2).map(|pair| unit([pair[0], pair[1]]));
-        let text = char::decode_utf16(units).map(|char| char.unwrap_or(char::REPLACEMENT_CHARACTER));
-        return text.skip_while(|char| *char == '\u{feff}').collect::<String>().into();
+    match ByteOrderMark::of(file) {
+        Some(ByteOrderMark::Utf16) => {
+            diagnostics.tools_would_reject(1, "the file is encoded in UTF-16 instead of UTF-8")
+        }
+        Some(ByteOrderMark::Utf8) => {
+            diagnostics.tools_would_reject(1, "the file begins with a byte-order mark")
+        }
+        None => {}
     }
 
-    let text = file.strip_prefix(b"\xef\xbb\xbf").unwrap_or(file);
-    if text.len() < file.len() {
-        diagnostics.tools_would_reject(1, "the file begins with a byte-order mark");
+    let text = text::decode(file);
+    let Some((before, _)) = text.split_once('\0') else { return text };
+    let line = 1 + before.matches('\n').count();
+    // A single line cannot define a cluster.
+    if !before.trim().contains(['\n', '\r']) {
+        diagnostics.error(line, "found a NUL byte; the file must be text in UTF-8".into());
+        return "".into();
     }
 
-    let end = text.iter().position(|byte| *byte == 0);
-    if let Some(end) = end {
-        let line = 1 + text[..end].iter().filter(|byte| **byte == b'\n').count();
-        let message =
-            "found a NUL byte; the rest of the file is ignored, but ocfs2-tools may parse it differently";
-        diagnostics.warning(line, message.into());
-    }
-    String::from_utf8_lossy(&text[..end.unwrap_or(text.len())])
+    let message =
+        "found a NUL byte; the rest of the file is ignored, but ocfs2-tools may parse it differently";
+    diagnostics.warning(line, message.into());
+    before.to_owned().into()
 }
 
 pub(super) fn stanzas<'a>(text: &'a str, diagnostics: &mut Diagnostics) -> Vec<Stanza<'a>> {

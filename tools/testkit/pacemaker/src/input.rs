@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use roxmltree::Node;
 use uo2cb_sys::error::{CommandError, warn};
-use uo2cb_sys::escape::{as_operand, escape_path, shell_quote};
-use uo2cb_sys::magic_bytes;
+use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::text::{self, ByteOrderMark};
 
 use super::cib_query::{Cib, Setting, id, line};
 use super::corosync_conf::Section;
@@ -25,6 +25,7 @@ const MAX_FENCE_DEVICES: usize = 100;
 /// The words with which the statements of `crm configure show` usually begin.
 const CRMSH_KEYWORDS: [&str; 7] = ["node", "primitive", "property", "group", "clone", "ms", "rsc_defaults"];
 const CONTENTS_HINT: &str = "pass the cib.xml and corosync.conf files that it contains";
+const INVALID_UTF8: &str = "is not valid UTF-8; convert the file with iconv";
 const EXPORT_HINT: &str =
     "export the CIB on a cluster node with `pcs cluster cib`, `crm configure show xml` or `cibadmin -Q`";
 
@@ -51,14 +52,18 @@ impl ClusterFiles {
             let path = escape_path(corosync);
             warn(&format!("{path}: {problem}, which Corosync cannot read; the check uses a corrected copy"));
         }
-        let conf = decode(conf);
+        let conf = decode(corosync, &conf)?;
 
         let is_statement =
             |line: &str| line.split_once(' ').is_some_and(|(word, _)| CRMSH_KEYWORDS.contains(&word));
         let first = match text.lines().position(is_statement) {
-            Some(first) if extract_cib(&text, cib).is_err() && tools.is_installed("crm") => first,
+            Some(first) if extract_cib(&text).is_err() => first,
             _ => return Self::from_text(corosync, &conf, cib, &text),
         };
+        if !tools.is_installed("crm") {
+            let why = format!("not XML, and crmsh is not installed to convert it; {EXPORT_HINT}");
+            return Err(CommandError::at(cib, why));
+        }
 
         // Text copied from a terminal may have shell prompts before and after the statements.
         let is_prompt = |line: &str| {
@@ -73,7 +78,7 @@ impl ClusterFiles {
     /// show` is recognized by a `primitive` or `property` statement.
     pub fn is_cluster_file(path: &Path) -> bool {
         let Ok(text) = read_text(path) else { return false };
-        if let Ok(xml) = extract_cib(&text, path) {
+        if let Ok(xml) = extract_cib(&text) {
             return Cib::parse(&xml).is_ok_and(|cib| cib.root().has_tag_name("cib"));
         }
 
@@ -92,11 +97,14 @@ impl ClusterFiles {
         cib_path: &Path,
         cib: &str,
     ) -> Result<Self, CommandError> {
-        let cib = extract_cib(cib, cib_path).map_err(|why| CommandError::at(cib_path, why))?;
+        let cib = extract_cib(cib).map_err(|why| CommandError::at(cib_path, why))?;
         if conf.trim_start().starts_with('<') {
             let why =
                 format!("this is XML, not a corosync.conf; copy {COROSYNC_CONF_PATH} from a cluster node");
             return Err(CommandError::at(conf_path, why));
+        }
+        if let Some(line) = find_outside_comments(conf, char::REPLACEMENT_CHARACTER) {
+            return Err(CommandError::at(conf_path, format!("line {line} {INVALID_UTF8}")));
         }
         let conf = Section::parse(conf).map_err(|why| CommandError::at(conf_path, why))?;
 
@@ -116,6 +124,17 @@ impl ClusterFiles {
         if !cib.root().has_tag_name("cib") || cib.section("resources").is_none() {
             return Err(CommandError::at(&self.cib_path, format!("not a complete CIB; {EXPORT_HINT}")));
         }
+
+        // Comments, descriptions and the status section have no effect on the check.
+        let configuration = cib.root().children().filter(|child| child.has_tag_name("configuration"));
+        for element in configuration.flat_map(|section| section.descendants()) {
+            let mut settings = element.attributes().filter(|attribute| attribute.name() != "description");
+            if let Some(invalid) = settings.find(|one| one.value().contains(char::REPLACEMENT_CHARACTER)) {
+                let why = format!("the attribute {} of \"{}\" {INVALID_UTF8}", invalid.name(), id(element));
+                return Err(CommandError::at(&self.cib_path, why));
+            }
+        }
+
         for (is_device, limit, what) in
             [(false, MAX_RESOURCES, "resources"), (true, MAX_FENCE_DEVICES, "fence devices")]
         {
@@ -182,14 +201,14 @@ pub(crate) fn display_name(path: &Path) -> String {
 
 /// Extracts the CIB from `text` as a complete XML document without an XML declaration. Line numbers are
 /// preserved.
-fn extract_cib(text: &str, path: &Path) -> Result<String, String> {
+fn extract_cib(text: &str) -> Result<String, String> {
     // Text copied from a terminal may have shell prompts before and after the XML.
     let begins =
         |line: &str| ["<?xml", "<!--", "<cib", "<configuration"].iter().any(|tag| line.starts_with(tag));
     let before = text.split_inclusive('\n').take_while(|line| !begins(line.trim_start()));
     let (before, rest) = text.split_at(before.map(str::len).sum());
     if rest.is_empty() {
-        return Err(wrong_format_message(text, path));
+        return Err(format!("not a complete CIB; {EXPORT_HINT}"));
     }
 
     // Drop the XML declaration, because it may name another encoding and the text is now UTF-8. Also drop the
@@ -230,41 +249,8 @@ fn end_of(text: &str, end_tag: &str) -> usize {
     text.len()
 }
 
-/// Guesses the format of a text that is not a CIB, and explains how to get the CIB.
-fn wrong_format_message(text: &str, path: &Path) -> String {
-    let hint_for_line = |line: &str| {
-        let mut words = line.split_whitespace().skip_while(|word| ["sudo", "$"].contains(word));
-        let crmsh = |what| format!("{what}: cibadmin --empty > new.xml; CIB_file=new.xml crm");
-        Some(match (words.next()?, words.next()?) {
-            ("totem" | "nodelist" | "quorum", "{") => "this looks like a corosync.conf, so pass it with --corosync".into(),
-            (keyword, _) if CRMSH_KEYWORDS.contains(&keyword) => {
-                let convert = crmsh("this looks like crmsh output. Install crmsh, or convert it on a host that has crmsh");
-                format!("{convert} -F configure load replace {}", shell_quote([as_operand(path)]))
-            }
-            ("crm", "configure") => crmsh("these are crm commands. Apply them to a CIB file") + " configure ...",
-            ("pcs", _) => {
-                "these are pcs commands. Apply them to a CIB file, except for `pcs cluster` commands: cibadmin --empty > new.xml; pcs -f new.xml ...".into()
-            }
-            ("Cluster", "Name:") => {
-                "this looks like `pcs config` output, which cannot be converted. Run `pcs cluster cib` on a cluster node instead".into()
-            }
-            _ => return None,
-        })
-    };
-
-    match text.trim_start().chars().next() {
-        None => format!("the file is empty; {EXPORT_HINT}"),
-        Some('<') => format!("not a complete CIB; {EXPORT_HINT}"),
-        Some(_) => {
-            format!("not XML; {}", text.lines().find_map(hint_for_line).unwrap_or_else(|| EXPORT_HINT.into()))
-        }
-    }
-}
-
-/// Reads a text file in UTF-8, UTF-16 or Latin-1 and normalizes its line endings. Rejects archives,
-/// compressed files and oversized files.
 fn read_text(path: &Path) -> Result<String, CommandError> {
-    read_bytes(path).map(decode)
+    decode(path, &read_bytes(path)?)
 }
 
 fn read_bytes(path: &Path) -> Result<Vec<u8>, CommandError> {
@@ -272,23 +258,27 @@ fn read_bytes(path: &Path) -> Result<Vec<u8>, CommandError> {
     let read = File::open(path).and_then(|file| file.take((MAX_FILE_MIB << 20) + 1).read_to_end(&mut bytes));
     read.map_err(|error| read_error(path, error))?;
 
-    check_plain_text(path, &bytes)?;
+    if bytes.len() as u64 > MAX_FILE_MIB << 20 {
+        let hint = "use `pcs cluster cib --config` to omit the status section";
+        return Err(CommandError::at(path, format!("is larger than {MAX_FILE_MIB} MiB; {hint}")));
+    }
     Ok(bytes)
 }
 
 /// Finds what [`decode`] corrects in a corosync.conf, but Corosync does not. The user may be about to install the file.
 fn unreadable_by_corosync(conf: &[u8]) -> Option<String> {
-    if magic_bytes::byte_order(conf).is_some() {
-        return Some("the file is in UTF-16".into());
+    match ByteOrderMark::of(conf) {
+        Some(ByteOrderMark::Utf16) => Some("the file is in UTF-16".into()),
+        Some(ByteOrderMark::Utf8) => Some("the file begins with a byte order mark".into()),
+        None => find_outside_comments(&text::decode(conf), '\u{a0}')
+            .map(|line| format!("line {line} has a no-break space (U+00A0)")),
     }
+}
 
-    let text = String::from_utf8_lossy(conf);
-    if text.starts_with('\u{feff}') {
-        return Some("the file begins with a byte order mark".into());
-    }
+/// Returns the number of the first line of a corosync.conf that contains `wanted` and is not a comment.
+fn find_outside_comments(conf: &str, wanted: char) -> Option<usize> {
     let is_comment = |line: &str| line.trim_start_matches([' ', '\t']).starts_with('#');
-    let index = text.lines().position(|line| line.contains('\u{a0}') && !is_comment(line))?;
-    Some(format!("line {} has a no-break space (U+00A0)", index + 1))
+    conf.lines().position(|line| line.contains(wanted) && !is_comment(line)).map(|index| index + 1)
 }
 
 /// Adds a hint to the errors that have a common cause.
@@ -308,43 +298,16 @@ fn read_error(path: &Path, error: io::Error) -> CommandError {
     }
 }
 
-/// Fails if `bytes` is an archive, is compressed or is too large.
-fn check_plain_text(path: &Path, bytes: &[u8]) -> Result<(), CommandError> {
-    let compressed = magic_bytes::decompressor_for(bytes);
-    let is_tar = [".tar", ".tgz", ".tbz", ".txz"].iter().any(|end| display_name(path).contains(end));
-    let extract_error = |what, command: &str, then| {
-        let operand = shell_quote([as_operand(path)]);
-        Err(CommandError::at(path, format!("is {what}; extract it with `{command} {operand}`{then}")))
-    };
-
-    if bytes.get(257..262) == Some(b"ustar") || is_tar && compressed.is_some() {
-        return extract_error("an archive", "tar xf", format!(" and {CONTENTS_HINT}"));
-    } else if bytes.starts_with(b"PK\x03\x04") {
-        return extract_error("an archive", "unzip", format!(" and {CONTENTS_HINT}"));
-    } else if let Some(command) = compressed {
-        return extract_error("compressed", &format!("{command} -k"), String::new());
-    } else if bytes.len() as u64 > MAX_FILE_MIB << 20 {
-        let hint = "use `pcs cluster cib --config` to omit the status section";
-        return Err(CommandError::at(path, format!("is larger than {MAX_FILE_MIB} MiB; {hint}")));
+/// Converts the contents of the file `path` to text with Unix line endings.
+fn decode(path: &Path, bytes: &[u8]) -> Result<String, CommandError> {
+    let text = text::decode(bytes);
+    let text = text.trim_end_matches(['\0', '\x1a']);
+    if text.contains('\0') {
+        return Err(CommandError::at(path, "is not a text file in UTF-8; extract or convert it first"));
     }
-    Ok(())
-}
 
-/// Converts text to UTF-8 with Unix line endings.
-fn decode(bytes: Vec<u8>) -> String {
-    let text = match magic_bytes::byte_order(&bytes) {
-        Some(unit) => {
-            let units: Vec<_> = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
-            String::from_utf16_lossy(&units)
-        }
-        // Invalid UTF-8 is usually caused by Latin-1 characters in comments.
-        None => String::from_utf8(bytes)
-            .unwrap_or_else(|other| other.as_bytes().iter().copied().map(char::from).collect()),
-    };
-
-    let text = text.trim_start_matches('\u{feff}').trim_end_matches(['\0', '\x1a']);
     // Text copied from a web page may be indented with non-breaking spaces.
-    text.replace("\r\n", "\n").replace('\r', "\n").replace('\u{a0}', " ")
+    Ok(text.replace("\r\n", "\n").replace('\r', "\n").replace('\u{a0}', " "))
 }
 
 #[cfg(test)]
@@ -372,14 +335,24 @@ mod tests {
             format!("<cib><configuration><resources>{}</resources></configuration></cib>", xml.repeat(count))
         };
         for (name, text, why) in [
-            ("a", &b"[root@a]$ crm configure show\nnode 1: a\n"[..], "looks like crmsh output"),
-            ("a", b"Cluster Name: x\n", "`pcs config`"),
-            ("a", b"#!/bin/sh\nset -e\nsudo pcs resource create x\n", "pcs -f new.xml"),
-            ("a", b"totem {\n}\n", "pass it with --corosync"),
-            ("a", b"\n", "is empty"),
-            ("report.tar.gz", b"\x1f\x8b\x08", "an archive; extract it with `tar xf "),
-            ("pe-input-1.bz2", b"BZh9", "compressed; extract it with `bunzip2 -k "),
-            ("a", b"PK\x03\x04", "`unzip "),
+            ("a", &b"[root@a]$ crm configure show\nnode 1: a\n"[..], "crmsh is not installed"),
+            ("a", b"Cluster Name: x\n", EXPORT_HINT),
+            ("a", b"#!/bin/sh\nset -e\nsudo pcs resource create x\n", EXPORT_HINT),
+            ("a", b"totem {\n}\n", "not a complete CIB"),
+            ("a", b"\n", "not a complete CIB"),
+            ("report.tar.gz", b"\x1f\x8b\x08\0\x03", "is not a text file in UTF-8"),
+            (
+                "report.tar",
+                format!("cib.xml\0\0\n{}", repeated("", 0)).as_bytes(),
+                "is not a text file in UTF-8",
+            ),
+            ("pe-input-1.bz2", b"BZh9", "not a complete CIB"),
+            ("a", b"<\0c\0i\0b\0/\0>\0", "is not a text file in UTF-8"),
+            (
+                "a",
+                b"<configuration><resources id='gr\xfcn'/></configuration>",
+                "id of \"gr\u{fffd}n\" is not valid UTF-8",
+            ),
             ("a", b"<resources/>", "not a complete CIB"),
             ("a", b"<cib/>", "not a complete CIB"),
             ("a", b"<cib><a></cib>", "invalid XML: "),
@@ -390,9 +363,6 @@ mod tests {
             let message = files(name, text).unwrap_err();
             assert!(message.contains(why), "{message}");
         }
-
-        let message = wrong_format_message("node 1: a", Path::new("-a"));
-        assert!(message.ends_with(" load replace ./-a"), "{message}");
 
         let message = read_text(Path::new("/dev/zero")).unwrap_err().message;
         assert!(message.starts_with("/dev/zero: is larger than 16 MiB"), "{message}");
@@ -409,6 +379,21 @@ mod tests {
             assert_eq!(unreadable_by_corosync(conf.as_bytes()).as_deref(), problem, "{conf:?}");
         }
         assert_eq!(unreadable_by_corosync(b"\xff\xfet\0").unwrap(), "the file is in UTF-16");
+    }
+
+    #[test]
+    fn latin1_is_accepted_only_in_comments() {
+        let cib = b"<?xml version='1.0' encoding='ISO-8859-1'?>\n<configuration><!-- gr\xfcn -->\
+                    <resources><primitive id='a' description='gr\xfcn'/></resources></configuration>";
+        let cib = files("cib.xml", cib).unwrap().cib;
+        let read = |conf: &[u8]| {
+            let path = Path::new("conf");
+            ClusterFiles::from_text(path, &decode(path, conf)?, Path::new("cib.xml"), &cib)
+        };
+
+        assert!(read(b"totem {\n\t# gr\xfcn\n}\n").is_ok());
+        let message = read(b"totem {\n\tcluster_name: gr\xfcn\n}\n").unwrap_err().message;
+        assert!(message.starts_with("conf: line 2 is not valid UTF-8"), "{message}");
     }
 
     #[test]
@@ -441,8 +426,7 @@ mod tests {
             format!("{plain}\n<!-- nothing after </cib> -->").into_bytes(),
             plain.replace("<resources>", "<!-- </cib> --><resources>").into_bytes(),
             utf16(&format!("\u{feff}{}", declared("UTF-16")), u16::to_le_bytes),
-            utf16(&plain, u16::to_be_bytes),
-            declared("ISO-8859-1").chars().map(|char| char as u8).collect(),
+            utf16(&format!("\u{feff}{plain}"), u16::to_be_bytes),
         ] {
             let files = files("cib.xml", &bytes).unwrap();
             assert_eq!(files.location(files.parse().unwrap().by_id("grün").unwrap()), "cib.xml:3");

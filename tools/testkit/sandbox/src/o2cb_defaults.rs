@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use uo2cb_node::setup::{ConfigProblem, Settings};
+use uo2cb_sys::text::{self, ByteOrderMark};
 
 /// The paths of the file below /etc. The init script reads the first one that exists.
 pub const PATHS: [&str; 2] = ["sysconfig/o2cb", "default/o2cb"];
@@ -149,9 +150,8 @@ fn decode(file: &[u8], warnings: &mut Vec<ConfigProblem>) -> Result<String, Conf
         return Err(problem(1, "the file is binary or encoded in UTF-16; save it as UTF-8".into()));
     }
 
-    let mut text = String::from_utf8_lossy(file).into_owned();
-    if text.starts_with('\u{feff}') {
-        text.remove(0);
+    let text = text::decode(file);
+    if ByteOrderMark::of(file).is_some() {
         warnings.push(problem(
             1,
             "the file begins with a byte-order mark, which a real host would misread".into(),

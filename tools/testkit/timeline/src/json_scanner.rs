@@ -1,12 +1,12 @@
 //! Extracts the JSON objects from a file in linear time and bounded memory.
 //!
 //! Objects may be one per line, span several lines, be elements of an array, or follow other text. The file
-//! may be UTF-8 or UTF-16.
+//! may be UTF-8, or UTF-16 with a byte order mark.
 
 use std::collections::VecDeque;
-use std::io::{self, BufRead, BufReader, Cursor, Read};
+use std::io::{self, BufRead, BufReader, Read};
 
-use uo2cb_sys::magic_bytes;
+use uo2cb_sys::text;
 
 /// The maximum size of a JSON object. A longer object is abandoned, but the objects nested in it are still
 /// returned.
@@ -27,23 +27,9 @@ pub(super) struct Records {
     scanner: Scanner,
 }
 
-/// Detects the encoding of `input`. UTF-16 is recognized with or without a byte order mark. For compressed
-/// input, returns `Ok(Err(program))`, where `program` can decompress it.
-pub(super) fn open(mut input: impl BufRead + 'static) -> io::Result<Result<Records, &'static str>> {
-    let mut first = Vec::new();
-    input.by_ref().take(2).read_to_end(&mut first)?;
-    if let Some(program) = magic_bytes::decompressor_for(&first) {
-        return Ok(Err(program));
-    }
-    let Some(units) = magic_bytes::byte_order(&first) else {
-        let whole = CriLineJoiner::new(Cursor::new(first).chain(input));
-        return Ok(Ok(Records::new(whole)));
-    };
-
-    let mut bytes = Cursor::new(first).chain(input).bytes().map_while(Result::ok);
-    let units = std::iter::from_fn(move || Some(units([bytes.next()?, bytes.next()?])));
-    let chars = char::decode_utf16(units).map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER));
-    Ok(Ok(Records::new(Utf8Encoder(chars))))
+/// Decodes `input`, and joins the lines that Kubernetes has split.
+pub(super) fn open(input: impl Read + 'static) -> Records {
+    Records::new(CriLineJoiner::new(BufReader::new(text::decode_stream(input))))
 }
 
 /// Reassembles lines that Kubernetes has split into parts. Each part has the form `TIME stderr P text`, with
@@ -101,20 +87,6 @@ fn parse_cri_prefix(line: &[u8]) -> Option<(usize, bool)> {
     let kind = fields.next()?;
     let is_cri = matches!(stream, b"stdout" | b"stderr") && matches!(kind, b"P" | b"F");
     is_cri.then_some((time.len() + stream.len() + kind.len() + 3, kind == b"P"))
-}
-
-struct Utf8Encoder<I>(I);
-
-impl<I: Iterator<Item = char>> Read for Utf8Encoder<I> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let mut length = 0;
-        // A character takes up to four bytes.
-        while buffer.len() >= length + 4 {
-            let Some(c) = self.0.next() else { break };
-            length += c.encode_utf8(&mut buffer[length..]).len();
-        }
-        Ok(length)
-    }
 }
 
 impl Records {
@@ -336,7 +308,7 @@ mod tests {
 
     /// Returns the objects in `bytes`, and the other lines in parentheses.
     fn scan_all(bytes: &[u8]) -> Vec<String> {
-        let mut records = open(Cursor::new(bytes.to_vec())).unwrap().unwrap();
+        let mut records = open(io::Cursor::new(bytes.to_vec()));
         let mut all = Vec::new();
         while let Some(record) = records.next().unwrap() {
             all.push(match record {
@@ -361,7 +333,8 @@ mod tests {
         ] {
             let objects = ["{\"a\":1}", "{\"b\":\"}\\\"\"}"];
             assert_eq!(scan_all(text.as_bytes()), objects, "{text}");
-            let units = |of: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(of).collect::<Vec<_>>();
+            let marked = format!("\u{feff}{}", text.trim_start_matches('\u{feff}'));
+            let units = |of: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(of).collect::<Vec<_>>();
             assert_eq!(scan_all(&units(u16::to_le_bytes)), objects, "{text}");
             assert_eq!(scan_all(&units(u16::to_be_bytes)), objects, "{text}");
         }

@@ -19,11 +19,7 @@ pub(super) fn read(
     subject: Subject,
     input: impl BufRead + 'static,
 ) -> io::Result<Result<History, String>> {
-    let mut records = match json_scanner::open(input)? {
-        Ok(records) => records,
-        Err(program) => return Ok(Err(format!("the file is compressed; decompress it with {program}"))),
-    };
-
+    let mut records = json_scanner::open(input);
     let mut reader = Reader { history: History::new(source), ..Reader::default() };
     reader.history.subject = subject;
     while let Some(record) = records.next()? {
@@ -179,7 +175,7 @@ mod tests {
             (&[b'{'; 300_000], other),
             (b"{\"time\":\"yesterday\",\"fault\":\"x\"}\n", "\"yesterday\" is not an ISO 8601 time"),
             (b"{\"time\":1795334131,\"fault\":\"x\"}\n", "\"1795334131\" is not an ISO 8601 time"),
-            (b"\x1f\x8b\x08", "the file is compressed; decompress it with gunzip"),
+            (b"\x1f\x8b\x08", other),
             (
                 br#"{"time":"2026-01-01T00:00:01Z","level":"INFO","message":"x"}"#,
                 "the JSON log has no entries",

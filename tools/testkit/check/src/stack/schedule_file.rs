@@ -195,14 +195,15 @@ impl Schedule {
         if bytes.len() as u64 > MAX_FILE_BYTES {
             return Err(invalid(format!("a schedule can have at most {MAX_FILE_BYTES} bytes")));
         }
-        if bytes.contains(&0) {
-            return Err(invalid("the file is binary or in UTF-16; save it as UTF-8".into()));
+        let text = uo2cb_sys::text::decode(&bytes);
+        if text.contains('\0') {
+            return Err(invalid("the file has a NUL byte; save it as UTF-8".into()));
         }
-        Self::parse(&String::from_utf8_lossy(&bytes), supported).map_err(invalid)
+        Self::parse(&text, supported).map_err(invalid)
     }
 
     pub(super) fn parse(text: &str, supported: &[FaultType]) -> Result<Self, String> {
-        let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+        let text = text.replace("\r\n", "\n");
         let lines = text.split(['\n', '\r']).map(|line| line.split('#').next().unwrap_or_default()).zip(1..);
         let mut schedule = Self { nodes: DEFAULT_NODES, seed: DEFAULT_SEED, ..Self::default() };
         let mut seen = Vec::new();
@@ -422,7 +423,7 @@ mod tests {
     const HEADER: &str = "uo2cb-schedule 1\nnodes 3\nregions 1\nseed 7\ndetection-time 2s\nfinal-kill n2\n";
 
     fn parse(text: &str) -> Result<Schedule, String> {
-        Schedule::parse(text, &FaultType::ALL)
+        Schedule::parse(&uo2cb_sys::text::decode(text.as_bytes()), &FaultType::ALL)
     }
 
     #[test]
