@@ -3,9 +3,11 @@
 //! journald, Docker, Filebeat, Fluent Bit, Vector, Loki and others store a program's line in a JSON object of
 //! their own, either as a string or as a nested object. Envelopes can be nested when collectors are chained.
 
+use std::mem;
+
 use serde_json::{Map, Value};
 
-use super::json_scanner::{Record, Scanner};
+use super::json_scanner::{MAX_OBJECT_BYTES, Record, leading_object, scan_str};
 
 /// The maximum nesting depth of JSON inside strings.
 const MAX_DEPTH: usize = 5;
@@ -23,8 +25,8 @@ pub(super) enum Payload {
 /// Opens successive envelopes, and reassembles lines that span several of them.
 #[derive(Default)]
 pub(super) struct Unwrapper {
-    /// One scanner for the embedded strings at each nesting depth.
-    scanners: [Scanner; MAX_DEPTH],
+    /// The chunks of an incomplete line at each nesting depth.
+    chunks: [String; MAX_DEPTH],
 }
 
 impl Unwrapper {
@@ -64,37 +66,34 @@ impl Unwrapper {
     }
 
     fn read(&mut self, text: &str, depth: usize) -> Vec<Payload> {
-        let Some(scanner) = self.scanners.get_mut(depth) else { return Vec::new() };
+        let Some(chunks) = self.chunks.get_mut(depth) else { return Vec::new() };
         let is_chunk = text.len() >= DOCKER_CHUNK_BYTES && !text.ends_with('\n');
-        let is_continuation = scanner.has_open_object() && (is_chunk || text.ends_with('\n'));
+        let is_continuation = !chunks.is_empty() && (is_chunk || text.ends_with('\n'));
         if !is_continuation {
             if !text.contains('{') {
                 return Vec::new();
             }
-            *scanner = Scanner::default();
+            chunks.clear();
         }
 
-        scanner.add(text.as_bytes());
-        let mut found: Vec<_> = std::iter::from_fn(|| scanner.next()).collect();
-        if is_chunk && scanner.has_open_object() {
+        chunks.push_str(text);
+        if is_chunk && chunks.len() < MAX_OBJECT_BYTES && (is_continuation || has_incomplete_object(text)) {
             return vec![Payload::Partial];
         }
 
-        found.extend(std::iter::from_fn(|| scanner.next_at_eof()));
-        let objects: Vec<Value> = (found.iter())
-            .filter_map(|record| match record {
-                Record::Object(object) => parse_object(&String::from_utf8_lossy(object)),
-                Record::Other { .. } => None,
-            })
-            .collect();
+        let mut objects: Vec<Value> = Vec::new();
+        scan_str(&mem::take(chunks), |record| {
+            if let Record::Object(object) = record {
+                objects.extend(serde_json::from_slice(object).ok());
+            }
+        });
         objects.iter().flat_map(|object| self.search(object, depth + 1)).collect()
     }
 }
 
-/// Parses a JSON object. Also accepts the doubled quotes of a CSV field.
-pub(super) fn parse_object(text: &str) -> Option<Value> {
-    let from_csv = || text.starts_with("{\"\"").then(|| text.replace("\"\"", "\""));
-    serde_json::from_str(text).ok().or_else(|| serde_json::from_str(&from_csv()?).ok())
+/// Whether the first object in `text` does not end there.
+fn has_incomplete_object(text: &str) -> bool {
+    text.find("{\"").is_some_and(|start| leading_object(&text.as_bytes()[start..]).is_err())
 }
 
 /// Whether a non-JSON line is metadata that `journalctl` prints around a message, such as `_PID=7`.

@@ -3,33 +3,50 @@
 //! Objects may be one per line, span several lines, be elements of an array, or follow other text. The file
 //! may be UTF-8, or UTF-16 with a byte order mark.
 
-use std::collections::VecDeque;
 use std::io::{self, BufRead, BufReader, Read};
+use std::mem;
 
+use serde::de::IgnoredAny;
+use serde_json::Deserializer;
 use uo2cb_sys::text;
 
-/// The maximum size of a JSON object. A longer object is abandoned, but the objects nested in it are still
-/// returned.
-const MAX_OBJECT_BYTES: usize = 4 << 20;
+/// A longer object may count as malformed. One response of Loki is a single object.
+pub(super) const MAX_OBJECT_BYTES: usize = 32 << 20;
+const MIN_READ_BYTES: usize = 1 << 16;
 /// The maximum number of bytes that are kept from the start of a line that contains no JSON object.
 const MAX_PREFIX_BYTES: usize = 256;
 
-#[derive(PartialEq, Eq, Debug)]
-pub(super) enum Record {
+pub(super) enum Record<'a> {
     /// An object, from its opening brace to its closing brace.
-    Object(Vec<u8>),
-    /// The start of a line that has no complete object. `truncated` is set for a last line without a newline.
-    Other { line: Vec<u8>, truncated: bool },
+    Object(&'a [u8]),
+    /// The start of a line that has a malformed object, or text but no object. `truncated` is set for a last line
+    /// without a newline.
+    Other { line: &'a [u8], truncated: bool },
 }
 
-pub(super) struct Records {
-    input: Box<dyn BufRead>,
-    scanner: Scanner,
+/// Passes each record of a file to `add`.
+pub(super) fn scan(input: impl Read, add: impl FnMut(Record<'_>)) -> io::Result<()> {
+    let mut input = CriLineJoiner::new(BufReader::new(text::decode_stream(input)));
+    let mut scanner = Scanner { add, line: Line::default() };
+    let mut pending = Vec::new();
+    loop {
+        // An incomplete object is parsed again after each read. Doubling the buffer keeps the total time linear.
+        let wanted = pending.len().max(MIN_READ_BYTES);
+        let at_eof = input.by_ref().take(wanted as u64).read_to_end(&mut pending)? < wanted;
+        let consumed = scanner.consume(&pending, at_eof);
+        pending.drain(..consumed);
+        if at_eof {
+            scanner.end_line(true);
+            return Ok(());
+        }
+    }
 }
 
-/// Decodes `input`, and joins the lines that Kubernetes has split.
-pub(super) fn open(input: impl Read + 'static) -> Records {
-    Records::new(CriLineJoiner::new(BufReader::new(text::decode_stream(input))))
+/// Passes each record of a string to `add`.
+pub(super) fn scan_str(text: &str, add: impl FnMut(Record<'_>)) {
+    let mut scanner = Scanner { add, line: Line::default() };
+    scanner.consume(text.as_bytes(), true);
+    scanner.end_line(true);
 }
 
 /// Reassembles lines that Kubernetes has split into parts. Each part has the form `TIME stderr P text`, with
@@ -60,9 +77,9 @@ impl<R: BufRead> Read for CriLineJoiner<R> {
                 return Ok(0);
             }
             let ends = self.line.ends_with(b"\n");
-            if std::mem::replace(&mut self.at_line_start, ends) {
+            if mem::replace(&mut self.at_line_start, ends) {
                 let (prefix_len, is_part) = parse_cri_prefix(&self.line).unwrap_or_default();
-                if std::mem::replace(&mut self.is_continued, is_part) {
+                if mem::replace(&mut self.is_continued, is_part) {
                     self.consumed = prefix_len;
                 }
             }
@@ -89,213 +106,129 @@ fn parse_cri_prefix(line: &[u8]) -> Option<(usize, bool)> {
     is_cri.then_some((time.len() + stream.len() + kind.len() + 3, kind == b"P"))
 }
 
-impl Records {
-    fn new(input: impl Read + 'static) -> Self {
-        Self { input: Box::new(BufReader::new(input)), scanner: Scanner::default() }
-    }
-
-    pub(super) fn next(&mut self) -> io::Result<Option<Record>> {
-        loop {
-            if let Some(record) = self.scanner.next() {
-                return Ok(Some(record));
-            }
-            let read = self.input.fill_buf()?;
-            if read.is_empty() {
-                return Ok(self.scanner.next_at_eof());
-            }
-            self.scanner.add(read);
-            let length = read.len();
-            self.input.consume(length);
-        }
-    }
+struct Scanner<F> {
+    add: F,
+    line: Line,
 }
 
-/// An incremental scanner that finds JSON objects in text that arrives in chunks.
+/// The consumed part of the current line.
 #[derive(Default)]
-pub(super) struct Scanner {
-    /// The buffered input. Its consumed part is discarded from time to time.
-    text: Vec<u8>,
-    /// `consumed` is the number of bytes of `text` that have been returned or skipped. `scanned` is the
-    /// number that have been examined.
-    consumed: usize,
-    scanned: usize,
-    /// The objects whose closing brace is still missing, outermost first.
-    open: VecDeque<Extent>,
-    /// Complete objects inside the open ones. They are returned only if the enclosing object is abandoned.
-    nested: VecDeque<Extent>,
-    /// Complete objects that are waiting to be returned.
-    ready: VecDeque<Extent>,
-    /// The number of newlines scanned inside open objects.
-    lines: u64,
-    /// Whether the scan position is inside a string.
-    quoted: bool,
-    escaped: bool,
-    after_brace: bool,
-    at_eof: bool,
-    /// The state of the line being consumed. `head` holds its first bytes. `has_text` is set if it has text
-    /// other than array punctuation, and `has_object` if it has an object.
-    head: Vec<u8>,
+struct Line {
+    prefix: Vec<u8>,
+    /// Whether the line has text other than the punctuation of an array.
     has_text: bool,
     has_object: bool,
 }
 
-/// The byte range of an object in the buffer, and the line on which it starts.
-#[derive(Clone, Copy)]
-struct Extent {
-    start: usize,
-    end: usize,
-    line: u64,
+impl<F: FnMut(Record<'_>)> Scanner<F> {
+    /// Reports the records in `text`, and returns the number of bytes consumed. Unless `at_eof` is set, it stops
+    /// before an object that further input could complete.
+    fn consume(&mut self, text: &[u8], at_eof: bool) -> usize {
+        let mut rest = text;
+        while !rest.is_empty() {
+            let length = if starts_object(rest) {
+                self.consume_object(rest, at_eof)
+            } else {
+                Some(self.consume_text(rest))
+            };
+            let Some(length) = length else { break };
+            rest = &rest[length..];
+        }
+        text.len() - rest.len()
+    }
+
+    /// Consumes text up to the next brace or the end of the line.
+    fn consume_text(&mut self, text: &[u8]) -> usize {
+        let length =
+            (1..text.len()).find(|at| text[*at] == b'{' || text[at - 1] == b'\n').unwrap_or(text.len());
+        let text = &text[..length];
+
+        self.extend_prefix(text);
+        let is_text = |byte: &u8| !byte.is_ascii_whitespace() && !b"[],\xef\xbb\xbf\x1e".contains(byte);
+        self.line.has_text = self.line.has_text || text.iter().any(is_text);
+        if text.ends_with(b"\n") {
+            self.end_line(false);
+        }
+        length
+    }
+
+    /// Consumes the object at the start of `text`, or the lines that it spans if it is malformed. Returns `None` if
+    /// more input is needed.
+    fn consume_object(&mut self, text: &[u8], at_eof: bool) -> Option<usize> {
+        let error = match leading_object(text) {
+            Ok(object) => {
+                self.add_object(object);
+                return Some(object.len());
+            }
+            Err(error) => error,
+        };
+
+        let error_line_start = lines(text).take(error.line().saturating_sub(1)).map(<[u8]>::len).sum();
+        let (before, error_line) = text.split_at(error_line_start);
+        if !at_eof && !error_line.contains(&b'\n') && text.len() < MAX_OBJECT_BYTES {
+            return None;
+        }
+
+        let first = lines(text).next()?;
+        self.consume_malformed(first);
+
+        // A truncated line may have swallowed complete lines. Each is parsed in isolation, because objects that
+        // could span the same lines again would take quadratic time.
+        for line in lines(before).skip(1) {
+            self.consume(line, true);
+        }
+        Some(first.len().max(before.len()))
+    }
+
+    /// Consumes the rest of a line, which starts with a brace but not with a JSON object.
+    fn consume_malformed(&mut self, rest: &[u8]) {
+        // In a CSV field, each quote is doubled.
+        let csv = rest.starts_with(b"{\"\"").then(|| String::from_utf8_lossy(rest).replace("\"\"", "\""));
+        match csv.as_ref().and_then(|text| leading_object(text.as_bytes()).ok()) {
+            Some(object) => self.add_object(object),
+            None => {
+                self.extend_prefix(rest);
+                self.line.has_text = true;
+                self.line.has_object = false;
+            }
+        }
+        self.end_line(!rest.ends_with(b"\n"));
+    }
+
+    fn add_object(&mut self, object: &[u8]) {
+        self.line.has_object = true;
+        (self.add)(Record::Object(object));
+    }
+
+    fn extend_prefix(&mut self, text: &[u8]) {
+        let room = MAX_PREFIX_BYTES - self.line.prefix.len();
+        self.line.prefix.extend_from_slice(&text[..room.min(text.len())]);
+    }
+
+    fn end_line(&mut self, truncated: bool) {
+        let line = mem::take(&mut self.line);
+        if line.has_text && !line.has_object {
+            (self.add)(Record::Other { line: &line.prefix, truncated });
+        }
+    }
 }
 
-impl Scanner {
-    pub(super) fn add(&mut self, text: &[u8]) {
-        // Compact only when half of the buffer is consumed, because the remaining bytes must be moved.
-        if self.consumed > self.text.len() / 2 {
-            self.text.drain(..self.consumed);
-            self.scanned -= self.consumed;
-            for extent in self.open.iter_mut().chain(&mut self.nested).chain(&mut self.ready) {
-                extent.start -= self.consumed;
-                extent.end = extent.end.saturating_sub(self.consumed);
-            }
-            self.consumed = 0;
-        }
-        self.text.extend_from_slice(text);
-    }
+/// In JSON, only a quote or a closing brace can follow an opening brace. Any other brace is ordinary text, as in the
+/// labels that Loki's logcli prints before a line.
+fn starts_object(text: &[u8]) -> bool {
+    text.strip_prefix(b"{")
+        .is_some_and(|rest| matches!(rest.trim_ascii_start().first(), None | Some(b'"' | b'}')))
+}
 
-    pub(super) fn has_open_object(&self) -> bool {
-        !self.open.is_empty()
-    }
+/// Returns the JSON object with which `text` starts.
+pub(super) fn leading_object(text: &[u8]) -> serde_json::Result<&[u8]> {
+    let mut values = Deserializer::from_slice(text).into_iter::<IgnoredAny>();
+    values.next().transpose()?;
+    Ok(&text[..values.byte_offset()])
+}
 
-    /// Returns the next record, or `None` if more input is needed.
-    pub(super) fn next(&mut self) -> Option<Record> {
-        loop {
-            if let Some(record) = self.pop_record() {
-                return Some(record);
-            }
-            if self.scanned == self.text.len() {
-                return None;
-            }
-            self.scan();
-        }
-    }
-
-    /// Signals the end of the input, and returns the next remaining record. Call it until it returns `None`.
-    pub(super) fn next_at_eof(&mut self) -> Option<Record> {
-        self.at_eof = true;
-        while !self.open.is_empty() {
-            self.abandon_outermost();
-        }
-        self.next().or_else(|| self.end_line(true))
-    }
-
-    /// Returns the next record, unless further input could still change it.
-    fn pop_record(&mut self) -> Option<Record> {
-        let next = self.ready.front().copied();
-        let until = next.or_else(|| self.open.front().copied()).map_or(self.scanned, |extent| extent.start);
-        while self.consumed < until {
-            let rest = &self.text[self.consumed..until];
-            let end = rest.iter().position(|byte| *byte == b'\n').map(|end| end + 1);
-            let part = &rest[..end.unwrap_or(rest.len())];
-            let room = MAX_PREFIX_BYTES.saturating_sub(self.head.len()).min(part.len());
-            self.head.extend_from_slice(&part[..room]);
-            let is_text = |byte: &u8| !byte.is_ascii_whitespace() && !b"[],\xef\xbb\xbf\x1e".contains(byte);
-            self.has_text = self.has_text || part.iter().any(is_text);
-            self.consumed += part.len();
-            if end.is_some() {
-                if let Some(line) = self.end_line(false) {
-                    return Some(line);
-                }
-            }
-        }
-
-        let Extent { start, end, .. } = next?;
-        self.ready.pop_front();
-        self.consumed = end;
-        self.has_object = true;
-        Some(Record::Object(self.text[start..end].to_vec()))
-    }
-
-    /// Finishes the current line. Returns it if it contains text but no object.
-    fn end_line(&mut self, truncated: bool) -> Option<Record> {
-        let line = std::mem::take(&mut self.head);
-        let has_object = std::mem::take(&mut self.has_object);
-        (std::mem::take(&mut self.has_text) && !has_object).then_some(Record::Other { line, truncated })
-    }
-
-    /// Scans until a record may be ready or the buffer is exhausted.
-    fn scan(&mut self) {
-        while let Some(byte) = self.text.get(self.scanned).copied() {
-            if self.open.is_empty() && byte != b'{' {
-                let next = self.text[self.scanned..].iter().position(|byte| *byte == b'{');
-                self.scanned = next.map_or(self.text.len(), |next| self.scanned + next);
-                continue;
-            }
-
-            let at = self.scanned;
-            self.scanned += 1;
-            self.lines += u64::from(byte == b'\n');
-            if self.after_brace && !byte.is_ascii_whitespace() {
-                self.after_brace = false;
-                // In JSON, only a quote or a closing brace can follow an opening brace. If another byte
-                // follows, the brace was part of ordinary text and does not open an object.
-                if !matches!(byte, b'"' | b'}') {
-                    self.open.pop_back();
-                }
-            }
-
-            match byte {
-                b'\n' if self.quoted => {
-                    // A string cannot contain a newline, so this line is malformed. Resynchronize at the next
-                    // line.
-                    self.quoted = false;
-                    self.escaped = false;
-                    while !self.open.is_empty() {
-                        self.abandon_outermost();
-                    }
-                    return;
-                }
-                _ if self.escaped => self.escaped = false,
-                b'\\' if self.quoted => self.escaped = true,
-                b'"' if !self.open.is_empty() => self.quoted = !self.quoted,
-                _ if self.quoted => {}
-                b'{' => {
-                    self.open.push_back(Extent { start: at, end: at, line: self.lines });
-                    self.after_brace = true;
-                }
-                b'}' => {
-                    let Some(object) = self.open.pop_back() else { continue };
-                    while self.nested.back().is_some_and(|part| part.start > object.start) {
-                        self.nested.pop_back();
-                    }
-                    let object = Extent { end: at + 1, ..object };
-                    if self.open.is_empty() {
-                        return self.ready.push_back(object);
-                    }
-                    self.nested.push_back(object);
-                }
-                _ => {}
-            }
-
-            if self.open.front().is_some_and(|outer| at - outer.start > MAX_OBJECT_BYTES) {
-                return self.abandon_outermost();
-            }
-        }
-    }
-
-    /// Abandons the outermost open object, and moves the complete objects inside it to `ready`.
-    ///
-    /// The line on which the abandoned object starts counts as malformed, so the objects on that line are
-    /// dropped. They are kept only if the line is merely too long (see `MAX_OBJECT_BYTES`).
-    fn abandon_outermost(&mut self) {
-        let Some(outer) = self.open.pop_front() else { return };
-        let next = self.open.front().map_or(usize::MAX, |next| next.start);
-        while let Some(part) = self.nested.front().copied().filter(|part| part.start < next) {
-            self.nested.pop_front();
-            if part.line != outer.line || self.lines == outer.line && !self.at_eof {
-                self.ready.push_back(part);
-            }
-        }
-    }
+fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    text.split_inclusive(|byte| *byte == b'\n')
 }
 
 #[cfg(test)]
@@ -308,17 +241,17 @@ mod tests {
 
     /// Returns the objects in `bytes`, and the other lines in parentheses.
     fn scan_all(bytes: &[u8]) -> Vec<String> {
-        let mut records = open(io::Cursor::new(bytes.to_vec()));
         let mut all = Vec::new();
-        while let Some(record) = records.next().unwrap() {
+        let add = |record: Record<'_>| {
             all.push(match record {
-                Record::Object(object) => String::from_utf8(object).unwrap(),
+                Record::Object(object) => String::from_utf8(object.to_vec()).unwrap(),
                 Record::Other { line, truncated } => {
                     let ellipsis = if truncated { "..." } else { "" };
-                    format!("({}{ellipsis})", String::from_utf8_lossy(&line).trim_end())
+                    format!("({}{ellipsis})", String::from_utf8_lossy(line).trim_end())
                 }
             });
-        }
+        };
+        scan(bytes, add).unwrap();
         all
     }
 
@@ -375,12 +308,34 @@ mod tests {
     }
 
     #[test]
-    fn objects_in_an_oversized_document_are_found() {
+    fn a_large_document_is_one_object() {
         for end in ["", "\n"] {
             let many =
                 vec![format!("{{\"a\":{{\"b\":\"{}\"}}}}", "z".repeat(1000)); 6_000].join(&format!(",{end}"));
-            let found = scan_all(format!("{{\"all\":[{end}{many}]}}").as_bytes());
-            assert_eq!(found.iter().filter(|one| one.starts_with("{\"a\":{")).count(), 6_000);
+            let document = format!("{{\"all\":[{end}{many}]}}");
+            assert!(scan_all(document.as_bytes()) == [document]);
+        }
+    }
+
+    #[test]
+    fn an_oversized_object_is_reported_and_not_buffered() {
+        let mut found = Vec::new();
+        let mut scanner = Scanner {
+            add: |record: Record<'_>| found.push(matches!(record, Record::Other { .. })),
+            line: Line::default(),
+        };
+        let text = format!("{{\"a\":\"{}", "z".repeat(MAX_OBJECT_BYTES));
+
+        assert_eq!(scanner.consume(text.as_bytes(), false), text.len());
+        assert_eq!(found, [true]);
+    }
+
+    #[test]
+    fn a_read_may_end_anywhere_in_an_object() {
+        let object = "{ \"a\": [-1.5e+3, true],\n\"b\": \"\\u00e9\\n\"}";
+        for length in 0..=object.len() {
+            let text = format!("{}{object}\n", " ".repeat(MIN_READ_BYTES - length));
+            assert_eq!(scan_all(text.as_bytes()), [object], "{length}");
         }
     }
 
@@ -390,12 +345,7 @@ mod tests {
             let text = text.repeat(length / text.len());
             let times = (0..3).map(|_| {
                 let start = clock_gettime(ClockId::ThreadCPUTime);
-                let mut scanner = Scanner::default();
-                for part in text.as_bytes().chunks(1 << 16) {
-                    scanner.add(part);
-                    while scanner.next().is_some() {}
-                }
-                while scanner.next_at_eof().is_some() {}
+                scan(text.as_bytes(), |_| {}).unwrap();
                 Duration::try_from(clock_gettime(ClockId::ThreadCPUTime) - start).unwrap()
             });
             times.min().unwrap()
@@ -414,6 +364,9 @@ mod tests {
             "{\"a\":[{\"b\":1},\n",
             "\\\"{",
             "}\n",
+            "{",
+            "{\"\"",
+            "{\"a\":[\n{},{},{},{},",
             "[",
             "x",
         ] {

@@ -6,7 +6,7 @@ use std::io::{self, BufRead};
 
 use serde_json::Value;
 
-use super::collector_envelope::{Payload, Unwrapper, is_journald_metadata, parse_object};
+use super::collector_envelope::{Payload, Unwrapper, is_journald_metadata};
 use super::json_scanner::{self, Record};
 use super::log_entry;
 use super::node_history::History;
@@ -19,12 +19,9 @@ pub(super) fn read(
     subject: Subject,
     input: impl BufRead + 'static,
 ) -> io::Result<Result<History, String>> {
-    let mut records = json_scanner::open(input);
     let mut reader = Reader { history: History::new(source), ..Reader::default() };
     reader.history.subject = subject;
-    while let Some(record) = records.next()? {
-        reader.add_record(&record);
-    }
+    json_scanner::scan(input, |record| reader.add_record(record))?;
     Ok(reader.finish())
 }
 
@@ -48,10 +45,10 @@ struct Reader {
 }
 
 impl Reader {
-    fn add_record(&mut self, record: &Record) {
+    fn add_record(&mut self, record: Record<'_>) {
         self.is_truncated = matches!(record, Record::Other { truncated: true, .. });
         match record {
-            Record::Object(object) if object == b"{}" => self.framing += 1,
+            Record::Object(b"{}") => self.framing += 1,
             Record::Object(object) => self.add_object(object),
             Record::Other { line, .. } if is_journald_metadata(line) => self.framing += 1,
             Record::Other { line, .. } => {
@@ -65,7 +62,7 @@ impl Reader {
         // Decode lossily, so that a character in a legacy encoding does not make the whole line unreadable.
         let text = String::from_utf8_lossy(object);
         self.has_invalid_utf8 |= matches!(text, Cow::Owned(_));
-        let lines = parse_object(&text).map(|value| self.unwrapper.open(value)).unwrap_or_default();
+        let lines = serde_json::from_str(&text).map(|value| self.unwrapper.open(value)).unwrap_or_default();
 
         let mut is_known = matches!(&lines[..], [Payload::Partial]);
         for line in lines {

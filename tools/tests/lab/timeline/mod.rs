@@ -184,6 +184,8 @@ fn collected_logs_are_unwrapped() {
             each(&|line| json!({"event": {"kind": "x"}, "log": {"offset": 7}, "message": line}).to_string()),
         ),
         ("Fluent Bit", each(&|line| format!("[0] tail.0: [[1765988985.2, {{}}], {}]", json!({"log": line})))),
+        ("logcli", each(&|line| format!("2026-12-17T16:29:45Z {{job=\"x\"}} {line}"))),
+        ("CSV", each(&|line| format!("1767225600000,\"{}\",x", line.replace('"', "\"\"")))),
         ("Loki", json!({"data": {"result": [{"stream": {"job": "x"}, "values": values}]}}).to_string()),
     ] {
         assert!(page_of(text.as_bytes()) == plain, "{what}: {}", &text[..300]);
