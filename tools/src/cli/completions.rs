@@ -1,11 +1,11 @@
 //! `uo2cb completions`: prints a shell completion script, and answers the script's requests.
 //!
 //! The script calls uo2cb for every completion, so the candidates include the regions and mounts that
-//! currently exist.
+//! currently exist. A name that would need quoting is never offered, so a shell cannot misread or execute a
+//! candidate.
 
 mod bash;
 mod fish;
-mod lexer;
 mod zsh;
 
 use std::ffi::OsString;
@@ -26,8 +26,6 @@ use crate::cli::common_args;
 /// The environment variable with which a shell requests completions. Its value is the name of the shell.
 const COMPLETE_ENV: &str = "UO2CB_COMPLETE";
 
-/// The supported shells. Each encodes the candidates so that any name, whatever its characters, is inserted
-/// literally.
 const SHELLS: Shells<'_> = Shells(&[&bash::BASH, &zsh::ZSH, &fish::FISH]);
 
 /// Writes the candidates for the arguments that a shell's script has passed.
@@ -75,7 +73,7 @@ impl EnvCompleter for Shell {
 /// Print a shell completion script
 ///
 /// The script completes subcommands, options, the region and node names of running nodes, and the mount
-/// points for `umount` and --mount.
+/// points for `umount` and --mount. It omits names that would need quoting.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
@@ -134,7 +132,24 @@ fn candidates(
             || !common_args::is_name(candidate)
             || !candidate.get_value().as_encoded_bytes().starts_with(b"-")
     });
+
+    // The shell should expand a home directory that the user has typed.
+    let home = if typed.as_encoded_bytes().starts_with(b"~/") { "~" } else { "" };
+    candidates.retain(|candidate| {
+        candidate.get_value().to_str().and_then(|name| name.strip_prefix(home)).is_some_and(is_plain_word)
+    });
     Ok(candidates)
+}
+
+/// Whether every supported shell reads `word` literally, with or without quotes around it.
+fn is_plain_word(word: &str) -> bool {
+    // zsh expands a leading `=` to the path of a command.
+    !word.starts_with('=') && word.chars().all(|c| c.is_alphanumeric() || "/._-+,@:=".contains(c))
+}
+
+/// Removes the opening quote from a partially typed word.
+fn without_opening_quote(word: &str) -> &str {
+    word.strip_prefix(['\'', '"']).unwrap_or(word)
 }
 
 fn description(candidate: &CompletionCandidate) -> Option<String> {

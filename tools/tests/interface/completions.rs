@@ -1,5 +1,5 @@
-//! Tests tab completion of names in real shells. A completed word must be quoted so that it evaluates to
-//! exactly that name and executes nothing.
+//! Tests tab completion of names in real shells. A completed word must evaluate to exactly that name, and a name
+//! that needs quoting must not be offered.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -21,7 +21,7 @@ const NAMES: [&[u8]; 17] = [
     b"back\\slash",
     b"bang!bang!!",
     b"~",
-    b"-x",
+    b"=sh",
     b"*?[a]{b,c}",
     b"#a=b:c",
     b"a&b|c<d>e(f)",
@@ -111,35 +111,25 @@ fn recorded_args(env: &TestEnv, what: &str) -> Vec<u8> {
     args
 }
 
-/// Completion omits the names that the shell would insert incorrectly after the opening `quote`.
-fn is_offered(shell: &str, quote: &str, name: &[u8]) -> bool {
-    let is_hidden = name.contains(&0xff) || name.starts_with("\u{202e}".as_bytes());
-    match shell {
-        "zsh" => quote.is_empty() || !is_hidden,
-        "fish" => !quote.is_empty() || !name.starts_with(b"~"),
-        _ => true,
-    }
-}
-
-fn assert_completions_are_quoted(shell: &Shell) {
+fn assert_only_plain_names_are_offered(shell: &Shell) {
     let Some((env, mut terminal)) = shell.open() else { return };
     let shell = shell.name;
 
     for name in NAMES {
-        let region = env.at("cluster/c/heartbeat").join(OsStr::from_bytes(name));
+        fs::create_dir(env.at("cluster/c/heartbeat").join(OsStr::from_bytes(name))).unwrap();
+    }
+
+    // Tab inserts the whole name only if no other name is offered.
+    for name in ["R1", "-x", "a:b=c@d,e+f", "gr\u{fc}n"] {
+        let region = env.at("cluster/c/heartbeat").join(name);
         fs::create_dir(&region).unwrap();
         for quote in ["", "'", "\""] {
-            if !is_offered(shell, quote, name) {
-                continue;
-            }
-
-            let what = format!("{shell}: uo2cb hold -- {quote}<Tab> for {}", name.escape_ascii());
+            let what = format!("{shell}: uo2cb hold -- {quote}<Tab> for {name}");
             terminal.press(&format!("uo2cb hold -- {quote}\t\r"));
 
             let args = recorded_args(&env, &what);
-            let wanted = [b"hold\0--\0", name, b"\0"].concat();
-            assert_eq!(args.escape_ascii().to_string(), wanted.escape_ascii().to_string(), "{what}");
-            assert!(!env.path("made").exists(), "{what}: the shell executed part of the name");
+            assert_eq!(String::from_utf8_lossy(&args), format!("hold\0--\0{name}\0"), "{what}");
+            assert!(!env.path("made").exists(), "{what}: the shell executed part of a name");
         }
         fs::remove_dir(&region).unwrap();
     }
@@ -148,24 +138,26 @@ fn assert_completions_are_quoted(shell: &Shell) {
     terminal.wait_for_exit();
 }
 
-/// Completion must keep the typed prefix, even if it contains quotes, escapes, `:` or `=`, or matches several
-/// names.
+/// Completion must keep the typed prefix, even if it contains a quote, `:` or `=`, or matches several names.
 fn assert_prefixes_are_completed(shell: &Shell) {
     let Some((env, mut terminal)) = shell.open() else { return };
     let shell = shell.name;
-    for name in ["two words", "two worlds", "a:b=c", "$(touch made) 1", "$(touch made) 2"] {
+    for name in ["two-words", "two-worlds", "a:b=c", "$(touch made) 1"] {
         fs::create_dir(env.at("cluster/c/heartbeat").join(name)).unwrap();
     }
 
     for (typed, name) in [
-        (r"two\ word\t", "two words"),
-        (r"'two worl\t", "two worlds"),
-        ("\"two worl\\t", "two worlds"),
+        (r"two-word\t", "two-words"),
+        (r"'two-worl\t", "two-worlds"),
+        ("\"two-worl\\t", "two-worlds"),
         (r"a\t", "a:b=c"),
         (r"a:\t", "a:b=c"),
         // Tab inserts the common prefix, and the user types the rest.
-        (r"\$\t1", "$(touch made) 1"),
-        (r"tw\tds", "two words"),
+        (r"tw\tds", "two-words"),
+        // Tab leaves a word alone that needs quoting.
+        (r"\$\t1", "$1"),
+        (r"x\ a\t", "x a"),
+        (r"'x a\t'", "x a"),
     ] {
         let what = format!("{shell}: uo2cb hold {typed}");
         terminal.press(&format!("uo2cb hold {}\r", typed.replace("\\t", "\t")));
@@ -181,8 +173,8 @@ fn assert_prefixes_are_completed(shell: &Shell) {
 }
 
 #[test]
-fn bash_quotes_completed_names() {
-    assert_completions_are_quoted(&BASH);
+fn bash_offers_only_plain_names() {
+    assert_only_plain_names_are_offered(&BASH);
 }
 
 #[test]
@@ -192,14 +184,14 @@ fn bash_completes_partial_names() {
 
 #[test]
 #[ignore = "host tier: needs bash-completion"]
-fn bash_with_bash_completion_quotes_completed_names() {
-    assert_completions_are_quoted(&BASH_WITH_BASH_COMPLETION);
+fn bash_with_bash_completion_offers_only_plain_names() {
+    assert_only_plain_names_are_offered(&BASH_WITH_BASH_COMPLETION);
 }
 
 #[test]
 #[ignore = "host tier: needs zsh"]
-fn zsh_quotes_completed_names() {
-    assert_completions_are_quoted(&ZSH);
+fn zsh_offers_only_plain_names() {
+    assert_only_plain_names_are_offered(&ZSH);
 }
 
 #[test]
@@ -210,8 +202,8 @@ fn zsh_completes_partial_names() {
 
 #[test]
 #[ignore = "host tier: needs fish"]
-fn fish_quotes_completed_names() {
-    assert_completions_are_quoted(&FISH);
+fn fish_offers_only_plain_names() {
+    assert_only_plain_names_are_offered(&FISH);
 }
 
 #[test]
