@@ -83,6 +83,5 @@ pub use module_files::has_private_mounts;
 pub use paths::CLUSTER_CONF;
 pub use probe::Needs;
 pub use replacement_programs::run_helper;
-pub use services::{SystemctlOptions, SystemctlParser};
 pub use syslog::Log;
 pub use user_command::{command_line, not_started};

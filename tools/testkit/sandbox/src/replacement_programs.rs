@@ -21,7 +21,7 @@ use super::kernel_modules::{CONFIGFS, DLMFS, NODE_MANAGER, removed_marker};
 use super::mount_helpers::{bind, bind_entries, make_copy_on_write, mount_tmpfs, with_path};
 use super::paths::{CONFIG, DEBUGFS, DLM, INTERNAL_DIR, backup_mount, empty_mount};
 use super::replacement_support::{HOST_PROGRAMS, STATE, exec, host_program};
-use super::services::{self, SystemctlParser};
+use super::services;
 use super::{Sandbox, modprobe_replacement, proc_and_sys};
 
 /// This executable, at a path that every user of the sandbox can reach.
@@ -30,16 +30,16 @@ const EXECUTABLE: &str = "/run/world/uo2cb";
 const HELPER_FLAG: &str = "--sandbox-helper";
 
 /// Implements a replaced program, and returns its exit status.
-type Helper = fn(&[String], SystemctlParser) -> Result<u8, CommandError>;
+type Helper = fn(&[String]) -> Result<u8, CommandError>;
 
 const HELPERS: [(&str, Helper); 7] = [
-    ("modprobe", |arguments, _| modprobe_replacement::modprobe(arguments)),
-    ("rmmod", |arguments, _| modprobe_replacement::rmmod(arguments)),
-    ("lsmod", |arguments, _| modprobe_replacement::lsmod(arguments)),
-    ("modinfo", |arguments, _| modprobe_replacement::modinfo(arguments)),
+    ("modprobe", modprobe_replacement::modprobe),
+    ("rmmod", modprobe_replacement::rmmod),
+    ("lsmod", modprobe_replacement::lsmod),
+    ("modinfo", modprobe_replacement::modinfo),
     ("systemctl", services::systemctl),
-    ("service", |arguments, _| services::service(arguments)),
-    ("invoke-rc.d", |arguments, _| services::invoke_rc_d(arguments)),
+    ("service", services::service),
+    ("invoke-rc.d", services::invoke_rc_d),
 ];
 
 /// Returns a mount helper that runs `commands`. mount(8) passes the target directory as `$2`. Like the kernel,
@@ -201,7 +201,7 @@ fn install_executable(program: &Path, sbin: &Path) -> io::Result<()> {
 
 /// If a replacement script has started this process, emulates the replaced program and returns its exit
 /// status. Otherwise, returns `None`.
-pub fn run_helper(parse_systemctl: SystemctlParser) -> Option<ExitCode> {
+pub fn run_helper() -> Option<ExitCode> {
     let argv: Vec<OsString> = env::args_os().skip(1).collect();
     let [flag, name, script, arguments @ ..] = &argv[..] else { return None };
     let (name, helper) = HELPERS.into_iter().find(|(known, _)| flag == HELPER_FLAG && name == known)?;
@@ -217,7 +217,7 @@ pub fn run_helper(parse_systemctl: SystemctlParser) -> Option<ExitCode> {
         host_program(name).and_then(|mut host| exec(host.args(arguments)))
     } else {
         let arguments: Vec<_> = arguments.iter().map(|word| word.to_string_lossy().into_owned()).collect();
-        helper(&arguments, parse_systemctl)
+        helper(&arguments)
     };
 
     match result {

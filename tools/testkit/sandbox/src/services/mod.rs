@@ -23,7 +23,6 @@ use super::TreeSource;
 use super::paths::INTERNAL_DIR;
 
 pub(super) use systemctl::systemctl;
-pub use systemctl::{SystemctlOptions, SystemctlParser};
 pub(super) use sysv::{invoke_rc_d, service};
 
 /// Keeps init scripts from redirecting themselves to `systemctl`.

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::process::Command;
 
+use clap::Parser;
 use uo2cb_sys::error::CommandError;
 
 use super::service::{Service, State};
@@ -22,35 +23,40 @@ const OFFLINE_COMMANDS: [&str; 8] =
     ["preset", "preset-all", "link", "revert", "add-wants", "add-requires", "get-default", "set-default"];
 
 /// The command line of systemctl(1), as far as the sandbox emulates it.
-pub struct SystemctlOptions {
-    /// The command, such as `start`.
-    pub command: String,
-    /// The unit names or patterns.
-    pub units: Vec<String>,
-    /// `--quiet`
-    pub quiet: bool,
-    /// `--now`
-    pub now: bool,
-    /// `--property`
-    pub property: Vec<String>,
-    /// `-P`
-    pub value_of: Vec<String>,
-    /// `--value`
-    pub value: bool,
-    /// `--type`
-    pub types: Vec<String>,
-    /// `--state`
-    pub state: Vec<String>,
-    /// `--failed`
-    pub failed: bool,
-    /// `--all`
-    pub all: bool,
-    /// `--no-legend`
-    pub no_legend: bool,
+#[derive(Parser)]
+#[command(no_binary_name = true, disable_help_flag = true, args_override_self = true)]
+struct SystemctlOptions {
+    #[arg(default_value = "list-units")]
+    command: String,
+    units: Vec<String>,
+    #[arg(short, long)]
+    quiet: bool,
+    #[arg(long)]
+    now: bool,
+    #[arg(short, long, value_delimiter = ',')]
+    property: Vec<String>,
+    #[arg(short = 'P', value_delimiter = ',')]
+    value_of: Vec<String>,
+    #[arg(long)]
+    value: bool,
+    #[arg(short, long = "type", value_delimiter = ',')]
+    types: Vec<String>,
+    #[arg(long, value_delimiter = ',')]
+    state: Vec<String>,
+    #[arg(long)]
+    failed: bool,
+    #[arg(short, long)]
+    all: bool,
+    #[arg(long)]
+    no_legend: bool,
+    /// Options that make no difference here.
+    #[arg(short = 'l', long = "full", short_alias = 'f', aliases = [
+        "force", "no-pager", "no-block", "no-ask-password", "no-reload", "plain", "system", "wait",
+    ])]
+    _ignored: bool,
+    #[arg(short = 'n', long = "lines")]
+    _lines: Option<String>,
 }
-
-/// Parses the arguments of systemctl(1). Returns `None` if they are not supported.
-pub type SystemctlParser = fn(&[String]) -> Option<SystemctlOptions>;
 
 fn unsupported(what: &str) -> CommandError {
     CommandError::new(format!(
@@ -65,13 +71,14 @@ fn offline_systemctl() -> Result<Command, CommandError> {
     Ok(command)
 }
 
-pub(crate) fn systemctl(arguments: &[String], parse: SystemctlParser) -> Result<u8, CommandError> {
+pub(crate) fn systemctl(arguments: &[String]) -> Result<u8, CommandError> {
     let is_offline = |word: &String| OFFLINE_OPTIONS.contains(&word.split('=').next().unwrap_or_default());
     if arguments.iter().any(is_offline) {
         return exec(offline_systemctl()?.args(arguments));
     }
 
-    let options = parse(arguments).ok_or_else(|| unsupported(&format!("`{}`", arguments.join(" "))))?;
+    let options = SystemctlOptions::try_parse_from(arguments)
+        .map_err(|_| unsupported(&format!("`{}`", arguments.join(" "))))?;
     let command = options.command.as_str();
     match command {
         _ if OFFLINE_COMMANDS.contains(&command) => return exec(offline_systemctl()?.args(arguments)),
