@@ -11,6 +11,7 @@ use libc::{c_long, c_ulong, sock_filter, sock_fprog};
 use rustix::io::Errno;
 use rustix::thread::set_no_new_privs;
 use uo2cb_fusefs::receive_descriptor;
+use uo2cb_sys::seccomp::{ARCH_OFFSET, NUMBER_OFFSET, argument_offset, jump, load, ret};
 
 use super::seccomp_notify::supports_continue;
 use crate::isolation::run_in_child::send_descriptor;
@@ -24,12 +25,6 @@ const ARCH: Option<u32> = Some(0xc000_003e);
 const ARCH: Option<u32> = Some(0xc000_00b7);
 #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
 const ARCH: Option<u32> = None;
-
-const NR_OFFSET: u32 = 0;
-const ARCH_OFFSET: u32 = 4;
-/// The offset of the 64-bit arguments in `struct seccomp_data`. x86_64 and aarch64 are little-endian, so the
-/// low half of an argument comes first.
-const ARGS_OFFSET: u32 = 16;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Action {
@@ -48,18 +43,18 @@ pub struct Rule {
 
 impl Rule {
     pub(crate) fn new(call: c_long, action: Action) -> Self {
-        Self { conditions: vec![(NR_OFFSET, libc::BPF_JEQ, call as u32)], action }
+        Self { conditions: vec![(NUMBER_OFFSET, libc::BPF_JEQ, call as u32)], action }
     }
 
     /// Restricts the rule to calls in which an argument equals `value`.
     pub(crate) fn when(mut self, argument: u32, value: u32) -> Self {
-        self.conditions.push((ARGS_OFFSET + 8 * argument, libc::BPF_JEQ, value));
+        self.conditions.push((argument_offset(argument), libc::BPF_JEQ, value));
         self
     }
 
     /// Restricts the rule to calls in which an argument has one of `bits` set.
     pub(crate) fn when_set(mut self, argument: u32, bits: u32) -> Self {
-        self.conditions.push((ARGS_OFFSET + 8 * argument, libc::BPF_JSET, bits));
+        self.conditions.push((argument_offset(argument), libc::BPF_JSET, bits));
         self
     }
 
@@ -68,8 +63,7 @@ impl Rule {
         for (remaining, (offset, comparison, operand)) in
             (0..self.conditions.len() as u8).rev().zip(&self.conditions)
         {
-            let jump = code(libc::BPF_JMP | comparison | libc::BPF_K, *operand, 0, 2 * remaining + 1);
-            program.extend([load(*offset), jump]);
+            program.extend([load(*offset), jump(*comparison, *operand, 0, 2 * remaining + 1)]);
         }
         program.push(ret(match self.action {
             Action::Notify => libc::SECCOMP_RET_USER_NOTIF,
@@ -81,7 +75,7 @@ impl Rule {
 /// The filter program for statfs, fstatfs and `rules`. `None` on an unsupported architecture.
 fn compile(rules: &[Rule]) -> Option<Vec<sock_filter>> {
     let allow = ret(libc::SECCOMP_RET_ALLOW);
-    let is_native = code(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, ARCH?, 1, 0);
+    let is_native = jump(libc::BPF_JEQ, ARCH?, 1, 0);
     let mut program = vec![load(ARCH_OFFSET), is_native, allow];
     let statfs = [libc::SYS_statfs, libc::SYS_fstatfs].map(|call| Rule::new(call, Action::Notify));
     for rule in statfs.iter().chain(rules) {
@@ -155,18 +149,6 @@ fn seccomp(flags: c_ulong, program: &[sock_filter]) -> Result<OwnedFd, Errno> {
     }
     // SAFETY: the descriptor is new, and nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd as RawFd) })
-}
-
-const fn code(code: u32, value: u32, if_true: u8, if_false: u8) -> sock_filter {
-    sock_filter { code: code as u16, jt: if_true, jf: if_false, k: value }
-}
-
-const fn load(offset: u32) -> sock_filter {
-    code(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, offset, 0, 0)
-}
-
-const fn ret(action: u32) -> sock_filter {
-    code(libc::BPF_RET | libc::BPF_K, action, 0, 0)
 }
 
 /// The socket on which the parent receives the command's seccomp listener descriptor.

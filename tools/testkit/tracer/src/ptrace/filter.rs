@@ -3,14 +3,10 @@
 use std::io;
 
 use libc::{BPF_JEQ, BPF_JGT, BPF_JSET, c_long, sock_filter};
+use uo2cb_sys::seccomp::{ARCH_OFFSET, NUMBER_OFFSET, argument_offset, jump, load, ret};
 
 use super::cpu::AUDIT_ARCH;
 use super::syscall_table::{LAST_KNOWN, Syscall, Timeout, Wait, describe};
-
-/// Offsets in `struct seccomp_data`.
-const NUMBER_OFFSET: u32 = 0;
-const ARCH_OFFSET: u32 = 4;
-const ARGS_OFFSET: u32 = 16;
 
 /// If only some uses of a call matter, returns the index of the argument that tells them apart, a comparison, and
 /// the operands that select a use.
@@ -46,7 +42,7 @@ pub(super) fn compile(has_shadow: bool) -> Vec<sock_filter> {
             (Some(Syscall::Denied(errno)), _) => vec![fail(errno)],
             (Some(_), None) => vec![ret(libc::SECCOMP_RET_TRACE)],
             (Some(_), Some((argument, comparison, operands))) => {
-                let mut body = vec![load(ARGS_OFFSET + 8 * argument)];
+                let mut body = vec![load(argument_offset(argument))];
                 for operand in operands {
                     body.extend([jump(comparison, *operand, 0, 1), ret(libc::SECCOMP_RET_TRACE)]);
                 }
@@ -75,21 +71,4 @@ pub(super) fn install(program: &[sock_filter]) -> io::Result<()> {
         }
     }
     Err(io::Error::last_os_error())
-}
-
-fn load(offset: u32) -> sock_filter {
-    sock_filter { code: (libc::BPF_LD | libc::BPF_W | libc::BPF_ABS) as u16, jt: 0, jf: 0, k: offset }
-}
-
-fn jump(comparison: u32, operand: u32, if_true: u8, if_false: u8) -> sock_filter {
-    sock_filter {
-        code: (libc::BPF_JMP | comparison | libc::BPF_K) as u16,
-        jt: if_true,
-        jf: if_false,
-        k: operand,
-    }
-}
-
-fn ret(action: u32) -> sock_filter {
-    sock_filter { code: (libc::BPF_RET | libc::BPF_K) as u16, jt: 0, jf: 0, k: action }
 }
