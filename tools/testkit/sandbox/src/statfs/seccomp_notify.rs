@@ -1,18 +1,17 @@
 //! Receives and answers seccomp user notifications, and accesses the memory of the calling process.
 
-use std::ffi::c_void;
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
-use libc::{iovec, pid_t, seccomp_notif, seccomp_notif_resp};
+use libc::{pid_t, seccomp_notif, seccomp_notif_resp};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::ioctl::{IntegerSetter, Opcode, Updater, ioctl, opcode};
-use rustix::param::page_size;
 use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
+use uo2cb_sys::process_memory;
 use uo2cb_sys::procfs::{field, read_text};
 
-use crate::isolation::syscall_errno::{errno, last_errno};
+use crate::isolation::syscall_errno::errno;
 
 const RECEIVE: Opcode = opcode::read_write::<seccomp_notif>(b'!', 0);
 const SEND: Opcode = opcode::read_write::<seccomp_notif_resp>(b'!', 1);
@@ -20,8 +19,6 @@ const IS_VALID: Opcode = opcode::write::<u64>(b'!', 2);
 const SET_FLAGS: Opcode = opcode::write::<u64>(b'!', 4);
 /// `SECCOMP_USER_NOTIF_FD_SYNC_WAKE_UP`.
 const SYNC_WAKE_UP: usize = 1;
-/// The kernel's limit on the length of a path, including the terminating NUL.
-const PATH_MAX: usize = 4096;
 
 /// An intercepted system call.
 #[derive(Clone, Copy, Debug)]
@@ -36,43 +33,17 @@ pub struct Call {
 impl Call {
     /// Reads the NUL-terminated string to which a system call argument points.
     pub(crate) fn path(&self, argument: usize) -> Result<Vec<u8>, Errno> {
-        let mut path = Vec::with_capacity(PATH_MAX);
-        while path.len() < PATH_MAX {
-            // Read one page at a time, because the page after the end of the path may be unmapped.
-            let from = self.arguments[argument].checked_add(path.len() as u64).ok_or(Errno::FAULT)?;
-            let page = page_size() - from as usize % page_size();
-            let before = path.len();
-            path.resize(PATH_MAX.min(before + page), 0);
-            let part = &mut path[before..];
-            self.read_at(from, part)?;
-            if let Some(end) = part.iter().position(|&byte| byte == 0) {
-                path.truncate(before + end);
-                return Ok(path);
-            }
-        }
-        Err(Errno::NAMETOOLONG)
+        let read = |address, buffer: &mut [u8]| process_memory::read(self.thread as pid_t, address, buffer);
+        process_memory::read_path(self.arguments[argument], read)
     }
 
     pub(crate) fn read(&self, argument: usize, buffer: &mut [u8]) -> Result<(), Errno> {
-        self.read_at(self.arguments[argument], buffer)
-    }
-
-    fn read_at(&self, address: u64, buffer: &mut [u8]) -> Result<(), Errno> {
-        let local = io_vector(buffer.as_mut_ptr().cast(), buffer.len());
-        let remote = io_vector(address as *mut c_void, buffer.len());
-        // SAFETY: the local iovec describes `buffer`, and the remote one refers to another process.
-        let read = unsafe { libc::process_vm_readv(self.thread as pid_t, &local, 1, &remote, 1, 0) };
-        check_complete(read, buffer.len())
+        process_memory::read(self.thread as pid_t, self.arguments[argument], buffer)
     }
 
     /// Writes to the memory that an argument points to. Fails unless that memory is writable in the caller.
     pub(super) fn write(&self, argument: usize, bytes: &[u8]) -> Result<(), Errno> {
-        let local = io_vector(bytes.as_ptr().cast_mut().cast(), bytes.len());
-        let remote = io_vector(self.arguments[argument] as *mut c_void, bytes.len());
-        // SAFETY: the local iovec describes `bytes`, which is only read, and the remote one refers to another
-        // process.
-        let written = unsafe { libc::process_vm_writev(self.thread as pid_t, &local, 1, &remote, 1, 0) };
-        check_complete(written, bytes.len())
+        process_memory::write(self.thread as pid_t, self.arguments[argument], bytes)
     }
 
     /// Duplicates a file descriptor of the caller. Requires Linux 5.6.
@@ -81,18 +52,6 @@ impl Call {
         let process =
             field(&status, "Tgid").and_then(|pid| Pid::from_raw(pid.parse().ok()?)).ok_or(Errno::SRCH)?;
         pidfd_getfd(pidfd_open(process, PidfdFlags::empty())?, descriptor, PidfdGetfdFlags::empty())
-    }
-}
-
-fn io_vector(start: *mut c_void, length: usize) -> iovec {
-    iovec { iov_base: start, iov_len: length }
-}
-
-fn check_complete(done: isize, length: usize) -> Result<(), Errno> {
-    match usize::try_from(done) {
-        Ok(done) if done == length => Ok(()),
-        Ok(_) => Err(Errno::FAULT),
-        Err(_) => Err(last_errno()),
     }
 }
 

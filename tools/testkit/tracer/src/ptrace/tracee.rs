@@ -8,13 +8,10 @@ use libc::{c_int, c_long, siginfo_t};
 use nix::sys::ptrace;
 use nix::unistd::Pid;
 use rustix::io::Errno;
+use uo2cb_sys::process_memory;
 use uo2cb_sys::procfs::{self, SignalSets};
 
 use super::action::{Args, Failure};
-
-const PAGE_BYTES: u64 = 4096;
-/// Most paths are shorter than this, and reading less is faster.
-const FIRST_READ_BYTES: u64 = 256;
 
 /// The ways to end a stop. nix has no `PTRACE_LISTEN`, and cannot pass on a real-time signal.
 #[derive(Clone, Copy)]
@@ -79,35 +76,27 @@ impl Tracee {
 
     pub(super) fn read(self, address: u64, length: usize) -> Result<Vec<u8>, Failure> {
         let mut data = vec![0; length];
-        let local = libc::iovec { iov_base: data.as_mut_ptr().cast(), iov_len: length };
-        let remote = libc::iovec { iov_base: address as *mut _, iov_len: length };
-        // SAFETY: the kernel writes at most `length` bytes to `data`.
-        let count = unsafe { libc::process_vm_readv(self.0, &local, 1, &remote, 1, 0) };
-        self.check_transfer(count, length, |memory| memory.read_exact_at(&mut data, address))?;
+        self.read_into(address, &mut data)?;
         Ok(data)
     }
 
+    fn read_into(self, address: u64, buffer: &mut [u8]) -> Result<(), Failure> {
+        process_memory::read(self.0, address, buffer)
+            .or_else(|errno| self.retry_if_denied(errno, |memory| memory.read_exact_at(buffer, address)))
+    }
+
     pub(super) fn write(self, address: u64, data: &[u8]) -> Result<(), Failure> {
-        let local = libc::iovec { iov_base: data.as_ptr().cast_mut().cast(), iov_len: data.len() };
-        let remote = libc::iovec { iov_base: address as *mut _, iov_len: data.len() };
-        // SAFETY: the kernel only reads `data`.
-        let count = unsafe { libc::process_vm_writev(self.0, &local, 1, &remote, 1, 0) };
-        self.check_transfer(count, data.len(), |memory| memory.write_all_at(data, address))
+        process_memory::write(self.0, address, data)
+            .or_else(|errno| self.retry_if_denied(errno, |memory| memory.write_all_at(data, address)))
     }
 
     /// Older seccomp profiles deny process_vm_readv(2). `retry` then repeats the transfer through /proc.
-    fn check_transfer(
+    fn retry_if_denied(
         self,
-        count: isize,
-        length: usize,
+        errno: Errno,
         retry: impl FnOnce(&File) -> io::Result<()>,
     ) -> Result<(), Failure> {
-        if count == length as isize {
-            return Ok(());
-        }
-        if count >= 0
-            || !matches!(io::Error::last_os_error().raw_os_error(), Some(libc::EPERM | libc::ENOSYS))
-        {
+        if !matches!(errno, Errno::PERM | Errno::NOSYS) {
             return Err(Errno::FAULT.into());
         }
         let memory = File::options().read(true).write(true).open(format!("/proc/{}/mem", self.0));
@@ -122,21 +111,9 @@ impl Tracee {
             .collect())
     }
 
-    /// Reads a path without its NUL. No read crosses a page boundary, because the next page may be unmapped.
+    /// Reads a path without its NUL.
     pub(super) fn read_path(self, address: u64) -> Result<Vec<u8>, Failure> {
-        let mut path = Vec::new();
-        while path.len() < libc::PATH_MAX as usize {
-            let next = address.wrapping_add(path.len() as u64);
-            let limit =
-                if path.is_empty() { FIRST_READ_BYTES } else { libc::PATH_MAX as u64 - path.len() as u64 };
-            let part = self.read(next, limit.min(PAGE_BYTES - next % PAGE_BYTES) as usize)?;
-            if let Some(end) = part.iter().position(|byte| *byte == 0) {
-                path.extend(&part[..end]);
-                return Ok(path);
-            }
-            path.extend(part);
-        }
-        Err(Errno::NAMETOOLONG.into())
+        process_memory::read_path(address, |address, buffer| self.read_into(address, buffer))
     }
 
     /// The link in /proc for a descriptor or for `AT_FDCWD`.
