@@ -93,6 +93,11 @@ pub fn name_task_limit(error: std::io::Error) -> std::io::Error {
     std::io::Error::new(error.kind(), format!("{}; {TASK_LIMIT_HINT}", strip_errno(&error)))
 }
 
+/// Puts `context`, such as a path, before the error's message. The error keeps its kind.
+pub fn with_context(context: impl Display, error: &std::io::Error) -> std::io::Error {
+    std::io::Error::new(error.kind(), format!("{context}: {error}"))
+}
+
 /// Prints a warning on standard error. The exit status is not affected.
 pub fn warn(message: &str) {
     print_message("warning: ", message);

@@ -13,6 +13,7 @@ use rustix::fs::{AtFlags, CWD, Dir, Mode, OFlags, openat, unlinkat};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
+use crate::error::with_context;
 use crate::escape::escape_path;
 use crate::{mountinfo, statx};
 
@@ -185,9 +186,11 @@ impl PathFd {
 
 pub(super) fn error_at(path: &Path, error: impl Into<io::Error>) -> io::Error {
     let error = error.into();
-    let message = match error.kind() {
-        io::ErrorKind::ResourceBusy => format!("{} is a mount point; unmount it first", escape_path(path)),
-        _ => format!("{}: {error}", escape_path(path)),
-    };
-    io::Error::new(error.kind(), message)
+    if error.kind() == io::ErrorKind::ResourceBusy {
+        return io::Error::new(
+            error.kind(),
+            format!("{} is a mount point; unmount it first", escape_path(path)),
+        );
+    }
+    with_context(escape_path(path), &error)
 }

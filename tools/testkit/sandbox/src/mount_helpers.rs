@@ -17,6 +17,7 @@ use rustix::mount::{
     mount_bind_recursive, mount_change, mount_remount, move_mount, unmount,
 };
 use rustix::process::{chdir, chroot, pivot_root};
+use uo2cb_sys::error::with_context;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::mountinfo::{Mount, Mounts};
 use uo2cb_sys::statx::open;
@@ -256,10 +257,7 @@ fn mounted_below(dir: &Path) -> io::Result<BTreeMap<PathBuf, OwnedFd>> {
 }
 
 pub(super) fn with_path<E: Into<io::Error>>(path: &Path) -> impl FnOnce(E) -> io::Error {
-    move |error| {
-        let error = error.into();
-        io::Error::new(error.kind(), format!("{}: {error}", escape_path(path)))
-    }
+    move |error| with_context(escape_path(path), &error.into())
 }
 
 /// Sets the propagation type of all mounts to slave. New mounts then do not propagate to the host, but the
