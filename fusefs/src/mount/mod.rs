@@ -24,6 +24,7 @@ use uo2cb_core::View;
 use uo2cb_core::tree::Change;
 use uo2cb_sys::hang_detection::{parallel_map, run_with_timeout};
 use uo2cb_sys::mountinfo::{Device, Id, Mount, Mounts, SUBTYPE};
+use uo2cb_sys::procfs::fd_path;
 use uo2cb_sys::statx;
 
 use crate::cache_invalidation::Invalidator;
@@ -353,7 +354,7 @@ fn find_new_mount(
     before: &Mounts,
     after: &Mounts,
 ) -> Option<(Id, Mount)> {
-    let path = readlinkat(CWD, syscall::path_of(dir), Vec::new()).ok()?;
+    let path = readlinkat(CWD, fd_path(&dir), Vec::new()).ok()?;
     let path = Path::new(std::ffi::OsStr::from_bytes(path.as_bytes()));
     let is_on_dir = |mount: &&Mount| mount.parent == parent_mount.shown() && mount.point == path;
     let mount = new_mounts(before, after).find(is_on_dir)?;

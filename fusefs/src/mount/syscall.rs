@@ -12,12 +12,9 @@ use rustix::mount::{
 use rustix::process::geteuid;
 use rustix::thread::{CapabilitySet, capabilities};
 use uo2cb_sys::mountinfo::Id;
+use uo2cb_sys::procfs::fd_path;
 
 use super::{MountSpec, Options};
-
-pub(super) fn path_of(fd: impl AsFd) -> String {
-    format!("/proc/self/fd/{}", fd.as_fd().as_raw_fd())
-}
 
 /// Opens a FUSE connection and mounts it on `dir`. Returns `None` if this user may not mount. The mount ID is
 /// known only if fsmount(2) was used.
@@ -137,9 +134,9 @@ fn mount_legacy(
     flags.set(MountFlags::NOEXEC, spec.noexec);
     let data = std::ffi::CString::new(data.join(",")).map_err(|_| Errno::INVAL)?;
     // The /proc path refers to the open directory even if the directory has been renamed.
-    mount(spec.source, path_of(dir), format!("fuse.{}", spec.subtype), flags, data.as_c_str())
+    mount(spec.source, fd_path(&dir), format!("fuse.{}", spec.subtype), flags, data.as_c_str())
 }
 
 pub(super) fn detach(root: impl AsFd) -> Result<(), Errno> {
-    unmount(path_of(root), UnmountFlags::DETACH)
+    unmount(fd_path(&root), UnmountFlags::DETACH)
 }

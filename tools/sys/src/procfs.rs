@@ -3,8 +3,8 @@
 use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, Read};
-use std::os::fd::AsFd;
-use std::path::Path;
+use std::os::fd::{AsFd, AsRawFd};
+use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, Mode, OFlags, PROC_SUPER_MAGIC, fstatfs, openat};
 use rustix::io::Errno;
@@ -92,6 +92,12 @@ impl SignalSets {
 pub fn is_capable(process: impl Display, capability: u32) -> bool {
     let status = read_text(format!("/proc/{process}/status")).unwrap_or_default();
     set(&status, "CapEff").is_some_and(|caps| caps >> capability & 1 == 1)
+}
+
+/// Returns a path to an open file, for the system calls that take no descriptor or refuse an `O_PATH` descriptor.
+/// The path is valid only while `fd` stays open.
+pub fn fd_path(fd: &impl AsFd) -> PathBuf {
+    format!("/proc/self/fd/{}", fd.as_fd().as_raw_fd()).into()
 }
 
 /// Returns whether this process is in the initial user namespace, which maps every UID to itself.

@@ -3,7 +3,7 @@
 
 use std::ffi::{OsStr, OsString};
 use std::mem::MaybeUninit;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,6 +18,7 @@ use uo2cb_fusefs::resolve::{Met, Names, Walker, follow};
 use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_sys::hang_detection::try_run_with_timeout;
 use uo2cb_sys::mountinfo::{Id, Mounts};
+use uo2cb_sys::procfs::fd_path;
 use uo2cb_sys::statx::open;
 
 use crate::error::Error;
@@ -138,11 +139,6 @@ impl PathHandle {
             |handle: &Self| cached_statx(&handle.fd).map(|found| (device_number(&found), found.stx_ino)).ok();
         self.id == other.id && inode(self) == inode(other)
     }
-}
-
-/// A `/proc/self/fd` path that refers to the file as long as `fd` is open.
-pub(crate) fn fd_path(fd: impl AsFd) -> PathBuf {
-    format!("/proc/self/fd/{}", fd.as_fd().as_raw_fd()).into()
 }
 
 /// statx(2) from the kernel's cache, without a request to the file system.

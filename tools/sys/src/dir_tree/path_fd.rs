@@ -3,7 +3,7 @@
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, Metadata, Permissions};
 use std::io;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -172,7 +172,7 @@ impl PathFd {
 
     /// A path to this file, for the system calls that refuse an `O_PATH` descriptor.
     pub(super) fn proc_path(&self) -> PathBuf {
-        format!("/proc/self/fd/{}", self.fd.as_raw_fd()).into()
+        crate::procfs::fd_path(&self.fd)
     }
 
     pub(super) fn error(&self, why: &str) -> io::Error {

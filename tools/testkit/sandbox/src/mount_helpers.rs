@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{CString, OsStr};
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, chown, fchown, symlink};
 use std::path::{Path, PathBuf};
@@ -20,6 +20,7 @@ use rustix::process::{chdir, chroot, pivot_root};
 use uo2cb_sys::error::with_context;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::mountinfo::{Mount, Mounts};
+use uo2cb_sys::procfs::fd_path;
 use uo2cb_sys::statx::open;
 
 /// Bind-mounts `from` on `to`, including all submounts. Creates the mount point.
@@ -207,8 +208,7 @@ pub(super) fn make_copy_on_write(dir: &Path, scratch: &Path) -> io::Result<()> {
     let mounted = mounted_below(dir)?;
     mount_overlay(dir, dir, scratch)?;
     for (point, mount) in mounted {
-        mount_bind_recursive(format!("/proc/self/fd/{}", mount.as_raw_fd()), &point)
-            .map_err(with_path(&point))?;
+        mount_bind_recursive(fd_path(&mount), &point).map_err(with_path(&point))?;
     }
     Ok(())
 }

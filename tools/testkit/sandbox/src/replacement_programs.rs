@@ -5,7 +5,6 @@
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, Permissions};
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -15,6 +14,7 @@ use std::{env, io};
 use rustix::fs::{CWD, OFlags};
 use rustix::mount::{mount_bind, mount_bind_recursive};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::procfs::fd_path;
 use uo2cb_sys::{statx, which};
 
 use super::kernel_modules::{CONFIGFS, DLMFS, NODE_MANAGER, removed_marker};
@@ -149,8 +149,7 @@ pub(super) fn install(program: &Path, sandbox: &Sandbox) -> io::Result<()> {
         for other in others.iter().map(|dir| dir.join(name)) {
             // Open with `O_NOFOLLOW`, so that the mount covers a symlink itself and not its target.
             if let Ok(entry) = statx::open(CWD, &other, OFlags::NOFOLLOW) {
-                mount_bind(&path, format!("/proc/self/fd/{}", entry.as_raw_fd()))
-                    .map_err(with_path(&other))?;
+                mount_bind(&path, fd_path(&entry)).map_err(with_path(&other))?;
             }
         }
     }

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::AsRawFd as _;
 use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use uo2cb_sys::dir_tree::{self, TempDir};
+use uo2cb_sys::procfs::fd_path;
 use uo2cb_sys::which;
 
 use super::{Initramfs, Kernel};
@@ -139,7 +139,7 @@ pub(super) fn install(index_dir: &File) -> io::Result<()> {
     let dir = modules_dir(release.trim());
     fs::create_dir_all(&dir)?;
 
-    for entry in fs::read_dir(format!("/proc/self/fd/{}", index_dir.as_raw_fd()))? {
+    for entry in fs::read_dir(fd_path(&index_dir))? {
         let entry = entry?;
         let content = fs::read(entry.path())?;
         let destination = dir.join(entry.file_name());

@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use rustix::fs::{FileType, fstat, major, minor};
 use rustix::io::Errno;
 use uo2cb_sys::error::warn;
+use uo2cb_sys::procfs::fd_path;
 
 use super::dev;
 use super::syscall_errno::{errno, last_errno};
@@ -107,7 +108,7 @@ impl LoopDevices {
     fn hold(&self, device: &OwnedFd, minor: u32) -> io::Result<()> {
         // Reopen the device instead of keeping the caller's open file, which may hold a lock or an exclusive
         // claim.
-        let device = File::open(format!("/proc/self/fd/{}", device.as_raw_fd()))?;
+        let device = File::open(fd_path(&device))?;
         let _ = fs::remove_file(socket(minor));
         let listener = UnixListener::bind(socket(minor))?;
         let holder = thread::Builder::new().name(format!("loop{minor}")).spawn(move || {

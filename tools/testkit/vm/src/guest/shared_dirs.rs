@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::path::Path;
 
 use parking_lot::Mutex;
@@ -10,6 +10,7 @@ use rustix::fs::{CWD, OFlags, statfs, syncfs};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, UnmountFlags, mount_bind, mount_move, mount_remount, unmount};
 use uo2cb_sys::mountinfo::{Id, Mounts};
+use uo2cb_sys::procfs::fd_path;
 use uo2cb_sys::statx;
 
 /// These directories are never shared with the host, because each cluster node must have its own files in
@@ -106,10 +107,6 @@ impl Shares {
         mount_move(STAGING_DIR, dir)?;
         fs::remove_dir(STAGING_DIR)
     }
-}
-
-fn fd_path(fd: &impl AsRawFd) -> String {
-    format!("/proc/self/fd/{}", fd.as_raw_fd())
 }
 
 fn needs_mount(dir: &Path) -> io::Result<bool> {
