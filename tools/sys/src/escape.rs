@@ -75,6 +75,14 @@ pub fn escape_xml(text: &str) -> String {
     out
 }
 
+/// Cuts `text` after `max_chars` characters, and marks the cut with `...`.
+pub fn shorten(text: &str, max_chars: usize) -> String {
+    match text.char_indices().nth(max_chars) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text.into(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::process::Command;

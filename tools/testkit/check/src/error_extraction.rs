@@ -5,6 +5,7 @@ use std::io::Read;
 use std::path::Path;
 
 use rustix::fs::{FlockOperation, flock};
+use uo2cb_sys::escape::shorten;
 
 const ERROR_KEYWORDS: [&str; 10] =
     ["error", "panic", "exception", "fatal", "fail", "cannot", "denied", "not found", "no such", "refused"];
@@ -44,10 +45,7 @@ fn find_last_error(text: &str) -> String {
     let continuation =
         if lines[index].ends_with(':') { lines.get(index + 1).copied().unwrap_or_default() } else { "" };
     let message = format!("{} {}", lines[index].trim(), continuation.trim());
-    match message.trim_end().char_indices().nth(MAX_CHARS) {
-        Some((end, _)) => format!("{}...", &message[..end]),
-        None => message.trim_end().into(),
-    }
+    shorten(message.trim_end(), MAX_CHARS)
 }
 
 #[cfg(test)]

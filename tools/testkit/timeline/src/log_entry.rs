@@ -7,6 +7,7 @@ use serde_json::{Value, from_value};
 use uo2cb_protocol as protocol;
 use uo2cb_protocol::journal::{FaultLine, FaultNames, TimeZero};
 use uo2cb_protocol::{Edge, Event, Holding, LogFields, LogLine, NodeRef, Note, Time, Watching, make};
+use uo2cb_sys::escape::shorten;
 
 use super::{legacy_journal, time};
 
@@ -197,14 +198,14 @@ fn normalize_field(key: &str, value: &mut Value, raw_time: &mut Option<String>) 
     let normalized = match (key, &mut *value) {
         ("time", time) => {
             let text = time.as_str().map_or_else(|| time.to_string(), str::to_owned);
-            raw_time.get_or_insert_with(|| truncate(&text));
+            raw_time.get_or_insert_with(|| shorten(&text, MAX_TEXT_CHARS));
             time::parse(&text).map(|at| uo2cb_protocol::utc(at).into())
         }
         ("num" | "node_num" | "peer_num" | "port" | "silent_ms" | "took_ms" | "repeated", number) => {
             parse_integer(number).map(Value::from)
         }
         ("since" | "number" | "pid" | "uid" | "left_out" | "held_ms" | "timeout_ms", _) => None,
-        (_, Value::String(text)) => Some(truncate(text).into()),
+        (_, Value::String(text)) => Some(shorten(text, MAX_TEXT_CHARS).into()),
         ("event" | "note" | "watching" | "holding" | "up" | "node" | "names" | "released", other) => {
             normalize(other, raw_time);
             return true;
@@ -292,13 +293,6 @@ fn timestamp(time: Time) -> Option<Duration> {
 fn node_id(NodeRef { name, num, .. }: NodeRef) -> Option<NodeId> {
     let name = Some(name).filter(|name| !name.is_empty());
     (num > 0 || name.is_some()).then_some(NodeId { num, name })
-}
-
-fn truncate(text: &str) -> String {
-    match text.char_indices().nth(MAX_TEXT_CHARS) {
-        Some((end, _)) => format!("{}...", &text[..end]),
-        None => text.to_owned(),
-    }
 }
 
 /// Parses a non-negative integer that is written as a number or a string, with or without a zero fraction.

@@ -71,10 +71,7 @@ impl Execution {
 /// Cuts a text to a length that suits a message.
 pub(super) fn shorten(text: &str) -> String {
     const MAX_CHARS: usize = 200;
-    match text.char_indices().nth(MAX_CHARS) {
-        Some((end, _)) => format!("{}...", &text[..end]),
-        None => text.into(),
-    }
+    uo2cb_sys::escape::shorten(text, MAX_CHARS)
 }
 
 /// This process must be a subreaper, so that it also sees the daemons that the program starts.
