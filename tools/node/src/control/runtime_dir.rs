@@ -8,12 +8,12 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
+use uo2cb_sys::error::with_context;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::FastClock;
 
 use super::killed_nodes::{has_stale_siblings, remove_old_markers};
 use super::socket_file::{StaleSocket, files_with_extension, remove_record};
-use crate::error::with_context;
 
 /// A lab keeps the control sockets of its nodes in this subdirectory of the lab directory.
 pub const LAB: &str = "run";

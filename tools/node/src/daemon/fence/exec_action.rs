@@ -24,6 +24,7 @@ use rustix::process::{Pid, WaitOptions, waitpid};
 use uo2cb_sys::escape::strip_errno;
 use uo2cb_sys::exec_error::check_interpreter;
 use uo2cb_sys::hang_detection::try_run_with_timeout;
+use uo2cb_sys::procfs::fd_path;
 use uo2cb_sys::which;
 
 use crate::control::fence_record::reason;
@@ -33,7 +34,6 @@ use crate::daemon::fence::identity::NodeIdentity;
 use crate::daemon::log::Log;
 use crate::daemon::threads;
 use crate::error::Error;
-use crate::mountpoint;
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// A fence stops waiting for the program's start this long before its deadline, so that the log can still be written.
@@ -123,7 +123,7 @@ fn open(program: &Path) -> io::Result<Program> {
     if FileType::from_raw_mode(fstat(&file)?.st_mode) != FileType::RegularFile {
         return Err(io::Error::other("not a regular file"));
     }
-    let fd_path = mountpoint::fd_path(&file);
+    let fd_path = fd_path(&file);
     access(&fd_path, Access::EXEC_OK)?;
 
     let mut script_path = None;

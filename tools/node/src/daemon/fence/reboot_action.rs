@@ -8,11 +8,12 @@ use std::sync::{Arc, OnceLock};
 
 use rustix::fs::{PROC_SUPER_MAGIC, fstatfs};
 use uo2cb_core::FenceMethod;
+use uo2cb_sys::error::with_context;
 use uo2cb_sys::procfs::is_capable;
 
 use crate::daemon::fence::exit::{FenceHook, is_volume_in_use, register, set_exit_hook};
 use crate::daemon::fence::identity::NodeIdentity;
-use crate::error::{Error, with_context};
+use crate::error::Error;
 
 const SYSRQ_TRIGGER: &str = "/proc/sysrq-trigger";
 

@@ -15,6 +15,7 @@ use rustix::io::Errno;
 use rustix::mount::{UnmountFlags, unmount};
 use uo2cb_fusefs::MountHandle;
 use uo2cb_sys::mountinfo::{Id, Mounts};
+use uo2cb_sys::procfs::fd_path;
 use uo2cb_sys::statx::{self, FileId};
 
 use crate::daemon::fence::exit::{FenceHook, block_if_fencing, register};
@@ -113,7 +114,7 @@ impl MountGuard {
         }
 
         let (root, point) = self.open_in_place().or_else(|| self.open_from_table())?;
-        let detached = unmount(mountpoint::fd_path(&root), UnmountFlags::DETACH);
+        let detached = unmount(fd_path(&root), UnmountFlags::DETACH);
         drop(root);
         if detached != Err(Errno::PERM) {
             return Some(Removal::Finished);

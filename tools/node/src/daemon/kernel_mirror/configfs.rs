@@ -14,14 +14,14 @@ use rustix::io::Errno;
 use rustix::mount::{UnmountFlags, mount_bind, unmount};
 use rustix::process::geteuid;
 use uo2cb_core::{NodeNum, NodeSet, nodeman};
+use uo2cb_sys::error::with_context;
+use uo2cb_sys::procfs::fd_path;
 
 use super::private_disk::{self, SLOT_BYTES, SLOT_COUNT, START_BLOCK};
 use super::reboot_guard::RebootGuard;
 use super::state::Probe;
 use super::synthetic_heartbeat::DEAD_THRESHOLD;
 use crate::daemon::log::Log;
-use crate::error::with_context;
-use crate::mountpoint::fd_path;
 use crate::setup::{Cluster, Member, Settings};
 
 pub(crate) const KERNEL_CLUSTER_DIR: &str = "/sys/kernel/config/cluster";

@@ -11,10 +11,10 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use uo2cb_sys::error::with_context;
 use uo2cb_sys::mountinfo::Mounts;
 
 use crate::daemon::log::Log;
-use crate::error::with_context;
 
 /// The guard's shell script. `$1` is the region's directory, and `$2` is the file that counts the region's
 /// users.

@@ -34,6 +34,7 @@ use uo2cb_protocol as protocol;
 use uo2cb_protocol::{Details, LogLine, make};
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::{FastClock, unix_now};
+use uo2cb_sys::procfs::fd_path;
 
 pub(crate) use self::embedder_sink::LogCallback;
 pub(crate) use self::fields::{cause, edge, fields};
@@ -45,7 +46,6 @@ use self::writer::{Job, Line, Output, WriterState, format_line, write_lines};
 use super::fence;
 use super::fence::{Names, NodeIdentity};
 use super::threads::{self, ThreadKind};
-use crate::mountpoint::fd_path;
 
 const QUEUE_CAPACITY: usize = 65_536;
 /// How long a self-fence waits for its message to reach the log, unless the fence deadline expires first.

@@ -20,11 +20,11 @@ use uo2cb_core::{ItemId, View};
 use uo2cb_fusefs::Service;
 use uo2cb_sys::dir_tree;
 use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::procfs::fd_path;
 use uo2cb_sys::shadow_socket::{AttributeId, OPEN_DIR, TreeKind};
 
 use super::view_of;
 use crate::daemon::monitor::Monitor;
-use crate::mountpoint;
 
 /// The name under which a new text is written before it replaces the old one.
 const NEW_TEXT: &str = "new";
@@ -165,7 +165,7 @@ impl ShadowFiles {
 
     /// Removes whatever is at `path`. A file can enter the shadow without a traced call, as a core dump does.
     fn purge(&self, path: &Path) -> io::Result<()> {
-        dir_tree::remove(&Path::new(&mountpoint::fd_path(&self.root)).join(path))
+        dir_tree::remove(&Path::new(&fd_path(&self.root)).join(path))
     }
 
     /// Provides the file for an open(2) of an attribute with the access mode `access`, and returns its name.
