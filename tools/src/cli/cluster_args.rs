@@ -339,7 +339,7 @@ impl ClusterSetup {
         for NewRegion { name, .. } in &self.regions {
             if status.regions.iter().all(|region| region.name != *name) {
                 let created = node.mkdir(format!("cluster/{}/heartbeat/{name}", cluster.name));
-                created.map_err(|error| CommandError::new(error.to_string()).in_region(name))?;
+                created.map_err(|error| CommandError::new(error.refusal().to_string()).in_region(name))?;
             }
         }
         Ok(())
@@ -464,7 +464,8 @@ fn start_all(
     let mut disks = disks.into_iter();
     for region in regions {
         let dir = format!("cluster/{cluster}/heartbeat/{}", region.name);
-        node.mkdir(&dir).map_err(|error| CommandError::new(error.to_string()).in_region(&region.name))?;
+        node.mkdir(&dir)
+            .map_err(|error| CommandError::new(error.refusal().to_string()).in_region(&region.name))?;
         if region.device.is_none() {
             continue;
         }
