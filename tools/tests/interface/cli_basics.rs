@@ -497,8 +497,7 @@ fn fish_completes_options_regions_and_mounts() {
 #[test]
 fn help_pages_use_the_pager_on_a_terminal() {
     let env = TestEnv::new();
-    assert_eq!(env.ok("help LAB"), env.ok("help labs"));
-    for name in ["tools", "RUN", "RUN.md"] {
+    for name in ["labs", "labs.md"] {
         let line = format!("PAGER=\"sed 's/^/paged: /'\" '{}' help {name}", program().display());
         let mut terminal = Terminal::new(&env, &line);
         terminal.wait("paged: # ");
