@@ -34,7 +34,7 @@
 //!   that ring is quorate.
 //! - **A link is removed immediately only if its node left cleanly.** A node that died or was partitioned may
 //!   still be writing. Its link stays until its fence is confirmed, or until the node has had enough time to
-//!   give up on its own (see [`Fence`]).
+//!   give up on its own (see [`FencePolicy`]).
 //! - **Eviction is final.** Each time a node joins, it is a new [`Incarnation`]. An evicted incarnation is
 //!   never linked again, even if it has not noticed its eviction. After each change, every member sends a
 //!   [`View`] with its linked and dead incarnations. A member that finds itself among the dead gives up the
@@ -214,7 +214,7 @@ pub enum Reason {
     Twice(u32),
     /// The connection to the cluster engine was lost.
     EngineLost,
-    /// The node with this id uses the given [`Fence`] policy, which differs from the local node's policy.
+    /// The node with this id uses the given policy, which differs from the local node's policy.
     OtherFence(u32, FencePolicy),
     /// This node had to leave while a local process was still using the region.
     InUse,
