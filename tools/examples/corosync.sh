@@ -1,7 +1,7 @@
 #!/bin/sh
 # A cluster stack for one lab node: Corosync, the uo2cb bridge, and a loop that joins the region. The bridge fences the
-# members that fail. The loop fences only the nodes that are absent when the region gets its first member. It also
-# resets its own node if the bridge gives up a region that is in use. The script does not need root. Usage:
+# nodes that fail. The loop resets its own node if the bridge gives up a region that is in use. The script does not need
+# root. Usage:
 #
 #     uo2cb lab check -- tools/examples/corosync.sh [OPTION...]
 #     uo2cb lab run N -- tools/examples/corosync.sh [OPTION...]
@@ -29,8 +29,6 @@ case " $* " in
 *' --fence-policy'[\ =]'confirm '* | *' --fence'[\ =]'confirm '*) set -- "$@" --fence-peer /etc/corosync/fence ;;
 esac
 region=${UO2CB_REGION:-R}
-# The seconds that the other nodes have to start Corosync before this node may fence them.
-startup_timeout=15
 cd /sys/kernel/config/cluster/c/node
 nodes=$(echo *)
 # o2cb's node numbers can start at 0, which Corosync rejects.
@@ -83,31 +81,6 @@ exec uo2cb lab kill "$1"
 END
 chmod +x /etc/corosync/fence
 
-uptime_s() { cut -d . -f 1 /proc/uptime; }
-
-# Prints the nodes that are outside Corosync's ring. Fails unless that same list shows a majority in the ring.
-absent_nodes() {
-    ring=$(corosync-quorumtool -l | awk '$1 ~ /^[0-9]+$/ { print $3 }')
-    [ $(($(echo "$ring" | wc -w) * 2)) -gt "$(echo "$nodes" | wc -w)" ] || return
-    for node in $nodes; do
-        echo "$ring" | grep -qxF "$node" || echo "$node"
-    done
-}
-
-# Succeeds if this node may join. The bridges in the region know which nodes have left and which have failed. Without
-# them, an absent node may still be using the region, so it must be fenced first.
-fence_before_first_join() {
-    for target in $nodes; do
-        # A fence takes time, so ask Corosync again for each node.
-        groups=$(corosync-cpgtool -n) || return
-        if echo "$groups" | grep -qxF "ocfs2:$region"; then return 0; fi
-        absent=$(absent_nodes) || return
-        [ -n "$absent" ] || return 0
-        [ "$(uptime_s)" -ge "$startup_deadline" ] || return
-        if echo "$absent" | grep -qxF "$target"; then /etc/corosync/fence "$target" || return; fi
-    done
-}
-
 # A file system keeps writing after its node has lost its own symlink, so reset such a node.
 reset_if_mounted() {
     for dir in /sys/kernel/config/cluster/c/heartbeat/*/; do
@@ -140,7 +113,6 @@ until corosync-cfgtool -s >/dev/null 2>&1; do
     kill -0 "$corosync"
     sleep 0.2
 done
-startup_deadline=$(($(uptime_s) + startup_timeout))
 uo2cb bridge corosync "$@" &
 bridge=$!
 
@@ -154,15 +126,11 @@ while kill -0 "$bridge" 2>/dev/null; do
     status=$(uo2cb bridge status --json 2>/dev/null) || continue
     case $status in *'"given up"'*) reset_if_mounted ;; esac
     case $status in
-    # The bridge would complete this join when quorum returns, without the fences of a first join.
-    *'"quorate":false'*"\"name\":\"$region\",\"state\":\"joining\""*) uo2cb bridge leave "$region" || true ;;
     *"\"name\":\"$region\",\"state\":\"joining\""* | *"\"name\":\"$region\",\"state\":\"up\""*) continue ;;
     esac
     if "$is_stopping"; then continue; fi
 
     # Join for the first time, or rejoin after the bridge has given up the region.
-    case $status in *'"quorate":true'*) ;; *) continue ;; esac
-    case $status in *'"fence":"confirm"'*) fence_before_first_join || continue ;; esac
     # The region is missing if this script was killed in reset_if_mounted.
     mkdir -p "/sys/kernel/config/cluster/c/heartbeat/$region" || continue
     uo2cb bridge join "$region" --timeout 1s || true

@@ -19,6 +19,7 @@ use uo2cb_protocol as protocol;
 use uo2cb_protocol::make;
 use uo2cb_sys::error::CommandError;
 
+use super::cluster_group::ClusterGroup;
 use super::corosync::{Connection, Corosync, CorosyncEvent, NodeList};
 use super::daemon_keepalive;
 use super::fence_confirm::{ConfirmationContext, FenceConfirmation};
@@ -33,12 +34,13 @@ use crate::membership::{FencePolicy, Group, Input, Message, Reason, Ring};
 const RESEND_INTERVAL: Duration = Duration::from_millis(20);
 /// How often to poll `--fence-peer` while a node awaits it.
 const FENCE_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How often to reread Corosync's `token` and `consensus` timeouts.
+/// How often to reread Corosync's node list and timeouts.
 const CONFIG_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 struct Bridge {
     node: BridgedNode,
     corosync: Corosync,
+    cluster: ClusterGroup,
     nodes: NodeList,
     /// The local node's name.
     name: String,
@@ -49,6 +51,7 @@ struct Bridge {
     inbox: Receiver<BridgeEvent>,
     confirmations: Vec<FenceConfirmation>,
     peer_fencing: Option<PeerFencing>,
+    is_corosync_lost: bool,
     /// Set during shutdown. The bridge exits with this result once it has left all regions.
     exit_result: Option<Result<(), CommandError>>,
 }
@@ -88,12 +91,15 @@ pub fn run(
     let result = (|| {
         handle_signals(&reporter)?;
         daemon_keepalive::start(&node, &reporter)?;
-        watch_ring_timeout(nodes.ring_timeout, &reporter)?;
-        let peer_fencing = program.map(|program| PeerFencing::new(program, &corosync)).transpose()?;
+        watch_node_list(nodes.clone(), &reporter)?;
+        let cluster = ClusterGroup::join(&corosync, &node, &reporter)?;
+        let peer_fencing =
+            program.map(|program| PeerFencing::new(program, cluster.connection.local_member()));
 
         let mut bridge = Bridge {
             node,
             corosync,
+            cluster,
             nodes,
             name: String::new(),
             fence,
@@ -103,6 +109,7 @@ pub fn run(
             inbox,
             confirmations: Vec::new(),
             peer_fencing,
+            is_corosync_lost: false,
             exit_result: None,
         };
         for region in regions {
@@ -111,9 +118,9 @@ pub fn run(
         notify_ready();
 
         let result = bridge.run_loop();
+        let has_left = bridge.leave_cluster_group();
         bridge.reporter.flush();
-        let has_overdue_leave = bridge.regions.values().any(|region| region.connection().is_some());
-        if result.is_err() || has_overdue_leave {
+        if !has_left {
             // Leak the Corosync connections, because closing them could hang if Corosync is unresponsive. The
             // other nodes will see this process as failed.
             std::mem::forget(bridge);
@@ -179,18 +186,18 @@ fn check_fence_wait(fence: FencePolicy, ring_timeout: Duration) -> Option<String
     ))
 }
 
-/// Sends an event whenever an administrator changes Corosync's ring timeout. Polls in a separate thread,
-/// because Corosync may be slow to respond.
-fn watch_ring_timeout(mut known: Duration, reporter: &Reporter) -> Result<(), CommandError> {
+/// Sends an event whenever an administrator changes Corosync's node list or ring timeout. Polls in a separate
+/// thread, because Corosync may be slow to respond.
+fn watch_node_list(mut known: NodeList, reporter: &Reporter) -> Result<(), CommandError> {
     let reporter = reporter.clone();
-    spawn("ring-timeout", move || {
+    spawn("node-list", move || {
         loop {
             std::thread::sleep(CONFIG_POLL_INTERVAL);
             // If Corosync has exited, the event loop detects that and shuts down.
             let Ok(nodes) = NodeList::load() else { continue };
-            if nodes.ring_timeout != known {
-                known = nodes.ring_timeout;
-                reporter.send(BridgeEvent::RingTimeoutChanged(known));
+            if nodes != known {
+                known = nodes.clone();
+                reporter.send(BridgeEvent::NodeListChanged(nodes));
             }
         }
     })
@@ -199,7 +206,7 @@ fn watch_ring_timeout(mut known: Duration, reporter: &Reporter) -> Result<(), Co
 impl Bridge {
     fn run_loop(&mut self) -> Result<(), CommandError> {
         loop {
-            let mut has_unsent = false;
+            let mut has_unsent = self.cluster.flush();
             for region in self.regions.values_mut() {
                 has_unsent |= region.flush(&self.reporter);
             }
@@ -214,8 +221,9 @@ impl Bridge {
             self.poll_regions();
             if let Some(fencing) = &mut self.peer_fencing {
                 let is_quorate = self.quorum.is_some_and(|(_, quorate)| quorate);
-                fencing.poll(&mut self.regions, is_quorate, &self.nodes, &self.reporter);
+                fencing.poll(&mut self.regions, &mut self.cluster, is_quorate, &self.nodes, &self.reporter);
             }
+            self.cluster.poll(&mut self.regions, &self.nodes, &self.reporter);
             self.check_corosync_responds();
             if let Some(fail) = self.startup_failure() {
                 self.shut_down(Err(fail));
@@ -232,8 +240,7 @@ impl Bridge {
     fn dispatch_corosync(&mut self) {
         let mut last_failure = self.corosync.dispatch().err();
         let connections = self.regions.values().filter_map(ManagedRegion::connection);
-        let of_fencing = self.peer_fencing.as_ref().map(|fencing| &fencing.connection as &dyn Connection);
-        for connection in connections.chain(of_fencing) {
+        for connection in connections.chain([&self.cluster.connection as &dyn Connection]) {
             if let Err(failure) = connection.dispatch() {
                 last_failure = Some(failure);
             }
@@ -251,6 +258,7 @@ impl Bridge {
         let mut context = ConfirmationContext {
             name: &self.name,
             regions: &mut self.regions,
+            roster: &mut self.cluster.roster,
             nodes: &mut self.nodes,
             reporter: &self.reporter,
         };
@@ -301,6 +309,19 @@ impl Bridge {
         }
     }
 
+    /// Tells the other bridges that this node needs no fence, if that is true. Returns whether they know.
+    fn leave_cluster_group(&mut self) -> bool {
+        // Nothing here would wait for its result.
+        self.peer_fencing = None;
+        let is_out = |region: &ManagedRegion| region.is_out() && region.connection().is_none();
+        if self.is_corosync_lost || !self.regions.values().all(is_out) {
+            return false;
+        }
+
+        let _guard = daemon_keepalive::BlockingCallGuard::new();
+        self.node.usage().is_ok_and(|usage| usage.regions.is_empty()) && self.cluster.leave()
+    }
+
     /// Starts leaving all regions. The bridge then exits with `result`.
     fn shut_down(&mut self, result: Result<(), CommandError>) {
         self.exit_result.get_or_insert(result);
@@ -328,7 +349,7 @@ impl Bridge {
 
     /// Blocks until an event arrives or a deadline passes.
     fn wait(&self, has_unsent: bool) {
-        let fds = [self.reporter.fd(), self.corosync.fd()].into_iter();
+        let fds = [self.reporter.fd(), self.corosync.fd(), self.cluster.connection.fd()].into_iter();
         let mut fds: Vec<_> = fds.map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)).collect();
         let mut timeout = if has_unsent { RESEND_INTERVAL } else { daemon_keepalive::KEEPALIVE_INTERVAL };
         for region in self.regions.values() {
@@ -340,11 +361,8 @@ impl Bridge {
             let until = region.next_deadline().map(|until| until.saturating_duration_since(Instant::now()));
             timeout = timeout.min(until.unwrap_or(timeout));
         }
-        if let Some(fencing) = &self.peer_fencing {
-            fds.push(PollFd::from_borrowed_fd(fencing.connection.fd(), PollFlags::IN));
-            if fencing.is_busy() {
-                timeout = timeout.min(FENCE_POLL_INTERVAL);
-            }
+        if self.peer_fencing.as_ref().is_some_and(PeerFencing::is_busy) {
+            timeout = timeout.min(FENCE_POLL_INTERVAL);
         }
 
         let timeout = Timespec::try_from(timeout).ok();
@@ -357,6 +375,7 @@ impl Bridge {
         let (handle, input) = match event {
             CorosyncEvent::Quorum(ring, quorate) => {
                 self.quorum = Some((ring, quorate));
+                self.cluster.roster.handle(now(), &Input::Quorum(ring, quorate));
                 for region in self.regions.values_mut() {
                     region.handle(Some(Input::Quorum(ring, quorate)), &self.nodes, &self.reporter);
                 }
@@ -378,35 +397,36 @@ impl Bridge {
                 }
             }
             CorosyncEvent::Group(handle, input) => {
-                if let (Some(fencing), Input::Members { members, .. }) =
-                    (self.peer_fencing_with(handle), &input)
-                {
-                    return fencing.on_members(members);
-                }
                 for region in self.regions.values_mut() {
                     region.check_leave_delivery(handle, &input);
                 }
                 (handle, input)
             }
-            CorosyncEvent::Message(handle, from, bytes) => {
-                if let Some(fencing) = self.peer_fencing_with(handle) {
-                    return fencing.on_message(from, &bytes);
+            CorosyncEvent::Message(handle, from, bytes) if handle == self.cluster.connection.handle => {
+                if let Some(fencing) = &mut self.peer_fencing {
+                    fencing.on_message(from, &bytes);
                 }
+                return self.cluster.on_message(from, &bytes);
+            }
+            CorosyncEvent::Message(handle, from, bytes) => {
                 // Ignore messages of another protocol version. Their sender therefore never gets a symlink in the region.
                 let Some(message) = Message::decode(&bytes) else { return };
                 (handle, Input::Message(from, message))
             }
         };
 
+        if handle == self.cluster.connection.handle {
+            if let (Some(fencing), Input::Members { members, .. }) = (&mut self.peer_fencing, &input) {
+                fencing.on_members(members);
+            }
+            return self.cluster.roster.handle(now(), &input);
+        }
+
         let has_handle =
             |region: &&mut ManagedRegion| region.membership().and_then(Membership::handle) == Some(handle);
         if let Some(region) = self.regions.values_mut().find(has_handle) {
             region.handle(Some(input), &self.nodes, &self.reporter);
         }
-    }
-
-    fn peer_fencing_with(&mut self, handle: u64) -> Option<&mut PeerFencing> {
-        self.peer_fencing.as_mut().filter(|fencing| fencing.connection.handle == handle)
     }
 
     fn on_event(&mut self, event: BridgeEvent) -> Result<(), CommandError> {
@@ -433,9 +453,10 @@ impl Bridge {
                 self.leave(&region, unused, shutting_down)
             }
             BridgeEvent::Request(request, stream) => self.serve(request, stream),
-            BridgeEvent::RingTimeoutChanged(time) => {
-                self.nodes.ring_timeout = time;
-                if let Some(why) = check_fence_wait(self.fence, time) {
+            BridgeEvent::Usage(usage) => self.cluster.on_usage(usage, &self.nodes),
+            BridgeEvent::NodeListChanged(nodes) => {
+                self.nodes = nodes;
+                if let Some(why) = check_fence_wait(self.fence, self.nodes.ring_timeout) {
                     for region in self.regions.keys() {
                         self.reporter.log(region, &why);
                     }
@@ -540,6 +561,7 @@ impl Bridge {
     }
 
     fn on_corosync_lost(&mut self, fail: CommandError) {
+        self.is_corosync_lost = true;
         // A stop that has already left all regions keeps its result.
         if self.exit_result.is_none() || self.regions.values().any(|region| region.membership().is_some()) {
             self.exit_result = Some(Err(fail));

@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 use uo2cb_process::json_server::{error, reply};
 
 use super::corosync::NodeList;
-use super::loop_events::Reporter;
+use super::loop_events::{Reporter, now};
 use super::region::ManagedRegion;
-use crate::membership::Input;
+use crate::membership::{Input, Roster};
 
 /// How long to wait for a node to prove that it is alive after a client has reported it as fenced.
 const REFUTATION_TIMEOUT: Duration = Duration::from_secs(1);
@@ -30,6 +30,7 @@ pub(super) struct ConfirmationContext<'a> {
     /// The name of the local node.
     pub(super) name: &'a str,
     pub(super) regions: &'a mut BTreeMap<String, ManagedRegion>,
+    pub(super) roster: &'a mut Roster,
     pub(super) nodes: &'a mut NodeList,
     pub(super) reporter: &'a Reporter,
 }
@@ -62,7 +63,7 @@ impl FenceConfirmation {
             )));
         }
 
-        let ConfirmationContext { regions, nodes, reporter, .. } = bridge;
+        let ConfirmationContext { regions, roster, nodes, reporter, .. } = bridge;
         if nodes.node_id(name).is_none() {
             let _ = nodes.update();
         }
@@ -80,6 +81,15 @@ impl FenceConfirmation {
                 submitted = true;
             } else {
                 has_rejoined = true;
+            }
+        }
+
+        if let Some(node) = listed.filter(|_| self.only_region.is_none() && !has_rejoined) {
+            // A bridge outside all regions must not seem to have answered the members that wait for this fence.
+            let is_absent = roster.absences().any(|absence| absence.incarnation.node == node);
+            submitted |= is_absent && !roster.is_any_region_used();
+            if submitted {
+                roster.handle(now(), &Input::Fenced(node));
             }
         }
 

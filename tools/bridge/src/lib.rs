@@ -7,6 +7,7 @@
 //! each [`BridgeRequest`]. One thread per region creates and removes the symlinks. The local node's own
 //! symlinks are ephemeral, which means that the daemon removes them if the bridge dies or hangs.
 
+mod cluster_group;
 mod corosync;
 mod daemon_keepalive;
 mod event_loop;

@@ -1,11 +1,12 @@
 //! Access to the local uo2cb node that a bridge serves.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 use uo2cb_node::control::{Client, Failure, choose};
-use uo2cb_protocol::{About, Time, View};
+use uo2cb_protocol::{About, Region, Time, View};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::{escape_path, quote_path};
 use uo2cb_sys::escaped_names::find_by_name;
@@ -18,6 +19,14 @@ pub(super) struct BridgedNode {
     pub(super) since: Time,
     /// The mount point of the node's configfs tree.
     tree: PathBuf,
+}
+
+/// What the daemon's status says about the use of regions. The names are escaped.
+pub(super) struct Usage {
+    /// The nodes in the tree.
+    pub(super) nodes: Vec<String>,
+    /// The regions in which the local node is up, or which have a consumer.
+    pub(super) regions: BTreeSet<String>,
 }
 
 impl BridgedNode {
@@ -104,6 +113,17 @@ impl BridgedNode {
 
     pub(super) fn relative_path(&self, path: &Path) -> String {
         path.strip_prefix(&self.tree).unwrap_or(path).to_string_lossy().into_owned()
+    }
+
+    pub(super) fn usage(&self) -> Result<Usage, Failure> {
+        let status = Client::connect(&self.socket)?.state()?;
+        let nodes = status.cluster.map_or_else(Vec::new, |cluster| cluster.nodes);
+        let local = nodes.iter().find(|node| node.local).and_then(|node| node.num);
+        let is_used =
+            |region: &Region| region.holds > 0 || region.up.iter().any(|node| Some(node.num) == local);
+
+        let regions = status.regions.into_iter().filter(is_used).map(|region| region.name).collect();
+        Ok(Usage { nodes: nodes.into_iter().map(|node| node.name).collect(), regions })
     }
 
     pub(super) fn holds(&self, region: &str) -> Result<u32, Failure> {

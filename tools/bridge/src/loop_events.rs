@@ -15,6 +15,8 @@ use uo2cb_sys::error::CommandError;
 use uo2cb_sys::event_fd::EventFd;
 use uo2cb_sys::fast_clock::{since_boot, unix_now};
 
+use crate::corosync::NodeList;
+use crate::local_node_client::Usage;
 use crate::membership::Input;
 
 /// A request from another uo2cb command to the bridge.
@@ -64,7 +66,9 @@ pub(super) enum BridgeEvent {
     /// symlinks that remain.
     Cleared(String, Vec<String>),
     Request(BridgeRequest, UnixStream),
-    RingTimeoutChanged(Duration),
+    NodeListChanged(NodeList),
+    /// The answer to a query of the roster.
+    Usage(Usage),
     /// The daemon has exited or hangs, or the local node's symlink cannot be removed.
     NodeLost(String),
     Signal,

@@ -13,7 +13,7 @@ use crate::daemon_keepalive::BlockingCallGuard;
 /// Includes the terminating NUL.
 const KEY_BUFFER_SIZE: usize = 256;
 
-#[derive(Default)]
+#[derive(Clone, Default, PartialEq)]
 pub(crate) struct NodeList {
     names: BTreeMap<u32, String>,
     pub(crate) count: usize,
@@ -73,6 +73,10 @@ impl NodeList {
 
     pub(crate) fn name(&self, node: u32) -> Option<&str> {
         self.names.get(&node).map(String::as_str)
+    }
+
+    pub(crate) fn named(&self) -> impl Iterator<Item = (u32, &str)> {
+        self.names.iter().map(|(node, name)| (*node, name.as_str()))
     }
 
     pub(crate) fn node_id(&self, name: &str) -> Option<u32> {

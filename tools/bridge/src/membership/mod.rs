@@ -48,19 +48,22 @@
 //! - **A joining node links itself last**, after all other members have linked it and no fence is
 //!   outstanding. If no other member is up, the joining node cannot know whether a node outside the ring is
 //!   still up. With [`FencePolicy::Wait`], it waits long enough for that node to give up. With [`FencePolicy::Confirm`],
-//!   it relies on the cluster manager, which fences absent nodes during startup.
+//!   it waits until the [`Roster`] has accounted for every node.
 
 mod group;
 mod lease;
 mod message;
+mod roster;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
 pub use group::{Group, Phase};
 pub use message::{Message, ReportedLink, View};
+pub use roster::{Absence, LocalState, Report, Roster};
 
 /// The id of a Corosync ring. Rings with the same id have the same members.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -162,6 +165,8 @@ pub enum Input {
     Message(Member, Message),
     /// A node's fence is confirmed.
     Fenced(u32),
+    /// The nodes that may use the region, according to the [`Roster`]. Has the local node until the roster is ready.
+    Outsiders(BTreeSet<u32>),
     /// The requested link was created, and every local consumer has been notified.
     Linked(Incarnation),
     /// The requested link could not be created.

@@ -1,6 +1,7 @@
-//! `--fence-peer`: runs a program for each failed member, and confirms the fence if that program succeeds.
+//! `--fence-peer`: runs a program for each failed member, and for each absent node that blocks a first join. Confirms
+//! the fence if that program succeeds.
 //!
-//! The bridges with this option take turns through a process group of their own. The regions' groups get only ordinary
+//! The bridges with this option take turns through the group of all bridges. The regions' groups get only ordinary
 //! confirmations, so bridges without the option can share a region with them.
 
 mod program;
@@ -8,50 +9,36 @@ mod schedule;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use uo2cb_protocol::{BridgeFencing, make};
-use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::unix_now;
 
 pub(super) use self::program::Program;
 use self::program::Run;
 use self::schedule::{Failures, RUN_TIMEOUT, Schedule, Step, before};
-use super::corosync::{Connection, Corosync, GroupConnection, NodeList};
+use super::cluster_group::ClusterGroup;
+use super::corosync::NodeList;
 use super::loop_events::{Reporter, now};
 use super::region::ManagedRegion;
 use crate::membership::Member;
 
-const GROUP: &str = "uo2cb:fence-peer";
 /// Takes the place of the region in a log line.
 const LOG_PREFIX: &str = "fence-peer";
 
 pub(super) struct PeerFencing {
     program: Program,
-    pub(super) connection: GroupConnection,
     schedule: Schedule,
     runs: BTreeMap<u32, Run>,
     /// The name under which each node was linked when it last failed.
     names: BTreeMap<u32, String>,
-    /// Reports that Corosync has not accepted yet.
-    unsent: VecDeque<Vec<u8>>,
 }
 
 impl PeerFencing {
-    pub(super) fn new(program: Program, corosync: &Corosync) -> Result<Self, CommandError> {
+    pub(super) fn new(program: Program, own: Member) -> Self {
         // With SIGCHLD ignored, the program's status would be lost.
         uo2cb_process::signals::reset_sigchld();
-
-        let connection = corosync.join(GROUP, |_| Ok(()))?;
-        let schedule = Schedule::new(connection.local_member());
-        Ok(Self {
-            program,
-            connection,
-            schedule,
-            runs: BTreeMap::new(),
-            names: BTreeMap::new(),
-            unsent: VecDeque::new(),
-        })
+        Self { program, schedule: Schedule::new(own), runs: BTreeMap::new(), names: BTreeMap::new() }
     }
 
     pub(super) fn on_members(&mut self, members: &[Member]) {
@@ -66,12 +53,13 @@ impl PeerFencing {
 
     /// Whether [`poll`](Self::poll) can have work without another event.
     pub(super) fn is_busy(&self) -> bool {
-        !self.unsent.is_empty() || self.schedule.targets().next().is_some()
+        self.schedule.targets().next().is_some()
     }
 
     pub(super) fn poll(
         &mut self,
         regions: &mut BTreeMap<String, ManagedRegion>,
+        cluster: &mut ClusterGroup,
         is_quorate: bool,
         nodes: &NodeList,
         reporter: &Reporter,
@@ -82,8 +70,13 @@ impl PeerFencing {
         let time = now();
         let earliest_failure = before(time, 2 * nodes.ring_timeout);
         let mut failures = Failures::new();
+        let mut outsiders = BTreeSet::new();
         let mut is_ring_settled = true;
         for membership in regions.values().filter_map(ManagedRegion::membership) {
+            for node in membership.group.outsiders() {
+                outsiders.insert(node);
+                is_ring_settled &= membership.group.ring().is_some();
+            }
             for (incarnation, linked_at) in membership.failures() {
                 failures.insert(incarnation, linked_at.unwrap_or(time).max(earliest_failure));
                 self.names.insert(incarnation.node, membership.name(incarnation.node, nodes));
@@ -91,9 +84,24 @@ impl PeerFencing {
             }
         }
 
+        // The fence of a failed member also ends its absence, so that no later join has to fence it again.
+        for absence in cluster.roster.absences() {
+            let node = absence.incarnation.node;
+            let has_failed = failures.keys().any(|failed| failed.node == node);
+            if !has_failed && (!outsiders.contains(&node) || time < absence.awaited_until) {
+                continue;
+            }
+
+            let since = absence.since.max(before(absence.noticed_at, 2 * nodes.ring_timeout));
+            failures.insert(absence.incarnation, since);
+            if !has_failed {
+                self.names.insert(node, nodes.display_name(node));
+            }
+        }
+
         for step in self.schedule.poll(time, &failures, is_ring_settled.then_some(is_quorate)) {
             match step {
-                Step::Send(report) => self.unsent.extend(serde_json::to_vec(&report)),
+                Step::Send(report) => cluster.send(&report),
                 Step::Start { node, since } => {
                     let name = &self.names[&node];
                     reporter.log(LOG_PREFIX, &format!("fencing {name}"));
@@ -112,15 +120,12 @@ impl PeerFencing {
                     self.runs.remove(&node);
                 }
                 Step::Confirm(incarnation) => {
+                    cluster.roster.confirm_fence(time, incarnation);
                     for region in regions.values_mut() {
                         region.confirm_fence(incarnation);
                     }
                 }
             }
-        }
-
-        while self.unsent.front().is_some_and(|bytes| self.connection.send(bytes)) {
-            self.unsent.pop_front();
         }
     }
 

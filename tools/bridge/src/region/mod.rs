@@ -19,7 +19,8 @@ use serde_json::{Value, json};
 use uo2cb_process::json_server::{error, reply};
 use uo2cb_protocol::{BridgedLink, BridgedRegion, make};
 
-use self::pending_leave::{LEAVE_TIMEOUT, PendingLeave};
+pub(super) use self::pending_leave::LEAVE_TIMEOUT;
+use self::pending_leave::PendingLeave;
 use super::corosync::{Connection, NodeList};
 use super::loop_events::{Reporter, now};
 use super::symlink_worker::LinkJob;
@@ -135,6 +136,23 @@ impl Membership {
         self.group.unfenced().map(with_link_time).chain(elsewhere).collect()
     }
 
+    /// The names of the nodes that keep the local node from becoming the region's first member.
+    fn outsiders(&self, nodes: &NodeList) -> Vec<String> {
+        self.group.outsiders().map(|node| nodes.display_name(node)).collect()
+    }
+
+    fn describe_outsiders(&self, nodes: &NodeList) -> String {
+        let names = self.outsiders(nodes);
+        if names.is_empty() {
+            return "asking the other bridges whether the region is in use".into();
+        }
+        let hint = confirmation_hint(&self.group, &names.join(","));
+        format!(
+            "{} may still use the region; waiting for a fence, or for a bridge there to deny it{hint}",
+            names.join(", ")
+        )
+    }
+
     fn flush(&mut self) -> bool {
         if let Some(connection) = &self.connection {
             while self.unsent.front().is_some_and(|message| connection.send(&message.encode())) {
@@ -241,7 +259,7 @@ impl ManagedRegion {
                 Action::Send(message) => membership.unsent.push_back(message),
                 Action::Depart(departure) => departed = Some(departure),
                 Action::Note(note) => {
-                    reporter.log(&self.name, &format_log_record(note, membership.group.fence(), name))
+                    reporter.log(&self.name, &format_log_record(note, &membership.group, name))
                 }
             }
         }
@@ -532,6 +550,7 @@ impl ManagedRegion {
         let others = membership.group.waits_for().iter().map(name).collect::<Vec<_>>().join(", ");
         let unlinked: Vec<_> = membership.group.unlinked().map(|node| membership.name(node, nodes)).collect();
         match (others.as_str(), unlinked.join(", ").as_str()) {
+            ("", "") if membership.group.fence() == FencePolicy::Confirm => membership.describe_outsiders(nodes),
             ("", "") => {
                 "waiting for the --fence-policy wait time, because missing nodes may still be using the region"
                     .into()
@@ -566,7 +585,8 @@ impl ManagedRegion {
                 let link =
                     |(node, unfenced)| make!(BridgedLink { name: membership.name(node, nodes), unfenced });
                 let unfenced = membership.group.unfenced().chain(membership.group.unfenced_elsewhere());
-                let unfenced = unfenced.map(|incarnation| membership.name(incarnation.node, nodes)).collect();
+                let unfenced = unfenced.map(|incarnation| membership.name(incarnation.node, nodes));
+                let unfenced = unfenced.chain(membership.outsiders(nodes)).collect();
                 (membership.group.links().map(link).collect(), unfenced)
             }
             None => {
@@ -579,11 +599,21 @@ impl ManagedRegion {
     }
 }
 
-fn format_log_record(record: Note, fence: FencePolicy, name: impl Fn(u32) -> String) -> String {
+/// Names the command that confirms a fence, unless the bridge needs none. Continues a message.
+fn confirmation_hint(group: &Group, names: &str) -> String {
+    if group.fence() != FencePolicy::Confirm || group.fences_peers() {
+        return String::new();
+    }
+    format!(" (confirm a fence with `uo2cb bridge fenced {names}`)")
+}
+
+fn format_log_record(record: Note, group: &Group, name: impl Fn(u32) -> String) -> String {
+    let fence = group.fence();
     match record {
         Note::Died(node) => {
             let until = if fence == FencePolicy::Confirm { "it is fenced" } else { "the wait time expires" };
-            format!("{} is dead or unreachable; keeping its symlink until {until}", name(node))
+            let hint = confirmation_hint(group, &name(node));
+            format!("{} is dead or unreachable; keeping its symlink until {until}{hint}", name(node))
         }
         Note::Fenced(node) if fence == FencePolicy::Confirm => format!("{} is fenced", name(node)),
         Note::Fenced(node) => format!("the wait time for {} has expired", name(node)),

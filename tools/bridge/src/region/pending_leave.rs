@@ -11,8 +11,8 @@ use uo2cb_sys::error::CommandError;
 use crate::corosync::Connection;
 use crate::membership::{Input, Reason};
 
-/// How long clients and a stopping bridge wait for the delivery. The bridge's systemd unit allows 90 s for a stop.
-pub(super) const LEAVE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long clients and a stopping bridge wait for the delivery.
+pub(crate) const LEAVE_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) struct PendingLeave {
     pub(super) connection: Box<dyn Connection>,

@@ -152,10 +152,9 @@ impl Fixture {
     /// Node 1 is the only member, and is up.
     fn up() -> Self {
         let mut fixture = Self::joining();
-        let own = Incarnation { node: 1, number: 1 };
         let ring = Input::Ring { ring: RING, nodes: vec![1], whole: true };
-        let linked = view(1, vec![(own, ReportedLink::Up)]);
-        for input in [members(&[1], Vec::new()), ring, Input::Quorum(RING, true), view(1, Vec::new()), linked]
+        let answer = Input::Outsiders(BTreeSet::new());
+        for input in [members(&[1], Vec::new()), ring, Input::Quorum(RING, true), view(1, Vec::new()), answer]
         {
             fixture.input(input);
         }

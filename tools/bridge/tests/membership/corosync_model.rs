@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use uo2cb_bridge::membership::{Departure, Incarnation, Input, Member, Ring};
 
 use crate::faults::Fault;
-use crate::sim::{Event, MS, Micros, Sim};
+use crate::sim::{Event, MS, Micros, Outgoing, Sim};
 
 /// Added to a node's number to form the member id of a silent process on that node. A silent process joins
 /// the group but never sends a message.
@@ -118,6 +118,10 @@ impl Corosync {
 impl Sim {
     /// Sends an input to the bridge of a node; it arrives after all earlier ones.
     fn notify(&mut self, node: u32, input: Input) {
+        self.deliver(node, |incarnation| Event::Input(incarnation, input));
+    }
+
+    fn deliver(&mut self, node: u32, event: impl FnOnce(Incarnation) -> Event) {
         let slow = self.rng.chance(5);
         let delay = self.rng.below(if slow { 100 * MS } else { MS });
         let now = self.now;
@@ -125,7 +129,7 @@ impl Sim {
         state.last_delivery = state.last_delivery.max(now + delay);
         let after = state.last_delivery - now;
         if let Some((_, incarnation)) = state.own {
-            self.schedule(after, Event::Input(incarnation, input));
+            self.schedule(after, event(incarnation));
         }
     }
 
@@ -227,7 +231,10 @@ impl Sim {
             return;
         };
         for node in ring_nodes {
-            self.notify(node, Input::Message(member, message.clone()));
+            self.deliver(node, |to| match message.clone() {
+                Outgoing::Message(message) => Event::Input(to, Input::Message(member, message)),
+                Outgoing::Report(report) => Event::Report(to, member, report),
+            });
         }
     }
 

@@ -1,9 +1,9 @@
 //! The fence devices of the simulated cluster, and the programs that use them.
 
-use uo2cb_bridge::membership::{FencePolicy, Incarnation, Input};
+use uo2cb_bridge::membership::{FencePolicy, Incarnation};
 
 use crate::faults::{Fault, TOKEN_TIMEOUT};
-use crate::sim::{Bridge, Event, MS, SEC, Sim};
+use crate::sim::{Bridge, Event, MS, SEC, Sim, instant, us};
 
 const RETRY_INTERVAL: u64 = 5 * SEC;
 
@@ -76,22 +76,43 @@ impl Sim {
         let Some(bridge) = self.nodes[&by].bridge.as_ref().filter(waits) else { return };
         let witness = bridge.incarnation;
 
-        self.call(witness, Some(Input::Fenced(target.node)));
+        self.call(witness, Event::Confirm(target, by));
         if let Some(fenced) = self.bridge(target) {
             fenced.fence_witness = Some(witness);
         }
     }
 
-    /// Fences the nodes that are up but that `node` cannot reach. A cluster manager does the same before it
-    /// starts resources. Returns true if there were such nodes.
-    pub(crate) fn fence_missing(&mut self, node: u32) -> bool {
-        let mut missing = self.members();
-        missing.retain(|other| !self.engine.same_ring(node, other.node) || !self.engine.runs(other.node));
+    /// Asks for a fence of each absent node that blocks the first join of the bridge `by`. An administrator may do that
+    /// earlier than `--fence-peer` would.
+    pub(crate) fn request_fences_of_absent(&mut self, by: Incarnation) {
+        let Some(Bridge { group, roster, .. }) = self.bridge(by) else { return };
+        let blockers: Vec<_> = roster
+            .absences()
+            .filter(|absence| group.outsiders().any(|node| node == absence.incarnation.node))
+            .collect();
 
-        for target in &missing {
-            self.fence_and_confirm(*target, node);
+        for absence in blockers {
+            if self.nodes.get_mut(&by.node).unwrap().fence_requests.insert(absence.incarnation) {
+                let grace =
+                    if self.rng.chance(50) { 0 } else { us(absence.awaited_until).saturating_sub(self.now) };
+                let after = grace + 2 * SEC + self.rng.below(4 * SEC);
+                self.schedule(after, Event::FenceAbsent(absence.incarnation, by));
+            }
         }
-        !missing.is_empty()
+    }
+
+    /// The request is canceled if the absence has ended.
+    pub(crate) fn complete_fence_of_absent(&mut self, absence: Incarnation, by: Incarnation) {
+        self.nodes.get_mut(&by.node).unwrap().fence_requests.remove(&absence);
+        let is_absent = |bridge: &mut Bridge| bridge.roster.absences().any(|one| one.incarnation == absence);
+        if self.is_fenced(by.node) || !self.bridge(by).is_some_and(is_absent) {
+            return;
+        }
+
+        self.fence(absence.node);
+        let now = instant(self.now);
+        self.bridge(by).unwrap().roster.confirm_fence(now, absence);
+        self.schedule(0, Event::Timeout(by));
     }
 
     /// Whether this node's storage is fenced.
@@ -103,14 +124,17 @@ impl Sim {
     /// confirmation is sent.
     fn fence_and_confirm(&mut self, target: Incarnation, by: u32) {
         self.schedule_within(500 * MS, Event::Confirm(target, by));
-        let device = self.device;
-        let Some(bridge) = self.bridge(target) else { return };
+        if self.bridge(target).is_some() {
+            self.fence(target.node);
+        }
+    }
 
-        let node = target.node;
-        match device {
+    fn fence(&mut self, node: u32) {
+        match self.device {
             Device::Storage => {
-                bridge.is_fenced = true;
-                self.nodes.get_mut(&node).unwrap().fence_requests.clear();
+                let state = self.nodes.get_mut(&node).unwrap();
+                state.bridge.iter_mut().for_each(|bridge| bridge.is_fenced = true);
+                state.fence_requests.clear();
             }
             Device::Power => self.reboot(node),
         }

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use uo2cb_bridge::membership::{
-    Action, Departure, FencePolicy, Group, Incarnation, Input, Member, Message, Note, Phase,
+    Action, Departure, FencePolicy, Group, Incarnation, Input, LocalState, Member, Message, Note, Phase,
+    Report, Roster,
 };
 use uo2cb_core::Instant;
 use uo2cb_test_support::rng::Rng;
@@ -18,6 +19,7 @@ pub(crate) const MS: Micros = 1000;
 pub(crate) const SEC: Micros = 1000 * MS;
 /// If a bridge sends no report for this long, the watchdog process removes the symlink of the bridge's node.
 const WATCHDOG_TIMEOUT: Micros = 3 * SEC;
+const REGION: &str = "R";
 /// The watchdog always allows a bridge at least this much time between two reports.
 const MIN_REPORT_TIMEOUT: Micros = SEC;
 
@@ -26,6 +28,8 @@ pub(crate) enum Event {
     /// An input for this incarnation of a bridge, from Corosync or from its tree.
     Input(Incarnation, Input),
     Timeout(Incarnation),
+    /// A message to the group of all bridges reaches this incarnation of a bridge.
+    Report(Incarnation, Member, Report),
     /// The next message of a bridge reaches the ring.
     Send(Incarnation),
     /// The node creates or removes a symlink. The operation is the next one in this bridge's queue.
@@ -44,6 +48,8 @@ pub(crate) enum Event {
     Confirm(Incarnation, u32),
     /// The fence device ends an attempt to fence the incarnation. The `u32` is the node that has asked for it.
     Fence(Incarnation, u32),
+    /// The fence device ends an attempt to end an absence in the roster of the second incarnation.
+    FenceAbsent(Incarnation, Incarnation),
     /// Occurs periodically once all faults have been healed.
     ReviewFences,
 }
@@ -63,11 +69,19 @@ pub(crate) struct Node {
     pub(crate) fence_requests: BTreeSet<Incarnation>,
 }
 
+#[derive(Clone)]
+pub(crate) enum Outgoing {
+    Message(Message),
+    Report(Report),
+}
+
+/// A bridge runs only while it is in the region's group, so the group of all bridges has the same members.
 pub(crate) struct Bridge {
     pub(crate) group: Group,
+    pub(crate) roster: Roster,
     pub(crate) incarnation: Incarnation,
     link_ops: VecDeque<Action>,
-    pub(crate) outbox: VecDeque<Message>,
+    pub(crate) outbox: VecDeque<Outgoing>,
     timeout: Option<Micros>,
     /// The time until which the bridge is frozen.
     pub(crate) frozen_until: Micros,
@@ -208,8 +222,9 @@ impl Sim {
 
     fn handle_event(&mut self, event: Event) {
         match event {
-            Event::Input(incarnation, input) => self.call(incarnation, Some(input)),
-            Event::Timeout(incarnation) => self.call(incarnation, None),
+            Event::Input(incarnation, _) | Event::Timeout(incarnation) | Event::Report(incarnation, ..) => {
+                self.call(incarnation, event);
+            }
             Event::Send(incarnation) => self.send(incarnation),
             Event::LinkOp(incarnation) => self.run_link_op(incarnation),
             Event::Watchdog(incarnation) => self.run_watchdog(incarnation),
@@ -228,6 +243,7 @@ impl Sim {
             }
             Event::Confirm(incarnation, by) => self.confirm_fence(incarnation, by),
             Event::Fence(incarnation, by) => self.complete_fence(incarnation, by),
+            Event::FenceAbsent(absence, by) => self.complete_fence_of_absent(absence, by),
             Event::ReviewFences => {
                 self.reset_nodes_with_forgotten_fences();
                 self.repeat_fence_requests();
@@ -262,7 +278,7 @@ impl Sim {
         let Some(state) = self.nodes.get(&node).filter(|node| node.powered) else { return };
         let blocked = state.bridge.is_some() || !self.engine.is_free(node) || state.tree.contains_key(&node);
         let waits_for_peer = self.engine.is_two_node() && !self.engine.has_quorum(node);
-        if blocked || waits_for_peer || fence == FencePolicy::Confirm && self.fence_missing(node) {
+        if blocked || waits_for_peer {
             return self.schedule(SEC, Event::Start(node));
         }
 
@@ -279,6 +295,7 @@ impl Sim {
         state.tree.clear();
         state.bridge = Some(Bridge {
             group,
+            roster: Roster::new(member, number << 32),
             incarnation,
             link_ops: VecDeque::new(),
             outbox: VecDeque::new(),
@@ -294,27 +311,48 @@ impl Sim {
         self.schedule(WATCHDOG_TIMEOUT, Event::Watchdog(incarnation));
     }
 
-    pub(crate) fn call(&mut self, incarnation: Incarnation, input: Option<Input>) {
+    pub(crate) fn call(&mut self, incarnation: Incarnation, event: Event) {
         let now = self.now;
-        let line = if self.traced { format!("n{} {input:?}", incarnation.node) } else { String::new() };
+        let line = if self.traced { format!("n{} {event:?}", incarnation.node) } else { String::new() };
+        let regions = self.nodes[&incarnation.node].tree.get(&incarnation.node).map(|_| REGION.to_owned());
+        let state = LocalState {
+            nodes: self.nodes.keys().copied().collect(),
+            regions: regions.into_iter().collect(),
+        };
         let Some(bridge) = self.bridge(incarnation) else { return };
         if bridge.frozen_until > now {
             // Requeue the event with its original sequence number, so that it stays ahead of later events.
             let thaw_time = bridge.frozen_until;
-            let event = input.map_or(Event::Timeout(incarnation), |input| Event::Input(incarnation, input));
             self.queue.insert((thaw_time, self.current_seq), event);
             return;
         }
 
-        match input {
-            Some(input) => bridge.group.handle(instant(now), input),
-            None => bridge.group.handle_timeout(instant(now)),
+        let Bridge { group, roster, outbox, .. } = bridge;
+        match event {
+            Event::Input(_, input) => {
+                roster.handle(instant(now), &input);
+                group.handle(instant(now), input);
+            }
+            Event::Confirm(target, _) => group.handle(instant(now), Input::Fenced(target.node)),
+            Event::Report(_, from, report) => roster.on_report(instant(now), from, report),
+            _ => group.handle_timeout(instant(now)),
         }
+        if let Some(input) = roster.check_first_join(REGION, group) {
+            group.handle(instant(now), input);
+        }
+        let report = if roster.poll_query(false) { roster.finish_query(instant(now), state) } else { None };
+        let has_report = report.is_some();
+        outbox.extend(report.map(Outgoing::Report));
+
         let actions: Vec<_> = std::iter::from_fn(|| bridge.group.poll_action()).collect();
         let timeout = bridge.group.poll_timeout().map(us);
         bridge.last_report = (now, bridge.group.good_until().map(us));
 
         self.log(|| format!("{line} -> {actions:?}"));
+        if has_report {
+            self.schedule_within(2 * MS, Event::Send(incarnation));
+        }
+        self.request_fences_of_absent(incarnation);
         for action in actions {
             self.perform(incarnation, action);
         }
@@ -336,7 +374,7 @@ impl Sim {
     fn perform(&mut self, incarnation: Incarnation, action: Action) {
         match action {
             Action::Send(message) => {
-                self.bridge(incarnation).unwrap().outbox.push_back(message);
+                self.bridge(incarnation).unwrap().outbox.push_back(Outgoing::Message(message));
                 self.schedule_within(2 * MS, Event::Send(incarnation));
             }
             Action::Link(_) | Action::Unlink(_) => {
@@ -379,12 +417,6 @@ impl Sim {
     }
 
     fn run_link_op(&mut self, incarnation: Incarnation) {
-        // Fence the unreachable nodes first, as a cluster manager would before it proceeds.
-        let is_incomplete = self.nodes[&incarnation.node].tree.len() < self.nodes.len();
-        if self.fence == FencePolicy::Confirm && is_incomplete && !self.is_fenced(incarnation.node) {
-            self.fence_missing(incarnation.node);
-        }
-
         let refused = !self.healed && self.rng.chance(self.link_failure_percent);
         let now = self.now;
         let delivers = self.engine.can_deliver(incarnation.node);
@@ -471,10 +503,10 @@ impl Sim {
     }
 }
 
-fn instant(us: Micros) -> Instant {
+pub(crate) fn instant(us: Micros) -> Instant {
     Instant::at(Duration::from_micros(us))
 }
 
-fn us(instant: Instant) -> Micros {
+pub(crate) fn us(instant: Instant) -> Micros {
     instant.since_start().as_micros() as Micros
 }

@@ -124,11 +124,13 @@ cat corosync.conf >/etc/corosync/corosync.conf"#,
     }
 
     pub(crate) fn start_bridge(&mut self, node: usize) {
-        let command = format!(
-            "{} bridge corosync --region R --fence-policy {} </dev/null >>bridge$(hostname) 2>&1 & BRIDGE=$!",
-            self.labs.quoted_program(),
-            self.fence
-        );
+        self.start_bridge_with(node, &format!("--region R --fence-policy {}", self.fence));
+    }
+
+    pub(crate) fn start_bridge_with(&mut self, node: usize, options: &str) {
+        let program = self.labs.quoted_program();
+        let command =
+            format!("{program} bridge corosync {options} </dev/null >>bridge$(hostname) 2>&1 & BRIDGE=$!");
         self.on(node, &command);
     }
 

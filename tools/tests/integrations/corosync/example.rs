@@ -18,11 +18,7 @@ fn start_lab() -> Option<Labs> {
     let labs = Labs::of(User::Current).filter(|_| can_run(User::Current))?;
     fs::create_dir(labs.path("wrappers")).unwrap();
     fs::create_dir(labs.path("real")).unwrap();
-    for (name, real) in [
-        ("uo2cb", program()),
-        ("corosync", "/usr/sbin/corosync".into()),
-        ("corosync-quorumtool", "/usr/sbin/corosync-quorumtool".into()),
-    ] {
+    for (name, real) in [("uo2cb", program()), ("corosync", "/usr/sbin/corosync".into())] {
         symlink(WRAPPER, labs.path("wrappers").join(name)).unwrap();
         symlink(real, labs.path("real").join(name)).unwrap();
     }
@@ -78,19 +74,9 @@ fn only_a_majority_fences_an_absent_node_before_the_first_join() {
     wait_for_status(&labs, &[1, 2], "R: up; links: n1, n2\n");
     assert_eq!(labs.node(3).0, "killed");
 
-    // Both nodes give up the region, and prepare another first join.
+    // Both nodes give up the region, and start another first join without quorum.
     labs.ok("lab partition 2");
-    wait_for_status(&labs, &[1, 2], "R: given up");
-    labs.write("hold-queries", "");
-    labs.ok("lab heal");
-    let held_queries = || ["held-n1", "held-n2"].map(|name| labs.path(name).exists());
-    until_every(POLL_INTERVAL, "both nodes ask for the members", || held_queries() == [true, true]);
-
-    // They lose quorum before the answer.
-    labs.ok("lab partition 2");
-    wait_for_status(&labs, &[1, 2], "no quorum");
-    fs::remove_file(labs.path("hold-queries")).unwrap();
-    until_every(POLL_INTERVAL, "both nodes have the answer", || held_queries() == [false, false]);
+    wait_for_status(&labs, &[1, 2], "R: joining: no quorum");
     labs.ok("lab heal");
 
     wait_for_status(&labs, &[1, 2], "R: up; links: n1, n2\n");

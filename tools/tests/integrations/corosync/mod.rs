@@ -6,14 +6,16 @@
 mod cluster;
 mod errors;
 mod example;
+mod first_join;
 mod leaving;
 mod two_nodes;
 
 use std::process::Command;
 
+use cluster::{ALL_NODES, Cluster, elapsed_ms};
+
 use crate::common::labs::Labs;
 use crate::common::{User, stdout_of, text};
-use cluster::{ALL_NODES, Cluster, elapsed_ms};
 
 const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/corosync.sh");
 

@@ -224,6 +224,11 @@ impl Group {
             return;
         }
 
+        let has_answer = self.are_outsiders_current && !self.outsiders.contains(&self.own.node);
+        if self.is_first() && (!has_answer || self.outsiders().next().is_some()) {
+            return;
+        }
+
         self.link(self.incarnation, self.own.pid);
     }
 

@@ -11,6 +11,11 @@ use crate::membership::{
 impl Group {
     /// Processes an input.
     pub fn handle(&mut self, now: Instant, input: Input) {
+        if matches!(input, Input::Members { .. } | Input::Ring { .. }) {
+            self.are_outsiders_current = false;
+            self.fenced_outsiders.clear();
+        }
+
         match input {
             Input::Members { members, left, joined } => {
                 self.record_deaths(&left, now);
@@ -24,7 +29,9 @@ impl Group {
             }
             Input::Quorum(ring, quorate) => self.quorum = Some((ring, quorate)),
             Input::Message(from, message) => self.on_message(now, from, message),
+            Input::Outsiders(nodes) => (self.outsiders, self.are_outsiders_current) = (nodes, true),
             Input::Fenced(node) => {
+                self.fenced_outsiders.extend(self.outsiders.get(&node));
                 for (incarnation, dead) in self.fence_targets(node) {
                     let applies = self.record_fence(incarnation, dead, now);
                     if applies {

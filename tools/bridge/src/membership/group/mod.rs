@@ -56,6 +56,12 @@ pub struct Group {
     awaiting_fence: BTreeMap<Incarnation, Instant>,
     /// Whether a node may have been up recently although this node has no link for it.
     may_have_unknown_members: bool,
+    /// The last [`Input::Outsiders`](super::Input::Outsiders).
+    outsiders: BTreeSet<u32>,
+    /// Whether `outsiders` is newer than the last change of the group or the ring.
+    are_outsiders_current: bool,
+    /// The nodes whose fence has been confirmed for this region since that change.
+    fenced_outsiders: BTreeSet<u32>,
     /// The members that have stayed in the same ring as this node ever since they sent their view. They
     /// cannot have evicted this node.
     never_separated: BTreeSet<Member>,
@@ -132,6 +138,9 @@ impl Group {
             fenced: BTreeMap::new(),
             awaiting_fence: BTreeMap::new(),
             may_have_unknown_members: false,
+            outsiders: BTreeSet::new(),
+            are_outsiders_current: false,
+            fenced_outsiders: BTreeSet::new(),
             never_separated: BTreeSet::new(),
             last_ring: None,
             dropped_nodes: BTreeSet::new(),
@@ -228,6 +237,11 @@ impl Group {
         self.fence
     }
 
+    /// Whether the driver [fences the dead members](Self::with_peer_fencing).
+    pub fn fences_peers(&self) -> bool {
+        self.fences_peers
+    }
+
     /// The phase of the local node's membership.
     pub fn phase(&self) -> Phase {
         self.phase
@@ -272,6 +286,27 @@ impl Group {
         let fenced = incarnations.filter(|incarnation| self.fenced.contains_key(incarnation));
         let dead = self.unfenced().chain(self.unfenced_elsewhere()).chain(fenced);
         not_linked_by.map(|(member, _)| member.node).chain(dead.map(|incarnation| incarnation.node)).collect()
+    }
+
+    /// Returns `None` unless this node would be the region's first member, and needs the [`Roster`](super::Roster) for
+    /// that. Otherwise returns the roster's last answer, if it is still valid.
+    pub(crate) fn first_join(&self) -> Option<Option<&BTreeSet<u32>>> {
+        (self.is_first() && self.members.contains_key(&self.own))
+            .then_some(self.are_outsiders_current.then_some(&self.outsiders))
+    }
+
+    fn is_first(&self) -> bool {
+        self.fence == FencePolicy::Confirm
+            && self.phase == Phase::Joining
+            && self.views_of_up().next().is_none()
+    }
+
+    /// The nodes outside the group that keep this node from becoming the region's first member.
+    pub fn outsiders(&self) -> impl Iterator<Item = u32> {
+        let is_first = self.is_first();
+        let is_member = |node: &u32| self.members.keys().any(|member| member.node == *node);
+        let unfenced = self.outsiders.difference(&self.fenced_outsiders).copied();
+        unfenced.filter(move |node| is_first && !is_member(node))
     }
 
     /// The incarnations that other members report as dead and unfenced.

@@ -201,6 +201,7 @@ fn silent_process_from_the_same_ring_is_harmless() {
 #[test]
 fn newcomer_with_other_fence_policy_does_not_affect_members() {
     let mut group = newcomer(FencePolicy::Confirm, &[1, 2, 3], &[1]);
+    feed(&mut group, 1, Input::Outsiders([].into()));
     feed(&mut group, 1, members(&[1, 2], &[], &[(2, false)]));
     feed(&mut group, 1, with_fence(FencePolicy::Wait(Duration::from_secs(9)), view(2, R1, &[], &[])));
     assert_eq!(group.phase(), Phase::Up);

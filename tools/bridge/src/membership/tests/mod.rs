@@ -2,6 +2,7 @@
 
 mod encoding;
 mod fence_confirmation;
+mod first_join;
 mod joining;
 mod leaving;
 mod partitions;

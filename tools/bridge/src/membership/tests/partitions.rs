@@ -48,6 +48,7 @@ fn first_view_delivered_wins_after_two_node_partition() {
             group.handle(at_ms(0), Input::Ring { ring: R1, nodes: vec![1, 2], whole: true });
             group.handle(at_ms(0), Input::Quorum(R1, true));
             group.handle(at_ms(0), members(&[1, 2], &[], &[(own, false)]));
+            group.handle(at_ms(0), Input::Outsiders([].into()));
             group
         }));
         let messages = [two.act(1), two.act(2)].concat();

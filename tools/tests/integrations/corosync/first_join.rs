@@ -1,0 +1,115 @@
+//! The join of a region that looks empty.
+
+use uo2cb_test_support::create_executable;
+use uo2cb_test_support::poll::until_every;
+
+use super::cluster::{Cluster, POLL_INTERVAL};
+use crate::common::{User, assert_contains_all};
+
+const CONFIRM: &str = "--fence-policy confirm";
+const FENCE_PEER: &str = "--fence-policy confirm --fence-peer ./fence";
+
+impl Cluster {
+    fn start_idle_bridge(&mut self, node: usize, options: &str) {
+        self.start_bridge_with(node, options);
+        self.wait_for_status(node, "quorate");
+    }
+
+    #[track_caller]
+    fn wait_for_status(&mut self, node: usize, expected: &str) {
+        until_every(POLL_INTERVAL, expected, || self.on(node, "uo2cb bridge status").contains(expected));
+    }
+
+    #[track_caller]
+    fn join_and_leave(&mut self, node: usize) {
+        assert_eq!(self.on(node, "uo2cb bridge join R --timeout 100s 2>&1"), "");
+        assert_eq!(self.on(node, "uo2cb bridge leave R 2>&1"), "");
+    }
+}
+
+/// Only n3 is a member, and it has a consumer.
+fn start_cluster(options: &str) -> Option<Cluster> {
+    let mut cluster = Cluster::start(User::Current, "confirm")?;
+    create_executable::script(&cluster.labs.path("fence"), "#!/bin/sh\necho $1 >>fences\n");
+    for node in 1..=3 {
+        cluster.start_idle_bridge(node, options);
+    }
+    assert_eq!(cluster.on(3, "uo2cb bridge join R 2>&1"), "");
+    cluster.hold(3);
+    Some(cluster)
+}
+
+#[test]
+#[ignore = "cluster tier: needs Corosync"]
+fn the_first_join_waits_for_the_fence_of_an_absent_member() {
+    let Some(mut cluster) = start_cluster(CONFIRM) else { return };
+    cluster.lab_command("pause 3");
+
+    cluster.on(1, "uo2cb bridge join R --timeout 1s");
+
+    cluster.wait_for_status(1, "confirm a fence with `uo2cb bridge fenced n3`");
+    cluster.wait_for_log(1, "not up yet: n3 may still use the region");
+    assert_eq!(cluster.links(1), "");
+
+    cluster.lab_command("kill 3");
+    assert_eq!(cluster.on(2, "uo2cb bridge join R --timeout 1s; uo2cb bridge fenced n3 2>&1"), "");
+    cluster.wait_for_links(&[1, 2], "n1 n2");
+}
+
+#[test]
+#[ignore = "cluster tier: needs Corosync"]
+fn the_first_join_waits_for_a_consumer_that_has_outlived_its_bridge() {
+    let Some(mut cluster) = start_cluster(CONFIRM) else { return };
+
+    for signal in ["KILL", "TERM"] {
+        cluster.on(3, &format!("kill -{signal} $BRIDGE; wait $BRIDGE"));
+        let join = cluster.on(1, "uo2cb bridge join R --timeout 3s 2>&1");
+        assert_contains_all(&join, &["n3 may still use the region"]);
+        cluster.start_idle_bridge(3, CONFIRM);
+    }
+    assert_contains_all(
+        &cluster.on(1, "uo2cb bridge join R --timeout 3s 2>&1"),
+        &["n3 may still use the region"],
+    );
+
+    cluster.on(3, "kill $HOLDER; wait $HOLDER");
+    cluster.wait_for_links(&[1], "n1");
+}
+
+#[test]
+#[ignore = "cluster tier: needs Corosync"]
+fn a_node_is_fenced_for_a_first_join_only_once_and_not_after_a_clean_stop() {
+    let Some(mut cluster) = start_cluster(FENCE_PEER) else { return };
+    cluster.on(3, "kill $HOLDER; wait $HOLDER; kill $BRIDGE; wait $BRIDGE; kill $COROSYNC; wait $COROSYNC");
+
+    // Each new bridge learns of that stop from the other.
+    for node in [1, 2] {
+        cluster.on(node, "kill $BRIDGE; wait $BRIDGE");
+        cluster.start_idle_bridge(node, FENCE_PEER);
+        cluster.join_and_leave(node);
+    }
+    assert_eq!(cluster.labs.read_or_empty("fences"), "");
+
+    cluster.start_corosync(3);
+    cluster.wait_for_quorum();
+    cluster.start_idle_bridge(3, FENCE_PEER);
+    cluster.join_and_leave(3);
+    cluster.lab_command("kill 3");
+    for node in [1, 2, 1] {
+        cluster.join_and_leave(node);
+    }
+    assert_eq!(cluster.labs.read_or_empty("fences"), "n3\n");
+}
+
+#[test]
+#[ignore = "cluster tier: needs Corosync"]
+fn a_node_that_only_votes_does_not_block_the_first_join() {
+    let Some(mut cluster) = Cluster::start(User::Current, "confirm") else { return };
+    cluster.start_bridge(1);
+    cluster.wait_for_status(1, "uo2cb bridge fenced n2,n3");
+
+    cluster.on(1, "rmdir /sys/kernel/config/cluster/c/node/n3");
+    cluster.start_idle_bridge(2, CONFIRM);
+
+    cluster.wait_for_links(&[1], "n1");
+}
