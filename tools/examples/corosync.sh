@@ -6,8 +6,8 @@
 #     uo2cb lab check -- tools/examples/corosync.sh [OPTION...]
 #     uo2cb lab run N -- tools/examples/corosync.sh [OPTION...]
 #
-# The options are passed to `uo2cb bridge corosync`. The script adds `--fence-policy confirm`, unless you name another
-# policy. With `confirm`, it also adds a `--fence-peer` program that kills the lab node, unless you name another.
+# The options are passed to `uo2cb bridge corosync`. The script adds a `--fence-peer` program that kills the lab node,
+# unless you name another, or the policy `wait=TIME`.
 # With `lab check --regions N`, this script is also the mount helper.
 set -eu
 for argument; do
@@ -21,12 +21,8 @@ for argument; do
     action=$argument
 done
 case " $* " in
-*' --fence-policy'[\ =]* | *' --fence'[\ =]*) ;;
-*) set -- --fence-policy confirm "$@" ;;
-esac
-case " $* " in
-*' --fence-peer'[\ =]*) ;;
-*' --fence-policy'[\ =]'confirm '* | *' --fence'[\ =]'confirm '*) set -- "$@" --fence-peer /etc/corosync/fence ;;
+*' --fence-peer'[\ =]* | *[\ =]wait=*) ;;
+*) set -- "$@" --fence-peer /etc/corosync/fence ;;
 esac
 region=${UO2CB_REGION:-R}
 cd /sys/kernel/config/cluster/c/node

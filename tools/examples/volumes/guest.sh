@@ -72,7 +72,7 @@ END
 
 start_bridge() {
     case $services in *pacemaker*) set -- --fence-peer "$PWD/fence-peer" ;; esac
-    nice -n -10 uo2cb bridge corosync --fence-policy confirm "$@" &
+    nice -n -10 uo2cb bridge corosync "$@" &
     until uo2cb bridge status >/dev/null 2>&1; do sleep 1; done
 }
 

@@ -1,5 +1,6 @@
 //! `uo2cb bridge`: runs the Corosync bridge, or sends it a request.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -31,7 +32,7 @@ const KERNEL_POLL_INTERVAL: Duration = Duration::from_millis(500);
 #[command(after_help = "\
 Examples:
   # Run the bridge and join region R
-  uo2cb bridge corosync --region R --fence-policy confirm
+  uo2cb bridge corosync --region R
   # From another shell, join a second region
   uo2cb bridge join R2
   # Confirm that n3 has been fenced, so that its symlinks are removed
@@ -56,11 +57,10 @@ enum Command {
     #[command(after_help = "\
 Examples:
   # Keep a dead node's symlink until `uo2cb bridge fenced` confirms fencing
-  uo2cb bridge corosync --region R --fence-policy confirm
+  uo2cb bridge corosync --region R
   # Let the bridge ask Pacemaker's fencer
-  uo2cb bridge corosync --fence-policy confirm \\
-    --fence-peer /usr/lib/uo2cb/fence-peer
-  # Without a fence device, remove a dead node's symlink after 45 seconds
+  uo2cb bridge corosync --fence-peer /usr/lib/uo2cb/fence-peer
+  # For tests without a fence device, remove a dead node's symlink after 45 s
   uo2cb bridge corosync --region R --fence-policy wait=45s")]
     Corosync {
         /// Join this region at startup (can be repeated)
@@ -68,16 +68,16 @@ Examples:
         region: Vec<String>,
         /// When to remove a dead node's symlink: `confirm` or `wait=TIME`
         ///
-        /// `confirm` waits until `uo2cb bridge fenced` reports the node as fenced. `wait=TIME` waits for TIME, within which
-        /// an unreachable node gives up the region by itself. TIME must be at least 6s, and more than 8/7 of the sum of
+        /// `confirm` waits until `uo2cb bridge fenced` reports the node as fenced. `wait=TIME` waits for TIME, and assumes
+        /// that an unreachable node has then stopped writing, which is false for a paused node. TIME must be at least 6s, and more than 8/7 of the sum of
         /// Corosync's token and consensus timeouts. All nodes must use the same value.
         // Files in /etc/uo2cb from 0.4.0 and earlier have the alias.
-        #[arg(long = "fence-policy", alias = "fence", value_name = "WHEN", default_value = "wait=30s", value_parser = fence)]
+        #[arg(long = "fence-policy", alias = "fence", value_name = "WHEN", default_value = "confirm", value_parser = fence)]
         fence: FencePolicy,
-        /// Run `PROGRAM NODE` to fence a failed member
+        /// Run `PROGRAM NODE` to fence a failed or absent node
         ///
         /// Exit status 0 confirms the fence. After any other status, or after 120s, the symlink stays and a survivor tries
-        /// again. Needs `--fence-policy confirm`. `uo2cb examples ocf/fence-peer` prints such a program for Pacemaker.
+        /// again. `uo2cb examples ocf/fence-peer` prints such a program for Pacemaker.
         #[arg(long, value_name = "PROGRAM")]
         fence_peer: Option<PathBuf>,
     },
@@ -99,8 +99,8 @@ Examples:
     Leave(RegionRequest),
     /// Confirm that a node has been fenced
     ///
-    /// Run this only after the node has been powered off or disconnected from the shared disks. With `--fence-policy confirm`, the
-    /// bridge keeps a dead node's symlinks until this confirmation. You can confirm before Corosync detects the failure.
+    /// Run this only after the node has been powered off or disconnected from the shared disks. The bridge keeps a dead
+    /// node's symlinks until this confirmation, and does not join an empty region that an absent node may use. You can confirm before Corosync detects the failure.
     #[command(after_help = "\
 Examples:
   uo2cb bridge fenced n3
@@ -268,6 +268,14 @@ fn format_status(status: &protocol::Bridge) -> String {
         let links: Vec<_> = region.links.iter().map(link).collect();
         let why = region.why.as_ref().map_or_else(String::new, |why| format!(": {why}"));
         out += &format!("region {}: {}{why}; links: {}\n", region.name, region.state, links.join(", "));
+    }
+
+    if status.fencing.is_none() && status.fence == "confirm" {
+        let members = status.regions.iter().filter(|region| region.state == "up");
+        let unfenced: BTreeSet<_> = members.flat_map(|region| &region.unfenced).collect();
+        for name in unfenced {
+            out += &format!("after fencing {name}, confirm that with `uo2cb bridge fenced {name}`\n");
+        }
     }
 
     for target in status.fencing.iter().flatten() {

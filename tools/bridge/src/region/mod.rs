@@ -560,7 +560,12 @@ impl ManagedRegion {
                     "this node has not linked {own} yet; see the output of `uo2cb bridge corosync` for the reason"
                 )
             }
-            (others, _) => format!("waiting for {others} to link this node or to be fenced"),
+            (others, _) => {
+                let group = &membership.group;
+                let dead = group.unfenced().chain(group.unfenced_elsewhere()).next();
+                let hint = dead.map(|dead| confirmation_hint(group, &membership.name(dead.node, nodes)));
+                format!("waiting for {others} to link this node or to be fenced{}", hint.unwrap_or_default())
+            }
         }
     }
 

@@ -124,7 +124,10 @@ fn check_unusable_corosync(cluster: &mut Cluster) {
     let two = "/node {/{N;/n1/{N;N;N;d}}; s/.*votequorum/& \\n two_node: 1/";
     cluster.on(3, &format!("sed -i '{two}' /etc/corosync/corosync.conf"));
     cluster.start_corosync(3);
-    cluster.fails("uo2cb bridge corosync", "Corosync has `two_node: 1`, so both nodes keep quorum");
+    cluster.fails(
+        "uo2cb bridge corosync --fence-policy wait=30s",
+        "Corosync has `two_node: 1`, so both nodes keep quorum",
+    );
 
     cluster.on(3, "kill $COROSYNC; wait $COROSYNC");
     cluster

@@ -89,7 +89,6 @@ fn only_a_majority_fences_an_absent_node_before_the_first_join() {
 fn a_sigterm_to_the_script_alone_is_a_clean_leave() {
     let Some(labs) = start_lab() else { return };
     let _peers = [1, 2].map(|node| start_stack(&labs, node));
-    // The option names no policy, so the script must keep `confirm`. The peers would refuse any other.
     let script = r#"PATH=$PWD/real:/usr/sbin:/usr/bin:/sbin:/bin
         "$0" --mount /sys/kernel/config &
         until [ -e stop ]; do sleep 0.2; done

@@ -6,8 +6,7 @@ use uo2cb_test_support::poll::until_every;
 use super::cluster::{Cluster, POLL_INTERVAL};
 use crate::common::{User, assert_contains_all};
 
-const CONFIRM: &str = "--fence-policy confirm";
-const FENCE_PEER: &str = "--fence-policy confirm --fence-peer ./fence";
+const FENCE_PEER: &str = "--fence-peer ./fence";
 
 impl Cluster {
     fn start_idle_bridge(&mut self, node: usize, options: &str) {
@@ -42,7 +41,7 @@ fn start_cluster(options: &str) -> Option<Cluster> {
 #[test]
 #[ignore = "cluster tier: needs Corosync"]
 fn the_first_join_waits_for_the_fence_of_an_absent_member() {
-    let Some(mut cluster) = start_cluster(CONFIRM) else { return };
+    let Some(mut cluster) = start_cluster("") else { return };
     cluster.lab_command("pause 3");
 
     cluster.on(1, "uo2cb bridge join R --timeout 1s");
@@ -59,13 +58,13 @@ fn the_first_join_waits_for_the_fence_of_an_absent_member() {
 #[test]
 #[ignore = "cluster tier: needs Corosync"]
 fn the_first_join_waits_for_a_consumer_that_has_outlived_its_bridge() {
-    let Some(mut cluster) = start_cluster(CONFIRM) else { return };
+    let Some(mut cluster) = start_cluster("") else { return };
 
     for signal in ["KILL", "TERM"] {
         cluster.on(3, &format!("kill -{signal} $BRIDGE; wait $BRIDGE"));
         let join = cluster.on(1, "uo2cb bridge join R --timeout 3s 2>&1");
         assert_contains_all(&join, &["n3 may still use the region"]);
-        cluster.start_idle_bridge(3, CONFIRM);
+        cluster.start_idle_bridge(3, "");
     }
     assert_contains_all(
         &cluster.on(1, "uo2cb bridge join R --timeout 3s 2>&1"),
@@ -109,7 +108,7 @@ fn a_node_that_only_votes_does_not_block_the_first_join() {
     cluster.wait_for_status(1, "uo2cb bridge fenced n2,n3");
 
     cluster.on(1, "rmdir /sys/kernel/config/cluster/c/node/n3");
-    cluster.start_idle_bridge(2, CONFIRM);
+    cluster.start_idle_bridge(2, "");
 
     cluster.wait_for_links(&[1], "n1");
 }

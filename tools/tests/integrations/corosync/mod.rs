@@ -39,6 +39,8 @@ impl Cluster {
         self.wait_for_log(2, "n3 is dead or unreachable");
         if self.fence == "confirm" {
             assert_eq!([1, 2].map(|node| self.links(node)), [ALL_NODES; 2], "{why}: unlinked before fencing");
+            self.wait_for_log(1, "confirm a fence with `uo2cb bridge fenced n3`");
+            assert!(self.on(1, "uo2cb bridge status").ends_with("`uo2cb bridge fenced n3`"), "{why}");
             self.on(1, "uo2cb bridge fenced n3");
             self.on(2, "uo2cb bridge fenced n3");
         }

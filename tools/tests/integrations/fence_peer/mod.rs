@@ -185,8 +185,8 @@ fn the_time_of_a_fence_in_the_future_is_recorded() {
 #[test]
 fn a_missing_program_or_another_policy_fails_the_start() {
     for (options, status, message) in [
-        ("--fence-policy confirm --fence-peer /no/such", 1, "--fence-peer: /no/such"),
-        ("--fence-peer /bin/true", 2, "needs --fence-policy confirm"),
+        ("--fence-peer /no/such", 1, "--fence-peer: /no/such"),
+        ("--fence-policy wait=30s --fence-peer /bin/true", 2, "needs --fence-policy confirm"),
     ] {
         let output =
             Command::new(program()).args(["bridge", "corosync"]).args(options.split(' ')).output().unwrap();

@@ -81,7 +81,10 @@ fn vm_lab_runs_commands_and_survives_faults() {
     ssh_and_scp_reach_other_nodes(&labs);
     the_data_directory_supports_shared_mappings(&labs);
     changed_programs_are_not_served_from_cache(&labs);
-    labs.fails("lab run 2 -- ./uo2cb bridge corosync --region R", "use --fence-policy confirm");
+    labs.fails(
+        "lab run 2 -- ./uo2cb bridge corosync --region R --fence-policy wait=30s",
+        "use --fence-policy confirm",
+    );
 
     a_guest_kills_n3(&labs, &vms[2]);
     an_isolated_node_is_fenced_and_rejoins(&labs);
