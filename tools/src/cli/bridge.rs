@@ -22,6 +22,8 @@ use super::wait::kernel_obstacle;
 use crate::cli::common_args::{self, NodeSelector};
 
 const KERNEL_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The resource agent's `stop` accepts this exit status, because a failed stop gets the node fenced.
+const EXIT_UNDELIVERED: u8 = 3;
 
 /// Drive the user heartbeat from Corosync membership
 ///
@@ -91,8 +93,8 @@ Examples:
     Join(RegionRequest),
     /// Leave a region and wait until this node has left
     ///
-    /// Fails while the region is in use on this node, for example by a mounted file system. Warns, but
-    /// succeeds, if Corosync has not delivered the leave to the other nodes. Do not stop Corosync then.
+    /// Fails while the region is in use on this node, for example by a mounted file system. Exits with 3 if this node
+    /// has left, but Corosync has not delivered that to the other nodes. Do not stop Corosync then.
     #[command(after_help = "\
 Examples:
   uo2cb bridge leave R")]
@@ -157,26 +159,16 @@ impl Bridge {
     }
 }
 
-/// Succeeds even if the other nodes do not know of the leave, because the resource agent's `stop` would otherwise get
-/// this node fenced.
 fn leave(selector: &NodeSelector, region: &str, timeout: Duration) -> Result<(), CommandError> {
     warn_if_not_joined(selector, region)?;
 
     let request = BridgeRequest::Leave { region: region.to_owned(), timeout_ms: timeout.as_millis() as u64 };
-    if let Some(warning) = leave_warning(region, &send_request(selector, &request)?) {
-        warn(&warning);
+    if send_request(selector, &request)?["undelivered"] == true {
+        let message = "this node has left, but Corosync has not delivered that to the other nodes; stopping Corosync now \
+                       will get this node fenced, so repeat this command";
+        return Err(CommandError::with_status(EXIT_UNDELIVERED, message).in_region(region));
     }
     Ok(())
-}
-
-fn leave_warning(region: &str, reply: &Value) -> Option<String> {
-    (reply["undelivered"] == true).then(|| {
-        format!(
-            "region {}: this node has left, but Corosync has not delivered that to the other nodes; stopping \
-             Corosync now will get this node fenced, so wait and repeat this command",
-            display_name(region)
-        )
-    })
 }
 
 fn join(selector: &NodeSelector, region: &str, timeout: Duration) -> Result<(), CommandError> {
@@ -316,19 +308,4 @@ fn fence(text: &str) -> Result<FencePolicy, String> {
 
     // Truncate to milliseconds, the precision with which nodes exchange and compare this value.
     Ok(FencePolicy::Wait(Duration::from_millis(time.as_millis() as u64)))
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn only_an_undelivered_leave_causes_a_warning() {
-        let warning = leave_warning("R", &json!({"left": "R", "undelivered": true})).unwrap();
-        assert!(warning.contains("stopping Corosync now will get this node fenced"), "{warning}");
-
-        assert_eq!(leave_warning("R", &json!({"left": "R"})), None);
-    }
 }

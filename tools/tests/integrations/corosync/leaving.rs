@@ -55,9 +55,9 @@ fn the_wait_for_a_stalled_ring_is_limited() {
     cluster.on(3, "until corosync-cmapctl runtime.config.totem.token | grep -q 300000; do sleep 0.2; done");
     cluster.on(1, "kill -STOP $COROSYNC");
 
-    assert_eq!(cluster.on(3, "uo2cb bridge leave R --timeout 2s 2>/run/warning; echo $?"), "0");
+    assert_eq!(cluster.on(3, "uo2cb bridge leave R --timeout 2s 2>/run/error; echo $?"), "3");
     assert_contains_all(
-        &cluster.on(3, "cat /run/warning"),
+        &cluster.on(3, "cat /run/error"),
         &["stopping Corosync now will get this node fenced"],
     );
 
