@@ -34,6 +34,7 @@ use crate::membership::{FencePolicy, Group, Input, Message, Reason, Ring};
 const RESEND_INTERVAL: Duration = Duration::from_millis(20);
 /// How often to poll `--fence-peer` while a node awaits it.
 const FENCE_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const STOP_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// How often to reread Corosync's node list and timeouts.
 const CONFIG_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -51,6 +52,11 @@ struct Bridge {
     inbox: Receiver<BridgeEvent>,
     confirmations: Vec<FenceConfirmation>,
     peer_fencing: Option<PeerFencing>,
+    /// Whether the node has `--kernel`, so that giving up a region with a mounted volume resets the host.
+    has_kernel: bool,
+    /// When to check again whether the volumes that defer a shutdown have been unmounted.
+    next_stop_attempt: Option<Instant>,
+    is_stop_deferred: bool,
     is_corosync_lost: bool,
     /// Set during shutdown. The bridge exits with this result once it has left all regions.
     exit_result: Option<Result<(), CommandError>>,
@@ -67,7 +73,8 @@ pub fn run(
     exit_on_panic();
     let program = fence_peer.map(Program::find).transpose()?;
     let node = BridgedNode::new(mount)?;
-    if matches!(fence, FencePolicy::Wait(_)) && node.has_kernel_mirror()? {
+    let has_kernel = node.has_kernel_mirror()?;
+    if matches!(fence, FencePolicy::Wait(_)) && has_kernel {
         // With `--fence-policy wait`, the other nodes assume that a dead node has stopped using the volumes once the
         // wait time is over. That is false for kernel file systems, which keep running if the daemon is
         // killed.
@@ -89,7 +96,7 @@ pub fn run(
     let socket = node.socket.with_extension("bridge");
     serve_requests(&socket, &reporter)?;
     let result = (|| {
-        handle_signals(&reporter)?;
+        handle_signals(&reporter, has_kernel)?;
         daemon_keepalive::start(&node, &reporter)?;
         watch_node_list(nodes.clone(), &reporter)?;
         let cluster = ClusterGroup::join(&corosync, &node, &reporter)?;
@@ -109,6 +116,9 @@ pub fn run(
             inbox,
             confirmations: Vec::new(),
             peer_fencing,
+            has_kernel,
+            next_stop_attempt: None,
+            is_stop_deferred: false,
             is_corosync_lost: false,
             exit_result: None,
         };
@@ -148,13 +158,13 @@ fn serve_requests(socket: &Path, reporter: &Reporter) -> Result<(), CommandError
     json_server::serve(listener, move |request, stream| reporter.send(BridgeEvent::Request(request, stream)))
 }
 
-fn handle_signals(reporter: &Reporter) -> Result<(), CommandError> {
+fn handle_signals(reporter: &Reporter, has_kernel: bool) -> Result<(), CommandError> {
     let reporter = reporter.clone();
     let signalled = AtomicBool::new(false);
     signals::ignore_stop_signals();
     signals::on_termination(move || {
         // A second signal exits immediately without leaving the regions. The other nodes see a failure.
-        if signalled.swap(true, Ordering::Relaxed) {
+        if signalled.swap(true, Ordering::Relaxed) && !has_kernel {
             std::process::exit(1);
         }
         reporter.send(BridgeEvent::Signal);
@@ -227,6 +237,9 @@ impl Bridge {
             self.check_corosync_responds();
             if let Some(fail) = self.startup_failure() {
                 self.shut_down(Err(fail));
+            }
+            if self.next_stop_attempt.take_if(|due| *due <= Instant::now()).is_some() {
+                self.shut_down(Ok(()));
             }
             self.update_ephemeral_links();
 
@@ -477,12 +490,18 @@ impl Bridge {
     /// - If the region is unused, the local node leaves cleanly.
     /// - If it is in use, the leave request is rejected.
     /// - If it is in use during shutdown, the local node gives up the region. The other nodes then treat the
-    ///   node as dead, and wait until it is fenced.
+    ///   node as dead, and wait until it is fenced. With `--kernel`, the shutdown waits for the unmount instead.
     fn leave(&mut self, name: &str, unused: Result<(), CommandError>, shutting_down: bool) {
         let Some(region) = self.regions.get_mut(name) else { return };
         match unused {
             Ok(()) => region.leave(&self.nodes, &self.reporter),
             Err(fail) if !shutting_down => region.reject_leave(&fail.message),
+            Err(fail) if self.has_kernel && region.membership().is_some() => {
+                if !std::mem::replace(&mut self.is_stop_deferred, true) {
+                    self.reporter.log(name, &format!("not stopping yet: {}", fail.message));
+                }
+                self.next_stop_attempt = Some(Instant::now() + STOP_RETRY_INTERVAL);
+            }
             Err(fail) => {
                 if matches!(region.state, RegionState::InGroup(_)) {
                     self.exit_result = Some(Err(fail.in_region(name)));

@@ -50,7 +50,8 @@ pub(crate) struct Bridge {
 enum Command {
     /// Run the bridge, which keeps region symlinks in sync with Corosync
     ///
-    /// The bridge runs until it receives a termination signal, and then leaves its regions. Each region corresponds to the
+    /// The bridge runs until it receives a termination signal, and then leaves its regions. With `mount --kernel`, it
+    /// first waits until their volumes are unmounted. Each region corresponds to the
     /// Corosync process group `ocfs2:REGION`. Every node must have the same name in the Corosync nodelist and in the
     /// configfs tree.
     ///
