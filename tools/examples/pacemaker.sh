@@ -1,6 +1,6 @@
 #!/bin/sh
-# A cluster stack for one lab node: Corosync, Pacemaker, the resource agent ocf:uo2cb:group, and a fence agent that
-# kills lab nodes. Run it as root:
+# A cluster stack for one lab node: Corosync, the uo2cb bridge with fence-peer, Pacemaker, the resource agent
+# ocf:uo2cb:group, and a fence agent that kills lab nodes. Run it as root:
 #
 #     uo2cb lab check -- tools/examples/pacemaker.sh
 #     uo2cb lab run N -- tools/examples/pacemaker.sh
@@ -17,9 +17,8 @@ nodeid() { echo $(($(cat "$1/num") + 1)); }
 for dir in /dev/shm /etc/corosync /var/lib/corosync /var/lib/pacemaker /usr/lib/ocf/resource.d; do
     mount -t tmpfs none "$dir"
 done
-install -d /usr/lib/ocf/resource.d/uo2cb
-uo2cb examples ocf/group >/usr/lib/ocf/resource.d/uo2cb/group
-chmod +x /usr/lib/ocf/resource.d/uo2cb/group
+uo2cb examples ocf/group | install -D /dev/stdin /usr/lib/ocf/resource.d/uo2cb/group
+uo2cb examples ocf/fence-peer | install /dev/stdin /etc/corosync/fence-peer
 install -d /run/resource-agents
 install -d -o hacluster -g haclient /run/crm /var/lib/pacemaker/cib /var/lib/pacemaker/cores /var/lib/pacemaker/pengine
 # All nodes share one key. It need not be secret in a lab. For a real cluster, use corosync-keygen.
@@ -81,6 +80,7 @@ cat >/var/lib/pacemaker/cib/cib.xml <<END
         <nvpair id="stonith" name="stonith-enabled" value="true"/>
         <!-- A node cannot unmount without quorum, so it freezes until it is fenced or regains quorum. -->
         <nvpair id="quorum" name="no-quorum-policy" value="freeze"/>
+        <nvpair id="load" name="load-threshold" value="2000%"/>
         <!-- How long the first nodes wait for the others at startup. -->
         <nvpair id="first" name="dc-deadtime" value="5s"/>
         <!-- A lost reply stalls the cluster for the operation's timeout plus this delay (60 s each by default). -->
@@ -100,14 +100,16 @@ $(for node in $nodes; do echo "      <node id=\"$(nodeid "$node")\" uname=\"$nod
       </primitive>
       <clone id="groups">
         <meta_attributes id="groups-options">
-          <nvpair id="groups-notify" name="notify" value="true"/>
+          <nvpair id="groups-retry" name="failure-timeout" value="10s"/>
           <nvpair id="groups-interleave" name="interleave" value="true"/>
         </meta_attributes>
         <primitive id="group" class="ocf" provider="uo2cb" type="group">
           <instance_attributes id="group-parameters">
             <nvpair id="group-region" name="region" value="$region"/>
+            <nvpair id="group-command" name="command" value="$(command -v uo2cb)"/>
           </instance_attributes>
           <operations>
+            <op id="group-start" name="start" interval="0" timeout="120s"/>
             <op id="group-monitor" name="monitor" interval="2s"/>
           </operations>
         </primitive>
@@ -126,13 +128,27 @@ END
 chown hacluster:haclient /var/lib/pacemaker/cib/cib.xml
 chmod 600 /var/lib/pacemaker/cib/cib.xml
 
-# Survive SIGTERM and exit after the daemons do, so that the node shuts down cleanly.
+# A shutdown sends SIGTERM to all processes, but Pacemaker must stop first, then the bridge, and then Corosync.
 trap : TERM
-corosync -f &
+env --block-signal=TERM corosync -f &
 corosync=$!
+until corosync-cfgtool -s >/dev/null 2>&1; do
+    kill -0 "$corosync"
+    sleep 0.2
+done
+env --block-signal=TERM uo2cb bridge corosync --fence-peer /etc/corosync/fence-peer &
+bridge=$!
+until uo2cb bridge status >/dev/null 2>&1; do
+    kill -0 "$bridge"
+    sleep 0.2
+done
+
 log=/run/pacemaker.log
 tail -qF "$log" 2>/dev/null &
 # Pacemaker reboots the host when it panics. To prevent that, drop CAP_SYS_BOOT; /proc/sysrq-trigger is read-only here.
 PCMK_logfile=$log setpriv --bounding-set=-sys_boot --inh-caps=-sys_boot pacemakerd >/dev/null 2>&1 || true
-kill "$corosync" $! || true
-wait "$corosync"
+kill $! || true
+for daemon in "$bridge" "$corosync"; do
+    kill -INT "$daemon" || true
+    wait "$daemon" || true
+done

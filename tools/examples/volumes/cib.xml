@@ -35,13 +35,11 @@ program fence-peer; see `uo2cb help pacemaker-agent`.
 
       <clone id="group-a-clone">
         <meta_attributes id="group-a-options">
-          <nvpair id="group-a-notify" name="notify" value="true"/>
           <nvpair id="group-a-interleave" name="interleave" value="true"/>
         </meta_attributes>
         <primitive id="group-a" class="ocf" provider="uo2cb" type="group">
           <instance_attributes id="group-a-parameters">
             <nvpair id="group-a-region" name="region" value="AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"/>
-            <nvpair id="group-a-mode" name="mode" value="cpg"/>
           </instance_attributes>
           <operations>
             <op id="group-a-monitor" name="monitor" interval="10s"/>
@@ -66,13 +64,11 @@ program fence-peer; see `uo2cb help pacemaker-agent`.
 
       <clone id="group-b-clone">
         <meta_attributes id="group-b-options">
-          <nvpair id="group-b-notify" name="notify" value="true"/>
           <nvpair id="group-b-interleave" name="interleave" value="true"/>
         </meta_attributes>
         <primitive id="group-b" class="ocf" provider="uo2cb" type="group">
           <instance_attributes id="group-b-parameters">
             <nvpair id="group-b-region" name="region" value="BBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBB"/>
-            <nvpair id="group-b-mode" name="mode" value="cpg"/>
           </instance_attributes>
           <operations>
             <op id="group-b-monitor" name="monitor" interval="10s"/>

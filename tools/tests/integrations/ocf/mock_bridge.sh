@@ -3,15 +3,12 @@ cd FOLDER || exit
 [ "$1" = bridge ] || [ ! -e no-status ] || exit
 [ "$1" = bridge ] || exec echo '{"pid":1,"socket":"FOLDER/1.sock"}'
 case $2 in
-join) ln -s CLUSTER/node/n1 CLUSTER/node/n2 CLUSTER/heartbeat/R ;;
-leave) rm CLUSTER/heartbeat/R/* ;;
-fenced) rm "CLUSTER/heartbeat/R/$3" ;;
+join) [ -h "CLUSTER/heartbeat/$3/n1" ] || ln -s CLUSTER/node/n1 CLUSTER/node/n2 "CLUSTER/heartbeat/$3" ;;
+leave) rm -f "CLUSTER/heartbeat/$3"/n? 2>/dev/null ;;
 status)
-    cat why >&2 && exit 2
-    links='{"name":"n1","unfenced":false},{"name":"n2","unfenced":true}' dead=
-    [ ! -h CLUSTER/heartbeat/R/n2 ] || dead='"n2"'
-    echo "{\"fence\":\"$(cat fence)\",\"node\":\"n1\",\"pid\":$(cat pid),\"regions\":[{\"links\":[$links],\"name\":\"R\",\"unfenced\":[$dead]}]}"
-    exit
+    [ ! -e why ] || { cat why >&2 && exit 2; }
+    exec echo "{\"fence\":\"confirm\",$(cat fencing)\"node\":\"n1\",\"pid\":$(cat pid),\"regions\":[]}"
     ;;
 esac
 echo "$2 $3" >>told
+[ ! -e "$2-status" ] || { echo "the $2 has failed" >&2 && exit "$(cat "$2-status")"; }

@@ -21,13 +21,11 @@
       </primitive>
       <clone id="groups">
         <meta_attributes id="groups-options">
-          <nvpair id="groups-notify" name="notify" value="true"/>
           <nvpair id="groups-interleave" name="interleave" value="true"/>
         </meta_attributes>
         <primitive id="group" class="ocf" provider="uo2cb" type="group">
           <instance_attributes id="group-parameters">
             <nvpair id="group-region" name="region" value="R"/>
-            <nvpair id="group-mode" name="mode" value="MODE"/>
           </instance_attributes>
           <operations>
             <op id="group-monitor" name="monitor" interval="2s" timeout="20s"/>

@@ -4,16 +4,17 @@
 
 mod procedures;
 
-use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdout, Stdio};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use uo2cb::protocol::Line;
+use uo2cb_test_support::create_executable;
+use uo2cb_test_support::poll::until_every;
 
 use crate::common::labs::Labs;
 use crate::common::{User, has_file, is_root, ok};
-use uo2cb::protocol::Line;
-use uo2cb_test_support::poll::until_every;
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/integrations/ocf_pacemaker");
 const AGENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/ocf/group");
@@ -30,9 +31,9 @@ struct NodeShell {
 }
 
 impl NodeShell {
-    fn new(labs: &Labs, num: usize, mode: &str) -> Self {
+    fn new(labs: &Labs, num: usize) -> Self {
         let dir = labs.dir.path().display();
-        let mut command = labs.command(&format!("lab run {num} -- sh {dir}/machine {dir} {mode}"));
+        let mut command = labs.command(&format!("lab run {num} -- sh {dir}/machine {dir}"));
         let program = crate::common::program();
         let path = format!("{}:/usr/sbin:/usr/bin:/sbin:/bin", program.parent().unwrap().display());
         command.env("PATH", path).stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -63,8 +64,6 @@ impl NodeShell {
 }
 
 struct Cluster {
-    /// The component that manages the links: the agent (`notify`) or a bridge (`cpg`).
-    mode: &'static str,
     shells: Vec<NodeShell>,
     /// For each node, the number of file system events that have already been checked.
     checked_events: [usize; 3],
@@ -73,30 +72,31 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn start(labs: Labs, mode: &'static str) -> Self {
-        Self::install_files(&labs, mode);
-        Self::boot_all(labs, mode)
+    fn start(labs: Labs) -> Self {
+        Self::install_files(&labs);
+        Self::boot_all(labs)
     }
 
-    fn install_files(labs: &Labs, mode: &str) {
+    fn install_files(labs: &Labs) {
         for file in fs::read_dir(FILES).unwrap() {
             let path = file.unwrap().path();
             let dir = labs.dir.path().to_str().unwrap();
-            let content = fs::read_to_string(&path).unwrap().replace("FOLDER", dir).replace("MODE", mode);
+            let content = fs::read_to_string(&path).unwrap().replace("FOLDER", dir);
             fs::write(labs.path(path.file_name().unwrap().to_str().unwrap()), content).unwrap();
         }
         fs::copy(AGENT, labs.path("group")).unwrap();
+        create_executable::copy(FENCE_PEER.as_ref(), &labs.path("fence-peer"));
     }
 
-    fn boot_all(labs: Labs, mode: &'static str) -> Self {
+    fn boot_all(labs: Labs) -> Self {
         labs.ok("lab up --mode user --net namespaces");
-        let shells = (1..=3).map(|num| NodeShell::new(&labs, num, mode)).collect();
-        Self { mode, shells, checked_events: [0; 3], labs, begin: Instant::now() }
+        let shells = (1..=3).map(|num| NodeShell::new(&labs, num)).collect();
+        Self { shells, checked_events: [0; 3], labs, begin: Instant::now() }
     }
 
     fn boot(&mut self, num: usize) {
         self.labs.ok(&format!("lab start {num}"));
-        self.shells[num - 1] = NodeShell::new(&self.labs, num, self.mode);
+        self.shells[num - 1] = NodeShell::new(&self.labs, num);
     }
 
     fn on(&mut self, num: usize, command: &str) -> String {
@@ -203,18 +203,14 @@ fn pacemaker_labs() -> Option<Labs> {
     Labs::with_namespaces(User::Current)
 }
 
-fn start_cluster(mode: &'static str) -> Option<Cluster> {
-    Some(start_cluster_in(pacemaker_labs()?, mode))
-}
-
-fn start_cluster_in(labs: Labs, mode: &'static str) -> Cluster {
-    let mut cluster = Cluster::start(labs, mode);
+fn start_cluster() -> Option<Cluster> {
+    let mut cluster = Cluster::start(pacemaker_labs()?);
     cluster.wait_until_all_are_online();
     for property in ["startup-fencing", "stop-all-resources"] {
         cluster.on(1, &format!("crm_attribute --type crm_config --name {property} --delete"));
     }
     cluster.expect_state("all start", [ALL, ALL, ALL]);
-    cluster
+    Some(cluster)
 }
 
 /// The expected state of a node: its heartbeat symlinks, and the events that its file system must receive.
@@ -232,7 +228,7 @@ const CLEAR_BANS: &str = "crm_resource --clear --resource groups";
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn nodes_leave_and_rejoin() {
-    let Some(mut cluster) = start_cluster("notify") else { return };
+    let Some(mut cluster) = start_cluster() else { return };
 
     cluster.on(1, BAN_N3);
     cluster.expect_state("n3 is banned", [N3_LEFT, N3_LEFT, STOPPED]);
@@ -244,27 +240,9 @@ fn nodes_leave_and_rejoin() {
     cluster.on(3, "start_pacemaker");
     cluster.expect_state("Pacemaker starts on n3", [N3_JOINED, N3_JOINED, ALL]);
 
-    check_lost_notifications(&mut cluster);
     check_killed_controller(&mut cluster);
     check_simultaneous_leave_and_join(&mut cluster);
     check_refused_starts(&mut cluster);
-}
-
-fn check_lost_notifications(cluster: &mut Cluster) {
-    // Make the agent's notify action fail on n1. Pacemaker continues anyway, so the next monitor action on n1
-    // must correct the heartbeat symlinks. n3 may mount only after that correction.
-    cluster.on(1, "cd /usr/lib/ocf/resource.d/uo2cb; mv group agent");
-    cluster.on(
-        1,
-        r#"printf '#!/bin/sh\n[ "$1" != notify ] && exec "${0%%/*}/agent" "$@"\n' >group; chmod +x group"#,
-    );
-
-    cluster.on(2, BAN_N3);
-    cluster.expect_state("n3 is banned, and n1 not notified", [N3_LEFT, N3_LEFT, STOPPED]);
-    cluster.on(2, CLEAR_BANS);
-    cluster.expect_state("n3 is allowed again, and n1 not notified", [N3_JOINED, N3_JOINED, ALL]);
-
-    cluster.on(1, "mv agent group");
 }
 
 fn check_killed_controller(cluster: &mut Cluster) {
@@ -292,36 +270,21 @@ fn check_simultaneous_leave_and_join(cluster: &mut Cluster) {
     cluster.expect_state("n3 takes the place of n2", [change, STOPPED, ("n1 n3", &["mounted with n1 n3"])]);
 }
 
-/// Lets n2 start without fencing, and then without notifications.
+/// Lets n2 start without fencing.
 fn check_refused_starts(cluster: &mut Cluster) {
     cluster.on(1, "crm_attribute --type crm_config --name stonith-enabled --update Off");
     cluster.on(1, CLEAR_BANS);
     until_every(POLL_INTERVAL, "the agent refuses to start", || {
         cluster.on(1, "crm_mon --one-shot").contains("fencing is disabled")
     });
-    let failed = ("n1 n3", &["n2 up", "n2 down"][..]);
-    cluster.expect_state("n2 does not start without fencing", [failed, DEAD, failed]);
-
-    cluster.on(1, r#"cibadmin --delete --xml-text '<nvpair id="groups-notify"/>'"#);
-    cluster.on(1, "crm_attribute --type crm_config --name stonith-enabled --update true");
-    cluster.on(1, "crm_resource --cleanup --resource groups --node n2");
-    until_every(POLL_INTERVAL, "the agent refuses to start", || {
-        cluster.on(1, "crm_mon --one-shot").contains("this resource must be a clone with notify=true")
-    });
-    cluster.on(1, "crm_resource --wait");
-    // Do not expect exact events. The other nodes may get no event for n2's failed start, because their
-    // monitor actions can miss it.
-    assert!(!cluster.new_events(1).contains(&"unmounted".into()), "the other nodes keep their mounts");
+    let unchanged = ("n1 n3", &[][..]);
+    cluster.expect_state("n2 does not start without fencing", [unchanged, DEAD, unchanged]);
 }
 
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn failed_nodes_are_unlinked_only_after_fencing() {
-    let Some(mut cluster) = start_cluster("notify") else { return };
-    // The other nodes use this attribute to distinguish incarnations of n3.
-    let query_incarnation = "attrd_updater --name uo2cb-R --node n3 --query";
-    let before = cluster.on(1, query_incarnation);
-    assert!(before.contains(r#"host="n3" value=""#), "{before}");
+    let Some(mut cluster) = start_cluster() else { return };
 
     cluster.delay_fences();
     cluster.labs.ok("lab kill 3");
@@ -330,9 +293,6 @@ fn failed_nodes_are_unlinked_only_after_fencing() {
 
     cluster.boot(3);
     cluster.expect_state("n3 is back", [N3_JOINED, N3_JOINED, ALL]);
-    let after = cluster.on(1, query_incarnation);
-    assert!(after.contains(r#"host="n3" value=""#), "{before} {after}");
-    assert_ne!(after, before, "{before} {after}");
 
     // A process unknown to Pacemaker holds the region on n3, so the resource cannot stop.
     cluster.delay_fences();
@@ -344,29 +304,13 @@ fn failed_nodes_are_unlinked_only_after_fencing() {
     cluster.boot(3);
     cluster.expect_state("n3 is back again", [N3_JOINED, N3_JOINED, ALL]);
 
-    // An isolated node stops its resources without declaring any peer down. The others wait until it is
-    // fenced.
-    cluster.delay_fences();
-    cluster.labs.ok("lab partition 3");
-    cluster.expect_before_fence("n3 is isolated", [UNCHANGED, UNCHANGED, STOPPED]);
-    cluster.expect_state("n3 is fenced, too", [N3_LEFT, N3_LEFT, DEAD]);
+    assert_eq!(cluster.on(1, COUNT_FENCES), "2\n");
 }
 
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
-fn bridge_manages_the_links() {
-    let Some(mut cluster) = start_cluster("cpg") else { return };
-    cluster.on(1, BAN_N3);
-    cluster.expect_state("n3 is banned", [N3_LEFT, N3_LEFT, STOPPED]);
-    cluster.on(1, CLEAR_BANS);
-    cluster.expect_state("n3 is allowed again", [N3_JOINED, N3_JOINED, ALL]);
-
-    cluster.delay_fences();
-    cluster.labs.ok("lab kill 3");
-    cluster.expect_before_fence("n3 has died", [UNCHANGED, UNCHANGED, DEAD]);
-    cluster.expect_state("n3 is fenced", [N3_LEFT, N3_LEFT, DEAD]);
-    cluster.boot(3);
-    cluster.expect_state("n3 is back", [N3_JOINED, N3_JOINED, ALL]);
+fn a_node_that_gives_up_is_fenced() {
+    let Some(mut cluster) = start_cluster() else { return };
 
     // Kill the bridge on n3. The file system on n3 gets the event `n3 down` immediately, but the other nodes
     // wait until n3 is fenced. Pacemaker must therefore fence n3, and not treat its resource as cleanly
@@ -376,7 +320,7 @@ fn bridge_manages_the_links() {
     cluster.boot(3);
     cluster.expect_state("n3 is back again", [N3_JOINED, N3_JOINED, ALL]);
 
-    // Unlike in `notify` mode, the file system on the isolated node gets its down event immediately. The node
+    // The file system on the isolated node gets its down event immediately. The node
     // keeps the links to its peers until Pacemaker stops its resources.
     cluster.delay_fences();
     cluster.labs.write("delay-unmount", "");
@@ -387,8 +331,7 @@ fn bridge_manages_the_links() {
     cluster.expect_state("n3 is fenced, too", [N3_LEFT, N3_LEFT, DEAD]);
 }
 
-/// Crashes n3, and returns when n3 is fenced and a stop on n1 waits for the unlink. Pacemaker sends the agent's
-/// `post-stop` notification only after that stop.
+/// Crashes n3, and returns when n3 is fenced and Pacemaker has begun a stop on n1, which waits for the unlink.
 fn block_a_stop(cluster: &mut Cluster) {
     until_every(POLL_INTERVAL, "the service runs", || cluster.on(1, "ls /run").contains("web.running"));
     cluster.on(1, "crm_resource --wait");
@@ -403,8 +346,10 @@ fn block_a_stop(cluster: &mut Cluster) {
     cluster.on(1, "while crm_resource --locate --resource groups | grep -q n3; do sleep 0.2; done");
 }
 
-fn check_blocked_stop(mode: &'static str) {
-    let Some(mut cluster) = start_cluster(mode) else { return };
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn a_blocked_stop_does_not_delay_the_unlink() {
+    let Some(mut cluster) = start_cluster() else { return };
     // On a busy host, Pacemaker runs only one action at a time, so the stop would block the fence.
     cluster.on(1, "crm_attribute --type crm_config --name load-threshold --update 10000%");
     let services = cluster.labs.path("services.xml");
@@ -414,42 +359,11 @@ fn check_blocked_stop(mode: &'static str) {
     cluster.expect_state("n3 is fenced", [N3_LEFT, N3_LEFT, DEAD]);
     cluster.boot(3);
     cluster.expect_state("n3 is back", [N3_JOINED, N3_JOINED, ALL]);
-
-    // A quick reboot: n3 is a member of the cluster again before the next monitor operation does anything.
-    for num in [1, 2] {
-        cluster.on(num, "cd /usr/lib/ocf/resource.d/uo2cb; cp group agent");
-        cluster.on(num, r#"sed -i '1a [ "$1" != monitor ] || exit 0' group"#);
-    }
-    block_a_stop(&mut cluster);
-    cluster.boot(3);
-    cluster.on(1, "until crm_node --partition | grep -q n3; do sleep 0.2; done");
-    cluster.expect_state("n3 has rebooted", [UNCHANGED, UNCHANGED, DEAD]);
-
-    for num in [1, 2] {
-        cluster.on(num, "mv agent group");
-    }
-    let back = ("n1 n2 n3", &["n3 down", "n3 up"][..]);
-    cluster.expect_state("n3 is back again", [back, back, ALL]);
-}
-
-#[test]
-#[ignore = "cluster tier: needs Pacemaker"]
-fn a_blocked_stop_does_not_delay_the_unlink() {
-    check_blocked_stop("notify");
-}
-
-#[test]
-#[ignore = "cluster tier: needs Pacemaker"]
-fn a_blocked_stop_does_not_delay_the_bridge() {
-    check_blocked_stop("cpg");
 }
 
 /// No operation times out in this cluster, so only the bridge can end a deadlock.
-fn start_cluster_with_fence_peer() -> Option<Cluster> {
-    let labs = pacemaker_labs()?;
-    uo2cb_test_support::create_executable::copy(FENCE_PEER.as_ref(), &labs.path("fence-peer"));
-
-    let mut cluster = start_cluster_in(labs, "cpg");
+fn start_cluster_without_timeouts() -> Option<Cluster> {
+    let mut cluster = start_cluster()?;
     cluster.on(1, "crm_attribute --type crm_config --name load-threshold --update 10000%");
     cluster.on(1, "crm_attribute --type op_defaults --name timeout --update 1h");
     cluster.on(1, "crm_resource --wait");
@@ -462,7 +376,7 @@ const COUNT_FENCES: &str = "stonith_admin --history '*' --verbose --output-as=xm
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn fence_peer_fences_a_node_that_crashes_during_a_standby() {
-    let Some(mut cluster) = start_cluster_with_fence_peer() else { return };
+    let Some(mut cluster) = start_cluster_without_timeouts() else { return };
     let is_n3_dc = cluster.on(1, "crmadmin --dc_lookup --quiet").contains("n3");
     let (victim, survivors) = if is_n3_dc { (2, "n1 n3") } else { (3, "n1 n2") };
     cluster.labs.write("delay-unmount", "");
@@ -482,12 +396,12 @@ fn fence_peer_fences_a_node_that_crashes_during_a_standby() {
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn fence_peer_confirms_a_fence_while_a_monitor_blocks_the_executor() {
-    let Some(mut cluster) = start_cluster_with_fence_peer() else { return };
+    let Some(mut cluster) = start_cluster_without_timeouts() else { return };
     let monitor = r#"<operations><op id="web-monitor" name="monitor" interval="1s"/>"#;
     let services =
         cluster.labs.read_or_empty("services.xml").replace("<operations>", monitor).replace('\n', "");
     cluster.on(1, &format!("cibadmin --modify --xml-text '{services}'"));
-    // Otherwise, the agent on n2 would confirm the fence.
+    // Only the bridge on n1 can then confirm the fence.
     cluster.on(1, "crm_resource --ban --resource groups --node n2; crm_resource --wait");
 
     // A hanging symlink(2) holds the lock of its directory.
@@ -516,7 +430,7 @@ fn fence_peer_confirms_a_fence_while_a_monitor_blocks_the_executor() {
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn fence_peer_spares_a_node_that_restarts_in_standby() {
-    let Some(mut cluster) = start_cluster_with_fence_peer() else { return };
+    let Some(mut cluster) = start_cluster_without_timeouts() else { return };
 
     cluster.on(1, "crm_standby --node n3 --update on; crm_resource --wait");
     cluster.expect_state("n3 is in standby", [N3_LEFT, N3_LEFT, STOPPED]);
@@ -533,7 +447,7 @@ fn fence_peer_spares_a_node_that_restarts_in_standby() {
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn fence_peer_spares_a_node_whose_bridge_restarts_in_maintenance_mode() {
-    let Some(mut cluster) = start_cluster_with_fence_peer() else { return };
+    let Some(mut cluster) = start_cluster_without_timeouts() else { return };
     cluster.on(1, "crm_attribute --name maintenance-mode --update true; crm_resource --wait");
     cluster.on(3, "/usr/lib/ocf/resource.d/test/filesystem stop");
 
@@ -553,7 +467,7 @@ fn fence_peer_spares_a_node_whose_bridge_restarts_in_maintenance_mode() {
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn a_node_whose_pacemaker_restarts_last_keeps_its_link() {
-    let Some(mut cluster) = start_cluster("notify") else { return };
+    let Some(mut cluster) = start_cluster() else { return };
     cluster.on(1, "crm_attribute --type rsc_defaults --name is-managed --update false; crm_resource --wait");
     for num in 1..=3 {
         cluster.on(num, "stop_pacemaker");
@@ -573,10 +487,12 @@ fn a_node_whose_pacemaker_restarts_last_keeps_its_link() {
     cluster.expect_state("Pacemaker runs on n1 and n2", [UNCHANGED, UNCHANGED, UNCHANGED]);
 }
 
-/// In `maintenance-mode`, Pacemaker can be upgraded while file systems stay mounted. Pacemaker does not fence
-/// in that mode.
-fn check_maintenance_mode(mode: &'static str) {
-    let Some(mut cluster) = start_cluster(mode) else { return };
+/// In `maintenance-mode`, Pacemaker can be upgraded while file systems stay mounted. Pacemaker does not fence in that
+/// mode, but the bridge does.
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn a_crash_in_maintenance_mode_is_recovered() {
+    let Some(mut cluster) = start_cluster() else { return };
     cluster.on(1, "crm_attribute --type crm_config --name maintenance-mode --update true");
 
     for command in ["stop_pacemaker", "start_pacemaker"] {
@@ -587,29 +503,39 @@ fn check_maintenance_mode(mode: &'static str) {
     cluster.wait_until_all_are_online();
     cluster.expect_state("Pacemaker was replaced", [UNCHANGED, UNCHANGED, UNCHANGED]);
 
+    cluster.delay_fences();
     cluster.labs.ok("lab kill 3");
-    cluster.on(1, "until crm_mon --one-shot | grep -q 'n3: UNCLEAN'; do sleep 0.5; done");
-    cluster.expect_state("n3 has died", [UNCHANGED, UNCHANGED, DEAD]);
+    cluster.expect_before_fence("n3 has died", [UNCHANGED, UNCHANGED, DEAD]);
+    cluster.expect_state("n3 is fenced", [N3_LEFT, N3_LEFT, DEAD]);
 
     cluster.boot(3);
     cluster.wait_until_all_are_online();
-    cluster.expect_state("n3 is back, and not started", [UNCHANGED, UNCHANGED, DEAD]);
-
     cluster.on(1, "crm_attribute --type crm_config --name maintenance-mode --update false");
-    let back = ("n1 n2 n3", &["n3 down", "n3 up"][..]);
-    cluster.expect_state("maintenance mode is off", [back, back, ALL]);
+    cluster.expect_state("maintenance mode is off", [N3_JOINED, N3_JOINED, ALL]);
 }
 
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
-fn maintenance_mode_with_notifications() {
-    check_maintenance_mode("notify");
-}
+fn a_node_that_pacemaker_has_fenced_at_startup_is_not_fenced_again() {
+    let Some(labs) = pacemaker_labs() else { return };
+    Cluster::install_files(&labs);
+    let cib = labs.read("cib.xml").replace("<nodes/>", r#"<nodes><node id="3" uname="n3"/></nodes>"#);
+    labs.write("cib.xml", cib);
+    labs.ok("lab up --mode user --net namespaces");
+    let shells = (1..=2).map(|num| NodeShell::new(&labs, num)).collect();
+    let mut cluster = Cluster { shells, checked_events: [0; 3], labs, begin: Instant::now() };
+    until_every(POLL_INTERVAL, "two nodes are online", || {
+        cluster.on(1, "crm_mon --one-shot || true").contains("Online: [ n1 n2 ]")
+    });
 
-#[test]
-#[ignore = "cluster tier: needs Pacemaker"]
-fn maintenance_mode_with_a_bridge() {
-    check_maintenance_mode("cpg");
+    cluster.on(1, "crm_attribute --type op_defaults --name timeout --update 120s");
+    for property in ["startup-fencing", "stop-all-resources"] {
+        cluster.on(1, &format!("crm_attribute --type crm_config --name {property} --delete"));
+    }
+
+    let both = ("n1 n2", &["mounted with n1 n2"][..]);
+    cluster.expect_state("both start", [both, both, DEAD]);
+    assert_eq!(cluster.on(1, COUNT_FENCES), "1\n");
 }
 
 /// The fault `kill-stack` kills and restarts Pacemaker's daemons on a node that stays alive. That node must

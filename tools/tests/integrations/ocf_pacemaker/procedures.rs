@@ -53,12 +53,11 @@ impl Cluster {
 /// Starts a cluster of n1 and n2. n3 runs corosync-qnetd.
 fn start_two_nodes_with_quorum_device() -> Option<Cluster> {
     let labs = pacemaker_labs().filter(|_| has_file("/usr/bin/corosync-qnetd", "a quorum device"))?;
-    uo2cb_test_support::create_executable::copy(FENCE_PEER.as_ref(), &labs.path("fence-peer"));
-    Cluster::install_files(&labs, "cpg");
+    Cluster::install_files(&labs);
     let conf = labs.read("corosync.conf").replace(NODE_3, "");
     labs.write("corosync.conf", conf.replace("    provider: corosync_votequorum\n", QUORUM_DEVICE));
 
-    let mut cluster = Cluster::boot_all(labs, "cpg");
+    let mut cluster = Cluster::boot_all(labs);
     cluster.wait_for_quorum_device();
     until_every(POLL_INTERVAL, "both nodes are online", || {
         cluster.on(1, "crm_mon --one-shot || true").contains("Online: [ n1 n2 ]")
@@ -107,7 +106,7 @@ fn two_nodes_with_a_quorum_device_survive_maintenance_and_a_crash() {
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn a_node_is_removed_and_added_and_the_cluster_is_stopped() {
-    let Some(mut cluster) = start_cluster_with_fence_peer() else { return };
+    let Some(mut cluster) = start_cluster_without_timeouts() else { return };
     let conf = cluster.labs.read("corosync.conf");
 
     cluster.on(1, "crm_standby --node n3 --update on; crm_resource --wait");
