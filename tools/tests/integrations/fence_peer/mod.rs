@@ -4,8 +4,6 @@ use std::os::unix::fs::symlink;
 use std::process::Command;
 use std::{fs, thread};
 
-use tempfile::TempDir;
-
 use crate::common::{program, text};
 
 const FENCE_PEER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/ocf/fence-peer");
@@ -20,10 +18,7 @@ fn event(action: &str, status: &str, year: u32) -> String {
 
 /// Returns whether the program succeeds for a node that has failed in 2020, and its requests to the fencer.
 fn run(files: &[(&str, String)]) -> (bool, String) {
-    run_in(&tempfile::tempdir().unwrap(), files)
-}
-
-fn run_in(dir: &TempDir, files: &[(&str, String)]) -> (bool, String) {
+    let dir = tempfile::tempdir().unwrap();
     for tool in ["stonith_admin", "crm_attribute", "cibadmin", "crm_simulate"] {
         symlink(MOCK_TOOLS, dir.path().join(tool)).unwrap();
     }
@@ -32,7 +27,7 @@ fn run_in(dir: &TempDir, files: &[(&str, String)]) -> (bool, String) {
     }
 
     let mut command = Command::new(FENCE_PEER);
-    command.arg("n3").current_dir(dir).env("HA_RSCTMP", ".").env("UO2CB_FAILED_AFTER", "1590000000");
+    command.arg("n3").current_dir(&dir).env("UO2CB_FAILED_AFTER", "1590000000");
     let output = command.env("PATH", format!("{}:/usr/bin:/bin", dir.path().display())).output().unwrap();
 
     let requests = fs::read_to_string(dir.path().join("requests")).unwrap_or_default();
@@ -45,24 +40,25 @@ fn the_fencer_is_asked_unless_pacemaker_has_fenced_since_the_failure() {
     let history = |action, status, year| ("history", event(action, status, year));
     let file = |name, text: &str| (name, text.to_owned());
     let empty = || file("history", "");
+    let is_down = || file("fenced-node-state", r#"<node_state id="3" uname="n3" expected="down"/>"#);
     let priority = || file("priority-fencing-delay", "15s");
     let fence = r#"<attributes CRM_meta_on_node="n3" CRM_meta_stonith_action="reboot""#;
     let delayed_fence = format!(r#"{fence} CRM_meta_priority_fencing_delay="15""#);
     let delayed = "--reboot n3 --delay 15 --timeout 75";
 
     let cases = [
-        (vec![history("reboot", "success", 2021)], true, ""),
+        (vec![history("reboot", "success", 2021), is_down()], true, ""),
+        // The clock was wrong, and the node has returned since this fence.
+        (vec![history("reboot", "success", 2021)], true, REBOOT),
+        (vec![history("reboot", "success", 2021), file("broken-device", "")], false, REBOOT),
+        // An old fence has arrived from another fencer.
+        (vec![empty(), ("next-history", event("off", "success", 2020))], true, REBOOT),
         (vec![history("off", "pending", 2021), ("next-history", event("off", "success", 2021))], true, ""),
         (vec![history("reboot", "pending", 2021)], true, REBOOT),
-        (vec![history("reboot", "success", 2020)], true, REBOOT),
+        (vec![history("reboot", "success", 2020), is_down()], true, REBOOT),
         (vec![history("reboot", "success", 2999)], true, REBOOT),
-        (vec![history("reboot", "failed", 2021)], true, REBOOT),
-        (vec![history("on", "success", 2021)], true, REBOOT),
-        (
-            vec![history("reboot", "success", 2021), file("uo2cb-fence-peer.wrong-times", "n3 1609459200")],
-            true,
-            REBOOT,
-        ),
+        (vec![history("reboot", "failed", 2021), is_down()], true, REBOOT),
+        (vec![history("on", "success", 2021), is_down()], true, REBOOT),
         (vec![], false, ""),
         (vec![empty(), file("broken-device", "")], false, REBOOT),
         (
@@ -73,7 +69,7 @@ fn the_fencer_is_asked_unless_pacemaker_has_fenced_since_the_failure() {
         (vec![empty(), priority(), file("graph", fence)], true, REBOOT),
         (vec![empty(), priority(), file("graph", &delayed_fence)], true, delayed),
         (vec![empty(), priority(), file("graph", "")], true, delayed),
-        (vec![history("poweroff", "success", 2021)], true, ""),
+        (vec![history("poweroff", "success", 2021), is_down()], true, ""),
         // Only the scheduler knows which of several values applies, and parses every duration.
         (vec![empty(), file("stonith-action", "off\nreboot"), file("graph", fence)], true, REBOOT),
         (
@@ -130,11 +126,21 @@ fn a_timeout_can_have_any_spelling_of_its_unit() {
         ("2.5min", 120),
         ("P0DT2M", 120),
         ("P0Y0M0DT0H2M0S", 120),
+        ("2m30s", 120),
+        ("1.2.3s", 1),
+        ("+90s", 90),
+        // These are outside the range that the fencer can use.
+        ("500ms", 60),
+        ("99999999999h", 86_400),
+        // Only the scheduler knows that these are valid.
+        ("P1D", 86_400),
+        ("P1M", 86_400),
     ];
 
     thread::scope(|scope| {
         for (text, seconds) in cases {
-            let files = [("history", String::new()), ("stonith-timeout", text.into())];
+            let graph = format!(r#"<transition_graph stonith-timeout="{text}">"#);
+            let files = [("history", String::new()), ("stonith-timeout", text.into()), ("graph", graph)];
             let expected = (true, format!("--reboot n3 --timeout {seconds}"));
             scope.spawn(move || assert_eq!(run(&files), expected, "{text}"));
         }
@@ -151,7 +157,6 @@ fn no_fence_is_requested_if_its_action_or_delay_is_unknown() {
         vec![("fail-priority-fencing-delay", "")],
         vec![("fail-stonith-timeout", "")],
         vec![("stonith-timeout", "soon")],
-        vec![("stonith-timeout", "P1M"), ("graph", r#"<transition_graph stonith-timeout="P1M">"#)],
         // crm_simulate fails without the file `graph`.
         vec![delay],
         vec![delay, ("graph", ""), ("fail-cibadmin", "")],
@@ -166,20 +171,6 @@ fn no_fence_is_requested_if_its_action_or_delay_is_unknown() {
 
         assert_eq!(run(&files), (false, String::new()), "{case:?}");
     }
-}
-
-/// The first test shows that a recorded time does not count once it lies in the past.
-#[test]
-#[ignore = "host tier: needs GNU date"]
-fn the_time_of_a_fence_in_the_future_is_recorded() {
-    let dir = tempfile::tempdir().unwrap();
-    let histories =
-        [("history", event("reboot", "success", 2999)), ("next-history", event("reboot", "success", 2021))];
-
-    assert_eq!(run_in(&dir, &histories), (true, String::new()));
-
-    let recorded = fs::read_to_string(dir.path().join("uo2cb-fence-peer.wrong-times")).unwrap();
-    assert_eq!(recorded, "n3 32472144000\n");
 }
 
 #[test]
