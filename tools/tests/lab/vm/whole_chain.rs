@@ -6,7 +6,7 @@ const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/whole-chain/
 
 #[test]
 #[ignore = "vm tier: needs QEMU and Corosync"]
-fn the_bridge_keeps_two_volumes_running_after_a_crash() {
+fn the_bridge_keeps_two_volumes_running_after_a_signal_and_a_crash() {
     let Some(kernel) = kernel() else { return };
     if !has_file("/usr/sbin/corosync", "Corosync in guests") {
         return;
@@ -14,7 +14,7 @@ fn the_bridge_keeps_two_volumes_running_after_a_crash() {
     let env = TestEnv::new();
 
     let mut script = env.external(SCRIPT);
-    script.args(["bridge", "crash"]).env("PATH", env.search_path()).env("UO2CB_KERNEL_IMAGE", kernel);
+    script.args(["bridge", "stop-bridge", "crash"]).env("PATH", env.search_path()).env("UO2CB_KERNEL_IMAGE", kernel);
 
     print!("{}", ok(&mut script));
 }
