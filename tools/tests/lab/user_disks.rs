@@ -74,21 +74,21 @@ fn unsuitable_volumes_are_rejected_by_their_superblock() {
     let partitions = "disk has a partition table; specify one of its partitions";
     for (options, why) in [
         ("--disk alone", "not clustered (mkfs.ocfs2 -M local), and several nodes would corrupt it"),
-        ("--disk alone --mount --mode user", "use --nodes 1, or convert it with: uo2cb run "),
-        ("--disk plain --mount --nodes 3", "the volume has too few node slots (2) for 3 nodes"),
-        ("--disk plain --mount --set mode=global", "uses local heartbeat; omit mode=global"),
+        ("--disk alone --volume --mode user", "use --nodes 1, or convert it with: uo2cb run "),
+        ("--disk plain --volume --nodes 3", "the volume has too few node slots (2) for 3 nodes"),
+        ("--disk plain --volume --set mode=global", "uses local heartbeat; omit mode=global"),
         (
-            "--disk global --mount --mode user",
+            "--disk global --volume --mode user",
             "cluster web with global heartbeat, which requires --mode disk",
         ),
-        ("--disk global --mount --set mode=local", "cluster web with global heartbeat; omit mode=local"),
-        ("--disk other --mount", "cluster hacluster of the pcmk stack"),
-        ("--disk beats --mount", "cannot mount a heartbeat-only volume"),
-        ("--disk short --mount", "the volume is truncated"),
-        ("--disk text --mount", "no OCFS2 volume found; omit --disk"),
+        ("--disk global --volume --set mode=local", "cluster web with global heartbeat; omit mode=local"),
+        ("--disk other --volume", "cluster hacluster of the pcmk stack"),
+        ("--disk beats --volume", "cannot mount a heartbeat-only volume"),
+        ("--disk short --volume", "the volume is truncated"),
+        ("--disk text --volume", "no OCFS2 volume found; omit --disk"),
         ("--disk text", "not an ocfs2 volume or a file created by `uo2cb format`"),
         ("--disk parts", partitions),
-        ("--disk parts --mount", partitions),
+        ("--disk parts --volume", partitions),
         ("--disk folder", "is a directory, not a disk"),
         ("--disk /dev/null", "not a regular file or block device"),
     ] {
@@ -102,7 +102,7 @@ fn unsuitable_volumes_are_rejected_by_their_superblock() {
 
     // These volumes are accepted, so the only error is the missing kernel.
     for options in
-        ["--disk plain --mount", "--disk web --mount --mode user", "--disk global --mount", "--disk beats"]
+        ["--disk plain --volume", "--disk web --volume --mode user", "--disk global --volume", "--disk beats"]
     {
         let up = format!("lab up --vm --kernel-image /none --nodes 2 {options}");
         labs.fails(&up, "no kernel found in /none");

@@ -15,7 +15,7 @@ trap '"$uo2cb" umount tree; "$uo2cb" lab down --dir lab; cd /; umount "$dir"' EX
 
 "$uo2cb" mount tree --nodes n=127.0.0.1:"$port" --local n --region R=shared
 truncate -s 2M sparse
-"$uo2cb" start S sparse --start-block 1
+"$uo2cb" region start S sparse --start-block 1
 "$uo2cb" status --json
 "$uo2cb" dump shared
 
