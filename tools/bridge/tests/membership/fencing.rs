@@ -25,6 +25,7 @@ impl Sim {
     /// bridge gives up the region meanwhile. A slow fence outlasts any partition.
     pub(crate) fn request_fence(&mut self, target: Incarnation, by: u32) {
         if self.fence == FencePolicy::Confirm
+            && !self.is_fenced(by)
             && self.nodes.get_mut(&by).unwrap().fence_requests.insert(target)
         {
             let limit = if self.rng.chance(30) { 15 * SEC } else { 4 * SEC };

@@ -14,7 +14,10 @@ fn the_bridge_keeps_two_volumes_running_after_a_signal_and_a_crash() {
     let env = TestEnv::new();
 
     let mut script = env.external(SCRIPT);
-    script.args(["bridge", "stop-bridge", "crash"]).env("PATH", env.search_path()).env("UO2CB_KERNEL_IMAGE", kernel);
+    script
+        .args(["bridge", "stop-bridge", "crash"])
+        .env("PATH", env.search_path())
+        .env("UO2CB_KERNEL_IMAGE", kernel);
 
     print!("{}", ok(&mut script));
 }
