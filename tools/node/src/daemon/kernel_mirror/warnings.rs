@@ -3,11 +3,10 @@
 use std::fs;
 
 use uo2cb_core::{NodeNum, nodeman};
-use uo2cb_sys::escape::strip_errno;
 
+use super::Shared;
 use super::region_name::RegionName;
 use super::state::{Closure, MarkerFailure, Obstacle};
-use super::{Shared, join_files};
 
 impl Shared {
     pub(super) fn current_warnings(&self) -> Vec<String> {
@@ -39,19 +38,9 @@ impl Shared {
         warnings
     }
 
-    /// Also passes the warnings to the resource agent.
     pub(super) fn log_new_warnings(&self) {
         let mut logged = self.logged_warnings.lock();
-        let mut warnings = self.current_warnings();
-        let regions = self.state.lock().machine.mountable_regions();
-        if let Err(error) = self.join_files.lock().update(&regions, &warnings.join("; ")) {
-            warnings.push(format!(
-                "cannot update {}, so the resource agent cannot wait for a join: {}",
-                join_files::DIR,
-                strip_errno(&error)
-            ));
-        }
-
+        let warnings = self.current_warnings();
         for line in warnings.iter().filter(|line| !logged.contains(line)) {
             self.log().warn(line);
             // Also write to the kernel log, because mount.ocfs2 refers the user to dmesg when a mount fails.
