@@ -20,11 +20,11 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use parking_lot::Mutex;
-use uo2cb_core::{Engine, HeartbeatState, Instant};
+use uo2cb_core::Engine;
 use uo2cb_sys::hang_detection::try_run_with_timeout;
 
 use self::device::Device;
-use self::ping_policy::{POLL_INTERVAL, Step};
+use self::ping_policy::{INITIAL_WRITE_TIMEOUT, POLL_INTERVAL, RebootRange, Step};
 use crate::daemon::fence::exit::{FenceHook, block_if_fencing, register, self_fence};
 use crate::daemon::log::Log;
 use crate::daemon::monitor::Monitor;
@@ -36,8 +36,6 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 const MONITOR_LOCK_TIMEOUT: Duration = Duration::from_millis(50);
 /// How long a fence waits until the thread has set the device to its shortest timeout.
 const EXPIRE_ACK_TIMEOUT: Duration = Duration::from_millis(150);
-/// The heartbeat write timeout that a node has at startup.
-const INITIAL_WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How the other nodes see a stop without a fence.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -99,12 +97,14 @@ impl Watchdog {
     pub(crate) fn start(&self, monitor: &Arc<Monitor>) -> Result<(), Error> {
         let Some(state) = self.unstarted.lock().take() else { return Ok(()) };
         let monitor = Arc::downgrade(monitor);
-        let read_beats = move |timeout| {
+        let next_step = move |range| {
             let monitor = monitor.upgrade()?;
-            let beats = monitor.read_within(timeout, Engine::heartbeat_state)?;
-            Some((beats, monitor.now()))
+            let (beats, is_linked) = monitor
+                .read_within(MONITOR_LOCK_TIMEOUT, |engine| (engine.heartbeat_state(), is_linked(engine)))?;
+            let step = if is_linked { ping_policy::step_while_linked } else { ping_policy::step };
+            Some(step(beats, monitor.now(), range))
         };
-        let thread = threads::spawn("watchdog", ThreadKind::Monitor, move || state.run(read_beats));
+        let thread = threads::spawn("watchdog", ThreadKind::Monitor, move || state.run(next_step));
         *self.thread.lock() = Some(thread.map_err(Error::System)?);
         Ok(())
     }
@@ -129,6 +129,11 @@ impl Watchdog {
     }
 }
 
+/// Whether the local node is linked in a region with the user heartbeat.
+fn is_linked(engine: &Engine) -> bool {
+    engine.local_node().up && engine.status_without_regions().method == Some("user")
+}
+
 impl FenceHook for Watchdog {
     fn cut_off(&self) {
         self.fenced.store(true, Ordering::SeqCst);
@@ -151,9 +156,8 @@ struct WatchdogThread {
 }
 
 impl WatchdogThread {
-    /// Main function of the watchdog thread. `read_beats` returns the heartbeat state and the current time,
-    /// or `None` if the monitor is unavailable.
-    fn run(mut self, read_beats: impl Fn(Duration) -> Option<(HeartbeatState, Instant)>) {
+    /// Main function of the watchdog thread. `next_step` returns `None` if the monitor is unavailable.
+    fn run(mut self, next_step: impl Fn(RebootRange) -> Option<Step>) {
         loop {
             match self.commands.recv_timeout(POLL_INTERVAL) {
                 Err(RecvTimeoutError::Timeout) => {}
@@ -179,8 +183,8 @@ impl WatchdogThread {
                 }
             }
 
-            if let Some((beats, now)) = read_beats(MONITOR_LOCK_TIMEOUT) {
-                self.act(ping_policy::step(beats, now, self.device.range()));
+            if let Some(step) = next_step(self.device.range()) {
+                self.act(step);
             }
         }
     }
@@ -193,7 +197,7 @@ impl WatchdogThread {
 
         match step {
             Step::Disarm if self.device.armed() => match self.device.disarm() {
-                Ok(()) => self.log_info("disarmed: no steady regions remain"),
+                Ok(()) => self.log_info("disarmed: this node is up in no region"),
                 Err(errno) => {
                     self.warn_once(&format!(
                         "cannot be disarmed ({errno}); it will be pinged for as long as this node runs"

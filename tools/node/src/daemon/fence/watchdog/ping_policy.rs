@@ -19,6 +19,8 @@
 //!
 //! If the device's shortest timeout exceeds one second, the node may have to self-fence before its write
 //! timeout. It does so as soon as another ping would keep the host alive for too long.
+//!
+//! The user heartbeat has no deadline. While the local node is linked, the device gets a constant timeout.
 
 use std::time::Duration;
 
@@ -34,6 +36,8 @@ pub(super) const MAX_PING_DELAY: Duration = Duration::from_secs(1);
 const SLOW_DEVICE_MARGIN: Duration = Duration::from_secs(1);
 /// The upper limit for the watchdog timeout. A node that has stalled for this long will not recover.
 pub(super) const MAX_TIMEOUT: Duration = Duration::from_secs(60);
+/// The heartbeat write timeout that a node has at startup.
+pub(super) const INITIAL_WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// With a timeout shorter than this, every brief stall would reboot the host.
 const MIN_USEFUL_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -97,6 +101,14 @@ pub(super) enum Step {
     Unsuitable(Duration),
 }
 
+/// The step while the local node is linked in a region with the user heartbeat.
+pub(super) fn step_while_linked(beats: HeartbeatState, now: Instant, range: RebootRange) -> Step {
+    match step(beats, now, range) {
+        Step::Disarm => Step::Ping(range.normal_timeout(INITIAL_WRITE_TIMEOUT)),
+        other => other,
+    }
+}
+
 pub(super) fn step(beats: HeartbeatState, now: Instant, range: RebootRange) -> Step {
     let good = match beats {
         HeartbeatState::Unwatched => return Step::Disarm,
@@ -155,6 +167,15 @@ mod tests {
         assert_eq!(step(HeartbeatState::Fenced, now, SOFT), Step::StopPinging);
         let (beats, timeout, _) = good(7);
         assert_eq!(step(beats, at(timeout), SOFT), Step::StopPinging);
+    }
+
+    #[test]
+    fn linked_node_pings_until_it_is_fenced() {
+        let now = at(Duration::from_secs(1000));
+        let ping = Step::Ping(Duration::from_secs(30));
+
+        assert_eq!(step_while_linked(HeartbeatState::Unwatched, now, SOFT), ping);
+        assert_eq!(step_while_linked(HeartbeatState::Fenced, now, SOFT), Step::StopPinging);
     }
 
     #[test]
