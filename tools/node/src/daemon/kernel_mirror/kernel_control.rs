@@ -121,6 +121,11 @@ impl Shared {
     /// Removes a region from the kernel, and the cluster with its last region.
     fn remove_region(&self, name: &str) {
         let region = self.mirrored.lock().remove(name);
+        if region.is_some() && self.mirrored.lock().is_empty() && !self.stack.clustered_mounts().is_empty() {
+            // A mount has begun since the last check.
+            fence_for(&self.stack, name);
+        }
+
         match self.stack.remove_region(name) {
             // A mount has begun since the last check.
             Err(error) if error.raw_os_error() == Some(libc::EBUSY) => fence_for(&self.stack, name),

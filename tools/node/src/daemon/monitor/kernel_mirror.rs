@@ -15,7 +15,7 @@ pub(crate) trait MirrorHandle: Send + Sync {
     /// says so.
     fn stop_blocker(&self) -> Option<String>;
 
-    /// Pins exactly those regions whose volumes are mounted, so that their directories cannot be removed.
+    /// Pins exactly those regions that mounted volumes need, so that their directories cannot be removed.
     /// Must not be called under the monitor's lock.
     fn pin_mounted_regions(&self);
 

@@ -376,11 +376,13 @@ impl MirrorState {
     ///
     /// `queued` has the region and the node of each down event that is not complete. `is_used` tells
     /// whether a file system depends on a region now. With the global heartbeat, it depends on the regions that the
-    /// kernel has pinned, and on at least one.
+    /// kernel has pinned, and on at least one. `has_mounts` tells whether any clustered volume is mounted. Even a volume
+    /// that the node has not joined depends on the last region.
     pub(crate) fn region_to_fence_for(
         &self,
         queued: &[(String, NodeNum)],
         is_global: bool,
+        has_mounts: bool,
         is_used: impl Fn(&str) -> bool,
         is_pinned: impl Fn(&str) -> bool,
     ) -> Option<&str> {
@@ -392,10 +394,10 @@ impl MirrorState {
         });
 
         let mut lost = lost.into_iter().map(|(name, _)| name.as_str());
-        if is_global && !kept.is_empty() {
-            return lost.find(|name| is_pinned(name));
-        }
-        lost.find(|name| is_used(name))
+        let is_needed = |name: &&str| if is_global && !kept.is_empty() { is_pinned(name) } else { is_used(name) };
+        // The kernel may not have a starting region yet.
+        let stays_live = kept.iter().any(|(_, region)| matches!(region.phase, Phase::Joined { .. }));
+        lost.clone().find(is_needed).or_else(|| lost.next().filter(|_| has_mounts && !stays_live))
     }
 
     /// Returns what keeps the kernel from following the tree, with the region concerned.

@@ -142,7 +142,8 @@ impl Cluster {
         let queued: Vec<_> = down.map(|(volume, node, _)| (NAMES[*volume].into(), num(*node))).collect();
         let is_used = |name: &str| self.hosts[index].domains[volume_of(name)].is_some();
         let is_global = false;
-        daemon.state.region_to_fence_for(&queued, is_global, is_used, is_used).map(volume_of)
+        let has_mounts = self.hosts[index].domains.iter().any(Option::is_some);
+        daemon.state.region_to_fence_for(&queued, is_global, has_mounts, is_used, is_used).map(volume_of)
     }
 
     fn handle_event(&self, index: usize, daemon: &mut Daemon) {
@@ -345,6 +346,10 @@ impl Cluster {
         if host.regions[volume].take().is_some() && self.mode == HeartbeatMode::User {
             assert!(host.waiting[volume].is_none(), "{index} has left {volume} while a tool waits");
             assert!(daemon.closed_gates[volume], "{index} has left {volume} with an open gate");
+            assert!(
+                host.regions.iter().any(Option::is_some) || host.domains.iter().all(Option::is_none),
+                "kernel BUG: {index} has left its last region under a mount"
+            );
         }
     }
 

@@ -310,3 +310,17 @@ fn after_a_power_failure_joins_in_opposite_orders_become_mountable() {
         assert!(cluster.mount(host, volume));
     }
 }
+
+#[test]
+fn only_the_last_leave_under_an_unjoined_mount_causes_a_self_fence() {
+    let mut cluster = Cluster::new();
+    cluster.link(0, A, 0);
+    cluster.link(0, B, 0);
+    assert!(cluster.mount(0, C));
+
+    cluster.unlink(0, A, 0);
+    assert_eq!(cluster.fences, []);
+
+    cluster.unlink(0, B, 0);
+    assert_eq!(cluster.fences, [(0, B)]);
+}

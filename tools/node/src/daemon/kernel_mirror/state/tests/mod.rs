@@ -210,8 +210,8 @@ fn a_mounted_volume_needs_its_pinned_global_regions_and_at_least_one() {
         state.kernel_task_done(name, Ok(()));
     }
 
-    assert_eq!(state.region_to_fence_for(&names[..3], true, |_| true, |name| name == "D"), None);
-    assert_eq!(state.region_to_fence_for(&names[..2], true, |_| true, |name| name == "B"), Some("B"));
-    assert_eq!(state.region_to_fence_for(&names, true, |_| true, |_| false), Some("A"));
-    assert_eq!(state.region_to_fence_for(&names, true, |_| false, |_| false), None);
+    assert_eq!(state.region_to_fence_for(&names[..3], true, true, |_| true, |name| name == "D"), None);
+    assert_eq!(state.region_to_fence_for(&names[..2], true, true, |_| true, |name| name == "B"), Some("B"));
+    assert_eq!(state.region_to_fence_for(&names, true, true, |_| true, |_| false), Some("A"));
+    assert_eq!(state.region_to_fence_for(&names, true, false, |_| false, |_| false), None);
 }
