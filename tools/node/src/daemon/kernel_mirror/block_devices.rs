@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use rustix::fs::{AtFlags, CWD, FileType, StatxFlags, statx};
+use rustix::fs::{AtFlags, CWD, FileType, StatxFlags, major, minor, statx};
 use rustix::io::Errno;
 use uo2cb_blockio::{Device as _, DirectFile, OpenError, read_any};
 use uo2cb_sys::fast_clock::unix_now;
@@ -14,7 +14,7 @@ use uo2cb_sys::mountinfo::Mounts;
 use uo2cb_sys::procfs;
 
 use super::state::{Contents, DeviceUse, ListedDevice, Marker, MarkerRead, OpenDevice};
-use super::{private_disk, uptime};
+use super::{disk_location, private_disk, uptime};
 use crate::device::ocfs2::{AreaError, heartbeat_area, volume_uuid};
 
 const BLOCK_DEVICES_DIR: &str = "/sys/class/block";
@@ -22,6 +22,10 @@ const BLOCK_DEVICES_DIR: &str = "/sys/class/block";
 const MOUNTED_DEVICES_DIR: &str = "/sys/fs/ocfs2";
 /// The index of the number of written sectors in a device's sysfs file `stat`.
 const WRITTEN_SECTORS_FIELD: usize = 6;
+/// The size of OCFS2's smallest journal.
+const MIN_VOLUME_SECTORS: u64 = (4 << 20) / 512;
+/// `TYPE_ROM`, the SCSI type of an optical drive, which has a size even without a medium.
+const OPTICAL_DRIVE_TYPE: &str = "5";
 /// `PROC_PID_INIT_INO`
 const INITIAL_PID_NAMESPACE: u64 = 0xEFFF_FFFC;
 
@@ -55,6 +59,18 @@ fn has_partitions(dir: &Path, disk: &str) -> bool {
     fs::read_dir(dir).is_ok_and(|entries| entries.flatten().any(is_partition))
 }
 
+/// The numbers of the devices that are in use as swap space, in the form `MAJOR:MINOR`.
+fn swap_devices() -> Vec<String> {
+    let swaps = fs::read_to_string("/proc/swaps").unwrap_or_default();
+    let number = |line: &str| {
+        let mut words = line.split_whitespace();
+        let path = words.next().filter(|_| words.next() == Some("partition"))?;
+        let device = fs::metadata(path).ok()?.rdev();
+        Some(format!("{}:{}", major(device), minor(device)))
+    };
+    swaps.lines().filter_map(number).collect()
+}
+
 /// See [`ListedDevice::version`].
 fn version(dir: &Path) -> u64 {
     let read = |file| fs::read_to_string(dir.join(file)).unwrap_or_default();
@@ -70,6 +86,7 @@ pub(super) fn list() -> io::Result<BTreeMap<String, ListedDevice>> {
     let mounts = Mounts::read()?;
     let other_file_systems: Vec<_> =
         mounts.iter().filter(|mount| mount.kind != "ocfs2").map(|mount| mount.device.to_string()).collect();
+    let swap_devices = swap_devices();
 
     let mut devices = BTreeMap::new();
     for entry in fs::read_dir(BLOCK_DEVICES_DIR)? {
@@ -94,32 +111,42 @@ pub(super) fn list() -> io::Result<BTreeMap<String, ListedDevice>> {
             DeviceUse::Mounted
         } else if has_partitions(&dir, &name) {
             DeviceUse::Partitioned
+        } else if swap_devices.contains(&number)
+            || has_value(&device, "device/type", OPTICAL_DRIVE_TYPE)
+            || disk_location::number(&dir, "size").is_some_and(|size| size < MIN_VOLUME_SECTORS)
+        {
+            DeviceUse::Unsuitable
         } else {
             DeviceUse::Free
         };
-        devices.insert(device, ListedDevice { usage, version: version(&dir) });
+        let location = disk_location::of(&dir);
+        let sequence = disk_location::number(&dir, "diskseq");
+        devices.insert(device, ListedDevice { usage, version: version(&dir), location, sequence });
     }
     Ok(devices)
 }
 
-/// Reads a device's volume and markers. Can hang.
-pub(super) fn examine(device: &str) -> Contents {
+/// Opens a device for reading, or returns what the failure says about its contents. Can hang.
+pub(super) fn open(device: &str) -> Result<DirectFile, Contents> {
     // A thread that waits for a disk would keep the process from exiting.
     if has_value(device, "dm/suspended", "1") {
-        return Contents::Unknown;
+        return Err(Contents::Unknown);
     }
-    let file = match DirectFile::open_to_read(&path(device)) {
-        Ok(file) => file,
-        // The device is not attached, or not available in this container.
-        Err(
-            OpenError::NotADisk
-            | OpenError::Failed(
-                Errno::NOENT | Errno::NXIO | Errno::NODEV | Errno::NOMEDIUM | Errno::PERM | Errno::ACCESS,
-            ),
-        ) => {
-            return Contents::Offline;
+
+    DirectFile::open_to_read(&path(device)).map_err(|error| match error {
+        OpenError::Failed(Errno::NXIO | Errno::NODEV) => Contents::Offline,
+        OpenError::NotADisk | OpenError::Failed(Errno::NOENT | Errno::NOMEDIUM | Errno::PERM | Errno::ACCESS) => {
+            Contents::Absent
         }
-        Err(_) => return Contents::Unknown,
+        _ => Contents::Unknown,
+    })
+}
+
+/// Reads a device's volume and markers. Can hang.
+pub(super) fn examine(device: &str) -> Contents {
+    let file = match open(device) {
+        Ok(file) => file,
+        Err(contents) => return contents,
     };
 
     match read_volume(&file) {

@@ -84,6 +84,10 @@ fn describe(region: &str, obstacle: &Obstacle, cluster: Option<&nodeman::Cluster
         Obstacle::SilentDisk => {
             "waiting for a block device that does not respond; repair or detach it".into()
         }
+        Obstacle::SilentDevices(devices) => format!(
+            "waiting for a block device that does not respond and could have the volume: /dev/{}; repair or detach it",
+            devices.join(", /dev/")
+        ),
         Obstacle::WaitingTool => {
             return format!(
                 "region {region}: a mount or a tool is still waiting, so the kernel keeps this region and cannot \

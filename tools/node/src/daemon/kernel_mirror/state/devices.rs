@@ -29,6 +29,8 @@ pub(crate) enum Contents {
     Unknown,
     /// The device cannot be opened at present, but may return at any time.
     Offline,
+    /// The device has no medium, or is not available to this process, as in a container.
+    Absent,
 }
 
 /// How a device is used.
@@ -41,20 +43,45 @@ pub(crate) enum DeviceUse {
     Mounted,
     /// It has partitions.
     Partitioned,
+    /// It is swap space, an optical drive, or too small for a volume.
+    Unsuitable,
+}
+
+impl DeviceUse {
+    /// Whether a device that cannot be read may have a volume.
+    pub(crate) fn allows_volume(self) -> bool {
+        matches!(self, Self::Free | Self::Mounted)
+    }
+}
+
+/// Where a device's data begins.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Location {
+    /// Identifies a disk or a file.
+    pub disk: String,
+    /// The first sector.
+    pub start: u64,
 }
 
 /// What sysfs says about a device.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct ListedDevice {
     /// How the device is used.
     pub usage: DeviceUse,
     /// Changes when the device gets another medium or size, or this host writes to it.
     pub version: u64,
+    /// Is equal for two paths to one disk, as far as the host knows them. A dead path may have none.
+    pub location: Option<Location>,
+    /// Changes when another device takes this name. Linux has it since 5.15.
+    pub sequence: Option<u64>,
 }
 
 #[derive(Debug, Default)]
 struct Device {
     usage: DeviceUse,
+    /// The last known location.
+    location: Option<Location>,
+    sequence: Option<u64>,
     /// The version before the last examination, or `None` if that could not read the device.
     version: Option<u64>,
     /// The start of the examination that is in progress.
@@ -62,6 +89,9 @@ struct Device {
     /// The start of the last examination that has finished.
     examined_at: Option<Duration>,
     has_failed: bool,
+    is_offline: bool,
+    /// Whether the last examination has read the device.
+    has_contents: bool,
     /// The result of the last successful examination.
     volume: Option<String>,
     /// The markers of nodes that have neither left nor been reported dead, each with the time when it was first read.
@@ -84,6 +114,15 @@ impl Device {
 
     fn is_unreadable(&self, now: Duration) -> bool {
         self.has_failed || self.is_overdue(now)
+    }
+
+    fn is_silent(&self, now: Duration) -> bool {
+        self.is_offline || self.is_unreadable(now)
+    }
+
+    /// Whether the device has shown which volume is at its location, if any.
+    fn has_answered(&self, now: Duration) -> bool {
+        self.has_contents && self.usage != DeviceUse::Unsuitable && !self.is_overdue(now)
     }
 }
 
@@ -206,6 +245,10 @@ impl MirrorState {
         for (name, listed) in listed {
             let device = self.devices.by_name.entry(name.clone()).or_default();
             device.usage = listed.usage;
+            if listed.location.is_some() || listed.sequence.is_none() || listed.sequence != device.sequence {
+                device.location.clone_from(&listed.location);
+            }
+            device.sequence = listed.sequence;
 
             let is_watched = self.regions.iter().any(|(name, region)| !region.is_ready() && device.has(name))
                 || needs_boot_ids && device.volume.is_some();
@@ -232,10 +275,12 @@ impl MirrorState {
         device.has_failed = match contents {
             Contents::Unknown => true,
             // An idle copy on another device must not open the volume.
-            Contents::Offline => had_user || device.has_failed && device.volume.is_some(),
+            Contents::Offline | Contents::Absent => had_user || device.has_failed && device.volume.is_some(),
             Contents::Volume(..) | Contents::Other => false,
         };
-        if matches!(contents, Contents::Unknown | Contents::Offline) {
+        device.is_offline = matches!(contents, Contents::Offline);
+        device.has_contents = matches!(contents, Contents::Volume(..) | Contents::Other);
+        if !device.has_contents {
             device.version = None;
         }
 
@@ -280,7 +325,7 @@ impl MirrorState {
     }
 
     /// Returns the readable devices that have a region's volume, or only the mounted one. Returns `None` while the
-    /// search continues.
+    /// search continues. A readable device may be a copy, so the search waits for all [candidates](Self::silent_candidates).
     pub(crate) fn find_volume(&self, name: &str) -> Option<Vec<String>> {
         if !self.are_devices_examined() {
             return None;
@@ -292,12 +337,37 @@ impl MirrorState {
             .filter(|(_, device)| device.is_mounted() == is_mounted && !device.is_unreadable(self.kernel.at))
             .map(|(name, _)| name.clone())
             .collect();
-        let may_be_attached = self.devices.by_name.values().any(|device| self.may_have(device, name));
-        (!found.is_empty() || !may_be_attached).then_some(found)
+        let is_complete = if found.is_empty() {
+            !self.devices.by_name.values().any(|device| self.may_have(device, name))
+        } else {
+            is_mounted || self.silent_candidates(name).is_empty()
+        };
+        is_complete.then_some(found)
+    }
+
+    /// The devices that could have a region's volume, and whose disk answers on no path.
+    fn silent_candidates(&self, name: &str) -> Vec<String> {
+        let now = self.kernel.at;
+        let has_other_path = |device: &Device| {
+            let mut answering = self.devices.by_name.values().filter(|other| other.has_answered(now));
+            device.location.is_some() && answering.any(|other| other.location == device.location)
+        };
+        let is_candidate = |device: &Device| {
+            let may_have = device.has(name) || device.usage.allows_volume() && !self.has_guarded_volume(device);
+            device.is_silent(now) && may_have && !has_other_path(device)
+        };
+
+        let candidates = self.devices.by_name.iter().filter(|(_, device)| is_candidate(device));
+        candidates.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// The devices for which the search for a region's volume waits.
+    pub(super) fn awaited_devices(&self, name: &str) -> Vec<String> {
+        if self.find_volume(name).is_some() { Vec::new() } else { self.silent_candidates(name) }
     }
 
     fn may_have(&self, device: &Device, name: &str) -> bool {
-        let is_unknown = device.usage != DeviceUse::Partitioned && device.is_unreadable(self.kernel.at);
+        let is_unknown = device.usage.allows_volume() && device.is_unreadable(self.kernel.at);
         device.has(name) || is_unknown && !self.has_guarded_volume(device)
     }
 

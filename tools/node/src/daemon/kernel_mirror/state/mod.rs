@@ -41,7 +41,7 @@ use uo2cb_core::{NodeNum, NodeSet};
 
 use self::boots::Boot;
 use self::devices::Devices;
-pub(crate) use self::devices::{Contents, DeviceUse, ListedDevice};
+pub(crate) use self::devices::{Contents, DeviceUse, ListedDevice, Location};
 pub(crate) use self::gate::{Closure, Gate};
 pub(crate) use self::marker::Marker;
 use self::peer::Peer;
@@ -119,6 +119,8 @@ pub(crate) enum Obstacle {
     DuplicateNumber(NodeNum),
     /// The join waits for a read or a write of the volume.
     SilentDisk,
+    /// The search for the volume waits for these devices, because each could have it.
+    SilentDevices(Vec<String>),
     /// The kernel keeps the region and its live nodes after the leave, until a waiting mount or tool has failed.
     WaitingTool,
     /// The join has failed for this reason. It is repeated after a disk error, and otherwise at the next link.
@@ -404,7 +406,7 @@ impl MirrorState {
     pub(crate) fn obstacles(&self) -> Vec<(String, Obstacle)> {
         let mut all = Vec::new();
         for (name, region) in &self.regions {
-            all.extend(self.marker_obstacle(region).map(|obstacle| (name.clone(), obstacle)));
+            all.extend(self.marker_obstacle(name, region).map(|obstacle| (name.clone(), obstacle)));
             if let Gate::Failed(why) = self.gate(name) {
                 all.push((name.clone(), Obstacle::Failed(why.clone())));
             }

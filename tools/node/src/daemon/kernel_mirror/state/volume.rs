@@ -376,10 +376,20 @@ impl MirrorState {
         }
     }
 
-    pub(super) fn marker_obstacle(&self, region: &Region) -> Option<Obstacle> {
+    pub(super) fn marker_obstacle(&self, name: &str, region: &Region) -> Option<Obstacle> {
         if let Some(why) = &region.failure {
             return Some(Obstacle::Failed(why.clone()));
         }
+
+        // A restarted daemon searches too.
+        let lacks_device = region.exchange.read_at.is_none() || region.is_joining() && region.exchange.disk_error.is_some();
+        if region.has_markers && region.is_local_up && lacks_device {
+            let devices = self.awaited_devices(name);
+            if !devices.is_empty() {
+                return Some(Obstacle::SilentDevices(devices));
+            }
+        }
+
         if !region.is_joining() {
             let silent = region.silent_user().map(Obstacle::UnlinkedKernel);
             let unseen = self.unseen_user(region).map(Obstacle::UnlinkedUser);

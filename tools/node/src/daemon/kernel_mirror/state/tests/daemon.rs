@@ -179,7 +179,7 @@ impl Cluster {
             };
             let volumes = ALL.map(|volume| (NAMES[volume].into(), usage(volume)));
             let listed = volumes.into_iter().chain([(OTHER_DISK.into(), host.other_disk_use)]);
-            let listed = listed.map(|(name, usage)| (name, ListedDevice { usage, version: 0 })).collect();
+            let listed = listed.map(|(name, usage)| (name, ListedDevice { usage, ..ListedDevice::default() })).collect();
             daemon.examinations.extend(daemon.state.devices_listed(host.uptime, &listed));
         }
 
@@ -199,7 +199,9 @@ impl Cluster {
         }
 
         let volume = volume_of(device);
-        if host.is_disk_hung[volume] {
+        if host.is_disk_absent[volume] {
+            Some(Contents::Absent)
+        } else if host.is_disk_hung[volume] {
             None
         } else if host.is_disk_failed[volume] {
             Some(if host.are_failed_disks_offline { Contents::Offline } else { Contents::Unknown })

@@ -203,8 +203,11 @@ fn a_hung_disk_with_partitions_does_not_block_events() {
 
     cluster.link(0, B, 0);
     cluster.link(0, A, 0);
-
     assert!(cluster.is_idle(0));
+    assert!(!cluster.mount(0, A));
+
+    cluster.hosts[0].is_disk_hung[B] = false;
+    cluster.settle();
     assert!(cluster.mount(0, A));
 }
 
@@ -229,7 +232,7 @@ fn an_unlink_dismisses_the_marker_of_a_host_that_shares_no_other_disk() {
     cluster.reboot(0);
     cluster.reboot(1);
     cluster.mount_on(A, &[1]);
-    cluster.hosts[0].is_disk_failed[A] = true;
+    cluster.hosts[0].is_disk_absent[A] = true;
     cluster.join(0, B, &[0]);
     assert_eq!(cluster.state(0).obstacles(), [("B".into(), Obstacle::UnlinkedKernel(num(1)))]);
 

@@ -164,7 +164,7 @@ fn a_join_on_a_hung_volume_returns_and_continues_later() {
     let mut cluster = Cluster::new();
     cluster.hosts[0].is_disk_hung[A] = true;
     cluster.join(0, A, &[]);
-    assert_eq!(cluster.state(0).obstacles(), [("A".into(), Obstacle::SilentDisk)]);
+    assert_eq!(cluster.state(0).obstacles(), [("A".into(), Obstacle::SilentDevices(["A".into()].into()))]);
 
     cluster.hosts[0].is_disk_hung[A] = false;
     cluster.settle();

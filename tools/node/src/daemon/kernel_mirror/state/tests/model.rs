@@ -67,6 +67,8 @@ pub(super) struct Host {
     pub(super) is_disk_failed: [bool; 3],
     /// A failed device cannot even be opened.
     pub(super) are_failed_disks_offline: bool,
+    /// The host does not have the disk.
+    pub(super) is_disk_absent: [bool; 3],
     /// Reads complete, but the next write waits.
     pub(super) is_write_stalled: [bool; 3],
     /// Another program has opened the device exclusively.

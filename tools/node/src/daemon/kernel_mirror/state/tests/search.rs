@@ -15,11 +15,16 @@ enum Disk {
     Blank,
     Failed,
     Offline,
+    Absent,
     Hung,
 }
 
 fn idle(volume: &'static str) -> Disk {
     Disk::Volume(volume, Vec::new())
+}
+
+fn on_disk(disk: &str) -> Option<Location> {
+    Some(Location { disk: disk.into(), start: 0 })
 }
 
 /// A volume on which node 1 has a marker.
@@ -95,7 +100,7 @@ impl Host {
                 continue;
             }
 
-            let listed = self.disks.iter().map(|(name, (listed, _))| ((*name).into(), *listed)).collect();
+            let listed = self.disks.iter().map(|(name, (listed, _))| ((*name).into(), listed.clone())).collect();
             for name in self.state.devices_listed(self.now, &listed) {
                 self.examine(&name);
                 examined.push(name);
@@ -110,6 +115,7 @@ impl Host {
             Disk::Blank => Contents::Other,
             Disk::Failed => Contents::Unknown,
             Disk::Offline => Contents::Offline,
+            Disk::Absent => Contents::Absent,
             Disk::Hung => return,
         };
         self.state.device_examined(name, contents);
@@ -219,13 +225,87 @@ fn a_join_chooses_its_device_only_after_a_new_read_of_all_devices() {
 
 #[test]
 fn a_join_uses_the_path_that_works() {
+    for fault in [Disk::Failed, Disk::Offline, Disk::Hung] {
+        let mut host = Host::new(&[("first", fault), ("second", idle("B"))]);
+        host.sysfs("first").location = on_disk("1");
+        host.sysfs("second").location = on_disk("1");
+
+        host.local_event("B", Edge::Up);
+        host.run(1);
+
+        assert_eq!(host.state.find_volume("B").unwrap(), ["second"]);
+    }
+}
+
+#[test]
+fn a_dead_path_keeps_its_location_until_another_device_takes_its_name() {
     let mut host = Host::new(&[("first", idle("B")), ("second", idle("B"))]);
+    for name in ["first", "second"] {
+        host.sysfs(name).location = on_disk("1");
+        host.sysfs(name).sequence = Some(1);
+    }
+    host.run(2);
+
     host.set("first", Disk::Failed);
+    host.sysfs("first").sequence = Some(1);
+    host.local_event("B", Edge::Up);
+    host.run(1);
+    assert_eq!(host.state.find_volume("B").unwrap(), ["second"]);
+
+    host.sysfs("first").sequence = Some(2);
+    host.run(2);
+    assert_eq!(host.state.find_volume("B"), None);
+}
+
+#[test]
+fn a_join_waits_for_a_disk_that_could_be_the_volume_and_names_it() {
+    for fault in [Disk::Failed, Disk::Offline, Disk::Hung] {
+        for before in [idle("B"), idle("F"), Disk::Blank, fault.clone()] {
+            let mut host = Host::new(&[("copy", idle("B")), ("disk", before)]);
+            host.set("disk", fault.clone());
+            host.sysfs("copy").location = on_disk("1");
+            host.sysfs("disk").location = on_disk("2");
+
+            host.local_event("B", Edge::Up);
+            host.run(100);
+            assert_eq!(host.state.find_volume("B"), None);
+            assert_eq!(host.state.obstacles(), [("B".into(), Obstacle::SilentDevices(["disk".into()].into()))]);
+
+            host.set("disk", idle("B"));
+            host.examine("disk");
+            host.run(2);
+            assert_eq!(host.state.find_volume("B").unwrap(), ["copy", "disk"]);
+        }
+    }
+}
+
+#[test]
+fn a_join_waits_for_no_device_that_cannot_be_the_volume() {
+    let mut host = Host::new(&[
+        ("a", idle("A")),
+        ("absent", Disk::Absent),
+        ("b", idle("B")),
+        ("partitioned", Disk::Hung),
+        ("swap", Disk::Failed),
+    ]);
+    host.set("a", Disk::Failed);
+    host.sysfs("partitioned").usage = DeviceUse::Partitioned;
+    host.sysfs("swap").usage = DeviceUse::Unsuitable;
 
     host.local_event("B", Edge::Up);
     host.run(1);
 
-    assert_eq!(host.state.find_volume("B").unwrap(), ["second"]);
+    assert_eq!(host.state.find_volume("B").unwrap(), ["b"]);
+}
+
+#[test]
+fn the_search_for_a_mounted_volume_waits_for_no_other_device() {
+    let mut host = Host::new(&[("a", idle("A")), ("failed", Disk::Failed)]);
+
+    host.sysfs("a").usage = DeviceUse::Mounted;
+    host.run(2);
+
+    assert_eq!(host.state.find_volume("A").unwrap(), ["a"]);
 }
 
 #[test]
