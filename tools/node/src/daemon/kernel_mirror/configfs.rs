@@ -18,7 +18,7 @@ use uo2cb_sys::error::with_context;
 use uo2cb_sys::procfs::fd_path;
 
 use super::private_disk::{self, SLOT_BYTES, SLOT_COUNT, START_BLOCK};
-use super::reboot_guard::RebootGuard;
+use super::region_guard::{IfUsed, Ownership, RegionGuard};
 use super::state::Probe;
 use super::synthetic_heartbeat::DEAD_THRESHOLD;
 use crate::daemon::log::Log;
@@ -51,6 +51,7 @@ pub(super) struct KernelStack {
     saved_threshold: OnceLock<String>,
     /// Whether the kernel has global heartbeat. The fence cannot ask configfs, which may block.
     is_global: AtomicBool,
+    pub(super) ownership: Ownership,
 }
 
 /// A cluster that is registered in the kernel.
@@ -104,7 +105,8 @@ impl KernelStack {
                 "{O2HB_DEBUG_DIR} not found; run `mount -t debugfs debugfs /sys/kernel/debug` first"
             ));
         };
-        Ok(Self { config, debug, saved_threshold: OnceLock::new(), is_global: AtomicBool::new(false) })
+        let ownership = Ownership::take()?;
+        Ok(Self { config, debug, saved_threshold: OnceLock::new(), is_global: AtomicBool::new(false), ownership })
     }
 
     /// Returns the cluster that an earlier daemon left in the kernel, if any. A daemon leaves its cluster
@@ -266,10 +268,10 @@ impl KernelStack {
         write(&self.region(name)?, "dev", &device.as_raw_fd().to_string())
     }
 
-    /// Starts a guard that reboots the host if this process exits while a file system uses the region.
-    pub(super) fn guard(&self, name: &str, log: &Log) -> io::Result<RebootGuard> {
-        let users = Path::new(O2HB_DEBUG_DIR).join(name).join(PINNED_FILE);
-        RebootGuard::start(&self.cluster()?.join(REGIONS_DIR), name, &users, log)
+    /// Starts the guard that takes care of a region after this process has exited.
+    pub(super) fn guard(&self, name: &str, if_used: IfUsed, log: &Log) -> io::Result<RegionGuard> {
+        let regions = self.cluster()?.join(REGIONS_DIR);
+        RegionGuard::start(&regions, name, &self.ownership, self.is_global(), if_used, log)
     }
 
     /// Removes a region from the kernel. A missing region is not an error. Fails with EBUSY while the

@@ -9,6 +9,7 @@ use uo2cb_sys::escape::strip_errno;
 
 use super::private_disk::Disk;
 use super::references::References;
+use super::region_guard::IfUsed;
 use super::state::KernelTask;
 use super::synthetic_heartbeat::{Kernel, STEP, SyntheticHeartbeat};
 use super::{KERNEL_CLUSTER_DIR, Region, Shared, configfs, fence_for};
@@ -107,8 +108,8 @@ impl Shared {
         let disk = Disk::new(name, local_node, !has_markers)?;
         let device = disk.device.try_clone()?;
         let synthetic = SyntheticHeartbeat::resume([], local_node, Kernel::default());
-        let guard =
-            if !has_markers && self.reboots { Some(self.stack.guard(name, self.log())?) } else { None };
+        let if_used = if !has_markers && self.reboots { IfUsed::Reboot } else { IfUsed::Wait };
+        let guard = self.stack.guard(name, if_used, self.log())?;
 
         self.stack.create_region(name)?;
         let region = Region { disk, synthetic, pin: None, failed: false, _guard: guard };
@@ -152,7 +153,8 @@ impl Shared {
     }
 
     /// Removes the mirrored regions and the cluster from the kernel. A region stays if a mounted volume needs it,
-    /// and so does the cluster. Such a region keeps its current state until another daemon takes it over.
+    /// and so does the cluster. Such a region keeps its current state until another daemon takes it over,
+    /// or until its guard finds it unused.
     pub(super) fn tear_down(self: &Arc<Self>) {
         self.state.lock().machine.begin_shutdown();
         self.close_gates();
@@ -199,6 +201,7 @@ impl Shared {
                 ));
             }
             self.remove_cluster();
+            self.stack.ownership.release();
         }
     }
 }

@@ -53,6 +53,21 @@ impl Cluster {
                 self.hosts[index].regions[volume] = None;
             }
         }
+        self.run_guards(index);
+    }
+
+    /// Removes the regions that nothing uses while the daemon is dead.
+    fn run_guards(&mut self, index: usize) {
+        let host = &mut self.hosts[index];
+        let has_unjoined_mount = ALL.iter().any(|volume| host.domains[*volume].is_some() && host.regions[*volume].is_none());
+        if has_unjoined_mount || host.waiting.iter().any(Option::is_some) {
+            return;
+        }
+
+        for volume in ALL.into_iter().filter(|volume| host.domains[*volume].is_none()) {
+            host.regions[volume] = None;
+        }
+        self.evict(index);
     }
 
     /// Stops the daemon cleanly. The kernel keeps the regions that are in use.
@@ -119,7 +134,7 @@ impl Cluster {
     }
 
     pub(super) fn run_daemon(&mut self, index: usize) {
-        let Some(mut daemon) = self.hosts[index].daemon.take() else { return };
+        let Some(mut daemon) = self.hosts[index].daemon.take() else { return self.run_guards(index) };
         if let Some(volume) = self.volume_to_fence_for(index, &daemon) {
             self.fences.push((index, volume));
             return self.crash(index);
