@@ -110,6 +110,15 @@ mod tests {
 
         fn pin_mounted_regions(&self) {}
 
+        fn before_heartbeat(
+            &self,
+            _: uo2cb_core::ItemId,
+            _: &dyn uo2cb_blockio::Device,
+            _: &uo2cb_core::heartbeat::disk::Extent,
+        ) -> Result<(), uo2cb_core::Refusal> {
+            Ok(())
+        }
+
         fn after_unlink(
             &self,
             _: uo2cb_core::ItemId,

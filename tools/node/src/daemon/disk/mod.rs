@@ -78,6 +78,9 @@ type DiskJobs = Mailbox<(ItemId, DiskJob)>;
 
 /// Called on the disk threads when a request has completed. In a node, the monitor implements this trait.
 pub(crate) trait DiskEvents: Send + Sync {
+    /// Blocks until the region of an opened device may start.
+    fn before_heartbeat(&self, disk: ItemId, device: &dyn Device, extent: &Extent) -> Result<(), Refusal>;
+
     fn disk_event(&self, disk: ItemId, result: DiskResult<'_>);
 }
 
@@ -190,6 +193,12 @@ impl Disks {
     ) -> Result<DiskInfo, Refusal> {
         let (device, _opening) = open::device(request, self.config.strict, &self.log)?;
         open::check_volume_uuid(&*device, &request.region)?;
+        self.events.upgrade().ok_or(Refusal::ShuttingDown)?.before_heartbeat(
+            disk,
+            &*device,
+            &request.extent,
+        )?;
+
         let generation = open::generation()?;
         let claim = self.claims.claim(disk, &request.extent, &*device, generation)?;
         self.claim_for_clock(&*device, &request.extent, generation)?;

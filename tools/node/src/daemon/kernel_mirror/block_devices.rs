@@ -135,9 +135,8 @@ pub(super) fn open(device: &str) -> Result<DirectFile, Contents> {
 
     DirectFile::open_to_read(&path(device)).map_err(|error| match error {
         OpenError::Failed(Errno::NXIO | Errno::NODEV) => Contents::Offline,
-        OpenError::NotADisk | OpenError::Failed(Errno::NOENT | Errno::NOMEDIUM | Errno::PERM | Errno::ACCESS) => {
-            Contents::Absent
-        }
+        OpenError::NotADisk
+        | OpenError::Failed(Errno::NOENT | Errno::NOMEDIUM | Errno::PERM | Errno::ACCESS) => Contents::Absent,
         _ => Contents::Unknown,
     })
 }

@@ -106,7 +106,13 @@ impl KernelStack {
             ));
         };
         let ownership = Ownership::take()?;
-        Ok(Self { config, debug, saved_threshold: OnceLock::new(), is_global: AtomicBool::new(false), ownership })
+        Ok(Self {
+            config,
+            debug,
+            saved_threshold: OnceLock::new(),
+            is_global: AtomicBool::new(false),
+            ownership,
+        })
     }
 
     /// Returns the cluster that an earlier daemon left in the kernel, if any. A daemon leaves its cluster

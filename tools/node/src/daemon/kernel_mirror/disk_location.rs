@@ -126,7 +126,8 @@ fn single_dm_target(name: &str) -> Option<(String, String)> {
         name: [0; 128],
         uuid_and_data: [0; 136],
     };
-    let mut table = DmTable { header, extent_status_and_next: [0; 3], target_type: [0; 16], parameters: [0; 4096] };
+    let mut table =
+        DmTable { header, extent_status_and_next: [0; 3], target_type: [0; 16], parameters: [0; 4096] };
     table.header.name.get_mut(..name.len())?.copy_from_slice(name.as_bytes());
 
     let control = File::open(DM_CONTROL).ok()?;

@@ -12,7 +12,7 @@ use super::references::References;
 use super::region_guard::IfUsed;
 use super::state::KernelTask;
 use super::synthetic_heartbeat::{Kernel, STEP, SyntheticHeartbeat};
-use super::{KERNEL_CLUSTER_DIR, Region, Shared, configfs, fence_for};
+use super::{KERNEL_CLUSTER_DIR, Region, Shared, configfs, fence_for, first_region};
 use crate::daemon::in_process_tree::Tree;
 
 /// How long a stopping daemon waits for its final markers. A write never returns if the disk hangs.
@@ -105,6 +105,15 @@ impl Shared {
         }
         drop(state);
 
+        if !has_markers {
+            if let Err(error) = first_region::write_record() {
+                self.log().warn(&format!(
+                    "after a crash, only the attached volumes will show that this node must wait: {}",
+                    strip_errno(&error)
+                ));
+            }
+        }
+
         let disk = Disk::new(name, local_node, !has_markers)?;
         let device = disk.device.try_clone()?;
         let synthetic = SyntheticHeartbeat::resume([], local_node, Kernel::default());
@@ -144,6 +153,7 @@ impl Shared {
     }
 
     fn remove_cluster(&self) {
+        first_region::remove_record();
         if let Err(error) = self.stack.clear() {
             self.log().warn(&format!(
                 "cannot remove the cluster from the kernel: {}; remove it from {KERNEL_CLUSTER_DIR}",

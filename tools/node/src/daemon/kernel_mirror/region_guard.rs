@@ -89,7 +89,9 @@ impl RegionGuard {
         let mode = if is_global { "global" } else { "local" };
         let action = if if_used == IfUsed::Reboot { "reboot" } else { "wait" };
         let mut shell = Command::new("/bin/sh");
-        shell.args(["-c", SCRIPT, "sh", region, DEBUG_DIR, GUARDS_DIR, &owner.0, mode, action]).current_dir(regions);
+        shell
+            .args(["-c", SCRIPT, "sh", region, DEBUG_DIR, GUARDS_DIR, &owner.0, mode, action])
+            .current_dir(regions);
         // Use a separate process group, so that a signal to the daemon's group does not also kill the guard.
         shell.process_group(0).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         let child = shell.spawn().map_err(|error| with_context("/bin/sh", &error))?;

@@ -18,6 +18,7 @@ impl Shared {
         let marker_failures = state.machine.marker_failures();
         drop(state);
 
+        warnings.extend(self.first_region.warning());
         warnings
             .extend(marker_failures.iter().map(|(region, failure)| describe_marker_failure(region, failure)));
         if !obstacles.is_empty() {

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use uo2cb_blockio::Device;
+use uo2cb_core::heartbeat::disk::Extent;
 use uo2cb_core::tree::Op;
 use uo2cb_core::{Caller, ItemId, NodeNum, Now, Refusal};
 use uo2cb_fusefs::{Respond, Responder};
@@ -18,6 +20,9 @@ pub(crate) trait MirrorHandle: Send + Sync {
     /// Pins exactly those regions that mounted volumes need, so that their directories cannot be removed.
     /// Must not be called under the monitor's lock.
     fn pin_mounted_regions(&self);
+
+    /// Blocks until a disk region may write its first heartbeat. Must not be called under the monitor's lock.
+    fn before_heartbeat(&self, region: ItemId, device: &dyn Device, extent: &Extent) -> Result<(), Refusal>;
 
     /// Classifies the caller of a mkdir(2). Must not be called under the monitor's lock.
     fn creator(&self, name: &str, caller: Caller) -> Creator;

@@ -353,7 +353,8 @@ impl MirrorState {
             device.location.is_some() && answering.any(|other| other.location == device.location)
         };
         let is_candidate = |device: &Device| {
-            let may_have = device.has(name) || device.usage.allows_volume() && !self.has_guarded_volume(device);
+            let may_have =
+                device.has(name) || device.usage.allows_volume() && !self.has_guarded_volume(device);
             device.is_silent(now) && may_have && !has_other_path(device)
         };
 

@@ -10,6 +10,7 @@
 //! | `volume`, `boots` | What follows from the markers, and which [`Marker`] to write |
 //! | `devices` | Which block devices to read |
 //! | `gate`, `waiting_tool` | Which volumes are closed, and when a leave can proceed |
+//! | `crash_wait` | When a node with the disk heartbeat may return after a crash |
 //! | `marker`, `saved_state` | The two stored formats |
 //!
 //! The kernel's debugfs file `dlm_state` lists the members of a lock domain, but is not safe to read during an unmount.
@@ -19,6 +20,7 @@
 //! own observations, and never by another host's clock. A date that is too late costs time, but no data.
 
 mod boots;
+mod crash_wait;
 mod devices;
 mod gate;
 mod heartbeats;
@@ -40,6 +42,7 @@ use uo2cb_core::heartbeat::disk::PERIOD;
 use uo2cb_core::{NodeNum, NodeSet};
 
 use self::boots::Boot;
+pub(crate) use self::crash_wait::CrashWait;
 use self::devices::Devices;
 pub(crate) use self::devices::{Contents, DeviceUse, ListedDevice, Location};
 pub(crate) use self::gate::{Closure, Gate};
@@ -396,7 +399,8 @@ impl MirrorState {
         });
 
         let mut lost = lost.into_iter().map(|(name, _)| name.as_str());
-        let is_needed = |name: &&str| if is_global && !kept.is_empty() { is_pinned(name) } else { is_used(name) };
+        let is_needed =
+            |name: &&str| if is_global && !kept.is_empty() { is_pinned(name) } else { is_used(name) };
         // The kernel may not have a starting region yet.
         let stays_live = kept.iter().any(|(_, region)| matches!(region.phase, Phase::Joined { .. }));
         lost.clone().find(is_needed).or_else(|| lost.next().filter(|_| has_mounts && !stays_live))

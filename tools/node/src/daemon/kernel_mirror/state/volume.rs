@@ -382,7 +382,8 @@ impl MirrorState {
         }
 
         // A restarted daemon searches too.
-        let lacks_device = region.exchange.read_at.is_none() || region.is_joining() && region.exchange.disk_error.is_some();
+        let lacks_device =
+            region.exchange.read_at.is_none() || region.is_joining() && region.exchange.disk_error.is_some();
         if region.has_markers && region.is_local_up && lacks_device {
             let devices = self.awaited_devices(name);
             if !devices.is_empty() {

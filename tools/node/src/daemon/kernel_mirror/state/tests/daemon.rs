@@ -59,7 +59,8 @@ impl Cluster {
     /// Removes the regions that nothing uses while the daemon is dead.
     fn run_guards(&mut self, index: usize) {
         let host = &mut self.hosts[index];
-        let has_unjoined_mount = ALL.iter().any(|volume| host.domains[*volume].is_some() && host.regions[*volume].is_none());
+        let has_unjoined_mount =
+            ALL.iter().any(|volume| host.domains[*volume].is_some() && host.regions[*volume].is_none());
         if has_unjoined_mount || host.waiting.iter().any(Option::is_some) {
             return;
         }
@@ -194,7 +195,9 @@ impl Cluster {
             };
             let volumes = ALL.map(|volume| (NAMES[volume].into(), usage(volume)));
             let listed = volumes.into_iter().chain([(OTHER_DISK.into(), host.other_disk_use)]);
-            let listed = listed.map(|(name, usage)| (name, ListedDevice { usage, ..ListedDevice::default() })).collect();
+            let listed = listed
+                .map(|(name, usage)| (name, ListedDevice { usage, ..ListedDevice::default() }))
+                .collect();
             daemon.examinations.extend(daemon.state.devices_listed(host.uptime, &listed));
         }
 

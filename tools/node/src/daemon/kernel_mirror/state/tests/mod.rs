@@ -1,6 +1,7 @@
 //! Tests of single histories. `random` tests many more.
 #![allow(clippy::unwrap_used)]
 
+mod crash_wait;
 mod daemon;
 mod faults;
 mod gate;

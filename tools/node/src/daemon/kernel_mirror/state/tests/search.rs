@@ -100,7 +100,8 @@ impl Host {
                 continue;
             }
 
-            let listed = self.disks.iter().map(|(name, (listed, _))| ((*name).into(), listed.clone())).collect();
+            let listed =
+                self.disks.iter().map(|(name, (listed, _))| ((*name).into(), listed.clone())).collect();
             for name in self.state.devices_listed(self.now, &listed) {
                 self.examine(&name);
                 examined.push(name);
@@ -269,7 +270,10 @@ fn a_join_waits_for_a_disk_that_could_be_the_volume_and_names_it() {
             host.local_event("B", Edge::Up);
             host.run(100);
             assert_eq!(host.state.find_volume("B"), None);
-            assert_eq!(host.state.obstacles(), [("B".into(), Obstacle::SilentDevices(["disk".into()].into()))]);
+            assert_eq!(
+                host.state.obstacles(),
+                [("B".into(), Obstacle::SilentDevices(["disk".into()].into()))]
+            );
 
             host.set("disk", idle("B"));
             host.examine("disk");
