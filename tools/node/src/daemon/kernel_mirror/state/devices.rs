@@ -325,7 +325,7 @@ impl MirrorState {
     }
 
     /// Returns the readable devices that have a region's volume, or only the mounted one. Returns `None` while the
-    /// search continues. A readable device may be a copy, so the search waits for all [candidates](Self::silent_candidates).
+    /// search continues. A readable device may be a copy, so the search waits for all silent candidates.
     pub(crate) fn find_volume(&self, name: &str) -> Option<Vec<String>> {
         if !self.are_devices_examined() {
             return None;

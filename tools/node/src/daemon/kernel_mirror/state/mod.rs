@@ -381,8 +381,8 @@ impl MirrorState {
     ///
     /// `queued` has the region and the node of each down event that is not complete. `is_used` tells
     /// whether a file system depends on a region now. With the global heartbeat, it depends on the regions that the
-    /// kernel has pinned, and on at least one. `has_mounts` tells whether any clustered volume is mounted. Even a volume
-    /// that the node has not joined depends on the last region.
+    /// kernel has pinned, and on at least one. `has_mounts` tells whether any clustered volume is mounted. Even a
+    /// volume that the node has not joined depends on the last region.
     pub(crate) fn region_to_fence_for(
         &self,
         queued: &[(String, NodeNum)],
