@@ -159,8 +159,14 @@ fn check_total_quorum_loss(cluster: &mut Cluster) {
 
     cluster.lab_command("heal");
     cluster.wait_for_quorum();
+    if cluster.fence == "confirm" {
+        let join = cluster.on(1, "kill $HOLDER; wait $HOLDER; uo2cb bridge join R --timeout 3s 2>&1");
+        assert!(join.contains("n2, n3 may still use the region"), "{join}");
+    }
     for node in 1..=3 {
         cluster.on(node, "kill $HOLDER; wait $HOLDER");
+    }
+    for node in 1..=3 {
         assert_eq!(cluster.on(node, "uo2cb bridge join R 2>&1"), "");
         cluster.clear_log(node);
     }
