@@ -1,6 +1,6 @@
 //! Finds the nodes that may use a region without being in its group.
 //!
-//! A member that is up knows all users of its region. The first member has nobody to learn from: a node outside the
+//! A member that is up knows all users of its region. The first member has no such source: a node outside the
 //! ring, or one whose bridge has died, may still have the volume mounted. All bridges of the cluster therefore form one
 //! more group, and each keeps a [`Roster`] of the other nodes. A node cannot be using a region if:
 //!
@@ -55,7 +55,7 @@ pub struct Absence {
     pub incarnation: Incarnation,
     /// When the absence was noticed.
     pub noticed_at: Instant,
-    /// Any fence since this time has ended the node's use of its regions.
+    /// Any fence after this time suffices.
     pub since: Instant,
     /// Until this time, the node may be about to start its bridge.
     pub awaited_until: Instant,
@@ -189,7 +189,7 @@ impl Roster {
         self.update(now);
     }
 
-    /// Records a fence that has ended exactly this [absence](Self::absences).
+    /// Records the fence for exactly this [absence](Self::absences).
     pub fn confirm_fence(&mut self, now: Instant, incarnation: Incarnation) {
         if self.absences().any(|absence| absence.incarnation == incarnation) {
             self.handle(now, &Input::Fenced(incarnation.node));

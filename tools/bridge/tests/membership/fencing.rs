@@ -102,7 +102,7 @@ impl Sim {
         }
     }
 
-    /// The request is canceled if the absence has ended.
+    /// The request is canceled if the node is no longer absent.
     pub(crate) fn complete_fence_of_absent(&mut self, absence: Incarnation, by: Incarnation) {
         self.nodes.get_mut(&by.node).unwrap().fence_requests.remove(&absence);
         let is_absent = |bridge: &mut Bridge| bridge.roster.absences().any(|one| one.incarnation == absence);

@@ -132,7 +132,7 @@ fn move_to_root_cgroups(pid: u32) -> io::Result<()> {
 
 impl Drop for RegionGuard {
     fn drop(&mut self) {
-        // The helper continues when its standard input is closed. It exits at once only if the region is gone.
+        // The helper continues when its standard input is closed. It exits immediately only if the region is gone.
         drop(self.child.stdin.take());
         if !self.dir.exists() {
             let _ = self.child.wait();

@@ -67,7 +67,7 @@ impl Disk {
 }
 
 impl CrashWait {
-    /// Reports that an earlier boot has ended with a running region, according to `source`. The region's disk may not
+    /// Reports that an earlier boot ended with a running region, according to `source`. The region's disk may not
     /// be attached now, so it counts as unreadable since the boot.
     pub(crate) fn crashed_before_boot(&mut self, source: String) {
         self.disks.insert(source, Disk { is_being_read: false, found_at: Duration::ZERO, peers: None });
