@@ -148,7 +148,7 @@ impl Membership {
         }
         let hint = confirmation_hint(&self.group, &names.join(","));
         format!(
-            "{} may still use the region; waiting for a fence, or for a bridge there to deny it{hint}",
+            "{} may still use the region; unmount the volume and run a bridge there, or fence the node{hint}",
             names.join(", ")
         )
     }
