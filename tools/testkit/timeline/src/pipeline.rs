@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use uo2cb_core::escape_control_chars;
 use uo2cb_protocol::journal::TimeZero;
-use uo2cb_sys::atomic_file::{Destination, check_contents_not_input, check_output, write_atomically};
+use uo2cb_sys::atomic_file::{check_contents_not_input, check_output, write_atomically};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 
@@ -64,7 +64,7 @@ impl Timeline {
     /// Renders the timeline into its output file. If the output is `-`, returns the text for the caller to print.
     pub fn write(self) -> Result<Option<String>, CommandError> {
         Self::check_writable(&self.output)?;
-        let text = self.generate().inspect_err(|_| self.remove_stale_output())?;
+        let text = self.generate()?;
         if self.output == Path::new("-") {
             return Ok(Some(text));
         }
@@ -83,23 +83,6 @@ impl Timeline {
                 "warning: {output} contains HTML; for an image, use a name that ends in .svg"
             ));
         }
-    }
-
-    /// Deletes an earlier timeline at the output path, so that it is not mistaken for the timeline of these
-    /// logs.
-    fn remove_stale_output(&self) {
-        if self.output == Path::new("-") || self.logs.iter().any(|log| self.is_output(log)) {
-            return;
-        }
-        let Ok(Destination::File(path)) = Destination::of(&self.output) else { return };
-        if is_timeline(&path) {
-            let _ = fs::remove_file(path);
-        }
-    }
-
-    fn is_output(&self, path: &Path) -> bool {
-        let identity = |path: &Path| fs::metadata(path).map(|metadata| (metadata.dev(), metadata.ino())).ok();
-        identity(path).is_some_and(|found| Some(found) == identity(&self.output))
     }
 
     /// Reads the logs and prints their warnings. Returns the usable logs, and a notice for each other file.
@@ -236,8 +219,7 @@ fn is_unused_delay(event: &Event) -> bool {
     event.kind == EntryKind::Warning && rule.is_some_and(|rule| rule.contains("=delay"))
 }
 
-/// Whether `path` is a page or chart that `uo2cb timeline` wrote. Only such a file may be deleted as stale
-/// output. Any other file could be a log that the user gave as the output by mistake.
+/// Whether `path` is a page or chart that `uo2cb timeline` wrote.
 fn is_timeline(path: &Path) -> bool {
     let mut head = Vec::new();
     let read =

@@ -8,13 +8,14 @@ use std::io::{Seek, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::common::{TestEnv, assert_contains_all, fails, ok, skip, wait_for_exit};
 use serde::Deserialize;
 use serde_json::json;
 use uo2cb::protocol::LogLine;
 use uo2cb::setup::Cluster;
 use uo2cb::{LogFormat, LogTarget, Node};
 use uo2cb_test_support::poll::until_some;
+
+use crate::common::{TestEnv, assert_contains_all, fails, ok, skip, wait_for_exit};
 
 /// The logs of two nodes, and the fault journal. One node is disconnected for 9 seconds, and later
 /// permanently.
@@ -114,15 +115,8 @@ fn invalid_input_is_reported_in_one_line() {
     let good = br#"{"time":"2026-11-22T07:55:31.123Z","level":"WARN","message":"m"}"#;
     write("good", good);
 
-    // A failed command removes an existing output file only if it is an earlier timeline page or chart.
-    write("notes", b"<!doctype html>");
-    ok(&mut timeline(dir.path(), &["good", "-o", "chart.svg"]));
-    for (output, stays) in [("notes", true), ("good", true), ("chart.svg", false)] {
-        fails(&mut timeline(dir.path(), &["none", "-o", output]), 1, "none: No such file or directory");
-        assert_eq!(dir.path().join(output).exists(), stays, "{output}");
-    }
-
     let earlier_page = page_of(good);
+    write("page", earlier_page.as_bytes());
     for (arguments, status, with) in [
         (&["empty", "-o", "page"][..], 1, "empty: the file is empty"),
         (&["text", "-o", "page"], 1, "text: the log is in text format; JSON is required"),
@@ -138,11 +132,8 @@ fn invalid_input_is_reported_in_one_line() {
         (&["good", "-o", "./good"], 2, "would overwrite the log good"),
         (&["none", "good", "-o", "./good"], 1, "none: No such file or directory"),
     ] {
-        if arguments.contains(&"page") {
-            write("page", earlier_page.as_bytes());
-        }
         fails(&mut timeline(dir.path(), arguments), status, with);
-        assert!(!dir.path().join("page").exists(), "{arguments:?}");
+        assert_eq!(fs::read_to_string(dir.path().join("page")).unwrap(), earlier_page, "{arguments:?}");
     }
     assert_eq!(fs::read(dir.path().join("good")).unwrap(), good);
 
