@@ -29,8 +29,8 @@ fn a_failed_request_is_reported() {
     assert_eq!(states(), ["up", "up", "up"]);
 
     let uuid = "0123456789ABCDEF0123456789ABCDEF";
-    let (_, warning) = labs.expect_exit(&format!("lab wait down n2 {uuid} --on 1"), 0);
-    assert_contains_all(&warning, &[&format!("warning: n1: region {uuid} does not exist (regions: R)")]);
+    let missing = format!("n1: region {uuid} does not exist (regions: R)");
+    labs.fails(&format!("lab wait down n2 {uuid} --on 1 --timeout 0"), &missing);
 
     let script = "\"$0\" lab run 1,2 --no-sandbox -- sh -c '[ $UO2CB_NODE = n2 ] || echo x' >/dev/full";
     fails(&mut labs.shell(script), 125, "No space");

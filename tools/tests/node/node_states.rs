@@ -23,7 +23,7 @@ use crate::common::{
 const REQUESTS: [(&str, i32, &str); 10] = [
     ("status", 0, "cluster    c"),
     ("metrics", 0, "uo2cb_info"),
-    ("wait down n2 --timeout 1s --json", 0, "n2 is not up"),
+    ("wait down n2 --timeout 1s --json", 1, "n2 may be up"),
     ("hold X", 1, "regions: R"),
     ("call-fault mkdir:*=EIO --json", 0, "mkdir"),
     ("region start S disk", 0, "steady"),

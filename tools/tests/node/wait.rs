@@ -2,9 +2,10 @@
 
 use std::process::{Child, Stdio};
 
+use uo2cb::protocol::WaitResult;
+
 use crate::common::terminal::Terminal;
 use crate::common::{TestEnv, program, text, until};
-use uo2cb::protocol::WaitResult;
 
 fn spawn_wait(env: &TestEnv, condition: &str) -> Child {
     env.command(&format!("wait {condition}")).stdout(Stdio::piped()).spawn().unwrap()
@@ -43,13 +44,8 @@ fn waits_for_nodes_to_go_up_and_down() {
     env.fails("wait event up n2 r --timeout 0", 1, "region r does not exist (regions: R)");
     env.fails("hold r", 1, "no such region (ENOENT); regions: R");
 
-    // n2 is up in R, but it counts as down in the misspelled region `r`. The wait succeeds and prints a
-    // warning.
-    let warning = "uo2cb: warning: region r does not exist (regions: R), so n2 counts as down\n";
-    for (condition, expected) in [("down n2 r", warning), ("down n2 r --json", warning), ("down n1 R", "")] {
-        let (_, stderr) = env.expect_exit(&format!("wait {condition}"), 0);
-        assert_eq!(stderr, expected, "{condition}");
-    }
+    env.fails("wait down n2 r --timeout 10ms", 1, "region r does not exist (regions: R)");
+    env.ok("wait down n1 R");
 
     let waiting =
         ["down n2 R", "down n2", "event unlinked", "event down n2 R"].map(|one| spawn_wait(&env, one));
@@ -72,10 +68,25 @@ fn a_second_node_is_not_taken_for_a_missing_region() {
     env.fails("wait down n2 n1", 1, "with commas: n2,n1");
     env.fails("wait down n2, 1", 1, "with commas: n2,1");
     env.fails("wait up n2 n1 --timeout 0", 1, "with commas: n2,n1");
-    env.ok("wait down n2 00000000000000000000000000000001");
+    env.fails("wait down n2 00000000000000000000000000000001 --timeout 0", 1, "does not exist (regions: R)");
 
     std::fs::create_dir(env.path("config/cluster/c/heartbeat/n1")).unwrap();
     env.ok("wait down n2 n1");
+}
+
+#[test]
+fn a_node_is_down_in_a_user_region_that_is_removed_during_the_wait() {
+    let Some(env) = TestEnv::mounted("") else { return };
+    env.link("n2");
+    let line =
+        format!("'{}' wait down n2 R --mount '{}'; echo status $?", program().display(), env.mount.display());
+    let mut terminal = Terminal::new(&env, &line);
+    terminal.wait("n2 is up in region R");
+
+    env.unlink("n2");
+    std::fs::remove_dir(env.at("cluster/c/heartbeat/R")).unwrap();
+
+    terminal.wait("status 0");
 }
 
 #[test]

@@ -18,7 +18,7 @@ use uo2cb_node::control::{Client, Failure};
 use uo2cb_node::device::ocfs2::Uuid;
 use uo2cb_node::mountpoint::parallel_map;
 use uo2cb_process::{Progress, json_line, print_text};
-use uo2cb_sys::error::{CommandError, ErrorKind, warn};
+use uo2cb_sys::error::{CommandError, ErrorKind};
 use uo2cb_sys::escaped_names;
 use uo2cb_sys::fast_clock::Waiter;
 
@@ -120,7 +120,7 @@ impl WaitAll {
             }
             Condition::Fenced { .. } => (None, None),
         };
-        // A cluster stack creates its own regions. `down` would be true at once, so it still reveals a typo.
+        // A cluster stack creates its own regions. A node can go down only in one that exists.
         let is_down = matches!(self.condition, Condition::OnEach(wait::Condition::Down(_)));
         let may_appear = lab.heartbeat_mode == "user" && !is_down;
         validate_names(node, if may_appear { None } else { region }, &lab, &lab_dir)?;
@@ -186,8 +186,7 @@ struct NodeOutcome {
     node: LabNode,
     /// The object that `--json` prints.
     json: WaitResult,
-    /// A successful wait may have a warning.
-    result: Result<Option<String>, CommandError>,
+    result: Result<(), CommandError>,
 }
 
 fn wait_in_parallel(wait: &Wait, nodes: Vec<LabNode>, lab: &Lab, lab_dir: &LabDir) -> Vec<NodeOutcome> {
@@ -243,12 +242,7 @@ fn report_outcomes(
         }
 
         match result {
-            Ok(warning) => {
-                any_succeeded = true;
-                if let Some(warning) = warning {
-                    warn(&format!("{}: {warning}", node.name));
-                }
-            }
+            Ok(()) => any_succeeded = true,
             Err(error) if is_explicit || !has_exited(&node) => {
                 failed.push(format!("{}: {}", node.name, error.message));
                 // The wait counts as timed out only if no node has failed for another reason.
@@ -296,7 +290,7 @@ fn poll(
         let deadline = options.deadline(&waiter);
 
         match evaluate() {
-            Ok(Ok(text)) => break Ok(Satisfied { text, event: None, warning: None }),
+            Ok(Ok(text)) => break Ok(Satisfied { text, event: None }),
             Ok(Err(current)) if now >= deadline => {
                 break Err(options.timeout_error(&current, condition, &waiter));
             }

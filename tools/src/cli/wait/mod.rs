@@ -7,10 +7,10 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use uo2cb::protocol::{Event, Status, WaitResult, make};
+use uo2cb::protocol::{Event, Region, Status, WaitResult, make};
 use uo2cb_node::control::running;
 use uo2cb_process::{Progress, json_line, print_text};
-use uo2cb_sys::error::{CommandError, warn};
+use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::Waiter;
 
 pub(super) use self::clock::open_clock_for_waiting;
@@ -138,8 +138,6 @@ impl WaitOptions {
 pub(super) struct Satisfied {
     pub(super) text: String,
     pub(super) event: Option<Event>,
-    /// Set if the condition may hold only because a name is misspelled.
-    pub(super) warning: Option<String>,
 }
 
 pub(super) fn json_result(
@@ -173,22 +171,19 @@ impl Wait {
         if self.options.json {
             print_text(&json_line(&waited));
         }
-        if let Some(warning) = result? {
-            warn(&warning);
-        }
-        Ok(())
+        result
     }
 
     /// Waits for the condition. Returns the outcome in two forms: as the object that `--json` prints, and as
-    /// a `Result` whose `Ok` value is an optional warning. Meanwhile, calls `on_progress` repeatedly with a
+    /// a `Result`. Meanwhile, calls `on_progress` repeatedly with a
     /// description of the current state, and with the time waited on the waiter's clock.
     pub(super) fn wait_for_result(
         &self,
         mut waiter: Waiter,
         on_progress: &mut dyn FnMut(&str, Duration),
-    ) -> (WaitResult, Result<Option<String>, CommandError>) {
+    ) -> (WaitResult, Result<(), CommandError>) {
         let result = self.wait(&mut waiter, on_progress);
-        (json_result(&waiter, &self.condition, &result), result.map(|satisfied| satisfied.warning))
+        (json_result(&waiter, &self.condition, &result), result.map(drop))
     }
 
     fn wait(
@@ -199,7 +194,7 @@ impl Wait {
         let mut watcher = self.connect(waiter, on_progress)?;
         let mut next_poll = Instant::now();
         let mut options = self.options.clone();
-        let mut has_seen_region = false;
+        let mut last_region: Option<Region> = None;
         let awaits_down = matches!(self.condition, Condition::Down(_));
 
         loop {
@@ -228,12 +223,12 @@ impl Wait {
                 };
             if let Some(event) = line.event {
                 if self.condition.matches_event(&event) {
-                    return Ok(Satisfied { text: event.text.clone(), event: Some(event), warning: None });
+                    return Ok(Satisfied { text: event.text.clone(), event: Some(event) });
                 }
                 next_poll = Instant::now();
                 continue;
             }
-            let Some(status) = line.status else { continue };
+            let Some(mut status) = line.status else { continue };
 
             if status.clock.is_some() && waiter.clock().is_none() {
                 options.set_fast_default();
@@ -255,15 +250,20 @@ impl Wait {
             }
 
             // A region may have the name of a node, and may be created or removed during the wait.
-            has_seen_region |= self.condition.has_region(&status);
-            let advice = if has_seen_region { None } else { self.condition.node_list_advice(&status) };
-            let current = match (self.condition.evaluate(&status), advice) {
-                (Ok(text), None) => {
-                    return Ok(Satisfied { text, event: None, warning: self.condition.warning(&status) });
+            match (self.condition.region(&status), &last_region) {
+                (Some(region), _) => last_region = Some(region.clone()),
+                // A region of the user heartbeat can be removed only after its last node has gone down.
+                (None, Some(last)) if awaits_down && last.phase.is_none() => {
+                    status.regions.push(make!(Region { name: last.name.clone() }));
                 }
-                (Ok(_), Some(advice)) => return Err(CommandError::new(advice)),
-                (Err(_), Some(advice)) => advice,
-                (Err(current), None) => current,
+                (None, _) => {}
+            }
+
+            let advice = if last_region.is_some() { None } else { self.condition.node_list_advice(&status) };
+            let current = match (self.condition.evaluate(&status), advice) {
+                (Ok(text), _) => return Ok(Satisfied { text, event: None }),
+                (Err(_), Some(advice)) if awaits_down => return Err(CommandError::new(advice)),
+                (Err(current), advice) => advice.unwrap_or(current),
             };
             next_poll = self.schedule_poll(&current, &options, waiter, on_progress)?;
         }
