@@ -103,7 +103,9 @@ impl ActiveFaults {
 
     fn remove_links(&mut self, is_healed: impl Fn(&ActiveFault, &(u8, u8)) -> bool) {
         for active in &mut self.faults {
-            active.links = active.links.iter().filter(|link| !is_healed(active, link)).copied().collect();
+            let mut links = std::mem::take(&mut active.links);
+            links.retain(|link| !is_healed(active, link));
+            active.links = links;
         }
         // Keep a scheduled fault even if it is fully healed, or `sync_schedule` would inject it again.
         self.faults.retain(|active| !active.is_manual() || !active.links.is_empty());
