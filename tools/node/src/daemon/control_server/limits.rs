@@ -63,7 +63,8 @@ impl Sessions {
 
     /// Processes buffered requests that were deferred because their sessions were not ready.
     pub(super) fn resume(&mut self, node: &Backend) {
-        let numbers: Vec<u64> = self.sessions.keys().copied().collect();
+        let waiting = self.sessions.iter().filter(|(_, session)| session.has_input());
+        let numbers: Vec<u64> = waiting.map(|(number, _)| *number).collect();
         for number in numbers {
             let has_room = self.has_room();
             if let Some(session) = self.sessions.get_mut(&number) {

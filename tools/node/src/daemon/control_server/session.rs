@@ -194,6 +194,11 @@ impl Session {
         !self.finished && !self.out.has_pending() && !self.is_pending()
     }
 
+    /// Whether any input has been read but not processed.
+    pub(super) fn has_input(&self) -> bool {
+        !self.input.is_empty()
+    }
+
     pub(super) fn process_input(&mut self, node: &Backend, has_room: bool) {
         while self.is_ready() {
             let end =
