@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader};
+use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
 use uo2cb_core::escape_control_chars;
@@ -12,6 +12,9 @@ use uo2cb_protocol::{FaultKind, LogLine, Time};
 use uo2cb_sys::error::CommandError;
 
 use crate::output_log::{OUTPUT, OVERFLOW};
+
+/// A crash of the host can leave a log that ends in any number of zeros.
+const MAX_LINE_BYTES: u64 = 1 << 20;
 
 struct Entry {
     time: Time,
@@ -71,8 +74,16 @@ pub fn merge(dir: &Path) -> Result<String, CommandError> {
 }
 
 fn for_each_line(path: &Path, mut handle: impl FnMut(&str)) -> io::Result<()> {
-    for line in BufReader::new(File::open(path)?).split(b'\n') {
-        handle(&String::from_utf8_lossy(&line?));
+    let mut reader = BufReader::new(File::open(path)?);
+    let mut line = Vec::new();
+    while reader.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut line)? > 0 {
+        if line.last() == Some(&b'\n') {
+            line.pop();
+        } else if reader.skip_until(b'\n')? > 1 {
+            line.extend(b" [truncated]");
+        }
+        handle(&String::from_utf8_lossy(&line));
+        line.clear();
     }
     Ok(())
 }
@@ -118,4 +129,21 @@ fn parse_node_line(line: &str, time: &mut Time) -> String {
     let Ok(logged) = first_word.parse() else { return line.into() };
     *time = logged;
     rest.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_line_is_truncated_and_the_next_is_kept() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let limit = MAX_LINE_BYTES as usize;
+        std::fs::write(&file, format!("{}\n{}\nlast", "a".repeat(3 * limit), "b".repeat(limit))).unwrap();
+
+        let mut lines = Vec::new();
+        for_each_line(file.path(), |line| lines.push(line.to_owned())).unwrap();
+
+        assert!(lines == ["a".repeat(limit) + " [truncated]", "b".repeat(limit), "last".into()]);
+    }
 }
