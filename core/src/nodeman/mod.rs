@@ -13,7 +13,7 @@
 //!
 //! Writing `0` to the local node's `local` stops o2net and the heartbeat regions. Removing a node disconnects
 //! it, and removing the local node stops o2net. The node manager requests these steps from the engine, as
-//! [`Effect`]s.
+//! `Effect`s.
 //!
 //! This file has the data, mkdir and rmdir. `attributes` has the reads and writes.
 

@@ -89,7 +89,7 @@ pub struct Attr {
     pub nlink: u32,
     /// The size given to [`Tree::new`](super::Tree::new) for an attribute, 0 otherwise.
     pub size: u64,
-    /// Whether a write to the object may take a long time. See [`Attribute::waits`](super::Attribute::waits).
+    /// Whether a write to the object may take a long time. See [`Attribute::is_blocking`](super::Attribute::is_blocking).
     pub is_blocking: bool,
 }
 

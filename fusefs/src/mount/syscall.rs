@@ -45,7 +45,7 @@ pub(super) fn attach(
     }
 }
 
-/// Like [`attach`], but gives all users access, and fails if this user may not mount.
+/// Like `attach`, but gives all users access, and fails if this user may not mount.
 pub fn attach_for_all_users(dir: BorrowedFd<'_>, spec: MountSpec) -> io::Result<OwnedFd> {
     let attached = attach(dir, spec, &Options { allow_other: true })?;
     Ok(attached.ok_or(io::ErrorKind::PermissionDenied)?.0)

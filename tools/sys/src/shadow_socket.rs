@@ -65,7 +65,7 @@ impl TreeKind {
     }
 }
 
-/// Whether [`Tree::device`] can have returned `device`.
+/// Whether [`TreeKind::device`] can have returned `device`.
 pub fn is_shadow_device(device: Device) -> bool {
     device.major >= FIRST_MAJOR
 }

@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 
 static ENABLED: OnceLock<String> = OnceLock::new();
 
-/// Makes the named failpoint panic when it is reached. To find the valid names, search for calls to [`hit`].
+/// Makes the named failpoint panic when it is reached. To find the valid names, search for calls to `hit`.
 pub fn panic_at(name: &str) {
     let _ = ENABLED.set(name.to_owned());
 }
