@@ -9,19 +9,19 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use parking_lot::Mutex;
-use rustix::fs::{CWD, FileType, Mode, major, minor, mknodat};
+use rustix::fs::{CWD, FileType, Mode, mknodat};
 use rustix::io::Errno;
 use rustix::mount::{UnmountFlags, unmount};
 use uo2cb_sys::which;
 
 use super::config::warn_verbatim;
 use super::disk_images::{Disk, has_typed_mbr_entry};
-use super::isolation::dev::device_number;
+use super::isolation::dev::{block_device, device_number, sysfs_dir};
 use super::isolation::syscall_errno::last_errno;
 use super::mount_helpers::with_path;
 use super::paths::subdirectories;
@@ -104,8 +104,7 @@ impl Disks {
             let number = fs::read_to_string(dir.join("partition")).ok()?.trim().parse().ok()?;
             Some((partition_name(disk, number), device_number(&dir)?))
         };
-        let dir = format!("/sys/dev/block/{}:{}", major(*device), minor(*device));
-        subdirectories(Path::new(&dir)).filter_map(partition).collect()
+        subdirectories(&sysfs_dir(*device)).filter_map(partition).collect()
     }
 
     /// Registers the partitions with partx(8) if the kernel found none. Kernels for small VMs are often built
@@ -165,10 +164,6 @@ impl Disks {
         }
         Ok(())
     }
-}
-
-fn block_device(path: &Path) -> Option<u64> {
-    fs::metadata(path).ok().filter(|found| found.file_type().is_block_device()).map(|found| found.rdev())
 }
 
 /// Performs a BLKPG request whose argument is at `address` in the memory of `thread`.

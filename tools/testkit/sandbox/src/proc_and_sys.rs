@@ -16,8 +16,8 @@ use uo2cb_sys::mountinfo::Mounts;
 
 use super::disk_images::Disk;
 use super::file_server::FileSystem;
-use super::isolation::locked_mounts;
 use super::isolation::shared_paths::CLONE_TREE;
+use super::isolation::{dev, locked_mounts};
 use super::mount_helpers::{attach, bind_entries, ignore_missing, mount_tmpfs, with_path};
 use super::paths::{CONFIG, DEBUGFS, KERNEL_SYSFS, PERSISTENT_ETC, SYSFS, WRITTEN_SETTINGS, in_root};
 use super::{Net, Sandbox, kernel_modules};
@@ -64,6 +64,7 @@ pub(super) fn sysfs_overlay(
 
     let mut overlay =
         SysctlOverlay { kept: Some(written_settings_dir(sandbox, "sys")), ..SysctlOverlay::default() };
+    overlay.is_unlisted = Some(is_hidden_disk);
     for (disk, number) in disks.iter().zip(0..) {
         disk.add_to_sysfs(number, &mut overlay);
     }
@@ -77,6 +78,12 @@ pub(super) fn sysfs_overlay(
         mount_bind_recursive(kernel, point)?;
         sysctl_overlay::mount_with_generator(point, overlay, kernel_modules::generate_sysfs_file)
     }))
+}
+
+/// Whether a path relative to /sys lists a disk that the sandbox's /dev lacks.
+fn is_hidden_disk(path: &Path) -> bool {
+    let name = path.strip_prefix("block").or_else(|_| path.strip_prefix("class/block"));
+    name.is_ok_and(|name| name.iter().count() == 1 && !dev::has_disk(&name.to_string_lossy()))
 }
 
 /// Creates /sys in the new root, from the entries of the [`sysfs_overlay`]. `has_legacy_link` adds /sys/o2cb, which

@@ -13,6 +13,7 @@ use uo2cb_sys::statx;
 
 use super::disk_images::{self, Disk};
 use super::file_server::{FileSystem, INIT, sandbox_mounts};
+use super::isolation::dev;
 use super::kernel_modules;
 use super::mount_helpers::{bind, create_mount_point};
 use super::paths::{CONFIG, DEBUGFS, MODULE_LIST, backup_mount, in_root};
@@ -26,13 +27,15 @@ pub(super) fn lists(root: &Path, disks: &[Disk], host: &Mounts) -> io::Result<Ve
     let names: Vec<_> =
         disks.iter().filter_map(|disk| Some((disk.loop_name()?.to_owned(), disk.name.clone()))).collect();
     let mut lists = Vec::new();
-    for (path, added) in
-        [("/proc/partitions", disk_images::unlisted(disks)), ("/proc/diskstats", String::new())]
+    for (path, name_column, added) in
+        [("/proc/partitions", 3, disk_images::unlisted(disks)), ("/proc/diskstats", 2, String::new())]
     {
         // No file can be added to /proc.
-        if !(names.is_empty() && added.is_empty()) && in_root(root, path).exists() {
+        if in_root(root, path).exists() {
             let names = names.clone();
-            lists.push(filtered(path, path, move |text| disk_images::rename(text, &names) + &added));
+            let filter =
+                move |text: &str| visible_disks(&disk_images::rename(text, &names), name_column) + &added;
+            lists.push(filtered(path, path, filter));
         }
     }
     lists.push(filtered(FILE_SYSTEMS, FILE_SYSTEMS, kernel_modules::file_systems));
@@ -43,6 +46,15 @@ pub(super) fn lists(root: &Path, disks: &[Disk], host: &Mounts) -> io::Result<Ve
     let inherited_trees = inherited_trees(host);
     lists.push(generated("/proc/mounts", Box::new(move |thread| mounts(thread, &inherited_trees))));
     Ok(lists)
+}
+
+/// Removes the lines of the disks that the sandbox's /dev lacks. A disk's line starts with its major number.
+fn visible_disks(list: &str, name_column: usize) -> String {
+    let is_hidden = |line: &str| {
+        line.trim_start().starts_with(|first: char| first.is_ascii_digit())
+            && !line.split_whitespace().nth(name_column).is_some_and(dev::has_disk)
+    };
+    list.split_inclusive('\n').filter(|line| !is_hidden(line)).collect()
 }
 
 /// Shows the list at `MODULE_LIST` as /proc/modules too, if the kernel has that file.

@@ -13,10 +13,9 @@ use uo2cb_sys::statx;
 
 use super::disk_images::Disk;
 use super::file_server::FileServer;
-use super::isolation::disks_in_use::DisksInUse;
 use super::isolation::host_mount_table::HostMountTable;
 use super::isolation::shared_paths::{self, HostMounts};
-use super::isolation::{dev, session_socket_masking, system_dir_overlay};
+use super::isolation::{dev, loop_images, session_socket_masking, system_dir_overlay};
 use super::mount_helpers::{
     bind, copy_file, create_mount_point, mount_tmpfs, stop_mount_propagation, switch_root, with_path,
 };
@@ -88,8 +87,8 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     proc_and_sys::set_up_sys(root, has_legacy_link, &mounts).map_err(with_path(Path::new("/sys")))?;
 
     let shm = if let TreeSource::Mounted { shm, .. } = &sandbox.trees { shm.as_ref() } else { None };
-    let in_use = DisksInUse::find(Path::new("/"), &mounts);
-    dev::populate(root, disks, shm, &mounts, &in_use.devices).map_err(with_path(Path::new("/dev")))?;
+    let host_images = loop_images::find();
+    dev::populate(root, disks, shm, &mounts, &shared).map_err(with_path(Path::new("/dev")))?;
 
     if subsystems {
         configfs_passthrough::bind_into_root(root, &named)?;
@@ -126,7 +125,7 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
         fchdir(cwd_fd)?;
     }
 
-    in_use.protect_images(&named, &shared)?;
+    loop_images::protect(&host_images, &named, &shared)?;
     if let TreeSource::Mounted { config, sysfs, debugfs, .. } = &sandbox.trees {
         proc_files::unmount_other_nodes([config, sysfs, debugfs])?;
     }

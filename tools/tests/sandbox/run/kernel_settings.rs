@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use super::fixture::can_run;
+use super::fixture::{can_run, create_disk};
 use crate::common::labs::Labs;
 use crate::common::table::{assert_outputs, parse_table, run_scripts};
 use crate::common::{PYTHON, User, for_each_user, has_file, ok, text};
@@ -75,8 +75,9 @@ fn kernel_settings_are_private_to_the_sandbox(user: User) {
 
     let rows = parse_table(STEPS);
     let host = HostSettings::read();
-    let (_env, mut command) = user.command(&[]);
+    let (env, mut command) = user.command(&["--device", "disk=sdx"]);
     command.env("PATH", "/usr/bin:/bin:/usr/sbin:/sbin");
+    create_disk(&env, user, 1 << 20);
 
     let results = run_scripts(command, rows.iter().map(|(script, _)| *script));
 

@@ -1,20 +1,20 @@
-//! Builds the sandbox's /dev: the disks that the host does not use, and a few harmless character devices.
+//! Builds the sandbox's /dev: the disks that the user has named, and a few harmless character devices.
 
-use std::collections::BTreeSet;
-use std::fs::{self, File, Metadata};
+use std::fs::{self, Metadata};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{CWD, FileType, Mode, fstat, makedev, mknodat};
-use rustix::mount::{MountAttrFlags, MountFlags, MoveMountFlags, UnmountFlags, mount, move_mount, unmount};
+use rustix::fs::{CWD, FileType, Mode, fstat, major, makedev, minor, mknodat};
+use rustix::mount::{MountFlags, MoveMountFlags, mount, move_mount};
 use rustix::stdio::{stderr, stdin, stdout};
 use uo2cb_sys::mountinfo::{Device, Mounts};
 
 use crate::disk_images::Disk;
+use crate::file_server::INIT;
 use crate::mount_helpers::{self, ignore_missing, with_path};
-use crate::paths::{KERNEL_SYSFS, dir_entries, in_root};
+use crate::paths::{dir_entries, in_root, subdirectories};
 
 /// The character devices that hold no host state. All others are omitted, except for the caller's terminal.
 const CHARACTER_DEVICES: [&str; 14] = [
@@ -38,13 +38,13 @@ const CHARACTER_DEVICES: [&str; 14] = [
 pub(crate) const NOT_COPIED: [&str; 7] = ["hugepages", "initctl", "kmsg", "log", "mqueue", "pts", "shm"];
 
 /// Creates and fills /dev under `root`. `shm` is the mount of the lab node's /dev/shm, and `mounts` is the
-/// host's mount table.
+/// host's mount table. Of the host's disks, only those in `shared` appear.
 pub(crate) fn populate(
     root: &Path,
     disks: &[Disk],
     shm: Option<&OwnedFd>,
     mounts: &Mounts,
-    disks_in_use: &BTreeSet<u64>,
+    shared: &[PathBuf],
 ) -> io::Result<()> {
     let dev = root.join("dev");
     fs::create_dir(&dev)?;
@@ -59,7 +59,11 @@ pub(crate) fn populate(
         mounts,
         omitted: omitted.chain(disks.iter().filter_map(|disk| disk.link.clone())).collect(),
         terminals: terminals.filter_map(|terminal| Some(fstat(terminal).ok()?.st_rdev)).collect(),
-        disks_in_use,
+        shared_disks: shared
+            .iter()
+            .filter(|path| path.starts_with("/dev"))
+            .flat_map(|path| with_partitions(path))
+            .collect(),
     };
     builder.copy_directory(Path::new("/dev"))?;
 
@@ -117,7 +121,8 @@ struct Builder<'a> {
     mounts: &'a Mounts,
     omitted: Vec<PathBuf>,
     terminals: Vec<u64>,
-    disks_in_use: &'a BTreeSet<u64>,
+    /// The device numbers of the shared disks and their partitions.
+    shared_disks: Vec<u64>,
 }
 
 impl Builder<'_> {
@@ -132,23 +137,27 @@ impl Builder<'_> {
         Ok(())
     }
 
+    /// Whether `path` is a disk that the user has not named, or one of udev's symlinks to it.
+    fn is_hidden_disk(&self, path: &Path) -> bool {
+        // An absolute symlink, such as /dev/stdin, can lead to any file system.
+        let leaves_dev =
+            fs::read_link(path).is_ok_and(|target| target.is_absolute() && !target.starts_with("/dev"));
+        !leaves_dev && block_device(path).is_some_and(|number| !self.shared_disks.contains(&number))
+    }
+
     fn copy(&self, path: &Path) -> io::Result<()> {
         let Ok(metadata) = path.symlink_metadata() else { return Ok(()) };
         let kind = metadata.file_type();
         let target = in_root(self.root, path);
         let is_harmless = || CHARACTER_DEVICES.iter().any(|name| path == Path::new("/dev").join(name));
 
-        if kind.is_symlink() {
+        if self.is_hidden_disk(path) {
+            Ok(())
+        } else if kind.is_symlink() {
             symlink(fs::read_link(path)?, target)
         } else if kind.is_dir() && self.mounts.top(path).is_none() {
             fs::create_dir(target)?;
             self.copy_directory(path)
-        } else if kind.is_block_device() && self.disks_in_use.contains(&metadata.rdev()) {
-            // The host is using this disk. Keep the disk visible so that tools can list it, but mount it with
-            // `nodev` so that open(2) fails with EACCES.
-            mount_helpers::bind(path, &target, false)?;
-            let flags = MountAttrFlags::MOUNT_ATTR_RDONLY | MountAttrFlags::MOUNT_ATTR_NODEV;
-            mount_helpers::restrict(&target, flags)
         } else if kind.is_block_device()
             || kind.is_char_device() && (is_harmless() || self.terminals.contains(&metadata.rdev()))
         {
@@ -169,22 +178,27 @@ fn copy_node(path: &Path, metadata: &Metadata, target: &Path) -> io::Result<()> 
     }
 }
 
-/// Makes an unattached loop device usable in the running sandbox.
-pub(super) fn add_free_loop_device(index: u32) -> io::Result<()> {
-    let name = format!("loop{index}");
-    let sysfs = Path::new(KERNEL_SYSFS).join("class/block");
-    let path = Path::new("/dev").join(&name);
-    // Creating the device file needs sysfs and `CAP_MKNOD`. Without them, the command can use only the loop
-    // devices that are already in /dev.
-    let Some(number) = device_number(&sysfs.join(&name)) else { return Ok(()) };
-    let new = Path::new("/dev").join(format!(".{name}.{}", rustix::thread::gettid().as_raw_nonzero()));
-    if File::open(&path).is_ok()
-        || mknodat(CWD, &new, FileType::BlockDevice, Mode::RUSR | Mode::WUSR, number).is_err()
-    {
-        return Ok(());
-    }
-    let _ = unmount(&path, UnmountFlags::DETACH);
-    fs::rename(new, path)
+/// The device numbers of the disk at `path` and of its partitions. The list is empty if `path` is no disk.
+fn with_partitions(path: &Path) -> Vec<u64> {
+    let Some(disk) = block_device(path) else { return Vec::new() };
+    let dir = sysfs_dir(disk);
+    let partitions = subdirectories(&dir).filter(|dir| dir.join("partition").exists());
+    partitions.filter_map(|dir| device_number(&dir)).chain([disk]).collect()
+}
+
+/// Whether the sandbox's /dev has the disk that /sys and /proc call `name`. This is for the file server, which has
+/// another root directory.
+pub(crate) fn has_disk(name: &str) -> bool {
+    let path = format!("/proc/{INIT}/root/dev/{}", name.replace('!', "/"));
+    fs::symlink_metadata(path).is_ok()
+}
+
+pub(crate) fn block_device(path: &Path) -> Option<u64> {
+    fs::metadata(path).ok().filter(|found| found.file_type().is_block_device()).map(|found| found.rdev())
+}
+
+pub(crate) fn sysfs_dir(disk: u64) -> PathBuf {
+    format!("/sys/dev/block/{}:{}", major(disk), minor(disk)).into()
 }
 
 /// The device number of a directory in /sys/class/block.

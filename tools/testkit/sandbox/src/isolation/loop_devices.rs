@@ -3,11 +3,15 @@
 //!
 //! Init attaches each device on the command's behalf with `LO_FLAGS_AUTOCLEAR`, and keeps it open in a
 //! thread. The kernel therefore detaches the device at the latest when the sandbox exits.
+//!
+//! A device gets its file in /dev when the command asks for a free one. The file is removed when the command
+//! detaches or unmounts the device, because the host can then reuse it.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::mem::offset_of;
 use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::thread::{self, JoinHandle};
@@ -17,12 +21,13 @@ use linux_raw_sys::loop_device::{
     LOOP_GET_STATUS64, LOOP_SET_FD, LOOP_SET_STATUS, LOOP_SET_STATUS64, loop_config, loop_info64,
 };
 use parking_lot::Mutex;
-use rustix::fs::{FileType, fstat, major, minor};
+use rustix::fs::{CWD, FileType, Mode, fstat, major, makedev, minor, mknodat};
 use rustix::io::Errno;
 use uo2cb_sys::error::warn;
+use uo2cb_sys::mountinfo::Device;
 use uo2cb_sys::procfs::fd_path;
 
-use super::dev;
+use super::dev::{device_number, sysfs_dir};
 use super::syscall_errno::{errno, last_errno};
 use crate::paths::INTERNAL_DIR;
 use crate::statfs::{Call, Outcome};
@@ -56,9 +61,7 @@ impl LoopDevices {
         match request {
             LOOP_CTL_GET_FREE if number == CONTROL => {
                 let index = ioctl(&device, request, &mut [])?;
-                // The sandbox's /dev may lack a usable file for this device. When /dev was built, the device
-                // may not have existed yet, or the host may have been using it.
-                dev::add_free_loop_device(index).map_err(errno)?;
+                create_device_file(index);
                 Ok(Outcome::Returns(index.into()))
             }
             _ if !is_loop || request == LOOP_CTL_GET_FREE => Ok(Outcome::Continue),
@@ -92,6 +95,7 @@ impl LoopDevices {
                 }
 
                 if request == LOOP_CLR_FD {
+                    remove_device_file(found.st_rdev);
                     release(number.1);
                     return Ok(Outcome::Continue);
                 }
@@ -132,6 +136,37 @@ impl LoopDevices {
     }
 }
 
+/// Without sysfs or `CAP_MKNOD`, the command cannot use loop devices, and fails to open this one.
+fn create_device_file(index: u32) {
+    let name = format!("loop{index}");
+    if let Some(number) = device_number(&Path::new("/sys/block").join(&name)) {
+        let _ = mknodat(
+            CWD,
+            Path::new("/dev").join(name),
+            FileType::BlockDevice,
+            Mode::RUSR | Mode::WUSR,
+            number,
+        );
+    }
+}
+
+/// The file of a device from `--share` stays, because it is a mount point.
+fn remove_device_file(number: u64) {
+    let Ok(dir) = fs::read_link(sysfs_dir(number)) else { return };
+    if let Some(name) = dir.file_name().filter(|name| name.as_bytes().starts_with(b"loop")) {
+        let _ = fs::remove_file(Path::new("/dev").join(name));
+    }
+}
+
+/// Call this before the last mount of `device` is removed. That detaches a device from `mount -o loop`.
+pub(super) fn before_unmount(device: Device) {
+    let number = makedev(device.major, device.minor);
+    let detaches = || fs::read(sysfs_dir(number).join("loop/autoclear")).is_ok_and(|flag| flag == b"1\n");
+    if device.major == LOOP_MAJOR && detaches() && !socket(device.minor).exists() {
+        remove_device_file(number);
+    }
+}
+
 /// The socket of the thread that holds a device. Connecting to it makes that thread close the device.
 fn socket(minor: u32) -> PathBuf {
     Path::new(INTERNAL_DIR).join(format!("loop{minor}"))
@@ -142,6 +177,7 @@ fn socket(minor: u32) -> PathBuf {
 fn release(minor: u32) {
     if let Ok(mut holder) = UnixStream::connect(socket(minor)) {
         let _ = holder.read(&mut [0]);
+        let _ = fs::remove_file(socket(minor));
     }
 }
 

@@ -11,10 +11,10 @@
 mod calling_thread;
 pub(super) mod capabilities;
 pub(super) mod dev;
-pub(super) mod disks_in_use;
 pub(super) mod host_mount_table;
 pub(super) mod locked_mounts;
 mod loop_devices;
+pub(super) mod loop_images;
 mod mount_syscall_filter;
 pub(super) mod run_in_child;
 pub(super) mod session_socket_masking;

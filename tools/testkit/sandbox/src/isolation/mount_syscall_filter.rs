@@ -17,7 +17,7 @@ use uo2cb_sys::mountinfo::{Mount, Mounts};
 use uo2cb_sys::statx::FileId;
 
 use super::calling_thread::{CallingThread, NewMount};
-use super::host_mount_table;
+use super::{host_mount_table, loop_devices};
 use crate::statfs::{Call, Location, Outcome, Resolver};
 
 /// The ioctl requests that affect a whole file system.
@@ -174,7 +174,11 @@ fn unmount(thread: &CallingThread<'_>, call: &Call) -> Result<Outcome, Errno> {
         return Err(Errno::PERM);
     }
 
-    match mounts.find(target.mount).and_then(|mount| protected_proc(&mounts, mount)) {
+    let Some(mount) = mounts.find(target.mount) else { return Ok(Outcome::Continue) };
+    if mounts.points_of(mount.device).count() == 1 {
+        loop_devices::before_unmount(mount.device);
+    }
+    match protected_proc(&mounts, mount) {
         Some(proc) => unmount_copy_of_proc(thread, proc),
         None => Ok(Outcome::Continue),
     }

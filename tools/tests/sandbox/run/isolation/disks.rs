@@ -1,5 +1,4 @@
-//! Isolation of block devices. A sandbox may write to unused disks, which count as the user's data. It may
-//! not change disks that are in use, or detach the host's loop devices.
+//! Isolation of block devices. A sandbox has only the disks that an option names, and its own loop devices.
 
 use super::check_on_host;
 use crate::common::TestEnv;
@@ -9,18 +8,23 @@ use crate::sandbox::run::fixture::root_can_run;
 const SETUP: &str = include_str!("disks_host.sh");
 
 const STEPS: &str = r#"
-run 'test -b $used && ! (: >>$used) 2>/dev/null && ! mount $used m 2>/dev/null && echo refused' => refused
-uo run --share $used -- sh -c ': >>$used && echo shared' => shared
+run 'find /dev -type b; ls /sys/block /sys/class/block | grep loop; grep -h loop /proc/partitions /proc/diskstats; echo none' => none
+run 'for image in used spare; do (: >>$image) 2>/dev/null || echo refused; done' => refused refused
+uo run --share $used -- sh -c ': >>$used && test ! -e $spare && ls /sys/block | wc -l' => 1
 
-run 'printf data | dd of=$spare conv=fsync status=none'; head -c 4 spare => data
-before=$(stat -c %a:%u $spare); run 'chmod 642 $spare; chown 7 $spare; stat -c %a:%u $spare'; test $(stat -c %a:%u $spare) = $before && echo same => 642:7 same
-run 'losetup -d $spare 2>/dev/null || echo refused' => refused
+uo run --share $spare -- sh -c 'printf data | dd of=$spare conv=fsync status=none'; head -c 4 spare => data
+uo run --device $spare=sdx -- sh -c 'chmod 642 /dev/sdx; chown 7 /dev/sdx; stat -c %a:%u /dev/sdx'; stat -c %a:%u $spare | grep -c 642 => 642:7 0
+uo run --share $spare -- sh -c 'losetup -d $spare 2>/dev/null || echo refused' => refused
 losetup -j spare | wc -l => 1
 run 'fsfreeze -f data 2>/dev/null && fsfreeze -u data || mount -o remount,ro data 2>/dev/null || echo refused'; touch data/x => refused
 
 run 'mount -o loop inner m && mount -o remount,ro m && fsfreeze -f m && fsfreeze -u m && ls m && umount -d m' => lost+found
 detached => detached
 run 'loop=$(losetup -f --show inner); blockdev --getsize64 $loop; losetup -d $loop && losetup -f inner && echo again' => 4194304 again
+detached => detached
+
+run 'losetup -d $(losetup -f --show inner); find /dev -type b | wc -l; mount -o loop inner m && umount m; find /dev -type b | wc -l' => 0 0
+run 'loop=$(losetup -f --show inner); mount $loop m && umount m && blockdev --getsize64 $loop; losetup -l -n | wc -l' => 4194304 1
 detached => detached
 
 loop=$(join losetup -f --show inner); join blockdev --getsize64 $loop; join losetup -d $loop => 4194304
@@ -31,7 +35,7 @@ uo lab kill 1; detached => detached
 
 #[test]
 #[ignore = "host tier: needs root, loop devices and e2fsprogs"]
-fn only_spare_disks_are_writable() {
+fn only_named_disks_are_visible() {
     if root_can_run() {
         check_on_host(SETUP, &TestEnv::new().command(""), STEPS);
     }

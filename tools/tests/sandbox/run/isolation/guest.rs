@@ -134,14 +134,14 @@ fn host_file_systems_stay_writable() {
 const DISK_HOST: &str = include_str!("layered_disks_host.sh");
 
 const DISK_STEPS: &str = r#"
-for name in disk on-disk lower upper alias on-alias mapped map parted first; do test -b $name && ! (: >>$name) 2>/dev/null || echo $name; done; echo refused => refused
-for name in stacked.img mapped.img parted.img; do test -f $name && ! (: >>$name) 2>/dev/null || echo $name; done; echo refused => refused
-for name in second spare on-spare spare.img named.img /dev/ram1; do : >>$name; done; echo writable => writable
+for name in disk on-disk lower upper alias on-alias mapped map spare /dev/ram1; do test ! -e $name || echo $name; done; echo hidden => hidden
+for name in stacked.img mapped.img parted.img spare.img; do test -f $name && ! (: >>$name) 2>/dev/null || echo $name; done; echo refused => refused
+for name in parted first second named.img; do test -e $name && : >>$name || echo $name; done; echo writable => writable
 "#;
 
 #[test]
 #[ignore = "vm tier: needs QEMU, e2fsprogs and dmsetup"]
-fn no_layer_of_a_mounted_disk_is_writable() {
+fn no_layer_of_an_unnamed_disk_is_writable() {
     let Some((_env, command)) = guest(DISK_HOST) else { return };
     check_table(command, DISK_STEPS);
 }

@@ -40,9 +40,8 @@ ln -s "$(readlink parted)p2" second
 use first
 
 attach spare spare.img
-attach on-spare spare
 
 attach named named.img
 use named
 
-./uo2cb run --share named.img "$@"
+./uo2cb run --share named.img --share parted "$@"

@@ -60,6 +60,8 @@ pub(crate) struct SysctlOverlay {
     pub directories: Vec<PathBuf>,
     /// Pairs of an entry and an absolute path. The entry is hidden while that path exists.
     pub hidden_if: Vec<(PathBuf, PathBuf)>,
+    /// Selects the entries that directory listings omit. They can still be looked up.
+    pub is_unlisted: Option<fn(&Path) -> bool>,
 }
 
 /// The directory next to [`SysctlOverlay::kept`] that has the former values of the settings that were written
@@ -403,6 +405,9 @@ impl OverlayFilesystem {
             if let Ok(attr) = self.attr(INodeNo::ROOT, &path.join(name)) {
                 all.insert(name.to_owned(), attr.kind);
             }
+        }
+        if let Some(is_unlisted) = self.overlay.is_unlisted {
+            all.retain(|name, _| name == "." || name == ".." || !is_unlisted(&path.join(name)));
         }
         Ok((1..).zip(all).map(|(number, (name, kind))| (number, kind, name)).collect())
     }
