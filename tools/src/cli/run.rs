@@ -220,7 +220,7 @@ impl Run {
     /// Starts the sandbox for one run of `fail-each`, with the copies in `dir` in place of the user's files.
     pub(super) fn run_trial(mut self, dir: &RunDir) -> Result<(), CommandError> {
         for (index, device) in self.device.iter_mut().enumerate() {
-            device.use_copy(dir.disk(index));
+            device.path = dir.disk(index);
         }
 
         let mut loop_devices = Vec::new();

@@ -16,7 +16,7 @@ use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::loop_device;
 
-use super::config::{Sandbox, TreeSource, warn_verbatim};
+use super::config::warn_verbatim;
 use super::isolation::dev::NOT_COPIED;
 use super::mount_helpers::with_path;
 use crate::fuse::sysctl_overlay::{SysctlOverlay, partition_name, partition_number};
@@ -30,17 +30,9 @@ pub struct Device {
     name: String,
     /// /dev/`NAME`, if `NAME` includes directories. It is a symlink to the disk, as udev would create.
     link: Option<PathBuf>,
-    /// Whether `path` is a temporary copy of the user's image.
-    is_copy: bool,
 }
 
 impl Device {
-    /// Replaces the image with a temporary copy, whose size may change without a warning.
-    pub fn use_copy(&mut self, copy: PathBuf) {
-        self.path = copy;
-        self.is_copy = true;
-    }
-
     /// Formats the device as a `PATH=NAME` argument for another command line.
     pub fn to_arg(&self) -> OsString {
         let mut text = OsString::from(&self.path);
@@ -77,7 +69,7 @@ impl Device {
             Some((_, last)) => (last.to_owned(), Some(Path::new("/dev").join(&*name))),
             None => (name.into_owned(), None),
         };
-        Ok(Self { path: path.to_owned(), name, link, is_copy: false })
+        Ok(Self { path: path.to_owned(), name, link })
     }
 }
 
@@ -115,37 +107,6 @@ fn conflicting_entry(path: &Path) -> Option<&Path> {
         }
     }
     None
-}
-
-/// The user's images, each with its size before the command starts.
-pub(super) struct ImageSizes(Vec<(Device, u64)>);
-
-impl ImageSizes {
-    pub(super) fn of(sandbox: &Sandbox) -> Self {
-        // The commands of a lab share their disks, so another command may have made a change.
-        if !matches!(sandbox.trees, TreeSource::Start { .. }) {
-            return Self(Vec::new());
-        }
-
-        let with_size = |device: &Device| Some((device.clone(), fs::metadata(&device.path).ok()?.len()));
-        Self(sandbox.devices.iter().filter(|device| !device.is_copy).filter_map(with_size).collect())
-    }
-
-    /// A disk has a fixed size, but a regular file in its place can be truncated or extended.
-    pub(super) fn warn_of_changes(&self) {
-        for (device, old_size) in &self.0 {
-            let Ok(image) = fs::metadata(&device.path) else { continue };
-            if image.len() != *old_size {
-                warn_verbatim(&format!(
-                    "the size of {} changed from {old_size} to {} bytes; without a loop device, /dev/{} is a \
-                     regular file, so dd needs conv=notrunc and a count",
-                    escape_path(&device.path),
-                    image.len(),
-                    device.name
-                ));
-            }
-        }
-    }
 }
 
 #[derive(Debug)]
@@ -375,9 +336,7 @@ mod tests {
 
     #[test]
     fn device_arguments_are_parsed() {
-        let device = |path: &str, name: &str| {
-            Ok(Device { path: path.into(), name: name.into(), link: None, is_copy: false })
-        };
+        let device = |path: &str, name: &str| Ok(Device { path: path.into(), name: name.into(), link: None });
         let parse = |text: &str| Device::parse(OsStr::new(text));
         assert_eq!(parse("/a/disk.img"), device("/a/disk.img", "disk.img"));
         assert_eq!(parse("a=b=sdx"), device("a=b", "sdx"));

@@ -23,8 +23,8 @@ use super::isolation::capabilities;
 use super::parent_link::{ExitReason, Message, ParentLink};
 use super::reset::InitialState;
 use super::{
-    Net, Sandbox, TreeSource, daemon_process, host_identity, kernel_modules, module_files, namespaces,
-    partition_devices, paths, rootfs, syslog, user_command,
+    Net, Sandbox, TreeSource, daemon_process, host_identity, kernel_modules, module_files, namespaces, paths,
+    rootfs, syslog, user_command,
 };
 use crate::config::sandbox_error;
 
@@ -61,7 +61,14 @@ pub(super) fn supervise(
     // If the command cannot be started, shut the daemon down cleanly, so that other nodes see this node
     // leave.
     let started = match capabilities::restrict(protect_network) {
-        Ok(()) => user_command::start(argv, environment, parent),
+        Ok(()) => user_command::prepare(argv, environment, &disks, parent).and_then(|(command, calls)| {
+            if joined {
+                let child = command.start()?;
+                serve_in_background(|| calls.serve()).map(|()| child)
+            } else {
+                spawn("statfs", || calls.serve()).and_then(|()| command.start())
+            }
+        }),
         Err(error) => Err(sandbox_error("cannot drop the command's capabilities", error)),
     };
     if started.is_err() {
@@ -69,14 +76,7 @@ pub(super) fn supervise(
             stop(daemon);
         }
     }
-    let (child, calls) = started?;
-
-    let partitions = partition_devices::handler(&disks);
-    if joined {
-        serve_in_background(|| calls.serve(partitions))?;
-    } else {
-        spawn("statfs", || calls.serve(partitions))?;
-    }
+    let child = started?;
 
     if sandbox.persistent_etc.is_some() {
         spawn("etc-sync", host_identity::synchronize_periodically)?;

@@ -62,9 +62,6 @@ impl Sandbox {
         let parent = Parent::new(lab_node)?;
         let joined = matches!(self.trees, TreeSource::Joined);
         let net = if joined { None } else { namespaces::prepare(&self)? };
-        let sizes = disk_images::ImageSizes::of(&self);
-        let end = parent.supervise(|link| init::supervise(self, net, link, command))?;
-        sizes.warn_of_changes();
-        end.reason.reproduce()
+        parent.supervise(|link| init::supervise(self, net, link, command))?.reason.reproduce()
     }
 }

@@ -45,6 +45,7 @@ mod dlm_pins;
 pub mod etc_hosts;
 mod etc_overlay;
 pub mod fallback;
+mod file_disks;
 mod file_server;
 mod fuse;
 mod host_identity;

@@ -47,6 +47,8 @@ pub struct Config {
     pub redirections: Vec<(PathBuf, PathBuf)>,
     /// Where the node's trees really are.
     pub trees: Trees,
+    /// The regular files that stand for disks. They keep their sizes, whichever path leads to them.
+    pub disks: Vec<PathBuf>,
     /// The directory that records the node's [`semaphores`].
     pub semaphores: PathBuf,
 }

@@ -80,3 +80,35 @@ fn disk_name_may_include_directories(user: User) {
     }
 }
 for_each_user!(disk_name_may_include_directories);
+
+/// Each row leaves the size at 64 KiB. The image starts as zeros.
+const RESIZING_ROWS: &str = r#"
+printf one | dd of=/dev/sdx conv=fsync status=none; head -c 3 /dev/sdx => one
+printf two | dd of=/dev/sdx bs=3 seek=1 conv=fsync status=none; head -c 6 /dev/sdx => onetwo
+printf ON >/dev/sdx; sh -c 'printf E >/dev/stdout' 1<>/dev/sdx; head -c 6 /dev/sdx => ENetwo
+printf small >file; cp file /dev/sdx; head -c 6 /dev/sdx => smallo
+truncate -s 0 /dev/sdx 2>/dev/null; truncate -s 1M /dev/sdx 2>/dev/null || head -c 6 /dev/sdx => smallo
+perl -e 'truncate "/dev/sdx", 1'; fallocate -l 1M /dev/sdx 2>/dev/null || head -c 6 /dev/sdx => smallo
+echo more 2>/dev/null >>/dev/sdx; stat -L -c %s disk => 65536
+yes | dd of=/dev/sdx bs=5000 count=100 iflag=fullblock 2>&1 | grep -c 'No space left'; tail -c 2 /dev/sdx => 1 y
+yes n | head -c 1M >file; cat file 2>/dev/null >/dev/sdx || tail -c 2 /dev/sdx => n
+yes c | head -c 1M >file; cp file /dev/sdx 2>/dev/null || tail -c 2 /dev/sdx => c
+printf other >file; printf x >file; cat file => x
+"#;
+
+fn disk_keeps_its_size(user: User) {
+    if !can_run(user) {
+        return;
+    }
+
+    for mode in ["never", "force"] {
+        let (env, mut command) = user.command(&["--device", "disk=sdx"]);
+        command.env("UO2CB_FALLBACK", mode);
+        create_disk(&env, user, 64 << 10);
+
+        check_table(command, RESIZING_ROWS);
+
+        assert_eq!(fs::metadata(env.path("disk")).unwrap().len(), 64 << 10, "{mode}");
+    }
+}
+for_each_user!(disk_keeps_its_size);

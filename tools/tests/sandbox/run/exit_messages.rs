@@ -2,9 +2,9 @@
 
 use uo2cb_sys::escape::shell_quote;
 
-use super::fixture::{can_run, create_disk};
+use super::fixture::can_run;
 use crate::common::terminal::Terminal;
-use crate::common::{TestEnv, User, has_file, program, text};
+use crate::common::{TestEnv, User, has_file, program};
 
 const FALLBACK_MODES: [&str; 2] = ["never", "force"];
 
@@ -33,26 +33,5 @@ fn only_a_failure_on_a_terminal_shows_the_last_rejected_call() {
             line.starts_with("uo2cb: last rejected call: store cluster/c/node/n/num"),
             "{mode}: {output}"
         );
-    }
-}
-
-#[test]
-fn a_resized_image_gets_a_warning() {
-    if !can_run(User::Current) {
-        return;
-    }
-    let env = TestEnv::new();
-
-    for mode in FALLBACK_MODES {
-        for size in [4096, 8192, 16384] {
-            create_disk(&env, User::Current, 8192);
-            let mut run = env.command(&format!("run --device disk=sdx -- truncate -s {size} disk"));
-            let output = run.env("UO2CB_FALLBACK", mode).output().unwrap();
-            assert!(output.status.success(), "{mode}: {output:?}");
-
-            let warning = format!("the size of disk changed from 8192 to {size} bytes");
-            let count = text(&output.stderr).matches(&warning).count();
-            assert_eq!(count, usize::from(size != 8192), "{mode}: {output:?}");
-        }
     }
 }

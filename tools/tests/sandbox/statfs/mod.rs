@@ -9,9 +9,10 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::thread::{self, JoinHandle};
 
-use crate::common::{PYTHON, TestEnv, has_file, text};
 use uo2cb_sandbox::statfs::{self, Magic, TypedTree};
 use uo2cb_test_support::create_executable;
+
+use crate::common::{PYTHON, TestEnv, has_file, text};
 
 /// The output of `stat -f -c %t` for configfs.
 const CONFIGFS: &str = "62656570\n";
@@ -70,9 +71,9 @@ impl Fixture {
 
     /// Starts a command with the filter installed, and a thread that handles its calls.
     fn start(&self, command: &mut Command) -> (Child, JoinHandle<()>) {
-        let handover = statfs::on_spawn(command, &[]).unwrap();
+        let (handover, _errors) = statfs::on_spawn(command, &[]).unwrap();
         let child = command.spawn().unwrap();
-        let listener = handover.listener().unwrap();
+        let listener = handover.listener().unwrap().unwrap();
         let trees = self.trees.clone();
         (child, thread::spawn(|| statfs::serve(listener, trees, Box::new(|_| unreachable!())).unwrap()))
     }

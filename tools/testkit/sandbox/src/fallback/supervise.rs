@@ -64,14 +64,12 @@ impl Sandbox {
         // If the tracer is killed, this process must reap its children.
         set_child_subreaper(Some(getpid())).map_err(|errno| failed(errno.into()))?;
 
-        let sizes = disk_images::ImageSizes::of(&self);
         let end =
             Parent::new(daemon)?.supervise(|link| supervise(self, fallback, lab_node, link, command))?;
         if end.was_killed {
             reap_children();
             PrivateDir::remove_abandoned();
         }
-        sizes.warn_of_changes();
         end.reason.reproduce()
     }
 }
@@ -207,6 +205,12 @@ fn run_command(
     let config = Config {
         redirections: FileView::build(sandbox, &node.trees, root, &node.dir, is_shared).map_err(failed)?,
         trees: node.trees.clone(),
+        disks: sandbox
+            .devices
+            .iter()
+            .map(|device| device.path.clone())
+            .filter(|path| path.is_file())
+            .collect(),
         semaphores: node.dir.join(SEMAPHORE_DIR),
     };
     let command = prepare_command(sandbox, node, root, argv).map_err(failed)?;

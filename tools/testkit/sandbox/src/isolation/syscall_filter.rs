@@ -13,6 +13,7 @@ use rustix::mount::OpenTreeFlags;
 
 use super::loop_devices::{self, LoopDevices};
 use super::mount_syscall_filter::{self, SUPERBLOCK_REQUESTS};
+use crate::file_disks::FileDisks;
 use crate::partition_devices::PARTITION_REQUESTS;
 use crate::statfs::{self, Action, Call, IoctlHandler, Outcome, Resolver, Rule, TypedTree};
 
@@ -54,11 +55,20 @@ pub(crate) fn rules() -> Vec<Rule> {
 
 /// Handles the intercepted calls. Returns once all filtered processes have exited and their loop devices are
 /// detached.
-pub(crate) fn serve(listener: OwnedFd, trees: Vec<TypedTree>, partitions: IoctlHandler) -> io::Result<()> {
+pub(crate) fn serve(
+    listener: OwnedFd,
+    trees: Vec<TypedTree>,
+    partitions: IoctlHandler,
+    file_disks: FileDisks,
+) -> io::Result<()> {
     let resolver = Resolver::new(trees.clone())?;
     let loop_devices = Arc::new(LoopDevices::default());
     let attached = Arc::clone(&loop_devices);
     let handler = move |call: &Call| {
+        if let Some(outcome) = file_disks.examine(&resolver, call) {
+            return outcome.unwrap_or_else(Outcome::Fails);
+        }
+
         let request = (i64::from(call.number) == libc::SYS_ioctl).then_some(call.arguments[1] as u32);
         let outcome = match request {
             Some(request) if loop_devices::REQUESTS.contains(&request) => loop_devices.ioctl(call, request),

@@ -154,10 +154,14 @@ fn seccomp(flags: c_ulong, program: &[sock_filter]) -> Result<OwnedFd, Errno> {
 /// The socket on which the parent receives the command's seccomp listener descriptor.
 pub struct ListenerReceiver(UnixStream);
 
+/// The socket on which the parent receives the error of [`install`], to distinguish it from an exec failure.
+pub struct ErrorReceiver(UnixStream);
+
 /// Makes `command` install the filter just before exec. The spawn fails if the filter cannot be installed.
-/// A `pre_exec` hook that is added later must not make an intercepted call.
-pub fn on_spawn(command: &mut Command, rules: &[Rule]) -> io::Result<ListenerReceiver> {
-    let (theirs, ours) = UnixStream::pair()?;
+/// If the child makes an intercepted call before exec, the spawn blocks until another thread has answered it.
+pub fn on_spawn(command: &mut Command, rules: &[Rule]) -> io::Result<(ListenerReceiver, ErrorReceiver)> {
+    let (listener_sender, listener_receiver) = UnixStream::pair()?;
+    let (error_sender, error_receiver) = UnixStream::pair()?;
     let program = compile(rules);
     let prepare = move || {
         let installed = match &program {
@@ -165,18 +169,17 @@ pub fn on_spawn(command: &mut Command, rules: &[Rule]) -> io::Result<ListenerRec
             None => Err(Errno::NOSYS),
         };
         if let Err(errno) = &installed {
-            // Send the errno, so that the parent can distinguish this error from an exec failure.
-            let _ = rustix::io::write(&theirs, &errno.raw_os_error().to_ne_bytes());
+            let _ = rustix::io::write(&error_sender, &errno.raw_os_error().to_ne_bytes());
         }
         let listener = installed?;
-        Ok(send_descriptor(&theirs, &listener)?)
+        Ok(send_descriptor(&listener_sender, &listener)?)
     };
     // SAFETY: the closure only makes system calls and does not allocate.
     unsafe { command.pre_exec(prepare) };
-    Ok(ListenerReceiver(ours))
+    Ok((ListenerReceiver(listener_receiver), ErrorReceiver(error_receiver)))
 }
 
-impl ListenerReceiver {
+impl ErrorReceiver {
     /// The error of [`install`], if that is why the command did not start.
     pub(crate) fn install_error(&self) -> Option<Errno> {
         let mut errno = [0; 4];
@@ -184,10 +187,11 @@ impl ListenerReceiver {
         (&self.0).read_exact(&mut errno).ok()?;
         Some(Errno::from_raw_os_error(i32::from_ne_bytes(errno)))
     }
+}
 
-    /// The listener, once the command has been spawned.
-    pub fn listener(self) -> io::Result<OwnedFd> {
-        self.0.set_nonblocking(true)?;
-        receive_descriptor(&self.0)?.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
+impl ListenerReceiver {
+    /// Waits for the listener. Returns `None` if the command was dropped without having installed the filter.
+    pub fn listener(self) -> io::Result<Option<OwnedFd>> {
+        receive_descriptor(&self.0)
     }
 }

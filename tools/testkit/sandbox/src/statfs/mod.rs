@@ -34,7 +34,7 @@ use rustix::fs::makedev;
 use uo2cb_fusefs::resolve::MountId;
 
 pub(crate) use self::filter::{Action, explain_error, try_listener};
-pub use self::filter::{ListenerReceiver, Rule, on_spawn};
+pub use self::filter::{ErrorReceiver, ListenerReceiver, Rule, on_spawn};
 pub use self::handler_pool::serve;
 pub(crate) use self::resolve::{Location, Resolver};
 pub use self::seccomp_notify::{Call, Outcome};

@@ -101,7 +101,7 @@ impl Tracer {
         set_child_subreaper(Some(getpid()))
             .map_err(|errno| Error::System("become a subreaper", errno.into()))?;
 
-        let child = spawn::start(&filter::compile(node.is_some()), exec)?;
+        let child = spawn::start(&filter::compile(node.is_some(), !config.disks.is_empty()), exec)?;
         let tracer = Self {
             mount_table: MountTable::new(&config.trees, &map, &mounts, node_pid),
             map,
@@ -323,7 +323,7 @@ impl Tracer {
             Syscall::SignalReturn => self.thread(tracee).signals.mark_result_final(),
             _ => {}
         }
-        let action = self.intercepted(tracee, registers.args()).decide(call);
+        let action = self.intercepted(tracee, registers.args()).decide(registers.number(), call);
 
         // Reserve the scratch area before asking the node, because a restarted call would ask twice.
         let needs_scratch = match &action {

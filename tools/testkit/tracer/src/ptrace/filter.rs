@@ -3,6 +3,7 @@
 use std::io;
 
 use libc::{BPF_JEQ, BPF_JGT, BPF_JSET, c_long, sock_filter};
+use uo2cb_sys::fixed_size::{CLONE_REQUESTS, DESCRIPTOR_CALLS};
 use uo2cb_sys::seccomp::{ARCH_OFFSET, NUMBER_OFFSET, argument_offset, jump, load, ret};
 
 use super::cpu::AUDIT_ARCH;
@@ -16,14 +17,14 @@ fn condition(number: c_long) -> Option<(u32, u32, &'static [u32])> {
     }
     match number {
         libc::SYS_mmap => Some((3, BPF_JSET, &[libc::MAP_SHARED as u32])),
-        libc::SYS_ioctl => Some((1, BPF_JEQ, &[libc::FICLONE as u32, libc::FICLONERANGE as u32])),
+        libc::SYS_ioctl => Some((1, BPF_JEQ, &CLONE_REQUESTS)),
         libc::SYS_prctl => Some((0, BPF_JEQ, &[libc::PR_SET_DUMPABLE as u32])),
         libc::SYS_sendto => Some((5, BPF_JSET, &[u32::MAX])),
         _ => None,
     }
 }
 
-pub(super) fn compile(has_shadow: bool) -> Vec<sock_filter> {
+pub(super) fn compile(has_shadow: bool, has_disks: bool) -> Vec<sock_filter> {
     let fail = |errno: i32| ret(libc::SECCOMP_RET_ERRNO | errno as u32);
     // The calls of a 32-bit program have other numbers, and would reach the host's files.
     let mut program = vec![
@@ -36,9 +37,10 @@ pub(super) fn compile(has_shadow: bool) -> Vec<sock_filter> {
     ];
 
     for number in 0..=LAST_KNOWN {
+        let can_resize_disk = has_disks && DESCRIPTOR_CALLS.iter().any(|(call, _)| *call == number);
         let body = match (describe(number), condition(number)) {
             (None, _) => continue,
-            (Some(call), _) if call.needs_shadow() && !has_shadow => continue,
+            (Some(call), _) if call.needs_shadow() && !has_shadow && !can_resize_disk => continue,
             (Some(Syscall::Denied(errno)), _) => vec![fail(errno)],
             (Some(_), None) => vec![ret(libc::SECCOMP_RET_TRACE)],
             (Some(_), Some((argument, comparison, operands))) => {

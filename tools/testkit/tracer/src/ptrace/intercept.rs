@@ -3,9 +3,13 @@
 use std::ffi::OsString;
 use std::fs;
 use std::os::unix::ffi::OsStringExt;
+use std::path::PathBuf;
 
+use rustix::fs::CWD;
 use rustix::io::Errno;
+use uo2cb_sys::fixed_size::{self, Answer};
 use uo2cb_sys::shadow_socket::TreeKind;
+use uo2cb_sys::statx::FileId;
 
 use super::action::{Action, Args, Correction, Failure, Rewrite};
 use super::cpu::LEGACY_READS;
@@ -33,9 +37,9 @@ pub(super) struct Intercepted<'a> {
 }
 
 impl Intercepted<'_> {
-    pub(super) fn decide(&self, call: Syscall) -> Result<Action, Failure> {
+    pub(super) fn decide(&self, number: libc::c_long, call: Syscall) -> Result<Action, Failure> {
         match call {
-            Syscall::File(operation, operand) => self.file_call(operation, operand),
+            Syscall::File(operation, operand) => self.file_call(number, operation, operand),
             Syscall::Link(from, to) => {
                 let source = self.find(from)?;
                 let destination = self.find(to)?;
@@ -114,7 +118,12 @@ impl Intercepted<'_> {
         self.lookup.path(fd, &path, follow)
     }
 
-    fn file_call(&self, operation: Operation, mut operand: Operand) -> Result<Action, Failure> {
+    fn file_call(
+        &self,
+        number: libc::c_long,
+        operation: Operation,
+        mut operand: Operand,
+    ) -> Result<Action, Failure> {
         if let Operation::Open { flags } = operation {
             let flags = self.args[flags] as i32;
             if flags & libc::O_CREAT != 0 && flags & libc::O_EXCL != 0 {
@@ -125,7 +134,11 @@ impl Intercepted<'_> {
         }
         let found = self.find(operand)?;
 
-        let mut rewrite = Rewrite::default();
+        let mut rewrite = match self.keep_disk_size(number, operation, &found)? {
+            Action::Rewrite(rewrite) => rewrite,
+            Action::Return(value) => return Ok(Action::Return(value)),
+            _ => Rewrite::default(),
+        };
         match (operation, &found.place) {
             (Operation::Statfs, Place::Mounted(tree) | Place::Shadow(Entry { tree, .. })) => {
                 rewrite.on_success =
@@ -165,6 +178,49 @@ impl Intercepted<'_> {
 
         rewrite.buffers.extend(redirect(&[(operand, found)]).buffers);
         Ok(rewrite.into_action())
+    }
+
+    /// Changes a call that would resize one of [`Config::disks`].
+    fn keep_disk_size(
+        &self,
+        number: libc::c_long,
+        operation: Operation,
+        file: &Found,
+    ) -> Result<Action, Failure> {
+        let size = || self.disk_size(file);
+        let rewrite = |number, values| Action::Rewrite(Rewrite { number, values, ..Rewrite::default() });
+        let resizes = number == libc::SYS_truncate || fixed_size::descriptor(number, &self.args).is_some();
+        let truncate = libc::O_TRUNC as u64;
+
+        Ok(match operation {
+            Operation::Open { flags } if self.args[flags] & truncate != 0 && size().is_some() => {
+                rewrite(None, vec![(flags, self.args[flags] & !truncate)])
+            }
+            #[cfg(target_arch = "x86_64")]
+            Operation::Creat if size().is_some() => {
+                rewrite(Some(libc::SYS_open), vec![(1, libc::O_WRONLY as u64)])
+            }
+            _ if resizes => {
+                match size().map(|size| fixed_size::answer(self.lookup.tracee.0, number, &self.args, size)) {
+                    None | Some(Answer::Continue) => Action::Continue,
+                    Some(Answer::Skip) => Action::Return(0),
+                    Some(Answer::Fail(errno)) => return Err(errno.into()),
+                    Some(Answer::Shorten(length)) => rewrite(None, vec![(2, length)]),
+                }
+            }
+            _ => Action::Continue,
+        })
+    }
+
+    /// Returns `None` unless `file` is one of [`Config::disks`].
+    fn disk_size(&self, file: &Found) -> Option<u64> {
+        let is_outside = matches!(file.place, Place::Outside) && !self.lookup.map.is_in_mount(&file.real);
+        if self.config.disks.is_empty() || !is_outside {
+            return None;
+        }
+        let file = FileId::at(CWD, &file.real[..]).ok()?;
+        let is_file = |disk: &&PathBuf| FileId::at(CWD, *disk).is_ok_and(|disk| disk.same_object(&file));
+        Some(fs::metadata(self.config.disks.iter().find(is_file)?).ok()?.len())
     }
 
     pub(super) fn symlink_target(&self) -> Result<Found, Failure> {

@@ -107,6 +107,7 @@ mod tests {
         let config = Config {
             redirections: pairs.map(|(visible, real)| (visible.into(), real.into())).into(),
             trees: Trees::Shadow("/s".into()),
+            disks: Vec::new(),
             semaphores: PathBuf::new(),
         };
         let map = PathMap::new(&config, &Mounts::default());
