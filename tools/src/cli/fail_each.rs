@@ -120,6 +120,7 @@ impl FailEach {
         if let Some(fallback) = self.run.fallback() {
             fallback.announce();
             sandbox.is_independent = false;
+            sandbox.is_fallback = true;
         }
 
         let cancel = Cancel::on_termination()?;

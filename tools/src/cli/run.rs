@@ -106,6 +106,9 @@ pub(crate) struct Run {
     disk: Vec<PathBuf>,
     #[command(flatten)]
     setup: ClusterArgs,
+    /// See [`Sandbox::replaced_files`].
+    #[arg(skip)]
+    replaced_files: Vec<(PathBuf, PathBuf)>,
 }
 
 /// The options that configure the node and its sandbox. They conflict with `--vm`.
@@ -208,6 +211,7 @@ impl Run {
             call_faults: self.node_options.call_fault.clone(),
             traces: self.node_options.trace,
             is_independent: self.net == Net::Private && !has_clock_file && !has_log,
+            is_fallback: false,
         }
     }
 
@@ -219,6 +223,15 @@ impl Run {
 
     /// Starts the sandbox for one run of `fail-each`, with the copies in `dir` in place of the user's files.
     pub(super) fn run_trial(mut self, dir: &RunDir) -> Result<(), CommandError> {
+        // A command may also open an image by its own path.
+        for (index, disk) in self.fail_each_sandbox().disks.iter().enumerate() {
+            let canonical = |path: &Path| path.canonicalize().map_err(|error| CommandError::at(path, error));
+            let image = canonical(disk.image.as_ref())?;
+            if device_at(&self.device, &image).is_none() {
+                self.replaced_files.push((image, canonical(&dir.disk(index))?));
+            }
+        }
+
         for (index, device) in self.device.iter_mut().enumerate() {
             device.path = dir.disk(index);
         }
@@ -290,6 +303,7 @@ impl Run {
             nodes,
             local_address,
             shared_paths,
+            replaced_files: self.replaced_files,
             log: match self.log {
                 None if self.node_options.trace => Log::stderr(json),
                 path => Log::new(path, json),

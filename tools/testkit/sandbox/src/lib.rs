@@ -80,7 +80,6 @@ pub use boot_id::{BootIdentity, machine_id};
 pub use config::{ClusterFiles, Environment, Net, Sandbox, TreeSource};
 pub use disk_images::Device;
 pub use etc_overlay::{HOSTNAME, HOSTS, MACHINE_ID};
-pub use module_files::has_private_mounts;
 pub use paths::CLUSTER_CONF;
 pub use probe::Needs;
 pub use replacement_programs::run_helper;

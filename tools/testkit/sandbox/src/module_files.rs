@@ -69,12 +69,6 @@ pub(super) fn has_legacy_interface() -> bool {
     Path::new(HAS_LEGACY_LINK).exists()
 }
 
-/// Whether this process is in the mount namespace of `uo2cb run`, so that its mounts do not reach the host.
-pub fn has_private_mounts() -> bool {
-    fs::read_link(MOUNT_NAMESPACE)
-        .is_ok_and(|own| fs::read_link("/proc/self/ns/mnt").is_ok_and(|now| now == own))
-}
-
 /// Creates or removes the mount point /sys/kernel/config.
 pub(super) fn show_configfs(loaded: bool) -> io::Result<()> {
     if !loaded {

@@ -126,6 +126,9 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     }
 
     loop_images::protect(&host_images, &named, &shared)?;
+    for (file, copy) in &sandbox.replaced_files {
+        bind(copy, file, false).map_err(with_path(file))?;
+    }
     if let TreeSource::Mounted { config, sysfs, debugfs, .. } = &sandbox.trees {
         proc_files::unmount_other_nodes([config, sysfs, debugfs])?;
     }

@@ -452,16 +452,31 @@ fn the_fallback_finds_a_leftover_file() {
 }
 
 #[test]
-fn the_fallback_stops_after_a_write_to_the_original_image() {
-    let tool = "#!/bin/sh\necho x >>disk; mkdir /sys/kernel/config/cluster/c\n";
+fn no_path_leads_to_the_original_image() {
+    let tool = "#!/bin/sh
+        write() { echo x | dd of=$1 conv=notrunc status=none; }
+        write dir/disk; write symlink; grep -q x dir/disk || exit
+        mv dir moved && write moved/disk && mv moved dir
+        mkdir /sys/kernel/config/cluster/c 2>/dev/null";
     let Some(labs) = labs_with_tool(tool) else { return };
-    File::create(labs.path("disk")).unwrap().set_len(1 << 20).unwrap();
-    let mut command = labs.command("fail-each --device disk=sdx -- ./tool");
+    fs::create_dir(labs.path("dir")).unwrap();
+    fs::write(labs.path("dir/disk"), [0; 4096]).unwrap();
+    symlink("dir/disk", labs.path("symlink")).unwrap();
+    let fail_each = |mode| {
+        let mut command =
+            labs.command("fail-each --ignore-rule partial-change --device dir/disk=sdx -- ./tool");
+        command.env("UO2CB_FALLBACK", mode);
+        command
+    };
 
-    let (_, stderr) = expect_exit(command.env("UO2CB_FALLBACK", "force"), 3);
+    for mode in ["never", "force"] {
+        expect_exit(&mut fail_each(mode), 0);
+        assert_eq!(fs::read(labs.path("dir/disk")).unwrap(), [0; 4096], "{mode}");
+    }
 
-    assert_contains_all(&stderr, &["the image changed"]);
-    assert_eq!(labs.path("disk").metadata().unwrap().len(), (1 << 20) + 2);
+    fs::hard_link(labs.path("dir/disk"), labs.path("link")).unwrap();
+    let (_, stderr) = expect_exit(&mut fail_each("never"), 3);
+    assert_contains_all(&stderr, &["the image has another hard link"]);
 }
 
 #[test]

@@ -113,6 +113,7 @@ fn library_refuses_to_start_a_sandbox_beside_other_threads() {
         nodes: Vec::new(),
         local_address: None,
         shared_paths: Vec::new(),
+        replaced_files: Vec::new(),
         log: Log::new(None, false),
         persistent_etc: None,
         environment: Vec::new(),

@@ -68,6 +68,8 @@ pub struct SandboxConfig {
     pub traces: bool,
     /// Whether sandboxes share no network, clock or log, so that they can run in parallel.
     pub is_independent: bool,
+    /// Whether the runs use the ptrace fallback.
+    pub is_fallback: bool,
 }
 
 /// A disk of `--device` or `--region`.

@@ -1,19 +1,18 @@
 //! Gives each run a sparse copy of the user's disks, and reads what the run has left on them.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::{self, File, Metadata};
 use std::io::{self, Seek};
 use std::ops::Range;
-use std::os::unix::fs::{FileExt, FileTypeExt, symlink};
+use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{SeekFrom, ioctl_ficlone, seek};
 use rustix::io::Errno;
-use rustix::mount::mount_bind;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::loop_device;
 
-use super::config::Disk;
+use super::config::{Disk, SandboxConfig};
 use super::trial::RunDir;
 use crate::cancel::Cancel;
 
@@ -23,16 +22,18 @@ const READ_BYTES: usize = 1 << 20;
 const MAX_RANGES: u64 = 4096;
 
 /// Copies the user's images to `dir`. An image that several options name gets one copy, and symlinks to it.
-pub(super) fn copy_images(disks: &[Disk], dir: &RunDir, cancel: &Cancel) -> Result<(), CommandError> {
+pub(super) fn copy_images(
+    sandbox: &SandboxConfig,
+    dir: &RunDir,
+    cancel: &Cancel,
+) -> Result<(), CommandError> {
     let mut images = Vec::new();
-    for (index, disk) in disks.iter().enumerate() {
+    for (index, disk) in sandbox.disks.iter().enumerate() {
         let path = Path::new(&disk.image);
         let failed = |error| CommandError::at(path, error);
         let image = path.canonicalize().map_err(failed)?;
-        let kind = image.metadata().map_err(failed)?.file_type();
-        if !kind.is_file() && !kind.is_block_device() {
-            return Err(CommandError::at(path, "not a regular file or a block device"));
-        }
+        check_image(&image.metadata().map_err(failed)?, sandbox.is_fallback)
+            .map_err(|why| CommandError::at(path, why))?;
 
         match images.iter().position(|earlier| *earlier == image) {
             Some(first) => {
@@ -43,6 +44,20 @@ pub(super) fn copy_images(disks: &[Disk], dir: &RunDir, cancel: &Cancel) -> Resu
         images.push(image);
     }
     Ok(())
+}
+
+/// A run finds its copy at the image's path, so no other path may lead to the image's data.
+fn check_image(image: &Metadata, is_fallback: bool) -> Result<(), &'static str> {
+    match (image.is_file(), image.file_type().is_block_device()) {
+        (true, _) if image.nlink() > 1 => {
+            Err("the image has another hard link, through which a run could change it; give fail-each a copy")
+        }
+        (_, true) if is_fallback => Err(
+            "the ptrace fallback cannot keep a run from changing a block device; give fail-each an image file",
+        ),
+        (false, false) => Err("not a regular file or a block device"),
+        _ => Ok(()),
+    }
 }
 
 pub(super) fn copy_for_run(
@@ -127,24 +142,6 @@ pub fn region_disk(image: &Path, copy: PathBuf) -> (PathBuf, Option<File>) {
         Some((path, device)) => (path, Some(device)),
         None => (copy, None),
     }
-}
-
-/// Mounts each copy on the user's image, for commands that open the image by its own path.
-pub(super) fn cover_images(dir: &RunDir, disks: &[Disk]) -> Result<(), CommandError> {
-    if !uo2cb_sandbox::has_private_mounts() {
-        return Ok(());
-    }
-    for (index, disk) in disks.iter().enumerate() {
-        let image = Path::new(&disk.image);
-        // With `--device /dev/sdb`, that path already leads to the copy.
-        let is_replaced =
-            disks.iter().any(|other| other.device == Some(image.canonicalize().unwrap_or_default()));
-        if image.exists() && !is_replaced {
-            mount_bind(dir.disk(index), image)
-                .map_err(|error| CommandError::at(image, format!("cannot mount its copy here: {error}")))?;
-        }
-    }
-    Ok(())
 }
 
 /// Returns a checksum for each range of the run's copy that is not all zeros, with the range.

@@ -51,7 +51,7 @@ impl<'a> Launcher<'a> {
             TempDir::create_marked(&parent.canonicalize().map_err(failed)?, DIR_PREFIX).map_err(failed)?;
 
         let image_times = config.sandbox.disks.iter().map(|disk| modified(disk.image.as_ref())).collect();
-        disks::copy_images(&config.sandbox.disks, &RunDir::new(dir.path().into()), cancel)?;
+        disks::copy_images(&config.sandbox, &RunDir::new(dir.path().into()), cancel)?;
 
         let mut piped_conf = None;
         // Each run has another standard input, so a path below /dev must be read now even if it is a file.
@@ -149,12 +149,13 @@ impl<'a> Launcher<'a> {
         Ok((status, errors.text()))
     }
 
-    /// Fails if a command has changed one of the user's images. Only the fallback cannot prevent that.
+    /// Fails if one of the user's images has changed, as through a second mount of its file system.
     fn check_images(&self) -> Result<(), CommandError> {
         for (disk, time) in self.config.sandbox.disks.iter().zip(&self.image_times) {
             let image = Path::new(&disk.image);
             if modified(image) != *time {
-                let why = "the image changed during the check; the command must use the disk's name in /dev";
+                let why =
+                    "the image changed during the check; stop its other users, and open it only by this path";
                 return Err(CommandError::at(image, why));
             }
         }

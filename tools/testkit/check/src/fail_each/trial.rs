@@ -17,8 +17,8 @@ use uo2cb_sys::error::CommandError;
 
 use super::config::{Commands, Disk};
 use super::execution::{Execution, Exit, execute};
+use super::runtime_hooks;
 use super::state::{self, State};
-use super::{disks, runtime_hooks};
 
 /// A node records its calls only while it has a rule. This one never takes effect.
 const RECORDING_RULE: &str = "*:*=EIO@18446744073709551615";
@@ -115,7 +115,7 @@ pub fn perform_trial(dir: &RunDir) -> Result<(), CommandError> {
 
 fn perform(dir: &RunDir, plan: &Plan) -> Result<Trial, CommandError> {
     let Commands { setup, check, timeout, .. } = &plan.commands;
-    prepare_sandbox(dir, plan)?;
+    prepare_sandbox(plan)?;
 
     // Remember the socket, because the commands may start other nodes.
     let socket = running().pop().ok_or_else(|| CommandError::new("the sandbox has no node"))?.socket;
@@ -211,11 +211,10 @@ fn run_command(plan: &Plan) -> Result<(Execution, BTreeSet<String>), CommandErro
     Ok((execution, hooked_python_files))
 }
 
-fn prepare_sandbox(dir: &RunDir, plan: &Plan) -> Result<(), CommandError> {
+fn prepare_sandbox(plan: &Plan) -> Result<(), CommandError> {
     set_child_subreaper(Some(getpid()))
         .map_err(|error| CommandError::new(format!("cannot become a subreaper: {error}")))?;
     fs::create_dir_all(PRIVATE_TMPDIR).map_err(|error| CommandError::at(Path::new(PRIVATE_TMPDIR), error))?;
-    disks::cover_images(dir, &plan.disks)?;
 
     // Each sandbox counts its process IDs from 1. Use some up, so that the control runs reveal that they vary.
     for _ in 0..plan.number % PID_STEPS * PID_STEP {

@@ -64,6 +64,7 @@ impl<'a> FileView<'a> {
             None => view.add_etc(sandbox)?,
         }
         view.redirections.retain(|(visible, _)| !sandbox.shared_paths.contains(visible));
+        view.redirections.extend(sandbox.replaced_files.iter().cloned());
         view.add_proc(sandbox)?;
 
         let probe_target = root.join(PROBE_FILE).with_extension("target");

@@ -51,6 +51,12 @@ impl Intercepted<'_> {
             Syscall::Rename(from, to, flags) => {
                 let source = self.find(from)?;
                 let destination = self.find(to)?;
+                // A redirection would not follow its directory, so the command could then reach the host's file.
+                let dir = source.real.strip_suffix(b"/").unwrap_or(&source.real);
+                if !dir.is_empty() && !source.is_redirected && self.lookup.map.leads_to_pair(dir) {
+                    return Err(Errno::BUSY.into());
+                }
+
                 let flags = flags.map_or(0, |index| self.args[index] as u32);
                 match shadow_calls::rename(&source, &destination, flags)? {
                     Some(action) => Ok(action),
