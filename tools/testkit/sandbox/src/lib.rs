@@ -41,6 +41,7 @@ mod config;
 mod configfs_passthrough;
 mod daemon_process;
 mod disk_images;
+mod dlm_locks;
 mod dlm_pins;
 pub mod etc_hosts;
 mod etc_overlay;

@@ -4,6 +4,8 @@
 //! still current. To regenerate it, run this command in `dlm/`, with an empty 1 MiB image: `uo2cb run --vm
 //! --disk IMAGE -- sh -c 'sh online.sh && perl probe.pl >kernel.txt'`.
 
+use std::process::Stdio;
+
 use super::fixture::can_run;
 use crate::common::labs::Labs;
 use crate::common::{User, collapse_whitespace, for_each_user, ok, until};
@@ -66,4 +68,48 @@ fn a_domain_on_a_lab_node_acknowledges_events_and_ends_with_its_sandbox() {
     assert_eq!(labs.sh(2, &format!("{BUSY}; {script}")), "busy\n");
 
     until("the region is released", || labs.sh(2, &format!("{BUSY}; busy R")) == "removed\n");
+}
+
+/// Defines `lock REDIRECTION`, which prints whether the lock R/lock is granted.
+const LOCK: &str = "mkdir -p /dlm/R; touch /dlm/R/lock 2>/dev/null || :
+    lock() { sh -c \": $1/dlm/R/lock\" 2>/dev/null && echo granted || echo refused; }";
+
+#[test]
+fn a_lock_excludes_the_other_nodes_of_a_lab() {
+    let Some(labs) = Labs::of(User::Current) else { return };
+    labs.up_fast("--nodes 2");
+    let while_held = |mode: &str, node: u8| {
+        let held = labs.path(&format!("held{mode}{node}"));
+        let script = format!("{LOCK}; exec 3{mode}/dlm/R/lock; touch \"$0\"; cat");
+        let mut holder = labs.command("lab run 1 -- sh -ec");
+        let mut holder = holder.arg(script).arg(&held).stdin(Stdio::piped()).spawn().unwrap();
+        until("n1 holds the lock", || held.exists());
+
+        let answers = labs.sh(node, &format!("{LOCK}; lock '<'; lock '<>'"));
+        drop(holder.stdin.take());
+        assert!(holder.wait().unwrap().success());
+        collapse_whitespace(&answers)
+    };
+
+    assert_eq!(while_held("<>", 2), "refused refused");
+    assert_eq!(while_held("<>", 1), "granted granted");
+    assert_eq!(while_held("<", 2), "granted refused");
+    assert_eq!(labs.sh(2, &format!("{LOCK}; lock '<>'")), "granted\n");
+}
+
+#[test]
+fn outside_a_lab_no_lock_is_granted_while_another_node_is_up() {
+    if !can_run(User::Current) {
+        return;
+    }
+    let options = ["--mode=user", "--nodes=n1=127.0.0.1,n2=127.0.0.2", "--local=n1", "--region=R"];
+    let (_env, mut command) = User::Current.command(&options);
+    let script = format!(
+        "{LOCK}; cd /sys/kernel/config/cluster/c
+        ln -s $PWD/node/n1 heartbeat/R; lock '<>'
+        ln -s $PWD/node/n2 heartbeat/R; lock '<>'
+        rm heartbeat/R/n2; lock '<>'"
+    );
+
+    assert_eq!(ok(command.args(["--", "sh", "-ec", &script])), "granted\nrefused\ngranted\n");
 }

@@ -1,11 +1,12 @@
-//! The kernel's ocfs2_dlmfs as it behaves on a single node.
+//! The kernel's ocfs2_dlmfs, without waiting for other nodes.
 //!
 //! A directory in the root is a lock domain, a file in a domain is a lock, and the file's content is the lock value
 //! block (LVB). Opening a file takes the lock, and closing it releases the lock. DLM locks belong to nodes, not to
-//! processes, so on a single node every open is granted immediately. A held lock only prevents unlink(2).
+//! processes, so only another node can make an open fail. A held lock also prevents unlink(2).
 //!
 //! These corner cases differ from the kernel:
 //!
+//! - An open that would wait for another node fails, as with `O_NONBLOCK`. Nodes do not share lock values.
 //! - An unlinked lock's value is discarded immediately. The kernel keeps it for a few seconds.
 //! - writev(2) writes the segments as one value. The kernel writes each to the start of the value.
 //! - After an `O_APPEND` write, the offset is 64 plus the length. The kernel ignores `O_APPEND`.
@@ -14,7 +15,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::ffi::{OsStr, OsString};
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 use std::{io, thread};
 
@@ -53,10 +54,23 @@ pub(crate) trait Registry: Send {
     /// If this fails, mkdir(2) fails with `EIO`.
     fn register(&mut self, domain: &OsStr) -> io::Result<Registration>;
 
+    /// Changes the mode in which this node holds a lock. `None` releases it.
+    ///
+    /// # Errors
+    /// ETXTBSY if another node may hold the lock in a conflicting mode. Lowering the mode cannot fail.
+    fn convert(&mut self, lock: &Path, old: Option<Mode>, new: Option<Mode>) -> io::Result<()>;
+
     /// Whether the stack is being reset. unlink(2) then also removes locks that are held.
     fn is_resetting(&self) -> bool {
         false
     }
+}
+
+/// The mode of a lock. It also serves as the file handle.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Mode {
+    Shared,
+    Exclusive,
 }
 
 /// A value that lives as long as its domain. It is dropped before rmdir(2) returns.
@@ -83,8 +97,10 @@ struct Inode {
     /// because it stays valid when entries are removed.
     by_number: BTreeMap<u64, OsString>,
     lvb: [u8; LVB_BYTES],
-    /// Number of open file descriptions of a lock.
-    holders: u64,
+    /// The path from the root, which identifies a lock in the cluster.
+    path: PathBuf,
+    /// The number of a lock's open file descriptions in each [`Mode`].
+    holders: [u64; 2],
     /// Set for a domain until it is removed.
     registration: Option<Registration>,
 }
@@ -100,9 +116,14 @@ impl Inode {
             by_name: HashMap::new(),
             by_number: BTreeMap::new(),
             lvb: [0; LVB_BYTES],
-            holders: 0,
+            path: PathBuf::new(),
+            holders: [0; 2],
             registration: None,
         }
+    }
+
+    fn mode(&self) -> Option<Mode> {
+        [Mode::Exclusive, Mode::Shared].into_iter().find(|mode| self.holders[*mode as usize] > 0)
     }
 }
 
@@ -172,13 +193,17 @@ impl Inodes {
         let inherits_group = u32::from(parent.attr.perm) & libc::S_ISGID != 0;
         let gid = if inherits_group { parent.attr.gid } else { caller.gid() };
         let mode = if inherits_group && is_domain { mode | libc::S_ISGID } else { mode };
-        let inode = Inode { registration, ..Inode::new(ino, kind, mode, caller.uid(), gid) };
+        let inode = Inode {
+            path: parent.path.join(name),
+            registration,
+            ..Inode::new(ino, kind, mode, caller.uid(), gid)
+        };
         Ok(self.all.entry(ino).or_insert(inode).attr)
     }
 
     /// Implements both unlink and rmdir. The VFS has already checked that the file type fits the call.
     fn remove(&mut self, dir: INodeNo, name: &OsStr) -> Result<(), Errno> {
-        if self.find(dir, name)?.holders > 0 && !self.registry.is_resetting() {
+        if self.find(dir, name)?.mode().is_some() && !self.registry.is_resetting() {
             return Err(Errno::EBUSY);
         }
         let inode = self.find(dir, name)?;
@@ -189,6 +214,11 @@ impl Inodes {
         // The inode stays until the kernel forgets it, because a removed domain may still be open.
         inode.attr.nlink = 0;
         inode.registration = None;
+        if let Some(mode) = inode.mode() {
+            inode.holders = [0; 2];
+            let path = inode.path.clone();
+            self.registry.convert(&path, Some(mode), None)?;
+        }
         let parent = self.get(dir)?;
         parent.by_name.remove(name);
         parent.by_number.remove(&ino.0);
@@ -196,11 +226,30 @@ impl Inodes {
         Ok(())
     }
 
-    fn acquire(&mut self, ino: INodeNo, flags: i32) -> Result<(), Errno> {
+    fn acquire(&mut self, ino: INodeNo, flags: i32) -> Result<FileHandle, Errno> {
         if flags & libc::O_DIRECT != 0 {
             return Err(Errno::EINVAL);
         }
-        self.get(ino).map(|lock| lock.holders += 1)
+        let mode = if flags & libc::O_ACCMODE == libc::O_RDONLY { Mode::Shared } else { Mode::Exclusive };
+        let lock = self.all.get_mut(&ino).ok_or(Errno::ENOENT)?;
+
+        if lock.mode() < Some(mode) {
+            self.registry.convert(&lock.path, lock.mode(), Some(mode))?;
+        }
+        lock.holders[mode as usize] += 1;
+        Ok(FileHandle(mode as u64))
+    }
+
+    fn release(&mut self, ino: INodeNo, handle: FileHandle) -> Result<(), Errno> {
+        let lock = self.all.get_mut(&ino).ok_or(Errno::ENOENT)?;
+        let old = lock.mode();
+        let holders = lock.holders.get_mut(handle.0 as usize).ok_or(Errno::EBADF)?;
+        *holders = holders.saturating_sub(1);
+
+        if lock.mode() < old {
+            self.registry.convert(&lock.path, old, lock.mode())?;
+        }
+        Ok(())
     }
 
     /// As in the kernel, the data is always written to the start of the LVB. `offset` only limits the write
@@ -348,14 +397,14 @@ impl Filesystem for Dlmfs {
             Err(errno) => return reply.error(errno),
         };
         match inodes.acquire(attr.ino, flags) {
-            Ok(()) => reply.created(&TTL, &attr, Generation(0), FileHandle(0), FopenFlags::FOPEN_DIRECT_IO),
+            Ok(handle) => reply.created(&TTL, &attr, Generation(0), handle, FopenFlags::FOPEN_DIRECT_IO),
             Err(errno) => reply.error(errno),
         }
     }
 
     fn open(&self, _: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
         match self.0.lock().acquire(ino, flags.0) {
-            Ok(()) => reply.opened(FileHandle(0), FopenFlags::FOPEN_DIRECT_IO),
+            Ok(handle) => reply.opened(handle, FopenFlags::FOPEN_DIRECT_IO),
             Err(errno) => reply.error(errno),
         }
     }
@@ -364,19 +413,13 @@ impl Filesystem for Dlmfs {
         &self,
         _: &Request,
         ino: INodeNo,
-        _: FileHandle,
+        handle: FileHandle,
         _: OpenFlags,
         _: Option<LockOwner>,
         _: bool,
         reply: ReplyEmpty,
     ) {
-        match self.0.lock().get(ino) {
-            Ok(lock) => {
-                lock.holders = lock.holders.saturating_sub(1);
-                reply.ok();
-            }
-            Err(errno) => reply.error(errno),
-        }
+        reply_empty(reply, self.0.lock().release(ino, handle));
     }
 
     fn read(
@@ -426,8 +469,8 @@ impl Filesystem for Dlmfs {
         if size == 0 { reply.size(0) } else { reply.data(&[]) }
     }
 
-    /// Never reports an event. A lock becomes readable only when another node requests it, and this dlmfs has
-    /// no other nodes.
+    /// Never reports an event. A lock becomes readable only when another node requests it, and no node
+    /// waits for a lock.
     fn poll(
         &self,
         _: &Request,
