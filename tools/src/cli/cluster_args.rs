@@ -16,7 +16,7 @@ use uo2cb::{Node, Refusal, Starting};
 use uo2cb_blockio::DirectFile;
 use uo2cb_core::escape_control_chars;
 use uo2cb_node::control::escape_path;
-use uo2cb_node::device::in_use::Slots;
+use uo2cb_node::device::in_use::{NodeAddress, Slots};
 use uo2cb_node::device::slot_layout::{self, SlotArea, SlotHints};
 use uo2cb_node::mountpoint::parallel_map;
 use uo2cb_sandbox::{ClusterFiles, o2cb_defaults};
@@ -345,6 +345,33 @@ impl ClusterSetup {
         Ok(())
     }
 
+    /// The local node's number, and the addresses of all nodes.
+    fn addresses(&self) -> Result<(u8, Vec<NodeAddress>), CommandError> {
+        let local = self.cluster.local(Some(&self.local));
+        let local_num = local.map_err(|error| CommandError::usage(error.to_string()))?.num;
+        Ok((
+            local_num,
+            self.cluster.members.iter().map(|node| (node.num, node.address.to_string())).collect(),
+        ))
+    }
+
+    /// Fails if another process of this host uses the slots on `disks`, which are pairs of a region and a host path.
+    /// A node in a sandbox cannot see these processes.
+    pub(crate) fn check_host_users(
+        &self,
+        disks: Vec<(String, PathBuf)>,
+        clock: Option<FastClock>,
+    ) -> Result<(), CommandError> {
+        let (local_num, nodes) = self.addresses()?;
+        let check = move |(region, path): (String, PathBuf)| {
+            // The node reports a disk that it cannot use.
+            let Ok(disk) = Disk::open(path) else { return Ok(()) };
+            let checked = disk.slots(clock.as_ref()).check(local_num, &nodes, std::process::id());
+            checked.map(drop).map_err(|error| error.in_region(&region))
+        };
+        parallel_map(disks, check).into_iter().collect()
+    }
+
     /// Sets up the cluster on an unconfigured node, and waits until its regions are steady. Fails early if
     /// `is_cancelled` returns true.
     ///
@@ -358,11 +385,7 @@ impl ClusterSetup {
     ) -> Result<(), CommandError> {
         self.cluster.apply(node, &self.local)?;
 
-        let local = self.cluster.local(Some(&self.local));
-        let local_num = local.map_err(|error| CommandError::usage(error.to_string()))?.num;
-        let nodes = &self.cluster.members;
-        let nodes: Vec<_> = nodes.iter().map(|node| (node.num, node.address.to_string())).collect();
-
+        let (local_num, nodes) = self.addresses()?;
         let disks =
             self.regions.iter().filter_map(|region| Some((region.name.clone(), region.device.clone()?)));
         let own_disks = self.own_disks;

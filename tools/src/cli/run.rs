@@ -278,6 +278,9 @@ impl Run {
         let clock = self.open_clock(&mut options, &mut shared_paths)?;
         let claims = self.device.iter().map(|device| claim_image(&device.path, clock.as_ref()));
         let _claims = claims.collect::<Result<Vec<_>, _>>()?;
+        if let (Some(setup), None) = (&setup, &selection) {
+            setup.check_host_users(self.host_disks(setup), clock.clone())?;
+        }
         options.extend(setup.iter().flat_map(|setup| setup.to_args(CLUSTER_CONF)));
         let json = self.log_format == LogFormatArg::Json;
         if json {
@@ -337,6 +340,17 @@ impl Run {
             shared_paths.push(disk.clone());
         }
         shared_paths
+    }
+
+    /// The name and the host's path of each region's disk.
+    fn host_disks(&self, setup: &ClusterSetup) -> Vec<(String, PathBuf)> {
+        let on_host =
+            |disk: &PathBuf| device_at(&self.device, disk).map_or(disk, |device| &device.path).clone();
+        setup
+            .regions
+            .iter()
+            .filter_map(|region| Some((region.name.clone(), on_host(region.device.as_ref()?))))
+            .collect()
     }
 
     /// Opens the clock for `--fast-clock`, and appends the daemon's clock arguments to `options`. If the clock has

@@ -3,6 +3,7 @@
 use std::fs;
 
 use super::fixture::{can_run, create_disk};
+use crate::common::labs::Labs;
 use crate::common::table::{check_rows, check_table};
 use crate::common::{User, for_each_user, text};
 
@@ -112,3 +113,19 @@ fn disk_keeps_its_size(user: User) {
     }
 }
 for_each_user!(disk_keeps_its_size);
+
+#[test]
+fn the_slot_of_a_paused_node_on_the_host_is_refused() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    labs.ok("format disk");
+    labs.up_fast("--nodes 1 --disk disk");
+    labs.ok("lab pause 1");
+    // In real time, the lab's claim on the image would be another reason.
+    let clock = labs.path("lab/clock");
+
+    for disk in ["--region R=disk", "--device disk=sdx --region R=/dev/sdx"] {
+        let options =
+            format!("--fast-clock={} --nodes n0=127.0.0.8,n1=127.0.0.9 --local n1", clock.display());
+        labs.fails(&format!("run {options} {disk} -- true"), "paused or hung");
+    }
+}
