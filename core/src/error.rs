@@ -229,6 +229,8 @@ refusals! {
     /// The node runs on a fast clock (a simulated clock that skips idle time), but its disk is a block
     /// device, which other hosts could use in real time.
     FastClockDevice: EINVAL, "a node on a fast clock needs a regular file as its disk, because other hosts could use a block device in real time";
+    /// The disk is a file without direct I/O, on a file system that other hosts can share.
+    NoDirectIo: EINVAL, "the file has no direct I/O, so nodes on other hosts could miss heartbeats; move it to another file system";
     /// The device ends before the last slot, or cannot be read.
     Unreadable: EIO, "cannot read the heartbeat slots";
     /// The region could not become steady.

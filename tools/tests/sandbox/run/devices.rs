@@ -117,15 +117,26 @@ for_each_user!(disk_keeps_its_size);
 #[test]
 fn the_slot_of_a_paused_node_on_the_host_is_refused() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
-    labs.ok("format disk");
-    labs.up_fast("--nodes 1 --disk disk");
+    labs.up_fast("--nodes 1");
     labs.ok("lab pause 1");
-    // In real time, the lab's claim on the image would be another reason.
-    let clock = labs.path("lab/clock");
 
-    for disk in ["--region R=disk", "--device disk=sdx --region R=/dev/sdx"] {
-        let options =
-            format!("--fast-clock={} --nodes n0=127.0.0.8,n1=127.0.0.9 --local n1", clock.display());
+    for disk in ["--region R=lab/R.disk", "--device lab/R.disk=sdx --region R=/dev/sdx"] {
+        let options = "--fast-clock=lab/run/clock --nodes n1=127.0.0.9 --local n1";
         labs.fails(&format!("run {options} {disk} -- true"), "paused or hung");
     }
+}
+
+/// A file in /dlm is on FUSE, and has no direct I/O.
+#[test]
+fn an_image_on_fuse_needs_direct_io() {
+    if !can_run(User::Current) {
+        return;
+    }
+    let (_env, command) = User::Current.command(&["--nodes=n1=127.0.0.1", "--local=n1"]);
+    let rows = "
+        mkdir /dlm/d /sys/kernel/config/cluster/c/heartbeat/R; touch /dlm/d/image; echo created => created
+        cd /sys/kernel/config/cluster/c/heartbeat/R; echo 512 >block_bytes; echo 1 >start_block; echo 2 >blocks; echo 3 2>/dev/null 3<>/dlm/d/image >dev || echo refused => refused
+        uo2cb status --json | grep -c 'has no direct I/O' => 1";
+
+    check_table(command, rows);
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::fs::{CWD, OFlags};
+use rustix::fs::{CWD, OFlags, fstatfs};
 use rustix::rand::{GetRandomFlags, getrandom};
 use uo2cb_blockio::{Device, DirectFile, Holder, Info, Kind, OpenError, read_any};
 use uo2cb_core::heartbeat::disk::{DiskInfo, OpenRequest};
@@ -23,6 +23,19 @@ use crate::device::ocfs2::{AreaError, Uuid, volume_uuid};
 const MAX_CONCURRENT_OPENS: usize = 64;
 /// Queued opens fail if none of the opens in progress finishes within this time.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The `f_type` of each file system that belongs to one host, but can lack direct I/O.
+const LOCAL_FILE_SYSTEMS: [u32; 9] = [
+    0x0102_1994, // tmpfs
+    0x8584_58f6, // ramfs
+    0x794c_7630, // overlayfs
+    0x0000_ef53, // ext2, ext3 and ext4
+    0x9123_683e, // Btrfs
+    0xf2f5_2010, // F2FS
+    0x5846_5342, // XFS
+    0x2fc1_2fc1, // ZFS
+    0x0000_f15f, // eCryptfs
+];
 
 static OPENS: OpenQueue = OpenQueue::new(MAX_CONCURRENT_OPENS, STALL_TIMEOUT);
 
@@ -81,14 +94,16 @@ pub(super) fn device(
         refused(refusal, &why)
     })?;
 
-    if !file.info().direct {
-        log.warn(&format!(
-            "{}: direct I/O is not supported for this file, so nodes on other hosts may not see \
-             heartbeats in time",
-            name(file.info())
-        ));
+    if !file.info().direct && may_be_shared(&file) {
+        return Err(refused(Refusal::NoDirectIo, &Refusal::NoDirectIo));
     }
     Ok((Arc::new(file), permit))
+}
+
+/// Whether other hosts may have their own page cache for `file`.
+fn may_be_shared(file: &DirectFile) -> bool {
+    let found = file.descriptor().and_then(|file| fstatfs(file).ok());
+    found.is_none_or(|found| !LOCAL_FILE_SYSTEMS.contains(&(found.f_type as u32)))
 }
 
 /// Whether a descriptor of `thread` refers to a file of a uo2cb tree, as after `echo 1 > dev`.
