@@ -98,6 +98,7 @@ impl LabConfig {
             mode: self.heartbeat_mode,
             net: self.network_mode,
             heartbeat_on_mount: local && settings.global != Some(true) && self.heartbeat_mode == "disk",
+            mount_point: self.mount.then(|| volume::MOUNT_POINT.into()),
             log_format: self.log_format,
             release: self.release,
             trace: self.trace,
@@ -122,6 +123,8 @@ pub(crate) struct LabLayout {
     /// Whether the lab leaves it to mount.ocfs2 to start the heartbeat. This is set only if the lab's single
     /// region belongs to an OCFS2 volume.
     heartbeat_on_mount: bool,
+    /// Where the VMs mount the lab's volume.
+    pub(crate) mount_point: Option<PathBuf>,
     pub(crate) log_format: LogFormat,
     release: Release,
     trace: bool,

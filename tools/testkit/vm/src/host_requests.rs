@@ -16,6 +16,8 @@ pub struct Identity {
     pub node: Option<u8>,
     /// Directories that start empty and are private to the guest, even inside a shared directory.
     pub private_dirs: Vec<PathBuf>,
+    /// A directory that accepts no files while nothing is mounted on it.
+    pub mount_point: Option<PathBuf>,
     /// The host sockets that are exposed in the guest.
     pub sockets: Vec<PathBuf>,
     /// The paths and contents of files to create once the root file system is mounted. A file that starts

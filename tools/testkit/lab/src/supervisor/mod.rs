@@ -325,7 +325,15 @@ impl Supervisor {
             let identity_files = etc_files::identity(lab_dir, num)
                 .map(|(path, content)| (Path::new("/etc").join(path), content));
             let files = layout.guest_files(lab_dir).into_iter().chain(identity_files).collect();
-            let (vm_node, net_socket) = VmNode::start(lab_dir, num, vm_snapshot, files, options, on_change)?;
+            let (vm_node, net_socket) = VmNode::start(
+                lab_dir,
+                num,
+                vm_snapshot,
+                layout.mount_point.clone(),
+                files,
+                options,
+                on_change,
+            )?;
             if let Some((switch, net_socket)) = network.switch().zip(net_socket) {
                 switch.plug(num, Box::new(net_socket));
             }

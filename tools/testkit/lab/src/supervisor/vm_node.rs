@@ -74,6 +74,7 @@ impl VmNode {
         lab_dir: &LabDir,
         num: u8,
         snapshot: &Snapshot,
+        mount_point: Option<PathBuf>,
         files: Vec<(PathBuf, String)>,
         options: Vec<OsString>,
         on_change: StateCallback,
@@ -100,6 +101,7 @@ impl VmNode {
             // The guest gets a private runtime directory, because it cannot use the other nodes' sockets.
             // Only the supervisor's socket is forwarded.
             private_dirs: vec![lab_dir.runtime_dir()],
+            mount_point,
             sockets: vec![lab_dir.supervisor_socket()],
             files,
         };

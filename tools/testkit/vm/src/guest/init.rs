@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::{IFlags, ioctl_setflags};
 use rustix::mount::{MountFlags, mount, mount_move};
 use rustix::system::{RebootCommand, init_module, reboot};
 use rustix::time::{ClockId, clock_settime};
@@ -77,6 +78,9 @@ fn boot() -> io::Result<(Port, Shares, Vec<PathBuf>)> {
     for dir in &identity.private_dirs {
         mount_fs("own", dir, "tmpfs", MountFlags::empty(), "mode=700")?;
     }
+    if let Some(dir) = &identity.mount_point {
+        make_unwritable(dir)?;
+    }
 
     // Errors in the next steps are ignored, because the guest is usable without them.
     let _ = raise_loopback();
@@ -93,6 +97,16 @@ fn boot() -> io::Result<(Port, Shares, Vec<PathBuf>)> {
         written.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))?;
     }
     Ok((port, shares, identity.sockets))
+}
+
+/// Prefers the immutable flag to a mount, because scripts use mountpoint(1) to decide whether to mount there. The root
+/// file system has that flag since Linux 6.0.
+fn make_unwritable(dir: &Path) -> io::Result<()> {
+    fs::create_dir_all(dir)?;
+    if ioctl_setflags(File::open(dir)?, IFlags::IMMUTABLE).is_ok() {
+        return Ok(());
+    }
+    mount_fs("unmounted", dir, "tmpfs", MountFlags::RDONLY, "")
 }
 
 /// Loads the kernel modules of the initramfs, and removes their files.
