@@ -1,7 +1,10 @@
 //! Emulates the lists of file systems, modules, disks and mounts in /proc, so that they look like those on a
 //! host with the o2cb modules loaded.
 
+use std::fs::File;
+use std::io::Write;
 use std::os::fd::AsFd;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -61,6 +64,21 @@ fn visible_disks(list: &str, name_column: usize) -> String {
 pub(super) fn cover_module_list() -> io::Result<()> {
     let kernel_list = Path::new(KERNEL_MODULE_LIST);
     if kernel_list.exists() { bind(Path::new(MODULE_LIST), kernel_list, false) } else { Ok(()) }
+}
+
+/// No file can be added to /proc. So on a kernel without /proc/modules, the o2cb init script must read the list at
+/// `MODULE_LIST`. Call this while /etc is private, and before the host's paths are shared.
+pub(super) fn adapt_init_script() -> io::Result<()> {
+    let script = Path::new("/etc/init.d/o2cb");
+    let text = fs::read_to_string(script).unwrap_or_default();
+    if Path::new(KERNEL_MODULE_LIST).exists() || !text.contains(KERNEL_MODULE_LIST) {
+        return Ok(());
+    }
+
+    // Replace the file, because it may be a symlink or belong to another user.
+    fs::remove_file(script)?;
+    let mut file = File::options().write(true).create_new(true).mode(0o755).open(script)?;
+    file.write_all(text.replace(KERNEL_MODULE_LIST, MODULE_LIST).as_bytes())
 }
 
 /// A file at `point` that passes the kernel's file `original` through `filter` each time it is opened.

@@ -100,6 +100,7 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     switch_root(root)?;
 
     etc_overlay::install(sandbox.persistent_etc.is_some())?;
+    proc_files::adapt_init_script().map_err(with_path(Path::new("/etc/init.d")))?;
     host_identity::install(sandbox)?;
     if let TreeSource::Start { cluster_conf: Some(conf), .. } = &sandbox.trees {
         conf.write(Path::new("/"))?;

@@ -186,9 +186,8 @@ fn a_cluster_cannot_be_defined_without_the_modules() {
     User::Current.expect_error(&arguments, 2, "cannot be used with");
 }
 
-/// The first row applies the manual's advice for a kernel without /proc/modules.
 const INIT_SCRIPT: &str = r#"
-test -e /proc/modules || sed -i s,/proc/modules,/run/world/proc-modules, /etc/init.d/o2cb; /etc/init.d/o2cb status | grep -c 'Not loaded' => 2
+/etc/init.d/o2cb status | grep -c 'Not loaded' => 2
 o2cb add-cluster c; o2cb add-node c n1 --ip 127.0.0.1; /etc/init.d/o2cb load | grep -c ': OK$' => 5
 loaded => ocfs2_dlmfs=1 ocfs2_stack_o2cb=0 ocfs2_dlm=1 ocfs2_disk_heartbeat=0 ocfs2_nodemanager=2 ocfs2_stackglue=2 configfs=2
 /etc/init.d/o2cb online c >/dev/null; o2cb cluster-status c => Cluster 'c' is online

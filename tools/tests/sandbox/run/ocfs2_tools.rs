@@ -79,7 +79,7 @@ const LOCAL: &[Row] = &[
     ("/etc/init.d/o2cb stop", Works("Unmounting ocfs2_dlmfs filesystem: OK")),
     ("/etc/init.d/o2cb load", Works("Mounting ocfs2_dlmfs filesystem at /dlm: OK")),
     ("/etc/init.d/o2cb unload", Works("Unmounting ocfs2_dlmfs filesystem: OK")),
-    ("/etc/init.d/o2cb status", Works("Filesystem \"ocfs2_dlmfs\": Not mounted")),
+    ("/etc/init.d/o2cb status", Works("Driver for \"ocfs2_dlmfs\": Not loaded")),
 ];
 
 const GLOBAL: &[Row] = &[
