@@ -12,8 +12,7 @@ use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::unix_now;
 
 use super::pid_file::last_daemon_at;
-use super::runtime_dir::{LAB, is_private_dir, runtime_dirs, state_dir};
-use super::socket_file::files_with_extension;
+use super::runtime_dir::{LAB, files_with_extension, is_private_dir, runtime_dirs, state_dir};
 use crate::mountpoint::{MountedTree, canonical};
 
 /// How long after a fence an error still mentions it although the command has not selected that node.

@@ -11,8 +11,9 @@ use std::time::Duration;
 use uo2cb_sys::mountinfo::{Device, Mounts};
 
 use super::node_info;
-use super::runtime_dir::{is_private_dir, orphaned_records, remove_stale_socket, runtime_dirs};
-use super::socket_file::{files_with_extension, remove_record};
+use super::runtime_dir::{files_with_extension, is_private_dir, runtime_dirs};
+use super::runtime_files::{orphaned_records, remove_stale_socket};
+use super::socket_file::remove_record;
 use crate::mountpoint::{MountedTree, canonical};
 
 const MARKER_EXTENSION: &str = "uo2cb-unmounted";

@@ -10,8 +10,7 @@ use uo2cb_protocol::utc;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::unix_now;
 
-use super::runtime_dir::{is_private_dir, runtime_dirs};
-use super::socket_file::files_with_extension;
+use super::runtime_dir::{files_with_extension, is_private_dir, runtime_dirs};
 
 const EXTENSION: &str = "stopped";
 /// How long a record is shown and kept.
