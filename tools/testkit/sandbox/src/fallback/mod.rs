@@ -3,24 +3,28 @@
 //!
 //! It has the same processes as a sandbox, with the [tracer](uo2cb_tracer) in the place of init:
 //!
-//! - `selection` decides whether the fallback is needed and allowed.
+//! - `selection` decides on the fallback, from the user's `policy`, the host's `problem` and the `mount_probe`.
 //! - `private_dir` provides the directory for a node's shadow and private files, and removes it.
 //! - `file_view` creates the private files, and lists the redirected paths.
 //! - `supervise` runs the daemon and the traced command.
 
 mod file_view;
+mod mount_probe;
+mod policy;
 mod private_dir;
+mod problem;
 mod selection;
 mod supervise;
 
 use std::path::PathBuf;
 
-use uo2cb_sys::error::CommandError;
-use uo2cb_sys::process_handle::ProcessHandle;
-
+pub use mount_probe::{try_mount, try_mount_on};
+pub use policy::FALLBACK_VAR;
 pub use private_dir::PrivateDir;
 pub(crate) use private_dir::files_dir;
-pub use selection::{FALLBACK_VAR, Fallback, Selection, try_mount, try_mount_on};
+pub use selection::{Fallback, Selection};
+use uo2cb_sys::error::CommandError;
+use uo2cb_sys::process_handle::ProcessHandle;
 
 /// The subdirectory of a node's [`PrivateDir`] that holds its shadow.
 pub const SHADOW_DIR: &str = "shadow";
