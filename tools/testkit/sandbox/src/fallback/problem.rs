@@ -4,7 +4,7 @@ use uo2cb_node::{Error, mountpoint};
 use uo2cb_sys::error::{CommandError, warn};
 
 use super::policy::{FALLBACK_VAR, Policy};
-use crate::probe::{self, Needs};
+use crate::probe::{self, Denial, Needs};
 
 const FORCED: &str = "UO2CB_FALLBACK is set to force";
 
@@ -14,22 +14,14 @@ pub(super) struct Problem {
     pub(super) cause: String,
     /// The full text for an error, with the remedy.
     pub(super) description: String,
-    pub(super) has_fuse: bool,
-    /// Whether a lab can create its own namespaces and mounts, and only its commands are affected.
-    spares_lab: bool,
-    is_old_kernel: bool,
+    /// The step of the sandbox that the host denies, if the host does have FUSE.
+    denial: Option<Denial>,
 }
 
 impl Problem {
     pub(super) fn find(policy: &Policy, needs: Needs) -> Option<Self> {
         if *policy == Policy::Force {
-            return Some(Self {
-                cause: FORCED.into(),
-                description: FORCED.into(),
-                has_fuse: false,
-                spares_lab: false,
-                is_old_kernel: false,
-            });
+            return Some(Self { cause: FORCED.into(), description: FORCED.into(), denial: None });
         }
 
         let description = match (mountpoint::open_fuse(), probe::try_sandbox(needs)) {
@@ -39,9 +31,7 @@ impl Problem {
                 return Some(Self {
                     cause: denial.cause(),
                     description: denial.explain(),
-                    has_fuse: true,
-                    spares_lab: !denial.is_early(),
-                    is_old_kernel: denial.is_missing_call(),
+                    denial: Some(denial),
                 });
             }
             // The device alone would not help, so do not suggest it separately.
@@ -51,13 +41,16 @@ impl Problem {
             (Err(error), Err(denial)) => format!("{error}; uo2cb also {}", denial.explain()),
             (Err(error), Ok(())) => error.to_string(),
         };
-        Some(Self {
-            cause: "/dev/fuse is not available".into(),
-            description,
-            has_fuse: false,
-            spares_lab: false,
-            is_old_kernel: false,
-        })
+        Some(Self { cause: "/dev/fuse is not available".into(), description, denial: None })
+    }
+
+    pub(super) fn has_fuse(&self) -> bool {
+        self.denial.is_some()
+    }
+
+    /// Whether a lab can create its own namespaces and mounts, and only its commands are affected.
+    fn spares_lab(&self) -> bool {
+        self.denial.as_ref().is_some_and(|denial| !denial.is_early())
     }
 
     /// Fails if the fallback is not allowed, or does not work on this host.
@@ -78,12 +71,14 @@ impl Problem {
     }
 
     pub(super) fn can_trace_in_network(&self, policy: &Policy) -> bool {
-        self.is_old_kernel && self.spares_lab && self.check_fallback(policy).is_ok()
+        self.denial.as_ref().is_some_and(Denial::is_missing_call)
+            && self.spares_lab()
+            && self.check_fallback(policy).is_ok()
     }
 
     /// Turns `error` into a warning if the lab still works with `lab run --no-sandbox`.
     pub(super) fn excuse_for_lab(&self, error: CommandError) -> Result<(), CommandError> {
-        if !self.spares_lab {
+        if !self.spares_lab() {
             return Err(error);
         }
         warn(&format!("`lab run` will need --no-sandbox: {}", error.message));

@@ -78,7 +78,7 @@ impl Selection {
     }
 
     fn despite(problem: &Problem) -> Result<Self, CommandError> {
-        let fallback = match problem.has_fuse.then(try_mount) {
+        let fallback = match problem.has_fuse().then(try_mount) {
             Some(Ok(true)) => Fallback::Mounted,
             // The attempt has left a blocked thread, so the tracer could not fork.
             Some(Err(error)) if error.kind() == io::ErrorKind::Deadlock => {
