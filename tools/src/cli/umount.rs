@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use clap_complete::ArgValueCompleter;
 use uo2cb_node::control::{
-    Client, Failure, FenceRecord, Found, GoneNode, choose, describe_unreachable_trees, escape_path,
-    lab_command, running_labs, sockets, take_stale_siblings,
+    Client, Failure, FenceRecord, Found, UnreachableTrees, choose, escape_path, fence_at, lab_command,
+    own_stale_mounts, running_labs, sockets, take_stale_mounts,
 };
 use uo2cb_node::mountpoint::{self, MountedTree, parallel_map};
 use uo2cb_process::print_text;
@@ -38,7 +38,7 @@ pub(crate) struct Umount {
     /// Mount point of a node (any of its trees)
     #[arg(add = ArgValueCompleter::new(common_args::mounts), required_unless_present = "all", conflicts_with = "all")]
     dirs: Vec<PathBuf>,
-    /// Stop all of your nodes, and remove all stale mounts left by killed daemons
+    /// Stop all nodes of the runtime directory, and remove the stale mounts that they have left
     #[arg(long)]
     all: bool,
 }
@@ -78,7 +78,7 @@ fn is_tree(dir: &Path) -> bool {
 /// Removes the mount that a killed or self-fenced daemon has left on `dir`.
 fn remove_stale_mount(dir: &Path) -> Result<(), CommandError> {
     if mountpoint::recover(dir)? {
-        let daemon = if FenceRecord::find(GoneNode::At(dir)).is_some() { "self-fenced" } else { "killed" };
+        let daemon = if fence_at(dir).is_some() { "self-fenced" } else { "killed" };
         print_text(&format!("{}: removed a stale mount left by a {daemon} daemon\n", escape_path(dir)));
     }
     Ok(())
@@ -95,7 +95,7 @@ fn remove_mounts_of_killed_node(dir: &Path) -> Result<bool, CommandError> {
         return Ok(false);
     }
 
-    let siblings = take_stale_siblings(dir, tree);
+    let siblings = take_stale_mounts(dir, tree);
     let mut points = vec![dir];
     points.extend(siblings.iter().flatten().map(PathBuf::as_path));
     for point in points {
@@ -110,7 +110,7 @@ fn remove_mounts_of_killed_node(dir: &Path) -> Result<bool, CommandError> {
 
 fn stop_one(dir: &Path) -> Result<(), CommandError> {
     if remove_mounts_of_killed_node(dir)? {
-        return fail_if_fenced(FenceRecord::find(GoneNode::At(dir)));
+        return fail_if_fenced(fence_at(dir));
     }
 
     let tree = MountedTree::at(dir).ok().flatten();
@@ -147,7 +147,7 @@ fn stop_one(dir: &Path) -> Result<(), CommandError> {
 
     // Without a connection, only the mount point identifies the node.
     if stopped.is_err() && fence.is_none() {
-        fence = FenceRecord::find(GoneNode::At(dir));
+        fence = fence_at(dir);
     }
     fail_if_fenced(fence)
 }
@@ -168,16 +168,22 @@ fn keeps_running_after(failure: &Failure) -> bool {
 fn stop_all() -> Vec<CommandError> {
     let results = parallel_map(sockets(), |socket| stop_at_socket(&socket));
     let mut failed: Vec<_> = results.into_iter().filter_map(Result::err).collect();
-    let dead = MountedTree::all_dead();
-    failed.extend(remove_stale_mounts(&dead));
+    let stale = own_stale_mounts();
+    failed.extend(remove_stale_mounts(&stale));
 
-    let fences = dead.iter().filter_map(|point| FenceRecord::find(GoneNode::At(point)));
+    let fences = stale.iter().filter_map(|point| fence_at(point));
     for fence in fences.map(|fence| fence.describe()).collect::<BTreeSet<_>>() {
         warn(&fence);
     }
 
+    let mut unreachable = UnreachableTrees::find(&MountedTree::all_dead());
+    for (pid, point) in unreachable.take_lost() {
+        let why =
+            format!("the node still runs, but its control socket was removed; stop it with `kill {pid}`");
+        failed.push(CommandError::at(&point, why));
+    }
     // Only warn, because parallel jobs may keep their nodes apart on purpose.
-    if let Some(others) = describe_unreachable_trees(&dead) {
+    if let Some(others) = unreachable.describe() {
         warn(&others);
     }
     for lab in running_labs() {

@@ -39,7 +39,7 @@ fn a_failed_request_is_reported() {
     // cannot connect to.
     DirBuilder::new().recursive(true).mode(0o700).create(labs.run_dir()).unwrap();
     let _socket = UnixDatagram::bind(labs.run_dir().join("7.sock")).unwrap();
-    let output = crate::node::mount_points::umount_all(&labs);
+    let output = labs.run("umount --all");
     assert_eq!(output.status.code(), Some(1));
     let errors = text(&output.stderr);
     assert_contains_all(&errors, &["7.sock: cannot reach the daemon", "stop it with `uo2cb lab down`"]);

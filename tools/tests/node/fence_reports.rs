@@ -7,7 +7,7 @@ use uo2cb_test_support::port::reserve;
 
 use crate::common::labs::Labs;
 use crate::common::processes::exhaust_descriptors;
-use crate::common::{Daemon, TestEnv, User, assert_contains_all, kill_and_wait, stderr_of, text, until};
+use crate::common::{Daemon, TestEnv, User, assert_contains_all, kill_and_wait, ok, stderr_of, text, until};
 
 const REASON: &str = "panicked: on purpose";
 
@@ -146,4 +146,26 @@ fn a_client_in_another_pid_namespace_finds_the_reason() {
     trigger_fence(&labs, pid);
 
     assert_contains_all(&text(&watch.wait_with_output().unwrap().stderr), &["the node was fenced: ", REASON]);
+}
+
+#[test]
+fn a_healthy_node_is_not_blamed_for_another_record() {
+    let Some(env) = TestEnv::mountable() else { return };
+    env.create_dirs(&["other"]);
+    let fenced = mount_with_failpoint(&env, "");
+    trigger_fence(&env, fenced);
+    env.ok("mount other");
+
+    // Give the fenced node the PID of the healthy one, as another PID namespace can.
+    let pids = [fenced, env.pid_at("other")].map(|pid| format!("\"pid\":{pid},"));
+    for entry in fs::read_dir(env.run_dir()).unwrap() {
+        let path = entry.unwrap().path();
+        if let Some(record) = fs::read_to_string(&path).ok().filter(|text| text.contains(&pids[0])) {
+            fs::write(path, record.replace(&pids[0], &pids[1])).unwrap();
+        }
+    }
+    ok(env.external("mkfifo").arg(env.run_dir().join("n1.fence")));
+
+    env.ok("umount other");
+    env.expect_error("status", 1, REASON);
 }

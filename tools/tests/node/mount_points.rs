@@ -8,7 +8,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, lchown, symlink};
 use std::path::Path;
-use std::process::{Child, Output, Stdio};
+use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -376,22 +376,6 @@ fn mount_points_may_have_any_name() {
     assert!(env.mounts().is_empty(), "still mounted: {:?}", env.mounts());
 }
 
-/// Runs `uo2cb umount --all`, but keeps it from removing the stale mounts of concurrent tests.
-pub(crate) fn umount_all(env: &TestEnv) -> Output {
-    if rustix::process::geteuid().is_root() {
-        let mut command = env.external("unshare");
-        command.args(["--mount", "--propagation", "slave"]).arg(env.program());
-        return command.args(["umount", "--all"]).output().unwrap();
-    }
-    // A private mount namespace does not help an ordinary user, who cannot unmount the inherited mounts
-    // there. Instead, wrap fusermount3 so that it unmounts only below this test's directory.
-    let wrapper = env.path("fusermount");
-    let dir = env.mount.parent().unwrap().display();
-    let script = format!("#!/bin/sh\ncase $* in *'{dir}/'*) exec fusermount3 \"$@\";; esac\nexit 1\n");
-    create_executable::script(&wrapper, &script);
-    env.command("umount --all").env("FUSERMOUNT_PATH", wrapper).output().unwrap()
-}
-
 #[test]
 fn umount_accepts_several_directories_and_all() {
     let Some(env) = TestEnv::mountable() else { return };
@@ -402,16 +386,27 @@ fn umount_accepts_several_directories_and_all() {
     assert_eq!(below(), 2);
 
     kill_and_wait(killed, libc::SIGKILL);
-    // The exit status is not checked, because the host may have unrelated stale mounts.
-    let out = text(&umount_all(&env).stdout);
-    assert!(out.contains("/d: removed a stale mount left by a killed daemon"), "{out}");
-    let dead = below();
-    if dead > 0 {
-        // `umount_all` removed the mount only in its own mount namespace.
-        env.ok("umount d");
-    }
-    assert!(dead <= 1, "{dead} mounts remained");
+    let other_job = TestEnv::new();
+    kill_and_wait(other_job.mount(), libc::SIGKILL);
+
+    assert_contains_all(&env.ok("umount --all"), &["/d: removed a stale mount left by a killed daemon"]);
     assert_eq!(below(), 0);
+    assert!(other_job.has_mounts());
+}
+
+#[test]
+fn umount_all_fails_if_a_node_has_lost_its_socket() {
+    let Some(env) = TestEnv::mounted("") else { return };
+    let pid = env.pid();
+    fs::remove_dir_all(env.run_dir()).unwrap();
+
+    env.expect_error(
+        "umount --all",
+        1,
+        &format!("its control socket was removed; stop it with `kill {pid}`"),
+    );
+
+    kill_and_wait(pid, libc::SIGTERM);
 }
 
 #[test]

@@ -11,7 +11,6 @@ use std::thread;
 use uo2cb_node::control::Client;
 use uo2cb_test_support::port::reserve;
 
-use super::mount_points::umount_all;
 use super::top::{assert_clean_exit, top, wait_for_text};
 use crate::common::labs::Labs;
 use crate::common::{
@@ -294,7 +293,8 @@ fn requests_name_a_node_in_another_runtime_directory() {
         };
 
         let selected = fail(&cell.select(command));
-        let unselected = if command == "umount" { text(&umount_all(&other).stderr) } else { fail(command) };
+        let unselected =
+            if command == "umount" { text(&other.run("umount --all").stderr) } else { fail(command) };
 
         assert_contains_all(&selected, &["its control socket is not in"]);
         let mount = cell.env.path("job/m").canonicalize().unwrap();

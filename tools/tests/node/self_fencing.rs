@@ -561,14 +561,16 @@ fn a_fence_record_is_the_same_json_after_a_restart() {
 
 #[test]
 fn errors_mention_an_old_fence_only_for_its_mount_point() {
-    let env = TestEnv::new();
+    let Some(env) = TestEnv::mounted("") else { return };
+    let mut files = fs::read_dir(env.run_dir()).unwrap().map(|entry| entry.unwrap().path());
+    let path = files.find(|path| path.extension() == Some("fence".as_ref())).unwrap();
+    env.ok("umount config");
+
     let place = fs::canonicalize(env.path("config")).unwrap();
     let time = "2020-01-02T03:04:05.000Z";
     let mut record =
         serde_json::json!({"place": place, "time": time, "pid": 7, "why": "W", "restarted": false});
-    fs::create_dir_all(env.run_dir()).unwrap();
-    fs::set_permissions(env.run_dir(), Permissions::from_mode(0o700)).unwrap();
-    fs::write(env.run_dir().join("old.fence"), record.to_string()).unwrap();
+    fs::write(&path, record.to_string()).unwrap();
 
     env.fails("status --mount config", 1, "was fenced at 2020-01-02T03:04:05.000Z: W");
     let error = stderr_of(&mut env.command("status"));
@@ -581,8 +583,7 @@ fn errors_mention_an_old_fence_only_for_its_mount_point() {
         [(time, "", true), (&now, "", true), (time, " ", false), (&now, " ", false)]
     {
         record["time"] = time.into();
-        fs::write(env.run_dir().join("old.fence"), format!("{record}{marker}\nof a longer record \n"))
-            .unwrap();
+        fs::write(&path, format!("{record}{marker}\nof a longer record \n")).unwrap();
 
         let error = stderr_of(&mut env.command("status --mount config"));
         assert_eq!(error.contains("was fenced"), is_mentioned, "{error}");

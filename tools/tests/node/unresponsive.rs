@@ -21,7 +21,6 @@ use crate::common::random_kill::{MARKER_VAR, MarkedProcesses};
 use crate::common::{
     TestEnv, assert_contains_all, fails, kill, kill_and_wait, send_request, text, until, wait_for_exit,
 };
-use crate::node::mount_points::umount_all;
 
 /// Runs a command that must give up while its node stays unresponsive.
 fn gives_up(env: &TestEnv, args: &str, with: &str) {
@@ -69,7 +68,7 @@ fn stopped_node_times_out_and_does_not_delay_other_nodes() {
     });
 
     // `umount --all` stops every responsive node and names each of the others.
-    let all = text(&umount_all(&env).stderr);
+    let all = text(&env.run("umount --all").stderr);
     assert!(stopped.iter().all(|pid| all.contains(&format!("(pid {pid}) did not respond"))), "{all}");
     assert_eq!(env.mounts().len(), 3);
 
@@ -104,7 +103,7 @@ fn hung_node_with_a_full_backlog_is_still_found() {
             let message = &message;
             scope.spawn(move || gives_up(env, args, message));
         }
-        scope.spawn(|| assert_contains_all(&text(&umount_all(&env).stderr), &[&message]));
+        scope.spawn(|| assert_contains_all(&text(&env.run("umount --all").stderr), &[&message]));
         let metrics = env.run("metrics");
         assert!(text(&metrics.stderr).contains(&message), "{}", text(&metrics.stderr));
         assert!(text(&metrics.stdout).ends_with("\nuo2cb_up 0\n"), "{}", text(&metrics.stdout));

@@ -1,6 +1,5 @@
 //! Finds this user's running labs. A lab's control sockets are in the lab directory, not in the runtime directory.
 
-use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -62,8 +61,7 @@ pub fn lab_command(dir: &Path) -> String {
 /// Any other lab is listed only if it has the same `UO2CB_RUNTIME_DIR` as this process. Users set that
 /// variable to isolate jobs from each other.
 pub fn running_labs() -> Vec<PathBuf> {
-    let own = env::var_os("UO2CB_RUNTIME_DIR").unwrap_or_default();
-    let others = supervisors().into_iter().filter(|(pid, _)| has_runtime_dir(*pid, &own)).map(|(_, dir)| dir);
+    let others = supervisors().into_iter().filter(|(pid, _)| has_own_runtime_dir(*pid)).map(|(_, dir)| dir);
     let default = default_lab();
     let mut labs: Vec<_> = default.clone().into_iter().collect();
     labs.extend(others.filter(|dir| Some(dir) != default.as_ref()));
@@ -77,7 +75,9 @@ fn has_running_node(lab: &Path) -> bool {
     sockets.iter().any(|socket| Client::connect(socket).is_ok())
 }
 
-fn has_runtime_dir(pid: u32, wanted: &OsStr) -> bool {
+/// Whether a process has the same `UO2CB_RUNTIME_DIR` as this one.
+pub(super) fn has_own_runtime_dir(pid: u32) -> bool {
+    let wanted = env::var_os("UO2CB_RUNTIME_DIR").unwrap_or_default();
     fs::read(format!("/proc/{pid}/environ")).is_ok_and(|environment| {
         let mut variables = environment.split(|byte| *byte == 0);
         let value = variables.find_map(|variable| variable.strip_prefix(b"UO2CB_RUNTIME_DIR="));

@@ -15,6 +15,11 @@ pub(super) fn runtime_dirs() -> Vec<PathBuf> {
     runtime_dirs_for(|name| env::var_os(name))
 }
 
+/// Those of the [`runtime_dirs`] that exist, and whose files no other user could have created.
+pub(super) fn private_runtime_dirs() -> Vec<PathBuf> {
+    runtime_dirs().into_iter().filter(|dir| is_private_dir(dir)).collect()
+}
+
 /// Like [`runtime_dirs`], for the environment whose values `variable` returns.
 fn runtime_dirs_for(variable: impl Fn(&str) -> Option<OsString>) -> Vec<PathBuf> {
     if let Some(dir) = variable("UO2CB_RUNTIME_DIR").filter(|dir| !dir.is_empty()) {

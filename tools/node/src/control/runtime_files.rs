@@ -10,7 +10,7 @@ use uo2cb_sys::error::with_context;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::FastClock;
 
-use super::killed_nodes::{has_stale_siblings, remove_old_markers};
+use super::node_record::remove_expired;
 use super::runtime_dir::{files_with_extension, is_private_dir, pid_in_name, runtime_dirs};
 use super::socket_file::{StaleSocket, remove_record};
 
@@ -126,20 +126,12 @@ fn remove_stale_files(dir: &Path) {
         }
     }
 
-    for socket in orphaned_records(dir) {
-        if !has_stale_siblings(&socket) {
+    for socket in files_with_extension(dir, "mounts").into_iter().map(|record| record.with_extension("")) {
+        if is_generated_name(&socket, "sock") && fs::symlink_metadata(&socket).is_err() {
             remove_record(&socket);
         }
     }
-    remove_old_markers(dir);
-}
-
-/// Finds the mount records in `dir` whose socket no longer exists. Returns the paths of those sockets.
-pub(super) fn orphaned_records(dir: &Path) -> Vec<PathBuf> {
-    let sockets = files_with_extension(dir, "mounts").into_iter().map(|record| record.with_extension(""));
-    sockets
-        .filter(|socket| is_generated_name(socket, "sock") && fs::symlink_metadata(socket).is_err())
-        .collect()
+    remove_expired(dir);
 }
 
 #[cfg(test)]

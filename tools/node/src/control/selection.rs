@@ -1,29 +1,28 @@
 //! Selects the node that a command addresses, and explains why there is none.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Instant;
 
 use uo2cb_sys::escape::{escape_path, quote_path};
-use uo2cb_sys::mountinfo::{Device, Mounts};
+use uo2cb_sys::mountinfo::Device;
 use uo2cb_sys::shadow_socket::is_shadow_device;
 
 use super::client::{Failure, REPLY_TIMEOUT};
 use super::discovery::{Found, running};
-use super::fence_record::{FenceRecord, GoneNode};
-use super::lab_discovery::{lab_command, running_labs, supervisors};
-use super::node_info;
-use super::runtime_dir::{LAB, runtime_dirs, sockets, sockets_in};
-use super::stop_record::describe_recent_stop;
+use super::gone_node::{describe_end_at, describe_latest_end, fence_at};
+use super::lab_discovery::{lab_command, running_labs};
+use super::leftover_mounts::UnreachableTrees;
+use super::runtime_dir::{LAB, runtime_dirs, sockets_in};
 use crate::mountpoint::{MountedTree, canonical, parallel_map, run_with_timeout};
 
 fn stale_mount_error(path: &Path) -> Failure {
     let quoted = quote_path(path);
-    let fence = FenceRecord::find(GoneNode::At(path));
+    let fence = fence_at(path);
     let daemon = if fence.is_some() { "a self-fenced daemon" } else { "a killed daemon" };
     let path = escape_path(path);
     Failure::Selection(format!(
         "{path}: stale mount left by {daemon}; remove it with `uo2cb umount {quoted}`{}",
-        fence_suffix(fence)
+        fence.map(|fence| format!("; {}", fence.describe())).unwrap_or_default()
     ))
 }
 
@@ -50,10 +49,7 @@ fn no_node_error(path: &Path) -> Failure {
         let command = lab_command(lab);
         text += &format!("; for the lab's nodes, use `{command} status` or `{command} run NODE -- COMMAND`");
     }
-    if let Some(point) = &point {
-        text += &describe_recent_stop(Some(point));
-    }
-    Failure::Selection(text + &fence_suffix(FenceRecord::find(GoneNode::At(path))))
+    Failure::Selection(text + &describe_end_at(path))
 }
 
 /// Finds a node for a traced program. The tracer reports the device number of the node's tree.
@@ -69,8 +65,7 @@ fn node_with_shadow_at(path: &Path) -> Option<Found> {
 
 fn node_at(path: &Path, deadline: Option<Instant>) -> Result<Option<Found>, Failure> {
     // A path inside a tree no longer exists after the tree's node has self-fenced.
-    let unreachable =
-        |error| Failure::Selection(format!("{error}{}", fence_suffix(FenceRecord::find(GoneNode::At(path)))));
+    let unreachable = |error| Failure::Selection(format!("{error}{}", describe_end_at(path)));
     let Some(tree) = MountedTree::at(path).map_err(unreachable)? else {
         return Ok(node_with_shadow_at(path));
     };
@@ -98,7 +93,7 @@ fn node_at(path: &Path, deadline: Option<Instant>) -> Result<Option<Found>, Fail
     if let Some(deadline) = deadline {
         found.client.set_deadline(deadline);
     }
-    // The mount record may be left over from an earlier node, so ask the node which FUSE connections it
+    // The record may be left over from an earlier node, so ask the node which FUSE connections it
     // really serves.
     let reply = found.client.node_info()?;
     let in_record = |device: &String| device.parse().is_ok_and(|device| found.serves(device));
@@ -111,40 +106,9 @@ fn node_at(path: &Path, deadline: Option<Instant>) -> Result<Option<Found>, Fail
     Err(Failure::Selection(format!("{path}: the daemon (pid {pid}) no longer serves this mount")))
 }
 
-/// A suffix for an error message. It is empty without a fence.
-fn fence_suffix(fence: Option<FenceRecord>) -> String {
-    fence.map(|fence| format!("; {}", fence.describe())).unwrap_or_default()
-}
-
 fn describe_runtime_dirs() -> String {
     let dirs: Vec<_> = runtime_dirs().iter().map(|dir| escape_path(dir)).collect();
     dirs.join(", ")
-}
-
-/// Describes this user's mounted trees whose control sockets are not in a runtime directory of this process. Omits
-/// the trees of labs, and the stale mounts in `dead`.
-pub fn describe_unreachable_trees(dead: &[PathBuf]) -> Option<String> {
-    let user = rustix::process::geteuid().as_raw();
-    let reachable: Vec<_> = sockets().iter().filter_map(|socket| node_info::read(socket)).flatten().collect();
-    let labs: Vec<_> = supervisors().into_iter().map(|(_, dir)| dir).collect();
-
-    let mut points = Vec::new();
-    for mount in Mounts::read().ok()?.iter().filter(|mount| mount.ours && mount.owner == Some(user)) {
-        let is_reachable = reachable.iter().any(|(_, device)| *device == mount.device);
-        let is_in_lab = labs.iter().any(|lab| mount.point.parent() == Some(lab));
-        if !is_reachable && !is_in_lab && !dead.contains(&mount.point) {
-            points.push(escape_path(&mount.point));
-        }
-    }
-    if points.is_empty() {
-        return None;
-    }
-
-    Some(format!(
-        "your nodes on {} use another runtime directory, or have lost their control sockets; set \
-         UO2CB_RUNTIME_DIR to reach them, or stop them with umount(8) or `fusermount3 -u`",
-        points.join(", ")
-    ))
 }
 
 /// Selects the node whose tree contains `mount`. Without `mount`, selects the node whose tree contains the
@@ -173,7 +137,7 @@ pub fn choose_until(mount: Option<&Path>, deadline: Option<Instant>) -> Result<F
         (None, _) => {
             let dead = MountedTree::all_dead();
             let searched = describe_runtime_dirs();
-            let text = match (running_labs().first(), describe_unreachable_trees(&dead)) {
+            let text = match (running_labs().first(), UnreachableTrees::find(&dead).describe()) {
                 (Some(lab), _) => format!(
                     "a lab is running in {}, but no node is selected; run `{command} status` (or top, wait), or \
                      run this command on a node with `{command} run NODE -- uo2cb ...`",
@@ -190,11 +154,7 @@ pub fn choose_until(mount: Option<&Path>, deadline: Option<Instant>) -> Result<F
             };
             let stale_mounts: String =
                 dead.iter().map(|point| format!("; {}", stale_mount_error(point))).collect();
-            let fence = FenceRecord::find(GoneNode::At(here)).or_else(|| FenceRecord::find(GoneNode::Any));
-            // The error for a stale mount already describes its fence.
-            let fence =
-                fence_suffix(fence.filter(|fence| !dead.contains(&PathBuf::from(&fence.mount_point))));
-            Err(Failure::Selection(format!("{text}{stale_mounts}{fence}{}", describe_recent_stop(None))))
+            Err(Failure::Selection(format!("{text}{stale_mounts}{}", describe_latest_end(&dead))))
         }
         (Some(last), false) => {
             let names: Vec<_> = running.iter().chain([&last]).map(Found::name).collect();

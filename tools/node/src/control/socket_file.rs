@@ -5,14 +5,14 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::os::unix::net::{UnixListener, UnixStream};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use uo2cb_sys::dir_tree::TempDir;
 use uo2cb_sys::escape::{escape_path, strip_errno};
 use uo2cb_sys::unix_socket::{connect_with_timeout, with_short_path};
 
-use super::killed_nodes::has_stale_siblings;
+use super::node_record::path_beside;
 
 /// Reads the PID from a socket's file name. This identifies a node that does not accept connections.
 ///
@@ -26,21 +26,13 @@ pub(super) fn pid_from_socket_name(socket: &Path) -> Option<u32> {
     serves.then_some(pid)
 }
 
-/// Listens on `path` with mode 0600, replacing a stale socket, and then calls `write_record`. If
-/// `write_record` fails, the socket is unlinked again.
-///
-/// The socket appears at `path` only once it is listening, because a client that found it earlier would
-/// remove it as stale.
-pub(crate) fn bind(path: &Path, write_record: impl FnOnce() -> io::Result<()>) -> io::Result<UnixListener> {
-    StaleSocket::remove_if_stale(path)?;
-    bind_at(path, write_record).map_err(|error| error_with_path(path, &error))
-}
-
 pub(super) fn error_with_path(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {}", escape_path(path), strip_errno(error)))
 }
 
-fn bind_at(path: &Path, write_record: impl FnOnce() -> io::Result<()>) -> io::Result<UnixListener> {
+/// The socket appears at `path` only once it is listening, because a client that found it earlier would remove it as
+/// stale.
+fn bind_at(path: &Path) -> io::Result<UnixListener> {
     let parent = path.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
     let mut temp_dir = TempDir::create(parent, ".uo2cb-")?;
     let temp_path = temp_dir.path().join("socket");
@@ -52,12 +44,7 @@ fn bind_at(path: &Path, write_record: impl FnOnce() -> io::Result<()>) -> io::Re
     let _ = fs::remove_dir(temp_dir.path());
     drop(temp_dir);
 
-    let socket = bound?;
-    if let Err(error) = write_record() {
-        let _ = fs::remove_file(path);
-        return Err(error);
-    }
-    Ok(socket)
+    bound
 }
 
 fn bind_and_link(temp_path: &Path, path: &Path) -> io::Result<UnixListener> {
@@ -93,7 +80,8 @@ pub fn peer_pid(socket: &UnixStream) -> Option<u32> {
 /// Fails with `AlreadyExists` if the path is taken by anything other than a stale socket. Also fails if the
 /// socket cannot be created.
 pub fn listen(path: &Path) -> io::Result<UnixListener> {
-    bind(path, || Ok(()))
+    StaleSocket::remove_if_stale(path)?;
+    bind_at(path).map_err(|error| error_with_path(path, &error))
 }
 
 /// A socket file that belongs to this user and has no listener. The field is the file's metadata from when it
@@ -119,29 +107,22 @@ impl StaleSocket {
         (refused.kind() == io::ErrorKind::ConnectionRefused).then_some(Self(found))
     }
 
-    /// Removes the socket unless another file has replaced it since the check. Also removes its mount record,
-    /// unless `uo2cb umount` still needs that.
+    /// Removes the socket unless another file has replaced it since the check. Also removes the name of its
+    /// node's record.
     fn remove(self, path: &Path) -> io::Result<()> {
         let now = fs::symlink_metadata(path)?;
         if (now.dev(), now.ino()) != (self.0.dev(), self.0.ino()) || !now.file_type().is_socket() {
             return Ok(());
         }
         fs::remove_file(path)?;
-        if !has_stale_siblings(path) {
-            remove_record(path);
-        }
+        remove_record(path);
         Ok(())
     }
 }
 
-pub(crate) fn record_path(socket: &Path) -> PathBuf {
-    let mut name = socket.as_os_str().to_owned();
-    name.push(".mounts");
-    name.into()
-}
-
+/// Removes the name that a node's record has beside its socket.
 pub(crate) fn remove_record(socket: &Path) {
-    let record = record_path(socket);
+    let record = path_beside(socket);
     let euid = rustix::process::geteuid().as_raw();
     if fs::symlink_metadata(&record).is_ok_and(|found| found.is_file() && found.uid() == euid) {
         let _ = fs::remove_file(record);
@@ -183,14 +164,14 @@ mod tests {
         let stale = StaleSocket::at(&socket).unwrap();
         fs::remove_file(&socket).unwrap();
         let _listener = UnixListener::bind(&socket).unwrap();
-        fs::write(record_path(&socket), "").unwrap();
+        fs::write(path_beside(&socket), "").unwrap();
         // The new socket may reuse the inode number. It is then indistinguishable from the stale one and is
         // removed.
         let same = fs::symlink_metadata(&socket).unwrap().ino() == stale.0.ino();
         stale.remove(&socket).unwrap();
         if !same {
             assert!(socket.exists(), "the new socket was removed");
-            assert!(record_path(&socket).exists(), "the new socket's record was removed");
+            assert!(path_beside(&socket).exists(), "the new socket's record was removed");
         }
     }
 

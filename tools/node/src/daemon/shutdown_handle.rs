@@ -21,12 +21,20 @@ pub struct ShutdownHandle {
     mounts: Arc<Mutex<Vec<MountHandle>>>,
     deferred: Arc<AtomicBool>,
     log: Arc<OnceLock<WeakLog>>,
+    unasked_reason: Arc<OnceLock<String>>,
 }
 
 impl Default for ShutdownHandle {
     fn default() -> Self {
         let (sender, requests) = bounded(16);
-        Self { sender, requests, mounts: Arc::default(), deferred: Arc::default(), log: Arc::default() }
+        Self {
+            sender,
+            requests,
+            mounts: Arc::default(),
+            deferred: Arc::default(),
+            log: Arc::default(),
+            unasked_reason: Arc::default(),
+        }
     }
 }
 
@@ -34,6 +42,17 @@ impl ShutdownHandle {
     /// Requests a shutdown. `why` is logged, but only for the first request. Never blocks.
     pub fn stop(&self, why: impl Into<String>) {
         let _ = self.sender.try_send(why.into());
+    }
+
+    /// Like [`stop`](Self::stop), for a shutdown that no user has asked for. Later commands then give the reason.
+    #[doc(hidden)]
+    pub fn stop_unasked(&self, why: String) {
+        let _ = self.unasked_reason.set(why.clone());
+        self.stop(why);
+    }
+
+    pub(super) fn unasked_reason(&self) -> Option<&String> {
+        self.unasked_reason.get()
     }
 
     /// Whether a shutdown has been requested and the node has not reacted yet.

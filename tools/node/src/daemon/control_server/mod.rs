@@ -11,14 +11,13 @@ mod session;
 mod snapshot;
 mod starvation_check;
 
-use std::fs;
-use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
 use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -35,7 +34,7 @@ use super::reset_request::ResetPolicy;
 use super::shutdown_handle::ShutdownHandle;
 use super::threads::{self, ThreadKind};
 use crate::control::NodeInfo;
-use crate::control::socket_file::{bind, remove_record};
+use crate::control::socket_file::{listen, remove_record};
 
 /// How long shutdown waits for clients to read their remaining lines.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -84,7 +83,10 @@ impl Server {
         ack_timeout: Duration,
     ) -> io::Result<Self> {
         let state = Arc::new(State { waker: Waker::new()?, phase: Mutex::new(Phase::Open) });
-        let listener = bind(path, || info.write(path))?;
+        let listener = listen(path)?;
+        if let Some(record) = monitor.record.get() {
+            record.link_beside(path);
+        }
         listener.set_nonblocking(true)?;
         let listener = Arc::new(Listener(listener));
         fence::register(&listener);
@@ -101,7 +103,7 @@ impl Server {
         let mut phase = self.state.phase.lock();
         if *phase == Phase::Open {
             *phase = Phase::Closed;
-            // The file belongs to this server, because `bind` never replaces a live socket.
+            // The file belongs to this server, because `listen` never replaces a live socket.
             let _ = fs::remove_file(&self.path);
             remove_record(&self.path);
             self.state.waker.wake();

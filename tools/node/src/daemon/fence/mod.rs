@@ -20,6 +20,6 @@ pub(crate) use exit::{
     self_fence_with_volume_in_use,
 };
 pub(crate) use identity::{IdentityUpdater, Names, NodeIdentity};
-pub(crate) use record_writer::FenceRecordFile;
+pub(crate) use record_writer::RecordWriter;
 pub(crate) use unmount_hook::MountGuard;
 pub(crate) use watchdog::StopKind;

@@ -1,11 +1,11 @@
-//! The on-disk record of the last self-fence. The next daemon on the same mount point or socket reads it and
-//! logs the reason.
+//! Writes the daemon's [record](crate::control::node_record). The next daemon on the same mount point or socket reads
+//! it, and logs the reason for a self-fence.
 //!
-//! The file is opened and a writer thread is started at node startup. Only that thread writes during a fence, so a
-//! hung file system cannot delay it. If the process exits before the write, there is no record.
+//! The file is created and a writer thread is started at node startup. Only that thread writes during a fence, so a
+//! hung file system cannot delay it. If the process exits before the write, the fence looks like a kill.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Read, Seek};
+use std::fs::{self, DirBuilder, File};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,17 +13,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rustix::fs::{FlockOperation, flock};
-use rustix::io::Errno;
+use rustix::rand::{GetRandomFlags, getrandom};
 use serde_json::json;
 use uo2cb_protocol::utc;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::{FastClock, unix_now};
+use uo2cb_sys::range_lock;
 
 use super::exit::worker::Worker;
 use super::exit::{FenceHook, register};
-use crate::control::fence_record::record_file;
-use crate::control::{FenceRecord, state_dir};
+use crate::control::node_record::{LOCK_BYTE, NodeRecord, TreeRecord, path_beside, path_for};
+use crate::control::socket_file::remove_record;
+use crate::control::{FenceRecord, ServedTree, state_dir};
 use crate::daemon::log::Log;
 use crate::daemon::threads;
 
@@ -31,127 +32,162 @@ use crate::daemon::threads;
 const WRITE_TIMEOUT: Duration = Duration::from_millis(300);
 /// The timeout for a record that must be synced to disk because the host reboots.
 const SYNC_TIMEOUT: Duration = Duration::from_millis(400);
-/// Bytes that are preallocated in the file, so that writing the record takes a single disk access and
-/// succeeds even if the file system has filled up.
+/// The spare bytes in a new file, so that a fence takes a single disk access and succeeds even if the file system has
+/// filled up.
 const PREALLOCATED_BYTES: usize = 4096;
-/// No record is longer than this.
-const MAX_RECORD_BYTES: u64 = 64 * 1024;
-/// How many times `open_locked` retries while another daemon is removing the file. The attempts are 1 ms
-/// apart.
-const MAX_OPEN_ATTEMPTS: u32 = 1000;
+
+/// One copy of the record.
+#[derive(Debug)]
+struct RecordFile {
+    file: File,
+    /// The name for the record's place comes first.
+    names: Vec<PathBuf>,
+    is_synced: bool,
+}
+
+impl RecordFile {
+    fn create(dir: &Path, places: &[&Path], record: &NodeRecord, is_synced: bool) -> io::Result<Self> {
+        let names: Vec<_> = places.iter().map(|place| path_for(dir, place)).collect();
+        for name in &names {
+            let _ = fs::remove_file(name);
+        }
+        let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&names[0])?;
+        // Without the lock, the record merely expires while the daemon runs.
+        let _ = range_lock::try_lock(&file, LOCK_BYTE);
+
+        let created = Self { file, names, is_synced };
+        let written = created.write(record, PREALLOCATED_BYTES);
+        if written.is_err() {
+            created.remove_names(0);
+        }
+        written?;
+        for name in &created.names[1..] {
+            fs::hard_link(&created.names[0], name)?;
+        }
+        if is_synced {
+            File::open(dir)?.sync_all()?;
+        }
+        Ok(created)
+    }
+
+    /// Replaces the content in a single write. The padding covers a longer record and keeps the space allocated.
+    fn write(&self, record: &NodeRecord, spare_bytes: usize) -> io::Result<()> {
+        let mut bytes = format!("{}\n", json!(record)).into_bytes();
+        bytes.resize((bytes.len() + spare_bytes).max(self.file.metadata()?.len() as usize), b'\n');
+        self.file.write_all_at(&bytes, 0)?;
+        if self.is_synced { self.file.sync_data() } else { Ok(()) }
+    }
+
+    /// Removes the names after the first `kept` ones, unless a later daemon has taken them.
+    fn remove_names(&self, kept: usize) {
+        let inode = |found: io::Result<fs::Metadata>| found.ok().map(|found| found.ino());
+        for name in &self.names[kept..] {
+            if inode(fs::symlink_metadata(name)) == inode(self.file.metadata()) {
+                let _ = fs::remove_file(name);
+            }
+        }
+    }
+}
 
 #[derive(Debug)]
-pub(crate) struct FenceRecordFile {
-    path: PathBuf,
-    /// The node's mount point or socket, by which later daemons find the record.
-    node_path: String,
-    /// The mount points of the node's other trees.
-    other_mounts: Vec<String>,
-    /// The open file, on which every daemon that uses it holds a shared flock(2).
-    lock: File,
-    /// The same file. The mutex keeps `mark_restarted` from overwriting the record of a new fence.
-    file: Arc<Mutex<File>>,
+struct Contents {
+    record: NodeRecord,
+    /// The copy beside the socket comes last, because the one that must survive a reboot is more urgent.
+    files: Vec<RecordFile>,
+    log: Log,
+}
+
+impl Contents {
+    fn update(&mut self, change: impl FnOnce(&mut NodeRecord)) -> bool {
+        change(&mut self.record);
+
+        let mut is_written = true;
+        for file in &self.files {
+            if let Err(error) = file.write(&self.record, 0) {
+                self.log
+                    .warn(&format!("cannot write the fence record {}: {error}", escape_path(&file.names[0])));
+                is_written = false;
+            }
+        }
+        is_written
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct RecordWriter {
+    contents: Arc<Mutex<Contents>>,
     previous: Option<FenceRecord>,
-    durable: bool,
+    is_durable: bool,
     /// The source of the time in the record, or `None` for real time.
     clock: Option<FastClock>,
     fencing: AtomicBool,
     writer: Worker,
 }
 
-impl FenceRecordFile {
-    /// Opens or creates a node's record file in `dir`. `node_path` is the node's mount point or socket. If
-    /// `durable` is true, the record survives a reboot.
-    fn open(
-        dir: &Path,
-        node_path: &Path,
-        other_mounts: &[&Path],
-        durable: bool,
-        log: &Log,
-    ) -> io::Result<Arc<Self>> {
-        let path = record_file(dir, node_path);
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create(true).truncate(false).mode(0o600);
-        options.custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK);
-        let file = open_locked(&options, &path)?;
-        if !file.metadata()?.is_file() {
-            return Err(io::Error::other(format!("{} is not a regular file", escape_path(&path))));
-        }
+impl RecordWriter {
+    /// Creates the record of a node that is about to mount on `points`, and logs the previous fence, if any. If a
+    /// fence `reboots` the host, the state directory gets a copy.
+    pub(crate) fn create(socket: &Path, points: &[&Path], reboots: bool, log: &Log) -> io::Result<Arc<Self>> {
+        let socket_dir = socket.parent().filter(|dir| *dir != Path::new("")).unwrap_or(Path::new("."));
+        let durable_dir = reboots.then(state_dir);
+        let places = if points.is_empty() { &[socket] } else { points };
+        let place = places[0].to_string_lossy().into_owned();
 
-        let node_path = node_path.to_string_lossy().into_owned();
-        let bytes = read(&file).unwrap_or_default();
-        let previous = FenceRecord::parse(&bytes).filter(|fenced| fenced.mount_point == node_path);
-        if previous.is_none() {
-            file.write_all_at(&[b'\n'; PREALLOCATED_BYTES], 0)?;
-            if durable {
-                file.sync_all()?;
+        let dirs = durable_dir.as_deref().into_iter().chain([socket_dir]);
+        let fences = dirs.filter_map(|dir| NodeRecord::read(&path_for(dir, places[0]))?.into_last_fence());
+        let previous =
+            fences.filter(|fence| fence.place == place).max_by(|one, other| one.time.cmp(&other.time));
+
+        let mut id = [0; 8];
+        getrandom(&mut id, GetRandomFlags::empty())?;
+        let record = NodeRecord {
+            // Other programs read JSON numbers exactly only up to 53 bits.
+            id: u64::from_ne_bytes(id) >> 11,
+            place,
+            pid: std::process::id().into(),
+            socket: socket.to_string_lossy().into_owned(),
+            is_durable: reboots,
+            previous: previous.clone().map(Box::new),
+            ..NodeRecord::default()
+        };
+
+        let mut files = Vec::new();
+        if let Some(dir) = &durable_dir {
+            let created = DirBuilder::new().recursive(true).mode(0o700).create(dir);
+            match created.and_then(|()| RecordFile::create(dir, places, &record, true)) {
+                Ok(file) => files.push(file),
+                Err(error) => {
+                    log.warn(&format!("cannot keep a fence record in {}: {error}", escape_path(dir)))
+                }
             }
         }
+        files.push(RecordFile::create(socket_dir, places, &record, false)?);
 
-        let lock = file.try_clone()?;
-        let clock = log.clock().cloned();
-        let log = log.clone();
-        let shown_path = escape_path(&path);
-        let file = Arc::new(Mutex::new(file));
-        let writer_file = Arc::clone(&file);
-        let writer = Worker::start("fence-record", threads::spawn_urgent, move |line| {
-            let file = writer_file.lock();
-            let mut result = overwrite(&file, line);
-            if durable && result.is_ok() {
-                result = file.sync_data();
-            }
-            if let Err(error) = &result {
-                log.warn(&format!("cannot write the fence record {shown_path}: {error}"));
-            }
-            result.is_ok()
-        })?;
-
-        let record = Arc::new(Self {
-            path,
-            node_path,
-            other_mounts: other_mounts.iter().map(|point| point.to_string_lossy().into_owned()).collect(),
-            lock,
-            file,
-            previous,
-            durable,
-            clock,
-            fencing: AtomicBool::new(false),
-            writer,
-        });
-        register(&record);
-        Ok(record)
+        let previous = previous.and_then(FenceRecord::of);
+        if let Some(FenceRecord { time, pid, why, .. }) = &previous {
+            log.warn(&format!("a previous daemon at this path (pid {pid}) self-fenced at {time}: {why}"));
+        }
+        Self::start(Contents { record, files, log: log.clone() }, previous)
     }
 
-    /// Opens the node's record file, and logs the previous fence, if any.
-    ///
-    /// The file is normally in the socket's directory. If a fence reboots the host, the file is in the
-    /// persistent state directory instead.
-    pub(crate) fn open_for_node(
-        socket: &Path,
-        node_path: &Path,
-        other_mounts: &[&Path],
-        reboots: bool,
-        log: &Log,
-    ) -> Option<Arc<Self>> {
-        let socket_dir = socket.parent().filter(|dir| *dir != Path::new("")).unwrap_or(Path::new("."));
-        let dir = if reboots { state_dir() } else { socket_dir.to_owned() };
-        let created =
-            if reboots { DirBuilder::new().recursive(true).mode(0o700).create(&dir) } else { Ok(()) };
+    fn start(contents: Contents, previous: Option<FenceRecord>) -> io::Result<Arc<Self>> {
+        let is_durable = contents.record.is_durable;
+        let clock = contents.log.clock().cloned();
+        let contents = Arc::new(Mutex::new(contents));
 
-        match created.and_then(|()| Self::open(&dir, node_path, other_mounts, reboots, log)) {
-            Ok(record) => {
-                if let Some(FenceRecord { time, pid, why, .. }) = record.previous() {
-                    log.warn(&format!(
-                        "a previous daemon at this path (pid {pid}) self-fenced at {time}: {why}"
-                    ));
-                }
-                Some(record)
-            }
-            Err(error) => {
-                log.warn(&format!("cannot keep a fence record in {}: {error}", escape_path(&dir)));
-                None
-            }
-        }
+        let shared = Arc::clone(&contents);
+        let writer = Worker::start("fence-record", threads::spawn_urgent, move |line: String| {
+            let (time, why) = line.split_once(' ').unwrap_or_default();
+            shared.lock().update(|record| {
+                record.time = time.into();
+                record.why = Some(why.into());
+                record.previous = None;
+            })
+        })?;
+
+        let record = Arc::new(Self { contents, previous, is_durable, clock, fencing: false.into(), writer });
+        register(&record);
+        Ok(record)
     }
 
     /// The last self-fence of an earlier daemon on the same path.
@@ -159,78 +195,63 @@ impl FenceRecordFile {
         self.previous.as_ref()
     }
 
+    pub(crate) fn record_mounts(&self, trees: &[ServedTree]) {
+        let mounts = trees.iter().map(|tree| TreeRecord::new(&tree.point, tree.device)).collect();
+        self.contents.lock().update(|record| record.mounts = mounts);
+    }
+
+    /// Gives the record its name beside `socket`, which must be this node's by now. Without that name, clients ask the
+    /// node for its mounts.
+    pub(crate) fn link_beside(&self, socket: &Path) {
+        remove_record(socket);
+        if let Some(file) = self.contents.lock().files.last() {
+            let _ = fs::hard_link(&file.names[0], path_beside(socket));
+        }
+    }
+
     /// Records that the node has started successfully, so that its next exit is not attributed to the previous fence.
     pub(crate) fn mark_restarted(&self) {
-        let Some(fence) = self.previous.clone() else { return };
-        let file = self.file.lock();
-        if FenceRecord::parse(&read(&file).unwrap_or_default()) == self.previous {
-            // After a failure, error messages merely continue to mention the previous fence.
-            let fence = FenceRecord { restarted: true, other_mounts: self.other_mounts.clone(), ..fence };
-            let _ = overwrite(&file, to_line(&fence));
+        if self.previous.is_some() {
+            self.contents.lock().update(|record| {
+                if let Some(previous) = &mut record.previous {
+                    previous.restarted = true;
+                }
+            });
         }
     }
 
-    /// Removes the file after the node has stopped without a fence. The file is kept if it records an earlier
-    /// fence, or if a new daemon has already opened it.
+    /// Records why the node stops although nobody has asked for that, so that later commands can explain it.
+    pub(crate) fn record_stop(&self, why: &str) {
+        self.contents.lock().update(|record| {
+            record.time = utc(unix_now(None));
+            record.stopped = Some(why.into());
+        });
+    }
+
+    /// Removes the record after a clean stop. The record of the previous fence takes its place.
     pub(crate) fn close(&self) {
-        let unused = || flock(&self.lock, FlockOperation::NonBlockingLockExclusive).is_ok();
-        if self.previous.is_none() && !self.fencing.load(Ordering::SeqCst) && unused() {
-            let _ = fs::remove_file(&self.path);
+        if self.fencing.load(Ordering::SeqCst) {
+            return;
+        }
+        let mut contents = self.contents.lock();
+        if contents.record.stopped.is_some() {
+            return;
+        }
+
+        let previous = contents.record.previous.take();
+        for file in &contents.files {
+            file.remove_names(previous.is_some().into());
+        }
+        if let Some(previous) = previous {
+            contents.update(|record| *record = *previous);
         }
     }
 }
 
-/// Opens the file and takes a shared lock on it. Retries if another daemon removes the file concurrently.
-fn open_locked(options: &OpenOptions, path: &Path) -> io::Result<File> {
-    for attempt in 0.. {
-        let file = options.open(path)?;
-        let locked = flock(&file, FlockOperation::NonBlockingLockShared);
-        let still_linked = fs::symlink_metadata(path)
-            .is_ok_and(|found| Some(found.ino()) == file.metadata().ok().map(|own| own.ino()));
-        match locked {
-            // The file system does not support locks.
-            Err(errno) if errno != Errno::WOULDBLOCK => return Ok(file),
-            // Give up and use the file as it is. Another daemon began to remove the file. That daemon may
-            // have been stopped while it held the lock, or its removal may have failed.
-            _ if attempt == MAX_OPEN_ATTEMPTS => return Ok(file),
-            Ok(()) if still_linked => return Ok(file),
-            _ => std::thread::sleep(Duration::from_millis(1)),
-        }
-    }
-    Err(io::ErrorKind::TimedOut.into())
-}
-
-fn read(mut file: &File) -> io::Result<Vec<u8>> {
-    file.rewind()?;
-    let mut bytes = Vec::new();
-    file.take(MAX_RECORD_BYTES).read_to_end(&mut bytes)?;
-    Ok(bytes)
-}
-
-/// Replaces the file's content in a single write. The padding covers a longer record and keeps the space allocated.
-fn overwrite(file: &File, line: String) -> io::Result<()> {
-    let size = file.metadata()?.len().min(MAX_RECORD_BYTES) as usize;
-    let mut bytes = line.into_bytes();
-    bytes.resize(bytes.len().max(size), b'\n');
-    file.write_all_at(&bytes, 0)
-}
-
-fn to_line(record: &FenceRecord) -> String {
-    format!("{}\n", json!(record))
-}
-
-impl FenceHook for FenceRecordFile {
+impl FenceHook for RecordWriter {
     fn report_reason(&self, why: &str) {
         self.fencing.store(true, Ordering::SeqCst);
-        let record = FenceRecord {
-            mount_point: self.node_path.clone(),
-            time: utc(unix_now(self.clock.as_ref())),
-            pid: std::process::id().into(),
-            why: why.to_owned(),
-            restarted: false,
-            other_mounts: self.other_mounts.clone(),
-        };
-        let _ = self.writer.submit(to_line(&record));
+        let _ = self.writer.submit(format!("{} {why}", utc(unix_now(self.clock.as_ref()))));
     }
 
     fn report_failure(&self, why: &str) {
@@ -238,100 +259,91 @@ impl FenceHook for FenceRecordFile {
     }
 
     fn finish(&self) {
-        self.writer.wait(if self.durable { SYNC_TIMEOUT } else { WRITE_TIMEOUT });
+        self.writer.wait(if self.is_durable { SYNC_TIMEOUT } else { WRITE_TIMEOUT });
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tempfile::TempDir;
     use uo2cb_test_support::poll::TIMEOUT;
 
     use super::*;
 
-    fn fenced(record: &Arc<FenceRecordFile>, why: &str) {
+    fn start(dir: &TempDir, points: &[&str]) -> Arc<RecordWriter> {
+        let points: Vec<_> = points.iter().map(Path::new).collect();
+        RecordWriter::create(&dir.path().join("7.sock"), &points, false, &Log::discard()).unwrap()
+    }
+
+    fn fence(record: &RecordWriter, why: &str) {
         record.report_reason(why);
         assert!(record.writer.wait(TIMEOUT));
     }
 
     #[test]
-    fn next_daemon_on_the_same_path_reads_the_last_fence() {
+    fn a_clean_stop_removes_only_the_own_names() {
         let dir = tempfile::tempdir().unwrap();
-        let open = |node_path: &str| {
-            FenceRecordFile::open(dir.path(), Path::new(node_path), &[], false, &Log::discard()).unwrap()
-        };
         let count = || fs::read_dir(dir.path()).unwrap().count();
 
-        let first = open("/a");
-        assert_eq!(first.previous(), None);
-        assert_eq!(count(), 1);
-        first.close();
-        assert_eq!(count(), 0, "a clean stop removes the empty record");
-
-        let stopping = open("/a");
-        let next = open("/a");
+        let stopping = start(&dir, &["/a", "/b"]);
+        assert_eq!(count(), 2);
+        let next = start(&dir, &["/a"]);
         stopping.close();
-        assert_eq!(count(), 1, "the next daemon has the file open");
+        assert_eq!(count(), 1);
         next.close();
+        assert_eq!(count(), 0);
+    }
 
-        let second = open("/a");
-        fenced(&second, "a long reason, which the next one does not have: \u{e4}\n\"quoted\"");
-        second.close();
-        let third = open("/a");
-        let earlier = third.previous().unwrap();
-        assert_eq!(earlier.why, "a long reason, which the next one does not have: \u{e4}\n\"quoted\"");
-        assert_eq!(earlier.pid, u64::from(std::process::id()));
-        third.close();
+    #[test]
+    fn the_last_fence_outlasts_later_stops_and_kills() {
+        let dir = tempfile::tempdir().unwrap();
+        let previous = |point| start(&dir, &[point]).previous().map(|fence| fence.why.clone());
+        let why = "a long reason, which the next one does not have: \u{e4}\n\"quoted\"";
 
-        fenced(&open("/a"), "short");
-        assert_eq!(open("/a").previous().map(|fenced| fenced.why.clone()), Some("short".into()));
-        assert_eq!(open("/b").previous(), None);
+        fence(&start(&dir, &["/a"]), why);
+        start(&dir, &["/a"]).close();
+        assert_eq!(previous("/a").as_deref(), Some(why));
+        assert_eq!(previous("/a").as_deref(), Some(why), "after a daemon that did not close its record");
+
+        fence(&start(&dir, &["/a"]), "short");
+        assert_eq!(previous("/a").as_deref(), Some("short"));
+        assert_eq!(previous("/b"), None);
     }
 
     #[test]
     fn the_file_is_the_json_of_the_latest_fence() {
         let dir = tempfile::tempdir().unwrap();
+        let path = path_for(dir.path(), "/a".as_ref());
         for length in [100, 1, 2 * PREALLOCATED_BYTES, 1] {
-            let record =
-                FenceRecordFile::open(dir.path(), Path::new("/a"), &[], false, &Log::discard()).unwrap();
+            let record = start(&dir, &["/a"]);
+            let size = fs::metadata(&path).unwrap().len();
             let why = "x".repeat(length);
 
-            fenced(&record, &why);
+            fence(&record, &why);
             // A fence can overtake the end of the start.
             record.mark_restarted();
 
-            let stored: serde_json::Value = serde_json::from_slice(&fs::read(&record.path).unwrap()).unwrap();
+            let bytes = fs::read(&path).unwrap();
+            let stored: serde_json::Value = serde_json::from_slice(&bytes).unwrap();
             assert_eq!(stored["why"], why);
             assert_eq!(stored["restarted"], false);
+            assert_eq!(
+                bytes.len() as u64 == size,
+                length < PREALLOCATED_BYTES,
+                "the space is allocated early"
+            );
         }
     }
 
     #[test]
-    fn space_for_the_record_is_allocated_before_a_fence() {
+    fn a_symlink_in_place_of_the_record_is_not_followed() {
         let dir = tempfile::tempdir().unwrap();
-        let record = FenceRecordFile::open(dir.path(), Path::new("/a"), &[], false, &Log::discard()).unwrap();
-        let size = || fs::metadata(&record.path).unwrap().len();
-        assert_eq!(size(), PREALLOCATED_BYTES as u64);
-        fenced(&record, "why");
-        assert_eq!(size(), PREALLOCATED_BYTES as u64);
-    }
+        let target = dir.path().join("target");
+        fs::write(&target, "precious").unwrap();
+        std::os::unix::fs::symlink(&target, path_for(dir.path(), "/a".as_ref())).unwrap();
 
-    #[test]
-    fn invalid_records_are_ignored() {
-        let dir = tempfile::tempdir().unwrap();
-        let open = || FenceRecordFile::open(dir.path(), Path::new("/a"), &[], true, &Log::discard());
-        let record = open().unwrap();
-        let path = record.path.clone();
-        fenced(&record, "why");
-        let whole = fs::read(&path).unwrap();
-        for bytes in [&b""[..], b"\n", b"{}\n", b"{\"why\":1}\n", &whole[..20], &[0xff; 300]] {
-            fs::write(&path, bytes).unwrap();
-            assert_eq!(open().unwrap().previous(), None);
-        }
-        // Simulate the record of another path with the same hash.
-        fs::write(&path, String::from_utf8(whole).unwrap().replace("\"/a\"", "\"/b\"")).unwrap();
-        assert_eq!(open().unwrap().previous(), None);
-        fs::remove_file(&path).unwrap();
-        std::os::unix::fs::symlink("elsewhere", &path).unwrap();
-        assert!(open().is_err());
+        fence(&start(&dir, &["/a"]), "why");
+
+        assert_eq!(fs::read_to_string(target).unwrap(), "precious");
     }
 }
