@@ -212,20 +212,19 @@ impl LinkSelector {
         }
 
         let lab_dir = LabDir::open(dir)?;
-        let mut warnings = BTreeSet::new();
-        for [node, other] in self.endpoints(&query_status(&lab_dir)?)? {
-            let answer =
-                send_request(&lab_dir, request(make!(FaultTarget { node, other, one_way: self.one_way })))?;
-            warnings.extend(answer.warnings().to_vec());
-        }
+        let pairs = self.endpoints(&query_status(&lab_dir)?)?;
+        let [node, other] = pairs[0];
+        let change = request(make!(FaultTarget { node, other, one_way: self.one_way }));
+        let request =
+            if pairs.len() == 1 { change } else { LabRequest::Pairs { change: change.into(), pairs } };
 
-        for warning in warnings {
-            warn(&warning);
+        for warning in send_request(&lab_dir, request)?.warnings() {
+            warn(warning);
         }
         Ok(())
     }
 
-    /// Returns the two ends of the links for each request to the supervisor. `None` stands for all nodes.
+    /// Returns the two ends of each selected link. `None` stands for all nodes.
     fn endpoints(&self, lab: &Lab) -> Result<Vec<[Option<u8>; 2]>, CommandError> {
         let listed = |list: &Option<NodeList>| match list {
             None | Some(NodeList::All) => Ok(None),

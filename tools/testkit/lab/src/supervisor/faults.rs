@@ -12,7 +12,7 @@ use super::network::{is_between_nodes, is_impaired};
 use super::node::Incarnation;
 use super::outages::{Outage, silence_limit};
 use super::{Supervisor, find_node};
-use crate::rpc::{self, LabAnswer};
+use crate::rpc::{self, LabAnswer, LabRequest};
 
 const TOTAL_LOSS_PPM: u32 = 1_000_000;
 const UNCERTAIN_OUTCOME: &str = "whether this outage fences a node depends on TCP and ARP timers that vary in real \
@@ -129,26 +129,68 @@ impl Supervisor {
         self.journal.record_fault(make!(Fault { kind: FaultKind::Kill, by, target }), incarnation);
     }
 
+    /// Carries out a request for network links, on `pairs` or else on the request's own nodes.
+    pub(super) fn change_network(
+        &mut self,
+        request: LabRequest,
+        pairs: Option<Vec<[Option<u8>; 2]>>,
+    ) -> Result<LabAnswer, String> {
+        let (fault, target) = match request {
+            LabRequest::Cut(target) => (Some(make!(Fault { kind: FaultKind::Partition })), target),
+            LabRequest::Lose { ppm, target } => {
+                (Some(make!(Fault { kind: FaultKind::Loss, ppm: Some(ppm) })), target)
+            }
+            LabRequest::Delay { ms, jitter_ms, target } => {
+                (Some(make!(Fault { kind: FaultKind::Delay, ms: Some(ms), jitter_ms })), target)
+            }
+            LabRequest::Heal(target) => (None, target),
+            _ => return Err("the request does not change network links".into()),
+        };
+        let between =
+            |[node, other]: [Option<u8>; 2]| make!(FaultTarget { node, other, one_way: target.one_way });
+        let targets: Vec<_> =
+            pairs.unwrap_or(vec![[target.node, target.other]]).into_iter().map(between).collect();
+
+        let mut links = Links::new();
+        for target in &targets {
+            links.extend(self.resolve_links(target)?);
+        }
+        match fault {
+            Some(fault) => self.impair(fault, targets, links),
+            None => self.heal(&targets, &links),
+        }
+    }
+
     /// Injects a manual network fault in addition to the active ones.
-    pub(super) fn impair(&mut self, fault: Fault) -> Result<LabAnswer, String> {
-        let links = self.resolve_links(&fault.target)?;
+    fn impair(
+        &mut self,
+        mut fault: Fault,
+        targets: Vec<FaultTarget>,
+        links: Links,
+    ) -> Result<LabAnswer, String> {
         self.network_faults.inject(&fault, links);
         self.network.set_link_table(self.network_faults.link_table())?;
-        // A loss or delay of zero only heals an earlier fault, so it is not recorded as a new one.
-        if is_impaired(Impairment::default(), &fault) {
-            self.journal.log_line(&fault.to_string());
-        } else {
-            self.journal.record_unscheduled_fault(fault, (0, 0));
+
+        for target in targets {
+            fault.target = target;
+            // A loss or delay of zero only heals an earlier fault, so it is not recorded as a new one.
+            if is_impaired(Impairment::default(), &fault) {
+                self.journal.log_line(&fault.to_string());
+            } else {
+                self.journal.record_unscheduled_fault(fault.clone(), (0, 0));
+            }
         }
         Ok(LabAnswer::done("impaired", self.track_outages()))
     }
 
-    pub(super) fn heal(&mut self, target: &FaultTarget) -> Result<LabAnswer, String> {
-        let links = self.resolve_links(target)?;
-        self.network_faults.heal(&links);
+    fn heal(&mut self, targets: &[FaultTarget], links: &Links) -> Result<LabAnswer, String> {
+        self.network_faults.heal(links);
         self.network.set_link_table(self.network_faults.link_table())?;
-        self.journal.log_line(&format!("heal {target}"));
-        self.log_partial_heals(&links);
+
+        for target in targets {
+            self.journal.log_line(&format!("heal {target}"));
+        }
+        self.log_partial_heals(links);
         Ok(LabAnswer::done("healed", self.track_outages()))
     }
 
@@ -162,6 +204,11 @@ impl Supervisor {
                 continue;
             }
             links.retain(|link| link_table.get(link).is_some_and(|wire| is_impaired(*wire, &fault)));
+
+            // `log_healed_faults` ends the faults of which nothing remains.
+            if links.is_empty() {
+                continue;
+            }
 
             self.journal.record_healed(|open, _| *open != fault);
             for &(from, to) in &links {
