@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use uo2cb_lan::Impairment;
 use uo2cb_protocol::Fault;
 
+use super::fault_schedule::FaultSet;
 use super::network::{LinkTable, impair, is_between_nodes, is_impaired};
 use crate::rpc::{ScheduledFault, affected_links};
 
@@ -80,12 +81,15 @@ impl ActiveFaults {
     /// Adds the scheduled network faults that have started, and removes those that have ended. `schedule`
     /// lists all scheduled faults that are active now.
     pub(super) fn sync_schedule(&mut self, schedule: &[&ScheduledFault], ports: RangeInclusive<u8>) {
-        self.faults.retain(|active| active.scheduled().is_none_or(|scheduled| schedule.contains(&scheduled)));
-        for &scheduled in schedule.iter().filter(|scheduled| scheduled.fault.is_of_network()) {
-            if !self.faults.iter().any(|active| active.scheduled() == Some(scheduled)) {
-                let links = affected_links(&scheduled.fault, ports.clone());
-                self.faults.push(ActiveFault { origin: Origin::Scheduled(scheduled.clone()), links });
-            }
+        let current = FaultSet::new(schedule.iter().copied());
+        self.faults.retain(|active| active.scheduled().is_none_or(|scheduled| current.contains(scheduled)));
+
+        let known = FaultSet::new(self.faults.iter().filter_map(ActiveFault::scheduled));
+        let started: Vec<_> =
+            schedule.iter().filter(|one| one.fault.is_of_network() && !known.contains(one)).collect();
+        for &scheduled in started {
+            let links = affected_links(&scheduled.fault, ports.clone());
+            self.faults.push(ActiveFault { origin: Origin::Scheduled(scheduled.clone()), links });
         }
     }
 

@@ -27,6 +27,8 @@ pub(super) struct FaultSchedule {
     /// The earliest restart time of each node that is down.
     reboot_times: BTreeMap<u8, Instant>,
     injected: Vec<InjectedFault>,
+    /// The numbers of the injected faults that have had no effect yet.
+    ineffective: BTreeSet<usize>,
 }
 
 impl FaultSchedule {
@@ -90,6 +92,7 @@ impl FaultSchedule {
             }
 
             let fault = scheduled.fault.clone();
+            self.ineffective.insert(number);
             self.active.push((now + scheduled.duration, scheduled));
             self.mark_effective(down);
             return Some(Step::Inject(fault));
@@ -114,12 +117,11 @@ impl FaultSchedule {
 
     /// Marks the active faults whose nodes are running. A network fault has no effect until then.
     fn mark_effective(&mut self, down: &BTreeSet<u8>) {
-        for (_, scheduled) in &self.active {
-            let fault = &scheduled.fault;
-            if !is_delegated(fault) && !fault.is_of_fence_device() && !is_down(fault, down) {
-                for injected in
-                    self.injected.iter_mut().filter(|injected| injected.number == scheduled.number)
-                {
+        for (_, ScheduledFault { number, fault, .. }) in &self.active {
+            let has_effect = || !is_delegated(fault) && !fault.is_of_fence_device() && !is_down(fault, down);
+            if self.ineffective.contains(number) && has_effect() {
+                self.ineffective.remove(number);
+                for injected in self.injected.iter_mut().filter(|injected| injected.number == *number) {
                     injected.effective = true;
                 }
             }
@@ -132,6 +134,7 @@ impl FaultSchedule {
             self.active.iter().find(|(_, scheduled)| scheduled.fault.is_of_fence_device())?;
         let injected = self.injected.iter_mut().find(|injected| injected.number == scheduled.number)?;
         injected.effective = true;
+        self.ineffective.remove(&scheduled.number);
         Some(scheduled.fault.clone())
     }
 
@@ -193,8 +196,8 @@ impl FaultSchedule {
     /// Returns the active faults of a check's schedule that have taken effect. Other faults, such as delayed fences, are
     /// left out. They are recognized by a `number` of 0.
     pub(super) fn scheduled(&self) -> impl Iterator<Item = &ScheduledFault> {
-        let is_effective = |number| self.injected.iter().any(|one| one.number == number && one.effective);
-        self.active().filter(move |scheduled| scheduled.number > 0 && is_effective(scheduled.number))
+        self.active()
+            .filter(|scheduled| scheduled.number > 0 && !self.ineffective.contains(&scheduled.number))
     }
 
     /// The faults of a check's schedule that have started.
@@ -204,6 +207,22 @@ impl FaultSchedule {
 
     fn keeps_down(&self, node: u8) -> bool {
         self.active_faults().any(|fault| downed_node(fault) == Some(node))
+    }
+}
+
+/// A set of scheduled faults, sorted by their numbers. Several faults can have one number.
+pub(super) struct FaultSet<'a>(Vec<&'a ScheduledFault>);
+
+impl<'a> FaultSet<'a> {
+    pub(super) fn new(faults: impl IntoIterator<Item = &'a ScheduledFault>) -> Self {
+        let mut faults = Vec::from_iter(faults);
+        faults.sort_by_key(|fault| fault.number);
+        Self(faults)
+    }
+
+    pub(super) fn contains(&self, fault: &ScheduledFault) -> bool {
+        let rest = &self.0[self.0.partition_point(|other| other.number < fault.number)..];
+        rest.iter().take_while(|other| other.number == fault.number).any(|other| *other == fault)
     }
 }
 

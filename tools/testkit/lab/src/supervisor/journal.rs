@@ -9,7 +9,7 @@ use uo2cb_protocol::violation_names::stack_violation;
 use uo2cb_protocol::{Fault, FaultKind, FaultTarget, Time, Violation, make};
 use uo2cb_sys::fast_clock::{FastClock, unix_now};
 
-use super::fault_schedule::FaultSchedule;
+use super::fault_schedule::{FaultSchedule, FaultSet};
 use super::node::Incarnation;
 use crate::rpc::ScheduledFault;
 use crate::state_dir::LabDir;
@@ -95,10 +95,18 @@ impl Journal {
     /// Records the scheduled faults that have started or ended since the last call. Each fault gets its own
     /// start entry and heal entry, even if it overlaps another fault on the same network link.
     pub(super) fn record_schedule(&mut self, schedule: &FaultSchedule) {
-        let is_active =
-            |(scheduled, _): &(ScheduledFault, Time)| schedule.scheduled().any(|active| active == scheduled);
-        let (active, ended) = std::mem::take(&mut self.scheduled).into_iter().partition(is_active);
-        self.scheduled = active;
+        // Both lists are usually the same, and in the same order.
+        if schedule.scheduled().eq(self.scheduled.iter().map(|(recorded, _)| recorded)) {
+            return;
+        }
+
+        let active = FaultSet::new(schedule.scheduled());
+        let recorded = FaultSet::new(self.scheduled.iter().map(|(recorded, _)| recorded));
+        let started: Vec<_> =
+            schedule.scheduled().filter(|scheduled| !recorded.contains(scheduled)).collect();
+        let (kept, ended) =
+            std::mem::take(&mut self.scheduled).into_iter().partition(|(one, _)| active.contains(one));
+        self.scheduled = kept;
 
         for (scheduled, started) in ended {
             if scheduled.fault.is_of_fence_device() {
@@ -109,14 +117,12 @@ impl Journal {
             self.write_at(time, FaultLine { healed, ..scheduled_entry(&scheduled) });
         }
 
-        for scheduled in schedule.scheduled() {
-            if !self.scheduled.iter().any(|(recorded, _)| recorded == scheduled) {
-                let text = self.format_fault(&scheduled.fault);
-                let time = self.now();
-                self.log_line(&text);
-                self.write_at(time, FaultLine { fault: Some(text), ..scheduled_entry(scheduled) });
-                self.scheduled.push((scheduled.clone(), time));
-            }
+        for scheduled in started {
+            let text = self.format_fault(&scheduled.fault);
+            let time = self.now();
+            self.log_line(&text);
+            self.write_at(time, FaultLine { fault: Some(text), ..scheduled_entry(scheduled) });
+            self.scheduled.push((scheduled.clone(), time));
         }
     }
 
