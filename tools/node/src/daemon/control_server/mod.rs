@@ -182,7 +182,7 @@ fn serve(listener: Arc<Listener>, node: &Backend, state: &State) {
         // A fence shuts the listener down, which makes it readable forever.
         fence::block_if_fencing();
         state.waker.answer();
-        for (number, event) in events {
+        for (number, event) in events.into_iter().filter(|(_, event)| !event.is_empty()) {
             sessions.serve(number, event, node);
         }
         sessions.kill_hung(node);
