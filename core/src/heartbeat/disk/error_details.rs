@@ -46,6 +46,12 @@ pub(super) fn explain(
         Refusal::Unstable if region.start_error == Some(Errno::ENOSPC) => {
             Some("its writes failed with ENOSPC, so free some space in the image's file system".into())
         }
+        // io_uring cancels a request for which it cannot start a worker, and the thread queue fails with EAGAIN.
+        Refusal::Unreadable | Refusal::Unstable
+            if matches!(region.start_error, Some(Errno::ECANCELED | Errno::EAGAIN)) =>
+        {
+            Some("no thread could be started for its I/O; check the limit on tasks".into())
+        }
         Refusal::Unreadable => {
             let needed = (u128::from(start_block) + u128::from(blocks)) * u128::from(block_bytes);
             Some(format!("the device has failed, or is smaller than {needed} bytes"))

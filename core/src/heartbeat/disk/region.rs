@@ -202,6 +202,7 @@ impl DiskRegion {
         let bytes = match self.check_first_read(&running, result, cx) {
             Ok(bytes) => bytes,
             Err(refusal) => {
+                self.start_error = result.err();
                 cx.engine.close_device(self.id);
                 cx.engine.complete_store(request, Err(refusal));
                 return;
