@@ -16,7 +16,7 @@ use crate::waker::Waker;
 /// disk are not ordered.
 ///
 /// Queued requests are submitted no later than the next call to [`complete`](Self::complete). A slow disk
-/// never delays another disk. After a disk has been added, its requests allocate no memory.
+/// never delays another disk. A stalled file system can, so each file system needs its own queue and thread. After a disk has been added, its requests allocate no memory.
 ///
 /// Dropping a queue does not wait, so requests in flight may still reach the disk.
 pub trait Queue: fmt::Debug + Send {

@@ -18,6 +18,7 @@
 //! `complete` renews the poll request. With no request in flight, `complete` waits for the waker in poll(2) instead,
 //! because the kernel counts a wait in io_uring_enter(2) as iowait.
 
+use std::io::IoSliceMut;
 use std::mem::ManuallyDrop;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use std::time::{Duration, Instant};
 use io_uring::types::{SubmitArgs, Timespec};
 use io_uring::{IoUring, opcode, squeue, types};
 use rustix::event::{PollFd, PollFlags, poll};
-use rustix::io::Errno;
+use rustix::io::{Errno, ReadWriteFlags, preadv2};
 use rustix::process::{Resource, geteuid, getrlimit};
 
 use crate::aligned_buffer::AlignedBuf;
@@ -327,11 +328,8 @@ impl Queue for Uring {
         self.register_buffer(&mut write, RequestId { disk_index: index, op: Op::Write });
         self.register_buffer(&mut read, RequestId { disk_index: index, op: Op::Read });
 
-        // Without `IOSQE_ASYNC`, the kernel starts a request in the submitting thread, where a stalled file system
-        // would stop all disks. Support for `RWF_NOWAIT` does not help: ext4 still waits for its journal to update the
-        // file's timestamps.
         let flags =
-            if device.info().kind == Kind::File { squeue::Flags::ASYNC } else { squeue::Flags::empty() };
+            if lacks_nonblocking_io(&*device) { squeue::Flags::ASYNC } else { squeue::Flags::empty() };
         let disk = Disk { _device: device, descriptor, flags, fixed_file, removed: false, read, write };
         Ok(self.disks.insert(index, disk))
     }
@@ -390,6 +388,19 @@ impl std::fmt::Debug for Uring {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Uring").field("disks", &self.disks).finish_non_exhaustive()
     }
+}
+
+/// Whether `device` is a file whose file system has no nonblocking I/O, such as FUSE. Without `IOSQE_ASYNC`, the kernel
+/// may perform each of its requests in the submitting thread, so that one slow image would delay the others.
+///
+/// Unlike fstatfs(2), this test cannot hang, because the kernel rejects the flag without calling the file system.
+fn lacks_nonblocking_io(device: &dyn Device) -> bool {
+    let info = device.info();
+    let (Kind::File, Some(file)) = (info.kind, device.descriptor()) else { return false };
+
+    // A read at the end of the file causes no I/O.
+    preadv2(file, &mut [IoSliceMut::new(&mut [0])], info.bytes, ReadWriteFlags::NOWAIT)
+        == Err(Errno::OPNOTSUPP)
 }
 
 /// The disk's index in the queue is also its index in the ring's table of registered files. An index is

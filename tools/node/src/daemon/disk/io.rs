@@ -1,4 +1,4 @@
-//! The heartbeat I/O thread, which executes the disk requests that the monitor has queued and returns their
+//! A heartbeat I/O thread, which executes the disk requests that the monitor has queued and returns their
 //! results to the monitor.
 
 use std::collections::BTreeMap;
@@ -42,6 +42,7 @@ pub(super) fn run(
     jobs: &DiskJobs,
     events: &Weak<dyn DiskEvents>,
     log: &Log,
+    is_first: bool,
     ready: &Sender<Result<(), Errno>>,
 ) {
     let best = match select_queue() {
@@ -52,7 +53,8 @@ pub(super) fn run(
         }
     };
     match best.without_uring {
-        None => log.info("disk I/O uses io_uring"),
+        None if is_first => log.info("disk I/O uses io_uring"),
+        None => {}
         Some(errno) => log.info(&format!(
             "disk I/O uses threads because io_uring is unavailable ({})",
             strip_errno(&errno.into())

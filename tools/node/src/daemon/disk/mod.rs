@@ -1,10 +1,11 @@
-//! The monitor's interface to the heartbeat disks. Requests are queued here and executed by a single thread
-//! ([`io`]). The requests that the monitor queues in one critical section reach that thread as one batch.
+//! The monitor's interface to the heartbeat disks. Requests are queued here and executed by the [`io_threads`].
+//! The requests that the monitor queues in one critical section reach each thread as one batch.
 //! Functions that are called under the monitor's lock never block.
 
 mod close;
 mod fault_injection;
 mod io;
+mod io_threads;
 mod open;
 mod open_queue;
 mod region_overlap;
@@ -14,33 +15,28 @@ pub(crate) mod region_pid_proxy;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Once, Weak};
-use std::thread::JoinHandle;
-use std::time::Duration;
 
-use crossbeam_channel::{Sender, bounded};
+use close::Closer;
+use crossbeam_channel::Sender;
+use fault_injection::DiskFaults;
+use io_threads::IoThreads;
 use parking_lot::Mutex;
+use region_overlap::{Claim, Claims};
+use region_pid::{PidRead, Task};
 use uo2cb_blockio::{Device, Faulty, Kind, Script};
 use uo2cb_core::heartbeat::disk::{Access, DiskInfo, DiskRequest, DiskResult, Extent, OpenRequest};
 use uo2cb_core::{Errno, ItemId, OpId, Refusal};
 use uo2cb_fusefs::Respond;
 use uo2cb_sys::loop_device;
 
-use super::failpoint;
 use super::fast_clock_activity::Activity;
-use super::fence;
 use super::log::Log;
 use super::mailbox::Mailbox;
 use super::threads::{self, ThreadKind};
+use super::{failpoint, fence};
 use crate::device::clock_claim;
 use crate::device::generation_lock::{GenerationLock, Generations};
 use crate::error::errno;
-use close::Closer;
-use fault_injection::DiskFaults;
-use region_overlap::{Claim, Claims};
-use region_pid::{PidRead, Task};
-
-/// How long shutdown waits for the I/O thread, which may be stuck in a system call on a hung disk.
-const THREAD_EXIT_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DiskConfig {
@@ -64,6 +60,7 @@ struct RegionDisk {
     /// Forwards each read of the `pid` attribute to the region's [task](region_pid), which is the thread
     /// `o2hb-REGION`. That thread exits when this sender is dropped.
     task: Sender<PidRead>,
+    jobs: Arc<DiskJobs>,
 }
 
 enum DiskJob {
@@ -90,7 +87,7 @@ pub(crate) struct Disks {
     log: Log,
     activity: Option<Arc<Activity>>,
     events: Weak<dyn DiskEvents>,
-    jobs: Arc<DiskJobs>,
+    io: IoThreads,
     /// No thread blocks while it holds this lock.
     devices: Mutex<BTreeMap<ItemId, RegionDisk>>,
     claims: Claims,
@@ -99,9 +96,8 @@ pub(crate) struct Disks {
     running: Mutex<Option<DiskThreads>>,
 }
 
-/// The threads that are started for the first disk and shared by all disks.
+/// What is started for the first disk and shared by all disks.
 struct DiskThreads {
-    thread: JoinHandle<()>,
     closer: Closer,
     generations: Generations,
 }
@@ -119,8 +115,7 @@ impl Disks {
         activity: Option<Arc<Activity>>,
         events: Weak<dyn DiskEvents>,
     ) -> Self {
-        let jobs = Arc::default();
-        fence::register(&jobs);
+        let io = IoThreads::new(Weak::clone(&events), log.clone());
         let disk_faults = DiskFaults::new(&config);
         Self {
             config,
@@ -128,7 +123,7 @@ impl Disks {
             log,
             activity,
             events,
-            jobs,
+            io,
             devices: Mutex::default(),
             claims: Claims::default(),
             first_open: Once::new(),
@@ -152,12 +147,14 @@ impl Disks {
             }
             DiskRequest::Slots(op, access) => {
                 track(Activity::disk_request_queued);
-                self.jobs.push((disk, DiskJob::Slots(op, access)));
+                let devices = self.devices.lock();
+                let jobs = devices.get(&disk).map_or(&self.io.first, |region| &region.jobs);
+                jobs.push((disk, DiskJob::Slots(op, access)));
             }
             DiskRequest::Close => {
                 track(Activity::disk_closed);
-                self.devices.lock().remove(&disk);
-                self.jobs.push((disk, DiskJob::Close));
+                let region = self.devices.lock().remove(&disk);
+                region.as_ref().map_or(&self.io.first, |region| &region.jobs).push((disk, DiskJob::Close));
             }
         }
     }
@@ -209,6 +206,7 @@ impl Disks {
         }
         let device =
             self.disk_faults.wrap(device, self.activity.as_ref().map(|activity| activity.fault_clock(disk)));
+        let jobs = self.io.jobs_for(&*device).map_err(Refusal::System)?;
         let (device, _generation) = self
             .with_running(|running| (running.closer.wrap(device), running.generations.lock(generation)))
             .map_err(Refusal::System)?;
@@ -221,10 +219,9 @@ impl Disks {
 
         let id = threads::thread_id();
         let info = open::info(device.info(), generation, id);
-        self.devices
-            .lock()
-            .insert(disk, RegionDisk { device: Arc::downgrade(&device), _claim: claim, _generation, task });
-        self.jobs.push((disk, DiskJob::Add(request.extent, device, id)));
+        let region = RegionDisk { device: Arc::downgrade(&device), _claim: claim, _generation, task, jobs };
+        region.jobs.push((disk, DiskJob::Add(request.extent, device, id)));
+        self.devices.lock().insert(disk, region);
         Ok(info)
     }
 
@@ -258,14 +255,8 @@ impl Disks {
 
     fn start(&self) -> Result<DiskThreads, Errno> {
         let closer = Closer::start().map_err(|error| errno(&error))?;
-        let (ready, started) = bounded(1);
-        let jobs = Arc::clone(&self.jobs);
-        let events = Weak::clone(&self.events);
-        let log = self.log.clone();
-        let work = move || io::run(&jobs, &events, &log, &ready);
-        let thread = threads::spawn("beats", ThreadKind::Heartbeat, work).map_err(|error| errno(&error))?;
-        started.recv().unwrap_or(Err(Errno::EIO))?;
-        Ok(DiskThreads { thread, closer, generations: Generations::new() })
+        self.io.start_first()?;
+        Ok(DiskThreads { closer, generations: Generations::new() })
     }
 
     /// Replaces the injected faults, and logs `text` as their description. Returns false if the node was not
@@ -295,7 +286,7 @@ impl Disks {
 
     /// Stops all further I/O, including requests that an injected fault has blocked. Does not wait.
     pub(crate) fn cut_off(&self) {
-        self.jobs.close();
+        self.io.close();
         self.disk_faults.for_each(Faulty::disconnect);
     }
 
@@ -326,9 +317,9 @@ impl Disks {
         }
     }
 
-    /// Wakes the I/O thread to execute the queued requests.
+    /// Wakes the I/O threads to execute the queued requests.
     pub(crate) fn flush(&self) {
-        self.jobs.flush();
+        self.io.flush();
     }
 
     /// No further I/O reaches a disk, except for requests that are already in flight.
@@ -336,11 +327,8 @@ impl Disks {
         self.cut_off();
         // The engine has not closed a region whose final write is blocked, so its thread still runs.
         self.devices.lock().clear();
-        if let Some(running) = self.running.lock().take() {
-            // Do not join the thread. If a disk hangs, the kernel may block the exit of a thread that has
-            // used io_uring.
-            threads::wait_for_exit(&running.thread, THREAD_EXIT_TIMEOUT);
-        }
+        let _running = self.running.lock().take();
+        self.io.wait_for_exit();
     }
 }
 
