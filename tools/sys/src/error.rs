@@ -104,8 +104,10 @@ pub fn warn(message: &str) {
 }
 
 fn print_message(prefix: &str, message: &str) {
+    // One write keeps the messages of threads and processes apart.
+    let line = format!("uo2cb: {prefix}{}\n", printable(message));
     // Ignore a closed standard error, because the exit status still signals a failure.
-    let _ = writeln!(std::io::stderr(), "uo2cb: {prefix}{}", printable(message));
+    let _ = std::io::stderr().write_all(line.as_bytes());
 }
 
 fn printable(message: &str) -> String {
