@@ -16,7 +16,7 @@ use super::trial::Trial;
 const MAX_LISTED: usize = 3;
 /// The statuses with which a shell reports a program that it cannot run, SIGILL, SIGTRAP, SIGABRT, SIGBUS, SIGFPE and
 /// SIGSEGV.
-const SELF_FENCE_STATUSES: [i32; 8] = [126, 127, 132, 133, 134, 135, 136, 139];
+const CRASH_STATUSES: [i32; 8] = [126, 127, 132, 133, 134, 135, 136, 139];
 
 /// A kind of finding.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -191,7 +191,7 @@ fn crash(baseline: &Baseline, trial: &Trial) -> Option<String> {
             }
             Some(format!("the command {exit} and printed {}", quote(report.trim())))
         }
-        (None, Exit::Status(status)) if !SELF_FENCE_STATUSES.contains(&status) => None,
+        (None, Exit::Status(status)) if !CRASH_STATUSES.contains(&status) => None,
         (None, Exit::Timeout) => None,
         (None, _) => Some(format!("the command {exit}")),
     }
