@@ -107,6 +107,9 @@ pub(super) struct RunOutcome {
     pub(super) started: bool,
     /// The faults and mounts that had an effect, each with its time relative to the start of the run.
     pub(super) steps: Vec<(Duration, ScheduledFault)>,
+    /// The numbers of the faults that have ended a stack whose node the check then took down, before the new stack
+    /// had had the time to act.
+    pub(super) unfinished_restarts: BTreeSet<usize>,
     /// The faults as the timeline shows them. Empty if the run's directory was removed.
     pub(super) recorded: Vec<RecordedFault>,
     pub(super) violations: Vec<Violation>,

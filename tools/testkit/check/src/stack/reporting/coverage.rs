@@ -82,6 +82,8 @@ pub(crate) struct Exercised {
     faults: BTreeSet<usize>,
     /// The numbers of the network faults that later ones have replaced before their time.
     replaced: BTreeSet<usize>,
+    /// The numbers of the faults that have had their whole effect, including the restart of a stack.
+    finished: BTreeSet<usize>,
     /// The requests that got the right answer or met a crash, each with the number of its step.
     answered: BTreeSet<(RequestKind, usize)>,
     /// The latency of each answered request, unless it was trivial.
@@ -100,12 +102,17 @@ pub(crate) struct Exercised {
 impl Exercised {
     pub(crate) fn add(&mut self, outcome: &RunOutcome, nodes: u8) {
         for step in outcome.real_faults() {
+            self.faults.insert(step.number);
+            if outcome.unfinished_restarts.contains(&step.number) {
+                continue;
+            }
+
             self.combinations.extend(Combination::of(&step.fault));
             if step.fault.is_of_network() && outcome.actual_duration(step, nodes) < step.duration {
                 self.replaced.insert(step.number);
             }
             self.types.extend(FaultType::of(&step.fault));
-            self.faults.insert(step.number);
+            self.finished.insert(step.number);
         }
 
         for request in &outcome.requests {
@@ -230,6 +237,13 @@ impl Exercised {
                 let step = format_step(step);
                 evidence.not_tested(format!(
                     "the whole of `{step}`, because later steps replaced it on all its links"
+                ));
+            }
+            let unfinished = &self.faults - &self.finished;
+            for step in steps.iter().filter(|step| unfinished.contains(&step.number)) {
+                let step = format_step(step);
+                evidence.not_tested(format!(
+                    "the restart after `{step}`, because a later step took the node down"
                 ));
             }
             if requested.has_workload && self.count(RequestKind::Leave) == 0 {

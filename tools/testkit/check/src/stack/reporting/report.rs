@@ -389,6 +389,18 @@ mod tests {
     }
 
     #[test]
+    fn a_restart_that_was_cut_short_is_not_tested() {
+        let steps = steps("0s kill-stack n1");
+        let outcome = RunOutcome { unfinished_restarts: [steps[0].number].into(), ..history(&steps) };
+        let untested = |requested| summary_of(requested, &outcome).evidence.verdict("").untested().join("\n");
+
+        let replayed = untested(Requested { steps: Some(steps.clone()), ..Requested::default() });
+        assert!(replayed.contains("the restart after `0s kill-stack n1`"), "{replayed}");
+        let generated = untested(Requested { types: vec![FaultType::KillStack], ..Requested::default() });
+        assert!(generated.contains("never triggered: kill-stack"), "{generated}");
+    }
+
+    #[test]
     fn a_replaced_loss_is_not_counted_as_lasting() {
         for (last_step, longer, is_replaced) in
             [("2s loss n2", 0, true), ("2.001s loss n2", 1, true), ("2s loss n1", 1, false)]

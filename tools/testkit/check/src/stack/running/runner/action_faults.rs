@@ -177,7 +177,7 @@ impl Runner<'_> {
             record_fault(&self.lab_dir, &step, hit.time.unix())?;
         }
 
-        self.apply_effect(&step.fault.kind, hit.node);
+        self.apply_effect(&step, hit.node);
 
         // The rule of a crash stays until the node is down, so that the caller cannot continue.
         if step.fault.kind == FaultKind::KillStackAtCall {
@@ -192,15 +192,19 @@ impl Runner<'_> {
     }
 
     /// Crashes the node, or kills or pauses its stack, while the caller is held.
-    fn apply_effect(&mut self, kind: &FaultKind, num: u8) {
+    fn apply_effect(&mut self, step: &ScheduledFault, num: u8) {
         let node = self.nodes.entry(num).or_default();
-        match (kind, node.services.running_stack()) {
+        match (&step.fault.kind, node.services.running_stack()) {
             (FaultKind::CrashAtCall, _) => {
                 node.mounts.expect_node_exit();
                 let kill = LabRequest::Node { request: NodeAction::Kill, node: num, after_ms: None };
                 send_without_reply(&self.lab_dir, &kill);
+                self.prevent_reaction(num);
             }
-            (FaultKind::KillStackAtCall, Some(stack)) => stack.kill(),
+            (FaultKind::KillStackAtCall, Some(stack)) => {
+                stack.kill();
+                self.expect_restart(num, step.number);
+            }
             (FaultKind::StallAtCall, Some(stack)) => stack.set_paused(true),
             _ => {}
         }

@@ -69,6 +69,7 @@ impl Runner<'_> {
         self.supervise_action_faults()?;
         self.supervise_timed_steps()?;
         self.supervise_stacks()?;
+        self.supervise_reactions();
         self.supervise_mounts()?;
         self.record_slow_faults()?;
         self.check_rejoins()?;

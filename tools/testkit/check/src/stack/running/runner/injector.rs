@@ -132,9 +132,14 @@ impl<'a> Runner<'a> {
         let Some(num) = fault.target.node else { return Ok(()) };
         // On a busy host, the supervisor may already have carried out a later kill.
         let is_killed = self.has_active_fault(num, &FaultKind::Kill);
+        let ends_node = matches!(fault.kind, FaultKind::Kill | FaultKind::Stop);
+        if ends_node {
+            self.prevent_reaction(num);
+        }
+
         let Some(node) = self.nodes.get_mut(&num) else { return Ok(()) };
         let now = unix_now(None);
-        if matches!(fault.kind, FaultKind::Kill | FaultKind::Stop) {
+        if ends_node {
             node.mounts.expect_node_exit();
         }
 
@@ -152,11 +157,13 @@ impl<'a> Runner<'a> {
             }
             (FaultKind::KillStack, Some(stack)) => {
                 stack.kill();
+                self.expect_restart(num, step.number);
                 self.record_effect(step.number, now)?;
             }
             (FaultKind::TermStack, Some(stack)) => {
                 stack.terminate();
                 node.services.kill_stack_after_timeout();
+                self.expect_restart(num, step.number);
                 self.record_effect(step.number, now)?;
             }
             (FaultKind::HangStack, Some(stack)) => {
@@ -184,7 +191,7 @@ impl<'a> Runner<'a> {
 
         let Some(node) = self.nodes.get_mut(&num) else { return Ok(()) };
         match fault.kind {
-            FaultKind::HangStack => self.resume_stack(num),
+            FaultKind::HangStack | FaultKind::Pause => self.resume_stack(num),
             FaultKind::Slow => node.slow.end(),
             FaultKind::Clock => self.set_clock(num, 0),
             _ => {}
@@ -200,6 +207,7 @@ impl<'a> Runner<'a> {
         if let Some(node) = self.nodes.get_mut(&num) {
             node.services.resume_stack();
         }
+        self.expect_reaction(num);
     }
 
     /// Sets a VM's clock to the current time plus `offset_secs`. A VM that is still booting is not affected

@@ -16,6 +16,7 @@
 //! | [`injector`] | [`Injector`], [`SlowFault`] | Injects stack, consumer and clock faults. |
 //! | [`action_faults`] | [`ActionFaults`] | Injects the faults at actions. |
 //! | [`service_manager`] | [`Services`] | Starts and restarts stacks and consumers. |
+//! | [`reactions`] | [`Reaction`] | Lets a restarted or resumed stack act. |
 //! | [`mounts`] | [`NodeMounts`], [`FinalRequests`] | Requests joins and leaves, and checks the answers. |
 //! | [`fences`] | [`FenceWatch`] | Finds needless fences, and those of an isolated node. |
 //! | [`freeze_watch`] | [`FreezeWatch`] | Notices a fence that the final kill has overtaken. |
@@ -28,6 +29,7 @@ mod freeze_watch;
 mod goals;
 mod injector;
 mod mounts;
+mod reactions;
 mod service_manager;
 mod timed_steps;
 
@@ -54,6 +56,7 @@ use self::freeze_watch::FreezeWatch;
 use self::goals::GoalWait;
 use self::injector::{Injector, SlowFault};
 use self::mounts::{FinalRequests, NodeMounts};
+use self::reactions::Reaction;
 use self::service_manager::Services;
 use self::timed_steps::TimedSteps;
 use super::simulated_mount::Consumer;
@@ -86,6 +89,7 @@ const RERUN_MOUNT_TIME: Duration = Duration::from_secs(5);
 #[derive(Default)]
 struct Node {
     services: Services,
+    reaction: Option<Reaction>,
     slow: SlowFault,
     mounts: NodeMounts,
 }
@@ -337,6 +341,7 @@ impl<'a> Runner<'a> {
 
     /// Gives the last joins and leaves some time, without enforcing a deadline.
     fn await_last_requests(&mut self) -> Result<(), Abort> {
+        self.await_reactions()?;
         self.start_fixed_deadline("the last requests", RERUN_MOUNT_TIME + RERUN_TAIL_TIME);
         let deadline = self.start_time.elapsed() + RERUN_MOUNT_TIME;
         self.run_until(|runner| !runner.has_pending_mounts() || runner.start_time.elapsed() >= deadline)?;
@@ -411,12 +416,13 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    /// Waits for the requests and for the cluster, and removes the faults at actions. Those stay in place for the last
+    /// Waits for the stacks, the requests and the cluster, and removes the faults at actions. Those stay in place for the last
     /// joins and leaves, and for the rejoin after the last fault.
     fn await_recovery(&mut self) -> Result<(), Abort> {
+        self.await_reactions()?;
+        let earlier_interruptions = self.action_faults.finished_interruptions();
         self.deadlines.start_recovery();
         self.await_mounts(self.timeout_for(Goal::Recovery))?;
-        let earlier_interruptions = self.action_faults.finished_interruptions();
         self.await_goal(Goal::Recovery)?;
 
         let disarm_time = self.check.detection_time() + self.deadlines.extra_time();
@@ -432,6 +438,7 @@ impl<'a> Runner<'a> {
         })?;
 
         if self.action_faults.finished_interruptions() > earlier_interruptions {
+            self.await_reactions()?;
             self.await_mounts(self.timeout_for(Goal::Recovery))?;
             self.await_goal(Goal::Recovery)?;
         }
