@@ -95,7 +95,8 @@ pub(crate) fn run(
     let mut campaign = Campaign { check: StackContext::new(common, config, cancel), reporter };
     let result = campaign.run_and_report(&mut report);
     *summary = report.summary();
-    result
+    let fence_loops = campaign.check.progress.describe_fence_loops();
+    result.map_err(|error| CommandError { message: error.message + &fence_loops, ..error })
 }
 
 struct Campaign<'a> {

@@ -83,7 +83,7 @@ impl Failure {
         let steps = outcome.steps_before(violation);
         let rule = violation.stack_rule();
         let is_hang = outcome.hung_since.is_some()
-            || is_liveness_rule(&rule) && !fence_loops(outcome, violation).is_empty()
+            || is_liveness_rule(&rule) && !fence_loops(outcome, violation.time).is_empty()
             || matches!(
                 rule,
                 StackRule::NoConvergence | StackRule::Dead | StackRule::Survivors | StackRule::Left

@@ -117,7 +117,7 @@ fn kind_of(fault: &RecordedFault) -> &'static str {
 /// Describes the fence loops that precede `violation`. Without one, describes how the stack exited on each node that
 /// the violation names, if that can explain it.
 pub(crate) fn causes(violation: &Violation, outcome: &RunOutcome) -> Vec<String> {
-    let loops = fence_loops(outcome, violation);
+    let loops = fence_loops(outcome, violation.time);
     if !loops.is_empty() {
         return loops;
     }
@@ -145,7 +145,7 @@ pub(crate) fn startup_failure(violation: &Violation, run: &Run, outcome: &RunOut
     if let Some(step) = run.renumbering() {
         headline += &format!(" ({})", step.fault);
     }
-    if let Some(fence_loop) = fence_loops(outcome, violation).first() {
+    if let Some(fence_loop) = fence_loops(outcome, violation.time).first() {
         return format!("{headline}; {fence_loop}");
     }
 

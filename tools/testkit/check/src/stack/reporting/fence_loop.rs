@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use uo2cb_lab::rpc::Fence;
-use uo2cb_protocol::Violation;
+use uo2cb_protocol::Time;
 use uo2cb_timeline::seconds_since;
 
 use crate::stack::outcome::RunOutcome;
@@ -15,13 +15,13 @@ use crate::stack::schedule::{PERMANENT, is_disturbance, may_affect};
 const MIN_FENCES: usize = 3;
 const MAX_LISTED_FENCES: usize = 6;
 
-/// Describes each node that was fenced repeatedly between its last fault and `violation`.
-pub(crate) fn fence_loops(outcome: &RunOutcome, violation: &Violation) -> Vec<String> {
+/// Describes each node that was fenced repeatedly between its last fault and the time `until`.
+pub(crate) fn fence_loops(outcome: &RunOutcome, until: Time) -> Vec<String> {
     let mut loops = Vec::new();
     for node in outcome.fences.iter().map(|fence| fence.node).collect::<BTreeSet<_>>() {
         let fault_free_since = outcome.start_time + last_fault_end(outcome, node);
         let is_in_loop = |fence: &&Fence| {
-            fence.node == node && fence.time.unix() >= fault_free_since && fence.time <= violation.time
+            fence.node == node && fence.time.unix() >= fault_free_since && fence.time <= until
         };
         let mut fences: Vec<_> = outcome.fences.iter().filter(is_in_loop).collect();
 

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use uo2cb_process::{plural, set_progress_line};
+use uo2cb_sys::error::warn;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::psi::cpu_stall_time;
 
@@ -21,6 +22,8 @@ struct State {
     summary: String,
     /// The current phase of each run, by the run's directory.
     phases: BTreeMap<PathBuf, Phase>,
+    /// The fence loop that each run is in, or was in when it was interrupted.
+    fence_loops: BTreeMap<PathBuf, String>,
     /// The number of runs that `--jobs` would allow to start, but that wait for spare CPU time.
     delayed_runs: usize,
     last_line: Instant,
@@ -71,6 +74,7 @@ impl Progress {
         Self(Mutex::new(State {
             summary: String::new(),
             phases: BTreeMap::new(),
+            fence_loops: BTreeMap::new(),
             delayed_runs: 0,
             last_line: Instant::now(),
         }))
@@ -94,6 +98,23 @@ impl Progress {
 
     pub(crate) fn end_run(&self, run: &Path) {
         self.0.lock().phases.remove(run);
+    }
+
+    /// Warns immediately of a new loop.
+    pub(crate) fn set_fence_loop(&self, run: &Path, fence_loop: Option<String>) {
+        let loops = &mut self.0.lock().fence_loops;
+        let Some(fence_loop) = fence_loop else { return drop(loops.remove(run)) };
+        if !loops.contains_key(run) {
+            set_progress_line("");
+            warn(&format!("{}: {fence_loop}", escape_path(run)));
+        }
+        loops.insert(run.into(), fence_loop);
+    }
+
+    /// A suffix for the error that has ended the check.
+    pub(crate) fn describe_fence_loops(&self) -> String {
+        let loops = &self.0.lock().fence_loops;
+        loops.iter().map(|(run, fence_loop)| format!("; {}: {fence_loop}", escape_path(run))).collect()
     }
 
     pub(crate) fn set_delayed_runs(&self, count: usize) {
@@ -129,11 +150,17 @@ impl State {
         let long_waits =
             self.phases.iter().filter(|(_, phase)| now - phase.started >= phase.planned + LONG_WAIT);
         if let Some((run, phase)) = long_waits.min_by_key(|(_, phase)| phase.started) {
+            let fence_loop = self.fence_loops.get(run);
             let run = escape_path(run);
             let name = &phase.name;
             let seconds = (now - phase.started).as_secs();
-            let deadline =
-                phase.deadline.describe(cpu_stall_time().saturating_sub(phase.earlier_stalls), is_terminal);
+            // The reboots of a loop load the host themselves.
+            let deadline = match fence_loop {
+                Some(fence_loop) => fence_loop.split(", at ").next().unwrap_or_default().into(),
+                None => phase
+                    .deadline
+                    .describe(cpu_stall_time().saturating_sub(phase.earlier_stalls), is_terminal),
+            };
 
             // A narrow terminal cuts off the end of the line, so the deadline comes early.
             parts.push(if is_terminal {
@@ -187,6 +214,9 @@ mod tests {
             line(22_000),
             "0 of 20 runs done; check/1 has waited 22 s for the faults to end (limit 94 s)"
         );
+
+        progress.0.lock().fence_loops.insert("check/1".into(), "fence loop: n3 was fenced, at 1 s".into());
+        assert!(line(22_000).ends_with("for the faults to end (fence loop: n3 was fenced)"));
 
         progress.set_delayed_runs(18);
         assert_eq!(line(0), "0 of 20 runs done; 18 runs delayed because the CPUs are busy");

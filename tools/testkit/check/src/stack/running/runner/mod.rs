@@ -138,6 +138,9 @@ pub(crate) fn execute_run(
     };
 
     check.progress.end_run(dir);
+    if outcome.error.is_none() || !check.cancel.is_cancelled() {
+        check.progress.set_fence_loop(dir, None);
+    }
     let cleaned = clean_up(check, run, &mut outcome, stacks);
     match outcome.error.take().or(cleaned.err()) {
         Some(error) if outcome.violations.is_empty() => Err(error),
