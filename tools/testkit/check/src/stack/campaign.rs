@@ -221,7 +221,7 @@ impl Campaign<'_> {
             }
             results
         };
-        // Each minimizer may use all of the user's jobs.
+        // Two minimizers that share few jobs would both run out of time.
         let minimizer_count = if self.check.common.jobs.is_some() { 1 } else { PARALLEL_MINIMIZERS };
 
         thread::scope(|scope| {
@@ -302,6 +302,8 @@ impl Campaign<'_> {
     /// case, so an error is only reported.
     fn minimize(&self, failure: &Failure) -> Result<MinimizedRun, &'static str> {
         let run = &failure.run;
+        // The time limit must not begin while the unfinished seeds have all jobs.
+        drop(self.check.jobs.take());
         let (mut reproducer, mut error) = shrink(&self.check, failure);
         self.check.progress.set_summary("");
 

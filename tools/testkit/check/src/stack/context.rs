@@ -11,6 +11,7 @@ use super::fault_type::FaultType;
 use crate::cancel::Cancel;
 use crate::config::CommonConfig;
 use crate::stack::running::crash_loop_detector::CrashLoops;
+use crate::stack::running::jobs::Jobs;
 use crate::stack::running::progress::Progress;
 
 /// The time limit for the nodes to agree on the membership for the first time.
@@ -38,6 +39,7 @@ pub(super) struct StackContext<'a> {
     pub(super) has_chosen_detection_time: bool,
     /// Whether the check continues without network faults on a host that cannot inject them.
     pub(super) may_skip_network_faults: bool,
+    pub(super) jobs: Jobs,
     pub(super) progress: Progress,
     pub(super) cancel: &'a Cancel,
     /// The nodes share the host's network because network namespaces are unavailable.
@@ -60,6 +62,7 @@ impl<'a> StackContext<'a> {
 
         Self {
             common,
+            jobs: Jobs::new(common, config.vm),
             has_chosen_detection_time: config.detection_time.is_some(),
             config,
             has_chosen_faults,

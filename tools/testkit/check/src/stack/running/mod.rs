@@ -2,6 +2,7 @@
 
 pub(super) mod crash_loop_detector;
 pub(super) mod isolation;
+pub(super) mod jobs;
 pub(super) mod mount_helper;
 pub(super) mod parallel;
 pub(super) mod progress;

@@ -14,9 +14,6 @@ use crate::stack::context::StackContext;
 use crate::stack::generating::fault_numbers::FIRST_TRIAL;
 use crate::stack::outcome::{Run, RunOutcome};
 
-/// The default number of parallel runs per CPU. It is high because a run spends most of its time waiting.
-const LABS_PER_CPU: usize = 10;
-
 /// A run that has not started although a job is free waits for the [`AdmissionControl`].
 struct Queue {
     unstarted: usize,
@@ -46,11 +43,7 @@ pub(crate) fn execute_runs(
     wait_for_turn: impl Fn() + Sync,
     mut on_result: impl FnMut(Run, RunOutcome) -> Result<(), CommandError>,
 ) -> Result<(), CommandError> {
-    let jobs = if check.config.vm {
-        check.common.jobs.unwrap_or(1)
-    } else {
-        check.common.jobs_or_per_cpu(LABS_PER_CPU)
-    };
+    let jobs = check.jobs.limit();
     let is_abandoned = || cancel.is_cancelled() && !check.cancel.is_cancelled();
 
     let queue = Mutex::new(Queue { unstarted: runs.size_hint().0, free_jobs: jobs });
@@ -63,6 +56,7 @@ pub(crate) fn execute_runs(
     let work = |run: Run| {
         update_queue(Queue::start_run);
         wait_for_turn();
+        let _job = check.jobs.take();
         let dir = run.dir.clone();
         let result = execute_with_control_run(check, run, cancel);
         update_queue(Queue::end_run);
