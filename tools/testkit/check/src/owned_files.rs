@@ -6,12 +6,14 @@
 //!
 //! A killed run leaves no checksums, and uo2cb 0.3.0 and earlier leave no manifest. In such directories,
 //! files are recognized by their name. Some files must also contain a known text, such as the start of a
-//! timeline's title.
+//! timeline's title. A file in the lab must not be newer than the lab's logs.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Read;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use uo2cb_lab::LabDir;
@@ -49,6 +51,10 @@ const SCENARIO_FILES: [&str; 15] = [
 ];
 /// A checksum covers at most this many bytes, so that a 1 GiB disk image is not read in full.
 const MAX_READ_BYTES: u64 = 1 << 20;
+/// A lab's last files are written at most this long after its logs.
+const SHUTDOWN_TIME: Duration = Duration::from_millis(500);
+const FOREIGN_FILE: &str =
+    "not created by a check, or modified since; move it, or choose another directory with --output";
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 #[serde(tag = "check", rename_all = "lowercase")]
@@ -130,6 +136,9 @@ struct Manifest {
     layout: Layout,
     /// The length and CRC-32 of each file. `None` until the run has finished.
     checksums: Option<BTreeMap<String, (u64, u32)>>,
+    /// The same for everything below the lab's directory. Manifests before 2.0.0 lack it.
+    #[serde(default)]
+    lab_checksums: Option<BTreeMap<String, (u64, u32)>>,
     /// The files and subdirectories that [`rewrite`] is changing, so that their checksums do not apply.
     #[serde(default)]
     rewriting: Vec<String>,
@@ -166,7 +175,14 @@ impl Manifest {
         } else {
             return None;
         };
-        Some(Self { name: name_of(dir), created: true, layout, checksums: None, rewriting: Vec::new() })
+        Some(Self {
+            name: name_of(dir),
+            created: true,
+            layout,
+            checksums: None,
+            lab_checksums: None,
+            rewriting: Vec::new(),
+        })
     }
 
     /// The files in `dir` that the check created and that are unchanged, with their checksums.
@@ -235,6 +251,48 @@ pub(crate) fn clear(dir: &Path) -> Result<(), CommandError> {
     Ok(())
 }
 
+/// Fails if the user has added or changed a file in the stopped lab of an earlier check's run. [`clear`] would delete
+/// it together with the nodes' data.
+pub(crate) fn check_lab_unchanged(dir: &Path) -> Result<(), CommandError> {
+    let Some(manifest) = Manifest::read(dir).or_else(|| Manifest::infer_legacy(dir)) else { return Ok(()) };
+    let Some(lab) = lab_in(dir).filter(|lab| lab.connect_supervisor().is_none()) else { return Ok(()) };
+
+    let modified = |path: &Path| path.symlink_metadata().and_then(|file| file.modified()).ok();
+    let logs = uo2cb_lab::teardown::logs(&lab).unwrap_or_default();
+    let end_of_run = logs.iter().chain([&lab.path().join("lab.log")]).filter_map(|log| modified(log)).max();
+    let is_foreign = |(name, checksum): &(String, (u64, u32))| match &manifest.lab_checksums {
+        Some(known) => known.get(name) != Some(checksum),
+        None => modified(&dir.join(name)) > end_of_run.map(|end| end + SHUTDOWN_TIME),
+    };
+
+    match lab_checksums(dir).into_iter().find(is_foreign) {
+        Some((name, _)) => Err(CommandError::at(&dir.join(name), FOREIGN_FILE)),
+        None => Ok(()),
+    }
+}
+
+/// Lists everything below the run's lab, except directories. Only a regular file has a checksum other than zero.
+fn lab_checksums(dir: &Path) -> BTreeMap<String, (u64, u32)> {
+    let mut checksums = BTreeMap::new();
+    let device = |path: &Path| path.symlink_metadata().map(|file| file.dev()).ok();
+    let lab_device = device(&dir.join(LAB_SUBDIR));
+    let mut pending = vec![PathBuf::from(LAB_SUBDIR)];
+    while let Some(name) = pending.pop() {
+        let path = dir.join(&name);
+        if is_directory(&path) {
+            // A killed check may have left mounted trees.
+            if device(&path) == lab_device {
+                let entries = fs::read_dir(&path).into_iter().flatten().flatten();
+                pending.extend(entries.map(|entry| name.join(entry.file_name())));
+            }
+        } else if path.symlink_metadata().is_ok() {
+            let checksum = read_regular(&path).map(|(length, start)| (length, crc32fast::hash(&start)));
+            checksums.insert(name.to_string_lossy().into_owned(), checksum.unwrap_or_default());
+        }
+    }
+    checksums
+}
+
 /// Clears `dir`, and fails if a run with this layout would overwrite a remaining file.
 pub(crate) fn vacate(dir: &Path, layout: Layout) -> Result<(), CommandError> {
     clear(dir)?;
@@ -253,9 +311,8 @@ pub(crate) fn vacate(dir: &Path, layout: Layout) -> Result<(), CommandError> {
         obstacles.push(dir.into());
     }
 
-    let why = "not created by a check, or modified since; move it, or choose another directory with --output";
     if let Some(path) = obstacles.iter().find(|path| path.symlink_metadata().is_ok()) {
-        return Err(CommandError::at(path, why));
+        return Err(CommandError::at(path, FOREIGN_FILE));
     }
     Ok(())
 }
@@ -264,7 +321,15 @@ pub(crate) fn claim(dir: &Path, layout: Layout) -> Result<(), CommandError> {
     vacate(dir, layout)?;
     let created = !dir.exists();
     fs::create_dir_all(dir).map_err(|error| CommandError::at(dir, error))?;
-    Manifest { name: name_of(dir), created, layout, checksums: None, rewriting: Vec::new() }.write(dir)
+    Manifest {
+        name: name_of(dir),
+        created,
+        layout,
+        checksums: None,
+        lab_checksums: None,
+        rewriting: Vec::new(),
+    }
+    .write(dir)
 }
 
 /// Adds the checksums of a finished run's files to the manifest. Does nothing if `dir` has no manifest, or if
@@ -273,7 +338,8 @@ pub(crate) fn seal(dir: &Path) {
     let Some(manifest) = Manifest::read(dir).filter(|manifest| manifest.checksums.is_none()) else { return };
     // Ignore a write error, which does not affect the results. `clear` can handle a manifest without
     // checksums.
-    let _ = Manifest { checksums: Some(manifest.owned_files(dir)), ..manifest }.write(dir);
+    let checksums = Some(manifest.owned_files(dir));
+    let _ = Manifest { checksums, lab_checksums: Some(lab_checksums(dir)), ..manifest }.write(dir);
 }
 
 /// Calls `write`, which may change the files and subdirectories `names` in the sealed directory `dir`. Fails instead

@@ -135,10 +135,11 @@ fn clear_results(
 ) -> Result<(), CommandError> {
     let all_nodes: Vec<_> = (0..model.nodes().len()).collect();
     for earlier in plan_runs(scenario, &all_nodes) {
-        for number in 1..=MAX_VERIFICATIONS {
-            owned_files::clear(&common.output.join(earlier.rerun_name(number)))?;
+        let reruns = (1..=MAX_VERIFICATIONS).map(|number| earlier.rerun_name(number));
+        for dir in reruns.chain([earlier.name.clone()]).map(|name| common.output.join(name)) {
+            owned_files::check_lab_unchanged(&dir)?;
+            owned_files::clear(&dir)?;
         }
-        owned_files::clear(&common.output.join(earlier.name))?;
     }
     Ok(())
 }

@@ -70,12 +70,15 @@ pub(crate) fn clear_results(common: &CommonConfig, config: &StackConfig) -> Resu
             continue;
         }
 
-        let cleared = match suffix.map(number) {
-            Some(None) => Ok(()),
-            Some(Some(suffix)) if !(2..=repetitions).contains(&suffix) => owned_files::clear(&entry.path()),
-            _ => owned_files::vacate(&entry.path(), config.layout()),
+        let is_reused = match suffix.map(number) {
+            Some(None) => continue,
+            Some(Some(suffix)) => (2..=repetitions).contains(&suffix),
+            None => true,
         };
-        result = result.and(cleared);
+        let dir = entry.path();
+        result = result.and(owned_files::check_lab_unchanged(&dir).and_then(|()| {
+            if is_reused { owned_files::vacate(&dir, config.layout()) } else { owned_files::clear(&dir) }
+        }));
     }
     result
 }

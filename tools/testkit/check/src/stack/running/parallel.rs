@@ -8,7 +8,7 @@ use uo2cb_sys::escape::escape_path;
 use super::runner::execute_run;
 use crate::admission::AdmissionControl;
 use crate::cancel::Cancel;
-use crate::owned_files::clear;
+use crate::owned_files::{clear, seal};
 use crate::parallel::run_parallel;
 use crate::stack::context::StackContext;
 use crate::stack::generating::fault_numbers::FIRST_TRIAL;
@@ -63,7 +63,7 @@ pub(crate) fn execute_runs(
 
         match result {
             Err(_) if is_abandoned() => clear(&dir).map(|()| None),
-            result => result.map(Some),
+            result => result.map(Some).inspect_err(|_| seal(&dir)),
         }
     };
 
