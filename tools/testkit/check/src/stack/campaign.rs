@@ -1,22 +1,28 @@
-//! The phases of a stack check: measure the failure detection time, perform the runs, and minimize the failures.
+//! The phases of a stack check: replay the saved reproducers, measure the failure detection time, perform the runs, and
+//! minimize the failures.
 
+mod reproducer_phase;
+
+use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_process::json_line;
 use uo2cb_protocol::{CheckViolation, StackRule, Violation};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 
-use super::config::StackConfig;
+use super::config::{REPRODUCER_DIR, StackConfig};
 use super::context::StackContext;
 use super::fault_type::FaultType;
 use super::outcome::{RequestKind, Run, RunOutcome};
+use super::saved_reproducers::{SavedReproducers, required_runs};
 use super::schedule::Schedule;
 use crate::admission::AdmissionControl;
 use crate::artifact_paths::{
@@ -30,7 +36,7 @@ use crate::stack::generating::action_trials::selected_effects;
 use crate::stack::generating::trial_timing::Timings;
 use crate::stack::generating::{generator, numbered_steps};
 use crate::stack::minimizing::shrink::{Failure, shrink};
-use crate::stack::minimizing::shrink_report::{MinimizedRun, write_timelines};
+use crate::stack::minimizing::shrink_report::{MinimizedRun, RACE_REPEATS, write_timelines};
 use crate::stack::reporting::coverage::Requested;
 use crate::stack::reporting::failure_text::{headline, startup_failure};
 use crate::stack::reporting::report::{Report, pass_line};
@@ -64,6 +70,7 @@ pub(crate) fn clear_results(common: &CommonConfig, config: &StackConfig) -> Resu
         };
         let is_planned = match config.replay {
             Some(_) => seed == config.run_name(first),
+            None if seed == REPRODUCER_DIR => config.seed.is_none() && suffix.is_some(),
             None => number(seed).is_some_and(|seed| seed.wrapping_sub(first) < seeds),
         };
         if !is_planned {
@@ -95,7 +102,9 @@ pub(crate) fn run(
     report.ignored_rules.clone_from(&config.ignored_rules);
     report.keeps_all_logs = common.keep;
 
-    let mut campaign = Campaign { check: StackContext::new(common, config, cancel), reporter };
+    let check = StackContext::new(common, config, cancel);
+    let saved = SavedReproducers::open(&common.output, &check.config);
+    let mut campaign = Campaign { check, reporter, saved, unminimized_files: Mutex::default() };
     let result = campaign.run_and_report(&mut report);
     *summary = report.summary();
     let fence_loops = campaign.check.progress.describe_fence_loops();
@@ -105,6 +114,9 @@ pub(crate) fn run(
 struct Campaign<'a> {
     check: StackContext<'a>,
     reporter: &'a Reporter,
+    saved: Option<SavedReproducers>,
+    /// For each seed, the saved reproducer that the minimizer may replace.
+    unminimized_files: Mutex<BTreeMap<u64, PathBuf>>,
 }
 
 impl Campaign<'_> {
@@ -120,6 +132,11 @@ impl Campaign<'_> {
         let needs_measurement = self.check.config.detection_time.is_none()
             && self.check.config.only.as_ref().is_none_or(|only| !only.is_empty());
         let (failures, unminimized) = crossbeam_channel::unbounded();
+        self.replay_saved_reproducers(report, &failures)?;
+        if self.check.config.fail_fast && report.finished_runs() > 0 {
+            return Ok(());
+        }
+
         let proceed = !needs_measurement || self.measure_detection_time(first, report, &failures)?;
         report.detection_time = self.check.config.detection_time;
 
@@ -263,9 +280,10 @@ impl Campaign<'_> {
         failures: &Sender<Failure>,
         minimizing: &RwLock<()>,
     ) -> Result<(), CommandError> {
+        let total = report.finished_runs() + count;
         let show_progress = |report: &Report| {
             if !minimizing.is_locked() {
-                self.check.progress.set_summary(&report.progress(count));
+                self.check.progress.set_summary(&report.progress(total));
             }
         };
         show_progress(report);
@@ -291,7 +309,7 @@ impl Campaign<'_> {
         match result {
             Ok(reproducer) => {
                 report.violated_rules.set_reproducer(rule, Ok(reproducer.text(&self.check, run)));
-                report.set_reproducer(run.seed, reproducer.record);
+                report.set_reproducer(run, reproducer.record);
             }
             Err(why) => {
                 report
@@ -344,7 +362,24 @@ impl Campaign<'_> {
         owned_files::rewrite(&run.dir, &files, || {
             self.write_schedule(run, &reproducer.steps, &title)?;
             write_timelines(&self.check, run)
-        })
+        })?;
+        self.save_for_next_check(run, &reproducer.steps, required_runs(&reproducer.record))
+    }
+
+    /// Replaces the schedule that this check has saved for the same seed.
+    fn save_for_next_check(
+        &self,
+        run: &Run,
+        steps: &[ScheduledFault],
+        runs: u64,
+    ) -> Result<(), CommandError> {
+        let Some(saved) = &self.saved else { return Ok(()) };
+        let file = saved.add(&self.schedule_of(run, steps), runs)?;
+        let earlier = self.unminimized_files.lock().insert(run.seed, file.clone());
+        if let Some(earlier) = earlier.filter(|earlier| *earlier != file) {
+            saved.remove(&earlier);
+        }
+        Ok(())
     }
 
     /// Announces and saves a violation immediately, without waiting for the other runs. Sends the first violation of
@@ -366,15 +401,22 @@ impl Campaign<'_> {
         };
 
         let rule = violation.stack_rule();
-        let will_minimize = self.check.config.minimizes() && !report.violated_rules.contains(&rule);
+        let is_new = !report.violated_rules.contains(&rule) && run.reproducer_runs.is_none();
+        let will_minimize = self.check.config.minimizes() && is_new;
         report.violated_rules.add(
             rule.clone(),
             run.seed,
             FailedRun::new(&self.check, run, outcome, violation),
         );
 
-        let saved = self.save_violation(run, &record, &outcome.steps_before(violation), will_minimize);
+        let steps = outcome.steps_before(violation);
+        let mut saved = self.save_violation(run, &record, &steps, will_minimize);
         owned_files::seal(&run.dir);
+        if is_new {
+            // Nothing is known yet of how often these steps fail.
+            let runs = RACE_REPEATS.min(self.check.config.seeds().1);
+            saved = saved.and_then(|()| self.save_for_next_check(run, &steps, runs));
+        }
         self.reporter.print(&text);
         saved.and(self.reporter.update_junit(&report.summary(), false))?;
 
@@ -480,7 +522,9 @@ impl Campaign<'_> {
         let is_start = |first: &&Violation| match first.stack_rule() {
             StackRule::Start => !report.started,
             // A reproducer may consist of the one request that fails.
-            StackRule::Join | StackRule::Leave if report.requested.steps.is_none() => {
+            StackRule::Join | StackRule::Leave
+                if report.requested.steps.is_none() && run.reproducer_runs.is_none() =>
+            {
                 let joins =
                     report.exercised.count(RequestKind::Join) + outcome.completed(RequestKind::Join).count();
                 joins == 0 && outcome.requests.iter().any(|request| request.failure.is_some())
@@ -493,9 +537,8 @@ impl Campaign<'_> {
         Err(CommandError::new(format!("{why}; see {}", escape_path(&run.dir))))
     }
 
-    /// Saves `steps` as the schedule of `run`. For process nodes, also writes the script that replays it.
-    fn write_schedule(&self, run: &Run, steps: &[ScheduledFault], title: &str) -> Result<(), CommandError> {
-        let schedule = Schedule {
+    fn schedule_of(&self, run: &Run, steps: &[ScheduledFault]) -> Schedule {
+        Schedule {
             nodes: self.check.config.nodes,
             regions: self.check.config.regions,
             seed: run.seed,
@@ -505,7 +548,12 @@ impl Campaign<'_> {
             reboot_delay: self.check.config.reboot_delay,
             ignored_rules: self.check.config.ignored_rules.clone(),
             steps: steps.to_vec(),
-        };
+        }
+    }
+
+    /// Saves `steps` as the schedule of `run`. For process nodes, also writes the script that replays it.
+    fn write_schedule(&self, run: &Run, steps: &[ScheduledFault], title: &str) -> Result<(), CommandError> {
+        let schedule = self.schedule_of(run, steps);
         let path = run.dir.join(SCHEDULE_FILE);
         fs::write(&path, schedule.to_string()).map_err(|error| CommandError::at(&path, error))?;
         if self.check.config.vm {

@@ -20,6 +20,8 @@ pub const MAX_NODES: u8 = 16;
 pub const MAX_REGIONS: u8 = 8;
 /// The name of a replay's directory. It is not the seed, because the schedule file may be in the seed's directory.
 pub(super) const REPLAY_DIR: &str = "replay";
+/// The runs of saved reproducers have this name, followed by `-N`.
+pub(super) const REPRODUCER_DIR: &str = "reproducer";
 
 /// Settings of the stack check, which runs a user's cluster stack under generated faults.
 #[derive(Default)]

@@ -1,7 +1,8 @@
 //! The stack check: injects generated faults into a user's cluster stack, and reports the rules that it violates.
 //!
 //! A check is a [`campaign`] of independent runs, each in its own lab. Unless the user has given the stack's failure
-//! detection time, a first run without generated faults measures it, because most durations derive from it.
+//! detection time, a first run without generated faults measures it, because most durations derive from it. Before
+//! that, the check replays the [`saved_reproducers`] of earlier checks.
 //!
 //! | Module | Job |
 //! |---|---|
@@ -81,6 +82,7 @@ mod minimizing;
 mod outcome;
 mod reporting;
 mod running;
+mod saved_reproducers;
 pub(crate) mod schedule;
 pub(crate) mod schedule_file;
 #[cfg(test)]

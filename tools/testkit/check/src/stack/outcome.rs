@@ -31,12 +31,19 @@ pub(super) struct Run {
     pub(super) idle_limit: Option<Duration>,
     /// How long the cluster is watched if there is no step.
     pub(super) idle_time: Duration,
+    /// If the run replays a saved reproducer, the number of runs that this must pass.
+    pub(super) reproducer_runs: Option<u64>,
     /// Whether a failed run keeps its directory and gets a timeline. If this is false, a failed run leaves
     /// only its logs, and the caller must [`clear`](crate::owned_files::clear) them.
     pub(super) keep: bool,
 }
 
 impl Run {
+    pub(super) fn name(&self) -> String {
+        let prefix = if self.reproducer_runs.is_some() { "the saved reproducer for " } else { "" };
+        format!("{prefix}seed {}", self.seed)
+    }
+
     pub(super) fn step(&self, number: usize) -> Option<&ScheduledFault> {
         self.steps.iter().find(|step| step.number == number)
     }

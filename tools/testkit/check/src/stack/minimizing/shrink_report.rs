@@ -21,7 +21,7 @@ use crate::stack::schedule::is_fault;
 use crate::text_format::INDENT;
 
 /// How often the printed command replays a reproducer that fails only sometimes. This many runs fit in parallel.
-const RACE_REPEATS: &str = "20";
+pub(crate) const RACE_REPEATS: u64 = 20;
 
 /// The smallest set of faults that still caused a violation.
 pub(crate) struct MinimizedRun {
@@ -103,9 +103,8 @@ impl MinimizedRun {
 
     pub(crate) fn text(&self, check: &StackContext<'_>, original: &Run) -> String {
         let title = self.title(original);
-        let options: &[&str] =
-            if self.record.breaks < self.record.of { &["--repeat", RACE_REPEATS] } else { &[] };
-        let commands = command_lines(check, original, &original.dir.join(MINIMAL_DIR), options);
+        let repeats = (self.record.breaks < self.record.of).then_some(RACE_REPEATS);
+        let commands = command_lines(check, original, &original.dir.join(MINIMAL_DIR), repeats);
         format!("{INDENT}{title}\n{}{commands}", self.sample)
     }
 }

@@ -189,7 +189,7 @@ impl Exercised {
     }
 
     /// Whether `step` has taken full effect. For a mount, this includes each of its requests.
-    fn has_completed(&self, step: &ScheduledFault) -> bool {
+    pub(crate) fn has_completed(&self, step: &ScheduledFault) -> bool {
         if step.fault.kind != FaultKind::Mount {
             return step.fault.kind == FaultKind::Recover || self.faults.contains(&step.number);
         }

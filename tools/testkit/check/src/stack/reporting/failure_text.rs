@@ -24,7 +24,7 @@ pub(crate) fn headline(rule: &str, details: &str) -> String {
 pub(crate) fn failure_lines(violation: &Violation, run: &Run, outcome: &RunOutcome) -> String {
     let headline = headline(&violation.rule, &violation.text);
     let at = seconds_since(outcome.start_time, violation.time.unix());
-    format!("FAIL  {headline}\n{INDENT}seed {}, at {at}, in {}\n", run.seed, escape_path(&run.dir))
+    format!("FAIL  {headline}\n{INDENT}{}, at {at}, in {}\n", run.name(), escape_path(&run.dir))
 }
 
 #[derive(Clone, Copy, PartialEq)]

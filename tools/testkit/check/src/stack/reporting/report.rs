@@ -108,10 +108,9 @@ impl Report {
         let describe = |first| (failure_lines(first, run, outcome), violation_record(first, run, outcome));
         let failure = outcome.violations.first().map(describe);
 
-        let name = format!("seed {}", run.seed);
         let violations: Vec<_> = failure.iter().map(|(_, record)| record.clone()).collect();
         let evidence = self.evidence_of(outcome);
-        self.runs.push(TestCase::of_lab_run(name, outcome.duration, evidence, &violations));
+        self.runs.push(TestCase::of_lab_run(run.name(), outcome.duration, evidence, &violations));
         self.violations.extend(violations);
         failure
     }
@@ -153,10 +152,15 @@ impl Report {
         evidence
     }
 
-    pub(crate) fn set_reproducer(&mut self, seed: u64, record: Reproducer) {
-        if let Some(violation) = self.violations.iter_mut().find(|violation| violation.seed == seed) {
+    pub(crate) fn set_reproducer(&mut self, run: &Run, record: Reproducer) {
+        let folder = escape_path(&run.dir);
+        if let Some(violation) = self.violations.iter_mut().find(|violation| violation.folder == folder) {
             violation.enough = Some(record);
         }
+    }
+
+    pub(crate) fn finished_runs(&self) -> u64 {
+        self.runs.len() as u64
     }
 
     pub(crate) fn progress(&self, total: u64) -> String {

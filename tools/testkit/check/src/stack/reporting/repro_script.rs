@@ -13,11 +13,11 @@ use crate::stack::context::StackContext;
 use crate::stack::schedule::Schedule;
 
 /// Returns the command line that replays the schedule in `file` with the check's other settings.
-pub(crate) fn replay_command(check: &StackContext<'_>, file: &Path, options: &[&str]) -> String {
+pub(crate) fn replay_command(check: &StackContext<'_>, file: &Path, options: Vec<OsString>) -> String {
     let config = &check.config;
     let mut args: Vec<OsString> = ["uo2cb", "lab", "check", "--replay"].map(Into::into).into();
     args.push(file.into());
-    args.extend(options.iter().map(Into::into));
+    args.extend(options);
 
     if let Some(helper) = &config.mount_helper {
         args.extend(["--mount-helper".into(), helper.clone()]);
@@ -35,7 +35,8 @@ pub(crate) fn replay_command(check: &StackContext<'_>, file: &Path, options: &[&
 pub(crate) fn script(check: &StackContext<'_>, title: &str, schedule: &Schedule) -> io::Result<String> {
     let title = title.replace(char::is_control, " ");
     let path = shell_quote([exe_dir()?]);
-    let command = replay_command(check, Path::new("/dev/stdin"), &["--keep", "--output", "by-hand.check"]);
+    let options = ["--keep", "--output", "by-hand.check"].map(Into::into).into();
+    let command = replay_command(check, Path::new("/dev/stdin"), options);
     let lab = format!("by-hand.check/{REPLAY_DIR}/{LAB_SUBDIR}");
     let timeline = format!("by-hand.check/{REPLAY_DIR}/{TIMELINE_FILE}");
 

@@ -43,22 +43,34 @@ impl FailedRun {
         violation: &Violation,
     ) -> Self {
         let steps = outcome.steps_before(violation).len();
-        let text = format!("{INDENT}seed {} failed after {}\n", run.seed, plural(steps, "step"))
+        let text = format!("{INDENT}{} failed after {}\n", run.name(), plural(steps, "step"))
             + &explanation(outcome, violation, RunKind::Original)
-            + &command_lines(check, run, &run.dir, &[]);
+            + &command_lines(check, run, &run.dir, run.reproducer_runs);
         Self { steps, text }
     }
 }
 
-/// Says how to look at the failure of `run`, and how to replay it with `options`. `logs` has its merged log.
-pub(crate) fn command_lines(check: &StackContext<'_>, run: &Run, logs: &Path, options: &[&str]) -> String {
+/// Says how to look at the failure of `run`, and how to replay it `repeats` times. `logs` has its merged log.
+pub(crate) fn command_lines(
+    check: &StackContext<'_>,
+    run: &Run,
+    logs: &Path,
+    repeats: Option<u64>,
+) -> String {
     let mut text = format!("{INDENT}log: less {}\n", shell_quote([logs.join(MERGED_LOG_FILE)]));
     text += &format!("{INDENT}timeline: {}\n", escape_path(&run.dir.join(TIMELINE_FILE)));
 
     // A replay saves no schedule.
     if check.config.replay.is_none() {
-        text +=
-            &format!("{INDENT}replay: {}\n", replay_command(check, &run.dir.join(SCHEDULE_FILE), options));
+        let mut options = Vec::new();
+        if let Some(repeats) = repeats {
+            options.extend(["--repeat".into(), repeats.to_string().into()]);
+        }
+        text += &format!(
+            "{INDENT}replay: {}
+",
+            replay_command(check, &run.dir.join(SCHEDULE_FILE), options)
+        );
     }
     text
 }

@@ -97,7 +97,7 @@ fn execute_with_control_run(
     let outcome = execute_with_retry(check, &run, cancel)?;
 
     // The minimizer's reruns, which are not kept, and repetitions of an earlier run get no control run.
-    let is_original_run = run.keep && !check.config.repeats();
+    let is_original_run = run.keep && run.reproducer_runs.is_none() && !check.config.repeats();
     if outcome.has_suspicious_fence && outcome.violations.is_empty() && is_original_run {
         let control = without_faults(&run);
         let control_outcome = execute_run(check, &control, cancel)?;

@@ -1,0 +1,127 @@
+//! The first phase of a check, which replays the reproducers that earlier checks have saved.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use crossbeam_channel::Sender;
+use uo2cb_process::plural;
+use uo2cb_sys::error::{CommandError, warn};
+use uo2cb_sys::escape::escape_path;
+
+use super::Campaign;
+use crate::admission::AdmissionControl;
+use crate::owned_files;
+use crate::stack::config::REPRODUCER_DIR;
+use crate::stack::fault_type::FaultType;
+use crate::stack::generating::generator;
+use crate::stack::minimizing::shrink::Failure;
+use crate::stack::outcome::Run;
+use crate::stack::reporting::coverage::Exercised;
+use crate::stack::reporting::report::Report;
+use crate::stack::running::parallel::execute_runs;
+use crate::stack::schedule::Schedule;
+use crate::stack::schedule_file::format_step;
+
+enum Replayed {
+    Failed,
+    Passed(u64),
+    /// With the reason.
+    Inapplicable(String),
+}
+
+impl Campaign<'_> {
+    /// Adds one run to `report` for each reproducer that still fails, and removes the others.
+    pub(super) fn replay_saved_reproducers(
+        &mut self,
+        report: &mut Report,
+        failures: &Sender<Failure>,
+    ) -> Result<(), CommandError> {
+        let Some(saved) = self.saved.clone() else { return Ok(()) };
+        let mut supported = FaultType::all(self.check.config.vm);
+        supported.retain(|kind| !(self.check.loopback && kind.is_network_fault()));
+        let last_dir = AtomicUsize::new(0);
+
+        for file in saved.list() {
+            let replayed = match saved.read(&file, &supported) {
+                Ok((schedule, runs)) => {
+                    // The stack may have changed, so the seeds need a new measurement.
+                    let chosen =
+                        std::mem::replace(&mut self.check.config.detection_time, schedule.detection_time);
+                    let replayed = self.replay(&schedule, runs, &last_dir, report, failures);
+                    self.check.config.detection_time = chosen;
+                    replayed?
+                }
+                Err(why) => Replayed::Inapplicable(why),
+            };
+
+            let name = escape_path(&file);
+            match replayed {
+                Replayed::Failed if self.check.config.fail_fast => break,
+                Replayed::Failed => continue,
+                Replayed::Passed(runs) => {
+                    let runs = plural(runs as usize, "run");
+                    self.reporter
+                        .print(&format!("the saved reproducer {name} has passed {runs}, and is dropped\n"));
+                }
+                Replayed::Inapplicable(why) => {
+                    warn(&format!("the saved reproducer {name} no longer applies, and is dropped: {why}"));
+                }
+            }
+            saved.remove(&file);
+        }
+        Ok(())
+    }
+
+    /// Runs `schedule` until it fails, at most `runs` times. `last_dir` numbers the runs' directories.
+    fn replay(
+        &self,
+        schedule: &Schedule,
+        runs: u64,
+        last_dir: &AtomicUsize,
+        report: &mut Report,
+        failures: &Sender<Failure>,
+    ) -> Result<Replayed, CommandError> {
+        let Schedule { seed, final_kill, steps, .. } = schedule;
+        self.check.progress.set_summary(&format!("replaying the saved reproducer for seed {seed}"));
+        let plan = |_| {
+            let name = format!("{REPRODUCER_DIR}-{}", last_dir.fetch_add(1, Ordering::Relaxed) + 1);
+            Run {
+                seed: *seed,
+                steps: steps.clone(),
+                final_kill: *final_kill,
+                dir: self.check.common.output.join(name),
+                is_exact: true,
+                idle_time: generator::schedule_length(self.check.detection_time()),
+                reproducer_runs: Some(runs),
+                keep: true,
+                ..Run::default()
+            }
+        };
+
+        let cancel = self.check.cancel.child(None);
+        let mut has_failed = false;
+        let mut exercised = Exercised::default();
+        let admission = AdmissionControl::for_short_runs();
+        execute_runs(
+            &self.check,
+            &cancel,
+            &admission,
+            (0..runs).map(plan),
+            || {},
+            |run, outcome| {
+                if outcome.violations.is_empty() || has_failed {
+                    exercised.add(&outcome, schedule.nodes);
+                    return owned_files::clear(&run.dir);
+                }
+                has_failed = true;
+                cancel.request();
+                self.record_outcome(&run, &outcome, report, failures)
+            },
+        )?;
+
+        Ok(match steps.iter().find(|step| !exercised.has_completed(step)) {
+            _ if has_failed => Replayed::Failed,
+            Some(step) => Replayed::Inapplicable(format!("the step `{}` has no effect", format_step(step))),
+            None => Replayed::Passed(runs),
+        })
+    }
+}
