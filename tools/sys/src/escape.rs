@@ -25,10 +25,13 @@ pub fn shell_quote<T: AsRef<OsStr>>(args: impl IntoIterator<Item = T>) -> String
 
 /// Formats a path as one word of a command that a message recommends.
 pub fn quote_path(path: &Path) -> String {
-    quote_word(escape_path(path).as_bytes())
+    // A newline would break the message's line, and a command substitution cannot produce one.
+    let bytes = path.as_os_str().as_bytes();
+    if bytes.contains(&b'\n') { quote_word(escape_path(path).as_bytes()) } else { quote_word(bytes) }
 }
 
-/// Quotes one argument. The result is text, so bytes that are not UTF-8 become calls of printf(1).
+/// Quotes one argument. The result is printed as it is, so invisible characters and bytes that are not UTF-8 become
+/// calls of printf(1).
 fn quote_word(word: &[u8]) -> String {
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_./=:,@%+".contains(byte);
     if word.is_empty() {
@@ -38,14 +41,20 @@ fn quote_word(word: &[u8]) -> String {
         return String::from_utf8_lossy(word).into_owned();
     }
 
+    let printf =
+        |bytes: &[u8]| -> String { bytes.iter().map(|byte| format!(r#""$(printf '\{byte:o}')""#)).collect() };
+    let is_invisible = |char: char| escape_control_chars(&char.to_string()) != char.to_string();
+
     let mut quoted = String::new();
     for chunk in word.utf8_chunks() {
-        if !chunk.valid().is_empty() {
-            quoted += &format!("'{}'", chunk.valid().replace('\'', r"'\''"));
+        for part in chunk.valid().split_inclusive(is_invisible) {
+            let visible = part.strip_suffix(is_invisible).unwrap_or(part);
+            if !visible.is_empty() {
+                quoted += &format!("'{}'", visible.replace('\'', r"'\''"));
+            }
+            quoted += &printf(&part.as_bytes()[visible.len()..]);
         }
-        for byte in chunk.invalid() {
-            quoted += &format!(r#""$(printf '\{byte:o}')""#);
-        }
+        quoted += &printf(chunk.invalid());
     }
     quoted
 }
@@ -91,9 +100,11 @@ mod tests {
 
     #[test]
     fn the_shell_reads_back_every_quoted_argument() {
-        for word in [&b""[..], b"plain", b"it's $a\n", b"\xff", b"gr\xc3 '\xc3\xa4\xe2\x821\n"] {
+        for word in
+            [&b""[..], b"plain", b"it's $a\n", b"\xff", b"a\xc2\xa0b\r", b"gr\xc3 '\xc3\xa4\xe2\x821\n"]
+        {
             let line = format!("printf '[%s]' {}", shell_quote([OsStr::from_bytes(word)]));
-            let output = Command::new("sh").args(["-c", &line]).output().unwrap();
+            let output = Command::new("sh").args(["-c", &escape_control_chars(&line)]).output().unwrap();
             assert_eq!(output.stdout, [b"[", word, b"]"].concat(), "{line}");
         }
     }

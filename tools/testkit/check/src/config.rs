@@ -4,6 +4,9 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 
+/// The default of [`CommonConfig::output`].
+pub const DEFAULT_OUTPUT: &str = "check";
+
 /// Settings that the stack check and the Pacemaker check share. If a limit or duration is `None`, each check
 /// uses its own default.
 pub struct CommonConfig {

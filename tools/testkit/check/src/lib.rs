@@ -42,7 +42,7 @@ mod summary;
 mod text_format;
 
 pub use cancel::Cancel;
-pub use config::CommonConfig;
+pub use config::{CommonConfig, DEFAULT_OUTPUT};
 pub use entry_point::{Target, run_check};
 pub use pacemaker::config::PacemakerConfig;
 pub use stack::config::{MAX_NODES, MAX_REGIONS, StackConfig};

@@ -10,6 +10,7 @@ use uo2cb_sys::escape::{escape_path, shell_quote};
 use super::failure_text::{RunKind, explanation};
 use super::repro_script::replay_command;
 use crate::artifact_paths::{MERGED_LOG_FILE, SCHEDULE_FILE, TIMELINE_FILE};
+use crate::config::DEFAULT_OUTPUT;
 use crate::stack::context::StackContext;
 use crate::stack::outcome::{Run, RunOutcome};
 use crate::text_format::INDENT;
@@ -66,11 +67,11 @@ pub(crate) fn command_lines(
         if let Some(repeats) = repeats {
             options.extend(["--repeat".into(), repeats.to_string().into()]);
         }
-        text += &format!(
-            "{INDENT}replay: {}
-",
-            replay_command(check, &run.dir.join(SCHEDULE_FILE), options)
-        );
+        if check.common.output != Path::new(DEFAULT_OUTPUT) {
+            options.extend(["--output".into(), check.common.output.clone().into()]);
+        }
+        text +=
+            &format!("{INDENT}replay: {}\n", replay_command(check, &run.dir.join(SCHEDULE_FILE), options));
     }
     text
 }
