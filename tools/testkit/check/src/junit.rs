@@ -8,7 +8,6 @@ use uo2cb_protocol::violation_names::{pacemaker_violation, stack_violation};
 use uo2cb_sys::escape::escape_xml;
 
 use crate::artifact_paths::TIMELINE_FILE;
-use crate::guidelines::guideline_lines;
 
 /// The names that a check has in the report.
 #[derive(Clone, Copy)]
@@ -49,9 +48,6 @@ impl TestCase {
             }
             for cause in violation.why.iter().flatten() {
                 details += &format!("cause: {cause}\n");
-            }
-            if violation.fault.is_none() {
-                details += &guideline_lines(&rule.as_str().into(), "");
             }
             evidence.violation(message);
         }

@@ -293,9 +293,14 @@ impl Report {
             }
         }
 
+        let mut tests = self.runs.clone();
+        for test in &mut tests {
+            test.details += &self.violated_rules.block(&test.failure_type, self.runs.len());
+        }
+
         Summary {
             json: self.json(),
-            tests: self.runs.clone(),
+            tests,
             evidence,
             // A check without a finished run has tested nothing anyway.
             unavailable: if self.runs.is_empty() { Vec::new() } else { self.unavailable.clone() },
@@ -355,11 +360,9 @@ mod tests {
             "{text}"
         );
 
-        let guideline = "Keep existing symlinks when the stack restarts";
         assert_eq!(text.lines().count(), 2, "{text}");
 
         let junit = report.summary().junit(None);
-        assert!(junit.contains(guideline), "{junit}");
         assert!(junit.contains("tests=\"2\" failures=\"1\""), "{junit}");
         assert!(junit.contains("name=\"seed 1\" time=\"21.3\"></testcase>"), "{junit}");
         assert!(

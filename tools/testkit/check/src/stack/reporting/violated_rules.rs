@@ -103,6 +103,12 @@ impl ViolatedRules {
         self.0.iter().map(ViolatedRule::name).collect::<Vec<_>>().join(", ")
     }
 
+    /// The block of the rule with this key.
+    pub(crate) fn block(&self, key: &str, runs: usize) -> String {
+        let violated = self.0.iter().find(|violated| violated.rule.to_string() == key);
+        violated.map(|violated| violated.text(runs)).unwrap_or_default()
+    }
+
     /// `runs` is the number of all finished runs.
     pub(crate) fn text(&self, runs: usize) -> String {
         self.0.iter().map(|violated| violated.text(runs)).collect()
