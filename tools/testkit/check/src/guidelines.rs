@@ -8,6 +8,7 @@ const REBOOT: &str = "Mark a rebooted node as down, then as up";
 const LINK_FIRST: &str = "Link a node everywhere before it mounts";
 const UNUSED_REGION: &str = "Check that a region is unused before removing its symlinks";
 const RESTART: &str = "Keep existing symlinks when the stack restarts";
+const LOST_MEMBERSHIP: &str = "Fence the node if it loses its membership while mounted";
 const RECONCILE: &str = "Make operations idempotent, and reconcile periodically";
 const LEASE: &str = "Replace an expired lease";
 const SURVIVORS: &str = "Continue without a dead node";
@@ -31,10 +32,13 @@ fn headings(rule: &StackRule) -> &'static [&'static str] {
     }
 }
 
-/// Returns a line for each guideline of `rule`.
-pub(crate) fn guideline_lines(rule: &StackRule, indent: &str) -> String {
+/// Returns a line for each guideline of `rule`. `was_asked_to_leave` tells whether the run had a leave of a region in use.
+pub(crate) fn guideline_lines(rule: &StackRule, was_asked_to_leave: bool, indent: &str) -> String {
+    // The other case of this rule is a node that has linked itself again.
+    let is_relink = *rule == StackRule::BusyLeave && !was_asked_to_leave;
+    let headings = if is_relink { &[RESTART, LOST_MEMBERSHIP] } else { headings(rule) };
     let line = |heading| format!("{indent}guideline: \"{heading}\" (uo2cb help writing-a-stack)\n");
-    headings(rule).iter().map(line).collect()
+    headings.iter().map(line).collect()
 }
 
 #[cfg(test)]

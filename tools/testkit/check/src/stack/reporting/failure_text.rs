@@ -7,7 +7,7 @@ use uo2cb_timeline::{RecordedFault, seconds_since};
 
 use super::fence_loop::fence_loops;
 use crate::guidelines::guideline_lines;
-use crate::stack::outcome::{Run, RunOutcome};
+use crate::stack::outcome::{MountRequest, RequestKind, Run, RunOutcome};
 use crate::text_format::INDENT;
 
 /// The length of a list of faults that is not a short reproducer. The run's files have the others.
@@ -48,7 +48,9 @@ pub(crate) fn explanation(outcome: &RunOutcome, violation: &Violation, kind: Run
     for lost in outcome.violations.iter().filter(is_later_loss) {
         text += &format!("{INDENT}{}\n", headline(&lost.rule, &lost.text));
     }
-    text + &guideline_lines(&violation.stack_rule(), INDENT)
+    let is_busy_leave =
+        |request: &MountRequest| request.kind == RequestKind::BusyLeave && request.latency.is_none();
+    text + &guideline_lines(&violation.stack_rule(), outcome.requests.iter().any(is_busy_leave), INDENT)
 }
 
 /// The faults, fences and mounts that took effect before `violation`.
@@ -153,6 +155,11 @@ pub(crate) fn startup_failure(violation: &Violation, run: &Run, outcome: &RunOut
     match outcome.exits.iter().max_by_key(|(_, exits)| exits.count) {
         Some((node, exits)) => {
             format!("the stack on n{node} {exits}; {headline}; {}", last_output(outcome, [*node]))
+        }
+        None if outcome.links == 0 => {
+            let hint =
+                "a stack that joins only on request needs --regions, or the line `regions N` in a schedule";
+            format!("{headline}; {}; {hint}", last_output(outcome, (1..=nodes).rev()))
         }
         None => format!("{headline}; {}", last_output(outcome, (1..=nodes).rev())),
     }
