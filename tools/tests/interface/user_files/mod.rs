@@ -55,7 +55,7 @@ fn fail_each() {
         // The user's directories are older than a minute.
         let trap = fixture.trap("$own/new", &["notes"]);
         let steps = format!(
-            r#"own=$(find "$TMPDIR" -maxdepth 1 -name 'uo2cb-fail-each-*' -mmin -1); test -d "$own"
+            r#"own=$(find "$PWD/tmp" -maxdepth 1 -name 'uo2cb-fail-each-*' -mmin -1); test -d "$own"
             test -e "$own/new" || {{ {}; }}
             cat /sys/fs/o2cb/interface_revision"#,
             trap.set

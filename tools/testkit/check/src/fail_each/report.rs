@@ -47,9 +47,6 @@ pub(super) fn add_limits(summary: &mut Summary<FailEachResult>, config: &Config,
     for ignored in config.ignored_rules.iter().filter(|ignored| !ignored.has_pattern()) {
         summary.evidence.not_tested(format!("{ignored} (--ignore-rule)"));
     }
-    if std::env::var_os("TMPDIR").is_some() {
-        summary.evidence.not_tested("temporary files, because TMPDIR is set");
-    }
     for lines in baseline.crash_reports.values() {
         let report = quote(lines[0].trim());
         summary.evidence.not_tested(format!("a report like {report}, which also appears without a fault"));

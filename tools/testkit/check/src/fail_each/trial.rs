@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::{env, fs, thread};
+use std::{fs, thread};
 
 use rustix::process::{getpid, set_child_subreaper};
 use serde::de::DeserializeOwned;
@@ -22,7 +22,7 @@ use super::state::{self, State};
 
 /// A node records its calls only while it has a rule. This one never takes effect.
 const RECORDING_RULE: &str = "*:*=EIO@18446744073709551615";
-/// The `$TMPDIR` of the commands, unless the user has set one.
+/// The `$TMPDIR` of the commands, in which the check finds their leftovers.
 const PRIVATE_TMPDIR: &str = "/run/tmp";
 /// The number of process IDs by which consecutive runs differ. It exceeds the random difference between sandboxes.
 const PID_STEP: usize = 16;
@@ -229,9 +229,7 @@ fn parse(rule: &str) -> Result<CallFault, CommandError> {
 
 fn program(name: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(name);
-    if env::var_os("TMPDIR").is_none() {
-        command.env("TMPDIR", PRIVATE_TMPDIR);
-    }
+    command.env("TMPDIR", PRIVATE_TMPDIR);
     command
 }
 
