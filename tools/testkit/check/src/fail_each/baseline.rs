@@ -162,10 +162,13 @@ impl Baseline {
         groups
     }
 
-    /// Whether anything differs between the control runs.
-    pub(super) fn varies(&self) -> bool {
+    /// Describes what differs between the control runs.
+    pub(super) fn varying(&self) -> Vec<String> {
         let varies = |expected: &Expected| expected.count.is_none() || expected.text.varies();
-        !self.fixed_names.is_empty() || self.stdout.varies() || self.expected.values().any(varies)
+        let mut varying: Vec<_> = self.fixed_names.keys().map(|dir| format!("{dir}/*")).collect();
+        varying.extend(self.stdout.varies().then(|| "standard output".into()));
+        varying.extend(self.expected.iter().filter(|(_, one)| varies(one)).map(|(path, _)| path.clone()));
+        varying
     }
 }
 

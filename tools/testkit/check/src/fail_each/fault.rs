@@ -18,6 +18,11 @@ pub(super) fn selection(calls: &str, errno: &str) -> Result<CallFault, CommandEr
     if !errno.starts_with(['E', 'e']) || !errno.chars().all(|char| char.is_ascii_alphanumeric()) {
         return Err(CommandError::usage(format!("--errno {errno}: expected a name such as EIO")));
     }
+    if !calls.contains(':') || calls.contains('=') && calls.parse::<CallFault>().is_ok() {
+        return Err(CommandError::usage(format!(
+            "--calls {calls}: expected CALLS:PATH, such as mkdir:node/*"
+        )));
+    }
     format!("{calls}={errno}")
         .parse()
         .map_err(|error| CommandError::usage(format!("--calls or --errno: {error}")))

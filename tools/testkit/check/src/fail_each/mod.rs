@@ -249,6 +249,7 @@ impl Experiment<'_> {
             findings: None,
             note: None,
             has_excused_output: false,
+            excused_removals: Vec::new(),
             duration: Duration::ZERO,
         };
         self.apply_rules(&mut run);
@@ -282,6 +283,7 @@ impl Experiment<'_> {
             run.findings = Some(rules::check_trial(&baseline, &run.fault, trial));
             run.note = rules::possible_crash(&baseline, trial);
             run.has_excused_output = rules::has_excused_output(&baseline, &trial.command);
+            run.excused_removals = rules::excused_removals(&baseline, &run.fault, trial);
         }
     }
 }

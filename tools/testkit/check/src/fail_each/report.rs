@@ -51,8 +51,11 @@ pub(super) fn add_limits(summary: &mut Summary<FailEachResult>, config: &Config,
         let report = quote(lines[0].trim());
         summary.evidence.not_tested(format!("a report like {report}, which also appears without a fault"));
     }
-    if baseline.varies() {
-        summary.evidence.not_tested("names and values that differ between runs without a fault");
+    if let varying @ [_, ..] = &baseline.varying()[..] {
+        let varying = list(varying, ", ");
+        summary
+            .evidence
+            .not_tested(format!("names and values that differ between runs without a fault: {varying}"));
     }
     if baseline.is_stdout_truncated {
         summary.evidence.not_tested("standard output, which is too long to compare");
@@ -95,6 +98,7 @@ pub(super) struct Run {
     pub(super) note: Option<String>,
     /// Whether the output differs in a line with a duration.
     pub(super) has_excused_output: bool,
+    pub(super) excused_removals: Vec<String>,
     pub(super) duration: Duration,
 }
 
@@ -289,6 +293,10 @@ impl Run {
                 if findings.iter().all(|finding| finding.rule != Rule::WrongOutput) {
                     rules.retain(|rule| *rule != Rule::WrongOutput);
                 }
+            }
+
+            for path in &self.excused_removals {
+                evidence.not_tested(format!("restoring {path}, which a failed run had removed"));
             }
 
             for rule in &rules {

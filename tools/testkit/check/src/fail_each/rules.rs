@@ -131,6 +131,18 @@ fn check_result(baseline: &Baseline, fault: &Fault, trial: &Trial) -> Vec<Findin
     findings
 }
 
+/// The entries that a failed command has removed for good, without violating a rule.
+pub(super) fn excused_removals(baseline: &Baseline, fault: &Fault, trial: &Trial) -> Vec<String> {
+    if matches!(trial.command.exit, Exit::Status(0) | Exit::Timeout) {
+        return Vec::new();
+    }
+    Damage::assess(baseline, fault, trial)
+        .excused_removals
+        .iter()
+        .map(|path| baseline.generic(path))
+        .collect()
+}
+
 /// Whether a successful run makes the calls and leaves the state of the control runs. Its output may differ, because
 /// it can show the environment or vary by chance.
 ///
@@ -311,6 +323,8 @@ struct Damage {
     destroyed: Vec<String>,
     leftovers: Vec<String>,
     changed: Vec<String>,
+    /// The topmost entries that are gone, but that an exemption covers.
+    excused_removals: Vec<String>,
 }
 
 impl Damage {
@@ -335,6 +349,11 @@ impl Damage {
                 || change.is_lock_file()
                 || change.is_volatile_data();
             if is_exempt {
+                let is_removed = change.after.is_none() && change.kind != Kind::Attribute;
+                let is_named = damage.excused_removals.iter().any(|dir| is_within(path, dir));
+                if is_removed && !is_named {
+                    damage.excused_removals.push(path.clone());
+                }
                 continue;
             }
 
