@@ -6,8 +6,6 @@ use super::fence_devices::{Delay, FenceDevice, devices_for};
 /// Seconds from a fence request to power-off. If the target sends its own request within this window, both
 /// nodes are fenced.
 const POWER_OFF_SECS: f64 = 2.0;
-/// The smallest head start, in seconds, with which a node reliably wins in the lab.
-const MIN_HEAD_START_SECS: f64 = POWER_OFF_SECS + 1.0;
 /// A difference between two nodes' fencing delays, in seconds, that is large enough to avoid a fencing race.
 pub(crate) const SAFE_DELAY_GAP_SECS: f64 = 10.0;
 
@@ -54,11 +52,11 @@ impl FencingRace {
         self.delays.iter().any(|delay| delay.random > 0.0)
     }
 
-    /// Chooses values for the random delays. If it is likely that both nodes are fenced, the values make that
-    /// happen. Otherwise they make `loser` lose the race, if it can. Returns `None` if neither delay is random.
+    /// Chooses values for the random delays. They bring the two nodes' delays as close
+    /// together as possible. Returns `None` if neither delay is random.
     ///
     /// `priority_delays` holds each node's extra delay from `priority-fencing-delay`, in seconds.
-    pub fn sample_delays(&self, priority_delays: [f64; 2], loser: usize) -> Option<DelaySample> {
+    pub fn sample_delays(&self, priority_delays: [f64; 2]) -> Option<DelaySample> {
         let [one, other] = self.delays;
         if !self.is_random() {
             return None;
@@ -75,15 +73,9 @@ impl FencingRace {
         let leads = steps(one).flat_map(|own| steps(other).map(move |others| lead + own - others));
         let percent = leads.filter(|lead| lead.abs() < POWER_OFF_SECS).count() as f64 / 100.0;
 
-        // Node 0 wins if the lead is positive, because it is then fenced later.
-        let direction = match loser {
-            0 if min_lead <= -MIN_HEAD_START_SECS => -1.0,
-            1 if max_lead >= MIN_HEAD_START_SECS => 1.0,
-            _ => min_lead + max_lead,
-        };
-        let wanted =
-            if percent >= 50.0 { 0.0 } else { SAFE_DELAY_GAP_SECS.max(lead.abs()).copysign(direction) };
-        let offset = wanted.clamp(min_lead, max_lead) - lead;
+        let is_possible = min_lead < POWER_OFF_SECS && max_lead > -POWER_OFF_SECS;
+        let percent = if is_possible { percent.max(1.0) } else { 0.0 };
+        let offset = 0_f64.clamp(min_lead, max_lead) - lead;
         Some(DelaySample { seconds: [offset.max(0.0), (-offset).max(0.0)], percent })
     }
 }
@@ -94,35 +86,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sampled_delays_produce_the_more_likely_outcome() {
+    fn sampled_delays_produce_a_race_if_one_is_possible() {
         for (a, b, priority_delay, expected) in [
             ("", "", 0.0, None),
             ("pcmk_delay_base=20 pcmk_delay_max=15", "", 0.0, None),
             // The expected percentages of the next three cases are 1 - (1 - 2/15)², 2/15, and 1 - (1 - 2/3)².
-            ("pcmk_delay_max=15", "pcmk_delay_max=15s", 0.0, Some(([10, 0], 25))),
-            ("", "pcmk_delay_max=15", 0.0, Some(([0, 10], 13))),
+            ("pcmk_delay_max=15", "pcmk_delay_max=15s", 0.0, Some(([0, 0], 25))),
+            ("", "pcmk_delay_max=15", 0.0, Some(([0, 0], 13))),
+            ("pcmk_delay_max=600", "pcmk_delay_max=600", 0.0, Some(([0, 0], 1))),
             ("pcmk_delay_max=3", "pcmk_delay_max=3", 0.0, Some(([0, 0], 89))),
             ("delay=1", "pcmk_delay_max=3", 0.0, Some(([0, 1], 100))),
-            ("pcmk_delay_max=15 delay=20", "pcmk_delay_max=15", 0.0, Some(([0, 0], 0))),
-            ("pcmk_delay_max=15", "pcmk_delay_max=15", 30.0, Some(([0, 0], 0))),
+            ("pcmk_delay_max=15 delay=20", "pcmk_delay_max=15", 0.0, Some(([0, 15], 0))),
+            ("pcmk_delay_max=15", "pcmk_delay_max=15", 30.0, Some(([15, 0], 0))),
         ] {
             let bmc = |node, more| device(node, "fence_ipmilan", &format!("pcmk_host_list={node} {more}"));
-            let sample = FencingRace::new(&[bmc("a", a), bmc("b", b)])
-                .unwrap()
-                .sample_delays([0.0, priority_delay], 1);
+            let sample =
+                FencingRace::new(&[bmc("a", a), bmc("b", b)]).unwrap().sample_delays([0.0, priority_delay]);
             let sample = sample.map(|one| (one.seconds.map(|time| time as u32), one.percent.round() as u32));
             assert_eq!(sample, expected, "{a} {b}");
         }
-    }
-
-    #[test]
-    fn each_node_loses_if_the_delays_allow_it() {
-        let delays = |parameters, loser| {
-            let race = FencingRace::new(&[device("d", "fence_apc", parameters)]).unwrap();
-            race.sample_delays([0.0; 2], loser).unwrap().seconds.map(|time| time as u32)
-        };
-        assert_eq!([0, 1].map(|loser| delays("pcmk_delay_max=20", loser)), [[0, 10], [10, 0]]);
-        assert_eq!([0, 1].map(|loser| delays("pcmk_delay_max=20 pcmk_delay_base=a:19", loser)), [[0, 0]; 2]);
     }
 
     #[test]

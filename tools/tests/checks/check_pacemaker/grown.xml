@@ -20,7 +20,7 @@
       <instance_attributes id="outlet-attributes">
         <nvpair id="outlet-password" name="password" value="top-secret"/>
         <nvpair id="outlet-map" name="pcmk_host_map" value="n2:1;n1.example.org:2"/>
-        <nvpair id="outlet-delay" name="pcmk_delay_max" value="15"/>
+        <nvpair id="outlet-delay" name="pcmk_delay_base" value="n2:10s;n1.example.org:0s"/>
       </instance_attributes>
     </template>
     <primitive id="left" template="outlet"/>

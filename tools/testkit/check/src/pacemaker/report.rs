@@ -34,7 +34,7 @@ impl ScenarioResult {
     }
 
     pub(super) fn race_warning(&self) -> Option<String> {
-        let percent = self.outcome.race_percent.filter(|percent| *percent > 0.0)?.max(1.0);
+        let percent = self.outcome.race_percent.filter(|percent| *percent > 0.0)?;
         Some(format!("the random fencing delays leave a {percent:.0} % chance of a fencing race"))
     }
 

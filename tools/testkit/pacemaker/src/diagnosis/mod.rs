@@ -551,7 +551,9 @@ impl<'a> Diagnoser<'a> {
         if settings.is_empty() {
             "no fence device has a delay".to_owned()
         } else if race.is_random() {
-            format!("the random fencing delays are too short: {quoted}")
+            format!(
+                "the random fencing delays can be nearly equal, so one node needs a longer pcmk_delay_base: {quoted}"
+            )
         } else if has_equal_delays {
             format!("both nodes have the same fencing delay: {quoted}")
         } else {

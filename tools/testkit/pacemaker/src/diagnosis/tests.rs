@@ -109,7 +109,7 @@ fn diagnoses_fencing_races_and_loops() {
         (
             "pcmk_delay_max=3",
             "",
-            "the random fencing delays are too short: pcmk_delay_max=3 (cib.xml:21) / with pcmk_delay_base=10s on power-nord instead of pcmk_delay_max",
+            "the random fencing delays can be nearly equal, so one node needs a longer pcmk_delay_base: pcmk_delay_max=3 (cib.xml:21) / with pcmk_delay_base=10s on power-nord instead of pcmk_delay_max",
         ),
         (
             "",

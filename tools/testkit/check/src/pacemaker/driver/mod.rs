@@ -158,7 +158,7 @@ impl<'a> Driver<'a> {
         }
 
         let recorded = self.record_violations(&verdict.violations);
-        let race_percent = if verdict.fences > 0 { self.outcome.race_percent } else { None };
+        let race_percent = if verdict.fences > 1 { self.outcome.race_percent } else { None };
         Ok(ScenarioOutcome {
             verdict,
             race_percent,

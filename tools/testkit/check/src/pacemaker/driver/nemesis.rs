@@ -33,8 +33,7 @@ impl Driver<'_> {
             return Err(CommandError::new("cannot query the fencing delays in the lab: crm_simulate failed"));
         };
 
-        // Each node is the target of one run, so these runs try both winners.
-        let sample = race.sample_delays([first, second], self.outcome.target);
+        let sample = race.sample_delays([first, second]);
         let random = sample.map_or([0.0; 2], |sample| sample.seconds);
         // A quorum device prevents the race, because it delays the two sides of a partition by different
         // amounts.
