@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use roxmltree::Node;
-use uo2cb_sys::error::{CommandError, warn};
+use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::text::{self, ByteOrderMark};
 
@@ -49,28 +49,22 @@ impl ClusterFiles {
         let text = read_text(cib)?;
         let conf = read_bytes(corosync)?;
         if let Some(problem) = unreadable_by_corosync(&conf) {
-            let path = escape_path(corosync);
-            warn(&format!("{path}: {problem}, which Corosync cannot read; the check uses a corrected copy"));
+            let why = format!("{problem}, which Corosync cannot read; save the file as plain ASCII text");
+            return Err(CommandError::at(corosync, why));
         }
         let conf = decode(corosync, &conf)?;
 
         let is_statement =
             |line: &str| line.split_once(' ').is_some_and(|(word, _)| CRMSH_KEYWORDS.contains(&word));
-        let first = match text.lines().position(is_statement) {
-            Some(first) if extract_cib(&text).is_err() => first,
-            _ => return Self::from_text(corosync, &conf, cib, &text),
-        };
+        if !text.lines().any(is_statement) || extract_cib(&text).is_ok() {
+            return Self::from_text(corosync, &conf, cib, &text);
+        }
         if !tools.is_installed("crm") {
             let why = format!("not XML, and crmsh is not installed to convert it; {EXPORT_HINT}");
             return Err(CommandError::at(cib, why));
         }
 
-        // Text copied from a terminal may have shell prompts before and after the statements.
-        let is_prompt = |line: &str| {
-            !line.starts_with('#') && line.trim_end().ends_with(['#', '$']) && !line.contains('=')
-        };
-        let statements: Vec<_> = text.lines().skip(first).filter(|line| !is_prompt(line)).collect();
-        let xml = tools.convert_crmsh(&(statements.join("\n") + "\n"), cib)?;
+        let xml = tools.convert_crmsh(&text, cib)?;
         Ok(Self { crmsh_text: Some(text), ..Self::from_text(corosync, &conf, cib, &xml)? })
     }
 
@@ -265,7 +259,7 @@ fn read_bytes(path: &Path) -> Result<Vec<u8>, CommandError> {
     Ok(bytes)
 }
 
-/// Finds what [`decode`] corrects in a corosync.conf, but Corosync does not. The user may be about to install the file.
+/// Finds what [`decode`] would correct in a corosync.conf, but Corosync does not.
 fn unreadable_by_corosync(conf: &[u8]) -> Option<String> {
     match ByteOrderMark::of(conf) {
         Some(ByteOrderMark::Utf16) => Some("the file is in UTF-16".into()),

@@ -96,7 +96,7 @@ impl Tools {
     pub(crate) fn convert_crmsh(&self, text: &str, source: &Path) -> Result<String, CommandError> {
         let workspace = self.workspace("")?;
         workspace.write(CIB_FILE, &workspace.stdout("cibadmin", &["--empty"])?)?;
-        workspace.write("cib.crm", text)?;
+        workspace.write("cib.crm", &format!("{text}\n"))?;
         let args = ["--force", "--display=plain", "configure", "load", "replace", &workspace.path("cib.crm")];
         let output = workspace.run("crm", &args)?;
         // With `--force`, crmsh accepts agents that are not installed on this host.
@@ -109,14 +109,39 @@ impl Tools {
         let why = [" parsing '", "Unknown arguments", " near <"]
             .iter()
             .fold(&*error, |text, quote| text.split(quote).next().unwrap_or(text));
-        let why = why.trim_end_matches([' ', ':']);
-        Err(CommandError::at(source, format!("crmsh cannot convert this text: {why}; export the CIB as XML")))
+        // Omit crmsh's own number, which counts statements instead of lines.
+        let why = why.trim_start_matches("ERROR: ").trim_start_matches(|char: char| char.is_ascii_digit());
+        let why = why.trim_matches([' ', ':']);
+        let line = rejected_line(text, &error).map(|line| format!("line {line}: ")).unwrap_or_default();
+        let why =
+            format!("{line}crmsh cannot convert this text: {why}; correct it, or export the CIB as XML");
+        Err(CommandError::at(source, why))
     }
 
     pub(crate) fn version(&self) -> Result<String, CommandError> {
         let text = self.workspace("")?.stdout("crm_simulate", &["--version"])?;
         Ok(text.split_whitespace().nth(1).unwrap_or_default().to_owned())
     }
+}
+
+/// The number of the line that begins the statement which crmsh's `error` quotes, or whose ID it names.
+fn rejected_line(text: &str, error: &str) -> Option<usize> {
+    let quoted = error.split_once(" parsing '").map(|(_, statement)| statement.trim_end_matches('\''));
+    let is_rejected = |line: &str| match quoted {
+        Some(statement) => line.split_whitespace().take(2).eq(statement.split_whitespace().take(2)),
+        None => {
+            let id = line.split_whitespace().nth(1).filter(|_| line.starts_with(char::is_alphabetic));
+            // Such a message begins with the kind and the ID of the statement, or with the ID alone.
+            id.is_some_and(|id| {
+                error
+                    .split([' ', ':'])
+                    .filter(|word| !word.is_empty())
+                    .take(3)
+                    .any(|word| word == id.trim_end_matches(':'))
+            })
+        }
+    };
+    text.lines().position(is_rejected).map(|index| index + 1)
 }
 
 impl Workspace<'_> {
@@ -163,8 +188,27 @@ impl Workspace<'_> {
     fn first_error(&self, output: &Output) -> String {
         let text = [&output.stderr, &output.stdout].map(|bytes| String::from_utf8_lossy(bytes)).join("\n");
         let text = text.replace(&format!("{}:", self.path(CIB_FILE)), "line ");
-        let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('<'));
+        // crmsh ignores --display for its labels.
+        let text = text.replace("\x1b[31m", "").replace("\x1b[33m", "").replace("\x1b[0m", "");
+        // An agent that this host lacks is harmless.
+        let is_about_agent =
+            |line: &str| line.contains("got no meta-data") || line.contains("no such resource agent");
+        let is_message = |line: &&str| !line.is_empty() && !line.starts_with('<') && !is_about_agent(line);
+        let mut lines = text.lines().map(str::trim).filter(is_message);
         let error = lines.clone().find(|line| line.to_lowercase().contains("error"));
         error.or_else(|| lines.next()).map_or_else(|| output.status.to_string(), str::to_owned)
+    }
+}
+
+#[test]
+fn the_line_that_crmsh_rejects_is_found() {
+    let text = "node 1: a\n\nprimitive v Dummy \\\n  op foo\norder o1 v w\nroot@a:~# \n";
+    for (error, line) in [
+        ("ERROR: 2: syntax in primitive: Attribute order error parsing 'primitive v Dummy op foo'", Some(3)),
+        ("ERROR: 4: syntax: Unknown command near <root@a:~#> parsing 'root@a:~#'", Some(6)),
+        ("ERROR: constraint o1 references a resource w which doesn't exist", Some(5)),
+        ("ERROR: CIB did not pass schema validation", None),
+    ] {
+        assert_eq!(rejected_line(text, error), line, "{error}");
     }
 }
