@@ -30,7 +30,8 @@ Exit status:
   The exit status of COMMAND, or:
   2    invalid options
   86   the node was fenced
-  125  the sandbox could not be set up, or it failed while COMMAND was running
+  125  the sandbox could not be set up, or it failed while COMMAND was running;
+       or COMMAND succeeded, but a --call-fault was never injected
   126  COMMAND could not be executed
   127  COMMAND was not found
 

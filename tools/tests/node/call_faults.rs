@@ -85,8 +85,15 @@ fn bad_rules_are_rejected_and_unused_ones_are_reported() {
 
     let mut run = labs.command("run --call-fault mkdir:*=EIO@2 -- mkdir /sys/kernel/config/cluster/c");
     let warning = "uo2cb: the call fault mkdir:*=EIO@2 was never injected; only 1 call matched\n";
-    let (_, stderr) = expect_exit(&mut run, 0);
-    assert_eq!(stderr, warning);
+    for mode in ["never", "force"] {
+        let (_, stderr) = expect_exit(run.env("UO2CB_FALLBACK", mode), 125);
+        assert!(stderr.contains(warning), "{stderr}");
+    }
+    for (script, status) in
+        [("exit 7", 7), ("uo2cb call-fault none", 0), ("mkdir /sys/kernel/config/cluster/c; uo2cb reset", 0)]
+    {
+        expect_exit(labs.command("run --call-fault mkdir:*=EIO -- sh -c").arg(script), status);
+    }
 
     labs.ok("lab up --nodes 2 --mode user");
     labs.ok("lab call-fault all mkdir:A=EPERM");

@@ -11,7 +11,7 @@ use std::time::Duration;
 use rustix::fs::Mode;
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, umask, wait, waitpid};
 use uo2cb_node::control::listen;
-use uo2cb_node::{HeartbeatProxies, SELF_FENCE_STATUS, mountpoint};
+use uo2cb_node::{HeartbeatProxies, mountpoint};
 use uo2cb_process::log_file::open_log;
 use uo2cb_process::{print_text, set_title, spawn};
 use uo2cb_sys::error::CommandError;
@@ -102,12 +102,9 @@ pub(super) fn supervise(
 
     if let Some(daemon) = daemon {
         daemon_process::explain_failure(daemon, status, Path::new(paths::RUNTIME_DIR));
-        if let Some(status) = stop(daemon) {
-            if status.exit_status() == Some(SELF_FENCE_STATUS) {
-                // The daemon has self-fenced and its trees are gone, which probably made the command fail.
-                // Report the fence instead of the command's status.
-                return Err(daemon_process::exit_error(daemon, status, Path::new(paths::RUNTIME_DIR)));
-            }
+        if let Some(stopped) = stop(daemon) {
+            let has_succeeded = status.exit_status() == Some(0);
+            daemon_process::check_stop(daemon, stopped, has_succeeded, Path::new(paths::RUNTIME_DIR))?;
         }
     }
     if let Some(syslog) = syslog {

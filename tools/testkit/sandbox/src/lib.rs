@@ -79,6 +79,7 @@ mod user_command;
 
 pub use boot_id::{BootIdentity, machine_id};
 pub use config::{ClusterFiles, Environment, Net, Sandbox, TreeSource};
+pub use daemon_process::UNUSED_FAULT_STATUS;
 pub use disk_images::Device;
 pub use etc_overlay::{HOSTNAME, HOSTS, MACHINE_ID};
 pub use paths::CLUSTER_CONF;

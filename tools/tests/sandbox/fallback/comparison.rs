@@ -12,8 +12,9 @@ use crate::common::{PYTHON, TestEnv, User, assert_contains_all, expect_exit, has
 const NOBODY: u32 = 65534;
 const CALLS: &str = include_str!("signals_and_descriptors.py");
 const WAITS: &str = include_str!("interrupted_waits.py");
-const CALL_FAULTS: &str = "--heartbeat-mode user --log log --call-fault mkdir:node/hung=hang \
-                           --call-fault mkdir:node/slow=delay:600s";
+const USER_MODE: &str = "--heartbeat-mode user --log log";
+const HUNG: &str = "--call-fault mkdir:node/hung=hang";
+const SLOW: &str = "--call-fault mkdir:node/slow=delay:600s";
 
 /// Runs `uo2cb run OPTIONS -- COMMAND`, where the file `program` has the given text. Both fallbacks must print what
 /// the sandbox prints, and that must contain all of `expected`.
@@ -106,20 +107,22 @@ fn descriptors_behave_as_in_a_sandbox() {
     let cases = "stale_attribute stale_directory other_ways_to_write read_after_write short_lived_threads";
     let expected =
         ["stale write: 'ENOENT'", r"after a write: b'33000\n'", "inotify: True", "leaks memory: False"];
-    compare_python(CALL_FAULTS, CALLS, cases, &expected);
+    compare_python(USER_MODE, CALLS, cases, &expected);
 }
 
 #[test]
 #[ignore = "host tier: needs root and python3"]
 fn signals_end_a_blocked_call() {
     let cases = "signals_during_a_call signals_with_threads job_control signal_storm";
-    compare_python(CALL_FAULTS, CALLS, cases, &["slow, SIGTERM: -15", "threads, SIGUSR1: 4", "failures: []"]);
+    let options = format!("{USER_MODE} {HUNG} {SLOW}");
+    compare_python(&options, CALLS, cases, &["slow, SIGTERM: -15", "threads, SIGUSR1: 4", "failures: []"]);
 }
 
 #[test]
 #[ignore = "host tier: needs root and python3"]
 fn a_blocked_call_does_not_block_other_processes() {
-    compare_python(CALL_FAULTS, CALLS, "blocked_directory paths_that_leave_a_tree", &["others run: True"]);
+    let options = format!("{USER_MODE} {HUNG}");
+    compare_python(&options, CALLS, "blocked_directory paths_that_leave_a_tree", &["others run: True"]);
 }
 
 #[test]

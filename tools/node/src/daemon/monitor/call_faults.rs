@@ -30,6 +30,8 @@ pub(crate) struct CallFaults {
     /// Whether `rules` is not empty. Calls on a node without rules read only this flag.
     is_active: AtomicBool,
     rules: Mutex<Vec<Rule>>,
+    /// The rules of the node's options that have not affected a call yet. Unlike the counters, this survives a reset.
+    pub(crate) unused_initial_rules: Mutex<Vec<String>>,
     /// The removal flags of removed rules. A flag lives as long as a call that its rule has blocked.
     removed: Mutex<Vec<Weak<AtomicBool>>>,
     /// The calls since the first of the present rules was added. Locked after `rules`.
@@ -294,6 +296,7 @@ impl Monitor {
         let path = escape_bytes(&path);
         rule.state.injected += 1;
         if rule.state.first_call.is_none() {
+            self.call_faults.unused_initial_rules.lock().retain(|unused| *unused != rule.state.rule);
             rule.state.first_call = Some(format!("{call} {path}"));
             rule.state.first_time = Some(unix_now(self.fast_clock()).into());
         }

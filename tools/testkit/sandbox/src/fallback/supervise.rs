@@ -13,7 +13,7 @@ use rustix::process::{
     Pid, Signal, WaitId, WaitIdOptions, WaitOptions, WaitStatus, getpid, kill_process, set_child_subreaper,
     set_parent_process_death_signal, wait, waitid,
 };
-use uo2cb_node::{SELF_FENCE_STATUS, mountpoint};
+use uo2cb_node::mountpoint;
 use uo2cb_process::log_file::open_log;
 use uo2cb_process::{daemonize, parent_death, spawn};
 use uo2cb_sys::dir_tree::TempDir;
@@ -221,7 +221,8 @@ fn run_command(
         TreeSource::Start { options, .. } => Some(node.start_daemon(sandbox, options, root)?),
         TreeSource::Mounted { .. } | TreeSource::Joined => None,
     };
-    let mut session = Session { parent, daemon, runtime: &node.runtime, is_shared, syslog: None };
+    let mut session =
+        Session { parent, daemon, runtime: &node.runtime, is_shared, has_succeeded: false, syslog: None };
     let saved = match daemon {
         Some(_) => InitialState::save_fallback(root, &config, &node.runtime).map_err(failed),
         None => Ok(()),
@@ -237,26 +238,19 @@ fn run_command(
         result
     });
 
-    let daemon_exit = match (daemon, &result) {
-        (Some(daemon), Ok(Some(status))) => Some((daemon, *status)),
-        (Some(daemon), _) => {
-            let status = init::stop(daemon, session.syslog.as_ref());
-            // A fence has probably made the command fail, so report the fence instead of the command's status.
-            status
-                .filter(|status| status.exit_status() == Some(SELF_FENCE_STATUS))
-                .map(|status| (daemon, status))
-        }
-        (None, _) => None,
+    let daemon_result = match (daemon, &result) {
+        (Some(daemon), Ok(Some(status))) => Err(daemon_process::exit_error(daemon, *status, &node.runtime)),
+        (Some(daemon), _) => init::stop(daemon, session.syslog.as_ref()).map_or(Ok(()), |status| {
+            daemon_process::check_stop(daemon, status, session.has_succeeded, &node.runtime)
+        }),
+        (None, _) => Ok(()),
     };
     reap_children();
     if let Some(syslog) = session.syslog {
         syslog.finish();
     }
 
-    match daemon_exit {
-        Some((daemon, status)) => Err(daemon_process::exit_error(daemon, status, &node.runtime)),
-        None => result.map(drop),
-    }
+    daemon_result.and(result.map(drop))
 }
 
 fn prepare_command(sandbox: &Sandbox, node: &Node, root: &Path, argv: &[OsString]) -> io::Result<Command> {
@@ -300,6 +294,8 @@ struct Session<'a> {
     /// The directory of the node's control socket.
     runtime: &'a Path,
     is_shared: bool,
+    /// Whether the command has exited with 0.
+    has_succeeded: bool,
     syslog: Option<syslog::Forwarder>,
 }
 
@@ -317,7 +313,7 @@ impl Session<'_> {
     }
 
     /// Traces the command until it exits. If the daemon exits first, returns the daemon's status.
-    fn serve(&self, tracer: &mut Tracer, child: Pid) -> Result<Option<WaitStatus>, CommandError> {
+    fn serve(&mut self, tracer: &mut Tracer, child: Pid) -> Result<Option<WaitStatus>, CommandError> {
         let mut child = Some(child);
         while let Some((pid, status)) = tracer.next_exit().map_err(tracer_error)? {
             if Some(pid) == self.daemon {
@@ -327,6 +323,7 @@ impl Session<'_> {
                 continue;
             }
 
+            self.has_succeeded = status.exit_status() == Some(0);
             self.parent.send(&Message::Ended(ExitReason::of(status)));
             if let Some(daemon) = self.daemon {
                 daemon_process::explain_failure(daemon, status, self.runtime);
