@@ -32,6 +32,7 @@ pub mod parallel_commands;
 mod prefixed_output;
 pub mod rpc;
 mod shared_input;
+pub mod stack_reporter;
 mod state_dir;
 mod supervisor;
 pub mod tail_file;

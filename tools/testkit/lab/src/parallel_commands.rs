@@ -25,6 +25,7 @@ use crate::LabDir;
 use crate::output_log::LoggedOutput;
 use crate::prefixed_output::copy_with_prefix;
 use crate::shared_input::SharedInput;
+use crate::stack_reporter::StackReporter;
 
 /// The exit status if `lab run` itself fails, as with env(1).
 const WRAPPER_FAILED: i32 = 125;
@@ -33,12 +34,14 @@ const WRAPPER_FAILED: i32 = 125;
 /// signal.
 const OUTPUT_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
-/// What happens to the output of the commands.
+/// What happens to the output and the exit statuses of the commands.
 pub struct OutputOptions {
     /// Whether each line is prefixed with its node's name.
     pub prefix: bool,
     /// The lab whose node logs get a copy.
     pub log: Option<LabDir>,
+    /// Set if the commands are the nodes' stacks.
+    pub stacks: Option<StackReporter>,
 }
 
 enum Event {
@@ -58,6 +61,8 @@ struct Running {
     /// The read ends of the output pipes, which belong to the threads that copy from them.
     pipes: Vec<Weak<File>>,
     write_error: Option<io::Error>,
+    /// Whether the caller has closed its end of the output, which may end the command.
+    has_lost_reader: bool,
 }
 
 impl Running {
@@ -104,6 +109,9 @@ fn run(commands: Vec<(u8, Command)>, output: &OutputOptions, are_relays: bool) -
         if !has_terminal {
             command.process_group(0);
         }
+        if let Some(stacks) = &output.stacks {
+            stacks.report_start(node);
+        }
         all.push(start(node, command, are_relays && !has_terminal, output, caller_mask, &sender)?);
         last_signal = forward_early_signals(&queue, &all);
         if last_signal.is_some() {
@@ -115,7 +123,7 @@ fn run(commands: Vec<(u8, Command)>, output: &OutputOptions, are_relays: bool) -
     let sender = Arc::new(Mutex::new(Some(sender)));
     let queue = Arc::new(queue);
     receive_signals(Arc::clone(&queue), Arc::clone(&sender))?;
-    let last_signal = wait_for_all(&mut all, &events, caller_mask, last_signal);
+    let last_signal = wait_for_all(&mut all, &events, caller_mask, last_signal, output.stacks.as_ref());
     sender.lock().take();
     let last_signal = unhandled_signal(&events, &queue).or(last_signal);
     let input_result = input.finish();
@@ -242,6 +250,7 @@ fn start(
         open_streams: pipes.len(),
         pipes,
         write_error: None,
+        has_lost_reader: false,
     })
 }
 
@@ -264,9 +273,7 @@ fn start_copying(
     let prefix = options.prefix;
     spawn("output", move || {
         let result = if prefix { copy_with_prefix(node, from, to) } else { copy_unbuffered(from, to) };
-        // After EPIPE, the command gets SIGPIPE if it writes again.
-        let is_closed = result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::BrokenPipe);
-        let _ = events.send(Event::OutputEnded(node, if is_closed { Ok(()) } else { result }));
+        let _ = events.send(Event::OutputEnded(node, result));
     })
 }
 
@@ -288,6 +295,7 @@ fn wait_for_all(
     events: &Receiver<Event>,
     caller_mask: CallerMask,
     mut last_signal: Option<i32>,
+    stacks: Option<&StackReporter>,
 ) -> Option<i32> {
     let mut deadline = None;
     let mut is_signaled_after_exit = false;
@@ -295,6 +303,11 @@ fn wait_for_all(
         for running in all.iter_mut().filter(|running| running.status.is_none()) {
             running.status =
                 running.child.try_wait().unwrap_or(Some(ExitStatus::from_raw(WRAPPER_FAILED << 8)));
+
+            let is_unprompted = last_signal.is_none() && !running.has_lost_reader;
+            if let (Some(stacks), Some(status), true) = (stacks, running.status, is_unprompted) {
+                stacks.report_exit(running.node, status);
+            }
         }
         if all.iter().all(|running| running.status.is_some()) {
             if all.iter().all(|running| running.open_streams == 0) {
@@ -323,7 +336,13 @@ fn wait_for_all(
                 let is_source = |running: &&mut Running| running.node == node && running.open_streams > 0;
                 if let Some(running) = all.iter_mut().find(is_source) {
                     running.open_streams -= 1;
-                    running.write_error = running.write_error.take().or(result.err());
+                    match result {
+                        // The command gets SIGPIPE if it writes again.
+                        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
+                            running.has_lost_reader = true
+                        }
+                        result => running.write_error = running.write_error.take().or(result.err()),
+                    }
                 }
             }
         }

@@ -11,6 +11,7 @@ pub(crate) fn verdict(
     has_seen_symlinks: bool,
     misnamed_node: Option<String>,
     unused_faults: Vec<String>,
+    untested: Vec<String>,
 ) -> Verdict {
     let mut evidence = Evidence::default();
     for Violation { rule, text, time, .. } in &lab.broken {
@@ -32,6 +33,9 @@ pub(crate) fn verdict(
 
     if lab.heartbeat_mode != "user" {
         return evidence.verdict("only a lab with --mode user checks the rules");
+    }
+    for subject in untested {
+        evidence.not_tested(subject);
     }
     if has_seen_symlinks {
         evidence.observe("the safety rules of membership");

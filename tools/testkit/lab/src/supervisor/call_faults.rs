@@ -21,6 +21,8 @@ pub(super) struct UnusedCallFaults {
     waiting: BTreeMap<u8, (Incarnation, Vec<CallFaultState>)>,
     /// Descriptions of unused rules that their nodes no longer have.
     lost: Vec<String>,
+    /// For each node, the latest boot in which a rule has made a call fail.
+    failed_calls: BTreeMap<u8, Incarnation>,
 }
 
 fn describe(node: u8, state: &CallFaultState) -> String {
@@ -42,6 +44,13 @@ impl UnusedCallFaults {
                     self.lost.push(describe(node, &state));
                 }
             }
+        }
+
+        // An errno begins with "E", unlike a delay or a hang.
+        let is_error =
+            |rule: &str| rule.rsplit('=').next().is_some_and(|effect| effect.starts_with(['E', 'e']));
+        if current.iter().any(|state| state.injected > 0 && is_error(&state.rule)) {
+            self.failed_calls.insert(node, incarnation);
         }
 
         current.retain(|state| state.injected == 0);
@@ -71,6 +80,13 @@ impl Supervisor {
         if let Some(Some(current)) = run_with_timeout(QUERY_TIMEOUT, query) {
             self.unused_call_faults.update(node.incarnation(), current);
         }
+    }
+
+    /// Whether a rule has made a call fail since the node booted.
+    pub(super) fn has_failed_a_call(&mut self, num: u8) -> bool {
+        self.refresh_call_faults(num);
+        let boot = self.unused_call_faults.failed_calls.get(&num);
+        self.nodes.iter().any(|node| Some(&node.incarnation()) == boot)
     }
 
     /// Like [`query_call_faults`](Self::query_call_faults), but costs nothing unless a rule is waiting.

@@ -18,6 +18,7 @@ mod outages;
 mod process_node;
 mod reboot_watch;
 mod requests;
+mod stacks;
 mod startup;
 mod violation_text;
 mod vm_node;
@@ -115,6 +116,7 @@ pub struct Supervisor {
     /// The crashes of guest kernels, which `lab status` reports. Unused if there is an observer, which keeps
     /// its own list.
     crashes: Vec<Violation>,
+    stacks: stacks::Stacks,
     unused_call_faults: call_faults::UnusedCallFaults,
     schedule: FaultSchedule,
     subscribers: Vec<Subscriber>,

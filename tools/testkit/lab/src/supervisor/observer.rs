@@ -298,8 +298,11 @@ impl Observer {
     /// Handles the exit of the stack on a node. The stack may have exited by itself or together with the
     /// node. `process` is the node's PID.
     pub(super) fn stack_exited(self: &Arc<Self>, node: u8, process: u32) {
-        if self.check_stack_exit(node, process).is_err() {
-            self.record_gap(node);
+        let Some(num) = NodeNum::new(node.into()) else { return };
+        if self.with_state(|state, _| state.checker.is_in(num)) {
+            self.if_node_survives(node, process, move |observer| {
+                observer.update(|state, now| state.checker.handle(now, Event::StackEnded(num)));
+            });
         }
     }
 
@@ -309,25 +312,32 @@ impl Observer {
         self.update(|state, now| state.mark_unobserved(node, self.time(now)));
     }
 
-    fn check_stack_exit(self: &Arc<Self>, node: u8, process: u32) -> Result<(), CommandError> {
-        let Some(num) = NodeNum::new(node.into()) else { return Ok(()) };
+    /// Calls `report` in another thread, unless the node with the PID `process` is going down. A stack exits shortly
+    /// before its node, which is not a violation.
+    pub(super) fn if_node_survives(
+        self: &Arc<Self>,
+        node: u8,
+        process: u32,
+        report: impl FnOnce(&Self) + Send + 'static,
+    ) {
         let process = self.with_state(|state, _| {
-            let is_live_member = state.checker.is_in(num) && !state.dying.contains(&node);
-            let (_, process) =
-                state.running.get(&node).filter(|(pid, _)| is_live_member && *pid == process)?;
+            let is_live = !state.dying.contains(&node);
+            let (_, process) = state.running.get(&node).filter(|(pid, _)| is_live && *pid == process)?;
             Some(process.try_clone())
         });
-        let Some(process) = process else { return Ok(()) };
-        let process = process.map_err(|error| CommandError::new(error.to_string()))?;
+        let Some(process) = process else { return };
 
         let observer = Arc::clone(self);
-        spawn("stack-exit", move || {
-            // Report the stack's exit only if the node keeps running. When a node goes down, its stack exits
-            // shortly before it, which is not a violation.
-            if !process.has_exited(EXIT_GRACE_PERIOD) {
-                observer.update(|state, now| state.checker.handle(now, Event::StackEnded(num)));
-            }
-        })
+        let wait = |process: ProcessHandle| {
+            spawn("stack-exit", move || {
+                if !process.has_exited(EXIT_GRACE_PERIOD) {
+                    report(&observer);
+                }
+            })
+        };
+        if !matches!(process.map(wait), Ok(Ok(()))) {
+            self.record_gap(node);
+        }
     }
 
     /// Starts observing a node. Must be called before any client can use the node. `pid` is the process that

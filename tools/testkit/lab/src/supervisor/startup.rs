@@ -189,6 +189,7 @@ impl Supervisor {
             journal,
             observer,
             crashes: Vec::new(),
+            stacks: Default::default(),
             unused_call_faults: Default::default(),
             schedule: FaultSchedule::default(),
             subscribers: Vec::new(),
