@@ -21,7 +21,8 @@ stack:
   script:
     # Replace the example with your own stack. Network faults are available only on a privileged runner.
     - uo2cb lab check --faults available --junit stack.xml -- uo2cb/tools/examples/stack.py
-    - python3 -m pytest uo2cb/tools/examples/ci/test_tool.py
+    # The deselected test needs a privileged runner too.
+    - python3 -m pytest -k "not loads_the_modules" uo2cb/tools/examples/ci/test_tool.py
   artifacts:
     when: always
     paths: [check, stack.xml]

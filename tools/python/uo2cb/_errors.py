@@ -20,7 +20,7 @@ class UsageError(CommandError):
 
 
 class UnsupportedError(CommandError):
-    """This host lacks FUSE or namespaces, and the ptrace fallback cannot replace them. The fixtures skip the test."""
+    """This host lacks FUSE or namespaces, and the ptrace fallback cannot replace them."""
 
 
 class NodeExitedError(CommandError):

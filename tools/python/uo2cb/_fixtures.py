@@ -12,7 +12,6 @@ import pytest
 
 from ._errors import (
     Error,
-    UnsupportedError,
     UsageError,
 )
 from ._lab import Lab
@@ -56,11 +55,7 @@ def _check(started: Node | Lab) -> None:
 def _manage(request: pytest.FixtureRequest, start: Callable[[], _T]) -> _T:
     """Start a node or lab that lasts as long as the fixture."""
     __tracebackhide__ = True
-    try:
-        started = start()
-    except UnsupportedError as error:
-        pytest.skip(str(error))
-
+    started = start()
     request.node.stash.setdefault(_STARTED, []).append(started)
     request.addfinalizer(started.close)
     if request.scope != "function":
@@ -271,7 +266,7 @@ def uo2cb_lab(request: pytest.FixtureRequest, tmp_path: Path) -> Lab:
 
 @pytest.fixture
 def uo2cb_mount(request: pytest.FixtureRequest, tmp_path: Path) -> MountedNode:
-    """An empty node whose tree is mounted in `tmp_path`. Skips the test on a host without FUSE."""
+    """An empty node whose tree is mounted in `tmp_path`. Needs FUSE."""
     __tracebackhide__ = True
     return _test_mount(request, tmp_path)
 

@@ -198,7 +198,7 @@ fn the_demos_and_the_checks_work_on_old_kernels() {
     let steps = format!(
         "uo2cb demo; uo2cb demo --partition
         for file in conftest.py tool.py test_tool.py; do uo2cb examples ci/$file >$file; done
-        flock --close \"$LOCK\" {PYTHON} -m pytest test_tool.py
+        flock --close \"$LOCK\" {PYTHON} -m pytest -k 'not loads_the_modules' test_tool.py
         uo2cb fail-each -- sh -c 'mkdir /sys/kernel/config/cluster/c || exit 1'
         uo2cb examples stack.py >stack.py
         uo2cb lab check --runs 1 --faults partition -- {PYTHON} stack.py"
