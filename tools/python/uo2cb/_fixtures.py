@@ -21,7 +21,7 @@ from ._options import _checked_options, _merge_options, _requested_options
 from ._program import (
     Words,
 )
-from ._surrounding import SurroundingNode, _surrounding_runtime_dir
+from ._surrounding import SurroundingNode, _resettable_state, _surrounding_runtime_dir
 
 _DEFAULT_LAB_OPTIONS = ["--nodes", "3", "--mode", "user"]
 _T = TypeVar("_T", bound=Union[Node, Lab])
@@ -38,6 +38,7 @@ _RESET_NODE: pytest.StashKey[SurroundingNode | BaseException | None] = pytest.St
 _RESETTER: pytest.StashKey[_Resetter] = pytest.StashKey()
 # The key in an xdist worker's input that tells whether the controller runs in `uo2cb run`.
 _CONTROLLER_HAS_NODE = "uo2cb_controller_has_node"
+_ERASED_HINT = "give that fixture function scope, or module scope and uo2cb_module_node"
 
 
 def _check(started: Node | Lab) -> None:
@@ -100,7 +101,10 @@ def _reset_node(config: Any, options: list[str]) -> SurroundingNode:
             2,
         )
     # The only public way to this factory is a fixture, and requesting one would change the order of fixtures.
-    return SurroundingNode(options, config._tmp_path_factory.mktemp("uo2cb") / "node1")
+    reset_node = SurroundingNode(options, config._tmp_path_factory.mktemp("uo2cb") / "node1")
+    if _RESETTER in config.stash:
+        config.stash[_RESETTER].record_reset()
+    return reset_node
 
 
 def _new_lab(request: pytest.FixtureRequest, directory: Path, options: list[str] | None) -> Lab:
@@ -172,23 +176,28 @@ class _Resetter:
 
     This is a separate plugin, because a conftest.py below the root directory gets no hook calls for session fixtures.
 
-    Suppose that a fixture has class, module or session scope, and creates a cluster for several tests. With
-    `uo2cb_node`, the reset before the second test would erase the cluster, so the plugin reports an error for that
-    test. In these cases, the plugin does not notice the conflict, and the reset silently erases the fixture's work:
-
-    - The fixture changes a file such as cluster.conf, rather than the tree.
-    - An unrelated test, which does not use the fixture, causes the reset.
-    - The fixture has session scope, and a second module uses `uo2cb_module_node`.
-    - The first test that used the fixture did not use `uo2cb_node`.
-    - The test requests the node or the fixture only through `request.getfixturevalue`.
-    - Before pytest 9: a fixture requests the node, and is overridden with one that requests only the original.
+    It also notices which fixtures with class, module or session scope change the node. A test that needs such a fixture
+    fails instead of erasing the fixture's work, or if the reset for another test has erased it.
     """
 
     def __init__(self) -> None:
         self.item: pytest.Item | None = None
-        self._last_node: SurroundingNode | None = None
-        # The active fixtures of a wider scope that have changed the tree.
-        self._changed: list[Any] = []
+        # The active fixtures of a wider scope that have changed the node, each with the test whose reset has undone that.
+        self._changed: dict[Any, str | None] = {}
+
+    def record_reset(self) -> None:
+        for fixture, eraser in self._changed.items():
+            self._changed[fixture] = eraser or (self.item.name if self.item else "another test")
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtest_call(self, item: pytest.Item) -> None:
+        """Fail a test that uses a fixture whose work is gone. pytest has no public list of the fixtures in use."""
+        for fixture in getattr(getattr(item, "_request", None), "_fixture_defs", {}).values():
+            if eraser := self._changed.get(fixture):
+                pytest.fail(
+                    f"the reset for {eraser} has erased what the fixture {fixture.argname} has set up; {_ERASED_HINT}",
+                    pytrace=False,
+                )
 
     def pytest_runtest_teardown(self) -> None:
         self.item = None
@@ -197,7 +206,6 @@ class _Resetter:
     def pytest_fixture_setup(self, fixturedef: Any, request: pytest.FixtureRequest) -> Generator[None, Any, None]:
         used = _fixture_definitions(self.item)
         own = {one.argname for one in used if getattr(one.func, "__module__", None) == __name__}
-        observer = None
         if self.item and "uo2cb_module_node" in own:
             self._reset_once(self.item.getparent(pytest.Module), [])
         elif self.item and own & {"uo2cb_node", "uo2cb_start_node", "node", "start_node"}:
@@ -207,14 +215,13 @@ class _Resetter:
             # pytest may still tear down a needed fixture, to give it its next parameter.
             if not needed or request.scope == "function":
                 self._reset_once(self.item, needed)
-            if request.scope != "function":
-                observer = self._last_node
 
-        before = observer and observer._configuration()
+        is_observed = request.scope != "function" and fixturedef.argname not in own
+        before = is_observed and _resettable_state()
         outcome = yield
-        if observer and not outcome.excinfo and observer._configuration() != before:
-            self._changed.append(fixturedef)
-            request.addfinalizer(lambda: self._changed.remove(fixturedef))
+        if is_observed and not outcome.excinfo and _resettable_state() != before:
+            self._changed[fixturedef] = None
+            request.addfinalizer(lambda: self._changed.pop(fixturedef, None))
 
     def _reset_once(self, holder: Any, needed: list[str]) -> None:
         """Reset the node for a test or module. The node's fixture raises any error, because a hook must not."""
@@ -227,13 +234,11 @@ class _Resetter:
         try:
             if needed:
                 raise UsageError(
-                    f"the reset before this test would erase what the fixture {needed[0]} has set up; "
-                    "give that fixture function scope, or use uo2cb_module_node",
-                    2,
+                    f"the reset before this test would erase what the fixture {needed[0]} has set up; {_ERASED_HINT}", 2
                 )
-            holder.stash[_RESET_NODE] = self._last_node = _reset_node(holder.config, [])
-            holder.stash.setdefault(_STARTED, []).append(self._last_node)
-            holder.addfinalizer(self._last_node.close)
+            holder.stash[_RESET_NODE] = reset_node = _reset_node(holder.config, [])
+            holder.stash.setdefault(_STARTED, []).append(reset_node)
+            holder.addfinalizer(reset_node.close)
         except (Exception, pytest.fail.Exception) as error:
             holder.stash[_RESET_NODE] = error
 

@@ -8,6 +8,7 @@ import os
 import shlex
 import socket
 import threading
+import weakref
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -26,6 +27,28 @@ from ._program import (
 from ._waiting import DEFAULT_TIMEOUT, wait_until
 
 
+class _ControlSocket:
+    """The control socket of the node in a runtime directory. Sending opens no file, because a test may mock that."""
+
+    def __init__(self, runtime_dir: Path) -> None:
+        # Of several nodes, the one that the sandbox started is the oldest.
+        name = min(runtime_dir.glob("*.sock"), key=lambda path: path.stat().st_mtime_ns).name
+        # The socket's own path may be too long for an address.
+        directory = os.open(runtime_dir, os.O_PATH)
+        self.close = weakref.finalize(self, os.close, directory)
+        self._address = f"/proc/self/fd/{directory}/{name}"
+
+    def send(self, request: object) -> Any:
+        """Return the response, or None if the node has exited."""
+        with contextlib.suppress(ConnectionError, FileNotFoundError), socket.socket(socket.AF_UNIX) as daemon:
+            daemon.settimeout(DEFAULT_TIMEOUT)
+            daemon.connect(self._address)
+            daemon.sendall(json.dumps(request).encode() + b"\n")
+            with daemon.makefile("rb") as lines:
+                return json.loads(lines.readline() or "null")
+        return None
+
+
 class _LocalNode(Node):
     """A node that the test reaches without an agent. Only commands need one, so the first command starts it."""
 
@@ -42,8 +65,7 @@ class _LocalNode(Node):
         """Find the node's control socket, and return its status."""
         self.tree = tree
         self._variables = {"UO2CB_RUNTIME_DIR": str(runtime_dir), "UO2CB_MOUNT": str(tree)}
-        # Of several nodes, the one that the sandbox started is the oldest.
-        self._socket = min(runtime_dir.glob("*.sock"), key=lambda path: path.stat().st_mtime_ns)
+        self._socket = _ControlSocket(runtime_dir)
 
         status = self.status()
         self.pid = self._daemon_pid = status["pid"]
@@ -71,21 +93,10 @@ class _LocalNode(Node):
         __tracebackhide__ = True
         if self._is_closed:
             raise self._exit_error()
-        return self._send(**request)
-
-    def _send(self, **request: object) -> Any:
-        __tracebackhide__ = True
-        with contextlib.ExitStack() as cleanup, contextlib.suppress(ConnectionError, FileNotFoundError):
-            # The socket's own path may be too long for an address.
-            directory = os.open(self._socket.parent, os.O_PATH)
-            cleanup.callback(os.close, directory)
-            daemon = cleanup.enter_context(socket.socket(socket.AF_UNIX))
-            daemon.settimeout(DEFAULT_TIMEOUT)
-            daemon.connect(f"/proc/self/fd/{directory}/{self._socket.name}")
-            daemon.sendall(json.dumps(request).encode() + b"\n")
-            if response := cleanup.enter_context(daemon.makefile("rb")).readline():
-                return json.loads(response)
-        raise self._exit_error()
+        response = self._socket.send(request)
+        if response is None:
+            raise self._exit_error()
+        return response
 
     def _exit_error(self) -> NodeExitedError:
         return NodeExitedError("the node has been stopped", 0)
@@ -126,6 +137,7 @@ class MountedNode(_LocalNode):
                 self._control(request="stop")
             wait_until(self._has_exited, what="the node to stop")
             self._is_closed = True
+            self._socket.close()
 
     def _has_exited(self) -> bool:
         # The daemon is no child of this process, and may stay a zombie.

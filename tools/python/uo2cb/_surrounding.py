@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import functools
+import glob
 import os
 import re
 import shlex
@@ -15,7 +16,7 @@ from ._errors import (
     UsageError,
     WaitTimeoutError,
 )
-from ._local import _LocalNode
+from ._local import _ControlSocket, _LocalNode
 from ._log import _Log, _parse_log
 from ._node import CONFIG_PATH
 from ._options import _group_options
@@ -33,6 +34,14 @@ _IS_IN_SANDBOX = os.path.isdir("/run/world/trees")
 # How long a failure report waits for a line that the node may have suppressed, in seconds.
 _SUPPRESSED_LINE_TIMEOUT = 1.0
 _RESET_RECORD = re.compile(rb'^(\{"about":"reset"|\S+ INFO +reset \d+ done).*\n', re.MULTILINE)
+_RESET_PATHS = [
+    "/etc/ocfs2",
+    *(f"/etc/{directory}/o2cb" for directory in ("default", "sysconfig", "conf.d")),
+    "/etc/systemd/system",
+    "/run/systemd/system",
+    *(f"/etc/rc{level}.d" for level in range(2, 6)),
+]
+_RESET_SETTINGS = ["/proc/filesystems", "/proc/sys/fs/ocfs2/nm/hb_ctl_path"]
 # The layout of struct flock.
 _FLOCK_FORMAT = "hhqqi4x"
 
@@ -55,6 +64,33 @@ def _surrounding_fallback_notice() -> str | None:
     if _IS_IN_SANDBOX or _surrounding_runtime_dir() is None:
         return None
     return f"uo2cb: the surrounding node is {_USING_FALLBACK}, which does not isolate the host (uo2cb help platforms)"
+
+
+def _resettable_state() -> object:
+    """Describe what a reset of the surrounding node would restore, without any call on its trees."""
+    runtime_dir = _surrounding_runtime_dir()
+    if runtime_dir is None or not any(runtime_dir.glob("*.sock")):
+        return None
+    daemon = _ControlSocket(runtime_dir)
+    response = daemon.send({"request": "status"})
+    daemon.close()
+    if response is None:
+        return None
+
+    # Heartbeats change the other parts of the status.
+    status = response["status"]
+    for member in status["cluster"]["nodes"] if status["cluster"] else []:
+        del member["up"]
+    regions = [(region["name"], bool(region["disk"]) or region["up"]) for region in status["regions"]]
+
+    files = {}
+    for path in [*_RESET_PATHS, *(found for top in _RESET_PATHS for found in glob.glob(f"{top}/**", recursive=True))]:
+        with contextlib.suppress(OSError):
+            files[path] = None if os.path.isdir(path) else os.lstat(path).st_mtime_ns
+    for path in _RESET_SETTINGS:
+        with contextlib.suppress(OSError):
+            files[path] = hash(Path(path).read_bytes())
+    return status["heartbeat_mode"], status["cluster"], regions, files, os.uname().nodename
 
 
 def _whole_file_lock(kind: int) -> bytes:
@@ -200,14 +236,6 @@ class SurroundingNode(_LocalNode):
         if rules:
             self.add_call_fault(*rules)
 
-    def _configuration(self) -> object:
-        """Return the part of the status that heartbeats cannot change. This also works after `close`."""
-        status = self._send(request="status")["status"]
-        for member in status["cluster"]["nodes"] if status["cluster"] else []:
-            del member["up"]
-        regions = [(region["name"], bool(region["disk"]) or region["up"]) for region in status["regions"]]
-        return status["heartbeat_mode"], status["cluster"], regions
-
     def close(self) -> None:
         """Kill the test's commands, and remove its call faults. The node keeps its state until the next reset."""
         if self._is_closed:
@@ -216,6 +244,7 @@ class SurroundingNode(_LocalNode):
             self._stop_commands()
         finally:
             self._is_closed = True
+            self._socket.close()
             # Closing alone would not release the lock if a forked child of the test has a copy of the file.
             fcntl.flock(self._lock, fcntl.LOCK_UN)
             self._lock.close()

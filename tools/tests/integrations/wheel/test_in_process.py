@@ -189,6 +189,32 @@ def test_a_reset_never_erases_a_module_fixture(pytester):
     result.stdout.fnmatch_lines(["*would erase what the fixture cluster has set up*"])
 
 
+def test_a_test_fails_if_its_fixture_was_erased(pytester):
+    module = """
+import pathlib, pytest
+
+@pytest.fixture(scope="session")
+def conf():
+    path = pathlib.Path("/etc/ocfs2/cluster.conf")
+    path.parent.mkdir(exist_ok=True)
+    path.write_text("")
+
+def test_before(conf): pass
+def test_unrelated(node): pass
+def test_after(conf): pass
+def test_on_demand(request): request.getfixturevalue("conf")
+"""
+    pytester.makepyfile(module)
+    result = run_inside(pytester, "run")
+    result.assert_outcomes(passed=2, failed=2)
+    result.stdout.fnmatch_lines(["*the reset for test_unrelated has erased what the fixture conf has set up*"])
+
+
+def test_a_mock_of_open_does_not_affect_the_check(uo2cb_tree, monkeypatch):
+    monkeypatch.setattr(os, "open", None)
+    assert os.listdir(uo2cb_tree) == ["cluster"]
+
+
 def test_a_copy_in_a_subdirectory_sees_session_fixtures(pytester):
     module = CLUSTER_FIXTURE.format(scope="session")
     module += "@pytest.fixture\n"
@@ -233,9 +259,9 @@ def test_mounted_tree_is_a_real_path(uo2cb_tree, uo2cb_mount):
         uo2cb_mount.status()
 
 
-def test_mounted_tree_skips_without_fuse(pytester):
+def test_mounted_tree_is_an_error_without_fuse(pytester):
     pytester.makepyfile("def test_tree(uo2cb_tree): pass")
     # The root of a new user namespace that has dropped its capabilities cannot mount.
     no_mounts = ["unshare", "--map-root-user", "setpriv", "--bounding-set=-all", "--no-new-privs"]
-    done = subprocess.run([*no_mounts, sys.executable, "-m", "pytest", "-rs"], capture_output=True, text=True)
-    assert "1 skipped" in done.stdout and "mount: uo2cb: " in done.stdout, done
+    done = subprocess.run([*no_mounts, sys.executable, "-m", "pytest"], capture_output=True, text=True)
+    assert "1 error" in done.stdout and "mount: uo2cb: " in done.stdout, done

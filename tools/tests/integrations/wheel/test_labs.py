@@ -46,7 +46,7 @@ def test_check_reads_the_verdict(lab, monkeypatch):
     lab.check()
 
 
-def test_unused_fault_fails_and_the_fallback_skips(pytester, monkeypatch):
+def test_unused_fault_and_missing_network_fail_in_the_fallback(pytester, monkeypatch):
     monkeypatch.setenv("UO2CB_FALLBACK", "force")
     pytester.makepyfile(
         f"""
@@ -64,6 +64,6 @@ def test_unused_fault_fails_and_the_fallback_skips(pytester, monkeypatch):
         def test_network(lab): pass
         """
     )
-    result = pytester.runpytest_subprocess("-rs")
-    result.assert_outcomes(passed=1, failed=1, skipped=1)
-    result.stdout.fnmatch_lines(["*mkdir:misspelled=EIO*never injected*", "SKIPPED*no network namespaces*"])
+    result = pytester.runpytest_subprocess()
+    result.assert_outcomes(passed=1, failed=1, errors=1)
+    result.stdout.fnmatch_lines(["*UnsupportedError*no network namespaces*", "*mkdir:misspelled=EIO*never injected*"])
