@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import contextlib
 import importlib
 import importlib.util
 import os
-import signal
 import subprocess
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -30,8 +28,6 @@ def _load_private_subprocess() -> Any:
 
 _subprocess = _load_private_subprocess()
 _waitpid = os.waitpid
-_get_signal_handler = signal.getsignal
-_set_signal_handler = signal.signal
 
 
 class _Child(_subprocess.Popen):  # type: ignore[misc,name-defined]
@@ -89,14 +85,3 @@ def _start_child(command: Sequence[str | Path], **options: Any) -> subprocess.Po
 
     child: subprocess.Popen[Any] = popen(command, **options)
     return child
-
-
-@contextlib.contextmanager
-def _keeping_exit_statuses() -> Iterator[None]:
-    """Stop ignoring SIGCHLD, because the kernel then discards exit statuses. Only the main thread can do that."""
-    with contextlib.ExitStack() as cleanup:
-        if _get_signal_handler(signal.SIGCHLD) == signal.SIG_IGN:
-            with contextlib.suppress(ValueError):
-                _set_signal_handler(signal.SIGCHLD, signal.SIG_DFL)
-                cleanup.callback(_set_signal_handler, signal.SIGCHLD, signal.SIG_IGN)
-        yield

@@ -9,11 +9,12 @@ import json
 import os
 import shlex
 import shutil
+import signal
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Union
 
-from ._children import STATUS_LOST, _keeping_exit_statuses, _start_child, _subprocess
+from ._children import STATUS_LOST, _start_child, _subprocess
 from ._errors import (
     CommandError,
     Error,
@@ -28,6 +29,8 @@ ERROR_RECORD_ENV = {"UO2CB_ERROR_RECORD": "1"}
 NODE_COMMAND_ENV = {**ERROR_RECORD_ENV, "UO2CB_MOUNT": ""}
 # A part of the line that `Selection::announce` prints.
 _USING_FALLBACK = "using the ptrace fallback"
+# The test may reap any child or ignore SIGCHLD, so the exit status arrives at the end of standard error.
+_REPORT_STATUS = r'"$@"; printf "\0%d" $? >&2'
 
 
 # Arguments of uo2cb: a list, or a string that is split as in a shell.
@@ -94,22 +97,26 @@ def _run_program(name: str, args: Sequence[str | Path], env: Mapping[str, str]) 
     `name` describes the command in an error.
     """
     __tracebackhide__ = True
-    with contextlib.ExitStack() as cleanup:
-        cleanup.enter_context(_keeping_exit_statuses())
-        child = _start_child(
-            [find_program(), *args],
-            stdin=_subprocess.DEVNULL,
-            stdout=_subprocess.PIPE,
-            stderr=_subprocess.PIPE,
-            encoding="utf-8",
-            errors="replace",
-            env={**os.environ, **ERROR_RECORD_ENV, **env},
-        )
-        cleanup.enter_context(child)
-        # This has an effect only if the test is interrupted.
-        cleanup.callback(child.kill)
-        stdout, stderr = child.communicate()
+    with _start_child(
+        ["/bin/sh", "-c", _REPORT_STATUS, "sh", find_program(), *args],
+        stdin=_subprocess.DEVNULL,
+        stdout=_subprocess.PIPE,
+        stderr=_subprocess.PIPE,
+        encoding="utf-8",
+        errors="replace",
+        env={**os.environ, **ERROR_RECORD_ENV, **env},
+        start_new_session=True,
+    ) as child:
+        try:
+            stdout, stderr = child.communicate()
+        except BaseException:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(child.pid, signal.SIGKILL)
+            raise
 
-    if child.returncode != 0:
-        raise _command_error(name, child.returncode, stderr)
+    stderr, separator, status = stderr.rpartition("\0")
+    if not separator:
+        raise CommandError(f"{name}: the command was killed", STATUS_LOST)
+    if status != "0":
+        raise _command_error(name, int(status), stderr)
     return stdout, stderr

@@ -30,9 +30,9 @@ def test_ignored_sigchld(ignored_sigchld, node, lab):
     assert signal.getsignal(signal.SIGCHLD) == signal.SIG_IGN
 
 
-def test_lost_status(ignored_sigchld, lab):
-    with ThreadPoolExecutor() as pool, pytest.raises(conftest.CommandError, match="exit status was lost"):
-        pool.submit(lab.status).result()
+def test_status_arrives_in_another_thread(ignored_sigchld, lab):
+    with ThreadPoolExecutor() as pool:
+        assert len(pool.submit(lab.status).result()["nodes"]) == 3
 
 
 def test_gevent_reaps_children(node, lab):
