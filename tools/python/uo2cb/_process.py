@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import io
 import os
 import shlex
 import signal
@@ -37,20 +38,23 @@ class _Output:
         self._path = path
         self._file = path.open("wb", buffering=0)
         self._lock = threading.Lock()
-        self._reader, writer = os.pipe()
+        reader, writer = os.pipe()
+        # Unlike `os.read`, a raw file never waits, even if a library has patched `os`.
+        self._reader = io.FileIO(reader)
         self.writer = open(writer, "wb")
-        os.set_blocking(self._reader, False)
+        os.set_blocking(reader, False)
         threading.Thread(target=self._copy_until_closed, daemon=True).start()
 
     def _copy_until_closed(self) -> None:
         while self._copy():
-            _wait_readable(self._reader, None)
-        os.close(self._reader)
+            _wait_readable(self._reader.fileno(), None)
+        self._reader.close()
 
     def _copy(self) -> bool:
         """Copy what the pipe holds. Return False once all writers have closed it."""
-        with self._lock, contextlib.suppress(BlockingIOError):
-            if not self._file.closed and not self._file.write(os.read(self._reader, 1 << 20)):
+        with self._lock:
+            data = None if self._file.closed else self._reader.read(1 << 20)
+            if data is not None and not self._file.write(data):
                 self._file.close()
         return not self._file.closed
 
