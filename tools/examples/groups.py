@@ -21,7 +21,10 @@ import argparse
 import contextlib
 import errno
 import json
+import logging
+import operator
 import os
+import re
 import select
 import socket
 import subprocess
@@ -33,9 +36,13 @@ from dataclasses import asdict, dataclass, field
 CLUSTER = "/sys/kernel/config/cluster/c"
 STATE_FILE = "/run/groups.json"  # survives a restart of this program, but not a reboot
 REQUEST_SOCKET = "/run/groups.sock"
+INCARNATION_FILE = os.environ.get("UO2CB_DATA", "/var/lib") + "/groups.incarnation"  # survives a reboot
 PORT = 7000
 HEARTBEATS_PER_TIMEOUT = 15
 TWO_NODE_FACTOR = 2.5  # one of two nodes waits this much longer, to avoid a fencing race
+FENCE_TIMEOUT = 30  # seconds after which a fence counts as failed
+
+log = logging.getLogger()
 
 Tickets = dict[str, int]  # for each region of a node, a number that identifies its join
 
@@ -55,6 +62,7 @@ class Stack:
         self.heartbeats = Heartbeats(name, self.peer_names, self.state, self.timeout / HEARTBEATS_PER_TIMEOUT)
         self.joining: list[Request] = []
         self.last_without_quorum = time.monotonic()
+        self.had_quorum = False
 
     def wait_for_input(self) -> None:
         select.select([self.heartbeats.socket, *self.requests.sockets()], [], [], self.heartbeats.interval)
@@ -88,7 +96,11 @@ class Stack:
         majority = 2 * votes > node_count
 
         # One of two nodes has no majority. It may continue if it has met its peer since it booted.
-        return majority or (node_count == 2 and len(self.state.peers) == 1)
+        has_quorum = majority or (node_count == 2 and len(self.state.peers) == 1)
+        if has_quorum != self.had_quorum:
+            log.info("%s quorum, with %d of %d votes", "gained" if has_quorum else "lost", votes, node_count)
+        self.had_quorum = has_quorum
+        return has_quorum
 
     def fence_silent_peers(self) -> None:
         # When quorum returns, each peer gets the whole timeout again.
@@ -99,9 +111,15 @@ class Stack:
         silent = [name for name in self.peer_names if self.heartbeats.silence(name) > self.timeout]
         for name in silent:
             peer = self.state.peers.get(name, Peer())
-            if not peer.dead and fence(name):
+            if peer.dead:
+                continue
+
+            log.info("fencing %s, which has been silent for %.1f s", name, self.heartbeats.silence(name))
+            if fence(name):
                 self.state.peers[name] = peer.after_fence()
                 self.state.save()
+            else:
+                log.info("the fence of %s has failed", name)
 
     def update_links_of_peers(self, region: Region) -> None:
         """Guideline: "Remove a node only after it has left or been fenced". Both end the peer's ticket."""
@@ -129,15 +147,27 @@ class Stack:
         return True
 
     def serve(self, request: Request) -> None:
-        if request.action == "join":
-            self.state.tickets.setdefault(request.region, time.time_ns())
-            self.state.save()
-            self.joining.append(request)
+        if not re.fullmatch(r"\w[\w.-]*", request.region):
+            request.answer("invalid name of a region")
+        elif request.action == "join":
+            self.start_join(request)
         elif request.action == "leave":
             has_left = self.leave(Region(request.region, self.state))
             request.answer("ok" if has_left else "the region is in use")
         else:
             request.answer("unknown request")
+
+    def start_join(self, request: Request) -> None:
+        # Create the region first. A saved ticket for a name that the kernel rejects would stop every restart.
+        try:
+            Region(request.region, self.state).create()
+        except OSError as error:
+            request.answer(f"cannot create the region: {error.strerror}")
+            return
+
+        self.state.tickets.setdefault(request.region, time.time_ns())
+        self.state.save()
+        self.joining.append(request)
 
     def answer_joins(self) -> None:
         waiting = []
@@ -176,10 +206,12 @@ class Region:
         # Save first, so that a restarted stack knows the ticket of every symlink.
         linked_tickets[node] = ticket
         self.state.save()
+        log.info("%s: linking %s, ticket %d", self.name, node, ticket)
         os.symlink(f"{CLUSTER}/node/{node}", f"{self.directory}/{node}")
 
     def unlink(self, node: str) -> None:
         if self.is_linked(node):
+            log.info("%s: unlinking %s", self.name, node)
             os.unlink(f"{self.directory}/{node}")
 
     def remove_unless_in_use(self, link_order: list[str]) -> bool:
@@ -238,7 +270,7 @@ class State:
             peers = {name: Peer(**peer) for name, peer in saved["peers"].items()}
             return State(saved["boot"], saved["tickets"], saved["links"], peers)
 
-        state = State(boot=time.time_ns())
+        state = State(boot=next_incarnation())
         state.save()
         return state
 
@@ -289,20 +321,37 @@ class Heartbeats:
     def receive(self) -> None:
         """Read all heartbeats that have arrived."""
         while is_readable(self.socket):
-            name, incarnation, sequence, announcement = json.loads(self.socket.recv(65536))
+            try:
+                name, version, peer = parse_heartbeat(self.socket.recv(65536))
+            except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
+                continue  # anyone can send a datagram
+
             old = self.state.peers.get(name, Peer())
-            if [incarnation, sequence] <= old.version:
+            if name not in self.peer_names:
+                continue
+            if version <= old.version:
                 continue  # a delayed heartbeat, or one from a node that has been fenced since
 
             self.last_heard[name] = time.monotonic()
-            if announcement is None:
+            if peer is None:
                 continue
 
-            peer = Peer(announcement["tickets"], announcement["acks"], version=[incarnation, sequence])
             self.state.peers[name] = peer
             # A restarted stack must not act on heartbeats that are older than the ones it has acted on.
             if peer.differs_from(old):
                 self.state.save()
+
+
+def parse_heartbeat(message: bytes) -> tuple[str, list[int], Peer | None]:
+    """Return the sender, the version and what it announces. The conversions reject a malformed message."""
+    name, incarnation, sequence, announcement = json.loads(message)
+    version = [operator.index(incarnation), operator.index(sequence)]
+    if announcement is None:
+        return str(name), version, None
+
+    tickets = {region: operator.index(ticket) for region, ticket in announcement["tickets"].items()}
+    acks = {node: dict(acknowledged) for node, acknowledged in announcement["acks"].items()}
+    return str(name), version, Peer(tickets, acks, version)
 
 
 @dataclass
@@ -314,6 +363,7 @@ class Request:
     client: socket.socket
 
     def answer(self, text: str) -> None:
+        log.info("request to %r %r: %s", self.action, self.region, text)
         with self.client, contextlib.suppress(OSError):
             self.client.sendall(text.encode())
 
@@ -340,8 +390,9 @@ class Requests:
         requests = []
         for client in [client for client in self.clients if is_readable(client)]:
             self.clients.remove(client)
-            action, _, region = client.recv(200).decode().partition(" ")
-            requests.append(Request(action, region, client))
+            with contextlib.suppress(ConnectionError):
+                action, _, region = client.recv(200).decode(errors="replace").partition(" ")
+                requests.append(Request(action, region, client))
         return requests
 
 
@@ -350,9 +401,27 @@ def is_readable(connection: socket.socket) -> bool:
     return bool(readable)
 
 
+def next_incarnation() -> int:
+    """Return a number above those of all earlier boots, even if the clock has stepped back."""
+    last = 0
+    with contextlib.suppress(FileNotFoundError), open(INCARNATION_FILE) as file:
+        last = int(file.read())
+
+    # The time helps if the file is lost.
+    incarnation = max(last + 1, time.time_ns())
+    with open(INCARNATION_FILE + ".new", "w") as file:
+        print(incarnation, file=file, flush=True)
+        os.fsync(file)
+    os.rename(INCARNATION_FILE + ".new", INCARNATION_FILE)
+    return incarnation
+
+
 def fence(node: str) -> bool:
     """Power off a node. Return True only if it is certainly dead. On real hosts, call your fence device here."""
-    return subprocess.run(["uo2cb", "lab", "kill", node]).returncode == 0
+    try:
+        return subprocess.run(["uo2cb", "lab", "kill", node], timeout=FENCE_TIMEOUT).returncode == 0
+    except subprocess.TimeoutExpired:
+        return False
 
 
 def fence_self_if_tree_is_gone(name: str) -> None:
@@ -366,6 +435,7 @@ def fence_self_if_tree_is_gone(name: str) -> None:
 
 
 def run_stack(timeout: float) -> None:
+    logging.basicConfig(level=logging.INFO, format="%(message)s")
     name = os.environ["UO2CB_NODE"]
     stack = Stack(name, os.environ["UO2CB_NODES"].split(), timeout)
 
