@@ -16,6 +16,8 @@ fn bad_pointers_are_refused() {
     let output = fixture.sh("./ask pointers config; ./ask pointers /sys");
     let lines: Vec<&str> = output.lines().collect();
     let (ours, kernels) = lines.split_at(lines.len() / 2);
+    assert_eq!(ours.len(), 24, "{output}");
+    assert_eq!((ours[0], ours[7]), ("EFAULT", "62656570"), "{output}");
     assert_eq!(ours.join(" ").replace("62656570", "62656572"), kernels.join(" "));
 }
 
