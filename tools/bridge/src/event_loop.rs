@@ -84,7 +84,7 @@ pub fn run(
         ));
     }
 
-    let (reporter, inbox) = Reporter::new()?;
+    let (reporter, inbox) = Reporter::new(uo2cb_process::print_text)?;
     let (corosync, nodes) = Corosync::connect()?;
     if risks_split_brain(&nodes, fence) {
         return Err(CommandError::new(Reason::TwoNodes.to_string()));

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use serde::{Deserialize, Serialize};
-use uo2cb_process::{print_text, spawn};
+use uo2cb_process::spawn;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::event_fd::EventFd;
 use uo2cb_sys::fast_clock::{since_boot, unix_now};
@@ -95,7 +95,8 @@ const MAX_QUEUED_LINES: usize = 1024;
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Reporter {
-    pub(super) fn new() -> Result<(Self, Receiver<BridgeEvent>), CommandError> {
+    /// `print_text` runs in a thread of its own.
+    pub(super) fn new(print_text: fn(&str) -> bool) -> Result<(Self, Receiver<BridgeEvent>), CommandError> {
         let (sender, inbox) = unbounded();
         let waker = EventFd::new()
             .map_err(|errno| CommandError::new(format!("cannot create an eventfd: {errno}")))?;

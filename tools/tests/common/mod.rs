@@ -444,7 +444,7 @@ impl TestEnv {
     /// Starts `uo2cb watch` or `uo2cb hold` with its output in a file. Returns once it has subscribed.
     pub fn subscribe(&self, args: &str) -> Subscriber {
         let (out, path) = tempfile::NamedTempFile::new_in(self.dir.path()).unwrap().keep().unwrap();
-        let child = KillOnDrop(self.command(args).stdout(out).spawn().unwrap());
+        let child = KillOnDrop(self.command(args).stdout(out).stderr(Stdio::null()).spawn().unwrap());
         let subscriber = Subscriber { child, path };
         until("the client has subscribed", || !subscriber.lines().is_empty());
         subscriber

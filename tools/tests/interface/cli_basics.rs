@@ -370,7 +370,7 @@ fn help_fits_the_width_of_a_terminal() {
 fn watch_and_hold_exit_when_their_pipe_is_closed() {
     let Some(env) = TestEnv::mounted("") else { return };
     for args in ["watch", "hold R", "watch --json"] {
-        let mut child = env.command(args).stdout(Stdio::piped()).spawn().unwrap();
+        let mut child = env.command(args).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
         let mut lines = stdout_lines(&mut child);
         let line = lines.next().unwrap();
         assert!(line.contains("up"), "{line}");

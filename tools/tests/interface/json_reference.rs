@@ -162,7 +162,7 @@ fn collect_partition() -> Printed {
 
     let mut watch = labs.command("lab run 1 --no-sandbox -- sh -c");
     watch.arg(format!("{} watch --json", labs.quoted_program())).stdout(Stdio::piped());
-    let watch = watch.spawn().unwrap();
+    let watch = watch.stderr(Stdio::null()).spawn().unwrap();
     labs.ok("lab partition 1 2");
 
     let mut collect_status = |nodes: &[u8]| {

@@ -189,7 +189,7 @@ fn invalid_requests_do_not_disturb_the_node() {
 fn nohup_keeps_a_hold() {
     let Some(env) = TestEnv::mounted("") else { return };
     let mut shell = env.shell("trap '' HUP; exec \"$0\" hold R");
-    let mut hold = shell.stdout(Stdio::piped()).spawn().unwrap();
+    let mut hold = shell.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     let mut lines = stdout_lines(&mut hold);
     assert_eq!(lines.next().unwrap(), "hold R: holding, up: none");
 

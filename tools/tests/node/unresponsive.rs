@@ -346,7 +346,7 @@ fn mount_does_not_wait_for_a_log_without_a_reader() {
     let Some(env) = TestEnv::mountable() else { return };
     let pipe = env.path("pipe");
     rustix::fs::mkfifoat(CWD, &pipe, Mode::RWXU).unwrap();
-    let mut child = env.command("mount config --log pipe").spawn().unwrap();
+    let mut child = env.command("mount config --log pipe").stderr(Stdio::null()).spawn().unwrap();
     assert_eq!(wait_for_exit(&mut child).code(), Some(1));
     assert!(env.mounts().is_empty(), "still mounted: {:?}", env.mounts());
 }

@@ -8,7 +8,7 @@ use crate::common::terminal::Terminal;
 use crate::common::{TestEnv, program, text, until};
 
 fn spawn_wait(env: &TestEnv, condition: &str) -> Child {
-    env.command(&format!("wait {condition}")).stdout(Stdio::piped()).spawn().unwrap()
+    env.command(&format!("wait {condition}")).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap()
 }
 
 #[track_caller]

@@ -145,7 +145,7 @@ impl Fixture {
         let mut region = ManagedRegion::new("R", sender);
         region.state = RegionState::InGroup(Box::new(membership));
 
-        let (reporter, _) = Reporter::new().unwrap();
+        let (reporter, _) = Reporter::new(|_| true).unwrap();
         Self { region, group, jobs, nodes: NodeList::default(), reporter, joins: 0 }
     }
 

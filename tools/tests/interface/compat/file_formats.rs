@@ -1,9 +1,9 @@
 //! Checks that files written by earlier releases can still be read.
 
-use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::thread;
+use std::process::Stdio;
+use std::{fs, thread};
 
 use serde_json::Value;
 use uo2cb_test_support::poll::until;
@@ -56,7 +56,8 @@ fn restore_disk(path: &Path, rows: &str) {
 /// Makes a node self-fence because of disk write errors, and returns its fence record.
 pub(crate) fn fence() -> String {
     let env = TestEnv::new();
-    let node = env.command("mount config --foreground --disk-fault eio=write@15s..").spawn();
+    let node =
+        env.command("mount config --foreground --disk-fault eio=write@15s..").stderr(Stdio::null()).spawn();
     let mut node = node.unwrap();
     until("it is mounted", || env.at("cluster").exists());
     env.create_cluster();

@@ -21,7 +21,8 @@ fn deleted_binary_is_available_in_the_sandbox() {
     create_executable::copy(&crate::common::program(), &old);
     fs::create_dir(&dir).unwrap();
 
-    let mut running = env.external(&old).arg("mount").arg(&dir).arg("--foreground").spawn().unwrap();
+    let mut running =
+        env.external(&old).arg("mount").arg(&dir).args(["--foreground", "--log", "log"]).spawn().unwrap();
     until("mounted", || dir.join("cluster").exists());
 
     fs::remove_file(&old).unwrap();
