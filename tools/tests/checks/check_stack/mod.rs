@@ -6,6 +6,7 @@ mod buggy_stacks;
 mod correct_stacks;
 mod coverage;
 mod detection_rate;
+mod edit_loop;
 mod examples;
 mod fencing;
 mod fixture;

@@ -420,6 +420,27 @@ fn a_report_never_overwrites_a_disk() {
 }
 
 #[test]
+fn a_leftover_is_found_whatever_tmpdir_is() {
+    let tool = "#!/bin/sh\nwork=$(mktemp)\nmkdir /sys/kernel/config/cluster/c && rm $work";
+    let Some(labs) = labs_with_tool(tool) else { return };
+
+    let (report, _) = expect_exit(labs.command("fail-each -- ./tool").env("TMPDIR", labs.path("")), 1);
+    assert_contains_all(&report, &["left items behind: /run/tmp/"]);
+}
+
+#[test]
+fn an_excused_removal_is_named() {
+    let tool = "#!/bin/sh -e\ncd /sys/kernel/config/cluster/c/node; rmdir n2; mkdir n3";
+    let Some(labs) = labs_with_tool(tool) else { return };
+
+    let report = labs.ok("fail-each --nodes n1=127.0.0.1,n2=127.0.0.2 --local n1 -- ./tool");
+    assert_contains_all(
+        &report,
+        &["not tested: restoring cluster/c/node/n2, which a failed run had removed\n"],
+    );
+}
+
+#[test]
 fn a_users_directory_with_a_similar_name_is_kept() {
     let Some(labs) = labs_with_tool(TOOL) else { return };
     labs.create_dirs(&["tmp", "tmp/uo2cb-fail-each-report"]);
