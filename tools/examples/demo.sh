@@ -32,13 +32,12 @@ uo2cb lab run 1 -- uo2cb status | grep ' disk  '
 uo2cb dump lab/R.disk
 # n3 loses its disk. Its peers will soon declare it dead, so it must not write
 # again: after 60 s without a heartbeat, it fences itself, which stops it.
-# `watch` also prints how n1 reacts to the failing disk and the lost connection.
-uo2cb lab run 1 -- uo2cb watch &
 uo2cb lab disk-fault 3 hang
 uo2cb lab wait fenced n3
 # The slot of n3 no longer changes. After 62 s, its peers declare it down. A
 # file system could now safely recover its journal.
 uo2cb lab wait down n3
 uo2cb lab status
-kill $!; wait $!
-uo2cb lab down
+# The log shows that order: the disk hangs, n3 stops, and only then is it down.
+uo2cb lab down --keep
+uo2cb lab logs | grep -E 'n3 +(injected|fenced)|n1 +o2hb: node n3 .3. down'

@@ -281,8 +281,8 @@ fn demo_succeeds_and_cleans_up() {
     let story = [
         "R.disk, steady",
         "3     alive",
-        "n3 (3) down, heartbeat timed out",
         "fenced: heartbeat write",
+        "n3 (3) down, heartbeat timed out",
         "Next",
     ];
     assert!(story.map(|text| disk_part.find(text).expect(text)).is_sorted(), "{out}");
