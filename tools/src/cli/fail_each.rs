@@ -15,6 +15,9 @@ use super::common_args;
 use super::run::Run;
 use super::vm::VmOptions;
 
+/// The options of `uo2cb run` that have no heading there, and would look like options of the check.
+const SANDBOX_OPTIONS: [&str; 5] = ["hostname", "net", "device", "modules_unloaded", "share"];
+
 /// Test a tool's error paths by failing each of its calls on the tree in turn
 ///
 /// Runs COMMAND three times without a fault. Then fails each of its calls once, and again lastingly if COMMAND repeats
@@ -33,6 +36,7 @@ Examples:
 // The VM options of `uo2cb run` are still parsed, so that the error can say that they do not apply.
 #[command(mut_args(|arg| match arg.get_help_heading() {
     Some(VmOptions::HEADING) => arg.hide(true),
+    _ if SANDBOX_OPTIONS.contains(&arg.get_id().as_str()) => arg.help_heading("Sandbox"),
     _ => arg,
 }))]
 pub(crate) struct FailEach {
