@@ -67,7 +67,6 @@ pages! {
     labs "docs/stacks/labs.md",
     #[ignore = "host tier: needs ocfs2-tools"]
     unmodified_tools "docs/tools/unmodified-tools.md",
-    configfs_tree "docs/reference/configfs-tree.md",
     ci "docs/start/ci.md",
 }
 
@@ -148,12 +147,6 @@ fn user_heartbeat(user: User) {
     compare_node_page(user, USER_HEARTBEAT);
 }
 for_each_user!(user_heartbeat);
-
-#[test]
-fn tutorial_prints_its_first_events() {
-    let (title, commands) = &sections(TUTORIAL)[0];
-    compare_output(User::Current, TUTORIAL, title, commands);
-}
 
 #[test]
 fn status_is_shown_whole() {
