@@ -21,7 +21,7 @@ const STATE_DIR_TIMEOUT: Duration = Duration::from_secs(2);
 /// Where a command in a sandbox sees its node.
 const SANDBOX_MOUNT_POINT: &str = "/sys/kernel/config";
 
-/// The self-fence that has ended the last node at `path`, which is the mount point of a tree or a path in it.
+/// The self-fence of the last node at `path`, which is the mount point of a tree or a path in it.
 pub fn fence_at(path: &Path) -> Option<FenceRecord> {
     last_node_at(path).filter(|record| !record.restarted).and_then(FenceRecord::of)
 }

@@ -1,4 +1,4 @@
-//! Finds the mounts that this runtime directory's nodes have left, and tells them from those of other jobs.
+//! Finds the mounts that this runtime directory's nodes have left, and ignores other jobs' mounts.
 
 use std::fs;
 use std::os::unix::ffi::OsStrExt;

@@ -1,4 +1,4 @@
-//! The one file in which a daemon records who it is, what it has mounted, and how it has ended.
+//! The one file in which a daemon records who it is, what it has mounted, and why it exited.
 //!
 //! The file is in the directory of the control socket, and has several names:
 //!
@@ -50,7 +50,7 @@ pub(crate) struct NodeRecord {
     pub(crate) time: String,
     /// The reason for a self-fence.
     pub(crate) why: Option<String>,
-    /// Why the daemon has stopped, if nobody had asked for that.
+    /// Why the daemon has stopped, if no stop was requested.
     pub(crate) stopped: Option<String>,
     /// Whether a later daemon has started successfully at the same place.
     pub(crate) restarted: bool,
@@ -99,7 +99,7 @@ impl NodeRecord {
         files_with_extension(dir, EXTENSION).into_iter().filter_map(|path| Self::read(&path))
     }
 
-    /// The last self-fence at the record's place: that of its own daemon, or else an earlier one.
+    /// The last self-fence at the record's place: its own daemon's, or else an earlier one.
     pub(crate) fn into_last_fence(self) -> Option<Self> {
         if self.why.is_some() { Some(self) } else { self.previous.map(|previous| *previous) }
     }

@@ -15,7 +15,7 @@ pub(super) fn runtime_dirs() -> Vec<PathBuf> {
     runtime_dirs_for(|name| env::var_os(name))
 }
 
-/// Those of the [`runtime_dirs`] that exist, and whose files no other user could have created.
+/// The [`runtime_dirs`] that exist, and whose files no other user could have created.
 pub(super) fn private_runtime_dirs() -> Vec<PathBuf> {
     runtime_dirs().into_iter().filter(|dir| is_private_dir(dir)).collect()
 }

@@ -1,4 +1,4 @@
-//! Names the files of a new node in the runtime directory, and removes those of nodes that are gone.
+//! Names the files of a new node in the runtime directory, and removes the files of dead nodes.
 
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File};

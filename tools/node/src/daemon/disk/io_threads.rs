@@ -26,7 +26,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_millis(500);
 type FileSystem = Option<u64>;
 
 pub(super) struct IoThreads {
-    /// The jobs of the first thread, which also gets those of unknown disks.
+    /// The jobs of the first thread, which also handles unknown disks.
     pub(super) first: Arc<DiskJobs>,
     /// The jobs of the further threads. No thread blocks while it holds this lock.
     further: Mutex<Vec<Arc<DiskJobs>>>,

@@ -220,7 +220,7 @@ impl RecordWriter {
         }
     }
 
-    /// Records why the node stops although nobody has asked for that, so that later commands can explain it.
+    /// Records why the node stops without a request, so that later commands can explain it.
     pub(crate) fn record_stop(&self, why: &str) {
         self.contents.lock().update(|record| {
             record.time = utc(unix_now(None));

@@ -131,7 +131,7 @@ fn check_result(baseline: &Baseline, fault: &Fault, trial: &Trial) -> Vec<Findin
     findings
 }
 
-/// The entries that a failed command has removed for good, without violating a rule.
+/// The entries that a failed command has removed and not restored, without violating a rule.
 pub(super) fn excused_removals(baseline: &Baseline, fault: &Fault, trial: &Trial) -> Vec<String> {
     if matches!(trial.command.exit, Exit::Status(0) | Exit::Timeout) {
         return Vec::new();

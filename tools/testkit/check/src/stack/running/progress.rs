@@ -111,7 +111,7 @@ impl Progress {
         loops.insert(run.into(), fence_loop);
     }
 
-    /// A suffix for the error that has ended the check.
+    /// A suffix for the error that stops the check.
     pub(crate) fn describe_fence_loops(&self) -> String {
         let loops = &self.0.lock().fence_loops;
         loops.iter().map(|(run, fence_loop)| format!("; {}: {fence_loop}", escape_path(run))).collect()

@@ -13,13 +13,13 @@ use crate::stack::generating::trial_timing::reaction_time;
 pub(super) struct Reaction {
     /// The PID of the node's process.
     incarnation: u32,
-    /// The numbers of the faults that have ended the stack. Empty if it was only suspended.
+    /// The numbers of the faults that have terminated the stack. Empty if it was only suspended.
     restarts: Vec<usize>,
     running_since: Option<Instant>,
 }
 
 impl Runner<'_> {
-    /// Call this when the fault with this number has ended the stack on a node.
+    /// Call this when the fault with this number has terminated the stack on a node.
     pub(super) fn expect_restart(&mut self, num: u8, number: usize) {
         if let Some(reaction) = self.expect_reaction(num) {
             reaction.restarts.push(number);
