@@ -67,6 +67,7 @@ pages! {
     labs "docs/stacks/labs.md",
     #[ignore = "host tier: needs ocfs2-tools"]
     unmodified_tools "docs/tools/unmodified-tools.md",
+    configfs_tree "docs/reference/configfs-tree.md",
     ci "docs/start/ci.md",
 }
 
