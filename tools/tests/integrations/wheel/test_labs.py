@@ -1,5 +1,7 @@
 """Tests the commands on a lab's nodes, and the lab's verdict."""
 
+import subprocess
+
 import pytest
 import uo2cb
 
@@ -67,3 +69,13 @@ def test_unused_fault_and_missing_network_fail_in_the_fallback(pytester, monkeyp
     result = pytester.runpytest_subprocess()
     result.assert_outcomes(passed=1, failed=1, errors=1)
     result.stdout.fnmatch_lines(["*UnsupportedError*no network namespaces*", "*mkdir:misspelled=EIO*never injected*"])
+
+
+def test_a_timeout_names_the_crash_of_a_stack(tmp_path):
+    lab = uo2cb.Lab(ONE_NODE, tmp_path / "lab")
+    try:
+        subprocess.run(lab.command(1, "false", log=True), check=False)
+        with pytest.raises(uo2cb.WaitTimeoutError, match="the stack on n1 exited with status 1"):
+            lab.wait_agreed(0.1)
+    finally:
+        lab.close()
