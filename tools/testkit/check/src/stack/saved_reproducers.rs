@@ -55,6 +55,11 @@ impl SavedReproducers {
         files
     }
 
+    /// Whether the directory has files, but none for these settings.
+    pub(super) fn has_only_others(&self) -> bool {
+        self.list().is_empty() && fs::read_dir(&self.dir).is_ok_and(|mut entries| entries.next().is_some())
+    }
+
     fn path_for(&self, text: &[u8]) -> PathBuf {
         self.dir.join(format!("{}{:08x}.txt", self.prefix, crc32fast::hash(text)))
     }
@@ -146,7 +151,7 @@ mod tests {
 
         assert_eq!(open(|config| config.runs = Some(2)).unwrap().list(), [file.as_path()]);
         assert!(open(|config| config.command.push("-v".into())).unwrap().list().is_empty());
-        assert!(open(|config| config.regions = 1).unwrap().list().is_empty());
+        assert!(open(|config| config.regions = 1).unwrap().has_only_others());
         assert!(open(|config| config.seed = Some(1)).is_none());
         assert_eq!(saved.read(&file, &FaultType::ALL), Ok((schedule, 7)));
         assert!(saved.read(&file, &[FaultType::Kill]).unwrap_err().starts_with("line "));

@@ -36,6 +36,11 @@ impl Campaign<'_> {
         failures: &Sender<Failure>,
     ) -> Result<(), CommandError> {
         let Some(saved) = self.saved.clone() else { return Ok(()) };
+        if saved.has_only_others() {
+            self.reporter
+                .print("the saved reproducers are not replayed, because the command or its options differ\n");
+        }
+
         let mut supported = FaultType::all(self.check.config.vm);
         supported.retain(|kind| !(self.check.loopback && kind.is_network_fault()));
         let last_dir = AtomicUsize::new(0);

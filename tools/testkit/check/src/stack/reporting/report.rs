@@ -164,7 +164,12 @@ impl Report {
     }
 
     pub(crate) fn progress(&self, total: u64) -> String {
-        format!("{} of {total} runs done, {} failed", self.runs.len(), self.violations.len())
+        format!(
+            "{} of {} done, {} failed",
+            self.runs.len(),
+            plural(total as usize, "run"),
+            self.violations.len()
+        )
     }
 
     fn totals(&self) -> String {
