@@ -119,7 +119,7 @@ fn every_page_with_commands_has_a_test() {
 fn corosync() {
     let what = format!("the commands of {COROSYNC}");
     if has_file("/usr/sbin/corosync", &what) && is_root(&what) {
-        run_sections(COROSYNC, &["tools/examples/corosync.sh"]);
+        run_page(COROSYNC);
     }
 }
 
@@ -158,10 +158,6 @@ fn status_is_shown_whole() {
     if can_mount() && can_unshare(User::Current) {
         compare_output(User::Current, PAGE, &title, &commands);
     }
-}
-
-fn run_page(page: &str) {
-    run_sections(page, &[]);
 }
 
 fn compare_page(page: &str) {
@@ -279,8 +275,8 @@ fn run_with_busy_port(env: &TestEnv, page: &str, commands: &str, prefix: &[&str]
     run(env, shell, commands, page)
 }
 
-/// Runs each section of a page in a new directory that contains copies of `files`.
-fn run_sections(page: &str, files: &[&str]) {
+/// Runs each section of a page in a new directory.
+fn run_page(page: &str) {
     if !can_mount() {
         return;
     }
@@ -305,9 +301,7 @@ fn run_sections(page: &str, files: &[&str]) {
         }
 
         let env = TestEnv::new();
-        let copies: String =
-            files.iter().map(|file| format!("cp '{}' .\n", repository(file).display())).collect();
-        run(&env, env.external("bash"), &(copies + &commands.replace("7777", &port)), &title);
+        run(&env, env.external("bash"), &commands.replace("7777", &port), &title);
     }
 }
 
