@@ -1,6 +1,9 @@
 //! Makes a regular file keep its size, like the disk for which it stands. A supervisor intercepts the system calls
 //! that can change a file's size, and asks this module how to answer those on such a file.
 
+use std::fs::{self, File};
+use std::io::{self, Read};
+
 use libc::{c_long, pid_t};
 use rustix::io::Errno;
 
@@ -52,6 +55,9 @@ pub fn answer(thread: pid_t, number: c_long, args: &[u64; 6], size: u64) -> Answ
         libc::SYS_write | libc::SYS_writev | libc::SYS_pwrite64 | libc::SYS_pwritev | libc::SYS_pwritev2 => {
             answer_write(thread, number, args, size).unwrap_or_else(Answer::Fail)
         }
+        libc::SYS_ioctl if args[1] as u32 == libc::FICLONE as u32 => {
+            copy_whole_file(thread, args, size).map_or_else(Answer::Fail, |()| Answer::Skip)
+        }
         // After this error from a call that copies, programs use write(2).
         _ => Answer::Fail(Errno::INVAL),
     }
@@ -63,11 +69,36 @@ fn allocation_keeps_size(&[_, mode, offset, length, ..]: &[u64; 6], size: u64) -
         && (has(libc::FALLOC_FL_KEEP_SIZE) || offset.saturating_add(length) <= size)
 }
 
-fn answer_write(thread: pid_t, number: c_long, args: &[u64; 6], size: u64) -> Result<Answer, Errno> {
-    let [fd, buffer, count, offset, _, flags] = *args;
+/// The position and the flags of a thread's descriptor.
+fn describe(thread: pid_t, fd: u64) -> Result<(u64, u64), Errno> {
     let info = read_text(format!("/proc/{thread}/fdinfo/{}", fd as i32)).map_err(|_| Errno::BADF)?;
     let value = |name, radix| u64::from_str_radix(field(&info, name)?, radix).ok();
-    let (position, open_flags) = value("pos", 10).zip(value("flags", 8)).ok_or(Errno::BADF)?;
+    value("pos", 10).zip(value("flags", 8)).ok_or(Errno::BADF)
+}
+
+/// Carries out FICLONE as a copy. If that call failed, cp(1) would skip the holes of its source, because it believes that
+/// it has truncated the file.
+fn copy_whole_file(thread: pid_t, &[disk, _, source, ..]: &[u64; 6], size: u64) -> Result<(), Errno> {
+    let path = |fd: u64| format!("/proc/{thread}/fd/{}", fd as i32);
+    let is_writable = describe(thread, disk)?.1 as i32 & libc::O_ACCMODE != libc::O_RDONLY;
+    if !is_writable
+        || !fs::metadata(path(source)).is_ok_and(|source| source.is_file() && source.len() <= size)
+    {
+        return Err(Errno::INVAL);
+    }
+
+    let copy = || {
+        io::copy(
+            &mut File::open(path(source))?.take(size),
+            &mut File::options().write(true).open(path(disk))?,
+        )
+    };
+    copy().map(drop).map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))
+}
+
+fn answer_write(thread: pid_t, number: c_long, args: &[u64; 6], size: u64) -> Result<Answer, Errno> {
+    let [fd, buffer, count, offset, _, flags] = *args;
+    let (position, open_flags) = describe(thread, fd)?;
     if open_flags as i32 & libc::O_ACCMODE == libc::O_RDONLY {
         return Ok(Answer::Continue);
     }

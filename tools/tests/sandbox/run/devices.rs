@@ -94,6 +94,7 @@ echo more 2>/dev/null >>/dev/sdx; stat -L -c %s disk => 65536
 yes | dd of=/dev/sdx bs=5000 count=100 iflag=fullblock 2>&1 | grep -c 'No space left'; tail -c 2 /dev/sdx => 1 y
 yes n | head -c 1M >file; cat file 2>/dev/null >/dev/sdx || tail -c 2 /dev/sdx => n
 yes c | head -c 1M >file; cp file /dev/sdx 2>/dev/null || tail -c 2 /dev/sdx => c
+truncate -s 4096 blank; echo old >/dev/sdx; cp blank /dev/sdx; cmp -n 4096 blank /dev/sdx && echo zeroed => zeroed
 printf other >file; printf x >file; cat file => x
 "#;
 
