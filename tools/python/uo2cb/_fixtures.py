@@ -217,11 +217,19 @@ class _Resetter:
                 self._reset_once(self.item, needed)
 
         is_observed = request.scope != "function" and fixturedef.argname not in own
-        before = is_observed and _resettable_state()
+        before = self._state() if is_observed else None
         outcome = yield
-        if is_observed and not outcome.excinfo and _resettable_state() != before:
+        if before is not None and not outcome.excinfo and self._state() not in (before, None):
             self._changed[fixturedef] = None
             request.addfinalizer(lambda: self._changed.pop(fixturedef, None))
+
+    @staticmethod
+    def _state() -> object:
+        """Return None while a fixture's mocks hide the node."""
+        try:
+            return _resettable_state()
+        except Exception:
+            return None
 
     def _reset_once(self, holder: Any, needed: list[str]) -> None:
         """Reset the node for a test or module. The node's fixture raises any error, because a hook must not."""

@@ -26,6 +26,9 @@ from ._program import (
 )
 from ._waiting import DEFAULT_TIMEOUT, wait_until
 
+# A test may replace `socket.socket`.
+_Socket = socket.socket
+
 
 class _ControlSocket:
     """The control socket of the node in a runtime directory. Sending opens no file, because a test may mock that."""
@@ -40,7 +43,7 @@ class _ControlSocket:
 
     def send(self, request: object) -> Any:
         """Return the response, or None if the node has exited."""
-        with contextlib.suppress(ConnectionError, FileNotFoundError), socket.socket(socket.AF_UNIX) as daemon:
+        with contextlib.suppress(ConnectionError, FileNotFoundError), _Socket(socket.AF_UNIX) as daemon:
             daemon.settimeout(DEFAULT_TIMEOUT)
             daemon.connect(self._address)
             daemon.sendall(json.dumps(request).encode() + b"\n")

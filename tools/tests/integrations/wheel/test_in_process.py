@@ -210,6 +210,22 @@ def test_on_demand(request): request.getfixturevalue("conf")
     result.stdout.fnmatch_lines(["*the reset for test_unrelated has erased what the fixture conf has set up*"])
 
 
+def test_a_module_fixture_may_mock_anything(pytester):
+    module = """
+import pytest
+from unittest import mock
+
+@pytest.fixture(scope="module", params=["socket.socket", "os.open"])
+def mocked(request):
+    with mock.patch(request.param, side_effect=PermissionError):
+        yield
+
+def test_it(mocked): pass
+"""
+    pytester.makepyfile(module)
+    run_inside(pytester, "run").assert_outcomes(passed=2)
+
+
 def test_a_mock_of_open_does_not_affect_the_check(uo2cb_tree, monkeypatch):
     monkeypatch.setattr(os, "open", None)
     assert os.listdir(uo2cb_tree) == ["cluster"]
