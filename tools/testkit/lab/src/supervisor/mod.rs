@@ -20,6 +20,7 @@ mod reboot_watch;
 mod requests;
 mod stacks;
 mod startup;
+mod subscriber;
 mod violation_text;
 mod vm_node;
 
@@ -48,10 +49,11 @@ use self::node::{Incarnation, Node, StateChange};
 use self::observer::{MAX_RECORDS, Observer};
 use self::outages::Outages;
 use self::process_node::ProcessNode;
+use self::subscriber::Subscriber;
 use self::vm_node::VmNode;
 use super::boot_config::BootConfig;
 use super::cluster_layout::LabLayout;
-use super::rpc::{LabRequest, LabSnapshot, NodeAction, unknown_node_message};
+use super::rpc::{LabRequest, NodeAction, unknown_node_message};
 use super::state_dir::{FileNames, LabDir};
 use super::{etc_files, teardown};
 
@@ -77,13 +79,6 @@ enum Event {
     WorkDone,
     /// A scheduled fault has become due on the fast clock.
     Due,
-}
-
-/// A client that receives a snapshot whenever the lab's state changes.
-struct Subscriber {
-    region: String,
-    client: UnixStream,
-    last_sent: Option<LabSnapshot>,
 }
 
 /// The supervisor of a running lab. It owns the nodes, the network and the logs.
@@ -170,7 +165,9 @@ impl Supervisor {
         let now = self.now();
         let scheduled =
             if self.shutdown_started.is_none() { self.schedule.due(now, &self.nodes_down()) } else { None };
-        let due = [until_kill, scheduled, until_check, self.next_fence_release()].into_iter().flatten().min();
+        let until_retry = self.subscribers.iter().find_map(Subscriber::next_timeout);
+        let timeouts = [until_kill, scheduled, until_check, until_retry, self.next_fence_release()];
+        let due = timeouts.into_iter().flatten().min();
 
         if let Some(clock) = &self.clock {
             clock.set_idle(&self.nodes, scheduled.map(|time| now + time));
