@@ -56,6 +56,7 @@ def test_up_can_be_terminated_while_mkdir_hangs(node: Node) -> None:
     assert not (node.tree / "cluster/c").exists()
 
 
+# This needs a sandbox. In a default container, deselect it with: -k "not loads_the_modules"
 @pytest.mark.node("--modules-unloaded")
 def test_up_loads_the_modules(node: Node) -> None:
     assert not (node.tree / "cluster").exists()
