@@ -52,7 +52,7 @@ sysctl -q kernel.panic=1; sysctl --system >/dev/null 2>&1; sysctl -n kernel.pani
 
 echo never >/sys/kernel/mm/transparent_hugepage/enabled; cat /sys/kernel/mm/transparent_hugepage/enabled => always madvise [never]
 echo 10001 >/sys/kernel/mm/transparent_hugepage/khugepaged/scan_sleep_millisecs; cat /sys/kernel/mm/transparent_hugepage/khugepaged/scan_sleep_millisecs => 10001
-for disk in /sys/block/*/queue; do echo 77 >$disk/read_ahead_kb; cat $disk/read_ahead_kb; done | sort -u => 77
+ls /sys/block | wc -l => 1
 
 hostname other; cat /proc/sys/kernel/hostname => other
 echo third >/proc/sys/kernel/hostname; cat /proc/sys/kernel/hostname => third
@@ -68,12 +68,18 @@ awk '$2 ~ "^/(sys|proc)$" { print $2, $3 }' /proc/mounts => /proc proc /sys sysf
 grep -c apart /proc/mounts => 0
 "#;
 
+/// Only root's disk is a block device with settings.
+const DISK_STEP: &str = "cd /sys/block/*/queue; echo 77 >read_ahead_kb; cat read_ahead_kb => 77";
+
 fn kernel_settings_are_private_to_the_sandbox(user: User) {
     if !can_run(user) {
         return;
     }
 
-    let rows = parse_table(STEPS);
+    let mut rows = parse_table(STEPS);
+    if user == User::Current {
+        rows.extend(parse_table(DISK_STEP));
+    }
     let host = HostSettings::read();
     let (env, mut command) = user.command(&["--device", "disk=sdx"]);
     command.env("PATH", "/usr/bin:/bin:/usr/sbin:/sbin");
