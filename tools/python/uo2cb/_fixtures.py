@@ -182,7 +182,7 @@ class _Resetter:
 
     def __init__(self) -> None:
         self.item: pytest.Item | None = None
-        # The active fixtures of a wider scope that have changed the node, each with the test whose reset has undone that.
+        # The active wider fixtures that have changed the node, each with the test whose reset has undone that.
         self._changed: dict[Any, str | None] = {}
 
     def record_reset(self) -> None:
