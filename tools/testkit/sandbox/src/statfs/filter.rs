@@ -154,7 +154,7 @@ fn seccomp(flags: c_ulong, program: &[sock_filter]) -> Result<OwnedFd, Errno> {
 /// The socket on which the parent receives the command's seccomp listener descriptor.
 pub struct ListenerReceiver(UnixStream);
 
-/// The socket on which the parent receives the error of [`install`], to distinguish it from an exec failure.
+/// The socket on which the parent receives the error of `install`, to distinguish it from an exec failure.
 pub struct ErrorReceiver(UnixStream);
 
 /// Makes `command` install the filter just before exec. The spawn fails if the filter cannot be installed.
