@@ -117,7 +117,7 @@ pub fn choose(mount: Option<&Path>) -> Result<Found, Failure> {
     choose_until(mount, None)
 }
 
-/// Like [`choose`], for a command with its own timeout. See [`Client::set_deadline`].
+/// Like [`choose`], for a command with its own timeout. See [`super::Client::set_deadline`].
 pub fn choose_until(mount: Option<&Path>, deadline: Option<Instant>) -> Result<Found, Failure> {
     if let Some(mount) = mount {
         return node_at(mount, deadline)?.ok_or_else(|| no_node_error(mount));
