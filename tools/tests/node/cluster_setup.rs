@@ -90,7 +90,8 @@ fn node_exits_with_its_parent() {
     let Some(env) = TestEnv::mountable() else { return };
     for how in ["", "--foreground &"] {
         let mut shell = env.shell(&format!("\"$0\" mount config --die-with-parent {how}\ncat"));
-        let mut shell = shell.stdin(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+        let mut shell =
+            shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
         until("the node answers", || env.run("status").status.success());
         let node = env.pid();
 
