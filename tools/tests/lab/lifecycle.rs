@@ -53,7 +53,8 @@ fn a_lab_dies_with_its_parent() {
     for start in ["UP --die-with-parent", "out=$(UP --die-with-parent 2>&1; :)", "UP --owner $$"] {
         let start = start.replace("UP", "\"$1\" lab up --mode user");
         labs.write("job", format!("{start} && \"$1\" lab run 1 -- true && kill -9 $$"));
-        let mut job = labs.shell("exec sh job \"$0\"").spawn().unwrap();
+        let mut job =
+            labs.shell("exec sh job \"$0\"").stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
         assert_eq!(job.wait().unwrap().code(), None, "{start}");
 
         until("the lab has exited", || labs.processes("lab").is_empty());

@@ -18,7 +18,7 @@ fn start(labs: &Labs, options: &str, script: &str) -> Child {
     let script = format!("ready() {{ echo >>ready; }}; {script}");
     labs.write("ready", "");
     let mut command = labs.command(&format!("lab run all {options} -- sh -c"));
-    let child = command.arg(script).stdout(Stdio::piped()).spawn().unwrap();
+    let child = command.arg(script).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     until("both commands are ready", || labs.read("ready").len() == 2);
     child
 }

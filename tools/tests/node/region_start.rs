@@ -217,7 +217,8 @@ fn signal_aborts_the_start(user: User) {
     let Some(env) = TestEnv::for_user(user) else { return };
     env.ok("format shared");
     env.ok(&format!("mount config --nodes n=127.0.0.1:{} --local n", reserve()));
-    let mut start = env.command("region start R shared").stderr(Stdio::null()).spawn().unwrap();
+    let mut start =
+        env.command("region start R shared").stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     until("the region is starting", || has_region_in(&env.status(), RegionPhase::Starting));
 
     kill(start.id() as i32, libc::SIGINT);

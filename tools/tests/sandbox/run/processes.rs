@@ -13,7 +13,7 @@ fn signals_reach_the_command(user: User) {
 
     let script = "trap 'exit 9' TERM; echo ready; while :; do sleep 0.05; done";
     let (_env, mut command) = user.command(&["--", "sh", "-c", script]);
-    let mut run = command.stdout(Stdio::piped()).spawn().unwrap();
+    let mut run = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     let mut out = stdout_lines(&mut run);
     assert_eq!(out.next().unwrap(), "ready");
 
