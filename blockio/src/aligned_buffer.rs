@@ -12,7 +12,7 @@ use rustix::io::Errno;
 pub(crate) const ALIGN: usize = 4096;
 
 /// A zero-initialized, page-aligned buffer.
-pub(crate) struct AlignedBuf {
+pub struct AlignedBuf {
     start: NonNull<u8>,
     layout: Layout,
 }
@@ -24,7 +24,10 @@ unsafe impl Sync for AlignedBuf {}
 
 impl AlignedBuf {
     /// Allocates `bytes` bytes, rounded up to whole pages and to at least one page.
-    pub(crate) fn new(bytes: usize) -> Result<Self, Errno> {
+    ///
+    /// # Errors
+    /// ENOMEM if the allocation fails.
+    pub fn new(bytes: usize) -> Result<Self, Errno> {
         let bytes = bytes.max(1).checked_next_multiple_of(ALIGN).ok_or(Errno::NOMEM)?;
         let layout = Layout::from_size_align(bytes, ALIGN).map_err(|_| Errno::NOMEM)?;
 

@@ -53,13 +53,25 @@ impl DirectFile {
     /// descriptor's access mode is then ignored, as in the kernel's o2cb. If `holder` runs as another user,
     /// it must have the file open for reading and writing.
     ///
+    /// `substitute` can name a file to open in place of the descriptor's. It is asked only for the same user, because
+    /// another user could make this process open any file.
+    ///
     /// # Errors
     /// See [`OpenError`].
-    pub fn open_descriptor(holder: Holder, descriptor: i32, strict: bool) -> Result<Self, DescriptorError> {
+    pub fn open_descriptor(
+        holder: Holder,
+        descriptor: i32,
+        strict: bool,
+        substitute: impl FnOnce(BorrowedFd<'_>) -> Option<PathBuf>,
+    ) -> Result<Self, DescriptorError> {
         let duplicate =
             holder.duplicate(descriptor).map_err(|error| DescriptorError { error, open_on: None })?;
 
-        Self::open_duplicate(&duplicate, strict).map_err(|error| {
+        let opened = match duplicate.same_user.then(|| substitute(duplicate.fd.as_fd())).flatten() {
+            Some(path) => Self::open(&path, strict),
+            None => Self::open_duplicate(&duplicate, strict),
+        };
+        opened.map_err(|error| {
             let open_on = link_target(&proc_fd_link(&duplicate.fd));
             DescriptorError { error, open_on: Some(open_on) }
         })

@@ -131,8 +131,9 @@ fn opens_descriptors_of_the_same_user() {
     let dir = tempfile::tempdir().unwrap();
     let (path, file) = file_disk(&dir, "disk.img", 8192);
     let holder = Holder { thread: std::process::id(), uid: rustix::process::geteuid().as_raw() };
-    let open =
-        |descriptor: i32| DirectFile::open_descriptor(holder, descriptor, false).map_err(|error| error.error);
+    let open = |descriptor: i32| {
+        DirectFile::open_descriptor(holder, descriptor, false, |_| None).map_err(|error| error.error)
+    };
 
     let mine = open(file.as_raw_fd()).unwrap();
     assert_eq!((mine.info().name.as_str(), mine.info().bytes), ("disk.img", 8192));
@@ -152,7 +153,7 @@ fn opens_descriptors_of_the_same_user() {
     let error = open(end.as_raw_fd()).unwrap_err();
     assert!(matches!(error, OpenError::NotADisk | OpenError::Failed(Errno::NXIO)), "{error:?}");
     let missing_thread = Holder { thread: u32::MAX, ..holder };
-    let error = DirectFile::open_descriptor(missing_thread, 0, false).unwrap_err().error;
+    let error = DirectFile::open_descriptor(missing_thread, 0, false, |_| None).unwrap_err().error;
     assert_eq!(error, OpenError::BadDescriptor);
 }
 

@@ -77,7 +77,7 @@ impl OtherUserProcess {
 
     fn open(&self, descriptor: i32) -> Result<DirectFile, DescriptorError> {
         let thread = self.0.unsigned_abs();
-        DirectFile::open_descriptor(Holder { thread, uid: UID }, descriptor, false)
+        DirectFile::open_descriptor(Holder { thread, uid: UID }, descriptor, false, |_| None)
     }
 
     fn open_error(&self, descriptor: i32) -> (OpenError, Option<PathBuf>) {
@@ -149,7 +149,8 @@ fn pid_reused_by_another_user_is_rejected() {
     let other = OtherUserProcess::start(&[(&owned, libc::O_RDWR)]);
     let thread = other.0.unsigned_abs();
     for uid in [0, UID + 1] {
-        let error = DirectFile::open_descriptor(Holder { thread, uid }, FIRST_FD, false).unwrap_err();
+        let error =
+            DirectFile::open_descriptor(Holder { thread, uid }, FIRST_FD, false, |_| None).unwrap_err();
         assert_eq!(error.error, OpenError::Failed(uo2cb_blockio::Errno::SRCH), "{uid}");
     }
 }
@@ -166,7 +167,8 @@ fn setuid_caller_counts_as_another_user() {
             // SAFETY: the raw system call changes only this thread, which exits at the end of the closure.
             assert_eq!(unsafe { libc::syscall(libc::SYS_setresuid, UID, -1, -1) }, 0);
             let thread = rustix::thread::gettid().as_raw_nonzero().get().unsigned_abs();
-            let error = DirectFile::open_descriptor(Holder { thread, uid: 0 }, own.as_raw_fd(), false);
+            let error =
+                DirectFile::open_descriptor(Holder { thread, uid: 0 }, own.as_raw_fd(), false, |_| None);
             assert_eq!(error.unwrap_err().error, OpenError::NotForWriting);
         });
     });
@@ -179,7 +181,10 @@ fn caller_name_need_not_be_utf8() {
     rustix::thread::set_name(c"gr\xc3").unwrap();
     let thread = rustix::thread::gettid().as_raw_nonzero().get().unsigned_abs();
     let caller = Holder { thread, uid: rustix::process::geteuid().as_raw() };
-    assert_eq!(DirectFile::open_descriptor(caller, file.as_raw_fd(), false).unwrap().info().name, "disk");
+    assert_eq!(
+        DirectFile::open_descriptor(caller, file.as_raw_fd(), false, |_| None).unwrap().info().name,
+        "disk"
+    );
 }
 
 #[test]
@@ -201,11 +206,11 @@ fn thread_with_unshared_fd_table() {
             let uid = rustix::process::geteuid().as_raw();
             let thread = rustix::thread::gettid();
             let thread = thread.as_raw_nonzero().get().unsigned_abs();
-            let opened = DirectFile::open_descriptor(Holder { thread, uid }, number, false);
+            let opened = DirectFile::open_descriptor(Holder { thread, uid }, number, false, |_| None);
             assert_eq!(opened.unwrap().info().name, "disk");
 
             let leader = Holder { thread: std::process::id(), uid };
-            let error = DirectFile::open_descriptor(leader, number, false).unwrap_err();
+            let error = DirectFile::open_descriptor(leader, number, false, |_| None).unwrap_err();
             assert_eq!(error.error, OpenError::BadDescriptor);
 
             // SAFETY: the descriptor was opened above and is not used afterwards.

@@ -36,7 +36,8 @@ impl ExclusiveDevice {
         }
 
         // Without `O_NONBLOCK`, the open could block if the path has been replaced by a FIFO.
-        let file = OpenOptions::new().read(true).write(true).custom_flags(libc::O_NONBLOCK).open(&path);
+        let image = uo2cb_sys::file_disk::resolve(&path);
+        let file = OpenOptions::new().read(true).write(true).custom_flags(libc::O_NONBLOCK).open(&image);
         let file =
             file.map_err(|error| CommandError::at(disk, format!("cannot open for writing: {error}")))?;
         if !lock(&file, QEMU_WRITE_LOCK_BYTE) {
@@ -47,7 +48,7 @@ impl ExclusiveDevice {
         }
 
         super::clock_claim::claim(&file, None).map_err(|refusal| CommandError::at(disk, refusal))?;
-        if let Some(reason) = host_usage(&path) {
+        if let Some(reason) = host_usage(&image) {
             return Err(CommandError::at(disk, reason));
         }
         Ok(Self { path, _lock: file })

@@ -20,7 +20,7 @@ use uo2cb_protocol::{Disk, Status, utc};
 use uo2cb_sys::error::{CommandError, warn};
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::{FastClock, Waiter};
-use uo2cb_sys::{procfs, range_lock};
+use uo2cb_sys::{file_disk, procfs, range_lock};
 
 use super::slot_layout::SlotArea;
 use super::{clock_claim, generation_lock};
@@ -75,7 +75,8 @@ impl Slots<'_> {
 
         // Skip the lock if this user cannot open the device for writing. The node may still have access to
         // the device. If the node has no access either, it reports the error itself.
-        let file = File::options().read(true).write(true).custom_flags(libc::O_NONBLOCK).open(self.path).ok();
+        let image = file_disk::resolve(self.path);
+        let file = File::options().read(true).write(true).custom_flags(libc::O_NONBLOCK).open(image).ok();
         if file.as_ref().is_some_and(|file| !lock(file, SLOT_LOCK_BASE.saturating_add(slot))) {
             // The slot is already locked. If no other process has the device open, the lock is this process's
             // own and is no conflict. That happens when this process starts two regions on one device.
@@ -214,7 +215,7 @@ impl Slots<'_> {
             let Some(path) = disk.path.as_deref().map(unescape_bytes) else { return false };
             let path = PathBuf::from(OsStr::from_bytes(&path));
             // Do not look up the node's other disks, because their file system may hang.
-            let same = process.paths.contains(&path) && identity(&path) == identity(self.path);
+            let same = process.paths.contains(&path) && disk_identity(&path) == disk_identity(self.path);
             same && ours.0 < theirs.1 && theirs.0 < ours.1
         };
         if !status.regions.iter().filter_map(|region| region.disk.as_deref()).any(overlaps) {
@@ -254,7 +255,7 @@ impl DiskWriter {
     /// Returns all other processes visible to this user that have `disk` open for writing. Lab processes come
     /// first.
     pub(super) fn find_all(disk: &Path) -> Vec<Self> {
-        let Some(disk) = identity(disk) else { return Vec::new() };
+        let Some(disk) = disk_identity(disk) else { return Vec::new() };
         let pids = fs::read_dir("/proc").into_iter().flatten().flatten();
         let pids = pids.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
 
@@ -280,7 +281,7 @@ impl DiskWriter {
 
     /// Returns the fast clock of the nodes that are heartbeating on `disk`, if they have one.
     pub fn find_clock(disk: &Path) -> Option<FastClock> {
-        if !clock_claim::is_claimed(File::open(disk).ok()?, clock_claim::FAST_BYTES) {
+        if !clock_claim::is_claimed(File::open(file_disk::resolve(disk)).ok()?, clock_claim::FAST_BYTES) {
             return None;
         }
         Self::find_all(disk).iter().find_map(|process| open_clock(&process.status()?.ok()?.clock))
@@ -313,6 +314,11 @@ fn lab_of(pid: u32) -> Option<PathBuf> {
 
     let dir = fs::read_link(format!("/proc/{pid}/fd/0")).ok()?;
     dir.join("lab.json").is_file().then_some(dir)
+}
+
+/// Like [`identity`], but a sandbox's file disk is the same as its image.
+fn disk_identity(path: &Path) -> Option<(u64, u64)> {
+    identity(&file_disk::resolve(path))
 }
 
 /// Identifies the file at `path` by its device number if it is a block device, and otherwise by its file

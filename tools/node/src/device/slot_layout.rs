@@ -19,7 +19,7 @@ use crate::device::ocfs2::{Area, AreaError, heartbeat_area, superblock};
 /// Opens a block device or file read-only. Reads bypass the page cache where possible, because other hosts
 /// write to the disk.
 pub fn open(path: &Path) -> Result<DirectFile, CommandError> {
-    DirectFile::open_to_read(path).map_err(|error| match error {
+    DirectFile::open_to_read(&uo2cb_sys::file_disk::resolve(path)).map_err(|error| match error {
         OpenError::Failed(errno @ rustix::io::Errno::NOENT)
             if !path.starts_with("/dev") || path.starts_with("/dev/shm") =>
         {

@@ -1,8 +1,8 @@
 //! Presents image files as disks in the sandbox.
 //!
 //! If the user may create loop devices, each image becomes a real block device, which is detached when init
-//! exits. Otherwise the file itself appears at the device's path, which works for programs that do not check
-//! the file type.
+//! exits. Otherwise it becomes a [file disk](uo2cb_sys::file_disk), which works for programs that do not check the
+//! file type.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
@@ -158,6 +158,15 @@ impl Disk {
             _loop_device: None,
             unpartitioned: None,
         })
+    }
+
+    /// The disk's path in the sandbox.
+    pub(super) fn path(&self) -> PathBuf {
+        Path::new("/dev").join(&self.name)
+    }
+
+    pub(super) fn is_file(&self) -> bool {
+        matches!(self.backing, Backing::File(_))
     }
 
     fn warn_of_partitions(&self) {

@@ -1,4 +1,5 @@
-//! The process that serves the sandbox's own FUSE file systems: /sys, /proc/sys, /dlm and the lists in /proc.
+//! The process that serves the sandbox's own FUSE file systems: /sys, /proc/sys, /dlm, the lists in /proc and
+//! the file disks.
 //!
 //! A process that can reach a file system that it serves may deadlock, because even the C library reads /proc/sys and
 //! /sys while it holds locks. So the server has a mount namespace of its own, with only the sandbox's /run and an
@@ -94,7 +95,8 @@ impl FileServer {
     }
 
     /// Attaches the file systems whose mount points are in `dir`. `root` is where the sandbox's root is now.
-    pub(super) fn attach_in(&mut self, root: &Path, dir: &str) -> io::Result<()> {
+    pub(super) fn attach_in(&mut self, root: &Path, dir: impl AsRef<Path>) -> io::Result<()> {
+        let dir = dir.as_ref();
         for (point, mount) in self.mounts.iter().filter(|(point, _)| point.starts_with(dir)) {
             attach(mount, &in_root(root, point))?;
         }

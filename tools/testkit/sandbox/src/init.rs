@@ -19,6 +19,7 @@ use uo2cb_sys::process_handle::ProcessHandle;
 use uo2cb_sys::process_tree;
 
 use super::disk_images::{self, Disk};
+use super::file_disks::FileDisks;
 use super::isolation::capabilities;
 use super::parent_link::{ExitReason, Message, ParentLink};
 use super::reset::InitialState;
@@ -47,7 +48,7 @@ pub(super) fn supervise(
     }
 
     // The loop devices stay attached as long as `disks` is alive.
-    let Resources { disks, file_server, daemon, syslog, proxies: _proxies } =
+    let Resources { disks, file_disks, file_server, daemon, syslog, proxies: _proxies } =
         if joined { Resources::default() } else { create(&mut sandbox, net.as_ref())? };
     let stop = |daemon| stop(daemon, syslog.as_ref());
     // A lab node uses the host's network by default, and its commands must not reconfigure that network.
@@ -61,14 +62,16 @@ pub(super) fn supervise(
     // If the command cannot be started, shut the daemon down cleanly, so that other nodes see this node
     // leave.
     let started = match capabilities::restrict(protect_network) {
-        Ok(()) => user_command::prepare(argv, environment, &disks, parent).and_then(|(command, calls)| {
-            if joined {
-                let child = command.start()?;
-                serve_in_background(|| calls.serve()).map(|()| child)
-            } else {
-                spawn("statfs", || calls.serve()).and_then(|()| command.start())
-            }
-        }),
+        Ok(()) => user_command::prepare(argv, environment, &disks, file_disks, parent).and_then(
+            |(command, calls)| {
+                if joined {
+                    let child = command.start()?;
+                    serve_in_background(|| calls.serve()).map(|()| child)
+                } else {
+                    spawn("statfs", || calls.serve()).and_then(|()| command.start())
+                }
+            },
+        ),
         Err(error) => Err(sandbox_error("cannot drop the command's capabilities", error)),
     };
     if started.is_err() {
@@ -188,6 +191,7 @@ fn serve_in_background(serve: impl FnOnce()) -> Result<(), CommandError> {
 #[derive(Default)]
 struct Resources {
     disks: Vec<Disk>,
+    file_disks: FileDisks,
     file_server: Option<Pid>,
     daemon: Option<Pid>,
     syslog: Option<syslog::Forwarder>,
@@ -213,7 +217,7 @@ fn create(sandbox: &mut Sandbox, net: Option<&File>) -> Result<Resources, Comman
     let images = sandbox.devices.iter().filter_map(|device| std::fs::canonicalize(&device.path).ok());
     sandbox.shared_paths.extend(images.filter(|image| image.is_file()));
 
-    let file_server = with_standard_umask(|| rootfs::build(sandbox, &disks, &program))
+    let (file_server, file_disks) = with_standard_umask(|| rootfs::build(sandbox, &disks, &program))
         .map_err(|error| sandbox_error("cannot set up the sandbox's file systems", error))?;
 
     let log = open_log(&sandbox.log.path)?;
@@ -235,7 +239,7 @@ fn create(sandbox: &mut Sandbox, net: Option<&File>) -> Result<Resources, Comman
         let failed = |error| sandbox_error("cannot create the socket for heartbeat threads", error);
         (None, Some(HeartbeatProxies::serve(Path::new(paths::RUNTIME_DIR)).map_err(failed)?))
     };
-    Ok(Resources { disks, file_server: Some(file_server), daemon, syslog: Some(syslog), proxies })
+    Ok(Resources { disks, file_disks, file_server: Some(file_server), daemon, syslog: Some(syslog), proxies })
 }
 
 /// Runs `create`, whose new files must be accessible to all users, regardless of the caller's umask.

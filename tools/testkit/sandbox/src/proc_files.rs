@@ -47,7 +47,8 @@ pub(super) fn lists(root: &Path, disks: &[Disk], host: &Mounts) -> io::Result<Ve
     lists.push(filtered(MODULE_LIST, KERNEL_MODULE_LIST, kernel_modules::proc_modules));
 
     let inherited_trees = inherited_trees(host);
-    lists.push(generated("/proc/mounts", Box::new(move |thread| mounts(thread, &inherited_trees))));
+    let disks: Vec<_> = disks.iter().map(Disk::path).collect();
+    lists.push(generated("/proc/mounts", Box::new(move |thread| mounts(thread, &inherited_trees, &disks))));
     Ok(lists)
 }
 
@@ -142,8 +143,8 @@ fn is_tree(kind: &[u8]) -> bool {
 const INTERNAL_MOUNTS: [&[u8]; 3] = [b" /proc/", b" /run/world/", b" fuse.apart "];
 
 /// Generates /proc/mounts for the reading thread. The uo2cb trees appear with the types of the kernel's file
-/// systems.
-fn mounts(thread: u32, inherited_trees: &[PathBuf]) -> Vec<u8> {
+/// systems. The `disks` do not appear as mount points.
+fn mounts(thread: u32, inherited_trees: &[PathBuf], disks: &[PathBuf]) -> Vec<u8> {
     let table = |pid: u32| fs::read(format!("/proc/{pid}/mounts")).ok();
     let table = table(thread).or_else(|| table(INIT)).unwrap_or_default();
 
@@ -152,6 +153,7 @@ fn mounts(thread: u32, inherited_trees: &[PathBuf]) -> Vec<u8> {
         let fields: Vec<_> = line.split(|byte| *byte == b' ').collect();
         match fields[..] {
             [_, point, kind, ..] if is_tree(kind) && !visible_trees.contains(&unescape(point)) => true,
+            [_, point, ..] if disks.contains(&unescape(point)) => true,
             _ => {
                 INTERNAL_MOUNTS.iter().any(|pattern| line.windows(pattern.len()).any(|part| part == *pattern))
             }

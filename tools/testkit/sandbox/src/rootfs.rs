@@ -12,6 +12,7 @@ use uo2cb_sys::mountinfo::Mounts;
 use uo2cb_sys::statx;
 
 use super::disk_images::Disk;
+use super::file_disks::{self, FileDisks};
 use super::file_server::FileServer;
 use super::isolation::host_mount_table::HostMountTable;
 use super::isolation::shared_paths::{self, HostMounts};
@@ -28,8 +29,8 @@ use super::{
 };
 
 /// Builds the new root directory and switches to it. This process must be alone in its mount namespace, and
-/// have only one thread. Returns the PID of the file server.
-pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Result<Pid> {
+/// have only one thread. Returns the PID of the file server, and its disks.
+pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Result<(Pid, FileDisks)> {
     let cwd = env::current_dir();
     let cwd_fd = statx::open(CWD, ".", OFlags::empty());
     stop_mount_propagation().map_err(|errno| match errno {
@@ -48,6 +49,7 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     let shared = paths_to_share(&named, disks);
     let host_mounts = HostMounts::open(&shared)?;
     let host_mount_table = HostMountTable::open()?;
+    let disk_file_systems = file_disks::file_systems(disks)?;
 
     // Build the new root on top of /proc. This hides the host's /proc, which is the only host directory that
     // the new root does not need.
@@ -70,6 +72,7 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
         kernel_modules::dlmfs(root, &sandbox.trees)?,
     ];
     file_systems.extend(proc_files::lists(root, disks, &mounts)?);
+    file_systems.extend(disk_file_systems);
     let mut file_server = FileServer::start(root, file_systems)?;
     file_server.attach_in(root, "/run")?;
 
@@ -134,9 +137,10 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
         proc_files::unmount_other_nodes([config, sysfs, debugfs])?;
     }
     super::partition_devices::publish(disks).map_err(with_path(Path::new("/dev")))?;
+    let file_disks = FileDisks::install(disks, &mut file_server).map_err(with_path(Path::new("/dev")))?;
     file_server.attach_in(Path::new("/"), "/proc")?;
     proc_files::cover_module_list()?;
-    Ok(file_server.pid)
+    Ok((file_server.pid, file_disks))
 }
 
 /// The host paths that stay visible in the sandbox, given those that the user has `named`.

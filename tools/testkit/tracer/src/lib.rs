@@ -47,8 +47,9 @@ pub struct Config {
     pub redirections: Vec<(PathBuf, PathBuf)>,
     /// Where the node's trees really are.
     pub trees: Trees,
-    /// The regular files that stand for disks. They keep their sizes, whichever path leads to them.
-    pub disks: Vec<PathBuf>,
+    /// Pairs of the path of a [file disk](uo2cb_sys::file_disk) and its image. Through its own path, an image remains
+    /// an ordinary file.
+    pub disks: Vec<(PathBuf, PathBuf)>,
     /// The directory that records the node's [`semaphores`].
     pub semaphores: PathBuf,
 }

@@ -5,7 +5,7 @@ use std::fs;
 use super::fixture::{can_run, create_disk};
 use crate::common::labs::Labs;
 use crate::common::table::{check_rows, check_table};
-use crate::common::{User, for_each_user, text};
+use crate::common::{User, for_each_user, ok, text};
 
 fn rejected_devices_are_not_modified(user: User) {
     if !can_run(user) {
@@ -114,6 +114,86 @@ fn disk_keeps_its_size(user: User) {
     }
 }
 for_each_user!(disk_keeps_its_size);
+
+/// Runs the rows with a file disk of 64 KiB, in the sandbox and in the fallback. Root would get a loop device.
+fn check_file_disk(user: User, rows: &str) {
+    for mode in ["never", "force"] {
+        if mode == "never" && user.is_root() {
+            continue;
+        }
+        let (env, mut command) = user.command(&["--device", "disk=sdx"]);
+        command.env("UO2CB_FALLBACK", mode);
+        create_disk(&env, user, 64 << 10);
+
+        check_table(command, rows);
+    }
+}
+
+const TRUNCATING_ROWS: &str = r#"
+printf olddata >/dev/sdx; truncate -s 0 /dev/sdx 2>/dev/null || cut -c 1-7 /dev/sdx => olddata
+perl -e 'open D, "+</dev/sdx"; truncate "/dev/sdx", 0 or print "refused"' 2>/dev/null => refused
+perl -e 'open D, ">/dev/sdx"; sysseek D, 3, 0; syswrite D, "x" or print "refused"' 2>/dev/null => refused
+perl -e 'open D, ">/dev/sdx"; syswrite D, "new"; truncate D, 5; close D or die'; head -c 7 /dev/sdx | tr '\0' . => new..ta
+printf x | dd of="$(readlink -f /dev/sdx)" status=none; stat -c %s disk => 65536
+rm /dev/sdx 2>/dev/null || mv /dev/sdx /dev/shm/moved 2>/dev/null || stat -c %s disk /dev/sdx => 65536 65536
+umount /dev/sdx 2>/dev/null || grep -c /dev/sdx /proc/mounts => 0
+"#;
+
+fn a_truncation_takes_effect_or_fails(user: User) {
+    if can_run(user) {
+        check_file_disk(user, TRUNCATING_ROWS);
+    }
+}
+for_each_user!(a_truncation_takes_effect_or_fails);
+
+const OWN_PATH_ROWS: &str = r#"
+printf old >/dev/sdx; truncate -s 0 disk; truncate -s 32K disk; tr -d '\0' </dev/sdx | wc -c => 0
+stat -c %s /dev/sdx => 32768
+printf small >disk; cat /dev/sdx => small
+sh -c 'printf new >/dev/stdout' 1<>disk; cat /dev/sdx => new
+"#;
+
+fn the_image_remains_an_ordinary_file_at_its_own_path(user: User) {
+    if can_run(user) {
+        check_file_disk(user, OWN_PATH_ROWS);
+    }
+}
+for_each_user!(the_image_remains_an_ordinary_file_at_its_own_path);
+
+/// The handler has no `SA_RESTART`, so it would interrupt any call that waits for the sandbox's init.
+const SIGNALED_WRITER: &str = r#"
+    $SIG{CHLD} = sub { 1 while waitpid(-1, 1) > 0 };
+    for (1 .. 500) { fork or exit; open FILE, ">file" and syswrite FILE, "x" or $failed++ }
+    print $failed + 0"#;
+
+fn signals_do_not_interrupt_calls_on_other_files(user: User) {
+    if !can_run(user) {
+        return;
+    }
+    let (env, mut command) = user.command(&["--device", "disk=sdx", "--", "perl", "-e", SIGNALED_WRITER]);
+    create_disk(&env, user, 64 << 10);
+
+    assert_eq!(ok(&mut command), "0");
+}
+for_each_user!(signals_do_not_interrupt_calls_on_other_files);
+
+fn a_node_uses_the_disk_under_its_name_and_is_found_as_its_user(user: User) {
+    if !can_run(user) {
+        return;
+    }
+    let options =
+        ["--device=disk=sdx", "--nodes=n1=127.0.0.1", "--local=n1", "--region=R=/dev/sdx", "--fast-clock"];
+    let (env, command) = user.command(&options);
+    create_disk(&env, user, 1 << 20);
+
+    let rows = r#"
+        cat /sys/kernel/config/cluster/c/heartbeat/R/dev => sdx
+        uo2cb status --json | grep -c '"path": *"/dev/sdx"' => 1
+        mkdir m; uo2cb mount m --nodes n1=127.0.0.2 --local n1 --region R=/dev/sdx 2>&1 | grep -c 'clock\|in use' => 1
+        uo2cb region stop R; uo2cb region start R /dev/sdx >/dev/null; cat /sys/kernel/config/cluster/c/heartbeat/R/dev => sdx"#;
+    check_table(command, rows);
+}
+for_each_user!(a_node_uses_the_disk_under_its_name_and_is_found_as_its_user);
 
 #[test]
 fn the_slot_of_a_paused_node_on_the_host_is_refused() {

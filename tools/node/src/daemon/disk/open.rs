@@ -1,6 +1,7 @@
 //! Opens a region's device. A process selects the device by writing one of its own file descriptor numbers to
 //! the configfs attribute `dev`.
 
+use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use uo2cb_core::heartbeat::disk::{DiskInfo, OpenRequest};
 use uo2cb_core::{Errno, Name, Refusal, escape_bytes};
 use uo2cb_sys::mountinfo::{Id, Mounts};
 use uo2cb_sys::procfs::try_proc_is_own;
-use uo2cb_sys::statx;
+use uo2cb_sys::{file_disk, statx};
 
 use super::super::log::Log;
 use super::open_queue::{OpenPermit, OpenQueue};
@@ -84,7 +85,8 @@ pub(super) fn device(
     }
 
     let holder = Holder { thread: caller.pid, uid: caller.uid };
-    let file = DirectFile::open_descriptor(holder, descriptor, strict).map_err(|why| {
+    let image = |file: BorrowedFd<'_>| file_disk::image_behind(caller.pid, file);
+    let file = DirectFile::open_descriptor(holder, descriptor, strict, image).map_err(|why| {
         let refusal = match why.error {
             OpenError::BadDescriptor => Refusal::BadDescriptor,
             OpenError::NotADisk | OpenError::RegularFile => Refusal::NotABlockDevice,

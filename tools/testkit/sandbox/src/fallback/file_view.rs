@@ -42,7 +42,9 @@ pub(super) fn check_redirection(root: &Path) -> Result<(), CommandError> {
 pub(super) struct FileView<'a> {
     /// The command's own directory. A private file has the same path below it as in the command's view.
     root: &'a Path,
-    redirections: Vec<(PathBuf, PathBuf)>,
+    pub(super) redirections: Vec<(PathBuf, PathBuf)>,
+    /// The path in /dev and the image of each file disk.
+    pub(super) disks: Vec<(PathBuf, PathBuf)>,
 }
 
 impl<'a> FileView<'a> {
@@ -54,8 +56,8 @@ impl<'a> FileView<'a> {
         root: &'a Path,
         node_dir: &Path,
         shares_run: bool,
-    ) -> io::Result<Vec<(PathBuf, PathBuf)>> {
-        let mut view = Self { root, redirections: Vec::new() };
+    ) -> io::Result<Self> {
+        let mut view = Self { root, redirections: Vec::new(), disks: Vec::new() };
         view.add_run(sandbox, &if shares_run { files_dir(node_dir) } else { root.into() })?;
         view.add_dev(&node_dir.join("shm"))?;
         view.add_disks(sandbox)?;
@@ -102,7 +104,7 @@ impl<'a> FileView<'a> {
         for path in kept {
             view.keep_visible(path);
         }
-        Ok(view.redirections)
+        Ok(view)
     }
 
     fn redirect(&mut self, visible: impl Into<PathBuf>, real: PathBuf) {
@@ -163,9 +165,14 @@ impl<'a> FileView<'a> {
         for (device, number) in sandbox.devices.iter().zip(0..) {
             let disk = Disk::without_loop_device(device).map_err(with_path(&device.path))?;
             disk.warn_of_large_sectors();
-            // A disk is a symlink, so that `rm /dev/NAME` does not remove the user's image.
-            for path in device.visible_paths() {
-                symlink(&disk.source, self.make_private(path)?)?;
+            if disk.is_file() {
+                self.disks.push((disk.path(), disk.source.clone()));
+            } else {
+                // With a symlink, `rm /dev/NAME` does not remove the host's device.
+                symlink(&disk.source, self.make_private(disk.path())?)?;
+            }
+            if let Some(link) = &disk.link {
+                symlink(disk.path(), self.make_private(link)?)?;
             }
             disk.add_to_sysfs(number, &mut sys);
             disks.push(disk);

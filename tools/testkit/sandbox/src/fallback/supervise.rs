@@ -202,15 +202,11 @@ fn run_command(
 ) -> Result<(), CommandError> {
     let failed = |error| sandbox_error("cannot create the private files", error);
     let is_shared = shared_node.is_some();
+    let view = FileView::build(sandbox, &node.trees, root, &node.dir, is_shared).map_err(failed)?;
     let config = Config {
-        redirections: FileView::build(sandbox, &node.trees, root, &node.dir, is_shared).map_err(failed)?,
+        redirections: view.redirections,
         trees: node.trees.clone(),
-        disks: sandbox
-            .devices
-            .iter()
-            .map(|device| device.path.clone())
-            .filter(|path| path.is_file())
-            .collect(),
+        disks: view.disks,
         semaphores: node.dir.join(SEMAPHORE_DIR),
     };
     let command = prepare_command(sandbox, node, root, argv).map_err(failed)?;

@@ -31,6 +31,8 @@ use uo2cb_fusefs::{MountSpec, ReadReply, attach_for_all_users, default_attr, rea
 use uo2cb_sys::error::name_task_limit;
 use uo2cb_sys::statx;
 
+use super::reply_empty;
+
 const MOUNT_SPEC: MountSpec = MountSpec { source: "ocfs2_dlmfs", subtype: "dlmfs", noexec: false };
 
 /// Size of a lock value block, and therefore of every lock file.
@@ -270,13 +272,6 @@ struct Dlmfs(Mutex<Inodes>);
 fn reply_entry(reply: ReplyEntry, result: Result<FileAttr, Errno>) {
     match result {
         Ok(attr) => reply.entry(&TTL, &attr, Generation(0)),
-        Err(errno) => reply.error(errno),
-    }
-}
-
-fn reply_empty(reply: ReplyEmpty, result: Result<(), Errno>) {
-    match result {
-        Ok(()) => reply.ok(),
         Err(errno) => reply.error(errno),
     }
 }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use rustix::io::Errno;
 use rustix::mount::MountFlags;
+use uo2cb_sys::file_disk::is_file_disk;
 use uo2cb_sys::mountinfo::{Mount, Mounts};
 use uo2cb_sys::statx::FileId;
 
@@ -175,6 +176,10 @@ fn unmount(thread: &CallingThread<'_>, call: &Call) -> Result<Outcome, Errno> {
     }
 
     let Some(mount) = mounts.find(target.mount) else { return Ok(Outcome::Continue) };
+    // Scripts unmount a disk before they format it, and expect an error if it is not mounted.
+    if is_file_disk(mount) && mount.point.starts_with("/dev") {
+        return Err(Errno::INVAL);
+    }
     if mounts.points_of(mount.device).count() == 1 {
         loop_devices::before_unmount(mount.device);
     }

@@ -13,7 +13,7 @@ use rustix::mount::OpenTreeFlags;
 
 use super::loop_devices::{self, LoopDevices};
 use super::mount_syscall_filter::{self, SUPERBLOCK_REQUESTS};
-use crate::file_disks::FileDisks;
+use crate::file_disks::{CLONE_REQUEST, FileDisks};
 use crate::partition_devices::PARTITION_REQUESTS;
 use crate::statfs::{self, Action, Call, IoctlHandler, Outcome, Resolver, Rule, TypedTree};
 
@@ -65,12 +65,9 @@ pub(crate) fn serve(
     let loop_devices = Arc::new(LoopDevices::default());
     let attached = Arc::clone(&loop_devices);
     let handler = move |call: &Call| {
-        if let Some(outcome) = file_disks.examine(&resolver, call) {
-            return outcome.unwrap_or_else(Outcome::Fails);
-        }
-
         let request = (i64::from(call.number) == libc::SYS_ioctl).then_some(call.arguments[1] as u32);
         let outcome = match request {
+            Some(CLONE_REQUEST) => file_disks.clone_file(&resolver, call),
             Some(request) if loop_devices::REQUESTS.contains(&request) => loop_devices.ioctl(call, request),
             Some(request) if PARTITION_REQUESTS.contains(&request) => match partitions(call) {
                 Some(Ok(())) => Ok(Outcome::Done),

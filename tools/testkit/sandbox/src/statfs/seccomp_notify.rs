@@ -1,9 +1,9 @@
 //! Receives and answers seccomp user notifications, and accesses the memory of the calling process.
 
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
-use libc::{pid_t, seccomp_notif, seccomp_notif_addfd, seccomp_notif_resp};
+use libc::{pid_t, seccomp_notif, seccomp_notif_resp};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::ioctl::{IntegerSetter, Opcode, Updater, ioctl, opcode};
@@ -11,12 +11,11 @@ use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open}
 use uo2cb_sys::process_memory;
 use uo2cb_sys::procfs::{field, read_text};
 
-use crate::isolation::syscall_errno::{errno, last_errno};
+use crate::isolation::syscall_errno::errno;
 
 const RECEIVE: Opcode = opcode::read_write::<seccomp_notif>(b'!', 0);
 const SEND: Opcode = opcode::read_write::<seccomp_notif_resp>(b'!', 1);
 const IS_VALID: Opcode = opcode::write::<u64>(b'!', 2);
-const ADD_DESCRIPTOR: Opcode = opcode::write::<seccomp_notif_addfd>(b'!', 3);
 const SET_FLAGS: Opcode = opcode::write::<u64>(b'!', 4);
 /// `SECCOMP_USER_NOTIF_FD_SYNC_WAKE_UP`.
 const SYNC_WAKE_UP: usize = 1;
@@ -64,7 +63,7 @@ pub(super) enum Next {
 }
 
 /// The response to an intercepted call.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub enum Outcome {
     /// The kernel executes the call as if there were no filter.
     Continue,
@@ -72,13 +71,6 @@ pub enum Outcome {
     Done,
     /// Like `Done`, with a return value other than 0.
     Returns(i64),
-    /// The call returns a new descriptor for `file`.
-    Opened {
-        /// The open file.
-        file: OwnedFd,
-        /// The caller's flags for open(2), of which only `O_CLOEXEC` matters.
-        flags: i32,
-    },
     /// The call fails with this error.
     Fails(Errno),
 }
@@ -124,38 +116,24 @@ impl Listener {
 
     pub(super) fn answer(&self, id: u64, outcome: Outcome) {
         // This fails if the caller was killed in the meantime.
-        let _ = request::<SEND, _>(&self.0, &mut response(&self.0, id, outcome));
+        let _ = request::<SEND, _>(&self.0, &mut response(id, outcome));
     }
 }
 
 /// Probes for `SECCOMP_USER_NOTIF_FLAG_CONTINUE` (Linux 5.5) by sending a response with that flag and a dummy
 /// notification ID. Older kernels reject the flag with EINVAL, regardless of the ID.
 pub(super) fn supports_continue(listener: &OwnedFd) -> bool {
-    request::<SEND, _>(listener, &mut response(listener, 0, Outcome::Continue)) != Err(Errno::INVAL)
+    request::<SEND, _>(listener, &mut response(0, Outcome::Continue)) != Err(Errno::INVAL)
 }
 
-fn response(listener: &OwnedFd, id: u64, outcome: Outcome) -> seccomp_notif_resp {
+fn response(id: u64, outcome: Outcome) -> seccomp_notif_resp {
     let (val, error, flags) = match outcome {
         Outcome::Continue => (0, 0, libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32),
         Outcome::Done => (0, 0, 0),
         Outcome::Returns(value) => (value, 0, 0),
-        Outcome::Opened { file, flags } => match add_descriptor(listener, id, &file, flags) {
-            Ok(descriptor) => (descriptor.into(), 0, 0),
-            Err(errno) => (0, -errno.raw_os_error(), 0),
-        },
         Outcome::Fails(errno) => (0, -errno.raw_os_error(), 0),
     };
     seccomp_notif_resp { id, val, error, flags }
-}
-
-/// Installs `file` in the caller, and returns its number there. Requires Linux 5.9.
-fn add_descriptor(listener: &OwnedFd, id: u64, file: &OwnedFd, flags: i32) -> Result<i32, Errno> {
-    let newfd_flags = (flags & libc::O_CLOEXEC) as u32;
-    let request = seccomp_notif_addfd { id, flags: 0, srcfd: file.as_raw_fd() as u32, newfd: 0, newfd_flags };
-    // SAFETY: the kernel only reads `request`, which has the type of the opcode.
-    let descriptor =
-        unsafe { libc::ioctl(listener.as_raw_fd(), ADD_DESCRIPTOR as libc::Ioctl, &raw const request) };
-    if descriptor < 0 { Err(last_errno()) } else { Ok(descriptor) }
 }
 
 fn request<const OPCODE: Opcode, T>(listener: impl AsFd, value: &mut T) -> Result<(), Errno> {

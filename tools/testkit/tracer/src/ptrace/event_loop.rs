@@ -16,6 +16,7 @@ use uo2cb_sys::shadow_socket::{Call, Connection, Reply, Request, Success, Target
 
 use super::action::{Action, Args, Completion, Correction, Failure, Rewrite};
 use super::cpu::Registers;
+use super::disk_calls::OpenDisks;
 use super::intercept::Intercepted;
 use super::lookup::Lookup;
 use super::mount_table::MountTable;
@@ -75,6 +76,7 @@ pub struct Tracer {
     config: Config,
     map: PathMap,
     mount_table: MountTable,
+    open_disks: OpenDisks,
     threads: HashMap<Tracee, Thread>,
     /// `None` if the trees are mounted, or if the node has exited.
     node: Option<Connection>,
@@ -104,6 +106,7 @@ impl Tracer {
         let child = spawn::start(&filter::compile(node.is_some(), !config.disks.is_empty()), exec)?;
         let tracer = Self {
             mount_table: MountTable::new(&config.trees, &map, &mounts, node_pid),
+            open_disks: OpenDisks::default(),
             map,
             config,
             threads: HashMap::from([(Tracee(child.as_raw_pid()), Thread::default())]),
@@ -172,6 +175,7 @@ impl Tracer {
             thread.release_scratch();
         }
         self.waiting.retain(|_, call| call.tracee != tracee);
+        self.open_disks.forget(tracee);
     }
 
     fn thread(&mut self, tracee: Tracee) -> &mut Thread {
@@ -186,7 +190,8 @@ impl Tracer {
 
     fn intercepted(&self, tracee: Tracee, args: Args) -> Intercepted<'_> {
         let lookup = Lookup { map: &self.map, tracee };
-        Intercepted { config: &self.config, mount_table: &self.mount_table, lookup, args }
+        let Self { config, mount_table, open_disks, .. } = self;
+        Intercepted { config, mount_table, open_disks, lookup, args }
     }
 
     fn handle_stop(&mut self, tracee: Tracee, status: libc::c_int) -> Result<(), Error> {

@@ -3,10 +3,10 @@
 use std::io;
 
 use libc::{BPF_JEQ, BPF_JGT, BPF_JSET, c_long, sock_filter};
-use uo2cb_sys::fixed_size::{CLONE_REQUESTS, DESCRIPTOR_CALLS};
 use uo2cb_sys::seccomp::{ARCH_OFFSET, NUMBER_OFFSET, argument_offset, jump, load, ret};
 
 use super::cpu::AUDIT_ARCH;
+use super::disk_calls::{CLONE_REQUESTS, DESCRIPTOR_CALLS};
 use super::syscall_table::{LAST_KNOWN, Syscall, Timeout, Wait, describe};
 
 /// If only some uses of a call matter, returns the index of the argument that tells them apart, a comparison, and
@@ -37,10 +37,11 @@ pub(super) fn compile(has_shadow: bool, has_disks: bool) -> Vec<sock_filter> {
     ];
 
     for number in 0..=LAST_KNOWN {
-        let can_resize_disk = has_disks && DESCRIPTOR_CALLS.iter().any(|(call, _)| *call == number);
+        let can_change_disk = has_disks && DESCRIPTOR_CALLS.contains(&number);
         let body = match (describe(number), condition(number)) {
             (None, _) => continue,
-            (Some(call), _) if call.needs_shadow() && !has_shadow && !can_resize_disk => continue,
+            (Some(call), _) if call.needs_shadow() && !has_shadow && !can_change_disk => continue,
+            (Some(Syscall::Close), _) if !has_disks => continue,
             (Some(Syscall::Denied(errno)), _) => vec![fail(errno)],
             (Some(_), None) => vec![ret(libc::SECCOMP_RET_TRACE)],
             (Some(_), Some((argument, comparison, operands))) => {

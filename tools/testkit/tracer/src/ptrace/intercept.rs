@@ -3,16 +3,13 @@
 use std::ffi::OsString;
 use std::fs;
 use std::os::unix::ffi::OsStringExt;
-use std::path::PathBuf;
 
-use rustix::fs::CWD;
 use rustix::io::Errno;
-use uo2cb_sys::fixed_size::{self, Answer};
 use uo2cb_sys::shadow_socket::TreeKind;
-use uo2cb_sys::statx::FileId;
 
 use super::action::{Action, Args, Correction, Failure, Rewrite};
 use super::cpu::LEGACY_READS;
+use super::disk_calls::{self, DiskCall, OpenDisks};
 use super::lookup::{Entry, Found, Lookup, Place, is_in_process_dir};
 use super::mount_table::MountTable;
 use super::shadow_calls::{self, ShadowCall};
@@ -32,6 +29,7 @@ const MAX_AIO_REQUESTS: u64 = 65536;
 pub(super) struct Intercepted<'a> {
     pub(super) config: &'a Config,
     pub(super) mount_table: &'a MountTable,
+    pub(super) open_disks: &'a OpenDisks,
     pub(super) lookup: Lookup<'a>,
     pub(super) args: Args,
 }
@@ -51,6 +49,9 @@ impl Intercepted<'_> {
             Syscall::Rename(from, to, flags) => {
                 let source = self.find(from)?;
                 let destination = self.find(to)?;
+                if [&source, &destination].iter().any(|file| matches!(file.place, Place::Disk(_))) {
+                    return Err(Errno::BUSY.into());
+                }
                 // A redirection would not follow its directory, so the command could then reach the host's file.
                 let dir = source.real.strip_suffix(b"/").unwrap_or(&source.real);
                 if !dir.is_empty() && !source.is_redirected && self.lookup.map.leads_to_pair(dir) {
@@ -78,6 +79,11 @@ impl Intercepted<'_> {
             }
             Syscall::SetDumpable | Syscall::SignalReturn => Ok(Action::Continue),
             Syscall::IoSubmit => self.io_submit(),
+            Syscall::Close if self.open_disks.is_empty() => Ok(Action::Continue),
+            Syscall::Close => match self.lookup.descriptor(self.args[0] as i32)?.place {
+                Place::Disk(disk) => Ok(DiskCall { call: self, disk }.close()),
+                _ => Ok(Action::Continue),
+            },
             Syscall::Denied(errno) => Err(Errno::from_raw_os_error(errno).into()),
         }
     }
@@ -140,12 +146,16 @@ impl Intercepted<'_> {
         }
         let found = self.find(operand)?;
 
-        let mut rewrite = match self.keep_disk_size(number, operation, &found)? {
-            Action::Rewrite(rewrite) => rewrite,
-            Action::Return(value) => return Ok(Action::Return(value)),
-            _ => Rewrite::default(),
-        };
+        let mut rewrite = Rewrite::default();
         match (operation, &found.place) {
+            (_, &Place::Disk(disk)) => match (DiskCall { call: self, disk }).decide(number, operation)? {
+                Action::Rewrite(changed) => rewrite = changed,
+                Action::Continue => {}
+                other => return Ok(other),
+            },
+            (_, Place::Outside) if self.lookup.map.disk_of_image(&found.real).is_some() => {
+                rewrite = disk_calls::on_image(operation, &self.args);
+            }
             (Operation::Statfs, Place::Mounted(tree) | Place::Shadow(Entry { tree, .. })) => {
                 rewrite.on_success =
                     Some(Correction::FileSystemType { buffer: self.args[1], magic: magic(*tree) });
@@ -184,49 +194,6 @@ impl Intercepted<'_> {
 
         rewrite.buffers.extend(redirect(&[(operand, found)]).buffers);
         Ok(rewrite.into_action())
-    }
-
-    /// Changes a call that would resize one of [`Config::disks`].
-    fn keep_disk_size(
-        &self,
-        number: libc::c_long,
-        operation: Operation,
-        file: &Found,
-    ) -> Result<Action, Failure> {
-        let size = || self.disk_size(file);
-        let rewrite = |number, values| Action::Rewrite(Rewrite { number, values, ..Rewrite::default() });
-        let resizes = number == libc::SYS_truncate || fixed_size::descriptor(number, &self.args).is_some();
-        let truncate = libc::O_TRUNC as u64;
-
-        Ok(match operation {
-            Operation::Open { flags } if self.args[flags] & truncate != 0 && size().is_some() => {
-                rewrite(None, vec![(flags, self.args[flags] & !truncate)])
-            }
-            #[cfg(target_arch = "x86_64")]
-            Operation::Creat if size().is_some() => {
-                rewrite(Some(libc::SYS_open), vec![(1, libc::O_WRONLY as u64)])
-            }
-            _ if resizes => {
-                match size().map(|size| fixed_size::answer(self.lookup.tracee.0, number, &self.args, size)) {
-                    None | Some(Answer::Continue) => Action::Continue,
-                    Some(Answer::Skip) => Action::Return(0),
-                    Some(Answer::Fail(errno)) => return Err(errno.into()),
-                    Some(Answer::Shorten(length)) => rewrite(None, vec![(2, length)]),
-                }
-            }
-            _ => Action::Continue,
-        })
-    }
-
-    /// Returns `None` unless `file` is one of [`Config::disks`].
-    fn disk_size(&self, file: &Found) -> Option<u64> {
-        let is_outside = matches!(file.place, Place::Outside) && !self.lookup.map.is_in_mount(&file.real);
-        if self.config.disks.is_empty() || !is_outside {
-            return None;
-        }
-        let file = FileId::at(CWD, &file.real[..]).ok()?;
-        let is_file = |disk: &&PathBuf| FileId::at(CWD, *disk).is_ok_and(|disk| disk.same_object(&file));
-        Some(fs::metadata(self.config.disks.iter().find(is_file)?).ok()?.len())
     }
 
     pub(super) fn symlink_target(&self) -> Result<Found, Failure> {
@@ -360,15 +327,17 @@ impl Intercepted<'_> {
         let tracee = self.lookup.tracee;
         for request in tracee.read_words(self.args[2], self.args[1].min(MAX_AIO_REQUESTS) as usize)? {
             let fd = tracee.read_words(request.wrapping_add(AIO_FILDES_OFFSET), 1)?[0] as i32;
-            if let Place::Shadow(_) = self.lookup.descriptor(fd)?.place {
-                return Err(Errno::INVAL.into());
+            match self.lookup.descriptor(fd)?.place {
+                Place::Shadow(_) => return Err(Errno::INVAL.into()),
+                Place::Disk(disk) => DiskCall { call: self, disk }.submit(request)?,
+                _ => {}
             }
         }
         Ok(Action::Continue)
     }
 }
 
-fn errno_of(error: std::io::Error) -> Errno {
+pub(super) fn errno_of(error: std::io::Error) -> Errno {
     Errno::from_io_error(&error).unwrap_or(Errno::IO)
 }
 

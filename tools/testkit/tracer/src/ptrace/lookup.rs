@@ -8,9 +8,10 @@ use rustix::io::Errno;
 use uo2cb_sys::shadow_socket::{AttributeId, Target, TreeKind};
 
 use super::action::Failure;
+use super::disk_calls::OWN_PATH_FLAG;
 use super::path_map::PathMap;
 use super::syscall_table::Follow;
-use super::tracee::Tracee;
+use super::tracee::{OpenFileInfo, Tracee};
 
 const MAX_SYMLINKS: usize = 40;
 const DELETED_SUFFIX: &[u8] = b" (deleted)";
@@ -28,6 +29,8 @@ pub(super) enum Place {
     Outside,
     /// A directory that has been removed from the shadow.
     Removed,
+    /// The file disk with this index.
+    Disk(usize),
     Mounted(TreeKind),
     Shadow(Entry),
 }
@@ -122,6 +125,20 @@ impl Lookup<'_> {
         })
     }
 
+    /// The disk that the link in /proc with this text leads to.
+    fn disk_of(&self, link: &[u8], text: &[u8]) -> Option<usize> {
+        let disk = self.map.disk_of_image(text)?;
+        (OpenFileInfo::of(link)?.flags & OWN_PATH_FLAG == 0).then_some(disk)
+    }
+
+    /// The visible path for a link in /proc, if that differs from the link's text.
+    fn to_visible(&self, link: &[u8], text: &[u8]) -> Option<Vec<u8>> {
+        match self.disk_of(link, text) {
+            Some(disk) => Some(self.map.disks[disk].0.clone()),
+            None => self.map.to_visible(text),
+        }
+    }
+
     fn classify(&self, link: &[u8], text: Vec<u8>) -> OpenFile {
         if let Some(id) = self.map.attribute_of(&text) {
             return OpenFile::Attribute(id);
@@ -133,7 +150,7 @@ impl Lookup<'_> {
             let was_in_shadow = self.map.has_shadow() && self.map.tree_of(&text).is_some();
             return if was_in_shadow { OpenFile::Removed } else { OpenFile::Unnamed };
         }
-        match self.map.to_visible(&text) {
+        match self.to_visible(link, &text) {
             Some(visible) => OpenFile::At(visible),
             None if self.map.to_real(&text).is_some() => OpenFile::Unnamed,
             None if text == b"/" => OpenFile::At(Vec::new()),
@@ -144,7 +161,7 @@ impl Lookup<'_> {
     /// The text that the thread should get for a link in /proc/PID, if it differs from the kernel's.
     pub(super) fn visible_target(&self, link: &[u8]) -> Option<Vec<u8>> {
         let text = read_link(link).ok()?;
-        let visible = self.map.to_visible(&text)?;
+        let visible = self.to_visible(link, &text)?;
         if self.is_deleted(link, &text) { None } else { Some(visible) }
     }
 
@@ -166,7 +183,7 @@ impl Lookup<'_> {
                 ending: Ending::Dot,
                 has_trailing_slash: false,
             }),
-            _ => Place::Outside,
+            _ => self.disk_of(&link, &text).map_or(Place::Outside, Place::Disk),
         };
         Ok(Found { real: link, is_redirected: false, place })
     }
@@ -396,7 +413,7 @@ impl Walk<'_> {
         let map = self.lookup.map;
         let place = match map.tree_of(&real) {
             Some((tree, _)) if !map.has_shadow() => Place::Mounted(tree),
-            _ => Place::Outside,
+            _ => map.disk_at(&self.current).map_or(Place::Outside, Place::Disk),
         };
 
         while let Some(name) = self.remaining.pop() {

@@ -12,6 +12,8 @@ use crate::{Config, MOUNT_TABLES, Trees};
 pub(super) struct PathMap {
     /// Pairs of a visible and a real path, with the longest visible path first.
     pairs: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The pairs of [`Config::disks`], in their order. They are among `pairs` too.
+    pub(super) disks: Vec<(Vec<u8>, Vec<u8>)>,
     roots: [(TreeKind, Vec<u8>); 3],
     /// The FUSE mount points of this node and of all others.
     mount_points: Vec<Vec<u8>>,
@@ -38,8 +40,8 @@ pub(super) fn mount_table_name(visible: &[u8]) -> Option<&'static str> {
 
 impl PathMap {
     pub(super) fn new(config: &Config, mounts: &Mounts) -> Self {
-        let pairs = config.redirections.iter().cloned();
-        let mut pairs: Vec<_> = pairs.map(|(visible, real)| (bytes(visible), bytes(real))).collect();
+        let to_bytes = |(visible, real): &(PathBuf, PathBuf)| (bytes(visible.clone()), bytes(real.clone()));
+        let mut pairs: Vec<_> = config.disks.iter().chain(&config.redirections).map(to_bytes).collect();
         pairs.sort_by_key(|(visible, _)| std::cmp::Reverse(visible.len()));
 
         let open_dir = match &config.trees {
@@ -50,6 +52,7 @@ impl PathMap {
             mounts.iter().filter(|mount| mount.ours).map(|mount| bytes(mount.point.clone())).collect();
         Self {
             pairs,
+            disks: config.disks.iter().map(to_bytes).collect(),
             mount_points,
             roots: TreeKind::ALL.map(|tree| (tree, bytes(config.trees.root(tree)))),
             open_dir,
@@ -68,10 +71,20 @@ impl PathMap {
         (from != to).then(|| [to, rest].concat())
     }
 
-    /// Returns `None` if no other path is redirected to `real`.
+    /// Returns `None` if no other path is redirected to `real`. A disk does not count, because its image stays visible.
     pub(super) fn to_visible(&self, real: &[u8]) -> Option<Vec<u8>> {
-        let mut redirected = self.pairs.iter().filter(|(from, to)| from != to);
+        let mut redirected = self.pairs.iter().filter(|pair| pair.0 != pair.1 && !self.disks.contains(pair));
         redirected.find_map(|(from, to)| Some([from, below(real, to)?].concat()))
+    }
+
+    /// The index of the first disk whose image has this real path.
+    pub(super) fn disk_of_image(&self, real: &[u8]) -> Option<usize> {
+        self.disks.iter().position(|(_, image)| image == real)
+    }
+
+    /// Like [`disk_of_image`](Self::disk_of_image), for the visible path of a disk.
+    pub(super) fn disk_at(&self, visible: &[u8]) -> Option<usize> {
+        self.disk_of_image(&self.disks.iter().find(|(disk, _)| disk == visible)?.1)
     }
 
     /// Whether a pair lies below `visible`. Such a directory is searchable even if the host lacks it.

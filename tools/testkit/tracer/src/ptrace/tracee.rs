@@ -31,6 +31,22 @@ pub(super) struct Status {
     pub(super) is_uninterruptible: bool,
 }
 
+/// The state of an open file.
+pub(super) struct OpenFileInfo {
+    pub(super) position: u64,
+    pub(super) flags: i32,
+}
+
+impl OpenFileInfo {
+    /// `link` is the descriptor's link in /proc.
+    pub(super) fn of(link: &[u8]) -> Option<Self> {
+        let (process, fd) = std::str::from_utf8(link).ok()?.rsplit_once("/fd/")?;
+        let info = procfs::read_text(format!("{process}/fdinfo/{fd}")).ok()?;
+        let value = |name, radix| u64::from_str_radix(procfs::field(&info, name)?, radix).ok();
+        Some(Self { position: value("pos", 10)?, flags: value("flags", 8)? as i32 })
+    }
+}
+
 /// A traced thread. SIGKILL can end a stop at any time, and waitpid(2) then reports the exit. The methods that
 /// change the thread therefore ignore errors.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

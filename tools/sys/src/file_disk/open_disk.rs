@@ -1,0 +1,275 @@
+//! The rules by which a regular file acts as a disk.
+//!
+//! A program sees a regular file, so it may truncate the disk and then rely on zeros in what it does not write. A disk
+//! keeps its size and its data, however. So a truncation changes nothing at first, and each open file only records
+//! where its program believes that the file ends:
+//!
+//! - An extension zeroes the range from there, because only a program that expects a file extends it.
+//! - A write that skips data from there fails. A file would have zeros in the gap, and a disk would keep the data.
+//! - If a program has only truncated the disk, closing it fails. The truncation itself cannot fail, because dd(1)
+//!   truncates a regular file at its `seek=`.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use rustix::fs::{FallocateFlags, SeekFrom, seek};
+use rustix::io::Errno;
+
+use crate::error::warn;
+use crate::escape::escape_path;
+
+const CHUNK_BYTES: u64 = 256 << 10;
+
+const CANNOT_RESIZE: &str =
+    "a disk cannot be resized or truncated; to erase it, write zeros with `dd if=/dev/zero`";
+const CANNOT_APPEND: &str = "a disk cannot be appended to; write at an offset, as with `dd seek=N`";
+const SKIPS_DATA: &str = "a program has truncated this disk and then skipped old data, which a disk would keep; \
+    open it without truncation, as with `dd conv=notrunc`, or write the holes too, as with `cat`";
+
+/// The image of a file disk.
+#[derive(Clone, Copy)]
+pub struct Image<'a> {
+    /// The image, open for buffered I/O. Its file offset is not preserved.
+    pub file: &'a File,
+    /// The disk's path in /dev, for messages.
+    pub disk: &'a Path,
+}
+
+impl Image<'_> {
+    fn size(self) -> io::Result<u64> {
+        Ok(self.file.metadata()?.len())
+    }
+
+    /// Prints why a call fails, because the errno alone would not explain it.
+    fn refuse(self, errno: Errno, why: &str) -> io::Error {
+        warn(&format!("{}: {why}", escape_path(self.disk)));
+        errno.into()
+    }
+
+    /// The error for truncate(2), which has no open file that could record the new end.
+    pub fn refuse_truncation(self) -> io::Error {
+        self.refuse(Errno::INVAL, CANNOT_RESIZE)
+    }
+
+    /// The error for a write with `O_APPEND`.
+    pub fn refuse_append(self) -> io::Error {
+        self.refuse(Errno::NOSPC, CANNOT_APPEND)
+    }
+
+    /// Carries out FICLONE as a copy. If that call failed, cp(1) would skip the holes of its source.
+    pub fn copy_from(self, source: &Path) -> io::Result<()> {
+        let size = self.size()?;
+        if !source.metadata().is_ok_and(|source| source.is_file() && source.len() <= size) {
+            return Err(Errno::INVAL.into());
+        }
+
+        seek(self.file, SeekFrom::Start(0))?;
+        io::copy(&mut File::open(source)?.take(size), &mut { self.file }).map(drop)
+    }
+
+    /// The first chunk of `range` that has a byte other than zero.
+    fn find_data(self, range: Range<u64>) -> io::Result<Option<Range<u64>>> {
+        let mut start = range.start;
+        let mut chunk = Vec::new();
+        while start < range.end {
+            start = match seek(self.file, SeekFrom::Data(start)) {
+                Ok(data) if data < range.end => data,
+                Ok(_) | Err(Errno::NXIO) => break,
+                Err(errno) => return Err(errno.into()),
+            };
+
+            let end = range.end.min(start + CHUNK_BYTES);
+            chunk.resize((end - start) as usize, 0);
+            self.file.read_exact_at(&mut chunk, start)?;
+            if chunk.iter().any(|byte| *byte != 0) {
+                return Ok(Some(start..end));
+            }
+            start = end;
+        }
+        Ok(None)
+    }
+
+    fn zero(self, mut range: Range<u64>) -> io::Result<()> {
+        while let Some(data) = self.find_data(range.clone())? {
+            self.file.write_all_at(&vec![0; (data.end - data.start) as usize], data.start)?;
+            range.start = data.end;
+        }
+        Ok(())
+    }
+}
+
+/// The state of one open file on a file disk.
+#[derive(Debug, Default)]
+pub struct OpenDisk {
+    /// Where the program believes that the file ends. `None` if it has not truncated the file.
+    end: Option<u64>,
+    /// Whether the program has shortened the file with ftruncate(2).
+    has_shortened: bool,
+    has_written: bool,
+}
+
+impl OpenDisk {
+    /// Handles `O_TRUNC`, which a disk ignores.
+    pub fn truncate_at_open(&mut self) {
+        self.end = Some(0);
+    }
+
+    /// Carries out ftruncate(2).
+    pub fn truncate(&mut self, image: Image<'_>, length: u64) -> io::Result<()> {
+        let size = image.size()?;
+        if length > size {
+            return Err(image.refuse_truncation());
+        }
+
+        self.has_shortened |= length < self.end.unwrap_or(size);
+        self.extend(image, length)?;
+        self.end = Some(length);
+        Ok(())
+    }
+
+    /// Call this before fallocate(2) on the image.
+    pub fn prepare_allocation(
+        &mut self,
+        image: Image<'_>,
+        mode: FallocateFlags,
+        range: Range<u64>,
+    ) -> io::Result<()> {
+        if mode.intersects(FallocateFlags::COLLAPSE_RANGE | FallocateFlags::INSERT_RANGE) {
+            return Err(Errno::OPNOTSUPP.into());
+        }
+        if !mode.contains(FallocateFlags::KEEP_SIZE) {
+            if range.end > image.size()? {
+                return Err(image.refuse_truncation());
+            }
+            self.extend(image, range.end)?;
+        }
+        self.has_written = true;
+        Ok(())
+    }
+
+    /// Call this before a write to the image. Returns how many of the `length` bytes fit on the disk.
+    pub fn prepare_write(&mut self, image: Image<'_>, offset: u64, length: u64) -> io::Result<u64> {
+        if length == 0 {
+            return Ok(0);
+        }
+        let length = length.min(image.size()?.saturating_sub(offset));
+        if length == 0 {
+            return Err(Errno::NOSPC.into());
+        }
+
+        if let Some(end) = self.end {
+            if image.find_data(end..offset)?.is_some() {
+                return Err(image.refuse(Errno::INVAL, SKIPS_DATA));
+            }
+            self.end = Some(end.max(offset + length));
+        }
+        self.has_written = true;
+        Ok(length)
+    }
+
+    /// The result of close(2).
+    pub fn close(&self, image: Image<'_>) -> io::Result<()> {
+        if self.has_shortened && !self.has_written { Err(image.refuse_truncation()) } else { Ok(()) }
+    }
+
+    fn extend(&mut self, image: Image<'_>, length: u64) -> io::Result<()> {
+        if let Some(end) = self.end.filter(|end| *end < length) {
+            image.zero(end..length)?;
+            self.end = Some(length);
+            self.has_written = true;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SIZE: u64 = 4 * CHUNK_BYTES;
+
+    /// A sparse image with data in its first and last bytes.
+    fn create_image() -> File {
+        let file = tempfile::tempfile().unwrap();
+        file.write_all_at(b"head", 0).unwrap();
+        file.write_all_at(b"tail", SIZE - 4).unwrap();
+        file
+    }
+
+    fn image(file: &File) -> Image<'_> {
+        Image { file, disk: Path::new("/dev/sdx") }
+    }
+
+    fn read(file: &File, offset: u64) -> [u8; 4] {
+        let mut bytes = [0; 4];
+        file.read_exact_at(&mut bytes, offset).unwrap();
+        bytes
+    }
+
+    fn errno<T>(result: io::Result<T>) -> Option<Errno> {
+        Errno::from_io_error(&result.err()?)
+    }
+
+    #[test]
+    fn a_write_ends_at_the_end_of_the_disk() {
+        let file = create_image();
+        let mut open = OpenDisk::default();
+
+        assert_eq!(open.prepare_write(image(&file), SIZE - 2, 10).unwrap(), 2);
+        assert_eq!(errno(open.prepare_write(image(&file), SIZE, 10)), Some(Errno::NOSPC));
+    }
+
+    #[test]
+    fn after_a_truncation_a_write_may_skip_only_zeros() {
+        let file = create_image();
+        let mut open = OpenDisk::default();
+        open.truncate_at_open();
+
+        assert_eq!(errno(open.prepare_write(image(&file), 100, 1)), Some(Errno::INVAL));
+        assert_eq!(open.prepare_write(image(&file), 0, 4).unwrap(), 4);
+        assert_eq!(open.prepare_write(image(&file), SIZE - 4, 1).unwrap(), 1);
+        assert_eq!(errno(open.prepare_write(image(&file), SIZE - 1, 1)), Some(Errno::INVAL));
+    }
+
+    #[test]
+    fn an_extension_zeroes_only_the_range_from_the_truncation() {
+        let file = create_image();
+        let mut open = OpenDisk::default();
+
+        open.truncate(image(&file), 2).unwrap();
+        assert_eq!(&read(&file, 0), b"head");
+
+        open.truncate(image(&file), SIZE - 2).unwrap();
+        assert_eq!(&read(&file, 0), b"he\0\0");
+        assert_eq!(&read(&file, SIZE - 4), b"\0\0il");
+        open.close(image(&file)).unwrap();
+    }
+
+    #[test]
+    fn an_allocation_is_an_extension_unless_it_keeps_the_size() {
+        let file = create_image();
+        let mut open = OpenDisk::default();
+        open.truncate_at_open();
+
+        open.prepare_allocation(image(&file), FallocateFlags::KEEP_SIZE, 0..100).unwrap();
+        assert_eq!(&read(&file, 0), b"head");
+
+        open.prepare_allocation(image(&file), FallocateFlags::empty(), 0..100).unwrap();
+        assert_eq!(read(&file, 0), [0; 4]);
+    }
+
+    #[test]
+    fn a_truncation_without_a_write_fails_at_the_close() {
+        let file = create_image();
+        let mut open = OpenDisk::default();
+
+        open.truncate(image(&file), 100).unwrap();
+        assert_eq!(errno(open.close(image(&file))), Some(Errno::INVAL));
+
+        open.prepare_write(image(&file), 100, 1).unwrap();
+        open.close(image(&file)).unwrap();
+    }
+}
