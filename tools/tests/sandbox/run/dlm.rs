@@ -8,7 +8,8 @@ use std::process::Stdio;
 
 use super::fixture::can_run;
 use crate::common::labs::Labs;
-use crate::common::{User, collapse_whitespace, for_each_user, ok, until};
+use crate::common::table::check_table;
+use crate::common::{KillOnDrop, User, collapse_whitespace, for_each_user, ok, until};
 
 fn dlmfs_answers_like_the_kernel(user: User) {
     if !can_run(user) {
@@ -70,9 +71,9 @@ fn a_domain_on_a_lab_node_acknowledges_events_and_ends_with_its_sandbox() {
     until("the region is released", || labs.sh(2, &format!("{BUSY}; busy R")) == "removed\n");
 }
 
-/// Defines `lock REDIRECTION`, which prints whether the lock R/lock is granted.
-const LOCK: &str = "mkdir -p /dlm/R; touch /dlm/R/lock 2>/dev/null || :
-    lock() { sh -c \": $1/dlm/R/lock\" 2>/dev/null && echo granted || echo refused; }";
+/// Defines `lock MODE`, which prints whether the lock R/lock is granted without a wait.
+const LOCK: &str = r#"mkdir -p /dlm/R
+    lock() { perl -MFcntl -le "print sysopen(L, '/dlm/R/lock', O_CREAT | O_NONBLOCK | $1) ? 'granted' : 'refused'" 2>/dev/null; }"#;
 
 #[test]
 fn a_lock_excludes_the_other_nodes_of_a_lab() {
@@ -80,12 +81,12 @@ fn a_lock_excludes_the_other_nodes_of_a_lab() {
     labs.up_fast("--nodes 2");
     let while_held = |mode: &str, node: u8| {
         let held = labs.path(format!("held{mode}{node}"));
-        let script = format!("{LOCK}; exec 3{mode}/dlm/R/lock; touch \"$0\"; cat");
+        let script = format!("{LOCK}; touch /dlm/R/lock; exec 3{mode}/dlm/R/lock; touch \"$0\"; cat");
         let mut holder = labs.command("lab run 1 -- sh -ec");
         let mut holder = holder.arg(script).arg(&held).stdin(Stdio::piped()).spawn().unwrap();
         until("n1 holds the lock", || held.exists());
 
-        let answers = labs.sh(node, &format!("{LOCK}; lock '<'; lock '<>'"));
+        let answers = labs.sh(node, &format!("{LOCK}; lock O_RDONLY; lock O_RDWR"));
         drop(holder.stdin.take());
         assert!(holder.wait().unwrap().success());
         collapse_whitespace(&answers)
@@ -94,11 +95,31 @@ fn a_lock_excludes_the_other_nodes_of_a_lab() {
     assert_eq!(while_held("<>", 2), "refused refused");
     assert_eq!(while_held("<>", 1), "granted granted");
     assert_eq!(while_held("<", 2), "granted refused");
-    assert_eq!(labs.sh(2, &format!("{LOCK}; lock '<>'")), "granted\n");
+    assert_eq!(labs.sh(2, &format!("{LOCK}; lock O_RDWR")), "granted\n");
+}
+
+/// Each attempt waits for the lock that n1 holds.
+const WAITING_ROWS: &str = r#"
+mkdir /dlm/R; touch /dlm/R/lock 2>/dev/null; timeout 0.3 sh -c ': </dlm/R/lock' 2>/dev/null; echo $? => 124
+perl -e '$SIG{ALRM} = sub {}; alarm 1; open L, "+</dlm/R/lock" or print $!{EINTR} ? "interrupted" : $!' => interrupted
+{ : <>/dlm/R/lock && test -e releasing && echo granted; } & : <>/dlm/R/other; touch release; wait => granted
+"#;
+
+#[test]
+fn a_blocking_open_waits_for_the_other_node() {
+    let Some(labs) = Labs::of(User::Current) else { return };
+    labs.up_fast("--nodes 2");
+    let script = "mkdir /dlm/R; exec 3<>/dlm/R/lock; touch held; until [ -e release ]; do sleep 0.05; done; touch releasing";
+    let mut holder = KillOnDrop(labs.command("lab run 1 -- sh -ec").arg(script).spawn().unwrap());
+    until("n1 holds the lock", || labs.path("held").exists());
+
+    check_table(labs.command("lab run 2"), WAITING_ROWS);
+
+    assert!(holder.0.wait().unwrap().success());
 }
 
 #[test]
-fn outside_a_lab_no_lock_is_granted_while_another_node_is_up() {
+fn outside_a_lab_no_lock_is_granted_while_another_node_is_in_its_region() {
     if !can_run(User::Current) {
         return;
     }
@@ -106,10 +127,11 @@ fn outside_a_lab_no_lock_is_granted_while_another_node_is_up() {
     let (_env, mut command) = User::Current.command(&options);
     let script = format!(
         "{LOCK}; cd /sys/kernel/config/cluster/c
-        ln -s $PWD/node/n1 heartbeat/R; lock '<>'
-        ln -s $PWD/node/n2 heartbeat/R; lock '<>'
-        rm heartbeat/R/n2; lock '<>'"
+        ln -s $PWD/node/n1 heartbeat/R; lock O_RDWR
+        mkdir heartbeat/other; ln -s $PWD/node/n2 heartbeat/other; lock O_RDWR
+        ln -s $PWD/node/n2 heartbeat/R; lock O_RDWR
+        rm heartbeat/R/n2; lock O_RDWR"
     );
 
-    assert_eq!(ok(command.args(["--", "sh", "-ec", &script])), "granted\nrefused\ngranted\n");
+    assert_eq!(ok(command.args(["--", "sh", "-ec", &script])), "granted\ngranted\nrefused\ngranted\n");
 }

@@ -1,12 +1,13 @@
-//! The kernel's ocfs2_dlmfs, without waiting for other nodes.
+//! The kernel's ocfs2_dlmfs.
 //!
 //! A directory in the root is a lock domain, a file in a domain is a lock, and the file's content is the lock value
 //! block (LVB). Opening a file takes the lock, and closing it releases the lock. DLM locks belong to nodes, not to
-//! processes, so only another node can make an open fail. A held lock also prevents unlink(2).
+//! processes, so only another node can make an open wait. A held lock also prevents unlink(2).
 //!
 //! These corner cases differ from the kernel:
 //!
-//! - An open that would wait for another node fails, as with `O_NONBLOCK`. Nodes do not share lock values.
+//! - Nodes do not share lock values, and a holder does not learn that another node waits.
+//! - A signal with a handler ends a wait with EINTR, even with `SA_RESTART`. FUSE cannot restart a call.
 //! - An unlinked lock's value is discarded immediately. The kernel keeps it for a few seconds.
 //! - writev(2) writes the segments as one value. The kernel writes each to the start of the value.
 //! - After an `O_APPEND` write, the offset is 64 plus the length. The kernel ignores `O_APPEND`.
@@ -16,19 +17,21 @@ use std::ffi::{OsStr, OsString};
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use std::{io, thread};
 
 use fuser::{
     BsdFileFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo,
     KernelConfig, LockOwner, OpenFlags, PollEvents, PollFlags, PollNotifier, RenameFlags, ReplyAttr,
-    ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyPoll, ReplyWrite,
-    ReplyXattr, Request, Session, SessionACL, TimeOrNow, WriteFlags,
+    ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyPoll, ReplyWrite, ReplyXattr, Request,
+    Session, SessionACL, TimeOrNow, WriteFlags,
 };
 use parking_lot::Mutex;
 use rustix::fs::{CWD, OFlags};
 use uo2cb_fusefs::{MountSpec, ReadReply, attach_for_all_users, default_attr, read_slice};
 use uo2cb_sys::error::name_task_limit;
+use uo2cb_sys::procfs::{self, SignalSets};
 use uo2cb_sys::statx;
 
 use super::reply_empty;
@@ -47,6 +50,8 @@ const MAX_INODES: usize = 1 << 18;
 /// The kernel must not cache attributes. A write with `O_APPEND` would increase the cached size, although a
 /// lock file never grows.
 const TTL: Duration = Duration::ZERO;
+/// How often a waiting open tries again, and looks for a signal.
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The cluster stack, with which each lock domain registers.
 pub(crate) trait Registry: Send {
@@ -59,7 +64,8 @@ pub(crate) trait Registry: Send {
     /// Changes the mode in which this node holds a lock. `None` releases it.
     ///
     /// # Errors
-    /// ETXTBSY if another node may hold the lock in a conflicting mode. Lowering the mode cannot fail.
+    /// EAGAIN if another node holds the lock in a conflicting mode, and ETXTBSY if that is unknown. Lowering the mode
+    /// cannot fail.
     fn convert(&mut self, lock: &Path, old: Option<Mode>, new: Option<Mode>) -> io::Result<()>;
 
     /// Whether the stack is being reset. unlink(2) then also removes locks that are held.
@@ -85,7 +91,7 @@ pub(crate) type Registration = Box<dyn Send>;
 pub(crate) fn mount(dir: &Path, registry: Box<dyn Registry>) -> io::Result<()> {
     let dir = statx::open(CWD, dir, OFlags::DIRECTORY)?;
     let fuse = attach_for_all_users(dir.as_fd(), MOUNT_SPEC)?;
-    let dlmfs = Dlmfs(Mutex::new(Inodes::new(registry)));
+    let dlmfs = Dlmfs(Arc::new(Mutex::new(Inodes::new(registry))));
     let session = Session::from_fd(dlmfs, fuse, SessionACL::All, fuser::Config::default())?;
     thread::Builder::new().name("dlmfs".into()).spawn(move || session.run()).map_err(name_task_limit)?;
     Ok(())
@@ -103,6 +109,8 @@ struct Inode {
     path: PathBuf,
     /// The number of a lock's open file descriptions in each [`Mode`].
     holders: [u64; 2],
+    /// Each open that waits for the lock has a clone.
+    waiters: Arc<()>,
     /// Set for a domain until it is removed.
     registration: Option<Registration>,
 }
@@ -120,6 +128,7 @@ impl Inode {
             lvb: [0; LVB_BYTES],
             path: PathBuf::new(),
             holders: [0; 2],
+            waiters: Arc::default(),
             registration: None,
         }
     }
@@ -205,7 +214,9 @@ impl Inodes {
 
     /// Implements both unlink and rmdir. The VFS has already checked that the file type fits the call.
     fn remove(&mut self, dir: INodeNo, name: &OsStr) -> Result<(), Errno> {
-        if self.find(dir, name)?.mode().is_some() && !self.registry.is_resetting() {
+        let inode = self.find(dir, name)?;
+        let is_in_use = inode.mode().is_some() || Arc::strong_count(&inode.waiters) > 1;
+        if is_in_use && !self.registry.is_resetting() {
             return Err(Errno::EBUSY);
         }
         let inode = self.find(dir, name)?;
@@ -233,7 +244,7 @@ impl Inodes {
             return Err(Errno::EINVAL);
         }
         let mode = if flags & libc::O_ACCMODE == libc::O_RDONLY { Mode::Shared } else { Mode::Exclusive };
-        let lock = self.all.get_mut(&ino).ok_or(Errno::ENOENT)?;
+        let lock = self.all.get_mut(&ino).filter(|lock| lock.attr.nlink > 0).ok_or(Errno::ENOENT)?;
 
         if lock.mode() < Some(mode) {
             self.registry.convert(&lock.path, lock.mode(), Some(mode))?;
@@ -267,7 +278,39 @@ impl Inodes {
     }
 }
 
-struct Dlmfs(Mutex<Inodes>);
+struct Dlmfs(Arc<Mutex<Inodes>>);
+
+/// Repeats an open until the lock is granted, or a signal interrupts `thread`.
+fn wait_for_lock(inodes: &Mutex<Inodes>, ino: INodeNo, flags: i32, thread: u32) -> Result<FileHandle, Errno> {
+    loop {
+        thread::sleep(RETRY_INTERVAL);
+        if is_interrupted(thread) {
+            return Err(Errno::EINTR);
+        }
+        match inodes.lock().acquire(ino, flags) {
+            Err(Errno::EAGAIN) => {}
+            result => return result,
+        }
+    }
+}
+
+/// FUSE defers a signal until the reply, so the server has to look for one.
+fn is_interrupted(thread: u32) -> bool {
+    let status = procfs::read_text(format!("/proc/{thread}/status")).unwrap_or_default();
+    let signals = SignalSets::parse(&status);
+
+    // The kernel gives a signal for the process to the main thread, unless that thread blocks it.
+    let is_main_thread = procfs::field(&status, "Tgid") == Some(&thread.to_string());
+    let pending = signals.thread_pending | if is_main_thread { signals.process_pending } else { 0 };
+    signals.is_dying() || pending & signals.caught & !signals.blocked != 0
+}
+
+fn reply_open(reply: ReplyOpen, result: Result<FileHandle, Errno>) {
+    match result {
+        Ok(handle) => reply.opened(handle, FopenFlags::FOPEN_DIRECT_IO),
+        Err(errno) => reply.error(errno),
+    }
+}
 
 fn reply_entry(reply: ReplyEntry, result: Result<FileAttr, Errno>) {
     match result {
@@ -335,6 +378,7 @@ impl Filesystem for Dlmfs {
         reply.attr(&TTL, attr);
     }
 
+    /// Without `create`, the kernel calls this and then `open`. A waiting open then does not lock its directory.
     fn mknod(
         &self,
         caller: &Request,
@@ -376,32 +420,23 @@ impl Filesystem for Dlmfs {
         reply.error(Errno::EPERM);
     }
 
-    fn create(
-        &self,
-        caller: &Request,
-        dir: INodeNo,
-        name: &OsStr,
-        mode: u32,
-        _: u32,
-        flags: i32,
-        reply: ReplyCreate,
-    ) {
+    fn open(&self, request: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
         let mut inodes = self.0.lock();
-        let attr = match inodes.add(caller, dir, name, FileType::RegularFile, mode) {
-            Ok(attr) => attr,
-            Err(errno) => return reply.error(errno),
-        };
-        match inodes.acquire(attr.ino, flags) {
-            Ok(handle) => reply.created(&TTL, &attr, Generation(0), handle, FopenFlags::FOPEN_DIRECT_IO),
-            Err(errno) => reply.error(errno),
+        match inodes.acquire(ino, flags.0) {
+            Err(Errno::EAGAIN) if flags.0 & libc::O_NONBLOCK != 0 => return reply.error(Errno::ETXTBSY),
+            Err(Errno::EAGAIN) => {}
+            result => return reply_open(reply, result),
         }
-    }
 
-    fn open(&self, _: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
-        match self.0.lock().acquire(ino, flags.0) {
-            Ok(handle) => reply.opened(handle, FopenFlags::FOPEN_DIRECT_IO),
-            Err(errno) => reply.error(errno),
-        }
+        let waiter = inodes.get(ino).map(|lock| Arc::clone(&lock.waiters));
+        let inodes = Arc::clone(&self.0);
+        let thread = request.pid();
+        // If no thread can be started, the dropped reply fails the open with EIO.
+        let _ = thread::Builder::new().name("dlm-wait".into()).spawn(move || {
+            let result = wait_for_lock(&inodes, ino, flags.0, thread);
+            drop(waiter);
+            reply_open(reply, result);
+        });
     }
 
     fn release(
@@ -464,8 +499,7 @@ impl Filesystem for Dlmfs {
         if size == 0 { reply.size(0) } else { reply.data(&[]) }
     }
 
-    /// Never reports an event. A lock becomes readable only when another node requests it, and no node
-    /// waits for a lock.
+    /// Never reports an event. In the kernel, a lock becomes readable when another node requests it.
     fn poll(
         &self,
         _: &Request,
