@@ -110,6 +110,9 @@ pub(crate) struct Run {
     /// See [`Sandbox::replaced_files`].
     #[arg(skip)]
     replaced_files: Vec<(PathBuf, PathBuf)>,
+    /// Whether this is a run of `fail-each`.
+    #[arg(skip)]
+    is_trial: bool,
 }
 
 /// The options that configure the node and its sandbox. They conflict with `--vm`.
@@ -251,6 +254,7 @@ impl Run {
         }
         // The run adds these rules itself, after the setup command.
         self.node_options.call_fault.clear();
+        self.is_trial = true;
 
         let program = std::env::current_exe().map_err(|error| CommandError::new(error.to_string()))?;
         self.shared.share.extend([program.clone(), dir.path().into()]);
@@ -313,6 +317,7 @@ impl Run {
                 path => Log::new(path, json),
             },
             persistent_etc: None,
+            has_fixed_pids: self.is_trial,
             environment: Vec::new(),
         };
 

@@ -65,6 +65,7 @@ mod parent_link;
 mod parent_process;
 mod partition_devices;
 mod paths;
+mod pid_offset;
 mod probe;
 mod proc_and_sys;
 mod proc_files;

@@ -23,6 +23,7 @@ use super::mount_helpers::{
 use super::paths::{
     CONFIG, DEBUGFS, DLM, PERSISTENT_ETC, RUNTIME_DIR, SYSFS, backup_mount, in_root, link_current_system,
 };
+use super::pid_offset::PidOffset;
 use super::{
     Sandbox, TreeSource, configfs_passthrough, etc_overlay, host_identity, kernel_modules, proc_and_sys,
     proc_files,
@@ -49,6 +50,7 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     let shared = paths_to_share(&named, disks);
     let host_mounts = HostMounts::open(&shared)?;
     let host_mount_table = HostMountTable::open()?;
+    let pid_offset = if sandbox.has_fixed_pids { None } else { PidOffset::choose() };
     let disk_file_systems = file_disks::file_systems(disks)?;
 
     // Build the new root on top of /proc. This hides the host's /proc, which is the only host directory that
@@ -56,6 +58,9 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     let root = Path::new("/proc");
     mount_tmpfs(root, "0755")?;
     mount_proc(&root.join("proc"))?;
+    if let Some(offset) = pid_offset {
+        offset.apply(&root.join("proc"));
+    }
     let sysctls = proc_and_sys::protect_proc(&root.join("proc")).map_err(with_path(Path::new("/proc")))?;
     create_run_dir(root).map_err(with_path(Path::new("/run")))?;
 

@@ -126,3 +126,19 @@ fn the_file_server_cannot_reach_its_own_file_systems(user: User) {
     assert!(err.contains("its file server was killed"), "{user:?}: {err}");
 }
 for_each_user!(the_file_server_cannot_reach_its_own_file_systems);
+
+/// Scripts name their files in the shared /tmp after `$$`.
+fn parallel_commands_have_different_pids(user: User) {
+    if !can_run(user) {
+        return;
+    }
+
+    let runs = [(); 3].map(|()| {
+        let (env, mut command) = user.command(&["--", "sh", "-c", "echo $$"]);
+        (env, command.stdout(std::process::Stdio::piped()).spawn().unwrap())
+    });
+    let pids = runs.map(|(_env, child)| child.wait_with_output().unwrap().stdout);
+
+    assert_eq!(std::collections::BTreeSet::from(pids).len(), 3);
+}
+for_each_user!(parallel_commands_have_different_pids);
