@@ -32,6 +32,9 @@ const STANDARD_NAMES: [&str; 18] = [
     "opt", "run", "sbin", "share", "spool", "usr",
 ];
 
+/// The system directories in which each subdirectory is a project.
+const PROJECT_PARENTS: [&str; 3] = ["/opt", "/usr/local/src", "/usr/src"];
+
 const VAR_TMP: &str = "/var/tmp";
 
 /// Canonicalizes the paths given with `--share`. Fails for a path that does not exist, or that would hide
@@ -72,12 +75,19 @@ pub(crate) fn paths(named: &[PathBuf]) -> Vec<PathBuf> {
     let links = links.map(|entry| entry.path()).filter(|link| !is_system(link) && link.is_dir());
     let data =
         variables.chain(links).chain([VAR_TMP.into(), RUN_MEDIA.into()]).filter(|path| path.is_absolute());
-    let data = data.filter_map(|path| fs::canonicalize(path).ok()).chain(env::current_dir());
+    let data = data.filter_map(|path| fs::canonicalize(path).ok()).chain(env::current_dir().map(project_dir));
     let mut paths: Vec<_> = data.filter(|path| can_be_data(path)).chain(named.iter().cloned()).collect();
     paths.retain(|path| is_private(path));
     paths.sort();
     paths.dedup_by(|inner, outer| inner.starts_with(outer));
     paths
+}
+
+/// The project that contains `cwd`, or else `cwd` itself. A test in /usr/src/app/tests also writes to its parent.
+fn project_dir(cwd: PathBuf) -> PathBuf {
+    let is_project =
+        |dir: &&Path| PROJECT_PARENTS.iter().any(|parent| dir.parent() == Some(Path::new(parent)));
+    cwd.ancestors().find(is_project).filter(|project| can_be_data(project)).unwrap_or(&cwd).to_owned()
 }
 
 fn is_private(path: &Path) -> bool {
@@ -193,6 +203,20 @@ fn attach(path: &Path, tree: &OwnedFd) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_project_of_the_working_directory_is_shared() {
+        for (cwd, shared) in [
+            ("/usr/src/app/tests/unit", "/usr/src/app"),
+            ("/usr/local/src/app/tests", "/usr/local/src/app"),
+            ("/opt/app/bin", "/opt/app"),
+            ("/opt/lib/app", "/opt/lib/app"),
+            ("/usr/src", "/usr/src"),
+            ("/usr/lib/python3/app", "/usr/lib/python3/app"),
+        ] {
+            assert_eq!(project_dir(cwd.into()), Path::new(shared));
+        }
+    }
 
     #[test]
     fn system_directories_are_never_data() {
