@@ -10,7 +10,7 @@ use uo2cb_node::device::clock_claim::claim_image;
 use uo2cb_sandbox::fallback::Selection;
 use uo2cb_sandbox::{BootIdentity, CLUSTER_CONF, Device, Log, Net, Sandbox, TreeSource};
 use uo2cb_sys::atomic_file::check_not_input;
-use uo2cb_sys::error::CommandError;
+use uo2cb_sys::error::{CommandError, ErrorKind};
 use uo2cb_sys::escape::shell_quote;
 
 use super::cluster_args::{ClusterArgs, ClusterSetup};
@@ -66,9 +66,9 @@ pub(crate) struct Run {
     #[arg(long, value_name = "NAME", value_parser = hostname)]
     hostname: Option<String>,
     /// Network of the sandbox: `private` (isolated; the node can use any address), `host`, or the pid of another
-    /// `uo2cb run` to join its network
-    #[arg(long, value_name = "NET", default_value = "private")]
-    net: Net,
+    /// `uo2cb run` to join its network [default: private]
+    #[arg(long, value_name = "NET")]
+    net: Option<Net>,
     /// Expose a file as the disk /dev/NAME
     ///
     /// Without root, /dev/NAME is a regular file instead of a block device, and has no partitions. Some
@@ -173,6 +173,26 @@ impl Run {
         Ok(())
     }
 
+    fn net(&self) -> Net {
+        self.net.clone().unwrap_or(Net::Private)
+    }
+
+    /// Fails if the user has given an option that the ptrace fallback cannot honor.
+    fn check_fallback(&self) -> Result<(), CommandError> {
+        let option = match self.net {
+            _ if self.modules_unloaded => "--modules-unloaded",
+            Some(Net::Private) => "--net private",
+            Some(Net::OfProcess(_)) => "--net PID",
+            Some(Net::Host | Net::Entered) | None => return Ok(()),
+        };
+        let why =
+            "is not supported by the ptrace fallback; UO2CB_FALLBACK=never shows what the sandbox lacks";
+        Err(CommandError {
+            kind: ErrorKind::Unsupported,
+            ..CommandError::new(format!("run: {option} {why}"))
+        })
+    }
+
     /// The command to run, for a `subcommand` that needs one and cannot use a VM.
     pub(super) fn sandbox_command(&self, subcommand: &str) -> Result<&[OsString], CommandError> {
         if self.vm {
@@ -214,7 +234,7 @@ impl Run {
             cluster_conf: self.setup.cluster_conf.clone(),
             call_faults: self.node_options.call_fault.clone(),
             traces: self.node_options.trace,
-            is_independent: self.net == Net::Private && !has_clock_file && !has_log,
+            is_independent: self.net() == Net::Private && !has_clock_file && !has_log,
             is_fallback: false,
         }
     }
@@ -222,7 +242,7 @@ impl Run {
     /// Returns the fallback that would replace the sandbox. Errors are left to the start of the sandbox.
     pub(super) fn fallback(&self) -> Option<Selection> {
         let name = self.hostname.as_deref().or(self.setup.local.as_deref());
-        Selection::for_run(uo2cb_sandbox::Needs::of_run(&self.net, name)).ok().flatten()
+        Selection::for_run(uo2cb_sandbox::Needs::of_run(&self.net(), name)).ok().flatten()
     }
 
     /// Starts the sandbox for one run of `fail-each`, with the copies in `dir` in place of the user's files.
@@ -271,13 +291,16 @@ impl Run {
         let mut setup = self.setup.resolve(false)?;
         let mut shared_paths = self.shared.resolve()?;
         let name = self.hostname.as_deref().or(setup.as_ref().map(|setup| setup.local.as_str()));
-        let selection = Selection::for_run(uo2cb_sandbox::Needs::of_run(&self.net, name))?;
+        let selection = Selection::for_run(uo2cb_sandbox::Needs::of_run(&self.net(), name))?;
+        if selection.is_some() {
+            self.check_fallback()?;
+        }
         if let Some(setup) = &mut setup {
             shared_paths.extend(self.resolve_region_disks(setup, selection.is_some()));
         }
 
         let mut options = self.node_options.to_args();
-        if self.node_options.fast_clock.is_some() && self.net != Net::Host && selection.is_none() {
+        if self.node_options.fast_clock.is_some() && self.net() != Net::Host && selection.is_none() {
             options.push("--private-network".into());
         }
         let clock = self.open_clock(&mut options, &mut shared_paths)?;
@@ -292,6 +315,7 @@ impl Run {
             options.push("--log-format=json".into());
         }
 
+        let net = self.net();
         let local = setup.as_ref().map(|setup| &setup.local);
         // ocfs2-tools identifies the local node by the host name. The kernel accepts any characters in a host
         // name, but limits its length.
@@ -305,7 +329,7 @@ impl Run {
         let sandbox = Sandbox {
             trees: TreeSource::Start { options, cluster_conf, modules_unloaded: self.modules_unloaded },
             hostname,
-            net: self.net,
+            net,
             boot: BootIdentity::of(std::process::id(), None),
             devices: self.device,
             nodes,
@@ -368,7 +392,7 @@ impl Run {
     ) -> Result<Option<FastClock>, CommandError> {
         let Some(file) = &self.node_options.fast_clock else { return Ok(None) };
         let Some(file) = file else {
-            if matches!(self.net, Net::OfProcess(_)) {
+            if matches!(self.net(), Net::OfProcess(_)) {
                 let why = "nodes in one network must share their clock; use --fast-clock=FILE with the same FILE for each";
                 return Err(CommandError::usage(why));
             }

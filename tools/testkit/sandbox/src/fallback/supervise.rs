@@ -17,7 +17,7 @@ use uo2cb_node::mountpoint;
 use uo2cb_process::log_file::open_log;
 use uo2cb_process::{daemonize, parent_death, spawn};
 use uo2cb_sys::dir_tree::TempDir;
-use uo2cb_sys::error::{CommandError, ErrorKind};
+use uo2cb_sys::error::CommandError;
 use uo2cb_sys::process_handle::ProcessHandle;
 use uo2cb_sys::{exec_error, which};
 use uo2cb_tracer::{Config, Tracer, Trees};
@@ -46,19 +46,6 @@ impl Sandbox {
     ) -> Result<(), CommandError> {
         let failed = |error: io::Error| CommandError::new(format!("run: {error}"));
         disk_images::check(&self.devices)?;
-        let unsupported = match (&self.trees, &self.net) {
-            (TreeSource::Start { modules_unloaded: true, .. }, _) => Some("--modules-unloaded"),
-            (_, Net::OfProcess(_)) => Some("--net PID"),
-            _ => None,
-        };
-        if let Some(option) = unsupported {
-            let why =
-                "is not supported by the ptrace fallback; UO2CB_FALLBACK=never shows what the sandbox lacks";
-            return Err(CommandError {
-                kind: ErrorKind::Unsupported,
-                ..CommandError::new(format!("run: {option} {why}"))
-            });
-        }
 
         let daemon = lab_node.as_ref().map(|node| node.daemon.try_clone()).transpose().map_err(failed)?;
         // If the tracer is killed, this process must reap its children.
