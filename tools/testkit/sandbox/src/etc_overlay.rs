@@ -4,7 +4,7 @@
 use std::fs;
 use std::io;
 use std::os::unix::fs::symlink;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustix::mount::mount_bind;
 use uo2cb_sys::dir_tree::TempDir;
@@ -40,40 +40,51 @@ pub(super) fn install(persistent: bool) -> io::Result<()> {
     bind_o2cb_settings(if persistent { Path::new(PERSISTENT_ETC) } else { &scratch }, persistent)
 }
 
-/// Bind-mounts o2cb's settings directories from `store` into /etc. If a directory is missing from `store`, it
-/// is first copied from /etc to `store`. An ordinary user can change the copies. No symlink or mount in the
-/// copies leads to the host's files.
+/// Bind-mounts o2cb's settings directories from `store` into /etc.
 fn bind_o2cb_settings(store: &Path, persistent: bool) -> io::Result<()> {
-    for name in O2CB_DIRS {
-        let stored = store.join(name);
-        let target = Path::new("/etc").join(name);
-        if stored.is_dir() || O2CB_DIRS[..2].contains(&name) {
-            fs::create_dir_all(&target).map_err(with_path(&target))?;
-        }
-        if !target.is_dir() {
-            continue;
-        }
-
-        if !stored.is_dir() {
-            // Copy under a temporary name, and rename the copy when it is complete. Another sandbox may be
-            // starting at the same time and using the same `store` directory.
-            let new = TempDir::create(store, ".etc-")?;
-            copy_tree(&target, new.path(), true)?;
-            if persistent && new.path().join("o2cb").exists() {
-                // A lab node stores its settings in default/o2cb, as on Debian. This host also has a file
-                // such as /etc/sysconfig/o2cb. The init script reads only one of the two files, so give both
-                // the node's settings.
-                fs::copy(store.join("default/o2cb"), new.path().join("o2cb"))?;
-            }
-            match fs::rename(new.path(), &stored) {
-                Err(_) if stored.is_dir() => {}
-                renamed => renamed?,
-            }
-        }
-
+    for (target, stored) in store_o2cb_settings(store, persistent)? {
+        fs::create_dir_all(&target).map_err(with_path(&target))?;
         mount_bind(&stored, &target).map_err(with_path(&target))?;
     }
     Ok(())
+}
+
+/// Copies each of o2cb's settings directories from /etc to `store`, unless it is there already. Returns the pairs of
+/// a directory and its copy. An ordinary user can change the copies. No symlink to a file and no mount in the copies
+/// leads to the host's files.
+pub(super) fn store_o2cb_settings(store: &Path, persistent: bool) -> io::Result<Vec<(PathBuf, PathBuf)>> {
+    let mut pairs = Vec::new();
+    for name in O2CB_DIRS {
+        let stored = store.join(name);
+        let original = Path::new("/etc").join(name);
+        if !stored.is_dir() {
+            if original.is_dir() {
+                copy_settings(&original, store, &stored, persistent)?;
+            } else if O2CB_DIRS[..2].contains(&name) {
+                fs::create_dir_all(&stored)?;
+            } else {
+                continue;
+            }
+        }
+        pairs.push((original, stored));
+    }
+    Ok(pairs)
+}
+
+fn copy_settings(original: &Path, store: &Path, stored: &Path, persistent: bool) -> io::Result<()> {
+    // Copy under a temporary name, and rename the copy when it is complete. Another sandbox may be starting at the
+    // same time and using the same `store` directory.
+    let new = TempDir::create(store, ".etc-")?;
+    copy_tree(original, new.path(), true)?;
+    if persistent && new.path().join("o2cb").exists() {
+        // A lab node stores its settings in default/o2cb, as on Debian. This host also has a file such as
+        // /etc/sysconfig/o2cb. The init script reads only one of the two files, so give both the node's settings.
+        fs::copy(store.join("default/o2cb"), new.path().join("o2cb"))?;
+    }
+    match fs::rename(new.path(), stored) {
+        Err(_) if stored.is_dir() => Ok(()),
+        renamed => renamed,
+    }
 }
 
 /// The name of the hosts file, both in /etc and in a lab node's persistent directory.

@@ -12,11 +12,11 @@ use uo2cb_tracer::{HOSTNAME_FILE, MOUNT_TABLES, Trees};
 
 use super::private_dir::files_dir;
 use crate::disk_images::{self, Disk};
-use crate::etc_overlay::{HOSTNAME, HOSTS, MACHINE_ID};
+use crate::etc_overlay::{HOSTNAME, HOSTS, MACHINE_ID, store_o2cb_settings};
 use crate::fuse::sysctl_overlay::SysctlOverlay;
 use crate::host_identity::FALLBACK_ADDRESS;
 use crate::mount_helpers::with_path;
-use crate::paths::{CONFIG, DEBUGFS, RUN_MEDIA, dir_entries, in_root, link_current_system};
+use crate::paths::{CONFIG, DEBUGFS, RUN_MEDIA, in_root, link_current_system};
 use crate::{Sandbox, TreeSource, etc_hosts, kernel_modules, syslog};
 
 /// The parts of the host's /run that stay visible: the sessions' sockets, a container's secrets and mounted disks.
@@ -62,7 +62,7 @@ impl<'a> FileView<'a> {
         view.add_dev(&node_dir.join("shm"))?;
         view.add_disks(sandbox)?;
         match &sandbox.persistent_etc {
-            Some(etc) => view.add_lab_etc(etc),
+            Some(etc) => view.add_lab_etc(etc)?,
             None => view.add_etc(sandbox)?,
         }
         view.redirections.retain(|(visible, _)| !sandbox.shared_paths.contains(visible));
@@ -203,21 +203,18 @@ impl<'a> FileView<'a> {
         Ok(())
     }
 
-    fn add_lab_etc(&mut self, etc: &Path) {
-        for name in ["ocfs2", "default", HOSTS, HOSTNAME, MACHINE_ID] {
+    fn add_lab_etc(&mut self, etc: &Path) -> io::Result<()> {
+        self.redirections.extend(store_o2cb_settings(etc, true)?);
+        for name in [HOSTS, HOSTNAME, MACHINE_ID] {
             self.redirect(Path::new("/etc").join(name), etc.join(name));
         }
+        Ok(())
     }
 
     fn add_etc(&mut self, sandbox: &Sandbox) -> io::Result<()> {
-        for dir in ["/etc/ocfs2", "/etc/default"] {
-            let private = self.make_private(dir)?;
-            fs::create_dir(&private)?;
-            for entry in dir_entries(Path::new(dir)) {
-                // Subdirectories and unreadable files are skipped.
-                let _ = fs::copy(entry.path(), private.join(entry.file_name()));
-            }
-        }
+        let etc = self.root.join("etc");
+        fs::create_dir_all(&etc)?;
+        self.redirections.extend(store_o2cb_settings(&etc, false)?);
         if let TreeSource::Start { cluster_conf: Some(conf), .. } = &sandbox.trees {
             conf.write(self.root)?;
         }
