@@ -8,7 +8,7 @@ use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{FileExt, FileTypeExt};
+use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use uo2cb_blockio::{Device as _, DirectFile};
@@ -17,7 +17,7 @@ use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::loop_device;
 
 use super::config::warn_verbatim;
-use super::isolation::dev::NOT_COPIED;
+use super::isolation::dev::{NOT_COPIED, sysfs_dir};
 use super::mount_helpers::with_path;
 use crate::fuse::sysctl_overlay::{SysctlOverlay, partition_name, partition_number};
 
@@ -117,7 +117,7 @@ pub(super) struct Disk {
     /// The file or device that appears at /dev/`name`.
     pub(super) source: PathBuf,
     backing: Backing,
-    _loop_device: Option<File>,
+    loop_device: Option<File>,
     /// The image file. On drop, a warning is printed if the command has created a partition table in it,
     /// because partitions need a loop device. `None` if the image has a loop device, or already had a table
     /// at startup.
@@ -136,8 +136,8 @@ impl Drop for Disk {
 enum Backing {
     /// A block device that keeps its own name in /sys and /proc.
     HostDevice,
-    /// A loop device, with its directory relative to /sys.
-    Loop(PathBuf),
+    /// A block device that the kernel knows under another name, with its directory relative to /sys.
+    Renamed(PathBuf),
     /// A regular file, which the kernel does not treat as a disk. The value is the file's size in KiB.
     File(u64),
 }
@@ -155,7 +155,7 @@ impl Disk {
             link: device.link.clone(),
             source,
             backing: if found.is_file() { Backing::File(found.len() / 1024) } else { Backing::HostDevice },
-            _loop_device: None,
+            loop_device: None,
             unpartitioned: None,
         })
     }
@@ -192,15 +192,18 @@ impl Disk {
         }
     }
 
-    /// Returns the kernel's name for the disk's loop device, such as `loop3`. The sandbox shows `self.name`
-    /// instead.
-    pub(super) fn loop_name(&self) -> Option<&str> {
-        let Backing::Loop(dir) = &self.backing else { return None };
+    pub(super) fn has_own_loop_device(&self) -> bool {
+        self.loop_device.is_some()
+    }
+
+    /// Returns the kernel's name for the disk, such as `loop3`, if the sandbox shows `self.name` instead.
+    pub(super) fn kernel_name(&self) -> Option<&str> {
+        let Backing::Renamed(dir) = &self.backing else { return None };
         dir.file_name()?.to_str()
     }
 
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
-        [Some(self.name.as_str()), self.loop_name()].into_iter().flatten()
+        [Some(self.name.as_str()), self.kernel_name()].into_iter().flatten()
     }
 
     /// Makes the disk appear in /sys under its sandbox name. `number` is the disk's index, which serves as
@@ -209,15 +212,15 @@ impl Disk {
         let name = Path::new(&self.name);
         match &self.backing {
             Backing::HostDevice => {}
-            Backing::Loop(dir) => {
-                let loop_name = dir.file_name().unwrap_or_default();
+            Backing::Renamed(dir) => {
+                let kernel_name = dir.file_name().unwrap_or_default();
                 let links = ["block", "class/block"].map(Path::new);
-                sys.names.extend(links.map(|links| (links.join(name), links.join(loop_name))));
+                sys.names.extend(links.map(|links| (links.join(name), links.join(kernel_name))));
                 sys.names.push((dir.with_file_name(name), dir.clone()));
 
                 let uevent =
                     fs::read_to_string(Path::new("/sys").join(dir).join("uevent")).unwrap_or_default();
-                let devname = format!("DEVNAME={}\n", loop_name.to_string_lossy());
+                let devname = format!("DEVNAME={}\n", kernel_name.to_string_lossy());
                 let uevent = uevent.replace(&devname, &format!("DEVNAME={}\n", self.name));
                 sys.texts.get_mut().insert(dir.with_file_name(name).join("uevent"), uevent.into());
             }
@@ -249,29 +252,37 @@ impl Disk {
 /// Renames disks and their partitions in a list such as /proc/partitions. `disks` holds pairs of `(kernel
 /// name, new name)`. If a host disk already has one of the new names, that disk is omitted from the list.
 pub(super) fn rename(list: &str, disks: &[(String, String)]) -> String {
-    let new_name = |word: &str| {
-        disks.iter().find_map(|(old, new)| match partition_number(old, word) {
-            Some(number) => Some(partition_name(new, number)),
-            None if old == word => Some(new.clone()),
-            None => None,
-        })
-    };
-    let is_shadowed = |word: &str| {
-        new_name(word).is_none()
-            && disks.iter().any(|(_, new)| new == word || partition_number(new, word).is_some())
-    };
-    let line = |line: &str| {
-        let words = line.split(' ').map(|word| new_name(word).unwrap_or_else(|| word.into()));
-        words.collect::<Vec<_>>().join(" ") + "\n"
-    };
-    list.lines().filter(|line| !line.split(' ').any(is_shadowed)).map(line).collect()
+    let mut renamed = String::new();
+    for line in list.lines() {
+        let words: Vec<_> = line.split(' ').collect();
+        let mut is_renamed = false;
+        // One disk can have several names, as with multipath.
+        for (old, new) in disks {
+            let new_name = |word: &str| match partition_number(old, word) {
+                Some(number) => Some(partition_name(new, number)),
+                None => (old == word).then(|| new.clone()),
+            };
+            if words.iter().any(|word| new_name(word).is_some()) {
+                let words = words.iter().map(|word| new_name(word).unwrap_or_else(|| (*word).into()));
+                renamed += &(words.collect::<Vec<_>>().join(" ") + "\n");
+                is_renamed = true;
+            }
+        }
+
+        let is_taken =
+            |word: &&str| disks.iter().any(|(_, new)| new == word || partition_number(new, word).is_some());
+        if !is_renamed && !words.iter().any(is_taken) {
+            renamed += &format!("{line}\n");
+        }
+    }
+    renamed
 }
 
 /// The lines to add to /proc/partitions for disks that the kernel does not know.
 pub(super) fn unlisted(disks: &[Disk]) -> String {
     let line = |(disk, number): (&Disk, u32)| match disk.backing {
         Backing::File(size_kib) => format!("{FAKE_MAJOR:4} {number:8} {size_kib:>10} {}\n", disk.name),
-        Backing::HostDevice | Backing::Loop(_) => String::new(),
+        Backing::HostDevice | Backing::Renamed(_) => String::new(),
     };
     disks.iter().zip(0..).map(line).collect()
 }
@@ -285,6 +296,7 @@ fn open_disk(device: &Device) -> io::Result<Disk> {
     let mut disk = Disk::without_loop_device(device)?;
     let found = fs::metadata(&disk.source)?;
     if found.file_type().is_block_device() {
+        disk.backing = block_backing(found.rdev(), &disk.name);
         return Ok(disk);
     }
     if !found.is_file() {
@@ -294,13 +306,9 @@ fn open_disk(device: &Device) -> io::Result<Disk> {
     let image = File::options().read(true).write(true).open(&disk.source)?;
     match attach(&image) {
         Ok((source, loop_device)) => {
-            // If the host has no /sys, the loop device has no sysfs entry to rename.
-            let dir =
-                source.file_name().and_then(|name| fs::canonicalize(Path::new("/sys/block").join(name)).ok());
-            let dir = dir.and_then(|dir| dir.strip_prefix("/sys").ok().map(Path::to_owned));
-            disk.backing = dir.map_or(Backing::HostDevice, Backing::Loop);
+            disk.backing = block_backing(loop_device.metadata()?.rdev(), &disk.name);
             disk.source = source;
-            disk._loop_device = Some(loop_device);
+            disk.loop_device = Some(loop_device);
         }
         // This user may not create loop devices.
         Err(_) => {
@@ -313,6 +321,16 @@ fn open_disk(device: &Device) -> io::Result<Disk> {
         }
     }
     Ok(disk)
+}
+
+/// Describes the block device with this number, which the sandbox calls `name`.
+fn block_backing(number: u64, name: &str) -> Backing {
+    // If the host has no /sys, the device has no entry to rename.
+    let dir = fs::canonicalize(sysfs_dir(number)).unwrap_or_default();
+    match dir.strip_prefix("/sys") {
+        Ok(dir) if !dir.ends_with(name) => Backing::Renamed(dir.into()),
+        _ => Backing::HostDevice,
+    }
 }
 
 fn attach(image: &File) -> io::Result<(PathBuf, File)> {
@@ -341,6 +359,12 @@ mod tests {
         let disks = [("loop1", "sdb"), ("loop2", "nvme0n1")].map(|(old, new)| (old.into(), new.into()));
         let list = "8 16 sdb\n8 17 sdb1\n8 32 sdba\n7 1 loop1\n259 0 loop1p12\n7 12 loop12\n259 1 loop2p1\n";
         assert_eq!(rename(list, &disks), "8 32 sdba\n7 1 sdb\n259 0 sdb12\n7 12 loop12\n259 1 nvme0n1p1\n");
+    }
+
+    #[test]
+    fn a_disk_with_two_names_is_listed_twice() {
+        let disks = [("sdb", "sdx"), ("sdb", "sdy")].map(|(old, new)| (old.into(), new.into()));
+        assert_eq!(rename("8 16 sdb\n", &disks), "8 16 sdx\n8 16 sdy\n");
     }
 
     #[test]

@@ -42,7 +42,7 @@ const BLKPG_DATA_OFFSET: usize = 16;
 pub(super) fn publish(disks: &[Disk]) -> io::Result<()> {
     let all = Disks::of(disks);
     for disk in disks {
-        if disk.loop_name().is_some() {
+        if disk.has_own_loop_device() {
             all.scan(&disk.name);
         }
         all.update(&disk.name)?;

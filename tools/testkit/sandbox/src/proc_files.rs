@@ -28,7 +28,7 @@ const KERNEL_MODULE_LIST: &str = "/proc/modules";
 /// The generated files. `host` has the host's mounts.
 pub(super) fn lists(root: &Path, disks: &[Disk], host: &Mounts) -> io::Result<Vec<FileSystem<'static>>> {
     let names: Vec<_> =
-        disks.iter().filter_map(|disk| Some((disk.loop_name()?.to_owned(), disk.name.clone()))).collect();
+        disks.iter().filter_map(|disk| Some((disk.kernel_name()?.to_owned(), disk.name.clone()))).collect();
     let mut lists = Vec::new();
     for (path, name_column, added) in
         [("/proc/partitions", 3, disk_images::unlisted(disks)), ("/proc/diskstats", 2, String::new())]

@@ -14,6 +14,7 @@ uo run --share $used -- sh -c ': >>$used && test ! -e $spare && ls /sys/block | 
 
 uo run --share $spare -- sh -c 'printf data | dd of=$spare conv=fsync status=none'; head -c 4 spare => data
 uo run --device $spare=sdx -- sh -c 'chmod 642 /dev/sdx; chown 7 /dev/sdx; stat -c %a:%u /dev/sdx'; stat -c %a:%u $spare | grep -c 642 => 642:7 0
+uo run --device $spare=sdx -- sh -c 'grep -c " sdx$" /proc/partitions; ls /sys/block; cat /sys/block/sdx/size' => 1 sdx 8192
 uo run --share $spare -- sh -c 'losetup -d $spare 2>/dev/null || echo refused' => refused
 losetup -j spare | wc -l => 1
 run 'fsfreeze -f data 2>/dev/null && fsfreeze -u data || mount -o remount,ro data 2>/dev/null || echo refused'; touch data/x => refused
