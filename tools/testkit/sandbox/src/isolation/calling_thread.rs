@@ -1,12 +1,14 @@
 //! Inspects the thread that made an intercepted mount-related call, and changes mounts on its behalf.
 
-use std::ffi::CStr;
+use std::ffi::{CStr, CString};
 use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 
 use rustix::fs::{Mode, OFlags, openat};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, MoveMountFlags, UnmountFlags, mount, move_mount, unmount};
-use rustix::process::fchdir;
+use rustix::process::{chroot, fchdir};
 use rustix::thread::{UnshareFlags, move_into_link_name_space};
 use uo2cb_sys::mountinfo::Mounts;
 use uo2cb_sys::procfs;
@@ -94,6 +96,21 @@ impl CallingThread<'_> {
             enter(&mount_namespace)?;
             fchdir(root)?;
             unmount(c".", UnmountFlags::DETACH)
+        };
+        // SAFETY: the job only makes system calls.
+        unsafe { run_in_child::run(job) }
+    }
+
+    /// Calls umount(2) on a path from the thread's mount table.
+    pub(super) fn unmount(&self, point: &Path, flags: UnmountFlags) -> Result<(), Errno> {
+        let point = CString::new(point.as_os_str().as_bytes()).map_err(|_| Errno::INVAL)?;
+        let root = statx::open(self.resolver.proc(), format!("{}/root", self.id), OFlags::empty())?;
+        let mount_namespace = self.other_namespaces(&["mnt"])?;
+        let job = || {
+            enter(&mount_namespace)?;
+            fchdir(&root)?;
+            chroot(c".")?;
+            unmount(point.as_c_str(), flags)
         };
         // SAFETY: the job only makes system calls.
         unsafe { run_in_child::run(job) }

@@ -151,20 +151,19 @@ fn create_device_file(index: u32) {
 }
 
 /// The file of a device from `--share` stays, because it is a mount point.
-fn remove_device_file(number: u64) {
+pub(super) fn remove_device_file(number: u64) {
     let Ok(dir) = fs::read_link(sysfs_dir(number)) else { return };
     if let Some(name) = dir.file_name().filter(|name| name.as_bytes().starts_with(b"loop")) {
         let _ = fs::remove_file(Path::new("/dev").join(name));
     }
 }
 
-/// Call this before the last mount of `device` is removed. That detaches a device from `mount -o loop`.
-pub(super) fn before_unmount(device: Device) {
-    let number = makedev(device.major, device.minor);
-    let detaches = || fs::read(sysfs_dir(number).join("loop/autoclear")).is_ok_and(|flag| flag == b"1\n");
-    if device.major == LOOP_MAJOR && detaches() && !socket(device.minor).exists() {
-        remove_device_file(number);
-    }
+/// Whether removing the last mount of `device` detaches it, as after `mount -o loop`.
+pub(super) fn detaches_at_unmount(device: Device) -> bool {
+    let flag = sysfs_dir(makedev(device.major, device.minor)).join("loop/autoclear");
+    device.major == LOOP_MAJOR
+        && fs::read(flag).is_ok_and(|flag| flag == b"1\n")
+        && !socket(device.minor).exists()
 }
 
 /// The socket of the thread that holds a device. Connecting to it makes that thread close the device.

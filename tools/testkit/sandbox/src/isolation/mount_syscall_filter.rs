@@ -11,8 +11,9 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
 
+use rustix::fs::makedev;
 use rustix::io::Errno;
-use rustix::mount::MountFlags;
+use rustix::mount::{MountFlags, UnmountFlags};
 use uo2cb_sys::file_disk::is_file_disk;
 use uo2cb_sys::mountinfo::{Mount, Mounts};
 use uo2cb_sys::statx::FileId;
@@ -180,13 +181,24 @@ fn unmount(thread: &CallingThread<'_>, call: &Call) -> Result<Outcome, Errno> {
     if is_file_disk(mount) && mount.point.starts_with("/dev") {
         return Err(Errno::INVAL);
     }
-    if mounts.points_of(mount.device).count() == 1 {
-        loop_devices::before_unmount(mount.device);
+    if mounts.points_of(mount.device).count() == 1 && loop_devices::detaches_at_unmount(mount.device) {
+        return unmount_loop_device(thread, mount, flags);
     }
     match protected_proc(&mounts, mount) {
         Some(proc) => unmount_copy_of_proc(thread, proc),
         None => Ok(Outcome::Continue),
     }
+}
+
+/// Performs the unmount itself, because the device's file must disappear only if that succeeds.
+fn unmount_loop_device(thread: &CallingThread<'_>, mount: &Mount, flags: i32) -> Result<Outcome, Errno> {
+    if !thread.may_mount()? {
+        return Ok(Outcome::Continue);
+    }
+
+    thread.unmount(&mount.point, UnmountFlags::from_bits_retain(flags as u32))?;
+    loop_devices::remove_device_file(makedev(mount.device.major, mount.device.minor));
+    Ok(Outcome::Done)
 }
 
 /// Unmounts a recursive bind mount of /proc as a whole. `umount -R` starts with the submounts, which the

@@ -25,6 +25,7 @@ run 'loop=$(losetup -f --show inner); blockdev --getsize64 $loop; losetup -d $lo
 detached => detached
 
 run 'losetup -d $(losetup -f --show inner); find /dev -type b | wc -l; mount -o loop inner m && umount m; find /dev -type b | wc -l' => 0 0
+run 'mount -o loop inner m; exec 3<m; umount m 2>/dev/null || find /dev -type b | wc -l; exec 3<&-; umount m; find /dev -type b | wc -l' => 1 0
 run 'loop=$(losetup -f --show inner); mount $loop m && umount m && blockdev --getsize64 $loop; losetup -l -n | wc -l' => 4194304 1
 detached => detached
 
