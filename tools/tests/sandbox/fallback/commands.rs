@@ -91,11 +91,10 @@ fn exit_statuses_and_signals_are_those_of_a_sandbox() {
     let env = TestEnv::new();
     expect_exit(&mut script(&env, "", "exit 7"), 7);
     expect_error(&mut forced(&env, "run -- no-such-program"), 127, "no-such-program");
-    expect_error(
-        &mut forced(&env, "run --modules-unloaded -- true"),
-        125,
-        "not supported by the ptrace fallback",
-    );
+    for option in ["--modules-unloaded", "--net private"] {
+        let message = format!("{option} is not supported by the ptrace fallback");
+        expect_error(&mut forced(&env, &format!("run {option} -- true")), 125, &message);
+    }
     assert_eq!(script(&env, "", "kill -USR1 $$").output().unwrap().status.signal(), Some(libc::SIGUSR1));
 
     let mut command = script(&env, "", "trap 'exit 9' TERM; sleep 1000 & echo $!; wait");
