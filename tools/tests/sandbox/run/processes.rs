@@ -135,7 +135,7 @@ fn parallel_commands_have_different_pids(user: User) {
 
     let runs = [(); 3].map(|()| {
         let (env, mut command) = user.command(&["--", "sh", "-c", "echo $$"]);
-        (env, command.stdout(std::process::Stdio::piped()).spawn().unwrap())
+        (env, command.stdout(Stdio::piped()).spawn().unwrap())
     });
     let pids = runs.map(|(_env, child)| child.wait_with_output().unwrap().stdout);
 

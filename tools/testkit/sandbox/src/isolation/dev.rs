@@ -11,6 +11,7 @@ use rustix::mount::{MountFlags, MoveMountFlags, mount, move_mount};
 use rustix::stdio::{stderr, stdin, stdout};
 use uo2cb_sys::mountinfo::{Device, Mounts};
 
+use super::terminals;
 use crate::disk_images::Disk;
 use crate::file_server::INIT;
 use crate::mount_helpers::{self, ignore_missing, with_path};
@@ -52,13 +53,12 @@ pub(crate) fn populate(
 
     let omitted =
         disks.iter().flat_map(Disk::names).chain(NOT_COPIED).map(|name| Path::new("/dev").join(name));
-    let terminals =
-        [stdin(), stdout(), stderr()].into_iter().filter(|stream| rustix::termios::isatty(stream));
+    let streams = [stdin(), stdout(), stderr()].into_iter().filter(|stream| rustix::termios::isatty(stream));
     let builder = Builder {
         root,
         mounts,
         omitted: omitted.chain(disks.iter().filter_map(|disk| disk.link.clone())).collect(),
-        terminals: terminals.filter_map(|terminal| Some(fstat(terminal).ok()?.st_rdev)).collect(),
+        terminals: streams.filter_map(|terminal| Some(fstat(terminal).ok()?.st_rdev)).collect(),
         shared_disks: shared
             .iter()
             .filter(|path| path.starts_with("/dev"))
@@ -83,9 +83,7 @@ pub(crate) fn populate(
     }
 
     symlink("null", dev.join("kmsg"))?;
-    if Path::new("/dev/pts").is_dir() {
-        mount_helpers::bind(Path::new("/dev/pts"), &dev.join("pts"), true)?;
-    }
+    terminals::mount_pts(&dev)?;
 
     match shm {
         Some(shm) => {
@@ -172,6 +170,8 @@ impl Builder<'_> {
 fn copy_node(path: &Path, metadata: &Metadata, target: &Path) -> io::Result<()> {
     match mknodat(CWD, target, FileType::from_raw_mode(metadata.mode()), Mode::empty(), metadata.rdev()) {
         Ok(()) => mount_helpers::copy_owner_and_mode(path, target),
+        // See `terminals`.
+        Err(_) if path == Path::new("/dev/ptmx") => Ok(()),
         // Fall back on a read-only bind mount. It protects the host's inode, but still allows I/O on the
         // device.
         Err(_) => mount_helpers::bind_read_only(path, target, false),

@@ -23,3 +23,4 @@ pub mod shm;
 pub(super) mod syscall_errno;
 pub(super) mod syscall_filter;
 pub(super) mod system_dir_overlay;
+mod terminals;

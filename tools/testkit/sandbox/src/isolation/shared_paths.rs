@@ -17,8 +17,8 @@ use rustix::thread::UnshareFlags;
 use uo2cb_sys::error::{CommandError, warn};
 use uo2cb_sys::escape::escape_path;
 
-use super::run_in_child;
 use super::system_dir_overlay::is_system;
+use super::{run_in_child, terminals};
 use crate::etc_overlay::PRIVATE_DIRS;
 use crate::mount_helpers::{create_mount_point, stop_mount_propagation, with_path};
 use crate::namespaces::unshare;
@@ -63,9 +63,9 @@ pub fn is_configfs_subsystem(path: &Path) -> bool {
     path.strip_prefix(CONFIG).is_ok_and(|rest| rest.iter().next().is_some_and(|name| name != "cluster"))
 }
 
-/// Returns the canonical paths to bind-mount from the host. The candidates are the `named` paths and the
-/// user's data directories. A candidate is returned only if it lies in a directory that is private to the
-/// sandbox. No returned path is below another.
+/// Returns the canonical paths to bind-mount from the host. The candidates are the `named` paths, the
+/// user's data directories and the caller's terminals. A candidate is returned only if it lies in a directory that is
+/// private to the sandbox. No returned path is below another.
 pub(crate) fn paths(named: &[PathBuf]) -> Vec<PathBuf> {
     let variables =
         ["HOME", "TMPDIR", "SSH_AUTH_SOCK"].into_iter().filter_map(env::var_os).map(PathBuf::from);
@@ -77,6 +77,7 @@ pub(crate) fn paths(named: &[PathBuf]) -> Vec<PathBuf> {
         variables.chain(links).chain([VAR_TMP.into(), RUN_MEDIA.into()]).filter(|path| path.is_absolute());
     let data = data.filter_map(|path| fs::canonicalize(path).ok()).chain(env::current_dir().map(project_dir));
     let mut paths: Vec<_> = data.filter(|path| can_be_data(path)).chain(named.iter().cloned()).collect();
+    paths.extend(terminals::of_caller());
     paths.retain(|path| is_private(path));
     paths.sort();
     paths.dedup_by(|inner, outer| inner.starts_with(outer));
@@ -124,7 +125,10 @@ fn can_be_data(path: &Path) -> bool {
 }
 
 /// Detached copies of the host's mounts at some paths.
-pub struct HostMounts(Vec<(PathBuf, OwnedFd)>);
+pub struct HostMounts {
+    mounts: Vec<(PathBuf, OwnedFd)>,
+    is_for_new_sandbox: bool,
+}
 
 pub(crate) const CLONE_TREE: OpenTreeFlags =
     OpenTreeFlags::OPEN_TREE_CLONE.union(OpenTreeFlags::AT_RECURSIVE).union(OpenTreeFlags::OPEN_TREE_CLOEXEC);
@@ -132,7 +136,7 @@ pub(crate) const CLONE_TREE: OpenTreeFlags =
 impl HostMounts {
     /// Copies the mounts at `paths`. Must be called in the sandbox's mount namespace, before pivot_root(2).
     pub(crate) fn open(paths: &[PathBuf]) -> io::Result<Self> {
-        Self::open_with(paths, |path| Ok(open_tree(CWD, path, CLONE_TREE)?))
+        Self::open_with(paths, true, |path| Ok(open_tree(CWD, path, CLONE_TREE)?))
     }
 
     /// Copies the mounts for a command that joins a running sandbox. Must be called on the host.
@@ -142,7 +146,7 @@ impl HostMounts {
         // Every sandbox already shares /var/tmp.
         paths.retain(|path| path != Path::new(VAR_TMP));
 
-        Self::open_with(&paths, |path| {
+        Self::open_with(&paths, false, |path| {
             let path = CString::new(path.as_os_str().as_bytes())?;
             let job = || {
                 if unshare(UnshareFlags::NEWNS).is_err() {
@@ -158,7 +162,11 @@ impl HostMounts {
         })
     }
 
-    fn open_with(paths: &[PathBuf], clone: impl Fn(&Path) -> io::Result<OwnedFd>) -> io::Result<Self> {
+    fn open_with(
+        paths: &[PathBuf],
+        is_for_new_sandbox: bool,
+        clone: impl Fn(&Path) -> io::Result<OwnedFd>,
+    ) -> io::Result<Self> {
         let mut mounts = Vec::new();
         for path in paths {
             match clone(path) {
@@ -170,19 +178,19 @@ impl HostMounts {
                 Err(error) => return Err(with_path(path)(error)),
             }
         }
-        Ok(Self(mounts))
+        Ok(Self { mounts, is_for_new_sandbox })
     }
 
     /// Attaches the copied host mounts at their paths in the sandbox. Skips paths that are already shared.
     pub fn attach(self) -> io::Result<()> {
-        for (path, tree) in &self.0 {
-            attach(path, tree).map_err(with_path(path))?;
+        for (path, tree) in &self.mounts {
+            attach(path, tree, self.is_for_new_sandbox).map_err(with_path(path))?;
         }
         Ok(())
     }
 }
 
-fn attach(path: &Path, tree: &OwnedFd) -> io::Result<()> {
+fn attach(path: &Path, tree: &OwnedFd, is_new_sandbox: bool) -> io::Result<()> {
     let host = fstat(tree)?;
     let restrictions = |found: StatVfs| found.f_flag & (StatVfsMountFlags::RDONLY | StatVfsMountFlags::NODEV);
     match fs::metadata(path) {
@@ -196,8 +204,14 @@ fn attach(path: &Path, tree: &OwnedFd) -> io::Result<()> {
         }
         _ => {}
     }
-    create_mount_point(path, FileType::from_raw_mode(host.st_mode).is_dir())?;
-    Ok(move_mount(tree, c"", CWD, path, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?)
+
+    let point = if terminals::is_pseudo_terminal(path) {
+        terminals::create_mount_point_for(path, is_new_sandbox)?
+    } else {
+        create_mount_point(path, FileType::from_raw_mode(host.st_mode).is_dir())?;
+        path.into()
+    };
+    Ok(move_mount(tree, c"", CWD, point, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?)
 }
 
 #[cfg(test)]
