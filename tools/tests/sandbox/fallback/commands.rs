@@ -57,7 +57,7 @@ fn private_files_do_not_reach_the_host() {
         ("grep -c 'name = n2' /etc/ocfs2/cluster.conf", "1"),
         ("grep -c ^configfs /proc/self/mounts", "1"),
         ("cat /dev/sdx", "image"),
-        ("rm /dev/sdx", ""),
+        ("rm /dev/sdx 2>&1 | grep -o busy", "busy"),
         ("mkdir -m 0 /run/closed", ""),
         ("echo $UO2CB_RUNTIME_DIR >runtime", ""),
     ];
