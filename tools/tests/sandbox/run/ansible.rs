@@ -53,7 +53,7 @@ fn service_facts_follow_the_systemd_module() {
         return;
     }
 
-    let script = "o2cb add-cluster c; o2cb add-node c n1 --ip 192.0.2.1
+    let script = "systemctl stop o2cb; o2cb add-cluster c; o2cb add-node c n1 --ip 192.0.2.1
         printf 'O2CB_ENABLED=true\\nO2CB_BOOTCLUSTER=c\\n' >/etc/default/o2cb
         HOME=$PWD LC_ALL=C.UTF-8 ansible-playbook -c local -i n1, -e ansible_python_interpreter=/usr/bin/python3 play.yml";
     let (env, mut command) = User::Current.command(&["--hostname", "n1", "--", "sh", "-ec", script]);

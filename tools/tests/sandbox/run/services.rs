@@ -24,10 +24,9 @@ WantedBy=multi-user.target
 const ROWS: &str = r#"
 cd /root && pwd => /root
 sh -ec "$MOCK_SCRIPTS"; echo O2CB_ENABLED=false >/etc/default/o2cb; systemctl is-active o2cb; echo $? => inactive 3
-systemctl start o2cb; echo $? => uo2cb: systemctl: cannot start o2cb.service: the cluster is offline; set O2CB_ENABLED=true in /etc/default/o2cb 1
-systemctl is-failed o2cb => failed
-systemctl reset-failed o2cb; service o2cb status; echo $? => script: status 3
+service o2cb status; echo $? => script: status 3
 echo O2CB_ENABLED=true >/etc/default/o2cb; touch /run/no-local; service o2cb start 2>&1 | grep -o 'needs a node named n1'; rm /run/no-local => needs a node named n1
+systemctl is-failed o2cb => failed
 
 systemctl restart o2cb.service && systemctl start o2cb && cat /run/calls => start stop start
 cat /sys/kernel/config/cluster/c/node/n1/local => 1
@@ -58,6 +57,7 @@ systemctl is-enabled o2cb; systemctl unmask o2cb => masked
 
 echo '/dev/sdb /srv ocfs2 _netdev 0 0' >/etc/fstab; systemctl start ocfs2 2>&1 | grep -o '/srv is not mounted' => /srv is not mounted
 systemctl is-active ocfs2 => failed
+systemctl reset-failed ocfs2; systemctl is-active ocfs2 => inactive
 sed -i s/_netdev/noauto/ /etc/fstab; service ocfs2 start; systemctl is-active ocfs2; systemctl stop ocfs2 => active
 
 printf %s "$OCFS2_UNIT" >/etc/systemd/system/ocfs2.service; systemctl daemon-reload; echo $? => 0
@@ -164,22 +164,39 @@ fn service_and_module_state_persists_on_a_lab_node() {
     check_table(labs.command("lab run 2"), second_node);
 }
 
+/// The results are those of systemd 252 with the ocfs2-tools of Debian 12.
 const START_WHILE_DISABLED: &str = r#"
-sh -ec "$MOCK_SCRIPTS"; echo O2CB_ENABLED=false >/etc/default/o2cb; DPKG_MAINTSCRIPT_PACKAGE=a invoke-rc.d --force o2cb start 2>/dev/null; echo $? => 0
-echo 'export O2CB_ENABLED="true"' >/etc/default/o2cb; systemctl start o2cb 2>&1 | grep -o 'use `restart`' => use `restart`
-systemctl is-active o2cb => active
-systemctl stop o2cb; systemctl start o2cb; systemctl stop o2cb; echo $? => 0
-echo >/etc/default/o2cb; service o2cb start 2>/dev/null; echo O2CB_ENABLED=true >/etc/default/o2cb; service o2cb restart; echo $? => 0
+sh -ec "$MOCK_SCRIPTS"; echo O2CB_ENABLED=false >/etc/default/o2cb; systemctl start o2cb; echo $? => 0
+systemctl show -p ActiveState,SubState o2cb => ActiveState=active SubState=exited
+echo 'export O2CB_ENABLED="true"' >/etc/default/o2cb; systemctl start o2cb && service o2cb start && systemctl enable --now o2cb; echo $? => 0
+ls /sys/kernel/config/cluster | grep -cx c => 0
+systemctl try-restart o2cb; ls /sys/kernel/config/cluster | grep -cx c => 1
+systemctl stop o2cb; echo >/etc/default/o2cb; systemctl start o2cb; systemctl stop o2cb; systemctl is-active o2cb => inactive
+echo O2CB_ENABLED=true >/etc/default/o2cb; systemctl start o2cb; ls /sys/kernel/config/cluster | grep -cx c => 1
 "#;
 
-fn a_start_that_systemd_would_ignore_gets_a_warning(user: User) {
+fn a_start_while_disabled_makes_later_starts_do_nothing(user: User) {
     if can_run(user) {
         let (_env, mut command) = user.command(&["--hostname", "n1"]);
         command.env("MOCK_SCRIPTS", MOCK_SCRIPTS);
         check_table(command, START_WHILE_DISABLED);
     }
 }
-for_each_user!(a_start_that_systemd_would_ignore_gets_a_warning);
+for_each_user!(a_start_while_disabled_makes_later_starts_do_nothing);
+
+const NEW_CLUSTER: &str = r#"
+o2cb add-cluster c; o2cb add-node c n1 --ip 127.0.0.1; systemctl is-active o2cb => active
+printf 'O2CB_ENABLED=true\nO2CB_BOOTCLUSTER=c\n' >/etc/default/o2cb; systemctl start o2cb; o2cb cluster-status c => offline
+systemctl restart o2cb; o2cb cluster-status c => Cluster 'c' is online
+"#;
+
+fn debian_has_started_the_unconfigured_service_at_boot(user: User) {
+    if can_run(user) && has_file("/etc/rc2.d/S01o2cb", "the enabled o2cb init script") {
+        let (_env, command) = user.command(&["--hostname", "n1"]);
+        check_table(command, NEW_CLUSTER);
+    }
+}
+for_each_user!(debian_has_started_the_unconfigured_service_at_boot, ignore = "host tier: needs ocfs2-tools");
 
 const RESTART_WHILE_INACTIVE: &str = r#"
 sh -ec "$MOCK_SCRIPTS"; echo O2CB_ENABLED=true >/etc/default/o2cb; /etc/init.d/o2cb start; cat /run/calls => start

@@ -1,17 +1,17 @@
-//! Tracks whether systemd would count `o2cb` as active, although it was started with `O2CB_ENABLED=false`.
+//! Tracks whether `o2cb` is active only because it was started with `O2CB_ENABLED=false`.
 //!
 //! Debian starts the service when the package is installed and at each boot. The init script then does nothing and
-//! succeeds, so systemd ignores every `start` until the service is stopped. The sandbox does start the cluster,
-//! and warns about the difference.
+//! succeeds, so systemd counts the service as active, and ignores every `start` until the service is stopped.
 
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use super::o2cb_state;
+use super::definition::init_script;
+use super::o2cb_state::{self, O2CB};
+use super::unit::Unit;
+use super::unit_enablement;
 use crate::replacement_support::STATE;
 
-pub(super) const WARNING: &str = "a real host would leave the cluster offline: o2cb was started at installation or \
-    boot while O2CB_ENABLED was not true, so systemd counts it as active and ignores `start`; use `restart` instead";
 const ACTIVE: &str = "active";
 
 fn state_file() -> PathBuf {
@@ -19,20 +19,21 @@ fn state_file() -> PathBuf {
 }
 
 /// Records the start at boot. On a lab node, only the first command of each boot does so.
-pub(super) fn record_boot() {
-    let is_debian = ["/etc/debian_version", "/etc/init.d/o2cb"].iter().all(|path| Path::new(path).exists());
-    if is_debian && !state_file().exists() {
-        record_start();
+pub(super) fn record_boot() -> io::Result<()> {
+    if state_file().exists() {
+        return Ok(());
     }
+    let starts_at_boot = |unit: Unit| applies_to(&unit) && unit_enablement::state(&unit) == "enabled";
+    record(Unit::load(O2CB).is_ok_and(starts_at_boot))
 }
 
-pub(super) fn record_start() {
-    // The file only leads to a warning, so errors are ignored.
-    let _ = fs::write(state_file(), if o2cb_state::is_disabled() { ACTIVE } else { "" });
+/// Whether starting `unit` now would do nothing and succeed.
+pub(super) fn applies_to(unit: &Unit) -> bool {
+    unit.name == O2CB && init_script(unit).is_some() && o2cb_state::is_disabled()
 }
 
-pub(super) fn record_stop() {
-    let _ = fs::write(state_file(), "");
+pub(super) fn record(is_active: bool) -> io::Result<()> {
+    fs::write(state_file(), if is_active { ACTIVE } else { "" })
 }
 
 pub(super) fn is_active() -> bool {

@@ -43,9 +43,11 @@ pub(super) fn set_up(trees: &TreeSource) -> io::Result<()> {
     // Without this directory, Salt assumes an image that is being built, and reports success for a service
     // that it has not started.
     fs::create_dir_all(unit::RUNTIME_UNITS)?;
+    unit_enablement::restore().map_err(|fail| io::Error::other(fail.message))?;
+
     // `--modules-unloaded` emulates a host on which nothing has started o2cb yet.
     if !matches!(trees, TreeSource::Start { modules_unloaded: true, .. }) {
-        disabled_start::record_boot();
+        disabled_start::record_boot()?;
     }
-    unit_enablement::restore().map_err(|fail| io::Error::other(fail.message))
+    Ok(())
 }

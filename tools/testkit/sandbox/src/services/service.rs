@@ -1,9 +1,9 @@
 //! Starts and stops a service, and determines its state.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
+use std::{fs, io};
 
 use uo2cb_sys::error::CommandError;
 
@@ -77,9 +77,11 @@ impl Service {
     }
 
     fn record(&self, state: State) -> Result<(), CommandError> {
-        fs::write(self.state_file(), state.name()).map_err(|error| {
-            CommandError::new(format!("cannot change the state of {}: {error}", self.unit.name))
-        })
+        fs::write(self.state_file(), state.name()).map_err(|error| self.state_error(&error))
+    }
+
+    fn state_error(&self, error: &io::Error) -> CommandError {
+        CommandError::new(format!("cannot change the state of {}: {error}", self.unit.name))
     }
 
     /// The current state. It also reflects changes that were made without the service manager.
@@ -88,7 +90,8 @@ impl Service {
         let started = recorded == State::Active;
         let active = match self.script() {
             _ if self.unit.name == O2CB => {
-                o2cb_state::check_online().is_ok() && (started || o2cb_state::has_dlmfs())
+                disabled_start::is_active()
+                    || o2cb_state::check_online().is_ok() && (started || o2cb_state::has_dlmfs())
             }
             // Require output as well as success, because a script without a `status` action often exits
             // silently with 0.
@@ -108,7 +111,10 @@ impl Service {
 
     /// Whether systemd would report an active service as `running` instead of `exited`.
     pub(super) fn is_long_running(&self) -> bool {
-        self.unit.name == O2CB || self.script().is_some() && !self.is_stack()
+        if self.unit.name == O2CB {
+            return !disabled_start::is_active();
+        }
+        self.script().is_some() && !self.is_stack()
     }
 
     pub(super) fn can_reload(&self) -> bool {
@@ -121,18 +127,6 @@ impl Service {
 
     /// Performs an action of systemctl, such as `start`. Returns `None` if the action is unknown.
     pub(super) fn perform(&mut self, action: &str) -> Option<Result<(), CommandError>> {
-        let systemd_would_ignore = self.unit.name == O2CB
-            && action == "start"
-            && disabled_start::is_active()
-            && self.state() != State::Active;
-        let result = self.dispatch(action)?;
-        if systemd_would_ignore && result.is_ok() {
-            warn_verbatim(disabled_start::WARNING);
-        }
-        Some(result)
-    }
-
-    fn dispatch(&mut self, action: &str) -> Option<Result<(), CommandError>> {
         let reload_or_restart: Action = if self.can_reload() { Self::reload } else { Self::restart };
         let (if_active, if_inactive): (Action, Action) = match action {
             "start" => (|_| Ok(()), Self::start),
@@ -168,7 +162,7 @@ impl Service {
 
     /// Performs an action on `other`, and appends its output to this service's output.
     fn delegate(&mut self, other: &mut Self, action: &str) -> Result<(), CommandError> {
-        let result = other.dispatch(action).unwrap_or(Ok(()));
+        let result = other.perform(action).unwrap_or(Ok(()));
         self.output += &std::mem::take(&mut other.output);
         result
     }
@@ -180,11 +174,13 @@ impl Service {
         // Record `Failed` first, so that a user who may not write the state file gets an error before any
         // command runs. A successful start overwrites this state.
         self.record(State::Failed)?;
-        if self.unit.name == O2CB {
-            disabled_start::record_start();
-        }
+        let is_disabled = disabled_start::applies_to(&self.unit);
         let started = self.run(&definition.start, &definition, definition.start_timeout);
         let checked = match started {
+            Ok(()) if is_disabled => {
+                disabled_start::record(true).map_err(|error| self.state_error(&error))?;
+                return self.record(State::Inactive);
+            }
             Ok(()) if self.unit.name == O2CB => o2cb_state::check_online(),
             Ok(()) if self.unit.name == OCFS2 => o2cb_state::check_mounted(),
             other => other,
@@ -239,8 +235,9 @@ impl Service {
 
     fn stop(&mut self) -> Result<(), CommandError> {
         let is_o2cb = self.unit.name == O2CB;
-        if is_o2cb {
-            disabled_start::record_stop();
+        if is_o2cb && disabled_start::is_active() {
+            self.stop_dependents()?;
+            disabled_start::record(false).map_err(|error| self.state_error(&error))?;
         }
 
         // Stop `o2cb` whenever a cluster is registered, even if the service is not active. A failed start can
@@ -253,9 +250,7 @@ impl Service {
         }
 
         let definition = self.definition("stop")?;
-        for mut dependent in self.dependents().into_iter().rev() {
-            self.delegate(&mut dependent, "stop")?;
-        }
+        self.stop_dependents()?;
         self.record(self.recorded_state())?;
         if let Err(why) = self.run_stop_commands(&definition) {
             let error = self.error("stop", &why);
@@ -273,6 +268,13 @@ impl Service {
             );
         }
         self.record(State::Inactive)
+    }
+
+    fn stop_dependents(&mut self) -> Result<(), CommandError> {
+        for mut dependent in self.dependents().into_iter().rev() {
+            self.delegate(&mut dependent, "stop")?;
+        }
+        Ok(())
     }
 
     fn run_stop_commands(&mut self, definition: &Definition) -> Result<(), String> {

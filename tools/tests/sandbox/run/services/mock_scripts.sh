@@ -2,6 +2,9 @@
 # Do not run this by hand: it relies on the environment that services.rs sets up.
 set -e
 
+# The host may have started its own o2cb service at boot.
+systemctl stop o2cb 2>/dev/null || :
+
 for dir in /etc /usr/local/lib /usr/lib /lib; do
     [ ! -d $dir/systemd/system ] || mount -t tmpfs none $dir/systemd/system
 done
