@@ -15,7 +15,7 @@ use rustix::process::{PidfdFlags, pidfd_open, setsid};
 use rustix::thread::{ThreadNameSpaceType, move_into_link_name_space, move_into_thread_name_spaces};
 use uo2cb_node::control::Client;
 use uo2cb_process::daemonize::close_inherited;
-use uo2cb_sandbox::isolation::shm;
+use uo2cb_sandbox::namespaces::shm;
 use uo2cb_sys::process_tree;
 
 use crate::client::{CommandFailure, command};

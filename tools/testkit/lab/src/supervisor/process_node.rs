@@ -18,7 +18,7 @@ use uo2cb_process::daemonize::{Report, close_inherited, runnable_exe};
 use uo2cb_process::parent_death;
 use uo2cb_protocol::LabNodeState;
 use uo2cb_sandbox::fallback::{Fallback, PrivateDir, SHADOW_DIR};
-use uo2cb_sandbox::{isolation, namespaces};
+use uo2cb_sandbox::namespaces;
 use uo2cb_sys::error::{CommandError, name_task_limit};
 use uo2cb_sys::process_handle::ProcessHandle;
 
@@ -161,7 +161,7 @@ impl NodeBackend for ProcessNode {
         self.processes.attach(client, plain, &self.process)?;
         if !plain && self.shm.is_none() && self.fallback.is_none() {
             // If this user cannot create namespaces, `lab run` fails later with a better message.
-            self.shm = isolation::shm::create().ok();
+            self.shm = namespaces::shm::create().ok();
         }
         Ok(NodeEntry {
             supervisor_pid: std::process::id(),

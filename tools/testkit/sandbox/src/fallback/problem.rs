@@ -4,7 +4,7 @@ use uo2cb_node::{Error, mountpoint};
 use uo2cb_sys::error::{CommandError, warn};
 
 use super::policy::{FALLBACK_VAR, Policy};
-use crate::probe::{self, Denial, Needs};
+use crate::namespaces::probe::{self, Denial, Needs};
 
 const FORCED: &str = "UO2CB_FALLBACK is set to force";
 

@@ -11,7 +11,7 @@ use uo2cb_sys::error::{CommandError, ErrorKind};
 use super::mount_probe::try_mount;
 use super::policy::{Policy, policy};
 use super::problem::Problem;
-use crate::probe::Needs;
+use crate::namespaces::probe::Needs;
 
 /// How the traced command reaches the trees.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -26,11 +26,12 @@ use super::file_view::{FileView, check_redirection};
 use super::private_dir::{SEMAPHORE_DIR, files_dir};
 use super::{Fallback, LabNode, PrivateDir, SHADOW_DIR};
 use crate::config::sandbox_error;
-use crate::parent_link::{ExitReason, Message, ParentLink};
-use crate::parent_process::Parent;
 use crate::paths::{CLUSTER_CONF, CONFIG, RUNTIME_DIR, RUNTIME_DIR_ENV, in_root};
+use crate::processes::parent_link::{ExitReason, Message, ParentLink};
+use crate::processes::parent_process::Parent;
+use crate::processes::{daemon_process, init, syslog};
 use crate::reset::InitialState;
-use crate::{Net, Sandbox, TreeSource, command_line, daemon_process, disk_images, init, not_started, syslog};
+use crate::{Net, Sandbox, TreeSource, command_line, disks, not_started};
 
 /// How long the command's killed descendants may take to exit.
 const REAP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -45,7 +46,7 @@ impl Sandbox {
         command: &[OsString],
     ) -> Result<(), CommandError> {
         let failed = |error: io::Error| CommandError::new(format!("run: {error}"));
-        disk_images::check(&self.devices)?;
+        disks::check(&self.devices)?;
 
         let daemon = lab_node.as_ref().map(|node| node.daemon.try_clone()).transpose().map_err(failed)?;
         // If the tracer is killed, this process must reap its children.

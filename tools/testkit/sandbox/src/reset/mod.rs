@@ -19,13 +19,13 @@ use uo2cb_sys::error::CommandError;
 
 use self::mounts::SavedMounts;
 use crate::fallback::files_dir;
-use crate::fuse::sysctl_overlay::originals_dir;
-use crate::isolation::shared_paths;
-use crate::mount_helpers::{ignore_missing, with_path};
+use crate::file_server::sysctl_overlay::originals_dir;
 use crate::paths::{
     CONFIG, DLM, RESET_MARKER, RUNTIME_DIR, WRITTEN_SETTINGS, backup_mount, dir_entries, in_root,
 };
-use crate::replacement_support::STATE;
+use crate::rootfs::shared_paths;
+use crate::support::mount_helpers::{ignore_missing, with_path};
+use crate::support::replacement_support::STATE;
 use crate::{Sandbox, kernel_modules, services};
 
 /// The places where distributions keep o2cb's configuration.

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use uo2cb_sys::mountinfo::{Mount, Mounts};
 
 use crate::kernel_modules;
-use crate::module_files::mounts_of;
-use crate::mount_helpers::with_path;
+use crate::kernel_modules::module_files::mounts_of;
 use crate::paths::{CONFIG, DEBUGFS, DLM, backup_mount, empty_mount};
+use crate::support::mount_helpers::with_path;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct SavedMounts {

@@ -5,8 +5,8 @@
 use std::path::Path;
 use std::{fs, io};
 
-use crate::mount_helpers::{ignore_missing, with_path};
 use crate::paths::dir_entries;
+use crate::support::mount_helpers::{ignore_missing, with_path};
 
 const SEMAPHORE_LIST: &str = "/proc/sysvipc/sem";
 

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::o2cb_defaults::{self, O2cbDefaults};
+use crate::config::o2cb_defaults::{self, O2cbDefaults};
 use crate::paths::{CLUSTER_CONF, CONFIG, subdirectories};
 
 pub(super) const O2CB: &str = "o2cb.service";

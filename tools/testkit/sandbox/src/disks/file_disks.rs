@@ -1,0 +1,92 @@
+//! Puts the [file disks](uo2cb_sys::file_disk) into the sandbox's /dev.
+//!
+//! Each has two mounts on /dev/NAME. The lower one is the image, and the upper one is the file server's disk. Init
+//! keeps a descriptor of the lower one, through which a node opens the image under the disk's name.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{AtFlags, CWD, OFlags, statat};
+use rustix::io::Errno;
+use uo2cb_sys::file_disk::{Image, image_link};
+use uo2cb_sys::mountinfo::Device;
+use uo2cb_sys::procfs::fd_path;
+use uo2cb_sys::statx::{self, FileId};
+
+use super::{Disk, file_disk};
+use crate::file_server::{FileServer, FileSystem, INIT};
+use crate::support::seccomp_notify::{Call, Outcome};
+use crate::support::syscall_errno::errno;
+use crate::syscall_filter::filter::{Action, Rule};
+use crate::syscall_filter::resolve::Resolver;
+
+/// The kernel refuses this ioctl between two file systems before FUSE sees it, so it has to be intercepted.
+pub(crate) const CLONE_REQUEST: u32 = libc::FICLONE as u32;
+
+/// The file server's part of each file disk. Must be called while the images' paths are those of the host.
+pub(crate) fn file_systems(disks: &[Disk]) -> io::Result<Vec<FileSystem<'static>>> {
+    let mut file_systems = Vec::new();
+    for disk in disks.iter().filter(|disk| disk.is_file()) {
+        let image = statx::open(CWD, &disk.source, OFlags::empty())?;
+        let path = disk.path();
+        file_systems.push(FileSystem::file(disk.path(), |point| file_disk::mount(point, image, path)));
+    }
+    Ok(file_systems)
+}
+
+struct FileDisk {
+    path: PathBuf,
+    /// The FUSE file.
+    id: FileId,
+    /// An `O_PATH` descriptor.
+    image: OwnedFd,
+}
+
+#[derive(Default)]
+pub(crate) struct FileDisks(Vec<FileDisk>);
+
+impl FileDisks {
+    /// Covers each image in /dev with its file system. Must be called in the new root.
+    pub(crate) fn install(disks: &[Disk], server: &mut FileServer) -> io::Result<Self> {
+        let mut installed = Vec::new();
+        for path in disks.iter().filter(|disk| disk.is_file()).map(Disk::path) {
+            let image = statx::open(CWD, &path, OFlags::empty())?;
+            server.attach_in(Path::new("/"), &path)?;
+
+            let id = FileId::at(CWD, &path)?;
+            let link = image_link(Device { major: id.dev.0, minor: id.dev.1 });
+            fs::create_dir_all(link.parent().unwrap_or(&link))?;
+            // The target is relative, so that it also works through /proc/PID/root.
+            symlink(format!("../../../proc/{INIT}/fd/{}", image.as_raw_fd()), link)?;
+            installed.push(FileDisk { path, id, image });
+        }
+        Ok(Self(installed))
+    }
+
+    pub(crate) fn rule(&self) -> Option<Rule> {
+        (!self.0.is_empty()).then(|| Rule::new(libc::SYS_ioctl, Action::Notify).when(1, CLONE_REQUEST))
+    }
+
+    /// Answers [`CLONE_REQUEST`].
+    pub(crate) fn clone_file(&self, resolver: &Resolver, call: &Call) -> Result<Outcome, Errno> {
+        let [target, _, source, ..] = call.arguments.map(|fd| format!("{}/fd/{}", call.thread, fd as i32));
+        let id = FileId::at(resolver.proc(), &target);
+        let Some(disk) = self.0.iter().find(|disk| id.is_ok_and(|id| id.same_object(&disk.id))) else {
+            return Ok(Outcome::Continue);
+        };
+
+        // The mode of a link in /proc shows the descriptor's access mode.
+        if statat(resolver.proc(), &target, AtFlags::SYMLINK_NOFOLLOW)?.st_mode & libc::S_IWUSR == 0 {
+            return Err(Errno::BADF);
+        }
+
+        // Write to the image itself, because init must not wait for the file server.
+        let file = File::options().write(true).open(fd_path(&disk.image)).map_err(errno)?;
+        let image = Image { file: &file, disk: &disk.path };
+        image.copy_from(&fd_path(resolver.proc()).join(source)).map_err(errno)?;
+        Ok(Outcome::Done)
+    }
+}

@@ -1,0 +1,101 @@
+//! Starts the sandbox's daemon, and reports its exit and the last call that it rejected.
+
+use std::ffi::OsString;
+use std::io::{self, IsTerminal, Write};
+use std::path::Path;
+use std::process::Command;
+
+use rustix::process::{Pid, WaitStatus};
+use uo2cb_node::SELF_FENCE_STATUS;
+use uo2cb_node::control::{Client, FenceRecord, sockets_in};
+use uo2cb_process::{daemonize, parent_death};
+use uo2cb_sys::error::CommandError;
+use uo2cb_sys::procfs::state_and_parent;
+
+use crate::config::sandbox_error;
+use crate::kernel_modules::configfs_passthrough;
+use crate::paths::{CONFIG, DEBUGFS, RUNTIME_DIR_ENV, SYSFS};
+
+/// The exit status of a sandbox's daemon that has stopped cleanly, but has never injected a call fault of its options.
+pub const UNUSED_FAULT_STATUS: i32 = 3;
+
+/// Returns once the daemon has mounted its trees.
+pub(crate) fn start(program: &Path, options: &[OsString], log: &Path) -> Result<Pid, CommandError> {
+    let mut command = Command::new(daemonize::runnable_exe(program.to_owned()));
+    command.args(["mount", "--report", "", "--private-mounts", CONFIG, "--allow-other"]);
+    command.args(["--sysfs", SYSFS, "--debugfs", DEBUGFS]);
+    let others = configfs_passthrough::names();
+    if !others.is_empty() {
+        command.arg(format!("--others={}", others.join(",")));
+    }
+    // Pass the option and the path as one argument, so that the path may begin with a hyphen.
+    let mut log_option = OsString::from("--log=");
+    log_option.push(log);
+    command.arg(log_option).args(options).envs([RUNTIME_DIR_ENV]);
+
+    // Make the daemon exit with this process, even if the caller's `UO2CB_BELONGS_TO` names another owner.
+    // That owner has no PID in the sandbox's PID namespace.
+    let (child, _) = daemonize::launch(parent_death::own_daemons(&mut command))
+        .map_err(|fail| CommandError { code: 125, ..fail })?;
+    configfs_passthrough::bind_subsystems(&others, Path::new(CONFIG))
+        .map_err(|error| sandbox_error("cannot mount the host's other configfs subsystems", error))?;
+    Ok(Pid::from_child(&child))
+}
+
+/// If the command has failed, prints the last rejected call, because `uo2cb status` cannot show it once the daemon
+/// is gone. Prints only to a terminal, so that captured output is the command's own.
+pub(crate) fn explain_failure(daemon: Pid, command_status: WaitStatus, runtime: &Path) {
+    if command_status.exit_status() == Some(0) || !io::stderr().is_terminal() {
+        return;
+    }
+
+    // A paused daemon would not answer.
+    let pid = daemon.as_raw_nonzero().get().unsigned_abs();
+    if state_and_parent(format!("/proc/{pid}")).is_some_and(|(state, _)| state == 'T') {
+        return;
+    }
+
+    // The command may have started other nodes.
+    let mut clients = sockets_in(runtime).into_iter().filter_map(|socket| Client::connect(&socket).ok());
+    let Some(mut client) = clients.find(|client| client.pid() == Some(pid)) else { return };
+
+    let Ok(status) = client.state() else { return };
+    if let Some(rejected) = status.refusals.last() {
+        let _ = writeln!(io::stderr(), "uo2cb: last rejected call: {}", rejected.line);
+    }
+}
+
+/// Checks the status of a daemon that was stopped after the command had exited. An error replaces the command's status.
+pub(crate) fn check_stop(
+    pid: Pid,
+    status: WaitStatus,
+    has_succeeded: bool,
+    runtime: &Path,
+) -> Result<(), CommandError> {
+    match status.exit_status() {
+        // The fence has probably made the command fail.
+        Some(SELF_FENCE_STATUS) => Err(exit_error(pid, status, runtime)),
+        Some(UNUSED_FAULT_STATUS) if has_succeeded => Err(CommandError::with_status(
+            125,
+            "the command has succeeded without meeting its --call-fault; correct or remove the rule",
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// `runtime` is the directory in which the daemon records a fence.
+pub(crate) fn exit_error(pid: Pid, status: WaitStatus, runtime: &Path) -> CommandError {
+    if status.exit_status() == Some(SELF_FENCE_STATUS) {
+        let records = FenceRecord::all(runtime);
+        let record =
+            records.iter().find(|one| u64::from(pid.as_raw_nonzero().get().unsigned_abs()) == one.pid);
+        let why = record.map_or("no reason was recorded", FenceRecord::reason);
+        return CommandError::with_status(86, format!("the node was fenced: {why}"));
+    }
+    let how = match (status.exit_status(), status.terminating_signal()) {
+        (Some(0 | UNUSED_FAULT_STATUS), _) => "it was stopped".into(),
+        (_, Some(signal)) => format!("killed by signal {signal}"),
+        (code, None) => format!("exit status {}", code.unwrap_or_default()),
+    };
+    sandbox_error("the sandbox was shut down because the daemon exited", how)
+}

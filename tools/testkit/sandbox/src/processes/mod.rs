@@ -1,0 +1,75 @@
+//! Starts a sandbox: checks its configuration, then forks into the parent process and init.
+
+pub(crate) mod daemon_process;
+pub(crate) mod init;
+pub(crate) mod job_control;
+pub(crate) mod parent_link;
+pub(crate) mod parent_process;
+pub(crate) mod syslog;
+pub(crate) mod user_command;
+
+use std::ffi::OsString;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use uo2cb_sys::error::CommandError;
+use uo2cb_sys::process_handle::ProcessHandle;
+
+use self::parent_process::Parent;
+use crate::config::{Sandbox, TreeSource};
+use crate::paths::CLUSTER_CONF;
+use crate::{disks, namespaces};
+
+/// If this sysctl is 3, no process may write to the memory of another process.
+const PTRACE_SCOPE: &str = "/proc/sys/kernel/yama/ptrace_scope";
+
+impl Sandbox {
+    /// Runs a command in this sandbox. On success, this process exits with the command's status. If a signal
+    /// killed the command, this process dies of that signal too.
+    ///
+    /// # Errors
+    /// The error's status is 126 if the command cannot be executed, 127 if it was not found, and 86 if the
+    /// node self-fenced. Any other status means that the sandbox could not be created or failed while
+    /// running. In particular, the call fails if this process has more than one thread.
+    pub fn run(self, command: &[OsString]) -> Result<(), CommandError> {
+        self.launch(None, command)
+    }
+
+    /// Like [`run`](Self::run), but the command is killed when `daemon` exits.
+    pub fn run_on_lab_node(self, daemon: ProcessHandle, command: &[OsString]) -> Result<(), CommandError> {
+        self.launch(Some(daemon), command)
+    }
+
+    /// Creates the sandbox without a command, for other commands to join until `daemon` exits.
+    /// Prints a line once the sandbox's init listens on the socket `socket_name` in the runtime directory.
+    pub fn hold_on_lab_node(self, daemon: ProcessHandle, socket_name: &Path) -> Result<(), CommandError> {
+        let parent = Parent::new(Some(daemon))?;
+        let net = namespaces::prepare(&self)?;
+        parent.supervise(|link| init::hold(self, net, link, socket_name))?.reason.reproduce()
+    }
+
+    fn launch(self, lab_node: Option<ProcessHandle>, command: &[OsString]) -> Result<(), CommandError> {
+        disks::check(&self.devices)?;
+        let hides_conf = |path: &PathBuf| Path::new(CLUSTER_CONF).starts_with(path);
+        if matches!(self.trees, TreeSource::Start { cluster_conf: Some(_), .. })
+            && self.shared_paths.iter().any(hides_conf)
+        {
+            return Err(CommandError::usage(format!(
+                "cannot share {CLUSTER_CONF}, because the sandbox generates it from the cluster options"
+            )));
+        }
+
+        if std::fs::read_to_string(PTRACE_SCOPE).is_ok_and(|scope| scope.trim() == "3") {
+            let _ = writeln!(
+                std::io::stderr(),
+                "uo2cb: {PTRACE_SCOPE} is 3, so uo2cb cannot emulate statfs(2) and ocfs2-tools will not find \
+                 configfs in the sandbox; lowering this setting requires a reboot"
+            );
+        }
+
+        let parent = Parent::new(lab_node)?;
+        let joined = matches!(self.trees, TreeSource::Joined);
+        let net = if joined { None } else { namespaces::prepare(&self)? };
+        parent.supervise(|link| init::supervise(self, net, link, command))?.reason.reproduce()
+    }
+}

@@ -1,0 +1,208 @@
+//! Builds the sandbox's /dev: the disks that the user has named, and a few harmless character devices.
+
+use std::fs::{self, Metadata};
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::{FileTypeExt, MetadataExt, symlink};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{CWD, FileType, Mode, fstat, major, makedev, minor, mknodat};
+use rustix::mount::{MountFlags, MoveMountFlags, mount, move_mount};
+use rustix::stdio::{stderr, stdin, stdout};
+use uo2cb_sys::mountinfo::{Device, Mounts};
+
+use super::terminals;
+use crate::disks::Disk;
+use crate::file_server::INIT;
+use crate::paths::{dir_entries, in_root, subdirectories};
+use crate::support::mount_helpers::{self, ignore_missing, with_path};
+
+/// The character devices that hold no host state. All others are omitted, except for the caller's terminal.
+const CHARACTER_DEVICES: [&str; 14] = [
+    "full",
+    "fuse",
+    "kvm",
+    "loop-control",
+    "net/tun",
+    "null",
+    "ptmx",
+    "random",
+    "tty",
+    "urandom",
+    "vhost-net",
+    "vhost-vsock",
+    "vsock",
+    "zero",
+];
+
+/// The entries that are not copied from the host, even if they are links or directories.
+pub(crate) const NOT_COPIED: [&str; 7] = ["hugepages", "initctl", "kmsg", "log", "mqueue", "pts", "shm"];
+
+/// Creates and fills /dev under `root`. `shm` is the mount of the lab node's /dev/shm, and `mounts` is the
+/// host's mount table. Of the host's disks, only those in `shared` appear.
+pub(crate) fn populate(
+    root: &Path,
+    disks: &[Disk],
+    shm: Option<&OwnedFd>,
+    mounts: &Mounts,
+    shared: &[PathBuf],
+) -> io::Result<()> {
+    let dev = root.join("dev");
+    fs::create_dir(&dev)?;
+    mount("none", &dev, "tmpfs", MountFlags::NOSUID, c"mode=0755")?;
+
+    let omitted =
+        disks.iter().flat_map(Disk::names).chain(NOT_COPIED).map(|name| Path::new("/dev").join(name));
+    let streams = [stdin(), stdout(), stderr()].into_iter().filter(|stream| rustix::termios::isatty(stream));
+    let builder = Builder {
+        root,
+        mounts,
+        omitted: omitted.chain(disks.iter().filter_map(|disk| disk.link.clone())).collect(),
+        terminals: streams.filter_map(|terminal| Some(fstat(terminal).ok()?.st_rdev)).collect(),
+        shared_disks: shared
+            .iter()
+            .filter(|path| path.starts_with("/dev"))
+            .flat_map(|path| with_partitions(path))
+            .collect(),
+    };
+    builder.copy_directory(Path::new("/dev"))?;
+
+    for disk in disks {
+        let metadata = fs::metadata(&disk.source)?;
+        let target = dev.join(&disk.name);
+        if metadata.is_file() {
+            mount_helpers::bind(&disk.source, &target, false)?;
+        } else {
+            copy_node(&disk.source, &metadata, &target)?;
+        }
+    }
+    for disk in disks {
+        if let Some(link) = &disk.link {
+            create_link(root, link, &disk.name).map_err(with_path(link))?;
+        }
+    }
+
+    symlink("null", dev.join("kmsg"))?;
+    terminals::mount_pts(&dev)?;
+
+    match shm {
+        Some(shm) => {
+            fs::create_dir(dev.join("shm"))?;
+            move_mount(shm, c"", CWD, dev.join("shm"), MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?;
+        }
+        None => mount_helpers::mount_tmpfs(&dev.join("shm"), "1777")?,
+    }
+
+    for (name, kind) in [("mqueue", "mqueue"), ("hugepages", "hugetlbfs")] {
+        fs::create_dir(dev.join(name))?;
+        // An ordinary user cannot mount hugetlbfs. The directory then stays empty.
+        let _ = mount(kind, dev.join(name), kind, MountFlags::NOSUID | MountFlags::NODEV, None);
+    }
+    Ok(())
+}
+
+/// Creates `link` in the new root as a symlink to /dev/`disk`, along with its directories.
+fn create_link(root: &Path, link: &Path, disk: &str) -> io::Result<()> {
+    let mut dir = root.to_owned();
+    for name in link.parent().unwrap_or(link).iter().skip(1) {
+        dir.push(name);
+        // Do not follow a symlink, which could still lead to the host's directories.
+        if !dir.symlink_metadata().is_ok_and(|found| found.is_dir()) {
+            fs::create_dir(&dir)?;
+        }
+    }
+    symlink(Path::new("/dev").join(disk), in_root(root, link))
+}
+
+struct Builder<'a> {
+    root: &'a Path,
+    mounts: &'a Mounts,
+    omitted: Vec<PathBuf>,
+    terminals: Vec<u64>,
+    /// The device numbers of the shared disks and their partitions.
+    shared_disks: Vec<u64>,
+}
+
+impl Builder<'_> {
+    fn copy_directory(&self, dir: &Path) -> io::Result<()> {
+        // A directory that the user cannot read stays empty.
+        for entry in dir_entries(dir) {
+            let path = entry.path();
+            if !self.omitted.contains(&path) {
+                ignore_missing(self.copy(&path)).map_err(with_path(&path))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether `path` is a disk that the user has not named, or one of udev's symlinks to it.
+    fn is_hidden_disk(&self, path: &Path) -> bool {
+        // An absolute symlink, such as /dev/stdin, can lead to any file system.
+        let leaves_dev =
+            fs::read_link(path).is_ok_and(|target| target.is_absolute() && !target.starts_with("/dev"));
+        !leaves_dev && block_device(path).is_some_and(|number| !self.shared_disks.contains(&number))
+    }
+
+    fn copy(&self, path: &Path) -> io::Result<()> {
+        let Ok(metadata) = path.symlink_metadata() else { return Ok(()) };
+        let kind = metadata.file_type();
+        let target = in_root(self.root, path);
+        let is_harmless = || CHARACTER_DEVICES.iter().any(|name| path == Path::new("/dev").join(name));
+
+        if self.is_hidden_disk(path) {
+            Ok(())
+        } else if kind.is_symlink() {
+            symlink(fs::read_link(path)?, target)
+        } else if kind.is_dir() && self.mounts.top(path).is_none() {
+            fs::create_dir(target)?;
+            self.copy_directory(path)
+        } else if kind.is_block_device()
+            || kind.is_char_device() && (is_harmless() || self.terminals.contains(&metadata.rdev()))
+        {
+            copy_node(path, &metadata, &target)
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// Creates a separate inode for the device, so that chmod(2) and chown(2) do not affect the host's inode.
+fn copy_node(path: &Path, metadata: &Metadata, target: &Path) -> io::Result<()> {
+    match mknodat(CWD, target, FileType::from_raw_mode(metadata.mode()), Mode::empty(), metadata.rdev()) {
+        Ok(()) => mount_helpers::copy_owner_and_mode(path, target),
+        // See `terminals`.
+        Err(_) if path == Path::new("/dev/ptmx") => Ok(()),
+        // Fall back on a read-only bind mount. It protects the host's inode, but still allows I/O on the
+        // device.
+        Err(_) => mount_helpers::bind_read_only(path, target, false),
+    }
+}
+
+/// The device numbers of the disk at `path` and of its partitions. The list is empty if `path` is no disk.
+fn with_partitions(path: &Path) -> Vec<u64> {
+    let Some(disk) = block_device(path) else { return Vec::new() };
+    let dir = sysfs_dir(disk);
+    let partitions = subdirectories(&dir).filter(|dir| dir.join("partition").exists());
+    partitions.filter_map(|dir| device_number(&dir)).chain([disk]).collect()
+}
+
+/// Whether the sandbox's /dev has the disk that /sys and /proc call `name`. This is for the file server, which has
+/// another root directory.
+pub(crate) fn has_disk(name: &str) -> bool {
+    let path = format!("/proc/{INIT}/root/dev/{}", name.replace('!', "/"));
+    fs::symlink_metadata(path).is_ok()
+}
+
+pub(crate) fn block_device(path: &Path) -> Option<u64> {
+    fs::metadata(path).ok().filter(|found| found.file_type().is_block_device()).map(|found| found.rdev())
+}
+
+pub(crate) fn sysfs_dir(disk: u64) -> PathBuf {
+    format!("/sys/dev/block/{}:{}", major(disk), minor(disk)).into()
+}
+
+/// The device number of a directory in /sys/class/block.
+pub(crate) fn device_number(dir: &Path) -> Option<u64> {
+    let device: Device = fs::read_to_string(dir.join("dev")).ok()?.trim().parse().ok()?;
+    Some(makedev(device.major, device.minor))
+}

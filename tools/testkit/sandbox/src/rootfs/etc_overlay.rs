@@ -1,0 +1,95 @@
+//! Makes the host's system configuration private to the sandbox, wherever the distribution stores it. Changes
+//! are discarded when the sandbox exits.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+
+use rustix::mount::mount_bind;
+use uo2cb_sys::dir_tree::TempDir;
+
+use crate::paths::{INTERNAL_DIR, PERSISTENT_ETC};
+use crate::support::mount_helpers::{copy_tree, make_private, with_path};
+
+/// The directories that control what the host runs later or at its next boot:
+///
+/// - all of /etc, because services are enabled there (`rc?.d`, `runlevels`, `systemd`);
+/// - the directories in which Debian's and SUSE's package scripts record which services are enabled;
+/// - the jobs of cron(8) and at(1).
+pub(crate) const PRIVATE_DIRS: [&str; 5] =
+    ["/etc", "/var/lib/systemd", "/var/cache/debconf", "/var/spool/cron", "/var/spool/at"];
+
+/// The directories in /etc where distributions keep o2cb's settings. The first two are created if they are
+/// missing.
+const O2CB_DIRS: [&str; 4] = ["ocfs2", "default", "sysconfig", "conf.d"];
+
+/// Makes [`PRIVATE_DIRS`] private and writable, even without root. If `persistent` is set, o2cb's settings
+/// outlive the sandbox.
+pub(crate) fn install(persistent: bool) -> io::Result<()> {
+    let scratch = Path::new(INTERNAL_DIR).join("settings");
+    fs::create_dir(&scratch)?;
+    for (number, dir) in PRIVATE_DIRS.into_iter().map(Path::new).enumerate().filter(|(_, dir)| dir.is_dir()) {
+        make_private(dir, &scratch.join(number.to_string())).map_err(with_path(dir))?;
+    }
+    let mtab = Path::new("/etc/mtab");
+    if mtab.symlink_metadata().is_err() {
+        // Some mount programs need /etc/mtab.
+        symlink("/proc/self/mounts", mtab).map_err(with_path(mtab))?;
+    }
+    bind_o2cb_settings(if persistent { Path::new(PERSISTENT_ETC) } else { &scratch }, persistent)
+}
+
+/// Bind-mounts o2cb's settings directories from `store` into /etc.
+fn bind_o2cb_settings(store: &Path, persistent: bool) -> io::Result<()> {
+    for (target, stored) in store_o2cb_settings(store, persistent)? {
+        fs::create_dir_all(&target).map_err(with_path(&target))?;
+        mount_bind(&stored, &target).map_err(with_path(&target))?;
+    }
+    Ok(())
+}
+
+/// Copies each of o2cb's settings directories from /etc to `store`, unless it is there already. Returns the pairs of
+/// a directory and its copy. An ordinary user can change the copies. No symlink to a file and no mount in the copies
+/// leads to the host's files.
+pub(crate) fn store_o2cb_settings(store: &Path, persistent: bool) -> io::Result<Vec<(PathBuf, PathBuf)>> {
+    let mut pairs = Vec::new();
+    for name in O2CB_DIRS {
+        let stored = store.join(name);
+        let original = Path::new("/etc").join(name);
+        if !stored.is_dir() {
+            if original.is_dir() {
+                copy_settings(&original, store, &stored, persistent)?;
+            } else if O2CB_DIRS[..2].contains(&name) {
+                fs::create_dir_all(&stored)?;
+            } else {
+                continue;
+            }
+        }
+        pairs.push((original, stored));
+    }
+    Ok(pairs)
+}
+
+fn copy_settings(original: &Path, store: &Path, stored: &Path, persistent: bool) -> io::Result<()> {
+    // Copy under a temporary name, and rename the copy when it is complete. Another sandbox may be starting at the
+    // same time and using the same `store` directory.
+    let new = TempDir::create(store, ".etc-")?;
+    copy_tree(original, new.path(), true)?;
+    if persistent && new.path().join("o2cb").exists() {
+        // A lab node stores its settings in default/o2cb, as on Debian. This host also has a file such as
+        // /etc/sysconfig/o2cb. The init script reads only one of the two files, so give both the node's settings.
+        fs::copy(store.join("default/o2cb"), new.path().join("o2cb"))?;
+    }
+    match fs::rename(new.path(), stored) {
+        Err(_) if stored.is_dir() => Ok(()),
+        renamed => renamed,
+    }
+}
+
+/// The name of the hosts file, both in /etc and in a lab node's persistent directory.
+pub const HOSTS: &str = "hosts";
+/// The name of the host name file in /etc.
+pub const HOSTNAME: &str = "hostname";
+/// The name of the machine ID file in /etc.
+pub const MACHINE_ID: &str = "machine-id";

@@ -1,0 +1,226 @@
+//! Replaces the programs that would load modules, mount o2cb's file systems, talk to systemd or become root.
+//!
+//! Most replacements are one-line scripts that call this executable with [`HELPER_FLAG`]. The host's programs stay
+//! available in [`HOST_PROGRAMS`], for requests that are not about o2cb.
+
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::ExitCode;
+use std::{env, io};
+
+use rustix::fs::{CWD, OFlags};
+use rustix::mount::{mount_bind, mount_bind_recursive};
+use uo2cb_sys::error::CommandError;
+use uo2cb_sys::procfs::fd_path;
+use uo2cb_sys::{statx, which};
+
+use super::proc_and_sys;
+use crate::kernel_modules::{CONFIGFS, DLMFS, NODE_MANAGER, modprobe_replacement, removed_marker};
+use crate::paths::{CONFIG, DEBUGFS, DLM, INTERNAL_DIR, backup_mount, empty_mount};
+use crate::support::mount_helpers::{bind, bind_entries, make_copy_on_write, mount_tmpfs, with_path};
+use crate::support::replacement_support::{HOST_PROGRAMS, STATE, exec, host_program};
+use crate::{Sandbox, services};
+
+/// This executable, at a path that every user of the sandbox can reach.
+const EXECUTABLE: &str = "/run/world/uo2cb";
+/// The first argument of a helper call. The helper's name, the script's `$0` and the script's arguments follow.
+const HELPER_FLAG: &str = "--sandbox-helper";
+
+/// Implements a replaced program, and returns its exit status.
+type Helper = fn(&[String]) -> Result<u8, CommandError>;
+
+const HELPERS: [(&str, Helper); 7] = [
+    ("modprobe", modprobe_replacement::modprobe),
+    ("rmmod", modprobe_replacement::rmmod),
+    ("lsmod", modprobe_replacement::lsmod),
+    ("modinfo", modprobe_replacement::modinfo),
+    ("systemctl", services::systemctl),
+    ("service", services::service),
+    ("invoke-rc.d", services::invoke_rc_d),
+];
+
+/// Returns a mount helper that runs `commands`. mount(8) passes the target directory as `$2`. Like the kernel,
+/// the helper first loads the file system's module, unless the target is missing.
+fn mount_script(module: &str, commands: &str) -> String {
+    let marker = removed_marker(module);
+    let marker = marker.display();
+    format!(
+        r#"#!/bin/sh
+if [ -d "$2" ] && [ -e {marker} ]; then /sbin/modprobe {module} || exit 32; fi
+{commands}
+"#
+    )
+}
+
+/// Returns the mount helper for configfs or debugfs, whose usual mount point is `path`. The helper does nothing
+/// if its target is `path` and is already a mount point.
+fn mount_tree_script(module: &str, path: &str) -> String {
+    let marker = removed_marker(NODE_MANAGER);
+    let commands = format!(
+        r#"[ "$2" = {path} ] && mountpoint -q {path} && exit
+[ -e {marker} ] && exec mount --rbind {empty} "$2"
+exec mount --rbind {tree} "$2""#,
+        marker = marker.display(),
+        empty = empty_mount(path).display(),
+        tree = backup_mount(path).display(),
+    );
+    mount_script(module, &commands)
+}
+
+/// Returns the mount helper for `ocfs2_dlmfs`. The kernel's dlmfs loses its contents when its last mount is
+/// removed. The helper imitates this: if no dlmfs is mounted, it empties the emulated one before mounting it.
+fn mount_dlmfs_script() -> String {
+    let commands = format!(
+        r#"grep -q ' ocfs2_dlmfs ' /proc/mounts || rm -rf {source}/*
+exec mount --bind {source} "$2""#,
+        source = backup_mount(DLM).display(),
+    );
+    mount_script(DLMFS, &commands)
+}
+
+/// Returns the umount helper for `ocfs2_dlmfs`. Removing the last mount removes all lock domains, which releases
+/// their regions. umount(8) selects the helper by the type in /proc/self/mountinfo.
+fn umount_dlmfs_script() -> String {
+    format!(
+        r#"#!/bin/sh
+umount -i "$@" || exit
+grep -q ' ocfs2_dlmfs ' /proc/mounts || rm -rf {source}/* 2>/dev/null
+exit 0
+"#,
+        source = backup_mount(DLM).display(),
+    )
+}
+
+/// Whether setgroups(2) is denied, as in an ordinary user's sandbox. The host's sudo and su cannot work there.
+fn is_setgroups_denied() -> bool {
+    fs::read_to_string("/proc/self/setgroups").is_ok_and(|text| text.trim() == "deny")
+}
+
+/// Installs the replacements in /sbin. They also cover any programs of the same names in /bin, /usr/bin and
+/// /usr/sbin.
+pub(crate) fn install(program: &Path, sandbox: &Sandbox) -> io::Result<()> {
+    let target = Path::new("/sbin");
+    if !target.is_dir() {
+        // Some systems have no /sbin. Creating it does not affect the host, because the root directory is
+        // private.
+        let _ = fs::remove_file(target);
+        fs::create_dir(target).map_err(with_path(target))?;
+    }
+
+    let sbin = fs::canonicalize(target).map_err(with_path(target))?;
+    let mut others: Vec<_> =
+        ["/usr/sbin", "/usr/bin", "/bin"].into_iter().filter_map(|dir| fs::canonicalize(dir).ok()).collect();
+    others.dedup();
+    others.retain(|dir| *dir != sbin);
+
+    let mut scripts = standalone_scripts();
+    for (name, _) in HELPERS {
+        // Make the host's program available under its usual name. The name matters, because kmod is a
+        // multi-call binary that selects its function by name.
+        if let Some(host) =
+            [&sbin].into_iter().chain(&others).find_map(|dir| fs::canonicalize(dir.join(name)).ok())
+        {
+            bind(&host, &Path::new(HOST_PROGRAMS).join(name), false)?;
+        }
+        scripts.push((name, format!("#!/bin/sh\nexec {EXECUTABLE} {HELPER_FLAG} {name} \"$0\" \"$@\"\n")));
+    }
+
+    if make_copy_on_write(&sbin, &Path::new(INTERNAL_DIR).join("sbin")).is_err() {
+        // Fall back on a tmpfs with bind mounts. An ordinary user cannot mount an overlay on a directory that
+        // has mounts below it, as is the case in some containers.
+        let private = Path::new(INTERNAL_DIR).join("own-sbin");
+        mount_tmpfs(&private, "0755")?;
+        bind_entries(&sbin, &private, &scripts.iter().map(|(name, _)| OsStr::new(name)).collect::<Vec<_>>())?;
+        mount_bind_recursive(&private, &sbin)?;
+    }
+
+    install_executable(program, &sbin)?;
+
+    for (name, script) in scripts {
+        let path = sbin.join(name);
+        // Remove the old file first. It may be a symlink or hard link to a multi-call binary, which the write
+        // would overwrite.
+        let _ = fs::remove_file(&path);
+        fs::write(&path, script)?;
+        fs::set_permissions(&path, Permissions::from_mode(0o755))?;
+        for other in others.iter().map(|dir| dir.join(name)) {
+            // Open with `O_NOFOLLOW`, so that the mount covers a symlink itself and not its target.
+            if let Ok(entry) = statx::open(CWD, &other, OFlags::NOFOLLOW) {
+                mount_bind(&path, fd_path(&entry)).map_err(with_path(&other))?;
+            }
+        }
+    }
+
+    match proc_and_sys::boot_state_dir(sandbox, "state") {
+        Some(shared) => {
+            fs::create_dir_all(&shared)?;
+            symlink(shared, STATE)?;
+        }
+        None => fs::create_dir(STATE)?,
+    }
+    services::set_up(&sandbox.trees)
+}
+
+/// The name and text of each replacement that is not one of the [`HELPERS`].
+fn standalone_scripts() -> Vec<(&'static str, String)> {
+    let mut scripts = vec![
+        ("mount.configfs", mount_tree_script(CONFIGFS, CONFIG)),
+        ("mount.debugfs", mount_tree_script("debugfs", DEBUGFS)),
+        ("mount.ocfs2_dlmfs", mount_dlmfs_script()),
+        ("umount.fuse.dlmfs", umount_dlmfs_script()),
+    ];
+
+    let is_unprivileged = is_setgroups_denied();
+    if is_unprivileged {
+        scripts.push(("su", include_str!("su.sh").into()));
+    }
+    if is_unprivileged || which::find("sudo").is_none() {
+        scripts.push(("sudo", include_str!("sudo.sh").into()));
+    }
+    scripts
+}
+
+fn install_executable(program: &Path, sbin: &Path) -> io::Result<()> {
+    if program.exists() {
+        bind(program, Path::new(EXECUTABLE), false)?;
+    } else {
+        // The executable was replaced after this process started, for example by an upgrade.
+        fs::copy("/proc/self/exe", EXECUTABLE)?;
+    }
+
+    // Make `uo2cb` available even if it is not on the caller's PATH.
+    if !sbin.join("uo2cb").exists() {
+        symlink(if program.exists() { program } else { Path::new(EXECUTABLE) }, sbin.join("uo2cb"))?;
+    }
+    Ok(())
+}
+
+/// If a replacement script has started this process, emulates the replaced program and returns its exit
+/// status. Otherwise, returns `None`.
+pub fn run_helper() -> Option<ExitCode> {
+    let argv: Vec<OsString> = env::args_os().skip(1).collect();
+    let [flag, name, script, arguments @ ..] = &argv[..] else { return None };
+    let (name, helper) = HELPERS.into_iter().find(|(known, _)| flag == HELPER_FLAG && name == known)?;
+
+    let result = if Path::new(script).file_name() != Some(OsStr::new(name)) {
+        // The script was called under another name, so run the host's program. For example, reboot and
+        // runlevel are symlinks to systemctl.
+        host_program(name).and_then(|mut host| exec(host.arg0(script).args(arguments)))
+    } else if Path::new("/run/systemd/private").exists()
+        && ["systemctl", "service", "invoke-rc.d"].contains(&name)
+    {
+        // The command has booted a real systemd.
+        host_program(name).and_then(|mut host| exec(host.args(arguments)))
+    } else {
+        let arguments: Vec<_> = arguments.iter().map(|word| word.to_string_lossy().into_owned()).collect();
+        helper(&arguments)
+    };
+
+    match result {
+        Ok(status) => Some(ExitCode::from(status)),
+        Err(fail) => Some(CommandError { message: format!("{name}: {}", fail.message), ..fail }.report()),
+    }
+}

@@ -1,0 +1,245 @@
+//! Shares selected paths with the host, although they lie in directories that are private to the sandbox. Two
+//! kinds of path are shared:
+//!
+//! - The user's data, for example below /var or /usr.
+//! - The paths named in command-line options.
+
+use std::ffi::CString;
+use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::{env, fs, io};
+
+use rustix::fs::{Access, CWD, FileType, StatVfs, StatVfsMountFlags, access, fstat, fstatvfs, statvfs};
+use rustix::mount::{MoveMountFlags, OpenTreeFlags, UnmountFlags, move_mount, open_tree, unmount};
+use rustix::thread::UnshareFlags;
+use uo2cb_sys::error::{CommandError, warn};
+use uo2cb_sys::escape::escape_path;
+
+use super::etc_overlay::PRIVATE_DIRS;
+use super::system_dir_overlay::is_system;
+use super::terminals;
+use crate::namespaces::unshare;
+use crate::paths::{CONFIG, DLM, INTERNAL_DIR, RUN_MEDIA, RUNTIME_DIR, dir_entries};
+use crate::support::mount_helpers::{create_mount_point, stop_mount_propagation, with_path};
+use crate::support::run_in_child;
+
+/// The names of system directories. A path stays private if all of its components are in this list, as in
+/// /usr/local/bin. That holds even for the working or home directory. A leading /var is ignored, so /var/lib
+/// stays private too.
+const STANDARD_NAMES: [&str; 18] = [
+    "bin", "cache", "dev", "etc", "include", "lib", "lib32", "lib64", "libexec", "local", "lock", "log",
+    "opt", "run", "sbin", "share", "spool", "usr",
+];
+
+/// The system directories in which each subdirectory is a project.
+const PROJECT_PARENTS: [&str; 3] = ["/opt", "/usr/local/src", "/usr/src"];
+
+const VAR_TMP: &str = "/var/tmp";
+
+/// Canonicalizes the paths given with `--share`. Fails for a path that does not exist, or that would hide
+/// files that the sandbox emulates.
+pub fn resolve(paths: &[PathBuf]) -> Result<Vec<PathBuf>, CommandError> {
+    let sbin = fs::canonicalize("/sbin").unwrap_or_else(|_| "/sbin".into());
+    let resolve = |argument: &PathBuf| {
+        let invalid = |why: String| CommandError::usage(format!("--share {}: {why}", escape_path(argument)));
+        let path = fs::canonicalize(argument).map_err(|error| invalid(error.to_string()))?;
+        let needed = [Path::new("/etc"), Path::new("/dev"), Path::new(INTERNAL_DIR), &sbin];
+        if let Some(needed) = needed.iter().find(|needed| needed.starts_with(&path)) {
+            let needed = needed.display();
+            return Err(invalid(format!("the sandbox needs its own {needed}; name a more specific path")));
+        }
+        let emulated = ["/proc", "/sys", DLM, RUNTIME_DIR].iter().any(|dir| path.starts_with(dir));
+        if emulated && !is_configfs_subsystem(&path) {
+            return Err(invalid("the sandbox emulates this path; change it from the host instead".into()));
+        }
+        Ok(path)
+    };
+    paths.iter().map(resolve).collect()
+}
+
+/// Whether `path` is in one of the host's configfs subsystems other than o2cb.
+pub fn is_configfs_subsystem(path: &Path) -> bool {
+    path.strip_prefix(CONFIG).is_ok_and(|rest| rest.iter().next().is_some_and(|name| name != "cluster"))
+}
+
+/// Returns the canonical paths to bind-mount from the host. The candidates are the `named` paths, the
+/// user's data directories and the caller's terminals. A candidate is returned only if it lies in a directory that is
+/// private to the sandbox. No returned path is below another.
+pub(crate) fn paths(named: &[PathBuf]) -> Vec<PathBuf> {
+    let variables =
+        ["HOME", "TMPDIR", "SSH_AUTH_SOCK"].into_iter().filter_map(env::var_os).map(PathBuf::from);
+    // Include top-level symlinks, because on some distributions /home or /srv is a symlink into /var.
+    let links =
+        dir_entries(Path::new("/")).filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_symlink()));
+    let links = links.map(|entry| entry.path()).filter(|link| !is_system(link) && link.is_dir());
+    let data =
+        variables.chain(links).chain([VAR_TMP.into(), RUN_MEDIA.into()]).filter(|path| path.is_absolute());
+    let data = data.filter_map(|path| fs::canonicalize(path).ok()).chain(env::current_dir().map(project_dir));
+    let mut paths: Vec<_> = data.filter(|path| can_be_data(path)).chain(named.iter().cloned()).collect();
+    paths.extend(terminals::of_caller());
+    paths.retain(|path| is_private(path));
+    paths.sort();
+    paths.dedup_by(|inner, outer| inner.starts_with(outer));
+    paths
+}
+
+/// The project that contains `cwd`, or else `cwd` itself. A test in /usr/src/app/tests also writes to its parent.
+fn project_dir(cwd: PathBuf) -> PathBuf {
+    let is_project =
+        |dir: &&Path| PROJECT_PARENTS.iter().any(|parent| dir.parent() == Some(Path::new(parent)));
+    cwd.ancestors().find(is_project).filter(|project| can_be_data(project)).unwrap_or(&cwd).to_owned()
+}
+
+fn is_private(path: &Path) -> bool {
+    is_system(path) || path.starts_with("/run") || path.starts_with("/dev")
+}
+
+/// Warns if files that could be written to the working directory would not reach the host. `shared` is the result
+/// of [`paths`].
+pub(crate) fn warn_if_cwd_is_private(shared: &[PathBuf]) {
+    let Ok(cwd) = env::current_dir() else { return };
+    let is_shared = shared.iter().any(|path| cwd.starts_with(path));
+    if is_private(&cwd) && !is_shared && access(&cwd, Access::WRITE_OK).is_ok() {
+        let cwd = escape_path(&cwd);
+        warn(&format!("changes to the system directory {cwd} are discarded; to keep them, use --share"));
+    }
+}
+
+/// Whether the canonical `path` can hold the user's data, as opposed to the system's programs and settings.
+fn can_be_data(path: &Path) -> bool {
+    let rest = path.strip_prefix("/var").unwrap_or(path);
+    let is_standard =
+        rest.iter().all(|name| name == "/" || STANDARD_NAMES.iter().any(|known| name == *known));
+    let is_reserved =
+        ["/boot", "/efi", INTERNAL_DIR].iter().chain(&PRIVATE_DIRS).any(|dir| path.starts_with(dir));
+    let is_device = path.starts_with("/dev") && !path.starts_with("/dev/shm");
+    // Exclude /run/user/UID, because its sockets must stay hidden. `share_run_user` shares its regular files.
+    let is_session = path.ancestors().take(2).any(|dir| dir == Path::new("/run/user"));
+    !(is_standard
+        || path.iter().count() <= 2
+        || is_session
+        || is_reserved
+        || is_device
+        || path == Path::new(RUNTIME_DIR))
+}
+
+/// Detached copies of the host's mounts at some paths.
+pub struct HostMounts {
+    mounts: Vec<(PathBuf, OwnedFd)>,
+    is_for_new_sandbox: bool,
+}
+
+pub(crate) const CLONE_TREE: OpenTreeFlags =
+    OpenTreeFlags::OPEN_TREE_CLONE.union(OpenTreeFlags::AT_RECURSIVE).union(OpenTreeFlags::OPEN_TREE_CLOEXEC);
+
+impl HostMounts {
+    /// Copies the mounts at `paths`. Must be called in the sandbox's mount namespace, before pivot_root(2).
+    pub(crate) fn open(paths: &[PathBuf]) -> io::Result<Self> {
+        Self::open_with(paths, true, |path| Ok(open_tree(CWD, path, CLONE_TREE)?))
+    }
+
+    /// Copies the mounts for a command that joins a running sandbox. Must be called on the host.
+    pub fn open_for_join(named: &[PathBuf]) -> io::Result<Self> {
+        let mut paths = paths(named);
+        warn_if_cwd_is_private(&paths);
+        // Every sandbox already shares /var/tmp.
+        paths.retain(|path| path != Path::new(VAR_TMP));
+
+        Self::open_with(&paths, false, |path| {
+            let path = CString::new(path.as_os_str().as_bytes())?;
+            let job = || {
+                if unshare(UnshareFlags::NEWNS).is_err() {
+                    unshare(UnshareFlags::NEWUSER | UnshareFlags::NEWNS)?;
+                }
+                // Stop propagation before open_tree(2) clones the mount. Otherwise, mounts made in the
+                // sandbox could propagate from the clone to the host.
+                stop_mount_propagation()?;
+                open_tree(CWD, path.as_c_str(), CLONE_TREE)
+            };
+            // SAFETY: the job only makes system calls.
+            unsafe { run_in_child::open(job) }
+        })
+    }
+
+    fn open_with(
+        paths: &[PathBuf],
+        is_for_new_sandbox: bool,
+        clone: impl Fn(&Path) -> io::Result<OwnedFd>,
+    ) -> io::Result<Self> {
+        let mut mounts = Vec::new();
+        for path in paths {
+            match clone(path) {
+                Ok(tree) => mounts.push((path.clone(), tree)),
+                // Skip paths that are inaccessible or missing on the host. For example, the working directory
+                // is inaccessible without search permission on its parent. A region's disk is missing if it
+                // exists only in the sandbox.
+                Err(error) if matches!(error.raw_os_error(), Some(libc::EACCES | libc::ENOENT)) => {}
+                Err(error) => return Err(with_path(path)(error)),
+            }
+        }
+        Ok(Self { mounts, is_for_new_sandbox })
+    }
+
+    /// Attaches the copied host mounts at their paths in the sandbox. Skips paths that are already shared.
+    pub fn attach(self) -> io::Result<()> {
+        for (path, tree) in &self.mounts {
+            attach(path, tree, self.is_for_new_sandbox).map_err(with_path(path))?;
+        }
+        Ok(())
+    }
+}
+
+fn attach(path: &Path, tree: &OwnedFd, is_new_sandbox: bool) -> io::Result<()> {
+    let host = fstat(tree)?;
+    let restrictions = |found: StatVfs| found.f_flag & (StatVfsMountFlags::RDONLY | StatVfsMountFlags::NODEV);
+    match fs::metadata(path) {
+        // An earlier command shared this path, and the host has since deleted and recreated it.
+        Ok(found) if found.nlink() == 0 => unmount(path, UnmountFlags::DETACH)?,
+        Ok(found)
+            if (found.dev(), found.ino()) == (host.st_dev, host.st_ino)
+                && restrictions(statvfs(path)?) == restrictions(fstatvfs(tree)?) =>
+        {
+            return Ok(());
+        }
+        _ => {}
+    }
+
+    let point = if terminals::is_pseudo_terminal(path) {
+        terminals::create_mount_point_for(path, is_new_sandbox)?
+    } else {
+        create_mount_point(path, FileType::from_raw_mode(host.st_mode).is_dir())?;
+        path.into()
+    };
+    Ok(move_mount(tree, c"", CWD, point, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_project_of_the_working_directory_is_shared() {
+        for (cwd, shared) in [
+            ("/usr/src/app/tests/unit", "/usr/src/app"),
+            ("/usr/local/src/app/tests", "/usr/local/src/app"),
+            ("/opt/app/bin", "/opt/app"),
+            ("/opt/lib/app", "/opt/lib/app"),
+            ("/usr/src", "/usr/src"),
+            ("/usr/lib/python3/app", "/usr/lib/python3/app"),
+        ] {
+            assert_eq!(project_dir(cwd.into()), Path::new(shared));
+        }
+    }
+
+    #[test]
+    fn system_directories_are_never_data() {
+        let data =
+            "/var/tmp /var/lib/jenkins /usr/src /usr/src/app /opt/app /var/www /run/user/1000/x /dev/shm/x";
+        data.split(' ').for_each(|path| assert!(can_be_data(Path::new(path)), "{path}"));
+        let system = "/ /nix /var /var/lib /var/log /usr /usr/sbin /usr/local/bin /opt /etc/ocfs2 /boot/grub /run \
+                      /run/lock /run/user/1000 /dev /dev/mapper /var/spool/cron/crontabs";
+        system.split(' ').for_each(|path| assert!(!can_be_data(Path::new(path)), "{path}"));
+    }
+}

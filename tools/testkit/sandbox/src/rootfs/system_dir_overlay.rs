@@ -1,0 +1,129 @@
+//! Makes the operating system's directories copy-on-write, or read-only where that is impossible.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use rustix::fs::{Access, access};
+use uo2cb_sys::mountinfo::{Mount, Mounts};
+
+use crate::paths::{INTERNAL_DIR, in_root};
+use crate::support::mount_helpers::{self, ignore_missing, with_path};
+
+/// The top-level directories of the operating system. All others hold the user's data.
+const SYSTEM_DIRECTORIES: [&str; 15] = [
+    "bin", "boot", "efi", "etc", "gnu", "lib", "lib32", "lib64", "libexec", "libx32", "nix", "opt", "sbin",
+    "usr", "var",
+];
+
+/// The size limit for copying a file that is a mount point. A larger file is bind-mounted read-only.
+const MAX_COPY_BYTES: u64 = 4 << 20;
+
+pub(crate) fn is_system(path: &Path) -> bool {
+    path.iter().nth(1).is_some_and(|top| SYSTEM_DIRECTORIES.iter().any(|name| top == *name))
+}
+
+/// Fills the new root directory with the host's top-level entries, except for those in `omitted`. Mounts at
+/// or below a `shared` path are left to [`super::shared_paths`].
+pub(crate) fn populate(root: &Path, omitted: &[&str], mounts: &Mounts, shared: &[PathBuf]) -> io::Result<()> {
+    let mut builder = Builder { root, mounts, shared, overlays: 0 };
+    for entry in fs::read_dir("/")? {
+        let entry = entry?;
+        if omitted.iter().any(|name| entry.file_name() == *name) {
+            continue;
+        }
+
+        let path = entry.path();
+        let kind = entry.file_type()?;
+        let target = in_root(root, &path);
+        let added = if kind.is_symlink() {
+            fs::read_link(&path).and_then(|link| std::os::unix::fs::symlink(link, &target))
+        } else if !kind.is_dir() {
+            mount_helpers::bind_read_only(&path, &target, false)
+        } else if is_system(&path) {
+            fs::create_dir(&target).and_then(|()| builder.directory(&path, true))
+        } else if path == Path::new("/root") && access(&path, Access::EXEC_OK).is_err() {
+            // Provide an empty /root, because this user cannot enter the host's. The user is root in the
+            // sandbox, so programs such as Ansible need to write there.
+            mount_helpers::mount_tmpfs(&target, "0700")
+        } else {
+            mount_helpers::bind(&path, &target, true)
+        };
+        ignore_missing(added).map_err(with_path(&path))?;
+    }
+    Ok(())
+}
+
+struct Builder<'a> {
+    root: &'a Path,
+    /// The host's mounts.
+    mounts: &'a Mounts,
+    shared: &'a [PathBuf],
+    overlays: usize,
+}
+
+impl Builder<'_> {
+    /// Adds the host's directory `path` and the mounts below it to the new root.
+    fn directory(&mut self, path: &Path, try_overlay: bool) -> io::Result<()> {
+        let target = in_root(self.root, path);
+        self.overlays += 1;
+        let scratch = in_root(self.root, INTERNAL_DIR).join("layers").join(self.overlays.to_string());
+
+        // Bind the directory read-only if an overlay is useless or cannot be mounted. An overlay keeps the
+        // permissions, so it is useless if this user may not write to the directory. Mounting fails if
+        // overlays are nested too deeply, or if the file system cannot be a lower layer.
+        let writable = try_overlay && access(path, Access::WRITE_OK).is_ok();
+        if !writable || mount_helpers::mount_overlay(path, &target, &scratch).is_err() {
+            return mount_helpers::bind_read_only(path, &target, true);
+        }
+
+        // Add the mounts below `path` one by one, because an overlay does not show them.
+        for mount in outermost_below(self.mounts, path) {
+            // Binding an automount point would trigger it.
+            if mount.kind != "autofs" && !self.shared.iter().any(|shared| mount.point.starts_with(shared)) {
+                match self.submount(mount) {
+                    // Ignore errors for non-local mounts. Even root cannot enter a FUSE mount that belongs to
+                    // another user or whose server has died.
+                    Err(_) if !is_local(mount) => {}
+                    other => ignore_missing(other).map_err(with_path(&mount.point))?,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn submount(&mut self, mount: &Mount) -> io::Result<()> {
+        let path = &mount.point;
+        let target = in_root(self.root, &mount.point);
+        if target.is_dir() {
+            return self.directory(path, is_local(mount));
+        }
+        if fs::metadata(path).is_ok_and(|found| found.is_file() && found.len() <= MAX_COPY_BYTES) {
+            // Copy a small file instead of bind-mounting it, so that programs can replace it by rename(2).
+            fs::remove_file(&target)?;
+            return mount_helpers::copy_file(path, &target);
+        }
+        mount_helpers::bind_read_only(path, &target, false)
+    }
+}
+
+/// Whether `mount` is a local file system. Only those get an overlay. Network and FUSE file systems are
+/// excluded because they may hang. Virtual file systems are excluded to keep startup fast, because a
+/// container host has hundreds of them below /var.
+fn is_local(mount: &Mount) -> bool {
+    mount.device.major != 0 && !mount.kind.starts_with("fuse")
+        || ["btrfs", "tmpfs", "zfs"].contains(&mount.kind.as_str())
+}
+
+/// The mounts below `dir` that are not nested in another mount below `dir`. If several mounts are stacked on
+/// one mount point, only the topmost is returned.
+fn outermost_below<'a>(mounts: &'a Mounts, dir: &Path) -> Vec<&'a Mount> {
+    // Skip mounts that are hidden by a later mount on `dir` or on one of its ancestors.
+    let covering = dir.ancestors().find_map(|point| mounts.top(point));
+    let is_visible = |mount: &&Mount| covering.is_none_or(|covering| mount.parent == covering.id);
+    let inside = mounts.iter().filter(|mount| mount.point != dir && mount.point.starts_with(dir));
+    let mut outermost: Vec<_> =
+        inside.filter(is_visible).filter_map(|mount| mounts.top(&mount.point)).collect();
+    outermost.sort_by_key(|mount| &mount.point);
+    outermost.dedup_by(|inner, outer| inner.point.starts_with(&outer.point));
+    outermost
+}

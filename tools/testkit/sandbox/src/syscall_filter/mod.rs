@@ -1,0 +1,96 @@
+//! Filters the system calls that could change the host despite the sandbox's namespaces, mounts and reduced
+//! capabilities.
+//!
+//! The rules are part of the seccomp filter that intercepts statfs(2). Some calls are always refused. If the
+//! decision depends on a path or a descriptor, the filter passes the call to the sandbox's init process.
+
+pub(crate) mod calling_thread;
+pub(crate) mod filter;
+pub(crate) mod handler_pool;
+pub(crate) mod host_mount_table;
+pub(crate) mod mount_syscall_filter;
+pub(crate) mod resolve;
+pub mod statfs;
+
+use std::io;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+
+use rustix::io::Errno;
+use rustix::mount::OpenTreeFlags;
+
+use self::filter::{Action, Rule};
+use self::mount_syscall_filter::SUPERBLOCK_REQUESTS;
+use self::resolve::Resolver;
+use self::statfs::{IoctlHandler, TypedTree};
+use crate::disks::file_disks::{CLONE_REQUEST, FileDisks};
+use crate::disks::loop_devices::{self, LoopDevices};
+use crate::disks::partition_devices::PARTITION_REQUESTS;
+use crate::support::seccomp_notify::{Call, Outcome};
+
+/// These calls affect global state: swap, kexec, process accounting, quotas, the kernel log, keyrings and BPF
+/// objects.
+const REFUSED_CALLS: [libc::c_long; 12] = [
+    libc::SYS_swapon,
+    libc::SYS_swapoff,
+    libc::SYS_kexec_load,
+    libc::SYS_kexec_file_load,
+    libc::SYS_acct,
+    libc::SYS_quotactl,
+    libc::SYS_quotactl_fd,
+    libc::SYS_syslog,
+    libc::SYS_add_key,
+    libc::SYS_request_key,
+    libc::SYS_keyctl,
+    libc::SYS_bpf,
+];
+
+pub(crate) fn rules() -> Vec<Rule> {
+    let refuse = Action::Fail(Errno::PERM);
+    let ioctl = |request: &u32, action| Rule::new(libc::SYS_ioctl, action).when(1, *request);
+    let mut rules: Vec<_> = REFUSED_CALLS.map(|call| Rule::new(call, refuse)).into();
+    rules.extend(loop_devices::REFUSED_REQUESTS.iter().map(|request| ioctl(request, refuse)));
+    let examined = loop_devices::REQUESTS.iter().chain(&SUPERBLOCK_REQUESTS).chain(&PARTITION_REQUESTS);
+    rules.extend(examined.map(|request| ioctl(request, Action::Notify)));
+    let mount_calls = [libc::SYS_mount, libc::SYS_umount2, libc::SYS_fsopen, libc::SYS_fspick];
+    rules.extend(mount_calls.map(|call| Rule::new(call, Action::Notify)));
+    rules.push(
+        Rule::new(libc::SYS_open_tree, Action::Notify).when_set(2, OpenTreeFlags::OPEN_TREE_CLONE.bits()),
+    );
+    // Refuse audit sockets with EPROTONOSUPPORT, like a kernel without audit support. PAM, sudo and useradd
+    // tolerate that error.
+    let no_audit = Rule::new(libc::SYS_socket, Action::Fail(Errno::PROTONOSUPPORT));
+    rules.push(no_audit.when(0, libc::AF_NETLINK as u32).when(2, libc::NETLINK_AUDIT as u32));
+    rules
+}
+
+/// Handles the intercepted calls. Returns once all filtered processes have exited and their loop devices are
+/// detached.
+pub(crate) fn serve(
+    listener: OwnedFd,
+    trees: Vec<TypedTree>,
+    partitions: IoctlHandler,
+    file_disks: FileDisks,
+) -> io::Result<()> {
+    let resolver = Resolver::new(trees.clone())?;
+    let loop_devices = Arc::new(LoopDevices::default());
+    let attached = Arc::clone(&loop_devices);
+    let handler = move |call: &Call| {
+        let request = (i64::from(call.number) == libc::SYS_ioctl).then_some(call.arguments[1] as u32);
+        let outcome = match request {
+            Some(CLONE_REQUEST) => file_disks.clone_file(&resolver, call),
+            Some(request) if loop_devices::REQUESTS.contains(&request) => loop_devices.ioctl(call, request),
+            Some(request) if PARTITION_REQUESTS.contains(&request) => match partitions(call) {
+                Some(Ok(())) => Ok(Outcome::Done),
+                Some(Err(errno)) => Err(errno),
+                None => Ok(Outcome::Continue),
+            },
+            _ => mount_syscall_filter::examine(&resolver, call),
+        };
+        outcome.unwrap_or_else(Outcome::Fails)
+    };
+
+    statfs::serve(listener, trees, Box::new(handler))?;
+    attached.wait_until_detached();
+    Ok(())
+}
