@@ -75,3 +75,29 @@ pub(crate) fn link_current_system(root: &Path) -> io::Result<()> {
         other => other,
     }
 }
+
+/// The directory that holds the state of modules and services. On a lab node, all commands share it until the
+/// node goes down.
+pub(crate) const STATE: &str = "/run/world/state";
+
+/// The top-level directories of the operating system. All others hold the user's data.
+const SYSTEM_DIRECTORIES: [&str; 15] = [
+    "bin", "boot", "efi", "etc", "gnu", "lib", "lib32", "lib64", "libexec", "libx32", "nix", "opt", "sbin",
+    "usr", "var",
+];
+
+pub(crate) fn is_system(path: &Path) -> bool {
+    path.iter().nth(1).is_some_and(|top| SYSTEM_DIRECTORIES.iter().any(|name| top == *name))
+}
+
+/// The entries of /dev that are not copied from the host, even if they are links or directories.
+pub(crate) const NOT_COPIED: [&str; 7] = ["hugepages", "initctl", "kmsg", "log", "mqueue", "pts", "shm"];
+
+/// In the fallback, the symlink from a node's directory to a second one for the private files, if the first cannot
+/// hold them.
+pub(crate) const FILES_LINK: &str = "files";
+
+/// The directory for /run and the other private files of the fallback's node whose directory is `node_dir`.
+pub(crate) fn files_dir(node_dir: &Path) -> PathBuf {
+    fs::read_link(node_dir.join(FILES_LINK)).unwrap_or_else(|_| node_dir.to_owned())
+}

@@ -9,7 +9,8 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::thread::{self, JoinHandle};
 
-use uo2cb_sandbox::statfs::{self, Magic, TypedTree};
+use uo2cb_sandbox::syscall_filter::statfs::{Magic, TypedTree};
+use uo2cb_sandbox::syscall_filter::{filter, handler_pool};
 use uo2cb_test_support::create_executable;
 
 use crate::common::{PYTHON, TestEnv, has_file, text};
@@ -71,10 +72,10 @@ impl Fixture {
 
     /// Starts a command with the filter installed, and a thread that handles its calls.
     fn start(&self, command: &mut Command) -> (Child, JoinHandle<()>) {
-        let (handover, _errors) = statfs::on_spawn(command, &[]).unwrap();
+        let (handover, _errors) = filter::on_spawn(command, &[]).unwrap();
         let child = command.spawn().unwrap();
         let listener = handover.listener().unwrap().unwrap();
         let trees = self.trees.clone();
-        (child, thread::spawn(|| statfs::serve(listener, trees, Box::new(|_| unreachable!())).unwrap()))
+        (child, thread::spawn(|| handler_pool::serve(listener, trees, Box::new(|_| unreachable!())).unwrap()))
     }
 }

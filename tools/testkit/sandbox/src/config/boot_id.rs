@@ -8,7 +8,7 @@ use rustix::param::clock_ticks_per_second;
 use rustix::thread::UnshareFlags;
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::namespaces::unshare;
+use crate::support::unshare::unshare;
 
 /// The identity of one boot of a node. A node counts as booted when its process starts.
 #[derive(Debug)]

@@ -1,23 +1,23 @@
 //! The configuration of a sandbox.
 
 pub(crate) mod boot_id;
+pub(crate) mod device;
 pub mod etc_hosts;
+pub(crate) mod log;
 pub mod o2cb_defaults;
 
 use std::ffi::OsString;
 use std::fs;
-use std::io::{self, Write};
+use std::io::{self};
 use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-use uo2cb_sys::error::CommandError;
-
 use self::boot_id::BootIdentity;
-use crate::disks::Device;
+use self::device::Device;
+use self::log::Log;
 use crate::paths::{CLUSTER_CONF, in_root};
-use crate::processes::syslog::Log;
-use crate::support::mount_helpers::with_path;
+use crate::support::syscall_errno::with_path;
 
 /// The configuration of a sandbox.
 #[derive(Debug)]
@@ -122,15 +122,6 @@ pub enum TreeSource {
     },
     /// This process has joined an existing sandbox. Background processes of the command keep running in it.
     Joined,
-}
-
-pub(crate) fn sandbox_error(what: &str, why: impl std::fmt::Display) -> CommandError {
-    CommandError::new(format!("run: {what}: {why}"))
-}
-
-/// Prints a warning. Unlike [`uo2cb_sys::error::warn`], it keeps "(os error N)" suffixes and escapes nothing.
-pub(crate) fn warn_verbatim(message: &str) {
-    let _ = writeln!(io::stderr(), "uo2cb: warning: {message}");
 }
 
 /// The network namespace of a sandbox.

@@ -28,7 +28,7 @@ use uo2cb_sys::mountinfo::Device;
 use uo2cb_sys::procfs::fd_path;
 
 use crate::paths::INTERNAL_DIR;
-use crate::rootfs::dev::{device_number, sysfs_dir};
+use crate::support::block_devices::{device_number, sysfs_dir};
 use crate::support::seccomp_notify::{Call, Outcome};
 use crate::support::syscall_errno::{errno, last_errno};
 

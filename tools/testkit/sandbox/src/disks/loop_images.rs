@@ -8,9 +8,9 @@ use std::{fs, io};
 
 use rustix::mount::{MountAttrFlags, mount_bind};
 
-use crate::paths::dir_entries;
-use crate::rootfs::system_dir_overlay::is_system;
-use crate::support::mount_helpers::{ignore_missing, restrict, with_path};
+use crate::paths::{dir_entries, is_system};
+use crate::support::mount_helpers::restrict;
+use crate::support::syscall_errno::{ignore_missing, with_path};
 
 /// Lists the images. Must be called while /sys is the host's.
 pub(crate) fn find() -> Vec<PathBuf> {

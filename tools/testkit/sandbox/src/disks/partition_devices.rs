@@ -20,13 +20,12 @@ use rustix::mount::{UnmountFlags, unmount};
 use uo2cb_sys::which;
 
 use super::{Disk, has_typed_mbr_entry};
-use crate::config::warn_verbatim;
-use crate::file_server::sysctl_overlay::{partition_name, partition_number};
 use crate::paths::subdirectories;
-use crate::rootfs::dev::{block_device, device_number, sysfs_dir};
-use crate::support::mount_helpers::with_path;
-use crate::support::syscall_errno::last_errno;
-use crate::syscall_filter::statfs::IoctlHandler;
+use crate::support::block_devices::{
+    block_device, device_number, partition_name, partition_number, sysfs_dir,
+};
+use crate::support::seccomp_notify::Call;
+use crate::support::syscall_errno::{last_errno, warn_verbatim, with_path};
 
 /// Requests from linux/fs.h and linux/blkpg.h.
 const BLKRRPART: u32 = 0x125f;
@@ -36,6 +35,9 @@ pub(crate) const PARTITION_REQUESTS: [u32; 2] = [BLKRRPART, BLKPG];
 const BLKPG_ARG_SIZE: usize = 24;
 const BLKPG_PARTITION_SIZE: usize = 152;
 const BLKPG_DATA_OFFSET: usize = 16;
+
+/// Handles an intercepted ioctl(2). Returns `None` to leave the call to the kernel.
+pub(crate) type IoctlHandler = Box<dyn Fn(&Call) -> Option<Result<(), Errno>> + Send + Sync>;
 
 /// Creates the device nodes for the partitions that exist at startup. Call this after /dev and /sys are in
 /// place.

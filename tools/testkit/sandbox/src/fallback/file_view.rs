@@ -10,16 +10,15 @@ use uo2cb_sys::escape::strip_errno;
 use uo2cb_sys::shadow_socket::TreeKind;
 use uo2cb_tracer::{HOSTNAME_FILE, MOUNT_TABLES, Trees};
 
-use super::private_dir::files_dir;
-use crate::config::etc_hosts;
-use crate::disks::{self, Disk};
+use crate::config::{Sandbox, TreeSource, etc_hosts};
+use crate::disks::{Disk, listings};
 use crate::file_server::sysctl_overlay::SysctlOverlay;
-use crate::paths::{CONFIG, DEBUGFS, RUN_MEDIA, in_root, link_current_system};
+use crate::kernel_modules;
+use crate::paths::{CONFIG, DEBUGFS, RUN_MEDIA, files_dir, in_root, link_current_system};
 use crate::processes::syslog;
 use crate::rootfs::etc_overlay::{HOSTNAME, HOSTS, MACHINE_ID, store_o2cb_settings};
 use crate::rootfs::host_identity::FALLBACK_ADDRESS;
-use crate::support::mount_helpers::with_path;
-use crate::{Sandbox, TreeSource, kernel_modules};
+use crate::support::syscall_errno::with_path;
 
 /// The parts of the host's /run that stay visible: the sessions' sockets, a container's secrets and mounted disks.
 const HOST_RUN_DIRS: [&str; 3] = ["/run/user", "/run/secrets", RUN_MEDIA];
@@ -195,7 +194,7 @@ impl<'a> FileView<'a> {
             }
         }
 
-        let added = disks::unlisted(&disks);
+        let added = listings::unlisted(&disks);
         if !added.is_empty() {
             let host = fs::read_to_string("/proc/partitions").unwrap_or_default();
             // The kernel omits the heading if it has no disk.

@@ -21,7 +21,6 @@ use std::path::PathBuf;
 pub use mount_probe::{try_mount, try_mount_on};
 pub use policy::FALLBACK_VAR;
 pub use private_dir::PrivateDir;
-pub(crate) use private_dir::files_dir;
 pub use selection::{Fallback, Selection};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::process_handle::ProcessHandle;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use uo2cb_node::mountpoint;
 
-use super::PrivateDir;
+use super::private_dir::PrivateDir;
 
 /// Whether this process can mount and unmount a tree without a new namespace, by itself or through fusermount3.
 /// Fails if there is no temporary directory in which to try it, or if the attempt deadlocks in the kernel.

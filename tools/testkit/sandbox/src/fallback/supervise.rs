@@ -23,15 +23,18 @@ use uo2cb_sys::{exec_error, which};
 use uo2cb_tracer::{Config, Tracer, Trees};
 
 use super::file_view::{FileView, check_redirection};
-use super::private_dir::{SEMAPHORE_DIR, files_dir};
-use super::{Fallback, LabNode, PrivateDir, SHADOW_DIR};
-use crate::config::sandbox_error;
-use crate::paths::{CLUSTER_CONF, CONFIG, RUNTIME_DIR, RUNTIME_DIR_ENV, in_root};
+use super::private_dir::{PrivateDir, SEMAPHORE_DIR};
+use super::selection::Fallback;
+use super::{LabNode, SHADOW_DIR};
+use crate::config::{Net, Sandbox, TreeSource};
+use crate::disks;
+use crate::paths::{CLUSTER_CONF, CONFIG, RUNTIME_DIR, RUNTIME_DIR_ENV, files_dir, in_root};
 use crate::processes::parent_link::{ExitReason, Message, ParentLink};
 use crate::processes::parent_process::Parent;
+use crate::processes::user_command::{command_line, not_started};
 use crate::processes::{daemon_process, init, syslog};
 use crate::reset::InitialState;
-use crate::{Net, Sandbox, TreeSource, command_line, disks, not_started};
+use crate::support::syscall_errno::sandbox_error;
 
 /// How long the command's killed descendants may take to exit.
 const REAP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -46,7 +49,7 @@ impl Sandbox {
         command: &[OsString],
     ) -> Result<(), CommandError> {
         let failed = |error: io::Error| CommandError::new(format!("run: {error}"));
-        disks::check(&self.devices)?;
+        disks::names::check(&self.devices)?;
 
         let daemon = lab_node.as_ref().map(|node| node.daemon.try_clone()).transpose().map_err(failed)?;
         // If the tracer is killed, this process must reap its children.
@@ -224,7 +227,7 @@ fn run_command(
 
     let daemon_result = match (daemon, &result) {
         (Some(daemon), Ok(Some(status))) => Err(daemon_process::exit_error(daemon, *status, &node.runtime)),
-        (Some(daemon), _) => init::stop(daemon, session.syslog.as_ref()).map_or(Ok(()), |status| {
+        (Some(daemon), _) => daemon_process::stop(daemon, session.syslog.as_ref()).map_or(Ok(()), |status| {
             daemon_process::check_stop(daemon, status, session.has_succeeded, &node.runtime)
         }),
         (None, _) => Ok(()),

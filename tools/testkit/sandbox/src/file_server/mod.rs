@@ -25,11 +25,11 @@ use uo2cb_sys::error::name_task_limit;
 use uo2cb_sys::mountinfo::Mounts;
 use uo2cb_sys::process_tree;
 
-use crate::namespaces;
 use crate::paths::{SYSFS, in_root};
-use crate::rootfs::shared_paths::CLONE_TREE;
-use crate::support::mount_helpers::{attach, create_mount_point, mount_tmpfs, switch_root, with_path};
+use crate::support::mount_helpers::{CLONE_TREE, attach, create_mount_point, mount_tmpfs, switch_root};
 use crate::support::run_in_child::send_descriptor;
+use crate::support::syscall_errno::with_path;
+use crate::support::unshare::unshare;
 
 /// The PID of the sandbox's init.
 pub(super) const INIT: u32 = 1;
@@ -120,7 +120,7 @@ fn serve(root: &Path, file_systems: Vec<FileSystem<'_>>, init: &UnixStream) -> i
     // SAFETY: mallopt(3) takes no pointers, and no other thread exists yet.
     unsafe { libc::mallopt(libc::M_MMAP_THRESHOLD, 128 << 10) };
 
-    namespaces::unshare(UnshareFlags::NEWNS)?;
+    unshare(UnshareFlags::NEWNS)?;
     // Any directory that the server does not need would do.
     let scratch = in_root(root, SYSFS);
     mount_tmpfs(&scratch, "0755")?;

@@ -9,6 +9,7 @@ use uo2cb_sys::mountinfo::Mounts;
 
 use crate::paths::{CONFIG, in_root, subdirectories};
 use crate::support::mount_helpers;
+use crate::support::syscall_errno::with_path;
 
 const HOST_CONFIGFS: &str = "/run/world/configfs";
 
@@ -24,7 +25,7 @@ pub(crate) fn bind_into_root(root: &Path, named: &[PathBuf]) -> io::Result<()> {
     mount_helpers::bind_read_only(Path::new(CONFIG), &target, true)?;
     for path in named {
         if let Ok(relative) = path.strip_prefix(CONFIG) {
-            mount_bind_recursive(path, target.join(relative)).map_err(mount_helpers::with_path(path))?;
+            mount_bind_recursive(path, target.join(relative)).map_err(with_path(path))?;
         }
     }
     Ok(())

@@ -13,19 +13,15 @@ pub(crate) mod module_files;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use rustix::mount::{UnmountFlags, mount_bind, unmount};
+use rustix::mount::{UnmountFlags, unmount};
 use rustix::process::geteuid;
 use uo2cb_node::control::{Found, sockets_in};
 use uo2cb_sys::error::CommandError;
 
 use self::module_files::mounts_of;
-use crate::TreeSource;
-use crate::dlm::dlm_locks::LabLocks;
-use crate::dlm::dlm_pins::RegionPins;
+use crate::file_server::sandbox_mounts;
 use crate::file_server::sysctl_overlay::SysctlOverlay;
-use crate::file_server::{FileSystem, sandbox_mounts};
-use crate::paths::{CONFIG, DLM, RUNTIME_DIR, SYSFS, backup_mount, empty_mount, in_root};
-use crate::support::replacement_support::STATE;
+use crate::paths::{CONFIG, DLM, RUNTIME_DIR, STATE, SYSFS, backup_mount, empty_mount};
 
 /// Why a module cannot be loaded or removed. The module keeps its state.
 #[derive(Debug, thiserror::Error)]
@@ -316,32 +312,6 @@ pub(super) fn file_systems(host: &str) -> String {
         }
     }
     text
-}
-
-/// The emulated `ocfs2_dlmfs`. Locks in this file system are local to the node and invisible to other nodes.
-pub(super) fn dlmfs(root: &Path, trees: &TreeSource) -> io::Result<FileSystem<'static>> {
-    fs::create_dir_all(in_root(root, backup_mount(DLM)))?;
-    let (tree, lab) = match trees {
-        TreeSource::Mounted { config, runtime, node, lab_nodes, .. } => {
-            (config.clone(), Some((lab_nodes.clone(), runtime.clone(), *node)))
-        }
-        _ => (CONFIG.into(), None),
-    };
-    Ok(FileSystem::directory(backup_mount(DLM), |point| {
-        let lab =
-            lab.map(|(names, runtime, node)| LabLocks::open(&runtime, node).map(|locks| (names, locks)));
-        crate::dlm::dlmfs::mount(point, Box::new(RegionPins::new(tree, lab.transpose()?)))
-    }))
-}
-
-/// Creates /dlm, and binds the [`dlmfs`] to it if a cluster is online.
-pub(super) fn mount_dlmfs(root: &Path, trees: &TreeSource) -> io::Result<()> {
-    let target = in_root(root, DLM);
-    fs::create_dir(&target)?;
-    if !matches!(trees, TreeSource::Start { cluster_conf: None, .. }) {
-        mount_bind(in_root(root, backup_mount(DLM)), target)?;
-    }
-    Ok(())
 }
 
 pub(super) fn add_to_sysfs(sys: &mut SysctlOverlay) {

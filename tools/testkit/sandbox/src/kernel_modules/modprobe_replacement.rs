@@ -9,8 +9,8 @@ use rustix::fs::{FlockOperation, flock};
 use uo2cb_sys::error::CommandError;
 
 use super::Module;
-use crate::paths::MODULE_LIST;
-use crate::support::replacement_support::{STATE, host_program, run_host_program, write_output};
+use crate::paths::{MODULE_LIST, STATE};
+use crate::support::replacement_support::{host_program, run_host_program, write_output};
 
 /// The plugin for userspace cluster stacks. The host may have it, but it would not work with the emulated modules.
 const USER_STACK: &str = "ocfs2_stack_user";

@@ -10,39 +10,23 @@ use std::fmt::Display;
 use std::fs::{self, File};
 use std::os::fd::AsFd;
 use std::path::PathBuf;
-use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
-use rustix::process::{getegid, geteuid};
 use rustix::system::sethostname;
-use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space, unshare_unsafe};
+use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::process_tree::to_pid;
 use uo2cb_sys::procfs;
 
 use self::probe::{Denial, Needs, Step};
-use crate::{Net, Sandbox};
+use crate::config::{Net, Sandbox};
+use crate::support::unshare::{IdMaps, started_by_root, unshare};
 
 /// How long to wait for another sandbox that is still creating its namespaces.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
-
-/// Whether root started this process. `enter_user` caches the result before it creates the user namespace. If
-/// writing the UID map then fails, geteuid(2) no longer returns the original UID.
-pub(crate) fn started_by_root() -> bool {
-    static ROOT: OnceLock<bool> = OnceLock::new();
-    *ROOT.get_or_init(|| geteuid().is_root())
-}
-
-/// Calls unshare(2) for namespaces. It only makes a system call, so it is safe after fork(2).
-pub(crate) fn unshare(flags: UnshareFlags) -> Result<(), Errno> {
-    assert!(!flags.contains(UnshareFlags::FILES));
-    // SAFETY: only `CLONE_FILES` makes this call unsafe, and that flag is not set.
-    unsafe { unshare_unsafe(flags) }
-}
 
 /// Enters a new user namespace, in which this process is root. The same unshare(2) call also creates the
 /// namespaces in `others`. Must be called while the process is single-threaded.
@@ -51,32 +35,6 @@ pub fn enter_user(others: UnshareFlags) -> io::Result<()> {
     started_by_root();
     unshare(UnshareFlags::NEWUSER | others)?;
     Ok(id_maps.write()?)
-}
-
-/// The contents of uid_map and gid_map that make this process root in a new user namespace.
-pub(crate) struct IdMaps {
-    user: String,
-    group: String,
-}
-
-impl IdMaps {
-    /// Must be called before the user namespace is entered.
-    pub(crate) fn of_this_process() -> Self {
-        Self { user: format!("0 {} 1", geteuid().as_raw()), group: format!("0 {} 1", getegid().as_raw()) }
-    }
-
-    /// Only makes system calls, so it is safe after fork(2).
-    pub(crate) fn write(&self) -> Result<(), Errno> {
-        for (path, text) in [
-            (c"/proc/self/setgroups", "deny"),
-            (c"/proc/self/uid_map", &self.user),
-            (c"/proc/self/gid_map", &self.group),
-        ] {
-            let file = rustix::fs::open(path, OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty())?;
-            rustix::io::write(file, text.as_bytes())?;
-        }
-        Ok(())
-    }
 }
 
 /// Creates an IPC namespace. It exists as long as the returned descriptor is open or a process is inside it.

@@ -16,8 +16,8 @@ use rustix::process::{chdir, pivot_root};
 use rustix::thread::{UnshareFlags, move_into_link_name_space};
 
 use super::capabilities::owning_user_namespace;
-use super::{IdMaps, unshare};
 use crate::support::run_in_child;
+use crate::support::unshare::{IdMaps, unshare};
 
 /// Creates the tmpfs. Returns its mount namespace, which keeps it alive.
 pub fn create() -> io::Result<OwnedFd> {

@@ -4,20 +4,29 @@ use std::ffi::OsString;
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
-use rustix::process::{Pid, WaitStatus};
+use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, waitpid};
 use uo2cb_node::SELF_FENCE_STATUS;
 use uo2cb_node::control::{Client, FenceRecord, sockets_in};
 use uo2cb_process::{daemonize, parent_death};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::process_handle::ProcessHandle;
 use uo2cb_sys::procfs::state_and_parent;
 
-use crate::config::sandbox_error;
+use super::syslog;
 use crate::kernel_modules::configfs_passthrough;
 use crate::paths::{CONFIG, DEBUGFS, RUNTIME_DIR_ENV, SYSFS};
+use crate::support::syscall_errno::sandbox_error;
 
 /// The exit status of a sandbox's daemon that has stopped cleanly, but has never injected a call fault of its options.
 pub const UNUSED_FAULT_STATUS: i32 = 3;
+
+/// How long the daemon may take to leave its heartbeat regions. After that, all remaining processes are
+/// killed.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
+
+const LOG_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns once the daemon has mounted its trees.
 pub(crate) fn start(program: &Path, options: &[OsString], log: &Path) -> Result<Pid, CommandError> {
@@ -98,4 +107,21 @@ pub(crate) fn exit_error(pid: Pid, status: WaitStatus, runtime: &Path) -> Comman
         (code, None) => format!("exit status {}", code.unwrap_or_default()),
     };
     sandbox_error("the sandbox was shut down because the daemon exited", how)
+}
+
+/// Shuts the daemon down cleanly, so that other nodes see it leave its regions. A paused daemon is resumed
+/// first. Returns its wait status, or `None` if it did not exit in time.
+pub(crate) fn stop(daemon: Pid, syslog: Option<&syslog::Forwarder>) -> Option<WaitStatus> {
+    let process = ProcessHandle::open_existing(daemon).ok()?;
+    // This daemon discards SIGTERM, which may have been sent to all processes.
+    let _ = kill_process(daemon, Signal::POWER);
+    let _ = kill_process(daemon, Signal::CONT);
+
+    let mut waited = Duration::ZERO;
+    while waited < SHUTDOWN_TIMEOUT && !process.has_exited(LOG_POLL_INTERVAL) {
+        // The daemon may only be waiting for a slow reader of its `--trace` output.
+        let is_log_blocked = syslog.is_some_and(syslog::Forwarder::is_log_blocked);
+        waited = if is_log_blocked { Duration::ZERO } else { waited + LOG_POLL_INTERVAL };
+    }
+    waitpid(Some(daemon), WaitOptions::NOHANG).ok()?.map(|(_, status)| status)
 }

@@ -6,33 +6,28 @@ use std::fs::{DirEntry, File};
 use std::io::Write;
 use std::os::fd::RawFd;
 use std::path::Path;
-use std::time::Duration;
 
 use rustix::fs::Mode;
-use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, umask, wait, waitpid};
+use rustix::process::{Pid, WaitOptions, WaitStatus, umask, wait, waitpid};
 use uo2cb_node::control::listen;
 use uo2cb_node::{HeartbeatProxies, mountpoint};
 use uo2cb_process::log_file::open_log;
 use uo2cb_process::{print_text, set_title, spawn};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::process_handle::ProcessHandle;
 use uo2cb_sys::process_tree;
 
+use super::daemon_process::{self, stop};
 use super::parent_link::{ExitReason, Message, ParentLink};
-use super::{daemon_process, syslog, user_command};
-use crate::config::sandbox_error;
+use super::{syslog, user_command};
+use crate::config::{Net, Sandbox, TreeSource};
 use crate::disks::file_disks::FileDisks;
 use crate::disks::{self, Disk};
 use crate::kernel_modules::{self, module_files};
 use crate::namespaces::{self, capabilities};
+use crate::paths;
 use crate::reset::InitialState;
 use crate::rootfs::{self, host_identity};
-use crate::{Net, Sandbox, TreeSource, paths};
-
-/// How long the daemon may take to leave its heartbeat regions. After that, all remaining processes are
-/// killed.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
-const LOG_POLL_INTERVAL: Duration = Duration::from_millis(100);
+use crate::support::syscall_errno::sandbox_error;
 
 /// Runs the command. If this process is PID 1, the kernel kills all other processes in the PID namespace when it exits.
 pub(crate) fn supervise(
@@ -279,21 +274,4 @@ pub(crate) fn detach_from_caller() {
     }
 
     let _ = std::env::set_current_dir("/");
-}
-
-/// Shuts the daemon down cleanly, so that other nodes see it leave its regions. A paused daemon is resumed
-/// first. Returns its wait status, or `None` if it did not exit in time.
-pub(crate) fn stop(daemon: Pid, syslog: Option<&syslog::Forwarder>) -> Option<WaitStatus> {
-    let process = ProcessHandle::open_existing(daemon).ok()?;
-    // This daemon discards SIGTERM, which may have been sent to all processes.
-    let _ = kill_process(daemon, Signal::POWER);
-    let _ = kill_process(daemon, Signal::CONT);
-
-    let mut waited = Duration::ZERO;
-    while waited < SHUTDOWN_TIMEOUT && !process.has_exited(LOG_POLL_INTERVAL) {
-        // The daemon may only be waiting for a slow reader of its `--trace` output.
-        let is_log_blocked = syslog.is_some_and(syslog::Forwarder::is_log_blocked);
-        waited = if is_log_blocked { Duration::ZERO } else { waited + LOG_POLL_INTERVAL };
-    }
-    waitpid(Some(daemon), WaitOptions::NOHANG).ok()?.map(|(_, status)| status)
 }

@@ -49,7 +49,7 @@ impl Sandbox {
     }
 
     fn launch(self, lab_node: Option<ProcessHandle>, command: &[OsString]) -> Result<(), CommandError> {
-        disks::check(&self.devices)?;
+        disks::names::check(&self.devices)?;
         let hides_conf = |path: &PathBuf| Path::new(CLUSTER_CONF).starts_with(path);
         if matches!(self.trees, TreeSource::Start { cluster_conf: Some(_), .. })
             && self.shared_paths.iter().any(hides_conf)

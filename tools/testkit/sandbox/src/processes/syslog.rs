@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::net::Shutdown;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixDatagram;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, SystemTime};
@@ -14,37 +14,9 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::{Errno, retry_on_intr, write};
 use rustix::net::{RecvFlags, recv};
 use serde_json::json;
-use uo2cb_process::log_file::STDERR;
 use uo2cb_protocol::utc;
 use uo2cb_sys::error::name_task_limit;
 use uo2cb_sys::unix_socket::with_short_path;
-
-use crate::paths::RUNTIME_DIR;
-
-/// The log of the sandbox's node.
-#[derive(Debug)]
-pub struct Log {
-    /// The path of the log file.
-    pub path: PathBuf,
-    /// Whether the file outlives the sandbox.
-    pub persistent: bool,
-    /// Whether lines are JSON objects instead of text.
-    pub json: bool,
-}
-
-impl Log {
-    /// A log at `path`. If `path` is `None`, the log is temporary and is discarded with the sandbox.
-    pub fn new(path: Option<PathBuf>, json: bool) -> Self {
-        let path = path.map(|path| std::path::absolute(&path).unwrap_or(path));
-        let persistent = path.is_some();
-        Self { path: path.unwrap_or_else(|| Path::new(RUNTIME_DIR).join("node.log")), persistent, json }
-    }
-
-    /// A log that goes to standard error.
-    pub fn stderr(json: bool) -> Self {
-        Self { path: STDERR.into(), persistent: false, json }
-    }
-}
 
 pub(crate) const SOCKET_PATH: &str = "/dev/log";
 /// Longer messages are truncated, as syslogd does.

@@ -12,14 +12,15 @@ use uo2cb_sys::exec_error::{self, ExecError};
 use uo2cb_sys::which;
 
 use super::parent_link::ParentLink;
-use crate::Environment;
+use crate::config::Environment;
+use crate::disks::Disk;
 use crate::disks::file_disks::FileDisks;
-use crate::disks::{Disk, partition_devices};
+use crate::disks::partition_devices::{self, IoctlHandler};
 use crate::kernel_modules::module_files;
 use crate::paths::{self, CONFIG, DEBUGFS, DLM, KERNEL_SYSFS, RUNTIME_DIR_ENV, SYSFS};
-use crate::services::NO_REDIRECT_ENV;
-use crate::syscall_filter::filter::{ErrorReceiver, ListenerReceiver};
-use crate::syscall_filter::statfs::{self, IoctlHandler, Magic, TypedTree};
+use crate::services::spawn::NO_REDIRECT_ENV;
+use crate::syscall_filter::filter::{self, ErrorReceiver, ListenerReceiver};
+use crate::syscall_filter::statfs::{Magic, TypedTree};
 use crate::syscall_filter::{self};
 
 /// Makes the kernel kill `command` when this process exits. This matters only if this process has joined an
@@ -76,7 +77,7 @@ pub(crate) struct UserCommand {
 impl UserCommand {
     pub(crate) fn start(mut self) -> Result<Pid, CommandError> {
         let child = self.command.spawn().map_err(|error| match self.errors.install_error() {
-            Some(errno) => CommandError::new(format!("run: {}", statfs::explain_error(errno))),
+            Some(errno) => CommandError::new(format!("run: {}", filter::explain_error(errno))),
             None => not_started(exec_error::not_started(self.command.get_program(), &which::path(), &error)),
         })?;
         Ok(Pid::from_child(&child))
@@ -84,7 +85,7 @@ impl UserCommand {
 }
 
 fn intercept_error(error: io::Error) -> CommandError {
-    crate::config::sandbox_error("cannot intercept statfs(2)", error)
+    crate::support::syscall_errno::sandbox_error("cannot intercept statfs(2)", error)
 }
 
 /// Prepares the command, or a shell if `argv` is empty.
@@ -128,7 +129,7 @@ pub(crate) fn prepare(
     die_with_parent(&mut command);
     let mut rules = syscall_filter::rules();
     rules.extend(file_disks.rule());
-    let (receiver, errors) = statfs::on_spawn(&mut command, &rules).map_err(intercept_error)?;
+    let (receiver, errors) = filter::on_spawn(&mut command, &rules).map_err(intercept_error)?;
     // This comes last, so that no signal can kill the child before it has sent its seccomp listener.
     parent.announce_start(&mut command)?;
 

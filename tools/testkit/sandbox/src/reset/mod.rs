@@ -18,15 +18,15 @@ use uo2cb_sys::dir_tree::SavedFiles;
 use uo2cb_sys::error::CommandError;
 
 use self::mounts::SavedMounts;
-use crate::fallback::files_dir;
+use crate::config::Sandbox;
 use crate::file_server::sysctl_overlay::originals_dir;
 use crate::paths::{
-    CONFIG, DLM, RESET_MARKER, RUNTIME_DIR, WRITTEN_SETTINGS, backup_mount, dir_entries, in_root,
+    CONFIG, DLM, RESET_MARKER, RUNTIME_DIR, STATE, WRITTEN_SETTINGS, backup_mount, dir_entries, files_dir,
+    in_root,
 };
 use crate::rootfs::shared_paths;
-use crate::support::mount_helpers::{ignore_missing, with_path};
-use crate::support::replacement_support::STATE;
-use crate::{Sandbox, kernel_modules, services};
+use crate::support::syscall_errno::{ignore_missing, with_path};
+use crate::{kernel_modules, services};
 
 /// The places where distributions keep o2cb's configuration.
 pub const O2CB_FILES: [&str; 4] =

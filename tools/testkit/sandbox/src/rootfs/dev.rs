@@ -6,16 +6,17 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{CWD, FileType, Mode, fstat, major, makedev, minor, mknodat};
+use rustix::fs::{CWD, FileType, Mode, fstat, mknodat};
 use rustix::mount::{MountFlags, MoveMountFlags, mount, move_mount};
 use rustix::stdio::{stderr, stdin, stdout};
-use uo2cb_sys::mountinfo::{Device, Mounts};
+use uo2cb_sys::mountinfo::Mounts;
 
 use super::terminals;
 use crate::disks::Disk;
-use crate::file_server::INIT;
-use crate::paths::{dir_entries, in_root, subdirectories};
-use crate::support::mount_helpers::{self, ignore_missing, with_path};
+use crate::paths::{NOT_COPIED, dir_entries, in_root, subdirectories};
+use crate::support::block_devices::{block_device, device_number, sysfs_dir};
+use crate::support::syscall_errno::{ignore_missing, with_path};
+use crate::support::{copy, mount_helpers};
 
 /// The character devices that hold no host state. All others are omitted, except for the caller's terminal.
 const CHARACTER_DEVICES: [&str; 14] = [
@@ -34,9 +35,6 @@ const CHARACTER_DEVICES: [&str; 14] = [
     "vsock",
     "zero",
 ];
-
-/// The entries that are not copied from the host, even if they are links or directories.
-pub(crate) const NOT_COPIED: [&str; 7] = ["hugepages", "initctl", "kmsg", "log", "mqueue", "pts", "shm"];
 
 /// Creates and fills /dev under `root`. `shm` is the mount of the lab node's /dev/shm, and `mounts` is the
 /// host's mount table. Of the host's disks, only those in `shared` appear.
@@ -169,7 +167,7 @@ impl Builder<'_> {
 /// Creates a separate inode for the device, so that chmod(2) and chown(2) do not affect the host's inode.
 fn copy_node(path: &Path, metadata: &Metadata, target: &Path) -> io::Result<()> {
     match mknodat(CWD, target, FileType::from_raw_mode(metadata.mode()), Mode::empty(), metadata.rdev()) {
-        Ok(()) => mount_helpers::copy_owner_and_mode(path, target),
+        Ok(()) => copy::copy_owner_and_mode(path, target),
         // See `terminals`.
         Err(_) if path == Path::new("/dev/ptmx") => Ok(()),
         // Fall back on a read-only bind mount. It protects the host's inode, but still allows I/O on the
@@ -184,25 +182,4 @@ fn with_partitions(path: &Path) -> Vec<u64> {
     let dir = sysfs_dir(disk);
     let partitions = subdirectories(&dir).filter(|dir| dir.join("partition").exists());
     partitions.filter_map(|dir| device_number(&dir)).chain([disk]).collect()
-}
-
-/// Whether the sandbox's /dev has the disk that /sys and /proc call `name`. This is for the file server, which has
-/// another root directory.
-pub(crate) fn has_disk(name: &str) -> bool {
-    let path = format!("/proc/{INIT}/root/dev/{}", name.replace('!', "/"));
-    fs::symlink_metadata(path).is_ok()
-}
-
-pub(crate) fn block_device(path: &Path) -> Option<u64> {
-    fs::metadata(path).ok().filter(|found| found.file_type().is_block_device()).map(|found| found.rdev())
-}
-
-pub(crate) fn sysfs_dir(disk: u64) -> PathBuf {
-    format!("/sys/dev/block/{}:{}", major(disk), minor(disk)).into()
-}
-
-/// The device number of a directory in /sys/class/block.
-pub(crate) fn device_number(dir: &Path) -> Option<u64> {
-    let device: Device = fs::read_to_string(dir.join("dev")).ok()?.trim().parse().ok()?;
-    Some(makedev(device.major, device.minor))
 }

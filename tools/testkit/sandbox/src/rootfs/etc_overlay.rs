@@ -10,7 +10,9 @@ use rustix::mount::mount_bind;
 use uo2cb_sys::dir_tree::TempDir;
 
 use crate::paths::{INTERNAL_DIR, PERSISTENT_ETC};
-use crate::support::mount_helpers::{copy_tree, make_private, with_path};
+use crate::support::copy::copy_tree;
+use crate::support::mount_helpers::make_private;
+use crate::support::syscall_errno::with_path;
 
 /// The directories that control what the host runs later or at its next boot:
 ///

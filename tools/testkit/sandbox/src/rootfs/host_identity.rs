@@ -19,12 +19,10 @@ use rustix::fs::{FlockOperation, Mode, OFlags, ResolveFlags, flock, openat2};
 use rustix::mount::{UnmountFlags, mount_bind, unmount};
 
 use super::etc_overlay::{HOSTNAME, HOSTS, MACHINE_ID};
-use super::system_dir_overlay::is_system;
-use crate::config::etc_hosts;
+use crate::config::{Net, Sandbox, etc_hosts};
 use crate::namespaces::network;
-use crate::paths::{INTERNAL_DIR, PERSISTENT_ETC};
-use crate::support::mount_helpers::with_path;
-use crate::{Net, Sandbox};
+use crate::paths::{INTERNAL_DIR, PERSISTENT_ETC, is_system};
+use crate::support::syscall_errno::with_path;
 
 const NAMES: [&str; 3] = [HOSTS, HOSTNAME, MACHINE_ID];
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);

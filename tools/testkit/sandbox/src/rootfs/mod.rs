@@ -23,19 +23,22 @@ use uo2cb_sys::mountinfo::Mounts;
 use uo2cb_sys::statx;
 
 use self::shared_paths::HostMounts;
+use crate::config::{Sandbox, TreeSource};
 use crate::disks::file_disks::{self, FileDisks};
 use crate::disks::{Disk, loop_images};
+use crate::dlm;
 use crate::file_server::FileServer;
-use crate::kernel_modules::{self, configfs_passthrough};
+use crate::kernel_modules::configfs_passthrough;
 use crate::namespaces::pid_offset::PidOffset;
 use crate::paths::{
     CONFIG, DEBUGFS, DLM, PERSISTENT_ETC, RUNTIME_DIR, SYSFS, backup_mount, in_root, link_current_system,
 };
+use crate::support::copy::copy_file;
 use crate::support::mount_helpers::{
-    bind, copy_file, create_mount_point, mount_tmpfs, stop_mount_propagation, switch_root, with_path,
+    bind, create_mount_point, mount_tmpfs, stop_mount_propagation, switch_root,
 };
+use crate::support::syscall_errno::with_path;
 use crate::syscall_filter::host_mount_table::HostMountTable;
-use crate::{Sandbox, TreeSource};
 
 /// Builds the new root directory and switches to it. This process must be alone in its mount namespace, and
 /// have only one thread. Returns the PID of the file server, and its disks.
@@ -82,7 +85,7 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     let mut file_systems = vec![
         proc_and_sys::sysfs_overlay(root, disks, sandbox).map_err(with_path(Path::new("/sys")))?,
         proc_and_sys::sysctl_overlay(sandbox, sysctls),
-        kernel_modules::dlmfs(root, &sandbox.trees)?,
+        dlm::file_system(root, &sandbox.trees)?,
     ];
     file_systems.extend(proc_files::lists(root, disks, &mounts)?);
     file_systems.extend(disk_file_systems);
@@ -109,7 +112,7 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     if subsystems {
         configfs_passthrough::bind_into_root(root, &named)?;
     }
-    kernel_modules::mount_dlmfs(root, &sandbox.trees).map_err(with_path(Path::new(DLM)))?;
+    dlm::mount(root, &sandbox.trees).map_err(with_path(Path::new(DLM)))?;
 
     bind_mounted_trees(root, &sandbox.trees)?;
 

@@ -14,15 +14,15 @@ use rustix::mount::{
 };
 use uo2cb_sys::mountinfo::Mounts;
 
-use super::dev;
-use super::shared_paths::CLONE_TREE;
-use crate::disks::Disk;
+use crate::config::{Net, Sandbox};
+use crate::disks::{Disk, listings};
 use crate::file_server::FileSystem;
 use crate::file_server::sysctl_overlay::{self, SysctlOverlay};
+use crate::kernel_modules;
 use crate::paths::{CONFIG, DEBUGFS, KERNEL_SYSFS, PERSISTENT_ETC, SYSFS, WRITTEN_SETTINGS, in_root};
 use crate::support::locked_mounts;
-use crate::support::mount_helpers::{attach, bind_entries, ignore_missing, mount_tmpfs, with_path};
-use crate::{Net, Sandbox, kernel_modules};
+use crate::support::mount_helpers::{CLONE_TREE, attach, bind_entries, mount_tmpfs};
+use crate::support::syscall_errno::{ignore_missing, with_path};
 
 /// The sysctls that belong to the sandbox's own IPC, UTS and PID namespaces. Writes to them go to the kernel.
 const NAMESPACED_SYSCTLS: [&str; 16] = [
@@ -65,7 +65,7 @@ pub(crate) fn sysfs_overlay(
 
     let mut overlay =
         SysctlOverlay { kept: Some(written_settings_dir(sandbox, "sys")), ..SysctlOverlay::default() };
-    overlay.is_unlisted = Some(is_hidden_disk);
+    overlay.is_unlisted = Some(listings::is_hidden_disk);
     for (disk, number) in disks.iter().zip(0..) {
         disk.add_to_sysfs(number, &mut overlay);
     }
@@ -79,12 +79,6 @@ pub(crate) fn sysfs_overlay(
         mount_bind_recursive(kernel, point)?;
         sysctl_overlay::mount_with_generator(point, overlay, kernel_modules::generate_sysfs_file)
     }))
-}
-
-/// Whether a path relative to /sys lists a disk that the sandbox's /dev lacks.
-fn is_hidden_disk(path: &Path) -> bool {
-    let name = path.strip_prefix("block").or_else(|_| path.strip_prefix("class/block"));
-    name.is_ok_and(|name| name.iter().count() == 1 && !dev::has_disk(&name.to_string_lossy()))
 }
 
 /// Creates /sys in the new root, from the entries of the [`sysfs_overlay`]. `has_legacy_link` adds /sys/o2cb, which

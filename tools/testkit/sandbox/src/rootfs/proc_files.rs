@@ -14,8 +14,7 @@ use uo2cb_fusefs::SUBTYPE;
 use uo2cb_sys::mountinfo::{Mounts, unescape};
 use uo2cb_sys::statx;
 
-use super::dev;
-use crate::disks::{self, Disk};
+use crate::disks::{Disk, listings};
 use crate::file_server::{FileSystem, INIT, generated_file, sandbox_mounts};
 use crate::kernel_modules;
 use crate::paths::{CONFIG, DEBUGFS, MODULE_LIST, backup_mount, in_root};
@@ -30,12 +29,14 @@ pub(crate) fn lists(root: &Path, disks: &[Disk], host: &Mounts) -> io::Result<Ve
         disks.iter().filter_map(|disk| Some((disk.kernel_name()?.to_owned(), disk.name.clone()))).collect();
     let mut lists = Vec::new();
     for (path, name_column, added) in
-        [("/proc/partitions", 3, disks::unlisted(disks)), ("/proc/diskstats", 2, String::new())]
+        [("/proc/partitions", 3, listings::unlisted(disks)), ("/proc/diskstats", 2, String::new())]
     {
         // No file can be added to /proc.
         if in_root(root, path).exists() {
             let names = names.clone();
-            let filter = move |text: &str| visible_disks(&disks::rename(text, &names), name_column) + &added;
+            let filter = move |text: &str| {
+                listings::visible_disks(&listings::rename(text, &names), name_column) + &added
+            };
             lists.push(filtered(path, path, filter));
         }
     }
@@ -48,15 +49,6 @@ pub(crate) fn lists(root: &Path, disks: &[Disk], host: &Mounts) -> io::Result<Ve
     let disks: Vec<_> = disks.iter().map(Disk::path).collect();
     lists.push(generated("/proc/mounts", Box::new(move |thread| mounts(thread, &inherited_trees, &disks))));
     Ok(lists)
-}
-
-/// Removes the lines of the disks that the sandbox's /dev lacks. A disk's line starts with its major number.
-fn visible_disks(list: &str, name_column: usize) -> String {
-    let is_hidden = |line: &str| {
-        line.trim_start().starts_with(|first: char| first.is_ascii_digit())
-            && !line.split_whitespace().nth(name_column).is_some_and(dev::has_disk)
-    };
-    list.split_inclusive('\n').filter(|line| !is_hidden(line)).collect()
 }
 
 /// Shows the list at `MODULE_LIST` as /proc/modules too, if the kernel has that file.

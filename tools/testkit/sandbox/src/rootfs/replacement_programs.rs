@@ -18,11 +18,13 @@ use uo2cb_sys::procfs::fd_path;
 use uo2cb_sys::{statx, which};
 
 use super::proc_and_sys;
+use crate::config::Sandbox;
 use crate::kernel_modules::{CONFIGFS, DLMFS, NODE_MANAGER, modprobe_replacement, removed_marker};
-use crate::paths::{CONFIG, DEBUGFS, DLM, INTERNAL_DIR, backup_mount, empty_mount};
-use crate::support::mount_helpers::{bind, bind_entries, make_copy_on_write, mount_tmpfs, with_path};
-use crate::support::replacement_support::{HOST_PROGRAMS, STATE, exec, host_program};
-use crate::{Sandbox, services};
+use crate::paths::{CONFIG, DEBUGFS, DLM, INTERNAL_DIR, STATE, backup_mount, empty_mount};
+use crate::services;
+use crate::support::mount_helpers::{bind, bind_entries, make_copy_on_write, mount_tmpfs};
+use crate::support::replacement_support::{HOST_PROGRAMS, exec, host_program};
+use crate::support::syscall_errno::with_path;
 
 /// This executable, at a path that every user of the sandbox can reach.
 const EXECUTABLE: &str = "/run/world/uo2cb";

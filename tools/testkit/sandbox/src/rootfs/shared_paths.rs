@@ -12,18 +12,18 @@ use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
 use rustix::fs::{Access, CWD, FileType, StatVfs, StatVfsMountFlags, access, fstat, fstatvfs, statvfs};
-use rustix::mount::{MoveMountFlags, OpenTreeFlags, UnmountFlags, move_mount, open_tree, unmount};
+use rustix::mount::{MoveMountFlags, UnmountFlags, move_mount, open_tree, unmount};
 use rustix::thread::UnshareFlags;
 use uo2cb_sys::error::{CommandError, warn};
 use uo2cb_sys::escape::escape_path;
 
 use super::etc_overlay::PRIVATE_DIRS;
-use super::system_dir_overlay::is_system;
 use super::terminals;
-use crate::namespaces::unshare;
-use crate::paths::{CONFIG, DLM, INTERNAL_DIR, RUN_MEDIA, RUNTIME_DIR, dir_entries};
-use crate::support::mount_helpers::{create_mount_point, stop_mount_propagation, with_path};
+use crate::paths::{CONFIG, DLM, INTERNAL_DIR, RUN_MEDIA, RUNTIME_DIR, dir_entries, is_system};
+use crate::support::mount_helpers::{CLONE_TREE, create_mount_point, stop_mount_propagation};
 use crate::support::run_in_child;
+use crate::support::syscall_errno::with_path;
+use crate::support::unshare::unshare;
 
 /// The names of system directories. A path stays private if all of its components are in this list, as in
 /// /usr/local/bin. That holds even for the working or home directory. A leading /var is ignored, so /var/lib
@@ -130,9 +130,6 @@ pub struct HostMounts {
     mounts: Vec<(PathBuf, OwnedFd)>,
     is_for_new_sandbox: bool,
 }
-
-pub(crate) const CLONE_TREE: OpenTreeFlags =
-    OpenTreeFlags::OPEN_TREE_CLONE.union(OpenTreeFlags::AT_RECURSIVE).union(OpenTreeFlags::OPEN_TREE_CLOEXEC);
 
 impl HostMounts {
     /// Copies the mounts at `paths`. Must be called in the sandbox's mount namespace, before pivot_root(2).

@@ -6,21 +6,12 @@ use std::{fs, io};
 use rustix::fs::{Access, access};
 use uo2cb_sys::mountinfo::{Mount, Mounts};
 
-use crate::paths::{INTERNAL_DIR, in_root};
-use crate::support::mount_helpers::{self, ignore_missing, with_path};
-
-/// The top-level directories of the operating system. All others hold the user's data.
-const SYSTEM_DIRECTORIES: [&str; 15] = [
-    "bin", "boot", "efi", "etc", "gnu", "lib", "lib32", "lib64", "libexec", "libx32", "nix", "opt", "sbin",
-    "usr", "var",
-];
+use crate::paths::{INTERNAL_DIR, in_root, is_system};
+use crate::support::syscall_errno::{ignore_missing, with_path};
+use crate::support::{copy, mount_helpers};
 
 /// The size limit for copying a file that is a mount point. A larger file is bind-mounted read-only.
 const MAX_COPY_BYTES: u64 = 4 << 20;
-
-pub(crate) fn is_system(path: &Path) -> bool {
-    path.iter().nth(1).is_some_and(|top| SYSTEM_DIRECTORIES.iter().any(|name| top == *name))
-}
 
 /// Fills the new root directory with the host's top-level entries, except for those in `omitted`. Mounts at
 /// or below a `shared` path are left to [`super::shared_paths`].
@@ -100,7 +91,7 @@ impl Builder<'_> {
         if fs::metadata(path).is_ok_and(|found| found.is_file() && found.len() <= MAX_COPY_BYTES) {
             // Copy a small file instead of bind-mounting it, so that programs can replace it by rename(2).
             fs::remove_file(&target)?;
-            return mount_helpers::copy_file(path, &target);
+            return copy::copy_file(path, &target);
         }
         mount_helpers::bind_read_only(path, &target, false)
     }

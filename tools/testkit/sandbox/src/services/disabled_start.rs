@@ -10,7 +10,7 @@ use super::definition::init_script;
 use super::o2cb_state::{self, O2CB};
 use super::unit::Unit;
 use super::unit_enablement;
-use crate::support::replacement_support::STATE;
+use crate::paths::STATE;
 
 const ACTIVE: &str = "active";
 

@@ -7,7 +7,7 @@ mod definition;
 mod disabled_start;
 mod o2cb_state;
 mod service;
-mod spawn;
+pub(crate) mod spawn;
 mod systemctl;
 mod sysv;
 mod unit;
@@ -19,14 +19,11 @@ use std::path::Path;
 
 use rustix::mount::mount_bind;
 
-use super::TreeSource;
-use super::paths::INTERNAL_DIR;
+use crate::config::TreeSource;
+use crate::paths::INTERNAL_DIR;
 
 pub(super) use systemctl::systemctl;
 pub(super) use sysv::{invoke_rc_d, service};
-
-/// Keeps init scripts from redirecting themselves to `systemctl`.
-pub(super) const NO_REDIRECT_ENV: (&str, &str) = ("SYSTEMCTL_SKIP_REDIRECT", "1");
 
 /// The directories that define units, and record which are enabled or masked.
 pub(super) fn configuration_dirs() -> impl Iterator<Item = &'static str> {

@@ -12,8 +12,8 @@ use super::disabled_start;
 use super::o2cb_state::{self, O2CB, OCFS2, SERVICES};
 use super::spawn::{self, Outcome};
 use super::unit::Unit;
-use crate::config::warn_verbatim;
-use crate::support::replacement_support::STATE;
+use crate::paths::STATE;
+use crate::support::syscall_errno::warn_verbatim;
 
 /// The exit status of systemctl for a unit that does not exist.
 const NOT_INSTALLED: u8 = 5;

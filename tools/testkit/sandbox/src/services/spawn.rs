@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::{Pid, Signal, kill_process_group};
 
-use super::NO_REDIRECT_ENV;
+/// Keeps init scripts from redirecting themselves to `systemctl`.
+pub(crate) const NO_REDIRECT_ENV: (&str, &str) = ("SYSTEMCTL_SKIP_REDIRECT", "1");
 
 /// The search path that systemd gives to services.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";

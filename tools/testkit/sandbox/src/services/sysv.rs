@@ -6,11 +6,12 @@ use std::process::Command;
 use uo2cb_sys::error::CommandError;
 
 use super::service::{Service, State};
+use super::spawn::NO_REDIRECT_ENV;
 use super::systemctl::{NOT_RUNNING, status};
 use super::unit::Unit;
-use super::{NO_REDIRECT_ENV, unit_enablement};
-use crate::config::warn_verbatim;
+use super::unit_enablement;
 use crate::support::replacement_support::{exec, host_program, write_output};
+use crate::support::syscall_errno::warn_verbatim;
 
 pub(crate) fn service(arguments: &[String]) -> Result<u8, CommandError> {
     if arguments == ["--status-all"] {

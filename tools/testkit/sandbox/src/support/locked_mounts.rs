@@ -12,10 +12,10 @@ use rustix::io::Errno;
 use rustix::mount::open_tree;
 use rustix::thread::UnshareFlags;
 
+use super::mount_helpers::CLONE_TREE;
 use super::run_in_child;
 use super::syscall_errno::errno;
-use crate::namespaces::unshare;
-use crate::rootfs::shared_paths::CLONE_TREE;
+use super::unshare::unshare;
 
 /// Returns a detached copy of the mounts at `path`. The copy is locked, unless this process cannot create a
 /// user namespace. The top mount of the copy can be unmounted in either case.

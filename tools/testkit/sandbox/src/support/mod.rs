@@ -1,8 +1,11 @@
 //! Building blocks that several parts of the sandbox use. They know nothing of those parts.
 
+pub(crate) mod block_devices;
+pub(crate) mod copy;
 pub(crate) mod locked_mounts;
 pub(crate) mod mount_helpers;
 pub(crate) mod replacement_support;
 pub(crate) mod run_in_child;
 pub(crate) mod seccomp_notify;
 pub(crate) mod syscall_errno;
+pub(crate) mod unshare;

@@ -3,25 +3,29 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{CString, OsStr};
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, chown, fchown, symlink};
+use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
 use rustix::fs::{Access, CWD, OFlags, access, statvfs};
 use rustix::io::Errno;
 use rustix::mount::{
-    MountAttrFlags, MountFlags, MountPropagationFlags, MoveMountFlags, UnmountFlags, mount,
+    MountAttrFlags, MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags, mount,
     mount_bind_recursive, mount_change, mount_remount, move_mount, unmount,
 };
 use rustix::process::{chdir, chroot, pivot_root};
-use uo2cb_sys::error::with_context;
-use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::mountinfo::{Mount, Mounts};
 use uo2cb_sys::procfs::fd_path;
 use uo2cb_sys::statx::open;
+
+use super::copy::{copy_owner_and_mode, copy_tree};
+use super::syscall_errno::{ignore_missing, with_path};
+
+pub(crate) const CLONE_TREE: OpenTreeFlags =
+    OpenTreeFlags::OPEN_TREE_CLONE.union(OpenTreeFlags::AT_RECURSIVE).union(OpenTreeFlags::OPEN_TREE_CLOEXEC);
 
 /// Bind-mounts `from` on `to`, including all submounts. Creates the mount point.
 pub(crate) fn bind(from: &Path, to: &Path, directory: bool) -> io::Result<()> {
@@ -128,63 +132,12 @@ pub(crate) fn bind_entries(from: &Path, to: &Path, excluded: &[&OsStr]) -> io::R
     Ok(())
 }
 
-/// Treats a `NotFound` error as success, because the host may remove or unmount a path while the sandbox is
-/// being built.
-pub(crate) fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
-    result.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
-}
-
 /// Also creates the mount point.
 pub(crate) fn mount_tmpfs(path: &Path, mode: &str) -> io::Result<()> {
     fs::create_dir_all(path).map_err(with_path(path))?;
     let data = CString::new(format!("mode={mode}"))?;
     mount("none", path, "tmpfs", MountFlags::NOSUID | MountFlags::NODEV, data.as_c_str())
         .map_err(with_path(path))
-}
-
-/// Copies a directory recursively, skipping entries that this user cannot read. If `follow` is set, symlinks
-/// to regular files are replaced by copies of those files.
-pub(crate) fn copy_tree(from: &Path, to: &Path, follow: bool) -> io::Result<()> {
-    fs::create_dir_all(to)?;
-    for entry in fs::read_dir(from).into_iter().flatten() {
-        let entry = entry?;
-        let source = entry.path();
-        let destination = to.join(entry.file_name());
-        let kind = entry.file_type()?;
-        // Most entries of /etc are symlinks, so resolve one only if its target matters. A device can be mounted on a
-        // regular file.
-        let is_file = !kind.is_dir() && (follow || !kind.is_symlink()) && source.is_file();
-
-        if kind.is_symlink() && !is_file {
-            symlink(fs::read_link(&source)?, &destination)?;
-        } else if kind.is_dir() {
-            copy_tree(&source, &destination, follow)?;
-        } else if is_file {
-            let _ = copy_file(&source, &destination);
-        }
-    }
-    copy_owner_and_mode(from, to)
-}
-
-pub(crate) fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
-    let mut source = File::open(from)?;
-    let found = source.metadata()?;
-    let mut copy = File::options().write(true).create(true).truncate(true).mode(0o600).open(to)?;
-    // For these small files, the probes of `fs::copy` for a faster method cost more than the copy.
-    let mut buffer = [0; 16 << 10];
-    while let count @ 1.. = source.read(&mut buffer)? {
-        copy.write_all(&buffer[..count])?;
-    }
-
-    let _ = fchown(&copy, Some(found.uid()), Some(found.gid()));
-    copy.set_permissions(found.permissions())
-}
-
-/// Copies the mode of the file `from` to the file `to`. Also copies the owner if the caller is root.
-pub(crate) fn copy_owner_and_mode(from: &Path, to: &Path) -> io::Result<()> {
-    let found = fs::metadata(from)?;
-    let _ = chown(to, Some(found.uid()), Some(found.gid()));
-    fs::set_permissions(to, found.permissions())
 }
 
 /// Copies `dir` into `scratch`, and bind-mounts the copy over `dir`. Does nothing if `dir` is already
@@ -254,10 +207,6 @@ fn mounted_below(dir: &Path) -> io::Result<BTreeMap<PathBuf, OwnedFd>> {
     let outer = mounts.iter().filter(is_below).filter(|mount| !inner.contains(&mount.parent));
     let open = |mount: &Mount| Ok((mount.point.clone(), open(CWD, &mount.point, OFlags::NOFOLLOW)?));
     outer.map(open).collect()
-}
-
-pub(crate) fn with_path<E: Into<io::Error>>(path: &Path) -> impl FnOnce(E) -> io::Error {
-    move |error| with_context(escape_path(path), &error.into())
 }
 
 /// Sets the propagation type of all mounts to slave. New mounts then do not propagate to the host, but the

@@ -7,10 +7,6 @@ use std::process::Command;
 
 use uo2cb_sys::error::CommandError;
 
-/// The directory that holds the state of modules and services. On a lab node, all commands share it until the
-/// node goes down.
-pub(crate) const STATE: &str = "/run/world/state";
-
 pub(crate) const HOST_PROGRAMS: &str = "/run/world/host";
 
 /// Returns a command that runs the host's program `name` instead of the sandbox's replacement.

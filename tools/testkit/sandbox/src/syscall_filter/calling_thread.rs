@@ -15,9 +15,9 @@ use uo2cb_sys::procfs;
 use uo2cb_sys::statx::{self, FileId};
 
 use super::resolve::{Location, Resolver};
-use crate::namespaces::unshare;
 use crate::support::mount_helpers::stop_mount_propagation;
 use crate::support::syscall_errno::errno;
+use crate::support::unshare::unshare;
 use crate::support::{locked_mounts, run_in_child};
 
 const CAP_SYS_ADMIN: u32 = 21;

@@ -2,9 +2,8 @@
 //! so other calls are still answered.
 
 use std::collections::BTreeMap;
-use std::ffi::c_long;
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
 use std::thread;
@@ -12,12 +11,10 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use rustix::io::Errno;
-use rustix::param::page_size;
 
 use super::resolve::{Resolver, Target};
-use super::statfs::{Handler, TypedTree};
+use super::statfs::{Statfs, TypedTree};
 use crate::support::seccomp_notify::{Call, Listener, Next, Outcome};
-use crate::support::syscall_errno::last_errno;
 
 /// How long a worker may take to answer a statfs call. After that, the call is passed on to the kernel, where
 /// it may block again.
@@ -26,6 +23,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// other calls fail with EAGAIN.
 const MAX_THREADS: usize = 64;
 const MAX_IDLE_THREADS: usize = 4;
+
+/// Answers a call that a rule has passed to the supervisor.
+pub type Handler = Box<dyn Fn(&Call) -> Outcome + Send + Sync>;
 
 /// Answers the intercepted system calls until all filtered processes have exited. Before Linux 5.9, this never
 /// returns.
@@ -199,36 +199,5 @@ impl Supervisor {
             Ok(path) if !path.is_empty() => self.resolver.path(call.thread, &path),
             _ => Ok(Target::Elsewhere),
         }
-    }
-}
-
-/// The `f_flags` of a tree. These are the mount options that systemd uses, plus `ST_VALID` (0x20).
-const FLAGS: u64 = 0x20 | libc::ST_NOSUID | libc::ST_NODEV | libc::ST_NOEXEC | libc::ST_RELATIME;
-
-/// `struct statfs` for 64-bit programs: `f_type`, `f_bsize`, `f_blocks`, `f_bfree`, `f_bavail`, `f_files`,
-/// `f_ffree`, `f_fsid`, `f_namelen`, `f_frsize`, `f_flags`, and padding.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Statfs([u64; 15]);
-
-impl Statfs {
-    /// The values that the kernel reports for a real file system of this type.
-    fn of_tree(tree: &TypedTree) -> Self {
-        let page = page_size() as u64;
-        Self([tree.magic as u64, page, 0, 0, 0, 0, 0, tree.dev, 255, page, FLAGS, 0, 0, 0, 0])
-    }
-
-    /// Calls fstatfs(2) on a descriptor, which contacts its file system.
-    fn of_object(fd: impl AsFd) -> Result<Self, Errno> {
-        let mut statfs = Self::default();
-        let fd = c_long::from(fd.as_fd().as_raw_fd());
-        // SAFETY: the buffer has the size of `struct statfs`.
-        match unsafe { libc::syscall(libc::SYS_fstatfs, fd, statfs.0.as_mut_ptr()) } {
-            0 => Ok(statfs),
-            _ => Err(last_errno()),
-        }
-    }
-
-    fn bytes(&self) -> Vec<u8> {
-        self.0.iter().flat_map(|word| word.to_ne_bytes()).collect()
     }
 }

@@ -13,8 +13,8 @@ use uo2cb_sys::mountinfo::{Device, Mounts};
 use uo2cb_sys::procfs;
 
 use crate::paths::INTERNAL_DIR;
-use crate::rootfs::shared_paths::CLONE_TREE;
-use crate::support::mount_helpers::{attach, create_mount_point, with_path};
+use crate::support::mount_helpers::{CLONE_TREE, attach, create_mount_point};
+use crate::support::syscall_errno::with_path;
 
 /// A detached mount of the host's mountinfo file.
 pub(crate) struct HostMountTable(OwnedFd);

@@ -5,8 +5,8 @@
 //! decision depends on a path or a descriptor, the filter passes the call to the sandbox's init process.
 
 pub(crate) mod calling_thread;
-pub(crate) mod filter;
-pub(crate) mod handler_pool;
+pub mod filter;
+pub mod handler_pool;
 pub(crate) mod host_mount_table;
 pub(crate) mod mount_syscall_filter;
 pub(crate) mod resolve;
@@ -22,10 +22,10 @@ use rustix::mount::OpenTreeFlags;
 use self::filter::{Action, Rule};
 use self::mount_syscall_filter::SUPERBLOCK_REQUESTS;
 use self::resolve::Resolver;
-use self::statfs::{IoctlHandler, TypedTree};
+use self::statfs::TypedTree;
 use crate::disks::file_disks::{CLONE_REQUEST, FileDisks};
 use crate::disks::loop_devices::{self, LoopDevices};
-use crate::disks::partition_devices::PARTITION_REQUESTS;
+use crate::disks::partition_devices::{IoctlHandler, PARTITION_REQUESTS};
 use crate::support::seccomp_notify::{Call, Outcome};
 
 /// These calls affect global state: swap, kexec, process accounting, quotas, the kernel log, keyrings and BPF
@@ -90,7 +90,7 @@ pub(crate) fn serve(
         outcome.unwrap_or_else(Outcome::Fails)
     };
 
-    statfs::serve(listener, trees, Box::new(handler))?;
+    handler_pool::serve(listener, trees, Box::new(handler))?;
     attached.wait_until_detached();
     Ok(())
 }

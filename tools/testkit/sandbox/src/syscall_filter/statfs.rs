@@ -22,22 +22,17 @@
 //! - Inside a tree, statfs succeeds even for names that do not exist, because the daemon is not contacted.
 //! - This is not a security mechanism. A program that changes the path during the call may get the real type.
 
+use std::ffi::c_long;
 use std::io;
+use std::os::fd::{AsFd, AsRawFd};
 use std::path::Path;
 
 use rustix::fs::makedev;
+use rustix::io::Errno;
+use rustix::param::page_size;
 use uo2cb_fusefs::resolve::MountId;
 
-pub use super::filter::{ErrorReceiver, ListenerReceiver, Rule, on_spawn};
-pub(crate) use super::filter::{explain_error, try_listener};
-pub use super::handler_pool::serve;
-pub use crate::support::seccomp_notify::{Call, Outcome};
-
-/// Answers a call that a [`Rule`] has passed to the supervisor.
-pub type Handler = Box<dyn Fn(&Call) -> Outcome + Send + Sync>;
-
-/// Handles an intercepted ioctl(2). Returns `None` to leave the call to the kernel.
-pub(crate) type IoctlHandler = Box<dyn Fn(&Call) -> Option<Result<(), rustix::io::Errno>> + Send + Sync>;
+use crate::support::syscall_errno::last_errno;
 
 /// The magic number that statfs(2) reports in `f_type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,5 +65,36 @@ impl TypedTree {
     pub fn at(point: &Path, magic: Magic) -> io::Result<Self> {
         let (major, minor) = MountId::of(point)?.dev();
         Ok(Self { dev: makedev(major, minor), magic })
+    }
+}
+
+/// The `f_flags` of a tree. These are the mount options that systemd uses, plus `ST_VALID` (0x20).
+const FLAGS: u64 = 0x20 | libc::ST_NOSUID | libc::ST_NODEV | libc::ST_NOEXEC | libc::ST_RELATIME;
+
+/// `struct statfs` for 64-bit programs: `f_type`, `f_bsize`, `f_blocks`, `f_bfree`, `f_bavail`, `f_files`,
+/// `f_ffree`, `f_fsid`, `f_namelen`, `f_frsize`, `f_flags`, and padding.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Statfs([u64; 15]);
+
+impl Statfs {
+    /// The values that the kernel reports for a real file system of this type.
+    pub(super) fn of_tree(tree: &TypedTree) -> Self {
+        let page = page_size() as u64;
+        Self([tree.magic as u64, page, 0, 0, 0, 0, 0, tree.dev, 255, page, FLAGS, 0, 0, 0, 0])
+    }
+
+    /// Calls fstatfs(2) on a descriptor, which contacts its file system.
+    pub(super) fn of_object(fd: impl AsFd) -> Result<Self, Errno> {
+        let mut statfs = Self::default();
+        let fd = c_long::from(fd.as_fd().as_raw_fd());
+        // SAFETY: the buffer has the size of `struct statfs`.
+        match unsafe { libc::syscall(libc::SYS_fstatfs, fd, statfs.0.as_mut_ptr()) } {
+            0 => Ok(statfs),
+            _ => Err(last_errno()),
+        }
+    }
+
+    pub(super) fn bytes(&self) -> Vec<u8> {
+        self.0.iter().flat_map(|word| word.to_ne_bytes()).collect()
     }
 }

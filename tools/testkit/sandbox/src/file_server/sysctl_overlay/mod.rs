@@ -28,7 +28,6 @@ use uo2cb_fusefs::{MountSpec, NOMINAL_SIZE, ReadReply, attach_for_all_users, def
 use uo2cb_sys::error::name_task_limit;
 use uo2cb_sys::statx;
 
-pub(crate) use self::partition_names::{partition_name, partition_number};
 use self::value_format::value_after_write;
 
 const TTL: Duration = Duration::from_secs(1);

@@ -4,19 +4,7 @@ use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
 use super::SysctlOverlay;
-
-/// The kernel's name for a partition, such as `sdb1`. If the disk's name ends in a digit, a `p` precedes the
-/// partition number, as in `loop0p1`.
-pub(crate) fn partition_name(disk: &str, number: u32) -> String {
-    let separator = if disk.ends_with(|last: char| last.is_ascii_digit()) { "p" } else { "" };
-    format!("{disk}{separator}{number}")
-}
-
-/// The inverse of [`partition_name`]. Returns `None` if `name` is not the name of a partition of `disk`.
-pub(crate) fn partition_number(disk: &str, name: &str) -> Option<u32> {
-    let number = name.strip_prefix(disk)?.trim_start_matches('p').parse().ok()?;
-    (partition_name(disk, number) == name).then_some(number)
-}
+use crate::support::block_devices::{partition_name, partition_number};
 
 impl SysctlOverlay {
     /// The visible name and the kernel's name of each renamed disk.

@@ -1,0 +1,134 @@
+//! How /sys, /proc/partitions and /proc/diskstats list the disks.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::{Backing, Disk};
+use crate::file_server::INIT;
+use crate::file_server::sysctl_overlay::SysctlOverlay;
+use crate::support::block_devices::{partition_name, partition_number};
+
+/// The major number reported for `Backing::File` disks. The kernel assigns it to no disk.
+const FAKE_MAJOR: u32 = 511;
+
+impl Disk {
+    /// Makes the disk appear in /sys under its sandbox name. `number` is the disk's index, which serves as
+    /// the minor number of a `Backing::File` disk.
+    pub(crate) fn add_to_sysfs(&self, number: u32, sys: &mut SysctlOverlay) {
+        let name = Path::new(&self.name);
+        match &self.backing {
+            Backing::HostDevice => {}
+            Backing::Renamed(dir) => {
+                let kernel_name = dir.file_name().unwrap_or_default();
+                let links = ["block", "class/block"].map(Path::new);
+                sys.names.extend(links.map(|links| (links.join(name), links.join(kernel_name))));
+                sys.names.push((dir.with_file_name(name), dir.clone()));
+
+                let uevent =
+                    fs::read_to_string(Path::new("/sys").join(dir).join("uevent")).unwrap_or_default();
+                let devname = format!("DEVNAME={}\n", kernel_name.to_string_lossy());
+                let uevent = uevent.replace(&devname, &format!("DEVNAME={}\n", self.name));
+                sys.texts.get_mut().insert(dir.with_file_name(name).join("uevent"), uevent.into());
+            }
+            Backing::File(size_kib) => {
+                let dir = Path::new("devices/virtual/block").join(name);
+                for (links, up) in [("block", ".."), ("class/block", "../.."), ("dev/block", "../..")] {
+                    let number = PathBuf::from(format!("{FAKE_MAJOR}:{number}"));
+                    let name = if links == "dev/block" { &number } else { name };
+                    sys.links.insert(Path::new(links).join(name), Path::new(up).join(&dir));
+                }
+
+                let uevent =
+                    format!("MAJOR={FAKE_MAJOR}\nMINOR={number}\nDEVNAME={}\nDEVTYPE=disk\n", self.name);
+                for (file, text) in [
+                    ("dev", format!("{FAKE_MAJOR}:{number}\n")),
+                    ("size", format!("{}\n", size_kib * 2)),
+                    ("ro", "0\n".into()),
+                    ("removable", "0\n".into()),
+                    ("queue/logical_block_size", "512\n".into()),
+                    ("uevent", uevent),
+                ] {
+                    sys.texts.get_mut().insert(dir.join(file), text.into());
+                }
+            }
+        }
+    }
+}
+
+/// Renames disks and their partitions in a list such as /proc/partitions. `disks` holds pairs of `(kernel
+/// name, new name)`. If a host disk already has one of the new names, that disk is omitted from the list.
+pub(crate) fn rename(list: &str, disks: &[(String, String)]) -> String {
+    let mut renamed = String::new();
+    for line in list.lines() {
+        let words: Vec<_> = line.split(' ').collect();
+        let mut is_renamed = false;
+        // One disk can have several names, as with multipath.
+        for (old, new) in disks {
+            let new_name = |word: &str| match partition_number(old, word) {
+                Some(number) => Some(partition_name(new, number)),
+                None => (old == word).then(|| new.clone()),
+            };
+            if words.iter().any(|word| new_name(word).is_some()) {
+                let words = words.iter().map(|word| new_name(word).unwrap_or_else(|| (*word).into()));
+                renamed += &(words.collect::<Vec<_>>().join(" ") + "\n");
+                is_renamed = true;
+            }
+        }
+
+        let is_taken =
+            |word: &&str| disks.iter().any(|(_, new)| new == word || partition_number(new, word).is_some());
+        if !is_renamed && !words.iter().any(is_taken) {
+            renamed += &format!("{line}\n");
+        }
+    }
+    renamed
+}
+
+/// The lines to add to /proc/partitions for disks that the kernel does not know.
+pub(crate) fn unlisted(disks: &[Disk]) -> String {
+    let line = |(disk, number): (&Disk, u32)| match disk.backing {
+        Backing::File(size_kib) => format!("{FAKE_MAJOR:4} {number:8} {size_kib:>10} {}\n", disk.name),
+        Backing::HostDevice | Backing::Renamed(_) => String::new(),
+    };
+    disks.iter().zip(0..).map(line).collect()
+}
+
+/// Removes the lines of the disks that the sandbox's /dev lacks. A disk's line starts with its major number.
+pub(crate) fn visible_disks(list: &str, name_column: usize) -> String {
+    let is_hidden = |line: &str| {
+        line.trim_start().starts_with(|first: char| first.is_ascii_digit())
+            && !line.split_whitespace().nth(name_column).is_some_and(has_disk)
+    };
+    list.split_inclusive('\n').filter(|line| !is_hidden(line)).collect()
+}
+
+/// Whether a path relative to /sys lists a disk that the sandbox's /dev lacks.
+pub(crate) fn is_hidden_disk(path: &Path) -> bool {
+    let name = path.strip_prefix("block").or_else(|_| path.strip_prefix("class/block"));
+    name.is_ok_and(|name| name.iter().count() == 1 && !has_disk(&name.to_string_lossy()))
+}
+
+/// Whether the sandbox's /dev has the disk that /sys and /proc call `name`. This is for the file server, which has
+/// another root directory.
+fn has_disk(name: &str) -> bool {
+    let path = format!("/proc/{INIT}/root/dev/{}", name.replace('!', "/"));
+    fs::symlink_metadata(path).is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partitions_are_renamed_with_their_disk() {
+        let disks = [("loop1", "sdb"), ("loop2", "nvme0n1")].map(|(old, new)| (old.into(), new.into()));
+        let list = "8 16 sdb\n8 17 sdb1\n8 32 sdba\n7 1 loop1\n259 0 loop1p12\n7 12 loop12\n259 1 loop2p1\n";
+        assert_eq!(rename(list, &disks), "8 32 sdba\n7 1 sdb\n259 0 sdb12\n7 12 loop12\n259 1 nvme0n1p1\n");
+    }
+
+    #[test]
+    fn a_disk_with_two_names_is_listed_twice() {
+        let disks = [("sdb", "sdx"), ("sdb", "sdy")].map(|(old, new)| (old.into(), new.into()));
+        assert_eq!(rename("8 16 sdb\n", &disks), "8 16 sdx\n8 16 sdy\n");
+    }
+}
