@@ -57,7 +57,7 @@ pub use config::log::Log;
 pub use config::{ClusterFiles, Environment, Net, Sandbox, TreeSource, etc_hosts, o2cb_defaults};
 pub use namespaces::probe::Needs;
 pub use paths::CLUSTER_CONF;
-pub use processes::daemon_process::UNUSED_FAULT_STATUS;
+pub use processes::daemon::UNUSED_FAULT_STATUS;
 pub use processes::user_command::{command_line, not_started};
 pub use rootfs::etc_overlay::{HOSTNAME, HOSTS, MACHINE_ID};
 pub use rootfs::replacement_programs::run_helper;

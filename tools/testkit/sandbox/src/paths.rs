@@ -91,7 +91,7 @@ pub(crate) fn is_system(path: &Path) -> bool {
 }
 
 /// The entries of /dev that are not copied from the host, even if they are links or directories.
-pub(crate) const NOT_COPIED: [&str; 7] = ["hugepages", "initctl", "kmsg", "log", "mqueue", "pts", "shm"];
+pub(crate) const OWN_DEV_ENTRIES: [&str; 7] = ["hugepages", "initctl", "kmsg", "log", "mqueue", "pts", "shm"];
 
 /// In the fallback, the symlink from a node's directory to a second one for the private files, if the first cannot
 /// hold them.

@@ -10,7 +10,7 @@ use std::process::{Child, Command, Stdio};
 use std::thread::{self, JoinHandle};
 
 use uo2cb_sandbox::syscall_filter::statfs::{Magic, TypedTree};
-use uo2cb_sandbox::syscall_filter::{filter, handler_pool};
+use uo2cb_sandbox::syscall_filter::{handler_pool, seccomp};
 use uo2cb_test_support::create_executable;
 
 use crate::common::{PYTHON, TestEnv, has_file, text};
@@ -72,7 +72,7 @@ impl Fixture {
 
     /// Starts a command with the filter installed, and a thread that handles its calls.
     fn start(&self, command: &mut Command) -> (Child, JoinHandle<()>) {
-        let (handover, _errors) = filter::on_spawn(command, &[]).unwrap();
+        let (handover, _errors) = seccomp::on_spawn(command, &[]).unwrap();
         let child = command.spawn().unwrap();
         let listener = handover.listener().unwrap().unwrap();
         let trees = self.trees.clone();

@@ -17,7 +17,7 @@ use self::boot_id::BootIdentity;
 use self::device::Device;
 use self::log::Log;
 use crate::paths::{CLUSTER_CONF, in_root};
-use crate::support::syscall_errno::with_path;
+use crate::support::errors::with_path;
 
 /// The configuration of a sandbox.
 #[derive(Debug)]

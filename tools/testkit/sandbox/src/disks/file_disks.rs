@@ -16,12 +16,12 @@ use uo2cb_sys::mountinfo::Device;
 use uo2cb_sys::procfs::fd_path;
 use uo2cb_sys::statx::{self, FileId};
 
-use super::{Disk, file_disk};
+use super::{Disk, file_disk_server};
 use crate::file_server::{FileServer, FileSystem, INIT};
+use crate::support::errors::errno;
 use crate::support::seccomp_notify::{Call, Outcome};
-use crate::support::syscall_errno::errno;
-use crate::syscall_filter::filter::{Action, Rule};
 use crate::syscall_filter::resolve::Resolver;
+use crate::syscall_filter::seccomp::{Action, Rule};
 
 /// The kernel refuses this ioctl between two file systems before FUSE sees it, so it has to be intercepted.
 pub(crate) const CLONE_REQUEST: u32 = libc::FICLONE as u32;
@@ -32,7 +32,7 @@ pub(crate) fn file_systems(disks: &[Disk]) -> io::Result<Vec<FileSystem<'static>
     for disk in disks.iter().filter(|disk| disk.is_file()) {
         let image = statx::open(CWD, &disk.source, OFlags::empty())?;
         let path = disk.path();
-        file_systems.push(FileSystem::file(disk.path(), |point| file_disk::mount(point, image, path)));
+        file_systems.push(FileSystem::file(disk.path(), |point| file_disk_server::mount(point, image, path)));
     }
     Ok(file_systems)
 }

@@ -29,8 +29,8 @@ use uo2cb_sys::procfs::fd_path;
 
 use crate::paths::INTERNAL_DIR;
 use crate::support::block_devices::{device_number, sysfs_dir};
+use crate::support::errors::{errno, last_errno};
 use crate::support::seccomp_notify::{Call, Outcome};
-use crate::support::syscall_errno::{errno, last_errno};
 
 pub(crate) const REQUESTS: [u32; 5] =
     [LOOP_CTL_GET_FREE, LOOP_CONFIGURE, LOOP_SET_FD, LOOP_SET_STATUS64, LOOP_CLR_FD];

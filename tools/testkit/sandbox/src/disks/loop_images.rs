@@ -9,8 +9,8 @@ use std::{fs, io};
 use rustix::mount::{MountAttrFlags, mount_bind};
 
 use crate::paths::{dir_entries, is_system};
+use crate::support::errors::{ignore_missing, with_path};
 use crate::support::mount_helpers::restrict;
-use crate::support::syscall_errno::{ignore_missing, with_path};
 
 /// Lists the images. Must be called while /sys is the host's.
 pub(crate) fn find() -> Vec<PathBuf> {

@@ -4,13 +4,13 @@
 //! exits. Otherwise it becomes a [file disk](uo2cb_sys::file_disk), which works for programs that do not check the
 //! file type.
 
-pub(crate) mod file_disk;
+pub(crate) mod file_disk_server;
 pub(crate) mod file_disks;
 pub(crate) mod listings;
 pub(crate) mod loop_devices;
 pub(crate) mod loop_images;
 pub(crate) mod names;
-pub(crate) mod partition_devices;
+pub(crate) mod partitions;
 
 use std::fs::{self, File};
 use std::io;
@@ -23,7 +23,7 @@ use uo2cb_sys::loop_device;
 
 use crate::config::device::Device;
 use crate::support::block_devices::{partition_name, sysfs_dir};
-use crate::support::syscall_errno::{warn_verbatim, with_path};
+use crate::support::errors::{warn_verbatim, with_path};
 
 #[derive(Debug)]
 pub(super) struct Disk {

@@ -8,7 +8,7 @@ use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 
 use crate::config::device::Device;
-use crate::paths::NOT_COPIED;
+use crate::paths::OWN_DEV_ENTRIES;
 
 pub(crate) fn check(devices: &[Device]) -> Result<(), CommandError> {
     for (index, Device { name, link, .. }) in devices.iter().enumerate() {
@@ -33,7 +33,7 @@ pub(crate) fn check(devices: &[Device]) -> Result<(), CommandError> {
 /// directories.
 fn conflicting_entry(path: &Path) -> Option<&Path> {
     for entry in path.ancestors() {
-        let is_reserved = NOT_COPIED.iter().any(|name| entry == Path::new("/dev").join(name));
+        let is_reserved = OWN_DEV_ENTRIES.iter().any(|name| entry == Path::new("/dev").join(name));
         let is_other_type = if entry == path {
             fs::metadata(entry).is_ok_and(|found| !found.file_type().is_block_device())
         } else {

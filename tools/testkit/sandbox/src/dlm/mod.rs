@@ -1,16 +1,16 @@
 //! /dlm, the emulated `ocfs2_dlmfs`.
 
-pub(crate) mod dlm_locks;
-pub(crate) mod dlm_pins;
 pub(crate) mod dlmfs;
+pub(crate) mod lab_locks;
+pub(crate) mod region_pins;
 
 use std::path::Path;
 use std::{fs, io};
 
 use rustix::mount::mount_bind;
 
-use self::dlm_locks::LabLocks;
-use self::dlm_pins::RegionPins;
+use self::lab_locks::LabLocks;
+use self::region_pins::RegionPins;
 use crate::config::TreeSource;
 use crate::file_server::FileSystem;
 use crate::paths::{CONFIG, DLM, backup_mount, in_root};

@@ -18,7 +18,7 @@ use crate::paths::{CONFIG, DEBUGFS, RUN_MEDIA, files_dir, in_root, link_current_
 use crate::processes::syslog;
 use crate::rootfs::etc_overlay::{HOSTNAME, HOSTS, MACHINE_ID, store_o2cb_settings};
 use crate::rootfs::host_identity::FALLBACK_ADDRESS;
-use crate::support::syscall_errno::with_path;
+use crate::support::errors::with_path;
 
 /// The parts of the host's /run that stay visible: the sessions' sockets, a container's secrets and mounted disks.
 const HOST_RUN_DIRS: [&str; 3] = ["/run/user", "/run/secrets", RUN_MEDIA];

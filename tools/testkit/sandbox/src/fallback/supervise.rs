@@ -29,12 +29,12 @@ use super::{LabNode, SHADOW_DIR};
 use crate::config::{Net, Sandbox, TreeSource};
 use crate::disks;
 use crate::paths::{CLUSTER_CONF, CONFIG, RUNTIME_DIR, RUNTIME_DIR_ENV, files_dir, in_root};
+use crate::processes::parent::Parent;
 use crate::processes::parent_link::{ExitReason, Message, ParentLink};
-use crate::processes::parent_process::Parent;
 use crate::processes::user_command::{command_line, not_started};
-use crate::processes::{daemon_process, init, syslog};
+use crate::processes::{daemon, init, syslog};
 use crate::reset::InitialState;
-use crate::support::syscall_errno::sandbox_error;
+use crate::support::errors::sandbox_error;
 
 /// How long the command's killed descendants may take to exit.
 const REAP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -226,9 +226,9 @@ fn run_command(
     });
 
     let daemon_result = match (daemon, &result) {
-        (Some(daemon), Ok(Some(status))) => Err(daemon_process::exit_error(daemon, *status, &node.runtime)),
-        (Some(daemon), _) => daemon_process::stop(daemon, session.syslog.as_ref()).map_or(Ok(()), |status| {
-            daemon_process::check_stop(daemon, status, session.has_succeeded, &node.runtime)
+        (Some(daemon), Ok(Some(status))) => Err(daemon::exit_error(daemon, *status, &node.runtime)),
+        (Some(daemon), _) => daemon::stop(daemon, session.syslog.as_ref()).map_or(Ok(()), |status| {
+            daemon::check_stop(daemon, status, session.has_succeeded, &node.runtime)
         }),
         (None, _) => Ok(()),
     };
@@ -313,7 +313,7 @@ impl Session<'_> {
             self.has_succeeded = status.exit_status() == Some(0);
             self.parent.send(&Message::Ended(ExitReason::of(status)));
             if let Some(daemon) = self.daemon {
-                daemon_process::explain_failure(daemon, status, self.runtime);
+                daemon::explain_failure(daemon, status, self.runtime);
             }
             if !self.is_shared || !has_children() {
                 break;

@@ -26,9 +26,9 @@ use uo2cb_sys::mountinfo::Mounts;
 use uo2cb_sys::process_tree;
 
 use crate::paths::{SYSFS, in_root};
+use crate::support::errors::with_path;
 use crate::support::mount_helpers::{CLONE_TREE, attach, create_mount_point, mount_tmpfs, switch_root};
 use crate::support::run_in_child::send_descriptor;
-use crate::support::syscall_errno::with_path;
 use crate::support::unshare::unshare;
 
 /// The PID of the sandbox's init.

@@ -8,8 +8,8 @@ use rustix::mount::mount_bind_recursive;
 use uo2cb_sys::mountinfo::Mounts;
 
 use crate::paths::{CONFIG, in_root, subdirectories};
+use crate::support::errors::with_path;
 use crate::support::mount_helpers;
-use crate::support::syscall_errno::with_path;
 
 const HOST_CONFIGFS: &str = "/run/world/configfs";
 

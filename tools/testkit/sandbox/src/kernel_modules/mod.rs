@@ -7,7 +7,7 @@
 //! not count as users of the node manager. They are removed with it, and the active one is loaded with it.
 
 pub(crate) mod configfs_passthrough;
-pub(crate) mod modprobe_replacement;
+pub(crate) mod modprobe;
 pub(crate) mod module_files;
 
 use std::path::{Path, PathBuf};

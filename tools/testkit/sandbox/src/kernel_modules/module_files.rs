@@ -14,8 +14,8 @@ use uo2cb_sys::mountinfo::{Mount, Mounts};
 
 use super::configfs_passthrough;
 use crate::paths::{CONFIG, DEBUGFS, SYSFS, TREES, backup_mount, empty_mount};
+use crate::support::errors::{ignore_missing, with_path};
 use crate::support::mount_helpers::bind;
-use crate::support::syscall_errno::{ignore_missing, with_path};
 
 /// A file that names the sandbox's mount namespace. It exists only if the sandbox has started its own node.
 const MOUNT_NAMESPACE: &str = "/run/world/mount-namespace";

@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use uo2cb_lan::{netns, sandbox_network};
 
 use crate::config::Sandbox;
-use crate::support::syscall_errno::warn_verbatim;
+use crate::support::errors::warn_verbatim;
 
 /// The address of `eth0`: the local node's address if it is a unicast address outside 127.0.0.0/8, and
 /// otherwise a default.

@@ -24,8 +24,8 @@ use crate::config::{Net, Sandbox, TreeSource};
 use crate::support::mount_helpers::stop_mount_propagation;
 use crate::support::run_in_child;
 use crate::support::unshare::{IdMaps, started_by_root, unshare};
-use crate::syscall_filter::filter;
 use crate::syscall_filter::host_mount_table::HostMountTable;
+use crate::syscall_filter::seccomp;
 
 /// The options of `docker run` and `podman run` with which root gets the sandbox and network faults.
 pub(crate) const CONTAINER_OPTIONS: &str = "--device /dev/fuse --cap-add SYS_ADMIN --cap-add NET_ADMIN \
@@ -327,7 +327,7 @@ fn use_namespaces(needs: Needs) -> Result<(), Denial> {
         }
     }
 
-    match filter::try_listener() {
+    match seccomp::try_listener() {
         // A process can have only one listener, and this process has inherited one.
         Err(Errno::BUSY) => Err(Step::Seccomp.denied(Errno::BUSY)),
         result => refusal(Step::Seccomp, result),

@@ -16,7 +16,7 @@ use uo2cb_process::{print_text, set_title, spawn};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::process_tree;
 
-use super::daemon_process::{self, stop};
+use super::daemon::{self, stop};
 use super::parent_link::{ExitReason, Message, ParentLink};
 use super::{syslog, user_command};
 use crate::config::{Net, Sandbox, TreeSource};
@@ -27,7 +27,7 @@ use crate::namespaces::{self, capabilities};
 use crate::paths;
 use crate::reset::InitialState;
 use crate::rootfs::{self, host_identity};
-use crate::support::syscall_errno::sandbox_error;
+use crate::support::errors::sandbox_error;
 
 /// Runs the command. If this process is PID 1, the kernel kills all other processes in the PID namespace when it exits.
 pub(crate) fn supervise(
@@ -99,10 +99,10 @@ pub(crate) fn supervise(
     parent.send(&Message::Ended(reason));
 
     if let Some(daemon) = daemon {
-        daemon_process::explain_failure(daemon, status, Path::new(paths::RUNTIME_DIR));
+        daemon::explain_failure(daemon, status, Path::new(paths::RUNTIME_DIR));
         if let Some(stopped) = stop(daemon) {
             let has_succeeded = status.exit_status() == Some(0);
-            daemon_process::check_stop(daemon, stopped, has_succeeded, Path::new(paths::RUNTIME_DIR))?;
+            daemon::check_stop(daemon, stopped, has_succeeded, Path::new(paths::RUNTIME_DIR))?;
         }
     }
     if let Some(syslog) = syslog {
@@ -148,7 +148,7 @@ fn wait_for_command(
         match wait(WaitOptions::empty()) {
             Ok(Some((pid, status))) if Some(pid) == command => return Ok(status),
             Ok(Some((pid, status))) if Some(pid) == daemon => {
-                return Err(daemon_process::exit_error(pid, status, Path::new(paths::RUNTIME_DIR)));
+                return Err(daemon::exit_error(pid, status, Path::new(paths::RUNTIME_DIR)));
             }
             Ok(Some((pid, _))) if Some(pid) == file_server => {
                 return Err(sandbox_error("the sandbox was terminated", "its file server was killed"));
@@ -220,7 +220,7 @@ fn create(sandbox: &mut Sandbox, net: Option<&File>) -> Result<Resources, Comman
         .map_err(|error| sandbox_error("cannot create /dev/log", error))?;
 
     let (daemon, proxies) = if let TreeSource::Start { options, modules_unloaded, .. } = &sandbox.trees {
-        let daemon = daemon_process::start(&program, options, &sandbox.log.path)?;
+        let daemon = daemon::start(&program, options, &sandbox.log.path)?;
         if let Err(error) = with_standard_umask(|| set_up_modules(*modules_unloaded)) {
             stop(daemon, Some(&syslog));
             return Err(sandbox_error("cannot set up the emulated modules", error));

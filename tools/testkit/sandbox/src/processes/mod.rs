@@ -1,10 +1,10 @@
 //! Starts a sandbox: checks its configuration, then forks into the parent process and init.
 
-pub(crate) mod daemon_process;
+pub(crate) mod daemon;
 pub(crate) mod init;
 pub(crate) mod job_control;
+pub(crate) mod parent;
 pub(crate) mod parent_link;
-pub(crate) mod parent_process;
 pub(crate) mod syslog;
 pub(crate) mod user_command;
 
@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::process_handle::ProcessHandle;
 
-use self::parent_process::Parent;
+use self::parent::Parent;
 use crate::config::{Sandbox, TreeSource};
 use crate::paths::CLUSTER_CONF;
 use crate::{disks, namespaces};

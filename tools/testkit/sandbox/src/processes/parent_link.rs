@@ -23,7 +23,7 @@ use uo2cb_process::{json_line, signals, spawn};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::process_handle::ProcessHandle;
 
-use crate::support::syscall_errno::sandbox_error;
+use crate::support::errors::sandbox_error;
 
 /// Held while the command and its process groups are being killed. The command's death wakes the supervisor's main
 /// thread, which must not exit before the groups have received SIGKILL too.

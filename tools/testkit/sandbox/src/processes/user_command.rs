@@ -15,11 +15,11 @@ use super::parent_link::ParentLink;
 use crate::config::Environment;
 use crate::disks::Disk;
 use crate::disks::file_disks::FileDisks;
-use crate::disks::partition_devices::{self, IoctlHandler};
+use crate::disks::partitions::{self, IoctlHandler};
 use crate::kernel_modules::module_files;
 use crate::paths::{self, CONFIG, DEBUGFS, DLM, KERNEL_SYSFS, RUNTIME_DIR_ENV, SYSFS};
 use crate::services::spawn::NO_REDIRECT_ENV;
-use crate::syscall_filter::filter::{self, ErrorReceiver, ListenerReceiver};
+use crate::syscall_filter::seccomp::{self, ErrorReceiver, ListenerReceiver};
 use crate::syscall_filter::statfs::{Magic, TypedTree};
 use crate::syscall_filter::{self};
 
@@ -77,7 +77,7 @@ pub(crate) struct UserCommand {
 impl UserCommand {
     pub(crate) fn start(mut self) -> Result<Pid, CommandError> {
         let child = self.command.spawn().map_err(|error| match self.errors.install_error() {
-            Some(errno) => CommandError::new(format!("run: {}", filter::explain_error(errno))),
+            Some(errno) => CommandError::new(format!("run: {}", seccomp::explain_error(errno))),
             None => not_started(exec_error::not_started(self.command.get_program(), &which::path(), &error)),
         })?;
         Ok(Pid::from_child(&child))
@@ -85,7 +85,7 @@ impl UserCommand {
 }
 
 fn intercept_error(error: io::Error) -> CommandError {
-    crate::support::syscall_errno::sandbox_error("cannot intercept statfs(2)", error)
+    crate::support::errors::sandbox_error("cannot intercept statfs(2)", error)
 }
 
 /// Prepares the command, or a shell if `argv` is empty.
@@ -129,10 +129,10 @@ pub(crate) fn prepare(
     die_with_parent(&mut command);
     let mut rules = syscall_filter::rules();
     rules.extend(file_disks.rule());
-    let (receiver, errors) = filter::on_spawn(&mut command, &rules).map_err(intercept_error)?;
+    let (receiver, errors) = seccomp::on_spawn(&mut command, &rules).map_err(intercept_error)?;
     // This comes last, so that no signal can kill the child before it has sent its seccomp listener.
     parent.announce_start(&mut command)?;
 
-    let partitions = partition_devices::handler(disks);
+    let partitions = partitions::handler(disks);
     Ok((UserCommand { command, errors }, InterceptedCalls { receiver, trees, partitions, file_disks }))
 }

@@ -25,7 +25,7 @@ use crate::paths::{
     in_root,
 };
 use crate::rootfs::shared_paths;
-use crate::support::syscall_errno::{ignore_missing, with_path};
+use crate::support::errors::{ignore_missing, with_path};
 use crate::{kernel_modules, services};
 
 /// The places where distributions keep o2cb's configuration.

@@ -10,7 +10,7 @@ use uo2cb_sys::mountinfo::{Mount, Mounts};
 use crate::kernel_modules;
 use crate::kernel_modules::module_files::mounts_of;
 use crate::paths::{CONFIG, DEBUGFS, DLM, backup_mount, empty_mount};
-use crate::support::syscall_errno::with_path;
+use crate::support::errors::with_path;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct SavedMounts {

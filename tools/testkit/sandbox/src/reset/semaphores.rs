@@ -6,7 +6,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use crate::paths::dir_entries;
-use crate::support::syscall_errno::{ignore_missing, with_path};
+use crate::support::errors::{ignore_missing, with_path};
 
 const SEMAPHORE_LIST: &str = "/proc/sysvipc/sem";
 

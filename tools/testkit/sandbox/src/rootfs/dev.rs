@@ -13,9 +13,9 @@ use uo2cb_sys::mountinfo::Mounts;
 
 use super::terminals;
 use crate::disks::Disk;
-use crate::paths::{NOT_COPIED, dir_entries, in_root, subdirectories};
+use crate::paths::{OWN_DEV_ENTRIES, dir_entries, in_root, subdirectories};
 use crate::support::block_devices::{block_device, device_number, sysfs_dir};
-use crate::support::syscall_errno::{ignore_missing, with_path};
+use crate::support::errors::{ignore_missing, with_path};
 use crate::support::{copy, mount_helpers};
 
 /// The character devices that hold no host state. All others are omitted, except for the caller's terminal.
@@ -50,7 +50,7 @@ pub(crate) fn populate(
     mount("none", &dev, "tmpfs", MountFlags::NOSUID, c"mode=0755")?;
 
     let omitted =
-        disks.iter().flat_map(Disk::names).chain(NOT_COPIED).map(|name| Path::new("/dev").join(name));
+        disks.iter().flat_map(Disk::names).chain(OWN_DEV_ENTRIES).map(|name| Path::new("/dev").join(name));
     let streams = [stdin(), stdout(), stderr()].into_iter().filter(|stream| rustix::termios::isatty(stream));
     let builder = Builder {
         root,

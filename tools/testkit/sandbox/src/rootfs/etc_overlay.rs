@@ -11,8 +11,8 @@ use uo2cb_sys::dir_tree::TempDir;
 
 use crate::paths::{INTERNAL_DIR, PERSISTENT_ETC};
 use crate::support::copy::copy_tree;
+use crate::support::errors::with_path;
 use crate::support::mount_helpers::make_private;
-use crate::support::syscall_errno::with_path;
 
 /// The directories that control what the host runs later or at its next boot:
 ///

@@ -22,7 +22,7 @@ use super::etc_overlay::{HOSTNAME, HOSTS, MACHINE_ID};
 use crate::config::{Net, Sandbox, etc_hosts};
 use crate::namespaces::network;
 use crate::paths::{INTERNAL_DIR, PERSISTENT_ETC, is_system};
-use crate::support::syscall_errno::with_path;
+use crate::support::errors::with_path;
 
 const NAMES: [&str; 3] = [HOSTS, HOSTNAME, MACHINE_ID];
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);

@@ -34,10 +34,10 @@ use crate::paths::{
     CONFIG, DEBUGFS, DLM, PERSISTENT_ETC, RUNTIME_DIR, SYSFS, backup_mount, in_root, link_current_system,
 };
 use crate::support::copy::copy_file;
+use crate::support::errors::with_path;
 use crate::support::mount_helpers::{
     bind, create_mount_point, mount_tmpfs, stop_mount_propagation, switch_root,
 };
-use crate::support::syscall_errno::with_path;
 use crate::syscall_filter::host_mount_table::HostMountTable;
 
 /// Builds the new root directory and switches to it. This process must be alone in its mount namespace, and
@@ -152,7 +152,7 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     if let TreeSource::Mounted { config, sysfs, debugfs, .. } = &sandbox.trees {
         proc_files::unmount_other_nodes([config, sysfs, debugfs])?;
     }
-    crate::disks::partition_devices::publish(disks).map_err(with_path(Path::new("/dev")))?;
+    crate::disks::partitions::publish(disks).map_err(with_path(Path::new("/dev")))?;
     let file_disks = FileDisks::install(disks, &mut file_server).map_err(with_path(Path::new("/dev")))?;
     file_server.attach_in(Path::new("/"), "/proc")?;
     proc_files::cover_module_list()?;

@@ -20,9 +20,9 @@ use crate::file_server::FileSystem;
 use crate::file_server::sysctl_overlay::{self, SysctlOverlay};
 use crate::kernel_modules;
 use crate::paths::{CONFIG, DEBUGFS, KERNEL_SYSFS, PERSISTENT_ETC, SYSFS, WRITTEN_SETTINGS, in_root};
+use crate::support::errors::{ignore_missing, with_path};
 use crate::support::locked_mounts;
 use crate::support::mount_helpers::{CLONE_TREE, attach, bind_entries, mount_tmpfs};
-use crate::support::syscall_errno::{ignore_missing, with_path};
 
 /// The sysctls that belong to the sandbox's own IPC, UTS and PID namespaces. Writes to them go to the kernel.
 const NAMESPACED_SYSCTLS: [&str; 16] = [

@@ -19,12 +19,12 @@ use uo2cb_sys::{statx, which};
 
 use super::proc_and_sys;
 use crate::config::Sandbox;
-use crate::kernel_modules::{CONFIGFS, DLMFS, NODE_MANAGER, modprobe_replacement, removed_marker};
+use crate::kernel_modules::{CONFIGFS, DLMFS, NODE_MANAGER, modprobe, removed_marker};
 use crate::paths::{CONFIG, DEBUGFS, DLM, INTERNAL_DIR, STATE, backup_mount, empty_mount};
 use crate::services;
+use crate::support::errors::with_path;
+use crate::support::host_programs::{HOST_PROGRAMS, exec, host_program};
 use crate::support::mount_helpers::{bind, bind_entries, make_copy_on_write, mount_tmpfs};
-use crate::support::replacement_support::{HOST_PROGRAMS, exec, host_program};
-use crate::support::syscall_errno::with_path;
 
 /// This executable, at a path that every user of the sandbox can reach.
 const EXECUTABLE: &str = "/run/world/uo2cb";
@@ -35,10 +35,10 @@ const HELPER_FLAG: &str = "--sandbox-helper";
 type Helper = fn(&[String]) -> Result<u8, CommandError>;
 
 const HELPERS: [(&str, Helper); 7] = [
-    ("modprobe", modprobe_replacement::modprobe),
-    ("rmmod", modprobe_replacement::rmmod),
-    ("lsmod", modprobe_replacement::lsmod),
-    ("modinfo", modprobe_replacement::modinfo),
+    ("modprobe", modprobe::modprobe),
+    ("rmmod", modprobe::rmmod),
+    ("lsmod", modprobe::lsmod),
+    ("modinfo", modprobe::modinfo),
     ("systemctl", services::systemctl),
     ("service", services::service),
     ("invoke-rc.d", services::invoke_rc_d),

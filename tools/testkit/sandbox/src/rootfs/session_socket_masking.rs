@@ -8,8 +8,8 @@ use rustix::mount::mount_bind;
 use uo2cb_sys::mountinfo::Mounts;
 
 use crate::paths::{INTERNAL_DIR, dir_entries, in_root};
+use crate::support::errors::{ignore_missing, with_path};
 use crate::support::mount_helpers;
-use crate::support::syscall_errno::{ignore_missing, with_path};
 
 /// Deep enough for /run/user/UID/DAEMON/SOCKET.
 const MAX_DEPTH: usize = 3;

@@ -20,9 +20,9 @@ use uo2cb_sys::escape::escape_path;
 use super::etc_overlay::PRIVATE_DIRS;
 use super::terminals;
 use crate::paths::{CONFIG, DLM, INTERNAL_DIR, RUN_MEDIA, RUNTIME_DIR, dir_entries, is_system};
+use crate::support::errors::with_path;
 use crate::support::mount_helpers::{CLONE_TREE, create_mount_point, stop_mount_propagation};
 use crate::support::run_in_child;
-use crate::support::syscall_errno::with_path;
 use crate::support::unshare::unshare;
 
 /// The names of system directories. A path stays private if all of its components are in this list, as in

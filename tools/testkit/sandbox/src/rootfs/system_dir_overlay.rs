@@ -7,7 +7,7 @@ use rustix::fs::{Access, access};
 use uo2cb_sys::mountinfo::{Mount, Mounts};
 
 use crate::paths::{INTERNAL_DIR, in_root, is_system};
-use crate::support::syscall_errno::{ignore_missing, with_path};
+use crate::support::errors::{ignore_missing, with_path};
 use crate::support::{copy, mount_helpers};
 
 /// The size limit for copying a file that is a mount point. A larger file is bind-mounted read-only.

@@ -13,7 +13,7 @@ use super::o2cb_state::{self, O2CB, OCFS2, SERVICES};
 use super::spawn::{self, Outcome};
 use super::unit::Unit;
 use crate::paths::STATE;
-use crate::support::syscall_errno::warn_verbatim;
+use crate::support::errors::warn_verbatim;
 
 /// The exit status of systemctl for a unit that does not exist.
 const NOT_INSTALLED: u8 = 5;

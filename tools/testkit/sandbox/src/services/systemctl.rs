@@ -11,7 +11,7 @@ use uo2cb_sys::error::CommandError;
 use super::service::{Service, State};
 use super::unit::Unit;
 use super::unit_enablement;
-use crate::support::replacement_support::{exec, host_program, run_host_program, write_output};
+use crate::support::host_programs::{exec, host_program, run_host_program, write_output};
 
 /// Exit statuses of `status`, as defined by the LSB.
 pub(super) const NOT_RUNNING: u8 = 3;

@@ -10,8 +10,8 @@ use super::spawn::NO_REDIRECT_ENV;
 use super::systemctl::{NOT_RUNNING, status};
 use super::unit::Unit;
 use super::unit_enablement;
-use crate::support::replacement_support::{exec, host_program, write_output};
-use crate::support::syscall_errno::warn_verbatim;
+use crate::support::errors::warn_verbatim;
+use crate::support::host_programs::{exec, host_program, write_output};
 
 pub(crate) fn service(arguments: &[String]) -> Result<u8, CommandError> {
     if arguments == ["--status-all"] {

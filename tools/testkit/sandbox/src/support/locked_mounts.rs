@@ -12,9 +12,9 @@ use rustix::io::Errno;
 use rustix::mount::open_tree;
 use rustix::thread::UnshareFlags;
 
+use super::errors::errno;
 use super::mount_helpers::CLONE_TREE;
 use super::run_in_child;
-use super::syscall_errno::errno;
 use super::unshare::unshare;
 
 /// Returns a detached copy of the mounts at `path`. The copy is locked, unless this process cannot create a

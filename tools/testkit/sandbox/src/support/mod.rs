@@ -2,10 +2,10 @@
 
 pub(crate) mod block_devices;
 pub(crate) mod copy;
+pub(crate) mod errors;
+pub(crate) mod host_programs;
 pub(crate) mod locked_mounts;
 pub(crate) mod mount_helpers;
-pub(crate) mod replacement_support;
 pub(crate) mod run_in_child;
 pub(crate) mod seccomp_notify;
-pub(crate) mod syscall_errno;
 pub(crate) mod unshare;

@@ -22,7 +22,7 @@ use uo2cb_sys::procfs::fd_path;
 use uo2cb_sys::statx::open;
 
 use super::copy::{copy_owner_and_mode, copy_tree};
-use super::syscall_errno::{ignore_missing, with_path};
+use super::errors::{ignore_missing, with_path};
 
 pub(crate) const CLONE_TREE: OpenTreeFlags =
     OpenTreeFlags::OPEN_TREE_CLONE.union(OpenTreeFlags::AT_RECURSIVE).union(OpenTreeFlags::OPEN_TREE_CLOEXEC);

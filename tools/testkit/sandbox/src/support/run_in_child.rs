@@ -10,7 +10,7 @@ use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg}
 use rustix::process::{Pid, WaitOptions, waitpid};
 use uo2cb_fusefs::receive_descriptor;
 
-use super::syscall_errno::last_errno;
+use super::errors::last_errno;
 
 /// Runs `job` in a child process, and waits for its result.
 ///

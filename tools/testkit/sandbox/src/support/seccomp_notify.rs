@@ -11,7 +11,7 @@ use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open}
 use uo2cb_sys::process_memory;
 use uo2cb_sys::procfs::{field, read_text};
 
-use super::syscall_errno::errno;
+use super::errors::errno;
 
 const RECEIVE: Opcode = opcode::read_write::<seccomp_notif>(b'!', 0);
 const SEND: Opcode = opcode::read_write::<seccomp_notif_resp>(b'!', 1);

@@ -15,8 +15,8 @@ use uo2cb_sys::procfs;
 use uo2cb_sys::statx::{self, FileId};
 
 use super::resolve::{Location, Resolver};
+use crate::support::errors::errno;
 use crate::support::mount_helpers::stop_mount_propagation;
-use crate::support::syscall_errno::errno;
 use crate::support::unshare::unshare;
 use crate::support::{locked_mounts, run_in_child};
 

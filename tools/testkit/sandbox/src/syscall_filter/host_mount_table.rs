@@ -13,8 +13,8 @@ use uo2cb_sys::mountinfo::{Device, Mounts};
 use uo2cb_sys::procfs;
 
 use crate::paths::INTERNAL_DIR;
+use crate::support::errors::with_path;
 use crate::support::mount_helpers::{CLONE_TREE, attach, create_mount_point};
-use crate::support::syscall_errno::with_path;
 
 /// A detached mount of the host's mountinfo file.
 pub(crate) struct HostMountTable(OwnedFd);

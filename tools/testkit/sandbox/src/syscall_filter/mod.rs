@@ -5,11 +5,11 @@
 //! decision depends on a path or a descriptor, the filter passes the call to the sandbox's init process.
 
 pub(crate) mod calling_thread;
-pub mod filter;
 pub mod handler_pool;
 pub(crate) mod host_mount_table;
-pub(crate) mod mount_syscall_filter;
+pub(crate) mod mount_calls;
 pub(crate) mod resolve;
+pub mod seccomp;
 pub mod statfs;
 
 use std::io;
@@ -19,13 +19,13 @@ use std::sync::Arc;
 use rustix::io::Errno;
 use rustix::mount::OpenTreeFlags;
 
-use self::filter::{Action, Rule};
-use self::mount_syscall_filter::SUPERBLOCK_REQUESTS;
+use self::mount_calls::SUPERBLOCK_REQUESTS;
 use self::resolve::Resolver;
+use self::seccomp::{Action, Rule};
 use self::statfs::TypedTree;
 use crate::disks::file_disks::{CLONE_REQUEST, FileDisks};
 use crate::disks::loop_devices::{self, LoopDevices};
-use crate::disks::partition_devices::{IoctlHandler, PARTITION_REQUESTS};
+use crate::disks::partitions::{IoctlHandler, PARTITION_REQUESTS};
 use crate::support::seccomp_notify::{Call, Outcome};
 
 /// These calls affect global state: swap, kexec, process accounting, quotas, the kernel log, keyrings and BPF
@@ -85,7 +85,7 @@ pub(crate) fn serve(
                 Some(Err(errno)) => Err(errno),
                 None => Ok(Outcome::Continue),
             },
-            _ => mount_syscall_filter::examine(&resolver, call),
+            _ => mount_calls::examine(&resolver, call),
         };
         outcome.unwrap_or_else(Outcome::Fails)
     };

@@ -32,7 +32,7 @@ use rustix::io::Errno;
 use rustix::param::page_size;
 use uo2cb_fusefs::resolve::MountId;
 
-use crate::support::syscall_errno::last_errno;
+use crate::support::errors::last_errno;
 
 /// The magic number that statfs(2) reports in `f_type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

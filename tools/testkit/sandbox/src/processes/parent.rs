@@ -21,7 +21,7 @@ use uo2cb_sys::process_tree;
 
 use super::job_control;
 use super::parent_link::{CommandGroup, ExitReason, Message, ParentLink, encode_signal};
-use crate::support::syscall_errno::sandbox_error;
+use crate::support::errors::sandbox_error;
 
 /// How long the command may take to exit after its caller has exited. The command gets SIGTERM at the start
 /// of this period, and is killed at the end.

@@ -24,8 +24,8 @@ use crate::paths::subdirectories;
 use crate::support::block_devices::{
     block_device, device_number, partition_name, partition_number, sysfs_dir,
 };
+use crate::support::errors::{last_errno, warn_verbatim, with_path};
 use crate::support::seccomp_notify::Call;
-use crate::support::syscall_errno::{last_errno, warn_verbatim, with_path};
 
 /// Requests from linux/fs.h and linux/blkpg.h.
 const BLKRRPART: u32 = 0x125f;

@@ -22,8 +22,8 @@ use uo2cb_protocol::Request;
 use uo2cb_sys::error::warn;
 use uo2cb_sys::escape::escape_path;
 
-use super::dlm_locks::LabLocks;
 use super::dlmfs::{Mode, Registration, Registry};
+use super::lab_locks::LabLocks;
 use crate::paths::{RESET_MARKER, RUNTIME_DIR};
 
 /// How long rmdir(2) waits for a node that does not confirm the release.

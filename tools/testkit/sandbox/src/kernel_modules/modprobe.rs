@@ -10,7 +10,7 @@ use uo2cb_sys::error::CommandError;
 
 use super::Module;
 use crate::paths::{MODULE_LIST, STATE};
-use crate::support::replacement_support::{host_program, run_host_program, write_output};
+use crate::support::host_programs::{host_program, run_host_program, write_output};
 
 /// The plugin for userspace cluster stacks. The host may have it, but it would not work with the emulated modules.
 const USER_STACK: &str = "ocfs2_stack_user";

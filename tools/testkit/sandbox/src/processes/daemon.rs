@@ -17,7 +17,7 @@ use uo2cb_sys::procfs::state_and_parent;
 use super::syslog;
 use crate::kernel_modules::configfs_passthrough;
 use crate::paths::{CONFIG, DEBUGFS, RUNTIME_DIR_ENV, SYSFS};
-use crate::support::syscall_errno::sandbox_error;
+use crate::support::errors::sandbox_error;
 
 /// The exit status of a sandbox's daemon that has stopped cleanly, but has never injected a call fault of its options.
 pub const UNUSED_FAULT_STATUS: i32 = 3;

@@ -13,9 +13,9 @@ use rustix::thread::set_no_new_privs;
 use uo2cb_fusefs::receive_descriptor;
 use uo2cb_sys::seccomp::{ARCH_OFFSET, NUMBER_OFFSET, argument_offset, jump, load, ret};
 
+use crate::support::errors::last_errno;
 use crate::support::run_in_child::send_descriptor;
 use crate::support::seccomp_notify::supports_continue;
-use crate::support::syscall_errno::last_errno;
 
 /// `AUDIT_ARCH_X86_64`. x32 system calls have different numbers, so the rules do not match them.
 #[cfg(target_arch = "x86_64")]
