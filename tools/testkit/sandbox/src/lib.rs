@@ -24,9 +24,9 @@
 //! 1. `namespaces`: the parent creates the PID namespace and forks init. An ordinary user first needs a user
 //!    namespace.
 //! 2. `rootfs`: init builds a new root directory from the host's root and the emulated parts, and calls
-//!    pivot_root(2). Changes to the system stay inside the sandbox; see `isolation`.
-//! 3. `daemon_process`: init starts the daemon, which mounts its trees at the kernel's paths.
-//! 4. `user_command`: init starts the command, and waits until the command or the daemon exits.
+//!    pivot_root(2). Changes to the system stay inside the sandbox.
+//! 3. `processes::daemon`: init starts the daemon, which mounts its trees at the kernel's paths.
+//! 4. `processes::user_command`: init starts the command, and waits until the command or the daemon exits.
 //!
 //! A sandbox leaves nothing behind, however its processes are killed. Its mounts, processes, semaphores and
 //! private files disappear when init exits, and init is killed when the parent exits. Loop devices are
@@ -34,6 +34,20 @@
 //! have to wait for the daemon, which may be paused.
 //!
 //! On a host without namespaces or FUSE, [`Sandbox::run_traced`] uses the ptrace [`fallback`] instead.
+//!
+//! Each module is one job, and imports only from the rows below it:
+//!
+//! | Modules | Job |
+//! |---|---|
+//! | `fallback` | Runs a command under ptrace instead |
+//! | `processes` | The parent, init, the daemon and the command |
+//! | `reset` | `uo2cb reset` |
+//! | `rootfs` | The root directory, with /dev, /etc, /proc, /sys and the replaced programs |
+//! | `namespaces` | Creates the namespaces, and finds out whether the host allows that |
+//! | `syscall_filter` | statfs(2), and the system calls that could change the host |
+//! | `disks`, `dlm`, `kernel_modules`, `services` | `--device` and loop devices, /dlm, `modprobe`, and `systemctl` |
+//! | `config`, `file_server` | What callers ask for, and the process that serves the sandbox's own FUSE file systems |
+//! | `paths`, `support` | Well-known paths, and building blocks |
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod config;

@@ -34,7 +34,7 @@ const TTL: Duration = Duration::ZERO;
 
 /// Mounts the disk on the file `point`, for all users. `image` is an `O_PATH` descriptor, and `disk` is the path in
 /// /dev. The disk is served until this process exits.
-pub(crate) fn mount(point: &Path, image: OwnedFd, disk: PathBuf) -> io::Result<()> {
+pub(super) fn mount(point: &Path, image: OwnedFd, disk: PathBuf) -> io::Result<()> {
     let permissions = rustix::fs::fstat(&image)?.st_mode as u16 & 0o666 | 0o600;
     let attr = default_attr(INodeNo::ROOT, FileType::RegularFile, permissions);
     let state = Mutex::new(State { attr, handles: BTreeMap::new(), last_handle: 0 });

@@ -20,8 +20,6 @@ use super::{Disk, file_disk_server};
 use crate::file_server::{FileServer, FileSystem, INIT};
 use crate::support::errors::errno;
 use crate::support::seccomp_notify::{Call, Outcome};
-use crate::syscall_filter::resolve::Resolver;
-use crate::syscall_filter::seccomp::{Action, Rule};
 
 /// The kernel refuses this ioctl between two file systems before FUSE sees it, so it has to be intercepted.
 pub(crate) const CLONE_REQUEST: u32 = libc::FICLONE as u32;
@@ -66,27 +64,27 @@ impl FileDisks {
         Ok(Self(installed))
     }
 
-    pub(crate) fn rule(&self) -> Option<Rule> {
-        (!self.0.is_empty()).then(|| Rule::new(libc::SYS_ioctl, Action::Notify).when(1, CLONE_REQUEST))
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
-    /// Answers [`CLONE_REQUEST`].
-    pub(crate) fn clone_file(&self, resolver: &Resolver, call: &Call) -> Result<Outcome, Errno> {
+    /// Answers [`CLONE_REQUEST`]. `proc` is a descriptor of /proc.
+    pub(crate) fn clone_file(&self, proc: &OwnedFd, call: &Call) -> Result<Outcome, Errno> {
         let [target, _, source, ..] = call.arguments.map(|fd| format!("{}/fd/{}", call.thread, fd as i32));
-        let id = FileId::at(resolver.proc(), &target);
+        let id = FileId::at(proc, &target);
         let Some(disk) = self.0.iter().find(|disk| id.is_ok_and(|id| id.same_object(&disk.id))) else {
             return Ok(Outcome::Continue);
         };
 
         // The mode of a link in /proc shows the descriptor's access mode.
-        if statat(resolver.proc(), &target, AtFlags::SYMLINK_NOFOLLOW)?.st_mode & libc::S_IWUSR == 0 {
+        if statat(proc, &target, AtFlags::SYMLINK_NOFOLLOW)?.st_mode & libc::S_IWUSR == 0 {
             return Err(Errno::BADF);
         }
 
         // Write to the image itself, because init must not wait for the file server.
         let file = File::options().write(true).open(fd_path(&disk.image)).map_err(errno)?;
         let image = Image { file: &file, disk: &disk.path };
-        image.copy_from(&fd_path(resolver.proc()).join(source)).map_err(errno)?;
+        image.copy_from(&fd_path(proc).join(source)).map_err(errno)?;
         Ok(Outcome::Done)
     }
 }

@@ -5,41 +5,58 @@ use std::path::{Path, PathBuf};
 
 use super::{Backing, Disk};
 use crate::file_server::INIT;
-use crate::file_server::sysctl_overlay::SysctlOverlay;
 use crate::support::block_devices::{partition_name, partition_number};
 
 /// The major number reported for `Backing::File` disks. The kernel assigns it to no disk.
 const FAKE_MAJOR: u32 = 511;
 
-impl Disk {
-    /// Makes the disk appear in /sys under its sandbox name. `number` is the disk's index, which serves as
-    /// the minor number of a `Backing::File` disk.
-    pub(crate) fn add_to_sysfs(&self, number: u32, sys: &mut SysctlOverlay) {
-        let name = Path::new(&self.name);
-        match &self.backing {
+/// What a disk adds to /sys. All paths are relative to /sys.
+#[derive(Default)]
+pub(crate) struct SysfsEntries {
+    pub(crate) files: Vec<(PathBuf, String)>,
+    /// Symlinks and their targets.
+    pub(crate) links: Vec<(PathBuf, PathBuf)>,
+    /// Pairs of a path in the sandbox and the kernel's entry that appears there.
+    pub(crate) renamed: Vec<(PathBuf, PathBuf)>,
+}
+
+impl SysfsEntries {
+    /// The entries that make the disks appear under their names in the sandbox.
+    pub(crate) fn of(disks: &[Disk]) -> Self {
+        let mut entries = Self::default();
+        for (disk, number) in disks.iter().zip(0..) {
+            entries.add(disk, number);
+        }
+        entries
+    }
+
+    /// `number` is the minor number of a `Backing::File` disk.
+    fn add(&mut self, disk: &Disk, number: u32) {
+        let name = Path::new(&disk.name);
+        match &disk.backing {
             Backing::HostDevice => {}
             Backing::Renamed(dir) => {
                 let kernel_name = dir.file_name().unwrap_or_default();
                 let links = ["block", "class/block"].map(Path::new);
-                sys.names.extend(links.map(|links| (links.join(name), links.join(kernel_name))));
-                sys.names.push((dir.with_file_name(name), dir.clone()));
+                self.renamed.extend(links.map(|links| (links.join(name), links.join(kernel_name))));
+                self.renamed.push((dir.with_file_name(name), dir.clone()));
 
                 let uevent =
                     fs::read_to_string(Path::new("/sys").join(dir).join("uevent")).unwrap_or_default();
                 let devname = format!("DEVNAME={}\n", kernel_name.to_string_lossy());
-                let uevent = uevent.replace(&devname, &format!("DEVNAME={}\n", self.name));
-                sys.texts.get_mut().insert(dir.with_file_name(name).join("uevent"), uevent.into());
+                let uevent = uevent.replace(&devname, &format!("DEVNAME={}\n", disk.name));
+                self.files.push((dir.with_file_name(name).join("uevent"), uevent));
             }
             Backing::File(size_kib) => {
                 let dir = Path::new("devices/virtual/block").join(name);
                 for (links, up) in [("block", ".."), ("class/block", "../.."), ("dev/block", "../..")] {
                     let number = PathBuf::from(format!("{FAKE_MAJOR}:{number}"));
                     let name = if links == "dev/block" { &number } else { name };
-                    sys.links.insert(Path::new(links).join(name), Path::new(up).join(&dir));
+                    self.links.push((Path::new(links).join(name), Path::new(up).join(&dir)));
                 }
 
                 let uevent =
-                    format!("MAJOR={FAKE_MAJOR}\nMINOR={number}\nDEVNAME={}\nDEVTYPE=disk\n", self.name);
+                    format!("MAJOR={FAKE_MAJOR}\nMINOR={number}\nDEVNAME={}\nDEVTYPE=disk\n", disk.name);
                 for (file, text) in [
                     ("dev", format!("{FAKE_MAJOR}:{number}\n")),
                     ("size", format!("{}\n", size_kib * 2)),
@@ -48,7 +65,7 @@ impl Disk {
                     ("queue/logical_block_size", "512\n".into()),
                     ("uevent", uevent),
                 ] {
-                    sys.texts.get_mut().insert(dir.join(file), text.into());
+                    self.files.push((dir.join(file), text));
                 }
             }
         }

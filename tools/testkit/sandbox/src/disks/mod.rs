@@ -4,7 +4,7 @@
 //! exits. Otherwise it becomes a [file disk](uo2cb_sys::file_disk), which works for programs that do not check the
 //! file type.
 
-pub(crate) mod file_disk_server;
+mod file_disk_server;
 pub(crate) mod file_disks;
 pub(crate) mod listings;
 pub(crate) mod loop_devices;
@@ -26,12 +26,12 @@ use crate::support::block_devices::{partition_name, sysfs_dir};
 use crate::support::errors::{warn_verbatim, with_path};
 
 #[derive(Debug)]
-pub(super) struct Disk {
-    pub(super) name: String,
+pub(crate) struct Disk {
+    pub(crate) name: String,
     /// The path of a symlink to the disk, in a subdirectory of /dev.
-    pub(super) link: Option<PathBuf>,
+    pub(crate) link: Option<PathBuf>,
     /// The file or device that appears at /dev/`name`.
-    pub(super) source: PathBuf,
+    pub(crate) source: PathBuf,
     backing: Backing,
     loop_device: Option<File>,
     /// The image file. On drop, a warning is printed if the command has created a partition table in it,
@@ -60,7 +60,7 @@ enum Backing {
 
 impl Disk {
     /// Describes a disk that gets no loop device.
-    pub(super) fn without_loop_device(device: &Device) -> io::Result<Self> {
+    pub(crate) fn without_loop_device(device: &Device) -> io::Result<Self> {
         let source = fs::canonicalize(&device.path)?;
         let found = fs::metadata(&source)?;
         Ok(Self {
@@ -74,11 +74,11 @@ impl Disk {
     }
 
     /// The disk's path in the sandbox.
-    pub(super) fn path(&self) -> PathBuf {
+    pub(crate) fn path(&self) -> PathBuf {
         Path::new("/dev").join(&self.name)
     }
 
-    pub(super) fn is_file(&self) -> bool {
+    pub(crate) fn is_file(&self) -> bool {
         matches!(self.backing, Backing::File(_))
     }
 
@@ -91,7 +91,7 @@ impl Disk {
     }
 
     /// ocfs2-tools use direct I/O, and assume sectors of 512 bytes for a regular file.
-    pub(super) fn warn_of_large_sectors(&self) {
+    pub(crate) fn warn_of_large_sectors(&self) {
         let Backing::File(_) = self.backing else { return };
         let Ok(image) = DirectFile::open_to_read(&self.source) else { return };
         let sector_bytes = image.info().sector_bytes;
@@ -105,23 +105,23 @@ impl Disk {
         }
     }
 
-    pub(super) fn has_own_loop_device(&self) -> bool {
+    pub(crate) fn has_own_loop_device(&self) -> bool {
         self.loop_device.is_some()
     }
 
     /// Returns the kernel's name for the disk, such as `loop3`, if the sandbox shows `self.name` instead.
-    pub(super) fn kernel_name(&self) -> Option<&str> {
+    pub(crate) fn kernel_name(&self) -> Option<&str> {
         let Backing::Renamed(dir) = &self.backing else { return None };
         dir.file_name()?.to_str()
     }
 
-    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
         [Some(self.name.as_str()), self.kernel_name()].into_iter().flatten()
     }
 }
 
 /// Opens the disks. Their loop devices exist until the returned values are dropped.
-pub(super) fn open(devices: &[Device]) -> io::Result<Vec<Disk>> {
+pub(crate) fn open(devices: &[Device]) -> io::Result<Vec<Disk>> {
     devices.iter().map(|device| open_disk(device).map_err(with_path(&device.path))).collect()
 }
 
@@ -173,7 +173,7 @@ fn attach(image: &File) -> io::Result<(PathBuf, File)> {
 
 /// Whether a disk or image starts with an MBR that lists a partition. A GPT disk has such an MBR too.
 /// Unlike the node's `has_partitions`, this also counts an entry of length zero.
-pub(super) fn has_typed_mbr_entry(disk: &File) -> bool {
+pub(crate) fn has_typed_mbr_entry(disk: &File) -> bool {
     let mut sector = [0; 512];
     if disk.read_exact_at(&mut sector, 0).is_err() || sector[510..] != [0x55, 0xaa] {
         return false;

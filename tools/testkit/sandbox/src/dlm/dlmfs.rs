@@ -54,7 +54,7 @@ const TTL: Duration = Duration::ZERO;
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The cluster stack, with which each lock domain registers.
-pub(crate) trait Registry: Send {
+pub(super) trait Registry: Send {
     /// Registers a new domain.
     ///
     /// # Errors
@@ -76,19 +76,19 @@ pub(crate) trait Registry: Send {
 
 /// The mode of a lock. It also serves as the file handle.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Mode {
+pub(super) enum Mode {
     Shared,
     Exclusive,
 }
 
 /// A value that lives as long as its domain. It is dropped before rmdir(2) returns.
-pub(crate) type Registration = Box<dyn Send>;
+pub(super) type Registration = Box<dyn Send>;
 
 /// Mounts an empty dlmfs on a directory, for all users. A thread serves it until this process exits.
 ///
 /// # Errors
 /// The errors of mount(2), which requires `CAP_SYS_ADMIN`.
-pub(crate) fn mount(dir: &Path, registry: Box<dyn Registry>) -> io::Result<()> {
+pub(super) fn mount(dir: &Path, registry: Box<dyn Registry>) -> io::Result<()> {
     let dir = statx::open(CWD, dir, OFlags::DIRECTORY)?;
     let fuse = attach_for_all_users(dir.as_fd(), MOUNT_SPEC)?;
     let dlmfs = Dlmfs(Arc::new(Mutex::new(Inodes::new(registry))));

@@ -20,20 +20,20 @@ const NODE_BYTES: u64 = 256;
 const HASH_BITS: u32 = 52;
 
 /// The locks of one sandbox on a lab node.
-pub(crate) struct LabLocks {
+pub(super) struct LabLocks {
     file: File,
     node: u64,
 }
 
 impl LabLocks {
     /// `dir` is the lab's runtime directory, and `node` the node's number in the lab.
-    pub(crate) fn open(dir: &Path, node: u8) -> io::Result<Self> {
+    pub(super) fn open(dir: &Path, node: u8) -> io::Result<Self> {
         let file = File::options().read(true).append(true).create(true).open(dir.join("dlm-locks"))?;
         Ok(Self { file, node: node.into() })
     }
 
     /// Raises the mode of a lock. Returns false, and keeps `old`, if another node's mode conflicts.
-    pub(crate) fn try_raise(&self, lock: &Path, old: Option<Mode>, new: Mode) -> io::Result<bool> {
+    pub(super) fn try_raise(&self, lock: &Path, old: Option<Mode>, new: Mode) -> io::Result<bool> {
         // Record the lock before looking for others, so that two nodes cannot miss each other.
         for mode in [Mode::Shared, new] {
             range_lock::try_lock_shared(&self.file, bytes(lock, mode).start + self.node)?;
@@ -50,7 +50,7 @@ impl LabLocks {
         Ok(true)
     }
 
-    pub(crate) fn lower(&self, lock: &Path, new: Option<Mode>) {
+    pub(super) fn lower(&self, lock: &Path, new: Option<Mode>) {
         for mode in [Mode::Exclusive, Mode::Shared].into_iter().filter(|mode| Some(*mode) > new) {
             range_lock::unlock(&self.file, bytes(lock, mode).start + self.node);
         }

@@ -1,8 +1,8 @@
 //! /dlm, the emulated `ocfs2_dlmfs`.
 
-pub(crate) mod dlmfs;
-pub(crate) mod lab_locks;
-pub(crate) mod region_pins;
+mod dlmfs;
+mod lab_locks;
+mod region_pins;
 
 use std::path::Path;
 use std::{fs, io};

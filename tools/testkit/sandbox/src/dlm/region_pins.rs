@@ -29,7 +29,7 @@ use crate::paths::{RESET_MARKER, RUNTIME_DIR};
 /// How long rmdir(2) waits for a node that does not confirm the release.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(crate) struct RegionPins {
+pub(super) struct RegionPins {
     /// The path at which the node's daemon has mounted its configfs tree. It identifies the node.
     tree: PathBuf,
     /// The holds by region. Domains share them, because a node limits the number of its clients.
@@ -39,7 +39,7 @@ pub(crate) struct RegionPins {
 }
 
 impl RegionPins {
-    pub(crate) fn new(tree: PathBuf, lab: Option<(Vec<String>, LabLocks)>) -> Self {
+    pub(super) fn new(tree: PathBuf, lab: Option<(Vec<String>, LabLocks)>) -> Self {
         Self { tree, holds: HashMap::new(), lab }
     }
 

@@ -11,8 +11,8 @@ use uo2cb_sys::shadow_socket::TreeKind;
 use uo2cb_tracer::{HOSTNAME_FILE, MOUNT_TABLES, Trees};
 
 use crate::config::{Sandbox, TreeSource, etc_hosts};
-use crate::disks::{Disk, listings};
-use crate::file_server::sysctl_overlay::SysctlOverlay;
+use crate::disks::Disk;
+use crate::disks::listings::{self, SysfsEntries};
 use crate::kernel_modules;
 use crate::paths::{CONFIG, DEBUGFS, RUN_MEDIA, files_dir, in_root, link_current_system};
 use crate::processes::syslog;
@@ -162,8 +162,7 @@ impl<'a> FileView<'a> {
 
     fn add_disks(&mut self, sandbox: &Sandbox) -> io::Result<()> {
         let mut disks = Vec::new();
-        let mut sys = SysctlOverlay::default();
-        for (device, number) in sandbox.devices.iter().zip(0..) {
+        for device in &sandbox.devices {
             let disk = Disk::without_loop_device(device).map_err(with_path(&device.path))?;
             disk.warn_of_large_sectors();
             if disk.is_file() {
@@ -175,14 +174,14 @@ impl<'a> FileView<'a> {
             if let Some(link) = &disk.link {
                 symlink(disk.path(), self.make_private(link)?)?;
             }
-            disk.add_to_sysfs(number, &mut sys);
             disks.push(disk);
         }
 
+        let sys = SysfsEntries::of(&disks);
         for (link, target) in sys.links {
             symlink(target, self.make_private(Path::new("/sys").join(link))?)?;
         }
-        for (file, text) in sys.texts.into_inner() {
+        for (file, text) in sys.files {
             let real = in_root(self.root, Path::new("/sys").join(file));
             fs::create_dir_all(real.parent().unwrap_or(self.root))?;
             fs::write(real, text)?;

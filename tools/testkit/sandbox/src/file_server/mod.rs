@@ -32,12 +32,12 @@ use crate::support::run_in_child::send_descriptor;
 use crate::support::unshare::unshare;
 
 /// The PID of the sandbox's init.
-pub(super) const INIT: u32 = 1;
+pub(crate) const INIT: u32 = 1;
 
 type MountAndServe<'a> = Box<dyn FnOnce(&Path) -> io::Result<()> + 'a>;
 
 /// A FUSE file system that the server provides.
-pub(super) struct FileSystem<'a> {
+pub(crate) struct FileSystem<'a> {
     /// The mount point in the sandbox.
     point: PathBuf,
     is_directory: bool,
@@ -46,7 +46,7 @@ pub(super) struct FileSystem<'a> {
 
 impl<'a> FileSystem<'a> {
     /// `mount` mounts the file system on a temporary directory, and starts the threads that serve it.
-    pub(super) fn directory(
+    pub(crate) fn directory(
         point: impl Into<PathBuf>,
         mount: impl FnOnce(&Path) -> io::Result<()> + 'a,
     ) -> Self {
@@ -54,14 +54,14 @@ impl<'a> FileSystem<'a> {
     }
 
     /// Like [`directory`](Self::directory), for a file system that consists of one file.
-    pub(super) fn file(point: impl Into<PathBuf>, mount: impl FnOnce(&Path) -> io::Result<()> + 'a) -> Self {
+    pub(crate) fn file(point: impl Into<PathBuf>, mount: impl FnOnce(&Path) -> io::Result<()> + 'a) -> Self {
         Self { is_directory: false, ..Self::directory(point, mount) }
     }
 }
 
 /// The running server. It exits with the sandbox's PID namespace.
-pub(super) struct FileServer {
-    pub(super) pid: Pid,
+pub(crate) struct FileServer {
+    pub(crate) pid: Pid,
     /// The mounts that are still detached, with their mount points.
     mounts: Vec<(PathBuf, OwnedFd)>,
 }
@@ -69,7 +69,7 @@ pub(super) struct FileServer {
 impl FileServer {
     /// The server keeps the mounts that are below `root` now, and does not see later ones. This process must have only
     /// one thread.
-    pub(super) fn start(root: &Path, file_systems: Vec<FileSystem<'_>>) -> io::Result<Self> {
+    pub(crate) fn start(root: &Path, file_systems: Vec<FileSystem<'_>>) -> io::Result<Self> {
         let (descriptors, their_descriptors) = UnixStream::pair()?;
         let (mut errors, mut their_errors) = UnixStream::pair()?;
         let Some(pid) = process_tree::fork().map_err(name_task_limit)? else {
@@ -99,7 +99,7 @@ impl FileServer {
     }
 
     /// Attaches the file systems whose mount points are in `dir`. `root` is where the sandbox's root is now.
-    pub(super) fn attach_in(&mut self, root: &Path, dir: impl AsRef<Path>) -> io::Result<()> {
+    pub(crate) fn attach_in(&mut self, root: &Path, dir: impl AsRef<Path>) -> io::Result<()> {
         let dir = dir.as_ref();
         for (point, mount) in self.mounts.iter().filter(|(point, _)| point.starts_with(dir)) {
             attach(mount, &in_root(root, point))?;
@@ -110,7 +110,7 @@ impl FileServer {
 }
 
 /// The sandbox's mounts. The server must use this instead of its own table.
-pub(super) fn sandbox_mounts() -> io::Result<Mounts> {
+pub(crate) fn sandbox_mounts() -> io::Result<Mounts> {
     Mounts::of_process(INIT)
 }
 

@@ -25,7 +25,7 @@ use crate::paths::{CONFIG, DLM, RUNTIME_DIR, STATE, SYSFS, backup_mount, empty_m
 
 /// Why a module cannot be loaded or removed. The module keeps its state.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ModuleError {
+pub(crate) enum ModuleError {
     #[error("only root can load or remove module {0}")]
     NotRoot(&'static str),
     #[error("module {name} is in use by {}", users.join(", "))]
@@ -42,18 +42,18 @@ impl From<ModuleError> for CommandError {
     }
 }
 
-pub(super) struct Module {
-    pub(super) name: &'static str,
-    pub(super) description: &'static str,
-    pub(super) depends: &'static [&'static str],
+pub(crate) struct Module {
+    pub(crate) name: &'static str,
+    pub(crate) description: &'static str,
+    pub(crate) depends: &'static [&'static str],
 }
 
 const OCFS2: &str = "ocfs2";
-pub(super) const DLMFS: &str = "ocfs2_dlmfs";
+pub(crate) const DLMFS: &str = "ocfs2_dlmfs";
 const STACK_PLUGIN: &str = "ocfs2_stack_o2cb";
-pub(super) const NODE_MANAGER: &str = "ocfs2_nodemanager";
-pub(super) const STACK_GLUE: &str = "ocfs2_stackglue";
-pub(super) const CONFIGFS: &str = "configfs";
+pub(crate) const NODE_MANAGER: &str = "ocfs2_nodemanager";
+pub(crate) const STACK_GLUE: &str = "ocfs2_stackglue";
+pub(crate) const CONFIGFS: &str = "configfs";
 const DISK_HEARTBEAT: &str = "ocfs2_disk_heartbeat";
 const USER_HEARTBEAT: &str = "ocfs2_user_heartbeat";
 
@@ -76,7 +76,7 @@ const MODULES: &[Module] = &[
 ];
 
 /// A file that exists while the module `name` is unloaded.
-pub(super) fn removed_marker(name: &str) -> PathBuf {
+pub(crate) fn removed_marker(name: &str) -> PathBuf {
     Path::new(STATE).join(format!("{name}.removed"))
 }
 
@@ -85,11 +85,11 @@ fn is_loaded(name: &str) -> bool {
 }
 
 impl Module {
-    pub(super) fn find(name: &str) -> Option<&'static Self> {
+    pub(crate) fn find(name: &str) -> Option<&'static Self> {
         MODULES.iter().find(|module| module.name == name)
     }
 
-    pub(super) fn is_loaded(&self) -> bool {
+    pub(crate) fn is_loaded(&self) -> bool {
         is_loaded(self.name)
     }
 
@@ -103,7 +103,7 @@ impl Module {
     }
 
     /// Loads the module's dependencies, and then the module.
-    pub(super) fn load(&self) -> Result<(), ModuleError> {
+    pub(crate) fn load(&self) -> Result<(), ModuleError> {
         if self.is_loaded() {
             return Ok(());
         }
@@ -136,19 +136,19 @@ impl Module {
         self.set_loaded(true)
     }
 
-    pub(super) fn check_unused(&self) -> Result<(), ModuleError> {
+    pub(crate) fn check_unused(&self) -> Result<(), ModuleError> {
         let users = self.users();
         if users.is_empty() { Ok(()) } else { Err(ModuleError::InUse { name: self.name, users }) }
     }
 
-    pub(super) fn remove(&self) -> Result<(), ModuleError> {
+    pub(crate) fn remove(&self) -> Result<(), ModuleError> {
         self.check_root()?;
         self.check_unused()?;
         self.set_loaded(false)
     }
 
     /// Removes the module, and then each dependency that has become unused, as `modprobe -r` does.
-    pub(super) fn remove_with_dependencies(&self) -> Result<(), ModuleError> {
+    pub(crate) fn remove_with_dependencies(&self) -> Result<(), ModuleError> {
         self.remove()?;
         if self.heartbeat_mode().is_some() {
             return Ok(());
@@ -242,7 +242,7 @@ fn remove_heartbeat_modules() -> io::Result<()> {
 }
 
 /// Of the two heartbeat modules, leaves only the one for the node's mode loaded, or none with `--mainline`.
-pub(super) fn load_active_heartbeat() -> io::Result<()> {
+pub(crate) fn load_active_heartbeat() -> io::Result<()> {
     remove_heartbeat_modules()?;
 
     let mode = match heartbeat_mode() {
@@ -256,7 +256,7 @@ pub(super) fn load_active_heartbeat() -> io::Result<()> {
 }
 
 /// The node that the sandbox has started, whether or not configfs is mounted.
-pub(super) fn sandbox_node() -> Option<Found> {
+pub(crate) fn sandbox_node() -> Option<Found> {
     let mut nodes = sockets_in(Path::new(RUNTIME_DIR)).into_iter().filter_map(Found::at);
     nodes.find(|node| node.is_at(Path::new(CONFIG)))
 }
@@ -266,20 +266,20 @@ fn is_mounted(backup: &Path) -> bool {
 }
 
 /// Unmounts configfs and removes all modules, before the command starts.
-pub(super) fn unload_all() -> io::Result<()> {
+pub(crate) fn unload_all() -> io::Result<()> {
     unmount(CONFIG, UnmountFlags::DETACH)?;
     remove_all()
 }
 
 /// Removes the loaded modules, even if they are in use. configfs must not be mounted.
-pub(super) fn remove_all() -> io::Result<()> {
+pub(crate) fn remove_all() -> io::Result<()> {
     for module in MODULES.iter().filter(|module| module.is_loaded()) {
         module.apply(false)?;
     }
     Ok(())
 }
 
-pub(super) fn load_all() -> io::Result<()> {
+pub(crate) fn load_all() -> io::Result<()> {
     for module in MODULES.iter().rev().filter(|module| !module.is_loaded()) {
         module.apply(true)?;
     }
@@ -288,7 +288,7 @@ pub(super) fn load_all() -> io::Result<()> {
 
 /// Adds the emulated modules to `host`, a text in the format of /proc/modules. Removes the host's modules
 /// that have the same names.
-pub(super) fn proc_modules(host: &str) -> String {
+pub(crate) fn proc_modules(host: &str) -> String {
     let line = |module: &Module| {
         let holders = module.holders().filter(|holder| holder.is_loaded());
         let holders: String = holders.flat_map(|holder| [holder.name, ","]).collect();
@@ -301,7 +301,7 @@ pub(super) fn proc_modules(host: &str) -> String {
 }
 
 /// Adds the modules' file systems to a text in the format of /proc/filesystems.
-pub(super) fn file_systems(host: &str) -> String {
+pub(crate) fn file_systems(host: &str) -> String {
     const ADDED: [(&str, &str); 4] =
         [("", OCFS2), ("nodev", CONFIGFS), ("nodev", "debugfs"), ("nodev", DLMFS)];
     let is_added = |line: &str| ADDED.iter().any(|(_, name)| line.split_whitespace().last() == Some(name));
@@ -314,7 +314,7 @@ pub(super) fn file_systems(host: &str) -> String {
     text
 }
 
-pub(super) fn add_to_sysfs(sys: &mut SysctlOverlay) {
+pub(crate) fn add_to_sysfs(sys: &mut SysctlOverlay) {
     let directory = |name: &str| Path::new("module").join(name);
     for module in MODULES {
         let module_dir = directory(module.name);
@@ -336,7 +336,7 @@ pub(super) fn add_to_sysfs(sys: &mut SysctlOverlay) {
 }
 
 /// Returns the current use count if `path`, relative to /sys, is the `refcnt` file of an emulated module.
-pub(super) fn generate_sysfs_file(path: &Path) -> Option<Vec<u8>> {
+pub(crate) fn generate_sysfs_file(path: &Path) -> Option<Vec<u8>> {
     let name = path.to_str()?.strip_prefix("module/")?.strip_suffix("/refcnt")?;
     Some(format!("{}\n", Module::find(name)?.users().len()).into())
 }

@@ -50,7 +50,7 @@ pub fn create_ipc() -> io::Result<File> {
 
 /// Creates PID and time namespaces for this process's children, entering a user namespace first if necessary.
 /// Returns the network namespace that the children must join, if any.
-pub(super) fn prepare(sandbox: &Sandbox) -> Result<Option<File>, CommandError> {
+pub(crate) fn prepare(sandbox: &Sandbox) -> Result<Option<File>, CommandError> {
     let other = match &sandbox.net {
         Net::OfProcess(pid) => Some(open_namespaces(*pid)?),
         Net::Private | Net::Host | Net::Entered => None,
@@ -131,7 +131,7 @@ fn namespace(process: impl Display, kind: &str) -> Option<PathBuf> {
 }
 
 /// Creates or joins the network, mount, UTS and IPC namespaces. Called in the sandbox's init process.
-pub(super) fn enter(sandbox: &Sandbox, net: Option<&File>, ipc: bool) -> io::Result<()> {
+pub(crate) fn enter(sandbox: &Sandbox, net: Option<&File>, ipc: bool) -> io::Result<()> {
     // Set up the network before creating the mount namespace. Another sandbox may be polling `find_init`.
     // As soon as it sees the new mount namespace, it assumes that this network is ready.
     if let Some(net) = net {
@@ -152,7 +152,7 @@ pub(super) fn enter(sandbox: &Sandbox, net: Option<&File>, ipc: bool) -> io::Res
     probe::check_mount_calls().map_err(io::Error::other)
 }
 
-pub(super) fn creation_error(error: &io::Error) -> CommandError {
+pub(crate) fn creation_error(error: &io::Error) -> CommandError {
     CommandError::new(format!("run: {}", explain_error(error)))
 }
 

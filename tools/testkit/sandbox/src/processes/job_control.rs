@@ -17,7 +17,7 @@ fn foreground_group() -> Option<Pid> {
 }
 
 /// Whether this process is in the foreground of a terminal.
-pub(crate) fn is_in_foreground() -> bool {
+pub(super) fn is_in_foreground() -> bool {
     foreground_group() == Some(getpgrp())
 }
 
@@ -31,7 +31,7 @@ fn set_foreground_group(group: Pid) {
 
 /// Sends a stop signal to `target`, which includes this process. Returns when this process continues, or immediately
 /// if the kernel discards the signal because the group is orphaned.
-pub(crate) fn stop(target: Pid, signal: Signal) {
+pub(super) fn stop(target: Pid, signal: Signal) {
     let _ = kill(target, signal);
     if let Ok(mask) = SigSet::from(signal).thread_swap_mask(SigmaskHow::SIG_UNBLOCK) {
         let _ = mask.thread_set_mask();
@@ -40,7 +40,7 @@ pub(crate) fn stop(target: Pid, signal: Signal) {
 
 /// Reacts to a stop signal that the command's `group` has received. Returns whether the group now has the terminal,
 /// and must be continued.
-pub(crate) fn handle_stop(group: Pid, signal: Signal) -> bool {
+pub(super) fn handle_stop(group: Pid, signal: Signal) -> bool {
     let Some(foreground) = foreground_group() else { return false };
     if signal == Signal::SIGTSTP {
         // Ctrl-Z reaches the group only if it has the terminal. Otherwise this process has forwarded the signal.
@@ -61,7 +61,7 @@ pub(crate) fn handle_stop(group: Pid, signal: Signal) -> bool {
 
 /// Takes the terminal back from the command's `group`, or from a group that no longer exists. If a shell has moved
 /// this process to the background, the terminal must stay with the shell.
-pub(crate) fn take_terminal_back(group: Pid) {
+pub(super) fn take_terminal_back(group: Pid) {
     let Some(foreground) = foreground_group() else { return };
     let is_gone = foreground.as_raw() == 0 || killpg(foreground, None) == Err(nix::Error::ESRCH);
     if (foreground == group || is_gone) && getpgrp().as_raw() > 0 {

@@ -1,8 +1,8 @@
-//! Starts a sandbox: checks its configuration, then forks into the parent process and init.
+//! The processes of a sandbox. This module checks the configuration, and then forks into the parent process and init.
 
 pub(crate) mod daemon;
 pub(crate) mod init;
-pub(crate) mod job_control;
+mod job_control;
 pub(crate) mod parent;
 pub(crate) mod parent_link;
 pub(crate) mod syslog;

@@ -127,8 +127,7 @@ pub(crate) fn prepare(
     }
 
     die_with_parent(&mut command);
-    let mut rules = syscall_filter::rules();
-    rules.extend(file_disks.rule());
+    let rules = syscall_filter::rules(&file_disks);
     let (receiver, errors) = seccomp::on_spawn(&mut command, &rules).map_err(intercept_error)?;
     // This comes last, so that no signal can kill the child before it has sent its seccomp listener.
     parent.announce_start(&mut command)?;

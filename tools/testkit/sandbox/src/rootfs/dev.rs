@@ -38,7 +38,7 @@ const CHARACTER_DEVICES: [&str; 14] = [
 
 /// Creates and fills /dev under `root`. `shm` is the mount of the lab node's /dev/shm, and `mounts` is the
 /// host's mount table. Of the host's disks, only those in `shared` appear.
-pub(crate) fn populate(
+pub(super) fn populate(
     root: &Path,
     disks: &[Disk],
     shm: Option<&OwnedFd>,

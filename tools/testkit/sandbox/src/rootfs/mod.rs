@@ -1,15 +1,19 @@
 //! Builds the sandbox's root directory: the host's root, with the paths of the cluster stack replaced.
+//!
+//! A command can change the user's data on the host. All other changes stay inside the sandbox or are refused, unless
+//! an option shares more. This protects against accidents, and is not a security boundary.
+//! `docs/reference/sandbox.md` lists what is isolated and what is shared.
 
-pub(crate) mod dev;
+mod dev;
 pub(crate) mod etc_overlay;
 pub(crate) mod host_identity;
-pub(crate) mod proc_and_sys;
-pub(crate) mod proc_files;
+mod proc_and_sys;
+mod proc_files;
 pub(crate) mod replacement_programs;
-pub(crate) mod session_socket_masking;
+mod session_socket_masking;
 pub mod shared_paths;
-pub(crate) mod system_dir_overlay;
-pub(crate) mod terminals;
+mod system_dir_overlay;
+mod terminals;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -42,7 +46,7 @@ use crate::syscall_filter::host_mount_table::HostMountTable;
 
 /// Builds the new root directory and switches to it. This process must be alone in its mount namespace, and
 /// have only one thread. Returns the PID of the file server, and its disks.
-pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Result<(Pid, FileDisks)> {
+pub(crate) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Result<(Pid, FileDisks)> {
     let cwd = env::current_dir();
     let cwd_fd = statx::open(CWD, ".", OFlags::empty());
     stop_mount_propagation().map_err(|errno| match errno {

@@ -15,7 +15,8 @@ use rustix::mount::{
 use uo2cb_sys::mountinfo::Mounts;
 
 use crate::config::{Net, Sandbox};
-use crate::disks::{Disk, listings};
+use crate::disks::Disk;
+use crate::disks::listings::{self, SysfsEntries};
 use crate::file_server::FileSystem;
 use crate::file_server::sysctl_overlay::{self, SysctlOverlay};
 use crate::kernel_modules;
@@ -48,7 +49,7 @@ const NAMESPACED_SYSCTLS: [&str; 16] = [
 const FUSE_CONNECTIONS: &str = "/sys/fs/fuse/connections";
 
 /// Mounts the kernel's sysfs in the new root, and returns the overlay that covers it.
-pub(crate) fn sysfs_overlay(
+pub(super) fn sysfs_overlay(
     root: &Path,
     disks: &[Disk],
     sandbox: &Sandbox,
@@ -66,9 +67,10 @@ pub(crate) fn sysfs_overlay(
     let mut overlay =
         SysctlOverlay { kept: Some(written_settings_dir(sandbox, "sys")), ..SysctlOverlay::default() };
     overlay.is_unlisted = Some(listings::is_hidden_disk);
-    for (disk, number) in disks.iter().zip(0..) {
-        disk.add_to_sysfs(number, &mut overlay);
-    }
+    let SysfsEntries { files, links, renamed } = SysfsEntries::of(disks);
+    overlay.texts.get_mut().extend(files.into_iter().map(|(path, text)| (path, text.into())));
+    overlay.links.extend(links);
+    overlay.names = renamed;
     kernel_modules::add_to_sysfs(&mut overlay);
     if let Some(uuid) = sandbox.boot.product_uuid() {
         if kernel.join(PRODUCT_UUID).exists() {
@@ -83,7 +85,7 @@ pub(crate) fn sysfs_overlay(
 
 /// Creates /sys in the new root, from the entries of the [`sysfs_overlay`]. `has_legacy_link` adds /sys/o2cb, which
 /// current kernels lack. `mounts` are the host's mounts.
-pub(crate) fn set_up_sys(root: &Path, has_legacy_link: bool, mounts: &Mounts) -> io::Result<()> {
+pub(super) fn set_up_sys(root: &Path, has_legacy_link: bool, mounts: &Mounts) -> io::Result<()> {
     let kernel = in_root(root, KERNEL_SYSFS);
     let new_sys = root.join("sys");
 
@@ -142,7 +144,7 @@ fn bind_host_submounts(mounts: &Mounts, host_sys: &Path, new_sys: &Path) -> io::
 
 /// The directory in which a lab node stores the values written to /sys or /proc/sys. `tree` is "sys" or
 /// "proc". All commands on the node share these values until the node reboots. Returns `None` outside a lab.
-pub(crate) fn boot_state_dir(sandbox: &Sandbox, tree: &str) -> Option<PathBuf> {
+pub(super) fn boot_state_dir(sandbox: &Sandbox, tree: &str) -> Option<PathBuf> {
     let dir = Path::new(PERSISTENT_ETC).join("kernel").join(sandbox.boot.boot_id()).join(tree);
     sandbox.persistent_etc.is_some().then_some(dir)
 }
@@ -161,7 +163,7 @@ const INITIAL_USER_NAMESPACE: u64 = 0xefff_fffd;
 
 /// Makes all entries of the proc mount at `proc` read-only through which root controls the kernel, such as
 /// sys and sysrq-trigger. Returns a detached, writable mount of sys for [`sysctl_overlay()`].
-pub(crate) fn protect_proc(proc: &Path) -> io::Result<OwnedFd> {
+pub(super) fn protect_proc(proc: &Path) -> io::Result<OwnedFd> {
     let sysctls = open_tree(CWD, proc.join("sys"), CLONE_TREE)?;
 
     for entry in fs::read_dir(proc)? {
@@ -187,7 +189,7 @@ pub(crate) fn protect_proc(proc: &Path) -> io::Result<OwnedFd> {
 }
 
 /// The overlay that makes the settings in /proc/sys private to the sandbox. `sysctls` comes from [`protect_proc`].
-pub(crate) fn sysctl_overlay(sandbox: &Sandbox, sysctls: OwnedFd) -> FileSystem<'static> {
+pub(super) fn sysctl_overlay(sandbox: &Sandbox, sysctls: OwnedFd) -> FileSystem<'static> {
     let mut own: Vec<PathBuf> = NAMESPACED_SYSCTLS.map(Into::into).into();
     if sandbox.net != Net::Host {
         own.push("net".into());

@@ -24,7 +24,7 @@ const FILE_SYSTEMS: &str = "/proc/filesystems";
 const KERNEL_MODULE_LIST: &str = "/proc/modules";
 
 /// The generated files. `host` has the host's mounts.
-pub(crate) fn lists(root: &Path, disks: &[Disk], host: &Mounts) -> io::Result<Vec<FileSystem<'static>>> {
+pub(super) fn lists(root: &Path, disks: &[Disk], host: &Mounts) -> io::Result<Vec<FileSystem<'static>>> {
     let names: Vec<_> =
         disks.iter().filter_map(|disk| Some((disk.kernel_name()?.to_owned(), disk.name.clone()))).collect();
     let mut lists = Vec::new();
@@ -52,14 +52,14 @@ pub(crate) fn lists(root: &Path, disks: &[Disk], host: &Mounts) -> io::Result<Ve
 }
 
 /// Shows the list at `MODULE_LIST` as /proc/modules too, if the kernel has that file.
-pub(crate) fn cover_module_list() -> io::Result<()> {
+pub(super) fn cover_module_list() -> io::Result<()> {
     let kernel_list = Path::new(KERNEL_MODULE_LIST);
     if kernel_list.exists() { bind(Path::new(MODULE_LIST), kernel_list, false) } else { Ok(()) }
 }
 
 /// No file can be added to /proc. So on a kernel without /proc/modules, the o2cb init script must read the list at
 /// `MODULE_LIST`. Call this while /etc is private, and before the host's paths are shared.
-pub(crate) fn adapt_init_script() -> io::Result<()> {
+pub(super) fn adapt_init_script() -> io::Result<()> {
     let script = Path::new("/etc/init.d/o2cb");
     let text = fs::read_to_string(script).unwrap_or_default();
     if Path::new(KERNEL_MODULE_LIST).exists() || !text.contains(KERNEL_MODULE_LIST) {
@@ -89,7 +89,7 @@ fn generated(point: &str, generate: generated_file::Make) -> FileSystem<'static>
 
 /// Unmounts the trees of other nodes, which a real host would not have. A program that stats all mounts would
 /// otherwise block if one of those nodes is unresponsive.
-pub(crate) fn unmount_other_nodes(own: [&PathBuf; 3]) -> io::Result<()> {
+pub(super) fn unmount_other_nodes(own: [&PathBuf; 3]) -> io::Result<()> {
     let is_own = |point: &Path| {
         own.iter().any(|own| *own == point)
             || [CONFIG, DEBUGFS, "/run"].iter().any(|prefix| point.starts_with(prefix))

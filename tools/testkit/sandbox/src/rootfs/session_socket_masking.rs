@@ -16,7 +16,7 @@ const MAX_DEPTH: usize = 3;
 
 /// Shares /run/user with the host, but hides each socket there by mounting an empty file over it. Sockets in
 /// the `shared` paths stay visible.
-pub(crate) fn share_run_user(root: &Path, mounts: &Mounts, shared: &[PathBuf]) -> io::Result<()> {
+pub(super) fn share_run_user(root: &Path, mounts: &Mounts, shared: &[PathBuf]) -> io::Result<()> {
     let users = Path::new("/run/user");
     if !users.is_dir() {
         return Ok(());

@@ -15,7 +15,7 @@ const MAX_COPY_BYTES: u64 = 4 << 20;
 
 /// Fills the new root directory with the host's top-level entries, except for those in `omitted`. Mounts at
 /// or below a `shared` path are left to [`super::shared_paths`].
-pub(crate) fn populate(root: &Path, omitted: &[&str], mounts: &Mounts, shared: &[PathBuf]) -> io::Result<()> {
+pub(super) fn populate(root: &Path, omitted: &[&str], mounts: &Mounts, shared: &[PathBuf]) -> io::Result<()> {
     let mut builder = Builder { root, mounts, shared, overlays: 0 };
     for entry in fs::read_dir("/")? {
         let entry = entry?;

@@ -19,7 +19,7 @@ use crate::support::mount_helpers::{bind, create_mount_point};
 const PTS: &str = "/dev/pts";
 
 /// Adds `pts` to the new `dev`, and `ptmx` if that could not be copied from the host.
-pub(crate) fn mount_pts(dev: &Path) -> io::Result<()> {
+pub(super) fn mount_pts(dev: &Path) -> io::Result<()> {
     if !Path::new(PTS).is_dir() {
         return Ok(());
     }
@@ -34,14 +34,14 @@ pub(crate) fn mount_pts(dev: &Path) -> io::Result<()> {
 }
 
 /// The pseudo-terminals among this process's standard streams.
-pub(crate) fn of_caller() -> impl Iterator<Item = PathBuf> {
+pub(super) fn of_caller() -> impl Iterator<Item = PathBuf> {
     let names = [stdin(), stdout(), stderr()].into_iter().flat_map(|stream| ttyname(stream, Vec::new()));
     names
         .map(|name| PathBuf::from(OsString::from_vec(name.into_bytes())))
         .filter(|path| is_pseudo_terminal(path))
 }
 
-pub(crate) fn is_pseudo_terminal(path: &Path) -> bool {
+pub(super) fn is_pseudo_terminal(path: &Path) -> bool {
     path.parent() == Some(Path::new(PTS))
 }
 
@@ -49,7 +49,7 @@ pub(crate) fn is_pseudo_terminal(path: &Path) -> bool {
 ///
 /// In a new sandbox, the terminal keeps its name. In a running one, that name may be taken, so the terminal gets
 /// another one in /dev, where ttyname(3) finds it.
-pub(crate) fn create_mount_point_for(path: &Path, is_new_sandbox: bool) -> io::Result<PathBuf> {
+pub(super) fn create_mount_point_for(path: &Path, is_new_sandbox: bool) -> io::Result<PathBuf> {
     if is_new_sandbox && reserve(path).is_ok() {
         return Ok(path.into());
     }

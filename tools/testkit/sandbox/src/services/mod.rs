@@ -22,17 +22,17 @@ use rustix::mount::mount_bind;
 use crate::config::TreeSource;
 use crate::paths::INTERNAL_DIR;
 
-pub(super) use systemctl::systemctl;
-pub(super) use sysv::{invoke_rc_d, service};
+pub(crate) use systemctl::systemctl;
+pub(crate) use sysv::{invoke_rc_d, service};
 
 /// The directories that define units, and record which are enabled or masked.
-pub(super) fn configuration_dirs() -> impl Iterator<Item = &'static str> {
+pub(crate) fn configuration_dirs() -> impl Iterator<Item = &'static str> {
     [unit::LOCAL_UNITS, unit::RUNTIME_UNITS].into_iter().chain(unit_enablement::RUNLEVEL_DIRECTORIES)
 }
 
 /// Makes PID 1 appear as systemd, and restores which units are enabled or masked. Call this after /etc has
 /// been made private.
-pub(super) fn set_up(trees: &TreeSource) -> io::Result<()> {
+pub(crate) fn set_up(trees: &TreeSource) -> io::Result<()> {
     // Ansible selects its service backend according to /proc/1/comm.
     let name = Path::new(INTERNAL_DIR).join("init-name");
     fs::write(&name, "systemd\n")?;

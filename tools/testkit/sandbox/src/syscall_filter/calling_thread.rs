@@ -22,37 +22,37 @@ use crate::support::{locked_mounts, run_in_child};
 
 const CAP_SYS_ADMIN: u32 = 21;
 
-pub(crate) struct CallingThread<'a> {
-    pub(crate) resolver: &'a Resolver,
-    pub(crate) id: u32,
+pub(super) struct CallingThread<'a> {
+    pub(super) resolver: &'a Resolver,
+    pub(super) id: u32,
 }
 
 /// The arguments of mount(2) for a new instance of proc or sysfs.
-pub(crate) struct NewMount<'a> {
-    pub(crate) source: &'a CStr,
-    pub(crate) kind: &'a CStr,
-    pub(crate) flags: MountFlags,
-    pub(crate) data: Option<&'a CStr>,
+pub(super) struct NewMount<'a> {
+    pub(super) source: &'a CStr,
+    pub(super) kind: &'a CStr,
+    pub(super) flags: MountFlags,
+    pub(super) data: Option<&'a CStr>,
 }
 
 impl CallingThread<'_> {
     /// Resolves `path` as the thread would. A relative path starts at the thread's descriptor `dir`.
-    pub(crate) fn locate(&self, dir: i32, path: &[u8]) -> Result<Location, Errno> {
+    pub(super) fn locate(&self, dir: i32, path: &[u8]) -> Result<Location, Errno> {
         self.resolver.locate(self.id, dir, path)
     }
 
     /// Identifies the object behind a link in the thread's /proc directory, such as `root` or `fd/3`.
-    pub(crate) fn identify(&self, link: &str) -> Result<FileId, Errno> {
+    pub(super) fn identify(&self, link: &str) -> Result<FileId, Errno> {
         FileId::of(statx::open(self.resolver.proc(), format!("{}/{link}", self.id), OFlags::empty())?)
     }
 
-    pub(crate) fn mounts(&self) -> Result<Mounts, Errno> {
+    pub(super) fn mounts(&self) -> Result<Mounts, Errno> {
         Ok(Mounts::parse(&self.read("mountinfo")?))
     }
 
     /// Whether the thread has the same right to mount as this process. Only then may this process act on its
     /// behalf.
-    pub(crate) fn may_mount(&self) -> Result<bool, Errno> {
+    pub(super) fn may_mount(&self) -> Result<bool, Errno> {
         let capabilities = procfs::set(&String::from_utf8_lossy(&self.read("status")?), "CapEff");
         let is_capable = capabilities.is_some_and(|set| set >> CAP_SYS_ADMIN & 1 == 1);
         Ok(is_capable && self.other_namespaces(&["user"])?.is_empty())
@@ -60,7 +60,7 @@ impl CallingThread<'_> {
 
     /// Mounts a file system on `target`, locked read-only. The new instance shows the thread's own
     /// `namespaces`, and otherwise those of the sandbox.
-    pub(crate) fn mount_read_only(
+    pub(super) fn mount_read_only(
         &self,
         new: &NewMount<'_>,
         namespaces: &[&str],
@@ -90,7 +90,7 @@ impl CallingThread<'_> {
     }
 
     /// Lazily unmounts the mount whose root is `root`, with all its submounts.
-    pub(crate) fn detach(&self, root: &OwnedFd) -> Result<(), Errno> {
+    pub(super) fn detach(&self, root: &OwnedFd) -> Result<(), Errno> {
         let mount_namespace = self.other_namespaces(&["mnt"])?;
         let job = || {
             enter(&mount_namespace)?;
@@ -102,7 +102,7 @@ impl CallingThread<'_> {
     }
 
     /// Calls umount(2) on a path from the thread's mount table.
-    pub(crate) fn unmount(&self, point: &Path, flags: UnmountFlags) -> Result<(), Errno> {
+    pub(super) fn unmount(&self, point: &Path, flags: UnmountFlags) -> Result<(), Errno> {
         let point = CString::new(point.as_os_str().as_bytes()).map_err(|_| Errno::INVAL)?;
         let root = statx::open(self.resolver.proc(), format!("{}/root", self.id), OFlags::empty())?;
         let mount_namespace = self.other_namespaces(&["mnt"])?;

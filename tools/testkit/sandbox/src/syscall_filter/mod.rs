@@ -1,14 +1,25 @@
-//! Filters the system calls that could change the host despite the sandbox's namespaces, mounts and reduced
-//! capabilities.
+//! The command's seccomp filter. It emulates [`statfs`] and the ioctls of disks, and checks the calls that could change
+//! the host despite the sandbox's namespaces, mounts and reduced capabilities. A process can have only one filter
+//! with a listener, so these jobs share it.
 //!
-//! The rules are part of the seccomp filter that intercepts statfs(2). Some calls are always refused. If the
-//! decision depends on a path or a descriptor, the filter passes the call to the sandbox's init process.
+//! Some calls are always refused. If the decision depends on a path or a descriptor, the filter passes the call to a
+//! supervisor, which is the sandbox's init process. [`seccomp::on_spawn`] makes the child install the filter just before
+//! exec, and [`handler_pool::serve`] answers the calls. Neither the supervisor nor the daemon may run under the filter.
+//!
+//! Limits:
+//! - The child must not outlive the supervisor. Without a supervisor, intercepted calls fail with ENOSYS.
+//! - Linux 5.5 or later is required. If the process already has a listener, installing the filter fails with
+//!   EBUSY.
+//! - A signal in the first microseconds of an intercepted call makes it fail with EINTR, unless the handler has
+//!   `SA_RESTART`. So never intercept a call that ordinary programs make on their own files, such as write(2).
+//! - Without user namespaces, or in a chroot, proc and sysfs mounts can be remounted writable. In a chroot whose root is
+//!   not a mount point, no file system can be remounted or frozen.
 
-pub(crate) mod calling_thread;
+mod calling_thread;
 pub mod handler_pool;
 pub(crate) mod host_mount_table;
-pub(crate) mod mount_calls;
-pub(crate) mod resolve;
+mod mount_calls;
+mod resolve;
 pub mod seccomp;
 pub mod statfs;
 
@@ -45,13 +56,17 @@ const REFUSED_CALLS: [libc::c_long; 12] = [
     libc::SYS_bpf,
 ];
 
-pub(crate) fn rules() -> Vec<Rule> {
+pub(crate) fn rules(file_disks: &FileDisks) -> Vec<Rule> {
     let refuse = Action::Fail(Errno::PERM);
     let ioctl = |request: &u32, action| Rule::new(libc::SYS_ioctl, action).when(1, *request);
     let mut rules: Vec<_> = REFUSED_CALLS.map(|call| Rule::new(call, refuse)).into();
     rules.extend(loop_devices::REFUSED_REQUESTS.iter().map(|request| ioctl(request, refuse)));
     let examined = loop_devices::REQUESTS.iter().chain(&SUPERBLOCK_REQUESTS).chain(&PARTITION_REQUESTS);
     rules.extend(examined.map(|request| ioctl(request, Action::Notify)));
+    if !file_disks.is_empty() {
+        rules.push(ioctl(&CLONE_REQUEST, Action::Notify));
+    }
+
     let mount_calls = [libc::SYS_mount, libc::SYS_umount2, libc::SYS_fsopen, libc::SYS_fspick];
     rules.extend(mount_calls.map(|call| Rule::new(call, Action::Notify)));
     rules.push(
@@ -78,7 +93,7 @@ pub(crate) fn serve(
     let handler = move |call: &Call| {
         let request = (i64::from(call.number) == libc::SYS_ioctl).then_some(call.arguments[1] as u32);
         let outcome = match request {
-            Some(CLONE_REQUEST) => file_disks.clone_file(&resolver, call),
+            Some(CLONE_REQUEST) => file_disks.clone_file(resolver.proc(), call),
             Some(request) if loop_devices::REQUESTS.contains(&request) => loop_devices.ioctl(call, request),
             Some(request) if PARTITION_REQUESTS.contains(&request) => match partitions(call) {
                 Some(Ok(())) => Ok(Outcome::Done),

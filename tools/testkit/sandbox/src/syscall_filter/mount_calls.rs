@@ -25,7 +25,7 @@ use crate::disks::loop_devices;
 use crate::support::seccomp_notify::{Call, Outcome};
 
 /// The ioctl requests that affect a whole file system.
-pub(crate) const SUPERBLOCK_REQUESTS: [u32; 7] = [
+pub(super) const SUPERBLOCK_REQUESTS: [u32; 7] = [
     0xc004_5877, // FIFREEZE
     0xc004_5878, // FITHAW
     0x8004_587d, // FS_IOC_SHUTDOWN
@@ -40,7 +40,7 @@ const MOUNTABLE_TYPES: &str = "tmpfs ramfs overlay devpts mqueue hugetlbfs fuse 
     ext2 ext3 ext4 xfs btrfs f2fs vfat msdos exfat ntfs ntfs3 iso9660 udf squashfs erofs \
     nfs nfs4 cifs smb3 ceph 9p virtiofs";
 
-pub(crate) fn examine(resolver: &Resolver, call: &Call) -> Result<Outcome, Errno> {
+pub(super) fn examine(resolver: &Resolver, call: &Call) -> Result<Outcome, Errno> {
     let thread = CallingThread { resolver, id: call.thread };
     let descriptor = call.arguments[0] as i32;
     match i64::from(call.number) {

@@ -22,7 +22,7 @@ const NAME_MAX: usize = 255;
 const CACHED_LOOKUP_ATTEMPTS: usize = 16;
 
 #[derive(Debug)]
-pub(crate) enum Target {
+pub(super) enum Target {
     Tree(TypedTree),
     /// The target is not in a tree, and the call can be left to the kernel.
     Elsewhere,
@@ -32,7 +32,7 @@ pub(crate) enum Target {
 
 /// Where a path leads.
 #[derive(Clone, Debug)]
-pub(crate) enum Location {
+pub(super) enum Location {
     /// To this object, which is not in a tree.
     Outside(Arc<OwnedFd>),
     /// To an object that is known to belong to a tree, such as the tree's root.
@@ -42,7 +42,7 @@ pub(crate) enum Location {
 }
 
 #[derive(Debug)]
-pub(crate) struct Resolver {
+pub(super) struct Resolver {
     trees: Vec<TypedTree>,
     proc: OwnedFd,
     /// The root directory of this process, which may differ from the caller's.
@@ -52,7 +52,7 @@ pub(crate) struct Resolver {
 }
 
 impl Resolver {
-    pub(crate) fn new(trees: Vec<TypedTree>) -> io::Result<Self> {
+    pub(super) fn new(trees: Vec<TypedTree>) -> io::Result<Self> {
         let open = |path| statx::open(CWD, path, OFlags::DIRECTORY);
         let proc = open(c"/proc")?;
         let root = Arc::new(open(c"/")?);
@@ -60,12 +60,12 @@ impl Resolver {
     }
 
     /// The sandbox's /proc. It stays usable if the command unmounts or covers /proc.
-    pub(crate) fn proc(&self) -> &OwnedFd {
+    pub(super) fn proc(&self) -> &OwnedFd {
         &self.proc
     }
 
     /// Resolves `path` for statfs(2), as `thread` would. An error is the errno that the kernel would return.
-    pub(crate) fn path(&self, thread: u32, path: &[u8]) -> io::Result<Target> {
+    pub(super) fn path(&self, thread: u32, path: &[u8]) -> io::Result<Target> {
         let Ok(mut walk) = self.start(thread, libc::AT_FDCWD, path) else { return Ok(Target::Elsewhere) };
         match walk.follow_as_caller(path) {
             Ok(Position::Inside(tree, ..)) => Ok(Target::Tree(tree)),
@@ -77,7 +77,7 @@ impl Resolver {
 
     /// Resolves `path` as `thread` would. A relative or empty path starts at `dir`, which is a descriptor of
     /// that thread or `AT_FDCWD`.
-    pub(crate) fn locate(&self, thread: u32, dir: i32, path: &[u8]) -> io::Result<Location> {
+    pub(super) fn locate(&self, thread: u32, dir: i32, path: &[u8]) -> io::Result<Location> {
         Ok(match self.start(thread, dir, path)?.follow_as_caller(path)? {
             Position::Outside(object) => Location::Outside(object),
             Position::Inside(_, _, 0) => Location::Tree,
@@ -85,7 +85,7 @@ impl Resolver {
         })
     }
 
-    pub(crate) fn descriptor(&self, thread: u32, fd: u32) -> io::Result<Target> {
+    pub(super) fn descriptor(&self, thread: u32, fd: u32) -> io::Result<Target> {
         let id = FileId::at(&self.proc, format!("{thread}/fd/{fd}"))?;
         Ok(self.tree(&id).map_or(Target::Elsewhere, Target::Tree))
     }

@@ -1,5 +1,4 @@
-//! The seccomp filter that intercepts statfs(2) and fstatfs(2). The child installs it and passes its listener
-//! descriptor to the supervisor.
+//! Compiles the seccomp filter. The child installs it, and passes its listener descriptor to the supervisor.
 
 use std::io::{self, Read as _};
 use std::os::fd::{FromRawFd, OwnedFd, RawFd};

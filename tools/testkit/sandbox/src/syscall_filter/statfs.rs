@@ -5,20 +5,8 @@
 //! which is the sandbox's init process. The supervisor answers calls on the trees without contacting the
 //! daemon, so a paused daemon blocks no caller. It leaves all other calls to the kernel.
 //!
-//! [`on_spawn`] makes the child install the filter just before exec and pass the seccomp listener to its
-//! parent. The supervisor then calls [`serve`] in the child's mount and PID namespaces. Neither the
-//! supervisor nor the daemon may run under the filter.
-//!
-//! A process can have only one filter with a listener, so this filter also applies the [`Rule`]s that protect
-//! the host.
-//!
 //! Limits:
-//! - The child must not outlive the supervisor. Without a supervisor, statfs fails with ENOSYS.
-//! - Linux 5.5 or later is required. If the process already has a listener, installing the filter fails with
-//!   EBUSY.
 //! - 32-bit programs get the real type, `fuse`.
-//! - A signal in the first microseconds of a call makes it fail with EINTR, unless the handler has
-//!   `SA_RESTART`.
 //! - Inside a tree, statfs succeeds even for names that do not exist, because the daemon is not contacted.
 //! - This is not a security mechanism. A program that changes the path during the call may get the real type.
 

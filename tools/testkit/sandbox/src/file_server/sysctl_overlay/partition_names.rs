@@ -16,14 +16,14 @@ impl SysctlOverlay {
     }
 
     /// The visible name of a partition of a renamed disk, given the kernel's name.
-    pub(crate) fn visible_partition(&self, name: &OsStr) -> Option<String> {
+    pub(super) fn visible_partition(&self, name: &OsStr) -> Option<String> {
         let name = name.to_str()?;
         self.disks()
             .find_map(|(visible, kernel)| Some(partition_name(visible, partition_number(kernel, name)?)))
     }
 
     /// The inverse of [`Self::visible_partition`].
-    pub(crate) fn kernel_partition(&self, name: &OsStr) -> Option<String> {
+    pub(super) fn kernel_partition(&self, name: &OsStr) -> Option<String> {
         let name = name.to_str().filter(|name| self.disks().all(|(visible, _)| visible != *name))?;
         self.disks()
             .find_map(|(visible, kernel)| Some(partition_name(kernel, partition_number(visible, name)?)))
@@ -31,7 +31,7 @@ impl SysctlOverlay {
 
     /// Translates the partition names in `path` from the overlay's names to the kernel's. Returns `None` if
     /// `path` uses the kernel's name for a renamed partition, because the overlay hides that name.
-    pub(crate) fn with_kernel_partitions(&self, path: &Path) -> Option<PathBuf> {
+    pub(super) fn with_kernel_partitions(&self, path: &Path) -> Option<PathBuf> {
         if !path.iter().any(|name| name == "block") {
             return Some(path.into());
         }

@@ -5,7 +5,7 @@ use fuser::Errno;
 /// Returns the contents of a file after `data` is written to it, in the same format as `before`. Returns
 /// `None` if `before` has several lines. Such a file, like `uevent`, treats a write as a command and does not
 /// change.
-pub(crate) fn value_after_write(before: &[u8], data: &[u8]) -> Result<Option<Vec<u8>>, Errno> {
+pub(super) fn value_after_write(before: &[u8], data: &[u8]) -> Result<Option<Vec<u8>>, Errno> {
     let before = String::from_utf8_lossy(before);
     let data = String::from_utf8_lossy(data);
     let before = before.trim_end_matches(['\n', '\0']);
