@@ -14,10 +14,11 @@ pub(crate) mod partitions;
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use uo2cb_blockio::{Device as _, DirectFile};
+use uo2cb_node::device::slot_layout::has_partitions;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::loop_device;
 
@@ -34,18 +35,8 @@ pub(crate) struct Disk {
     pub(crate) source: PathBuf,
     backing: Backing,
     loop_device: Option<File>,
-    /// The image file. On drop, a warning is printed if the command has created a partition table in it,
-    /// because partitions need a loop device. `None` if the image has a loop device, or already had a table
-    /// at startup.
-    unpartitioned: Option<File>,
-}
-
-impl Drop for Disk {
-    fn drop(&mut self) {
-        if self.unpartitioned.as_ref().is_some_and(has_typed_mbr_entry) {
-            self.warn_of_partitions();
-        }
-    }
+    /// The image, if it has no loop device and no partition table has been found in it.
+    unpartitioned: Option<DirectFile>,
 }
 
 #[derive(Debug)]
@@ -82,7 +73,11 @@ impl Disk {
         matches!(self.backing, Backing::File(_))
     }
 
-    fn warn_of_partitions(&self) {
+    /// Warns once if an image without a loop device has a partition table.
+    pub(crate) fn warn_of_partitions(&mut self) {
+        if self.unpartitioned.take_if(|image| has_partitions(image)).is_none() {
+            return;
+        }
         warn_verbatim(&format!(
             "/dev/{} has a partition table, but partitions such as /dev/{} need a loop device; run uo2cb as root",
             self.name,
@@ -146,11 +141,8 @@ fn open_disk(device: &Device) -> io::Result<Disk> {
         // This user may not create loop devices.
         Err(_) => {
             disk.warn_of_large_sectors();
-            if has_typed_mbr_entry(&image) {
-                disk.warn_of_partitions();
-            } else {
-                disk.unpartitioned = Some(image);
-            }
+            disk.unpartitioned = DirectFile::open_to_read(&disk.source).ok();
+            disk.warn_of_partitions();
         }
     }
     Ok(disk)
@@ -169,16 +161,4 @@ fn block_backing(number: u64, name: &str) -> Backing {
 fn attach(image: &File) -> io::Result<(PathBuf, File)> {
     let options = loop_device::Options { block_size: 0, scan_partitions: true };
     loop_device::attach(&loop_device::open_control()?, image, options).map_err(|failure| failure.error)
-}
-
-/// Whether a disk or image starts with an MBR that lists a partition. A GPT disk has such an MBR too.
-/// Unlike the node's `has_partitions`, this also counts an entry of length zero.
-pub(crate) fn has_typed_mbr_entry(disk: &File) -> bool {
-    let mut sector = [0; 512];
-    if disk.read_exact_at(&mut sector, 0).is_err() || sector[510..] != [0x55, 0xaa] {
-        return false;
-    }
-    // Each entry has the boot flag at offset 0 and the partition type at offset 4.
-    let mut entries = sector[446..510].chunks(16);
-    entries.clone().all(|entry| matches!(entry[0], 0 | 0x80)) && entries.any(|entry| entry[4] != 0)
 }

@@ -17,9 +17,11 @@ use parking_lot::Mutex;
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use rustix::io::Errno;
 use rustix::mount::{UnmountFlags, unmount};
+use uo2cb_blockio::DirectFile;
+use uo2cb_node::device::slot_layout::has_partitions;
 use uo2cb_sys::which;
 
-use super::{Disk, has_typed_mbr_entry};
+use super::Disk;
 use crate::paths::subdirectories;
 use crate::support::block_devices::{
     block_device, device_number, partition_name, partition_number, sysfs_dir,
@@ -114,7 +116,7 @@ impl Disks {
     fn scan(&self, disk: &str) {
         let path = format!("/dev/{disk}");
         if !self.partitions(disk).is_empty()
-            || !File::open(&path).is_ok_and(|file| has_typed_mbr_entry(&file))
+            || !DirectFile::open_to_read(path.as_ref()).is_ok_and(|device| has_partitions(&device))
         {
             return;
         }

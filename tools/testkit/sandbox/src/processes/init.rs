@@ -43,7 +43,7 @@ pub(crate) fn supervise(
     }
 
     // The loop devices stay attached as long as `disks` is alive.
-    let Resources { disks, file_disks, file_server, daemon, syslog, proxies: _proxies } =
+    let Resources { mut disks, file_disks, file_server, daemon, syslog, proxies: _proxies } =
         if joined { Resources::default() } else { create(&mut sandbox, net.as_ref())? };
     let stop = |daemon| stop(daemon, syslog.as_ref());
     // A lab node uses the host's network by default, and its commands must not reconfigure that network.
@@ -93,6 +93,8 @@ pub(crate) fn supervise(
              `lab up --net namespaces` gives each node its own"
         );
     }
+
+    disks.iter_mut().for_each(Disk::warn_of_partitions);
 
     // Report the command's exit to the parent process now. From then on, a repeated signal to the parent kills the
     // whole sandbox, so the user need not wait for the daemon's shutdown.
