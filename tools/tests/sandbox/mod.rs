@@ -4,5 +4,6 @@ mod command_contract;
 mod containers;
 mod fallback;
 mod old_kernels;
+mod oracles;
 mod run;
 mod statfs;
