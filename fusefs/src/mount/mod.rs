@@ -10,7 +10,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -47,6 +47,7 @@ pub struct Mounted {
     invalidator: Invalidator,
     state: Arc<MountState>,
     thread: Option<JoinHandle<()>>,
+    is_unmounted: AtomicBool,
 }
 
 impl std::fmt::Debug for Mounted {
@@ -97,7 +98,12 @@ impl Mounted {
     /// # Errors
     /// `EBUSY` while another mount covers it, and the errors of umount(2) and fusermount3.
     pub fn unmount(&self) -> io::Result<()> {
-        self.handle.unmount()
+        // Each attempt reads the mount table.
+        if !self.is_unmounted.load(Ordering::Relaxed) {
+            self.handle.unmount()?;
+            self.is_unmounted.store(true, Ordering::Relaxed);
+        }
+        Ok(())
     }
 }
 
@@ -200,7 +206,8 @@ pub fn mount(
         };
         let thread = service.spawn_thread(&format!("fuse-{view:?}").to_lowercase(), Box::new(run))?;
         let path = mount.point.clone();
-        let mounted = Mounted { path, handle, view, invalidator, state, thread: Some(thread) };
+        let is_unmounted = AtomicBool::new(false);
+        let mounted = Mounted { path, handle, view, invalidator, state, thread: Some(thread), is_unmounted };
 
         // Send a first request. The reply proves that the serving thread is running and has allocated its
         // memory. If the request fails, dropping `mounted` unmounts the view.
@@ -255,57 +262,57 @@ fn mount_spec(view: View) -> MountSpec {
 /// Opens a FUSE connection and mounts it on exactly this directory.
 fn attach(dir: BorrowedFd<'_>, spec: MountSpec, options: &Options) -> io::Result<(OwnedFd, Id, Mount)> {
     let parent_mount = Id::of(dir)?;
-    let before = Mounts::read()?;
-    let attached = syscall::attach(dir, spec, options)?;
-    let lacks_fsmount = matches!(attached, Some((_, None)));
-    let (fuse, known) = match attached {
-        Some(attached) => attached,
-        None => match fusermount::attach(dir, spec, options) {
-            Ok(fuse) => (fuse, None),
-            Err(error) => {
-                // fusermount3 may have mounted before it failed.
-                detach_new(&before);
-                return Err(error);
-            }
-        },
+    let Some((fuse, id)) = syscall::attach(dir, spec, options)? else {
+        return attach_without_fsmount(dir, parent_mount, spec, options);
     };
 
-    let after = if lacks_fsmount { read_mounts_without_server(dir)? } else { Mounts::read() };
-    let after = match after {
-        Ok(after) => after,
+    match Mounts::read().and_then(|mounts| mounts.get(id).cloned().ok_or_else(mount_point_replaced)) {
+        Ok(mount) if mount.parent == parent_mount.shown() => Ok((fuse, id, mount)),
+        // Another mount was created on `dir` first, and the new mount ended up on top of that one.
+        Ok(_) => {
+            unmount(id)?;
+            Err(Errno::BUSY.into())
+        }
         Err(error) => {
             // This process may have run out of file descriptors. Close the FUSE descriptor, so that the
             // cleanup has one to use.
             drop(fuse);
-            match known {
-                Some(id) => {
-                    let _ = unmount(id);
-                }
-                None => detach_new(&before),
-            }
-            return Err(error);
+            let _ = unmount(id);
+            Err(error)
+        }
+    }
+}
+
+/// Neither mount(2) nor fusermount3 returns the ID of the new mount, so this compares the mount tables.
+fn attach_without_fsmount(
+    dir: BorrowedFd<'_>,
+    parent_mount: Id,
+    spec: MountSpec,
+    options: &Options,
+) -> io::Result<(OwnedFd, Id, Mount)> {
+    let before = Mounts::read()?;
+    let (fuse, after) = match syscall::attach_with_mount(dir, spec, options)? {
+        Some(fuse) => (fuse, read_mounts_without_server(dir)?),
+        // fusermount3 may have mounted before it failed.
+        None => {
+            (fusermount::attach(dir, spec, options).inspect_err(|_| detach_new(&before))?, Mounts::read())
         }
     };
 
-    let found = match known {
-        Some(id) => after.get(id).cloned().map(|mount| (id, mount)),
-        None => find_new_mount(dir, parent_mount, &before, &after),
-    };
-    match found {
-        Some((id, mount)) if mount.parent == parent_mount.shown() => Ok((fuse, id, mount)),
-        // Another mount was created on `dir` first, and the new mount ended up on top of that one.
-        Some((id, _)) => {
-            unmount(id)?;
-            Err(Errno::BUSY.into())
-        }
-        None => {
-            // The new mount is not on `dir`. Close its FUSE connection, because `detach_new` removes only
-            // mounts without a server.
+    let find = |after| find_new_mount(dir, parent_mount, &before, &after).ok_or_else(mount_point_replaced);
+    match after.and_then(find) {
+        Ok((id, mount)) => Ok((fuse, id, mount)),
+        Err(error) => {
+            // Close the FUSE connection, because `detach_new` removes only mounts without a server.
             drop(fuse);
             detach_new(&before);
-            Err(io::Error::other("the mount point was replaced during the mount"))
+            Err(error)
         }
     }
+}
+
+fn mount_point_replaced() -> io::Error {
+    io::Error::other("the mount point was replaced during the mount")
 }
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);

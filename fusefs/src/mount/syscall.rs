@@ -16,39 +16,46 @@ use uo2cb_sys::procfs::fd_path;
 
 use super::{MountSpec, Options};
 
-/// Opens a FUSE connection and mounts it on `dir`. Returns `None` if this user may not mount. The mount ID is
-/// known only if fsmount(2) was used.
+fn connect() -> Result<OwnedFd, Errno> {
+    open("/dev/fuse", OFlags::RDWR | OFlags::CLOEXEC, Mode::empty())
+}
+
+/// Opens a FUSE connection and mounts it on `dir` with fsmount(2). Returns `None` if this user may not mount, the
+/// kernel lacks the new mount API, or a seccomp filter blocks it. mount(2) may still be allowed.
 pub(super) fn attach(
     dir: BorrowedFd<'_>,
     spec: MountSpec,
     options: &Options,
-) -> io::Result<Option<(OwnedFd, Option<Id>)>> {
-    let connect = || open("/dev/fuse", OFlags::RDWR | OFlags::CLOEXEC, Mode::empty());
+) -> io::Result<Option<(OwnedFd, Id)>> {
     let fuse = connect()?;
-    let values = required_options(dir, &fuse)?;
-    let root = geteuid().is_root();
-    match mount_with_fsmount(dir, spec, &values, options, root) {
-        Ok(id) => return Ok(Some((fuse, Some(id)))),
-        // The kernel lacks the new mount API, or a seccomp filter blocks it. mount(2) may still be allowed.
-        Err(Errno::NOSYS | Errno::PERM) => {}
-        Err(errno) => return Err(errno.into()),
+    match mount_with_fsmount(dir, spec, &required_options(dir, &fuse)?, options, geteuid().is_root()) {
+        Ok(id) => Ok(Some((fuse, id))),
+        Err(Errno::NOSYS | Errno::PERM) => Ok(None),
+        Err(errno) => Err(errno.into()),
     }
+}
 
-    // If only the last call has failed, the kernel has already ended the first connection.
-    drop(fuse);
+/// Like [`attach`], but with mount(2). Returns `None` if this user may not mount.
+pub(super) fn attach_with_mount(
+    dir: BorrowedFd<'_>,
+    spec: MountSpec,
+    options: &Options,
+) -> io::Result<Option<OwnedFd>> {
     let fuse = connect()?;
-    let values = required_options(dir, &fuse)?;
-    match mount_legacy(dir, spec, &values, options, root) {
-        Ok(()) => Ok(Some((fuse, None))),
+    match mount_legacy(dir, spec, &required_options(dir, &fuse)?, options, geteuid().is_root()) {
+        Ok(()) => Ok(Some(fuse)),
         Err(Errno::PERM) => Ok(None),
         Err(errno) => Err(errno.into()),
     }
 }
 
-/// Like `attach`, but gives all users access, and fails if this user may not mount.
+/// Opens a FUSE connection and mounts it on `dir`, for all users. Fails if this user may not mount.
 pub fn attach_for_all_users(dir: BorrowedFd<'_>, spec: MountSpec) -> io::Result<OwnedFd> {
-    let attached = attach(dir, spec, &Options { allow_other: true })?;
-    Ok(attached.ok_or(io::ErrorKind::PermissionDenied)?.0)
+    let options = Options { allow_other: true };
+    match attach(dir, spec, &options)? {
+        Some((fuse, _)) => Ok(fuse),
+        None => attach_with_mount(dir, spec, &options)?.ok_or_else(|| io::ErrorKind::PermissionDenied.into()),
+    }
 }
 
 fn required_options(dir: BorrowedFd<'_>, fuse: &OwnedFd) -> io::Result<[(&'static str, String); 4]> {

@@ -90,8 +90,10 @@ pub(crate) fn thread_id() -> u32 {
 /// Waits at most `timeout` for a thread to exit. Use this instead of `join` on a thread that may be stuck.
 pub(crate) fn wait_for_exit(handle: &JoinHandle<()>, timeout: Duration) {
     let deadline = Instant::now() + timeout;
+    let mut pause = Duration::from_micros(50);
     while !handle.is_finished() && Instant::now() < deadline {
-        thread::sleep(Duration::from_millis(1));
+        thread::sleep(pause);
+        pause = (2 * pause).min(Duration::from_millis(1));
     }
 }
 
