@@ -66,12 +66,20 @@ pub(crate) struct FileServer {
     mounts: Vec<(PathBuf, OwnedFd)>,
 }
 
-impl FileServer {
-    /// The server keeps the mounts that are below `root` now, and does not see later ones. This process must have only
-    /// one thread.
-    pub(crate) fn start(root: &Path, file_systems: Vec<FileSystem<'_>>) -> io::Result<Self> {
+/// A server that is still mounting its file systems.
+pub(crate) struct StartingFileServer {
+    pid: Pid,
+    points: Vec<PathBuf>,
+    descriptors: UnixStream,
+    errors: UnixStream,
+}
+
+impl StartingFileServer {
+    /// The server keeps the mounts that are below `root` now, so mount nothing until it [is ready](Self::wait). This
+    /// process must have only one thread.
+    pub(crate) fn fork(root: &Path, file_systems: Vec<FileSystem<'_>>) -> io::Result<Self> {
         let (descriptors, their_descriptors) = UnixStream::pair()?;
-        let (mut errors, mut their_errors) = UnixStream::pair()?;
+        let (errors, mut their_errors) = UnixStream::pair()?;
         let Some(pid) = process_tree::fork().map_err(name_task_limit)? else {
             if let Err(error) = serve(root, file_systems, &their_descriptors) {
                 let _ = write!(their_errors, "{error}");
@@ -82,22 +90,28 @@ impl FileServer {
                 thread::park();
             }
         };
-        drop((their_descriptors, their_errors));
 
+        let points = file_systems.into_iter().map(|file_system| file_system.point).collect();
+        Ok(Self { pid, points, descriptors, errors })
+    }
+
+    pub(crate) fn wait(mut self) -> io::Result<FileServer> {
         let mut error = String::new();
-        errors.read_to_string(&mut error)?;
+        self.errors.read_to_string(&mut error)?;
         if !error.is_empty() {
             return Err(io::Error::other(error));
         }
 
         let mut mounts = Vec::new();
-        for FileSystem { point, .. } in file_systems {
-            let mount = receive_descriptor(&descriptors)?;
+        for point in self.points {
+            let mount = receive_descriptor(&self.descriptors)?;
             mounts.push((point, mount.ok_or_else(|| io::Error::other("the file server was killed"))?));
         }
-        Ok(Self { pid, mounts })
+        Ok(FileServer { pid: self.pid, mounts })
     }
+}
 
+impl FileServer {
     /// Attaches the file systems whose mount points are in `dir`. `root` is where the sandbox's root is now.
     pub(crate) fn attach_in(&mut self, root: &Path, dir: impl AsRef<Path>) -> io::Result<()> {
         let dir = dir.as_ref();

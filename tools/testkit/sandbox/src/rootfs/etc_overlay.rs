@@ -5,14 +5,17 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
+use std::thread::{self, JoinHandle};
 
-use rustix::mount::mount_bind;
+use rustix::fs::{Access, access};
+use rustix::mount::{mount_bind, mount_bind_recursive};
 use uo2cb_sys::dir_tree::TempDir;
+use uo2cb_sys::error::name_task_limit;
 
-use crate::paths::{INTERNAL_DIR, PERSISTENT_ETC};
+use crate::paths::{INTERNAL_DIR, PERSISTENT_ETC, in_root};
 use crate::support::copy::copy_tree;
 use crate::support::errors::with_path;
-use crate::support::mount_helpers::make_private;
+use crate::support::mount_helpers::is_copy_on_write;
 
 /// The directories that control what the host runs later or at its next boot:
 ///
@@ -26,14 +29,49 @@ pub(crate) const PRIVATE_DIRS: [&str; 5] =
 /// missing.
 const O2CB_DIRS: [&str; 4] = ["ocfs2", "default", "sysconfig", "conf.d"];
 
+/// Pairs each of the [`PRIVATE_DIRS`] that exists with the path for a copy of it.
+fn copy_paths() -> impl Iterator<Item = (&'static Path, PathBuf)> {
+    let dirs = PRIVATE_DIRS.into_iter().map(Path::new).enumerate().filter(|(_, dir)| dir.is_dir());
+    dirs.map(|(number, dir)| (dir, scratch_dir().join(number.to_string())))
+}
+
+fn scratch_dir() -> PathBuf {
+    Path::new(INTERNAL_DIR).join("settings")
+}
+
+/// A thread that copies directories.
+pub(crate) struct Copying(JoinHandle<io::Result<()>>);
+
+/// Starts to copy the [`PRIVATE_DIRS`] that this user cannot write to, for which an overlay is useless. That is the
+/// slowest step of an ordinary user's sandbox, so it runs while the rest of the new `root` is built.
+pub(crate) fn start_copying(root: &Path) -> io::Result<Copying> {
+    let unwritable = copy_paths().filter(|(dir, _)| access(*dir, Access::WRITE_OK).is_err());
+    let copies: Vec<_> = unwritable.map(|(dir, copy)| (dir, in_root(root, copy))).collect();
+    let copy_all =
+        move || copies.iter().try_for_each(|(dir, copy)| copy_tree(dir, copy, false).map_err(with_path(dir)));
+    thread::Builder::new().name("copy-etc".into()).spawn(copy_all).map(Copying).map_err(name_task_limit)
+}
+
+impl Copying {
+    /// Must be called before the root is switched.
+    pub(crate) fn wait(self) -> io::Result<()> {
+        self.0.join().unwrap_or_else(|_| Err(io::Error::other("a thread panicked")))
+    }
+}
+
 /// Makes [`PRIVATE_DIRS`] private and writable, even without root. If `persistent` is set, o2cb's settings
 /// outlive the sandbox.
 pub(crate) fn install(persistent: bool) -> io::Result<()> {
-    let scratch = Path::new(INTERNAL_DIR).join("settings");
-    fs::create_dir(&scratch)?;
-    for (number, dir) in PRIVATE_DIRS.into_iter().map(Path::new).enumerate().filter(|(_, dir)| dir.is_dir()) {
-        make_private(dir, &scratch.join(number.to_string())).map_err(with_path(dir))?;
+    let scratch = scratch_dir();
+    fs::create_dir_all(&scratch)?;
+    for (dir, copy) in copy_paths().filter(|(dir, _)| !is_copy_on_write(dir)) {
+        // A writable directory has no copy yet, although the kernel may have refused its overlay.
+        if !copy.exists() {
+            copy_tree(dir, &copy, false).map_err(with_path(dir))?;
+        }
+        mount_bind_recursive(copy, dir).map_err(with_path(dir))?;
     }
+
     let mtab = Path::new("/etc/mtab");
     if mtab.symlink_metadata().is_err() {
         // Some mount programs need /etc/mtab.

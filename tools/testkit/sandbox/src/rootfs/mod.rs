@@ -31,7 +31,7 @@ use crate::config::{Sandbox, TreeSource};
 use crate::disks::file_disks::{self, FileDisks};
 use crate::disks::{Disk, loop_images};
 use crate::dlm;
-use crate::file_server::FileServer;
+use crate::file_server::StartingFileServer;
 use crate::kernel_modules::configfs_passthrough;
 use crate::namespaces::pid_offset::PidOffset;
 use crate::paths::{
@@ -93,7 +93,9 @@ pub(crate) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     ];
     file_systems.extend(proc_files::lists(root, disks, &mounts)?);
     file_systems.extend(disk_file_systems);
-    let mut file_server = FileServer::start(root, file_systems)?;
+    let file_server = StartingFileServer::fork(root, file_systems)?;
+    let copies = etc_overlay::start_copying(root)?;
+    let mut file_server = file_server.wait()?;
     file_server.attach_in(root, "/run")?;
 
     session_socket_masking::share_run_user(root, &mounts, &shared).map_err(with_path(Path::new("/run")))?;
@@ -120,6 +122,7 @@ pub(crate) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
 
     bind_mounted_trees(root, &sandbox.trees)?;
 
+    copies.wait()?;
     switch_root(root)?;
 
     etc_overlay::install(sandbox.persistent_etc.is_some())?;

@@ -21,7 +21,7 @@ use uo2cb_sys::mountinfo::{Mount, Mounts};
 use uo2cb_sys::procfs::fd_path;
 use uo2cb_sys::statx::open;
 
-use super::copy::{copy_owner_and_mode, copy_tree};
+use super::copy::copy_owner_and_mode;
 use super::errors::{ignore_missing, with_path};
 
 pub(crate) const CLONE_TREE: OpenTreeFlags =
@@ -140,17 +140,6 @@ pub(crate) fn mount_tmpfs(path: &Path, mode: &str) -> io::Result<()> {
         .map_err(with_path(path))
 }
 
-/// Copies `dir` into `scratch`, and bind-mounts the copy over `dir`. Does nothing if `dir` is already
-/// copy-on-write.
-pub(crate) fn make_private(dir: &Path, scratch: &Path) -> io::Result<()> {
-    if !is_copy_on_write(dir) {
-        let copied = scratch.join("copy");
-        copy_tree(dir, &copied, false)?;
-        mount_bind_recursive(copied, dir)?;
-    }
-    Ok(())
-}
-
 /// Mounts an overlay on `dir`, with its upper layer in `scratch`.
 pub(crate) fn make_copy_on_write(dir: &Path, scratch: &Path) -> io::Result<()> {
     // Reuse an existing overlay. The kernel stacks overlays at most two levels deep, and the command may need
@@ -170,7 +159,7 @@ pub(crate) fn make_copy_on_write(dir: &Path, scratch: &Path) -> io::Result<()> {
 static OVERLAYS: Mutex<Vec<u64>> = Mutex::new(Vec::new());
 
 /// Whether `dir` is writable and in one of the sandbox's overlays.
-fn is_copy_on_write(dir: &Path) -> bool {
+pub(crate) fn is_copy_on_write(dir: &Path) -> bool {
     fs::metadata(dir).is_ok_and(|found| OVERLAYS.lock().contains(&found.dev()))
         && access(dir, Access::WRITE_OK).is_ok()
 }
