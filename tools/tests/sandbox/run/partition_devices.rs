@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt;
 
 use super::fixture::{can_run, create_disk, root_can_run};
 use crate::common::table::check_table;
-use crate::common::{TestEnv, User, has_file, stderr_of};
+use crate::common::{TestEnv, User, has_file, ok, stderr_of};
 
 /// Writes an MBR with one partition of 1 MiB.
 fn write_partition_table(env: &TestEnv) {
@@ -72,4 +72,24 @@ fn without_root_a_partition_table_causes_a_warning() {
                    device; run uo2cb as root\n";
     assert_eq!(stderr_of(&mut command), format!("done\n{warning}"));
     assert_eq!(stderr_of(&mut command), format!("{warning}done\n"));
+}
+
+#[test]
+#[ignore = "host tier: needs root and loop devices"]
+fn writes_reach_the_image_although_the_host_has_the_devices_open() {
+    if !root_can_run() {
+        return;
+    }
+    let env = TestEnv::new();
+    create_disk(&env, User::Current, 8 << 20);
+    write_partition_table(&env);
+
+    let script = r#"mkfifo go
+        uo2cb run --device disk=sdb -- sh -c 'cat go; printf a 1<>/dev/sdb; printf b 1<>/dev/sdb1' &
+        exec 4>go
+        root=/proc/$(pgrep -P $!)/root
+        exec 5<$root/dev/sdb 6<$root/dev/sdb1 4>&-
+        wait $!
+        head -c 1 disk; dd if=disk bs=1M skip=1 count=1 status=none | head -c 1"#;
+    assert_eq!(ok(env.external("sh").args(["-ec", script]).env("PATH", env.search_path())), "ab");
 }

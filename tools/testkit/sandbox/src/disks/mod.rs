@@ -100,10 +100,6 @@ impl Disk {
         }
     }
 
-    pub(crate) fn has_own_loop_device(&self) -> bool {
-        self.loop_device.is_some()
-    }
-
     /// Returns the kernel's name for the disk, such as `loop3`, if the sandbox shows `self.name` instead.
     pub(crate) fn kernel_name(&self) -> Option<&str> {
         let Backing::Renamed(dir) = &self.backing else { return None };

@@ -38,6 +38,9 @@ const BLKPG_ARG_SIZE: usize = 24;
 const BLKPG_PARTITION_SIZE: usize = 152;
 const BLKPG_DATA_OFFSET: usize = 16;
 
+const WRITE_AND_WAIT: libc::c_uint =
+    libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
+
 /// Handles an intercepted ioctl(2). Returns `None` to leave the call to the kernel.
 pub(crate) type IoctlHandler = Box<dyn Fn(&Call) -> Option<Result<(), Errno>> + Send + Sync>;
 
@@ -46,12 +49,30 @@ pub(crate) type IoctlHandler = Box<dyn Fn(&Call) -> Option<Result<(), Errno>> + 
 pub(crate) fn publish(disks: &[Disk]) -> io::Result<()> {
     let all = Disks::of(disks);
     for disk in disks {
-        if disk.has_own_loop_device() {
+        if disk.loop_device.is_some() {
             all.scan(&disk.name);
         }
         all.update(&disk.name)?;
     }
     Ok(())
+}
+
+/// Writes the cached data of the sandbox's loop devices and their partitions to the images. The kernel does that only at
+/// the last close, which may be that of a process on the host, such as udev.
+pub(crate) fn write_back(disks: &[Disk]) {
+    let all = Disks::of(disks);
+    for disk in disks {
+        let Some(loop_device) = &disk.loop_device else { continue };
+        let partitions = all.partitions(&disk.name).into_keys();
+        let partitions: Vec<_> =
+            partitions.flat_map(|name| File::open(Path::new("/dev").join(name))).collect();
+
+        for device in partitions.iter().chain([loop_device]) {
+            // Unlike fsync(2), this does not wait for the image's own disk.
+            // SAFETY: the call takes no pointers.
+            unsafe { libc::sync_file_range(device.as_raw_fd(), 0, 0, WRITE_AND_WAIT) };
+        }
+    }
 }
 
 /// Returns the handler for the ioctl requests that change the kernel's partition list.
