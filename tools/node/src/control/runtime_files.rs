@@ -102,7 +102,8 @@ fn remove_stale_files(dir: &Path) {
             && is_empty_or_has(log, "uo2cb")
     };
     let mut logs: Vec<_> = files_with_extension(dir, "log").into_iter().filter(is_stale).collect();
-    logs.sort_by_key(|log| fs::symlink_metadata(log).and_then(|log| log.modified()).ok());
+    // Read each time only once, because a parallel start may remove a log during the sort.
+    logs.sort_by_cached_key(|log| fs::symlink_metadata(log).and_then(|log| log.modified()).ok());
     for log in logs.iter().rev().skip(MAX_OLD_LOGS) {
         let _ = fs::remove_file(log);
     }
