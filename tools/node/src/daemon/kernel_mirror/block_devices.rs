@@ -135,8 +135,11 @@ pub(super) fn open(device: &str) -> Result<DirectFile, Contents> {
 
     DirectFile::open_to_read(&path(device)).map_err(|error| match error {
         OpenError::Failed(Errno::NXIO | Errno::NODEV) => Contents::Offline,
-        OpenError::NotADisk
-        | OpenError::Failed(Errno::NOENT | Errno::NOMEDIUM | Errno::PERM | Errno::ACCESS) => Contents::Absent,
+        // A DRBD secondary refuses every open with EMEDIUMTYPE.
+        OpenError::Failed(Errno::NOMEDIUM | Errno::MEDIUMTYPE) => Contents::Absent,
+        OpenError::NotADisk | OpenError::Failed(Errno::NOENT | Errno::PERM | Errno::ACCESS) => {
+            Contents::Absent
+        }
         _ => Contents::Unknown,
     })
 }

@@ -29,7 +29,7 @@ pub(crate) enum Contents {
     Unknown,
     /// The device cannot be opened at present, but may return at any time.
     Offline,
-    /// The device has no medium, or is not available to this process, as in a container.
+    /// The device has no usable medium, or is not available to this process, as in a container.
     Absent,
 }
 
