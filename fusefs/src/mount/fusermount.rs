@@ -4,6 +4,7 @@
 use std::io::{self, IoSliceMut, Read};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -14,6 +15,7 @@ use std::{env, thread};
 use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 use uo2cb_sys::error::name_task_limit;
+use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::hang_detection::{self, WaitTarget};
 use uo2cb_sys::which;
 
@@ -22,13 +24,18 @@ use super::{MountSpec, Options};
 const FUSERMOUNT_TIMEOUT: Duration = Duration::from_secs(10);
 const KILL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Returns the path of fusermount3 or fusermount, if one is installed. `FUSERMOUNT_PATH` overrides the
-/// search.
+/// Returns the path of fusermount3 or fusermount, if one is installed. One with the setuid bit is preferred, because
+/// package managers such as conda install copies without it. `FUSERMOUNT_PATH` overrides the search.
 pub fn fusermount() -> Option<PathBuf> {
     if let Some(path) = env::var_os("FUSERMOUNT_PATH") {
         return Some(path.into());
     }
-    ["fusermount3", "fusermount"].into_iter().find_map(which::find)
+    let installed = || ["fusermount3", "fusermount"].into_iter().flat_map(which::find_all);
+    installed().find(|program| is_setuid(program)).or_else(|| installed().next())
+}
+
+fn is_setuid(program: &Path) -> bool {
+    program.metadata().is_ok_and(|found| found.mode() & libc::S_ISUID != 0)
 }
 
 fn helper_command() -> io::Result<Command> {
@@ -151,6 +158,7 @@ fn with_hint(message: &str) -> String {
     // The message begins with the program's path.
     let message = message.split_once("fusermount3: ").map_or(message, |(_, message)| message);
 
+    let lacks_privilege = uid != 0 && message.contains("Operation not permitted");
     let hint: &str = if message.contains("could not determine username") {
         &format!("add an entry for uid {uid} to /etc/passwd, or use `uo2cb run`")
     } else if message.contains("user has no write access to mountpoint") {
@@ -161,6 +169,11 @@ fn with_hint(message: &str) -> String {
         "unmounting requires this file, so run `ln -s /proc/self/mounts /etc/mtab` as root"
     } else if message.contains("mounting over filesystem type") {
         "choose a directory on a disk file system or under /tmp"
+    } else if let Some(program) = fusermount().filter(|program| lacks_privilege && !is_setuid(program)) {
+        &format!(
+            "{} lacks the setuid bit, so install your distribution's package fuse3",
+            escape_path(&program)
+        )
     } else if message.contains("mount failed: Operation not permitted") && uid != 0 && is_traced() {
         "a tracer such as `strace -f` disables its setuid bit, so attach the tracer after the mount, or trace `uo2cb run`"
     } else if message.contains("mount failed: Operation not permitted") {

@@ -23,11 +23,15 @@ pub fn path() -> OsString {
 /// Returns the first executable called `name` in [`path`]. Relative directories are skipped, because the
 /// program may be started from another working directory.
 pub fn find(name: impl AsRef<OsStr>) -> Option<PathBuf> {
-    let path = path();
-    let all = env::split_paths(&path).filter(|dir| dir.is_absolute()).map(|dir| dir.join(name.as_ref()));
+    find_all(name).next()
+}
+
+/// Like [`find`], but returns every match.
+pub fn find_all(name: impl AsRef<OsStr>) -> impl Iterator<Item = PathBuf> {
+    let dirs: Vec<_> = env::split_paths(&path()).filter(|dir| dir.is_absolute()).collect();
+    let programs = dirs.into_iter().map(move |dir| dir.join(name.as_ref()));
     // A searchable directory would also pass the `EXEC_OK` check.
-    let mut all = all.filter(|program| program.is_file());
-    all.find(|program| access(program, Access::EXEC_OK).is_ok())
+    programs.filter(|program| program.is_file() && access(program, Access::EXEC_OK).is_ok())
 }
 
 /// Creates a command that is looked up in [`path`] and inherits it as its `PATH`.

@@ -35,6 +35,8 @@ struct Reader {
     /// Counts the framing lines of log collectors, which are skipped without a warning.
     framing: u64,
     is_text_log: bool,
+    /// Whether a line that is not JSON has a control character that text does not have.
+    is_binary: bool,
     /// Whether the latest record is an incomplete last line.
     is_truncated: bool,
     has_invalid_utf8: bool,
@@ -54,6 +56,7 @@ impl Reader {
             Record::Other { line, .. } => {
                 self.malformed += 1;
                 self.is_text_log |= is_text(line);
+                self.is_binary |= line.iter().any(|byte| matches!(byte, 1..=8));
             }
         }
     }
@@ -133,6 +136,8 @@ impl Reader {
             format!("\"{time}\" is not an ISO 8601 time such as 2026-11-22T07:55:31Z")
         } else if self.is_text_log {
             "the log is in text format; JSON is required (uo2cb mount --log-format json)".into()
+        } else if self.is_binary {
+            "the file is compressed or otherwise binary; pass the uncompressed JSON log".into()
         } else {
             "not a JSON log of a node or the output of uo2cb watch --json".into()
         }
@@ -172,7 +177,7 @@ mod tests {
             (&[b'{'; 300_000], other),
             (b"{\"time\":\"yesterday\",\"fault\":\"x\"}\n", "\"yesterday\" is not an ISO 8601 time"),
             (b"{\"time\":1795334131,\"fault\":\"x\"}\n", "\"1795334131\" is not an ISO 8601 time"),
-            (b"\x1f\x8b\x08", other),
+            (b"\x1f\x8b\x08", "the file is compressed or otherwise binary"),
             (
                 br#"{"time":"2026-01-01T00:00:01Z","level":"INFO","message":"x"}"#,
                 "the JSON log has no entries",
