@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use clap_complete::ArgValueCompleter;
 use parking_lot::Mutex;
-use uo2cb::protocol::{Lab, LabNode, LabNodeState, WaitResult};
+use uo2cb::protocol::{Lab, LabNode, LabNodeState, Status, WaitResult};
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{find_node, query_status};
 use uo2cb_lab::conditions::{Evaluation, check_agreement, check_fenced};
@@ -38,9 +38,9 @@ const VM_DEFAULT_TIMEOUT: Duration = Duration::from_secs(180);
 /// Wait until a condition is true on all running nodes
 ///
 /// Works like `uo2cb wait`, but for the whole lab. Nodes that go down during the wait are ignored, unless
-/// --on names them. An unknown node name is an error. So is an unknown region name, unless a program may
-/// create that region later: if it is a UUID, or in a lab with --mode user. The node 3 is n3, whatever number
-/// it has in cluster.conf.
+/// --on names them. For `down`, so are nodes that do not have the region. An unknown node name is an error. So is an
+/// unknown region name, unless a program may create that region later: if it is a UUID, or in a lab with --mode user.
+/// The node 3 is n3, whatever number it has in cluster.conf.
 #[derive(Args)]
 // --mount is hidden, because this command waits on all nodes or on those given with --on.
 #[command(
@@ -177,8 +177,31 @@ fn wait_on_each(
         return Err(CommandError::new("there is no running node on which to check the condition"));
     }
 
-    let outcomes = wait_in_parallel(wait, nodes, lab, lab_dir);
+    let mut outcomes = wait_in_parallel(wait, nodes.clone(), !is_explicit, lab, lab_dir);
+    if outcomes.iter().any(|outcome| !outcome.lacks_region) {
+        outcomes.retain(|outcome| !outcome.lacks_region);
+    } else if is_down_without_regions(&wait.condition, lab) {
+        for outcome in &mut outcomes {
+            outcome.json.holds = true;
+            outcome.json.text = "no node has a heartbeat region".into();
+            outcome.result = Ok(());
+        }
+    } else {
+        // The region may still appear.
+        outcomes = wait_in_parallel(wait, nodes, false, lab, lab_dir);
+    }
     report_outcomes(wait, outcomes, is_explicit, lab_dir)
+}
+
+/// Whether the nodes of a `down` condition are down, given that no node that is up has a region. A node that is paused or
+/// starting may still have one.
+fn is_down_without_regions(condition: &wait::Condition, lab: &Lab) -> bool {
+    let (Some(names), None) = condition.names() else { return false };
+    let is_known = |node: &LabNode| node.state == LabNodeState::Up || node.pid.is_none();
+    if names == ALL_NODES {
+        return lab.nodes.iter().all(is_known);
+    }
+    split_nodes(names).all(|name| lab.nodes.iter().any(|node| matches_lab_node(node, name) && is_known(node)))
 }
 
 /// How the wait on one node has ended.
@@ -187,9 +210,18 @@ struct NodeOutcome {
     /// The object that `--json` prints.
     json: WaitResult,
     result: Result<(), CommandError>,
+    /// Whether the wait has ended early, because the node has no region in which it could see a node go down.
+    lacks_region: bool,
 }
 
-fn wait_in_parallel(wait: &Wait, nodes: Vec<LabNode>, lab: &Lab, lab_dir: &LabDir) -> Vec<NodeOutcome> {
+/// With `may_abstain`, a node stops waiting for `down` once it lacks the region.
+fn wait_in_parallel(
+    wait: &Wait,
+    nodes: Vec<LabNode>,
+    may_abstain: bool,
+    lab: &Lab,
+    lab_dir: &LabDir,
+) -> Vec<NodeOutcome> {
     let mut waiting = wait.clone();
     if let Some(nodes) = waiting.condition.nodes_mut() {
         *nodes = replace_numbers(nodes, lab);
@@ -202,7 +234,7 @@ fn wait_in_parallel(wait: &Wait, nodes: Vec<LabNode>, lab: &Lab, lab_dir: &LabDi
     let clock = open_clock_for_waiting(lab.clock.as_ref());
     let nodes: Vec<_> = nodes.into_iter().map(|node| (node, Waiter::new(clock.as_ref()))).collect();
 
-    parallel_map(nodes, move |(node, waiter)| {
+    parallel_map(nodes, move |(node, mut waiter)| {
         let report_progress = &mut |current_state: &str, elapsed| {
             if !waiting.options.json {
                 let message = progress_message(current_state, &waiting.condition, elapsed);
@@ -212,8 +244,14 @@ fn wait_in_parallel(wait: &Wait, nodes: Vec<LabNode>, lab: &Lab, lab_dir: &LabDi
 
         let mut wait = waiting.clone();
         wait.options.selector.socket = Some(sockets.control_socket(node.pid.unwrap_or_default()));
-        let (json, result) = wait.wait_for_result(waiter, report_progress);
-        NodeOutcome { node, json, result }
+        let mut lacks_region = false;
+        let gives_up = |status: &Status| {
+            lacks_region = may_abstain && wait.condition.lacks_witness_region(status);
+            lacks_region
+        };
+        let result = wait.wait(&mut waiter, gives_up, report_progress);
+        let json = json_result(&waiter, &wait.condition, &result);
+        NodeOutcome { node, json, result: result.map(drop), lacks_region }
     })
 }
 
@@ -234,7 +272,7 @@ fn report_outcomes(
     let mut any_succeeded = false;
     let mut failed = Vec::new();
     let mut kind = ErrorKind::Timeout;
-    for NodeOutcome { node, mut json, result } in outcomes {
+    for NodeOutcome { node, mut json, result, .. } in outcomes {
         if wait.options.json {
             json.condition = wait.condition.to_string();
             json.node = Some(node.name.clone());

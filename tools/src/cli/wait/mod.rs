@@ -161,7 +161,8 @@ pub(super) fn json_result(
 impl Wait {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let mut progress = Progress::on_terminal();
-        let (waited, result) = self.wait_for_result(Waiter::new(None), &mut |current, elapsed| {
+        let mut waiter = Waiter::new(None);
+        let result = self.wait(&mut waiter, |_| false, &mut |current, elapsed| {
             if !self.options.json {
                 progress.update(&progress_message(current, &self.condition, elapsed));
             }
@@ -169,26 +170,17 @@ impl Wait {
         drop(progress);
 
         if self.options.json {
-            print_text(&json_line(&waited));
+            print_text(&json_line(&json_result(&waiter, &self.condition, &result)));
         }
-        result
+        result.map(drop)
     }
 
-    /// Waits for the condition. Returns the outcome in two forms: as the object that `--json` prints, and as
-    /// a `Result`. Meanwhile, calls `on_progress` repeatedly with a
-    /// description of the current state, and with the time waited on the waiter's clock.
-    pub(super) fn wait_for_result(
-        &self,
-        mut waiter: Waiter,
-        on_progress: &mut dyn FnMut(&str, Duration),
-    ) -> (WaitResult, Result<(), CommandError>) {
-        let result = self.wait(&mut waiter, on_progress);
-        (json_result(&waiter, &self.condition, &result), result.map(drop))
-    }
-
-    fn wait(
+    /// Waits for the condition, or until `gives_up` accepts a status in which the condition is false. Meanwhile, calls
+    /// `on_progress` repeatedly with a description of the current state, and with the time waited on the waiter's clock.
+    pub(super) fn wait(
         &self,
         waiter: &mut Waiter,
+        mut gives_up: impl FnMut(&Status) -> bool,
         on_progress: &mut dyn FnMut(&str, Duration),
     ) -> Result<Satisfied, CommandError> {
         let mut watcher = self.connect(waiter, on_progress)?;
@@ -263,6 +255,7 @@ impl Wait {
             let current = match (self.condition.evaluate(&status), advice) {
                 (Ok(text), _) => return Ok(Satisfied { text, event: None }),
                 (Err(_), Some(advice)) if awaits_down => return Err(CommandError::new(advice)),
+                (Err(current), _) if gives_up(&status) => return Err(CommandError::new(current)),
                 (Err(current), advice) => advice.unwrap_or(current),
             };
             next_poll = self.schedule_poll(&current, &options, waiter, on_progress)?;
