@@ -15,6 +15,7 @@ use uo2cb_node::control::{
 use uo2cb_node::mountpoint::{self, MountedTree, parallel_map};
 use uo2cb_process::print_text;
 use uo2cb_sys::error::{CommandError, warn};
+use uo2cb_sys::escape::quote_path;
 
 use crate::cli::common_args;
 
@@ -38,7 +39,7 @@ pub(crate) struct Umount {
     /// Mount point of a node (any of its trees)
     #[arg(add = ArgValueCompleter::new(common_args::mounts), required_unless_present = "all", conflicts_with = "all")]
     dirs: Vec<PathBuf>,
-    /// Stop all nodes of the runtime directory, and remove the stale mounts that they have left
+    /// Stop all nodes of the runtime directory, and remove the stale mounts that they and its labs have left
     #[arg(long)]
     all: bool,
 }
@@ -176,7 +177,16 @@ fn stop_all() -> Vec<CommandError> {
         warn(&fence);
     }
 
-    let mut unreachable = UnreachableTrees::find(&MountedTree::all_dead());
+    let dead = MountedTree::all_dead();
+    for point in dead.iter().filter(|point| !stale.contains(point)) {
+        let name = escape_path(point);
+        let quoted = quote_path(point);
+        warn(&format!(
+            "{name} is a stale mount of another runtime directory; remove it with `uo2cb umount {quoted}`"
+        ));
+    }
+
+    let mut unreachable = UnreachableTrees::find(&dead);
     for (pid, point) in unreachable.take_lost() {
         let why =
             format!("the node still runs, but its control socket was removed; stop it with `kill {pid}`");
@@ -196,22 +206,33 @@ fn stop_all() -> Vec<CommandError> {
 
 /// Stops the node that has this control socket. Succeeds if the node is already gone.
 fn stop_at_socket(socket: &Path) -> Result<(), CommandError> {
-    let Some(found) = Found::at(socket.to_owned()) else {
-        // The node is gone only if nothing listens. After any other error, it may still be running.
-        let is_gone = |kind| matches!(kind, ErrorKind::NotFound | ErrorKind::ConnectionRefused);
-        return match Client::connect(socket) {
-            Err(Failure::Connection(error)) if is_gone(error.kind()) => Ok(()),
-            Err(failure) => Err(CommandError::at(socket, failure)),
-            Ok(_) => Err(CommandError::at(socket, "cannot reach the daemon; try again")),
+    let deadline = Instant::now() + EXIT_TIMEOUT;
+    loop {
+        let (name, result) = match Found::at(socket.to_owned()) {
+            Some(found) => {
+                let name = found.name();
+                let mut client = found.client();
+                // Send the stop request only if the node responds. A paused node would read the request when it
+                // resumes, and would stop unexpectedly.
+                (name, client.node().and_then(|_| client.stop()))
+            }
+            None => (escape_path(socket), Client::connect(socket).and(Err(Failure::Closed))),
         };
-    };
+        let Err(failure) = result else { return Ok(()) };
 
-    let name = found.name();
-    let mut client = found.client();
-    // Send the stop request only if the node responds. A paused node would read the request when it
-    // resumes, and would stop unexpectedly.
-    let result = client.node().and_then(|_| client.stop());
-    result.map_err(|failure| CommandError::new(format!("{name}: {failure}")))
+        let kind = if let Failure::Connection(error) = &failure { Some(error.kind()) } else { None };
+        if matches!(kind, Some(ErrorKind::NotFound | ErrorKind::ConnectionRefused)) {
+            return Ok(());
+        }
+
+        // A dying node closes its connections just before it stops listening.
+        let is_closed = matches!(failure, Failure::Closed)
+            || matches!(kind, Some(ErrorKind::ConnectionReset | ErrorKind::BrokenPipe));
+        if !is_closed || Instant::now() > deadline {
+            return Err(CommandError::new(format!("{name}: {failure}")));
+        }
+        thread::sleep(Duration::from_millis(10));
+    }
 }
 
 fn remove_stale_mounts(points: &[PathBuf]) -> Vec<CommandError> {

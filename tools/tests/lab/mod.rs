@@ -10,6 +10,7 @@ mod fast_clock;
 mod faults;
 mod file_safety;
 mod impairment;
+mod leaving;
 mod lifecycle;
 mod network_interfaces;
 mod node_commands;

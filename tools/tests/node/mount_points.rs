@@ -7,7 +7,7 @@ use std::fs::{self, Permissions};
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, lchown, symlink};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -20,6 +20,7 @@ use uo2cb_node::mountpoint;
 use uo2cb_test_support::create_executable;
 use uo2cb_test_support::restriction::Restriction;
 
+use crate::common::processes::KillOnDrop;
 use crate::common::{
     TestEnv, assert_contains_all, fails, has_terminated, kill, kill_and_wait, ok, skip, text,
     wait_for_termination,
@@ -389,9 +390,33 @@ fn umount_accepts_several_directories_and_all() {
     let other_job = TestEnv::new();
     kill_and_wait(other_job.mount(), libc::SIGKILL);
 
-    assert_contains_all(&env.ok("umount --all"), &["/d: removed a stale mount left by a killed daemon"]);
+    let (stdout, stderr) = env.expect_exit("umount --all", 0);
+    assert_contains_all(&stdout, &["/d: removed a stale mount left by a killed daemon"]);
     assert_eq!(below(), 0);
     assert!(other_job.has_mounts());
+    assert_contains_all(
+        &stderr,
+        &[&format!("{} is a stale mount of another", other_job.mounts()[0].display())],
+    );
+}
+
+#[test]
+fn umount_all_removes_the_mounts_of_a_node_that_has_just_been_killed() {
+    let Some(env) = TestEnv::mountable() else { return };
+    env.create_dirs(&["sys", "debug"]);
+    let mount = "mount config --sysfs sys --debugfs debug --foreground";
+
+    for trees in [1, 2, 3].repeat(5) {
+        let mut node = KillOnDrop(env.command(mount).stderr(Stdio::null()).spawn().unwrap());
+        // Do not sleep, so that the kill can hit the node between two mounts.
+        while env.mounts().len() < trees {
+            assert_eq!(node.0.try_wait().unwrap(), None);
+        }
+        node.0.kill().unwrap();
+
+        env.ok("umount --all");
+        assert_eq!(env.mounts(), [] as [PathBuf; 0], "killed with {trees} trees");
+    }
 }
 
 #[test]

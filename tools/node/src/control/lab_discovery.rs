@@ -1,18 +1,22 @@
 //! Finds this user's running labs. A lab's control sockets are in the lab directory, not in the runtime directory.
 
+use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use std::{env, fs};
+use std::{env, fs, io};
 
 use uo2cb_sys::escape::quote_path;
 
 use super::client::Client;
-use super::runtime_dir::{LAB, sockets_in};
+use super::node_record::EXTENSION;
+use super::runtime_dir::{LAB, files_with_extension, is_private_dir, sockets_in};
 use crate::mountpoint::{canonical, run_with_timeout};
 
 /// How long to wait for a lab's directory, which may be on a file system that hangs.
 const DIR_TIMEOUT: Duration = Duration::from_secs(3);
+/// The file beside a lab's control sockets that has the `UO2CB_RUNTIME_DIR` of its supervisor.
+const RUNTIME_DIR_FILE: &str = "runtime-dir";
 
 /// Returns the PID and lab directory of each lab supervisor that is visible in /proc.
 ///
@@ -75,9 +79,31 @@ fn has_running_node(lab: &Path) -> bool {
     sockets.iter().any(|socket| Client::connect(socket).is_ok())
 }
 
+fn own_runtime_dir() -> OsString {
+    env::var_os("UO2CB_RUNTIME_DIR").unwrap_or_default()
+}
+
+/// Records that the lab in `dir` belongs to this process's runtime directory, even after all its processes are gone.
+pub fn claim_lab(dir: &Path) -> io::Result<()> {
+    fs::write(dir.join(LAB).join(RUNTIME_DIR_FILE), own_runtime_dir().as_bytes())
+}
+
+/// The records of a lab's nodes, if `dir` has the default lab or one that belongs to this process's runtime directory.
+pub(super) fn records_of_own_lab(dir: PathBuf) -> Vec<PathBuf> {
+    let find = move || {
+        let run = dir.join(LAB);
+        let is_own = || {
+            fs::read(run.join(RUNTIME_DIR_FILE)).is_ok_and(|value| value == own_runtime_dir().as_bytes())
+                || default_lab().as_ref() == Some(&dir)
+        };
+        if is_private_dir(&run) && is_own() { files_with_extension(&run, EXTENSION) } else { Vec::new() }
+    };
+    run_with_timeout(DIR_TIMEOUT, find).unwrap_or_default()
+}
+
 /// Whether a process has the same `UO2CB_RUNTIME_DIR` as this one.
 pub(super) fn has_own_runtime_dir(pid: u32) -> bool {
-    let wanted = env::var_os("UO2CB_RUNTIME_DIR").unwrap_or_default();
+    let wanted = own_runtime_dir();
     fs::read(format!("/proc/{pid}/environ")).is_ok_and(|environment| {
         let mut variables = environment.split(|byte| *byte == 0);
         let value = variables.find_map(|variable| variable.strip_prefix(b"UO2CB_RUNTIME_DIR="));

@@ -1,5 +1,6 @@
 //! Finds the mounts that this runtime directory's nodes have left, and ignores other jobs' mounts.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -7,14 +8,17 @@ use std::path::{Path, PathBuf};
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::mountinfo::{Device, Mounts};
 
-use super::lab_discovery::{has_own_runtime_dir, supervisors};
-use super::node_record::{EXTENSION, NodeRecord, is_running, path_beside, path_for};
+use super::client::Client;
+use super::lab_discovery::{has_own_runtime_dir, records_of_own_lab, supervisors};
+use super::node_record::{EXTENSION, NodeRecord, TreeRecord, is_running, path_beside, path_for};
 use super::runtime_dir::{files_with_extension, private_runtime_dirs, sockets};
-use crate::mountpoint::{MountedTree, canonical};
+use crate::mountpoint::{MountedTree, canonical, parallel_map};
 
 /// The stale mounts of the record's daemon. The parents of its mount points may have been renamed.
 fn stale_mounts_of(record: &NodeRecord, mounts: &Mounts) -> Vec<PathBuf> {
-    let stale_point = |(original, device): (PathBuf, Device)| {
+    let stale_point = |recorded: &TreeRecord| {
+        let original = recorded.point();
+        let device = recorded.device().or_else(|| Some(mounts.top(&original)?.device))?;
         let point = mounts.points_of(device).find(|point| point.file_name() == original.file_name())?;
         // The kernel reuses device numbers. If the recorded directory is still there, the mount has not moved.
         if point != original && canonical(&original).is_ok() {
@@ -23,15 +27,17 @@ fn stale_mounts_of(record: &NodeRecord, mounts: &Mounts) -> Vec<PathBuf> {
         let tree = MountedTree::at(point).ok()??;
         (tree.device == device && tree.is_dead(point)).then(|| point.to_owned())
     };
-    record.trees().into_iter().filter_map(stale_point).collect()
+    record.mounts.iter().filter_map(stale_point).collect()
 }
 
-/// The records of the daemons that have exited without a clean stop, with their names.
+/// The records of the daemons that may have exited without a clean stop, with their names.
 fn abandoned_records(files: Vec<PathBuf>) -> impl Iterator<Item = (PathBuf, NodeRecord)> {
     let read = |file: PathBuf| {
-        let record =
-            NodeRecord::read(&file).filter(|record| record.stopped.is_none() && !record.restarted)?;
-        (!is_running(&file)).then_some((file, record))
+        let record = NodeRecord::read(&file).filter(|record| !record.restarted)?;
+        // A killed daemon releases its lock only after it has closed its socket. The mounts of a daemon that is
+        // starting or stopping instead are not stale.
+        let is_serving = is_running(&file) && Client::connect(Path::new(&record.socket)).is_ok();
+        (!is_serving).then_some((file, record))
     };
     files.into_iter().filter_map(read)
 }
@@ -40,14 +46,19 @@ fn all_record_files() -> Vec<PathBuf> {
     private_runtime_dirs().iter().flat_map(|dir| files_with_extension(dir, EXTENSION)).collect()
 }
 
-/// The stale mounts that the nodes of this process's runtime directories have left.
+/// The stale mounts that the nodes of this process's runtime directories, and of their labs, have left.
 pub fn own_stale_mounts() -> Vec<PathBuf> {
     let mounts = Mounts::read().unwrap_or_default();
-    let records = abandoned_records(all_record_files());
-    let mut points: Vec<_> = records.flat_map(|(_, record)| stale_mounts_of(&record, &mounts)).collect();
-    points.sort();
-    points.dedup();
-    points
+    let parents: BTreeSet<_> =
+        mounts.iter().filter(|mount| mount.ours).filter_map(|mount| mount.point.parent()).collect();
+    let mut files = all_record_files();
+    files.extend(
+        parallel_map(parents.into_iter().map(Path::to_owned), records_of_own_lab).into_iter().flatten(),
+    );
+
+    let records = abandoned_records(files);
+    let points: BTreeSet<_> = records.flat_map(|(_, record)| stale_mounts_of(&record, &mounts)).collect();
+    points.into_iter().collect()
 }
 
 /// If the last node on `dir` was killed or has self-fenced, returns its stale mounts. `stale` is the tree that is
@@ -60,10 +71,18 @@ pub fn take_stale_mounts(dir: &Path, stale: Option<MountedTree>) -> Option<Vec<P
     let mounts = Mounts::read().ok()?;
     let files = private_runtime_dirs().iter().map(|dir| path_for(dir, &point)).collect();
     let is_of_tree = |record: &NodeRecord| {
-        stale.is_none_or(|tree| record.trees().iter().any(|(_, device)| *device == tree.device))
+        let may_be = |tree: MountedTree, recorded: &TreeRecord| {
+            recorded.device().is_none_or(|device| device == tree.device)
+        };
+        record.stopped.is_none()
+            && stale.is_none_or(|tree| record.mounts.iter().any(|recorded| may_be(tree, recorded)))
     };
 
-    if let Some((file, record)) = abandoned_records(files).find(|(_, record)| is_of_tree(record)) {
+    // Without a stale mount, only the lock shows that the daemon is not still starting.
+    let is_gone = |file: &Path| stale.is_some() || !is_running(file);
+    if let Some((file, record)) =
+        abandoned_records(files).find(|(file, record)| is_gone(file) && is_of_tree(record))
+    {
         // The reason for a self-fence stays.
         if record.why.is_none() {
             let _ = fs::remove_file(file);

@@ -61,14 +61,25 @@ pub(crate) struct NodeRecord {
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct TreeRecord {
+    /// Empty until the daemon has mounted all its trees.
     device: String,
     /// The path as an array of byte values, because it need not be UTF-8.
     point: Vec<u8>,
 }
 
 impl TreeRecord {
-    pub(crate) fn new(point: &Path, device: Device) -> Self {
-        Self { device: device.to_string(), point: point.as_os_str().as_bytes().to_owned() }
+    pub(crate) fn new(point: &Path, device: Option<Device>) -> Self {
+        let device = device.map(|device| device.to_string()).unwrap_or_default();
+        Self { device, point: point.as_os_str().as_bytes().to_owned() }
+    }
+
+    /// Where the tree was, or was about to be, mounted.
+    pub(super) fn point(&self) -> PathBuf {
+        OsString::from_vec(self.point.clone()).into()
+    }
+
+    pub(super) fn device(&self) -> Option<Device> {
+        self.device.parse().ok()
     }
 }
 
@@ -106,10 +117,7 @@ impl NodeRecord {
 
     /// The original mount point and the device number of each tree.
     pub(super) fn trees(&self) -> Vec<(PathBuf, Device)> {
-        let tree = |tree: &TreeRecord| {
-            Some((OsString::from_vec(tree.point.clone()).into(), tree.device.parse().ok()?))
-        };
-        self.mounts.iter().filter_map(tree).collect()
+        self.mounts.iter().filter_map(|tree| Some((tree.point(), tree.device()?))).collect()
     }
 }
 
@@ -133,7 +141,7 @@ pub(crate) fn path_beside(socket: &Path) -> PathBuf {
     name.into()
 }
 
-/// Whether the daemon of the record at `path` still runs.
+/// Whether the daemon of the record at `path` still runs. It may already have been killed.
 pub(super) fn is_running(path: &Path) -> bool {
     let is_locked = |file| range_lock::find(file, LOCK_BYTE..LOCK_BYTE + 1).is_ok_and(|lock| lock.is_some());
     open(path, libc::O_NOFOLLOW).is_some_and(is_locked)

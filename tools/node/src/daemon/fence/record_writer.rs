@@ -146,6 +146,8 @@ impl RecordWriter {
             place,
             pid: std::process::id().into(),
             socket: socket.to_string_lossy().into_owned(),
+            // The daemon may be killed between two mounts.
+            mounts: points.iter().map(|point| TreeRecord::new(point, None)).collect(),
             is_durable: reboots,
             previous: previous.clone().map(Box::new),
             ..NodeRecord::default()
@@ -196,7 +198,7 @@ impl RecordWriter {
     }
 
     pub(crate) fn record_mounts(&self, trees: &[ServedTree]) {
-        let mounts = trees.iter().map(|tree| TreeRecord::new(&tree.point, tree.device)).collect();
+        let mounts = trees.iter().map(|tree| TreeRecord::new(&tree.point, Some(tree.device))).collect();
         self.contents.lock().update(|record| record.mounts = mounts);
     }
 

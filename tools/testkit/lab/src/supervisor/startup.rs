@@ -111,6 +111,7 @@ impl Supervisor {
     ) -> Result<Self, CommandError> {
         let failed = |error: std::io::Error| CommandError::at(lab_dir.path(), error);
         DirBuilder::new().mode(0o700).create(lab_dir.runtime_dir()).map_err(failed)?;
+        uo2cb_node::control::claim_lab(lab_dir.path()).map_err(failed)?;
         let mut journal = Journal::new(lab_dir, config.node_names.clone()).map_err(failed)?;
 
         let in_user_namespace = needs_user_namespace(lab_dir, config);
