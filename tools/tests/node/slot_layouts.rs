@@ -459,6 +459,8 @@ fn a_paused_node_keeps_its_slot_and_lets_its_peer_restart() {
 
     kill(paused, libc::SIGSTOP);
     let intruder = env.run(&format!("mount config --nodes x=127.0.0.3:{port} --local x --region R=disk"));
+    let other_nodes = format!("y:2=127.0.0.4:{port},z:3=127.0.0.5:{port}");
+    let other_cluster = env.run(&format!("mount config --nodes {other_nodes} --local z --region R=disk"));
     let peer = env.run(&mount("b"));
     kill(paused, libc::SIGCONT);
 
@@ -466,6 +468,11 @@ fn a_paused_node_keeps_its_slot_and_lets_its_peer_restart() {
     assert_eq!(intruder.status.code(), Some(1), "{intruder:?}");
     assert_contains_all(&text(&intruder.stderr), &["slot 1 belongs to a node that is paused", &pid]);
     assert_eq!(peer.status.code(), Some(0), "{peer:?}");
-    assert_contains_all(&text(&peer.stderr), &["warning", &pid]);
+    assert_eq!(text(&peer.stderr), "");
+    assert_eq!(other_cluster.status.code(), Some(1), "{other_cluster:?}");
+    assert_contains_all(
+        &text(&other_cluster.stderr),
+        &["for another cluster (its node 2 is at 127.0.0.2:", &pid],
+    );
     env.ok("umount a b");
 }

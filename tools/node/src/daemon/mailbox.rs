@@ -39,13 +39,16 @@ impl<T> Default for Mailbox<T> {
 }
 
 impl<T> Mailbox<T> {
-    /// Does not wake the owner; see [`flush`](Self::flush). A halted mailbox drops the job.
-    pub(crate) fn push(&self, job: T) {
-        if !self.is_halted() {
-            let mut inner = self.inner.lock();
-            inner.jobs.push(job);
-            self.has_jobs.store(true, Ordering::Relaxed);
+    /// Does not wake the owner; see [`flush`](Self::flush). A halted mailbox drops the job. Returns whether this is
+    /// the only job in the mailbox.
+    pub(crate) fn push(&self, job: T) -> bool {
+        if self.is_halted() {
+            return false;
         }
+        let mut inner = self.inner.lock();
+        inner.jobs.push(job);
+        self.has_jobs.store(true, Ordering::Relaxed);
+        inner.jobs.len() == 1
     }
 
     pub(crate) fn flush(&self) {
@@ -149,7 +152,9 @@ mod tests {
 
     /// Queues the jobs and flushes. Returns whether that woke the owner.
     fn send(mailbox: &Mailbox<u32>, jobs: &[u32], waker: &Waker) -> bool {
-        jobs.iter().for_each(|job| mailbox.push(*job));
+        for job in jobs {
+            mailbox.push(*job);
+        }
         assert!(!waker.answer(), "a push without a flush must not wake the owner");
         mailbox.flush();
         waker.answer()

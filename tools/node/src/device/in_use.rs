@@ -16,7 +16,7 @@ use rustix::fs::{AtFlags, CWD, FileType, StatxFlags, makedev, statx};
 use uo2cb_blockio::DirectFile;
 use uo2cb_core::heartbeat::disk::{DecodedBlock, PERIOD};
 use uo2cb_core::{escape_bytes, unescape_bytes};
-use uo2cb_protocol::{Disk, Status, utc};
+use uo2cb_protocol::{Disk, Node, Status, utc};
 use uo2cb_sys::error::{CommandError, warn};
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::{FastClock, Waiter};
@@ -105,7 +105,7 @@ impl Slots<'_> {
             return Ok(file);
         }
 
-        if let Some(alive) = self.find_live_node(occupied, |slot| slot == usize::from(own))? {
+        if let Some(alive) = self.find_live_node(occupied.clone(), |slot| slot == usize::from(own))? {
             return reject(format!(
                 "this node's slot is in use by another {alive}; use a different node number or device"
             ));
@@ -124,24 +124,44 @@ impl Slots<'_> {
                 Some(Err(_)) | None => {}
             }
         }
-        if silent.is_empty() {
-            return Ok(file);
-        }
-
-        let has_owner = silent.iter().any(is_owner);
-        let silent = silent.iter().map(DiskWriter::to_string).collect::<Vec<_>>().join(", ");
-        if has_owner {
-            return reject(format!(
-                "slot {own} belongs to a node that is paused or hung (no response from {silent}); stop that \
-                 node, or use a different node number or device"
-            ));
-        }
-        // A node must be able to restart beside a paused peer.
-        let path = escape_path(self.path);
-        warn(&format!(
-            "{path}: no response from {silent}, which may be using this device for another cluster"
-        ));
+        self.check_silent_writers(silent, own, &occupied, nodes)?;
         Ok(file)
+    }
+
+    /// Like [`check`](Self::check), for processes that are paused or hung. `occupied` has the slots in use.
+    fn check_silent_writers(
+        self,
+        silent: Vec<DiskWriter>,
+        own: u8,
+        occupied: &[(usize, DecodedBlock)],
+        nodes: &[NodeAddress],
+    ) -> Result<(), CommandError> {
+        let reject = |reason: String| Err(CommandError::at(self.path, reason));
+        for process in silent {
+            let is_held = |(_, slot): &&(_, DecodedBlock)| {
+                generation_lock::is_held_by(process.pid, slot.block.generation)
+            };
+            let held = occupied.iter().find(is_held);
+            if held.is_some_and(|(slot, _)| *slot == usize::from(own)) {
+                return reject(format!(
+                    "slot {own} belongs to a node that is paused or hung (no response from {process}); stop that \
+                     node, or use a different node number or device"
+                ));
+            }
+
+            match held.and_then(|(_, slot)| generation_lock::addresses(process.pid, slot.block.generation)) {
+                Some(theirs) => {
+                    let theirs = theirs.into_iter().map(|(num, address)| (num, address.to_string()));
+                    different_address(&process, theirs, nodes).map_or(Ok(()), reject)?;
+                }
+                // A node must be able to start beside any other paused program.
+                None => warn(&format!(
+                    "{}: no response from {process}, which may be using this device for another cluster",
+                    escape_path(self.path)
+                )),
+            }
+        }
+        Ok(())
     }
 
     /// Fails if any node is heartbeating in these slots, or is paused while it uses one.
@@ -222,18 +242,24 @@ impl Slots<'_> {
             return None;
         }
 
-        let cluster = status.cluster?;
-        cluster.nodes.iter().find_map(|node| {
-            let num = node.num?;
-            let address = format!("{}:{}", node.ipv4_address.as_ref()?, node.ipv4_port?);
-            let (_, ours) =
-                nodes.iter().find(|(ours, _)| *ours == num).filter(|(_, ours)| *ours != address)?;
-            Some(format!(
-                "{process} is heartbeating on this device for another cluster (its node {num} is at \
-                 {address}, not {ours}); correct the node list, or use a different device"
-            ))
-        })
+        let address = |node: Node| Some((node.num?, format!("{}:{}", node.ipv4_address?, node.ipv4_port?)));
+        different_address(process, status.cluster?.nodes.into_iter().filter_map(address), nodes)
     }
+}
+
+/// Returns an error message if a node has another address for `process`, whose nodes are `theirs`, than in `ours`.
+fn different_address(
+    process: &DiskWriter,
+    mut theirs: impl Iterator<Item = NodeAddress>,
+    ours: &[NodeAddress],
+) -> Option<String> {
+    theirs.find_map(|(num, address)| {
+        let (_, ours) = ours.iter().find(|(ours, _)| *ours == num).filter(|(_, ours)| *ours != address)?;
+        Some(format!(
+            "{process} is heartbeating on this device for another cluster (its node {num} is at {address}, not \
+             {ours}); correct the node list, or use a different device"
+        ))
+    })
 }
 
 /// Takes an OFD write lock on one byte, which lasts until the file is closed. Returns false if the byte is

@@ -3,22 +3,49 @@
 
 use std::collections::BTreeMap;
 use std::mem;
-use std::sync::Weak;
-use std::time::Duration;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::Sender;
-use uo2cb_blockio::{BufferSizes, Completion, DiskKey, IoPriority, Op, Queue, select_queue};
+use uo2cb_blockio::{BufferSizes, Completion, Device, DiskKey, IoPriority, Op, Queue, select_queue};
 use uo2cb_core::heartbeat::disk::{Access, DiskResult, Extent};
-use uo2cb_core::{Errno, ItemId, OpId};
+use uo2cb_core::{Errno, ItemId, OpId, Refusal};
 use uo2cb_sys::escape::strip_errno;
 
 use super::super::log::Log;
-use super::super::{failpoint, threads};
-use super::{DiskEvents, DiskJob, DiskJobs, to_core_errno};
+use super::super::mailbox::Mailbox;
+use super::super::{failpoint, fence, threads};
+use crate::error::to_core_errno;
 
 const MAX_SLOT_BYTES: usize = 4096;
 const BATCH_CAPACITY: usize = 64;
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+pub(super) enum DiskJob {
+    /// Adds an opened device. The `Extent` locates the region's slots, and the `u32` is the ID of the
+    /// region's `o2hb-REGION` thread.
+    Add(Extent, Arc<dyn Device>, u32),
+    Slots(OpId, Access),
+    Close,
+    /// Ends the thread, which has no disks left.
+    Exit,
+}
+
+pub(super) type DiskJobs = Mailbox<(ItemId, DiskJob)>;
+
+/// Called on the disk threads when a request has completed. In a node, the monitor implements this trait.
+pub(crate) trait DiskEvents: Send + Sync {
+    /// Blocks until the region of an opened device may start.
+    fn before_heartbeat(&self, disk: ItemId, device: &dyn Device, extent: &Extent) -> Result<(), Refusal>;
+
+    fn disk_event(&self, disk: ItemId, result: DiskResult<'_>);
+}
+
+impl<T: Send> fence::FenceHook for Mailbox<T> {
+    fn cut_off(&self) {
+        self.halt();
+    }
+}
 
 struct OpenDisks {
     queue: Box<dyn Queue>,
@@ -36,14 +63,13 @@ struct OpenDisks {
     priorities_changed: bool,
 }
 
-/// Main function of the I/O thread. Reports the result of its setup through `ready`, then runs until `jobs`
-/// is halted.
+/// Main function of the I/O thread. Reports the result of its setup through `ready`, with the reason if it has no
+/// io_uring. Then runs until `jobs` is halted or has a [`DiskJob::Exit`].
 pub(super) fn run(
     jobs: &DiskJobs,
     events: &Weak<dyn DiskEvents>,
     log: &Log,
-    is_first: bool,
-    ready: &Sender<Result<(), Errno>>,
+    ready: &Sender<Result<Option<uo2cb_blockio::Errno>, Errno>>,
 ) {
     let best = match select_queue() {
         Ok(best) => best,
@@ -52,14 +78,6 @@ pub(super) fn run(
             return;
         }
     };
-    match best.without_uring {
-        None if is_first => log.info("disk I/O uses io_uring"),
-        None => {}
-        Some(errno) => log.info(&format!(
-            "disk I/O uses threads because io_uring is unavailable ({})",
-            strip_errno(&errno.into())
-        )),
-    }
 
     let mut open = OpenDisks {
         queue: best.queue,
@@ -71,7 +89,7 @@ pub(super) fn run(
         priorities_changed: false,
     };
     jobs.attach(open.queue.waker());
-    let _ = ready.send(Ok(()));
+    let _ = ready.send(Ok(best.without_uring));
 
     let mut batch = Vec::with_capacity(BATCH_CAPACITY);
     let mut error_logged = false;
@@ -83,6 +101,11 @@ pub(super) fn run(
             for (disk, job) in batch.drain(..) {
                 // No I/O may be submitted after a self-fence.
                 if jobs.is_halted() {
+                    return;
+                }
+                if matches!(job, DiskJob::Exit) {
+                    // Submit what the closed disks have still queued.
+                    let _ = open.queue.complete(Some(Instant::now()), &mut |_| {});
                     return;
                 }
                 if matches!(job, DiskJob::Slots(_, Access::Write { .. })) {
@@ -163,7 +186,7 @@ impl OpenDisks {
                 self.disks.insert(disk, (key, extent));
             }
             DiskJob::Slots(op, access) => self.access(disk, op, access).map_err(|errno| (op, errno))?,
-            DiskJob::Close => self.close(disk),
+            DiskJob::Close | DiskJob::Exit => self.close(disk),
         }
         Ok(())
     }
@@ -204,8 +227,6 @@ impl OpenDisks {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use uo2cb_blockio::MemDisk;
     use uo2cb_core::heartbeat::disk::Block;
 

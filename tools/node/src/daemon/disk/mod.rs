@@ -13,27 +13,30 @@ mod region_pid;
 pub(crate) mod region_pid_proxy;
 
 use std::collections::BTreeMap;
+use std::net::SocketAddrV4;
 use std::path::PathBuf;
 use std::sync::{Arc, Once, Weak};
 
 use close::Closer;
 use crossbeam_channel::Sender;
 use fault_injection::DiskFaults;
-use io_threads::IoThreads;
+pub(crate) use io::DiskEvents;
+use io::DiskJob;
+use io_threads::{IoThread, IoThreads};
 use parking_lot::Mutex;
 use region_overlap::{Claim, Claims};
 use region_pid::{PidRead, Task};
 use uo2cb_blockio::{Device, Faulty, Kind, Script};
-use uo2cb_core::heartbeat::disk::{Access, DiskInfo, DiskRequest, DiskResult, Extent, OpenRequest};
-use uo2cb_core::{Errno, ItemId, OpId, Refusal};
+use uo2cb_core::heartbeat::disk::{DiskInfo, DiskRequest, DiskResult, Extent, OpenRequest};
+use uo2cb_core::nodeman::{Cluster, Node};
+use uo2cb_core::{Engine, Errno, ItemId, Refusal};
 use uo2cb_fusefs::Respond;
 use uo2cb_sys::loop_device;
 
+use super::failpoint;
 use super::fast_clock_activity::Activity;
 use super::log::Log;
-use super::mailbox::Mailbox;
 use super::threads::{self, ThreadKind};
-use super::{failpoint, fence};
 use crate::device::clock_claim;
 use crate::device::generation_lock::{GenerationLock, Generations};
 use crate::error::errno;
@@ -56,29 +59,11 @@ pub(crate) struct DiskConfig {
 struct RegionDisk {
     device: Weak<dyn Device>,
     _claim: Arc<Claim>,
-    _generation: Option<GenerationLock>,
+    generation_lock: Option<GenerationLock>,
     /// Forwards each read of the `pid` attribute to the region's [task](region_pid), which is the thread
     /// `o2hb-REGION`. That thread exits when this sender is dropped.
     task: Sender<PidRead>,
-    jobs: Arc<DiskJobs>,
-}
-
-enum DiskJob {
-    /// Adds an opened device. The `Extent` locates the region's slots, and the `u32` is the ID of the
-    /// region's `o2hb-REGION` thread.
-    Add(Extent, Arc<dyn Device>, u32),
-    Slots(OpId, Access),
-    Close,
-}
-
-type DiskJobs = Mailbox<(ItemId, DiskJob)>;
-
-/// Called on the disk threads when a request has completed. In a node, the monitor implements this trait.
-pub(crate) trait DiskEvents: Send + Sync {
-    /// Blocks until the region of an opened device may start.
-    fn before_heartbeat(&self, disk: ItemId, device: &dyn Device, extent: &Extent) -> Result<(), Refusal>;
-
-    fn disk_event(&self, disk: ItemId, result: DiskResult<'_>);
+    thread: Arc<IoThread>,
 }
 
 pub(crate) struct Disks {
@@ -100,12 +85,6 @@ pub(crate) struct Disks {
 struct DiskThreads {
     closer: Closer,
     generations: Generations,
-}
-
-impl<T: Send> fence::FenceHook for Mailbox<T> {
-    fn cut_off(&self) {
-        self.halt();
-    }
 }
 
 impl Disks {
@@ -147,14 +126,17 @@ impl Disks {
             }
             DiskRequest::Slots(op, access) => {
                 track(Activity::disk_request_queued);
-                let devices = self.devices.lock();
-                let jobs = devices.get(&disk).map_or(&self.io.first, |region| &region.jobs);
-                jobs.push((disk, DiskJob::Slots(op, access)));
+                // Only `stop` removes a disk that the engine has not closed.
+                if let Some(region) = self.devices.lock().get(&disk) {
+                    self.io.push(&region.thread, disk, DiskJob::Slots(op, access));
+                }
             }
             DiskRequest::Close => {
                 track(Activity::disk_closed);
                 let region = self.devices.lock().remove(&disk);
-                region.as_ref().map_or(&self.io.first, |region| &region.jobs).push((disk, DiskJob::Close));
+                if let Some(region) = region {
+                    self.io.push(&region.thread, disk, DiskJob::Close);
+                }
             }
         }
     }
@@ -206,10 +188,15 @@ impl Disks {
         }
         let device =
             self.disk_faults.wrap(device, self.activity.as_ref().map(|activity| activity.fault_clock(disk)));
-        let jobs = self.io.jobs_for(&*device).map_err(Refusal::System)?;
-        let (device, _generation) = self
+        let (device, generation_lock) = self
             .with_running(|running| (running.closer.wrap(device), running.generations.lock(generation)))
             .map_err(Refusal::System)?;
+        let thread = self.io.thread_for(&*device).map_err(Refusal::System)?;
+        self.log.info(&format!(
+            "{}: disk I/O uses {}",
+            open::name(device.info()),
+            thread.describe_method(&*device)
+        ));
 
         self.first_open.call_once(|| {
             if let Some(line) = threads::enable_realtime() {
@@ -219,8 +206,9 @@ impl Disks {
 
         let id = threads::thread_id();
         let info = open::info(device.info(), generation, id);
-        let region = RegionDisk { device: Arc::downgrade(&device), _claim: claim, _generation, task, jobs };
-        region.jobs.push((disk, DiskJob::Add(request.extent, device, id)));
+        let region =
+            RegionDisk { device: Arc::downgrade(&device), _claim: claim, generation_lock, task, thread };
+        self.io.push(&region.thread, disk, DiskJob::Add(request.extent, device, id));
         self.devices.lock().insert(disk, region);
         Ok(info)
     }
@@ -255,7 +243,7 @@ impl Disks {
 
     fn start(&self) -> Result<DiskThreads, Errno> {
         let closer = Closer::start().map_err(|error| errno(&error))?;
-        self.io.start_first()?;
+        self.io.start_spare()?;
         Ok(DiskThreads { closer, generations: Generations::new() })
     }
 
@@ -302,6 +290,15 @@ impl Disks {
         Some(device?.info().direct)
     }
 
+    /// Shows the addresses of the cluster's nodes to commands, if a region runs.
+    pub(crate) fn publish_addresses(&self, engine: &Engine) {
+        let devices = self.devices.lock();
+        let Some(lock) = devices.values().find_map(|region| region.generation_lock.as_ref()) else { return };
+        let address =
+            |node: &Node| Some((node.num?.get(), SocketAddrV4::new(node.address?.0.into(), node.port?)));
+        lock.publish_addresses(engine.cluster().into_iter().flat_map(Cluster::nodes).filter_map(address));
+    }
+
     pub(crate) fn has_task(&self, region: ItemId) -> bool {
         self.devices.lock().contains_key(&region)
     }
@@ -330,8 +327,4 @@ impl Disks {
         let _running = self.running.lock().take();
         self.io.wait_for_exit();
     }
-}
-
-fn to_core_errno(errno: uo2cb_blockio::Errno) -> Errno {
-    Errno(errno.raw_os_error())
 }

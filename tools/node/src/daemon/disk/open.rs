@@ -16,8 +16,8 @@ use uo2cb_sys::{file_disk, statx};
 
 use super::super::log::Log;
 use super::open_queue::{OpenPermit, OpenQueue};
-use super::to_core_errno;
 use crate::device::ocfs2::{AreaError, Uuid, volume_uuid};
+use crate::error::to_core_errno;
 
 /// How many devices can be opened concurrently. Each open occupies a thread, and a hung device may never
 /// respond.

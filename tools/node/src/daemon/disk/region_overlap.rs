@@ -10,7 +10,7 @@ use uo2cb_blockio::{Device, Errno, read_any};
 use uo2cb_core::heartbeat::disk::{Block, Extent};
 use uo2cb_core::{ItemId, Refusal};
 
-use super::to_core_errno;
+use crate::error::to_core_errno;
 
 /// Every slot starts at a multiple of this size.
 const MIN_SLOT_BYTES: u64 = 512;

@@ -2,7 +2,7 @@
 //! task.
 //!
 //! The kernel runs one thread per region, called `o2hb-REGION`, and `ocfs2_hb_ctl -P` sets that thread's I/O
-//! priority. In uo2cb, a single thread does the I/O of all regions. To give the tool a target, each region
+//! priority. In uo2cb, one thread may do the I/O of several regions. To give the tool a target, each region
 //! also has a task with the same name as the kernel's thread. The I/O thread adopts the task's priority.
 //!
 //! Commands on a lab node run in PID namespaces that do not contain the daemon. When such a command reads

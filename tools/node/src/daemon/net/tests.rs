@@ -34,7 +34,8 @@ impl NetEvents for Recorder {
 
     fn net_event(&self, event: NetEvent<'_>) {
         if let (NetEvent::Received(connection, bytes), Some(jobs)) = (event, self.1.get()) {
-            return jobs.push(Job::Net(NetRequest::Send { connection, bytes: bytes.to_vec() }));
+            jobs.push(Job::Net(NetRequest::Send { connection, bytes: bytes.to_vec() }));
+            return;
         }
         let recorded = match event {
             NetEvent::Accepted { connection, .. } => Recorded::Accepted(connection),
