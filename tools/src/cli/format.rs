@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueHint};
-use uo2cb_node::device::format::{START_BLOCK, create};
+use uo2cb_node::device::format::create;
+use uo2cb_node::device::slot_layout::START_BLOCK;
 use uo2cb_process::print_text;
 use uo2cb_sys::error::CommandError;
 

@@ -205,6 +205,14 @@ pub fn read(proc: impl AsFd, path: &str) -> rustix::io::Result<Vec<u8>> {
     Ok(text)
 }
 
+/// The ID of the mount that a descriptor is on, as in mountinfo.
+pub(crate) fn mount_id(fd: impl AsFd) -> io::Result<u64> {
+    let text = fs::read_to_string(format!("/proc/self/fdinfo/{}", fd.as_fd().as_raw_fd()))?;
+    field(&text, "mnt_id")
+        .and_then(|id| id.parse().ok())
+        .ok_or_else(|| io::Error::other("/proc/self/fdinfo has no mnt_id"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -10,7 +10,7 @@
 //!   deadlines.
 //! - `control_server` serves the control socket. `in_process_tree` and `in_process_consumers` serve the
 //!   embedding program, and `shadow` serves traced programs on a host without FUSE.
-//! - `fence` runs the fence action and terminates the process when the node self-fences.
+//! - `fence` terminates the process when the node self-fences, and `fence_action` has what it does in addition.
 //! - `kernel_mirror` mirrors the node's membership into the host kernel's o2cb.
 
 mod callback_panics;
@@ -21,6 +21,7 @@ pub(crate) mod disk;
 pub(crate) mod failpoint;
 mod fast_clock_activity;
 pub(crate) mod fence;
+pub(crate) mod fence_action;
 pub(crate) mod in_process_consumers;
 pub(crate) mod in_process_tree;
 pub(crate) mod kernel_mirror;
@@ -30,8 +31,10 @@ pub(crate) mod monitor;
 pub(crate) mod net;
 pub(crate) mod node;
 mod prefault;
+mod record_writer;
 mod reset_request;
 mod shadow;
+mod shadow_queue;
 pub(crate) mod shutdown_handle;
 pub(crate) mod status;
 pub(crate) mod threads;

@@ -17,13 +17,17 @@ use std::time::{Duration, Instant};
 
 use uo2cb_blockio::{Device, read_any};
 use uo2cb_core::Refusal;
+use uo2cb_core::heartbeat::disk::PERIOD;
 use uo2cb_core::heartbeat::disk::{Block, Extent};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::FastClock;
 use uo2cb_sys::range_lock;
 
-use super::in_use::LIVENESS_WINDOW;
 use crate::error::errno;
+
+/// The time within which a live node writes a heartbeat. It is slightly longer than the heartbeat period,
+/// because a busy node may be late.
+pub const LIVENESS_WINDOW: Duration = PERIOD.saturating_add(Duration::from_millis(500));
 
 /// The lock byte for real time. It is locked on behalf of real-time nodes that use the image through a loop
 /// device.

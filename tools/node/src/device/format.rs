@@ -8,10 +8,8 @@ use uo2cb_blockio::Device as _;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 
-use super::{slot_layout, slot_size};
-
-/// The first block of the region. Both uo2cb and the kernel reject block 0.
-pub const START_BLOCK: u64 = 1;
+use super::slot_layout::{self, START_BLOCK};
+use super::slot_size;
 
 const MIN_BLOCK_BYTES: u32 = 512;
 

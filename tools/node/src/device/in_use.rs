@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use rustix::fs::{AtFlags, CWD, FileType, StatxFlags, makedev, statx};
 use uo2cb_blockio::DirectFile;
-use uo2cb_core::heartbeat::disk::{DecodedBlock, PERIOD};
+use uo2cb_core::heartbeat::disk::DecodedBlock;
 use uo2cb_core::{escape_bytes, unescape_bytes};
 use uo2cb_protocol::{Disk, Node, Status, utc};
 use uo2cb_sys::error::{CommandError, warn};
@@ -22,14 +22,12 @@ use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::{FastClock, Waiter};
 use uo2cb_sys::{file_disk, procfs, range_lock};
 
+use super::clock_claim::{self, LIVENESS_WINDOW};
+use super::generation_lock;
 use super::slot_layout::SlotArea;
-use super::{clock_claim, generation_lock};
 use crate::control::{Client, Failure, is_stopped, open_clock, sockets_of};
 use crate::mountpoint::parallel_map;
 
-/// The time within which a live node writes a heartbeat. It is slightly longer than the heartbeat period,
-/// because a busy node may be late.
-pub const LIVENESS_WINDOW: Duration = PERIOD.saturating_add(Duration::from_millis(500));
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The base offset for slot locks. A starting node reserves its slot by locking the byte at `SLOT_LOCK_BASE`

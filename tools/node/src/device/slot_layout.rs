@@ -10,11 +10,13 @@ use uo2cb_blockio::{Device as _, DirectFile, Kind, OpenError, read_any};
 use uo2cb_core::heartbeat::disk::{Block, DecodedBlock};
 use uo2cb_sys::error::CommandError;
 
-use super::format::START_BLOCK;
+use super::ocfs2::{Area, AreaError, heartbeat_area, superblock};
 use super::partitions;
 pub use super::partitions::has_partitions;
 use super::slot_size::{self, MAX_SLOTS, SLOT_SIZES, SlotCounts, is_zeroed};
-use crate::device::ocfs2::{Area, AreaError, heartbeat_area, superblock};
+
+/// The first block of a region that uo2cb lays out. Both uo2cb and the kernel reject block 0.
+pub const START_BLOCK: u64 = 1;
 
 /// Opens a block device or file read-only. Reads bypass the page cache where possible, because other hosts
 /// write to the disk.

@@ -12,14 +12,13 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous};
 
-use super::shared_memory::Memory;
-
 /// An entry in the list of mapped clock files. Entries are reused but never freed, so that a signal handler
 /// can read the list without a lock.
 #[derive(Default)]
 pub(super) struct Registration {
     /// The start of the mapping, or 0 if the entry is free.
     address: AtomicUsize,
+    length: AtomicUsize,
     next: OnceLock<Box<Registration>>,
 }
 
@@ -31,12 +30,13 @@ impl Registration {
     ///
     /// # Safety
     /// `memory` must be a mapping of its own, and must stay mapped until [`remove`](Self::remove) is called.
-    pub(super) unsafe fn add(memory: *mut Memory) -> &'static Self {
+    pub(super) unsafe fn add<T>(memory: *mut T) -> &'static Self {
         PREVIOUS_ACTION.get_or_init(install_handler);
         let mut entry = MAPPINGS.get_or_init(Box::default);
         while entry.address.compare_exchange(0, memory as usize, SeqCst, SeqCst).is_err() {
             entry = entry.next.get_or_init(Box::default);
         }
+        entry.length.store(size_of::<T>(), SeqCst);
         entry
     }
 
@@ -51,13 +51,13 @@ pub fn detach_clock_at(address: usize) -> bool {
     let mut next = MAPPINGS.get();
     while let Some(entry) = next {
         let start = entry.address.load(SeqCst);
-        if start != 0 && (start..start + size_of::<Memory>()).contains(&address) {
+        let length = entry.length.load(SeqCst);
+        if start != 0 && (start..start + length).contains(&address) {
             let access = ProtFlags::READ | ProtFlags::WRITE;
             let flags = MapFlags::PRIVATE | MapFlags::FIXED;
             // SAFETY: the range is a clock's mapping, which is accessed only through atomics, and for which
             // zeros are valid. The kernel replaces it in one step.
-            return unsafe { mmap_anonymous(start as *mut c_void, size_of::<Memory>(), access, flags) }
-                .is_ok();
+            return unsafe { mmap_anonymous(start as *mut c_void, length, access, flags) }.is_ok();
         }
         next = entry.next.get();
     }

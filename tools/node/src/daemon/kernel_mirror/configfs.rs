@@ -22,9 +22,9 @@ use super::region_guard::{IfUsed, Ownership, RegionGuard};
 use super::state::Probe;
 use super::synthetic_heartbeat::DEAD_THRESHOLD;
 use crate::daemon::log::Log;
+use crate::error::KERNEL_CLUSTER_DIR;
 use crate::setup::{Cluster, Member, Settings};
 
-pub(crate) const KERNEL_CLUSTER_DIR: &str = "/sys/kernel/config/cluster";
 const O2HB_DEBUG_DIR: &str = "/sys/kernel/debug/o2hb";
 /// Has a directory for each lock domain. The path is relative to `O2HB_DEBUG_DIR`.
 const LOCK_DOMAINS_DIR: &str = "../o2dlm";

@@ -12,8 +12,9 @@ use super::references::References;
 use super::region_guard::IfUsed;
 use super::state::KernelTask;
 use super::synthetic_heartbeat::{Kernel, STEP, SyntheticHeartbeat};
-use super::{KERNEL_CLUSTER_DIR, Region, Shared, configfs, fence_for, first_region};
+use super::{Region, Shared, configfs, fence_for, first_region};
 use crate::daemon::in_process_tree::Tree;
+use crate::error::KERNEL_CLUSTER_DIR;
 
 /// How long a stopping daemon waits for its final markers. A write never returns if the disk hangs.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -14,24 +14,10 @@ use super::files::ShadowFiles;
 use super::view_of;
 use crate::daemon::caller_signals::{InterruptOn, is_interrupted};
 use crate::daemon::monitor::Monitor;
+use crate::daemon::shadow_queue::{Kind, PendingCall};
 
 /// The caller of an older request may have been killed while the node was paused.
 const FRESH_REQUEST_AGE: Duration = Duration::from_millis(10);
-
-/// A request that the engine has yet to answer.
-pub(super) struct PendingCall {
-    id: u64,
-    tree: TreeKind,
-    kind: Kind,
-}
-
-enum Kind {
-    Stat,
-    /// Holds the access mode.
-    Open(AttributeId, i32),
-    Write(AttributeId),
-    Change,
-}
 
 /// Passes the request to the engine, which calls `done` now or later. After an error, `done` is not called.
 pub(super) fn submit(

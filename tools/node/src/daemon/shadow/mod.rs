@@ -15,65 +15,21 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, Sender, unbounded};
+use crossbeam_channel::{Receiver, unbounded};
 use rustix::event::{PollFd, PollFlags, poll};
-use uo2cb_core::tree::{Answer, Change};
-use uo2cb_core::{Refusal, View};
+use uo2cb_core::View;
+use uo2cb_core::tree::Change;
 use uo2cb_sys::event_fd::EventFd;
 use uo2cb_sys::shadow_socket::{self, Connection, Reply, Request, TreeKind};
 
-use self::calls::PendingCall;
 use self::files::ShadowFiles;
 use super::fence;
 use super::monitor::Monitor;
+use super::shadow_queue::{Event, IS_SHADOW_THREAD, ShadowQueue};
 use super::threads::{self, ThreadKind};
 
 /// The pause after accept(2) has failed for lack of descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(10);
-
-enum Event {
-    Changed(View, Change),
-    /// The engine has answered a request from the connection with this number.
-    Answered(u64, PendingCall, Result<Answer, Refusal>),
-    /// The sender is dropped when all earlier events have been handled.
-    Barrier(Sender<()>),
-    Stop,
-}
-
-/// The queue to the shadow's thread. Sending never blocks.
-#[derive(Clone, Debug)]
-pub(crate) struct ShadowQueue {
-    events: Sender<Event>,
-    wakeup: EventFd,
-}
-
-thread_local! {
-    /// The shadow's thread empties the queue before it sleeps, so it need not wake itself.
-    static IS_SHADOW_THREAD: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
-}
-
-impl ShadowQueue {
-    fn send(&self, event: Event) {
-        // The send fails only after the thread has stopped.
-        if self.events.send(event).is_ok() && !IS_SHADOW_THREAD.get() {
-            self.wakeup.wake();
-        }
-    }
-
-    pub(crate) fn changed(&self, view: View, change: &Change) {
-        self.send(Event::Changed(view, change.clone()));
-    }
-
-    /// Drops `sender` once the shadow has all changes so far.
-    pub(crate) fn barrier(&self, sender: Sender<()>) {
-        self.send(Event::Barrier(sender));
-    }
-
-    /// Makes the thread send the remaining replies and exit.
-    pub(crate) fn stop(&self) {
-        self.send(Event::Stop);
-    }
-}
 
 pub(crate) fn view_of(tree: TreeKind) -> View {
     match tree {

@@ -10,7 +10,7 @@
 
 pub(crate) mod fatal_signals;
 mod final_message;
-pub(super) mod worker;
+pub(crate) mod worker;
 
 use std::ffi::c_void;
 use std::fmt;
@@ -181,7 +181,7 @@ pub(crate) fn self_fence_with_volume_in_use(why: impl fmt::Display) -> ! {
     self_fence(why)
 }
 
-pub(super) fn is_volume_in_use() -> bool {
+pub(crate) fn is_volume_in_use() -> bool {
     VOLUME_IN_USE.load(Ordering::SeqCst)
 }
 
@@ -203,7 +203,7 @@ pub(crate) fn arm_exit_deadline() {
 }
 
 /// The part of [`FENCE_DEADLINE`] that has not passed yet.
-pub(super) fn remaining_time() -> Duration {
+pub(crate) fn remaining_time() -> Duration {
     FENCE_DEADLINE.saturating_sub(ARMED_AT.get().map(Instant::elapsed).unwrap_or_default())
 }
 

@@ -7,11 +7,26 @@ use std::time::Duration;
 use uo2cb_core::NodeNum;
 use uo2cb_core::heartbeat::disk::PERIOD;
 
-use super::gate::Closure;
-use super::marker::{Marker, is_acknowledged};
-use super::volume::MarkerRead;
+use super::marker::{Marker, MarkerRead, is_acknowledged};
 use super::{MirrorState, Phase, Region};
 use crate::daemon::kernel_mirror::synthetic_heartbeat::STEP;
+
+/// Why a volume is closed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Closure {
+    /// The local node has not joined, and no readable device has the volume.
+    NotFound,
+    /// The local node has not joined, and this device of the volume hangs or fails.
+    Unreadable(String),
+    /// The local node has not joined, and the volume has this node's marker.
+    OtherUser(NodeNum),
+    /// The local node is linked, but the kernel does not have all linked nodes.
+    Joining,
+    /// The kernel lacks this node, which writes markers.
+    UnseenUser(NodeNum),
+    /// The kernel is about to lose the region.
+    Leaving,
+}
 
 /// A device that has not answered after this long may have any contents.
 pub(super) const DEVICE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -13,7 +13,7 @@ use std::time::Duration;
 use uo2cb_core::NodeNum;
 use uo2cb_core::heartbeat::disk::PERIOD;
 
-use super::devices::DEVICE_TIMEOUT;
+use super::devices::{Closure, DEVICE_TIMEOUT};
 use super::{Drain, MirrorState, Phase, Region};
 
 /// The state of a volume's gate.
@@ -27,23 +27,6 @@ pub(crate) enum Gate {
     Closed,
     /// The daemon cannot close the gate for this reason, and retries.
     Failed(String),
-}
-
-/// Why a volume is closed.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Closure {
-    /// The local node has not joined, and no readable device has the volume.
-    NotFound,
-    /// The local node has not joined, and this device of the volume hangs or fails.
-    Unreadable(String),
-    /// The local node has not joined, and the volume has this node's marker.
-    OtherUser(NodeNum),
-    /// The local node is linked, but the kernel does not have all linked nodes.
-    Joining,
-    /// The kernel lacks this node, which writes markers.
-    UnseenUser(NodeNum),
-    /// The kernel is about to lose the region.
-    Leaving,
 }
 
 impl MirrorState {

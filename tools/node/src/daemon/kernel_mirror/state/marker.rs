@@ -15,6 +15,7 @@
 //! | 504 | A value without meaning (64 bits), which shows whether two devices are the same disk |
 
 use std::net::SocketAddrV4;
+use std::time::Duration;
 
 use uo2cb_core::NodeNum;
 use uo2cb_core::heartbeat::disk::Block;
@@ -157,4 +158,23 @@ pub(super) fn encode_address(address: SocketAddrV4) -> [u8; 6] {
 
 pub(super) fn little_endian(bytes: &[u8]) -> u64 {
     bytes.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte))
+}
+
+/// One read of a volume's heartbeat area.
+#[derive(Debug)]
+pub(crate) struct MarkerRead {
+    /// The time just before the read.
+    pub began: Duration,
+    /// The time just after the read.
+    pub ended: Duration,
+    /// The wall-clock time, since the Unix epoch.
+    pub unix: Duration,
+    /// The contents of all slots, in order.
+    pub markers: Vec<Marker>,
+}
+
+impl MarkerRead {
+    pub(super) fn slots(&self) -> impl Iterator<Item = (NodeNum, &Marker)> {
+        (0..).map_while(NodeNum::new).zip(&self.markers)
+    }
 }

@@ -44,12 +44,13 @@ use uo2cb_core::{NodeNum, NodeSet};
 use self::boots::Boot;
 pub(crate) use self::crash_wait::CrashWait;
 use self::devices::Devices;
-pub(crate) use self::devices::{Contents, DeviceUse, ListedDevice, Location};
-pub(crate) use self::gate::{Closure, Gate};
+pub(crate) use self::devices::{Closure, Contents, DeviceUse, ListedDevice, Location};
+pub(crate) use self::gate::Gate;
 pub(crate) use self::marker::Marker;
+pub(crate) use self::marker::MarkerRead;
 use self::peer::Peer;
 use self::region::{Drain, Phase, Region};
-pub(crate) use self::volume::{MarkerFailure, MarkerRead, Probe};
+pub(crate) use self::volume::{MarkerFailure, Probe};
 use self::waiting_tool::UnknownReferences;
 pub(crate) use self::waiting_tool::{OpenDevice, ToolView};
 

@@ -6,8 +6,7 @@
 use std::time::Duration;
 
 use super::INACTIVITY_TIMEOUT;
-use super::marker::Marker;
-use super::volume::MarkerRead;
+use super::marker::{Marker, MarkerRead};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Peer {

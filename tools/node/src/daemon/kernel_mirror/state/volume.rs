@@ -6,29 +6,12 @@ use std::time::Duration;
 use uo2cb_core::heartbeat::disk::{PERIOD, next_seq};
 use uo2cb_core::{NodeNum, NodeSet};
 
-use super::marker::{Details, HOLD, MAX_ACKNOWLEDGMENTS, Marker, encode_address, is_acknowledged};
+use super::marker::{
+    Details, HOLD, MAX_ACKNOWLEDGMENTS, Marker, MarkerRead, encode_address, is_acknowledged,
+};
 use super::peer::{DeathState, Peer, SignOfLife};
 use super::{INACTIVITY_TIMEOUT, JOIN_WAIT, MirrorState, Obstacle, Phase, Region};
 use crate::daemon::kernel_mirror::synthetic_heartbeat::STEP;
-
-/// One read of a volume's heartbeat area.
-#[derive(Debug)]
-pub(crate) struct MarkerRead {
-    /// The time just before the read.
-    pub began: Duration,
-    /// The time just after the read.
-    pub ended: Duration,
-    /// The wall-clock time, since the Unix epoch.
-    pub unix: Duration,
-    /// The contents of all slots, in order.
-    pub markers: Vec<Marker>,
-}
-
-impl MarkerRead {
-    pub(super) fn slots(&self) -> impl Iterator<Item = (NodeNum, &Marker)> {
-        (0..).map_while(NodeNum::new).zip(&self.markers)
-    }
-}
 
 /// Why the local node writes no markers on a volume that it has joined.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -32,9 +32,9 @@ const ENABLE_CARD: i32 = 2;
 /// An open watchdog device, which is disarmed until the first [`ping`](Self::ping). Dropping it disarms and
 /// closes the device. If the process exits without dropping an armed device, the host reboots.
 #[derive(Debug)]
-pub(super) struct Device {
+pub(crate) struct Device {
     file: WatchdogFile,
-    pub(super) path: PathBuf,
+    pub(crate) path: PathBuf,
     identity: String,
     timeouts: Timeouts,
     /// The timeout that was last set, if the device is armed.
@@ -44,7 +44,7 @@ pub(super) struct Device {
 impl Device {
     /// Opens a watchdog and leaves it disarmed. Because open(2) arms the device, this first checks that it
     /// can be disarmed. Fails if the device is not a watchdog, lacks a required feature, or is in use.
-    pub(super) fn open(path: &Path, write_timeout: Duration) -> Result<Self, String> {
+    pub(crate) fn open(path: &Path, write_timeout: Duration) -> Result<Self, String> {
         let found = fs::metadata(path).map_err(|error| strip_errno(&error))?;
         if !found.file_type().is_char_device() {
             return Err("not a watchdog device".into());
@@ -81,22 +81,22 @@ impl Device {
         Ok(Self { file: watchdog, path: path.to_owned(), identity, timeouts, armed: None })
     }
 
-    pub(super) fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         format!("{} ({})", escape_path(&self.path), self.identity)
     }
 
-    pub(super) fn range(&self) -> RebootRange {
+    pub(crate) fn range(&self) -> RebootRange {
         self.timeouts.range()
     }
 
-    pub(super) fn armed(&self) -> bool {
+    pub(crate) fn armed(&self) -> bool {
         self.armed.is_some()
     }
 
     /// Pings the device, and arms it if necessary. Without another ping, the host then reboots within `time`.
     ///
     /// If the device got a new timeout, returns the actual time until the reboot. Otherwise returns `None`.
-    pub(super) fn ping(&mut self, time: Duration) -> Result<Option<Duration>, Errno> {
+    pub(crate) fn ping(&mut self, time: Duration) -> Result<Option<Duration>, Errno> {
         let timeout = self.timeouts.within(time);
         if self.armed == Some(timeout) {
             self.keep_alive()?;
@@ -112,7 +112,7 @@ impl Device {
     }
 
     /// Pings the device without changing its timeout.
-    pub(super) fn keep_alive(&self) -> Result<(), Errno> {
+    pub(crate) fn keep_alive(&self) -> Result<(), Errno> {
         // Any byte pings the device. The byte must not be `V`, because closing the device would then disarm
         // it (magic close).
         rustix::io::write(&self.file.0, b"\0")?;
@@ -120,13 +120,13 @@ impl Device {
     }
 
     /// Sets the shortest timeout, so that an armed device reboots the host as soon as possible.
-    pub(super) fn expire_soon(&self) {
+    pub(crate) fn expire_soon(&self) {
         if self.armed() {
             let _ = self.file.set_timeout(self.timeouts.shortest().seconds);
         }
     }
 
-    pub(super) fn disarm(&mut self) -> Result<(), Errno> {
+    pub(crate) fn disarm(&mut self) -> Result<(), Errno> {
         if self.armed() {
             self.file.disarm()?;
             self.armed = None;

@@ -20,13 +20,13 @@ use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::{FastClock, unix_now};
 use uo2cb_sys::range_lock;
 
-use super::exit::worker::Worker;
-use super::exit::{FenceHook, register};
+use super::fence::exit::worker::Worker;
+use super::fence::exit::{FenceHook, register};
+use super::log::Log;
+use super::threads;
 use crate::control::node_record::{LOCK_BYTE, NodeRecord, TreeRecord, path_beside, path_for};
 use crate::control::socket_file::remove_record;
 use crate::control::{FenceRecord, ServedTree, state_dir};
-use crate::daemon::log::Log;
-use crate::daemon::threads;
 
 /// How long a fence waits for the writer thread. The fence deadline may cut this wait short.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(300);

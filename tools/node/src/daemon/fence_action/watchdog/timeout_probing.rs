@@ -13,9 +13,9 @@ use super::ping_policy::{MAX_TIMEOUT, RebootRange};
 
 /// A timeout as it is set on the device, and the resulting maximum time from a ping to the reboot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Timeout {
-    pub(super) seconds: u32,
-    pub(super) reboot_after: Duration,
+pub(crate) struct Timeout {
+    pub(crate) seconds: u32,
+    pub(crate) reboot_after: Duration,
 }
 
 /// The real time until the reboot for each nominal second of a device's timeout.
@@ -34,13 +34,13 @@ fn real_second(identity: &str) -> Duration {
 
 /// All usable timeouts that a device accepts, in ascending order.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Timeouts(Vec<Timeout>);
+pub(crate) struct Timeouts(Vec<Timeout>);
 
 impl Timeouts {
     /// Finds the timeouts that a device accepts by trying each one, longest first. The callback `set` applies
     /// a timeout and returns the value that the driver chose. Returns `None` if no usable timeout is
     /// accepted.
-    pub(super) fn probe<E>(identity: &str, mut set: impl FnMut(u32) -> Result<u32, E>) -> Option<Self> {
+    pub(crate) fn probe<E>(identity: &str, mut set: impl FnMut(u32) -> Result<u32, E>) -> Option<Self> {
         let real = real_second(identity);
         let mut all = Vec::new();
         for seconds in (1..=u32::try_from(MAX_TIMEOUT.as_secs()).unwrap_or(u32::MAX)).rev() {
@@ -57,21 +57,21 @@ impl Timeouts {
         (!all.is_empty()).then_some(Self(all))
     }
 
-    pub(super) fn shortest(&self) -> Timeout {
+    pub(crate) fn shortest(&self) -> Timeout {
         self.0[0]
     }
 
-    pub(super) fn longest(&self) -> Timeout {
+    pub(crate) fn longest(&self) -> Timeout {
         self.0[self.0.len() - 1]
     }
 
     /// The longest timeout that reboots the host within `time`, or else the shortest timeout.
-    pub(super) fn within(&self, time: Duration) -> Timeout {
+    pub(crate) fn within(&self, time: Duration) -> Timeout {
         let fitting = self.0.iter().rev().find(|timeout| timeout.reboot_after <= time);
         fitting.copied().unwrap_or(self.shortest())
     }
 
-    pub(super) fn range(&self) -> RebootRange {
+    pub(crate) fn range(&self) -> RebootRange {
         RebootRange { shortest: self.shortest().reboot_after, longest: self.longest().reboot_after }
     }
 }

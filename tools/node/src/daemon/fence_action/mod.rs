@@ -1,17 +1,22 @@
 //! Fence actions, which a self-fence performs in addition to terminating the process. The action is selected
 //! and prepared at node startup.
 
+mod exec;
+mod reboot;
+mod watchdog;
+
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use super::exec_action::Exec;
-use super::reboot_action::Reboot;
-use super::watchdog::{StopKind, Watchdog};
-use crate::daemon::fence::identity::NodeIdentity;
-use crate::daemon::log::Log;
-use crate::daemon::monitor::Monitor;
+use self::exec::Exec;
+use self::reboot::Reboot;
+pub(crate) use self::watchdog::StopKind;
+use self::watchdog::Watchdog;
+use super::fence::identity::NodeIdentity;
+use super::log::Log;
+use super::monitor::Monitor;
 use crate::error::Error;
 
 /// The action that a self-fence performs. In addition, the process always exits with

@@ -26,30 +26,30 @@ use std::time::Duration;
 
 use uo2cb_core::{HeartbeatState, Instant};
 
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum time from a poll until the process has exited. The exit closes the device, which counts as one
 /// last ping.
-pub(super) const MAX_PING_DELAY: Duration = Duration::from_secs(1);
+pub(crate) const MAX_PING_DELAY: Duration = Duration::from_secs(1);
 /// Extra safety margin for a device whose shortest timeout exceeds [`MIN_USEFUL_TIMEOUT`]. The margin allows
 /// for a busy host, which takes longer to terminate the process. Such a device already forces the node to
 /// self-fence early, so the margin costs little.
 const SLOW_DEVICE_MARGIN: Duration = Duration::from_secs(1);
 /// The upper limit for the watchdog timeout. A node that has stalled for this long will not recover.
-pub(super) const MAX_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const MAX_TIMEOUT: Duration = Duration::from_secs(60);
 /// The heartbeat write timeout that a node has at startup.
-pub(super) const INITIAL_WRITE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const INITIAL_WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// With a timeout shorter than this, every brief stall would reboot the host.
 const MIN_USEFUL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The range of a device's timeouts, measured as the time from a ping to the reboot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct RebootRange {
-    pub(super) shortest: Duration,
-    pub(super) longest: Duration,
+pub(crate) struct RebootRange {
+    pub(crate) shortest: Duration,
+    pub(crate) longest: Duration,
 }
 
 impl RebootRange {
-    pub(super) fn unsuitable_reason(self, write_timeout: Duration) -> Option<String> {
+    pub(crate) fn unsuitable_reason(self, write_timeout: Duration) -> Option<String> {
         let seconds = |time: Duration| time.as_secs_f64();
         if self.longest < MIN_USEFUL_TIMEOUT {
             let longest = seconds(self.longest);
@@ -81,13 +81,13 @@ impl RebootRange {
     ///
     /// A longer timeout could reboot the host too late, because the kernel restarts the timeout when the
     /// process dies. A shorter timeout would let a brief stall reboot the host.
-    pub(super) fn normal_timeout(self, write_timeout: Duration) -> Duration {
+    pub(crate) fn normal_timeout(self, write_timeout: Duration) -> Duration {
         (write_timeout / 2).min(MAX_TIMEOUT).min(self.longest).max(self.shortest)
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Step {
+pub(crate) enum Step {
     /// No other node depends on this node. Disarm the device, or leave it disarmed.
     Disarm,
     /// Ping the device, and arm it if necessary, so that the host reboots within this time.
@@ -102,14 +102,14 @@ pub(super) enum Step {
 }
 
 /// The step while the local node is linked in a region with the user heartbeat.
-pub(super) fn step_while_linked(beats: HeartbeatState, now: Instant, range: RebootRange) -> Step {
+pub(crate) fn step_while_linked(beats: HeartbeatState, now: Instant, range: RebootRange) -> Step {
     match step(beats, now, range) {
         Step::Disarm => Step::Ping(range.normal_timeout(INITIAL_WRITE_TIMEOUT)),
         other => other,
     }
 }
 
-pub(super) fn step(beats: HeartbeatState, now: Instant, range: RebootRange) -> Step {
+pub(crate) fn step(beats: HeartbeatState, now: Instant, range: RebootRange) -> Step {
     let good = match beats {
         HeartbeatState::Unwatched => return Step::Disarm,
         HeartbeatState::Fenced => return Step::StopPinging,

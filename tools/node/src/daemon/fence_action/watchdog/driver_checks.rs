@@ -17,7 +17,7 @@ const ALARM_ONLY: u32 = 0x400;
 
 /// Fails if the device with this number is not a watchdog, has `nowayout` set, or does not report that
 /// setting. Also fails if it is armed, because disarming it would cancel the reboot of a node that was killed.
-pub(super) fn can_be_disarmed(device: u64) -> Result<(), String> {
+pub(crate) fn can_be_disarmed(device: u64) -> Result<(), String> {
     let numbers = (major(device), minor(device));
     let sysfs_dir = PathBuf::from(format!("/sys/dev/char/{}:{}", numbers.0, numbers.1));
     // The legacy `/dev/watchdog` can belong to one of several drivers. Only opening the device would reveal
@@ -57,7 +57,7 @@ pub(super) fn can_be_disarmed(device: u64) -> Result<(), String> {
 
 /// Checks that the driver would reboot the host if the daemon died. `identity` and `options` are the values
 /// that the driver reports.
-pub(super) fn can_reboot(identity: &str, options: u32) -> Result<(), String> {
+pub(crate) fn can_reboot(identity: &str, options: u32) -> Result<(), String> {
     if identity == IPMI_IDENTITY {
         // This driver reports no option flags, but supports all required features.
         let setting = |name| read(&Path::new(IPMI_PARAMETERS_DIR).join(name));
