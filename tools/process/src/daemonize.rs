@@ -1,19 +1,21 @@
 //! Starts a daemon in the background by running this program again. The child reports when it is ready and
 //! then detaches from the terminal.
 
-use std::ffi::OsStr;
-use std::fs::File;
-use std::io::{Read, Write};
-use std::os::fd::AsFd;
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, RawFd};
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::net::UnixStream;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::PathBuf;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::io::Errno;
+use rustix::io::{Errno, FdFlags, fcntl_setfd};
 use rustix::process::{Pid, test_kill_process};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use uo2cb_sys::close_range;
 use uo2cb_sys::error::{CommandError, name_task_limit};
@@ -22,7 +24,9 @@ use uo2cb_sys::hang_detection::{AdaptiveTimeout, WaitTarget};
 use super::{Progress, json_line, parent_death, print_text};
 
 /// How long to wait for a daemon to become ready. The individual startup steps have shorter timeouts.
-const READY_TIMEOUT: Duration = Duration::from_secs(60);
+pub const READY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The first arguments of a node's daemon.
+const NODE_ARGUMENTS: [&str; 2] = ["mount", "--report"];
 
 /// A daemon that has started, with the message that it reports.
 pub struct Ready<T> {
@@ -60,33 +64,52 @@ pub enum Report {
     },
 }
 
-/// Runs this program again with `--report MOUNT_IDS` and waits for its report.
+/// Runs this program again with the same arguments and `--report ROLE`, and waits for its report.
 ///
-/// `mount_ids` identifies the mount point directories, so that the daemon can reject a path that has been
-/// replaced in the meantime. If `owner` is set, the daemon exits together with that process. `input` is the
-/// daemon's standard input. `activity` is shown on the terminal if the start is slow.
-pub fn start(mount_ids: &str, owner: Option<Pid>, input: Stdio, activity: &str) -> Result<(), CommandError> {
-    start_with_timeout(READY_TIMEOUT, mount_ids, owner, input, activity)
-}
-
-/// Like [`start`], but with a custom timeout.
-pub fn start_with_timeout(
+/// If `owner` is set, the daemon exits together with that process. `input` is the daemon's standard input. `activity` is
+/// shown on the terminal if the start is slow.
+pub fn start(
     timeout: Duration,
-    mount_ids: &str,
+    role: &str,
     owner: Option<Pid>,
     input: Stdio,
     activity: &str,
 ) -> Result<(), CommandError> {
     let mut arguments = std::env::args_os().skip(1);
-    let subcommand = arguments.next().unwrap_or_default();
+    let mut command = own_command(owner)?;
+    command.args(arguments.next()).args(["--report", role]).args(arguments).stdin(input);
+    announce(owner, activity, || {
+        await_report(spawn(close_inherited(&mut command)).map_err(start_error)?, timeout)
+    })
+}
+
+/// Starts a node's daemon in the background, and prints its message. See [`start`] and [`spawn_node`].
+pub fn start_node(
+    config: &impl Serialize,
+    title: Vec<OsString>,
+    owner: Option<Pid>,
+    activity: &str,
+) -> Result<(), CommandError> {
+    let mut command = own_command(owner)?;
+    announce(owner, activity, || launch_node(&mut command, config, title))
+}
+
+fn own_command(owner: Option<Pid>) -> Result<Command, CommandError> {
     let mut command = Command::new(runnable_exe(std::env::current_exe().map_err(start_error)?));
     if let Some(owner) = owner {
         parent_death::set_owner(&mut command, owner);
     }
-    command.arg(subcommand).args(["--report", mount_ids]).args(arguments);
+    Ok(command)
+}
 
+/// Shows the progress of `launch`, and then the daemon's message.
+fn announce(
+    owner: Option<Pid>,
+    activity: &str,
+    launch: impl FnOnce() -> Result<(Child, String), CommandError>,
+) -> Result<(), CommandError> {
     let progress = Progress::show(activity);
-    let started = launch_with(timeout, input, &mut command);
+    let started = launch();
     drop(progress);
     let (_, ready) = started?;
 
@@ -99,7 +122,7 @@ pub fn start_with_timeout(
     Ok(())
 }
 
-fn start_error(error: std::io::Error) -> CommandError {
+fn start_error(error: io::Error) -> CommandError {
     CommandError::new(format!("cannot start the daemon: {error}"))
 }
 
@@ -119,27 +142,74 @@ pub fn installed_exe(program: PathBuf) -> PathBuf {
     }
 }
 
-/// Spawns a daemon from a command that includes `--report`, and waits until it is ready. Returns the child
-/// and its message.
-pub fn launch(command: &mut Command) -> Result<(Child, String), CommandError> {
-    launch_with(READY_TIMEOUT, Stdio::null(), command)
+/// The arguments of a node's daemon that reads its configuration from `descriptor`. The `title` is only for ps(1).
+pub fn node_arguments(descriptor: RawFd, title: Vec<OsString>) -> Vec<OsString> {
+    NODE_ARGUMENTS
+        .map(OsString::from)
+        .into_iter()
+        .chain([descriptor.to_string().into()])
+        .chain(title)
+        .collect()
 }
 
-fn launch_with(
-    timeout: Duration,
-    input: Stdio,
+/// Spawns a node's daemon from a `command` that runs this program, and sends it the `config`. Its reports arrive on the
+/// child's standard output.
+pub fn spawn_node(command: &mut Command, config: &impl Serialize, title: Vec<OsString>) -> io::Result<Child> {
+    let (mut sender, receiver) = UnixStream::pair()?;
+    close_inherited(command).args(node_arguments(receiver.as_raw_fd(), title));
+    let descriptor = receiver.as_raw_fd();
+    // SAFETY: between fork and exec, the closure only makes one system call, on a descriptor that is open until then.
+    unsafe {
+        command.pre_exec(move || Ok(fcntl_setfd(BorrowedFd::borrow_raw(descriptor), FdFlags::empty())?))
+    };
+
+    let child = spawn(command)?;
+    drop(receiver);
+    // If the daemon has already exited, its status says why.
+    let _ = sender.write_all(json_line(config).as_bytes());
+    Ok(child)
+}
+
+/// Like [`spawn_node`], but waits until the daemon is ready. Also returns its message.
+pub fn launch_node(
     command: &mut Command,
+    config: &impl Serialize,
+    title: Vec<OsString>,
 ) -> Result<(Child, String), CommandError> {
+    await_report(spawn_node(command.stdin(Stdio::null()), config, title).map_err(start_error)?, READY_TIMEOUT)
+}
+
+/// If this process has the [`node_arguments`], reads its configuration.
+pub fn node_config<T: DeserializeOwned>() -> Option<Result<T, CommandError>> {
+    let mut arguments = std::env::args_os().skip(1);
+    if !arguments.by_ref().take(NODE_ARGUMENTS.len()).eq(NODE_ARGUMENTS) {
+        return None;
+    }
+    let descriptor: u16 = arguments.next()?.to_str()?.parse().ok()?;
+
+    let read = || {
+        let descriptor = RawFd::from(descriptor);
+        let mut line = String::new();
+        if descriptor == 0 {
+            io::stdin().read_line(&mut line)?;
+        } else {
+            fs::symlink_metadata(format!("/proc/self/fd/{descriptor}"))?;
+            // SAFETY: the descriptor is open, and this process has just started, so nothing else owns it.
+            BufReader::new(unsafe { File::from_raw_fd(descriptor) }).read_line(&mut line)?;
+        }
+        Ok(serde_json::from_str(&line)?)
+    };
+    Some(read().map_err(start_error))
+}
+
+fn spawn(command: &mut Command) -> io::Result<Child> {
     // The starting process may have blocked its signals, in order to forward them.
     // SAFETY: between fork and exec, the closure only makes one system call.
     unsafe { command.pre_exec(|| Ok(nix::sys::signal::SigSet::empty().thread_set_mask()?)) };
-    let mut child = close_inherited(command)
-        .stdin(input)
-        .stdout(Stdio::piped())
-        .spawn()
-        .map_err(name_task_limit)
-        .map_err(start_error)?;
+    command.stdout(Stdio::piped()).spawn().map_err(name_task_limit)
+}
 
+fn await_report(mut child: Child, timeout: Duration) -> Result<(Child, String), CommandError> {
     let pid = child.id();
     let Some(line) = child.stdout.take().and_then(|out| first_line(out, pid, timeout)) else {
         return Err(CommandError::new(format!(
@@ -191,7 +261,7 @@ fn first_line(mut out: ChildStdout, pid: u32, limit: Duration) -> Option<Vec<u8>
     Some(line)
 }
 
-/// The daemon's side of [`start`]. Creates a new session, and starts the daemon with the first closure. If
+/// The daemon's side of a start. Creates a new session, and starts the daemon with the first closure. If
 /// that closure fails, reports the error and exits. On success, releases the inherited working directory and
 /// output streams. Then reports that the daemon is ready, and calls `run`.
 pub fn run_daemon<T>(
@@ -204,7 +274,7 @@ pub fn run_daemon<T>(
     // Duplicate standard output and open /dev/null before calling `start`, which may use up all descriptors.
     // Once the daemon has started, it must not fail for lack of these two.
     let streams = || {
-        let report = std::io::stdout().as_fd().try_clone_to_owned()?;
+        let report = io::stdout().as_fd().try_clone_to_owned()?;
         let null = File::options().write(true).open("/dev/null")?;
         Ok((report, null))
     };
@@ -239,7 +309,7 @@ pub fn run_daemon<T>(
 /// Returns a function that reports a failed log write to the starting process, which must keep reading the
 /// reports. Call this from the first closure of [`run_daemon`].
 pub fn log_error_reporter() -> Result<impl FnOnce(&str) + Send + 'static, CommandError> {
-    let mut reports = File::from(std::io::stdout().as_fd().try_clone_to_owned().map_err(start_error)?);
+    let mut reports = File::from(io::stdout().as_fd().try_clone_to_owned().map_err(start_error)?);
     Ok(move |why: &str| {
         // This fails only if the starting process has exited.
         let _ = reports.write_all(json_line(&Report::LogFailed { log_error: why.into() }).as_bytes());
@@ -248,7 +318,7 @@ pub fn log_error_reporter() -> Result<impl FnOnce(&str) + Send + 'static, Comman
 
 /// Returns whether the starting process is still waiting for this daemon's report.
 pub fn is_awaited() -> bool {
-    !is_peer_closed(std::io::stdout())
+    !is_peer_closed(io::stdout())
 }
 
 /// Whether the other end of a pipe or socket is closed.

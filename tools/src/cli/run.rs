@@ -1,19 +1,21 @@
 //! `uo2cb run`: runs a command in a sandbox with its own node, or in a VM.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueHint};
 use uo2cb::FastClock;
 use uo2cb_check::fail_each::{Disk, RunDir, SandboxConfig, region_disk};
+use uo2cb_node::daemon_config::{ClockSource, ClusterSetup, DaemonConfig, Role};
 use uo2cb_node::device::clock_claim::claim_image;
 use uo2cb_sandbox::fallback::Selection;
-use uo2cb_sandbox::{BootIdentity, CLUSTER_CONF, Device, Log, Net, Sandbox, TreeSource};
+use uo2cb_sandbox::{BootIdentity, Device, Log, Net, Sandbox, TreeSource};
 use uo2cb_sys::atomic_file::check_not_input;
 use uo2cb_sys::error::{CommandError, ErrorKind};
 use uo2cb_sys::escape::shell_quote;
 
-use super::cluster_args::{ClusterArgs, ClusterSetup};
+use super::cluster_args::{ClusterArgs, ResolvedCluster};
+use super::cluster_setup::check_host_users;
 use super::mount::{LogFormatArg, NodeOptions, check_log};
 use super::vm;
 use crate::cli::common_args::ShareOption;
@@ -288,7 +290,8 @@ impl Run {
         self.node_options.check()?;
 
         self.setup.local = self.setup.local.take().or_else(|| self.hostname.clone());
-        let mut setup = self.setup.resolve(false)?;
+        let resolved = self.setup.resolve()?;
+        let mut setup = resolved.as_ref().map(|resolved| resolved.setup.clone());
         let mut shared_paths = self.shared.resolve()?;
         let name = self.hostname.as_deref().or(setup.as_ref().map(|setup| setup.local.as_str()));
         let selection = Selection::for_run(uo2cb_sandbox::Needs::of_run(&self.net(), name))?;
@@ -299,20 +302,23 @@ impl Run {
             shared_paths.extend(self.resolve_region_disks(setup, selection.is_some()));
         }
 
-        let mut options = self.node_options.to_args();
-        if self.node_options.fast_clock.is_some() && self.net() != Net::Host && selection.is_none() {
-            options.push("--private-network".into());
-        }
-        let clock = self.open_clock(&mut options, &mut shared_paths)?;
+        let json = self.log_format == LogFormatArg::Json;
+        let mut daemon = DaemonConfig {
+            role: Role::Run,
+            cluster: setup.clone(),
+            has_private_network: self.net() != Net::Host && selection.is_none(),
+            has_json_log: json,
+            ..self.node_options.config()
+        };
+        let clock = daemon
+            .fast_clock
+            .as_mut()
+            .map(|source| self.open_clock(source, &mut shared_paths))
+            .transpose()?;
         let claims = self.device.iter().map(|device| claim_image(&device.path, clock.as_ref()));
         let _claims = claims.collect::<Result<Vec<_>, _>>()?;
         if let (Some(setup), None) = (&setup, &selection) {
-            setup.check_host_users(self.host_disks(setup), clock.clone())?;
-        }
-        options.extend(setup.iter().flat_map(|setup| setup.to_args(CLUSTER_CONF)));
-        let json = self.log_format == LogFormatArg::Json;
-        if json {
-            options.push("--log-format=json".into());
+            check_host_users(setup, self.host_disks(setup), clock.clone())?;
         }
 
         let net = self.net();
@@ -324,10 +330,14 @@ impl Run {
         let nodes = members().map(|member| (member.name.clone(), *member.address.ip())).collect();
         let local_member = members().find(|member| Some(&member.name) == local);
         let local_address = local_member.map(|member| *member.address.ip());
-        let cluster_conf = setup.as_ref().map(ClusterSetup::files).transpose()?;
+        let cluster_conf = resolved.as_ref().map(ResolvedCluster::files).transpose()?;
 
         let sandbox = Sandbox {
-            trees: TreeSource::Start { options, cluster_conf, modules_unloaded: self.modules_unloaded },
+            trees: TreeSource::Start {
+                daemon: daemon.into(),
+                cluster_conf,
+                modules_unloaded: self.modules_unloaded,
+            },
             hostname,
             net,
             boot: BootIdentity::of(std::process::id(), None),
@@ -383,30 +393,31 @@ impl Run {
             .collect()
     }
 
-    /// Opens the clock for `--fast-clock`, and appends the daemon's clock arguments to `options`. If the clock has
-    /// a file, adds that file to `shared`. The returned clock has the same ID as the daemon's clock.
+    /// Opens the clock for `--fast-clock`, and updates `source` so that the daemon's clock gets the same ID. If the clock
+    /// has a file, adds that file to `shared`.
     fn open_clock(
         &self,
-        options: &mut Vec<OsString>,
+        source: &mut ClockSource,
         shared: &mut Vec<PathBuf>,
-    ) -> Result<Option<FastClock>, CommandError> {
-        let Some(file) = &self.node_options.fast_clock else { return Ok(None) };
-        let Some(file) = file else {
-            if matches!(self.net(), Net::OfProcess(_)) {
-                let why = "nodes in one network must share their clock; use --fast-clock=FILE with the same FILE for each";
-                return Err(CommandError::usage(why));
+    ) -> Result<FastClock, CommandError> {
+        match source {
+            ClockSource::Own { .. } if matches!(self.net(), Net::OfProcess(_)) => Err(CommandError::usage(
+                "nodes in one network must share their clock; use --fast-clock=FILE with the same FILE for each",
+            )),
+            ClockSource::Own { id } => {
+                let clock = FastClock::new()
+                    .map_err(|error| CommandError::new(format!("cannot create a clock: {error}")))?;
+                *id = Some(clock.id());
+                Ok(clock)
             }
-            let clock = FastClock::new()
-                .map_err(|error| CommandError::new(format!("cannot create a clock: {error}")))?;
-            options.extend(["--fast-clock".into(), format!("--clock-id={}", clock.id()).into()]);
-            return Ok(Some(clock));
-        };
-
-        let opened = FastClock::open(file).and_then(|clock| Ok((clock, std::fs::canonicalize(file)?)));
-        let (clock, file) = opened.map_err(|error| CommandError::at(file, error))?;
-        options.push([OsStr::new("--fast-clock="), file.as_os_str()].into_iter().collect());
-        shared.push(file);
-        Ok(Some(clock))
+            ClockSource::Shared(file) => {
+                let opened = FastClock::open(&*file).and_then(|clock| Ok((clock, file.canonicalize()?)));
+                let (clock, canonical) = opened.map_err(|error| CommandError::at(file, error))?;
+                shared.push(canonical.clone());
+                *file = canonical;
+                Ok(clock)
+            }
+        }
     }
 }
 

@@ -13,7 +13,7 @@ use uo2cb_sys::fast_clock::FastClock;
 use super::fast_clock_activity::MAX_SKIP_PER_CALL;
 use super::monitor::Monitor;
 use super::threads::{self, ThreadKind};
-use crate::CallError;
+use crate::call_error::CallError;
 
 /// An entry of a directory.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -3,8 +3,10 @@
 use std::fmt;
 use std::str::FromStr;
 
+use serde::{Deserialize, Serialize};
+
 /// The settings of a cluster. `None` selects the kernel's default.
-#[derive(Clone, Default, PartialEq, Eq, Debug)]
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Settings {
     /// Time without traffic after which a connection times out.
     pub idle_timeout_ms: Option<u32>,

@@ -1,11 +1,11 @@
 //! The layout of a lab, derived from its configuration: the cluster, its regions and the options of each node.
 
-use std::ffi::OsString;
 use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};
 
 use uo2cb_core::Release;
 use uo2cb_node::LogFormat;
+use uo2cb_node::daemon_config::{ClockSource, ClusterSetup, DaemonConfig, NewRegion, Role};
 use uo2cb_node::device::exclusive::ExclusiveDevice;
 use uo2cb_node::device::ocfs2::Users;
 use uo2cb_node::setup::{Cluster, Member, NAME as CLUSTER, Settings};
@@ -145,73 +145,51 @@ impl LabLayout {
             self.explicit_settings.clone().or(Settings { dead_threshold, ..LAB_TIMEOUTS });
     }
 
-    /// Returns the `uo2cb mount` options of a node that starts `cluster` at boot.
-    pub(crate) fn mount_options(&self, node: u8, cluster: Option<&Cluster>) -> Vec<OsString> {
-        let mut options = Vec::new();
-        for (name, value) in [
-            ("--heartbeat-mode", self.mode),
-            ("--kernel-version", &self.release.to_string()),
-            ("--log-format", if self.log_format == LogFormat::Json { "json" } else { "text" }),
-        ] {
-            options.push(format!("{name}={value}").into());
+    /// The configuration of a node that starts `cluster` at boot, without its directories.
+    pub(crate) fn daemon_config(
+        &self,
+        lab_dir: &LabDir,
+        node: u8,
+        cluster: Option<&Cluster>,
+    ) -> DaemonConfig {
+        let setup = |cluster: &Cluster| ClusterSetup {
+            cluster: cluster.clone(),
+            local: self.node_name(node),
+            regions: self.boot_regions(cluster),
+            owns_disks: true,
+        };
+        DaemonConfig {
+            role: Role::LabNode,
+            heartbeat_mode: Some(self.mode.into()),
+            kernel_version: self.release,
+            cluster: cluster.map(setup),
+            changeable_faults: true,
+            fast_clock: self.clock_file.clone().map(ClockSource::Shared),
+            has_private_network: true,
+            log: Some(lab_dir.node_path(node, "log")),
+            has_json_log: self.log_format == LogFormat::Json,
+            trace: self.trace,
+            ..DaemonConfig::default()
         }
-
-        options.push("--report-log-errors".into());
-        if self.mode == "user" {
-            options.push("--log-directories".into());
-        }
-        if self.trace {
-            options.push("--trace".into());
-        }
-        if let Some(file) = &self.clock_file {
-            let mut option = OsString::from("--fast-clock=");
-            option.push(file);
-            options.extend([option, "--private-network".into()]);
-        }
-
-        if let Some(cluster) = cluster {
-            options.extend(self.cluster_options(node, cluster));
-        }
-        options
     }
 
-    fn cluster_options(&self, node: u8, cluster: &Cluster) -> Vec<OsString> {
-        let members: Vec<_> = cluster.members.iter().map(ToString::to_string).collect();
-        let mut options = vec!["--own-disks".into()];
-        for (name, value) in [
-            ("--cluster", &cluster.name),
-            ("--nodes", &members.join(",")),
-            ("--local", &self.node_name(node)),
-            ("--set", &cluster.settings.to_string()),
-        ] {
-            if !value.is_empty() {
-                // Pass name and value as one argument, because a cluster or node name may start with a dash.
-                options.push(format!("{name}={value}").into());
-            }
-        }
-
+    fn boot_regions(&self, cluster: &Cluster) -> Vec<NewRegion> {
         if self.heartbeat_on_mount {
-            return options;
+            return Vec::new();
         }
 
         // With global heartbeat, only the regions in cluster.conf start, as on a host.
         let starts_all = cluster.settings.global != Some(true);
-        let vm = self.net == NetworkMode::Vms;
+        let mut regions = Vec::new();
         for (index, (name, disk)) in self.regions.iter().enumerate() {
-            if !starts_all && !cluster.regions.contains(name) {
-                continue;
+            if starts_all || cluster.regions.contains(name) {
+                let disk = disk.clone().filter(|_| self.mode == "disk");
+                let device =
+                    disk.map(|disk| if self.net == NetworkMode::Vms { volume::device(index) } else { disk });
+                regions.push(NewRegion { name: name.clone(), device });
             }
-
-            let mut region = OsString::from(name);
-            if self.mode == "disk" {
-                if let Some(disk) = disk {
-                    region.push("=");
-                    region.push(if vm { volume::device(index) } else { disk.clone() });
-                }
-            }
-            options.extend(["--region".into(), region]);
         }
-        options
+        regions
     }
 
     pub(crate) fn region_names(&self) -> impl Iterator<Item = &str> {

@@ -19,7 +19,7 @@ use super::client_consumer::ClientConsumer;
 use super::ephemeral_links::EphemeralLinks;
 use super::outgoing::Outgoing;
 use super::protocol_conversion;
-use crate::CallFault;
+use crate::call_fault::CallFault;
 use crate::control::{MAX_LINE_BYTES, NodeInfo};
 use crate::daemon::monitor::{Monitor, SubscriptionOptions};
 use crate::daemon::reset_request::{ResetPolicy, ResetReply};

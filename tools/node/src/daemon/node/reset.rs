@@ -4,7 +4,7 @@ use crossbeam_channel::{Receiver, Select};
 use uo2cb_core::Config;
 
 use super::{LOG_FLUSH_TIMEOUT, Node};
-use crate::CallFault;
+use crate::call_fault::CallFault;
 use crate::daemon::reset_request::ResetReply;
 
 /// The options that a reset applies again, and the requests to do so.

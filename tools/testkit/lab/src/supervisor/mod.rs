@@ -279,7 +279,7 @@ impl Supervisor {
 
     fn boot_node(&mut self, num: u8, boot: BootConfig) -> Result<(), CommandError> {
         let Self { lab_dir, layout, network, nodes, vm_snapshot, sender, observer, fallback, .. } = self;
-        let options = layout.mount_options(num, boot.cluster.as_ref());
+        let config = layout.daemon_config(lab_dir, num, boot.cluster.as_ref());
         let node = find_node(nodes, num).map_err(CommandError::new)?;
         node.start(boot, |incarnation| {
             let events = sender.clone();
@@ -317,7 +317,7 @@ impl Supervisor {
             let Some(vm_snapshot) = vm_snapshot else {
                 let network = network.create_netns(num).map_err(|error| node::start_error(num, &error))?;
                 return Ok(Box::new(ProcessNode::start(
-                    lab_dir, num, options, network, *fallback, on_change,
+                    lab_dir, num, config, network, *fallback, on_change,
                 )?));
             };
 
@@ -330,7 +330,7 @@ impl Supervisor {
                 vm_snapshot,
                 layout.mount_point.clone(),
                 files,
-                options,
+                config,
                 on_change,
             )?;
             if let Some((switch, net_socket)) = network.switch().zip(net_socket) {

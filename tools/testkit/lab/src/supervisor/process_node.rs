@@ -1,20 +1,20 @@
 //! The node backend that runs a node as a daemon process on the host, isolated by namespaces.
 
-use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, BufReader};
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 
 use rustix::fd::{AsFd, OwnedFd};
 use rustix::process::{Pid, Signal, set_parent_process_death_signal};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use uo2cb_node::control::FenceRecord;
+use uo2cb_node::daemon_config::DaemonConfig;
 use uo2cb_node::{Error, SELF_FENCE_STATUS, mountpoint};
-use uo2cb_process::daemonize::{Report, close_inherited, runnable_exe};
+use uo2cb_process::daemonize::{Report, runnable_exe, spawn_node};
 use uo2cb_process::parent_death;
 use uo2cb_protocol::LabNodeState;
 use uo2cb_sandbox::fallback::{Fallback, PrivateDir, SHADOW_DIR};
@@ -46,11 +46,10 @@ pub(super) struct ProcessNode {
 }
 
 impl ProcessNode {
-    /// Starts the node's daemon by running `uo2cb mount` with `options`.
     pub(super) fn start(
         lab_dir: &LabDir,
         num: u8,
-        options: Vec<OsString>,
+        mut config: DaemonConfig,
         network: Option<File>,
         fallback: Option<Fallback>,
         on_change: StateCallback,
@@ -67,23 +66,24 @@ impl ProcessNode {
         if let Some((Fallback::Shadow, dir)) = &fallback {
             let shadow = dir.path().join(SHADOW_DIR);
             std::fs::create_dir(&shadow).map_err(failed)?;
-            command.args(["mount", "--report", "", "--shadow"]).arg(shadow);
+            config.use_shadow(&shadow);
         } else {
-            command.args(mount_arguments(num, &trees)?);
+            prepare_mount_points(num, &trees)?;
+            config.mount_on(&trees)?;
+            // Allow other users to access the mount, because commands on a node may run as any user. The
+            // host's other users are still kept out by the permissions of the lab directory.
+            config.allow_other = mountpoint::has_mount_right();
         }
 
         // The node's standard error goes to the supervisor's log. The node also writes its final error to its
         // own log.
         let errors =
             File::options().create(true).append(true).open(lab_dir.supervisor_log()).map_err(failed)?;
-        command.arg("--log").arg(lab_dir.node_path(num, "log")).args(options);
-        command.arg("--changeable-faults");
 
         command.env("UO2CB_RUNTIME_DIR", lab_dir.runtime_dir()).env_remove("UO2CB_MOUNT");
         // The node inherits standard input, which is the descriptor that locks the lab directory. The
         // directory thus stays locked while any node runs.
-        parent_death::own_daemons(&mut command).stdout(Stdio::piped()).stderr(errors);
-        close_inherited(&mut command);
+        parent_death::own_daemons(&mut command).stderr(errors);
 
         let netns = network.as_ref().map(File::try_clone).transpose().map_err(failed)?;
         let setup_child = move || {
@@ -96,7 +96,7 @@ impl ProcessNode {
         // SAFETY: between fork and exec this makes system calls only, and allocates nothing.
         unsafe { command.pre_exec(setup_child) };
 
-        let mut child = command.spawn().map_err(name_task_limit).map_err(failed)?;
+        let mut child = spawn_node(&mut command, &config, config.title()).map_err(failed)?;
         // The child has not been reaped yet, so its pid cannot have been reused.
         let process = match ProcessHandle::of_child(&child) {
             Ok(process) => process,
@@ -181,9 +181,8 @@ impl Drop for ProcessNode {
     }
 }
 
-/// Prepares the mount points of a node's config, sysfs and debugfs trees. Returns the start of the daemon's command
-/// line.
-fn mount_arguments(num: u8, trees: &[PathBuf; 3]) -> Result<Vec<OsString>, CommandError> {
+/// Prepares the mount points of a node's config, sysfs and debugfs trees.
+fn prepare_mount_points(num: u8, trees: &[PathBuf; 3]) -> Result<(), CommandError> {
     for tree in trees {
         remove_stale_mount(tree)?;
     }
@@ -194,17 +193,7 @@ fn mount_arguments(num: u8, trees: &[PathBuf; 3]) -> Result<Vec<OsString>, Comma
             set_mode(tree, 0o755).map_err(|error| start_error(num, &error))?;
         }
     }
-    let identities = trees.iter().map(|tree| mountpoint::identity(tree)).collect::<Result<Vec<_>, _>>()?;
-
-    let [config, sysfs, debugfs] = trees.clone().map(OsString::from);
-    let mut arguments = vec!["mount".into(), "--report".into(), identities.join(",").into(), config];
-    arguments.extend(["--sysfs".into(), sysfs, "--debugfs".into(), debugfs]);
-    if mountpoint::has_mount_right() {
-        // Allow other users to access the mount, because commands on a node may run as any user. The
-        // host's other users are still kept out by the permissions of the lab directory.
-        arguments.push("--allow-other".into());
-    }
-    Ok(arguments)
+    Ok(())
 }
 
 fn remove_stale_mount(tree: &Path) -> Result<(), Error> {

@@ -1,9 +1,8 @@
 //! The node backend that runs a node as a VM. The guest runs an unmodified kernel and a uo2cb daemon. OCFS2
 //! in that kernel gets the cluster membership from the daemon.
 
-use std::ffi::OsString;
 use std::fs::{self, File};
-use std::io::{self, BufReader};
+use std::io::{self, BufReader, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::{UnixDatagram, UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
@@ -12,8 +11,11 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use rustix::net::Shutdown;
 use rustix::process::{Pid, Signal};
+use uo2cb_node::FenceAction;
 use uo2cb_node::control::{FenceRecord, listen};
-use uo2cb_process::daemonize::Report;
+use uo2cb_node::daemon_config::DaemonConfig;
+use uo2cb_process::daemonize::{Report, node_arguments};
+use uo2cb_process::json_line;
 use uo2cb_process::spawn;
 use uo2cb_protocol::LabNodeState;
 use uo2cb_sys::error::CommandError;
@@ -68,15 +70,14 @@ struct VmSession {
 }
 
 impl VmNode {
-    /// Starts the VM as a clone of `snapshot`. `options` are passed to `uo2cb mount`. Also returns the socket
-    /// that connects the VM to the switch.
+    /// Starts the VM as a clone of `snapshot`. Also returns the socket that connects the VM to the switch.
     pub(super) fn start(
         lab_dir: &LabDir,
         num: u8,
         snapshot: &Snapshot,
         mount_point: Option<PathBuf>,
         files: Vec<(PathBuf, String)>,
-        options: Vec<OsString>,
+        config: DaemonConfig,
         on_change: StateCallback,
     ) -> Result<(Self, Option<UnixDatagram>), CommandError> {
         let failed = |error: io::Error| start_error(num, &error);
@@ -94,7 +95,9 @@ impl VmNode {
         let pid = vm.pid();
         let agent_socket = lab_dir.runtime_dir().join(format!("{pid}.agent"));
 
-        let task = Self::daemon_task(lab_dir, num, tree, options);
+        let config =
+            DaemonConfig { dir: tree, kernel: true, fence: FenceAction::Reboot, allow_other: true, ..config };
+        let task = Self::daemon_task(lab_dir, num, &config);
         let identity = Identity {
             hostname: Some(format!("n{num}")),
             node: Some(num),
@@ -117,7 +120,7 @@ impl VmNode {
             // List the existing fence records, to recognize a new record after the daemon exits. Timestamps
             // cannot be used for that, because the guest's clock may be wrong.
             let before = FenceRecord::all(&records);
-            let exit = session.run_daemon(&identity, &task, journal, &on_change);
+            let exit = session.run_daemon(&identity, &task, &config, journal, &on_change);
             let mut records = FenceRecord::all(&records).into_iter();
             let is_new = |record: &FenceRecord| {
                 before.iter().all(|old| (&old.time, old.pid) != (&record.time, record.pid))
@@ -128,13 +131,9 @@ impl VmNode {
         Ok((vm_node, net_socket))
     }
 
-    /// The `uo2cb mount` command that runs in the guest.
-    fn daemon_task(lab_dir: &LabDir, num: u8, tree: PathBuf, options: Vec<OsString>) -> Task {
-        let mut task = Task::new(GUEST_EXE, ["mount", "--report", ""]);
-        task.args.extend([tree.into(), "--log".into(), lab_dir.node_path(num, "log").into()]);
-        task.args.extend(options);
-        let args = ["--kernel", "--fence", "reboot", "--allow-other", "--changeable-faults"];
-        task.args.extend(args.map(Into::into));
+    /// The daemon's command in the guest. It reads `config` from its standard input.
+    fn daemon_task(lab_dir: &LabDir, num: u8, config: &DaemonConfig) -> Task {
+        let mut task = Task::new(GUEST_EXE, node_arguments(0, config.title()));
 
         task.environment.retain(|(name, _)| name != "UO2CB_MOUNT" && name != "UO2CB_BELONGS_TO");
         task.environment.push(("UO2CB_RUNTIME_DIR".into(), lab_dir.runtime_dir().into()));
@@ -248,6 +247,7 @@ impl VmSession {
         self: &Arc<Self>,
         identity: &Identity,
         daemon: &Task,
+        config: &DaemonConfig,
         journal: File,
         on_change: &StateCallback,
     ) -> Result<Option<Exit>, String> {
@@ -258,9 +258,12 @@ impl VmSession {
 
         let failed = |error: io::Error| error.to_string();
         let (output, daemon_stdout) = UnixStream::pair().map_err(failed)?;
-        let null = File::open("/dev/null").map_err(failed)?;
-        let daemon = self.vm.agent().run(daemon, [null.into(), daemon_stdout.into(), journal.into()]);
+        let (mut input, daemon_stdin) = UnixStream::pair().map_err(failed)?;
+        let daemon = self.vm.agent().run(daemon, [daemon_stdin.into(), daemon_stdout.into(), journal.into()]);
         let daemon = daemon.map_err(failed)?;
+        // If the daemon has already exited, its status says why.
+        let _ = input.write_all(json_line(config).as_bytes());
+        drop(input);
 
         let mut reports = BufReader::new(&output);
         let pid = match read_report(&mut reports, on_change) {

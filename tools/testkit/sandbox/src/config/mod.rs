@@ -13,6 +13,8 @@ use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
+use uo2cb_node::daemon_config::DaemonConfig;
+
 use self::boot_id::BootIdentity;
 use self::device::Device;
 use self::log::Log;
@@ -89,12 +91,12 @@ pub type Environment = Vec<(&'static str, OsString)>;
 pub enum TreeSource {
     /// The sandbox starts its own daemon. If the daemon exits, the command is killed.
     Start {
-        /// Options of `uo2cb mount`.
-        options: Vec<OsString>,
-        /// The files that describe the cluster in `options`. `None` keeps the host's files.
+        /// The daemon's configuration, to which the sandbox adds the directories and the log.
+        daemon: Box<DaemonConfig>,
+        /// The files that describe the daemon's cluster. `None` keeps the host's files.
         cluster_conf: Option<ClusterFiles>,
         /// Whether the command starts with the emulated modules unloaded and configfs unmounted. If so,
-        /// `options` must not define a cluster.
+        /// the daemon must not have a cluster.
         modules_unloaded: bool,
     },
     /// A running daemon has mounted the trees at these paths. The daemon must be in this process's PID

@@ -13,9 +13,9 @@ use rustix::process::{
     Pid, Signal, WaitId, WaitIdOptions, WaitOptions, WaitStatus, getpid, kill_process, set_child_subreaper,
     set_parent_process_death_signal, wait, waitid,
 };
-use uo2cb_node::mountpoint;
+use uo2cb_node::daemon_config::DaemonConfig;
 use uo2cb_process::log_file::open_log;
-use uo2cb_process::{daemonize, parent_death, spawn};
+use uo2cb_process::{daemonize, spawn};
 use uo2cb_sys::dir_tree::TempDir;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::process_handle::ProcessHandle;
@@ -28,7 +28,7 @@ use super::selection::Fallback;
 use super::{LabNode, SHADOW_DIR};
 use crate::config::{Net, Sandbox, TreeSource};
 use crate::disks;
-use crate::paths::{CLUSTER_CONF, CONFIG, RUNTIME_DIR, RUNTIME_DIR_ENV, files_dir, in_root};
+use crate::paths::{CONFIG, RUNTIME_DIR, RUNTIME_DIR_ENV, files_dir, in_root};
 use crate::processes::parent::Parent;
 use crate::processes::parent_link::{ExitReason, Message, ParentLink};
 use crate::processes::user_command::{command_line, not_started};
@@ -108,44 +108,26 @@ impl Node {
         Ok(Self { trees, dir, runtime, _owned: owned })
     }
 
-    fn start_daemon(
-        &self,
-        sandbox: &Sandbox,
-        options: &[OsString],
-        root: &Path,
-    ) -> Result<Pid, CommandError> {
+    fn start_daemon(&self, sandbox: &Sandbox, config: &DaemonConfig) -> Result<Pid, CommandError> {
+        let mut config = DaemonConfig {
+            accepts_any_address: sandbox.net == Net::Private,
+            log: Some(sandbox.log.path.clone()),
+            ..config.clone()
+        };
+        match &self.trees {
+            Trees::Shadow(dir) => config.use_shadow(dir),
+            Trees::Mounted(points) => config.mount_on(points)?,
+        }
+
         let program =
             env::current_exe().map_err(|error| sandbox_error("cannot find the uo2cb executable", error))?;
         let mut command = Command::new(daemonize::runnable_exe(program));
-        match &self.trees {
-            Trees::Shadow(dir) => command.args(["mount", "--report", "", "--shadow"]).arg(dir),
-            Trees::Mounted(points @ [config, sysfs, debugfs]) => {
-                let identities = points.iter().map(|point| mountpoint::identity(point));
-                let identities = identities.collect::<Result<Vec<_>, _>>()?.join(",");
-                command.args(["mount", "--report", &identities]).arg(config);
-                command.arg("--sysfs").arg(sysfs).arg("--debugfs").arg(debugfs)
-            }
-        };
-        if sandbox.net == Net::Private {
-            command.arg("--any-address");
-        }
-        command.arg(OsString::from_iter(["--log=".as_ref(), sandbox.log.path.as_os_str()]));
-        for option in options {
-            // The daemon is not traced, so it needs the real path of the generated cluster.conf.
-            command.arg(if option == CLUSTER_CONF {
-                in_root(root, CLUSTER_CONF).into()
-            } else {
-                option.clone()
-            });
-        }
         command.env(RUNTIME_DIR_ENV.0, &self.runtime);
 
         // If this process is killed, SIGCONT wakes a paused daemon, so that it can detect the death and exit.
         // SAFETY: between fork and exec, the closure only makes one system call.
         unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::CONT))?)) };
-        let (child, _) = daemonize::launch(parent_death::own_daemons(&mut command))
-            .map_err(|fail| CommandError { code: 125, ..fail })?;
-        Ok(Pid::from_child(&child))
+        daemon::launch(&mut command, &config)
     }
 }
 
@@ -205,7 +187,7 @@ fn run_command(
     let syslog_socket = syslog::bind(&in_root(root, syslog::SOCKET_PATH)).map_err(failed)?;
 
     let daemon = match &sandbox.trees {
-        TreeSource::Start { options, .. } => Some(node.start_daemon(sandbox, options, root)?),
+        TreeSource::Start { daemon, .. } => Some(node.start_daemon(sandbox, daemon)?),
         TreeSource::Mounted { .. } | TreeSource::Joined => None,
     };
     let mut session =

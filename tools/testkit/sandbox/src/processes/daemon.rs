@@ -1,6 +1,5 @@
 //! Starts the sandbox's daemon, and reports its exit and the last call that it rejected.
 
-use std::ffi::OsString;
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 use std::process::Command;
@@ -9,6 +8,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, waitpid};
 use uo2cb_node::SELF_FENCE_STATUS;
 use uo2cb_node::control::{Client, FenceRecord, sockets_in};
+use uo2cb_node::daemon_config::{DaemonConfig, Mounting};
 use uo2cb_process::{daemonize, parent_death};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::process_handle::ProcessHandle;
@@ -29,25 +29,31 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 const LOG_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns once the daemon has mounted its trees.
-pub(crate) fn start(program: &Path, options: &[OsString], log: &Path) -> Result<Pid, CommandError> {
-    let mut command = Command::new(daemonize::runnable_exe(program.to_owned()));
-    command.args(["mount", "--report", "", "--private-mounts", CONFIG, "--allow-other"]);
-    command.args(["--sysfs", SYSFS, "--debugfs", DEBUGFS]);
-    let others = configfs_passthrough::names();
-    if !others.is_empty() {
-        command.arg(format!("--others={}", others.join(",")));
-    }
-    // Pass the option and the path as one argument, so that the path may begin with a hyphen.
-    let mut log_option = OsString::from("--log=");
-    log_option.push(log);
-    command.arg(log_option).args(options).envs([RUNTIME_DIR_ENV]);
+pub(crate) fn start(program: &Path, config: &DaemonConfig, log: &Path) -> Result<Pid, CommandError> {
+    let config = DaemonConfig {
+        dir: CONFIG.into(),
+        sysfs: Some(SYSFS.into()),
+        debugfs: Some(DEBUGFS.into()),
+        mounting: Mounting::Private,
+        allow_other: true,
+        other_subsystems: configfs_passthrough::names(),
+        log: Some(log.into()),
+        ..config.clone()
+    };
+    let pid =
+        launch(Command::new(daemonize::runnable_exe(program.to_owned())).envs([RUNTIME_DIR_ENV]), &config)?;
 
+    configfs_passthrough::bind_subsystems(&config.other_subsystems, Path::new(CONFIG))
+        .map_err(|error| sandbox_error("cannot mount the host's other configfs subsystems", error))?;
+    Ok(pid)
+}
+
+/// `command` runs this program.
+pub(crate) fn launch(command: &mut Command, config: &DaemonConfig) -> Result<Pid, CommandError> {
     // Make the daemon exit with this process, even if the caller's `UO2CB_BELONGS_TO` names another owner.
     // That owner has no PID in the sandbox's PID namespace.
-    let (child, _) = daemonize::launch(parent_death::own_daemons(&mut command))
+    let (child, _) = daemonize::launch_node(parent_death::own_daemons(command), config, config.title())
         .map_err(|fail| CommandError { code: 125, ..fail })?;
-    configfs_passthrough::bind_subsystems(&others, Path::new(CONFIG))
-        .map_err(|error| sandbox_error("cannot mount the host's other configfs subsystems", error))?;
     Ok(Pid::from_child(&child))
 }
 

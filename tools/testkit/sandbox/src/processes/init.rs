@@ -222,8 +222,9 @@ fn create(sandbox: &mut Sandbox, net: Option<&File>) -> Result<Resources, Comman
     let syslog = syslog::start(log, sandbox.log.json)
         .map_err(|error| sandbox_error("cannot create /dev/log", error))?;
 
-    let (daemon, proxies) = if let TreeSource::Start { options, modules_unloaded, .. } = &sandbox.trees {
-        let daemon = daemon::start(&program, options, &sandbox.log.path)?;
+    let (daemon, proxies) = if let TreeSource::Start { daemon: config, modules_unloaded, .. } = &sandbox.trees
+    {
+        let daemon = daemon::start(&program, config, &sandbox.log.path)?;
         if let Err(error) = with_standard_umask(|| set_up_modules(*modules_unloaded)) {
             stop(daemon, Some(&syslog));
             return Err(sandbox_error("cannot set up the emulated modules", error));

@@ -15,7 +15,6 @@ pub mod shared_paths;
 mod system_dir_overlay;
 mod terminals;
 
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
@@ -107,8 +106,8 @@ pub(crate) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
         mount_bind(root.join("run/lock"), root.join("var/lock"))?;
     }
 
-    let mainline = |options: &[OsString]| options.iter().any(|option| option == "--mainline");
-    let has_legacy_link = !matches!(&sandbox.trees, TreeSource::Start { options, .. } if mainline(options));
+    let has_legacy_link =
+        !matches!(&sandbox.trees, TreeSource::Start { daemon, .. } if daemon.heartbeat_mode.is_none());
     proc_and_sys::set_up_sys(root, has_legacy_link, &mounts).map_err(with_path(Path::new("/sys")))?;
 
     let shm = if let TreeSource::Mounted { shm, .. } = &sandbox.trees { shm.as_ref() } else { None };
