@@ -10,7 +10,7 @@ use clap::Args;
 use uo2cb::protocol::{FaultTarget, Lab, LabNodeState, make};
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{check_nodes, find_node, query_status, send_request};
-use uo2cb_lab::rpc::{LabAnswer, LabRequest, NodeAction};
+use uo2cb_lab::rpc::{LabAnswer, LabRequest, LinkChange, NodeAction};
 use uo2cb_node::mountpoint::parallel_map;
 use uo2cb_process::Progress;
 use uo2cb_sys::error::{CommandError, warn};
@@ -139,10 +139,10 @@ impl Nodes {
 }
 
 /// Asks the supervisor to act on one node, and prints its warnings. The error is a message for the user.
-fn send_action(lab_dir: &LabDir, request: NodeAction, node: u8, after_ms: Option<u64>) -> Result<(), String> {
+fn send_action(lab_dir: &LabDir, action: NodeAction, node: u8, after_ms: Option<u64>) -> Result<(), String> {
     uo2cb_node::fault_point(&format!("request-n{node}"));
 
-    match send_request(lab_dir, LabRequest::Node { request, node, after_ms }) {
+    match send_request(lab_dir, LabRequest::Node { action, node, after_ms }) {
         Ok(LabAnswer::FenceFailed(why)) => Err(why),
         Ok(answer) => {
             for warning in answer.warnings() {
@@ -200,11 +200,7 @@ pub(crate) struct LinkSelector {
 }
 
 impl LinkSelector {
-    pub(super) fn apply(
-        &self,
-        dir: &Path,
-        request: impl Fn(FaultTarget) -> LabRequest,
-    ) -> Result<(), CommandError> {
+    pub(super) fn apply(&self, dir: &Path, change: LinkChange) -> Result<(), CommandError> {
         if let (Some(NodeList::Listed(nodes)), Some(NodeList::Listed(others))) = (&self.node, &self.other) {
             if nodes.iter().any(|node| others.contains(node)) {
                 return Err(CommandError::usage("NODES and OTHERS must be different nodes"));
@@ -213,10 +209,9 @@ impl LinkSelector {
 
         let lab_dir = LabDir::open(dir)?;
         let pairs = self.endpoints(&query_status(&lab_dir)?)?;
-        let [node, other] = pairs[0];
-        let change = request(make!(FaultTarget { node, other, one_way: self.one_way }));
-        let request =
-            if pairs.len() == 1 { change } else { LabRequest::Pairs { change: change.into(), pairs } };
+        let between =
+            |[node, other]: [Option<u8>; 2]| make!(FaultTarget { node, other, one_way: self.one_way });
+        let request = LabRequest::ChangeLinks { change, targets: pairs.into_iter().map(between).collect() };
 
         for warning in send_request(&lab_dir, request)?.warnings() {
             warn(warning);

@@ -65,7 +65,7 @@ pub fn stop(lab_dir: &LabDir) -> Result<(File, ShutdownErrors), CommandError> {
 fn shut_down(lab_dir: &LabDir) -> Result<(File, ShutdownErrors), CommandError> {
     let mut supervisor = lab_dir.connect_supervisor();
     let response = supervisor.as_mut().map(|supervisor| {
-        supervisor.send(&to_json(&LabRequest::Down))?;
+        supervisor.send(&LabRequest::Down.to_message())?;
         supervisor.receive()
     });
     let (timeout, log) = match &response {

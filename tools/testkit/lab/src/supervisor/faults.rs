@@ -12,7 +12,7 @@ use super::network::{is_between_nodes, is_impaired};
 use super::node::Incarnation;
 use super::outages::{Outage, silence_limit};
 use super::{Supervisor, find_node};
-use crate::rpc::{self, LabAnswer, LabRequest};
+use crate::rpc::{self, LabAnswer, LinkChange};
 
 const TOTAL_LOSS_PPM: u32 = 1_000_000;
 const UNCERTAIN_OUTCOME: &str = "whether this outage fences a node depends on TCP and ARP timers that vary in real \
@@ -129,36 +129,25 @@ impl Supervisor {
         self.journal.record_fault(make!(Fault { kind: FaultKind::Kill, by, target }), incarnation);
     }
 
-    /// Carries out a request for network links, on `pairs` or else on the request's own nodes.
-    pub(super) fn change_network(
+    pub(super) fn change_links(
         &mut self,
-        request: LabRequest,
-        pairs: Option<Vec<[Option<u8>; 2]>>,
+        change: LinkChange,
+        targets: Vec<FaultTarget>,
     ) -> Result<LabAnswer, String> {
-        let (fault, target) = match request {
-            LabRequest::Cut(target) => (Some(make!(Fault { kind: FaultKind::Partition })), target),
-            LabRequest::Lose { ppm, target } => {
-                (Some(make!(Fault { kind: FaultKind::Loss, ppm: Some(ppm) })), target)
-            }
-            LabRequest::Delay { ms, jitter_ms, target } => {
-                (Some(make!(Fault { kind: FaultKind::Delay, ms: Some(ms), jitter_ms })), target)
-            }
-            LabRequest::Heal(target) => (None, target),
-            _ => return Err("the request does not change network links".into()),
-        };
-        let between =
-            |[node, other]: [Option<u8>; 2]| make!(FaultTarget { node, other, one_way: target.one_way });
-        let targets: Vec<_> =
-            pairs.unwrap_or(vec![[target.node, target.other]]).into_iter().map(between).collect();
-
         let mut links = Links::new();
         for target in &targets {
             links.extend(self.resolve_links(target)?);
         }
-        match fault {
-            Some(fault) => self.impair(fault, targets, links),
-            None => self.heal(&targets, &links),
-        }
+
+        let fault = match change {
+            LinkChange::Heal => return self.heal(&targets, &links),
+            LinkChange::Cut => make!(Fault { kind: FaultKind::Partition }),
+            LinkChange::Lose { ppm } => make!(Fault { kind: FaultKind::Loss, ppm: Some(ppm) }),
+            LinkChange::Delay { ms, jitter_ms } => {
+                make!(Fault { kind: FaultKind::Delay, ms: Some(ms), jitter_ms })
+            }
+        };
+        self.impair(fault, targets, links)
     }
 
     /// Injects a manual network fault in addition to the active ones.

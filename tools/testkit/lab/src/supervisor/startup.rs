@@ -32,6 +32,7 @@ use super::{Event, Supervisor, vm_node};
 use crate::client::query_status;
 use crate::config::{LabConfig, NetworkMode};
 use crate::disks::ReservedDisks;
+use crate::rpc::Accepted;
 use crate::state_dir::LabDir;
 use crate::teardown;
 
@@ -127,7 +128,7 @@ impl Supervisor {
         })?;
         let listener = uo2cb_node::control::listen(&lab_dir.supervisor_socket()).map_err(failed)?;
         let request_sender = sender.clone();
-        json_server::serve(listener, move |request, client| {
+        json_server::serve(listener, move |Accepted(request), client| {
             let _ = request_sender.send(Event::Request(request, client));
         })?;
 

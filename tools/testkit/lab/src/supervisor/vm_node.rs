@@ -171,7 +171,6 @@ impl NodeBackend for VmNode {
     fn attach_process(&mut self, _: &UnixStream, _: bool) -> io::Result<NodeEntry> {
         Ok(NodeEntry {
             vm_socket: Some(escape_path(&self.0.agent_socket)),
-            can_share_dirs: true,
             data: Some(escape_path(&self.0.data.1)),
             ..NodeEntry::default()
         })

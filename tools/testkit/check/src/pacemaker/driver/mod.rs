@@ -361,7 +361,7 @@ impl<'a> Driver<'a> {
             if since.elapsed() >= needed && !self.stays_off(node) {
                 self.off_since.insert(node, (Instant::now(), boot_time));
                 let request =
-                    LabRequest::Node { request: NodeAction::Start, node: lab_number(node), after_ms: None };
+                    LabRequest::Node { action: NodeAction::Start, node: lab_number(node), after_ms: None };
                 send_without_reply(&self.lab_dir, &request);
             }
         }

@@ -5,7 +5,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use uo2cb_lab::rpc::{LabRequest, NodeAction, ScheduledFault};
+use uo2cb_lab::rpc::{LabRequest, LinkChange, NodeAction, ScheduledFault};
 use uo2cb_pacemaker::{Event, Scenario, status_parser};
 use uo2cb_protocol::{FaultKind, FaultTarget, make};
 use uo2cb_sys::error::CommandError;
@@ -48,8 +48,8 @@ impl Driver<'_> {
         Ok(())
     }
 
-    fn request_on_target(&self, request: NodeAction) -> Result<(), CommandError> {
-        self.send(LabRequest::Node { request, node: lab_number(self.outcome.target), after_ms: None })
+    fn request_on_target(&self, action: NodeAction) -> Result<(), CommandError> {
+        self.send(LabRequest::Node { action, node: lab_number(self.outcome.target), after_ms: None })
     }
 
     pub(super) fn inject(&mut self) -> Result<(), CommandError> {
@@ -88,7 +88,7 @@ impl Driver<'_> {
                 self.choose_fence_delays()?;
                 self.write_marker(&format!("fail/cut.n{number}"), "")?;
                 self.record(&fault)?;
-                self.send(LabRequest::Cut(links))
+                self.send(LabRequest::ChangeLinks { change: LinkChange::Cut, targets: vec![links] })
             }
             Scenario::CorosyncCrash => {
                 self.record(&fault)?;
@@ -153,7 +153,7 @@ impl Driver<'_> {
             // The request fails if the node has just been fenced, which is harmless.
             let _ = self.request_on_target(NodeAction::Resume);
         }
-        self.send(LabRequest::Heal(FaultTarget::default()))
+        self.send(LabRequest::ChangeLinks { change: LinkChange::Heal, targets: vec![FaultTarget::default()] })
     }
 
     pub(super) fn write_marker(&self, name: &str, text: &str) -> Result<(), CommandError> {

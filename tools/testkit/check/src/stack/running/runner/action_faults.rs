@@ -197,7 +197,7 @@ impl Runner<'_> {
         match (&step.fault.kind, node.services.running_stack()) {
             (FaultKind::CrashAtCall, _) => {
                 node.mounts.expect_node_exit();
-                let kill = LabRequest::Node { request: NodeAction::Kill, node: num, after_ms: None };
+                let kill = LabRequest::Node { action: NodeAction::Kill, node: num, after_ms: None };
                 send_without_reply(&self.lab_dir, &kill);
                 self.prevent_reaction(num);
             }

@@ -170,7 +170,7 @@ impl Runner<'_> {
 
         services.shutdown_deadline = None;
         services.stopped_incarnation = self.snapshot.running.get(&num).copied();
-        let stop = LabRequest::Node { request: NodeAction::Stop, node: num, after_ms: None };
+        let stop = LabRequest::Node { action: NodeAction::Stop, node: num, after_ms: None };
         send_without_reply(&self.lab_dir, &stop);
     }
 
