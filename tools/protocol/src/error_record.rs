@@ -1,9 +1,9 @@
 //! How a failed `uo2cb` command describes its error to the program that started it.
 //!
 //! If [`REQUEST_VAR`] is set, the command prints its usual message and then one line of JSON on standard error.
-//! The request is a variable and not an option, because an older `uo2cb` program would reject the option. Such a
-//! program prints no record. Neither does a command that rejects its command line, crashes, or passes on the
-//! exit status of another program.
+//! It is a variable and not an option, so that a caller can append any subcommand, and a command can run itself again
+//! with the same arguments. A command that rejects its command line, crashes, or passes on the exit status of another
+//! program prints no record.
 
 use serde::{Deserialize, Serialize};
 

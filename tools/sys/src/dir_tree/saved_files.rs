@@ -25,17 +25,13 @@ pub struct SavedFiles(Vec<(OsString, Location, Entry)>);
 #[derive(Debug, Serialize, Deserialize)]
 struct Location {
     resolved: OsString,
-    #[serde(flatten)]
     mount: Mount,
 }
 
 /// The mount on which a file lies.
 #[derive(Debug, Serialize, Deserialize)]
 struct Mount {
-    #[serde(rename = "mount")]
-    id: Option<u64>,
-    /// `None` in a record of uo2cb 0.6.0.
-    root: Option<Identity>,
+    root: Identity,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -53,7 +49,6 @@ struct Inode {
     mode: u32,
     uid: u32,
     gid: u32,
-    #[serde(flatten)]
     mount: Mount,
 }
 
@@ -144,15 +139,11 @@ fn is_shared(path: &Path, shared: &[PathBuf]) -> bool {
 
 impl Mount {
     fn of(file: &PathFd) -> Self {
-        Self { id: Some(file.mount.shown()), root: Some(file.mount_root) }
+        Self { root: file.mount_root }
     }
 
     fn contains(&self, file: &PathFd) -> bool {
-        match self.root {
-            Some(root) => root == file.mount_root,
-            // The kernel reuses mount IDs, but the record has nothing better.
-            None => self.id.is_none_or(|id| id == file.mount.shown()),
-        }
+        self.root == file.mount_root
     }
 }
 

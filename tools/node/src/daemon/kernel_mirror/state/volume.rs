@@ -64,8 +64,8 @@ impl Region {
         self.nodes(|peer| peer.is_user() && !peer.link.exists)
     }
 
-    /// The users whose kernels may still have the local node's incarnation from before a reboot. Versions up to 0.9.0
-    /// acknowledge nothing, so their nodes are omitted. Also includes the users that request a hold.
+    /// The users whose kernels may still have the local node's incarnation from before a reboot. Also includes
+    /// the users that request a hold.
     fn survivors_to_await(&self, boot: u64) -> NodeSet {
         let Some(local) = self.local else { return NodeSet::EMPTY };
         let own = &self.exchange.own_slot.marker;
@@ -74,7 +74,7 @@ impl Region {
         self.nodes(|peer| {
             let has_acknowledged = own.is_waiting() && peer.slot.marker.acknowledges(local, own.token());
             let is_awaited = has_crashed && !has_acknowledged || peer.slot.marker.requests_hold(local);
-            peer.is_user() && peer.slot.marker.details.is_some() && is_awaited
+            peer.is_user() && is_awaited
         })
     }
 

@@ -410,17 +410,6 @@ fn a_rebooted_node_ignores_a_marker_that_is_reported_dead_unless_it_has_linked_t
 }
 
 #[test]
-fn a_rebooted_node_does_not_wait_for_a_survivor_with_version_0_9_0() {
-    let mut cluster = Cluster::alone(&[A]);
-    cluster.reboot(0);
-    cluster.put(A, 1, Marker { seq: 20, generation: 7, details: None });
-
-    cluster.join(0, A, &[0, 1]);
-
-    assert!(cluster.hosts[0].has_joined(A));
-}
-
-#[test]
 fn the_saved_state_of_version_0_9_1_keeps_a_pending_death() {
     let mut cluster = Cluster::alone(&[A, B]);
     cluster.peer_joins(A, 7);
