@@ -1,6 +1,7 @@
 //! Decides whether time may be skipped. The clock may skip only if no participant is busy and no data is in
 //! flight.
 
+use std::net::SocketAddrV4;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
@@ -35,8 +36,8 @@ pub(super) enum Traffic {
 
 /// One end of a connection, with a snapshot of its addresses.
 struct ConnectionEnd<'a> {
-    local: u64,
-    peer: u64,
+    local: SocketAddrV4,
+    peer: SocketAddrV4,
     flow: &'a FlowRecord,
     /// The slot of the node that has published this end.
     slot: &'a Slot,
@@ -99,7 +100,7 @@ impl<'a> Participants<'a> {
 
             // A partition in either direction stalls TCP, because it also drops the acknowledgements.
             let is_peer_running = other_end.is_some()
-                || self.nodes().any(|(_, node)| u64::from(node.address.load(SeqCst)) == peer >> 16);
+                || self.nodes().any(|(_, node)| node.address.load(SeqCst) == peer.ip().to_bits());
             if is_peer_running && !is_cut(from, to) && !is_cut(to, from) {
                 return Traffic::InFlight;
             }
@@ -120,12 +121,7 @@ impl<'a> Participants<'a> {
         for (index, slot) in self.nodes() {
             let count = (slot.flow_count.load(SeqCst) as usize).min(MAX_FLOWS);
             for flow in &self.memory.flows[index][..count] {
-                ends.push(ConnectionEnd {
-                    local: flow.local.load(SeqCst),
-                    peer: flow.peer.load(SeqCst),
-                    flow,
-                    slot,
-                });
+                ends.push(ConnectionEnd { local: flow.local.load(), peer: flow.peer.load(), flow, slot });
             }
         }
 
@@ -145,6 +141,6 @@ impl<'a> Participants<'a> {
 }
 
 /// The last octet of an address in a [`FlowRecord`], which indexes the tables of network faults.
-fn host_index(address: u64) -> usize {
-    usize::from((address >> 16) as u8)
+fn host_index(address: SocketAddrV4) -> usize {
+    usize::from(address.ip().octets()[3])
 }

@@ -144,11 +144,10 @@ impl Participant {
     /// Panics if this participant did not join as a node.
     #[must_use]
     pub fn set_flows(&self, address: Option<Ipv4Addr>, flows: &[Flow]) -> bool {
-        let pack = |end: SocketAddrV4| u64::from(end.ip().to_bits()) << 16 | u64::from(end.port());
         let now = nanos(self.clock.real_time());
         for (record, flow) in self.clock.memory().flows[self.index].iter().zip(flows) {
-            record.local.store(pack(flow.local), SeqCst);
-            record.peer.store(pack(flow.peer), SeqCst);
+            record.local.store(flow.local);
+            record.peer.store(flow.peer);
             record.sent.store(flow.sent, SeqCst);
             record.received.store(flow.received, SeqCst);
             record.connecting.store(flow.connecting.into(), SeqCst);

@@ -8,6 +8,7 @@
 use std::fs::File;
 use std::io;
 use std::mem::offset_of;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
@@ -120,14 +121,28 @@ impl Slot {
 /// One end of a TCP connection; see [`Flow`](super::Flow).
 #[repr(C)]
 pub(super) struct FlowRecord {
-    /// The address in the upper bits, and the port in the lower 16 bits.
-    pub(super) local: AtomicU64,
-    pub(super) peer: AtomicU64,
+    pub(super) local: AtomicSocketAddr,
+    pub(super) peer: AtomicSocketAddr,
     /// Unused. It keeps the layout of the file.
     _reserved: AtomicU64,
     pub(super) sent: AtomicU32,
     pub(super) received: AtomicU32,
     pub(super) connecting: AtomicU32,
+}
+
+/// The IP address in the upper bits, and the port in the lower 16 bits.
+#[repr(transparent)]
+pub(super) struct AtomicSocketAddr(AtomicU64);
+
+impl AtomicSocketAddr {
+    pub(super) fn load(&self) -> SocketAddrV4 {
+        let packed = self.0.load(SeqCst);
+        SocketAddrV4::new(Ipv4Addr::from_bits((packed >> 16) as u32), packed as u16)
+    }
+
+    pub(super) fn store(&self, address: SocketAddrV4) {
+        self.0.store(u64::from(address.ip().to_bits()) << 16 | u64::from(address.port()), SeqCst);
+    }
 }
 
 impl Memory {

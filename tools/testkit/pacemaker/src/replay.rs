@@ -1,4 +1,4 @@
-//! Replays a history through the checker in `uo2cb-core`, and collects the facts that a verdict needs.
+//! Replays a history through the [`Checker`], and collects the facts that a verdict needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
