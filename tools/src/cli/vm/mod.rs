@@ -7,6 +7,7 @@ mod run_command;
 mod scp_replacement;
 
 pub(crate) use boot_notices::BootNotices;
-pub(crate) use kernel::{MODULES, Vm};
+pub(crate) use kernel::Vm;
 pub(crate) use options::VmOptions;
 pub(crate) use run_command::{SignalForwarder, exit_like_command, run, working_dir};
+pub(crate) use uo2cb_vm::kernel_cache::MODULES;

@@ -13,7 +13,7 @@ use uo2cb_sys::dir_tree;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::quote_path;
 
-use crate::rpc::{LabRequest, to_json};
+use crate::rpc::LabRequest;
 use crate::state_dir::{DESCRIPTION_FILE, FileNames, LabDir, is_temp_description};
 use crate::tmpfs_overmount;
 
