@@ -12,28 +12,28 @@ const NO_APT: &str = "apt-get not found; extract your distribution's kernel and 
                       (including 9p, overlay and ocfs2) into a directory, and pass it with --kernel-image DIR";
 
 /// A package name and version.
-pub struct Package {
+pub(crate) struct Package {
     /// The name of the package.
-    pub name: String,
+    pub(crate) name: String,
     /// The version that apt-get would install.
-    pub version: String,
+    pub(crate) version: String,
 }
 
 /// Runs apt-get with one set of package lists.
-pub struct Apt {
+pub(crate) struct Apt {
     options: Vec<String>,
     download_dir: PathBuf,
 }
 
 impl Apt {
     /// Uses the host's package lists. Creates `download_dir`, which must not exist.
-    pub fn with_host_lists(download_dir: PathBuf) -> Result<Self, CommandError> {
+    pub(crate) fn with_host_lists(download_dir: PathBuf) -> Result<Self, CommandError> {
         fs::create_dir(&download_dir).map_err(|error| CommandError::at(&download_dir, error))?;
         Ok(Self { options: Vec::new(), download_dir })
     }
 
     /// Downloads fresh package lists from the host's sources.
-    pub fn with_new_lists(download_dir: PathBuf) -> Result<Self, CommandError> {
+    pub(crate) fn with_new_lists(download_dir: PathBuf) -> Result<Self, CommandError> {
         let subdir = |name: &str, path: &str| format!("-o{name}={}", download_dir.join(path).display());
         let options = vec![subdir("Dir::State::lists", "lists"), subdir("Dir::Cache", "cache")];
         for subdir in ["lists/partial", "cache/archives/partial"] {
@@ -46,7 +46,7 @@ impl Apt {
     }
 
     /// Resolves a package and all its dependencies.
-    pub fn resolve_with_dependencies(&self, name: &str) -> Result<Vec<Package>, CommandError> {
+    pub(crate) fn resolve_with_dependencies(&self, name: &str) -> Result<Vec<Package>, CommandError> {
         // Use an empty dpkg status file. Otherwise apt-get would omit the packages that are already
         // installed.
         let stdout =
@@ -55,7 +55,7 @@ impl Apt {
     }
 
     /// Downloads packages and extracts them into a new directory.
-    pub fn extract(&self, packages: &[&Package], into: &Path) -> Result<(), CommandError> {
+    pub(crate) fn extract(&self, packages: &[&Package], into: &Path) -> Result<(), CommandError> {
         let names: Vec<_> = packages.iter().map(|one| format!("{}={}", one.name, one.version)).collect();
         let names = names.iter().map(String::as_str);
         self.run(&std::iter::once("download").chain(names).collect::<Vec<_>>())?;
