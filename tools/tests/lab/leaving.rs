@@ -2,7 +2,7 @@
 
 use crate::common::labs::Labs;
 use crate::common::processes::{kill, wait_for_termination};
-use crate::common::{TestEnv, User, ok};
+use crate::common::{TestEnv, User, ok, text};
 
 const CLUSTER: &str = "/sys/kernel/config/cluster/c";
 
@@ -19,7 +19,9 @@ fn a_node_without_the_region_is_no_witness() {
     labs.fails("lab wait down n2 R --on 2 --timeout 0", "region R does not exist");
 
     labs.sh(1, &format!("rm {CLUSTER}/heartbeat/R/n1; rmdir {CLUSTER}/heartbeat/R"));
-    labs.fails("lab wait down n2 R --timeout 0", "region R does not exist");
+    let output = labs.run("lab wait down n2 R --timeout 0");
+    assert!(!output.status.success());
+    assert_eq!(text(&output.stderr).matches("region R does not exist").count(), 2, "one error for each node");
 }
 
 #[test]
