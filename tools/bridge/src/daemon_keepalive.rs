@@ -7,15 +7,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{RecvTimeoutError, Sender, unbounded};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use parking_lot::Mutex;
-use uo2cb_node::control::Client;
-use uo2cb_process::spawn;
+use uo2cb_node::control::{Client, Failure};
 use uo2cb_protocol::Request;
 use uo2cb_sys::error::CommandError;
 
 use super::local_node_client::BridgedNode;
-use super::loop_events::{BridgeEvent, Reporter};
 
 /// The daemon considers the bridge hung after this time without a keepalive.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -106,37 +104,45 @@ thread_local! {
     static SESSION: RefCell<Option<DaemonSession>> = const { RefCell::new(None) };
 }
 
-/// Makes the daemon monitor this process. Sends an event to the event loop if the daemon exits or hangs.
-pub(super) fn start(node: &BridgedNode, reporter: &Reporter) -> Result<(), CommandError> {
-    let mut client = Client::connect(&node.socket)?;
-    let reporter = reporter.clone();
+/// Makes the daemon monitor this process. The returned connection must be [served](Forwarder::run) by another thread.
+pub(super) fn start(node: &BridgedNode) -> Result<Forwarder, CommandError> {
+    let client = Client::connect(&node.socket)?;
     let (requests, receiver) = unbounded();
     let pending_call = Arc::new(Mutex::new(None));
-    let current_call = Arc::clone(&pending_call);
-
-    let forward = move || loop {
-        let request = match receiver.recv_timeout(KEEPALIVE_INTERVAL) {
-            Ok(request) => request,
-            Err(RecvTimeoutError::Disconnected) => return,
-            Err(RecvTimeoutError::Timeout) => {
-                let current_call: Option<PendingCall> = *current_call.lock();
-                let Some(request) = current_call.and_then(PendingCall::keepalive) else { continue };
-                request
-            }
-        };
-        if let Err(failure) = client.request(&request).and_then(|()| client.receive()) {
-            reporter.send(BridgeEvent::NodeLost(failure.to_string()));
-            return;
-        }
-    };
-    spawn("keepalive", forward)?;
+    let forwarder = Forwarder { client, requests: receiver, pending_call: Arc::clone(&pending_call) };
 
     let links = BTreeSet::new();
     let last_keepalive = Instant::now();
     let mut session = DaemonSession { requests, pending_call, links, expiry: None, last_keepalive };
     session.send_keepalive();
     SESSION.set(Some(session));
-    Ok(())
+    Ok(forwarder)
+}
+
+/// Passes the session's requests to the daemon, so that a hung daemon cannot block the event loop.
+pub(super) struct Forwarder {
+    client: Client,
+    requests: Receiver<Request<'static>>,
+    pending_call: Arc<Mutex<Option<PendingCall>>>,
+}
+
+impl Forwarder {
+    /// Fails if the daemon exits or hangs.
+    pub(super) fn run(mut self) -> Result<(), Failure> {
+        loop {
+            let request = match self.requests.recv_timeout(KEEPALIVE_INTERVAL) {
+                Ok(request) => request,
+                Err(RecvTimeoutError::Disconnected) => return Ok(()),
+                Err(RecvTimeoutError::Timeout) => {
+                    let pending_call = *self.pending_call.lock();
+                    let Some(request) = pending_call.and_then(PendingCall::keepalive) else { continue };
+                    request
+                }
+            };
+            self.client.request(&request)?;
+            self.client.receive()?;
+        }
+    }
 }
 
 /// Sets the ephemeral symlinks, which the daemon removes if the keepalives stop. `expiry` is the time at

@@ -97,7 +97,7 @@ pub fn run(
     serve_requests(&socket, &reporter)?;
     let result = (|| {
         handle_signals(&reporter, has_kernel)?;
-        daemon_keepalive::start(&node, &reporter)?;
+        watch_daemon(&node, &reporter)?;
         watch_node_list(nodes.clone(), &reporter)?;
         let cluster = ClusterGroup::join(&corosync, &node, &reporter)?;
         let peer_fencing =
@@ -168,6 +168,17 @@ fn handle_signals(reporter: &Reporter, has_kernel: bool) -> Result<(), CommandEr
             std::process::exit(1);
         }
         reporter.send(BridgeEvent::Signal);
+    })
+}
+
+/// Sends an event if the daemon exits or hangs.
+fn watch_daemon(node: &BridgedNode, reporter: &Reporter) -> Result<(), CommandError> {
+    let forwarder = daemon_keepalive::start(node)?;
+    let reporter = reporter.clone();
+    spawn("keepalive", move || {
+        if let Err(failure) = forwarder.run() {
+            reporter.send(BridgeEvent::NodeLost(failure.to_string()));
+        }
     })
 }
 
