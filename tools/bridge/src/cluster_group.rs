@@ -13,8 +13,9 @@ use uo2cb_sys::escaped_names::{display_name, name_matches};
 use super::corosync::{Connection, Corosync, CorosyncEvent, GroupConnection, NodeList};
 use super::local_node_client::{BridgedNode, Usage};
 use super::loop_events::{BridgeEvent, Reporter, now};
-use super::region::{LEAVE_TIMEOUT, ManagedRegion};
-use crate::membership::{Input, LocalState, Member, Roster};
+use super::pending_leave::PendingLeave;
+use super::region::ManagedRegion;
+use crate::membership::{LocalState, Member, Roster};
 
 /// The turns of `--fence-peer` are decided in this group too.
 const GROUP: &str = "uo2cb:fence-peer";
@@ -113,26 +114,18 @@ impl ClusterGroup {
     }
 
     /// Tells the other bridges that this node uses no region. Returns whether Corosync has delivered that.
-    pub(super) fn leave(&self) -> bool {
-        let own = self.connection.local_member();
-        let is_delivery = |event: &CorosyncEvent| match event {
-            CorosyncEvent::Group(handle, Input::Members { left, .. }) => {
-                *handle == self.connection.handle && left.iter().any(|(member, _)| *member == own)
-            }
-            _ => false,
-        };
-
-        let deadline = Instant::now() + LEAVE_TIMEOUT;
-        let mut is_accepted = Ok(false);
-        while Instant::now() < deadline && is_accepted.is_ok() && self.connection.dispatch().is_ok() {
+    pub(super) fn leave(self) -> bool {
+        let mut leave = PendingLeave::new(Box::new(self.connection), now());
+        while !leave.expire(now()) && leave.send().is_ok() && leave.connection.dispatch().is_ok() {
+            let is_delivery = |event: &CorosyncEvent| matches!(event, CorosyncEvent::Group(handle, input) if leave.is_delivered_by(*handle, input));
             if Corosync::take_events().iter().any(is_delivery) {
                 return true;
             }
-            if matches!(is_accepted, Ok(false)) {
-                is_accepted = self.connection.leave();
-            }
             std::thread::sleep(LEAVE_POLL_INTERVAL);
         }
+
+        // Closing the connection could hang.
+        std::mem::forget(leave);
         false
     }
 }

@@ -128,13 +128,9 @@ pub fn run(
         notify_ready();
 
         let result = bridge.run_loop();
-        let has_left = bridge.leave_cluster_group();
-        bridge.reporter.flush();
-        if !has_left {
-            // Leak the Corosync connections, because closing them could hang if Corosync is unresponsive. The
-            // other nodes will see this process as failed.
-            std::mem::forget(bridge);
-        }
+        let reporter = bridge.reporter.clone();
+        bridge.disconnect();
+        reporter.flush();
         result
     })();
 
@@ -333,17 +329,22 @@ impl Bridge {
         }
     }
 
-    /// Tells the other bridges that this node needs no fence, if that is true. Returns whether they know.
-    fn leave_cluster_group(&mut self) -> bool {
+    /// Tells the other bridges that this node needs no fence, if that is true. Otherwise they see a failure, and the
+    /// connections are leaked, because closing them could hang if Corosync is unresponsive.
+    fn disconnect(mut self) {
         // Nothing here would wait for its result.
         self.peer_fencing = None;
-        let is_out = |region: &ManagedRegion| region.is_out() && region.connection().is_none();
-        if self.is_corosync_lost || !self.regions.values().all(is_out) {
-            return false;
-        }
-
         let _guard = daemon_keepalive::BlockingCallGuard::new();
-        self.node.usage().is_ok_and(|usage| usage.regions.is_empty()) && self.cluster.leave()
+        let is_out = |region: &ManagedRegion| region.is_out() && region.connection().is_none();
+        let is_idle = !self.is_corosync_lost
+            && self.regions.values().all(is_out)
+            && self.node.usage().is_ok_and(|usage| usage.regions.is_empty());
+
+        if !is_idle {
+            std::mem::forget(self);
+        } else if !self.cluster.leave() {
+            std::mem::forget(self.corosync);
+        }
     }
 
     /// Starts leaving all regions. The bridge then exits with `result`.

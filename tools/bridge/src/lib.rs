@@ -16,6 +16,7 @@ mod local_node_client;
 mod loop_events;
 pub mod membership;
 mod peer_fencing;
+mod pending_leave;
 mod region;
 mod symlink_worker;
 

@@ -7,8 +7,6 @@
 //!
 //! A join during `Leaving` is queued until the delivery.
 
-mod pending_leave;
-
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
@@ -19,10 +17,9 @@ use serde_json::{Value, json};
 use uo2cb_process::json_server::{error, reply};
 use uo2cb_protocol::{BridgedLink, BridgedRegion, make};
 
-pub(super) use self::pending_leave::LEAVE_TIMEOUT;
-use self::pending_leave::PendingLeave;
 use super::corosync::{Connection, NodeList};
 use super::loop_events::{Reporter, now};
+use super::pending_leave::{LEAVE_TIMEOUT, PendingLeave};
 use super::symlink_worker::LinkJob;
 use crate::membership::{
     Action, Departure, FencePolicy, Group, Incarnation, Input, Message, Note, Phase, Reason,
@@ -59,10 +56,20 @@ pub(super) enum RegionState {
     Preparing,
     InGroup(Box<Membership>),
     /// The local node is no longer in the region, but the other nodes do not know that yet.
-    Leaving(PendingLeave),
+    Leaving(Leave),
     /// The local node is no longer in the region, and the bridge is removing the other nodes' symlinks.
     Clearing(Option<Reason>),
     Out(Option<Reason>),
+}
+
+pub(super) struct Leave {
+    pending: PendingLeave,
+    /// Why the local node has given up a join. `None` if it was asked to leave.
+    reason: Option<Reason>,
+    /// Whether the other nodes' symlinks have been removed, which does not wait for the delivery.
+    is_cleared: bool,
+    /// Whether a client has asked to join again.
+    is_join_queued: bool,
 }
 
 pub(super) struct Membership {
@@ -188,7 +195,7 @@ impl ManagedRegion {
     pub(super) fn connection(&self) -> Option<&dyn Connection> {
         match &self.state {
             RegionState::InGroup(membership) => membership.connection.as_deref(),
-            RegionState::Leaving(leave) => Some(&*leave.connection),
+            RegionState::Leaving(leave) => Some(&*leave.pending.connection),
             RegionState::Preparing | RegionState::Clearing(_) | RegionState::Out(_) => None,
         }
     }
@@ -197,7 +204,7 @@ impl ManagedRegion {
     pub(super) fn is_out(&self) -> bool {
         match &self.state {
             RegionState::Out(_) => true,
-            RegionState::Leaving(leave) => leave.is_cleared && leave.is_overdue(),
+            RegionState::Leaving(leave) => leave.is_cleared && leave.pending.is_overdue(),
             RegionState::Preparing | RegionState::InGroup(_) | RegionState::Clearing(_) => false,
         }
     }
@@ -206,7 +213,7 @@ impl ManagedRegion {
     pub(super) fn flush(&mut self, reporter: &Reporter) -> bool {
         match &mut self.state {
             RegionState::InGroup(membership) => membership.flush(),
-            RegionState::Leaving(leave) => match leave.send() {
+            RegionState::Leaving(leave) => match leave.pending.send() {
                 Ok(is_accepted) => !is_accepted,
                 Err(error) => {
                     // Closing the connection makes the other nodes see a failure, and not a silent member.
@@ -371,7 +378,8 @@ impl ManagedRegion {
                 RegionState::Clearing(reason)
             }
             (Some(connection), _) if departure == Departure::Left => {
-                RegionState::Leaving(PendingLeave::new(connection, reason, now()))
+                let pending = PendingLeave::new(connection, now());
+                RegionState::Leaving(Leave { pending, reason, is_cleared: false, is_join_queued: false })
             }
             // Disconnect without leaving, so that the other nodes see a failure.
             _ => RegionState::Clearing(reason),
@@ -381,7 +389,8 @@ impl ManagedRegion {
 
     /// Completes a pending leave if `input` is the local process's own departure on the connection `handle`.
     pub(super) fn check_leave_delivery(&mut self, handle: u64, input: &Input) {
-        if matches!(&self.state, RegionState::Leaving(leave) if leave.is_delivered_by(handle, input)) {
+        if matches!(&self.state, RegionState::Leaving(leave) if leave.pending.is_delivered_by(handle, input))
+        {
             drop(self.end_leave());
         }
     }
@@ -389,7 +398,7 @@ impl ManagedRegion {
     /// An overdue leave stays pending, because a running Corosync still delivers it, and refuses a join until then.
     pub(super) fn check_leave_timeout(&mut self, now: uo2cb_core::Instant, reporter: &Reporter) {
         let RegionState::Leaving(leave) = &mut self.state else { return };
-        if leave.expire(now) {
+        if leave.pending.expire(now) {
             let why = format!("Corosync has not delivered the leave within {} s", LEAVE_TIMEOUT.as_secs());
             self.log_undelivered_leave(&why, reporter);
         }
@@ -441,7 +450,7 @@ impl ManagedRegion {
             });
             self.prepare();
         }
-        Some(leave.connection)
+        Some(leave.pending.connection)
     }
 
     /// The local node has left even if the other nodes do not know that, so the reply is never an error.
@@ -487,7 +496,7 @@ impl ManagedRegion {
             RegionState::Preparing | RegionState::InGroup(_) | RegionState::Clearing(_) => (false, None),
         };
         let (is_join_queued, awaits_delivery) = match &self.state {
-            RegionState::Leaving(leave) => (leave.is_join_queued, !leave.is_overdue()),
+            RegionState::Leaving(leave) => (leave.is_join_queued, !leave.pending.is_overdue()),
             _ => (false, false),
         };
         let name = &self.name;
@@ -579,7 +588,7 @@ impl ManagedRegion {
                 Phase::Ending(why) | Phase::Ended(why) => ("leaving", why.map(reason_text)),
             },
             RegionState::Leaving(leave) if leave.is_join_queued => ("joining", Some(UNDELIVERED.into())),
-            RegionState::Leaving(PendingLeave { reason: None, .. }) => ("left", Some(UNDELIVERED.into())),
+            RegionState::Leaving(Leave { reason: None, .. }) => ("left", Some(UNDELIVERED.into())),
             RegionState::Leaving(leave) => ("given up", leave.reason.map(reason_text)),
             RegionState::Clearing(None) | RegionState::Out(None) => ("left", None),
             RegionState::Clearing(why) | RegionState::Out(why) => ("given up", why.map(reason_text)),

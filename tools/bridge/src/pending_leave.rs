@@ -9,28 +9,22 @@ use uo2cb_core::Instant;
 use uo2cb_sys::error::CommandError;
 
 use crate::corosync::Connection;
-use crate::membership::{Input, Reason};
+use crate::membership::Input;
 
 /// How long clients and a stopping bridge wait for the delivery.
-pub(crate) const LEAVE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const LEAVE_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(crate) struct PendingLeave {
+pub(super) struct PendingLeave {
     pub(super) connection: Box<dyn Connection>,
-    /// Why the local node has given up a join. `None` if it was asked to leave.
-    pub(super) reason: Option<Reason>,
-    /// Whether the other nodes' symlinks have been removed, which does not wait for the delivery.
-    pub(super) is_cleared: bool,
-    /// Whether a client has asked to join again.
-    pub(super) is_join_queued: bool,
     is_accepted: bool,
     /// `None` once the leave is overdue.
     deadline: Option<Instant>,
 }
 
 impl PendingLeave {
-    pub(super) fn new(connection: Box<dyn Connection>, reason: Option<Reason>, now: Instant) -> Self {
+    pub(super) fn new(connection: Box<dyn Connection>, now: Instant) -> Self {
         let deadline = Some(now.after(LEAVE_TIMEOUT));
-        Self { connection, reason, is_cleared: false, is_join_queued: false, is_accepted: false, deadline }
+        Self { connection, is_accepted: false, deadline }
     }
 
     /// Passes the leave to Corosync, unless it has accepted it before. Returns false while Corosync is busy.
