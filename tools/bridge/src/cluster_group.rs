@@ -15,7 +15,7 @@ use super::local_node_client::{BridgedNode, Usage};
 use super::loop_events::{BridgeEvent, Reporter, now};
 use super::pending_leave::PendingLeave;
 use super::region::ManagedRegion;
-use crate::membership::{LocalState, Member, Roster};
+use crate::membership::{Boot, LocalState, Member, Roster};
 
 /// The turns of `--fence-peer` are decided in this group too.
 const GROUP: &str = "uo2cb:fence-peer";
@@ -37,6 +37,7 @@ impl ClusterGroup {
     pub(super) fn join(
         corosync: &Corosync,
         node: &BridgedNode,
+        boot: Option<Boot>,
         reporter: &Reporter,
     ) -> Result<Self, CommandError> {
         let (queries, requests) = unbounded();
@@ -55,7 +56,7 @@ impl ClusterGroup {
         })?;
 
         let connection = corosync.join(GROUP, |_| Ok(()))?;
-        let roster = Roster::new(connection.local_member(), RandomState::new().hash_one(()));
+        let roster = Roster::new(connection.local_member(), boot, RandomState::new().hash_one(()), now());
         Ok(Self { connection, roster, unsent: VecDeque::new(), queries, last_query: Instant::now() })
     }
 
@@ -86,7 +87,7 @@ impl ClusterGroup {
         }
     }
 
-    /// Tells each region that awaits its first member which nodes may still use it.
+    /// Tells each region which of its missing members have ended, and which nodes block its first join.
     pub(super) fn poll(
         &mut self,
         regions: &mut BTreeMap<String, ManagedRegion>,
@@ -95,9 +96,17 @@ impl ClusterGroup {
     ) {
         let mut is_first_join = false;
         for region in regions.values_mut() {
+            for incarnation in region.clean_leaves.drain(..) {
+                self.roster.record_clean_leave(incarnation);
+            }
+
+            let name = display_name(&region.name).to_string();
             let Some(membership) = region.membership() else { continue };
             is_first_join |= membership.group.first_join().is_some();
-            if let Some(input) = self.roster.check_first_join(&display_name(&region.name), &membership.group)
+            if let Some(input) = self
+                .roster
+                .check_missing_members(now(), &name, &membership.group)
+                .or_else(|| self.roster.check_first_join(&name, &membership.group))
             {
                 region.handle(Some(input), nodes, reporter);
             }

@@ -28,7 +28,7 @@ use super::loop_events::{BridgeEvent, BridgeRequest, Reporter, now};
 use super::peer_fencing::{PeerFencing, Program};
 use super::region::{ManagedRegion, Membership, RegionState};
 use super::symlink_worker::{self, LinkJob};
-use crate::membership::{FencePolicy, Group, Input, Message, Reason, Ring};
+use crate::membership::{Boot, FencePolicy, Group, Input, Message, Reason, Ring};
 
 /// Interval for resending messages that Corosync did not accept.
 const RESEND_INTERVAL: Duration = Duration::from_millis(20);
@@ -45,6 +45,7 @@ struct Bridge {
     nodes: NodeList,
     /// The local node's name.
     name: String,
+    boot: Option<Boot>,
     fence: FencePolicy,
     quorum: Option<(Ring, bool)>,
     regions: BTreeMap<String, ManagedRegion>,
@@ -99,7 +100,9 @@ pub fn run(
         handle_signals(&reporter, has_kernel)?;
         watch_daemon(&node, &reporter)?;
         watch_node_list(nodes.clone(), &reporter)?;
-        let cluster = ClusterGroup::join(&corosync, &node, &reporter)?;
+        let boot = read_boot();
+        let cluster = ClusterGroup::join(&corosync, &node, boot, &reporter)?;
+        let name = nodes.name(cluster.connection.node).unwrap_or_default().to_owned();
         let peer_fencing =
             program.map(|program| PeerFencing::new(program, cluster.connection.local_member()));
 
@@ -108,7 +111,8 @@ pub fn run(
             corosync,
             cluster,
             nodes,
-            name: String::new(),
+            name,
+            boot,
             fence,
             quorum: None,
             regions: BTreeMap::new(),
@@ -136,6 +140,11 @@ pub fn run(
 
     let _ = std::fs::remove_file(socket);
     result
+}
+
+fn read_boot() -> Option<Boot> {
+    let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    u16::from_str_radix(id.get(..4)?, 16).ok().map(Boot)
 }
 
 /// Fails if another bridge is already listening on `socket`.
@@ -277,6 +286,7 @@ impl Bridge {
     fn poll_confirmations(&mut self) {
         let mut context = ConfirmationContext {
             name: &self.name,
+            is_quorate: self.quorum.is_some_and(|(_, quorate)| quorate),
             regions: &mut self.regions,
             roster: &mut self.cluster.roster,
             nodes: &mut self.nodes,
@@ -398,11 +408,13 @@ impl Bridge {
 
     fn on_corosync_event(&mut self, event: CorosyncEvent) {
         let (handle, input) = match event {
-            CorosyncEvent::Quorum(ring, quorate) => {
-                self.quorum = Some((ring, quorate));
-                self.cluster.roster.handle(now(), &Input::Quorum(ring, quorate));
+            CorosyncEvent::Quorum(input) => {
+                if let Input::Quorum(ring, quorate) = input {
+                    self.quorum = Some((ring, quorate));
+                }
+                self.cluster.roster.handle(now(), &input);
                 for region in self.regions.values_mut() {
-                    region.handle(Some(Input::Quorum(ring, quorate)), &self.nodes, &self.reporter);
+                    region.handle(Some(input.clone()), &self.nodes, &self.reporter);
                 }
                 return;
             }
@@ -549,8 +561,9 @@ impl Bridge {
         })?;
 
         let Some(region) = self.regions.get_mut(name) else { return Ok(()) };
-        let random_number = RandomState::new().hash_one(());
-        let mut group = Group::new(connection.local_member(), random_number, self.fence, now());
+        let random = RandomState::new().hash_one(());
+        let number = self.boot.map_or(random, |boot| boot.incarnation_number(random as u32));
+        let mut group = Group::new(connection.local_member(), number, self.fence, now());
         if rejoining || region.previous_reason.is_some() {
             group = group.after_giving_up();
         }
@@ -636,8 +649,8 @@ impl Bridge {
                 }
                 None => json!({"left": name}),
             },
-            BridgeRequest::Fenced { node, region } => {
-                return self.confirmations.push(FenceConfirmation::new(node, region, stream));
+            BridgeRequest::Fenced { node, region, along_with } => {
+                return self.confirmations.push(FenceConfirmation::new(node, along_with, region, stream));
             }
         };
 

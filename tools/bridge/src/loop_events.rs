@@ -45,6 +45,9 @@ pub enum BridgeRequest {
         node: String,
         /// The region, or `None` for all regions.
         region: Option<String>,
+        /// The other nodes that the same command confirms.
+        #[serde(default)]
+        along_with: Vec<String>,
     },
 }
 

@@ -104,6 +104,7 @@ Examples:
     ///
     /// Run this only after the node has been powered off or disconnected from the shared disks. The bridge keeps a dead
     /// node's symlinks until this confirmation, and does not join an empty region that an absent node may use. You can confirm before Corosync detects the failure.
+    /// Without quorum, confirm all missing nodes in one command.
     #[command(after_help = "\
 Examples:
   uo2cb bridge fenced n3
@@ -151,8 +152,12 @@ impl Bridge {
             Command::Join(RegionRequest { region, timeout }) => join(&self.selector, &region, timeout),
             Command::Leave(RegionRequest { region, timeout }) => leave(&self.selector, &region, timeout),
             Command::Fenced { nodes, region } => {
-                for node in nodes {
-                    send_request(&self.selector, &BridgeRequest::Fenced { node, region: region.clone() })?;
+                for node in nodes.clone() {
+                    let along_with = nodes.iter().filter(|other| **other != node).cloned().collect();
+                    send_request(
+                        &self.selector,
+                        &BridgeRequest::Fenced { node, region: region.clone(), along_with },
+                    )?;
                 }
                 Ok(())
             }
@@ -272,7 +277,11 @@ fn format_status(status: &protocol::Bridge) -> String {
     }
 
     for target in status.fencing.iter().flatten() {
-        let state = if target.running { "the program is running" } else { "waiting for the next attempt" };
+        let state = match (target.running, &target.why) {
+            (true, _) => "the program is running",
+            (false, None) => "the program is about to run, here or on another node",
+            (false, Some(_)) => "waiting for the next attempt",
+        };
         let why = target.why.as_ref().map_or_else(String::new, |why| format!("; last attempt: {why}"));
         out += &format!("fencing {}: {state}{why}\n", target.name);
     }

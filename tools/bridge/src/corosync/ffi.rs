@@ -58,6 +58,7 @@ pub(super) type ConfChangeFn = extern "C" fn(
     usize,
 );
 pub(super) type TotemChangeFn = extern "C" fn(u64, RingId, u32, *const u32);
+pub(super) type NodeChangeFn = extern "C" fn(u64, RingId, u32, *const u32, u32, *const u32, u32, *const u32);
 pub(super) type QuorumChangeFn = extern "C" fn(u64, u32, RingId, u32, *const u32);
 
 /// Corosync's `cpg_model_v1_data_t`.
@@ -75,7 +76,7 @@ pub(super) struct CpgModel {
 pub(super) struct QuorumModel {
     pub(super) model: c_int,
     pub(super) quorum: Option<QuorumChangeFn>,
-    pub(super) nodes: Option<extern "C" fn()>,
+    pub(super) nodes: Option<NodeChangeFn>,
 }
 
 /// Defines a struct of function pointers for a shared library, and a `load` function that resolves them.

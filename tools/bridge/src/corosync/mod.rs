@@ -42,12 +42,14 @@ pub(super) enum CorosyncEvent {
     Group(u64, Input),
     /// A new ring and its member nodes, for the group with this connection handle.
     Ring(u64, Ring, Vec<u32>),
-    /// A ring, and whether it is quorate.
-    Quorum(Ring, bool),
+    /// An input from the quorum service, for all groups.
+    Quorum(Input),
 }
 
 thread_local! {
     static PENDING_EVENTS: RefCell<Vec<CorosyncEvent>> = const { RefCell::new(Vec::new()) };
+    /// The nodes that have entered the ring since the last report of its quorum.
+    static ARRIVED_NODES: RefCell<Vec<u32>> = const { RefCell::new(Vec::new()) };
 }
 
 fn push_event(event: CorosyncEvent) {
@@ -80,7 +82,7 @@ impl Corosync {
         let mut handle = 0;
         let mut kind = 0;
         let mut descriptor = 0;
-        let mut model = QuorumModel { model: 1, quorum: Some(on_quorum_change), nodes: None };
+        let mut model = QuorumModel { model: 1, quorum: Some(on_quorum_change), nodes: Some(on_node_change) };
         // SAFETY: all pointers are to live values of the declared types; the library copies the model.
         call_with_retry("quorum", || unsafe {
             (quorum.initialize)(&raw mut handle, 1, &raw mut model, &raw mut kind, std::ptr::null_mut())
@@ -311,6 +313,26 @@ extern "C" fn on_ring_change(handle: u64, id: RingId, count: u32, nodes: *const 
     push_event(CorosyncEvent::Ring(handle, ring(id), nodes.to_vec()));
 }
 
+/// Only this callback names a node that has left the ring and returned in one step, if that node has no bridge.
+extern "C" fn on_node_change(
+    _: u64,
+    _: RingId,
+    _: u32,
+    _: *const u32,
+    count: u32,
+    joined: *const u32,
+    _: u32,
+    _: *const u32,
+) {
+    // SAFETY: the library passes the array with its length.
+    let joined = unsafe { slice_from_raw(joined, count as usize) };
+    ARRIVED_NODES.with_borrow_mut(|nodes| nodes.extend(joined));
+}
+
 extern "C" fn on_quorum_change(_: u64, quorate: u32, id: RingId, _: u32, _: *const u32) {
-    push_event(CorosyncEvent::Quorum(ring(id), quorate != 0));
+    let arrived = ARRIVED_NODES.take();
+    if !arrived.is_empty() {
+        push_event(CorosyncEvent::Quorum(Input::Arrived(arrived)));
+    }
+    push_event(CorosyncEvent::Quorum(Input::Quorum(ring(id), quorate != 0)));
 }

@@ -22,7 +22,8 @@
 //!    leaves the group. The other members then remove their links for it.
 //! 4. **Fail.** If a member disappears in any other way, the others mark its incarnation as dead and report
 //!    it in their views. They remove its link when it counts as fenced: its fence is confirmed, the
-//!    [`FencePolicy::Wait`] time has passed, or a member that is up has no link for it.
+//!    [`FencePolicy::Wait`] time has passed, a member that is up has no link for it, or the [`Roster`] proves that it
+//!    has ended.
 //!
 //! Each input first updates the group's state (`group/inputs.rs`). Then the same decisions run in a fixed
 //! order, whatever the input was (`group/decisions.rs`).
@@ -44,13 +45,16 @@
 //!   [fences its peers](Group::with_peer_fencing) instead stays until its own fence is confirmed.
 //! - **Giving up is not a clean leave.** The local users of the region are notified that the node is down,
 //!   but they may still be writing. The other nodes therefore treat the node as dead.
-//! - **A node without quorum never declares other nodes dead.** It gives up the region instead.
+//! - **A node without quorum never declares other nodes dead.** It gives up the region instead. So does a node
+//!   that returns from a pause to a majority in which members are missing, unless they prove to have ended.
 //! - **A joining node links itself last**, after all other members have linked it and no fence is
 //!   outstanding. If no other member is up, the joining node cannot know whether a node outside the ring is
 //!   still up. With [`FencePolicy::Wait`], it waits long enough for that node to give up. With [`FencePolicy::Confirm`],
 //!   it waits until the [`Roster`] has accounted for every node.
 
+mod boot;
 mod group;
+mod idle_nodes;
 mod lease;
 mod message;
 mod roster;
@@ -61,9 +65,13 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
+pub use boot::Boot;
 pub use group::{Group, Phase};
 pub use message::{Message, ReportedLink, View};
-pub use roster::{Absence, LocalState, Report, Roster};
+pub use roster::{Absence, LocalState, Refusal, Report, Roster};
+
+/// How long a node that has returned to the ring has to prove that it needs no fence.
+const PROOF_TIME: Duration = Duration::from_secs(10);
 
 /// The id of a Corosync ring. Rings with the same id have the same members.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -159,12 +167,17 @@ pub enum Input {
         /// Whether the ring contains all nodes of the cluster.
         whole: bool,
     },
+    /// These nodes have come from other rings, even if they were also in the previous one. The report of the quorum
+    /// service follows.
+    Arrived(Vec<u32>),
     /// A report from the quorum service. The flag is true if the ring is quorate.
     Quorum(Ring, bool),
     /// A message to the group, with the member that sent it. All members get all messages in the same order.
     Message(Member, Message),
     /// A node's fence is confirmed.
     Fenced(u32),
+    /// The [`Roster`] has proof that this incarnation has ended, so it needs no fence.
+    Ended(Incarnation),
     /// The nodes that may use the region, according to the [`Roster`]. Has the local node until the roster is ready.
     Outsiders(BTreeSet<u32>),
     /// The requested link was created, and every local consumer has been notified.
@@ -267,6 +280,8 @@ pub enum Note {
     /// The node counts as fenced. Either its fence is confirmed, or the node has had enough time to give up
     /// the region by itself.
     Fenced(u32),
+    /// The node has rebooted, or had left cleanly while it was unreachable.
+    Ended(u32),
     /// The node's fence was confirmed, but the node is alive, so the confirmation is discarded.
     Alive(u32),
     /// This node is giving up the region.

@@ -10,23 +10,33 @@
 //!
 //! A node of the last two kinds is *idle*. Any other node without a bridge is *absent*, and needs a fence.
 //!
+//! The reports also spare a region's failed member its fence, if it has left cleanly while it was unreachable, or if its
+//! node has rebooted and does not use the region. A restart of the bridge alone is no proof, because the failed member's
+//! consumers may still run.
+//!
 //! # The rules
 //!
 //! - **Only an answer to the current question counts.** A bridge numbers its questions, and asks anew after each change
 //!   of the group and for each first join. An answer is thus newer than anything that its receiver has seen.
 //! - **A new bridge learns the idle nodes from the answers,** so that restarting one bridge after another loses nothing.
-//! - **A bridge that may have missed a quorate ring forgets the idle nodes.** They may have joined a region in that ring.
+//! - **A bridge forgets the idle nodes if they may have joined a region in a ring that it has missed.** `idle_nodes.rs`
+//!   decides that.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use uo2cb_core::Instant;
 
-use super::{Departure, Group, Incarnation, Input, Member, Ring};
+use super::idle_nodes::IdleNodes;
+use super::{Boot, Departure, Group, Incarnation, Input, Member, PROOF_TIME, Ring};
 
 /// How long a node has to start its bridge before it is fenced.
 const STARTUP_TIME: Duration = Duration::from_secs(30);
+/// How long a rebooted node still waits for the confirmation of a fence that the bridge cannot see or cancel. That fence
+/// would otherwise be likely to hit the node's next incarnation.
+const CONFIRMATION_TIME: Duration = Duration::from_secs(5);
+const MAX_CLEAN_LEAVES: usize = 256;
 
 /// What a bridge tells the others. It replaces that bridge's previous report.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -37,6 +47,23 @@ pub struct Report {
     /// The regions that the sender's node uses.
     regions: BTreeSet<String>,
     idle: BTreeSet<u32>,
+    boot: Option<Boot>,
+    /// The sequence number of the sender's first quorate ring.
+    first_quorum: Option<u64>,
+    /// The numbers of the sender's last incarnations that have left cleanly.
+    #[serde(default)]
+    clean_leaves: VecDeque<u64>,
+}
+
+/// Why a bridge without quorum does not accept a confirmation.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Refusal {
+    /// The ring is changing. Try again.
+    Unsettled,
+    /// This node's bridge is in the ring.
+    Alive(u32),
+    /// These nodes are outside the ring too. A fenced node could rejoin them unnoticed.
+    Missing(BTreeSet<u32>),
 }
 
 /// The state of the local node, which the driver looks up for each [query](Roster::poll_query).
@@ -65,27 +92,43 @@ pub struct Absence {
 struct Bridge {
     joined_at: Instant,
     report: Option<Report>,
-    /// Whether the bridge has been in this node's ring since the last quorate one.
-    has_stayed: bool,
+    /// Whether the bridge has come from another ring since all bridges last answered.
+    has_merged: bool,
     /// Whether the node's fence was confirmed after the bridge's last answer.
     is_fenced: bool,
+}
+
+impl Bridge {
+    fn answer(&self, question: u64) -> Option<&Report> {
+        self.report.as_ref().filter(|report| report.answers.contains(&question))
+    }
+
+    /// The bridge's answer, if it says that its node does not use `region`.
+    fn disclaimer(&self, question: u64, region: &str) -> Option<&Report> {
+        self.answer(question).filter(|report| !report.regions.contains(region))
+    }
 }
 
 /// One bridge's knowledge of all nodes. The driver passes in the notifications of the group of all bridges.
 #[derive(Debug)]
 pub struct Roster {
     own: Member,
+    boot: Option<Boot>,
     question: u64,
     /// `None` from the first sign of a ring change until the new ring's id is known.
     ring: Option<Ring>,
     ring_nodes: BTreeSet<u32>,
+    ring_formed_at: Instant,
     quorum: Option<(Ring, bool)>,
+    first_quorum: Option<u64>,
+    /// When each node last entered the ring.
+    arrivals: BTreeMap<u32, Instant>,
     bridges: BTreeMap<Member, Bridge>,
-    /// Whether a bridge has dropped out of the ring since the last quorate one.
-    has_lost_bridge: bool,
-    nodes: BTreeSet<u32>,
-    idle: BTreeSet<u32>,
+    /// [`LocalState::nodes`], after the first query.
+    nodes: Option<BTreeSet<u32>>,
+    idle: IdleNodes,
     absences: BTreeMap<u32, Absence>,
+    clean_leaves: VecDeque<u64>,
     /// The questions that the query in progress will answer.
     query: Option<BTreeSet<u64>>,
     last_report: Option<Report>,
@@ -93,36 +136,51 @@ pub struct Roster {
 
 impl Roster {
     /// `number` must be random, because no two bridges may ask the same question.
-    pub fn new(own: Member, number: u64) -> Self {
+    pub fn new(own: Member, boot: Option<Boot>, number: u64, now: Instant) -> Self {
         Self {
             own,
+            boot,
             question: number,
             ring: None,
             ring_nodes: BTreeSet::new(),
+            ring_formed_at: now,
             quorum: None,
+            first_quorum: None,
+            arrivals: BTreeMap::new(),
             bridges: BTreeMap::new(),
-            has_lost_bridge: false,
-            nodes: BTreeSet::new(),
-            idle: BTreeSet::new(),
+            nodes: None,
+            idle: IdleNodes::default(),
             absences: BTreeMap::new(),
+            clean_leaves: VecDeque::new(),
             query: None,
             last_report: None,
         }
     }
 
-    /// Processes [`Input::Members`], [`Input::Ring`], [`Input::Quorum`] or [`Input::Fenced`], and ignores other inputs.
+    /// Processes the cluster engine's notifications and [`Input::Fenced`], and ignores other inputs.
     pub fn handle(&mut self, now: Instant, input: &Input) {
         match input {
             Input::Members { members, left, joined } => self.on_members(now, members, left, joined),
             Input::Ring { ring, nodes, .. } => {
-                let arrived = |node: &u32| nodes.contains(node) && !self.ring_nodes.contains(node);
-                for (_, absence) in self.absences.iter_mut().filter(|(node, _)| arrived(node)) {
-                    absence.awaited_until = now.after(STARTUP_TIME);
-                }
                 self.ring = Some(*ring);
-                self.ring_nodes = nodes.iter().copied().collect();
+                self.ring_formed_at = now;
+                let before = std::mem::replace(&mut self.ring_nodes, nodes.iter().copied().collect());
+                self.idle.on_new_ring(&self.ring_nodes);
+                self.on_arrival(now, nodes.iter().filter(|node| !before.contains(node)));
             }
-            Input::Quorum(ring, quorate) => self.quorum = Some((*ring, *quorate)),
+            Input::Arrived(nodes) => {
+                self.idle.on_separation(|node| nodes.contains(node));
+                self.quorum = None;
+                self.on_arrival(now, nodes.iter());
+            }
+            Input::Quorum(ring, quorate) => {
+                self.quorum = Some((*ring, *quorate));
+                if *quorate {
+                    self.first_quorum.get_or_insert(ring.seq);
+                } else {
+                    self.idle.on_quorum_lost();
+                }
+            }
             Input::Fenced(node) => {
                 // The cluster engine may not have noticed the failure yet.
                 for (_, bridge) in self.bridges.iter_mut().filter(|(member, _)| member.node == *node) {
@@ -140,6 +198,15 @@ impl Roster {
         self.question = self.question.wrapping_add(1);
     }
 
+    fn on_arrival<'a>(&mut self, now: Instant, nodes: impl Iterator<Item = &'a u32>) {
+        for node in nodes {
+            self.arrivals.insert(*node, now);
+            if let Some(absence) = self.absences.get_mut(node) {
+                absence.awaited_until = now.after(STARTUP_TIME);
+            }
+        }
+    }
+
     fn on_members(
         &mut self,
         now: Instant,
@@ -150,18 +217,22 @@ impl Roster {
         for (member, how) in left {
             let Some(bridge) = self.bridges.remove(member) else { continue };
             let is_down = *how == Departure::NodeDown;
-            self.has_lost_bridge |= is_down;
             if is_down {
                 self.ring = None;
+                self.ring_nodes.remove(&member.node);
+                self.idle.on_bridge_lost(member.node);
             }
 
-            if *how == Departure::Left || bridge.is_fenced {
+            if *how == Departure::Left {
+                self.idle.on_clean_stop(member.node);
+            } else if bridge.is_fenced {
                 self.idle.insert(member.node);
             } else {
                 // A service manager may restart a bridge that has died.
                 let awaited_until = if is_down { now } else { now.after(STARTUP_TIME) };
+                let incarnation = Incarnation { node: member.node, number: self.question };
                 let absence =
-                    Absence { since: bridge.joined_at, awaited_until, ..self.absence(now, member.node) };
+                    Absence { incarnation, noticed_at: now, since: bridge.joined_at, awaited_until };
                 self.absences.insert(member.node, absence);
             }
         }
@@ -170,14 +241,14 @@ impl Roster {
             self.ring = None;
         }
         for member in members {
-            let new = Bridge { joined_at: now, report: None, has_stayed: false, is_fenced: false };
-            self.bridges.entry(*member).or_insert(new);
+            let has_merged = joined.contains(&(*member, true));
+            self.bridges.entry(*member).or_insert(Bridge {
+                joined_at: now,
+                report: None,
+                has_merged,
+                is_fenced: false,
+            });
         }
-    }
-
-    fn absence(&self, now: Instant, node: u32) -> Absence {
-        let incarnation = Incarnation { node, number: self.question };
-        Absence { incarnation, noticed_at: now, since: now, awaited_until: now.after(STARTUP_TIME) }
     }
 
     /// Processes a message to the group of all bridges.
@@ -196,49 +267,92 @@ impl Roster {
         }
     }
 
+    /// Records the fences of `nodes` while the ring has no quorum. They count once it has.
+    pub fn confirm_without_quorum(&mut self, now: Instant, nodes: &BTreeSet<u32>) -> Result<(), Refusal> {
+        let (Some(_), Some(cluster)) = (self.settled_ring(), &self.nodes) else {
+            return Err(Refusal::Unsettled);
+        };
+        if let Some(member) = self.bridges.keys().find(|member| nodes.contains(&member.node)) {
+            return Err(Refusal::Alive(member.node));
+        }
+        let missing: BTreeSet<_> =
+            self.idle.unaccounted(cluster).filter(|node| !nodes.contains(node)).collect();
+        if !missing.is_empty() {
+            return Err(Refusal::Missing(missing));
+        }
+
+        nodes.iter().for_each(|node| self.idle.insert(*node));
+        // Nothing that the ring's bridges have seen is newer than this confirmation.
+        self.bridges.values_mut().for_each(|bridge| bridge.has_merged = false);
+        self.update(now);
+        Ok(())
+    }
+
+    /// Records that a local incarnation has left its region cleanly.
+    pub fn record_clean_leave(&mut self, incarnation: Incarnation) {
+        self.clean_leaves.truncate(MAX_CLEAN_LEAVES - 1);
+        self.clean_leaves.push_front(incarnation.number);
+    }
+
     fn update(&mut self, now: Instant) {
-        if matches!(self.quorum, Some((_, false))) {
-            self.forget();
+        if let Some((ring, quorate)) = self.settled_ring() {
+            if self.idle.on_settled_ring(ring.seq, &self.ring_nodes, quorate, self.nodes.as_ref()) {
+                self.absences.clear();
+            }
         }
 
         if self.quorate_ring().is_some() {
-            // Nodes that have dropped out may have formed a quorate ring with those that have not stayed.
-            let has_stayed = |node: &u32| self.bridges_of(*node).any(|bridge| bridge.has_stayed);
-            if self.has_lost_bridge && !self.ring_nodes.iter().all(has_stayed) {
-                self.forget();
-            }
-            self.has_lost_bridge = false;
-            self.bridges.values_mut().for_each(|bridge| bridge.has_stayed = true);
-
-            let answers = self.bridges.values().filter_map(|bridge| self.answer(bridge));
-            let learned: Vec<_> = answers.flat_map(|report| &report.idle).copied().collect();
-            self.idle.extend(learned);
-            for &node in &self.nodes {
-                let absence = self.absence(now, node);
+            self.learn_idle_nodes();
+            // Quorum can arrive without a new ring, after an administrator has confirmed the fences.
+            let since = self.ring_formed_at;
+            for &node in self.nodes.iter().flatten() {
+                let incarnation = Incarnation { node, number: self.question };
+                let absence =
+                    Absence { incarnation, noticed_at: since, since, awaited_until: now.after(STARTUP_TIME) };
                 self.absences.entry(node).or_insert(absence);
             }
         }
 
-        let has_bridge = |node: &u32| self.bridges.keys().any(|member| member.node == *node);
-        self.idle.retain(|node| !has_bridge(node));
-        self.absences.retain(|node, _| !has_bridge(node) && !self.idle.contains(node));
+        for member in self.bridges.keys() {
+            self.idle.remove(member.node);
+            self.absences.remove(&member.node);
+        }
+        self.absences.retain(|node, _| !self.idle.known().contains(node));
     }
 
-    fn forget(&mut self) {
-        self.idle.clear();
-        self.absences.clear();
+    fn learn_idle_nodes(&mut self) {
+        let answers: Vec<_> = self
+            .bridges
+            .values()
+            .filter_map(|bridge| Some((bridge.has_merged, bridge.answer(self.question)?)))
+            .collect();
+        for node in answers.iter().flat_map(|(_, report)| &report.idle) {
+            self.idle.insert(*node);
+        }
+
+        if answers.len() == self.bridges.len() {
+            let merged = answers.iter().filter(|(has_merged, _)| *has_merged);
+            self.idle.verify(merged.map(|(_, report)| report.first_quorum));
+            self.bridges.values_mut().for_each(|bridge| bridge.has_merged = false);
+        }
+    }
+
+    /// The ring and whether it is quorate, once the group and the quorum service agree.
+    fn settled_ring(&self) -> Option<(Ring, bool)> {
+        self.quorum.filter(|(ring, _)| self.ring == Some(*ring) && self.bridges.contains_key(&self.own))
     }
 
     fn quorate_ring(&self) -> Option<Ring> {
-        self.ring.filter(|ring| self.quorum == Some((*ring, true)) && self.bridges.contains_key(&self.own))
+        self.settled_ring().filter(|(_, quorate)| *quorate).map(|(ring, _)| ring)
+    }
+
+    /// Whether this roster and `group` are in the same quorate ring.
+    fn is_in_step_with(&self, group: &Group) -> bool {
+        self.quorate_ring().is_some_and(|ring| group.ring() == Some((ring, true)))
     }
 
     fn bridges_of(&self, node: u32) -> impl Iterator<Item = &Bridge> {
         self.bridges.iter().filter(move |(member, _)| member.node == node).map(|(_, bridge)| bridge)
-    }
-
-    fn answer<'a>(&self, bridge: &'a Bridge) -> Option<&'a Report> {
-        bridge.report.as_ref().filter(|report| report.answers.contains(&self.question))
     }
 
     /// Returns true if the driver must now look up the [`LocalState`], and pass it to
@@ -246,10 +360,15 @@ impl Roster {
     pub fn poll_query(&mut self, may_have_changed: bool) -> bool {
         let reports = self.bridges.values().filter_map(|bridge| bridge.report.as_ref());
         let questions: BTreeSet<_> = reports.map(|report| report.question).chain([self.question]).collect();
-        let is_reported = |last: &Report| last.answers.is_superset(&questions) && last.idle == self.idle;
+        let is_reported = |last: &Report| {
+            last.answers.is_superset(&questions)
+                && last.idle == *self.idle.known()
+                && last.clean_leaves == self.clean_leaves
+        };
         let is_due = may_have_changed || !self.last_report.as_ref().is_some_and(is_reported);
 
-        let starts = is_due && self.query.is_none() && self.quorate_ring().is_some();
+        let starts =
+            self.query.is_none() && (self.nodes.is_none() || is_due && self.quorate_ring().is_some());
         if starts {
             self.query = Some(questions);
         }
@@ -260,11 +379,19 @@ impl Roster {
     pub fn finish_query(&mut self, now: Instant, state: LocalState) -> Option<Report> {
         // A question that was asked during the query is newer than `state`.
         let answers = self.query.take().filter(|answers| answers.contains(&self.question))?;
-        self.nodes = state.nodes;
+        self.nodes = Some(state.nodes);
         self.update(now);
+        self.quorate_ring()?;
 
-        let report =
-            Report { question: self.question, answers, regions: state.regions, idle: self.idle.clone() };
+        let report = Report {
+            question: self.question,
+            answers,
+            regions: state.regions,
+            idle: self.idle.known().clone(),
+            boot: self.boot,
+            first_quorum: self.first_quorum,
+            clean_leaves: self.clean_leaves.clone(),
+        };
         let is_new = self.last_report.replace(report.clone()).as_ref() != Some(&report);
         is_new.then_some(report)
     }
@@ -284,22 +411,51 @@ impl Roster {
 
     /// The nodes that need a fence before any region can get its first member.
     pub fn absences(&self) -> impl Iterator<Item = Absence> {
-        self.absences.values().copied().filter(|absence| self.nodes.contains(&absence.incarnation.node))
+        self.nodes.iter().flatten().filter_map(|node| self.absences.get(node)).copied()
+    }
+
+    /// Whether `node` has stopped its bridge cleanly or has been fenced, and has had no bridge since.
+    pub fn is_idle(&self, node: u32) -> bool {
+        self.idle.known().contains(&node)
+    }
+
+    /// Whether the fence of a failed member must wait, because its node has just returned and has not answered yet.
+    pub fn awaits_proof(&self, now: Instant, node: u32) -> bool {
+        self.ring_nodes.contains(&node)
+            && self.arrivals.get(&node).is_some_and(|at| now < at.after(PROOF_TIME))
+            && self.bridges_of(node).all(|bridge| bridge.answer(self.question).is_none())
+    }
+
+    /// Returns an input for `group` if one of its missing members needs no fence. Call this after each input to either of
+    /// them, and at least once a second.
+    pub fn check_missing_members(&self, now: Instant, region: &str, group: &Group) -> Option<Input> {
+        let proves_end = |bridge: &Bridge, incarnation: Incarnation| {
+            let has_left = bridge
+                .report
+                .as_ref()
+                .is_some_and(|report| report.clean_leaves.contains(&incarnation.number));
+            let boot = bridge.disclaimer(self.question, region).and_then(|report| report.boot);
+            let awaits_confirmation =
+                !group.fences_peers() && now < bridge.joined_at.after(CONFIRMATION_TIME);
+            has_left || boot.is_some_and(|boot| incarnation.is_outside(boot)) && !awaits_confirmation
+        };
+        let has_ended = |one: &Incarnation| self.bridges_of(one.node).any(|bridge| proves_end(bridge, *one));
+
+        // In another ring, the report could be from a boot before the incarnation's.
+        group.missing().find(has_ended).filter(|_| self.is_in_step_with(group)).map(Input::Ended)
     }
 
     /// Returns an input for `group` if its first join depends on news from this roster. Call this after each input to
     /// either of them.
     pub fn check_first_join(&mut self, region: &str, group: &Group) -> Option<Input> {
-        let ring = self.quorate_ring().filter(|ring| group.ring() == Some((*ring, true)));
-        let known = ring.and(group.first_join())?;
+        let known = group.first_join().filter(|_| self.is_in_step_with(group))?;
         if known.is_none() {
             self.ask();
         }
 
         // This bridge's own answer proves that `nodes` is current, and that the ring still delivers messages.
-        let is_unused =
-            |bridge: &Bridge| self.answer(bridge).is_some_and(|report| !report.regions.contains(region));
-        let has_own_answer = self.bridges.get(&self.own).and_then(|own| self.answer(own)).is_some();
+        let is_unused = |bridge: &Bridge| bridge.disclaimer(self.question, region).is_some();
+        let has_own_answer = self.bridges.get(&self.own).and_then(|own| own.answer(self.question)).is_some();
         let users = self.bridges.iter().filter(|(member, bridge)| **member != self.own && !is_unused(bridge));
         let mut outsiders: BTreeSet<_> = users.map(|(member, _)| member.node).collect();
         outsiders.extend(self.absences().map(|absence| absence.incarnation.node));

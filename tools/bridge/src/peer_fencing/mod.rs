@@ -99,6 +99,9 @@ impl PeerFencing {
             }
         }
 
+        let nodes_to_fence = failures.keys().map(|failed| failed.node);
+        self.schedule.postpone(time, nodes_to_fence.filter(|node| cluster.roster.awaits_proof(time, *node)));
+
         for step in self.schedule.poll(time, &failures, is_ring_settled.then_some(is_quorate)) {
             match step {
                 Step::Send(report) => cluster.send(&report),

@@ -131,6 +131,15 @@ impl Schedule {
         target.last_error = result.err();
     }
 
+    /// Starts no run for `nodes` in the next moment. A run in progress continues.
+    pub(super) fn postpone(&mut self, now: Instant, nodes: impl Iterator<Item = u32>) {
+        for node in nodes {
+            if let Some(target) = self.targets.get_mut(&node) {
+                target.not_before = target.not_before.max(now.after(GATHER_TIME));
+            }
+        }
+    }
+
     /// Call this after each input, and several times per second while any node awaits fencing.
     ///
     /// `failures` await fencing in the local regions. `quorum` is `None` while the ring changes.

@@ -47,7 +47,10 @@ pub(super) struct ManagedRegion {
     pub(super) was_up: bool,
     /// Symlinks that remain after the local node has left, because the region is still in use.
     pub(super) remaining_links: Vec<String>,
-    /// Whether the last leave has ended without reaching the other nodes.
+    /// The local incarnations that have left cleanly, and that the roster does not know yet.
+    pub(super) clean_leaves: Vec<Incarnation>,
+    /// Whether the last leave has ended without reaching the other nodes, and no client has been told so. The other
+    /// nodes then learn of the leave from the roster.
     has_leave_failed: bool,
     waiters: Vec<Waiter>,
 }
@@ -132,15 +135,12 @@ impl Membership {
 
     /// The incarnations that await fencing, each with the time of its link if this node has linked it.
     pub(super) fn failures(&self) -> Vec<(Incarnation, Option<uo2cb_core::Instant>)> {
-        if !matches!(self.group.phase(), Phase::Joining | Phase::Up) {
-            return Vec::new();
-        }
-
-        let with_link_time = |incarnation| (incarnation, self.link_times.get(&incarnation).copied());
         // Another member's view can still have an incarnation that this node has seen leave or be fenced.
-        let elsewhere =
-            self.group.unfenced_elsewhere().map(with_link_time).filter(|(_, time)| time.is_none());
-        self.group.unfenced().map(with_link_time).chain(elsewhere).collect()
+        let is_open = |(incarnation, linked_at): &(Incarnation, Option<_>)| {
+            linked_at.is_none() || self.group.unfenced().any(|dead| dead == *incarnation)
+        };
+        let with_link_time = |incarnation| (incarnation, self.link_times.get(&incarnation).copied());
+        self.group.required_fences().map(with_link_time).filter(is_open).collect()
     }
 
     /// The names of the nodes that keep the local node from becoming the region's first member.
@@ -153,7 +153,11 @@ impl Membership {
         if names.is_empty() {
             return "asking the other bridges whether the region is in use".into();
         }
-        let hint = confirmation_hint(&self.group, &names.join(","));
+        let hint = if self.group.fences_peers() {
+            " (this bridge fences a node that has had no bridge for 30 s)".into()
+        } else {
+            confirmation_hint(&self.group, &names.join(","))
+        };
         format!(
             "{} may still use the region; unmount the volume and run a bridge there, or fence the node{hint}",
             names.join(", ")
@@ -182,6 +186,7 @@ impl ManagedRegion {
             blocked_since: None,
             was_up: false,
             remaining_links: Vec::new(),
+            clean_leaves: Vec::new(),
             has_leave_failed: false,
             waiters: Vec::new(),
         }
@@ -370,6 +375,9 @@ impl ManagedRegion {
     fn depart(&mut self, departure: Departure) {
         let RegionState::InGroup(membership) = &mut self.state else { return };
         let Phase::Ended(reason) = membership.group.phase() else { return };
+        if departure == Departure::Left {
+            self.clean_leaves.push(membership.group.incarnation());
+        }
 
         self.state = match (membership.connection.take(), reason) {
             // Corosync is unresponsive, so closing the connection might hang.
@@ -518,6 +526,7 @@ impl ManagedRegion {
                     refused(&Reason::InUse.to_string())
                 }
                 (false, None) if out && !waiter.check_pending && (!awaits_delivery || has_timed_out) => {
+                    self.has_leave_failed = false;
                     left.clone()
                 }
                 (_, None) if has_timed_out => refused(&blocker),
@@ -556,7 +565,21 @@ impl ManagedRegion {
         }
 
         let name = |node: &u32| nodes.name(*node).unwrap_or("an unnamed node");
-        let others = membership.group.waits_for().iter().map(name).collect::<Vec<_>>().join(", ");
+        let own = membership.group.incarnation().node;
+        let awaited = membership.group.waits_for();
+        if awaited.contains(&own) {
+            let hint = if membership.group.fence() == FencePolicy::Confirm && !membership.group.fences_peers()
+            {
+                format!(" (confirm it on another node with `uo2cb bridge fenced {}`)", name(&own))
+            } else {
+                String::new()
+            };
+            return format!(
+                "the other nodes are waiting for a fence of this node, which has failed earlier{hint}"
+            );
+        }
+
+        let others = awaited.iter().map(name).collect::<Vec<_>>().join(", ");
         let unlinked: Vec<_> = membership.group.unlinked().map(|node| membership.name(node, nodes)).collect();
         match (others.as_str(), unlinked.join(", ").as_str()) {
             ("", "") if membership.group.fence() == FencePolicy::Confirm => membership.describe_outsiders(nodes),
@@ -631,6 +654,9 @@ fn format_log_record(record: Note, group: &Group, name: impl Fn(u32) -> String) 
         }
         Note::Fenced(node) if fence == FencePolicy::Confirm => format!("{} is fenced", name(node)),
         Note::Fenced(node) => format!("the wait time for {} has expired", name(node)),
+        Note::Ended(node) => {
+            format!("{} has rebooted or has left cleanly, so it counts as fenced", name(node))
+        }
         Note::Alive(node) => format!("{} is still alive; ignoring the fencing confirmation", name(node)),
         Note::GivenUp(why) => format!("gave up the region: {}", why.describe(name)),
     }

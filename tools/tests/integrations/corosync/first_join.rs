@@ -9,18 +9,18 @@ use crate::common::{User, assert_contains_all};
 const FENCE_PEER: &str = "--fence-peer ./fence";
 
 impl Cluster {
-    fn start_idle_bridge(&mut self, node: usize, options: &str) {
+    pub(super) fn start_idle_bridge(&mut self, node: usize, options: &str) {
         self.start_bridge_with(node, options);
         self.wait_for_status(node, "quorate");
     }
 
     #[track_caller]
-    fn wait_for_status(&mut self, node: usize, expected: &str) {
+    pub(super) fn wait_for_status(&mut self, node: usize, expected: &str) {
         until_every(POLL_INTERVAL, expected, || self.on(node, "uo2cb bridge status").contains(expected));
     }
 
     #[track_caller]
-    fn join_and_leave(&mut self, node: usize) {
+    pub(super) fn join_and_leave(&mut self, node: usize) {
         assert_eq!(self.on(node, "uo2cb bridge join R --timeout 100s 2>&1"), "");
         assert_eq!(self.on(node, "uo2cb bridge leave R 2>&1"), "");
     }

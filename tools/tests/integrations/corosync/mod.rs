@@ -8,6 +8,7 @@ mod errors;
 mod example;
 mod first_join;
 mod leaving;
+mod needless_fences;
 mod two_nodes;
 
 use std::process::Command;

@@ -6,9 +6,7 @@ use uo2cb_core::Instant;
 
 use super::{FENCE_RETENTION_TIME, Group, LINK_RETRY_INTERVAL, Link, LinkState, Phase};
 use crate::membership::message::MAX_INCARNATIONS;
-use crate::membership::{
-    Action, FencePolicy, Incarnation, Member, Message, Note, Reason, ReportedLink, View,
-};
+use crate::membership::{Action, FencePolicy, Incarnation, Message, Note, Reason, ReportedLink, View};
 
 impl Group {
     pub(super) fn decide(&mut self, now: Instant) {
@@ -28,10 +26,17 @@ impl Group {
             return;
         }
 
-        self.fenced.retain(|_, at| now < at.after(FENCE_RETENTION_TIME));
+        // An awaited confirmation must last until this node has quorum again.
+        self.fenced
+            .retain(|one, at| now < at.after(FENCE_RETENTION_TIME) || self.awaiting_fence.contains_key(one));
+        self.confirmed_here.retain(|one| self.fenced.contains_key(one));
         let Some((_, quorate)) = self.ring() else { return };
         if !quorate {
             self.on_no_quorum();
+            return;
+        }
+
+        if self.awaits_proof_after_merge(now) {
             return;
         }
 
@@ -64,8 +69,10 @@ impl Group {
         if engine_silent { Reason::Silent } else { Reason::Unheard }
     }
 
-    fn on_no_quorum(&mut self) {
+    pub(super) fn on_no_quorum(&mut self) {
         self.stable_since = None;
+        self.proof_deadline = None;
+        self.arrived_nodes.clear();
         if self.links.contains_key(&self.own.node) {
             self.begin_departure(Some(Reason::NoQuorum));
             return;
@@ -96,23 +103,15 @@ impl Group {
     }
 
     fn detect_deaths(&mut self, now: Instant) {
-        for link in self.links.values_mut().filter(|link| link.dead_since.is_none() && !link.left_cleanly) {
-            let member = Member { node: link.incarnation.node, pid: link.pid };
-            let is_alive = match self.members.get(&member) {
-                None => false,
-                // The pid may have been reused by a new incarnation, so compare the incarnation number in the
-                // member's view.
-                Some(view) => view.as_ref().is_none_or(|view| view.number == link.incarnation.number),
-            };
+        let live = self.links.values().filter(|link| link.dead_since.is_none() && !link.left_cleanly);
+        // A death that another member has reported also counts, because that member may have noticed it first.
+        let dead = live.filter(|link| !self.is_in_group(link) || self.dead.contains(&link.incarnation));
 
-            // A death that another member has reported also counts, because that member may have noticed it
-            // first.
-            if !is_alive || self.dead.contains(&link.incarnation) {
-                link.dead_since = Some(now);
-                self.dead.insert(link.incarnation);
-                self.view_dirty = true;
-                self.actions.push_back(Action::Note(Note::Died(link.incarnation.node)));
-            }
+        for incarnation in dead.map(|link| link.incarnation).collect::<Vec<_>>() {
+            self.links.entry(incarnation.node).and_modify(|link| link.dead_since = Some(now));
+            self.dead.insert(incarnation);
+            self.view_dirty = true;
+            self.actions.push_back(Action::Note(Note::Died(incarnation.node)));
         }
     }
 
@@ -254,7 +253,7 @@ impl Group {
         }
     }
 
-    fn send_view(&mut self) {
+    pub(super) fn send_view(&mut self) {
         let Some((ring, _)) = self.ring() else { return };
         if !self.view_dirty {
             return;

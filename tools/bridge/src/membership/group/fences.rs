@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use uo2cb_core::Instant;
 
-use super::Group;
+use super::{Group, Phase};
 use crate::membership::message::MAX_INCARNATIONS;
-use crate::membership::{Departure, Incarnation, Member};
+use crate::membership::{Departure, FencePolicy, Incarnation, Member};
 
 impl Group {
     /// Records a fence confirmation, and returns whether it applies to `incarnation`. `dead` says whether the
@@ -75,10 +75,40 @@ impl Group {
             || targets.iter().any(|(incarnation, dead)| *dead || !self.was_fenced_before(*incarnation))
     }
 
-    /// Whether the node's fence is confirmed but its death has not yet been detected. A node that is in fact
-    /// alive clears this state by sending its view.
-    pub fn has_fence_of(&self, node: u32) -> bool {
-        self.links.get(&node).is_some_and(|link| self.fenced.contains_key(&link.incarnation))
+    /// Whether a fence of `node` is awaited, so that its confirmation takes effect immediately.
+    pub fn awaits_fence_of(&self, node: u32) -> bool {
+        self.fence_targets(node).iter().any(|(_, dead)| *dead)
+            || self.outsiders().any(|outsider| outsider == node)
+    }
+
+    /// The incarnation for which `node` is linked, and whether its fence is confirmed. That can precede the detection of
+    /// its death. A node that is in fact alive refutes the confirmation by sending its view.
+    pub fn linked_incarnation(&self, node: u32) -> Option<(Incarnation, bool)> {
+        self.links.get(&node).map(|link| (link.incarnation, self.fenced.contains_key(&link.incarnation)))
+    }
+
+    /// Whether `node` has just rejoined after a reboot, without a confirmation on this node. One may still follow.
+    pub fn has_unconfirmed_reboot(&self, node: u32) -> bool {
+        let Some(link) = self.links.get(&node) else { return false };
+        let mut unconfirmed =
+            self.fenced.keys().filter(|one| one.node == node && !self.confirmed_here.contains(one));
+        unconfirmed.any(|earlier| earlier.has_other_boot_than(link.incarnation))
+    }
+
+    /// The incarnations whose fence the driver should request.
+    pub fn required_fences(&self) -> impl Iterator<Item = Incarnation> {
+        let is_active = matches!(self.phase, Phase::Joining | Phase::Up) && self.proof_deadline.is_none();
+        let dead = self.unfenced().chain(self.unfenced_elsewhere());
+        dead.filter(move |incarnation| is_active && !self.fenced.contains_key(incarnation))
+    }
+
+    /// The incarnations that are no longer members, and would need a fence.
+    pub(crate) fn missing(&self) -> impl Iterator<Item = Incarnation> {
+        let is_active =
+            self.fence == FencePolicy::Confirm && matches!(self.phase, Phase::Joining | Phase::Up);
+        let links = self.links.values().filter(|link| !link.left_cleanly && !self.is_in_group(link));
+        let missing = links.map(|link| link.incarnation).chain(self.unfenced_elsewhere());
+        missing.filter(move |incarnation| is_active && !self.fenced.contains_key(incarnation))
     }
 
     fn was_fenced_before(&self, incarnation: Incarnation) -> bool {

@@ -27,6 +27,10 @@ impl Group {
                 self.on_ring(ring, nodes);
                 self.ring_has_all_nodes = whole;
             }
+            Input::Arrived(nodes) => {
+                self.arrived_nodes.extend(nodes);
+                self.quorum = None;
+            }
             Input::Quorum(ring, quorate) => self.quorum = Some((ring, quorate)),
             Input::Message(from, message) => self.on_message(now, from, message),
             Input::Outsiders(nodes) => (self.outsiders, self.are_outsiders_current) = (nodes, true),
@@ -35,8 +39,15 @@ impl Group {
                 for (incarnation, dead) in self.fence_targets(node) {
                     let applies = self.record_fence(incarnation, dead, now);
                     if applies {
+                        self.confirmed_here.insert(incarnation);
                         self.actions.push_back(Action::Send(Message::Fenced(incarnation, dead)));
                     }
+                }
+            }
+            Input::Ended(incarnation) => {
+                if self.record_fence(incarnation, true, now) {
+                    self.actions.push_back(Action::Note(Note::Ended(incarnation.node)));
+                    self.actions.push_back(Action::Send(Message::Fenced(incarnation, true)));
                 }
             }
             Input::Linked(incarnation) => self.set_link_state(incarnation, LinkState::Created),

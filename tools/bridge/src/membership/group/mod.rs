@@ -3,6 +3,7 @@
 mod decisions;
 mod fences;
 mod inputs;
+mod merges;
 mod views;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -50,6 +51,8 @@ pub struct Group {
     dead: BTreeSet<Incarnation>,
     /// Fence confirmations, with their arrival times. Each is kept for `FENCE_RETENTION_TIME`.
     fenced: BTreeMap<Incarnation, Instant>,
+    /// The entries of `fenced` that a client has confirmed on this node.
+    confirmed_here: BTreeSet<Incarnation>,
     /// The dead incarnations whose fence other members are waiting for, each with the time of the first
     /// report. An entry stays until the incarnation is fenced, even if the members that reported it have
     /// left.
@@ -68,6 +71,10 @@ pub struct Group {
     last_ring: Option<Ring>,
     /// Nodes that have dropped out of the ring since it was last quorate.
     dropped_nodes: BTreeSet<u32>,
+    /// Nodes that have come from other rings since all members last sent their views.
+    arrived_nodes: BTreeSet<u32>,
+    /// When this node gives up, unless the members that are missing after a merge prove to have ended.
+    proof_deadline: Option<Instant>,
     view_dirty: bool,
     /// The ring in which this node last sent its view.
     view_sent_in: Option<Ring>,
@@ -136,6 +143,7 @@ impl Group {
             links: BTreeMap::new(),
             dead: BTreeSet::new(),
             fenced: BTreeMap::new(),
+            confirmed_here: BTreeSet::new(),
             awaiting_fence: BTreeMap::new(),
             may_have_unknown_members: false,
             outsiders: BTreeSet::new(),
@@ -144,6 +152,8 @@ impl Group {
             never_separated: BTreeSet::new(),
             last_ring: None,
             dropped_nodes: BTreeSet::new(),
+            arrived_nodes: BTreeSet::new(),
+            proof_deadline: None,
             view_dirty: false,
             view_sent_in: None,
             lease,
@@ -198,10 +208,10 @@ impl Group {
 
         let retry = self.links.values().filter(|link| link.dead_since.is_none());
         let retry = retry.filter_map(|link| match link.state {
-            LinkState::Failed(retry) if quorate => Some(retry),
+            LinkState::Failed(retry) if quorate && self.proof_deadline.is_none() => Some(retry),
             LinkState::Requested | LinkState::Created | LinkState::Failed(_) => None,
         });
-        retry.chain(echo).chain(expiry).min()
+        retry.chain(echo).chain(expiry).chain(self.proof_deadline.filter(|_| quorate)).min()
     }
 
     /// Removes this node's own link and then leaves the group. The removal notifies every local consumer. The
@@ -232,6 +242,11 @@ impl Group {
 }
 
 impl Group {
+    /// The local node's incarnation.
+    pub fn incarnation(&self) -> Incarnation {
+        self.incarnation
+    }
+
     /// The policy for removing a dead node's link.
     pub fn fence(&self) -> FencePolicy {
         self.fence

@@ -1,6 +1,6 @@
 //! What the members' views prove: which nodes are up, and whether any member can have evicted this node.
 
-use super::Group;
+use super::{Group, Link};
 use crate::membership::{Incarnation, Member, ReportedLink, View};
 
 impl Group {
@@ -31,6 +31,13 @@ impl Group {
             && established.all(|(member, view)| {
                 view.as_ref().is_some_and(|view| view.ring == ring || is_exempt(member))
             })
+    }
+
+    /// Whether the linked incarnation is still a member.
+    pub(super) fn is_in_group(&self, link: &Link) -> bool {
+        // The pid may have been reused by a new incarnation, so compare the number in the member's view.
+        let view = self.members.get(&Member { node: link.incarnation.node, pid: link.pid });
+        view.is_some_and(|view| view.as_ref().is_none_or(|view| view.number == link.incarnation.number))
     }
 
     pub(super) fn is_up_in(&self, view: &View) -> bool {

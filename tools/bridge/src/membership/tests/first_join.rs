@@ -11,20 +11,22 @@ struct Bridges {
     users: Vec<u32>,
     ring: (Ring, Vec<u32>),
     started: u64,
+    /// The boot of the bridges that start next.
+    boot: Boot,
 }
 
 impl Bridges {
     /// The cluster has the nodes 1 to 3.
     fn new(ring_nodes: &[u32], bridges: &[u32]) -> Self {
         let ring = (R1, ring_nodes.to_vec());
-        let mut all = Self { rosters: BTreeMap::new(), users: Vec::new(), ring, started: 0 };
+        let mut all = Self { rosters: BTreeMap::new(), users: Vec::new(), ring, started: 0, boot: Boot(0) };
         bridges.iter().for_each(|node| all.start(*node));
         all
     }
 
     fn start(&mut self, node: u32) {
         self.started += 1;
-        let mut roster = Roster::new(member(node), self.started << 32);
+        let mut roster = Roster::new(member(node), Some(self.boot), self.started << 32, at_ms(0));
         roster.handle(at_ms(0), &ring(self.ring.0, &self.ring.1));
         roster.handle(at_ms(0), &Input::Quorum(self.ring.0, true));
         self.rosters.insert(node, roster);
@@ -165,6 +167,108 @@ fn idle_nodes_are_forgotten_by_a_bridge_that_may_have_missed_a_quorate_ring() {
 
         assert_eq!(bridges.blockers(), [3]);
     }
+}
+
+#[test]
+fn a_clean_stop_outlasts_a_loss_of_quorum_if_no_bridge_was_lost() {
+    let mut bridges = Bridges::new(&[1, 2, 3], &[1, 2, 3]);
+    bridges.end(3, Departure::Left);
+    bridges.end(2, Departure::Left);
+
+    bridges.form_ring(&[1], false);
+    bridges.form_ring(&[1, 2], true);
+    bridges.start(2);
+
+    assert_eq!(bridges.blockers(), [0; 0]);
+}
+
+#[test]
+fn a_bridge_that_has_had_quorum_elsewhere_refutes_a_clean_stop() {
+    for (had_quorum, blockers) in [(false, &[][..]), (true, &[3])] {
+        let mut bridges = Bridges::new(&[1, 2, 3], &[1, 2, 3]);
+        bridges.end(3, Departure::Left);
+        bridges.end(2, Departure::Left);
+        bridges.form_ring(&[1], false);
+
+        let mut other = Roster::new(member(2), Some(Boot(0)), 1 << 60, at_ms(0));
+        other.handle(at_ms(0), &Input::Quorum(Ring { node: 2, seq: 4 }, had_quorum));
+        bridges.rosters.insert(2, other);
+        bridges.notify(&members(&[1, 2], &[], &[(2, true)]));
+        bridges.form_ring(&[1, 2], true);
+
+        assert_eq!(bridges.blockers(), blockers);
+    }
+}
+
+#[test]
+fn an_idle_node_stays_idle_during_a_crash_only_if_it_has_stayed_in_the_ring() {
+    for (arrived, blockers) in [(vec![], &[2][..]), (vec![3], &[2, 3])] {
+        let mut bridges = Bridges::new(&[1, 2, 3], &[1, 2, 3]);
+        bridges.end(3, Departure::Left);
+
+        bridges.end(2, Departure::NodeDown);
+        bridges.notify(&Input::Arrived(arrived));
+        bridges.form_ring(&[1, 3], true);
+
+        assert_eq!(bridges.blockers(), blockers);
+    }
+}
+
+#[test]
+fn a_confirmation_without_quorum_must_cover_all_missing_nodes() {
+    let mut bridges = Bridges::new(&[1], &[1]);
+    bridges.form_ring(&[1], false);
+    let mut confirm =
+        |nodes: &[u32]| bridges.local().confirm_without_quorum(at_ms(0), &nodes.iter().copied().collect());
+
+    assert_eq!(confirm(&[2]), Err(Refusal::Missing([3].into())));
+    assert_eq!(confirm(&[1, 2, 3]), Err(Refusal::Alive(1)));
+    assert_eq!(confirm(&[2, 3]), Ok(()));
+
+    bridges.form_ring(&[1, 2], true);
+    bridges.start(2);
+    assert_eq!(bridges.blockers(), [0; 0]);
+}
+
+#[test]
+fn a_failed_member_needs_no_fence_only_after_a_reboot_that_leaves_the_region_unused() {
+    let failed = Incarnation { node: 3, number: Boot(1).incarnation_number(7) };
+    let without_boot = Incarnation { number: 7, ..failed };
+    for (failed, boot, is_used, has_ended) in [
+        (failed, 2, false, true),
+        (failed, 2, true, false),
+        (failed, 1, false, false),
+        (without_boot, 2, false, false),
+    ] {
+        let mut bridges = Bridges::new(&[1, 2, 3], &[1, 2]);
+        bridges.users.extend(is_used.then_some(3));
+        bridges.boot = Boot(boot);
+        bridges.start(3);
+
+        let mut group = newcomer(FencePolicy::Confirm, &[1, 2, 3], &[1, 2]).with_peer_fencing();
+        let links = vec![(incarnation(2), ReportedLink::Up), (failed, ReportedLink::Unfenced)];
+        let view = View {
+            ring: R1,
+            number: incarnation(2).number,
+            fence: FencePolicy::Confirm,
+            links,
+            dead: vec![],
+        };
+        feed(&mut group, 0, Input::Message(member(2), Message::View(view)));
+
+        let expected = has_ended.then_some(Input::Ended(failed));
+        assert_eq!(bridges.local().check_missing_members(at_ms(0), "R", &group), expected);
+    }
+}
+
+#[test]
+fn a_report_of_version_2_0_0_is_understood() {
+    let report = r#"{"question":1,"answers":[1],"regions":["R"],"idle":[3]}"#;
+    let mut bridges = Bridges::new(&[1, 2], &[1, 2]);
+
+    bridges.local().on_report(at_ms(0), member(2), serde_json::from_str(report).unwrap());
+
+    assert!(bridges.local().is_any_region_used());
 }
 
 #[test]
