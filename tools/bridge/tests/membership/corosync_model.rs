@@ -1,11 +1,11 @@
-//! A model of Corosync for one process group: rings, membership changes, and totally ordered messages.
+//! A model of Corosync for two process groups: rings, quorum, membership changes, and totally ordered messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use uo2cb_bridge::membership::{Departure, Incarnation, Input, Member, Ring};
 
 use crate::faults::Fault;
-use crate::sim::{Event, MS, Micros, Outgoing, Sim};
+use crate::sim::{Event, MS, Micros, Sim};
 
 /// Added to a node's number to form the member id of a silent process on that node. A silent process joins
 /// the group but never sends a message.
@@ -17,6 +17,24 @@ pub(crate) struct Corosync {
     seq: u64,
 }
 
+/// A process group. A bridge has a connection for each, and their events can overtake each other.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Channel {
+    Bridges,
+    Region,
+}
+
+#[derive(Default)]
+struct Connection {
+    /// This node's process, while it is in the group.
+    own: Option<(Member, Incarnation)>,
+    silent_member: Option<Member>,
+    /// The members that have been reported to that process.
+    reported: BTreeSet<Member>,
+    /// The time at which the last queued input arrives. Later inputs must not overtake it.
+    last_delivery: Micros,
+}
+
 /// The Corosync instance of one node.
 pub(crate) struct State {
     pub(crate) running: bool,
@@ -24,16 +42,15 @@ pub(crate) struct State {
     /// The node's side of a network partition.
     pub(crate) side: u8,
     ring: Ring,
-    ring_nodes: BTreeSet<u32>,
+    pub(crate) ring_nodes: BTreeSet<u32>,
     /// Whether this instance has been in a ring with all nodes.
     has_seen_all: bool,
-    /// The bridge of this node, while it is in the group.
-    own: Option<(Member, Incarnation)>,
-    silent_member: Option<Member>,
-    /// The members that have been reported to this node's bridge.
-    reported: BTreeSet<Member>,
-    /// The time at which the last queued input reaches the bridge. Later inputs must not overtake it.
-    last_delivery: Micros,
+    /// Whether an administrator has granted quorum to this ring.
+    is_forced: bool,
+    /// The nodes that have entered the ring since the last report of the quorum service.
+    arrived: BTreeSet<u32>,
+    last_quorum_report: Micros,
+    connections: [Connection; 2],
 }
 
 impl Corosync {
@@ -54,10 +71,10 @@ impl Corosync {
             ring,
             ring_nodes: BTreeSet::from([node]),
             has_seen_all: false,
-            own: None,
-            silent_member: None,
-            reported: BTreeSet::new(),
-            last_delivery: 0,
+            is_forced: false,
+            arrived: BTreeSet::new(),
+            last_quorum_report: 0,
+            connections: Default::default(),
         };
         self.nodes.insert(node, state);
     }
@@ -71,10 +88,25 @@ impl Corosync {
         state.running && !state.frozen
     }
 
-    /// Whether Corosync is running on this node and no bridge of the node is in the group, so that a new
-    /// bridge can join.
-    pub(crate) fn is_free(&self, node: u32) -> bool {
-        self.runs(node) && self.nodes[&node].own.is_none()
+    fn connection(&self, node: u32, channel: Channel) -> &Connection {
+        &self.nodes[&node].connections[channel as usize]
+    }
+
+    fn connection_mut(&mut self, node: u32, channel: Channel) -> &mut Connection {
+        &mut self.state_mut(node).connections[channel as usize]
+    }
+
+    /// The group in which `id` is, and its member there.
+    fn find(&self, id: Incarnation) -> Option<(Channel, Member)> {
+        [Channel::Bridges, Channel::Region].into_iter().find_map(|channel| {
+            let (member, _) = self.connection(id.node, channel).own.filter(|(_, own)| *own == id)?;
+            Some((channel, member))
+        })
+    }
+
+    /// Whether Corosync is running on this node and no process of the node is in the group, so that a new one can join.
+    pub(crate) fn is_free(&self, node: u32, channel: Channel) -> bool {
+        self.runs(node) && self.connection(node, channel).own.is_none()
     }
 
     /// The nodes that could be in a ring with `node`.
@@ -104,98 +136,133 @@ impl Corosync {
         self.nodes[&one].ring == self.nodes[&other].ring
     }
 
-    pub(crate) fn is_two_node(&self) -> bool {
+    fn is_two_node(&self) -> bool {
         self.nodes.len() == 2
     }
 
     /// With `two_node`, a node has quorum from the moment at which it has seen its peer (`wait_for_all`).
     pub(crate) fn has_quorum(&self, node: u32) -> bool {
         let state = &self.nodes[&node];
-        if self.is_two_node() { state.has_seen_all } else { state.ring_nodes.len() * 2 > self.nodes.len() }
+        if self.is_two_node() {
+            state.has_seen_all
+        } else {
+            state.is_forced || state.ring_nodes.len() * 2 > self.nodes.len()
+        }
     }
 }
 
 impl Sim {
-    /// Sends an input to the bridge of a node; it arrives after all earlier ones.
-    fn notify(&mut self, node: u32, input: Input) {
-        self.deliver(node, |incarnation| Event::Input(incarnation, input));
+    /// Sends an input to the process of a node; it arrives after all earlier ones.
+    fn notify(&mut self, node: u32, channel: Channel, input: Input) {
+        self.deliver(node, channel, |id| Event::Input(id, input));
     }
 
-    fn deliver(&mut self, node: u32, event: impl FnOnce(Incarnation) -> Event) {
+    fn arrival_time(&mut self, previous: Micros) -> Micros {
         let slow = self.rng.chance(5);
-        let delay = self.rng.below(if slow { 100 * MS } else { MS });
-        let now = self.now;
-        let state = self.engine.state_mut(node);
-        state.last_delivery = state.last_delivery.max(now + delay);
-        let after = state.last_delivery - now;
-        if let Some((_, incarnation)) = state.own {
-            self.schedule(after, event(incarnation));
+        previous.max(self.now + self.rng.below(if slow { 100 * MS } else { MS }))
+    }
+
+    fn deliver(&mut self, node: u32, channel: Channel, event: impl FnOnce(Incarnation) -> Event) {
+        let time = self.arrival_time(self.engine.connection(node, channel).last_delivery);
+        let connection = self.engine.connection_mut(node, channel);
+        connection.last_delivery = time;
+        if let Some((_, id)) = connection.own {
+            self.schedule(time - self.now, event(id));
         }
     }
 
-    fn notify_members(&mut self, node: u32, left: Vec<(Member, Departure)>, joined: Vec<(Member, bool)>) {
+    /// The quorum service has a connection of its own.
+    fn report_quorum(&mut self, node: u32) {
+        let time = self.arrival_time(self.engine.nodes[&node].last_quorum_report);
+        let quorate = self.engine.has_quorum(node);
+        let state = self.engine.state_mut(node);
+        state.last_quorum_report = time;
+        let (ring, arrived) = (state.ring, std::mem::take(&mut state.arrived));
+        if let Some((_, id)) = self.engine.connection(node, Channel::Bridges).own {
+            self.schedule(time - self.now, Event::Quorum(id, arrived.into_iter().collect(), ring, quorate));
+        }
+    }
+
+    /// Grants quorum to the ring of `node` without forming a new one, as `corosync-quorumtool -e` does.
+    pub(crate) fn force_quorum(&mut self, node: u32) {
+        self.last_change = self.now;
+        for node in self.engine.nodes[&node].ring_nodes.clone() {
+            let state = self.engine.state_mut(node);
+            (state.is_forced, state.has_seen_all) = (true, true);
+            self.report_quorum(node);
+            self.observe_quorum(node);
+        }
+    }
+
+    fn notify_members(
+        &mut self,
+        node: u32,
+        channel: Channel,
+        left: Vec<(Member, Departure)>,
+        joined: Vec<(Member, bool)>,
+    ) {
         if left.is_empty() && joined.is_empty() {
             return;
         }
-        let reported = &mut self.engine.state_mut(node).reported;
+        let reported = &mut self.engine.connection_mut(node, channel).reported;
         reported.retain(|member| !left.iter().any(|(gone, _)| gone == member));
         reported.extend(joined.iter().map(|(member, _)| *member));
         let members = reported.iter().copied().collect();
-        self.notify(node, Input::Members { members, left, joined });
+        if channel == Channel::Bridges {
+            self.observe_bridges(node, &left, &joined);
+        }
+        self.notify(node, channel, Input::Members { members, left, joined });
     }
 
-    pub(crate) fn join(&mut self, incarnation: Incarnation, member: Member) {
-        let state = self.engine.state_mut(incarnation.node);
-        state.own = Some((member, incarnation));
-        state.last_delivery = self.now;
-        let ring = state.ring;
-        let ring_nodes = state.ring_nodes.clone();
-        // A new member first receives the ring membership. It then receives the quorum state, which Corosync
-        // sends over a separate connection.
-        self.notify(incarnation.node, self.engine.ring_input(ring, &ring_nodes));
-        self.notify(incarnation.node, Input::Quorum(ring, self.engine.has_quorum(incarnation.node)));
-        self.schedule(0, Event::Join(incarnation, member));
+    pub(crate) fn join(&mut self, channel: Channel, id: Incarnation, member: Member) {
+        let connection = self.engine.connection_mut(id.node, channel);
+        connection.own = Some((member, id));
+        connection.last_delivery = self.now;
+        let state = &self.engine.nodes[&id.node];
+        self.notify(id.node, channel, self.engine.ring_input(state.ring, &state.ring_nodes));
+        if channel == Channel::Bridges {
+            self.report_quorum(id.node);
+            self.observe_quorum(id.node);
+        }
+        self.schedule(0, Event::Join(id));
     }
 
     /// Announces a new member to its ring.
-    pub(crate) fn joined(&mut self, incarnation: Incarnation, member: Member) {
-        if self.engine.nodes[&incarnation.node].own.is_none_or(|(_, own)| own != incarnation) {
-            return;
+    pub(crate) fn joined(&mut self, id: Incarnation) {
+        let Some((channel, member)) = self.engine.find(id) else { return };
+        if !self.engine.can_deliver(id.node) {
+            return self.schedule(20 * MS, Event::Join(id));
         }
-        if !self.engine.can_deliver(incarnation.node) {
-            return self.schedule(20 * MS, Event::Join(incarnation, member));
-        }
-        let ring_nodes = self.engine.nodes[&incarnation.node].ring_nodes.clone();
-        let known = ring_nodes.iter().flat_map(|node| self.engine.nodes[node].reported.clone());
+        let ring_nodes = self.engine.nodes[&id.node].ring_nodes.clone();
+        let known =
+            ring_nodes.iter().flat_map(|node| self.engine.connection(*node, channel).reported.clone());
         let known = known.filter(|known| *known != member).collect();
-        self.engine.state_mut(incarnation.node).reported = known;
+        self.engine.connection_mut(id.node, channel).reported = known;
         for node in ring_nodes {
-            if !self.engine.nodes[&node].reported.contains(&member) {
-                self.notify_members(node, Vec::new(), vec![(member, false)]);
+            if !self.engine.connection(node, channel).reported.contains(&member) {
+                self.notify_members(node, channel, Vec::new(), vec![(member, false)]);
             }
         }
     }
 
     /// Announces a member's departure to its ring.
-    pub(crate) fn departed(&mut self, incarnation: Incarnation, how: Departure) {
-        let state = &self.engine.nodes[&incarnation.node];
-        let Some((member, _)) = state.own.filter(|(_, own)| *own == incarnation && state.running) else {
-            return;
-        };
-        if !self.engine.can_deliver(incarnation.node) {
-            return self.schedule(20 * MS, Event::Departed(incarnation, how));
+    pub(crate) fn departed(&mut self, id: Incarnation, how: Departure) {
+        let state = &self.engine.nodes[&id.node];
+        let Some((channel, member)) = self.engine.find(id).filter(|_| state.running) else { return };
+        if !self.engine.can_deliver(id.node) {
+            return self.schedule(20 * MS, Event::Departed(id, how));
         }
         let ring_nodes = state.ring_nodes.clone();
-        let state = self.engine.state_mut(incarnation.node);
-        (state.own, state.reported) = (None, BTreeSet::new());
+        let connection = self.engine.connection_mut(id.node, channel);
+        (connection.own, connection.reported) = (None, BTreeSet::new());
         for node in ring_nodes {
-            if self.engine.nodes[&node].reported.contains(&member) {
-                self.notify_members(node, vec![(member, how)], Vec::new());
+            if self.engine.connection(node, channel).reported.contains(&member) {
+                self.notify_members(node, channel, vec![(member, how)], Vec::new());
             }
         }
     }
 
-    /// Makes a process on `node` join the group, or leave it if `joins` is false. The process never sends a
+    /// Makes a process on `node` join the region's group, or leave it if `joins` is false. The process never sends a
     /// message.
     pub(crate) fn set_silent_member(&mut self, node: u32, joins: bool) {
         if !self.engine.can_deliver(node) {
@@ -205,36 +272,36 @@ impl Sim {
             };
         }
         let silent = Member { node: node + SILENT_MEMBER_OFFSET, pid: 1 };
-        let state = self.engine.state_mut(node);
-        if state.silent_member.is_some() == joins {
+        let connection = self.engine.connection_mut(node, Channel::Region);
+        if connection.silent_member.is_some() == joins {
             return;
         }
-        state.silent_member = joins.then_some(silent);
-        for other in state.ring_nodes.clone() {
+        connection.silent_member = joins.then_some(silent);
+        for other in self.engine.nodes[&node].ring_nodes.clone() {
             if joins {
-                self.notify_members(other, Vec::new(), vec![(silent, false)]);
+                self.notify_members(other, Channel::Region, Vec::new(), vec![(silent, false)]);
             } else {
-                self.notify_members(other, vec![(silent, Departure::Left)], Vec::new());
+                self.notify_members(other, Channel::Region, vec![(silent, Departure::Left)], Vec::new());
             }
         }
     }
 
-    /// Broadcasts a bridge's next message to its ring, as soon as the ring can deliver messages.
-    pub(crate) fn send(&mut self, incarnation: Incarnation) {
-        let state = &self.engine.nodes[&incarnation.node];
-        let Some((member, _)) = state.own.filter(|(_, own)| *own == incarnation) else { return };
-        if !self.engine.can_deliver(incarnation.node) {
-            return self.schedule(20 * MS, Event::Send(incarnation));
+    /// Broadcasts a process's next message to its ring, as soon as the ring can deliver messages.
+    pub(crate) fn send(&mut self, id: Incarnation) {
+        let Some((channel, member)) = self.engine.find(id) else { return };
+        if !self.engine.can_deliver(id.node) {
+            return self.schedule(20 * MS, Event::Send(id));
         }
-        let ring_nodes = state.ring_nodes.clone();
-        let Some(message) = self.bridge(incarnation).and_then(|bridge| bridge.outbox.pop_front()) else {
-            return;
-        };
-        for node in ring_nodes {
-            self.deliver(node, |to| match message.clone() {
-                Outgoing::Message(message) => Event::Input(to, Input::Message(member, message)),
-                Outgoing::Report(report) => Event::Report(to, member, report),
-            });
+
+        let ring_nodes = self.engine.nodes[&id.node].ring_nodes.clone();
+        if let Some(message) = self.membership(id).and_then(|membership| membership.outbox.pop_front()) {
+            for node in ring_nodes {
+                self.notify(node, channel, Input::Message(member, message.clone()));
+            }
+        } else if let Some(report) = self.bridge(id).and_then(|bridge| bridge.outbox.pop_front()) {
+            for node in ring_nodes {
+                self.deliver(node, channel, |to| Event::Report(to, member, report.clone()));
+            }
         }
     }
 
@@ -270,25 +337,31 @@ impl Sim {
 
         let before: BTreeMap<_, _> = nodes.iter().map(|node| (*node, self.engine.nodes[node].ring)).collect();
         for node in nodes {
+            let has_stayed = |other: &u32| before.get(other) == before.get(node);
             let state = self.engine.state_mut(*node);
             state.ring = ring;
             state.ring_nodes.clone_from(nodes);
             state.has_seen_all |= has_all_nodes;
+            state.is_forced = false;
+            state.arrived.extend(nodes.iter().filter(|other| !has_stayed(other)));
+            self.observe_ring(*node, has_stayed);
 
-            // Do not report a member as leaving or joining if it already shared this node's previous ring.
-            let shared_ring = |member: &Member| before.get(&Corosync::host(*member)) == before.get(node);
-            let left = state.reported.iter().filter(|member| !shared_ring(member));
-            let left: Vec<_> = left.map(|member| (*member, Departure::NodeDown)).collect();
-            let all = nodes.iter().map(|node| &self.engine.nodes[node]);
-            let all =
-                all.flat_map(|state| state.own.map(|(own, _)| own).into_iter().chain(state.silent_member));
-            let joined = all.filter(|member| !shared_ring(member)).map(|member| (member, true)).collect();
+            for channel in [Channel::Bridges, Channel::Region] {
+                let has_moved = |member: &Member| !has_stayed(&Corosync::host(*member));
+                let left = self.engine.connection(*node, channel).reported.iter().copied().filter(has_moved);
+                let left = left.map(|member| (member, Departure::NodeDown)).collect();
+                let all = nodes.iter().map(|node| self.engine.connection(*node, channel));
+                let all =
+                    all.flat_map(|one| one.own.map(|(own, _)| own).into_iter().chain(one.silent_member));
+                let joined = all.filter(has_moved).map(|member| (member, true)).collect();
 
-            self.notify_members(*node, left, Vec::new());
-            self.notify_members(*node, Vec::new(), joined);
-            self.notify(*node, self.engine.ring_input(ring, nodes));
+                self.notify_members(*node, channel, left, Vec::new());
+                self.notify_members(*node, channel, Vec::new(), joined);
+                self.notify(*node, channel, self.engine.ring_input(ring, nodes));
+            }
             if is_final {
-                self.notify(*node, Input::Quorum(ring, self.engine.has_quorum(*node)));
+                self.report_quorum(*node);
+                self.observe_quorum(*node);
             }
         }
     }

@@ -1,7 +1,8 @@
 //! Fault generation, injection and recovery for the simulated cluster.
 
-use uo2cb_bridge::membership::{Input, Reason};
+use uo2cb_bridge::membership::{Departure, FencePolicy, Input, Reason};
 
+use crate::corosync_model::Channel;
 use crate::sim::{Event, MS, Micros, SEC, Sim};
 
 pub(crate) const HEAL_TIME: Micros = 60 * SEC;
@@ -26,6 +27,20 @@ pub(crate) enum Fault {
     SilentMember(u32, bool),
     /// The bridge on this node leaves the group cleanly.
     Leave(u32),
+    /// The node leaves the region, and stays out for this time.
+    Standby(u32, Micros),
+    /// The bridge stops cleanly once it has left the region. With `true`, Corosync then stops too.
+    Stop(u32, bool),
+    StopEngine(u32),
+    /// Ends a `Stop`.
+    Return(u32),
+    /// The whole node is frozen for this time.
+    Pause(u32, Micros),
+    BreakDevice(Micros),
+    /// An administrator starts the ring of this node without the other nodes.
+    Unblock(u32),
+    /// The last step of that, unless the cluster has changed since this time.
+    ForceQuorum(u32, Micros),
     PowerOff(u32),
     PowerOn(u32),
     /// The node is fenced, and all other nodes receive the confirmation within [`MAX_CONFIRM_DELAY`].
@@ -39,6 +54,12 @@ impl Sim {
         let mut time = if self.has_one_fault { 30 * SEC } else { 5 * SEC };
         while time < HEAL_TIME - 10 * SEC {
             let node = 1 + self.rng.below(self.nodes.len() as u64) as u32;
+            if !self.has_one_fault && self.fence == FencePolicy::Confirm && self.rng.chance(30) {
+                self.schedule_operation(time, node);
+                time += self.rng.below(25 * SEC);
+                continue;
+            }
+
             let duration = self.rng.below(8 * SEC);
             let (fault, end) = match self.rng.below(9) {
                 _ if self.has_one_fault && self.rng.chance(60) => {
@@ -80,6 +101,60 @@ impl Sim {
         self.schedule(HEAL_TIME, Event::Fault(Fault::HealAll));
     }
 
+    /// Schedules one of the sequences of faults that occur in operation, but that chance would rarely produce.
+    fn schedule_operation(&mut self, time: Micros, node: u32) {
+        let all: Vec<_> = self.nodes.keys().copied().collect();
+        let other = 1 + node % all.len() as u32;
+        let others = all.iter().copied().filter(|one| *one != node);
+        let mut steps = Vec::new();
+        match self.rng.below(4) {
+            // A node reboots before its fence.
+            0 => {
+                steps.push((0, Fault::BreakDevice(self.rng.below(15 * SEC))));
+                steps.extend([(0, Fault::PowerOff(node)), (self.rng.below(5 * SEC), Fault::PowerOn(node))]);
+            }
+            // The peers of a paused node leave.
+            1 => {
+                steps.extend([(0, Fault::BreakDevice(10 * SEC)), (0, Fault::Pause(node, 6 * SEC))]);
+                for peer in others {
+                    steps.push((3 * SEC, Fault::Standby(peer, 3 * SEC + self.rng.below(15 * SEC))));
+                    if self.rng.chance(30) {
+                        steps.extend([(4 * SEC, Fault::Stop(peer, false)), (20 * SEC, Fault::Return(peer))]);
+                    }
+                }
+            }
+            // During the maintenance of one node, another restarts or fails, and the region is joined anew.
+            2 => {
+                steps.extend([(0, Fault::Stop(node, self.rng.chance(60))), (35 * SEC, Fault::Return(node))]);
+                if self.rng.chance(70) {
+                    steps.extend(others.map(|peer| (3 * SEC, Fault::Standby(peer, 10 * SEC))));
+                }
+                let (fault, end) = match self.rng.below(4) {
+                    0 => (Fault::PowerOff(other), Fault::PowerOn(other)),
+                    // The node returns while its peer cannot see that.
+                    1 => {
+                        steps.push((4 * SEC, Fault::Return(node)));
+                        steps.push((9 * SEC, Fault::Partition(1 << node)));
+                        (Fault::Partition(1 << other), Fault::Heal)
+                    }
+                    _ => (Fault::Stop(other, true), Fault::Return(other)),
+                };
+                let end_time = if matches!(end, Fault::Heal) { 22 * SEC } else { 8 * SEC };
+                steps.extend([(4 * SEC, fault), (end_time, end)]);
+            }
+            // After a power failure, only one node boots at first.
+            _ => {
+                steps.extend(all.iter().map(|one| (0, Fault::PowerOff(*one))));
+                steps.extend([(SEC, Fault::PowerOn(node)), (6 * SEC, Fault::Unblock(node))]);
+                steps.extend(others.map(|peer| (8 * SEC + self.rng.below(15 * SEC), Fault::PowerOn(peer))));
+            }
+        }
+
+        for (after, fault) in steps.into_iter().filter(|(after, _)| time + after < HEAL_TIME) {
+            self.schedule(time + after, Event::Fault(fault));
+        }
+    }
+
     pub(crate) fn inject(&mut self, fault: Fault) {
         self.log(|| format!("fault: {fault:?}"));
         let detection_delay = match fault {
@@ -119,6 +194,41 @@ impl Sim {
             Fault::SilentMember(node, joins) => return self.set_silent_member(node, joins),
             Fault::FreezeBridge(node, time) => return self.freeze_bridge(node, time),
             Fault::Leave(node) => return self.schedule_input(0, node, Input::Leave),
+            Fault::Standby(node, time) => {
+                self.node(node).standby_until = (self.now + time).min(HEAL_TIME);
+                return self.schedule_input(0, node, Input::Leave);
+            }
+            Fault::Stop(node, stops_engine) => return self.stop_bridge(node, stops_engine),
+            Fault::StopEngine(node) if !self.nodes[&node].in_maintenance => return,
+            // Corosync must deliver the bridge's leave first.
+            Fault::StopEngine(node) if !self.engine.is_free(node, Channel::Bridges) => {
+                return self.schedule(100 * MS, Event::Fault(fault));
+            }
+            Fault::StopEngine(node) => {
+                self.kill_engine(node);
+                0
+            }
+            Fault::Return(node) => {
+                self.end_maintenance(node);
+                SEC
+            }
+            Fault::Pause(node, time) => {
+                self.freeze_bridge(node, time);
+                self.node(node).bridge.iter_mut().for_each(|bridge| bridge.is_paused = true);
+                self.engine.state_mut(node).frozen = true;
+                self.schedule(time, Event::Fault(Fault::ThawEngine(node)));
+                TOKEN_TIMEOUT
+            }
+            Fault::BreakDevice(time) => return self.device_broken_until = self.now + time,
+            Fault::Unblock(node) => {
+                self.unblock(node);
+                TOKEN_TIMEOUT
+            }
+            Fault::ForceQuorum(node, since) => {
+                return if self.last_change <= since && self.engine.can_deliver(node) {
+                    self.force_quorum(node);
+                };
+            }
             Fault::PowerOff(node) => {
                 self.power_off(node);
                 TOKEN_TIMEOUT
@@ -129,10 +239,12 @@ impl Sim {
             }
             Fault::Fence(node) => {
                 self.power_off(node);
-                let incarnations =
-                    self.nodes.values().filter_map(|state| Some(state.bridge.as_ref()?.incarnation));
-                for incarnation in incarnations.collect::<Vec<_>>() {
-                    self.schedule_within(MAX_CONFIRM_DELAY, Event::Input(incarnation, Input::Fenced(node)));
+                for bridge in self.nodes.keys().copied().collect::<Vec<_>>() {
+                    let after = self.rng.below(MAX_CONFIRM_DELAY);
+                    self.schedule_input(after, bridge, Input::Fenced(node));
+                    if let Some(id) = self.nodes[&bridge].bridge.as_ref().map(|bridge| bridge.id) {
+                        self.schedule(after, Event::Input(id, Input::Fenced(node)));
+                    }
                 }
                 TOKEN_TIMEOUT
             }
@@ -141,6 +253,7 @@ impl Sim {
                 self.schedule(10 * SEC, Event::ReviewFences);
                 for node in self.engine.nodes.keys().copied().collect::<Vec<_>>() {
                     self.power_on(node);
+                    self.end_maintenance(node);
                     let state = self.engine.state_mut(node);
                     state.side = 0;
                     state.frozen = false;
@@ -151,8 +264,34 @@ impl Sim {
 
         // The fault may have separated some nodes from the majority, so they no longer count as healthy.
         self.mark_minority_unhealthy();
+        self.last_change = self.now;
         let jitter = self.rng.below(100 * MS);
         self.schedule(detection_delay + jitter, Event::FormRings);
+    }
+
+    fn stop_bridge(&mut self, node: u32, stops_engine: bool) {
+        let Some(bridge) = self.nodes[&node].bridge.as_ref().filter(|_| !self.healed) else { return };
+        let id = bridge.id;
+        if bridge.membership.is_some() || bridge.frozen_until > self.now || self.is_using(node) {
+            self.node(node).standby_until = self.now + SEC;
+            self.schedule_input(0, node, Input::Leave);
+            return self.schedule(200 * MS, Event::Fault(Fault::Stop(node, stops_engine)));
+        }
+
+        let state = self.node(node);
+        (state.bridge, state.in_maintenance) = (None, true);
+        self.last_change = self.now;
+        self.departed(id, Departure::Left);
+        if stops_engine {
+            self.schedule(200 * MS, Event::Fault(Fault::StopEngine(node)));
+        }
+    }
+
+    fn end_maintenance(&mut self, node: u32) {
+        if std::mem::take(&mut self.node(node).in_maintenance) {
+            self.schedule(0, Event::Fault(Fault::StartEngine(node)));
+            self.schedule_within(2 * SEC, Event::Start(node));
+        }
     }
 
     fn freeze_bridge(&mut self, node: u32, time: Micros) {
@@ -162,6 +301,7 @@ impl Sim {
         if let Some(bridge) = &mut state.bridge {
             // Assume that the bridge reported to its watchdog just before it froze.
             bridge.last_report.0 = now;
+            bridge.is_paused &= bridge.frozen_until > now;
             bridge.frozen_until = bridge.frozen_until.max(now + time);
         }
     }
@@ -182,13 +322,18 @@ impl Sim {
     fn kill_engine(&mut self, node: u32) {
         let state = self.engine.state_mut(node);
         (state.running, state.frozen) = (false, false);
-        self.schedule_input(16 * MS, node, Input::GiveUp(Reason::EngineLost));
+        match &self.nodes[&node].bridge {
+            Some(bridge) if bridge.membership.is_none() => self.kill_bridge(node),
+            _ => self.schedule_input(16 * MS, node, Input::GiveUp(Reason::EngineLost)),
+        }
     }
 
-    /// Schedules an input for the node's current bridge, if it has one.
+    /// Schedules an input for the node's current membership, if it has one.
     fn schedule_input(&mut self, after: Micros, node: u32, input: Input) {
-        if let Some(bridge) = &self.nodes[&node].bridge {
-            self.schedule(after, Event::Input(bridge.incarnation, input));
+        if let Some(membership) =
+            self.nodes[&node].bridge.as_ref().and_then(|bridge| bridge.membership.as_ref())
+        {
+            self.schedule(after, Event::Input(membership.group.incarnation(), input));
         }
     }
 
@@ -196,12 +341,14 @@ impl Sim {
         self.kill_engine(node);
         let state = self.nodes.get_mut(&node).unwrap();
         (state.powered, state.healthy, state.bridge) = (false, false, None);
+        (state.is_fenced, state.stale_user) = (false, None);
+        state.boot += 1;
         state.tree.clear();
         state.fence_requests.clear();
     }
 
     fn power_on(&mut self, node: u32) {
-        if !self.engine.nodes[&node].running {
+        if !self.engine.nodes[&node].running && self.nodes[&node].bridge.is_none() {
             self.engine.start(node);
         }
         if !std::mem::replace(&mut self.nodes.get_mut(&node).unwrap().powered, true) {

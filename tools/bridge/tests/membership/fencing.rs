@@ -1,11 +1,16 @@
 //! The fence devices of the simulated cluster, and the programs that use them.
 
-use uo2cb_bridge::membership::{FencePolicy, Incarnation};
+use std::collections::BTreeSet;
 
+use uo2cb_bridge::membership::{FencePolicy, Group, Incarnation, Input};
+
+use crate::bridge::{Bridge, Membership};
 use crate::faults::{Fault, TOKEN_TIMEOUT};
-use crate::sim::{Bridge, Event, MS, SEC, Sim, instant, us};
+use crate::sim::{Event, MS, SEC, Sim, instant, us};
 
 const RETRY_INTERVAL: u64 = 5 * SEC;
+/// How long `--fence-peer` waits before it starts a run.
+const GATHER_TIME: u64 = SEC;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Device {
@@ -16,41 +21,129 @@ pub(crate) enum Device {
 }
 
 /// The incarnations that `uo2cb bridge status` lists as unfenced.
-fn awaited_fences(bridge: &Bridge) -> impl Iterator<Item = Incarnation> {
-    bridge.group.unfenced().chain(bridge.group.unfenced_elsewhere())
+fn awaited_fences(group: &Group) -> impl Iterator<Item = Incarnation> {
+    group.unfenced().chain(group.unfenced_elsewhere())
 }
 
 impl Sim {
-    /// Node `by` asks for a fence of `target`. Like Pacemaker's fencer, the device carries out the request even if the
-    /// bridge gives up the region meanwhile. A slow fence outlasts any partition.
-    pub(crate) fn request_fence(&mut self, target: Incarnation, by: u32) {
-        if self.fence == FencePolicy::Confirm
-            && !self.is_fenced(by)
-            && self.nodes.get_mut(&by).unwrap().fence_requests.insert(target)
-        {
-            let limit = if self.rng.chance(30) { 15 * SEC } else { 4 * SEC };
-            self.schedule_within(limit, Event::Fence(target, by));
+    /// Asks for the fences that the bridge waits for. Without `--fence-peer`, an administrator does that, who may be
+    /// less patient.
+    pub(crate) fn request_fences(&mut self, id: Incarnation) {
+        let (now, by) = (self.now, id.node);
+        let is_automatic = self.nodes[&by].fences_peers;
+        if self.fence != FencePolicy::Confirm || self.is_fenced(by) {
+            return;
         }
-    }
+        let Some(Bridge { membership: Some(Membership { group, fence_times, .. }), roster, .. }) =
+            self.bridge(id)
+        else {
+            return;
+        };
 
-    /// Requests the fences that a node may have missed, as a resource agent's monitor action does.
-    pub(crate) fn repeat_fence_requests(&mut self) {
-        let mut requests = Vec::new();
-        for (by, state) in &self.nodes {
-            let targets = state.bridge.iter().flat_map(awaited_fences);
-            requests.extend(targets.map(|target| (target, *by)));
+        let is_quorate = group.ring().is_some_and(|(_, quorate)| quorate);
+        let mut members = Vec::new();
+        for target in group.required_fences().filter(|target| target.node != by) {
+            let time = fence_times.entry(target).or_insert(now + GATHER_TIME);
+            if !is_quorate || is_automatic && roster.awaits_proof(instant(now), target.node) {
+                *time = now + GATHER_TIME;
+            }
+            members.extend(Some(target).filter(|_| *time <= now));
         }
+        let blocks = |node: u32| is_quorate && group.outsiders().any(|outsider| outsider == node);
+        let absences: Vec<_> = roster.absences().filter(|absence| blocks(absence.incarnation.node)).collect();
 
-        for (target, by) in requests {
+        for target in members {
             self.request_fence(target, by);
         }
+        for absence in absences {
+            let is_due = now >= us(absence.awaited_until) || self.rng.chance(15);
+            let node = absence.incarnation.node;
+            if !is_due || self.nodes[&by].fence_requests.contains(&absence.incarnation) {
+                continue;
+            }
+
+            if self.nodes[&node].fenced_in_history.is_some_and(|time| time > us(absence.since)) {
+                self.bridge(id).unwrap().roster.confirm_fence(instant(now), absence.incarnation);
+            } else {
+                self.check_fence_of_absent(node, by);
+                self.node(by).fence_requests.insert(absence.incarnation);
+                let after = 2 * SEC + self.rng.below(4 * SEC);
+                self.schedule(after, Event::FenceAbsent(absence.incarnation, id));
+            }
+        }
     }
 
-    /// If no running bridge knows of a fence of a node's storage, only that node's I/O errors can end its membership.
+    /// Node `by` asks for a fence of `target`. Like Pacemaker's fencer, the device carries out the request even if the
+    /// bridge gives up the region meanwhile. A slow fence outlasts any partition.
+    fn request_fence(&mut self, target: Incarnation, by: u32) {
+        if !self.node(by).fence_requests.insert(target) {
+            return;
+        }
+        if self.nodes[&by].fences_peers {
+            self.check_fence_of_member(target, by);
+        }
+        let limit = if self.rng.chance(30) { 15 * SEC } else { 4 * SEC };
+        self.schedule_within(limit, Event::Fence(target, by));
+    }
+
+    /// An administrator powers off the nodes outside the ring of `by`, which has no quorum. They confirm that to the
+    /// bridge or to Pacemaker, and then grant quorum. A bridge that is told of too few nodes must refuse.
+    pub(crate) fn unblock(&mut self, by: u32) {
+        let now = self.now;
+        let is_ready = |bridge: &&Bridge| bridge.frozen_until < now && now > self.last_change + SEC;
+        let Some(id) = self.nodes[&by].bridge.as_ref().filter(is_ready).map(|bridge| bridge.id) else {
+            return;
+        };
+        if !self.engine.can_deliver(by) || self.engine.has_quorum(by) {
+            return;
+        }
+
+        let ring_nodes = &self.engine.nodes[&by].ring_nodes;
+        let missing: BTreeSet<_> =
+            self.nodes.keys().copied().filter(|node| !ring_nodes.contains(node)).collect();
+        let is_partial = self.rng.chance(25);
+        let fenced: BTreeSet<_> = missing.into_iter().skip(is_partial.into()).collect();
+        for node in &fenced {
+            self.power_off(*node);
+            self.node(*node).fenced_in_history = Some(now);
+        }
+
+        if is_partial || self.rng.chance(50) {
+            let result = self.bridge(id).unwrap().roster.confirm_without_quorum(instant(now), &fenced);
+            match result {
+                Ok(()) => self.observe_confirmation(by, &fenced),
+                Err(_) if is_partial => {}
+                Err(why) => {
+                    self.violation = Some(format!("n{by} refuses the confirmation of {fenced:?}: {why:?}"))
+                }
+            }
+            fenced.iter().for_each(|node| self.node(*node).fenced_in_history = None);
+        } else {
+            self.bridge(id).unwrap().knowledge.confirmed_to_pacemaker = fenced;
+        }
+        if !is_partial {
+            self.schedule_within(2 * SEC, Event::Fault(Fault::ForceQuorum(by, now)));
+        }
+    }
+
+    /// If no member knows of a fence of a node's storage, only that node's I/O errors can end its membership.
+    pub(crate) fn reset_members_with_unknown_fences(&mut self) {
+        for node in self.nodes.keys().copied().collect::<Vec<_>>() {
+            let witness = self.nodes[&node].fence_witness;
+            if self.is_fenced(node)
+                && self.is_using(node)
+                && witness.is_none_or(|by| self.membership(by).is_none())
+            {
+                self.reboot(node);
+            }
+        }
+    }
+
+    /// A node whose storage is fenced must be reset before the last bridge that knows of that stops.
     pub(crate) fn reset_nodes_with_forgotten_fences(&mut self) {
         for node in self.nodes.keys().copied().collect::<Vec<_>>() {
-            let witness = self.nodes[&node].bridge.as_ref().and_then(|bridge| bridge.fence_witness);
-            if self.is_fenced(node) && witness.is_none_or(|witness| self.bridge(witness).is_none()) {
+            let witness = self.nodes[&node].fence_witness;
+            if self.is_fenced(node) && witness.is_none_or(|witness| self.owner(witness).is_none()) {
                 self.reboot(node);
             }
         }
@@ -61,7 +154,7 @@ impl Sim {
         if !self.nodes[&by].fence_requests.contains(&target) {
             return;
         }
-        if !self.healed && self.rng.chance(20) {
+        if !self.healed && (self.now < self.device_broken_until || self.rng.chance(20)) {
             self.log(|| format!("n{by} fails to fence {target:?}"));
             return self.schedule(RETRY_INTERVAL, Event::Fence(target, by));
         }
@@ -73,32 +166,19 @@ impl Sim {
     }
 
     pub(crate) fn confirm_fence(&mut self, target: Incarnation, by: u32) {
-        let waits = |bridge: &&Bridge| awaited_fences(bridge).any(|dead| dead == target);
-        let Some(bridge) = self.nodes[&by].bridge.as_ref().filter(waits) else { return };
-        let witness = bridge.incarnation;
-
-        self.call(witness, Event::Confirm(target, by));
-        if let Some(fenced) = self.bridge(target) {
-            fenced.fence_witness = Some(witness);
+        let membership = self.nodes[&by].bridge.as_ref().and_then(|bridge| bridge.membership.as_ref());
+        let waits = |group: &&Group| awaited_fences(group).any(|dead| dead == target);
+        let Some(witness) = membership.map(|one| &one.group).filter(waits).map(Group::incarnation) else {
+            return;
+        };
+        let thaw_time = self.owner(witness).unwrap().frozen_until;
+        if thaw_time > self.now {
+            return self.defer(thaw_time, Event::Confirm(target, by));
         }
-    }
 
-    /// Asks for a fence of each absent node that blocks the first join of the bridge `by`. An administrator may do that
-    /// earlier than `--fence-peer` would.
-    pub(crate) fn request_fences_of_absent(&mut self, by: Incarnation) {
-        let Some(Bridge { group, roster, .. }) = self.bridge(by) else { return };
-        let blockers: Vec<_> = roster
-            .absences()
-            .filter(|absence| group.outsiders().any(|node| node == absence.incarnation.node))
-            .collect();
-
-        for absence in blockers {
-            if self.nodes.get_mut(&by.node).unwrap().fence_requests.insert(absence.incarnation) {
-                let grace =
-                    if self.rng.chance(50) { 0 } else { us(absence.awaited_until).saturating_sub(self.now) };
-                let after = grace + 2 * SEC + self.rng.below(4 * SEC);
-                self.schedule(after, Event::FenceAbsent(absence.incarnation, by));
-            }
+        self.call(witness, Event::Input(witness, Input::Fenced(target.node)));
+        if self.membership(target).is_some() || self.nodes[&target.node].fence_witness.is_none() {
+            self.node(target.node).fence_witness = Some(witness);
         }
     }
 
@@ -111,6 +191,7 @@ impl Sim {
         }
 
         self.fence(absence.node);
+        self.node(absence.node).fence_witness = Some(by);
         let now = instant(self.now);
         self.bridge(by).unwrap().roster.confirm_fence(now, absence);
         self.schedule(0, Event::Timeout(by));
@@ -118,14 +199,14 @@ impl Sim {
 
     /// Whether this node's storage is fenced.
     pub(crate) fn is_fenced(&self, node: u32) -> bool {
-        self.nodes[&node].bridge.as_ref().is_some_and(|bridge| bridge.is_fenced)
+        self.nodes[&node].is_fenced
     }
 
     /// Fences the node of `target`, and confirms the fence to node `by`. If `target` is no longer running, only the
     /// confirmation is sent.
     fn fence_and_confirm(&mut self, target: Incarnation, by: u32) {
         self.schedule_within(500 * MS, Event::Confirm(target, by));
-        if self.bridge(target).is_some() {
+        if self.membership(target).is_some() || self.nodes[&target.node].stale_user == Some(target) {
             self.fence(target.node);
         }
     }
@@ -134,7 +215,8 @@ impl Sim {
         match self.device {
             Device::Storage => {
                 let state = self.nodes.get_mut(&node).unwrap();
-                state.bridge.iter_mut().for_each(|bridge| bridge.is_fenced = true);
+                (state.is_fenced, state.fence_witness) = (state.bridge.is_some(), None);
+                state.stale_user = None;
                 state.fence_requests.clear();
             }
             Device::Power => self.reboot(node),

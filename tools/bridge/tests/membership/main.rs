@@ -1,15 +1,18 @@
 //! Runs the membership protocol on simulated clusters. Rings split and merge, sometimes through transient
-//! rings, and nodes, Corosync instances and bridges crash, freeze and recover. `sim.rs` has the cluster,
-//! `corosync_model.rs` the Corosync model, `fencing.rs` the fence devices, and `faults.rs` the faults. A cluster has
-//! three to five nodes, or two with Corosync's `two_node` option.
+//! rings, and nodes, Corosync instances and bridges crash, freeze and recover. `sim.rs` has the cluster and its safety,
+//! `bridge.rs` the bridges, `corosync_model.rs` the Corosync model, `fencing.rs` the fence devices and the administrator,
+//! `faults.rs` the faults, and `needless_fences.rs` the rule that each fence is needed. A cluster has three to five nodes,
+//! or two with Corosync's `two_node` option.
 //!
 //! `UO2CB_MEMBERSHIP_RUNS` sets the number of simulated clusters (default 600), and `UO2CB_MEMBERSHIP_FIRST`
 //! the first seed.
 #![allow(clippy::unwrap_used)]
 
+mod bridge;
 mod corosync_model;
 mod faults;
 mod fencing;
+mod needless_fences;
 mod sim;
 
 use sim::Sim;
@@ -32,7 +35,7 @@ fn invariants_hold_under_random_faults() {
         parts.into_iter().flat_map(|part| part.join().unwrap()).collect()
     });
     failed.sort_unstable();
-    for (seed, found) in failed.iter().take(5) {
+    for (seed, found) in failed.iter().take(20) {
         println!("{seed}: {found}");
     }
     let Some((seed, found)) = failed.first() else { return };

@@ -1,0 +1,145 @@
+//! Checks that every fence that a bridge requests is needed: by what it could know, the node may still use the region.
+//!
+//! The knowledge is taken from the simulated world, and not from the bridge's own state.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use uo2cb_bridge::membership::{Departure, Incarnation, Member};
+
+use crate::sim::{MS, Micros, SEC, Sim};
+
+/// The time in which news reaches all bridges of a ring.
+const NEWS_TIME: Micros = 800 * MS;
+/// A node that is back in the ring starts its bridge within this time.
+const BOOT_TIME: Micros = 5 * SEC;
+
+/// What has happened in the presence of one bridge.
+#[derive(Default)]
+pub(crate) struct Knowledge {
+    /// The nodes that need no fence, each with the reason.
+    pub(crate) idle: BTreeMap<u32, &'static str>,
+    /// The nodes whose fence an administrator has confirmed to Pacemaker in this ring.
+    pub(crate) confirmed_to_pacemaker: BTreeSet<u32>,
+    last_quorate_ring: BTreeSet<u32>,
+    /// The nodes that have been in this bridge's ring ever since that one.
+    companions: BTreeSet<u32>,
+    arrivals: BTreeMap<u32, Micros>,
+    own_clean_leaves: BTreeSet<Incarnation>,
+    /// The incarnations that have left cleanly while this bridge's node was paused, if all nodes have been in its ring
+    /// since it resumed.
+    missed_clean_leaves: BTreeSet<Incarnation>,
+}
+
+impl Sim {
+    fn knowledge(&mut self, node: u32) -> Option<&mut Knowledge> {
+        self.node(node).bridge.as_mut().map(|bridge| &mut bridge.knowledge)
+    }
+
+    pub(crate) fn observe_bridges(
+        &mut self,
+        node: u32,
+        left: &[(Member, Departure)],
+        joined: &[(Member, bool)],
+    ) {
+        let Some(knowledge) = self.knowledge(node) else { return };
+        for (member, _) in left.iter().filter(|(_, how)| *how == Departure::Left) {
+            knowledge.idle.insert(member.node, "has stopped cleanly");
+        }
+        for (member, _) in joined {
+            knowledge.idle.remove(&member.node);
+            knowledge.confirmed_to_pacemaker.remove(&member.node);
+        }
+    }
+
+    pub(crate) fn observe_ring(&mut self, node: u32, has_stayed: impl Fn(&u32) -> bool) {
+        let (now, nodes) = (self.now, self.engine.nodes[&node].ring_nodes.clone());
+        let is_clear_minority = nodes.len() > 2 && nodes.len() == self.nodes.len();
+        self.last_change = now;
+        self.node(node).fenced_in_history.take_if(|_| nodes.len() > 1);
+        for bridge in self.nodes.values_mut().filter_map(|other| other.bridge.as_mut()) {
+            bridge.knowledge.confirmed_to_pacemaker.retain(|fenced| *fenced != node || nodes.len() == 1);
+        }
+
+        let Some(knowledge) = self.knowledge(node) else { return };
+        knowledge.confirmed_to_pacemaker.clear();
+        knowledge.missed_clean_leaves.retain(|_| is_clear_minority);
+        knowledge.companions.retain(&has_stayed);
+        knowledge
+            .arrivals
+            .extend(nodes.into_iter().filter(|other| !has_stayed(other)).map(|other| (other, now)));
+    }
+
+    /// Idle nodes may have joined the region if they could form a quorum with a node that is not idle.
+    pub(crate) fn observe_quorum(&mut self, node: u32) {
+        let (nodes, quorate) = (self.engine.nodes[&node].ring_nodes.clone(), self.engine.has_quorum(node));
+        let all: Vec<_> = self.nodes.keys().copied().collect();
+        let Some(knowledge) = self.knowledge(node) else { return };
+
+        let Knowledge { idle, last_quorate_ring, companions, .. } = knowledge;
+        let is_known = |other: &u32| *other == node || companions.contains(other) || idle.contains_key(other);
+        let had_quorum = quorate && (companions == last_quorate_ring || *companions == nodes);
+        if !had_quorum && !all.iter().all(is_known) {
+            idle.clear();
+        }
+        if quorate {
+            (*last_quorate_ring, *companions) = (nodes.clone(), nodes);
+        } else {
+            last_quorate_ring.clear();
+        }
+    }
+
+    /// Records that an administrator's confirmation on `node` has succeeded.
+    pub(crate) fn observe_confirmation(&mut self, node: u32, fenced: &BTreeSet<u32>) {
+        let nodes = self.engine.nodes[&node].ring_nodes.clone();
+        let knowledge = self.knowledge(node).unwrap();
+        knowledge.idle.extend(fenced.iter().map(|other| (*other, "was confirmed as fenced")));
+        knowledge.companions = nodes;
+    }
+
+    pub(crate) fn observe_clean_leave(&mut self, incarnation: Incarnation) {
+        let now = self.now;
+        self.knowledge(incarnation.node).unwrap().own_clean_leaves.insert(incarnation);
+        for bridge in self.nodes.values_mut().filter_map(|node| node.bridge.as_mut()) {
+            if bridge.is_paused && now < bridge.frozen_until {
+                bridge.knowledge.missed_clean_leaves.insert(incarnation);
+            }
+        }
+    }
+
+    /// Whether the bridges in the ring of `node` have had time to exchange what they know.
+    fn is_informed(&self, node: u32) -> bool {
+        let bridges =
+            self.engine.nodes[&node].ring_nodes.iter().filter_map(|other| self.nodes[other].bridge.as_ref());
+        let since = bridges.map(|bridge| bridge.frozen_until).fold(self.last_change, Micros::max);
+        self.engine.can_deliver(node) && self.engine.has_quorum(node) && self.now >= since + NEWS_TIME
+    }
+
+    pub(crate) fn check_fence_of_member(&mut self, target: Incarnation, by: u32) {
+        if !self.is_informed(by) || !self.engine.same_ring(by, target.node) {
+            return;
+        }
+
+        let (node, knowledge) =
+            (&self.nodes[&target.node], &self.nodes[&by].bridge.as_ref().unwrap().knowledge);
+        let has_rebooted = self.boots[&target] != node.boot;
+        let is_booting = knowledge.arrivals.get(&target.node).is_some_and(|time| self.now < time + BOOT_TIME);
+        let why = match &node.bridge {
+            Some(_) if has_rebooted && !self.is_using(target.node) => "has rebooted",
+            None if has_rebooted && is_booting => "is about to start its bridge",
+            Some(bridge) if bridge.knowledge.own_clean_leaves.contains(&target) => "has left cleanly",
+            _ if knowledge.missed_clean_leaves.contains(&target) => "has left during its pause",
+            _ => return,
+        };
+        self.violation = Some(format!("n{by} fences n{}, which {why}", target.node));
+    }
+
+    pub(crate) fn check_fence_of_absent(&mut self, node: u32, by: u32) {
+        let knowledge = &self.nodes[&by].bridge.as_ref().unwrap().knowledge;
+        let in_history =
+            knowledge.confirmed_to_pacemaker.contains(&node).then_some("was confirmed to Pacemaker");
+        if let Some(why) = knowledge.idle.get(&node).copied().or(in_history).filter(|_| self.is_informed(by))
+        {
+            self.violation = Some(format!("n{by} fences n{node}, which {why}"));
+        }
+    }
+}
