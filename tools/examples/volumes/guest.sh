@@ -30,12 +30,16 @@ END
 }
 
 start_corosync() {
+    # All nodes share one key. It need not be secret in a lab. For a real cluster, use corosync-keygen.
+    printf %0128d 0 >/etc/corosync/authkey
     # The timeouts are long, because an emulated guest can stall for seconds.
     cat >/etc/corosync/corosync.conf <<END
 totem {
     version: 2
     cluster_name: lab
-    transport: udpu
+    transport: knet
+    crypto_cipher: aes256
+    crypto_hash: sha256
     token: 15000
     consensus: 18000
     join: 1000
