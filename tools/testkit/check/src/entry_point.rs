@@ -9,16 +9,16 @@ use uo2cb_sys::atomic_file::check_contents_not_input;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::as_operand;
 
-use crate::cancel::Cancel;
 use crate::config::CommonConfig;
-use crate::output_dir_lock::OutputLock;
+use crate::output_dir::output_dir_lock::OutputLock;
 use crate::pacemaker;
 use crate::pacemaker::config::PacemakerConfig;
+use crate::results::summary::{Reporter, Summary};
 use crate::stack::campaign;
 use crate::stack::config::StackConfig;
 use crate::stack::fault_type::FaultType;
 use crate::stack::schedule::Schedule;
-use crate::summary::{Reporter, Summary};
+use crate::workers::cancel::Cancel;
 
 /// The system under test.
 #[expect(clippy::large_enum_variant, reason = "a process has only one")]

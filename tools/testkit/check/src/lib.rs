@@ -12,36 +12,31 @@
 //!
 //! [`fail_each`] implements `uo2cb fail-each`, which tests a single command in sandboxes instead of labs.
 //!
-//! The other modules are shared. They manage the output directory, run labs in parallel, and report the verdict.
+//! The three checks share the other directories, which import nothing from them:
+//!
+//! | Directory | Job |
+//! |---|---|
+//! | `output_dir` | Locks the output directory, and knows which of its files are the check's own. |
+//! | `lab` | Controls the lab of one run, and the stacks on its nodes. |
+//! | `workers` | Performs runs in parallel, and cancels them. |
+//! | `results` | Reports the verdict. |
 //!
 //! In unit tests, these files take the place of a lab:
 //!
 //! - `stack/test_history.rs` builds the history of a run.
-//! - `stack/shrink/search_tests.rs` and `fail_each/tests.rs` have fake runs.
+//! - `stack/minimizing/shrink/search_tests.rs` and `fail_each/tests.rs` have fake runs.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
-mod admission;
-mod artifact_paths;
-mod cancel;
 mod config;
 mod entry_point;
-mod error_extraction;
 pub mod fail_each;
-mod guidelines;
-mod journal_writer;
-mod junit;
-mod lab_command;
-mod output_dir_lock;
-mod owned_files;
+mod lab;
+mod output_dir;
 mod pacemaker;
-mod parallel;
+mod results;
 mod stack;
-mod stack_output;
-mod stack_process;
-mod summary;
-mod text_format;
+mod workers;
 
-pub use cancel::Cancel;
 pub use config::{CommonConfig, DEFAULT_OUTPUT};
 pub use entry_point::{Target, run_check};
 pub use pacemaker::config::PacemakerConfig;
@@ -49,3 +44,4 @@ pub use stack::config::{MAX_NODES, MAX_REGIONS, StackConfig};
 pub use stack::fault_type::FaultType;
 pub use stack::schedule::Schedule;
 pub use uo2cb_pacemaker::Scenario;
+pub use workers::cancel::Cancel;

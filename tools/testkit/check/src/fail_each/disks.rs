@@ -14,7 +14,7 @@ use uo2cb_sys::loop_device;
 
 use super::config::{Disk, SandboxConfig};
 use super::trial::RunDir;
-use crate::cancel::Cancel;
+use crate::workers::cancel::Cancel;
 
 const BLOCK_BYTES: usize = 4096;
 const READ_BYTES: usize = 1 << 20;

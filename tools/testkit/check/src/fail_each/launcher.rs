@@ -17,7 +17,7 @@ use super::disks;
 use super::execution::Capture;
 use super::fault::Fault;
 use super::trial::{Plan, RunDir, Trial};
-use crate::cancel::Cancel;
+use crate::workers::cancel::Cancel;
 
 const DIR_PREFIX: &str = "uo2cb-fail-each-";
 /// More than `uo2cb run` accepts.

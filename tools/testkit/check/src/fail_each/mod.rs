@@ -44,9 +44,9 @@ use self::report::{Report, Run};
 pub use self::rules::Rule;
 use self::trial::Trial;
 pub use self::trial::{RunDir, perform_trial};
-use crate::cancel::Cancel;
-use crate::parallel::run_parallel;
-use crate::summary::{Reporter, Summary};
+use crate::results::summary::{Reporter, Summary};
+use crate::workers::cancel::Cancel;
+use crate::workers::parallel::run_parallel;
 
 /// Each call needs a sandbox of its own, so a command that polls the tree would take too long.
 const MAX_CALLS: usize = 2_000;

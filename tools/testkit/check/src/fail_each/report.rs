@@ -19,8 +19,8 @@ use super::fault::{Fault, Persistence, rule_after};
 use super::rules::{Finding, Rule, list, quote};
 use super::runtime_hooks::has_sanitizer_log;
 use super::trial::Trial;
-use crate::junit::{Suite, TestCase};
-use crate::summary::{JsonResult, Summary};
+use crate::results::junit::{Suite, TestCase};
+use crate::results::summary::{JsonResult, Summary};
 
 /// How much of each stream's start, and of its end, the reports keep for each run.
 const KEPT_CHARS: usize = 1024;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use uo2cb_pacemaker::{ClusterModel, History};
 use uo2cb_sys::error::CommandError;
 
-use crate::artifact_paths::{append_line, check_writable};
+use crate::lab::artifact_paths::{append_line, check_writable};
 
 pub(super) const EVENTS_FILE: &str = "events";
 pub(super) const INTACT_MARKER: &str = "intact";

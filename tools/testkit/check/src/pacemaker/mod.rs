@@ -29,13 +29,13 @@ use self::outcome::{ScenarioOutcome, ScenarioRun};
 use self::report::{ScenarioResult, Verification, format_failure};
 use self::run::layout;
 use self::terminal_progress::ProgressLine;
-use crate::artifact_paths::TIMELINE_FILE;
-use crate::cancel::Cancel;
 use crate::config::CommonConfig;
-use crate::owned_files;
-use crate::parallel::run_parallel;
-use crate::summary::{Reporter, Summary};
-use crate::text_format::format_elapsed;
+use crate::lab::artifact_paths::TIMELINE_FILE;
+use crate::output_dir::owned_files;
+use crate::results::summary::{Reporter, Summary};
+use crate::results::text_format::format_elapsed;
+use crate::workers::cancel::Cancel;
+use crate::workers::parallel::run_parallel;
 
 const LABS_PER_CPU: usize = 3;
 /// Limits the re-runs that verify suggested fixes. The check verifies fixes for at most this many failure

@@ -7,8 +7,8 @@ use uo2cb_pacemaker::{ClusterModel, Scenario, Verdict};
 use uo2cb_sys::error::CommandError;
 
 use super::terminal_progress::ProgressLine;
-use crate::cancel::Cancel;
 use crate::config::CommonConfig;
+use crate::workers::cancel::Cancel;
 
 #[derive(Clone, Copy)]
 pub(super) struct ScenarioRun<'a> {

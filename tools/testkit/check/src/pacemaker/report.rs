@@ -6,8 +6,8 @@ use uo2cb_protocol::violation_names::pacemaker_violation;
 use uo2cb_protocol::{CheckViolation, CheckedScenario, make};
 
 use super::outcome::ScenarioOutcome;
-use crate::junit::TestCase;
-use crate::text_format::INDENT;
+use crate::results::junit::TestCase;
+use crate::results::text_format::INDENT;
 
 pub(super) struct ScenarioResult {
     pub(super) scenario: Scenario,

@@ -10,9 +10,9 @@ use uo2cb_sys::error::CommandError;
 use super::driver::Driver;
 use super::node_files::write_scenario_files;
 use super::outcome::{ScenarioOutcome, ScenarioRun};
-use crate::artifact_paths::LAB_SUBDIR;
-use crate::lab_command::{run_lab_command, stop_with_timeline};
-use crate::owned_files::{FAULT_MARKERS, Layout, claim, clear};
+use crate::lab::artifact_paths::LAB_SUBDIR;
+use crate::lab::lab_command::{run_lab_command, stop_with_timeline};
+use crate::output_dir::owned_files::{FAULT_MARKERS, Layout, claim, clear};
 
 const MAX_ATTEMPTS: usize = 3;
 

@@ -5,7 +5,7 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use uo2cb_process::set_progress_line;
 
-use crate::text_format::format_elapsed;
+use crate::results::text_format::format_elapsed;
 
 pub(super) struct ProgressLine {
     pub(super) start_time: Instant,

@@ -21,30 +21,31 @@ use uo2cb_sys::escape::escape_path;
 use super::config::{REPRODUCER_DIR, StackConfig};
 use super::context::StackContext;
 use super::fault_type::FaultType;
+use super::generating::action_trials::selected_effects;
+use super::generating::trial_timing::Timings;
+use super::generating::{generator, numbered_steps};
+use super::minimizing::shrink::{Failure, shrink};
+use super::minimizing::shrink_report::{MinimizedRun, RACE_REPEATS, write_timelines};
 use super::outcome::{RequestKind, Run, RunOutcome};
+use super::reporting::coverage::Requested;
+use super::reporting::failure_text::{headline, startup_failure};
+use super::reporting::report::{Report, pass_line};
+use super::reporting::repro_script::script;
+use super::reporting::violated_rules::FailedRun;
+use super::running::parallel::execute_runs;
 use super::saved_reproducers::{SavedReproducers, required_runs};
 use super::schedule::Schedule;
-use crate::admission::AdmissionControl;
-use crate::artifact_paths::{
+use crate::config::CommonConfig;
+use crate::lab::artifact_paths::{
     FULL_TIMELINE_FILE, MINIMAL_DIR, REPRO_SCRIPT_FILE, SCHEDULE_FILE, TIMELINE_FILE, VIOLATION_FILE,
     clear_minimal,
 };
-use crate::cancel::Cancel;
-use crate::config::CommonConfig;
-use crate::lab_command::probe_lab;
-use crate::stack::generating::action_trials::selected_effects;
-use crate::stack::generating::trial_timing::Timings;
-use crate::stack::generating::{generator, numbered_steps};
-use crate::stack::minimizing::shrink::{Failure, shrink};
-use crate::stack::minimizing::shrink_report::{MinimizedRun, RACE_REPEATS, write_timelines};
-use crate::stack::reporting::coverage::Requested;
-use crate::stack::reporting::failure_text::{headline, startup_failure};
-use crate::stack::reporting::report::{Report, pass_line};
-use crate::stack::reporting::repro_script::script;
-use crate::stack::reporting::violated_rules::FailedRun;
-use crate::stack::running::parallel::execute_runs;
-use crate::summary::{Reporter, Summary};
-use crate::{owned_files, stack_process};
+use crate::lab::lab_command::probe_lab;
+use crate::lab::stack_process;
+use crate::output_dir::owned_files;
+use crate::results::summary::{Reporter, Summary};
+use crate::workers::admission::AdmissionControl;
+use crate::workers::cancel::Cancel;
 
 /// The number of rules whose failures are minimized at the same time. The others wait, and then get the same time.
 const PARALLEL_MINIMIZERS: usize = 2;

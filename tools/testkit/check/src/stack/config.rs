@@ -7,7 +7,7 @@ use uo2cb_protocol::StackRule;
 
 use super::fault_type::FaultType;
 use super::schedule::Schedule;
-use crate::owned_files::Layout;
+use crate::output_dir::owned_files::Layout;
 
 /// The region of which all nodes must be members.
 pub(super) const REGION: &str = "R";

@@ -8,11 +8,11 @@ use uo2cb_protocol::StackRule;
 
 use super::config::StackConfig;
 use super::fault_type::FaultType;
-use crate::cancel::Cancel;
+use super::running::crash_loop_detector::CrashLoops;
+use super::running::jobs::Jobs;
+use super::running::progress::Progress;
 use crate::config::CommonConfig;
-use crate::stack::running::crash_loop_detector::CrashLoops;
-use crate::stack::running::jobs::Jobs;
-use crate::stack::running::progress::Progress;
+use crate::workers::cancel::Cancel;
 
 /// The time limit for the nodes to agree on the membership for the first time.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);

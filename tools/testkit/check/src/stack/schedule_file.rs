@@ -18,11 +18,11 @@ use uo2cb_sys::escape::{escape_path, strip_errno};
 use super::actions::{Action, EFFECTS};
 use super::config::{DEFAULT_SEED, MAX_NODES, MAX_REGIONS};
 use super::fault_type::FaultType;
+use super::generating::generator;
+use super::generating::mount_generator::region_name;
 use super::schedule::{PERMANENT, Schedule};
-use crate::stack::generating::generator;
-use crate::stack::generating::mount_generator::region_name;
+use crate::lab::artifact_paths::SCHEDULE_MAGIC;
 
-pub(crate) const MAGIC: &str = "uo2cb-schedule";
 const VERSION: u32 = 1;
 const SETTINGS: [&str; 8] =
     ["nodes", "regions", "seed", "detection-time", "final-kill", "timeout", "reboot-delay", "ignore-rule"];
@@ -91,7 +91,7 @@ pub(super) fn format_step(ScheduledFault { fault, at, duration, .. }: &Scheduled
 impl fmt::Display for Schedule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { nodes, regions, seed, detection_time, final_kill, steps, .. } = self;
-        writeln!(f, "{MAGIC} {VERSION}")?;
+        writeln!(f, "{SCHEDULE_MAGIC} {VERSION}")?;
         writeln!(f, "# `uo2cb help schedule-files` describes this file.")?;
         writeln!(f, "nodes {nodes}\nregions {regions}\nseed {seed}")?;
         if let Some(time) = detection_time {
@@ -220,7 +220,7 @@ impl Schedule {
         }
 
         if seen.is_empty() {
-            return Err(format!("a line `{MAGIC} ...` must precede the steps"));
+            return Err(format!("a line `{SCHEDULE_MAGIC} ...` must precede the steps"));
         }
         if !seen.contains(&"final-kill") {
             schedule.final_kill = generator::final_kill(schedule.seed, schedule.nodes);
@@ -240,12 +240,12 @@ impl Schedule {
         supported: &[FaultType],
     ) -> Result<(), String> {
         if seen.is_empty() {
-            words.parse(&format!("`{MAGIC}`, with which a schedule begins"), |word| {
-                (word == MAGIC).then_some(())
+            words.parse(&format!("`{SCHEDULE_MAGIC}`, with which a schedule begins"), |word| {
+                (word == SCHEDULE_MAGIC).then_some(())
             })?;
             let expected = format!("version {VERSION} (another version needs a newer uo2cb)");
             words.parse(&expected, |word| (word.parse() == Ok(VERSION)).then_some(()))?;
-            seen.push(MAGIC);
+            seen.push(SCHEDULE_MAGIC);
             return Ok(());
         }
 

@@ -24,11 +24,11 @@ use uo2cb_sys::fast_clock::unix_now;
 
 use super::history_file::HistoryFile;
 use super::outcome::{ScenarioOutcome, ScenarioRun};
-use crate::artifact_paths::output_path;
-use crate::journal_writer::record_scenario;
-use crate::lab_command::check_logs;
-use crate::stack_output::OutputPipes;
-use crate::stack_process::{StackLauncher, StackProcess};
+use crate::lab::artifact_paths::output_path;
+use crate::lab::journal_writer::record_scenario;
+use crate::lab::lab_command::check_logs;
+use crate::lab::stack_output::OutputPipes;
+use crate::lab::stack_process::{StackLauncher, StackProcess};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);

@@ -11,7 +11,7 @@ use uo2cb_protocol::{FaultKind, FaultTarget, make};
 use uo2cb_sys::error::CommandError;
 
 use super::{Driver, lab_number};
-use crate::owned_files::fault_markers;
+use crate::output_dir::owned_files::fault_markers;
 
 impl Driver<'_> {
     /// Chooses the random fencing delays in advance, and writes them to files for the mock fence agent. Also

@@ -10,9 +10,9 @@ use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 
 use super::{Driver, Group, lab_number};
-use crate::artifact_paths::output_path;
-use crate::error_extraction::last_error_in;
-use crate::stack_process::StackProcess;
+use crate::lab::artifact_paths::output_path;
+use crate::lab::error_extraction::last_error_in;
+use crate::lab::stack_process::StackProcess;
 
 impl Driver<'_> {
     /// Runs a command in Pacemaker's namespaces on a node. Returns its stdout, or `None` if it fails.

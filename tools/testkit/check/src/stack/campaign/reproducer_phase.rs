@@ -8,8 +8,7 @@ use uo2cb_sys::error::{CommandError, warn};
 use uo2cb_sys::escape::escape_path;
 
 use super::Campaign;
-use crate::admission::AdmissionControl;
-use crate::owned_files;
+use crate::output_dir::owned_files;
 use crate::stack::config::REPRODUCER_DIR;
 use crate::stack::fault_type::FaultType;
 use crate::stack::generating::generator;
@@ -20,6 +19,7 @@ use crate::stack::reporting::report::Report;
 use crate::stack::running::parallel::execute_runs;
 use crate::stack::schedule::Schedule;
 use crate::stack::schedule_file::format_step;
+use crate::workers::admission::AdmissionControl;
 
 enum Replayed {
     Failed,

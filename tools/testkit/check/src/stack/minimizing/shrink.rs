@@ -25,9 +25,7 @@ use super::shrink_candidates::{
     Clues, SHORT_SCHEDULE, candidate_sets, delayed_sets, is_mount, race_sets, short_guess,
 };
 use super::shrink_report::{MinimizedRun, save_sample};
-use crate::admission::AdmissionControl;
-use crate::cancel::Cancel;
-use crate::owned_files::clear;
+use crate::output_dir::owned_files::clear;
 use crate::stack::actions::{is_interruption, is_repeated_delay};
 use crate::stack::context::StackContext;
 use crate::stack::fault_type::FaultType;
@@ -37,6 +35,8 @@ use crate::stack::reporting::failure_text::startup_failure;
 use crate::stack::reporting::fence_loop::fence_loops;
 use crate::stack::running::parallel::execute_runs;
 use crate::stack::schedule::shift_to_start;
+use crate::workers::admission::AdmissionControl;
+use crate::workers::cancel::Cancel;
 
 /// How many times each set of faults is tried. A single run may pass by chance.
 const ATTEMPTS_PER_SET: usize = 2;

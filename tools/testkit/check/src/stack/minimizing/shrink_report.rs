@@ -9,16 +9,16 @@ use uo2cb_sys::error::CommandError;
 use uo2cb_timeline::{Link, Subject, Timeline};
 
 use super::shrink_candidates::is_mount;
-use crate::artifact_paths::{
+use crate::lab::artifact_paths::{
     FULL_TIMELINE_FILE, LAB_SUBDIR, MINIMAL_DIR, TIMELINE_FILE, log_paths, output_path, write_merged_log,
 };
-use crate::owned_files;
+use crate::output_dir::owned_files;
+use crate::results::text_format::INDENT;
 use crate::stack::context::StackContext;
 use crate::stack::outcome::{Run, RunOutcome};
 use crate::stack::reporting::failure_text::{RunKind, explanation};
 use crate::stack::reporting::violated_rules::command_lines;
 use crate::stack::schedule::is_fault;
-use crate::text_format::INDENT;
 
 /// How often the printed command replays a reproducer that fails only sometimes. This many runs fit in parallel.
 pub(crate) const RACE_REPEATS: u64 = 20;

@@ -6,9 +6,9 @@ use uo2cb_sys::escape::escape_path;
 use uo2cb_timeline::{RecordedFault, seconds_since};
 
 use super::fence_loop::fence_loops;
-use crate::guidelines::guideline_lines;
+use super::guidelines::guideline_lines;
+use crate::results::text_format::INDENT;
 use crate::stack::outcome::{MountRequest, RequestKind, Run, RunOutcome};
-use crate::text_format::INDENT;
 
 /// The length of a list of faults that is not a short reproducer. The run's files have the others.
 const MAX_LISTED_FAULTS: usize = 6;

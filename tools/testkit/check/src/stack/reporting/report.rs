@@ -14,11 +14,11 @@ use uo2cb_timeline::seconds_since;
 use super::coverage::{Exercised, Requested};
 use super::failure_text::{causes, failure_lines};
 use super::violated_rules::ViolatedRules;
-use crate::junit::TestCase;
+use crate::results::junit::TestCase;
+use crate::results::summary::Summary;
+use crate::results::text_format::{INDENT, format_elapsed};
 use crate::stack::outcome::{RequestKind, Run, RunOutcome};
 use crate::stack::schedule::PERMANENT;
-use crate::summary::Summary;
-use crate::text_format::{INDENT, format_elapsed};
 
 const NETWORK_UNTESTED: &str = "network faults, because the nodes had no network namespaces";
 

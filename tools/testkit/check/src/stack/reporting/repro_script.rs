@@ -7,7 +7,7 @@ use std::path::Path;
 use uo2cb_lab::env_vars::exe_dir;
 use uo2cb_sys::escape::shell_quote;
 
-use crate::artifact_paths::{LAB_SUBDIR, TIMELINE_FILE};
+use crate::lab::artifact_paths::{LAB_SUBDIR, TIMELINE_FILE};
 use crate::stack::config::REPLAY_DIR;
 use crate::stack::context::StackContext;
 use crate::stack::schedule::Schedule;

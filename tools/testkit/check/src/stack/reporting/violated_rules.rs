@@ -9,11 +9,11 @@ use uo2cb_sys::escape::{escape_path, shell_quote};
 
 use super::failure_text::{RunKind, explanation};
 use super::repro_script::replay_command;
-use crate::artifact_paths::{MERGED_LOG_FILE, SCHEDULE_FILE, TIMELINE_FILE};
 use crate::config::DEFAULT_OUTPUT;
+use crate::lab::artifact_paths::{MERGED_LOG_FILE, SCHEDULE_FILE, TIMELINE_FILE};
+use crate::results::text_format::INDENT;
 use crate::stack::context::StackContext;
 use crate::stack::outcome::{Run, RunOutcome};
-use crate::text_format::INDENT;
 
 const MAX_LISTED_SEEDS: usize = 8;
 

@@ -6,13 +6,13 @@ use uo2cb_sys::error::{CommandError, warn};
 use uo2cb_sys::escape::escape_path;
 
 use super::runner::execute_run;
-use crate::admission::AdmissionControl;
-use crate::cancel::Cancel;
-use crate::owned_files::{clear, seal};
-use crate::parallel::run_parallel;
+use crate::output_dir::owned_files::{clear, seal};
 use crate::stack::context::StackContext;
 use crate::stack::generating::fault_numbers::FIRST_TRIAL;
 use crate::stack::outcome::{Run, RunOutcome};
+use crate::workers::admission::AdmissionControl;
+use crate::workers::cancel::Cancel;
+use crate::workers::parallel::run_parallel;
 
 /// A run that has not started although a job is free waits for the [`AdmissionControl`].
 struct Queue {

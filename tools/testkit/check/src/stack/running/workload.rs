@@ -11,8 +11,8 @@ use uo2cb_lab::volume::{self, MOUNT_POINT};
 use uo2cb_sys::dir_tree::TempDir;
 use uo2cb_sys::error::CommandError;
 
-use crate::artifact_paths::{output_path, volume_path, write_log_path};
-use crate::stack_process::StackLauncher;
+use crate::lab::artifact_paths::{output_path, volume_path, write_log_path};
+use crate::lab::stack_process::StackLauncher;
 
 /// A shell script that writes numbered files, starting at `$1`, and prints each number once the file is
 /// synced. `$0` is the mount point.

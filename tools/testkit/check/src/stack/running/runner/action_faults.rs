@@ -19,7 +19,7 @@ use uo2cb_sys::event_fd::EventFd;
 use uo2cb_sys::fast_clock::unix_now;
 
 use super::Runner;
-use crate::journal_writer::{record_fault, record_heal};
+use crate::lab::journal_writer::{record_fault, record_heal};
 use crate::stack::actions::{is_interruption, rule};
 
 /// The caller is held meanwhile, so this interval does not move an effect away from its call.

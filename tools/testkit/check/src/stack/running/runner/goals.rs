@@ -10,7 +10,7 @@ use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::unix_now;
 
 use super::{Abort, Runner};
-use crate::lab_command::run_lab_command;
+use crate::lab::lab_command::run_lab_command;
 use crate::stack::running::crash_loop_detector::CrashLoops;
 
 #[derive(Default)]

@@ -14,7 +14,7 @@ use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::unix_now;
 
 use super::Runner;
-use crate::journal_writer::{record_fault, record_heal};
+use crate::lab::journal_writer::{record_fault, record_heal};
 use crate::stack::running::simulated_mount::Slowness;
 
 #[derive(Default)]

@@ -61,20 +61,20 @@ use self::service_manager::Services;
 use self::timed_steps::TimedSteps;
 use super::simulated_mount::Consumer;
 use super::workload::Workload;
-use crate::artifact_paths::{LAB_SUBDIR, check_writable, output_path, volume_path, write_merged_log};
-use crate::cancel::Cancel;
-use crate::error_extraction::last_error_in;
-use crate::journal_writer::record_run_start;
-use crate::lab_command::{check_logs, run_lab_command, stop_with_timeline};
-use crate::owned_files::{claim, clear};
+use crate::lab::artifact_paths::{LAB_SUBDIR, check_writable, output_path, volume_path, write_merged_log};
+use crate::lab::error_extraction::last_error_in;
+use crate::lab::journal_writer::record_run_start;
+use crate::lab::lab_command::{check_logs, run_lab_command, stop_with_timeline};
+use crate::lab::stack_output::OutputPipes;
+use crate::lab::stack_process::StackLauncher;
+use crate::output_dir::owned_files::{claim, clear};
 use crate::stack::actions::is_interruption;
 use crate::stack::context::StackContext;
 use crate::stack::generating::freeze_trial::frozen_nodes;
 use crate::stack::generating::trial_timing::reaction_time;
 use crate::stack::outcome::{LastPhase, Run, RunOutcome};
 use crate::stack::schedule::{PERMANENT, end_of, last_requesters, stages};
-use crate::stack_output::OutputPipes;
-use crate::stack_process::StackLauncher;
+use crate::workers::cancel::Cancel;
 
 /// A fence that follows a fault within the grace period is attributed to that fault. This is the minimum
 /// grace period. The stack needs time to detect the failure, wait for the reboot, and detect the node's

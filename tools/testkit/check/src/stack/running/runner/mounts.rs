@@ -19,7 +19,7 @@ use uo2cb_sys::psi::cpu_stall_time;
 
 use super::deadlines::has_expired;
 use super::{Abort, Runner};
-use crate::journal_writer::record_fault;
+use crate::lab::journal_writer::record_fault;
 use crate::stack::config::REGION;
 use crate::stack::generating::fault_numbers::FIRST_TRIAL;
 use crate::stack::generating::mount_generator::region_name;

@@ -10,10 +10,10 @@ use uo2cb_sys::error::CommandError;
 use uo2cb_sys::process_handle::ProcessHandle;
 
 use super::{Node, Runner};
-use crate::artifact_paths::output_path;
+use crate::lab::artifact_paths::output_path;
+use crate::lab::stack_process::{StackExit, StackProcess};
 use crate::stack::config::REGION;
 use crate::stack::running::simulated_mount::Consumer;
-use crate::stack_process::{StackExit, StackProcess};
 
 const RESTART_DELAY: Duration = Duration::from_millis(500);
 /// How long a stack may take to exit after SIGTERM.

@@ -49,7 +49,7 @@ mod tests {
 
     #[test]
     fn each_rule_points_to_guidelines_that_name_it() {
-        let manual = include_str!("../../../../docs/stacks/writing-a-stack.md");
+        let manual = include_str!("../../../../../../docs/stacks/writing-a-stack.md");
         for rule in STACK {
             let headings = headings(&rule.key.into());
             assert_eq!(headings.is_empty(), rule.name == "kernel-crash", "{}", rule.name);

@@ -21,11 +21,12 @@ use uo2cb_process::json_line;
 use uo2cb_sys::atomic_file::write_atomically;
 use uo2cb_sys::error::CommandError;
 
-use crate::artifact_paths::{
+use crate::lab::artifact_paths::{
     FULL_TIMELINE_FILE, LAB_SUBDIR, MERGED_LOG_FILE, MINIMAL_DIR, REPRO_SCRIPT_FILE, SCHEDULE_FILE,
-    TIMELINE_FILE, VIOLATION_FILE, failure_path, log_paths, output_path, volume_path, write_log_path,
+    SCHEDULE_MAGIC, TIMELINE_FILE, VIOLATION_FILE, failure_path, log_paths, output_path, volume_path,
+    write_log_path,
 };
-use crate::lab_command::run_lab_command;
+use crate::lab::lab_command::run_lab_command;
 
 const MANIFEST: &str = ".uo2cb-check";
 /// The subdirectory in which the Pacemaker check places fault markers for its mock agents.
@@ -208,7 +209,7 @@ fn fixed_content(name: &str) -> Option<&'static str> {
     match name {
         TIMELINE_FILE | FULL_TIMELINE_FILE => Some("<title>uo2cb: "),
         REPRO_SCRIPT_FILE => Some("UO2CB_LAB=by-hand"),
-        SCHEDULE_FILE => Some(crate::stack::schedule_file::MAGIC),
+        SCHEDULE_FILE => Some(SCHEDULE_MAGIC),
         VIOLATION_FILE => Some("\"rule\":"),
         "node.sh" | "resource.sh" | "fence.sh" => Some("LAB_RUN"),
         "uo2cb" => Some("\x7fELF"),

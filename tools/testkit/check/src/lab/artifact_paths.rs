@@ -24,6 +24,9 @@ pub(crate) const REPRO_SCRIPT_FILE: &str = "faults.sh";
 
 pub(crate) const SCHEDULE_FILE: &str = "schedule.txt";
 
+/// The first word of a schedule file.
+pub(crate) const SCHEDULE_MAGIC: &str = "uo2cb-schedule";
+
 pub(crate) const VIOLATION_FILE: &str = "broken.json";
 
 /// The file that receives the stdout and stderr of the stack on a node.

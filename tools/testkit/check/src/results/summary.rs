@@ -12,7 +12,7 @@ use uo2cb_protocol::verdict::{Evidence, Outcome, Verdict};
 use uo2cb_sys::atomic_file::{Destination, check_output, write_atomically};
 use uo2cb_sys::error::CommandError;
 
-use crate::junit::{self, Suite, TestCase, format_junit};
+use super::junit::{self, Suite, TestCase, format_junit};
 
 /// The error that the JUnit file contains until all runs have finished. It remains in the file if the check
 /// is killed.

@@ -10,7 +10,7 @@ use uo2cb_protocol::journal::{FaultLine, TimeZero};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::unix_now;
 
-use crate::artifact_paths::append_line;
+use super::artifact_paths::append_line;
 
 /// Records the start of a run of the stack check. The console and the timeline count time from `started`.
 pub(crate) fn record_run_start(lab_dir: &LabDir, started: Duration) -> Result<(), CommandError> {

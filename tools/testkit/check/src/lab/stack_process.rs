@@ -18,8 +18,8 @@ use uo2cb_sys::process_handle::ProcessHandle;
 use uo2cb_sys::process_tree::{self, Stopped};
 use uo2cb_sys::{exec_error, which};
 
-use crate::artifact_paths::{failure_path, output_path};
-use crate::stack_output::OutputPipes;
+use super::artifact_paths::{failure_path, output_path};
+use super::stack_output::OutputPipes;
 
 /// The exit statuses of `lab run` for a command that is not executable or was not found.
 const EXEC_FAILURE_STATUSES: [i32; 2] = [126, 127];

@@ -7,7 +7,7 @@ use std::thread::{self, Builder};
 use parking_lot::Mutex;
 use uo2cb_sys::error::CommandError;
 
-use crate::admission::AdmissionControl;
+use super::admission::AdmissionControl;
 
 /// Calls `work` for each item on up to `jobs` threads, and passes each result to `collect` as soon as it is
 /// ready.

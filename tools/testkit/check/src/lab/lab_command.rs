@@ -8,7 +8,7 @@ use uo2cb_lab::client::{self, query_status};
 use uo2cb_sys::dir_tree::TempDir;
 use uo2cb_sys::error::CommandError;
 
-use crate::artifact_paths::{LAB_SUBDIR, TIMELINE_FILE};
+use super::artifact_paths::{LAB_SUBDIR, TIMELINE_FILE};
 
 /// The environment variable that sets how long a node waits for a consumer to acknowledge an event.
 const ACK_TIMEOUT_VAR: &str = "UO2CB_CONSUMER_TIMEOUT";

@@ -11,7 +11,7 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use uo2cb_sys::error::CommandError;
 
-use crate::owned_files;
+use super::owned_files;
 
 /// How long to wait for the lock. A check that was just killed needs a moment to release it.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1);

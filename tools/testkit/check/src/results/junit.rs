@@ -7,7 +7,7 @@ use uo2cb_protocol::verdict::{Evidence, Outcome, Verdict};
 use uo2cb_protocol::violation_names::{pacemaker_violation, stack_violation};
 use uo2cb_sys::escape::escape_xml;
 
-use crate::artifact_paths::TIMELINE_FILE;
+use crate::lab::artifact_paths::TIMELINE_FILE;
 
 /// The names that a check has in the report.
 #[derive(Clone, Copy)]
