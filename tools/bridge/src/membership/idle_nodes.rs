@@ -14,7 +14,8 @@ use std::collections::BTreeSet;
 pub(super) struct IdleNodes {
     known: BTreeSet<u32>,
     unverified: BTreeSet<u32>,
-    /// The nodes that have stopped their bridges in the current ring. No missed ring can be more recent.
+    /// The nodes that have stopped their bridges, and have stayed in this bridge's ring since. They have been in no
+    /// missed ring.
     stopped_in_ring: BTreeSet<u32>,
     /// The nodes that cannot have taken a region's member out of this ring: those that are idle, are in the ring, or
     /// have left it without a bridge.
@@ -52,13 +53,13 @@ impl IdleNodes {
 
     pub(super) fn on_new_ring(&mut self, nodes: &BTreeSet<u32>) {
         self.on_separation(|node| !nodes.contains(node));
-        self.stopped_in_ring.clear();
     }
 
     /// Records that the nodes for which `is_gone` holds have been in another ring.
     pub(super) fn on_separation(&mut self, is_gone: impl Fn(&u32) -> bool) {
         self.has_lost_node |= self.stayed.iter().any(&is_gone);
         self.stayed.retain(|node| !is_gone(node));
+        self.stopped_in_ring.retain(|node| !is_gone(node));
     }
 
     /// Records that `node` has dropped out of the ring with its bridge.

@@ -283,7 +283,8 @@ impl Sim {
         if self.nodes[&node].healthy && reason.is_some() {
             self.violation = Some(format!("healthy n{node} has given up"));
         }
-        if matches!(reason, Some(Reason::EngineLost | Reason::Silent)) {
+        // A bridge that has given up for another reason still notices the end of Corosync.
+        if matches!(reason, Some(Reason::EngineLost | Reason::Silent)) || !self.engine.nodes[&node].running {
             self.kill_bridge(node);
         } else {
             self.schedule_within(3 * SEC, Event::JoinRegion(id));

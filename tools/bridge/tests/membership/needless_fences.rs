@@ -23,6 +23,8 @@ pub(crate) struct Knowledge {
     last_quorate_ring: BTreeSet<u32>,
     /// The nodes that have been in this bridge's ring ever since that one.
     companions: BTreeSet<u32>,
+    /// The nodes that have stopped cleanly, and have been in this bridge's ring ever since.
+    stopped_companions: BTreeSet<u32>,
     arrivals: BTreeMap<u32, Micros>,
     own_clean_leaves: BTreeSet<Incarnation>,
     /// The incarnations that have left cleanly while this bridge's node was paused, if all nodes have been in its ring
@@ -44,9 +46,11 @@ impl Sim {
         let Some(knowledge) = self.knowledge(node) else { return };
         for (member, _) in left.iter().filter(|(_, how)| *how == Departure::Left) {
             knowledge.idle.insert(member.node, "has stopped cleanly");
+            knowledge.stopped_companions.insert(member.node);
         }
         for (member, _) in joined {
             knowledge.idle.remove(&member.node);
+            knowledge.stopped_companions.remove(&member.node);
             knowledge.confirmed_to_pacemaker.remove(&member.node);
         }
     }
@@ -64,6 +68,7 @@ impl Sim {
         knowledge.confirmed_to_pacemaker.clear();
         knowledge.missed_clean_leaves.retain(|_| is_clear_minority);
         knowledge.companions.retain(&has_stayed);
+        knowledge.stopped_companions.retain(&has_stayed);
         knowledge
             .arrivals
             .extend(nodes.into_iter().filter(|other| !has_stayed(other)).map(|other| (other, now)));
@@ -75,11 +80,12 @@ impl Sim {
         let all: Vec<_> = self.nodes.keys().copied().collect();
         let Some(knowledge) = self.knowledge(node) else { return };
 
-        let Knowledge { idle, last_quorate_ring, companions, .. } = knowledge;
+        let Knowledge { idle, last_quorate_ring, companions, stopped_companions, .. } = knowledge;
         let is_known = |other: &u32| *other == node || companions.contains(other) || idle.contains_key(other);
-        let had_quorum = quorate && (companions == last_quorate_ring || *companions == nodes);
+        let had_quorum =
+            quorate && !companions.is_empty() && (companions == last_quorate_ring || *companions == nodes);
         if !had_quorum && !all.iter().all(is_known) {
-            idle.clear();
+            idle.retain(|other, _| stopped_companions.contains(other));
         }
         if quorate {
             (*last_quorate_ring, *companions) = (nodes.clone(), nodes);

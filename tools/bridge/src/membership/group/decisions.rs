@@ -79,8 +79,9 @@ impl Group {
         }
 
         // Without quorum, this node cannot track the other nodes, so remove their links. No local process uses
-        // those links, because this node has not linked itself.
-        self.dead.clear();
+        // those links, because this node has not linked itself. A fenced incarnation stays dead, because a fence of
+        // its storage does not keep it from returning.
+        self.dead.retain(|incarnation| self.fenced.contains_key(incarnation));
         self.may_have_unknown_members |= !self.links.is_empty();
         for (node, link) in std::mem::take(&mut self.links) {
             if !matches!(link.state, LinkState::Failed(_)) {

@@ -75,6 +75,10 @@ impl Group {
                 continue;
             }
 
+            if *how == Departure::Died {
+                // This node has seen the member end, so it has missed nothing there.
+                self.arrived_nodes.remove(&member.node);
+            }
             self.stable_since = Some(now);
             let sent_no_view = self.members.get(member).is_some_and(Option::is_none);
             self.may_have_unknown_members |= sent_no_view;
