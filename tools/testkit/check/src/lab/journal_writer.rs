@@ -1,9 +1,10 @@
-//! Adds entries to a lab's fault journal (`faults.log`) for events that only the check knows about.
+//! Tells the lab supervisor of the events that only the check knows about, for its fault journal (`faults.log`).
 
 use std::time::Duration;
 
 use uo2cb_lab::LabDir;
-use uo2cb_lab::rpc::ScheduledFault;
+use uo2cb_lab::client::send_request;
+use uo2cb_lab::rpc::{LabRequest, ScheduledFault};
 use uo2cb_pacemaker::Scenario;
 use uo2cb_process::json_line;
 use uo2cb_protocol::journal::{FaultLine, TimeZero};
@@ -67,8 +68,7 @@ pub(crate) fn record_scenario(
     append(lab_dir, healed, FaultLine { healed: Some(title.into()), ..FaultLine::default() })
 }
 
-/// Appends an entry to the journal. The lab supervisor may be appending to the same file.
 fn append(lab_dir: &LabDir, time: Duration, entry: FaultLine) -> Result<(), CommandError> {
-    let lab = lab_dir.path().file_name().map(|name| name.to_string_lossy().into_owned());
-    append_line(&lab_dir.fault_log(), &json_line(&FaultLine { lab, time: time.into(), ..entry }))
+    let entry = Box::new(FaultLine { time: time.into(), ..entry });
+    send_request(lab_dir, LabRequest::Record { entry }).map(drop)
 }

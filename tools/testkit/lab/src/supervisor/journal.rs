@@ -189,7 +189,7 @@ impl Journal {
         self.write_at(time, entry);
     }
 
-    fn write_at(&mut self, time: Time, entry: FaultLine) {
+    pub(super) fn write_at(&mut self, time: Time, entry: FaultLine) {
         let names = entry.details.as_ref().and_then(|fault| self.node_names(fault));
         let entry = FaultLine { lab: Some(self.lab.clone()), names, time, ..entry };
         let result = self.faults.write_all(json_line(&entry).as_bytes());
