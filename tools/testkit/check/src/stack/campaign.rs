@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
@@ -105,22 +106,30 @@ pub(crate) fn run(
 
     let check = StackContext::new(common, config, cancel);
     let saved = SavedReproducers::open(&common.output, &check.config);
-    let mut campaign = Campaign { check, reporter, saved, unminimized_files: Mutex::default() };
+    let mut campaign = Campaign { check, reporter, saved, unminimized_files: Arc::default() };
     let result = campaign.run_and_report(&mut report);
     *summary = report.summary();
     let fence_loops = campaign.check.progress.describe_fence_loops();
     result.map_err(|error| CommandError { message: error.message + &fence_loops, ..error })
 }
 
+#[derive(Clone)]
 struct Campaign<'a> {
     check: StackContext<'a>,
     reporter: &'a Reporter,
     saved: Option<SavedReproducers>,
     /// For each seed, the saved reproducer that the minimizer may replace.
-    unminimized_files: Mutex<BTreeMap<u64, PathBuf>>,
+    unminimized_files: Arc<Mutex<BTreeMap<u64, PathBuf>>>,
 }
 
 impl Campaign<'_> {
+    /// The same campaign, for runs whose times derive from another failure detection time.
+    fn with_detection_time(&self, time: Option<Duration>) -> Self {
+        let mut campaign = self.clone();
+        campaign.check.config.detection_time = time;
+        campaign
+    }
+
     fn run_and_report(&mut self, report: &mut Report) -> Result<(), CommandError> {
         let (first, count) = self.check.config.seeds();
         stack_process::check_executable(&self.check.config.command)?;

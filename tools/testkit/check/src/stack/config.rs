@@ -24,7 +24,7 @@ pub(super) const REPLAY_DIR: &str = "replay";
 pub(super) const REPRODUCER_DIR: &str = "reproducer";
 
 /// Settings of the stack check, which runs a user's cluster stack under generated faults.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct StackConfig {
     /// The command that runs the stack on a node, and its arguments.
     pub command: Vec<OsString>,

@@ -1,5 +1,6 @@
 //! The state that all runs of a stack check share, and the time limits that derive from it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -29,6 +30,7 @@ const CRASH_LOOP_LIMIT: Duration = Duration::from_secs(10);
 const VM_CRASH_LOOP_LIMIT: Duration = Duration::from_secs(30);
 
 /// The settings of a stack check, together with what the check has learned about the host and the stack.
+#[derive(Clone)]
 pub(super) struct StackContext<'a> {
     pub(super) common: &'a CommonConfig,
     /// The user's settings with the missing values filled in. `faults` is empty only in a replay, and
@@ -39,13 +41,13 @@ pub(super) struct StackContext<'a> {
     pub(super) has_chosen_detection_time: bool,
     /// Whether the check continues without network faults on a host that cannot inject them.
     pub(super) may_skip_network_faults: bool,
-    pub(super) jobs: Jobs,
-    pub(super) progress: Progress,
+    pub(super) jobs: Arc<Jobs>,
+    pub(super) progress: Arc<Progress>,
     pub(super) cancel: &'a Cancel,
     /// The nodes share the host's network because network namespaces are unavailable.
     pub(super) loopback: bool,
     /// The violated rules for which the check searches a reproducer.
-    pub(super) minimized_rules: Mutex<Vec<StackRule>>,
+    pub(super) minimized_rules: Arc<Mutex<Vec<StackRule>>>,
 }
 
 impl<'a> StackContext<'a> {
@@ -62,15 +64,15 @@ impl<'a> StackContext<'a> {
 
         Self {
             common,
-            jobs: Jobs::new(common, config.vm),
+            jobs: Jobs::new(common, config.vm).into(),
             has_chosen_detection_time: config.detection_time.is_some(),
             config,
             has_chosen_faults,
             may_skip_network_faults,
-            progress: Progress::new(),
+            progress: Progress::new().into(),
             cancel,
             loopback: false,
-            minimized_rules: Mutex::default(),
+            minimized_rules: Arc::default(),
         }
     }
 

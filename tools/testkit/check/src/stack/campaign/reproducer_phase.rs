@@ -31,11 +31,11 @@ enum Replayed {
 impl Campaign<'_> {
     /// Adds one run to `report` for each reproducer that still fails, and removes the others.
     pub(super) fn replay_saved_reproducers(
-        &mut self,
+        &self,
         report: &mut Report,
         failures: &Sender<Failure>,
     ) -> Result<(), CommandError> {
-        let Some(saved) = self.saved.clone() else { return Ok(()) };
+        let Some(saved) = &self.saved else { return Ok(()) };
         if saved.has_only_others() {
             self.reporter
                 .print("the saved reproducers are not replayed, because the command or its options differ\n");
@@ -49,11 +49,8 @@ impl Campaign<'_> {
             let replayed = match saved.read(&file, &supported) {
                 Ok((schedule, runs)) => {
                     // The stack may have changed, so the seeds need a new measurement.
-                    let chosen =
-                        std::mem::replace(&mut self.check.config.detection_time, schedule.detection_time);
-                    let replayed = self.replay(&schedule, runs, &last_dir, report, failures);
-                    self.check.config.detection_time = chosen;
-                    replayed?
+                    let campaign = self.with_detection_time(schedule.detection_time);
+                    campaign.replay(&schedule, runs, &last_dir, report, failures)?
                 }
                 Err(why) => Replayed::Inapplicable(why),
             };
